@@ -1,6 +1,6 @@
 //! Tests with real daemons of which nodes may see a join token.
 
-use gantry_link::identity::{Door, JoinToken};
+use gantry_link::identity::{JoinEndpoint, JoinToken};
 
 use crate::rig::{Cluster, eventually};
 
@@ -13,7 +13,8 @@ fn a_token_is_only_sent_to_the_nodes_that_it_names() {
     let text = cluster.token_for(joiner);
     let token: JoinToken = text.parse().expect("a token");
     let addr = cluster.node(2).address.parse().expect("an address");
-    let endpoints = token.doors.iter().map(|endpoint| Door { addr, ..*endpoint }).collect();
+    let endpoints =
+        token.endpoints.iter().map(|endpoint| JoinEndpoint { addr, ..*endpoint }).collect();
     let redirected = JoinToken::new(token.authority, *token.secret(), endpoints).expect("a token");
     let refused = cluster.join(joiner, &redirected.to_string());
     assert!(refused.failure(1).contains("expected node"), "{refused}");

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use gantry_engine::state::NEXT_LEVELS;
 use gantry_hv::fake::FakeEffect;
-use gantry_link::sim::Dice;
+use gantry_link::sim::SimRng;
 use gantry_model::ids::DiskUuid;
 use gantry_node::{CrashAt, CrashSpec};
 use gantry_sim::world_name;
@@ -157,7 +157,7 @@ enum End {
 /// Injects and ends the faults of one run.
 pub(super) struct Trouble {
     pub(super) cluster: SimCluster,
-    dice: Dice,
+    dice: SimRng,
     machines: Vec<MachineNumber>,
     agenda: Vec<(Instant, End)>,
     paused: BTreeSet<MachineNumber>,
@@ -174,7 +174,7 @@ pub(super) struct Trouble {
 }
 
 impl Trouble {
-    pub(super) fn new(cluster: SimCluster, rng: Dice, config: &Shape) -> Self {
+    pub(super) fn new(cluster: SimCluster, rng: SimRng, config: &Shape) -> Self {
         let administrator = cluster.client();
         Self {
             cluster,
@@ -193,7 +193,7 @@ impl Trouble {
 
     /// Injects one random fault, unless the chosen machine is down or paused.
     pub(super) async fn strike(&mut self) {
-        let (Some(kind), Some(victim)) = (self.dice.one_of(&FaultKind::ALL), self.victim()) else {
+        let (Some(kind), Some(victim)) = (self.dice.choose(&FaultKind::ALL), self.victim()) else {
             return;
         };
         let is_running = !self.cluster.is_down(victim) && !self.paused.contains(&victim);
@@ -220,7 +220,7 @@ impl Trouble {
             }
             FaultKind::Partition => {
                 if let Some(other) =
-                    self.dice.one_of(&self.machines).filter(|machine| *machine != victim)
+                    self.dice.choose(&self.machines).filter(|machine| *machine != victim)
                 {
                     self.cut(victim, other);
                 }
@@ -266,8 +266,8 @@ impl Trouble {
     /// Picks a machine, favoring the leader: most safety rules concern the work that a leader has
     /// in flight when another one takes over.
     fn victim(&mut self) -> Option<MachineNumber> {
-        let random = self.dice.one_of(&self.machines);
-        if self.dice.hits(AIMED) { self.cluster.leader().or(random) } else { random }
+        let random = self.dice.choose(&self.machines);
+        if self.dice.chance(AIMED) { self.cluster.leader().or(random) } else { random }
     }
 
     /// Schedules the end of a fault after a random duration.
@@ -275,7 +275,7 @@ impl Trouble {
         let [shortest, longest] = LASTS;
         let duration = self.dice.between(shortest, longest);
         // Most faults are short.
-        let duration = if self.dice.hits(600) { duration / 8 } else { duration };
+        let duration = if self.dice.chance(600) { duration / 8 } else { duration };
         self.agenda.push((Instant::now() + duration, end));
     }
 
@@ -299,8 +299,8 @@ impl Trouble {
         let client = self.administrator.clone();
         let new_master = self.cluster.node(to);
         let mut next = None;
-        if self.dice.hits(500) {
-            next = self.dice.one_of(&self.machines).map(|next| self.cluster.node(next));
+        if self.dice.chance(500) {
+            next = self.dice.choose(&self.machines).map(|next| self.cluster.node(next));
             for other in self.machines.clone() {
                 if other != to && self.cluster.store_of(other).is_none() {
                     self.cluster.partition_one_way(to, other);
@@ -327,10 +327,10 @@ impl Trouble {
     fn cut_one_way(&mut self, victim: MachineNumber) {
         let mut others = self.machines.clone();
         others.retain(|other| *other != victim);
-        if self.dice.hits(500) {
-            others = self.dice.one_of(&others).into_iter().collect();
+        if self.dice.chance(500) {
+            others = self.dice.choose(&others).into_iter().collect();
         }
-        let drops_outgoing = self.dice.hits(500);
+        let drops_outgoing = self.dice.chance(500);
         for other in others {
             let (from, to) = if drops_outgoing { (victim, other) } else { (other, victim) };
             self.cluster.partition_one_way(from, to);
@@ -345,7 +345,7 @@ impl Trouble {
 
     fn split(&mut self) {
         let (first_group, second_group): (Vec<_>, Vec<_>) =
-            self.machines.clone().into_iter().partition(|_| self.dice.hits(500));
+            self.machines.clone().into_iter().partition(|_| self.dice.chance(500));
         for first in &first_group {
             for second in &second_group {
                 self.cut(*first, *second);
@@ -371,11 +371,12 @@ impl Trouble {
     fn jump_clock(&mut self, machine: MachineNumber) {
         let offset_us = self.dice.between(Duration::ZERO, JUMP_MAX).as_micros();
         let offset_us = i64::try_from(offset_us).unwrap_or_default();
-        self.cluster.jump_clock(machine, if self.dice.hits(500) { offset_us } else { -offset_us });
+        self.cluster
+            .jump_clock(machine, if self.dice.chance(500) { offset_us } else { -offset_us });
     }
 
     fn crash_in_call(&mut self, machine: MachineNumber) {
-        let drawn = (self.dice.one_of(&CALLS), self.dice.one_of(&CrashAt::ALL));
+        let drawn = (self.dice.choose(&CALLS), self.dice.choose(&CrashAt::ALL));
         if let (Some(call), Some(at)) = drawn {
             self.cluster.crash_agent_at(machine, CrashSpec { call, at });
         }
@@ -383,11 +384,11 @@ impl Trouble {
 
     fn fail_effect(&mut self) {
         let times = 1 + u32::try_from(self.dice.below(2)).unwrap_or_default();
-        if self.dice.hits(500) {
-            let effect = self.dice.one_of(&GUEST_EFFECTS).unwrap_or(FakeEffect::Begin);
+        if self.dice.chance(500) {
+            let effect = self.dice.choose(&GUEST_EFFECTS).unwrap_or(FakeEffect::Begin);
             self.cluster.guests().injector().fail_next(effect, times);
         } else {
-            let effect = self.dice.one_of(&DISK_EFFECTS).unwrap_or(FakeStoreEffect::Create);
+            let effect = self.dice.choose(&DISK_EFFECTS).unwrap_or(FakeStoreEffect::Create);
             self.cluster.disks().injector().fail_next(effect, times);
         }
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use gantry_link::sim::Dice;
+use gantry_link::sim::SimRng;
 use gantry_model::config::JobPlacement;
 use gantry_model::fault_injection;
 use gantry_model::fault_injection::Guard;
@@ -46,7 +46,7 @@ pub fn run(seed: u64, without: Option<Guard>) -> Outcome {
 
 async fn simulation(seed: u64) -> Outcome {
     let begun = Instant::now();
-    let mut rng = Dice::new(derived_seed(seed, "simulation", 0));
+    let mut rng = SimRng::new(derived_seed(seed, "simulation", 0));
     let config = Shape::draw(&mut rng);
     tracing::info!(?config, seed, "a cluster");
     let cluster =
@@ -59,7 +59,7 @@ async fn simulation(seed: u64) -> Outcome {
             let clients = (1..=config.n_nodes).map(|node| cluster.client_at(MachineNumber(node)));
             let worker = Worker {
                 number,
-                dice: Dice::new(rng.next()),
+                dice: SimRng::new(rng.next()),
                 doors: clients.collect(),
                 history: history.clone(),
                 closing: closing.clone(),
@@ -69,7 +69,7 @@ async fn simulation(seed: u64) -> Outcome {
             tokio::task::spawn_local(worker.work())
         })
         .collect();
-    let mut injector = Trouble::new(cluster, Dice::new(rng.next()), &config);
+    let mut injector = Trouble::new(cluster, SimRng::new(rng.next()), &config);
     let deadline = Instant::now() + config.trouble;
     let mut next_fault = Instant::now();
     while Instant::now() < deadline {

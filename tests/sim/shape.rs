@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use gantry_link::sim::{Dice, SimConfig};
+use gantry_link::sim::{SimConfig, SimRng};
 
 /// The cluster sizes to draw from. Three and five are common in practice; the others expose bugs in
 /// quorum rules.
@@ -37,11 +37,11 @@ pub(super) struct Shape {
 }
 
 impl Shape {
-    pub(super) fn draw(rng: &mut Dice) -> Self {
-        let n_nodes = rng.one_of(&SIZES).unwrap_or(1);
+    pub(super) fn draw(rng: &mut SimRng) -> Self {
+        let n_nodes = rng.choose(&SIZES).unwrap_or(1);
         // In most clusters every node is a candidate.
         let full_pool = u32::try_from(n_nodes).unwrap_or(1);
-        let pool = if rng.hits(300) {
+        let pool = if rng.chance(300) {
             1 + u32::try_from(rng.below(n_nodes)).unwrap_or_default()
         } else {
             full_pool
@@ -55,15 +55,15 @@ impl Shape {
             n_clients: 1 + rng.below(CLIENTS_MAX),
             trouble: rng.between(shortest, longest),
             fault_every: rng.between(interval_min, interval_max),
-            upgrades: rng.hits(250),
-            witness: n_nodes > 1 && rng.hits(250),
-            spreads: rng.hits(400),
+            upgrades: rng.chance(250),
+            witness: n_nodes > 1 && rng.chance(250),
+            spreads: rng.chance(400),
         }
     }
 }
 
 /// Draws a network: a reliable LAN, a lossy LAN or a WAN.
-fn network(rng: &mut Dice) -> SimConfig {
+fn network(rng: &mut SimRng) -> SimConfig {
     let quiet = SimConfig::default();
     match rng.below(3) {
         0 => quiet,

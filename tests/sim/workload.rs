@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use gantry_client::{Client, ClientError};
-use gantry_link::sim::Dice;
+use gantry_link::sim::SimRng;
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::JobId;
 use gantry_model::messages::WAIT_MAX;
@@ -33,7 +33,7 @@ const NO_ANSWER_PAUSE: Duration = Duration::from_secs(1);
 /// One simulated client.
 pub(super) struct Worker {
     pub(super) number: usize,
-    pub(super) dice: Dice,
+    pub(super) dice: SimRng,
     /// One connection to each machine.
     pub(super) doors: Vec<SimClient>,
     pub(super) history: History,
@@ -74,7 +74,7 @@ impl Operation {
     ];
 
     /// Draws an operation that suits the instance's expected state, so that most jobs succeed.
-    fn draw(rng: &mut Dice, known: OwnInstance) -> Self {
+    fn draw(rng: &mut SimRng, known: OwnInstance) -> Self {
         let sensible: &[Self] = match (known.exists, known.is_up) {
             (Known::No, _) => &[Self::Create],
             (Known::Yes, Known::No) => {
@@ -91,7 +91,7 @@ impl Operation {
             ],
             _ => &Self::ALL,
         };
-        rng.one_of(sensible).unwrap_or(Self::Create)
+        rng.choose(sensible).unwrap_or(Self::Create)
     }
 
     /// Builds the opcode. A new instance goes on `primary`, and half of the new instances are
@@ -101,10 +101,10 @@ impl Operation {
         name: &str,
         primary: MachineNumber,
         other: MachineNumber,
-        rng: &mut Dice,
+        rng: &mut SimRng,
     ) -> OpCode {
         match self {
-            Self::Create if primary != other && rng.hits(500) => {
+            Self::Create if primary != other && rng.chance(500) => {
                 ops::mirrored(ops::create(name, primary), other).into()
             }
             Self::Create => ops::create(name, primary).into(),
@@ -122,7 +122,7 @@ impl Operation {
             Self::Startup => ops::startup(name).into(),
             Self::Shutdown => ops::shutdown(name).into(),
             Self::Reboot => {
-                ops::reboot(name, rng.one_of(&RebootType::ALL).unwrap_or(RebootType::Hard)).into()
+                ops::reboot(name, rng.choose(&RebootType::ALL).unwrap_or(RebootType::Hard)).into()
             }
             Self::Remove => ops::remove(name).into(),
         }
@@ -202,7 +202,7 @@ impl Worker {
 
     async fn work_on_shared(&mut self) {
         let name = format!("shared{}", self.dice.below(SHARED));
-        let operation = self.dice.one_of(&Operation::ALL).unwrap_or(Operation::Create);
+        let operation = self.dice.choose(&Operation::ALL).unwrap_or(Operation::Create);
         let primary = self.machine();
         let other = self.machine();
         let op = operation.opcode(&name, primary, other, &mut self.dice);

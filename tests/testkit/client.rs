@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bytes::Bytes;
 use gantry_client::{Client, ClientError, InProcess};
 use gantry_link::sim::{SimLink, SimNetwork};
-use gantry_link::{Answer, Inbound, Link, Peer};
+use gantry_link::{Inbound, Link, Peer, Responder};
 use gantry_model::errors::Fault;
 use gantry_model::ids::JobId;
 use gantry_model::jobs::LogLine;
@@ -86,7 +86,7 @@ impl SimClient {
         let id = NodeId(derived_uuid(seed, "client", number));
         let boot = BootId(derived_uuid(seed, "client boot", number));
         let link = network.start(id, role, boot, Arc::new(TakesNothing));
-        link.know(entry_node, vec![network.addr(entry_node)]);
+        link.add_peer(entry_node, vec![network.addr(entry_node)]);
         let sender = link.clone();
         let transport = InProcess::new(format!("client {number}"), move |envelope| {
             sender.ask(entry_node, envelope)
@@ -190,7 +190,7 @@ impl Inbound for TakesNothing {
         Err(nobody(&envelope))
     }
 
-    fn ask(&self, _from: &Peer, envelope: Envelope, answer: Answer) {
+    fn ask(&self, _from: &Peer, envelope: Envelope, answer: Responder) {
         answer.refuse(nobody(&envelope));
     }
 }

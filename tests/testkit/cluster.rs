@@ -8,7 +8,7 @@ use std::time::Duration;
 use gantry_daemon::DaemonError;
 use gantry_engine::state::{ClusterState, STATE_LEVELS};
 use gantry_hv::fake::FakeWorld;
-use gantry_link::ShownCertificate;
+use gantry_link::PresentedCertificate;
 use gantry_link::identity::JoinToken;
 use gantry_link::sim::{SimConfig, TraceEvent};
 use gantry_model::config::trust::Distrust;
@@ -459,8 +459,9 @@ impl SimCluster {
         entry_node: MachineNumber,
     ) -> SimClient {
         let thief = self.client_as(role, entry_node);
-        let certificate = ShownCertificate { holder: self.machine(victim).id().0, revision: 1 };
-        self.around.network.certify(thief.id(), certificate);
+        let certificate =
+            PresentedCertificate { subject: self.machine(victim).id().0, revision: 1 };
+        self.around.network.set_certificate(thief.id(), certificate);
         thief
     }
 

@@ -281,7 +281,7 @@ async fn track_node_addresses(link: Arc<dyn Link>, store: Store) {
             };
             for node in nodes.values().filter(is_new_address) {
                 match tokio::net::lookup_host(&node.address).await {
-                    Ok(addrs) => link.know(node.uuid.into(), addrs.collect()),
+                    Ok(addrs) => link.add_peer(node.uuid.into(), addrs.collect()),
                     Err(error) => {
                         tracing::warn!(node = %node.name, address = node.address, %error,
                             "address of the node not found");

@@ -85,7 +85,7 @@ struct StoredCertificate {
 impl StoredCertificate {
     fn ca_fingerprint(&self) -> String {
         let authority = self.credentials.chain().last();
-        authority.map(|der| Fingerprint::of(der).to_string()).unwrap_or_default()
+        authority.map(|der| Fingerprint::from_der(der).to_string()).unwrap_or_default()
     }
 }
 
@@ -135,7 +135,7 @@ impl Certificates {
         self.own_is_candidate.store(is_candidate, Ordering::Relaxed);
         let trust = match self.dir.load_trust(self.cluster)? {
             Some(trust) => trust,
-            None => Trust::of(&credentials),
+            None => Trust::from_credentials(&credentials),
         };
         let retiring = self.retiring.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let trust = match retiring {
@@ -264,7 +264,7 @@ impl Certificates {
                 tracing::info!(kind = ?stored.kind, ?due, "renewing a certificate");
                 self.renew_one(stored.kind).await?;
                 if let (RenewalDue::Revoked, Some(network)) = (due, self.network.get()) {
-                    network.link.leave_old_certificate();
+                    network.link.close_sessions_with_old_certificate();
                 }
                 // Request the next certificate over a connection that uses the new one.
                 return Ok(CheckOutcome::Changed);
@@ -311,9 +311,9 @@ impl Certificates {
         let attempted = "request a certificate";
         let failed = |error: IdentityError| identity_fault(attempted, &error);
         let key = NodeKey::generate().map_err(failed)?;
-        let csr = key.request().map_err(failed)?;
+        let csr = key.certificate_request().map_err(failed)?;
         let issued = self.ask_master(CertificateRenew { kind, csr }, attempted).await?;
-        let credentials = key.certified(issued.chain).map_err(failed)?;
+        let credentials = key.with_chain(issued.chain).map_err(failed)?;
         let name = credentials.name();
         if name.cluster != self.cluster || name.id != self.node || !roles.contains(&name.role) {
             let text = format!("the cluster sent a certificate for {name}");
@@ -347,11 +347,10 @@ impl Certificates {
         let attempted = "replace the expired certificate of this node";
         let failed = |error: IdentityError| identity_fault(attempted, &error);
         let key = NodeKey::generate().map_err(failed)?;
-        let chain =
-            keys.sign(state, Role::Candidate, self.node, &key.request().map_err(failed)?).map_err(
-                |error| Fault::from_error(FaultCode::EnvironmentError, attempted, &error),
-            )?;
-        let credentials = key.certified(chain).map_err(failed)?;
+        let chain = keys
+            .sign(state, Role::Candidate, self.node, &key.certificate_request().map_err(failed)?)
+            .map_err(|error| Fault::from_error(FaultCode::EnvironmentError, attempted, &error))?;
+        let credentials = key.with_chain(chain).map_err(failed)?;
         let dir = self.dir.clone();
         let _changing = self.change_lock.lock().await;
         self.run_on_disk_pool(attempted, move || dir.save_credentials(&credentials)).await?;
@@ -364,7 +363,7 @@ impl Certificates {
     pub(crate) async fn register_address(&self, node: NodeUuid, address: &str) {
         let Some(network) = self.network.get().filter(|_| node.0 != self.node) else { return };
         match tokio::net::lookup_host(address).await {
-            Ok(addrs) => network.link.know(node.into(), addrs.collect()),
+            Ok(addrs) => network.link.add_peer(node.into(), addrs.collect()),
             Err(error) => {
                 tracing::warn!(%node, address, %error, "address of the master not found");
             }

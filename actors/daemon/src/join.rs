@@ -16,7 +16,7 @@ use bytes::Bytes;
 use gantry_engine::state::STATE_LEVELS;
 use gantry_link::Link;
 use gantry_link::identity::{
-    ClusterUuid as LinkCluster, Credentials, Door, JoinToken, NodeKey, Trust,
+    ClusterUuid as LinkCluster, Credentials, JoinEndpoint, JoinToken, NodeKey, Trust,
 };
 use gantry_link::quic::{DialError, LinkIdentity, QuicLink, RefuseInbound};
 use gantry_model::errors::{Fault, FaultCode};
@@ -61,7 +61,7 @@ pub async fn join(
     let dir = state_dir.identity()?;
     let failed = |source| DaemonError::from(state_dir.identity_error(source));
     let key = NodeKey::generate().map_err(failed)?;
-    let csr = key.request().map_err(failed)?;
+    let csr = key.certificate_request().map_err(failed)?;
     let request = Join {
         secret: token.secret().to_vec(),
         csr,
@@ -87,7 +87,7 @@ pub async fn join(
         })?;
     let Joined { cluster, node, node_name, address, chain, master, hold_log, distrust } = joined;
     state_dir.check_outside(&cluster.shared_file_storage_dir)?;
-    let credentials = key.certified(chain).map_err(failed)?;
+    let credentials = key.with_chain(chain).map_err(failed)?;
     check_certificate_subject(&credentials, node)?;
     if let Some(previous) = &previous {
         clear_previous_node(state_dir, previous, cluster.uuid, node)?;
@@ -152,7 +152,7 @@ pub(crate) async fn join_merged_cluster(state_dir: &StateDir, token: &JoinToken,
 /// Reduces `trust` to the CA that the token names. During a CA rotation there is a second one,
 /// which the daemon gets from the master once it runs.
 fn restrict_to_token_ca(trust: Trust, token: &JoinToken) -> Result<Trust, DaemonError> {
-    trust.only(token.authority).ok_or_else(|| {
+    trust.restrict_to(token.authority).ok_or_else(|| {
         let text = "the cluster does not trust the authority that the join token names";
         DaemonError::Input(text.to_owned())
     })
@@ -164,7 +164,7 @@ async fn send_join_request(token: &JoinToken, request: &Join) -> Result<Joined, 
     let link = QuicLink::client(LinkIdentity::joiner(token), boot, Arc::new(RefuseInbound))
         .map_err(DaemonError::context("open the network"))?;
     let body = gantry_wire::encode(request).map_err(DaemonError::context("encode the request"))?;
-    let answer = ask_candidates(&link, &token.doors, &body.into()).await;
+    let answer = ask_candidates(&link, &token.endpoints, &body.into()).await;
     link.close(CLOSE_TIMEOUT).await;
     let joined: Result<Joined, Fault> =
         gantry_wire::decode(&answer?).map_err(DaemonError::context("read the cluster's answer"))?;
@@ -185,7 +185,7 @@ fn flatten_fault(fault: Fault) -> Fault {
 /// error of the first candidate, which was the master when the token was created.
 async fn ask_candidates(
     link: &QuicLink,
-    candidates: &[Door],
+    candidates: &[JoinEndpoint],
     body: &Bytes,
 ) -> Result<Bytes, DaemonError> {
     let deadline = Instant::now() + ADMISSION_TIMEOUT;
@@ -239,7 +239,7 @@ mod tests {
         let [named, other] =
             [1, 2].map(|at| CertificateAuthority::create(cluster, at).expect("an authority"));
         let node = NodeId(uuid::Uuid::from_u128(1));
-        let candidate = Door { node, addr: ([192, 0, 2, 1], 1811).into() };
+        let candidate = JoinEndpoint { node, addr: ([192, 0, 2, 1], 1811).into() };
         let token = JoinToken::new(named.fingerprint(), [7; 32], vec![candidate]).expect("a token");
         let authorities = [&other, &named].map(|authority| authority.certificate().clone());
         let answer = Trust { authorities: authorities.to_vec(), ..other.trust() };

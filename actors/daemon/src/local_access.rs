@@ -248,7 +248,7 @@ impl LocalGate for GroupGate {
         uid == 0 || uid == self.own_uid
     }
 
-    fn role_of(&self, peer: LocalCredentials) -> BoxFuture<'_, Result<Role, GateError>> {
+    fn lookup_role(&self, peer: LocalCredentials) -> BoxFuture<'_, Result<Role, GateError>> {
         Box::pin(async move { self.authorize(peer).await.map_err(GateError::from) })
     }
 }

@@ -290,17 +290,17 @@ fn issue_certificates(
 ) -> Result<(), DaemonError> {
     let dir = state_dir.identity()?;
     let failed = |source| DaemonError::from(state_dir.identity_error(source));
-    dir.take_cluster_keys(cluster_key).map_err(DaemonError::context("read the cluster key"))?;
+    dir.import_cluster_keys(cluster_key).map_err(DaemonError::context("read the cluster key"))?;
     let Some(cluster) = state.cluster.as_ref().map(|cluster| LinkCluster(cluster.uuid.0)) else {
         return Err(DaemonError::Input("there is no cluster in the saved state".into()));
     };
     let keyring = Keyring::open(cluster, dir.clone(), platform.clone()).map_err(failed)?;
     for role in [Role::Candidate, Role::Admin, Role::Reader] {
         let key = NodeKey::generate().map_err(failed)?;
-        let csr = key.request().map_err(failed)?;
+        let csr = key.certificate_request().map_err(failed)?;
         let chain = keyring.sign(state, role, node.uuid.0, &csr);
         let chain = chain.map_err(DaemonError::context("open the cluster's authority"))?;
-        dir.save_credentials(&key.certified(chain).map_err(failed)?).map_err(failed)?;
+        dir.save_credentials(&key.with_chain(chain).map_err(failed)?).map_err(failed)?;
     }
     let trust = Trust::from_pem(cluster, &state.trust.bundle()).map_err(failed)?;
     dir.save_trust(&trust).map_err(failed)?;

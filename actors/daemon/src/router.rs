@@ -136,7 +136,7 @@ impl ClusterRouter {
 /// Whether the peer's certificate is revoked.
 pub(crate) fn is_revoked(revoked: &BTreeMap<HolderUuid, Revision>, peer: &Peer) -> bool {
     let certificate = peer.certificate;
-    trust::is_revoked(revoked, HolderUuid(certificate.holder), Revision(certificate.revision))
+    trust::is_revoked(revoked, HolderUuid(certificate.subject), Revision(certificate.revision))
 }
 
 /// The effective role of a peer, on a node that has only the master's revocation list.

@@ -542,7 +542,7 @@ async fn start_link(
     let link = Arc::new(link);
     if file.master != file.node {
         match lookup(&file.master_address).await {
-            Ok(master) => link.know(file.master.into(), vec![master]),
+            Ok(master) => link.add_peer(file.master.into(), vec![master]),
             Err(error) => {
                 let address = &file.master_address;
                 let error = ErrorChain(&error);

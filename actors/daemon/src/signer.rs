@@ -263,7 +263,7 @@ fn authority_record(
     cross_certificate: String,
 ) -> AuthorityRecord {
     AuthorityRecord {
-        fingerprint: Fingerprint::of(authority.certificate()).to_string(),
+        fingerprint: Fingerprint::from_der(authority.certificate()).to_string(),
         certificate: authority.trust().to_pem(),
         cross_certificate,
     }

@@ -23,7 +23,7 @@ pub(crate) async fn connect<Kind: BulkKind>(
     // A node that is not a Raft member knows only the master's address.
     let resolved = tokio::net::lookup_host(address).await;
     let addrs = resolved.map_err(|error| unreachable(format!("{address}: {error}")))?;
-    link.know(node.into(), addrs.collect());
+    link.add_peer(node.into(), addrs.collect());
     let header = gantry_wire::encode(header).map_err(|error| unreachable(error.to_string()))?;
     link.open_bulk(node.into(), BulkOpen { kind: Kind::KIND.into(), header: header.into() }).await
 }

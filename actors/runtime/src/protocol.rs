@@ -4,7 +4,7 @@ use std::any::Any;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use gantry_link::Answer;
+use gantry_link::Responder;
 use gantry_wire::{Access, ErrorChain, Message, NotDelivered};
 
 use crate::actor::{Actor, Handler};
@@ -23,7 +23,7 @@ pub struct Protocol<A: Actor> {
 
 /// The reply channel of a remote ask. It stays here until a mailbox has accepted the message.
 pub(crate) struct Asker {
-    pub(crate) answer: Option<Answer>,
+    pub(crate) answer: Option<Responder>,
     pub(crate) gate: Option<Arc<NodeGate>>,
 }
 

@@ -89,7 +89,7 @@ impl QuickNode {
     /// Tells this node that node `n` listens on `addr`.
     pub fn know(&self, n: u64, addr: SocketAddr) {
         if let Some(link) = self.system.link() {
-            link.know(Self::node_id(n), vec![addr]);
+            link.add_peer(Self::node_id(n), vec![addr]);
         }
     }
 }

@@ -13,7 +13,7 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use gantry_link::Answer;
+use gantry_link::Responder;
 use gantry_wire::{AskError, CodecError, ErrorChain, NotDelivered};
 use tokio::time::{Instant, Sleep};
 
@@ -80,7 +80,7 @@ enum Way<R> {
 /// The reply target of an ask from another node. The handler writes directly to the link's queue,
 /// without a slot, future or task in between.
 pub(crate) struct RemoteWay<R> {
-    pub(crate) answer: Answer,
+    pub(crate) answer: Responder,
     pub(crate) encode: fn(&R) -> Result<Bytes, CodecError>,
     /// Set in simulations. A crashed node must send nothing, not even errors for dropped replies.
     pub(crate) gate: Option<Arc<NodeGate>>,
@@ -90,7 +90,7 @@ impl<R> RemoteWay<R> {
     fn send(self, result: Result<R, AskError>) {
         let Self { answer, encode, gate } = self;
         if gate.is_some_and(|gate| gate.is_crashed()) {
-            return answer.silence();
+            return answer.discard();
         }
         let encoded = result.and_then(|value| {
             encode(&value).map_err(|error| {
@@ -118,7 +118,7 @@ impl<R: Send + 'static> Reply<R> {
     }
 
     /// Returns the link's reply channel after a mailbox has rejected the message.
-    pub(crate) fn into_answer(mut self) -> Option<Answer> {
+    pub(crate) fn into_answer(mut self) -> Option<Responder> {
         match self.take() {
             Way::Remote(target) => Some(target.answer),
             Way::Local(_) | Way::Sink => None,
@@ -147,7 +147,7 @@ impl<R: Send + 'static> Reply<R> {
         match &self.way {
             Way::Sink => false,
             Way::Local(slot) => slot.asker_waits.load(Ordering::Acquire),
-            Way::Remote(target) => target.answer.is_wanted(),
+            Way::Remote(target) => target.answer.is_awaited(),
         }
     }
 

@@ -23,7 +23,7 @@ fn start(net: &SimNetwork, seed: u64, n: u64, boot: u64, log: &Diary) -> System 
     let system = System::new(platform, SystemConfig { node, boot });
     let link = net.start(node, Role::Candidate, boot, system.inbound());
     for other in (1..=3).map(node_id).filter(|other| *other != node) {
-        link.know(other, vec![net.addr(other)]);
+        link.add_peer(other, vec![net.addr(other)]);
     }
     system.attach(Arc::new(link));
     let _probe = probe_in(&system, "/probe/1", SpawnOptions::default(), log);

@@ -8,8 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use gantry_link::{
-    Answer, BulkAcceptor, BulkError, BulkOpen, BulkRate, BulkStream, Certainty, Features, Inbound,
-    Link, Peer, PeerEvent, PeerTraffic, ShownCertificate,
+    BulkAcceptor, BulkError, BulkOpen, BulkRate, BulkStream, Certainty, Features, Inbound, Link,
+    Peer, PeerEvent, PeerTraffic, PresentedCertificate, Responder,
 };
 use gantry_runtime::{
     Actor, Context, Handler, Platform, Protocol, Reply, SpawnOptions, System, SystemConfig,
@@ -233,7 +233,7 @@ impl Loopback {
             addr: SocketAddr::from(([127, 0, 0, 1], 1)),
             version: 1,
             features: Features::default(),
-            certificate: ShownCertificate::NONE,
+            certificate: PresentedCertificate::NONE,
             local_user: None,
         };
         let events = broadcast::Sender::new(64);
@@ -271,8 +271,8 @@ impl Loopback {
 }
 
 /// Calls `ask` with a reply channel and waits up to `wait` for the outcome.
-async fn answered(wait: Duration, ask: impl FnOnce(Answer)) -> Result<Bytes, AskError> {
-    let (answer, outcome) = Answer::channel();
+async fn answered(wait: Duration, ask: impl FnOnce(Responder)) -> Result<Bytes, AskError> {
+    let (answer, outcome) = Responder::channel();
     ask(answer);
     let late = |_| Err(AskError::Unknown("no answer on the line".into()));
     tokio::time::timeout(wait, outcome).await.unwrap_or_else(late)
@@ -293,9 +293,9 @@ impl Link for LoopbackLink {
         self.peer.boot
     }
 
-    fn know(&self, _node: NodeId, _addrs: Vec<SocketAddr>) {}
+    fn add_peer(&self, _node: NodeId, _addrs: Vec<SocketAddr>) {}
 
-    fn forget(&self, _node: NodeId) {}
+    fn remove_peer(&self, _node: NodeId) {}
 
     fn tell(&self, to: NodeId, envelope: Envelope) -> Result<(), NotDelivered> {
         let inbound = self.net.inbound(to)?;

@@ -29,7 +29,7 @@ fn digest(parts: &[&[u8]]) -> Vec<u8> {
 
 fn record(number: usize, cross_certificate: String) -> AuthorityRecord {
     let certificate = format!("authority {number}\n");
-    let fingerprint = Fingerprint::of(certificate.as_bytes()).to_string();
+    let fingerprint = Fingerprint::from_der(certificate.as_bytes()).to_string();
     AuthorityRecord { fingerprint, certificate, cross_certificate }
 }
 

@@ -236,7 +236,7 @@ impl Machine {
         let role = if self.holds_log { Role::Candidate } else { Role::Node };
         let link = env.network.start(self.id(), role, boot, assembly.system().inbound());
         for other in members.iter().filter(|other| **other != self.id()) {
-            link.know(*other, vec![env.network.addr(*other)]);
+            link.add_peer(*other, vec![env.network.addr(*other)]);
         }
         self.log_in_use = self.holds_log;
         let running = self.running.insert(Running { assembly, power, left });
@@ -426,7 +426,7 @@ impl Membership for SimMembership {
         let FollowMaster { master, address, hold_log, distrust, .. } = order;
         let link = self.link.lock().unwrap_or_else(PoisonError::into_inner).clone();
         if let (Some(link), Ok(address)) = (link, address.parse()) {
-            link.know(master.into(), vec![address]);
+            link.add_peer(master.into(), vec![address]);
         }
         self.master.send_replace(master);
         self.distrust.send_replace(distrust);

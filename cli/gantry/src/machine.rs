@@ -369,7 +369,9 @@ fn find_damage(error: &DaemonError) -> Option<(Damage, &str)> {
     match error {
         DaemonError::JournalLost { node, .. } => Some((Damage::Journal, node.as_str())),
         DaemonError::LogLost { node, .. } => Some((Damage::Log, node.as_str())),
-        DaemonError::StateDir(StateDirError::Identity { source, .. }) if source.is_loss() => {
+        DaemonError::StateDir(StateDirError::Identity { source, .. })
+            if source.is_missing_or_corrupt() =>
+        {
             Some((Damage::Keys, "NAME"))
         }
         DaemonError::Component { source, .. } => {

@@ -5,7 +5,7 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use gantry_link::quic::PEER_SILENCE;
+use gantry_link::quic::PEER_IDLE_TIMEOUT;
 use gantry_model::ids::{JobId, NodeUuid};
 use gantry_model::opcodes::{JobStatus, NodeSetParams, OpCode, OpCommon, OpRequest};
 use gantry_model::reasons::Reason;
@@ -368,7 +368,7 @@ fn a_submission_on_its_way_to_a_dead_master_does_not_wait_for_it() {
         };
         tokio::join!(submit, isolate_master);
         assert!(gap > Duration::from_millis(100), "the partition had no effect: {gap:?}");
-        assert!(gap < PEER_SILENCE * 3 / 4, "{gap:?}");
+        assert!(gap < PEER_IDLE_TIMEOUT * 3 / 4, "{gap:?}");
         for other in [SECOND, THIRD] {
             cluster.heal(FIRST, other);
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use gantry_engine::state::ClusterState;
-use gantry_link::identity::{Door, Fingerprint, JoinToken};
+use gantry_link::identity::{Fingerprint, JoinEndpoint, JoinToken};
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::NodeUuid;
 use gantry_model::messages::{Join, TokenIssue};
@@ -63,9 +63,9 @@ fn a_token_of_another_cluster_is_refused() {
         let cluster = SimCluster::new(1, 2).await;
         let _own = token(&cluster, 60_000).await;
         let addr = "10.0.0.9:1811".parse().expect("an address");
-        let endpoint = Door { node: cluster.node(MachineNumber(1)).into(), addr };
-        let foreign =
-            JoinToken::new(Fingerprint::of(b"another"), [7; 32], vec![endpoint]).expect("valid");
+        let endpoint = JoinEndpoint { node: cluster.node(MachineNumber(1)).into(), addr };
+        let foreign = JoinToken::new(Fingerprint::from_der(b"another"), [7; 32], vec![endpoint])
+            .expect("valid");
         assert_refused(&cluster, cluster.join_request(&foreign.to_string(), 3), "not known").await;
     });
 }
@@ -207,9 +207,9 @@ fn a_token_becomes_invalid_when_a_candidate_that_it_names_is_removed() {
         let issue = TokenIssue::new(new_node, Millis(600_000));
         let issued = cluster.client().issue_token(&issue).await.expect("a token");
         let token: JoinToken = issued.token.parse().expect("a token");
-        assert_eq!(token.doors[0].node, cluster.node(MachineNumber(1)).into(), "the master");
+        assert_eq!(token.endpoints[0].node, cluster.node(MachineNumber(1)).into(), "the master");
         let named: BTreeSet<NodeUuid> =
-            token.doors.iter().map(|endpoint| endpoint.node.into()).collect();
+            token.endpoints.iter().map(|endpoint| endpoint.node.into()).collect();
         assert_eq!(named, [1, 2, 3].map(|machine| cluster.node(MachineNumber(machine))).into());
         let request = cluster.join_request(&issued.token, 5);
         cluster.client().done(ops::remove_node(MachineNumber(3))).await;

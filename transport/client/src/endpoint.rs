@@ -108,7 +108,7 @@ pub(crate) fn read_credentials(state_dir: &Path) -> Result<(Credentials, Trust),
     }
     let credentials = found.ok_or_else(not_a_cluster)?;
     let stored = dir.load_trust(credentials.name().cluster).map_err(to_client_error)?;
-    let trust = stored.unwrap_or_else(|| Trust::of(&credentials));
+    let trust = stored.unwrap_or_else(|| Trust::from_credentials(&credentials));
     Ok((credentials, trust))
 }
 

@@ -51,11 +51,11 @@ impl Client {
         let message = CertificateIssue {
             kind,
             holder: holder.to_owned(),
-            csr: key.request().map_err(credentials_error)?,
+            csr: key.certificate_request().map_err(credentials_error)?,
         };
         let answer = self.ask(&cluster_path(), &message, READ_TIMEOUT).await?;
         let issued = answer.map_err(ClientError::Fault)?;
-        let credentials = key.certified(issued.certificate.chain).map_err(credentials_error)?;
+        let credentials = key.with_chain(issued.certificate.chain).map_err(credentials_error)?;
         let name = credentials.name();
         let bundle = &issued.certificate.trust.bundle;
         let trust =

@@ -11,7 +11,7 @@ use gantry_link::identity::{
     CertificateAuthority, ClusterUuid, Credentials, EndpointKeys, IdentityDir,
 };
 use gantry_link::quic::{LinkIdentity, PeerLimits, QuicConfig, QuicLink};
-use gantry_link::{Answer, Inbound, Link, Peer};
+use gantry_link::{Inbound, Link, Peer, Responder};
 use gantry_model::config::trust::Distrust;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{HolderUuid, JobId, Revision};
@@ -32,7 +32,7 @@ impl Inbound for FakeDaemon {
         Err(NotDelivered::NoSuchActor(envelope.to.to_string()))
     }
 
-    fn ask(&self, from: &Peer, envelope: Envelope, answer: Answer) {
+    fn ask(&self, from: &Peer, envelope: Envelope, answer: Responder) {
         self.received.lock().expect("not poisoned").push(envelope.message.to_string());
         if &*envelope.message == QueryDistrust::WIRE_NAME {
             let reply: <QueryDistrust as Message>::Reply = Ok(self.revocations.clone());

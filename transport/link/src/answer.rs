@@ -1,6 +1,6 @@
 //! The reply path of an ask that arrived over a link.
 //!
-//! The [`Inbound`](crate::Inbound) receives an [`Answer`] together with the message. It tracks how
+//! The [`Inbound`](crate::Inbound) receives an [`Responder`] together with the message. It tracks how
 //! far the message has progressed, so the reported outcome is correct no matter what ends the ask
 //! first: the handler, the deadline or a shutdown. Asks have no task or timer of their own; the
 //! link checks all deadlines together.
@@ -34,47 +34,47 @@ impl Stage {
 }
 
 /// The link's side of a responder.
-pub(crate) trait WayBack: Send + Sync {
+pub(crate) trait ReplySink: Send + Sync {
     fn stage(&self) -> &Stage;
 
     /// Sends the outcome of the ask. Called at most once.
-    fn put(&self, result: AskResult);
+    fn send_result(&self, result: AskResult);
 
     /// Discards the ask without a reply. Called at most once, instead of `put`.
-    fn forget(&self);
+    fn discard(&self);
 }
 
 /// Handles the deadline of an ask: if the ask has not started, it never will.
-pub(crate) fn expire(sink: &dyn WayBack) {
+pub(crate) fn expire(sink: &dyn ReplySink) {
     if sink.stage().advance(QUEUED, ENDED) {
-        sink.put(Err(AskError::NotStarted("its deadline passed in the queue".to_owned())));
+        sink.send_result(Err(AskError::NotStarted("its deadline passed in the queue".to_owned())));
     }
 }
 
 /// Ends an ask whose sender can no longer be waiting for the reply.
-pub(crate) fn give_up(sink: &dyn WayBack) {
+pub(crate) fn abandon_ask(sink: &dyn ReplySink) {
     expire(sink);
     if sink.stage().end() {
-        sink.put(Err(AskError::Unknown("no answer by the deadline".to_owned())));
+        sink.send_result(Err(AskError::Unknown("no answer by the deadline".to_owned())));
     }
 }
 
 /// A handle for replying to one ask, once.
 ///
-/// If it is dropped before the message has [started](Answer::begin), the sender gets
+/// If it is dropped before the message has [started](Responder::begin), the sender gets
 /// [`AskError::NotStarted`]. If it is dropped later, the sender gets [`AskError::Unknown`].
 #[must_use = "dropping an answer tells the asker that there is none"]
-pub struct Answer(Option<Arc<dyn WayBack>>);
+pub struct Responder(Option<Arc<dyn ReplySink>>);
 
-impl Answer {
-    pub(crate) fn new(sink: Arc<dyn WayBack>) -> Self {
+impl Responder {
+    pub(crate) fn new(sink: Arc<dyn ReplySink>) -> Self {
         Self(Some(sink))
     }
 
     /// Creates a responder and the future of its result, for links within one process.
     pub fn channel() -> (Self, impl Future<Output = Result<Bytes, AskError>> + Send + 'static) {
         let (sender, receiver) = oneshot::channel();
-        let sink = Channel { stage: Stage::default(), tell: Mutex::new(Some(sender)) };
+        let sink = ChannelSink { stage: Stage::default(), sender: Mutex::new(Some(sender)) };
         let outcome = async move {
             receiver.await.unwrap_or_else(|_| Err(AskError::Unknown("nobody answers".to_owned())))
         };
@@ -96,13 +96,13 @@ impl Answer {
 
     /// Whether the sender is still waiting for the reply.
     #[must_use]
-    pub fn is_wanted(&self) -> bool {
+    pub fn is_awaited(&self) -> bool {
         self.0.as_ref().is_some_and(|sink| sink.stage().0.load(Ordering::Acquire) != ENDED)
     }
 
     /// Sends the reply.
     pub fn send(mut self, result: Result<Bytes, AskError>) {
-        self.put(result);
+        self.finish(result);
     }
 
     /// Replies that no mailbox accepted the message.
@@ -111,65 +111,65 @@ impl Answer {
     }
 
     /// Drops the ask without any reply, as if the receiving process had died.
-    pub fn silence(mut self) {
+    pub fn discard(mut self) {
         if let Some(sink) = self.0.take()
             && sink.stage().end()
         {
-            sink.forget();
+            sink.discard();
         }
     }
 
-    fn put(&mut self, result: AskResult) {
+    fn finish(&mut self, result: AskResult) {
         if let Some(sink) = self.0.take()
             && sink.stage().end()
         {
-            sink.put(result);
+            sink.send_result(result);
         }
     }
 }
 
-impl Drop for Answer {
+impl Drop for Responder {
     fn drop(&mut self) {
         let error = if self.has_started() {
             AskError::Unknown("the receiver ended without an answer".to_owned())
         } else {
             AskError::NotStarted("the receiver ended before its turn".to_owned())
         };
-        self.put(Err(error));
+        self.finish(Err(error));
     }
 }
 
-impl std::fmt::Debug for Answer {
+impl std::fmt::Debug for Responder {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Answer").field("wanted", &self.is_wanted()).finish()
+        f.debug_struct("Answer").field("wanted", &self.is_awaited()).finish()
     }
 }
 
-/// The reply sink of [`Answer::channel`].
-struct Channel {
+/// The reply sink of [`Responder::channel`].
+struct ChannelSink {
     stage: Stage,
-    tell: Mutex<Option<oneshot::Sender<AskResult>>>,
+    sender: Mutex<Option<oneshot::Sender<AskResult>>>,
 }
 
-impl Channel {
+impl ChannelSink {
     fn take(&self) -> Option<oneshot::Sender<AskResult>> {
-        self.tell.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.sender.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 }
 
-impl WayBack for Channel {
+impl ReplySink for ChannelSink {
     fn stage(&self) -> &Stage {
         &self.stage
     }
 
-    fn put(&self, result: AskResult) {
+    fn send_result(&self, result: AskResult) {
         if let Some(sender) = self.take() {
             // The caller may have stopped waiting.
             drop(sender.send(result));
         }
     }
 
-    fn forget(&self) {
+    fn discard(&self) {
         drop(self.take());
     }
 }
@@ -184,21 +184,21 @@ mod tests {
         results: Mutex<Vec<AskResult>>,
     }
 
-    impl WayBack for RecordingSink {
+    impl ReplySink for RecordingSink {
         fn stage(&self) -> &Stage {
             &self.stage
         }
 
-        fn put(&self, result: AskResult) {
+        fn send_result(&self, result: AskResult) {
             self.results.lock().expect("lock").push(result);
         }
 
-        fn forget(&self) {}
+        fn discard(&self) {}
     }
 
-    fn record_results(action: impl FnOnce(&Arc<RecordingSink>, Answer)) -> Vec<AskResult> {
+    fn record_results(action: impl FnOnce(&Arc<RecordingSink>, Responder)) -> Vec<AskResult> {
         let sink = Arc::new(RecordingSink::default());
-        action(&sink, Answer::new(sink.clone()));
+        action(&sink, Responder::new(sink.clone()));
         sink.results.lock().expect("lock").clone()
     }
 
@@ -241,7 +241,7 @@ mod tests {
     fn only_first_result_is_sent() {
         let results = record_results(|sink, responder| {
             assert!(responder.begin());
-            give_up(sink.as_ref());
+            abandon_ask(sink.as_ref());
             responder.send(Ok(Bytes::new()));
         });
         assert!(matches!(results.as_slice(), [Err(AskError::Unknown(_))]), "{results:?}");
@@ -249,6 +249,6 @@ mod tests {
 
     #[test]
     fn discarded_ask_gets_no_reply() {
-        assert_eq!(record_results(|_, responder| responder.silence()), []);
+        assert_eq!(record_results(|_, responder| responder.discard()), []);
     }
 }

@@ -12,7 +12,7 @@ use crate::limits::ASK_GRACE;
 pub(crate) type AskResult = Result<Bytes, AskError>;
 
 /// The state of an ask when its deadline passes.
-pub(crate) enum AtDeadline {
+pub(crate) enum DeadlineState {
     /// No bytes have been sent.
     NotSent(AskError),
     /// Bytes may have been sent.
@@ -20,9 +20,9 @@ pub(crate) enum AtDeadline {
 }
 
 /// A link's table of unanswered asks.
-pub(crate) trait AskBook: Send + Sync {
+pub(crate) trait AskTracker: Send + Sync {
     /// Called when the deadline of an ask passes. Withdraws the ask if it has not been sent.
-    fn at_deadline(&self, id: u64) -> AtDeadline;
+    fn at_deadline(&self, id: u64) -> DeadlineState;
 
     /// Called when the caller stops waiting. A queued message is still sent.
     fn abandon(&self, id: u64);
@@ -30,7 +30,7 @@ pub(crate) trait AskBook: Send + Sync {
 
 /// An ask whose caller is waiting for the reply.
 pub(crate) struct WaitingAsk {
-    pub(crate) book: Arc<dyn AskBook>,
+    pub(crate) tracker: Arc<dyn AskTracker>,
     pub(crate) id: u64,
     pub(crate) outcome: oneshot::Receiver<AskResult>,
     pub(crate) deadline: Instant,
@@ -44,7 +44,7 @@ impl WaitingAsk {
         if let Ok(outcome) = timeout_at(self.deadline, &mut self.outcome).await {
             return outcome.unwrap_or_else(ended);
         }
-        if let AtDeadline::NotSent(outcome) = self.book.at_deadline(self.id) {
+        if let DeadlineState::NotSent(outcome) = self.tracker.at_deadline(self.id) {
             return Err(outcome);
         }
         match timeout_at(self.deadline + ASK_GRACE, &mut self.outcome).await {
@@ -56,7 +56,7 @@ impl WaitingAsk {
 
 impl Drop for WaitingAsk {
     fn drop(&mut self) {
-        self.book.abandon(self.id);
+        self.tracker.abandon(self.id);
     }
 }
 

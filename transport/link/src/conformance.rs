@@ -1,6 +1,6 @@
 //! The conformance suite that every [`Link`] implementation must pass.
 //!
-//! [`check`] panics at the first violated guarantee. An implementation supplies a [`Rig`] that
+//! [`check`] panics at the first violated guarantee. An implementation supplies a [`LinkFixture`] that
 //! starts and kills nodes, and the suite generates the traffic. The suite uses only tokio's clock,
 //! so it runs both in real time and in a paused runtime. Time limits are checked only with
 //! simulated time, because in real time they depend on the machine's load.
@@ -12,19 +12,19 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-pub use bulk::{Taken, take_transfers};
+pub use bulk::{TransferReceiver, accept_transfers};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use gantry_wire::{ActorPath, AskError, BootId, Envelope, FRAME_BYTES_MAX, NodeId, NotDelivered};
 use tokio::sync::{broadcast, watch};
 use tokio::time::{Instant, timeout};
 
-use crate::answer::Answer;
+use crate::answer::Responder;
 use crate::contract::{Certainty, Inbound, Link, Peer, PeerEvent};
 use crate::hello::{FEATURES, protocol_version};
 
 /// The timeout for anything that should finish quickly. Only a failing test waits this long.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The deadline of asks that are expected to succeed.
 const ASK_DEADLINE_MS: u32 = 60_000;
@@ -37,7 +37,7 @@ const GRACE: Duration = Duration::from_millis(1500);
 
 /// Starts and kills nodes for the suite. Nodes are numbered. Each keeps its ID and address, and
 /// gets a new boot ID at every start.
-pub trait Rig: Sync {
+pub trait LinkFixture: Sync {
     /// Starts or restarts a node.
     fn start(&self, node: usize, inbound: Arc<dyn Inbound>) -> BoxFuture<'_, Arc<dyn Link>>;
 
@@ -54,23 +54,23 @@ pub trait Rig: Sync {
     fn dead_addr(&self) -> SocketAddr;
 
     /// The longest time until a killed peer is reported as silent.
-    fn silence(&self) -> Duration;
+    fn silence_timeout(&self) -> Duration;
 
     /// Whether time is simulated, so that machine load cannot cause delays.
-    fn is_punctual(&self) -> bool;
+    fn has_simulated_time(&self) -> bool;
 }
 
 /// Runs all checks in sequence, each with its own nodes.
-pub async fn check(fixture: &dyn Rig) {
+pub async fn check(fixture: &dyn LinkFixture) {
     order_and_at_most_once(&Pair::start(fixture, 0).await).await;
     asks_and_replies(&Pair::start(fixture, 2).await).await;
     both_dial_at_once(&Pair::start(fixture, 4).await).await;
     unknown_and_dead_peers(&Pair::start(fixture, 6).await).await;
     deadlines(&Pair::start(fixture, 8).await).await;
     sizes(&Pair::start(fixture, 10).await).await;
-    goodbye(&Pair::start(fixture, 12).await).await;
-    forgetting(&Pair::start(fixture, 14).await).await;
-    silence(&Pair::start(fixture, 16).await).await;
+    graceful_close(&Pair::start(fixture, 12).await).await;
+    removed_peer(&Pair::start(fixture, 14).await).await;
+    crashed_peer(&Pair::start(fixture, 16).await).await;
     restart(&Pair::start(fixture, 18).await).await;
     bulk::check(fixture, 20).await;
 }
@@ -84,10 +84,10 @@ pub async fn check(fixture: &dyn Rig) {
 /// - `huge` replies with more than a frame can hold.
 /// - Any other path, such as `absent`, is refused.
 pub struct Recorder {
-    told: watch::Sender<Vec<Bytes>>,
-    asked: Mutex<Vec<Bytes>>,
+    tells: watch::Sender<Vec<Bytes>>,
+    asks: Mutex<Vec<Bytes>>,
     /// Kept alive with the recorder, because dropping a responder would notify the sender.
-    unanswered: Mutex<Vec<Answer>>,
+    unanswered: Mutex<Vec<Responder>>,
 }
 
 impl Recorder {
@@ -95,40 +95,42 @@ impl Recorder {
     #[must_use]
     pub fn new() -> Arc<Self> {
         Arc::new(Self {
-            told: watch::Sender::new(Vec::new()),
-            asked: Mutex::default(),
+            tells: watch::Sender::new(Vec::new()),
+            asks: Mutex::default(),
             unanswered: Mutex::default(),
         })
     }
 
     /// The bodies of all tells so far, in order of arrival.
     #[must_use]
-    pub fn told(&self) -> Vec<Bytes> {
-        self.told.borrow().clone()
+    pub fn tells(&self) -> Vec<Bytes> {
+        self.tells.borrow().clone()
     }
 
     /// The bodies of all asks so far, in order of arrival.
     #[must_use]
-    pub fn asked(&self) -> Vec<Bytes> {
-        self.asked.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    pub fn asks(&self) -> Vec<Bytes> {
+        self.asks.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Waits until `n_tells` tells have arrived.
     pub async fn wait_for_tells(&self, n_tells: usize) {
-        let mut tells = self.told.subscribe();
+        let mut tells = self.tells.subscribe();
         let arrived = tells.wait_for(|tells| tells.len() >= n_tells);
-        within("the tells to arrive", arrived).await.expect("the recorder outlives its waiters");
+        with_timeout("the tells to arrive", arrived)
+            .await
+            .expect("the recorder outlives its waiters");
     }
 }
 
 impl Inbound for Recorder {
     fn tell(&self, _from: &Peer, envelope: Envelope) -> Result<(), NotDelivered> {
-        self.told.send_modify(|tells| tells.push(envelope.body));
+        self.tells.send_modify(|tells| tells.push(envelope.body));
         Ok(())
     }
 
-    fn ask(&self, _from: &Peer, envelope: Envelope, responder: Answer) {
-        self.asked.lock().unwrap_or_else(PoisonError::into_inner).push(envelope.body.clone());
+    fn ask(&self, _from: &Peer, envelope: Envelope, responder: Responder) {
+        self.asks.lock().unwrap_or_else(PoisonError::into_inner).push(envelope.body.clone());
         match envelope.to.kind() {
             "echo" => responder.send(Ok(envelope.body)),
             "huge" => responder.send(Ok(Bytes::from(vec![0; FRAME_BYTES_MAX + 1]))),
@@ -167,14 +169,14 @@ pub async fn await_event(
             }
         }
     };
-    match timeout(PATIENCE, wait).await {
+    match timeout(TEST_TIMEOUT, wait).await {
         Ok(()) => seen,
         Err(_) => panic!("timed out waiting for {description}; saw {seen:?}"),
     }
 }
 
-async fn within<T>(description: &str, future: impl Future<Output = T>) -> T {
-    match timeout(PATIENCE, future).await {
+async fn with_timeout<T>(description: &str, future: impl Future<Output = T>) -> T {
+    match timeout(TEST_TIMEOUT, future).await {
         Ok(value) => value,
         Err(_) => panic!("timed out waiting for {description}"),
     }
@@ -182,7 +184,7 @@ async fn within<T>(description: &str, future: impl Future<Output = T>) -> T {
 
 /// Two nodes that know each other.
 struct Pair<'a> {
-    fixture: &'a dyn Rig,
+    fixture: &'a dyn LinkFixture,
     a: Arc<dyn Link>,
     b: Arc<dyn Link>,
     recorder_a: Arc<Recorder>,
@@ -191,13 +193,13 @@ struct Pair<'a> {
 }
 
 impl<'a> Pair<'a> {
-    async fn start(fixture: &'a dyn Rig, first: usize) -> Self {
+    async fn start(fixture: &'a dyn LinkFixture, first: usize) -> Self {
         let recorder_a = Recorder::new();
         let recorder_b = Recorder::new();
         let a = fixture.start(first, recorder_a.clone()).await;
         let b = fixture.start(first + 1, recorder_b.clone()).await;
-        a.know(fixture.id(first + 1), vec![fixture.addr(first + 1)]);
-        b.know(fixture.id(first), vec![fixture.addr(first)]);
+        a.add_peer(fixture.id(first + 1), vec![fixture.addr(first + 1)]);
+        b.add_peer(fixture.id(first), vec![fixture.addr(first)]);
         Self { fixture, a, b, recorder_a, recorder_b, b_number: first + 1 }
     }
 
@@ -211,7 +213,7 @@ impl<'a> Pair<'a> {
 
     async fn echo(&self, body: &'static [u8]) -> Result<Bytes, AskError> {
         let ask = self.a.ask(self.b_id(), envelope("/echo", body, ASK_DEADLINE_MS));
-        within("an echo", ask).await
+        with_timeout("an echo", ask).await
     }
 
     /// Asks with a short deadline and expects an error that matches `predicate`. Retries in real
@@ -224,16 +226,16 @@ impl<'a> Pair<'a> {
                 if predicate(&outcome) {
                     return;
                 }
-                assert!(!self.fixture.is_punctual(), "{path}: {outcome:?}");
+                assert!(!self.fixture.has_simulated_time(), "{path}: {outcome:?}");
             }
         };
-        within(&format!("the right outcome of {path}"), attempts).await;
+        with_timeout(&format!("the right outcome of {path}"), attempts).await;
     }
 }
 
 /// Asserts that at most `limit` has passed since `start`. Does nothing unless time is simulated.
-fn assert_within(fixture: &dyn Rig, start: Instant, limit: Duration) {
-    assert!(!fixture.is_punctual() || start.elapsed() <= limit, "{:?}", start.elapsed());
+fn assert_within(fixture: &dyn LinkFixture, start: Instant, limit: Duration) {
+    assert!(!fixture.has_simulated_time() || start.elapsed() <= limit, "{:?}", start.elapsed());
 }
 
 async fn order_and_at_most_once(pair: &Pair<'_>) {
@@ -245,14 +247,14 @@ async fn order_and_at_most_once(pair: &Pair<'_>) {
         pair.a.tell(pair.b_id(), tell).expect("a tell to a known peer is accepted");
         asks.push(pair.a.ask(pair.b_id(), envelope("/echo", body(n), ASK_DEADLINE_MS)));
     }
-    let replies = within("all echoes", join_all(asks)).await;
+    let replies = with_timeout("all echoes", join_all(asks)).await;
     for (n, reply) in (0..N).zip(replies) {
         assert_eq!(reply.as_ref(), Ok(&body(n)), "an ask gets its own reply");
     }
     pair.recorder_b.wait_for_tells(N as usize).await;
     let expected: Vec<Bytes> = (0..N).map(body).collect();
-    assert_eq!(pair.recorder_b.told(), expected, "tells arrive once, in order");
-    assert_eq!(pair.recorder_b.asked(), expected, "asks arrive once, in order");
+    assert_eq!(pair.recorder_b.tells(), expected, "tells arrive once, in order");
+    assert_eq!(pair.recorder_b.asks(), expected, "asks arrive once, in order");
 }
 
 async fn asks_and_replies(pair: &Pair<'_>) {
@@ -288,10 +290,10 @@ async fn both_dial_at_once(pair: &Pair<'_>) {
         asks.push(pair.a.ask(pair.b_id(), envelope("/echo", "ab", ASK_DEADLINE_MS)));
         asks.push(pair.b.ask(pair.a_id(), envelope("/echo", "ba", ASK_DEADLINE_MS)));
     }
-    for reply in within("asks in both directions", join_all(asks)).await {
+    for reply in with_timeout("asks in both directions", join_all(asks)).await {
         assert!(reply.is_ok(), "{reply:?}");
     }
-    assert_eq!((pair.recorder_a.asked().len(), pair.recorder_b.asked().len()), (N, N));
+    assert_eq!((pair.recorder_a.asks().len(), pair.recorder_b.asks().len()), (N, N));
     assert_eq!((pair.a.peers().len(), pair.b.peers().len()), (1, 1));
 }
 
@@ -308,8 +310,9 @@ async fn unknown_and_dead_peers(pair: &Pair<'_>) {
     assert!(is_unreachable(&ask_result), "{ask_result:?}");
     assert_within(pair.fixture, start, Duration::ZERO);
 
-    pair.a.know(unknown_node, vec![pair.fixture.dead_addr()]);
-    let ask_result = within("an ask to a dead address", pair.a.ask(unknown_node, message())).await;
+    pair.a.add_peer(unknown_node, vec![pair.fixture.dead_addr()]);
+    let ask_result =
+        with_timeout("an ask to a dead address", pair.a.ask(unknown_node, message())).await;
     assert!(is_unreachable(&ask_result), "nothing was sent, so nothing is unknown: {ask_result:?}");
     let deadline = Duration::from_millis(u64::from(SHORT_DEADLINE_MS));
     assert_within(pair.fixture, start, deadline + GRACE);
@@ -327,7 +330,7 @@ async fn deadlines(pair: &Pair<'_>) {
     let never_began = |outcome: &AskError| matches!(outcome, AskError::NotStarted(_));
     pair.outcome_at_deadline("/queued", never_began).await;
     let dropped = pair.a.ask(pair.b_id(), envelope("/dropped", "", ASK_DEADLINE_MS));
-    let outcome = within("the outcome of a dropped responder", dropped).await;
+    let outcome = with_timeout("the outcome of a dropped responder", dropped).await;
     assert!(matches!(outcome, Err(AskError::NotStarted(_))), "it never began: {outcome:?}");
     assert!(pair.echo(b"after").await.is_ok(), "later asks are unaffected");
 }
@@ -335,10 +338,10 @@ async fn deadlines(pair: &Pair<'_>) {
 async fn sizes(pair: &Pair<'_>) {
     let big = Bytes::from(vec![7; 1024 * 1024]);
     let echo = pair.a.ask(pair.b_id(), envelope("/echo", big.clone(), ASK_DEADLINE_MS));
-    assert_eq!(within("a megabyte there and back", echo).await, Ok(big.clone()));
+    assert_eq!(with_timeout("a megabyte there and back", echo).await, Ok(big.clone()));
     pair.a.tell(pair.b_id(), envelope("/echo", big.clone(), ASK_DEADLINE_MS)).expect("accepted");
     pair.recorder_b.wait_for_tells(1).await;
-    assert_eq!(pair.recorder_b.told(), [big]);
+    assert_eq!(pair.recorder_b.tells(), [big]);
 
     let huge = || envelope("/echo", vec![0; FRAME_BYTES_MAX + 1], ASK_DEADLINE_MS);
     let tell_result = pair.a.tell(pair.b_id(), huge());
@@ -349,7 +352,7 @@ async fn sizes(pair: &Pair<'_>) {
     assert!(too_large, "{ask_result:?}");
 
     let ask = pair.a.ask(pair.b_id(), envelope("/huge", "", ASK_DEADLINE_MS));
-    let outcome = within("a reply that is too large", ask).await;
+    let outcome = with_timeout("a reply that is too large", ask).await;
     assert!(matches!(outcome, Err(AskError::Unknown(_))), "the handler ran: {outcome:?}");
     assert!(pair.echo(b"after").await.is_ok(), "later asks are unaffected");
 }
@@ -361,28 +364,28 @@ fn is_down(event: &PeerEvent, expected_boot: BootId, expected_certainty: Certain
 
 /// Returns an ask that has reached its handler and has no reply.
 async fn ask_in_flight(pair: &Pair<'_>) -> BoxFuture<'static, Result<Bytes, AskError>> {
-    let before = pair.recorder_b.asked().len();
+    let before = pair.recorder_b.asks().len();
     let ask = pair.a.ask(pair.b_id(), envelope("/never", "", 60_000));
     // A later echo on the same lane proves that the ask has arrived.
     pair.echo(b"after it").await.expect("echo");
-    assert_eq!(pair.recorder_b.asked().len(), before + 2);
+    assert_eq!(pair.recorder_b.asks().len(), before + 2);
     ask
 }
 
-async fn goodbye(pair: &Pair<'_>) {
+async fn graceful_close(pair: &Pair<'_>) {
     let mut events = pair.a.events();
     let in_flight = ask_in_flight(pair).await;
     for n in 0..100_u8 {
         let tell = envelope("/echo", vec![n], ASK_DEADLINE_MS);
         pair.b.tell(pair.a_id(), tell).expect("accepted");
     }
-    within("the close", pair.b.close(Duration::from_secs(5))).await;
+    with_timeout("the close", pair.b.close(Duration::from_secs(5))).await;
     let boot = pair.b.boot();
     await_event(&mut events, "b to be gone", |event| is_down(event, boot, Certainty::Gone)).await;
-    let outcome = within("an ask to a closed peer", in_flight).await;
+    let outcome = with_timeout("an ask to a closed peer", in_flight).await;
     assert!(matches!(outcome, Err(AskError::Unknown(_))), "{outcome:?}");
     let expected: Vec<Bytes> = (0..100_u8).map(|n| Bytes::from(vec![n])).collect();
-    assert_eq!(pair.recorder_a.told(), expected, "what was accepted before the close has arrived");
+    assert_eq!(pair.recorder_a.tells(), expected, "what was accepted before the close has arrived");
     assert!(pair.a.peers().is_empty());
 
     let tell_result = pair.b.tell(pair.a_id(), envelope("/echo", "", ASK_DEADLINE_MS));
@@ -392,10 +395,10 @@ async fn goodbye(pair: &Pair<'_>) {
     assert!(stopped, "{ask_result:?}");
 }
 
-async fn forgetting(pair: &Pair<'_>) {
+async fn removed_peer(pair: &Pair<'_>) {
     pair.echo(b"connect").await.expect("connects");
     let mut events = pair.b.events();
-    pair.a.forget(pair.b_id());
+    pair.a.remove_peer(pair.b_id());
     let boot = pair.a.boot();
     let ended = |event: &PeerEvent| {
         matches!(event, PeerEvent::Down { boot: down_boot, certainty, .. }
@@ -408,7 +411,7 @@ async fn forgetting(pair: &Pair<'_>) {
     assert!(refused || !pair.a.peers().is_empty(), "{tell_result:?}");
 }
 
-async fn silence(pair: &Pair<'_>) {
+async fn crashed_peer(pair: &Pair<'_>) {
     let mut events = pair.a.events();
     let in_flight = ask_in_flight(pair).await;
     let boot = pair.b.boot();
@@ -422,8 +425,8 @@ async fn silence(pair: &Pair<'_>) {
     let seen = seen.await;
     let last = seen.last().expect("one at least");
     assert!(is_down(last, boot, Certainty::Silent), "nobody proved that it is gone: {last:?}");
-    assert_within(pair.fixture, start, pair.fixture.silence() + GRACE);
-    let outcome = within("an ask to a crashed peer", in_flight).await;
+    assert_within(pair.fixture, start, pair.fixture.silence_timeout() + GRACE);
+    let outcome = with_timeout("an ask to a crashed peer", in_flight).await;
     assert!(matches!(outcome, Err(AskError::Unknown(_))), "{outcome:?}");
 }
 
@@ -436,7 +439,7 @@ async fn restart(pair: &Pair<'_>) {
     let b = pair.fixture.start(pair.b_number, recorder_b.clone()).await;
     assert_ne!(b.boot(), old);
     // a sends nothing to b, so it must detect the restart itself or from b's first message.
-    b.know(pair.a_id(), vec![pair.fixture.addr(pair.b_number - 1)]);
+    b.add_peer(pair.a_id(), vec![pair.fixture.addr(pair.b_number - 1)]);
     b.tell(pair.a_id(), envelope("/echo", "again", ASK_DEADLINE_MS)).expect("accepted");
     let up = |event: &PeerEvent| matches!(event, PeerEvent::Up(peer) if peer.boot == b.boot());
     let seen = await_event(&mut events, "the new boot", up).await;
@@ -444,9 +447,9 @@ async fn restart(pair: &Pair<'_>) {
         seen.iter().any(|event| is_down(event, old, Certainty::Gone)),
         "the old is gone: {seen:?}"
     );
-    let outcome = within("an ask to the old boot", in_flight).await;
+    let outcome = with_timeout("an ask to the old boot", in_flight).await;
     assert!(matches!(outcome, Err(AskError::Unknown(_))), "{outcome:?}");
     let ask = pair.a.ask(b.this_node(), envelope("/echo", "new", ASK_DEADLINE_MS));
-    assert_eq!(within("an echo of the new boot", ask).await, Ok(Bytes::from_static(b"new")));
-    assert_eq!(recorder_b.asked(), [Bytes::from_static(b"new")], "asks to the old boot stay there");
+    assert_eq!(with_timeout("an echo of the new boot", ask).await, Ok(Bytes::from_static(b"new")));
+    assert_eq!(recorder_b.asks(), [Bytes::from_static(b"new")], "asks to the old boot stay there");
 }

@@ -18,7 +18,7 @@ use tokio::sync::broadcast;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use crate::answer::Answer;
+use crate::answer::Responder;
 use crate::bulk::{BulkAcceptor, BulkError, BulkOpen, BulkRate, BulkStream};
 
 /// The other end of a connection, as identified by its certificate and its hello.
@@ -37,7 +37,7 @@ pub struct Peer {
     /// The optional features that both ends support.
     pub features: Features,
     /// The certificate that the peer presented.
-    pub certificate: ShownCertificate,
+    pub certificate: PresentedCertificate,
     /// The UID of a local process that connected through the daemon's socket. Such a peer is
     /// authenticated by the kernel instead of a certificate.
     pub local_user: Option<u32>,
@@ -45,16 +45,16 @@ pub struct Peer {
 
 /// Identifies a certificate for revocation checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ShownCertificate {
+pub struct PresentedCertificate {
     /// The ID of the node or operator that the certificate was issued to.
-    pub holder: Uuid,
+    pub subject: Uuid,
     /// The revision of the cluster state at which the certificate was issued.
     pub revision: u64,
 }
 
-impl ShownCertificate {
+impl PresentedCertificate {
     /// Stands in for peers that need no certificate. It cannot be revoked.
-    pub const NONE: Self = Self { holder: Uuid::nil(), revision: u64::MAX };
+    pub const NONE: Self = Self { subject: Uuid::nil(), revision: u64::MAX };
 }
 
 /// A connected peer and the traffic statistics of its connection.
@@ -148,7 +148,7 @@ pub trait Inbound: Send + Sync + 'static {
 
     /// Delivers a message that expects a reply through `responder`, now or later. The link enforces
     /// the deadline: after it, the message may no longer start and the reply is no longer awaited.
-    fn ask(&self, from: &Peer, envelope: Envelope, responder: Answer);
+    fn ask(&self, from: &Peer, envelope: Envelope, responder: Responder);
 }
 
 /// The sending side.
@@ -161,11 +161,11 @@ pub trait Link: Send + Sync + 'static {
 
     /// Registers a peer's addresses, replacing any earlier ones. The link connects on first use and
     /// reconnects when the connection is lost.
-    fn know(&self, node: NodeId, addrs: Vec<SocketAddr>);
+    fn add_peer(&self, node: NodeId, addrs: Vec<SocketAddr>);
 
     /// Removes a peer and closes its connections. The peer is notified, but because this is no
     /// proof of death, it sees [`Certainty::Silent`].
-    fn forget(&self, node: NodeId);
+    fn remove_peer(&self, node: NodeId);
 
     /// Queues a one-way message.
     ///

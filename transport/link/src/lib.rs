@@ -25,14 +25,14 @@ pub mod quic;
 pub mod sim;
 mod tally;
 
-pub use answer::Answer;
+pub use answer::Responder;
 pub use bulk::{
     BULK_FEATURE, BULK_RATE_DEFAULT, BulkAcceptor, BulkError, BulkOpen, BulkRate, BulkRateError,
     BulkReader, BulkRefusal, BulkStream, BulkWriter,
 };
 pub use contract::{
-    Certainty, Features, Inbound, Link, Peer, PeerEvent, PeerTraffic, ShownCertificate,
+    Certainty, Features, Inbound, Link, Peer, PeerEvent, PeerTraffic, PresentedCertificate,
     TrafficCounts,
 };
 pub use hello::protocol_version;
-pub use tally::Tally;
+pub use tally::LogThrottle;

@@ -8,15 +8,15 @@ use std::time::Duration;
 /// Below one second, a busy machine (measured at load 15 on two cores) is wrongly reported as
 /// silent. A higher value makes asks to a dead host hang longer. If only the process dies, peers
 /// notice much sooner, when it restarts.
-pub const PEER_SILENCE: Duration = Duration::from_millis(2000);
+pub const PEER_IDLE_TIMEOUT: Duration = Duration::from_millis(2000);
 
-/// Keep-alives per [`PEER_SILENCE`]. Four may be lost or late before a peer counts as silent.
+/// Keep-alives per [`PEER_IDLE_TIMEOUT`]. Four may be lost or late before a peer counts as silent.
 /// Fewer cause false alarms; more cost packets for every idle pair of nodes.
-const KEEP_ALIVES_PER_SILENCE: u32 = 5;
+const KEEP_ALIVES_PER_TIMEOUT: u32 = 5;
 
 /// Interval between keep-alives on an idle connection.
-pub(crate) const KEEP_ALIVE: Duration =
-    Duration::from_millis(PEER_SILENCE.as_millis() as u64 / KEEP_ALIVES_PER_SILENCE as u64);
+pub(crate) const KEEP_ALIVE_INTERVAL: Duration =
+    Duration::from_millis(PEER_IDLE_TIMEOUT.as_millis() as u64 / KEEP_ALIVES_PER_TIMEOUT as u64);
 
 /// Timeout for dialing one address, including the hello. A handshake takes 3 ms on a quiet LAN and
 /// three round trips elsewhere. A lower value fails on slow networks; a higher one delays trying
@@ -29,7 +29,7 @@ pub(crate) const HELLO_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Initial delay between failed dials, doubled up to [`BACKOFF_MAX`]. A lower value wastes CPU on
 /// handshakes; a higher one delays the first message after a restart.
-pub(crate) const BACKOFF_FIRST: Duration = Duration::from_millis(50);
+pub(crate) const BACKOFF_INITIAL: Duration = Duration::from_millis(50);
 
 /// Maximum delay between failed dials. A higher value delays messages to a node that is back up;
 /// with a lower one, a hundred nodes redial a dead node constantly.
@@ -56,7 +56,7 @@ pub(crate) const DEADLINE_TICKS_IDLE: u32 = 20;
 
 /// Maximum number of messages on a connection without a certificate. Joining takes one, plus
 /// retries. A lower limit breaks retries; a higher one lets anyone keep a node busy.
-pub(crate) const STRANGERS_MESSAGES_MAX: u32 = 16;
+pub(crate) const UNAUTHENTICATED_MESSAGES_MAX: u32 = 16;
 
 /// Number of forbidden messages after which an authenticated connection is closed. A higher limit
 /// lets a removed node keep others busy; a lower one disconnects clients that exceed their rights.
@@ -118,11 +118,11 @@ const HANDSHAKES_MAX: usize = 384;
 /// handshake costs 1.5 ms of CPU, so this limits unauthenticated peers to 0.4 cores, and one
 /// address to a third of that. A lower value lets a flood starve real work; a higher one makes
 /// other peers wait longer for a slot.
-pub(crate) const HANDSHAKE_PLACE_MIN: Duration = Duration::from_millis(1500);
+pub(crate) const HANDSHAKE_SLOT_HOLD_MIN: Duration = Duration::from_millis(1500);
 
 /// Peers whose source address is not validated may use 1/N of [`HANDSHAKES_MAX`]. A higher N costs
 /// more ordinary connections an extra round trip; a lower N gives more slots to spoofed addresses.
-pub(crate) const UNPROVEN_ONE_OF: usize = 4;
+pub(crate) const UNVALIDATED_SHARE_DIVISOR: usize = 4;
 
 /// Maximum number of connected clients, counted separately for administrators and for read-only
 /// users. Each running command is one client. A lower limit rejects scripts that start hundreds at
@@ -160,7 +160,7 @@ impl Default for PeerLimits {
 
 /// How long a joiner may stay connected. Joining waits up to two minutes for running jobs. A lower
 /// value interrupts that wait; a higher one lets unauthenticated peers hold their slots longer.
-pub(crate) const JOINER_SESSION_MAX: Duration = Duration::from_secs(150);
+pub(crate) const JOINER_SESSION_TIMEOUT: Duration = Duration::from_secs(150);
 
 /// Number of peer events that a subscriber may lag behind before it misses some. Enough for a
 /// thousand nodes going down at once.
@@ -171,7 +171,7 @@ pub(crate) const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Delay before a lane reopens its broken stream. A peer that breaks every stream immediately costs
 /// twenty streams per second; a longer delay holds up normal traffic after a stream error.
-pub(crate) const LANE_REOPEN_PAUSE: Duration = Duration::from_millis(50);
+pub(crate) const LANE_REOPEN_DELAY: Duration = Duration::from_millis(50);
 
 /// Size of the chunks in which bulk data is written. Smaller chunks need more calls and rate
 /// checks; larger ones make the rate bursty.
@@ -179,12 +179,12 @@ pub(crate) const BULK_CHUNK_BYTES: usize = 64 * 1024;
 
 /// How long a bulk transfer may make no progress. A slow disk sync stalls a transfer for a while,
 /// so a lower value would abort such copies; a higher one lets dead transfers hold their permits.
-pub(crate) const BULK_IDLE: Duration = Duration::from_secs(30);
+pub(crate) const BULK_STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Idle timeout of a bulk transfer's connection. Messaging resumes on a new connection, but a
 /// transfer is lost with its connection. A lower value aborts hours of copying when a switch or a
 /// busy node pauses; a higher one keeps a job, and perhaps a paused guest, waiting for a dead node.
-pub(crate) const BULK_SILENCE: Duration = Duration::from_secs(20);
+pub(crate) const BULK_IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Timeout, per address, for a peer to accept or refuse a transfer.
 pub(crate) const BULK_OPEN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -214,5 +214,5 @@ const _: () = assert!(
     FRAME_OVERHEAD_BYTES_MAX
         >= gantry_wire::PATH_BYTES_MAX + gantry_wire::WIRE_NAME_BYTES_MAX + 100
 );
-const _: () = assert!(BULK_HEADER_BYTES_MAX * 2 <= crate::frame::UNPROVEN_FRAME_BYTES_MAX);
+const _: () = assert!(BULK_HEADER_BYTES_MAX * 2 <= crate::frame::UNAUTHENTICATED_FRAME_BYTES_MAX);
 const _: () = assert!(UDP_PAYLOAD_BYTES_MAX as usize * 10 <= 64 * 1024);

@@ -63,9 +63,9 @@ impl Fixture {
 
     fn certify(&self, keyring: &Keyring) -> Result<Credentials, SignError> {
         let key = NodeKey::generate().expect("a key");
-        let csr = key.request().expect("a request");
+        let csr = key.certificate_request().expect("a request");
         let chain = keyring.sign(&self.state, Role::Node, NODE, &csr)?;
-        Ok(key.certified(chain).expect("for this key"))
+        Ok(key.with_chain(chain).expect("for this key"))
     }
 }
 
@@ -107,7 +107,7 @@ fn the_ca_moves_from_its_file_into_the_log() {
         let keyring = fixture.keyring();
         assert_eq!(keyring.found(&fixture.state).expect("nothing to do"), []);
         let credentials = fixture.certify(&keyring).expect("a certificate");
-        let issuer = credentials.chain().last().map(|der| Fingerprint::of(der).to_string());
+        let issuer = credentials.chain().last().map(|der| Fingerprint::from_der(der).to_string());
         assert_eq!(
             issuer,
             fixture.state.trust.signing.as_ref().map(|signing| signing.fingerprint.clone())
@@ -225,7 +225,7 @@ fn certificates_of_a_new_ca_include_the_cross_certificate() {
         ]);
         let credentials = fixture.certify(&keyring).expect("a certificate");
         assert_eq!(credentials.chain().len(), 3, "own, cross, authority");
-        let issuer = credentials.chain().last().map(|der| Fingerprint::of(der).to_string());
+        let issuer = credentials.chain().last().map(|der| Fingerprint::from_der(der).to_string());
         assert_eq!(issuer, Some(fingerprint));
     });
 }

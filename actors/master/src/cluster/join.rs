@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use gantry_engine::state::{ClusterState, Command};
-use gantry_link::identity::{Door, Fingerprint, JoinToken};
+use gantry_link::identity::{Fingerprint, JoinEndpoint, JoinToken};
 use gantry_model::config::{JoinTokenRecord, Node, NodeRole, TOKEN_VALID_MAX};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
@@ -123,7 +123,7 @@ fn candidates_for(context: &MasterContext, joining: NodeUuid) -> Vec<Arc<Node>> 
     candidates
 }
 
-async fn doors_of(node: &Node) -> Result<Vec<Door>, Fault> {
+async fn doors_of(node: &Node) -> Result<Vec<JoinEndpoint>, Fault> {
     let name = &node.name;
     let address = &node.address;
     let attempted = || format!("look up the address {address} of node {name}");
@@ -131,7 +131,7 @@ async fn doors_of(node: &Node) -> Result<Vec<Door>, Fault> {
     let addrs = addrs
         .map_err(|error| Fault::from_error(FaultCode::ResolverError, attempted(), &error))?
         .map_err(|error| Fault::from_error(FaultCode::ResolverError, attempted(), &error))?;
-    let endpoints = addrs.map(|addr| Door { node: node.uuid.into(), addr });
+    let endpoints = addrs.map(|addr| JoinEndpoint { node: node.uuid.into(), addr });
     Ok(endpoints.take(ADDRESSES_OF_ONE_MAX).collect())
 }
 

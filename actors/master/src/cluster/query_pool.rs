@@ -58,7 +58,7 @@ impl Asker {
             Sender::Local => Self::Here,
             Sender::Peer(peer) => match peer.local_user {
                 Some(uid) => Self::User(uid),
-                None => Self::Holder(peer.certificate.holder),
+                None => Self::Holder(peer.certificate.subject),
             },
         }
     }

@@ -197,7 +197,7 @@ impl ClusterActor {
             .collect();
         for node in removed {
             self.repaint().forget(node.into());
-            link.forget(node);
+            link.remove_peer(node);
         }
         for node in state.nodes.values().filter(|node| node.uuid != self.context.config.node) {
             let node = Arc::clone(node);
@@ -205,7 +205,7 @@ impl ClusterActor {
             ctx.spawn_then(
                 async move {
                     match tokio::net::lookup_host(&node.address).await {
-                        Ok(addrs) => link.know(node.uuid.into(), addrs.collect()),
+                        Ok(addrs) => link.add_peer(node.uuid.into(), addrs.collect()),
                         Err(error) => {
                             tracing::warn!(node = %node.name, address = node.address, %error,
                                 "address of the node not found");

@@ -111,7 +111,7 @@ impl Arrivals {
 
 #[cfg(test)]
 mod tests {
-    use gantry_link::{Features, ShownCertificate};
+    use gantry_link::{Features, PresentedCertificate};
     use gantry_wire::{BootId, Role};
     use uuid::Uuid;
 
@@ -125,7 +125,7 @@ mod tests {
             addr: ([127, 0, 0, 1], 1811).into(),
             version: 1,
             features: Features::default(),
-            certificate: ShownCertificate::NONE,
+            certificate: PresentedCertificate::NONE,
             local_user: None,
         }
     }

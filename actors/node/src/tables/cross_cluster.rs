@@ -37,7 +37,11 @@ impl OffersAbroad {
         disks: Vec<Volume>,
     ) {
         let offer = secret.reveal(SECRET).map(|secret| {
-            Arc::new(Offer { secret_hash: Fingerprint::of(secret.as_bytes()).0, config, disks })
+            Arc::new(Offer {
+                secret_hash: Fingerprint::from_der(secret.as_bytes()).0,
+                config,
+                disks,
+            })
         });
         self.all().extend(offer.map(|offer| (instance, offer)));
     }

@@ -38,7 +38,7 @@ pub(crate) async fn tunnel(mut socket: UnixStream, stream: BulkStream) -> Result
     };
     let inward = async {
         // Either direction may be idle indefinitely.
-        while let Some(bytes) = reader.wait().await? {
+        while let Some(bytes) = reader.read_without_timeout().await? {
             socket_writer.write_all(&bytes).await?;
         }
         Ok(())

@@ -24,7 +24,7 @@ use crate::names::NameId;
 
 /// How long a turn may block its thread before it is reported. The other actors on the thread wait
 /// just as long, and peers consider a node silent if its network thread blocks for
-/// [`gantry_link::quic::PEER_SILENCE`], so the report must come well before that. A much lower
+/// [`gantry_link::quic::PEER_IDLE_TIMEOUT`], so the report must come well before that. A much lower
 /// value would report page faults on a busy machine.
 pub const STUCK_AFTER: Duration = Duration::from_millis(500);
 

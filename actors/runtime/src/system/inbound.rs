@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use gantry_link::{Answer, Inbound, Peer, Tally};
+use gantry_link::{Inbound, LogThrottle, Peer, Responder};
 use gantry_wire::{Access, AskError, Envelope, HOPS_MAX, NodeId, NotDelivered, Role};
 
 use super::{Live, Place, System, SystemEvent};
@@ -17,7 +17,7 @@ use crate::protocol::{Asker, Undelivered};
 struct Dispatcher {
     system: System,
     /// Throttles the log of rejected messages, because a peer can send any number of them.
-    refused: Mutex<Tally>,
+    refused: Mutex<LogThrottle>,
 }
 
 /// What to do with one envelope.
@@ -146,7 +146,7 @@ impl Dispatcher {
         match reason {
             NotDelivered::Forbidden { .. } | NotDelivered::NotUnderstood { .. } => {
                 let mut throttle = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
-                let Some(n_refused) = throttle.add() else { return };
+                let Some(n_refused) = throttle.record() else { return };
                 drop(throttle);
                 let role = from.role;
                 tracing::warn!(%peer, %role, to, message, %reason, n_refused, "refused messages");
@@ -208,7 +208,7 @@ impl Dispatcher {
         &self,
         forwarded: BoxFuture<'static, Result<Bytes, AskError>>,
         moved: impl Future<Output = ()> + Send + 'static,
-        answer: Answer,
+        answer: Responder,
     ) {
         let gate = self.system.platform().gate();
         let _started = answer.begin();
@@ -219,7 +219,7 @@ impl Dispatcher {
                 () = moved => Err(AskError::Unknown("the receiver lives elsewhere now".into())),
             };
             if gate.is_some_and(|gate| gate.is_crashed()) {
-                answer.silence()
+                answer.discard()
             } else {
                 answer.send(result)
             }
@@ -249,7 +249,7 @@ impl Inbound for Dispatcher {
         self.heard(from, envelope, |envelope| self.try_tell(from, envelope))
     }
 
-    fn ask(&self, from: &Peer, envelope: Envelope, answer: Answer) {
+    fn ask(&self, from: &Peer, envelope: Envelope, answer: Responder) {
         let gate = self.system.platform().gate();
         let mut asker = Asker { answer: Some(answer), gate };
         let deliver = |envelope| self.try_ask(from, envelope, &mut asker);

@@ -104,7 +104,7 @@ pub enum BulkError {
     /// The connection was lost, or the other end aborted the transfer. The most recently written
     /// data may or may not have arrived.
     #[error("the transfer was interrupted: {reason}")]
-    Cut {
+    Interrupted {
         /// The cause of the interruption.
         reason: String,
     },

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-use crate::limits::{BULK_CHUNK_BYTES, BULK_IDLE};
+use crate::limits::{BULK_CHUNK_BYTES, BULK_STALL_TIMEOUT};
 
 /// The default bulk rate, about a quarter of what one core can encrypt. A lower rate leaves a fast
 /// network idle during a migration. A higher rate lets copies use up the core that the network
@@ -17,7 +17,7 @@ pub const BULK_RATE_DEFAULT: BulkRate =
 /// The lowest rate. Below it, sending one chunk for each of [`crate::limits::BULK_OPEN_MAX`]
 /// transfers would come too close to the stall timeout.
 const RATE_MIN: u64 =
-    (crate::limits::BULK_OPEN_MAX * BULK_CHUNK_BYTES) as u64 / (BULK_IDLE.as_secs() / 2);
+    (crate::limits::BULK_OPEN_MAX * BULK_CHUNK_BYTES) as u64 / (BULK_STALL_TIMEOUT.as_secs() / 2);
 
 /// The credit that builds up during a pause. A lower value needs a timer for every chunk. A higher
 /// value lets a burst fill the socket buffers and delay messages.

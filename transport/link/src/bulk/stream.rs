@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 use tokio::time::timeout;
 
 use super::{BulkError, RateLimiter};
-use crate::limits::{BULK_CHUNK_BYTES, BULK_IDLE};
+use crate::limits::{BULK_CHUNK_BYTES, BULK_STALL_TIMEOUT};
 
 /// A link's write half. If it is dropped without [`BulkSink::finish`], the other end sees an
 /// aborted transfer.
@@ -64,7 +64,7 @@ impl BulkWriter {
     /// Sends bytes, as fast as the link's rate and the other end allow.
     ///
     /// # Errors
-    /// [`BulkError::Cut`] if the transfer was interrupted, [`BulkError::Idle`] if the other end
+    /// [`BulkError::Interrupted`] if the transfer was interrupted, [`BulkError::Idle`] if the other end
     /// stops reading, [`BulkError::Finished`] after [`BulkWriter::finish`].
     pub async fn write(&mut self, mut bytes: Bytes) -> Result<(), BulkError> {
         if self.is_finished {
@@ -73,7 +73,7 @@ impl BulkWriter {
         while !bytes.is_empty() {
             let chunk = bytes.split_to(bytes.len().min(BULK_CHUNK_BYTES));
             self.limiter.take(chunk.len()).await;
-            in_time(self.sink.write(chunk)).await?;
+            with_stall_timeout(self.sink.write(chunk)).await?;
         }
         Ok(())
     }
@@ -82,13 +82,13 @@ impl BulkWriter {
     /// instead aborts the transfer, and the other end's reader fails.
     ///
     /// # Errors
-    /// [`BulkError::Cut`] if the transfer was interrupted, [`BulkError::Idle`] if the data does not
+    /// [`BulkError::Interrupted`] if the transfer was interrupted, [`BulkError::Idle`] if the data does not
     /// arrive in time, [`BulkError::Finished`] on a second call.
     pub async fn finish(&mut self) -> Result<(), BulkError> {
         if std::mem::replace(&mut self.is_finished, true) {
             return Err(BulkError::Finished);
         }
-        in_time(self.sink.finish()).await
+        with_stall_timeout(self.sink.finish()).await
     }
 }
 
@@ -108,18 +108,18 @@ impl BulkReader {
     /// Returns the next bytes, or `None` once the other end has finished and everything is read.
     ///
     /// # Errors
-    /// [`BulkError::Cut`] if the transfer was interrupted, [`BulkError::Idle`] if no data arrives
+    /// [`BulkError::Interrupted`] if the transfer was interrupted, [`BulkError::Idle`] if no data arrives
     /// in time.
     pub async fn read(&mut self) -> Result<Option<Bytes>, BulkError> {
-        in_time(self.wait()).await
+        with_stall_timeout(self.read_without_timeout()).await
     }
 
     /// Like [`BulkReader::read`], but for streams that may pause indefinitely. A lost peer still
     /// ends the stream.
     ///
     /// # Errors
-    /// [`BulkError::Cut`] if the transfer was interrupted.
-    pub async fn wait(&mut self) -> Result<Option<Bytes>, BulkError> {
+    /// [`BulkError::Interrupted`] if the transfer was interrupted.
+    pub async fn read_without_timeout(&mut self) -> Result<Option<Bytes>, BulkError> {
         if self.is_finished {
             return Ok(None);
         }
@@ -129,7 +129,9 @@ impl BulkReader {
     }
 }
 
-async fn in_time<T>(io: impl Future<Output = Result<T, BulkError>>) -> Result<T, BulkError> {
-    const TIMEOUT_MS: u64 = Duration::as_millis(&BULK_IDLE) as u64;
-    timeout(BULK_IDLE, io).await.unwrap_or(Err(BulkError::Idle { ms: TIMEOUT_MS }))
+async fn with_stall_timeout<T>(
+    io: impl Future<Output = Result<T, BulkError>>,
+) -> Result<T, BulkError> {
+    const TIMEOUT_MS: u64 = Duration::as_millis(&BULK_STALL_TIMEOUT) as u64;
+    timeout(BULK_STALL_TIMEOUT, io).await.unwrap_or(Err(BulkError::Idle { ms: TIMEOUT_MS }))
 }

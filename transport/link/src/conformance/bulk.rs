@@ -8,33 +8,33 @@ use gantry_wire::{Access, NodeId};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::{GRACE, Pair, Rig, assert_within, within};
+use super::{GRACE, LinkFixture, Pair, assert_within, with_timeout};
 use crate::bulk::{BulkAcceptor, BulkError, BulkOpen, BulkRate, BulkRefusal, BulkStream};
 use crate::contract::{Link, Peer};
-use crate::limits::{BULK_OPEN_MAX, BULK_SILENCE};
+use crate::limits::{BULK_IDLE_TIMEOUT, BULK_OPEN_MAX};
 
 const MIB: usize = 1024 * 1024;
 
 /// A rate, in bytes per second, that keeps a transfer running while the test does other things.
-const SLOW: u64 = 4 * MIB as u64;
+const SLOW_RATE: u64 = 4 * MIB as u64;
 
 /// Runs all bulk checks, each with its own nodes, numbered from `first`.
-pub(super) async fn check(fixture: &dyn Rig, first: usize) {
+pub(super) async fn check(fixture: &dyn LinkFixture, first: usize) {
     bytes_arrive_in_both_directions(&Pair::start(fixture, first).await).await;
     refusals(&Pair::start(fixture, first + 2).await).await;
     messages_are_not_delayed_and_the_rate_is_kept(&Pair::start(fixture, first + 4).await).await;
-    giving_up(&Pair::start(fixture, first + 6).await).await;
-    death(&Pair::start(fixture, first + 8).await).await;
-    no_more_than_so_many(&Pair::start(fixture, first + 10).await).await;
+    aborted_transfers(&Pair::start(fixture, first + 6).await).await;
+    crashed_peer(&Pair::start(fixture, first + 8).await).await;
+    open_transfer_limit(&Pair::start(fixture, first + 10).await).await;
 }
 
 /// Passes each transfer to the test, and declines those with the header `no`.
-struct Taker {
+struct TestAcceptor {
     access: Access,
     sender: mpsc::UnboundedSender<(NodeId, Bytes, BulkStream)>,
 }
 
-impl BulkAcceptor for Taker {
+impl BulkAcceptor for TestAcceptor {
     fn access(&self) -> Access {
         self.access
     }
@@ -53,42 +53,42 @@ impl BulkAcceptor for Taker {
 }
 
 /// Receives each accepted transfer with its opener and header.
-pub type Taken = mpsc::UnboundedReceiver<(NodeId, Bytes, BulkStream)>;
+pub type TransferReceiver = mpsc::UnboundedReceiver<(NodeId, Bytes, BulkStream)>;
 
 /// Accepts all transfers of `kind`, except those with the header `no`.
-pub fn take_transfers(link: &dyn Link, kind: &str, access: Access) -> Taken {
+pub fn accept_transfers(link: &dyn Link, kind: &str, access: Access) -> TransferReceiver {
     let (sender, receiver) = mpsc::unbounded_channel();
-    link.accept_bulk(kind, Arc::new(Taker { access, sender }));
+    link.accept_bulk(kind, Arc::new(TestAcceptor { access, sender }));
     receiver
 }
 
-async fn open(pair: &Pair<'_>, kind: &'static str, header: &'static str) -> Opened {
+async fn open(pair: &Pair<'_>, kind: &'static str, header: &'static str) -> OpenResult {
     let open = BulkOpen { kind: kind.into(), header: header.into() };
-    within("a bulk transfer to open", pair.a.open_bulk(pair.b_id(), open)).await
+    with_timeout("a bulk transfer to open", pair.a.open_bulk(pair.b_id(), open)).await
 }
 
-type Opened = Result<BulkStream, BulkError>;
+type OpenResult = Result<BulkStream, BulkError>;
 
 /// Opens a transfer from a to b and returns both ends.
-async fn opened(pair: &Pair<'_>, header: &'static str) -> (BulkStream, BulkStream) {
-    let mut incoming = take_transfers(pair.b.as_ref(), "volume", Access::Peer);
+async fn open_both_ends(pair: &Pair<'_>, header: &'static str) -> (BulkStream, BulkStream) {
+    let mut incoming = accept_transfers(pair.b.as_ref(), "volume", Access::Peer);
     let ours = open(pair, "volume", header).await.expect("it is taken");
     let (from, received_header, theirs) =
-        within("the transfer at b", incoming.recv()).await.expect("it came");
+        with_timeout("the transfer at b", incoming.recv()).await.expect("it came");
     assert_eq!((from, received_header), (pair.a_id(), Bytes::from_static(header.as_bytes())));
     (ours, theirs)
 }
 
 async fn read_all(stream: &mut BulkStream) -> Result<Vec<u8>, BulkError> {
     let mut data = Vec::new();
-    while let Some(bytes) = within("bulk data", stream.reader.read()).await? {
+    while let Some(bytes) = with_timeout("bulk data", stream.reader.read()).await? {
         data.extend_from_slice(&bytes);
     }
     Ok(data)
 }
 
 async fn bytes_arrive_in_both_directions(pair: &Pair<'_>) {
-    let (mut ours, mut theirs) = opened(pair, "disk 7").await;
+    let (mut ours, mut theirs) = open_both_ends(pair, "disk 7").await;
     let pattern: Vec<u8> = (0..=250).collect();
     let image = pattern.repeat(5 * MIB / 251 + 1);
     let sent = Bytes::from(image.clone());
@@ -112,8 +112,8 @@ async fn bytes_arrive_in_both_directions(pair: &Pair<'_>) {
 
 async fn refusals(pair: &Pair<'_>) {
     let node = pair.b_id().to_string();
-    let _volumes = take_transfers(pair.b.as_ref(), "volume", Access::Peer);
-    let _logs = take_transfers(pair.b.as_ref(), "log", Access::Consensus);
+    let _volumes = accept_transfers(pair.b.as_ref(), "volume", Access::Peer);
+    let _logs = accept_transfers(pair.b.as_ref(), "log", Access::Consensus);
     let refused = |reason| BulkError::Refused { node: node.clone(), reason };
     let kind = || "picture".to_owned();
     let unknown = open(pair, "picture", "").await.expect_err("nobody takes it");
@@ -136,15 +136,15 @@ async fn refusals(pair: &Pair<'_>) {
 
 async fn messages_are_not_delayed_and_the_rate_is_kept(pair: &Pair<'_>) {
     const BYTES: usize = 3 * MIB;
-    pair.a.set_bulk_rate(BulkRate::new(SLOW).expect("fast enough"));
-    let (mut ours, mut theirs) = opened(pair, "").await;
+    pair.a.set_bulk_rate(BulkRate::new(SLOW_RATE).expect("fast enough"));
+    let (mut ours, mut theirs) = open_both_ends(pair, "").await;
     pair.echo(b"connect").await.expect("connects");
     let start = Instant::now();
     let send = async {
         ours.writer.write(vec![1; BYTES].into()).await?;
         ours.writer.finish().await
     };
-    let at_rate = Duration::from_millis(BYTES as u64 * 1000 / SLOW);
+    let at_rate = Duration::from_millis(BYTES as u64 * 1000 / SLOW_RATE);
     let receive = async {
         // The bulk data is not read yet, so a message queued behind it would never arrive.
         for _ in 0..10 {
@@ -162,48 +162,52 @@ async fn messages_are_not_delayed_and_the_rate_is_kept(pair: &Pair<'_>) {
     assert!(took >= at_rate * 9 / 10, "faster than its rate: {took:?} for {at_rate:?}");
 }
 
-fn is_cut(result: &Result<Vec<u8>, BulkError>) -> bool {
-    matches!(result, Err(BulkError::Cut { .. }))
+fn is_interrupted(result: &Result<Vec<u8>, BulkError>) -> bool {
+    matches!(result, Err(BulkError::Interrupted { .. }))
 }
 
-async fn giving_up(pair: &Pair<'_>) {
-    let (mut ours, mut theirs) = opened(pair, "").await;
+async fn aborted_transfers(pair: &Pair<'_>) {
+    let (mut ours, mut theirs) = open_both_ends(pair, "").await;
     ours.writer.write(Bytes::from_static(b"half")).await.expect("it takes it");
     drop(ours);
     let read = read_all(&mut theirs).await;
-    assert!(is_cut(&read), "an aborted transfer must fail: {read:?}");
+    assert!(is_interrupted(&read), "an aborted transfer must fail: {read:?}");
 
-    let (mut ours, theirs) = opened(pair, "").await;
+    let (mut ours, theirs) = open_both_ends(pair, "").await;
     drop(theirs);
     let write = async {
         loop {
             ours.writer.write(vec![0; MIB].into()).await?;
         }
     };
-    let written: Result<(), BulkError> = within("a write to an aborted transfer", write).await;
-    assert!(matches!(written, Err(BulkError::Cut { .. })), "{written:?}");
+    let written: Result<(), BulkError> =
+        with_timeout("a write to an aborted transfer", write).await;
+    assert!(matches!(written, Err(BulkError::Interrupted { .. })), "{written:?}");
 }
 
-async fn death(pair: &Pair<'_>) {
-    let (mut ours, theirs) = opened(pair, "").await;
+async fn crashed_peer(pair: &Pair<'_>) {
+    let (mut ours, theirs) = open_both_ends(pair, "").await;
     ours.writer.write(Bytes::from_static(b"half")).await.expect("it takes it");
     let start = Instant::now();
     pair.fixture.crash(pair.b_number).await;
     let read = read_all(&mut ours).await;
-    assert!(is_cut(&read), "{read:?}");
-    assert_within(pair.fixture, start, BULK_SILENCE + GRACE);
+    assert!(is_interrupted(&read), "{read:?}");
+    assert_within(pair.fixture, start, BULK_IDLE_TIMEOUT + GRACE);
     let mut theirs = theirs;
     let read = read_all(&mut theirs).await;
-    assert!(is_cut(&read), "at the dead end too: {read:?}");
+    assert!(is_interrupted(&read), "at the dead end too: {read:?}");
 }
 
-async fn no_more_than_so_many(pair: &Pair<'_>) {
-    let mut incoming = take_transfers(pair.b.as_ref(), "volume", Access::Peer);
+async fn open_transfer_limit(pair: &Pair<'_>) {
+    let mut incoming = accept_transfers(pair.b.as_ref(), "volume", Access::Peer);
     let mut held = Vec::new();
     for n in 0..BULK_OPEN_MAX {
         let ours = open(pair, "volume", "").await;
         let ours = ours.unwrap_or_else(|error| panic!("transfer {n} of the limit: {error}"));
-        held.push((ours, within("the transfer at b", incoming.recv()).await.expect("it came")));
+        held.push((
+            ours,
+            with_timeout("the transfer at b", incoming.recv()).await.expect("it came"),
+        ));
     }
     let beyond = open(pair, "volume", "").await.expect_err("beyond the limit");
     let reason = BulkRefusal::Busy { open: BULK_OPEN_MAX };
@@ -212,7 +216,8 @@ async fn no_more_than_so_many(pair: &Pair<'_>) {
 
     drop(held.pop());
     let mut ours = open(pair, "volume", "").await.expect("an ended transfer frees its slot");
-    let (.., mut theirs) = within("the transfer at b", incoming.recv()).await.expect("it came");
+    let (.., mut theirs) =
+        with_timeout("the transfer at b", incoming.recv()).await.expect("it came");
     ours.writer.write(Bytes::from_static(b"used")).await.expect("it takes them");
     let (finished, received) = tokio::join!(ours.writer.finish(), read_all(&mut theirs));
     assert_eq!((finished, received), (Ok(()), Ok(b"used".to_vec())));

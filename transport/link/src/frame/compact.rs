@@ -34,10 +34,10 @@ use uuid::Uuid;
 /// [`gantry_wire::PATH_BYTES_MAX`] bytes per stream.
 const SLOTS_MAX: usize = 1024;
 
-const PUTS_PATH: u8 = 1;
-const PUTS_NAME: u8 = 2;
+const NEW_PATH: u8 = 1;
+const NEW_NAME: u8 = 2;
 const HAS_EXTRAS: u8 = 4;
-const KNOWN_FLAGS: u8 = PUTS_PATH | PUTS_NAME | HAS_EXTRAS;
+const KNOWN_FLAGS: u8 = NEW_PATH | NEW_NAME | HAS_EXTRAS;
 
 const HAS_TRACE: u8 = 1;
 const HAS_REQUEST: u8 = 2;
@@ -67,7 +67,7 @@ pub(crate) enum CompactError {
 
 /// The sender's table of interned strings.
 #[derive(Debug)]
-struct Slots<T> {
+struct InternTable<T> {
     by_text: BTreeMap<T, u64>,
     in_order: Vec<T>,
     /// The slot to reuse next once all slots are taken.
@@ -76,7 +76,7 @@ struct Slots<T> {
     last: Option<(T, u64)>,
 }
 
-impl<T: Ord + Clone> Slots<T> {
+impl<T: Ord + Clone> InternTable<T> {
     fn new() -> Self {
         Self { by_text: BTreeMap::new(), in_order: Vec::new(), oldest: 0, last: None }
     }
@@ -115,23 +115,23 @@ impl<T: Ord + Clone> Slots<T> {
 /// The sending side of one stream.
 #[derive(Debug)]
 pub(super) struct EnvelopeWriter {
-    paths: Slots<ActorPath>,
-    names: Slots<WireName>,
+    paths: InternTable<ActorPath>,
+    names: InternTable<WireName>,
 }
 
 impl EnvelopeWriter {
     pub(super) fn new() -> Self {
-        Self { paths: Slots::new(), names: Slots::new() }
+        Self { paths: InternTable::new(), names: InternTable::new() }
     }
 
     pub(super) fn put(&mut self, envelope: &Envelope, out: &mut BytesMut) {
         let (path, is_new_path) = self.paths.slot(&envelope.to);
         let (name, is_new_name) = self.names.slot(&envelope.message);
-        let extras = extras_of(envelope);
+        let extras = extras_bits(envelope);
         let flag = |is_set, flag| if is_set { flag } else { 0 };
         out.put_u8(
-            flag(is_new_path, PUTS_PATH)
-                | flag(is_new_name, PUTS_NAME)
+            flag(is_new_path, NEW_PATH)
+                | flag(is_new_name, NEW_NAME)
                 | flag(extras != 0, HAS_EXTRAS),
         );
         put_text(path, is_new_path.then_some(envelope.to.as_str()), out);
@@ -152,7 +152,7 @@ fn put_text(slot: u64, text: Option<&str>, out: &mut BytesMut) {
     }
 }
 
-fn extras_of(envelope: &Envelope) -> u8 {
+fn extras_bits(envelope: &Envelope) -> u8 {
     let flag = |is_set, flag| if is_set { flag } else { 0 };
     flag(envelope.trace.is_some(), HAS_TRACE)
         | flag(envelope.request.is_some(), HAS_REQUEST)
@@ -201,11 +201,11 @@ impl EnvelopeReader {
         if flags & !KNOWN_FLAGS != 0 {
             return Err(CompactError::Unknown("flag"));
         }
-        let to = take_text(&mut self.paths, flags & PUTS_PATH != 0, &mut frame, "path", |text| {
+        let to = take_text(&mut self.paths, flags & NEW_PATH != 0, &mut frame, "path", |text| {
             ActorPath::new(text).ok()
         })?;
         let message =
-            take_text(&mut self.names, flags & PUTS_NAME != 0, &mut frame, "name", |text| {
+            take_text(&mut self.names, flags & NEW_NAME != 0, &mut frame, "name", |text| {
                 (text.len() <= WIRE_NAME_BYTES_MAX).then(|| text.to_owned().into())
             })?;
         let deadline_ms = u32::try_from(take_number(&mut frame, "deadline")?)
@@ -359,7 +359,7 @@ mod tests {
         let mut reader = EnvelopeReader::default();
         let result = reader.take(Bytes::from_static(&[0, 5, 0, 1]));
         assert_eq!(result, Err(CompactError::OutOfRange("path")));
-        let far = reader.take(Bytes::from_static(&[PUTS_PATH, 9, 2, b'/', b'a', 0, 1]));
+        let far = reader.take(Bytes::from_static(&[NEW_PATH, 9, 2, b'/', b'a', 0, 1]));
         assert_eq!(far, Err(CompactError::OutOfRange("path")));
     }
 

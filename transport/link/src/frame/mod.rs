@@ -22,7 +22,7 @@ pub(crate) const FRAME_BYTES_MAX: usize = gantry_wire::FRAME_BYTES_MAX;
 /// The frame size limit for hellos and for peers without a certificate. A joiner sends a token and
 /// a certificate request, together under 2 KiB. A lower limit could cut off a later version's
 /// feature list. A higher limit lets anyone who reaches the port use more memory per connection.
-pub(crate) const UNPROVEN_FRAME_BYTES_MAX: usize = 64 * 1024;
+pub(crate) const UNAUTHENTICATED_FRAME_BYTES_MAX: usize = 64 * 1024;
 
 /// Bytes reserved ahead of the received data. The length prefix is not trusted, so memory grows
 /// only as data arrives. A lower value copies large frames more often; a higher value lets a false
@@ -49,7 +49,7 @@ impl Lane {
 
     /// Chooses the lane for a message. Messages forwarded for read-only users take the user lane,
     /// so that they cannot delay the cluster's own traffic.
-    pub(crate) fn of(envelope: &Envelope, control_kinds: &[String]) -> Self {
+    pub(crate) fn for_envelope(envelope: &Envelope, control_kinds: &[String]) -> Self {
         let is_control = control_kinds.iter().any(|kind| kind == envelope.to.kind());
         let is_trusted = envelope.origin.is_none_or(|origin| origin.may(Access::Operate));
         if is_control && is_trusted { Self::Control } else { Self::User }
@@ -110,10 +110,10 @@ pub(crate) enum FrameError {
     },
     /// The codec cannot decode the frame.
     #[error("bytes are not a frame")]
-    Garbage(#[source] CodecError),
+    Undecodable(#[source] CodecError),
     /// The frame is not valid in this version's compact encoding.
     #[error("bytes are not a frame of this version")]
-    BadForm(#[source] CompactError),
+    Malformed(#[source] CompactError),
     /// The stream ended inside a frame.
     #[error("stream ended {bytes} bytes into a frame")]
     Truncated {
@@ -128,7 +128,7 @@ pub(crate) enum FrameError {
     },
     /// An earlier frame was invalid, so the start of the next frame is unknown.
     #[error("stream is out of step since an earlier bad frame")]
-    OutOfStep,
+    OutOfSync,
 }
 
 /// The handshake frames, whose encoding never changes.
@@ -153,7 +153,7 @@ const FAILURE: u8 = 5;
 const GOODBYE: u8 = 6;
 
 /// Reserves space for a frame. Buffers grow in blocks, so that small frames share an allocation.
-fn make_room(out: &mut BytesMut, bytes: usize) {
+fn reserve_capacity(out: &mut BytesMut, bytes: usize) {
     if out.capacity() - out.len() < bytes {
         out.reserve(bytes.max(BUFFER_BLOCK_BYTES).max(out.len()));
     }
@@ -216,7 +216,7 @@ pub(crate) fn append_reply(
         if content.len() > FRAME_BYTES_MAX {
             return Err(CodecError::TooLarge { bytes: content.len() });
         }
-        make_room(out, content.len() + REPLY_OVERHEAD_BYTES_MAX);
+        reserve_capacity(out, content.len() + REPLY_OVERHEAD_BYTES_MAX);
         out.put_u8(kind);
         put_number(id, out);
         out.put_slice(content);
@@ -295,7 +295,7 @@ impl FrameWriter {
         if bytes > FRAME_BYTES_MAX {
             return Err(CodecError::TooLarge { bytes });
         }
-        make_room(out, bytes + LENGTH_BYTES);
+        reserve_capacity(out, bytes + LENGTH_BYTES);
         append(out, |out| {
             match id {
                 None => out.put_u8(TELL),
@@ -340,7 +340,7 @@ impl Frame {
 pub(crate) struct FrameReader {
     buffer: BytesMut,
     bytes_max: usize,
-    out_of_step: bool,
+    out_of_sync: bool,
     envelopes: EnvelopeReader,
 }
 
@@ -348,32 +348,32 @@ impl FrameReader {
     /// Creates a reader that rejects frames larger than `bytes_max`.
     pub(crate) fn new(bytes_max: usize) -> Self {
         let envelopes = EnvelopeReader::default();
-        Self { buffer: BytesMut::new(), bytes_max, out_of_step: false, envelopes }
+        Self { buffer: BytesMut::new(), bytes_max, out_of_sync: false, envelopes }
     }
 
     /// Buffers the next bytes of the stream.
     pub(crate) fn extend(&mut self, bytes: &[u8]) {
-        if !self.out_of_step {
-            make_room(&mut self.buffer, bytes.len());
+        if !self.out_of_sync {
+            reserve_capacity(&mut self.buffer, bytes.len());
             self.buffer.extend_from_slice(bytes);
         }
     }
 
     /// Returns the next frame, or `None` if more bytes are needed.
     pub(crate) fn next_frame(&mut self) -> Result<Option<Frame>, FrameError> {
-        if self.out_of_step {
-            return Err(FrameError::OutOfStep);
+        if self.out_of_sync {
+            return Err(FrameError::OutOfSync);
         }
         let read = self.read_frame();
         if read.is_err() {
-            self.out_of_step = true;
+            self.out_of_sync = true;
             self.buffer = BytesMut::new();
         }
         read
     }
 
     /// The number of buffered bytes of an incomplete frame.
-    pub(crate) fn n_waiting(&self) -> usize {
+    pub(crate) fn n_buffered(&self) -> usize {
         self.buffer.len()
     }
 
@@ -410,7 +410,7 @@ impl FrameReader {
 
     fn decode(&mut self, mut frame: Bytes) -> Result<Frame, FrameError> {
         if frame.first() == Some(&GREETING) {
-            return match gantry_wire::decode(&frame).map_err(FrameError::Garbage)? {
+            return match gantry_wire::decode(&frame).map_err(FrameError::Undecodable)? {
                 Greeting::Hello(hello) => Ok(Frame::Hello(hello)),
                 Greeting::HelloReply(reply) => Ok(Frame::HelloReply(reply)),
                 Greeting::HelloRefused(refused) => Ok(Frame::HelloRefused(refused)),
@@ -419,17 +419,17 @@ impl FrameReader {
             };
         }
         self.decode_compact(&mut frame).map_err(|error| match error {
-            Either::Form(error) => FrameError::BadForm(error),
-            Either::Codec(error) => FrameError::Garbage(error),
+            DecodeError::Compact(error) => FrameError::Malformed(error),
+            DecodeError::Codec(error) => FrameError::Undecodable(error),
         })
     }
 
-    fn decode_compact(&mut self, frame: &mut Bytes) -> Result<Frame, Either> {
+    fn decode_compact(&mut self, frame: &mut Bytes) -> Result<Frame, DecodeError> {
         match take_u8(frame, "kind")? {
             LANE => {
                 let number = usize::from(take_u8(frame, "lane")?);
                 let lane = Lane::ALL.get(number).ok_or(CompactError::OutOfRange("lane"))?;
-                nothing_left(frame).map(|()| Frame::Lane(*lane))
+                expect_end(frame).map(|()| Frame::Lane(*lane))
             }
             TELL => Ok(Frame::Tell(self.envelopes.take(std::mem::take(frame))?)),
             ASK => {
@@ -442,31 +442,31 @@ impl FrameReader {
             }
             FAILURE => {
                 let id = take_number(frame, "id")?;
-                let error = gantry_wire::decode(frame).map_err(Either::Codec)?;
+                let error = gantry_wire::decode(frame).map_err(DecodeError::Codec)?;
                 Ok(Frame::Reply { id, result: Err(error) })
             }
-            GOODBYE => nothing_left(frame).map(|()| Frame::Goodbye),
+            GOODBYE => expect_end(frame).map(|()| Frame::Goodbye),
             _ => Err(CompactError::Unknown("kind").into()),
         }
     }
 }
 
 /// An error in the content of a frame.
-enum Either {
-    Form(CompactError),
+enum DecodeError {
+    Compact(CompactError),
     Codec(CodecError),
 }
 
-impl From<CompactError> for Either {
+impl From<CompactError> for DecodeError {
     fn from(error: CompactError) -> Self {
-        Self::Form(error)
+        Self::Compact(error)
     }
 }
 
-fn nothing_left(frame: &Bytes) -> Result<(), Either> {
+fn expect_end(frame: &Bytes) -> Result<(), DecodeError> {
     match frame.len() {
         0 => Ok(()),
-        bytes => Err(Either::Codec(CodecError::Trailing { bytes })),
+        bytes => Err(DecodeError::Codec(CodecError::Trailing { bytes })),
     }
 }
 
@@ -521,9 +521,9 @@ mod tests {
     fn reader_stays_failed_after_invalid_frame() {
         let mut reader = FrameReader::new(100);
         reader.extend(&[0, 0, 0, 1, 0xc1]);
-        assert!(matches!(reader.next_frame(), Err(FrameError::BadForm(_))));
+        assert!(matches!(reader.next_frame(), Err(FrameError::Malformed(_))));
         reader.extend(&Frame::Goodbye.to_bytes().expect("encodes"));
-        assert!(matches!(reader.next_frame(), Err(FrameError::OutOfStep)));
+        assert!(matches!(reader.next_frame(), Err(FrameError::OutOfSync)));
     }
 
     #[test]
@@ -575,7 +575,7 @@ mod tests {
             reader.extend(&body);
             let read = reader.next_frame();
             let is_decode_error = |error: &FrameError| {
-                matches!(error, FrameError::Garbage(_) | FrameError::BadForm(_))
+                matches!(error, FrameError::Undecodable(_) | FrameError::Malformed(_))
             };
             let is_frame = read.as_ref().is_ok_and(Option::is_some);
             prop_assert!(is_frame || read.as_ref().is_err_and(is_decode_error), "{read:?}");

@@ -16,7 +16,7 @@ use sha2::{Digest, Sha256};
 use uuid::Uuid;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use super::credentials::is_certified;
+use super::credentials::is_certificate_role;
 use super::pem_text::PemText;
 use super::{ClusterUuid, Credentials, Fingerprint, IdentityError, NodeKey, PeerName, Trust};
 
@@ -51,7 +51,7 @@ pub struct CertificateLifetime {
 }
 
 impl CertificateLifetime {
-    pub(super) fn of(certificate: &X509Certificate<'_>) -> Self {
+    pub(super) fn from_certificate(certificate: &X509Certificate<'_>) -> Self {
         let validity = certificate.validity();
         let seconds = |timestamp: i64| u64::try_from(timestamp).unwrap_or(0);
         Self {
@@ -60,7 +60,7 @@ impl CertificateLifetime {
         }
     }
 
-    fn starting(now_unix_s: u64, days: u64) -> Self {
+    fn starting_at(now_unix_s: u64, days: u64) -> Self {
         Self {
             not_before_unix_s: now_unix_s.saturating_sub(NOT_BEFORE_BACKDATE_HOURS * 3600),
             not_after_unix_s: now_unix_s.saturating_add(days * DAY.as_secs()),
@@ -92,13 +92,13 @@ pub fn valid_until(certificate_pem: &str) -> Option<u64> {
 pub fn lifetime_of(certificate_pem: &str) -> Option<CertificateLifetime> {
     let (_, block) = x509_parser::pem::parse_x509_pem(certificate_pem.as_bytes()).ok()?;
     let (_, parsed) = X509Certificate::from_der(&block.contents).ok()?;
-    Some(CertificateLifetime::of(&parsed))
+    Some(CertificateLifetime::from_certificate(&parsed))
 }
 
 /// Returns when a DER certificate becomes valid, in Unix seconds, or `None` if it cannot be parsed.
 pub(crate) fn valid_from(certificate_der: &[u8]) -> Option<u64> {
     let (_, parsed) = X509Certificate::from_der(certificate_der).ok()?;
-    Some(CertificateLifetime::of(&parsed).not_before_unix_s)
+    Some(CertificateLifetime::from_certificate(&parsed).not_before_unix_s)
 }
 
 /// Returns the revision of the cluster state at which a certificate was issued, or 0 if it has
@@ -131,7 +131,7 @@ impl CertificateAuthority {
     pub fn create(cluster: ClusterUuid, now_unix_s: u64) -> Result<Self, IdentityError> {
         let create = |source| IdentityError::Create { what: "the cluster's authority", source };
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(create)?;
-        let lifetime = CertificateLifetime::starting(now_unix_s, AUTHORITY_LIFETIME_DAYS);
+        let lifetime = CertificateLifetime::starting_at(now_unix_s, AUTHORITY_LIFETIME_DAYS);
         let params = authority_parameters(&authority_subject(cluster), lifetime, &key, now_unix_s);
         let certificate = params.self_signed(&key).map_err(create)?;
         Ok(Self { cluster, certificate: certificate.der().clone(), key, revision: 0 })
@@ -158,7 +158,7 @@ impl CertificateAuthority {
     /// The fingerprint that join tokens carry.
     #[must_use]
     pub fn fingerprint(&self) -> Fingerprint {
-        Fingerprint::of(&self.certificate)
+        Fingerprint::from_der(&self.certificate)
     }
 
     /// Returns a trust store that contains only this CA.
@@ -182,7 +182,7 @@ impl CertificateAuthority {
         id: Uuid,
         now_unix_s: u64,
     ) -> Result<Vec<Vec<u8>>, IdentityError> {
-        if !is_certified(role) {
+        if !is_certificate_role(role) {
             return Err(IdentityError::Role { role });
         }
         let request = CertificateSigningRequestParams::from_der(
@@ -194,10 +194,10 @@ impl CertificateAuthority {
         }
         let create = |source| IdentityError::Create { what: "a certificate", source };
         let name = PeerName { cluster: self.cluster, role, id };
-        let lifetime = CertificateLifetime::starting(now_unix_s, LEAF_LIFETIME_DAYS);
+        let lifetime = CertificateLifetime::starting_at(now_unix_s, LEAF_LIFETIME_DAYS);
         let subject = format!("gantry {role} {id}");
         let mut params = parameters(&subject, lifetime, &request.public_key, now_unix_s);
-        params.serial_number = Some(serial(&request.public_key, now_unix_s, self.revision));
+        params.serial_number = Some(serial_number(&request.public_key, now_unix_s, self.revision));
         let uri = name.to_string().try_into().expect("the name is ASCII");
         params.subject_alt_names = vec![SanType::URI(uri)];
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -222,7 +222,7 @@ impl CertificateAuthority {
         now_unix_s: u64,
     ) -> Result<CertificateDer<'static>, IdentityError> {
         let create = |source| IdentityError::Create { what: "a cross certificate", source };
-        let lifetime = CertificateLifetime::starting(now_unix_s, AUTHORITY_LIFETIME_DAYS);
+        let lifetime = CertificateLifetime::starting_at(now_unix_s, AUTHORITY_LIFETIME_DAYS);
         let subject = authority_subject(self.cluster);
         let params = authority_parameters(&subject, lifetime, &successor.key, now_unix_s);
         let issuer = Issuer::from_ca_cert_der(&self.certificate, &self.key).map_err(create)?;
@@ -241,7 +241,7 @@ impl CertificateAuthority {
         now_unix_s: u64,
     ) -> Result<Credentials, IdentityError> {
         let key = NodeKey::generate()?;
-        key.certified(self.issue(&key.request()?, role, id, now_unix_s)?)
+        key.with_chain(self.issue(&key.certificate_request()?, role, id, now_unix_s)?)
     }
 
     /// Encodes the certificate and private key as PEM. This is the cluster's most sensitive secret.
@@ -323,13 +323,13 @@ fn parameters(
     params.distinguished_name.push(DnType::CommonName, subject);
     params.not_before = epoch + Duration::from_secs(lifetime.not_before_unix_s);
     params.not_after = epoch + Duration::from_secs(lifetime.not_after_unix_s);
-    params.serial_number = Some(serial(key, now_unix_s, 0));
+    params.serial_number = Some(serial_number(key, now_unix_s, 0));
     params
 }
 
 /// Builds a serial number from the revision and a hash of key and time, so that a renewed
 /// certificate for the same key gets a different number.
-fn serial(key: &impl PublicKeyData, now_unix_s: u64, revision: u64) -> SerialNumber {
+fn serial_number(key: &impl PublicKeyData, now_unix_s: u64, revision: u64) -> SerialNumber {
     let mut hash = Sha256::new();
     hash.update(key.der_bytes());
     hash.update(now_unix_s.to_be_bytes());

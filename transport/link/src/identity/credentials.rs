@@ -9,7 +9,9 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::authority::{check_authority, revision_of};
 use super::pem_text::PemText;
-use super::{CertificateLifetime, ClusterUuid, Fingerprint, IdentityError, PeerName, peer_name_of};
+use super::{
+    CertificateLifetime, ClusterUuid, Fingerprint, IdentityError, PeerName, read_peer_name,
+};
 
 /// A new key without a certificate, which a joining node has before it is admitted.
 pub struct NodeKey(KeyPair);
@@ -30,7 +32,7 @@ impl NodeKey {
     ///
     /// # Errors
     /// [`IdentityError::Create`] if signing fails.
-    pub fn request(&self) -> Result<Vec<u8>, IdentityError> {
+    pub fn certificate_request(&self) -> Result<Vec<u8>, IdentityError> {
         CertificateParams::default()
             .serialize_request(&self.0)
             .map(|request| request.der().to_vec())
@@ -43,7 +45,7 @@ impl NodeKey {
     /// - [`IdentityError::Certificate`] if the chain is empty or unreadable.
     /// - [`IdentityError::Name`] if the certificate has no valid peer name.
     /// - [`IdentityError::KeyMismatch`] if the certificate is for another key.
-    pub fn certified(&self, chain: Vec<Vec<u8>>) -> Result<Credentials, IdentityError> {
+    pub fn with_chain(&self, chain: Vec<Vec<u8>>) -> Result<Credentials, IdentityError> {
         let chain = chain.into_iter().map(CertificateDer::from).collect();
         Credentials::new(chain, self.0.serialize_der().into())
     }
@@ -70,9 +72,9 @@ impl Credentials {
     ) -> Result<Self, IdentityError> {
         let invalid = |reason: &str| IdentityError::Certificate { reason: reason.to_owned() };
         let leaf = chain.first().ok_or_else(|| invalid("the chain is empty"))?;
-        let name = peer_name_of(leaf)?;
+        let name = read_peer_name(leaf)?;
         let (_, parsed) = X509Certificate::from_der(leaf).map_err(|_| invalid("cannot be read"))?;
-        let lifetime = CertificateLifetime::of(&parsed);
+        let lifetime = CertificateLifetime::from_certificate(&parsed);
         let pair = KeyPair::try_from(&key)
             .map_err(|source| IdentityError::Create { what: "the public key", source })?;
         if parsed.public_key().subject_public_key.data != pair.der_bytes() {
@@ -154,12 +156,12 @@ pub struct Trust {
     pub authorities: Vec<CertificateDer<'static>>,
     /// An old CA that is trusted only for certain nodes, and only for renewal. It is not stored on
     /// disk, because Raft members know it from the log.
-    pub retiring: Option<Retiring>,
+    pub retiring: Option<RetiringTrust>,
 }
 
 /// A CA that was replaced while some nodes were off.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Retiring {
+pub struct RetiringTrust {
     /// The old CA certificate.
     pub authority: CertificateDer<'static>,
     /// The nodes that still have certificates from this CA.
@@ -177,26 +179,26 @@ impl Trust {
         nodes: BTreeSet<NodeId>,
     ) -> Result<Self, IdentityError> {
         let mut old = Self::from_pem(self.cluster, authority_pem)?.authorities.into_iter();
-        let retiring = old.next().map(|authority| Retiring { authority, nodes });
+        let retiring = old.next().map(|authority| RetiringTrust { authority, nodes });
         Ok(Self { retiring, ..self })
     }
 
     /// Keeps only the CA with this fingerprint. Returns `None` if that CA is not trusted.
     #[must_use]
-    pub fn only(mut self, authority: Fingerprint) -> Option<Self> {
-        self.authorities.retain(|der| Fingerprint::of(der) == authority);
+    pub fn restrict_to(mut self, authority: Fingerprint) -> Option<Self> {
+        self.authorities.retain(|der| Fingerprint::from_der(der) == authority);
         (!self.authorities.is_empty()).then_some(self)
     }
 
     /// The fingerprints of the CAs, in order.
     #[must_use]
     pub fn fingerprints(&self) -> Vec<Fingerprint> {
-        self.authorities.iter().map(|der| Fingerprint::of(der)).collect()
+        self.authorities.iter().map(|der| Fingerprint::from_der(der)).collect()
     }
 
     /// Trusts the CA at the end of the chain of `credentials`.
     #[must_use]
-    pub fn of(credentials: &Credentials) -> Self {
+    pub fn from_credentials(credentials: &Credentials) -> Self {
         let authorities = credentials.chain.last().cloned().into_iter().collect();
         Self { cluster: credentials.name.cluster, authorities, retiring: None }
     }
@@ -226,6 +228,6 @@ impl Trust {
 }
 
 /// Whether a certificate may carry `role`.
-pub(super) fn is_certified(role: Role) -> bool {
+pub(super) fn is_certificate_role(role: Role) -> bool {
     Role::from_certificate(role.as_str()).is_some()
 }

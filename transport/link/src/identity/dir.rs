@@ -22,7 +22,7 @@ const FILE_MODE: u32 = 0o600;
 const GROUP_AND_OTHERS: u32 = 0o077;
 /// The permission bits that the directory must not have. Other users may traverse it to reach the
 /// daemon's socket, because each file is protected by its own mode.
-const DIR_OPEN: u32 = 0o066;
+const DIR_FORBIDDEN_BITS: u32 = 0o066;
 
 const AUTHORITY_FILE: &str = "authority.pem";
 const CLUSTER_KEY_FILE: &str = "cluster.key";
@@ -93,7 +93,9 @@ fn damaged(path: &Path, error: &dyn Error) -> IdentityError {
 }
 
 fn parse_cluster_keys(text: &str) -> Result<BTreeMap<u64, ClusterKey>, KeyFileError> {
-    text.lines().map(|line| cluster_key_line(line).ok_or(KeyFileError::NotClusterKeys)).collect()
+    text.lines()
+        .map(|line| parse_cluster_key_line(line).ok_or(KeyFileError::NotClusterKeys))
+        .collect()
 }
 
 /// A directory that stores keys and certificates.
@@ -104,7 +106,7 @@ impl IdentityDir {
     /// Opens the directory, and creates it if it does not exist.
     ///
     /// # Errors
-    /// [`IdentityError::File`] if it cannot be created, [`IdentityError::OpenToOthers`] if other
+    /// [`IdentityError::File`] if it cannot be created, [`IdentityError::InsecurePermissions`] if other
     /// users can read or write it.
     pub fn open(path: impl Into<PathBuf>) -> Result<Self, IdentityError> {
         let path = path.into();
@@ -115,7 +117,7 @@ impl IdentityDir {
             .create(&path)
             .map_err(|source| fail("create", source))?;
         let metadata = std::fs::metadata(&path).map_err(|source| fail("examine", source))?;
-        refuse_open_to_others(&path, &metadata)?;
+        check_permissions(&path, &metadata)?;
         Ok(Self(path))
     }
 
@@ -138,7 +140,7 @@ impl IdentityDir {
     ///
     /// # Errors
     /// [`IdentityError::File`] if the file cannot be read, [`IdentityError::Damaged`] if it is
-    /// invalid, [`IdentityError::OpenToOthers`] if other users can access it.
+    /// invalid, [`IdentityError::InsecurePermissions`] if other users can access it.
     pub fn load_credentials(&self, role: Role) -> Result<Option<Credentials>, IdentityError> {
         let file = credentials_file(role);
         self.load(file, Credentials::from_pem)
@@ -203,7 +205,7 @@ impl IdentityDir {
     /// # Errors
     /// [`IdentityError::Damaged`] if the copy is empty or invalid, [`IdentityError::File`] if
     /// reading or writing fails.
-    pub fn take_cluster_keys(&self, copy: &Path) -> Result<(), IdentityError> {
+    pub fn import_cluster_keys(&self, copy: &Path) -> Result<(), IdentityError> {
         let text = std::fs::read_to_string(copy).map_err(|source| IdentityError::File {
             action: "read",
             path: copy.to_owned(),
@@ -258,7 +260,7 @@ impl IdentityDir {
             path: path.clone(),
             source,
         })?;
-        refuse_open_to_others(&path, &metadata)?;
+        check_permissions(&path, &metadata)?;
         parse(&text).map(Some).map_err(|error| damaged(&path, &error))
     }
 
@@ -327,7 +329,7 @@ impl IdentityDir {
     }
 }
 
-fn cluster_key_line(line: &str) -> Option<(u64, ClusterKey)> {
+fn parse_cluster_key_line(line: &str) -> Option<(u64, ClusterKey)> {
     let (generation, key) = line.strip_prefix("generation ")?.split_once(' ')?;
     Some((generation.parse().ok()?, ClusterKey::parse_hex(key)?))
 }
@@ -342,12 +344,12 @@ fn credentials_file(role: Role) -> &'static str {
     }
 }
 
-fn refuse_open_to_others(path: &Path, metadata: &std::fs::Metadata) -> Result<(), IdentityError> {
+fn check_permissions(path: &Path, metadata: &std::fs::Metadata) -> Result<(), IdentityError> {
     let mode = metadata.permissions().mode() & 0o7777;
-    let forbidden = if metadata.is_dir() { DIR_OPEN } else { GROUP_AND_OTHERS };
+    let forbidden = if metadata.is_dir() { DIR_FORBIDDEN_BITS } else { GROUP_AND_OTHERS };
     if mode & forbidden == 0 {
         return Ok(());
     }
     let wanted = if metadata.is_dir() { 0o700 } else { 0o600 };
-    Err(IdentityError::OpenToOthers { path: path.to_owned(), mode, wanted })
+    Err(IdentityError::InsecurePermissions { path: path.to_owned(), mode, wanted })
 }

@@ -23,11 +23,11 @@ pub use authority::{
     AUTHORITY_LIFETIME_DAYS, CertificateAuthority, CertificateLifetime, LEAF_LIFETIME_DAYS,
     NOT_BEFORE_BACKDATE_HOURS, lifetime_of, revision_of, valid_until,
 };
-pub use credentials::{Credentials, NodeKey, Retiring, Trust};
+pub use credentials::{Credentials, NodeKey, RetiringTrust, Trust};
 pub use dir::{EndpointKeys, IdentityDir};
-pub use name::{ClusterUuid, PeerName, peer_name_of};
+pub use name::{ClusterUuid, PeerName, read_peer_name};
 pub use sealing::{CLUSTER_KEY_BYTES, ClusterKey, NONCE_BYTES, SealError};
-pub use token::{Door, JoinToken, JoinTokenError};
+pub use token::{JoinEndpoint, JoinToken, JoinTokenError};
 
 /// The SHA-256 of a certificate in DER form.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -36,7 +36,7 @@ pub struct Fingerprint(pub [u8; 32]);
 impl Fingerprint {
     /// Computes the fingerprint of a DER-encoded certificate.
     #[must_use]
-    pub fn of(certificate_der: &[u8]) -> Self {
+    pub fn from_der(certificate_der: &[u8]) -> Self {
         use sha2::{Digest, Sha256};
         Self(Sha256::digest(certificate_der).into())
     }
@@ -124,7 +124,7 @@ pub enum IdentityError {
         "{} has mode {mode:04o}, which lets others read keys; it must be {wanted:04o}",
         path.display()
     )]
-    OpenToOthers {
+    InsecurePermissions {
         /// The file or directory.
         path: PathBuf,
         /// The actual permission bits.
@@ -145,7 +145,7 @@ pub enum IdentityError {
 impl IdentityError {
     /// Whether keys or certificates are missing or corrupt, so that they must be replaced.
     #[must_use]
-    pub fn is_loss(&self) -> bool {
+    pub fn is_missing_or_corrupt(&self) -> bool {
         match self {
             Self::File { source, .. } => {
                 use std::io::ErrorKind::{InvalidData, NotFound};

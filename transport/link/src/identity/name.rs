@@ -10,7 +10,7 @@ use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 use super::IdentityError;
 
 /// Maximum number of characters of an invalid name that an error message quotes.
-const SHOWN_CHARS_MAX: usize = 120;
+const QUOTED_CHARS_MAX: usize = 120;
 
 /// Identifies a cluster. It never changes, even if the cluster is renamed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -59,7 +59,7 @@ impl FromStr for PeerName {
 
     fn from_str(name: &str) -> Result<Self, IdentityError> {
         parse(name).ok_or_else(|| IdentityError::Name {
-            name: name.chars().take(SHOWN_CHARS_MAX).collect(),
+            name: name.chars().take(QUOTED_CHARS_MAX).collect(),
         })
     }
 }
@@ -80,7 +80,7 @@ fn parse(name: &str) -> Option<PeerName> {
 /// # Errors
 /// [`IdentityError::Certificate`] if the certificate cannot be parsed or does not have exactly one
 /// URI as its alternative name; [`IdentityError::Name`] if that URI is not a Gantry name.
-pub fn peer_name_of(certificate_der: &[u8]) -> Result<PeerName, IdentityError> {
+pub fn read_peer_name(certificate_der: &[u8]) -> Result<PeerName, IdentityError> {
     let invalid = |reason: &str| IdentityError::Certificate { reason: reason.to_owned() };
     let (_, certificate) =
         X509Certificate::from_der(certificate_der).map_err(|_| invalid("cannot be read"))?;
@@ -97,7 +97,7 @@ pub fn peer_name_of(certificate_der: &[u8]) -> Result<PeerName, IdentityError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::identity::credentials::is_certified;
+    use crate::identity::credentials::is_certificate_role;
 
     fn name(role: Role) -> PeerName {
         PeerName { cluster: ClusterUuid(Uuid::from_u128(7)), role, id: Uuid::from_u128(9) }
@@ -105,7 +105,7 @@ mod tests {
 
     #[test]
     fn name_round_trips_through_its_uri() {
-        for role in Role::ALL.into_iter().filter(|role| is_certified(*role)) {
+        for role in Role::ALL.into_iter().filter(|role| is_certificate_role(*role)) {
             let text = name(role).to_string();
             assert_eq!(text.parse::<PeerName>().expect("parses"), name(role));
         }

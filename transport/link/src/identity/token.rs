@@ -22,7 +22,7 @@ const V6: u8 = 6;
 
 /// A master candidate to which a joining node may present its token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Door {
+pub struct JoinEndpoint {
     /// The candidate's id. The address may belong to another node by the time the token is used.
     pub node: NodeId,
     /// One of the candidate's addresses.
@@ -38,7 +38,7 @@ pub struct JoinToken {
     /// The fingerprint of the CA certificate that an endpoint must present.
     pub authority: Fingerprint,
     /// The endpoints to contact, in order of preference.
-    pub doors: Vec<Door>,
+    pub endpoints: Vec<JoinEndpoint>,
     secret: [u8; SECRET_BYTES],
 }
 
@@ -53,23 +53,23 @@ pub enum JoinTokenError {
     Damaged,
     /// The token has no endpoints, or too many.
     #[error("join token must have 1 to {ENDPOINTS_MAX} addresses")]
-    Doors,
+    EndpointCount,
 }
 
 impl JoinToken {
     /// Creates a token. `secret` must come from a cryptographically secure source.
     ///
     /// # Errors
-    /// [`JoinTokenError::Doors`] if there are no endpoints or more than eight.
+    /// [`JoinTokenError::EndpointCount`] if there are no endpoints or more than eight.
     pub fn new(
         authority: Fingerprint,
         secret: [u8; SECRET_BYTES],
-        endpoints: Vec<Door>,
+        endpoints: Vec<JoinEndpoint>,
     ) -> Result<Self, JoinTokenError> {
         if endpoints.is_empty() || endpoints.len() > ENDPOINTS_MAX {
-            return Err(JoinTokenError::Doors);
+            return Err(JoinTokenError::EndpointCount);
         }
-        Ok(Self { authority, doors: endpoints, secret })
+        Ok(Self { authority, endpoints, secret })
     }
 
     /// The secret. Send it only to the token's endpoints.
@@ -98,7 +98,7 @@ impl std::fmt::Display for JoinToken {
         let mut bytes = Vec::new();
         bytes.extend(self.authority.0);
         bytes.extend(self.secret);
-        for Door { node, addr } in &self.doors {
+        for JoinEndpoint { node, addr } in &self.endpoints {
             bytes.extend(node.0.as_bytes());
             match addr.ip() {
                 IpAddr::V4(ip) => {
@@ -123,7 +123,7 @@ impl std::fmt::Debug for JoinToken {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("JoinToken")
             .field("authority", &self.authority)
-            .field("endpoints", &self.doors)
+            .field("endpoints", &self.endpoints)
             .finish_non_exhaustive()
     }
 }
@@ -139,35 +139,35 @@ impl FromStr for JoinToken {
         if checksum(body) != *sum {
             return Err(JoinTokenError::Damaged);
         }
-        let mut reader = Rest(body);
+        let mut reader = TokenReader(body);
         let authority = Fingerprint(reader.take().ok_or(JoinTokenError::Damaged)?);
         let secret = reader.take().ok_or(JoinTokenError::Damaged)?;
         let mut endpoints = Vec::new();
         while !reader.0.is_empty() {
-            endpoints.push(reader.door().ok_or(JoinTokenError::Damaged)?);
+            endpoints.push(reader.take_endpoint().ok_or(JoinTokenError::Damaged)?);
         }
         Self::new(authority, secret, endpoints)
     }
 }
 
 /// A cursor over the unread bytes of a token.
-struct Rest<'a>(&'a [u8]);
+struct TokenReader<'a>(&'a [u8]);
 
-impl Rest<'_> {
+impl TokenReader<'_> {
     fn take<const N: usize>(&mut self) -> Option<[u8; N]> {
         let (taken, rest) = self.0.split_first_chunk::<N>()?;
         self.0 = rest;
         Some(*taken)
     }
 
-    fn door(&mut self) -> Option<Door> {
+    fn take_endpoint(&mut self) -> Option<JoinEndpoint> {
         let node = NodeId(Uuid::from_bytes(self.take()?));
         let ip = match self.take::<1>()? {
             [V4] => IpAddr::V4(Ipv4Addr::from(self.take::<4>()?)),
             [V6] => IpAddr::V6(Ipv6Addr::from(self.take::<16>()?)),
             _ => return None,
         };
-        Some(Door { node, addr: SocketAddr::new(ip, u16::from_be_bytes(self.take()?)) })
+        Some(JoinEndpoint { node, addr: SocketAddr::new(ip, u16::from_be_bytes(self.take()?)) })
     }
 }
 
@@ -195,9 +195,11 @@ mod tests {
     use super::*;
 
     fn token() -> JoinToken {
-        let endpoints = [(3, "192.0.2.7:1811"), (4, "[2001:db8::1]:1811")].map(|(node, addr)| {
-            Door { node: NodeId(Uuid::from_u128(node)), addr: addr.parse().expect("address") }
-        });
+        let endpoints =
+            [(3, "192.0.2.7:1811"), (4, "[2001:db8::1]:1811")].map(|(node, addr)| JoinEndpoint {
+                node: NodeId(Uuid::from_u128(node)),
+                addr: addr.parse().expect("address"),
+            });
         JoinToken::new(Fingerprint([1; 32]), [2; 32], endpoints.to_vec()).expect("two endpoints")
     }
 

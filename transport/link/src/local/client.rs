@@ -17,9 +17,11 @@ use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
-use super::fits;
-use crate::asking::{AskBook, AskResult, AtDeadline, WaitingAsk, deadline_of};
-use crate::frame::{FRAME_BYTES_MAX, Frame, FrameReader, FrameWriter, UNPROVEN_FRAME_BYTES_MAX};
+use super::fits_socket_address;
+use crate::asking::{AskResult, AskTracker, DeadlineState, WaitingAsk, deadline_of};
+use crate::frame::{
+    FRAME_BYTES_MAX, Frame, FrameReader, FrameWriter, UNAUTHENTICATED_FRAME_BYTES_MAX,
+};
 use crate::hello::{Hello, HelloReply, PROTOCOL_VERSIONS, derived_node_id};
 use crate::limits::{ASKS_PER_PEER_MAX, READ_CHUNK_BYTES, SEND_QUEUE_BYTES_MAX};
 
@@ -80,7 +82,7 @@ struct State {
     asks: BTreeMap<u64, oneshot::Sender<AskResult>>,
     last_id: u64,
     /// Why the connection was lost, or `None` while it is open.
-    lost: Option<String>,
+    lost_reason: Option<String>,
 }
 
 impl LocalClient {
@@ -123,7 +125,7 @@ impl LocalClient {
     /// Whether the connection is open, as far as this client knows.
     #[must_use]
     pub fn is_connected(&self) -> bool {
-        self.shared.lock().lost.is_none()
+        self.shared.lock().lost_reason.is_none()
     }
 
     /// Sends a message and waits for the encoded reply until the message's deadline. The message is
@@ -139,7 +141,7 @@ impl LocalClient {
 impl Drop for LocalClient {
     fn drop(&mut self) {
         self.task.abort();
-        self.shared.lose("the connection was closed");
+        self.shared.mark_lost("the connection was closed");
     }
 }
 
@@ -167,7 +169,7 @@ async fn dial(path: &Path, boot: BootId) -> Result<(UnixStream, Bytes), LocalDia
         io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe => no_hello(source.to_string()),
         _ => LocalDialError::Socket { path: path.to_owned(), source },
     };
-    if !fits(path) {
+    if !fits_socket_address(path) {
         return Err(absent());
     }
     let mut stream = UnixStream::connect(path).await.map_err(connect_error)?;
@@ -175,7 +177,7 @@ async fn dial(path: &Path, boot: BootId) -> Result<(UnixStream, Bytes), LocalDia
     // The daemon may refuse us without reading the hello. Its reason is more useful than the write
     // error, so read the reply first.
     let sent = stream.write_all(&hello).await;
-    let mut reader = FrameReader::new(UNPROVEN_FRAME_BYTES_MAX);
+    let mut reader = FrameReader::new(UNAUTHENTICATED_FRAME_BYTES_MAX);
     loop {
         match reader.next_frame().map_err(|error| no_hello(error.to_string()))? {
             Some(Frame::HelloReply(HelloReply { version, .. }))
@@ -204,7 +206,7 @@ fn begin_ask(shared: &Arc<Shared>, envelope: &Envelope) -> Result<WaitingAsk, No
     let deadline = deadline_of(envelope, Instant::now());
     let (reply_tx, outcome) = oneshot::channel();
     let mut state = shared.lock();
-    if let Some(reason) = &state.lost {
+    if let Some(reason) = &state.lost_reason {
         let node = "of this machine".to_owned();
         let reason = reason.clone();
         return Err(NotDelivered::Unreachable { node, reason });
@@ -226,13 +228,13 @@ fn begin_ask(shared: &Arc<Shared>, envelope: &Envelope) -> Result<WaitingAsk, No
     asks.insert(id, reply_tx);
     drop(state);
     shared.wake.notify_one();
-    Ok(WaitingAsk { book: shared.clone(), id, outcome, deadline })
+    Ok(WaitingAsk { tracker: shared.clone(), id, outcome, deadline })
 }
 
-impl AskBook for Shared {
-    fn at_deadline(&self, _id: u64) -> AtDeadline {
+impl AskTracker for Shared {
+    fn at_deadline(&self, _id: u64) -> DeadlineState {
         // The writer task starts sending as soon as bytes are queued, so every ask counts as sent.
-        AtDeadline::Sent
+        DeadlineState::Sent
     }
 
     fn abandon(&self, id: u64) {
@@ -246,9 +248,9 @@ impl Shared {
     }
 
     /// Marks the connection as lost and fails all pending asks with an unknown outcome.
-    fn lose(&self, reason: &str) {
+    fn mark_lost(&self, reason: &str) {
         let mut state = self.lock();
-        state.lost.get_or_insert_with(|| reason.to_owned());
+        state.lost_reason.get_or_insert_with(|| reason.to_owned());
         let asks = std::mem::take(&mut state.asks);
         drop(state);
         for reply_tx in asks.into_values() {
@@ -300,5 +302,5 @@ async fn run(shared: Arc<Shared>, stream: UnixStream, rest: Bytes) {
         reason = shared.read(&mut read, &rest) => reason,
         reason = shared.write(&mut write) => reason,
     };
-    shared.lose(&reason);
+    shared.mark_lost(&reason);
 }

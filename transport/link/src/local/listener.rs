@@ -13,9 +13,9 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::seats::{Seat, Seats};
+use super::seats::{ConnectionLimiter, ConnectionPermit};
 use super::serving::serve;
-use super::{LocalCredentials, LocalGate, fits};
+use super::{LocalCredentials, LocalGate, fits_socket_address};
 use crate::contract::Inbound;
 use crate::hello::HelloRefused;
 use crate::identity::ClusterUuid;
@@ -23,7 +23,7 @@ use crate::limits::HELLO_TIMEOUT;
 
 /// Delay after a failed `accept`, which happens when file descriptors run out. A lower value spins
 /// until one is free; a higher one delays commands.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Configuration of a [`LocalListener`].
 pub struct LocalConfig {
@@ -96,7 +96,7 @@ impl LocalListener {
     /// [`LocalStartError::Socket`] if the socket cannot be created.
     pub fn start(config: LocalConfig) -> Result<Self, LocalStartError> {
         let LocalConfig { path, mode, cluster, node, boot, inbound, gate, runtime } = config;
-        if !fits(&path) {
+        if !fits_socket_address(&path) {
             return Err(LocalStartError::PathTooLong { path });
         }
         let listener = {
@@ -106,7 +106,7 @@ impl LocalListener {
         let stop = CancellationToken::new();
         let tasks = TaskTracker::new();
         let shared = Shared { cluster, node, boot, inbound, gate, stop: stop.clone() };
-        let accepting = accept_all(listener, Arc::new(shared), tasks.clone());
+        let accepting = accept_loop(listener, Arc::new(shared), tasks.clone());
         drop(tasks.spawn_on(accepting, &runtime));
         Ok(Self { path, stop, tasks })
     }
@@ -152,8 +152,8 @@ fn bind(path: &Path, mode: u32) -> Result<UnixListener, LocalStartError> {
     Ok(listener)
 }
 
-async fn accept_all(listener: UnixListener, shared: Arc<Shared>, tasks: TaskTracker) {
-    let limiter = Seats::new();
+async fn accept_loop(listener: UnixListener, shared: Arc<Shared>, tasks: TaskTracker) {
+    let limiter = ConnectionLimiter::new();
     loop {
         let accepted = tokio::select! {
             biased;
@@ -164,7 +164,7 @@ async fn accept_all(listener: UnixListener, shared: Arc<Shared>, tasks: TaskTrac
             Ok((stream, _)) => stream,
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a command on the local socket");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             }
         };
@@ -176,9 +176,10 @@ async fn accept_all(listener: UnixListener, shared: Arc<Shared>, tasks: TaskTrac
             }
         };
         // Over the limit, drop the connection. The client treats that as a busy daemon.
-        let Some(permit) = limiter.take(credentials.uid, shared.gate.is_owner(credentials.uid))
+        let Some(permit) =
+            limiter.try_acquire(credentials.uid, shared.gate.is_owner(credentials.uid))
         else {
-            if let Some(n_refused) = limiter.refused() {
+            if let Some(n_refused) = limiter.record_refusal() {
                 tracing::warn!(
                     %credentials,
                     n_refused,
@@ -203,9 +204,9 @@ async fn admit(
     shared: Arc<Shared>,
     stream: UnixStream,
     credentials: LocalCredentials,
-    permit: &Seat,
+    permit: &ConnectionPermit,
 ) {
-    let verdict = match timeout(HELLO_TIMEOUT, shared.gate.role_of(credentials)).await {
+    let verdict = match timeout(HELLO_TIMEOUT, shared.gate.lookup_role(credentials)).await {
         Ok(Ok(role)) => Ok(role),
         Ok(Err(error)) => Err(HelloRefused { reason: ErrorChain(&*error).to_string() }),
         Err(_) => {
@@ -213,7 +214,7 @@ async fn admit(
         }
     };
     if let Err(HelloRefused { reason }) = &verdict
-        && let Some(n_refused) = permit.refused()
+        && let Some(n_refused) = permit.record_refusal()
     {
         tracing::warn!(%credentials, reason, n_refused, "a local process was refused");
     }

@@ -62,10 +62,10 @@ pub trait LocalGate: Send + Sync + 'static {
     fn is_owner(&self, uid: u32) -> bool;
 
     /// Looks up the role of a process. The error explains why it has none and how to get one.
-    fn role_of(&self, credentials: LocalCredentials) -> BoxFuture<'_, Result<Role, GateError>>;
+    fn lookup_role(&self, credentials: LocalCredentials) -> BoxFuture<'_, Result<Role, GateError>>;
 }
 
 /// Whether `path` is short enough for a Unix socket address.
-fn fits(path: &Path) -> bool {
+fn fits_socket_address(path: &Path) -> bool {
     path.as_os_str().len() <= LOCAL_PATH_BYTES_MAX
 }

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::{LOCAL_CLIENTS_MAX, LOCAL_CLIENTS_PER_USER_MAX};
-use crate::tally::Tally;
+use crate::tally::LogThrottle;
 
 /// Maximum number of frames above [`SMALL_FRAME_BYTES`] that are received at once, counted
 /// separately for owners and other users. Each may need 16 MiB. A lower limit makes large
@@ -26,27 +26,27 @@ pub(super) const SMALL_FRAME_BYTES: usize = 128 * 1024;
 
 /// Hands out the connection permits of one listener.
 #[derive(Debug)]
-pub(super) struct Seats {
-    taken: Mutex<Taken>,
-    owners: Arc<Semaphore>,
-    others: Arc<Semaphore>,
+pub(super) struct ConnectionLimiter {
+    usage: Mutex<Usage>,
+    owner_frames: Arc<Semaphore>,
+    other_frames: Arc<Semaphore>,
 }
 
 #[derive(Debug, Default)]
-struct Taken {
-    by_user: BTreeMap<u32, OfUser>,
-    by_owners: usize,
-    by_others: usize,
-    refused: Tally,
+struct Usage {
+    by_user: BTreeMap<u32, UserUsage>,
+    n_owner_connections: usize,
+    n_other_connections: usize,
+    refusals: LogThrottle,
 }
 
 #[derive(Debug)]
-struct OfUser {
+struct UserUsage {
     n_connections: usize,
     frames: Arc<Semaphore>,
 }
 
-impl Default for OfUser {
+impl Default for UserUsage {
     fn default() -> Self {
         Self { n_connections: 0, frames: Arc::new(Semaphore::new(LARGE_FRAMES_PER_USER_MAX)) }
     }
@@ -54,8 +54,8 @@ impl Default for OfUser {
 
 /// The permit for one connection, released on drop.
 #[derive(Debug)]
-pub(super) struct Seat {
-    seats: Arc<Seats>,
+pub(super) struct ConnectionPermit {
+    limiter: Arc<ConnectionLimiter>,
     uid: u32,
     is_owner: bool,
     /// Limits this user's large frames.
@@ -63,68 +63,74 @@ pub(super) struct Seat {
 }
 
 /// The per-user and the shared permit for buffering a large frame, released on drop.
-pub(super) type LargeFrame = (OwnedSemaphorePermit, OwnedSemaphorePermit);
+pub(super) type LargeFramePermit = (OwnedSemaphorePermit, OwnedSemaphorePermit);
 
-impl Seats {
+impl ConnectionLimiter {
     pub(super) fn new() -> Arc<Self> {
         let large = || Arc::new(Semaphore::new(LARGE_FRAMES_MAX));
-        Arc::new(Self { taken: Mutex::default(), owners: large(), others: large() })
+        Arc::new(Self { usage: Mutex::default(), owner_frames: large(), other_frames: large() })
     }
 
     /// Acquires a permit for a connection of this user, unless a limit is reached.
-    pub(super) fn take(self: &Arc<Self>, uid: u32, is_owner: bool) -> Option<Seat> {
+    pub(super) fn try_acquire(
+        self: &Arc<Self>,
+        uid: u32,
+        is_owner: bool,
+    ) -> Option<ConnectionPermit> {
         let mut usage = self.lock();
         let n_user_connections = usage.by_user.get(&uid).map_or(0, |user| user.n_connections);
         let has_capacity = if is_owner {
-            usage.by_owners < LOCAL_CLIENTS_MAX
+            usage.n_owner_connections < LOCAL_CLIENTS_MAX
         } else {
-            usage.by_others < LOCAL_CLIENTS_MAX && n_user_connections < LOCAL_CLIENTS_PER_USER_MAX
+            usage.n_other_connections < LOCAL_CLIENTS_MAX
+                && n_user_connections < LOCAL_CLIENTS_PER_USER_MAX
         };
         if !has_capacity {
             return None;
         }
-        *usage.of(is_owner) += 1;
+        *usage.count_mut(is_owner) += 1;
         let user = usage.by_user.entry(uid).or_default();
         user.n_connections += 1;
         let frames = Arc::clone(&user.frames);
-        Some(Seat { seats: Arc::clone(self), uid, is_owner, frames })
+        Some(ConnectionPermit { limiter: Arc::clone(self), uid, is_owner, frames })
     }
 
     /// Counts a refusal. Returns the number of unlogged refusals when it is time to log them.
-    pub(super) fn refused(&self) -> Option<u64> {
-        self.lock().refused.add()
+    pub(super) fn record_refusal(&self) -> Option<u64> {
+        self.lock().refusals.record()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Taken> {
-        self.taken.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Taken {
-    fn of(&mut self, is_owner: bool) -> &mut usize {
-        if is_owner { &mut self.by_owners } else { &mut self.by_others }
+    fn lock(&self) -> MutexGuard<'_, Usage> {
+        self.usage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Seat {
-    /// See [`Seats::refused`].
-    pub(super) fn refused(&self) -> Option<u64> {
-        self.seats.refused()
+impl Usage {
+    fn count_mut(&mut self, is_owner: bool) -> &mut usize {
+        if is_owner { &mut self.n_owner_connections } else { &mut self.n_other_connections }
+    }
+}
+
+impl ConnectionPermit {
+    /// See [`ConnectionLimiter::record_refusal`].
+    pub(super) fn record_refusal(&self) -> Option<u64> {
+        self.limiter.record_refusal()
     }
 
     /// Waits until this connection may buffer a large frame.
-    pub(super) async fn large_frame(&self) -> Option<LargeFrame> {
+    pub(super) async fn acquire_large_frame(&self) -> Option<LargeFramePermit> {
         // The semaphores are never closed.
         let user_permit = Arc::clone(&self.frames).acquire_owned().await.ok()?;
-        let pool = if self.is_owner { &self.seats.owners } else { &self.seats.others };
+        let pool =
+            if self.is_owner { &self.limiter.owner_frames } else { &self.limiter.other_frames };
         Some((user_permit, Arc::clone(pool).acquire_owned().await.ok()?))
     }
 }
 
-impl Drop for Seat {
+impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        let mut usage = self.seats.lock();
-        *usage.of(self.is_owner) -= 1;
+        let mut usage = self.limiter.lock();
+        *usage.count_mut(self.is_owner) -= 1;
         if let Some(user) = usage.by_user.get_mut(&self.uid) {
             user.n_connections -= 1;
             if user.n_connections == 0 {
@@ -140,34 +146,35 @@ mod tests {
 
     use super::*;
 
-    fn take_all(limiter: &Arc<Seats>, uid: u32) -> Vec<Seat> {
-        std::iter::from_fn(|| limiter.take(uid, uid == 0)).collect()
+    fn take_all(limiter: &Arc<ConnectionLimiter>, uid: u32) -> Vec<ConnectionPermit> {
+        std::iter::from_fn(|| limiter.try_acquire(uid, uid == 0)).collect()
     }
 
     #[test]
     fn one_user_cannot_lock_out_another_and_nobody_can_lock_out_root() {
-        let limiter = Seats::new();
+        let limiter = ConnectionLimiter::new();
         let greedy = take_all(&limiter, 1000);
         assert_eq!(greedy.len(), LOCAL_CLIENTS_PER_USER_MAX);
-        assert!(limiter.take(1001, false).is_some());
+        assert!(limiter.try_acquire(1001, false).is_some());
         let crowd: Vec<_> = (1001..3000).flat_map(|uid| take_all(&limiter, uid)).collect();
         assert_eq!(greedy.len() + crowd.len(), LOCAL_CLIENTS_MAX);
-        assert!(limiter.take(3000, false).is_none());
+        assert!(limiter.try_acquire(3000, false).is_none());
         assert_eq!(take_all(&limiter, 0).len(), LOCAL_CLIENTS_MAX);
         drop((greedy, crowd));
-        assert!(limiter.take(3000, false).is_some());
+        assert!(limiter.try_acquire(3000, false).is_some());
         assert!(limiter.lock().by_user.is_empty());
     }
 
     #[tokio::test]
     async fn one_user_cannot_block_the_large_frames_of_others() {
-        let limiter = Seats::new();
-        let [greedy, other] = [1000, 1001].map(|uid| limiter.take(uid, false).expect("a permit"));
+        let limiter = ConnectionLimiter::new();
+        let [greedy, other] =
+            [1000, 1001].map(|uid| limiter.try_acquire(uid, false).expect("a permit"));
         let mut held = Vec::new();
-        while let Some(frame) = greedy.large_frame().now_or_never() {
+        while let Some(frame) = greedy.acquire_large_frame().now_or_never() {
             held.push(frame.expect("never closed"));
         }
         assert_eq!(held.len(), LARGE_FRAMES_PER_USER_MAX);
-        assert!(other.large_frame().now_or_never().is_some());
+        assert!(other.acquire_large_frame().now_or_never().is_some());
     }
 }

@@ -15,12 +15,13 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::LocalCredentials;
 use super::listener::Shared;
-use super::seats::{SMALL_FRAME_BYTES, Seat};
-use crate::answer::{Answer, Stage, WayBack, expire, give_up};
+use super::seats::{ConnectionPermit, SMALL_FRAME_BYTES};
+use crate::answer::{ReplySink, Responder, Stage, abandon_ask, expire};
 use crate::asking::{AskResult, deadline_of};
-use crate::contract::{Peer, ShownCertificate};
+use crate::contract::{Peer, PresentedCertificate};
 use crate::frame::{
-    FRAME_BYTES_MAX, Frame, FrameError, FrameReader, UNPROVEN_FRAME_BYTES_MAX, append_reply_bounded,
+    FRAME_BYTES_MAX, Frame, FrameError, FrameReader, UNAUTHENTICATED_FRAME_BYTES_MAX,
+    append_reply_bounded,
 };
 use crate::hello::{
     Hello, HelloRefused, HelloReply, PROTOCOL_VERSIONS, derived_node_id, newest_common,
@@ -37,13 +38,13 @@ const FRAME_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Why a connection ended.
 #[derive(Debug, thiserror::Error)]
-enum End {
+enum SessionEnd {
     #[error("the command sent a bad frame")]
     Frame(#[from] FrameError),
     #[error("the connection failed")]
     Stream(#[from] std::io::Error),
     #[error("the command did not end a frame within {FRAME_TIMEOUT:?}")]
-    Slow,
+    FrameTimeout,
     #[error("the command has ended")]
     Finished,
 }
@@ -54,17 +55,19 @@ pub(super) async fn serve(
     stream: UnixStream,
     credentials: LocalCredentials,
     verdict: Result<Role, HelloRefused>,
-    permit: &Seat,
+    permit: &ConnectionPermit,
 ) {
     let (mut read, mut write) = stream.into_split();
-    let mut reader = FrameReader::new(UNPROVEN_FRAME_BYTES_MAX);
+    let mut reader = FrameReader::new(UNAUTHENTICATED_FRAME_BYTES_MAX);
     let greeting = async {
         let role = match verdict {
             Ok(role) => role,
             Err(HelloRefused { reason }) => return refuse(&mut write, reason).await,
         };
         match next_frame(&mut read, &mut reader).await? {
-            Frame::Hello(hello) => greet(&shared, &mut write, &hello, credentials.uid, role).await,
+            Frame::Hello(hello) => {
+                answer_hello(&shared, &mut write, &hello, credentials.uid, role).await
+            }
             other => Err(FrameError::Unexpected { frame: other.kind() }.into()),
         }
     };
@@ -86,28 +89,28 @@ pub(super) async fn serve(
         biased;
         end = session.write(&mut write) => end,
         end = session.read(&mut read, frames, permit) => end,
-        () = session.keep_time() => return,
+        () = session.watch_deadlines() => return,
     };
     match end {
-        End::Finished => {}
+        SessionEnd::Finished => {}
         error => tracing::debug!(%credentials, error = %gantry_wire::ErrorChain(&error),
             "a local connection ended"),
     }
 }
 
-async fn refuse(write: &mut OwnedWriteHalf, reason: String) -> Result<Option<Peer>, End> {
+async fn refuse(write: &mut OwnedWriteHalf, reason: String) -> Result<Option<Peer>, SessionEnd> {
     let refused = Frame::HelloRefused(HelloRefused { reason });
     write.write_all(&refused.to_bytes().expect("a string can be encoded")).await?;
     Ok(None)
 }
 
-async fn greet(
+async fn answer_hello(
     shared: &Shared,
     write: &mut OwnedWriteHalf,
     hello: &Hello,
     uid: u32,
     role: Role,
-) -> Result<Option<Peer>, End> {
+) -> Result<Option<Peer>, SessionEnd> {
     let Some(version) = newest_common(PROTOCOL_VERSIONS, &hello.versions) else {
         let theirs = &hello.versions;
         let reason = format!("no common protocol version: {PROTOCOL_VERSIONS:?}, {theirs:?}");
@@ -127,20 +130,23 @@ async fn greet(
         addr: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
         version,
         features: std::iter::empty().collect(),
-        certificate: ShownCertificate::NONE,
+        certificate: PresentedCertificate::NONE,
         local_user: Some(uid),
     };
     Ok(Some(peer))
 }
 
-async fn next_frame(read: &mut OwnedReadHalf, reader: &mut FrameReader) -> Result<Frame, End> {
+async fn next_frame(
+    read: &mut OwnedReadHalf,
+    reader: &mut FrameReader,
+) -> Result<Frame, SessionEnd> {
     loop {
         if let Some(frame) = reader.next_frame()? {
             return Ok(frame);
         }
         let mut buffer = [0; 4096];
         match read.read(&mut buffer).await? {
-            0 => return Err(End::Finished),
+            0 => return Err(SessionEnd::Finished),
             n => reader.extend(&buffer[..n]),
         }
     }
@@ -169,19 +175,19 @@ struct LocalAsk {
     deadline: Instant,
 }
 
-impl WayBack for LocalAsk {
+impl ReplySink for LocalAsk {
     fn stage(&self) -> &Stage {
         &self.stage
     }
 
-    fn put(&self, result: AskResult) {
+    fn send_result(&self, result: AskResult) {
         // If the session has ended, there is no one to reply to.
         if let Some(session) = self.session.upgrade() {
             session.reply(self.id, result);
         }
     }
 
-    fn forget(&self) {
+    fn discard(&self) {
         if let Some(session) = self.session.upgrade() {
             drop(session.lock().asks.remove(&self.id));
         }
@@ -206,8 +212,8 @@ impl Session {
         self: &Arc<Self>,
         read: &mut OwnedReadHalf,
         mut frames: FrameReader,
-        permit: &Seat,
-    ) -> End {
+        permit: &ConnectionPermit,
+    ) -> SessionEnd {
         let mut buffer = vec![0; READ_CHUNK_BYTES];
         let mut large_frame_permit = None;
         let mut frame_deadline = None;
@@ -217,7 +223,7 @@ impl Session {
                 match frames.next_frame() {
                     Ok(Some(frame)) => {
                         frame_deadline = None;
-                        if let Err(error) = self.take(frame, now) {
+                        if let Err(error) = self.handle_frame(frame, now) {
                             return error.into();
                         }
                     }
@@ -228,14 +234,14 @@ impl Session {
             // Yield, so that a flooding command cannot starve the other tasks.
             tokio::task::consume_budget().await;
             // Buffering a large incomplete frame requires a permit.
-            if frames.n_waiting() <= SMALL_FRAME_BYTES {
+            if frames.n_buffered() <= SMALL_FRAME_BYTES {
                 large_frame_permit = None;
             } else if large_frame_permit.is_none() {
-                large_frame_permit = permit.large_frame().await;
+                large_frame_permit = permit.acquire_large_frame().await;
                 frame_deadline = None;
             }
             let next_read = read.read(&mut buffer);
-            let read = match frames.n_waiting() {
+            let read = match frames.n_buffered() {
                 0 => Ok(next_read.await),
                 _ => {
                     let frame_deadline =
@@ -244,15 +250,19 @@ impl Session {
                 }
             };
             match read {
-                Ok(Ok(0)) => return frames.finish().map_or_else(End::from, |()| End::Finished),
+                Ok(Ok(0)) => {
+                    return frames
+                        .finish()
+                        .map_or_else(SessionEnd::from, |()| SessionEnd::Finished);
+                }
                 Ok(Ok(n)) => frames.extend(&buffer[..n]),
                 Ok(Err(error)) => return error.into(),
-                Err(_) => return End::Slow,
+                Err(_) => return SessionEnd::FrameTimeout,
             }
         }
     }
 
-    fn take(self: &Arc<Self>, frame: Frame, now: Instant) -> Result<(), FrameError> {
+    fn handle_frame(self: &Arc<Self>, frame: Frame, now: Instant) -> Result<(), FrameError> {
         match frame {
             Frame::Tell(envelope) => {
                 let to = envelope.to.clone();
@@ -263,14 +273,14 @@ impl Session {
                 Ok(())
             }
             Frame::Ask { id, envelope } => {
-                self.take_ask(id, envelope, now);
+                self.handle_ask(id, envelope, now);
                 Ok(())
             }
             other => Err(FrameError::Unexpected { frame: other.kind() }),
         }
     }
 
-    fn take_ask(self: &Arc<Self>, id: u64, envelope: Envelope, now: Instant) {
+    fn handle_ask(self: &Arc<Self>, id: u64, envelope: Envelope, now: Instant) {
         let session = Arc::downgrade(self);
         let deadline = deadline_of(&envelope, now);
         let ask = Arc::new(LocalAsk { stage: Stage::default(), session, id, deadline });
@@ -286,13 +296,13 @@ impl Session {
         }
         drop(state);
         if is_accepted {
-            self.shared.inbound.ask(&self.peer, envelope, Answer::new(ask))
+            self.shared.inbound.ask(&self.peer, envelope, Responder::new(ask))
         } else {
             self.wake.notify_one()
         }
     }
 
-    async fn write(&self, write: &mut OwnedWriteHalf) -> End {
+    async fn write(&self, write: &mut OwnedWriteHalf) -> SessionEnd {
         loop {
             let batch = std::mem::take(&mut self.lock().replies);
             if batch.is_empty() {
@@ -304,7 +314,7 @@ impl Session {
     }
 
     /// Periodically expires the asks whose deadline has passed. Never returns.
-    async fn keep_time(&self) {
+    async fn watch_deadlines(&self) {
         loop {
             sleep(DEADLINE_TICK).await;
             let now = Instant::now();
@@ -314,7 +324,7 @@ impl Session {
             };
             for ask in late {
                 if ask.deadline + ASK_GRACE <= now {
-                    give_up(ask.as_ref());
+                    abandon_ask(ask.as_ref());
                 } else {
                     expire(ask.as_ref());
                 }

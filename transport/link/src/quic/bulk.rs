@@ -20,45 +20,49 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
 use super::close_code::CloseCode;
-use super::handshake::{Refusal, certified_name, identify, remote_addr};
+use super::handshake::{Rejection, identify, peer_certificate, remote_addr};
 use super::hub::Hub;
 use super::lane::read_frame;
 use super::socket::Purpose;
 use super::tls::server_name;
-use super::transfers::Line;
+use super::transfers::BulkConnection;
 use crate::bulk::{
     BULK_FEATURE, BulkError, BulkOpen, BulkRefusal, BulkSink, BulkSource, BulkStream, check_header,
 };
 use crate::contract::Peer;
-use crate::frame::{Frame, FrameReader, UNPROVEN_FRAME_BYTES_MAX};
+use crate::frame::{Frame, FrameReader, UNAUTHENTICATED_FRAME_BYTES_MAX};
 use crate::hello::{BulkHello, BulkReply, PROTOCOL_VERSIONS, common_features, newest_common};
 use crate::limits::{BULK_LINGER, BULK_OPEN_MAX, BULK_OPEN_TIMEOUT, READ_CHUNK_BYTES};
 
 /// A running transfer. Its connection is closed when both stream halves are dropped.
 struct Transfer {
-    line: Arc<Line>,
+    bulk: Arc<BulkConnection>,
     hub: Weak<Hub>,
     id: u64,
     is_opener: bool,
     /// Whether the peer's data has been read to the end.
     read_all: AtomicBool,
     /// Counts an inbound transfer against the limit. `None` on the opener's side.
-    _place: Option<OwnedSemaphorePermit>,
+    _permit: Option<OwnedSemaphorePermit>,
 }
 
 impl Transfer {
-    fn begin(hub: &Arc<Hub>, bulk: Arc<Line>, permit: Option<OwnedSemaphorePermit>) -> Arc<Self> {
-        let id = hub.transfers.keep(bulk.clone());
-        if let Some((code, message)) = hub.outdated(&bulk.connection, &bulk.tls) {
-            bulk.end(code, message, "certificates changed while it was opened");
+    fn begin(
+        hub: &Arc<Hub>,
+        bulk: Arc<BulkConnection>,
+        permit: Option<OwnedSemaphorePermit>,
+    ) -> Arc<Self> {
+        let id = hub.transfers.register(bulk.clone());
+        if let Some((code, message)) = hub.recheck_credentials(&bulk.connection, &bulk.tls) {
+            bulk.abort(code, message, "certificates changed while it was opened");
         }
         Arc::new(Self {
-            line: bulk,
+            bulk,
             hub: Arc::downgrade(hub),
             id,
             is_opener: permit.is_none(),
             read_all: AtomicBool::new(false),
-            _place: permit,
+            _permit: permit,
         })
     }
 
@@ -66,23 +70,23 @@ impl Transfer {
         let code = if self.read_all.load(Ordering::Relaxed) {
             CloseCode::BulkDone
         } else {
-            CloseCode::BulkGivenUp
+            CloseCode::BulkAborted
         };
-        self.line.connection.close(code.number(), b"the transfer has ended");
+        self.bulk.connection.close(code.number(), b"the transfer has ended");
     }
 
     /// Converts the loss of the connection into the error for the reader or writer.
-    fn cut(&self, cause: &ConnectionError) -> BulkError {
-        match (cause, self.line.ended()) {
+    fn connection_lost_error(&self, cause: &ConnectionError) -> BulkError {
+        match (cause, self.bulk.abort_reason()) {
             (ConnectionError::ApplicationClosed(close), _)
-                if CloseCode::from_number(close.error_code) == Some(CloseCode::BulkGivenUp) =>
+                if CloseCode::from_number(close.error_code) == Some(CloseCode::BulkAborted) =>
             {
-                given_up()
+                aborted_by_peer()
             }
             (ConnectionError::LocallyClosed, Some(reason)) => {
-                BulkError::Cut { reason: reason.to_owned() }
+                BulkError::Interrupted { reason: reason.to_owned() }
             }
-            (other, _) => BulkError::Cut { reason: other.to_string() },
+            (other, _) => BulkError::Interrupted { reason: other.to_string() },
         }
     }
 }
@@ -90,12 +94,12 @@ impl Transfer {
 impl Drop for Transfer {
     fn drop(&mut self) {
         let Some(hub) = self.hub.upgrade() else { return self.close() };
-        hub.transfers.forget(self.id);
+        hub.transfers.unregister(self.id);
         if self.is_opener {
             return self.close();
         }
         // Let the opener close the connection, so that our final bytes are not lost.
-        let connection = self.line.connection.clone();
+        let connection = self.bulk.connection.clone();
         hub.tasks.spawn(async move {
             drop(timeout(BULK_LINGER, connection.closed()).await);
             connection.close(CloseCode::BulkDone.number(), b"the transfer has ended");
@@ -124,22 +128,22 @@ pub(super) async fn open(
     for addr in addrs {
         match timeout(BULK_OPEN_TIMEOUT, open_at(&hub, addr, node, &open)).await {
             Ok(Ok(stream)) => return Ok(stream),
-            Ok(Err(Failure::Refused(reason))) => {
+            Ok(Err(OpenError::Refused(reason))) => {
                 return Err(BulkError::Refused { node: node.to_string(), reason });
             }
-            Ok(Err(Failure::Unreachable(reason))) => failure = format!("{addr}: {reason}"),
+            Ok(Err(OpenError::Unreachable(reason))) => failure = format!("{addr}: {reason}"),
             Err(_) => failure = format!("{addr}: no answer in time"),
         }
     }
     Err(unreachable(failure))
 }
 
-enum Failure {
+enum OpenError {
     Unreachable(String),
     Refused(BulkRefusal),
 }
 
-impl<E: std::error::Error> From<E> for Failure {
+impl<E: std::error::Error> From<E> for OpenError {
     fn from(error: E) -> Self {
         Self::Unreachable(error.to_string())
     }
@@ -150,13 +154,13 @@ async fn open_at(
     addr: SocketAddr,
     node: NodeId,
     open: &BulkOpen,
-) -> Result<BulkStream, Failure> {
-    let unreachable = |reason: &str| Failure::Unreachable(reason.to_owned());
+) -> Result<BulkStream, OpenError> {
+    let unreachable = |reason: &str| OpenError::Unreachable(reason.to_owned());
     let endpoint = hub.endpoint().ok_or_else(|| unreachable("the link is closed"))?;
     let (config, tls) = hub.client_config(Purpose::Transfer);
     let connecting = endpoint.connect_with(config, addr, &server_name(Some(node)))?;
     let connection = connecting.await?;
-    if certified_name(&connection).is_none_or(|(name, _)| name.node() != node) {
+    if peer_certificate(&connection).is_none_or(|(name, _)| name.node() != node) {
         connection.close(CloseCode::HelloRefused.number(), b"another node was meant");
         return Err(unreachable("another node answers there"));
     }
@@ -171,7 +175,7 @@ async fn open_at(
         header: open.header.clone(),
     };
     send.write_chunk(Frame::Bulk(hello).to_bytes()?).await?;
-    let mut reader = FrameReader::new(UNPROVEN_FRAME_BYTES_MAX);
+    let mut reader = FrameReader::new(UNAUTHENTICATED_FRAME_BYTES_MAX);
     let reply = match read_frame(&mut recv, &mut reader).await {
         Ok(Frame::BulkReply(reply)) => reply,
         Ok(other) => {
@@ -186,10 +190,10 @@ async fn open_at(
     };
     if let Some(reason) = reply.refusal {
         connection.close(CloseCode::BulkDone.number(), b"refused");
-        return Err(Failure::Refused(reason));
+        return Err(OpenError::Refused(reason));
     }
-    let transfer = Transfer::begin(hub, Line::new(connection, tls), None);
-    Ok(stream(hub, &transfer, send, recv, reader.into_rest()))
+    let transfer = Transfer::begin(hub, BulkConnection::new(connection, tls), None);
+    Ok(make_stream(hub, &transfer, send, recv, reader.into_rest()))
 }
 
 // ---- accepting ----------------------------------------------------------------------------
@@ -197,14 +201,14 @@ async fn open_at(
 /// Accepts a connection whose first frame was a bulk hello. `rest` holds the bytes after the hello.
 pub(super) async fn accept(
     hub: &Arc<Hub>,
-    bulk: Arc<Line>,
+    bulk: Arc<BulkConnection>,
     mut send: SendStream,
     recv: RecvStream,
     hello: BulkHello,
     rest: Bytes,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let connection = &bulk.connection;
-    let refuse = |reason: &str| Refusal(CloseCode::HelloRefused, reason.to_owned());
+    let refuse = |reason: &str| Rejection(CloseCode::HelloRefused, reason.to_owned());
     let version = newest_common(PROTOCOL_VERSIONS, &hello.versions)
         .ok_or_else(|| refuse("no common protocol version"))?;
     if hello.cluster.is_some() && hello.cluster != hub.cluster {
@@ -221,7 +225,8 @@ pub(super) async fn accept(
     let peer = Peer { node, role, boot, addr, version, features, certificate, local_user };
     let open = BulkOpen { kind: hello.kind, header: hello.header };
     let admitted = hub.acceptors.admit(&peer, &open).and_then(|acceptor| {
-        let permit = hub.bulk_place().ok_or(BulkRefusal::Busy { open: BULK_OPEN_MAX })?;
+        let permit =
+            hub.try_acquire_bulk_permit().ok_or(BulkRefusal::Busy { open: BULK_OPEN_MAX })?;
         Ok((acceptor, permit))
     });
     let refusal = admitted.as_ref().err().cloned();
@@ -231,7 +236,7 @@ pub(super) async fn accept(
     match admitted {
         Ok((acceptor, permit)) => {
             let transfer = Transfer::begin(hub, bulk, Some(permit));
-            let stream = stream(hub, &transfer, send, recv, rest);
+            let stream = make_stream(hub, &transfer, send, recv, rest);
             acceptor.accept(&peer, open.header, stream);
         }
         Err(reason) => {
@@ -255,7 +260,7 @@ pub(super) async fn accept(
 
 // ---- stream halves ------------------------------------------------------------------------
 
-fn stream(
+fn make_stream(
     hub: &Hub,
     transfer: &Arc<Transfer>,
     send: SendStream,
@@ -263,7 +268,7 @@ fn stream(
     rest: Bytes,
 ) -> BulkStream {
     let sink = QuicSink { send, is_finished: false, transfer: transfer.clone() };
-    let source = QuicSource { recv, rest, is_over: false, transfer: transfer.clone() };
+    let source = QuicSource { recv, rest, is_at_end: false, transfer: transfer.clone() };
     BulkStream::new(sink, source, hub.bulk_limiter.clone())
 }
 
@@ -277,10 +282,10 @@ impl BulkSink for QuicSink {
     fn write(&mut self, chunk: Bytes) -> BoxFuture<'_, Result<(), BulkError>> {
         async move {
             self.send.write_chunk(chunk).await.map_err(|error| match error {
-                WriteError::Stopped(_) => given_up(),
-                WriteError::ConnectionLost(cause) => self.transfer.cut(&cause),
+                WriteError::Stopped(_) => aborted_by_peer(),
+                WriteError::ConnectionLost(cause) => self.transfer.connection_lost_error(&cause),
                 WriteError::ClosedStream => BulkError::Finished,
-                other => BulkError::Cut { reason: other.to_string() },
+                other => BulkError::Interrupted { reason: other.to_string() },
             })
         }
         .boxed()
@@ -292,15 +297,17 @@ impl BulkSink for QuicSink {
             self.is_finished = true;
             match self.send.stopped().await {
                 Ok(None) => Ok(()),
-                Ok(Some(_)) => Err(given_up()),
+                Ok(Some(_)) => Err(aborted_by_peer()),
                 // The peer read everything and closed before its acknowledgement was sent.
                 Err(StoppedError::ConnectionLost(ConnectionError::ApplicationClosed(close)))
                     if CloseCode::from_number(close.error_code) == Some(CloseCode::BulkDone) =>
                 {
                     Ok(())
                 }
-                Err(StoppedError::ConnectionLost(cause)) => Err(self.transfer.cut(&cause)),
-                Err(other) => Err(BulkError::Cut { reason: other.to_string() }),
+                Err(StoppedError::ConnectionLost(cause)) => {
+                    Err(self.transfer.connection_lost_error(&cause))
+                }
+                Err(other) => Err(BulkError::Interrupted { reason: other.to_string() }),
             }
         }
         .boxed()
@@ -311,7 +318,7 @@ impl Drop for QuicSink {
     fn drop(&mut self) {
         if !self.is_finished {
             // Otherwise quinn would finish the stream, and a truncated file would look complete.
-            drop(self.send.reset(CloseCode::BulkGivenUp.number()));
+            drop(self.send.reset(CloseCode::BulkAborted.number()));
         }
     }
 }
@@ -320,7 +327,7 @@ struct QuicSource {
     recv: RecvStream,
     /// Data that arrived together with the hello or its reply.
     rest: Bytes,
-    is_over: bool,
+    is_at_end: bool,
     transfer: Arc<Transfer>,
 }
 
@@ -333,13 +340,15 @@ impl BulkSource for QuicSource {
             match self.recv.read_chunk(READ_CHUNK_BYTES, true).await {
                 Ok(Some(chunk)) => Ok(Some(chunk.bytes)),
                 Ok(None) => {
-                    self.is_over = true;
+                    self.is_at_end = true;
                     self.transfer.read_all.store(true, Ordering::Relaxed);
                     Ok(None)
                 }
-                Err(ReadError::Reset(_)) => Err(given_up()),
-                Err(ReadError::ConnectionLost(cause)) => Err(self.transfer.cut(&cause)),
-                Err(other) => Err(BulkError::Cut { reason: other.to_string() }),
+                Err(ReadError::Reset(_)) => Err(aborted_by_peer()),
+                Err(ReadError::ConnectionLost(cause)) => {
+                    Err(self.transfer.connection_lost_error(&cause))
+                }
+                Err(other) => Err(BulkError::Interrupted { reason: other.to_string() }),
             }
         }
         .boxed()
@@ -348,12 +357,12 @@ impl BulkSource for QuicSource {
 
 impl Drop for QuicSource {
     fn drop(&mut self) {
-        if !self.is_over {
-            drop(self.recv.stop(CloseCode::BulkGivenUp.number()));
+        if !self.is_at_end {
+            drop(self.recv.stop(CloseCode::BulkAborted.number()));
         }
     }
 }
 
-fn given_up() -> BulkError {
-    BulkError::Cut { reason: "the other end aborted it".to_owned() }
+fn aborted_by_peer() -> BulkError {
+    BulkError::Interrupted { reason: "the other end aborted it".to_owned() }
 }

@@ -12,19 +12,19 @@ use gantry_wire::{AskError, BootId, Envelope, NodeId, NotDelivered, Role};
 use tokio::sync::{broadcast, oneshot};
 use tokio::time::Instant;
 
-use super::rivalry::{Rivalry, Verdict};
+use super::rivalry::{TieBreak, Verdict};
 use super::session::Session;
-use crate::asking::{AskBook, AskResult, AtDeadline, remaining_ms};
+use crate::asking::{AskResult, AskTracker, DeadlineState, remaining_ms};
 use crate::contract::{Certainty, PeerEvent};
 use crate::frame::Lane;
 use crate::hello::{AcceptedDial, Hello};
 use crate::limits::{
-    ASKS_PER_PEER_MAX, PEER_SILENCE, SEND_QUEUE_BYTES_MAX, SEND_QUEUE_MESSAGES_MAX,
+    ASKS_PER_PEER_MAX, PEER_IDLE_TIMEOUT, SEND_QUEUE_BYTES_MAX, SEND_QUEUE_MESSAGES_MAX,
     WRITE_BATCH_BYTES,
 };
 
 /// A message that has not been written to a stream yet.
-pub(super) struct Queued {
+pub(super) struct QueuedMessage {
     pub(super) ask: Option<u64>,
     pub(super) envelope: Envelope,
     deadline: Instant,
@@ -41,12 +41,12 @@ struct PendingAsk {
 
 struct PeerState {
     addrs: Vec<SocketAddr>,
-    queues: [VecDeque<Queued>; 2],
+    queues: [VecDeque<QueuedMessage>; 2],
     queue_bytes: usize,
     asks: BTreeMap<u64, PendingAsk>,
     next_ask: u64,
     session: Option<Arc<Session>>,
-    rivalry: Rivalry,
+    tie_break: TieBreak,
     /// The last boot whose connection ended, and the highest certainty reported for it.
     last_down: Option<(BootId, Certainty)>,
     dialing: bool,
@@ -89,7 +89,7 @@ impl PeerCell {
             asks: BTreeMap::new(),
             next_ask: 0,
             session: None,
-            rivalry: Rivalry::new(our_node, our_boot, node),
+            tie_break: TieBreak::new(our_node, our_boot, node),
             last_down: None,
             dialing: false,
             probe_until: None,
@@ -113,7 +113,7 @@ impl PeerCell {
     }
 
     /// Whether the peer has neither an address nor a connection.
-    pub(super) fn is_spent(&self) -> bool {
+    pub(super) fn is_unused(&self) -> bool {
         let state = self.lock();
         state.addrs.is_empty() && state.session.is_none()
     }
@@ -131,7 +131,7 @@ impl PeerCell {
         envelope: Envelope,
         deadline: Instant,
     ) -> Result<bool, NotDelivered> {
-        self.lock().enqueue(self.node, lane, Queued { ask: None, envelope, deadline })
+        self.lock().enqueue(self.node, lane, QueuedMessage { ask: None, envelope, deadline })
     }
 
     /// Queues an ask. Returns its id, the receiver for its outcome, and whether to start dialing.
@@ -150,7 +150,7 @@ impl PeerCell {
         let id = state.next_ask;
         state.next_ask += 1;
         let needs_dial =
-            state.enqueue(self.node, lane, Queued { ask: Some(id), envelope, deadline })?;
+            state.enqueue(self.node, lane, QueuedMessage { ask: Some(id), envelope, deadline })?;
         let (reply, outcome) = oneshot::channel();
         state.asks.insert(id, PendingAsk { reply: Some(reply), deadline, sent: None });
         Ok((id, outcome, needs_dial))
@@ -158,7 +158,12 @@ impl PeerCell {
 
     /// Appends the next messages for a lane of `session` to `out`. Asks in the batch count as sent
     /// from now on. Returns `false` if the session is no longer current.
-    pub(super) fn next_batch(&self, session: u64, lane: Lane, out: &mut Vec<Queued>) -> bool {
+    pub(super) fn next_batch(
+        &self,
+        session: u64,
+        lane: Lane,
+        out: &mut Vec<QueuedMessage>,
+    ) -> bool {
         let mut state = self.lock();
         if state.session.as_ref().is_none_or(|current| current.id != session) {
             return false;
@@ -253,14 +258,14 @@ impl PeerCell {
     }
 
     pub(super) fn begin_dial(&self, dial: u64) -> Result<Option<AcceptedDial>, Verdict> {
-        self.lock().rivalry.begin_dial(dial)
+        self.lock().tie_break.begin_dial(dial)
     }
 
     pub(super) fn dial_failed(&self, dial: u64) {
-        self.lock().rivalry.dial_failed(dial);
+        self.lock().tie_break.dial_failed(dial);
     }
 
-    pub(super) fn note_failure(&self, reason: String) {
+    pub(super) fn record_failure(&self, reason: String) {
         self.lock().last_failure = Some(reason);
     }
 
@@ -272,7 +277,7 @@ impl PeerCell {
         if state.closing {
             return Admission::Refused(Verdict::Stale);
         }
-        let verdict = state.rivalry.on_hello(session.peer.boot, hello.dial, hello.accepted);
+        let verdict = state.tie_break.on_hello(session.peer.boot, hello.dial, hello.accepted);
         self.admit(&mut state, verdict, session)
     }
 
@@ -282,7 +287,7 @@ impl PeerCell {
         if state.closing {
             return Admission::Refused(Verdict::Stale);
         }
-        let verdict = state.rivalry.on_reply(dial, session.peer.boot);
+        let verdict = state.tie_break.on_reply(dial, session.peer.boot);
         self.admit(&mut state, verdict, session)
     }
 
@@ -294,13 +299,13 @@ impl PeerCell {
         let replaced = state.session.take();
         if let Some(old) = &replaced {
             let certainty = if old.peer.boot == boot { Certainty::Silent } else { Certainty::Gone };
-            self.down(state, old, certainty, "a newer connection replaced it");
+            self.mark_down(state, old, certainty, "a newer connection replaced it");
         } else if let Some((last_boot, reported)) = state.last_down
             && last_boot != boot
             && reported < Certainty::Gone
         {
-            state.rivalry.boot_ended(last_boot);
-            self.tell_down(last_boot, Certainty::Gone, "it has restarted".to_owned());
+            state.tie_break.boot_ended(last_boot);
+            self.announce_down(last_boot, Certainty::Gone, "it has restarted".to_owned());
         }
         state.last_down = None;
         state.last_failure = None;
@@ -334,27 +339,33 @@ impl PeerCell {
             return false;
         }
         state.session = None;
-        state.rivalry.ended();
-        self.down(&mut state, session, certainty, reason);
+        state.tie_break.on_closed();
+        self.mark_down(&mut state, session, certainty, reason);
         if certainty >= Certainty::Gone {
-            state.rivalry.boot_ended(session.peer.boot);
+            state.tie_break.boot_ended(session.peer.boot);
         } else {
-            state.probe_until = Some(Instant::now() + PEER_SILENCE);
+            state.probe_until = Some(Instant::now() + PEER_IDLE_TIMEOUT);
         }
         !state.addrs.is_empty() && !state.closing
     }
 
-    fn down(&self, state: &mut PeerState, session: &Session, certainty: Certainty, reason: &str) {
+    fn mark_down(
+        &self,
+        state: &mut PeerState,
+        session: &Session,
+        certainty: Certainty,
+        reason: &str,
+    ) {
         state.fail_sent(reason, |(sent_on, _)| sent_on == session.id);
         let boot = session.peer.boot;
         state.last_down = Some((boot, certainty));
         if session.peer.role != Role::Joiner {
             tracing::info!(peer = %self.node, %boot, ?certainty, reason, "peer is down");
         }
-        self.tell_down(boot, certainty, reason.to_owned());
+        self.announce_down(boot, certainty, reason.to_owned());
     }
 
-    fn tell_down(&self, boot: BootId, certainty: Certainty, reason: String) {
+    fn announce_down(&self, boot: BootId, certainty: Certainty, reason: String) {
         self.announce(PeerEvent::Down { node: self.node, boot, certainty, reason });
     }
 
@@ -392,8 +403,8 @@ impl PeerCell {
     }
 }
 
-impl AskBook for PeerCell {
-    fn at_deadline(&self, id: u64) -> AtDeadline {
+impl AskTracker for PeerCell {
+    fn at_deadline(&self, id: u64) -> DeadlineState {
         let mut state = self.lock();
         match state.asks.get(&id) {
             Some(PendingAsk { sent: None, .. }) => {
@@ -403,9 +414,9 @@ impl AskBook for PeerCell {
                     (None, Some(failure)) => failure.clone(),
                     (None, None) => "no connection before the deadline".to_owned(),
                 };
-                AtDeadline::NotSent(unreachable(self.node, reason).into())
+                DeadlineState::NotSent(unreachable_error(self.node, reason).into())
             }
-            _ => AtDeadline::Sent,
+            _ => DeadlineState::Sent,
         }
     }
 
@@ -421,15 +432,20 @@ impl AskBook for PeerCell {
 }
 
 impl PeerState {
-    fn enqueue(&mut self, node: NodeId, lane: Lane, queued: Queued) -> Result<bool, NotDelivered> {
+    fn enqueue(
+        &mut self,
+        node: NodeId,
+        lane: Lane,
+        queued: QueuedMessage,
+    ) -> Result<bool, NotDelivered> {
         if self.closing {
             return Err(NotDelivered::Stopped(format!("the link to node {node}")));
         }
         if self.session.is_none() && self.addrs.is_empty() {
-            return Err(unreachable(node, "it is not known and not connected".to_owned()));
+            return Err(unreachable_error(node, "it is not known and not connected".to_owned()));
         }
         if self.session.as_ref().is_some_and(|session| session.peer.role == Role::Lapsed) {
-            return Err(lapsed(node));
+            return Err(renewal_only_error(node));
         }
         let cost = queued.envelope.cost_bytes();
         if self.is_full(cost) && self.session.is_none() {
@@ -464,7 +480,7 @@ impl PeerState {
                 None => n_tells += 1,
                 Some(id) => {
                     if let Some(ask) = self.asks.remove(&id) {
-                        ask.answer(Err(lapsed(node).into()));
+                        ask.answer(Err(renewal_only_error(node).into()));
                     }
                 }
             }
@@ -472,7 +488,7 @@ impl PeerState {
         n_tells
     }
 
-    fn pop(&mut self, lane: Lane) -> Option<Queued> {
+    fn pop(&mut self, lane: Lane) -> Option<QueuedMessage> {
         let queued = self.queues[lane.index()].pop_front()?;
         self.queue_bytes -= queued.envelope.cost_bytes();
         Some(queued)
@@ -523,11 +539,11 @@ impl PendingAsk {
 
 /// The error for messages to a renewal-only peer. Its certificate is from a retiring CA whose key
 /// may have leaked, so we answer its asks to let it renew, but send it nothing else.
-fn lapsed(node: NodeId) -> NotDelivered {
+fn renewal_only_error(node: NodeId) -> NotDelivered {
     let reason = "its certificate is of the authority that was replaced; it has to renew it first";
-    unreachable(node, reason.to_owned())
+    unreachable_error(node, reason.to_owned())
 }
 
-pub(super) fn unreachable(node: NodeId, reason: String) -> NotDelivered {
+pub(super) fn unreachable_error(node: NodeId, reason: String) -> NotDelivered {
     NotDelivered::Unreachable { node: node.to_string(), reason }
 }

@@ -28,7 +28,7 @@ pub(super) enum CloseCode {
     /// A bulk transfer completed.
     BulkDone,
     /// A bulk transfer was aborted. Also used on streams.
-    BulkGivenUp,
+    BulkAborted,
     /// The operator's certificate was revoked.
     Revoked,
 }
@@ -46,7 +46,7 @@ impl CloseCode {
         Self::Untrusted,
         Self::ReceiverFailed,
         Self::BulkDone,
-        Self::BulkGivenUp,
+        Self::BulkAborted,
         Self::Revoked,
     ];
 
@@ -63,7 +63,7 @@ impl CloseCode {
             Self::Untrusted => 9,
             Self::ReceiverFailed => 10,
             Self::BulkDone => 11,
-            Self::BulkGivenUp => 12,
+            Self::BulkAborted => 12,
             Self::Revoked => 13,
         })
     }

@@ -2,7 +2,7 @@
 //! one costs CPU time and memory.
 //!
 //! Known nodes, recognized by their source address, have a reserved pool of slots. All other peers
-//! share a second pool, divided fairly by source address ([`Places`]). Once a pool is partly full,
+//! share a second pool, divided fairly by source address ([`SlotPool`]). Once a pool is partly full,
 //! a peer must first validate its address with a QUIC retry, which costs the peer a round trip and
 //! us nothing. If no slot is available, the attempt is ignored. The peer retransmits shortly
 //! afterwards, so it gets in as soon as a slot is free.
@@ -17,42 +17,42 @@ use tokio::time::{Instant, sleep_until};
 
 use super::handshake::accept;
 use super::hub::Hub;
-use super::places::{Claim, Place, Places, claims_at};
-use crate::limits::{HANDSHAKE_PLACE_MIN, UNPROVEN_ONE_OF};
-use crate::tally::Tally;
+use super::places::{Claim, Slot, SlotPool, claims_for_addr};
+use crate::limits::{HANDSHAKE_SLOT_HOLD_MIN, UNVALIDATED_SHARE_DIVISOR};
+use crate::tally::LogThrottle;
 
 /// The pools of handshake slots, and the addresses of known nodes.
-pub(super) struct Door {
-    nodes: Places,
-    strangers: Places,
+pub(super) struct AdmissionControl {
+    nodes: SlotPool,
+    others: SlotPool,
     known: Mutex<BTreeMap<SocketAddr, NodeId>>,
-    ignored: Mutex<Tally>,
+    ignored: Mutex<LogThrottle>,
 }
 
 /// How to handle a connection attempt.
 #[derive(Debug)]
-enum Answer {
+enum Decision {
     /// Start the handshake, which holds this slot.
-    Begin(Place),
+    Accept(Slot),
     /// Send a QUIC retry to validate the peer's address.
-    Prove,
+    Retry,
     /// Ignore the attempt, because no slot is available.
     Ignore,
 }
 
-impl Door {
+impl AdmissionControl {
     /// Creates two pools of `n_slots` each: one for known nodes and one for all other peers.
     pub(super) fn new(n_slots: usize) -> Self {
         Self {
-            nodes: Places::new(n_slots),
-            strangers: Places::new(n_slots),
+            nodes: SlotPool::new(n_slots),
+            others: SlotPool::new(n_slots),
             known: Mutex::default(),
             ignored: Mutex::default(),
         }
     }
 
     /// Replaces a node's addresses. A node dials from the address on which it listens.
-    pub(super) fn know(&self, node: NodeId, addrs: &[SocketAddr]) {
+    pub(super) fn set_node_addrs(&self, node: NodeId, addrs: &[SocketAddr]) {
         let mut known = self.known();
         known.retain(|_, owner| *owner != node);
         known.extend(addrs.iter().map(|addr| (canonical(*addr), node)));
@@ -63,23 +63,23 @@ impl Door {
     }
 
     /// Decides how to handle a connection attempt from `from`.
-    fn answer(&self, from: SocketAddr, is_validated: bool) -> Answer {
+    fn decide(&self, from: SocketAddr, is_validated: bool) -> Decision {
         let from = canonical(from);
         let node = self.known().get(&from).copied();
-        let pool = if node.is_some() { &self.nodes } else { &self.strangers };
-        if !is_validated && pool.is_taken_to(UNPROVEN_ONE_OF) {
-            return Answer::Prove;
+        let pool = if node.is_some() { &self.nodes } else { &self.others };
+        if !is_validated && pool.is_share_used(UNVALIDATED_SHARE_DIVISOR) {
+            return Decision::Retry;
         }
         let slot = match node {
-            Some(node) => pool.take(&[Claim::Node(node)]),
-            None => pool.take(&claims_at(from.ip())),
+            Some(node) => pool.try_acquire(&[Claim::Node(node)]),
+            None => pool.try_acquire(&claims_for_addr(from.ip())),
         };
-        slot.map_or(Answer::Ignore, Answer::Begin)
+        slot.map_or(Decision::Ignore, Decision::Accept)
     }
 
-    fn note_ignored(&self, from: SocketAddr) {
+    fn log_ignored(&self, from: SocketAddr) {
         let mut ignored = self.ignored.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(attempts) = ignored.add() {
+        if let Some(attempts) = ignored.record() {
             tracing::warn!(
                 %from,
                 attempts,
@@ -95,13 +95,13 @@ fn canonical(addr: SocketAddr) -> SocketAddr {
 }
 
 /// Accepts incoming connections as slots permit, until the endpoint is closed.
-pub(super) async fn accept_all(hub: Arc<Hub>, endpoint: Endpoint) {
+pub(super) async fn accept_loop(hub: Arc<Hub>, endpoint: Endpoint) {
     while let Some(incoming) = endpoint.accept().await {
         let from = incoming.remote_address();
-        match hub.door.answer(from, incoming.remote_address_validated()) {
-            Answer::Begin(slot) => {
+        match hub.admission.decide(from, incoming.remote_address_validated()) {
+            Decision::Accept(slot) => {
                 let task_hub = hub.clone();
-                let hold_until = Instant::now() + HANDSHAKE_PLACE_MIN;
+                let hold_until = Instant::now() + HANDSHAKE_SLOT_HOLD_MIN;
                 hub.tasks.spawn(async move {
                     if !accept(task_hub, incoming).await {
                         sleep_until(hold_until).await;
@@ -110,9 +110,9 @@ pub(super) async fn accept_all(hub: Arc<Hub>, endpoint: Endpoint) {
                 });
             }
             // `retry` fails only if the address is already validated.
-            Answer::Prove => drop(incoming.retry()),
-            Answer::Ignore => {
-                hub.door.note_ignored(from);
+            Decision::Retry => drop(incoming.retry()),
+            Decision::Ignore => {
+                hub.admission.log_ignored(from);
                 incoming.ignore();
             }
         }
@@ -125,63 +125,71 @@ mod tests {
 
     use super::*;
 
-    fn at(text: &str) -> SocketAddr {
+    fn parse_addr(text: &str) -> SocketAddr {
         text.parse().expect("an address")
     }
 
     /// Starts handshakes from the addresses that `from` returns until one is not admitted.
-    fn crowd(admission: &Door, mut from: impl FnMut(u16) -> SocketAddr) -> Vec<Place> {
-        let started = (1..=1000).map_while(|port| match admission.answer(from(port), true) {
-            Answer::Begin(slot) => Some(slot),
-            Answer::Prove | Answer::Ignore => None,
+    fn exhaust_slots(
+        admission: &AdmissionControl,
+        mut from: impl FnMut(u16) -> SocketAddr,
+    ) -> Vec<Slot> {
+        let started = (1..=1000).map_while(|port| match admission.decide(from(port), true) {
+            Decision::Accept(slot) => Some(slot),
+            Decision::Retry | Decision::Ignore => None,
         });
         started.collect()
     }
 
-    fn gets_in(admission: &Door, from: &str) -> bool {
-        matches!(admission.answer(at(from), true), Answer::Begin(_))
+    fn is_admitted(admission: &AdmissionControl, from: &str) -> bool {
+        matches!(admission.decide(parse_addr(from), true), Decision::Accept(_))
     }
 
     #[test]
     fn local_user_cannot_lock_out_remote_clients_or_nodes() {
-        let admission = Door::new(64);
-        admission.know(NodeId(Uuid::from_u128(1)), &[at("127.0.0.1:1811")]);
+        let admission = AdmissionControl::new(64);
+        admission.set_node_addrs(NodeId(Uuid::from_u128(1)), &[parse_addr("127.0.0.1:1811")]);
         // A local user can send from any loopback address.
-        let held = crowd(&admission, |n| SocketAddr::from(([127, 0, n.to_be_bytes()[1], 1], n)));
+        let held =
+            exhaust_slots(&admission, |n| SocketAddr::from(([127, 0, n.to_be_bytes()[1], 1], n)));
         assert!((16..32).contains(&held.len()), "{}", held.len());
-        assert!(!gets_in(&admission, "127.3.2.1:99"));
-        assert!(gets_in(&admission, "10.0.0.1:99"), "an administrator from elsewhere");
-        assert!(gets_in(&admission, "127.0.0.1:1811"), "a node that comes back");
+        assert!(!is_admitted(&admission, "127.3.2.1:99"));
+        assert!(is_admitted(&admission, "10.0.0.1:99"), "an administrator from elsewhere");
+        assert!(is_admitted(&admission, "127.0.0.1:1811"), "a node that comes back");
     }
 
     #[test]
     fn one_node_cannot_lock_out_another() {
-        let admission = Door::new(16);
+        let admission = AdmissionControl::new(16);
         let addrs = ["10.0.0.1:1811", "10.0.0.2:1811"];
         for (n, addr) in (0..).zip(addrs) {
-            admission.know(NodeId(Uuid::from_u128(n)), &[at(addr)]);
+            admission.set_node_addrs(NodeId(Uuid::from_u128(n)), &[parse_addr(addr)]);
         }
-        let held = crowd(&admission, |_| at(addrs[0]));
-        assert_eq!((held.len(), gets_in(&admission, addrs[1])), (8, true));
-        admission.know(NodeId(Uuid::from_u128(0)), &[]);
-        assert!(gets_in(&admission, addrs[0]), "the address now uses the pool for unknown peers");
+        let held = exhaust_slots(&admission, |_| parse_addr(addrs[0]));
+        assert_eq!((held.len(), is_admitted(&admission, addrs[1])), (8, true));
+        admission.set_node_addrs(NodeId(Uuid::from_u128(0)), &[]);
+        assert!(
+            is_admitted(&admission, addrs[0]),
+            "the address now uses the pool for unknown peers"
+        );
     }
 
     #[test]
     fn addresses_are_validated_only_under_load() {
-        let admission = Door::new(16);
+        let admission = AdmissionControl::new(16);
         let mut held = Vec::new();
-        let first_retry = (0..16).find(|n| match admission.answer(at("10.0.0.1:1"), false) {
-            Answer::Begin(slot) => {
-                held.push(slot);
-                false
-            }
-            Answer::Prove => true,
-            Answer::Ignore => panic!("{n} without an answer"),
-        });
+        let first_retry =
+            (0..16).find(|n| match admission.decide(parse_addr("10.0.0.1:1"), false) {
+                Decision::Accept(slot) => {
+                    held.push(slot);
+                    false
+                }
+                Decision::Retry => true,
+                Decision::Ignore => panic!("{n} without an answer"),
+            });
         assert_eq!(first_retry, Some(4));
-        assert!(gets_in(&admission, "10.0.0.1:1"), "a validated address gets in");
+        assert!(is_admitted(&admission, "10.0.0.1:1"), "a validated address gets in");
         held.clear();
-        assert!(matches!(admission.answer(at("10.0.0.1:1"), false), Answer::Begin(_)));
+        assert!(matches!(admission.decide(parse_addr("10.0.0.1:1"), false), Decision::Accept(_)));
     }
 }

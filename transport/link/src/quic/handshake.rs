@@ -13,18 +13,18 @@ use super::cell::{Admission, PeerCell};
 use super::close_code::CloseCode;
 use super::hub::Hub;
 use super::lane::{LaneEnd, read_frame};
-use super::renewal::REVOKED;
+use super::renewal::REVOKED_MESSAGE;
 use super::rivalry::Verdict;
 use super::session::Session;
 use super::socket::Purpose;
 use super::tls::{Tls, server_name};
-use super::transfers::Line;
-use crate::contract::{Peer, ShownCertificate};
-use crate::frame::{Frame, FrameReader, UNPROVEN_FRAME_BYTES_MAX};
+use super::transfers::BulkConnection;
+use crate::contract::{Peer, PresentedCertificate};
+use crate::frame::{Frame, FrameReader, UNAUTHENTICATED_FRAME_BYTES_MAX};
 use crate::hello::{
     FEATURES, Hello, HelloReply, PROTOCOL_VERSIONS, common_features, derived_node_id, newest_common,
 };
-use crate::identity::{PeerName, peer_name_of, revision_of};
+use crate::identity::{PeerName, read_peer_name, revision_of};
 use crate::limits::{DIAL_TIMEOUT, HELLO_TIMEOUT};
 
 /// Why a peer could not be reached at one address.
@@ -103,12 +103,12 @@ impl DialError {
 }
 
 /// Returns the peer's name and certificate chain, or `None` if it presented no certificate.
-pub(super) fn certified_name(
+pub(super) fn peer_certificate(
     connection: &Connection,
 ) -> Option<(PeerName, Vec<CertificateDer<'static>>)> {
     let chain = connection.peer_identity()?.downcast::<Vec<CertificateDer<'static>>>().ok()?;
     // The verifier has already parsed the name, so this is not expected to fail.
-    let name = peer_name_of(chain.first()?).ok()?;
+    let name = read_peer_name(chain.first()?).ok()?;
     Some((name, *chain))
 }
 
@@ -120,13 +120,13 @@ pub(super) async fn dial(
     addr: SocketAddr,
     expected: Option<NodeId>,
 ) -> Result<Arc<Session>, DialError> {
-    match timeout(DIAL_TIMEOUT, dial_patiently(hub, addr, expected)).await {
+    match timeout(DIAL_TIMEOUT, dial_without_timeout(hub, addr, expected)).await {
         Ok(outcome) => outcome,
         Err(_) => Err(DialError::Timeout { addr }),
     }
 }
 
-async fn dial_patiently(
+async fn dial_without_timeout(
     hub: &Arc<Hub>,
     addr: SocketAddr,
     expected: Option<NodeId>,
@@ -142,15 +142,15 @@ async fn dial_patiently(
         connection.close(CloseCode::HelloRefused.number(), reason.as_bytes());
         DialError::Hello { addr, reason: reason.to_owned() }
     };
-    let (name, chain) = certified_name(&connection).ok_or_else(|| refuse("no certificate"))?;
+    let (name, chain) = peer_certificate(&connection).ok_or_else(|| refuse("no certificate"))?;
     let node = name.node();
     if node == hub.node {
         return Err(refuse("that is this node itself"));
     }
-    let cell = hub.cell_or_new(node);
-    let attempt = Attempt { cell: &cell, dial: hub.next_dial() };
+    let cell = hub.get_or_create_cell(node);
+    let attempt = DialGuard { cell: &cell, dial: hub.next_dial() };
     let accepted = cell.begin_dial(attempt.dial).map_err(|verdict| {
-        let (code, reason) = refusal(verdict);
+        let (code, reason) = close_code_and_message(verdict);
         connection.close(code.number(), reason.as_bytes());
         DialError::Duplicate { addr }
     })?;
@@ -179,7 +179,7 @@ async fn dial_patiently(
         addr: remote_addr(&connection),
         version: reply.version,
         features: common_features(&reply.features),
-        certificate: shown(&name, &chain),
+        certificate: certificate_info(&name, &chain),
         local_user: None,
     };
     let session = Arc::new(Session::new(hub.next_session(), peer, connection.clone(), tls, None));
@@ -189,7 +189,7 @@ async fn dial_patiently(
             Ok(session)
         }
         Admission::Refused(verdict) => {
-            let (code, reason) = refusal(verdict);
+            let (code, reason) = close_code_and_message(verdict);
             connection.close(code.number(), reason.as_bytes());
             Err(DialError::Duplicate { addr })
         }
@@ -197,12 +197,12 @@ async fn dial_patiently(
 }
 
 /// A guard that clears the pending dial when dropped, however the dial ends.
-struct Attempt<'a> {
+struct DialGuard<'a> {
     cell: &'a PeerCell,
     dial: u64,
 }
 
-impl Drop for Attempt<'_> {
+impl Drop for DialGuard<'_> {
     fn drop(&mut self) {
         self.cell.dial_failed(self.dial);
     }
@@ -213,7 +213,7 @@ async fn exchange_hello(connection: &Connection, hello: Hello) -> Result<HelloRe
         connection.open_bi().await.map_err(quinn::WriteError::ConnectionLost)?;
     let bytes = Frame::Hello(hello).to_bytes().expect("a hello is small");
     send.write_chunk(bytes).await?;
-    let mut reader = FrameReader::new(UNPROVEN_FRAME_BYTES_MAX);
+    let mut reader = FrameReader::new(UNAUTHENTICATED_FRAME_BYTES_MAX);
     match read_frame(&mut recv, &mut reader).await? {
         Frame::HelloReply(reply) => Ok(reply),
         other => Err(crate::frame::FrameError::Unexpected { frame: other.kind() }.into()),
@@ -224,7 +224,7 @@ async fn exchange_hello(connection: &Connection, hello: Hello) -> Result<HelloRe
 fn hello_failure(hub: &Hub, addr: SocketAddr, connection: &Connection, end: &LaneEnd) -> DialError {
     let cause = connection.close_reason();
     if let Some(cause) = &cause {
-        hub.heed_close(cause);
+        hub.record_close(cause);
     }
     match cause {
         Some(ConnectionError::ApplicationClosed(close)) => {
@@ -268,9 +268,9 @@ pub(super) async fn accept(hub: Arc<Hub>, incoming: quinn::Incoming) -> bool {
         }
     };
     let result = if hub.is_revoked(&connection) {
-        Err(Refusal(CloseCode::Revoked, REVOKED.to_owned()))
+        Err(Rejection(CloseCode::Revoked, REVOKED_MESSAGE.to_owned()))
     } else {
-        greet(&hub, &connection, tls).await
+        dispatch_first_frame(&hub, &connection, tls).await
     };
     let Err(rejection) = result else { return connection.peer_identity().is_some() };
     tracing::warn!(%addr, reason = rejection.1, "peer refused");
@@ -279,37 +279,42 @@ pub(super) async fn accept(hub: Arc<Hub>, incoming: quinn::Incoming) -> bool {
 }
 
 /// Reads the first frame and starts either a session or a bulk transfer.
-async fn greet(hub: &Arc<Hub>, connection: &Connection, tls: Arc<Tls>) -> Result<(), Refusal> {
-    match timeout(HELLO_TIMEOUT, first_frame(connection)).await {
+async fn dispatch_first_frame(
+    hub: &Arc<Hub>,
+    connection: &Connection,
+    tls: Arc<Tls>,
+) -> Result<(), Rejection> {
+    match timeout(HELLO_TIMEOUT, read_first_frame(connection)).await {
         Ok(Ok((Frame::Hello(hello), _, (send, _)))) => {
             accept_hello(hub, connection, tls, send, hello).await
         }
         Ok(Ok((Frame::Bulk(hello), reader, (send, recv)))) => {
-            let bulk_connection = Line::new(connection.clone(), tls);
+            let bulk_connection = BulkConnection::new(connection.clone(), tls);
             bulk::accept(hub, bulk_connection, send, recv, hello, reader.into_rest()).await
         }
         Ok(Ok((other, ..))) => {
             let reason = format!("{} frame instead of a hello", other.kind());
-            Err(Refusal(CloseCode::HelloRefused, reason))
+            Err(Rejection(CloseCode::HelloRefused, reason))
         }
         Ok(Err(rejection)) => Err(rejection),
-        Err(_) => Err(Refusal(CloseCode::HelloTimeout, "no hello in time".to_owned())),
+        Err(_) => Err(Rejection(CloseCode::HelloTimeout, "no hello in time".to_owned())),
     }
 }
 
 /// The code and the message with which a rejected connection is closed.
-pub(super) struct Refusal(pub(super) CloseCode, pub(super) String);
+pub(super) struct Rejection(pub(super) CloseCode, pub(super) String);
 
 /// Reads the dialer's first frame, which states the purpose of the connection.
-async fn first_frame(
+async fn read_first_frame(
     connection: &Connection,
-) -> Result<(Frame, FrameReader, (SendStream, RecvStream)), Refusal> {
-    let lost = |_| Refusal(CloseCode::HelloRefused, "connection lost before the hello".to_owned());
+) -> Result<(Frame, FrameReader, (SendStream, RecvStream)), Rejection> {
+    let lost =
+        |_| Rejection(CloseCode::HelloRefused, "connection lost before the hello".to_owned());
     let (send, mut recv) = connection.accept_bi().await.map_err(lost)?;
-    let mut reader = FrameReader::new(UNPROVEN_FRAME_BYTES_MAX);
+    let mut reader = FrameReader::new(UNAUTHENTICATED_FRAME_BYTES_MAX);
     match read_frame(&mut recv, &mut reader).await {
         Ok(frame) => Ok((frame, reader, (send, recv))),
-        Err(end) => Err(Refusal(CloseCode::BadFrame, format!("not a hello: {end}"))),
+        Err(end) => Err(Rejection(CloseCode::BadFrame, format!("not a hello: {end}"))),
     }
 }
 
@@ -319,8 +324,8 @@ async fn accept_hello(
     tls: Arc<Tls>,
     mut send: SendStream,
     hello: Hello,
-) -> Result<(), Refusal> {
-    let refuse = |reason: String| Refusal(CloseCode::HelloRefused, reason);
+) -> Result<(), Rejection> {
+    let refuse = |reason: String| Rejection(CloseCode::HelloRefused, reason);
     let version = newest_common(PROTOCOL_VERSIONS, &hello.versions).ok_or_else(|| {
         refuse(format!("no common protocol version: {PROTOCOL_VERSIONS:?}, {:?}", hello.versions))
     })?;
@@ -339,16 +344,16 @@ async fn accept_hello(
     let boot = hello.boot;
     let local_user = None;
     let peer = Peer { node, role, boot, addr, version, features, certificate, local_user };
-    let slot = hub.place_for(&peer)?;
+    let slot = hub.acquire_slot(&peer)?;
     let id = hub.next_session();
     let session = Arc::new(Session::new(id, peer, connection.clone(), tls, slot));
-    let cell = hub.cell_or_new(node);
+    let cell = hub.get_or_create_cell(node);
     let replaced = match cell.admit_accepted(&hello, &session) {
         Admission::Admitted { replaced } => replaced,
         Admission::Refused(verdict) => {
-            hub.retire(&cell, role);
-            let (code, reason) = refusal(verdict);
-            return Err(Refusal(code, reason.to_owned()));
+            hub.remove_if_temporary(&cell, role);
+            let (code, reason) = close_code_and_message(verdict);
+            return Err(Rejection(code, reason.to_owned()));
         }
     };
     let node = hub.node;
@@ -366,25 +371,28 @@ pub(super) fn identify(
     hub: &Hub,
     connection: &Connection,
     boot: BootId,
-) -> (Role, NodeId, ShownCertificate) {
-    match certified_name(connection) {
+) -> (Role, NodeId, PresentedCertificate) {
+    match peer_certificate(connection) {
         Some((name, chain)) if name.is_node() => {
-            (hub.tls().role_of(&name, &chain), name.node(), shown(&name, &chain))
+            (hub.tls().effective_role(&name, &chain), name.node(), certificate_info(&name, &chain))
         }
         Some((name, chain)) => {
             let leaf = chain.first().map(AsRef::as_ref);
-            (name.role, derived_node_id(leaf, boot), shown(&name, &chain))
+            (name.role, derived_node_id(leaf, boot), certificate_info(&name, &chain))
         }
-        None => (Role::Joiner, derived_node_id(None, boot), ShownCertificate::NONE),
+        None => (Role::Joiner, derived_node_id(None, boot), PresentedCertificate::NONE),
     }
 }
 
-pub(super) fn shown(name: &PeerName, chain: &[CertificateDer<'static>]) -> ShownCertificate {
+pub(super) fn certificate_info(
+    name: &PeerName,
+    chain: &[CertificateDer<'static>],
+) -> PresentedCertificate {
     let revision = chain.first().map_or(0, |leaf| revision_of(leaf));
-    ShownCertificate { holder: name.id, revision }
+    PresentedCertificate { subject: name.id, revision }
 }
 
-fn refusal(verdict: Verdict) -> (CloseCode, &'static str) {
+fn close_code_and_message(verdict: Verdict) -> (CloseCode, &'static str) {
     match verdict {
         Verdict::Stale => {
             (CloseCode::Superseded, "a newer process or connection has this identity")

@@ -13,13 +13,13 @@ use tokio::time::{Instant, interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use super::cell::{PeerCell, unreachable};
+use super::cell::{PeerCell, unreachable_error};
 use super::close_code::CloseCode;
-use super::door::Door;
-use super::handshake::{DialError, Refusal, dial};
+use super::door::AdmissionControl;
+use super::handshake::{DialError, Rejection, dial};
 use super::inbound_asks::InboundAsks;
-use super::lane::{accept_lanes, keep_lane};
-use super::places::{Claim, Place, Places, claims_at};
+use super::lane::{accept_lanes, dial_lane};
+use super::places::{Claim, Slot, SlotPool, claims_for_addr};
 use super::session::Session;
 use super::socket::{Purpose, transport_config};
 use super::tasks::Tasks;
@@ -27,11 +27,11 @@ use super::tls::Tls;
 use super::transfers::Transfers;
 use crate::bulk::{Acceptors, RateLimiter};
 use crate::contract::{Certainty, Inbound, Peer, PeerEvent};
-use crate::frame::{FRAME_BYTES_MAX, Lane, UNPROVEN_FRAME_BYTES_MAX};
+use crate::frame::{FRAME_BYTES_MAX, Lane, UNAUTHENTICATED_FRAME_BYTES_MAX};
 use crate::identity::ClusterUuid;
 use crate::limits::{
-    BACKOFF_FIRST, BACKOFF_MAX, BULK_OPEN_MAX, FRAME_OVERHEAD_BYTES_MAX, JOINER_SESSION_MAX,
-    PEER_SILENCE, PeerLimits, SWEEP_INTERVAL,
+    BACKOFF_INITIAL, BACKOFF_MAX, BULK_OPEN_MAX, FRAME_OVERHEAD_BYTES_MAX, JOINER_SESSION_TIMEOUT,
+    PEER_IDLE_TIMEOUT, PeerLimits, SWEEP_INTERVAL,
 };
 
 /// Timeout for reading the data that arrived before a connection was lost.
@@ -56,16 +56,16 @@ pub(super) struct Hub {
     closed: AtomicBool,
     last_session: AtomicU64,
     last_dial: AtomicU64,
-    pub(super) door: Door,
-    admins: Places,
-    viewers: Places,
-    joiners: Places,
+    pub(super) admission: AdmissionControl,
+    admins: SlotPool,
+    viewers: SlotPool,
+    joiners: SlotPool,
     /// See [`QuicLink::refuse_revoked`](super::QuicLink::refuse_revoked).
     pub(super) revoked: Mutex<BTreeMap<Uuid, u64>>,
     pub(super) is_refused_as_revoked: AtomicBool,
     pub(super) acceptors: Acceptors,
     pub(super) bulk_limiter: Arc<RateLimiter>,
-    bulk_open: Arc<Semaphore>,
+    bulk_permits: Arc<Semaphore>,
     pub(super) transfers: Transfers,
 }
 
@@ -88,7 +88,7 @@ impl Hub {
         // Nodes close the stream of an unauthenticated peer that sends a larger frame.
         let frame_bytes_max = match parts.cluster {
             Some(_) => FRAME_BYTES_MAX,
-            None => UNPROVEN_FRAME_BYTES_MAX,
+            None => UNAUTHENTICATED_FRAME_BYTES_MAX,
         };
         Self {
             node: parts.node,
@@ -106,15 +106,15 @@ impl Hub {
             closed: AtomicBool::new(false),
             last_session: AtomicU64::new(0),
             last_dial: AtomicU64::new(0),
-            door: Door::new(parts.limits.handshakes),
-            admins: Places::new(parts.limits.admins),
-            viewers: Places::new(parts.limits.viewers),
-            joiners: Places::new(parts.limits.joiners),
+            admission: AdmissionControl::new(parts.limits.handshakes),
+            admins: SlotPool::new(parts.limits.admins),
+            viewers: SlotPool::new(parts.limits.viewers),
+            joiners: SlotPool::new(parts.limits.joiners),
             revoked: Mutex::default(),
             is_refused_as_revoked: AtomicBool::new(false),
             acceptors: Acceptors::default(),
             bulk_limiter: Arc::new(RateLimiter::new()),
-            bulk_open: Arc::new(Semaphore::new(BULK_OPEN_MAX)),
+            bulk_permits: Arc::new(Semaphore::new(BULK_OPEN_MAX)),
             transfers: Transfers::default(),
         }
     }
@@ -127,7 +127,7 @@ impl Hub {
 
     /// Releases the socket during shutdown, so that remaining references to the link do not keep
     /// the port bound.
-    pub(super) fn let_go(&self) {
+    pub(super) fn release_socket(&self) {
         drop(self.endpoint.lock().unwrap_or_else(PoisonError::into_inner).take());
         for cell in self.all_cells() {
             cell.drop_session();
@@ -170,7 +170,7 @@ impl Hub {
         self.cells.read().unwrap_or_else(PoisonError::into_inner).get(&node).cloned()
     }
 
-    pub(super) fn cell_or_new(&self, node: NodeId) -> Arc<PeerCell> {
+    pub(super) fn get_or_create_cell(&self, node: NodeId) -> Arc<PeerCell> {
         if let Some(cell) = self.cell(node) {
             return cell;
         }
@@ -180,9 +180,9 @@ impl Hub {
     }
 
     /// Sets the addresses of a node.
-    pub(super) fn know(&self, node: NodeId, addrs: Vec<SocketAddr>) {
-        self.door.know(node, &addrs);
-        self.cell_or_new(node).set_addrs(addrs);
+    pub(super) fn set_addrs(&self, node: NodeId, addrs: Vec<SocketAddr>) {
+        self.admission.set_node_addrs(node, &addrs);
+        self.get_or_create_cell(node).set_addrs(addrs);
     }
 
     pub(super) fn all_cells(&self) -> Vec<Arc<PeerCell>> {
@@ -191,16 +191,16 @@ impl Hub {
     }
 
     pub(super) fn forget(&self, node: NodeId) -> Option<Arc<PeerCell>> {
-        self.door.know(node, &[]);
+        self.admission.set_node_addrs(node, &[]);
         self.cells.write().unwrap_or_else(PoisonError::into_inner).remove(&node)
     }
 
     /// Removes the unused cell of a peer whose id is temporary. A node's cell is kept, because the
     /// node's next boot proves that the previous one is gone.
-    pub(super) fn retire(&self, cell: &PeerCell, role: Role) {
+    pub(super) fn remove_if_temporary(&self, cell: &PeerCell, role: Role) {
         let is_node = matches!(role, Role::Candidate | Role::Node | Role::Lapsed);
         let mut cells = self.cells.write().unwrap_or_else(PoisonError::into_inner);
-        if !is_node && cell.is_spent() {
+        if !is_node && cell.is_unused() {
             cells.remove(&cell.node);
         }
     }
@@ -228,9 +228,9 @@ impl Hub {
         if bytes > self.frame_bytes_max {
             return Err(NotDelivered::TooLarge { bytes, bytes_max: self.frame_bytes_max });
         }
-        let unknown = || unreachable(to, "it is not known and not connected".to_owned());
+        let unknown = || unreachable_error(to, "it is not known and not connected".to_owned());
         let cell = self.cell(to).ok_or_else(unknown)?;
-        Ok((cell, Lane::of(envelope, &self.control_kinds)))
+        Ok((cell, Lane::for_envelope(envelope, &self.control_kinds)))
     }
 
     /// Starts a task that dials a peer until it is connected or no connection is needed any more.
@@ -260,14 +260,14 @@ impl Hub {
         let session = session.clone();
         if dialed {
             for lane in Lane::ALL {
-                let task = keep_lane(hub.clone(), cell.clone(), session.clone(), lane);
+                let task = dial_lane(hub.clone(), cell.clone(), session.clone(), lane);
                 self.tasks.spawn(session.tasks.track_future(task));
             }
         } else {
             let task = accept_lanes(hub.clone(), cell.clone(), session.clone());
             self.tasks.spawn(session.tasks.track_future(task));
         }
-        if let Some((code, message)) = self.outdated(&session.connection, &session.tls) {
+        if let Some((code, message)) = self.recheck_credentials(&session.connection, &session.tls) {
             session.connection.close(code.number(), message.as_bytes());
         }
         self.tasks.spawn(watch_session(hub, cell, session));
@@ -275,21 +275,21 @@ impl Hub {
 
     /// Acquires a slot from the pool for the peer's role. Nodes need no slot, because the number of
     /// issued certificates bounds them.
-    pub(super) fn place_for(&self, peer: &Peer) -> Result<Option<Place>, Refusal> {
-        let claims = [Claim::Certificate(peer.certificate.holder)];
+    pub(super) fn acquire_slot(&self, peer: &Peer) -> Result<Option<Slot>, Rejection> {
+        let claims = [Claim::Certificate(peer.certificate.subject)];
         let slot = match peer.role {
             Role::Candidate | Role::Node | Role::Lapsed => return Ok(None),
-            Role::Admin => self.admins.take(&claims),
-            Role::Reader | Role::Console => self.viewers.take(&claims),
-            Role::Joiner => self.joiners.take(&claims_at(peer.addr.ip())),
+            Role::Admin => self.admins.try_acquire(&claims),
+            Role::Reader | Role::Console => self.viewers.try_acquire(&claims),
+            Role::Joiner => self.joiners.try_acquire(&claims_for_addr(peer.addr.ip())),
         };
         let reason = || format!("too many peers of role {} are connected", peer.role);
-        slot.map(Some).ok_or_else(|| Refusal(CloseCode::TooBusy, reason()))
+        slot.map(Some).ok_or_else(|| Rejection(CloseCode::TooBusy, reason()))
     }
 
     /// Acquires a permit for an inbound transfer.
-    pub(super) fn bulk_place(&self) -> Option<OwnedSemaphorePermit> {
-        self.bulk_open.clone().try_acquire_owned().ok()
+    pub(super) fn try_acquire_bulk_permit(&self) -> Option<OwnedSemaphorePermit> {
+        self.bulk_permits.clone().try_acquire_owned().ok()
     }
 
     pub(super) fn set_closed(&self) -> bool {
@@ -306,12 +306,12 @@ pub(super) fn server_config(
 }
 
 async fn keep_dialing(hub: Arc<Hub>, cell: Arc<PeerCell>) {
-    let mut backoff = BACKOFF_FIRST;
+    let mut backoff = BACKOFF_INITIAL;
     while let Some(addrs) = cell.dial_targets(Instant::now()) {
         if let Err(error) = dial_any(&hub, &addrs, Some(cell.node)).await {
             let reason = error.with_cause();
             tracing::debug!(peer = %cell.node, reason, "dial failed");
-            cell.note_failure(reason);
+            cell.record_failure(reason);
             sleep(backoff).await;
             backoff = (backoff * 2).min(BACKOFF_MAX);
         }
@@ -339,34 +339,35 @@ async fn watch_session(hub: Arc<Hub>, cell: Arc<PeerCell>, session: Arc<Session>
     let cause = tokio::select! {
         biased;
         cause = session.connection.closed() => cause,
-        () = InboundAsks::keep_time(session.clone()) => ConnectionError::LocallyClosed,
-        () = overstay(session.peer.role) => {
+        () = InboundAsks::watch_deadlines(session.clone()) => ConnectionError::LocallyClosed,
+        () = wait_for_joiner_timeout(session.peer.role) => {
             session.connection.close(CloseCode::TooBusy.number(), b"joining took too long");
             ConnectionError::LocallyClosed
         }
     };
-    hub.heed_close(&cause);
+    hub.record_close(&cause);
     session.tasks.close();
     // Process the replies that arrived before the connection ended.
     drop(timeout(DRAIN_TIMEOUT, session.tasks.wait()).await);
     session.stop.cancel();
-    let (certainty, reason) = meaning_of(&cause, session.goodbye_seen.load(Ordering::Relaxed));
+    let (certainty, reason) =
+        classify_disconnect(&cause, session.goodbye_seen.load(Ordering::Relaxed));
     if cell.session_ended(&session, certainty, &reason) {
         hub.ensure_dialing(&cell);
     }
-    hub.retire(&cell, session.peer.role);
+    hub.remove_if_temporary(&cell, session.peer.role);
 }
 
 /// Completes when a joiner has been connected for too long. Never completes for other roles.
-async fn overstay(role: Role) {
+async fn wait_for_joiner_timeout(role: Role) {
     match role {
-        Role::Joiner => sleep(JOINER_SESSION_MAX).await,
+        Role::Joiner => sleep(JOINER_SESSION_TIMEOUT).await,
         _ => std::future::pending().await,
     }
 }
 
 /// Derives from a connection's end how certain it is that the peer's process is gone, and why.
-fn meaning_of(cause: &ConnectionError, goodbye_seen: bool) -> (Certainty, String) {
+fn classify_disconnect(cause: &ConnectionError, goodbye_seen: bool) -> (Certainty, String) {
     let close_message =
         |close: &quinn::ApplicationClose| String::from_utf8_lossy(&close.reason).into_owned();
     match cause {
@@ -377,11 +378,11 @@ fn meaning_of(cause: &ConnectionError, goodbye_seen: bool) -> (Certainty, String
         }
         _ if goodbye_seen => (Certainty::Gone, "it disconnected normally".to_owned()),
         ConnectionError::ApplicationClosed(close) => {
-            (Certainty::Silent, closed(&close_message(close)))
+            (Certainty::Silent, describe_close(&close_message(close)))
         }
         ConnectionError::TimedOut => (
             Certainty::Silent,
-            format!("nothing was received from it for {} ms", PEER_SILENCE.as_millis()),
+            format!("nothing was received from it for {} ms", PEER_IDLE_TIMEOUT.as_millis()),
         ),
         // A live process that has dropped the connection also answers with a reset, so this proves
         // nothing. The next hello shows whether the peer restarted.
@@ -392,7 +393,7 @@ fn meaning_of(cause: &ConnectionError, goodbye_seen: bool) -> (Certainty, String
     }
 }
 
-fn closed(reason: &str) -> String {
+fn describe_close(reason: &str) -> String {
     if reason.is_empty() {
         "it closed the connection".to_owned()
     } else {
@@ -419,8 +420,8 @@ mod tests {
     #[test]
     fn only_a_goodbye_proves_that_a_process_is_gone() {
         let timed_out = ConnectionError::TimedOut;
-        assert_eq!(meaning_of(&timed_out, false).0, Certainty::Silent);
-        assert_eq!(meaning_of(&ConnectionError::Reset, false).0, Certainty::Silent);
-        assert_eq!(meaning_of(&timed_out, true).0, Certainty::Gone);
+        assert_eq!(classify_disconnect(&timed_out, false).0, Certainty::Silent);
+        assert_eq!(classify_disconnect(&ConnectionError::Reset, false).0, Certainty::Silent);
+        assert_eq!(classify_disconnect(&timed_out, true).0, Certainty::Gone);
     }
 }

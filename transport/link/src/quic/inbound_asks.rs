@@ -7,7 +7,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use super::session::Session;
-use crate::answer::{Answer, Stage, WayBack, expire, give_up};
+use crate::answer::{ReplySink, Responder, Stage, abandon_ask, expire};
 use crate::asking::AskResult;
 use crate::frame::Lane;
 use crate::limits::{ASK_GRACE, DEADLINE_TICK, DEADLINE_TICKS_IDLE, INBOUND_ASKS_PER_PEER_MAX};
@@ -25,26 +25,26 @@ struct InboundAsk {
     session: Weak<Session>,
     origin: Origin,
     id: u64,
-    place: usize,
+    index: usize,
     deadline: Instant,
 }
 
-impl WayBack for InboundAsk {
+impl ReplySink for InboundAsk {
     fn stage(&self) -> &Stage {
         &self.stage
     }
 
-    fn put(&self, result: AskResult) {
+    fn send_result(&self, result: AskResult) {
         // If the session has ended, there is no one to reply to.
         if let Some(session) = self.session.upgrade() {
-            session.asks.leave(self.place);
+            session.asks.release(self.index);
             session.push_reply(self.origin, self.id, result);
         }
     }
 
-    fn forget(&self) {
+    fn discard(&self) {
         if let Some(session) = self.session.upgrade() {
-            session.asks.leave(self.place);
+            session.asks.release(self.index);
         }
     }
 }
@@ -52,12 +52,12 @@ impl WayBack for InboundAsk {
 /// A bounded table of the asks in progress on one session.
 #[derive(Default)]
 pub(super) struct InboundAsks {
-    places: Mutex<Places>,
-    first: Notify,
+    slots: Mutex<AskSlots>,
+    wake_watcher: Notify,
 }
 
 #[derive(Default)]
-struct Places {
+struct AskSlots {
     taken: Vec<Option<Arc<InboundAsk>>>,
     free: Vec<usize>,
     /// Whether the deadline task is active.
@@ -66,11 +66,11 @@ struct Places {
 
 /// Number of slots that an idle peer keeps allocated. A larger table is freed after a burst. A
 /// lower value would allocate in every small burst; each slot costs 16 bytes per peer.
-const PLACES_KEPT: usize = 64;
+const IDLE_SLOTS_MAX: usize = 64;
 
 impl InboundAsks {
-    fn lock(&self) -> MutexGuard<'_, Places> {
-        self.places.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, AskSlots> {
+        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Registers an ask. If the table is full, sends an error reply and returns `None`.
@@ -79,7 +79,7 @@ impl InboundAsks {
         origin: Origin,
         id: u64,
         deadline: Instant,
-    ) -> Option<Answer> {
+    ) -> Option<Responder> {
         let mut slots = session.asks.lock();
         let index = slots.free.pop().unwrap_or(slots.taken.len());
         if index >= INBOUND_ASKS_PER_PEER_MAX {
@@ -90,30 +90,24 @@ impl InboundAsks {
             return None;
         }
         let stage = Stage::default();
-        let ask = InboundAsk {
-            stage,
-            session: Arc::downgrade(session),
-            origin,
-            id,
-            place: index,
-            deadline,
-        };
+        let ask =
+            InboundAsk { stage, session: Arc::downgrade(session), origin, id, index, deadline };
         let ask = Arc::new(ask);
         match slots.taken.get_mut(index) {
             Some(slot) => *slot = Some(ask.clone()),
             None => slots.taken.push(Some(ask.clone())),
         }
         if !std::mem::replace(&mut slots.is_watched, true) {
-            session.asks.first.notify_one();
+            session.asks.wake_watcher.notify_one();
         }
-        Some(Answer::new(ask))
+        Some(Responder::new(ask))
     }
 
     /// Checks deadlines while there are asks. One task handles all asks of a peer, because a timer
     /// per ask would cost more than the ask itself.
-    pub(super) async fn keep_time(session: Arc<Session>) {
+    pub(super) async fn watch_deadlines(session: Arc<Session>) {
         loop {
-            session.asks.first.notified().await;
+            session.asks.wake_watcher.notified().await;
             let mut idle_ticks = 0;
             while idle_ticks < DEADLINE_TICKS_IDLE {
                 sleep(DEADLINE_TICK).await;
@@ -124,7 +118,7 @@ impl InboundAsks {
             // An ask may have arrived between the last check and clearing the flag.
             if !session.asks.is_empty() {
                 session.asks.lock().is_watched = true;
-                session.asks.first.notify_one();
+                session.asks.wake_watcher.notify_one();
             }
         }
     }
@@ -134,14 +128,14 @@ impl InboundAsks {
         slots.free.len() == slots.taken.len()
     }
 
-    fn leave(&self, index: usize) {
+    fn release(&self, index: usize) {
         let mut slots = self.lock();
         if let Some(taken) = slots.taken.get_mut(index)
             && taken.take().is_some()
         {
             slots.free.push(index);
         }
-        if slots.taken.len() > PLACES_KEPT && slots.free.len() == slots.taken.len() {
+        if slots.taken.len() > IDLE_SLOTS_MAX && slots.free.len() == slots.taken.len() {
             (slots.taken, slots.free) = Default::default();
         }
     }
@@ -154,7 +148,7 @@ impl InboundAsks {
         };
         for ask in late {
             if ask.deadline + ASK_GRACE <= now {
-                give_up(ask.as_ref());
+                abandon_ask(ask.as_ref());
             } else {
                 expire(ask.as_ref());
             }

@@ -10,16 +10,17 @@ use quinn::{ReadError, RecvStream, SendStream, WriteError};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::cell::{PeerCell, Queued};
+use super::cell::{PeerCell, QueuedMessage};
 use super::close_code::CloseCode;
 use super::hub::Hub;
 use super::inbound_asks::{InboundAsks, Origin};
 use super::session::Session;
 use crate::asking::deadline_of;
 use crate::frame::{
-    FRAME_BYTES_MAX, Frame, FrameError, FrameReader, FrameWriter, Lane, UNPROVEN_FRAME_BYTES_MAX,
+    FRAME_BYTES_MAX, Frame, FrameError, FrameReader, FrameWriter, Lane,
+    UNAUTHENTICATED_FRAME_BYTES_MAX,
 };
-use crate::limits::{HELLO_TIMEOUT, LANE_REOPEN_PAUSE, READ_CHUNK_BYTES};
+use crate::limits::{HELLO_TIMEOUT, LANE_REOPEN_DELAY, READ_CHUNK_BYTES};
 
 /// Why a lane's stream ended.
 #[derive(Debug, thiserror::Error)]
@@ -33,13 +34,13 @@ pub(super) enum LaneEnd {
     #[error("the peer finished the stream")]
     Finished,
     #[error("the peer did not say in time what the stream is for")]
-    Late,
+    Timeout,
     #[error("the stream was replaced")]
     Replaced,
 }
 
 /// The state for running a lane on one stream.
-struct LaneRun {
+struct LaneRunner {
     hub: Arc<Hub>,
     cell: Arc<PeerCell>,
     session: Arc<Session>,
@@ -49,7 +50,7 @@ struct LaneRun {
 }
 
 /// Runs the dialing side of a lane: opens its stream, and reopens it whenever it breaks.
-pub(super) async fn keep_lane(
+pub(super) async fn dial_lane(
     hub: Arc<Hub>,
     cell: Arc<PeerCell>,
     session: Arc<Session>,
@@ -62,7 +63,7 @@ pub(super) async fn keep_lane(
             opened = session.connection.open_bi() => opened,
         };
         let Ok((send, recv)) = opened else { return };
-        let run = LaneRun::begin(hub.clone(), cell.clone(), session.clone(), lane);
+        let run = LaneRunner::begin(hub.clone(), cell.clone(), session.clone(), lane);
         let first_frame = Frame::Lane(lane).to_bytes().expect("a number can be encoded").into();
         let reader = FrameReader::new(FRAME_BYTES_MAX);
         run.run(send, recv, reader, first_frame).await;
@@ -72,7 +73,7 @@ pub(super) async fn keep_lane(
         if is_over {
             return;
         }
-        sleep(LANE_REOPEN_PAUSE).await;
+        sleep(LANE_REOPEN_DELAY).await;
     }
 }
 
@@ -102,7 +103,7 @@ async fn accept_lane(
     mut recv: RecvStream,
 ) {
     let limit = match session.peer.role {
-        Role::Joiner => UNPROVEN_FRAME_BYTES_MAX,
+        Role::Joiner => UNAUTHENTICATED_FRAME_BYTES_MAX,
         _ => FRAME_BYTES_MAX,
     };
     let mut reader = FrameReader::new(limit);
@@ -114,10 +115,12 @@ async fn accept_lane(
     };
     match timeout(HELLO_TIMEOUT, read_lane).await {
         Ok(Ok(lane)) => {
-            LaneRun::begin(hub, cell, session, lane).run(send, recv, reader, BytesMut::new()).await;
+            LaneRunner::begin(hub, cell, session, lane)
+                .run(send, recv, reader, BytesMut::new())
+                .await;
         }
         Ok(Err(end)) => end_stream(&session, &end, &mut send, &mut recv),
-        Err(_) => end_stream(&session, &LaneEnd::Late, &mut send, &mut recv),
+        Err(_) => end_stream(&session, &LaneEnd::Timeout, &mut send, &mut recv),
     }
 }
 
@@ -150,7 +153,7 @@ fn end_stream(session: &Session, end: &LaneEnd, send: &mut SendStream, recv: &mu
     }
     let code = match end {
         LaneEnd::Frame(_) => CloseCode::BadFrame,
-        LaneEnd::Late => CloseCode::HelloTimeout,
+        LaneEnd::Timeout => CloseCode::HelloTimeout,
         LaneEnd::Replaced => CloseCode::Superseded,
         // The peer ended the stream.
         LaneEnd::Read(_) | LaneEnd::Write(_) | LaneEnd::Finished => return,
@@ -160,7 +163,7 @@ fn end_stream(session: &Session, end: &LaneEnd, send: &mut SendStream, recv: &mu
     drop(send.reset(code.number()));
 }
 
-impl Drop for LaneRun {
+impl Drop for LaneRunner {
     fn drop(&mut self) {
         // The inbound handler must not panic. If it does, close the connection, which would
         // otherwise look alive although nothing reads from it.
@@ -171,7 +174,7 @@ impl Drop for LaneRun {
     }
 }
 
-impl LaneRun {
+impl LaneRunner {
     fn begin(hub: Arc<Hub>, cell: Arc<PeerCell>, session: Arc<Session>, lane: Lane) -> Self {
         let (generation, stop) = session.begin_lane(lane);
         cell.lane_broke(session.id, lane, "its stream was replaced");
@@ -220,7 +223,7 @@ impl LaneRun {
             loop {
                 match reader.next_frame() {
                     Ok(Some(frame)) => {
-                        if let Err(error) = self.take(frame, now) {
+                        if let Err(error) = self.handle_frame(frame, now) {
                             return error.into();
                         }
                     }
@@ -246,19 +249,19 @@ impl LaneRun {
     }
 
     /// Dispatches one frame.
-    fn take(&self, frame: Frame, now: Instant) -> Result<(), FrameError> {
+    fn handle_frame(&self, frame: Frame, now: Instant) -> Result<(), FrameError> {
         let peer = &self.session.peer;
         match frame {
-            Frame::Tell(_) | Frame::Ask { .. } if !self.session.takes_more() => {}
+            Frame::Tell(_) | Frame::Ask { .. } if !self.session.admit_message() => {}
             Frame::Tell(envelope) => {
                 let to = envelope.to.clone();
                 let message = envelope.message.clone();
                 if let Err(reason) = self.hub.inbound.tell(peer, envelope) {
                     tracing::debug!(peer = %peer.node, %to, %message, %reason, "tell not accepted");
-                    self.session.note_refused(&reason);
+                    self.session.record_refusal(&reason);
                 }
             }
-            Frame::Ask { id, envelope } => self.take_ask(id, envelope, now),
+            Frame::Ask { id, envelope } => self.handle_ask(id, envelope, now),
             Frame::Reply { id, result } => self.cell.complete(self.session.id, id, result),
             Frame::Goodbye => self.session.goodbye_seen.store(true, Ordering::Relaxed),
             Frame::Hello(_)
@@ -273,7 +276,7 @@ impl LaneRun {
         Ok(())
     }
 
-    fn take_ask(&self, id: u64, envelope: Envelope, now: Instant) {
+    fn handle_ask(&self, id: u64, envelope: Envelope, now: Instant) {
         let origin = Origin { lane: self.lane, generation: self.generation };
         let deadline = deadline_of(&envelope, now);
         if let Some(answer) = InboundAsks::begin(&self.session, origin, id, deadline) {
@@ -299,15 +302,15 @@ impl LaneRun {
                     return error.into();
                 }
             } else if self.cell.is_drained(self.lane) {
-                return self.say_goodbye(send).await;
+                return self.send_goodbye(send).await;
             } else {
-                self.session.woken(self.lane).await;
+                self.session.notified(self.lane).await;
             }
         }
     }
 
-    fn encode(&self, writer: &mut FrameWriter, queued: &Queued, out: &mut BytesMut) {
-        let Queued { ask, envelope, .. } = queued;
+    fn encode(&self, writer: &mut FrameWriter, queued: &QueuedMessage, out: &mut BytesMut) {
+        let QueuedMessage { ask, envelope, .. } = queued;
         let Err(error) = writer.append_envelope(*ask, envelope, out) else { return };
         let Some(id) = *ask else {
             return tracing::warn!(peer = %self.cell.node, %error, "a tell cannot be sent");
@@ -321,7 +324,7 @@ impl LaneRun {
     }
 
     /// Sends the final frame and waits for its acknowledgement.
-    async fn say_goodbye(&self, send: &mut SendStream) -> LaneEnd {
+    async fn send_goodbye(&self, send: &mut SendStream) -> LaneEnd {
         let goodbye = Frame::Goodbye.to_bytes().expect("a goodbye can be encoded");
         if let Err(error) = send.write_chunk(goodbye).await {
             return error.into();

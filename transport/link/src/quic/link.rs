@@ -13,15 +13,15 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::bulk;
 use super::close_code::CloseCode;
-use super::door::accept_all;
+use super::door::accept_loop;
 use super::handshake::DialError;
 use super::hub::{Hub, HubParts, dial_any, server_config, sweep};
-use super::renewal::chain_of;
+use super::renewal::peer_cert_chain;
 use super::session::Session;
 use super::socket::{bind, endpoint_config};
 use super::tasks::{LinkRuntime, Tasks};
 use super::tls::{Tls, TlsError};
-use crate::answer::Answer;
+use crate::answer::Responder;
 use crate::asking::{AskResult, WaitingAsk, deadline_of};
 use crate::bulk::{BulkAcceptor, BulkError, BulkOpen, BulkRate, BulkStream};
 use crate::contract::{Inbound, Link, Peer, PeerEvent, PeerTraffic};
@@ -60,7 +60,7 @@ impl LinkIdentity {
     /// Creates an identity that trusts the CA in its own chain.
     #[must_use]
     pub fn certified(credentials: Credentials) -> Self {
-        let trust = Trust::of(&credentials);
+        let trust = Trust::from_credentials(&credentials);
         Self::Certified { credentials, trust }
     }
 
@@ -144,7 +144,7 @@ impl Inbound for RefuseInbound {
         Err(NotDelivered::NoSuchActor(envelope.to.to_string()))
     }
 
-    fn ask(&self, _from: &Peer, envelope: Envelope, answer: Answer) {
+    fn ask(&self, _from: &Peer, envelope: Envelope, answer: Responder) {
         answer.refuse(NotDelivered::NoSuchActor(envelope.to.to_string()));
     }
 }
@@ -248,7 +248,7 @@ impl QuicLink {
         let hub = self.hub.clone();
         let dialing = self.hub.tasks.handle().spawn(async move {
             let session = dial_any(&hub, &addrs, expected).await?;
-            hub.know(session.peer.node, vec![session.peer.addr]);
+            hub.set_addrs(session.peer.node, vec![session.peer.addr]);
             Ok(session.peer.clone())
         });
         async move { dialing.await.unwrap_or(Err(DialError::Closed)) }.boxed()
@@ -257,9 +257,10 @@ impl QuicLink {
     /// The certificate chain (DER, leaf first) that a node presented. Empty if the node is not
     /// connected.
     #[must_use]
-    pub fn shown_by(&self, node: NodeId) -> Vec<Vec<u8>> {
+    pub fn peer_chain(&self, node: NodeId) -> Vec<Vec<u8>> {
         let session = self.hub.cell(node).and_then(|cell| cell.session());
-        let chain = session.and_then(|session| chain_of(&session.connection)).unwrap_or_default();
+        let chain =
+            session.and_then(|session| peer_cert_chain(&session.connection)).unwrap_or_default();
         chain.iter().map(|der| der.to_vec()).collect()
     }
 
@@ -314,8 +315,8 @@ fn start_thread(
 /// Waits for the stop signal, shuts the link down and reports when the port is free.
 async fn run_until_stopped(hub: Arc<Hub>, ended_tx: watch::Sender<bool>) {
     hub.stop.cancelled().await;
-    hub.let_go();
-    hub.tasks.end().await;
+    hub.release_socket();
+    hub.tasks.shutdown().await;
     ended_tx.send_replace(true);
 }
 
@@ -349,7 +350,7 @@ fn make_hub(
         limits: config.limits,
     }));
     if listens {
-        hub.tasks.spawn(accept_all(hub.clone(), endpoint));
+        hub.tasks.spawn(accept_loop(hub.clone(), endpoint));
     }
     hub.tasks.spawn(sweep(hub.clone()));
     Ok(hub)
@@ -369,13 +370,13 @@ impl Link for QuicLink {
         self.hub.boot
     }
 
-    fn know(&self, node: NodeId, addrs: Vec<SocketAddr>) {
+    fn add_peer(&self, node: NodeId, addrs: Vec<SocketAddr>) {
         if node != self.hub.node {
-            self.hub.know(node, addrs);
+            self.hub.set_addrs(node, addrs);
         }
     }
 
-    fn forget(&self, node: NodeId) {
+    fn remove_peer(&self, node: NodeId) {
         let Some(cell) = self.hub.forget(node) else { return };
         if let Some(session) = cell.close(true, "the peer was forgotten") {
             session.connection.close(CloseCode::Forgotten.number(), b"you were forgotten");
@@ -444,7 +445,7 @@ impl Link for QuicLink {
         let hub = self.hub.clone();
         let ended = self.ended.clone();
         if hub.set_closed() {
-            let goodbye = say_goodbye(hub.clone(), grace);
+            let goodbye = close_gracefully(hub.clone(), grace);
             let stop = hub.stop.clone();
             hub.tasks.spawn(async move {
                 goodbye.await;
@@ -463,7 +464,7 @@ impl QuicLink {
         if needs_dial {
             self.hub.ensure_dialing(&cell);
         }
-        Ok(WaitingAsk { book: cell, id, outcome, deadline })
+        Ok(WaitingAsk { tracker: cell, id, outcome, deadline })
     }
 }
 
@@ -474,7 +475,7 @@ impl Drop for QuicLink {
 }
 
 /// Flushes queued messages, sends a goodbye to each peer and waits up to `grace` for it to arrive.
-async fn say_goodbye(hub: Arc<Hub>, grace: Duration) {
+async fn close_gracefully(hub: Arc<Hub>, grace: Duration) {
     let until = Instant::now() + grace;
     let mut sessions: Vec<Arc<Session>> = Vec::new();
     for cell in hub.all_cells() {
@@ -507,7 +508,7 @@ async fn say_goodbye(hub: Arc<Hub>, grace: Duration) {
         if endpoint.open_connections() > sessions.len() {
             endpoint.wait_idle().await
         } else {
-            closes_have_left(&sessions).await
+            wait_for_close_packets(&sessions).await
         }
     };
     drop(timeout(linger, closed).await);
@@ -515,7 +516,7 @@ async fn say_goodbye(hub: Arc<Hub>, grace: Duration) {
 
 /// Waits until each session has sent its `CONNECTION_CLOSE`. The connection drivers are tasks on
 /// this thread that are already woken, so yielding is enough.
-async fn closes_have_left(sessions: &[Arc<Session>]) {
+async fn wait_for_close_packets(sessions: &[Arc<Session>]) {
     for Session { connection, .. } in sessions.iter().map(Arc::as_ref) {
         // Nothing is sent to a peer that closed the connection first.
         let closed_locally =

@@ -29,4 +29,4 @@ pub use handshake::DialError;
 pub use link::{LinkIdentity, QuicConfig, QuicLink, RefuseInbound, StartError};
 pub use tls::TlsError;
 
-pub use crate::limits::{PEER_SILENCE, PeerLimits};
+pub use crate::limits::{PEER_IDLE_TIMEOUT, PeerLimits};

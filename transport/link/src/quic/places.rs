@@ -25,7 +25,7 @@ pub(super) enum Claim {
 
 /// The claims of a peer at `addr`: the address and its /24 or /64 network. All loopback addresses
 /// count as one, because any local user can send from all of them.
-pub(super) fn claims_at(addr: IpAddr) -> [Claim; 2] {
+pub(super) fn claims_for_addr(addr: IpAddr) -> [Claim; 2] {
     let addr = match addr.to_canonical() {
         addr if addr.is_loopback() => Ipv4Addr::LOCALHOST.into(),
         addr => addr,
@@ -39,57 +39,57 @@ pub(super) fn claims_at(addr: IpAddr) -> [Claim; 2] {
 
 /// A fixed number of slots. Clones share the same pool.
 #[derive(Clone, Debug)]
-pub(super) struct Places {
+pub(super) struct SlotPool {
     max: usize,
-    held: Arc<Mutex<Held>>,
+    usage: Arc<Mutex<Usage>>,
 }
 
 #[derive(Debug, Default)]
-struct Held {
-    n: usize,
+struct Usage {
+    n_used: usize,
     by_claim: BTreeMap<Claim, usize>,
 }
 
 /// A slot, released on drop.
 #[derive(Debug)]
-pub(super) struct Place {
-    places: Places,
+pub(super) struct Slot {
+    pool: SlotPool,
     claims: Vec<Claim>,
 }
 
-impl Places {
+impl SlotPool {
     pub(super) fn new(max: usize) -> Self {
-        Self { max, held: Arc::default() }
+        Self { max, usage: Arc::default() }
     }
 
     /// Whether at least `1 / divisor` of the slots are in use.
-    pub(super) fn is_taken_to(&self, divisor: usize) -> bool {
-        self.lock().n * divisor >= self.max
+    pub(super) fn is_share_used(&self, divisor: usize) -> bool {
+        self.lock().n_used * divisor >= self.max
     }
 
     /// Acquires a slot, unless `claims` together already hold as many as remain free.
-    pub(super) fn take(&self, claims: &[Claim]) -> Option<Place> {
+    pub(super) fn try_acquire(&self, claims: &[Claim]) -> Option<Slot> {
         let mut usage = self.lock();
         let n_claimed: usize = claims.iter().filter_map(|claim| usage.by_claim.get(claim)).sum();
-        if n_claimed >= self.max.saturating_sub(usage.n) {
+        if n_claimed >= self.max.saturating_sub(usage.n_used) {
             return None;
         }
-        usage.n += 1;
+        usage.n_used += 1;
         for claim in claims {
             *usage.by_claim.entry(*claim).or_default() += 1;
         }
-        Some(Place { places: self.clone(), claims: claims.to_vec() })
+        Some(Slot { pool: self.clone(), claims: claims.to_vec() })
     }
 
-    fn lock(&self) -> MutexGuard<'_, Held> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, Usage> {
+        self.usage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Drop for Place {
+impl Drop for Slot {
     fn drop(&mut self) {
-        let mut usage = self.places.lock();
-        usage.n -= 1;
+        let mut usage = self.pool.lock();
+        usage.n_used -= 1;
         for claim in &self.claims {
             if let Some(n) = usage.by_claim.get_mut(claim) {
                 *n -= 1;
@@ -110,13 +110,13 @@ mod tests {
     }
 
     /// Acquires as many slots as `claims` can get.
-    fn take_all(pool: &Places, claims: &[Claim]) -> Vec<Place> {
-        std::iter::from_fn(|| pool.take(claims)).collect()
+    fn take_all(pool: &SlotPool, claims: &[Claim]) -> Vec<Slot> {
+        std::iter::from_fn(|| pool.try_acquire(claims)).collect()
     }
 
     #[test]
     fn greedy_peer_leaves_slots_for_the_next() {
-        let pool = Places::new(64);
+        let pool = SlotPool::new(64);
         let mut held = Vec::new();
         for greedy in 0..6 {
             let taken = take_all(&pool, &certificate(greedy));
@@ -124,40 +124,40 @@ mod tests {
             held.push(taken);
         }
         assert_eq!((held[0].len(), held[1].len()), (32, 16));
-        assert!(pool.take(&certificate(0)).is_none());
+        assert!(pool.try_acquire(&certificate(0)).is_none());
     }
 
     #[test]
     fn slots_are_released_on_drop() {
-        let pool = Places::new(8);
+        let pool = SlotPool::new(8);
         drop(take_all(&pool, &certificate(1)));
         assert_eq!(take_all(&pool, &certificate(1)).len(), 4);
-        assert!(pool.lock().by_claim.is_empty() && pool.lock().n == 0);
+        assert!(pool.lock().by_claim.is_empty() && pool.lock().n_used == 0);
     }
 
     #[test]
     fn pool_never_exceeds_its_size() {
-        let pool = Places::new(8);
-        let held: Vec<_> = (0..20).filter_map(|n| pool.take(&certificate(n))).collect();
+        let pool = SlotPool::new(8);
+        let held: Vec<_> = (0..20).filter_map(|n| pool.try_acquire(&certificate(n))).collect();
         assert_eq!(held.len(), 8);
     }
 
     #[test]
     fn neither_an_address_nor_a_network_can_exhaust_the_pool() {
-        let pool = Places::new(90);
-        let claims = |text: &str| claims_at(text.parse().expect("an address"));
+        let pool = SlotPool::new(90);
+        let claims = |text: &str| claims_for_addr(text.parse().expect("an address"));
         let greedy = take_all(&pool, &claims("10.0.0.1"));
         assert_eq!(greedy.len(), 30);
-        assert!(pool.take(&claims("10.0.0.2")).is_some());
+        assert!(pool.try_acquire(&claims("10.0.0.2")).is_some());
         let crowd: Vec<_> =
             (2..=255).flat_map(|n| take_all(&pool, &claims(&format!("10.0.0.{n}")))).collect();
-        assert!(pool.take(&claims("10.0.0.1")).is_none());
-        assert!(pool.take(&claims("10.0.1.1")).is_some(), "{} hold all", crowd.len());
+        assert!(pool.try_acquire(&claims("10.0.0.1")).is_none());
+        assert!(pool.try_acquire(&claims("10.0.1.1")).is_some(), "{} hold all", crowd.len());
     }
 
     #[test]
     fn addresses_are_grouped_by_host_and_network() {
-        let claims = |text: &str| claims_at(text.parse().expect("an address"));
+        let claims = |text: &str| claims_for_addr(text.parse().expect("an address"));
         for loopback in ["127.0.0.1", "127.9.8.7", "::1", "::ffff:127.0.0.2"] {
             assert_eq!(claims(loopback), claims("127.0.0.1"), "{loopback}");
         }

@@ -14,27 +14,27 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use uuid::Uuid;
 
 use super::close_code::CloseCode;
-use super::handshake::{certified_name, shown};
+use super::handshake::{certificate_info, peer_certificate};
 use super::hub::Hub;
 use super::link::{LinkIdentity, QuicLink};
-use super::tls::{Tls, TlsError, accepts};
+use super::tls::{Tls, TlsError, is_trusted};
 
 /// The close message for a peer whose certificate is revoked.
-pub(super) const REVOKED: &str =
+pub(super) const REVOKED_MESSAGE: &str =
     "your certificate was revoked; an administrator can issue another one";
 
 /// Whose certificate is no longer trusted after a renewal.
 #[derive(Clone, Copy)]
-enum Ended {
+enum UntrustedSide {
     /// The certificate that this end presented.
     Ours,
     /// The certificate that the peer presented.
     Theirs,
 }
 
-impl Ended {
+impl UntrustedSide {
     /// The close message for the peer.
-    fn words(self) -> &'static str {
+    fn peer_message(self) -> &'static str {
         match self {
             Self::Ours => "made with a certificate that is not accepted any more",
             Self::Theirs => "your certificate is not accepted any more",
@@ -67,19 +67,21 @@ impl QuicLink {
         hub.replace_tls(tls.clone());
         let now = UnixTime::since_unix_epoch(Duration::from_secs(now_unix_s));
         for session in hub.all_cells().iter().filter_map(|cell| cell.session()) {
-            if let Some(untrusted) = judge(&session.connection, &session.tls, &tls, now) {
+            if let Some(untrusted) =
+                find_untrusted_side(&session.connection, &session.tls, &tls, now)
+            {
                 let reason = untrusted.reason();
                 tracing::info!(peer = %session.peer.node, reason, "connection ended by renewal");
-                let message = untrusted.words().as_bytes();
+                let message = untrusted.peer_message().as_bytes();
                 session.connection.close(CloseCode::Untrusted.number(), message);
             }
         }
         for bulk in hub.transfers.all() {
-            if let Some(untrusted) = judge(&bulk.connection, &bulk.tls, &tls, now) {
+            if let Some(untrusted) = find_untrusted_side(&bulk.connection, &bulk.tls, &tls, now) {
                 let addr = bulk.connection.remote_address();
                 let reason = untrusted.reason();
                 tracing::info!(%addr, reason, "bulk transfer ended by renewal");
-                bulk.end(CloseCode::Untrusted, untrusted.words(), reason);
+                bulk.abort(CloseCode::Untrusted, untrusted.peer_message(), reason);
             }
         }
         Ok(())
@@ -97,12 +99,16 @@ impl QuicLink {
                 let peer = session.peer.node;
                 let role = session.peer.role;
                 tracing::info!(%peer, %role, "connection ended: its certificate was revoked");
-                session.connection.close(CloseCode::Revoked.number(), REVOKED.as_bytes());
+                session.connection.close(CloseCode::Revoked.number(), REVOKED_MESSAGE.as_bytes());
             }
         }
         for bulk in hub.transfers.all() {
             if hub.is_revoked(&bulk.connection) {
-                bulk.end(CloseCode::Revoked, REVOKED, "the other end's certificate was revoked");
+                bulk.abort(
+                    CloseCode::Revoked,
+                    REVOKED_MESSAGE,
+                    "the other end's certificate was revoked",
+                );
             }
         }
     }
@@ -116,7 +122,7 @@ impl QuicLink {
 
     /// Closes the connections on which this end presented an older certificate, because peers grant
     /// only the rights of that certificate. The connections are reopened on demand.
-    pub fn leave_old_certificate(&self) {
+    pub fn close_sessions_with_old_certificate(&self) {
         let hub = self.hub();
         let tls = hub.tls();
         let current = tls.own_chain().first();
@@ -132,7 +138,7 @@ impl QuicLink {
 
 impl Hub {
     /// Remembers if a peer closed a connection because our certificate is revoked.
-    pub(super) fn heed_close(&self, cause: &ConnectionError) {
+    pub(super) fn record_close(&self, cause: &ConnectionError) {
         if let ConnectionError::ApplicationClosed(close) = cause
             && CloseCode::from_number(close.error_code) == Some(CloseCode::Revoked)
         {
@@ -142,51 +148,56 @@ impl Hub {
 
     /// Whether the peer is an operator with a revoked certificate.
     pub(super) fn is_revoked(&self, connection: &Connection) -> bool {
-        let Some((name, chain)) = certified_name(connection).filter(|(name, _)| !name.is_node())
+        let Some((name, chain)) = peer_certificate(connection).filter(|(name, _)| !name.is_node())
         else {
             return false;
         };
-        let certificate = shown(&name, &chain);
+        let certificate = certificate_info(&name, &chain);
         let revoked = self.revoked.lock().unwrap_or_else(PoisonError::into_inner);
         revoked
-            .get(&certificate.holder)
+            .get(&certificate.subject)
             .is_some_and(|valid_from| certificate.revision < *valid_from)
     }
 
     /// Checks whether a renewal or revocation during the handshake has invalidated a connection.
     /// Call this after registering the connection, so that later renewals see it. `handshake_tls`
     /// holds the settings that the handshake used. Returns the close code and message if so.
-    pub(super) fn outdated(
+    pub(super) fn recheck_credentials(
         &self,
         connection: &Connection,
         handshake_tls: &Arc<Tls>,
     ) -> Option<(CloseCode, &'static str)> {
         if self.is_revoked(connection) {
-            return Some((CloseCode::Revoked, REVOKED));
+            return Some((CloseCode::Revoked, REVOKED_MESSAGE));
         }
         let tls = self.tls();
         if Arc::ptr_eq(&tls, handshake_tls) {
             return None;
         }
         // Use the system clock, as the TLS handshake does.
-        let untrusted = judge(connection, handshake_tls, &tls, UnixTime::now())?;
-        Some((CloseCode::Untrusted, untrusted.words()))
+        let untrusted = find_untrusted_side(connection, handshake_tls, &tls, UnixTime::now())?;
+        Some((CloseCode::Untrusted, untrusted.peer_message()))
     }
 }
 
 /// Checks a connection made with `handshake_tls` against `tls`. Returns `None` if it may stay open.
-fn judge(connection: &Connection, handshake_tls: &Tls, tls: &Tls, now: UnixTime) -> Option<Ended> {
+fn find_untrusted_side(
+    connection: &Connection,
+    handshake_tls: &Tls,
+    tls: &Tls,
+    now: UnixTime,
+) -> Option<UntrustedSide> {
     let trust = tls.trust()?;
-    if !accepts(trust, handshake_tls.own_chain(), now) {
-        return Some(Ended::Ours);
+    if !is_trusted(trust, handshake_tls.own_chain(), now) {
+        return Some(UntrustedSide::Ours);
     }
     // A joiner presents no certificate and is not trusted anyway.
-    let chain = chain_of(connection)?;
-    if accepts(trust, &chain, now) { None } else { Some(Ended::Theirs) }
+    let chain = peer_cert_chain(connection)?;
+    if is_trusted(trust, &chain, now) { None } else { Some(UntrustedSide::Theirs) }
 }
 
 /// The certificate chain that the peer presented.
-pub(super) fn chain_of(connection: &Connection) -> Option<Vec<CertificateDer<'static>>> {
+pub(super) fn peer_cert_chain(connection: &Connection) -> Option<Vec<CertificateDer<'static>>> {
     let chain: Box<Vec<_>> = connection.peer_identity()?.downcast().ok()?;
     Some(*chain)
 }

@@ -33,7 +33,7 @@ pub(super) enum Verdict {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Live {
+struct LiveConnection {
     boot: BootId,
     dial: u64,
     dialed_by_us: bool,
@@ -41,18 +41,18 @@ struct Live {
 
 /// One side's view of its connections with one peer.
 #[derive(Clone, Debug)]
-pub(super) struct Rivalry {
+pub(super) struct TieBreak {
     us: NodeId,
     our_boot: BootId,
     them: NodeId,
     /// Our dial whose hello was sent and not yet answered.
     pending: Option<u64>,
     accepted: Option<AcceptedDial>,
-    live: Option<Live>,
+    live: Option<LiveConnection>,
     ended_boots: Vec<BootId>,
 }
 
-impl Rivalry {
+impl TieBreak {
     pub(super) fn new(us: NodeId, our_boot: BootId, them: NodeId) -> Self {
         Self {
             us,
@@ -92,7 +92,7 @@ impl Rivalry {
         if self.ended_boots.contains(&boot) {
             return Verdict::Stale;
         }
-        self.become_live(Live { boot, dial, dialed_by_us: true });
+        self.set_live(LiveConnection { boot, dial, dialed_by_us: true });
         Verdict::Accept
     }
 
@@ -103,17 +103,17 @@ impl Rivalry {
         dial: u64,
         accepted: Option<AcceptedDial>,
     ) -> Verdict {
-        let verdict = self.judge(boot, dial, accepted);
+        let verdict = self.decide(boot, dial, accepted);
         if verdict == Verdict::Accept {
             self.pending = None;
             self.accepted = Some(AcceptedDial { boot, dial });
-            self.become_live(Live { boot, dial, dialed_by_us: false });
+            self.set_live(LiveConnection { boot, dial, dialed_by_us: false });
         }
         verdict
     }
 
     /// Records that the current connection ended.
-    pub(super) fn ended(&mut self) {
+    pub(super) fn on_closed(&mut self) {
         self.live = None;
     }
 
@@ -127,7 +127,7 @@ impl Rivalry {
         }
     }
 
-    fn judge(&self, boot: BootId, dial: u64, accepted: Option<AcceptedDial>) -> Verdict {
+    fn decide(&self, boot: BootId, dial: u64, accepted: Option<AcceptedDial>) -> Verdict {
         if self.ended_boots.contains(&boot) {
             return Verdict::Stale;
         }
@@ -145,7 +145,7 @@ impl Rivalry {
         }
     }
 
-    fn become_live(&mut self, live: Live) {
+    fn set_live(&mut self, live: LiveConnection) {
         if let Some(previous) = self.live
             && previous.boot != live.boot
         {

@@ -12,12 +12,12 @@ use tokio_util::task::TaskTracker;
 
 use super::close_code::CloseCode;
 use super::inbound_asks::{InboundAsks, Origin};
-use super::places::Place;
+use super::places::Slot;
 use super::tls::Tls;
 use crate::asking::AskResult;
 use crate::contract::{Peer, PeerTraffic, TrafficCounts};
 use crate::frame::{Lane, append_reply_bounded};
-use crate::limits::{REFUSED_MESSAGES_MAX, REPLY_QUEUE_BYTES_MAX, STRANGERS_MESSAGES_MAX};
+use crate::limits::{REFUSED_MESSAGES_MAX, REPLY_QUEUE_BYTES_MAX, UNAUTHENTICATED_MESSAGES_MAX};
 
 /// A connected peer.
 pub(super) struct Session {
@@ -39,9 +39,9 @@ pub(super) struct Session {
     lanes: [LaneOut; 2],
     pub(super) asks: InboundAsks,
     /// Number of messages counted against the peer: all from a joiner, otherwise forbidden ones.
-    n_unwelcome: AtomicU32,
+    n_counted: AtomicU32,
     /// Counts the session against the limit for the peer's role. `None` for nodes.
-    _place: Option<Place>,
+    _slot: Option<Slot>,
 }
 
 struct LaneOut {
@@ -62,7 +62,7 @@ impl Session {
         peer: Peer,
         connection: quinn::Connection,
         tls: Arc<Tls>,
-        slot: Option<Place>,
+        slot: Option<Slot>,
     ) -> Self {
         let stop = CancellationToken::new();
         let lane = || LaneOut {
@@ -85,8 +85,8 @@ impl Session {
             goodbye_seen: AtomicBool::new(false),
             goodbyes_sent: Semaphore::new(0),
             asks: InboundAsks::default(),
-            n_unwelcome: AtomicU32::new(0),
-            _place: slot,
+            n_counted: AtomicU32::new(0),
+            _slot: slot,
         }
     }
 
@@ -111,20 +111,20 @@ impl Session {
 
     /// Whether to process another message from the peer. Unauthenticated peers may send only a few,
     /// and each call uses up one of them.
-    pub(super) fn takes_more(&self) -> bool {
-        self.peer.role != Role::Joiner || self.bears(STRANGERS_MESSAGES_MAX)
+    pub(super) fn admit_message(&self) -> bool {
+        self.peer.role != Role::Joiner || self.count_against_limit(UNAUTHENTICATED_MESSAGES_MAX)
     }
 
     /// Counts a refused message against the peer if its role forbids that message.
-    pub(super) fn note_refused(&self, reason: &NotDelivered) {
+    pub(super) fn record_refusal(&self, reason: &NotDelivered) {
         if self.peer.role != Role::Joiner && matches!(reason, NotDelivered::Forbidden { .. }) {
-            self.bears(REFUSED_MESSAGES_MAX);
+            self.count_against_limit(REFUSED_MESSAGES_MAX);
         }
     }
 
     /// Counts a message against the peer. Above `n_max`, disconnects it and returns `false`.
-    fn bears(&self, n_max: u32) -> bool {
-        let n_counted = self.n_unwelcome.fetch_add(1, Ordering::Relaxed) + 1;
+    fn count_against_limit(&self, n_max: u32) -> bool {
+        let n_counted = self.n_counted.fetch_add(1, Ordering::Relaxed) + 1;
         if n_counted == n_max + 1 {
             let reason = b"too many messages that this peer may not send";
             self.connection.close(CloseCode::TooBusy.number(), reason);
@@ -137,7 +137,7 @@ impl Session {
         self.lanes[lane.index()].wake.notify_one();
     }
 
-    pub(super) async fn woken(&self, lane: Lane) {
+    pub(super) async fn notified(&self, lane: Lane) {
         self.lanes[lane.index()].wake.notified().await;
     }
 
@@ -175,7 +175,7 @@ impl Session {
     /// has already received "unknown" by then.
     pub(super) fn push_reply(&self, origin: Origin, id: u64, result: AskResult) {
         if let Err(AskError::NotDelivered(reason)) = &result {
-            self.note_refused(reason);
+            self.record_refusal(reason);
         }
         let Origin { lane, generation } = origin;
         let mut stream = self.stream(lane);

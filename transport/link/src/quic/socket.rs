@@ -11,8 +11,9 @@ use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::identity::EndpointKeys;
 use crate::limits::{
-    BULK_SILENCE, CONNECTION_WINDOW_BYTES, INITIAL_RTT, KEEP_ALIVE, PEER_SILENCE,
-    SOCKET_BUFFER_BYTES, STREAM_WINDOW_BYTES, STREAMS_PER_PEER_MAX, UDP_PAYLOAD_BYTES_MAX,
+    BULK_IDLE_TIMEOUT, CONNECTION_WINDOW_BYTES, INITIAL_RTT, KEEP_ALIVE_INTERVAL,
+    PEER_IDLE_TIMEOUT, SOCKET_BUFFER_BYTES, STREAM_WINDOW_BYTES, STREAMS_PER_PEER_MAX,
+    UDP_PAYLOAD_BYTES_MAX,
 };
 
 /// Binds a UDP socket with large buffers.
@@ -59,14 +60,14 @@ pub(super) enum Purpose {
 }
 
 impl Purpose {
-    fn silence(self) -> Duration {
+    fn idle_timeout(self) -> Duration {
         // For the lab: an emulated Xen stops its dom0 for seconds at a time.
         if std::env::var_os("GANTRY_TEST_SLOW_MACHINE").is_some() {
             return Duration::from_secs(30);
         }
         match self {
-            Self::Messages => PEER_SILENCE,
-            Self::Transfer => BULK_SILENCE,
+            Self::Messages => PEER_IDLE_TIMEOUT,
+            Self::Transfer => BULK_IDLE_TIMEOUT,
         }
     }
 }
@@ -76,10 +77,10 @@ pub(super) fn transport_config(purpose: Purpose) -> Arc<TransportConfig> {
     let mut config = TransportConfig::default();
     let mut discovery = MtuDiscoveryConfig::default();
     discovery.upper_bound(UDP_PAYLOAD_BYTES_MAX);
-    let idle = IdleTimeout::try_from(purpose.silence()).expect("seconds fit into a VarInt");
+    let idle = IdleTimeout::try_from(purpose.idle_timeout()).expect("seconds fit into a VarInt");
     config
         .max_idle_timeout(Some(idle))
-        .keep_alive_interval(Some(KEEP_ALIVE))
+        .keep_alive_interval(Some(KEEP_ALIVE_INTERVAL))
         .initial_rtt(INITIAL_RTT)
         .mtu_discovery_config(Some(discovery))
         .max_concurrent_bidi_streams(VarInt::from_u32(STREAMS_PER_PEER_MAX))

@@ -42,7 +42,7 @@ impl Tasks {
 
     /// Aborts all tasks; dropping the last one closes the socket. No task is polled again, so
     /// nothing more is sent to any peer.
-    pub(super) async fn end(&self) {
+    pub(super) async fn shutdown(&self) {
         let set = self.set.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(mut set) = set {
             set.shutdown().await;

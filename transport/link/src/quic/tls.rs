@@ -22,7 +22,7 @@ use rustls::{
 };
 
 use super::link::LinkIdentity;
-use crate::identity::{ClusterUuid, Fingerprint, PeerName, Trust, peer_name_of, valid_from};
+use crate::identity::{ClusterUuid, Fingerprint, PeerName, Trust, read_peer_name, valid_from};
 
 const ALPN: &[u8] = b"gantry/1";
 const ANY_SERVER: &str = "any.gantry";
@@ -86,8 +86,8 @@ impl Tls {
             LinkIdentity::Joiner { .. } => (Vec::new(), None),
         };
         Ok(Self {
-            client: client_side(identity, &provider)?,
-            server: server_side(identity, &provider)?,
+            client: build_client_config(identity, &provider)?,
+            server: build_server_config(identity, &provider)?,
             own_chain,
             trust,
         })
@@ -104,21 +104,25 @@ impl Tls {
 
     /// The effective role of an admitted peer: the role in its certificate, or the renewal-only
     /// role if only a retiring CA vouches for it.
-    pub(super) fn role_of(&self, name: &PeerName, chain: &[CertificateDer<'static>]) -> Role {
+    pub(super) fn effective_role(
+        &self,
+        name: &PeerName,
+        chain: &[CertificateDer<'static>],
+    ) -> Role {
         let Some(trust) = self.trust.as_ref().filter(|trust| trust.retiring.is_some()) else {
             return name.role;
         };
         // Use the system clock, as the TLS handshake does.
-        if accepts(trust, chain, UnixTime::now()) { name.role } else { Role::Lapsed }
+        if is_trusted(trust, chain, UnixTime::now()) { name.role } else { Role::Lapsed }
     }
 }
 
 /// Whether `chain` is valid under the current CAs of `trust`, not counting a retiring one.
-pub(super) fn accepts(trust: &Trust, chain: &[CertificateDer<'static>], now: UnixTime) -> bool {
+pub(super) fn is_trusted(trust: &Trust, chain: &[CertificateDer<'static>], now: UnixTime) -> bool {
     let Some(chain) = chain.split_first() else { return false };
-    let Ok(roots) = roots_of(&trust.authorities) else { return false };
+    let Ok(roots) = build_root_store(&trust.authorities) else { return false };
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    signed_by(&roots, &provider, Side::Client, chain, now).is_ok()
+    verify_chain(&roots, &provider, Side::Client, chain, now).is_ok()
 }
 
 /// Builds the server name that tells our verifier which node to expect.
@@ -129,7 +133,7 @@ pub(super) fn server_name(expected: Option<NodeId>) -> String {
     }
 }
 
-fn client_side(
+fn build_client_config(
     identity: &LinkIdentity,
     provider: &Arc<CryptoProvider>,
 ) -> Result<Arc<QuicClientConfig>, TlsError> {
@@ -150,7 +154,7 @@ fn client_side(
     QuicClientConfig::try_from(config).map(Arc::new).map_err(|_| TlsError::CipherSuite)
 }
 
-fn server_side(
+fn build_server_config(
     identity: &LinkIdentity,
     provider: &Arc<CryptoProvider>,
 ) -> Result<Option<Arc<QuicServerConfig>>, TlsError> {
@@ -171,7 +175,9 @@ fn server_side(
     Ok(Some(Arc::new(config)))
 }
 
-fn roots_of(authorities: &[CertificateDer<'static>]) -> Result<Arc<RootCertStore>, TlsError> {
+fn build_root_store(
+    authorities: &[CertificateDer<'static>],
+) -> Result<Arc<RootCertStore>, TlsError> {
     let mut roots = RootCertStore::empty();
     for authority in authorities {
         roots
@@ -198,7 +204,7 @@ type Chain<'a, 'b> = (&'a CertificateDer<'b>, &'a [CertificateDer<'b>]);
 /// The time at which to validate a chain: `now`, or the chain's start of validity if that is in the
 /// future. In that case a clock is or was wrong, and rejecting the chain would leave the cluster
 /// without connections until that date.
-fn time_to_check(chain: Chain<'_, '_>, now: UnixTime) -> UnixTime {
+fn validation_time(chain: Chain<'_, '_>, now: UnixTime) -> UnixTime {
     let (leaf, intermediates) = chain;
     let starts = std::iter::once(leaf).chain(intermediates).filter_map(|der| valid_from(der));
     let latest = starts.map(Duration::from_secs).max().unwrap_or_default();
@@ -206,14 +212,14 @@ fn time_to_check(chain: Chain<'_, '_>, now: UnixTime) -> UnixTime {
 }
 
 /// Verifies that a chain leads to one of `roots` and is currently valid for `side`.
-fn signed_by(
+fn verify_chain(
     roots: &Arc<RootCertStore>,
     provider: &Arc<CryptoProvider>,
     side: Side,
     chain: Chain<'_, '_>,
     now: UnixTime,
 ) -> Result<(), rustls::Error> {
-    let now = time_to_check(chain, now);
+    let now = validation_time(chain, now);
     let (leaf, intermediates) = chain;
     match side {
         Side::Server => {
@@ -233,7 +239,7 @@ fn signed_by(
 
 /// The trust anchor: the cluster's CAs, or the CA fingerprint from a join token.
 #[derive(Debug)]
-enum Anchor {
+enum TrustAnchor {
     Authorities {
         cluster: ClusterUuid,
         roots: Arc<RootCertStore>,
@@ -247,7 +253,7 @@ enum Anchor {
 /// certificate is a joiner.
 #[derive(Debug)]
 struct PeerVerifier {
-    anchor: Anchor,
+    anchor: TrustAnchor,
     provider: Arc<CryptoProvider>,
 }
 
@@ -256,16 +262,16 @@ impl PeerVerifier {
         let anchor = match identity {
             LinkIdentity::Certified { trust, .. } => {
                 let retiring = trust.retiring.as_ref().map(|retiring| {
-                    let roots = roots_of(std::slice::from_ref(&retiring.authority))?;
+                    let roots = build_root_store(std::slice::from_ref(&retiring.authority))?;
                     Ok((roots, retiring.nodes.clone()))
                 });
-                Anchor::Authorities {
+                TrustAnchor::Authorities {
                     cluster: trust.cluster,
-                    roots: roots_of(&trust.authorities)?,
+                    roots: build_root_store(&trust.authorities)?,
                     retiring: retiring.transpose()?,
                 }
             }
-            LinkIdentity::Joiner { authority } => Anchor::Fingerprint(*authority),
+            LinkIdentity::Joiner { authority } => TrustAnchor::Fingerprint(*authority),
         };
         Ok(Self { anchor, provider: provider.clone() })
     }
@@ -284,20 +290,20 @@ impl PeerVerifier {
         if let Some(expected) = expected.filter(|expected| *expected != found.node()) {
             return Err(WrongPeer::Node { found: found.node(), expected }.into());
         }
-        let checked = signed_by(&roots, &self.provider, side, chain, now);
+        let checked = verify_chain(&roots, &self.provider, side, chain, now);
         match (&self.anchor, side) {
-            (Anchor::Authorities { retiring: Some((old, nodes)), .. }, Side::Client)
+            (TrustAnchor::Authorities { retiring: Some((old, nodes)), .. }, Side::Client)
                 if checked.is_err() && found.is_node() && nodes.contains(&found.node()) =>
             {
-                signed_by(old, &self.provider, side, chain, now)
+                verify_chain(old, &self.provider, side, chain, now)
             }
             _ => checked,
         }
     }
 
     fn check_name(&self, side: Side, der: &[u8]) -> Result<PeerName, WrongPeer> {
-        let found = peer_name_of(der).map_err(WrongPeer::Name)?;
-        if let Anchor::Authorities { cluster, .. } = &self.anchor
+        let found = read_peer_name(der).map_err(WrongPeer::Name)?;
+        if let TrustAnchor::Authorities { cluster, .. } = &self.anchor
             && found.cluster != *cluster
         {
             return Err(WrongPeer::Cluster { found: found.cluster, expected: *cluster });
@@ -310,11 +316,11 @@ impl PeerVerifier {
 
     fn roots_for(&self, chain: &[CertificateDer<'_>]) -> Result<Arc<RootCertStore>, rustls::Error> {
         match &self.anchor {
-            Anchor::Authorities { roots, .. } => Ok(roots.clone()),
-            Anchor::Fingerprint(fingerprint) => {
+            TrustAnchor::Authorities { roots, .. } => Ok(roots.clone()),
+            TrustAnchor::Fingerprint(fingerprint) => {
                 let authority = chain
                     .iter()
-                    .find(|der| Fingerprint::of(der) == *fingerprint)
+                    .find(|der| Fingerprint::from_der(der) == *fingerprint)
                     .ok_or(WrongPeer::Authority(*fingerprint))?;
                 let mut roots = RootCertStore::empty();
                 roots.add(authority.clone().into_owned())?;
@@ -428,7 +434,7 @@ mod tests {
         let id = Uuid::from_u128(2);
         let node = authority.issue_new(Role::Node, id, ahead).expect("issues");
         let at = |seconds| UnixTime::since_unix_epoch(Duration::from_secs(seconds));
-        let accepted = |seconds| accepts(&authority.trust(), node.chain(), at(seconds));
+        let accepted = |seconds| is_trusted(&authority.trust(), node.chain(), at(seconds));
         assert!(accepted(NOW));
         assert!(!accepted(ahead + 400 * DAY), "but not after it expires");
     }

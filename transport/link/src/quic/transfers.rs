@@ -7,65 +7,65 @@ use super::close_code::CloseCode;
 use super::tls::Tls;
 
 /// The connection of one transfer, shared by the registry and the transfer's stream halves.
-pub(super) struct Line {
+pub(super) struct BulkConnection {
     pub(super) connection: quinn::Connection,
     /// The TLS settings that the handshake used.
     pub(super) tls: Arc<Tls>,
     /// Set if the link, rather than the transfer itself, closed the connection.
-    ended: OnceLock<String>,
+    abort_reason: OnceLock<String>,
 }
 
-impl Line {
+impl BulkConnection {
     pub(super) fn new(connection: quinn::Connection, tls: Arc<Tls>) -> Arc<Self> {
-        Arc::new(Self { connection, tls, ended: OnceLock::new() })
+        Arc::new(Self { connection, tls, abort_reason: OnceLock::new() })
     }
 
     /// Aborts the transfer. The peer receives `message`; local readers and writers get `reason`.
-    pub(super) fn end(&self, code: CloseCode, message: &str, reason: &str) {
-        self.ended.get_or_init(|| reason.to_owned());
+    pub(super) fn abort(&self, code: CloseCode, message: &str, reason: &str) {
+        self.abort_reason.get_or_init(|| reason.to_owned());
         self.connection.close(code.number(), message.as_bytes());
     }
 
-    /// The reason passed to [`Line::end`], if it was called.
-    pub(super) fn ended(&self) -> Option<&str> {
-        self.ended.get().map(String::as_str)
+    /// The reason passed to [`BulkConnection::abort`], if it was called.
+    pub(super) fn abort_reason(&self) -> Option<&str> {
+        self.abort_reason.get().map(String::as_str)
     }
 }
 
 /// The connections of all running transfers.
 #[derive(Default)]
-pub(super) struct Transfers(Mutex<Kept>);
+pub(super) struct Transfers(Mutex<Registry>);
 
 #[derive(Default)]
-struct Kept {
-    last: u64,
-    lines: BTreeMap<u64, Arc<Line>>,
+struct Registry {
+    last_id: u64,
+    connections: BTreeMap<u64, Arc<BulkConnection>>,
 }
 
 impl Transfers {
     /// Registers a connection and returns the id with which to unregister it.
-    pub(super) fn keep(&self, connection: Arc<Line>) -> u64 {
+    pub(super) fn register(&self, connection: Arc<BulkConnection>) -> u64 {
         let mut registry = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        registry.last += 1;
-        let id = registry.last;
-        registry.lines.insert(id, connection);
+        registry.last_id += 1;
+        let id = registry.last_id;
+        registry.connections.insert(id, connection);
         id
     }
 
-    pub(super) fn forget(&self, id: u64) {
+    pub(super) fn unregister(&self, id: u64) {
         let mut registry = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        drop(registry.lines.remove(&id));
+        drop(registry.connections.remove(&id));
     }
 
-    pub(super) fn all(&self) -> Vec<Arc<Line>> {
+    pub(super) fn all(&self) -> Vec<Arc<BulkConnection>> {
         let registry = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        registry.lines.values().cloned().collect()
+        registry.connections.values().cloned().collect()
     }
 
     /// Aborts all transfers. Their readers and writers get an error with `reason`.
     pub(super) fn close(&self, reason: &str) {
         for connection in self.all() {
-            connection.end(CloseCode::BulkGivenUp, reason, reason);
+            connection.abort(CloseCode::BulkAborted, reason, reason);
         }
     }
 }

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 /// The SplitMix64 generator, for simulations. Not suitable for secrets.
 #[derive(Clone, Debug)]
-pub struct Dice(u64);
+pub struct SimRng(u64);
 
-impl Dice {
+impl SimRng {
     /// Creates a generator. The same seed always gives the same sequence.
     #[must_use]
     pub fn new(seed: u64) -> Self {
@@ -24,7 +24,7 @@ impl Dice {
     }
 
     /// Returns `true` with a probability of `per_mille` / 1000.
-    pub fn hits(&mut self, per_mille: u16) -> bool {
+    pub fn chance(&mut self, per_mille: u16) -> bool {
         self.next() % 1000 < u64::from(per_mille)
     }
 
@@ -41,7 +41,7 @@ impl Dice {
     }
 
     /// Returns a random element, or `None` if `items` is empty.
-    pub fn one_of<T: Copy>(&mut self, items: &[T]) -> Option<T> {
+    pub fn choose<T: Copy>(&mut self, items: &[T]) -> Option<T> {
         items.get(self.below(items.len())).copied()
     }
 }
@@ -53,14 +53,14 @@ mod tests {
     #[test]
     fn output_matches_the_reference_values() {
         // The published first outputs of SplitMix64 for this seed.
-        let mut rng = Dice::new(1_234_567);
+        let mut rng = SimRng::new(1_234_567);
         assert_eq!(rng.next(), 6_457_827_717_110_365_317);
         assert_eq!(rng.next(), 3_203_168_211_198_807_973);
     }
 
     #[test]
     fn between_covers_its_range_and_stays_within_it() {
-        let mut rng = Dice::new(1);
+        let mut rng = SimRng::new(1);
         let min = Duration::from_micros(10);
         let max = Duration::from_micros(12);
         let drawn: Vec<_> = (0..200).map(|_| rng.between(min, max)).collect();

@@ -9,9 +9,9 @@ use tokio::sync::{broadcast, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::asking::{AskResult, AtDeadline};
+use crate::asking::{AskResult, DeadlineState};
 use crate::bulk::{Acceptors, RateLimiter};
-use crate::contract::{Certainty, Inbound, Peer, PeerEvent, ShownCertificate};
+use crate::contract::{Certainty, Inbound, Peer, PeerEvent, PresentedCertificate};
 use crate::frame::Lane;
 use crate::hello::{FEATURES, protocol_version};
 use crate::limits::{
@@ -19,7 +19,7 @@ use crate::limits::{
 };
 
 /// A message that waits for a connection.
-pub(super) struct Queued {
+pub(super) struct QueuedMessage {
     pub(super) ask: Option<u64>,
     pub(super) lane: Lane,
     pub(super) envelope: Envelope,
@@ -37,9 +37,9 @@ pub(super) struct PendingAsk {
 
 /// A process's state for one peer.
 #[derive(Default)]
-pub(super) struct Toward {
+pub(super) struct PeerState {
     pub(super) addrs: Vec<SocketAddr>,
-    pub(super) queue: VecDeque<Queued>,
+    pub(super) queue: VecDeque<QueuedMessage>,
     pub(super) queue_bytes: usize,
     pub(super) dialing: bool,
     pub(super) dials: u32,
@@ -48,27 +48,27 @@ pub(super) struct Toward {
 }
 
 /// A simulated process: its identity, its link state and its inbound handler.
-pub(super) struct End {
+pub(super) struct Process {
     pub(super) node: NodeId,
     pub(super) boot: BootId,
     pub(super) role: Role,
     pub(super) addr: SocketAddr,
-    pub(super) certificate: ShownCertificate,
+    pub(super) certificate: PresentedCertificate,
     pub(super) inbound: Arc<dyn Inbound>,
     pub(super) events: broadcast::Sender<PeerEvent>,
     /// Cancelled when the process dies, which stops its work.
-    pub(super) life: CancellationToken,
+    pub(super) killed: CancellationToken,
     pub(super) closed: bool,
-    pub(super) toward: BTreeMap<NodeId, Toward>,
+    pub(super) peer_states: BTreeMap<NodeId, PeerState>,
     pub(super) asks: BTreeMap<u64, PendingAsk>,
     next_ask: u64,
     pub(super) acceptors: Acceptors,
     pub(super) bulk_limiter: Arc<RateLimiter>,
     /// Each inbound transfer holds a clone, so the reference count tracks their number.
-    pub(super) bulk_seat: Arc<()>,
+    pub(super) bulk_permit: Arc<()>,
 }
 
-impl End {
+impl Process {
     pub(super) fn new(
         node: NodeId,
         boot: BootId,
@@ -81,17 +81,17 @@ impl End {
             boot,
             role,
             addr,
-            certificate: ShownCertificate { holder: node.0, ..ShownCertificate::NONE },
+            certificate: PresentedCertificate { subject: node.0, ..PresentedCertificate::NONE },
             inbound,
             events: broadcast::channel(EVENTS_BUFFERED).0,
-            life: CancellationToken::new(),
+            killed: CancellationToken::new(),
             closed: false,
-            toward: BTreeMap::new(),
+            peer_states: BTreeMap::new(),
             asks: BTreeMap::new(),
             next_ask: 0,
             acceptors: Acceptors::default(),
             bulk_limiter: Arc::new(RateLimiter::new()),
-            bulk_seat: Arc::default(),
+            bulk_permit: Arc::default(),
         }
     }
 
@@ -116,11 +116,11 @@ impl End {
     pub(super) fn enqueue(
         &mut self,
         to: NodeId,
-        queued: Queued,
+        queued: QueuedMessage,
         now: Instant,
     ) -> Result<(), NotDelivered> {
         self.drop_expired(to, now);
-        let peer_state = self.toward.entry(to).or_default();
+        let peer_state = self.peer_states.entry(to).or_default();
         let cost = queued.envelope.cost_bytes();
         let is_full = peer_state.queue.len() >= SEND_QUEUE_MESSAGES_MAX
             || peer_state.queue_bytes + cost > SEND_QUEUE_BYTES_MAX;
@@ -151,8 +151,8 @@ impl End {
     }
 
     /// Takes the next message for `to`, skipping withdrawn asks, and marks it as sent.
-    pub(super) fn pop(&mut self, to: NodeId, connection: u64) -> Option<Queued> {
-        let peer_state = self.toward.get_mut(&to)?;
+    pub(super) fn pop(&mut self, to: NodeId, connection: u64) -> Option<QueuedMessage> {
+        let peer_state = self.peer_states.get_mut(&to)?;
         loop {
             let queued = peer_state.queue.pop_front()?;
             peer_state.queue_bytes -= queued.envelope.cost_bytes();
@@ -168,7 +168,7 @@ impl End {
 
     /// Discards expired messages and abandoned asks.
     pub(super) fn drop_expired(&mut self, to: NodeId, now: Instant) {
-        let Some(peer_state) = self.toward.get_mut(&to) else { return };
+        let Some(peer_state) = self.peer_states.get_mut(&to) else { return };
         let asks = &self.asks;
         let mut freed_bytes = 0;
         peer_state.queue.retain(|queued| {
@@ -182,9 +182,9 @@ impl End {
     }
 
     /// Whether a connection to `to` is needed.
-    pub(super) fn wants(&self, to: NodeId, now: Instant) -> bool {
+    pub(super) fn needs_connection(&self, to: NodeId, now: Instant) -> bool {
         !self.closed
-            && self.toward.get(&to).is_some_and(|peer_state| {
+            && self.peer_states.get(&to).is_some_and(|peer_state| {
                 !peer_state.addrs.is_empty()
                     && (!peer_state.queue.is_empty()
                         || peer_state.probe_until.is_some_and(|until| now < until))
@@ -227,15 +227,15 @@ impl End {
         }
     }
 
-    pub(super) fn at_deadline(&mut self, id: u64) -> AtDeadline {
+    pub(super) fn at_deadline(&mut self, id: u64) -> DeadlineState {
         match self.asks.get(&id) {
             Some(ask) if ask.sent.is_none() => {
                 let node = ask.to.to_string();
                 self.asks.remove(&id);
                 let reason = "no connection before the deadline".to_owned();
-                AtDeadline::NotSent(NotDelivered::Unreachable { node, reason }.into())
+                DeadlineState::NotSent(NotDelivered::Unreachable { node, reason }.into())
             }
-            _ => AtDeadline::Sent,
+            _ => DeadlineState::Sent,
         }
     }
 

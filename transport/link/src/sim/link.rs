@@ -12,9 +12,9 @@ use tokio::time::{Instant, sleep_until};
 
 use super::SimNetwork;
 use super::bulk::{self, BulkEnd};
-use super::end::{End, Queued};
-use super::world::{Farewell, World};
-use crate::asking::{AskBook, AskResult, AtDeadline, WaitingAsk, deadline_of};
+use super::end::{Process, QueuedMessage};
+use super::world::{CloseReason, World};
+use crate::asking::{AskResult, AskTracker, DeadlineState, WaitingAsk, deadline_of};
 use crate::bulk::{BulkAcceptor, BulkError, BulkOpen, BulkRate, BulkStream};
 use crate::contract::{Link, Peer, PeerEvent, PeerTraffic};
 use crate::frame::Lane;
@@ -41,21 +41,21 @@ impl SimLink {
     }
 
     /// Runs `action` on the world if this boot is still alive.
-    fn alive<T>(&self, action: impl FnOnce(&mut World, Instant) -> T) -> Option<T> {
+    fn with_world_if_alive<T>(&self, action: impl FnOnce(&mut World, Instant) -> T) -> Option<T> {
         let node = self.node;
         let boot = self.boot;
-        self.network.with(|world, now| {
+        self.network.with_world(|world, now| {
             let is_alive = world
-                .ends
+                .processes
                 .get(&node)
                 .is_some_and(|process| process.boot == boot && !process.closed);
             is_alive.then(|| action(world, now))
         })
     }
 
-    fn with_end<T>(&self, action: impl FnOnce(&mut End) -> T) -> Option<T> {
+    fn with_process<T>(&self, action: impl FnOnce(&mut Process) -> T) -> Option<T> {
         let node = self.node;
-        self.alive(|world, _| world.ends.get_mut(&node).map(action)).flatten()
+        self.with_world_if_alive(|world, _| world.processes.get_mut(&node).map(action)).flatten()
     }
 
     /// Queues a message. `begin` registers the pending ask, if the message is an ask.
@@ -72,11 +72,11 @@ impl SimLink {
         let from = self.node;
         let queue = |world: &mut World, now: Instant| {
             let is_up = world.is_up(from, to);
-            let lane = Lane::of(&envelope, &world.config().control_kinds);
+            let lane = Lane::for_envelope(&envelope, &world.config().control_kinds);
             let known = world
-                .ends
+                .processes
                 .get(&from)
-                .and_then(|process| process.toward.get(&to))
+                .and_then(|process| process.peer_states.get(&to))
                 .is_some_and(|peer_state| !peer_state.addrs.is_empty());
             if to == from || !(known || is_up) {
                 let reason = "it is not known and not connected".to_owned();
@@ -84,8 +84,8 @@ impl SimLink {
             }
             let (ask, output) = begin(world, now)?;
             let deadline = deadline_of(&envelope, now);
-            let process = world.ends.get_mut(&from).expect("checked to be alive");
-            process.enqueue(to, Queued { ask, lane, envelope, deadline }, now)?;
+            let process = world.processes.get_mut(&from).expect("checked to be alive");
+            process.enqueue(to, QueuedMessage { ask, lane, envelope, deadline }, now)?;
             if is_up {
                 world.flush(from, to, now)
             } else {
@@ -94,7 +94,7 @@ impl SimLink {
             Ok(output)
         };
         let stopped = || NotDelivered::Stopped("the link is closed".to_owned());
-        self.alive(queue).ok_or_else(stopped)?
+        self.with_world_if_alive(queue).ok_or_else(stopped)?
     }
 }
 
@@ -107,18 +107,18 @@ impl Link for SimLink {
         self.boot
     }
 
-    fn know(&self, node: NodeId, addrs: Vec<SocketAddr>) {
+    fn add_peer(&self, node: NodeId, addrs: Vec<SocketAddr>) {
         let from = self.node;
-        self.alive(|world, _| {
-            if let Some(process) = world.ends.get_mut(&from) {
-                process.toward.entry(node).or_default().addrs = addrs;
+        self.with_world_if_alive(|world, _| {
+            if let Some(process) = world.processes.get_mut(&from) {
+                process.peer_states.entry(node).or_default().addrs = addrs;
             }
         });
     }
 
-    fn forget(&self, node: NodeId) {
+    fn remove_peer(&self, node: NodeId) {
         let from = self.node;
-        self.alive(|world, now| world.forget(from, node, now));
+        self.with_world_if_alive(|world, now| world.forget(from, node, now));
     }
 
     fn tell(&self, to: NodeId, envelope: Envelope) -> Result<(), NotDelivered> {
@@ -130,14 +130,14 @@ impl Link for SimLink {
         let timeout_ms = envelope.deadline_ms;
         let queued = self.enqueue(to, envelope, |world, now| {
             let deadline = now + Duration::from_millis(u64::from(timeout_ms));
-            let process = world.ends.get_mut(&from).expect("checked to be alive");
+            let process = world.processes.get_mut(&from).expect("checked to be alive");
             let (id, outcome) = process.begin_ask(to, deadline)?;
             Ok((Some(id), (id, outcome, deadline)))
         });
         match queued {
             Ok((id, outcome, deadline)) => {
-                let book = Arc::new(self.clone());
-                WaitingAsk { book, id, outcome, deadline }.outcome().boxed()
+                let tracker = Arc::new(self.clone());
+                WaitingAsk { tracker, id, outcome, deadline }.outcome().boxed()
             }
             Err(error) => std::future::ready(Err(error.into())).boxed(),
         }
@@ -149,7 +149,7 @@ impl Link for SimLink {
 
     fn peers(&self) -> Vec<Peer> {
         let node = self.node;
-        self.alive(|world, _| world.peers(node)).unwrap_or_default()
+        self.with_world_if_alive(|world, _| world.peers(node)).unwrap_or_default()
     }
 
     fn traffic(&self) -> Vec<PeerTraffic> {
@@ -167,23 +167,23 @@ impl Link for SimLink {
     }
 
     fn accept_bulk(&self, kind: &str, acceptor: Arc<dyn BulkAcceptor>) {
-        let acceptors = self.with_end(|process| process.acceptors.clone());
+        let acceptors = self.with_process(|process| process.acceptors.clone());
         if let Some(acceptors) = acceptors {
             acceptors.set(kind, acceptor);
         }
     }
 
     fn set_bulk_rate(&self, rate: BulkRate) {
-        self.with_end(|process| process.bulk_limiter.set(rate));
+        self.with_process(|process| process.bulk_limiter.set(rate));
     }
 
     fn close(&self, grace: Duration) -> BoxFuture<'static, ()> {
         let node = self.node;
-        let arrived = self.alive(|world, now| {
+        let arrived = self.with_world_if_alive(|world, now| {
             let peers: Vec<NodeId> = world.peers(node).iter().map(|peer| peer.node).collect();
-            let goodbye = |to| world.close(node, to, Farewell::Goodbye, now);
+            let goodbye = |to| world.close(node, to, CloseReason::Goodbye, now);
             let arrived = peers.into_iter().filter_map(goodbye).max().unwrap_or(now);
-            if let Some(process) = world.ends.get_mut(&node) {
+            if let Some(process) = world.processes.get_mut(&node) {
                 process.stop_asks(None, "the link is closing");
                 process.closed = true;
             }
@@ -195,27 +195,28 @@ impl Link for SimLink {
         async move {
             let Some(arrived) = arrived else { return };
             sleep_until(arrived).await;
-            network.end(node, boot);
+            network.remove_process(node, boot);
         }
         .boxed()
     }
 }
 
-impl AskBook for SimLink {
-    fn at_deadline(&self, id: u64) -> AtDeadline {
+impl AskTracker for SimLink {
+    fn at_deadline(&self, id: u64) -> DeadlineState {
         let node = self.node;
         let boot = self.boot;
-        self.network.with(|world, _| match world.ends.get_mut(&node) {
+        self.network.with_world(|world, _| match world.processes.get_mut(&node) {
             Some(process) if process.boot == boot => process.at_deadline(id),
-            _ => AtDeadline::Sent,
+            _ => DeadlineState::Sent,
         })
     }
 
     fn abandon(&self, id: u64) {
         let node = self.node;
         let boot = self.boot;
-        self.network.with(|world, _| {
-            if let Some(process) = world.ends.get_mut(&node).filter(|process| process.boot == boot)
+        self.network.with_world(|world, _| {
+            if let Some(process) =
+                world.processes.get_mut(&node).filter(|process| process.boot == boot)
             {
                 process.abandon(id);
             }

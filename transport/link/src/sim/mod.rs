@@ -20,19 +20,19 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-pub use dice::Dice;
+pub use dice::SimRng;
 use gantry_wire::{AskError, BootId, NodeId, Role};
 pub use link::SimLink;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep_until};
 pub use trace::{TRACE_EVENTS_MAX, TraceEvent, TraceKind};
 
-use self::end::End;
-use self::world::{Back, Call, World};
-use crate::answer::{Answer, Stage, WayBack, expire, give_up};
+use self::end::Process;
+use self::world::{Call, ReplyRoute, World};
+use crate::answer::{ReplySink, Responder, Stage, abandon_ask, expire};
 use crate::asking::deadline_of;
-use crate::contract::{Inbound, ShownCertificate};
-use crate::limits::{ASK_GRACE, PEER_SILENCE};
+use crate::contract::{Inbound, PresentedCertificate};
+use crate::limits::{ASK_GRACE, PEER_IDLE_TIMEOUT};
 
 /// How the simulated network behaves.
 #[derive(Clone, Debug)]
@@ -46,7 +46,7 @@ pub struct SimConfig {
     /// Duplicated packets per thousand. They are delivered once, as in QUIC.
     pub duplicate_per_mille: u16,
     /// How long a peer may send nothing before it counts as silent.
-    pub silence: Duration,
+    pub idle_timeout: Duration,
     /// Kinds of actors whose messages take the control lane.
     pub control_kinds: Vec<String>,
 }
@@ -59,7 +59,7 @@ impl Default for SimConfig {
             latency_max: Duration::from_micros(500),
             loss_per_mille: 0,
             duplicate_per_mille: 0,
-            silence: PEER_SILENCE,
+            idle_timeout: PEER_IDLE_TIMEOUT,
             control_kinds: Vec::new(),
         }
     }
@@ -105,8 +105,8 @@ impl SimNetwork {
         boot: BootId,
         inbound: Arc<dyn Inbound>,
     ) -> SimLink {
-        let events = self.with(|world, now| {
-            let process = End::new(node, boot, role, world.addr(node), inbound);
+        let events = self.with_world(|world, now| {
+            let process = Process::new(node, boot, role, world.addr(node), inbound);
             let events = process.events.clone();
             world.start(process, now);
             events
@@ -115,73 +115,73 @@ impl SimNetwork {
     }
 
     /// Sets the certificate that a process presents. The default has the newest possible revision.
-    pub fn certify(&self, node: NodeId, certificate: ShownCertificate) {
-        self.with(|world, _| world.certify(node, certificate));
+    pub fn set_certificate(&self, node: NodeId, certificate: PresentedCertificate) {
+        self.with_world(|world, _| world.set_certificate(node, certificate));
     }
 
     /// The address of a node, the same at every boot.
     #[must_use]
     pub fn addr(&self, node: NodeId) -> SocketAddr {
-        self.with(|world, _| world.addr(node))
+        self.with_world(|world, _| world.addr(node))
     }
 
     /// Kills a process without a goodbye. Its work stops, but messages already sent still arrive.
     pub fn crash(&self, node: NodeId) {
-        self.with(|world, now| world.crash(node, now));
+        self.with_world(|world, now| world.crash(node, now));
     }
 
     /// Blocks traffic between two nodes in both directions.
     pub fn partition(&self, a: NodeId, b: NodeId) {
-        self.with(|world, now| world.cut(a, b, now));
+        self.with_world(|world, now| world.partition(a, b, now));
     }
 
     /// Blocks traffic from `from` to `to` only. Neither node can open a new connection to the
     /// other, because a handshake needs both directions.
     pub fn partition_one_way(&self, from: NodeId, to: NodeId) {
-        self.with(|world, now| world.cut_one_way(from, to, now));
+        self.with_world(|world, now| world.partition_one_way(from, to, now));
     }
 
     /// Ends a partition between two nodes.
     pub fn heal(&self, a: NodeId, b: NodeId) {
-        self.with(|world, now| world.heal(a, b, now));
+        self.with_world(|world, now| world.heal(a, b, now));
     }
 
     /// Blocks all traffic to and from a node, as with a pulled cable or a suspended process.
     pub fn isolate(&self, node: NodeId) {
-        self.with(|world, now| world.isolate(node, now));
+        self.with_world(|world, now| world.isolate(node, now));
     }
 
     /// Ends a node's isolation. Partitions remain in place.
     pub fn rejoin(&self, node: NodeId) {
-        self.with(|world, now| world.rejoin(node, now));
+        self.with_world(|world, now| world.rejoin(node, now));
     }
 
     /// The events so far, limited to the first [`TRACE_EVENTS_MAX`].
     #[must_use]
     pub fn trace(&self) -> Vec<TraceEvent> {
-        self.with(|world, _| world.trace.events())
+        self.with_world(|world, _| world.trace.events())
     }
 
     /// A digest of all events, without a limit. Two runs with the same seed have the same digest.
     #[must_use]
     pub fn trace_digest(&self) -> [u8; 32] {
-        self.with(|world, _| world.trace.digest())
+        self.with_world(|world, _| world.trace.digest())
     }
 
     /// Removes a process that has finished its graceful shutdown.
-    fn end(&self, node: NodeId, boot: BootId) {
-        self.with(|world, now| {
-            if world.ends.get(&node).is_some_and(|process| process.boot == boot) {
+    fn remove_process(&self, node: NodeId, boot: BootId) {
+        self.with_world(|world, now| {
+            if world.processes.get(&node).is_some_and(|process| process.boot == boot) {
                 world.crash(node, now);
             }
         });
     }
 
-    fn with<T>(&self, action: impl FnOnce(&mut World, Instant) -> T) -> T {
+    fn with_world<T>(&self, action: impl FnOnce(&mut World, Instant) -> T) -> T {
         let mut world = self.0.world.lock().unwrap_or_else(PoisonError::into_inner);
-        let before = world.next();
+        let before = world.next_event_time();
         let result = action(&mut world, Instant::now());
-        if world.next() != before {
+        if world.next_event_time() != before {
             self.0.changed.notify_one();
         }
         result
@@ -192,39 +192,39 @@ impl SimNetwork {
 struct SimAsk {
     stage: Stage,
     network: Weak<Shared>,
-    back: Mutex<Option<(Back, oneshot::Sender<()>)>>,
+    route: Mutex<Option<(ReplyRoute, oneshot::Sender<()>)>>,
 }
 
 impl SimAsk {
-    fn new(network: &SimNetwork, route: Back) -> (Self, oneshot::Receiver<()>) {
+    fn new(network: &SimNetwork, route: ReplyRoute) -> (Self, oneshot::Receiver<()>) {
         let (answered_tx, answered) = oneshot::channel();
         let network = Arc::downgrade(&network.0);
         let route = Mutex::new(Some((route, answered_tx)));
-        (Self { stage: Stage::default(), network, back: route }, answered)
+        (Self { stage: Stage::default(), network, route }, answered)
     }
 
-    fn take(&self) -> Option<Back> {
-        self.back.lock().unwrap_or_else(PoisonError::into_inner).take().map(|(route, _)| route)
+    fn take(&self) -> Option<ReplyRoute> {
+        self.route.lock().unwrap_or_else(PoisonError::into_inner).take().map(|(route, _)| route)
     }
 }
 
-impl WayBack for SimAsk {
+impl ReplySink for SimAsk {
     fn stage(&self) -> &Stage {
         &self.stage
     }
 
-    fn put(&self, result: Result<Bytes, AskError>) {
+    fn send_result(&self, result: Result<Bytes, AskError>) {
         let Some(route) = self.take() else { return };
         // A dead process sends nothing, not even the error for a dropped answer.
-        if route.life.is_cancelled() {
+        if route.killed.is_cancelled() {
             return;
         }
         if let Some(network) = self.network.upgrade().map(SimNetwork) {
-            network.with(|world, now| world.reply(route, result, now));
+            network.with_world(|world, now| world.reply(route, result, now));
         }
     }
 
-    fn forget(&self) {
+    fn discard(&self) {
         drop(self.take());
     }
 }
@@ -234,7 +234,7 @@ async fn drive(shared: Weak<Shared>, changed: Arc<Notify>) {
     loop {
         let Some(network) = shared.upgrade().map(SimNetwork) else { return };
         let now = Instant::now();
-        let step = network.with(|world, _| world.step(now));
+        let step = network.with_world(|world, _| world.step(now));
         if let Some(call) = step {
             if let Some(call) = call {
                 make_call(&network, call);
@@ -244,7 +244,7 @@ async fn drive(shared: Weak<Shared>, changed: Arc<Notify>) {
             }
             continue;
         }
-        let next = network.with(|world, _| world.next());
+        let next = network.with_world(|world, _| world.next_event_time());
         drop(network);
         match next {
             None => changed.notified().await,
@@ -266,18 +266,18 @@ fn make_call(network: &SimNetwork, call: Call) {
                 tracing::debug!(peer = %from.node, %to, %message, %reason, "tell not accepted");
             }
         }
-        Call::Ask { inbound, from, envelope, back: route } => {
+        Call::Ask { inbound, from, envelope, route } => {
             let deadline = deadline_of(&envelope, Instant::now());
-            let life = route.life.clone();
+            let life = route.killed.clone();
             let (ask, answered) = SimAsk::new(network, route);
             let ask = Arc::new(ask);
-            inbound.ask(&from, envelope, Answer::new(ask.clone()));
+            inbound.ask(&from, envelope, Responder::new(ask.clone()));
             drop(tokio::spawn(async move {
                 let enforce_deadline = async {
                     sleep_until(deadline).await;
                     expire(ask.as_ref());
                     sleep_until(deadline + ASK_GRACE).await;
-                    give_up(ask.as_ref());
+                    abandon_ask(ask.as_ref());
                 };
                 tokio::select! {
                     biased;

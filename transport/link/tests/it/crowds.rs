@@ -12,22 +12,22 @@ use gantry_wire::{NodeId, Role};
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
-use crate::rig::{ASK_DEADLINE_MS, PATIENCE, QuicRig, new_boot, raw};
+use crate::rig::{ASK_DEADLINE_MS, QuicFixture, TEST_TIMEOUT, new_boot, raw};
 
 /// Starts node 0 with the given limits.
-fn limited(fixture: &QuicRig, limits: PeerLimits) -> QuicLink {
-    let credentials = fixture.issue(Role::Node, QuicRig::node_id(0));
+fn start_with_limits(fixture: &QuicFixture, limits: PeerLimits) -> QuicLink {
+    let credentials = fixture.issue(Role::Node, QuicFixture::node_id(0));
     let config = QuicConfig { limits, ..fixture.config(credentials, Recorder::new()) };
     QuicLink::start(config).expect("starts")
 }
 
-fn operator(fixture: &QuicRig, role: Role, id: u128) -> Credentials {
+fn issue_operator(fixture: &QuicFixture, role: Role, id: u128) -> Credentials {
     fixture.issue(role, NodeId(Uuid::from_u128(id)))
 }
 
 /// Connects a new client, as a joiner if `credentials` is `None`. Fails with the peer's reason.
-async fn command(
-    fixture: &QuicRig,
+async fn connect_client(
+    fixture: &QuicFixture,
     to: &QuicLink,
     credentials: Option<&Credentials>,
 ) -> Result<QuicLink, String> {
@@ -51,11 +51,12 @@ async fn half_open_connections_do_not_lock_out_a_node() {
     let endpoint = raw::dialer(None);
     let start = Instant::now();
     loop {
-        let fixture = QuicRig::new();
-        let ours = limited(&fixture, PeerLimits { handshakes: 12, ..PeerLimits::default() });
+        let fixture = QuicFixture::new();
+        let ours =
+            start_with_limits(&fixture, PeerLimits { handshakes: 12, ..PeerLimits::default() });
         let node = fixture.start_node(1, Recorder::new());
-        ours.know(node.this_node(), vec![node.local_addr()]);
-        node.know(ours.this_node(), vec![ours.local_addr()]);
+        ours.add_peer(node.this_node(), vec![node.local_addr()]);
+        node.add_peer(ours.this_node(), vec![ours.local_addr()]);
         // These never send a hello. The ones beyond this machine's share wait for a slot.
         let dial = |_| raw::connect(&endpoint, ours.local_addr());
         let mut waiting: FuturesUnordered<_> = (0..12).map(dial).collect();
@@ -66,86 +67,89 @@ async fn half_open_connections_do_not_lock_out_a_node() {
             return;
         }
         // On a busy machine, the half-open connections may have timed out first. Try again.
-        assert!(start.elapsed() < PATIENCE, "it always has to wait for them");
+        assert!(start.elapsed() < TEST_TIMEOUT, "it always has to wait for them");
     }
 }
 
 #[tokio::test]
 async fn waiting_peer_gets_the_next_free_slot_without_redialing() {
-    let fixture = QuicRig::new();
-    let ours = limited(&fixture, PeerLimits { handshakes: 3, ..PeerLimits::default() });
+    let fixture = QuicFixture::new();
+    let ours = start_with_limits(&fixture, PeerLimits { handshakes: 3, ..PeerLimits::default() });
     let endpoint = raw::dialer(None);
     let first = raw::connect(&endpoint, ours.local_addr()).await;
     let second = raw::connect(&endpoint, ours.local_addr());
     first.close(0_u32.into(), b"it was enough");
-    timeout(PATIENCE, second).await.expect("it gets in");
+    timeout(TEST_TIMEOUT, second).await.expect("it gets in");
 }
 
 #[tokio::test]
 async fn one_reader_cannot_lock_out_other_readers_or_administrators() {
-    let fixture = QuicRig::new();
-    let ours = limited(&fixture, PeerLimits { viewers: 4, ..PeerLimits::default() });
-    let greedy = operator(&fixture, Role::Reader, 1);
+    let fixture = QuicFixture::new();
+    let ours = start_with_limits(&fixture, PeerLimits { viewers: 4, ..PeerLimits::default() });
+    let greedy = issue_operator(&fixture, Role::Reader, 1);
     let mut held = Vec::new();
     let refused = loop {
-        match command(&fixture, &ours, Some(&greedy)).await {
+        match connect_client(&fixture, &ours, Some(&greedy)).await {
             Ok(link) => held.push(link),
             Err(reason) => break reason,
         }
     };
     assert_eq!((held.len(), refused.contains("too many")), (2, true), "{refused}");
     for (role, id) in [(Role::Reader, 2), (Role::Admin, 3)] {
-        let other = command(&fixture, &ours, Some(&operator(&fixture, role, id))).await;
+        let other =
+            connect_client(&fixture, &ours, Some(&issue_operator(&fixture, role, id))).await;
         held.push(other.unwrap_or_else(|reason| panic!("{role}: {reason}")));
     }
 }
 
 #[tokio::test]
 async fn joiners_cannot_lock_out_operators() {
-    let fixture = QuicRig::new();
-    let ours = limited(&fixture, PeerLimits { joiners: 6, ..PeerLimits::default() });
+    let fixture = QuicFixture::new();
+    let ours = start_with_limits(&fixture, PeerLimits { joiners: 6, ..PeerLimits::default() });
     let mut held = Vec::new();
-    while let Ok(link) = command(&fixture, &ours, None).await {
+    while let Ok(link) = connect_client(&fixture, &ours, None).await {
         held.push(link);
     }
     assert_eq!(held.len(), 2, "the share of one address");
-    command(&fixture, &ours, Some(&operator(&fixture, Role::Reader, 1))).await.expect("gets in");
+    connect_client(&fixture, &ours, Some(&issue_operator(&fixture, Role::Reader, 1)))
+        .await
+        .expect("gets in");
 }
 
 #[tokio::test]
 async fn revoked_certificate_is_disconnected_and_frees_its_slot() {
-    let mut fixture = QuicRig::new();
-    let ours = limited(&fixture, PeerLimits { viewers: 2, ..PeerLimits::default() });
-    let stolen = operator(&fixture, Role::Reader, 1);
-    let admin = operator(&fixture, Role::Admin, 2);
-    let thief = command(&fixture, &ours, Some(&stolen)).await.expect("gets in");
-    let _admin = command(&fixture, &ours, Some(&admin)).await.expect("gets in");
+    let mut fixture = QuicFixture::new();
+    let ours = start_with_limits(&fixture, PeerLimits { viewers: 2, ..PeerLimits::default() });
+    let stolen = issue_operator(&fixture, Role::Reader, 1);
+    let admin = issue_operator(&fixture, Role::Admin, 2);
+    let thief = connect_client(&fixture, &ours, Some(&stolen)).await.expect("gets in");
+    let _admin = connect_client(&fixture, &ours, Some(&admin)).await.expect("gets in");
     let mut events = ours.events();
     ours.refuse_revoked(BTreeMap::from([(Uuid::from_u128(1), 7)]));
     let id = thief.this_node();
     let ended = |event: &PeerEvent| matches!(event, PeerEvent::Down { node, .. } if *node == id);
     await_event(&mut events, "its end", ended).await;
-    let refused = command(&fixture, &ours, Some(&stolen)).await.map(drop);
+    let refused = connect_client(&fixture, &ours, Some(&stolen)).await.map(drop);
     assert!(refused.as_ref().is_err_and(|reason| reason.contains("revoked")), "{refused:?}");
     let roles: Vec<Role> = ours.peers().iter().map(|peer| peer.role).collect();
     assert_eq!(roles, [Role::Admin], "others stay");
 
     fixture.authority = fixture.authority.at_revision(7);
-    let replacement = operator(&fixture, Role::Reader, 1);
+    let replacement = issue_operator(&fixture, Role::Reader, 1);
     let start = Instant::now();
-    while let Err(reason) = command(&fixture, &ours, Some(&replacement)).await {
+    while let Err(reason) = connect_client(&fixture, &ours, Some(&replacement)).await {
         // The slot is released only when the session's last task has ended.
-        assert!(reason.contains("too many") && start.elapsed() < PATIENCE, "{reason}");
+        assert!(reason.contains("too many") && start.elapsed() < TEST_TIMEOUT, "{reason}");
     }
 }
 
 #[tokio::test]
 async fn unauthenticated_peer_is_disconnected_after_a_few_messages() {
-    let fixture = QuicRig::new();
+    let fixture = QuicFixture::new();
     let recorder = Recorder::new();
-    let credentials = fixture.issue(Role::Node, QuicRig::node_id(0));
+    let credentials = fixture.issue(Role::Node, QuicFixture::node_id(0));
     let ours = QuicLink::start(fixture.config(credentials, recorder.clone())).expect("starts");
-    let joiner = command(&fixture, &ours, None).await.expect("connects");
+    let joiner = connect_client(&fixture, &ours, None).await.expect("connects");
     let mut events = joiner.events();
     for _ in 0..100 {
         // This fails once the connection is closed.
@@ -153,5 +157,5 @@ async fn unauthenticated_peer_is_disconnected_after_a_few_messages() {
     }
     await_event(&mut events, "it is disconnected", |event| matches!(event, PeerEvent::Down { .. }))
         .await;
-    assert_eq!(recorder.told().len(), 16);
+    assert_eq!(recorder.tells().len(), 16);
 }

@@ -4,7 +4,7 @@ use std::os::unix::fs::PermissionsExt;
 
 use gantry_link::identity::{
     CertificateAuthority, ClusterUuid, Credentials, Fingerprint, IdentityDir, IdentityError,
-    LEAF_LIFETIME_DAYS, NodeKey, PeerName, Trust, peer_name_of, revision_of,
+    LEAF_LIFETIME_DAYS, NodeKey, PeerName, Trust, read_peer_name, revision_of,
 };
 use gantry_wire::Role;
 use uuid::Uuid;
@@ -31,8 +31,8 @@ fn a_certificate_carries_the_name_it_was_issued_for() {
         let credentials = authority.issue_new(role, id(), NOW).expect("issues");
         let name = PeerName { cluster: cluster(), role, id: id() };
         assert_eq!(credentials.name(), name);
-        assert_eq!(peer_name_of(&credentials.chain()[0]).expect("has a name"), name);
-        assert_eq!(Fingerprint::of(&credentials.chain()[1]), authority.fingerprint());
+        assert_eq!(read_peer_name(&credentials.chain()[0]).expect("has a name"), name);
+        assert_eq!(Fingerprint::from_der(&credentials.chain()[1]), authority.fingerprint());
     }
 }
 
@@ -53,7 +53,7 @@ fn joiner_role_cannot_be_certified() {
 
 #[test]
 fn a_request_with_a_changed_byte_is_refused() {
-    let mut request = NodeKey::generate().and_then(|key| key.request()).expect("makes");
+    let mut request = NodeKey::generate().and_then(|key| key.certificate_request()).expect("makes");
     let last = request.len() - 1;
     request[last] ^= 1;
     let refused = authority().issue(&request, Role::Node, id(), NOW);
@@ -65,24 +65,24 @@ fn a_request_with_a_changed_byte_is_refused() {
 fn a_chain_for_another_key_is_refused() {
     let ours = NodeKey::generate().expect("key");
     let other = NodeKey::generate().expect("key");
-    let request = other.request().expect("request");
+    let request = other.certificate_request().expect("request");
     let chain = authority().issue(&request, Role::Node, id(), NOW).expect("issues");
-    assert!(matches!(ours.certified(chain), Err(IdentityError::KeyMismatch)));
+    assert!(matches!(ours.with_chain(chain), Err(IdentityError::KeyMismatch)));
 }
 
 #[test]
 fn renewal_is_due_after_two_thirds_and_changes_the_certificate() {
     let authority = authority();
     let key = NodeKey::generate().expect("key");
-    let request = key.request().expect("request");
+    let request = key.certificate_request().expect("request");
     let issue = |now| authority.issue(&request, Role::Node, id(), now).expect("issues");
-    let first = key.certified(issue(NOW)).expect("fits");
+    let first = key.with_chain(issue(NOW)).expect("fits");
     let lifetime = first.lifetime();
     assert!(lifetime.not_before_unix_s < NOW, "clock skew needs a margin");
     assert_eq!(lifetime.not_after_unix_s, NOW + LEAF_LIFETIME_DAYS * DAY_S);
     assert!(!lifetime.is_renewal_due(NOW));
     assert!(lifetime.is_renewal_due(NOW + LEAF_LIFETIME_DAYS * DAY_S * 3 / 4));
-    let second = key.certified(issue(NOW + DAY_S)).expect("fits");
+    let second = key.with_chain(issue(NOW + DAY_S)).expect("fits");
     assert_ne!(first.chain()[0], second.chain()[0]);
 }
 

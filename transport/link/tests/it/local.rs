@@ -11,20 +11,20 @@ use gantry_link::local::{
     GateError, LocalClient, LocalConfig, LocalCredentials, LocalDialError, LocalGate,
     LocalListener, LocalStartError,
 };
-use gantry_link::{Answer, Inbound, Peer};
+use gantry_link::{Inbound, Peer, Responder};
 use gantry_wire::{ActorPath, AskError, BootId, Envelope, NodeId, NotDelivered, Role};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Notify;
 use uuid::Uuid;
 
-use crate::rig::{ASK_DEADLINE_MS, PATIENCE, new_boot};
+use crate::rig::{ASK_DEADLINE_MS, TEST_TIMEOUT, new_boot};
 
 /// Echoes asks, except for a few special bodies.
 #[derive(Default)]
 struct Echo {
     /// Asks that are deliberately left unanswered.
-    kept: Mutex<Vec<Answer>>,
-    has_kept: Notify,
+    unanswered: Mutex<Vec<Responder>>,
+    ask_started: Notify,
 }
 
 impl Inbound for Echo {
@@ -32,40 +32,40 @@ impl Inbound for Echo {
         Err(NotDelivered::NoSuchActor(envelope.to.to_string()))
     }
 
-    fn ask(&self, from: &Peer, envelope: Envelope, answer: Answer) {
+    fn ask(&self, from: &Peer, envelope: Envelope, answer: Responder) {
         match envelope.body.as_ref() {
             b"who am I" => answer.send(Ok(from.role.as_str().into())),
             b"keep" => {
                 let _in_time = answer.begin();
-                self.kept.lock().expect("lock").push(answer);
-                self.has_kept.notify_one();
+                self.unanswered.lock().expect("lock").push(answer);
+                self.ask_started.notify_one();
             }
-            b"queue" => self.kept.lock().expect("lock").push(answer),
+            b"queue" => self.unanswered.lock().expect("lock").push(answer),
             _ => answer.send(Ok(envelope.body)),
         }
     }
 }
 
 /// Gives every process the same role or error.
-struct Says(Result<Role, String>);
+struct FixedGate(Result<Role, String>);
 
-impl LocalGate for Says {
+impl LocalGate for FixedGate {
     fn is_owner(&self, _uid: u32) -> bool {
         false
     }
 
-    fn role_of(&self, who: LocalCredentials) -> BoxFuture<'_, Result<Role, GateError>> {
+    fn lookup_role(&self, who: LocalCredentials) -> BoxFuture<'_, Result<Role, GateError>> {
         assert_eq!(who.pid, Some(i32::try_from(std::process::id()).expect("a pid")));
         Box::pin(std::future::ready(self.0.clone().map_err(GateError::from)))
     }
 }
 
-struct Rig {
+struct Fixture {
     dir: tempfile::TempDir,
     echo: Arc<Echo>,
 }
 
-impl Rig {
+impl Fixture {
     fn new() -> Self {
         Self { dir: tempfile::tempdir().expect("a directory"), echo: Arc::default() }
     }
@@ -74,7 +74,7 @@ impl Rig {
         self.dir.path().join("s")
     }
 
-    fn try_listen(&self, path: &Path, gate: Says) -> Result<LocalListener, LocalStartError> {
+    fn try_listen(&self, path: &Path, gate: FixedGate) -> Result<LocalListener, LocalStartError> {
         LocalListener::start(LocalConfig {
             path: path.to_owned(),
             mode: 0o600,
@@ -88,11 +88,11 @@ impl Rig {
     }
 
     fn listen(&self, role: Role) -> LocalListener {
-        self.try_listen(&self.path(), Says(Ok(role))).expect("listens")
+        self.try_listen(&self.path(), FixedGate(Ok(role))).expect("listens")
     }
 
     async fn dial(&self) -> Result<LocalClient, LocalDialError> {
-        LocalClient::connect(&self.path(), new_boot(), PATIENCE).await
+        LocalClient::connect(&self.path(), new_boot(), TEST_TIMEOUT).await
     }
 
     async fn connect(&self) -> LocalClient {
@@ -112,7 +112,7 @@ async fn ask(client: &LocalClient, body: &'static [u8]) -> Result<Bytes, AskErro
 #[tokio::test]
 async fn a_message_carries_the_role_that_the_gate_gave() {
     for role in [Role::Admin, Role::Reader] {
-        let fixture = Rig::new();
+        let fixture = Fixture::new();
         let listener = fixture.listen(role);
         let client = fixture.connect().await;
         assert_eq!(ask(&client, b"who am I").await, Ok(role.as_str().into()));
@@ -122,8 +122,8 @@ async fn a_message_carries_the_role_that_the_gate_gave() {
 
 #[tokio::test]
 async fn process_without_a_role_receives_the_reason() {
-    let fixture = Rig::new();
-    let listener = fixture.try_listen(&fixture.path(), Says(Err("you are nobody".to_owned())));
+    let fixture = Fixture::new();
+    let listener = fixture.try_listen(&fixture.path(), FixedGate(Err("you are nobody".to_owned())));
     let refused = fixture.dial().await.err().expect("refused");
     let has_reason = matches!(&refused, LocalDialError::Refused { reason, .. }
         if reason == "you are nobody");
@@ -133,7 +133,7 @@ async fn process_without_a_role_receives_the_reason() {
 
 #[tokio::test]
 async fn concurrent_asks_get_their_own_replies() {
-    let fixture = Rig::new();
+    let fixture = Fixture::new();
     let listener = fixture.listen(Role::Admin);
     let client = fixture.connect().await;
     let asks = (0..500).map(|number: u32| {
@@ -147,7 +147,7 @@ async fn concurrent_asks_get_their_own_replies() {
 
 #[tokio::test]
 async fn a_large_message_arrives_whole() {
-    let fixture = Rig::new();
+    let fixture = Fixture::new();
     let listener = fixture.listen(Role::Admin);
     let client = fixture.connect().await;
     let body = Bytes::from(vec![7; 3 << 20]);
@@ -158,7 +158,7 @@ async fn a_large_message_arrives_whole() {
 
 #[tokio::test]
 async fn missing_or_stale_socket_reports_an_absent_daemon() {
-    let fixture = Rig::new();
+    let fixture = Fixture::new();
     assert!(matches!(fixture.dial().await, Err(LocalDialError::Absent { .. })));
     // A stale socket, as left by a killed daemon.
     let stale = std::os::unix::net::UnixListener::bind(fixture.path()).expect("bound");
@@ -174,7 +174,7 @@ async fn missing_or_stale_socket_reports_an_absent_daemon() {
 
 #[tokio::test]
 async fn daemon_that_exits_during_the_dial_gives_no_hello() {
-    let fixture = Rig::new();
+    let fixture = Fixture::new();
     let listening = std::os::unix::net::UnixListener::bind(fixture.path()).expect("bound");
     let mut dialling = std::pin::pin!(fixture.dial());
     assert!(futures_util::poll!(dialling.as_mut()).is_pending());
@@ -185,7 +185,7 @@ async fn daemon_that_exits_during_the_dial_gives_no_hello() {
 
 #[tokio::test]
 async fn socket_has_the_configured_mode() {
-    let fixture = Rig::new();
+    let fixture = Fixture::new();
     let listener = fixture.listen(Role::Admin);
     let mode = std::fs::metadata(listener.path()).expect("there").permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
@@ -193,21 +193,21 @@ async fn socket_has_the_configured_mode() {
 
 #[tokio::test]
 async fn overlong_socket_path_is_rejected() {
-    let fixture = Rig::new();
+    let fixture = Fixture::new();
     let long = fixture.dir.path().join("x".repeat(120));
-    let refused = fixture.try_listen(&long, Says(Ok(Role::Admin))).err().expect("refused");
+    let refused = fixture.try_listen(&long, FixedGate(Ok(Role::Admin))).err().expect("refused");
     assert!(matches!(refused, LocalStartError::PathTooLong { .. }), "{refused}");
-    let absent = LocalClient::connect(&long, new_boot(), PATIENCE).await;
+    let absent = LocalClient::connect(&long, new_boot(), TEST_TIMEOUT).await;
     assert!(matches!(absent, Err(LocalDialError::Absent { .. })));
 }
 
 #[tokio::test]
 async fn ask_in_progress_has_an_unknown_outcome_when_the_daemon_stops() {
-    let fixture = Rig::new();
+    let fixture = Fixture::new();
     let listener = fixture.listen(Role::Admin);
     let client = fixture.connect().await;
     let answer = client.ask(&envelope(b"keep", ASK_DEADLINE_MS));
-    fixture.echo.has_kept.notified().await;
+    fixture.echo.ask_started.notified().await;
     listener.close().await;
     assert!(matches!(answer.await, Err(AskError::Unknown(_))));
     let next = ask(&client, b"hello").await;
@@ -218,7 +218,7 @@ async fn ask_in_progress_has_an_unknown_outcome_when_the_daemon_stops() {
 
 /// Asks until the outcome matches. On a busy machine, the ask may arrive too late to start, or the
 /// daemon's report may arrive after the caller has stopped waiting.
-async fn at_the_deadline(
+async fn assert_outcome_at_deadline(
     client: &LocalClient,
     body: &'static [u8],
     is_expected: impl Fn(&AskError) -> bool,
@@ -226,31 +226,31 @@ async fn at_the_deadline(
     let retry = async {
         while !is_expected(&client.ask(&envelope(body, 100)).await.expect_err("nobody answers")) {}
     };
-    tokio::time::timeout(PATIENCE, retry).await.expect("the right outcome");
+    tokio::time::timeout(TEST_TIMEOUT, retry).await.expect("the right outcome");
 }
 
 #[tokio::test]
 async fn daemon_reports_at_the_deadline_whether_the_ask_had_started() {
-    let fixture = Rig::new();
+    let fixture = Fixture::new();
     let listener = fixture.listen(Role::Admin);
     let client = fixture.connect().await;
     let is_unknown = |outcome: &AskError| matches!(outcome, AskError::Unknown(_));
     let is_not_started = |outcome: &AskError| matches!(outcome, AskError::NotStarted(_));
-    at_the_deadline(&client, b"queue", is_not_started).await;
-    at_the_deadline(&client, b"keep", is_unknown).await;
+    assert_outcome_at_deadline(&client, b"queue", is_not_started).await;
+    assert_outcome_at_deadline(&client, b"keep", is_unknown).await;
     listener.close().await;
 }
 
 #[tokio::test]
 async fn invalid_bytes_close_only_their_connection() {
-    let fixture = Rig::new();
+    let fixture = Fixture::new();
     let listener = fixture.listen(Role::Admin);
     let client = fixture.connect().await;
     for bytes in [&[0xff; 64][..], &[0, 0, 0, 1, 0xc1], &[0, 0, 0, 1, 6]] {
         let mut stream = tokio::net::UnixStream::connect(fixture.path()).await.expect("connected");
         stream.write_all(bytes).await.expect("written");
         let mut rest = Vec::new();
-        let ended = tokio::time::timeout(PATIENCE, stream.read_to_end(&mut rest)).await;
+        let ended = tokio::time::timeout(TEST_TIMEOUT, stream.read_to_end(&mut rest)).await;
         assert!(ended.is_ok(), "{bytes:?} does not end its connection");
         assert!(rest.is_empty(), "{rest:?}");
     }
@@ -260,11 +260,12 @@ async fn invalid_bytes_close_only_their_connection() {
 
 #[tokio::test]
 async fn commands_with_the_same_boot_id_do_not_interfere() {
-    let fixture = Rig::new();
+    let fixture = Fixture::new();
     let listener = fixture.listen(Role::Admin);
     let boot = BootId(Uuid::from_u128(5));
-    let first = LocalClient::connect(&fixture.path(), boot, PATIENCE).await.expect("connected");
-    let second = LocalClient::connect(&fixture.path(), boot, PATIENCE).await.expect("connected");
+    let first = LocalClient::connect(&fixture.path(), boot, TEST_TIMEOUT).await.expect("connected");
+    let second =
+        LocalClient::connect(&fixture.path(), boot, TEST_TIMEOUT).await.expect("connected");
     drop(first);
     assert_eq!(ask(&second, b"who am I").await, Ok("admin".into()));
     listener.close().await;

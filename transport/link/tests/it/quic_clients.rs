@@ -5,34 +5,39 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use gantry_link::conformance::{Recorder, await_event, envelope};
-use gantry_link::identity::{CertificateAuthority, Door, Fingerprint, JoinToken, NodeKey, Trust};
+use gantry_link::identity::{
+    CertificateAuthority, Fingerprint, JoinEndpoint, JoinToken, NodeKey, Trust,
+};
 use gantry_link::quic::{LinkIdentity, QuicLink, RefuseInbound};
 use gantry_link::{Link, PeerEvent};
 use gantry_wire::{AskError, NodeId, NotDelivered, Role};
 use uuid::Uuid;
 
-use crate::rig::{ASK_DEADLINE_MS, QuicRig, new_boot, now_unix_s};
+use crate::rig::{ASK_DEADLINE_MS, QuicFixture, new_boot, now_unix_s};
 
 fn client(identity: LinkIdentity, inbound: Arc<Recorder>) -> QuicLink {
     QuicLink::client(identity, new_boot(), inbound).expect("starts")
 }
 
-fn admin_of(fixture: &QuicRig) -> LinkIdentity {
+fn admin_identity(fixture: &QuicFixture) -> LinkIdentity {
     LinkIdentity::certified(fixture.issue(Role::Admin, NodeId(Uuid::from_u128(0xad))))
 }
 
 #[tokio::test]
 async fn a_command_asks_a_node_it_knows_only_by_address() {
-    let fixture = QuicRig::new();
+    let fixture = QuicFixture::new();
     let node = fixture.start_node(0, Recorder::new());
     for (role, identity) in [
-        (Role::Admin, admin_of(&fixture)),
-        (Role::Reader, LinkIdentity::certified(fixture.issue(Role::Reader, QuicRig::node_id(9)))),
+        (Role::Admin, admin_identity(&fixture)),
+        (
+            Role::Reader,
+            LinkIdentity::certified(fixture.issue(Role::Reader, QuicFixture::node_id(9))),
+        ),
     ] {
         let command =
             QuicLink::client(identity, new_boot(), Arc::new(RefuseInbound)).expect("starts");
         let peer = command.connect(vec![node.local_addr()]).await.expect("connects");
-        assert_eq!((peer.node, peer.boot), (QuicRig::node_id(0), node.boot()));
+        assert_eq!((peer.node, peer.boot), (QuicFixture::node_id(0), node.boot()));
         let reply = command.ask(peer.node, envelope("/echo", "hi", ASK_DEADLINE_MS)).await;
         assert_eq!(reply, Ok(Bytes::from("hi")));
         let seen = node.peers().into_iter().find(|peer| peer.boot == command.boot());
@@ -42,26 +47,27 @@ async fn a_command_asks_a_node_it_knows_only_by_address() {
 
 #[tokio::test]
 async fn commands_with_one_certificate_do_not_disturb_each_other() {
-    let fixture = QuicRig::new();
+    let fixture = QuicFixture::new();
     let node = fixture.start_node(0, Recorder::new());
-    let commands: Vec<_> = (0..3).map(|_| client(admin_of(&fixture), Recorder::new())).collect();
+    let commands: Vec<_> =
+        (0..3).map(|_| client(admin_identity(&fixture), Recorder::new())).collect();
     for command in &commands {
         command.connect(vec![node.local_addr()]).await.expect("connects");
     }
     assert_eq!(node.peers().len(), 3);
     for command in &commands {
         let reply =
-            command.ask(QuicRig::node_id(0), envelope("/echo", "hi", ASK_DEADLINE_MS)).await;
+            command.ask(QuicFixture::node_id(0), envelope("/echo", "hi", ASK_DEADLINE_MS)).await;
         assert_eq!(reply, Ok(Bytes::from("hi")));
     }
 }
 
 #[tokio::test]
 async fn a_node_tells_a_command_over_the_connection_that_the_command_made() {
-    let fixture = QuicRig::new();
+    let fixture = QuicFixture::new();
     let node = fixture.start_node(0, Recorder::new());
     let command_inbound = Recorder::new();
-    let command = client(admin_of(&fixture), command_inbound.clone());
+    let command = client(admin_identity(&fixture), command_inbound.clone());
     command.connect(vec![node.local_addr()]).await.expect("connects");
     node.tell(command.this_node(), envelope("/progress", "42 %", ASK_DEADLINE_MS))
         .expect("accepted");
@@ -72,10 +78,10 @@ async fn a_node_tells_a_command_over_the_connection_that_the_command_made() {
 
 #[tokio::test]
 async fn a_command_that_ended_is_unknown_again() {
-    let fixture = QuicRig::new();
+    let fixture = QuicFixture::new();
     let node = fixture.start_node(0, Recorder::new());
     let mut events = node.events();
-    let command = client(admin_of(&fixture), Recorder::new());
+    let command = client(admin_identity(&fixture), Recorder::new());
     command.connect(vec![node.local_addr()]).await.expect("connects");
     command.close(Duration::from_secs(5)).await;
     await_event(&mut events, "its end", |event| matches!(event, PeerEvent::Down { .. })).await;
@@ -85,16 +91,16 @@ async fn a_command_that_ended_is_unknown_again() {
 
 #[tokio::test]
 async fn joiner_connects_with_its_token_and_reconnects_as_a_node() {
-    let fixture = QuicRig::new();
+    let fixture = QuicFixture::new();
     let node = fixture.start_node(0, Recorder::new());
-    let endpoints = vec![Door { node: QuicRig::node_id(0), addr: node.local_addr() }];
+    let endpoints = vec![JoinEndpoint { node: QuicFixture::node_id(0), addr: node.local_addr() }];
     let token = JoinToken::new(fixture.authority.fingerprint(), [7; 32], endpoints).expect("token");
     let token: JoinToken = token.to_string().parse().expect("parses");
-    let endpoint = token.doors[0];
+    let endpoint = token.endpoints[0];
 
     let joiner = client(LinkIdentity::joiner(&token), Recorder::new());
     let peer = joiner.connect_to(endpoint.node, vec![endpoint.addr]).await.expect("connects");
-    assert_eq!(peer.node, QuicRig::node_id(0));
+    assert_eq!(peer.node, QuicFixture::node_id(0));
     let reply =
         joiner.ask(peer.node, envelope("/echo", token.secret().to_vec(), ASK_DEADLINE_MS)).await;
     assert_eq!(reply, Ok(Bytes::from(token.secret().to_vec())));
@@ -103,19 +109,19 @@ async fn joiner_connects_with_its_token_and_reconnects_as_a_node() {
     assert!(matches!(large, Err(NotDelivered::TooLarge { .. })), "{large:?}");
 
     let key = NodeKey::generate().expect("key");
-    let request = key.request().expect("request");
-    let id = QuicRig::node_id(1);
+    let request = key.certificate_request().expect("request");
+    let id = QuicFixture::node_id(1);
     let chain = fixture.authority.issue(&request, Role::Node, id.0, now_unix_s()).expect("issues");
-    let credentials = key.certified(chain).expect("fits");
+    let credentials = key.with_chain(chain).expect("fits");
     let member = QuicLink::start(fixture.config(credentials, Recorder::new())).expect("starts");
-    member.know(peer.node, vec![endpoint.addr]);
+    member.add_peer(peer.node, vec![endpoint.addr]);
     member.ask(peer.node, envelope("/echo", "hi", ASK_DEADLINE_MS)).await.expect("is a node now");
     assert!(node.peers().iter().any(|peer| peer.node == id && peer.role == Role::Node));
 }
 
 #[tokio::test]
 async fn a_joiner_refuses_a_server_with_another_authority() {
-    let fixture = QuicRig::new();
+    let fixture = QuicFixture::new();
     let node = fixture.start_node(0, Recorder::new());
     let authority = Fingerprint([0; 32]);
     let joiner = client(LinkIdentity::Joiner { authority }, Recorder::new());
@@ -126,8 +132,8 @@ async fn a_joiner_refuses_a_server_with_another_authority() {
 
 #[tokio::test]
 async fn connect_to_rejects_another_node_of_the_cluster() {
-    let fixture = QuicRig::new();
-    let expected = QuicRig::node_id(0);
+    let fixture = QuicFixture::new();
+    let expected = QuicFixture::node_id(0);
     let other = fixture.start_node(1, Recorder::new());
     let authority = fixture.authority.fingerprint();
     let joiner = client(LinkIdentity::Joiner { authority }, Recorder::new());
@@ -138,36 +144,36 @@ async fn connect_to_rejects_another_node_of_the_cluster() {
 
 #[tokio::test]
 async fn connect_falls_back_to_the_next_address() {
-    let fixture = QuicRig::new();
+    let fixture = QuicFixture::new();
     let node = fixture.start_node(0, Recorder::new());
-    let command = client(admin_of(&fixture), Recorder::new());
+    let command = client(admin_identity(&fixture), Recorder::new());
     let addrs = vec![crate::rig::loopback(9), node.local_addr()];
-    assert_eq!(command.connect(addrs).await.expect("the second").node, QuicRig::node_id(0));
+    assert_eq!(command.connect(addrs).await.expect("the second").node, QuicFixture::node_id(0));
     assert!(command.connect(Vec::new()).await.is_err());
 }
 
 #[tokio::test]
 async fn a_command_accepts_no_connections() {
-    let fixture = QuicRig::new();
+    let fixture = QuicFixture::new();
     let node = fixture.start_node(0, Recorder::new());
     let command_inbound = Recorder::new();
-    let command = client(admin_of(&fixture), command_inbound.clone());
+    let command = client(admin_identity(&fixture), command_inbound.clone());
     let addr = crate::rig::loopback(command.local_addr().port());
-    node.know(command.this_node(), vec![addr]);
+    node.add_peer(command.this_node(), vec![addr]);
     let outcome = node.ask(command.this_node(), envelope("/echo", "", 700)).await;
     let unreachable =
         matches!(outcome, Err(AskError::NotDelivered(NotDelivered::Unreachable { .. })));
     assert!(unreachable, "{outcome:?}");
-    assert!(command_inbound.asked().is_empty());
+    assert!(command_inbound.asks().is_empty());
 }
 
 #[tokio::test]
 async fn ca_rotation_keeps_trusted_connections_and_closes_the_others() {
-    let fixture = QuicRig::new();
+    let fixture = QuicFixture::new();
     let a = fixture.start_node(0, Recorder::new());
     let b = fixture.start_node(1, Recorder::new());
-    a.know(QuicRig::node_id(1), vec![b.local_addr()]);
-    let echo = || a.ask(QuicRig::node_id(1), envelope("/echo", "x", ASK_DEADLINE_MS));
+    a.add_peer(QuicFixture::node_id(1), vec![b.local_addr()]);
+    let echo = || a.ask(QuicFixture::node_id(1), envelope("/echo", "x", ASK_DEADLINE_MS));
     echo().await.expect("connects");
 
     let cluster = fixture.authority.cluster();
@@ -179,7 +185,7 @@ async fn ca_rotation_keeps_trusted_connections_and_closes_the_others() {
     };
     let certified = |issuer: &CertificateAuthority, n, trust: &Trust| LinkIdentity::Certified {
         credentials: issuer
-            .issue_new(Role::Node, QuicRig::node_id(n).0, now_unix_s())
+            .issue_new(Role::Node, QuicFixture::node_id(n).0, now_unix_s())
             .expect("issues"),
         trust: trust.clone(),
     };
@@ -193,7 +199,7 @@ async fn ca_rotation_keeps_trusted_connections_and_closes_the_others() {
         matches!(event, PeerEvent::Down { .. })
     })
     .await;
-    let outcome = a.ask(QuicRig::node_id(1), envelope("/echo", "x", 700)).await;
+    let outcome = a.ask(QuicFixture::node_id(1), envelope("/echo", "x", 700)).await;
     assert!(outcome.is_err(), "b still uses the old CA: {outcome:?}");
     b.renew(&certified(&next, 1, &next.trust()), now_unix_s()).expect("renews");
     echo().await.expect("both use the new CA");
@@ -204,12 +210,13 @@ async fn ca_rotation_keeps_trusted_connections_and_closes_the_others() {
 
 #[tokio::test]
 async fn both_ends_count_their_traffic() {
-    let fixture = QuicRig::new();
+    let fixture = QuicFixture::new();
     let node = fixture.start_node(0, Recorder::new());
-    let command = client(admin_of(&fixture), Recorder::new());
+    let command = client(admin_identity(&fixture), Recorder::new());
     command.connect(vec![node.local_addr()]).await.expect("connects");
     let body = "x".repeat(10_000);
-    let reply = command.ask(QuicRig::node_id(0), envelope("/echo", body, ASK_DEADLINE_MS)).await;
+    let reply =
+        command.ask(QuicFixture::node_id(0), envelope("/echo", body, ASK_DEADLINE_MS)).await;
     assert_eq!(reply.map(|reply| reply.len()), Ok(10_000));
     for link in [&command as &dyn Link, node.as_ref()] {
         let traffic = link.traffic();

@@ -4,51 +4,53 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use gantry_link::conformance::{Recorder, Taken, await_event, envelope, take_transfers};
-use gantry_link::identity::{CertificateAuthority, Credentials, NodeKey, Retiring, Trust};
+use gantry_link::conformance::{
+    Recorder, TransferReceiver, accept_transfers, await_event, envelope,
+};
+use gantry_link::identity::{CertificateAuthority, Credentials, NodeKey, RetiringTrust, Trust};
 use gantry_link::quic::{LinkIdentity, QuicLink};
 use gantry_link::{BulkError, BulkOpen, BulkStream, Link, PeerEvent};
 use gantry_wire::{Access, AskError, NodeId, NotDelivered, Role};
 use tokio::time::timeout;
 
 use crate::rig::raw::{self, RawFrame};
-use crate::rig::{ASK_DEADLINE_MS, PATIENCE, QuicRig, new_boot, now_unix_s};
+use crate::rig::{ASK_DEADLINE_MS, QuicFixture, TEST_TIMEOUT, new_boot, now_unix_s};
 
 const UNTRUSTED_CODE: u64 = 9;
 
 /// A CA rotation from the fixture's CA to `next`.
 struct Rotation {
-    rig: QuicRig,
+    fixture: QuicFixture,
     next: CertificateAuthority,
 }
 
 impl Rotation {
     fn new() -> Self {
-        let fixture = QuicRig::new();
+        let fixture = QuicFixture::new();
         let next = CertificateAuthority::create(fixture.authority.cluster(), now_unix_s());
-        Self { rig: fixture, next: next.expect("authority") }
+        Self { fixture, next: next.expect("authority") }
     }
 
     /// Issues credentials from the new CA, with a cross-certificate from the old CA in the chain.
     fn issue(&self, role: Role, node: NodeId) -> Credentials {
         let key = NodeKey::generate().expect("a key");
-        let csr = key.request().expect("a request");
+        let csr = key.certificate_request().expect("a request");
         let mut chain = self.next.issue(&csr, role, node.0, now_unix_s()).expect("issued");
-        let cross = self.rig.authority.cross_certify(&self.next, now_unix_s()).expect("signed");
+        let cross = self.fixture.authority.cross_certify(&self.next, now_unix_s()).expect("signed");
         chain.insert(1, cross.to_vec());
-        key.certified(chain).expect("for this key")
+        key.with_chain(chain).expect("for this key")
     }
 
     /// Trusts the new CA, and the old CA only for the `pending` nodes.
     fn trust(&self, pending: &[usize]) -> Trust {
-        let nodes: BTreeSet<NodeId> = pending.iter().map(|n| QuicRig::node_id(*n)).collect();
-        let authority = self.rig.authority.certificate().clone();
-        Trust { retiring: Some(Retiring { authority, nodes }), ..self.next.trust() }
+        let nodes: BTreeSet<NodeId> = pending.iter().map(|n| QuicFixture::node_id(*n)).collect();
+        let authority = self.fixture.authority.certificate().clone();
+        Trust { retiring: Some(RetiringTrust { authority, nodes }), ..self.next.trust() }
     }
 
     /// Starts node 0 and rotates it to the new CA.
-    fn rotated(&self, pending: &[usize]) -> Arc<QuicLink> {
-        let node = self.rig.start_node(0, Recorder::new());
+    fn start_rotated_node(&self, pending: &[usize]) -> Arc<QuicLink> {
+        let node = self.fixture.start_node(0, Recorder::new());
         self.rotate(&node, self.trust(pending));
         node
     }
@@ -56,25 +58,30 @@ impl Rotation {
     /// Gives node 0 a certificate from the new CA and makes it use `trust`.
     fn rotate(&self, node: &QuicLink, trust: Trust) {
         let identity = LinkIdentity::Certified {
-            credentials: self.issue(Role::Candidate, QuicRig::node_id(0)),
+            credentials: self.issue(Role::Candidate, QuicFixture::node_id(0)),
             trust,
         };
         node.renew(&identity, now_unix_s()).expect("usable");
     }
 
-    fn sleeper(&self, n: usize, to: &QuicLink) -> Arc<QuicLink> {
-        self.sleeper_with(n, to, Recorder::new())
+    fn start_stale_node(&self, n: usize, to: &QuicLink) -> Arc<QuicLink> {
+        self.start_stale_node_with(n, to, Recorder::new())
     }
 
-    fn sleeper_with(&self, n: usize, to: &QuicLink, inbound: Arc<Recorder>) -> Arc<QuicLink> {
-        let node = self.rig.start_node(n, inbound);
-        node.know(QuicRig::node_id(0), vec![to.local_addr()]);
+    fn start_stale_node_with(
+        &self,
+        n: usize,
+        to: &QuicLink,
+        inbound: Arc<Recorder>,
+    ) -> Arc<QuicLink> {
+        let node = self.fixture.start_node(n, inbound);
+        node.add_peer(QuicFixture::node_id(0), vec![to.local_addr()]);
         node
     }
 }
 
-fn role_at(link: &QuicLink, n: usize) -> Option<Role> {
-    let peer = link.peers().into_iter().find(|peer| peer.node == QuicRig::node_id(n));
+fn peer_role(link: &QuicLink, n: usize) -> Option<Role> {
+    let peer = link.peers().into_iter().find(|peer| peer.node == QuicFixture::node_id(n));
     peer.map(|peer| peer.role)
 }
 
@@ -82,40 +89,42 @@ fn role_at(link: &QuicLink, n: usize) -> Option<Role> {
 #[tokio::test]
 async fn node_that_missed_the_rotation_trusts_the_new_ca_and_is_renewal_only() {
     let rotation = Rotation::new();
-    let master = rotation.rotated(&[1]);
-    let stale_node = rotation.sleeper(1, &master);
-    let echo = || stale_node.ask(QuicRig::node_id(0), envelope("/echo", "x", ASK_DEADLINE_MS));
+    let master = rotation.start_rotated_node(&[1]);
+    let stale_node = rotation.start_stale_node(1, &master);
+    let echo = || stale_node.ask(QuicFixture::node_id(0), envelope("/echo", "x", ASK_DEADLINE_MS));
     assert_eq!(echo().await, Ok(Bytes::from("x")));
-    assert_eq!(role_at(&master, 1), Some(Role::Lapsed));
+    assert_eq!(peer_role(&master, 1), Some(Role::Lapsed));
 
     let mut events = stale_node.events();
     let renewed = LinkIdentity::Certified {
-        credentials: rotation.issue(Role::Node, QuicRig::node_id(1)),
+        credentials: rotation.issue(Role::Node, QuicFixture::node_id(1)),
         trust: rotation.next.trust(),
     };
     stale_node.renew(&renewed, now_unix_s()).expect("usable");
     await_event(&mut events, "the end of the old", |event| matches!(event, PeerEvent::Down { .. }))
         .await;
     assert_eq!(echo().await, Ok(Bytes::from("x")));
-    assert_eq!(role_at(&master, 1), Some(Role::Node));
+    assert_eq!(peer_role(&master, 1), Some(Role::Node));
 }
 
 #[tokio::test]
 async fn renewal_only_node_gets_replies_but_no_other_messages() {
     let rotation = Rotation::new();
-    let master = rotation.rotated(&[1]);
+    let master = rotation.start_rotated_node(&[1]);
     let inbound = Recorder::new();
-    let stale_node = rotation.sleeper_with(1, &master, inbound.clone());
+    let stale_node = rotation.start_stale_node_with(1, &master, inbound.clone());
     // This ask is queued until there is a connection.
-    master.know(QuicRig::node_id(1), vec![stale_node.local_addr()]);
-    let queued =
-        tokio::spawn(master.ask(QuicRig::node_id(1), envelope("/echo", "early", ASK_DEADLINE_MS)));
-    let echo = || stale_node.ask(QuicRig::node_id(0), envelope("/echo", "x", ASK_DEADLINE_MS));
+    master.add_peer(QuicFixture::node_id(1), vec![stale_node.local_addr()]);
+    let queued = tokio::spawn(
+        master.ask(QuicFixture::node_id(1), envelope("/echo", "early", ASK_DEADLINE_MS)),
+    );
+    let echo = || stale_node.ask(QuicFixture::node_id(0), envelope("/echo", "x", ASK_DEADLINE_MS));
     assert_eq!(echo().await, Ok(Bytes::from("x")));
-    assert_eq!(role_at(&master, 1), Some(Role::Lapsed));
-    let tell_result = master.tell(QuicRig::node_id(1), envelope("/echo", "told", ASK_DEADLINE_MS));
+    assert_eq!(peer_role(&master, 1), Some(Role::Lapsed));
+    let tell_result =
+        master.tell(QuicFixture::node_id(1), envelope("/echo", "told", ASK_DEADLINE_MS));
     let ask_result =
-        master.ask(QuicRig::node_id(1), envelope("/echo", "asked", ASK_DEADLINE_MS)).await;
+        master.ask(QuicFixture::node_id(1), envelope("/echo", "asked", ASK_DEADLINE_MS)).await;
     for refused in [
         queued.await.expect("no panic").map(drop),
         ask_result.map(drop),
@@ -129,10 +138,10 @@ async fn renewal_only_node_gets_replies_but_no_other_messages() {
         }
     }
     assert_eq!(echo().await, Ok(Bytes::from("x")), "answers still reach it");
-    assert!(inbound.asked().is_empty() && inbound.told().is_empty(), "nothing came");
+    assert!(inbound.asks().is_empty() && inbound.tells().is_empty(), "nothing came");
 
     let renewed = LinkIdentity::Certified {
-        credentials: rotation.issue(Role::Node, QuicRig::node_id(1)),
+        credentials: rotation.issue(Role::Node, QuicFixture::node_id(1)),
         trust: rotation.next.trust(),
     };
     let mut events = stale_node.events();
@@ -140,22 +149,23 @@ async fn renewal_only_node_gets_replies_but_no_other_messages() {
     await_event(&mut events, "the end of the old", |event| matches!(event, PeerEvent::Down { .. }))
         .await;
     assert_eq!(echo().await, Ok(Bytes::from("x")), "it comes back");
-    let ask_result = master.ask(QuicRig::node_id(1), envelope("/echo", "x", ASK_DEADLINE_MS)).await;
+    let ask_result =
+        master.ask(QuicFixture::node_id(1), envelope("/echo", "x", ASK_DEADLINE_MS)).await;
     assert_eq!(ask_result, Ok(Bytes::from("x")), "it has renewed");
 }
 
 #[tokio::test]
 async fn old_ca_is_trusted_only_for_pending_nodes() {
     let rotation = Rotation::new();
-    let master = rotation.rotated(&[1]);
-    let other = rotation.sleeper(2, &master);
-    other.ask(QuicRig::node_id(0), envelope("/echo", "x", 700)).await.expect_err("not pending");
+    let master = rotation.start_rotated_node(&[1]);
+    let other = rotation.start_stale_node(2, &master);
+    other.ask(QuicFixture::node_id(0), envelope("/echo", "x", 700)).await.expect_err("not pending");
     // It is not trusted for an operator, even one with a pending node's id.
-    let admin = rotation.rig.issue(Role::Admin, QuicRig::node_id(1));
+    let admin = rotation.fixture.issue(Role::Admin, QuicFixture::node_id(1));
     let admin = LinkIdentity::certified(admin);
     let command = QuicLink::client(admin, new_boot(), Recorder::new()).expect("starts");
     if command.connect(vec![master.local_addr()]).await.is_ok() {
-        let refused = command.ask(QuicRig::node_id(0), envelope("/echo", "x", 700)).await;
+        let refused = command.ask(QuicFixture::node_id(0), envelope("/echo", "x", 700)).await;
         refused.expect_err("its certificate is not accepted");
     }
     assert_eq!(master.peers(), []);
@@ -164,23 +174,23 @@ async fn old_ca_is_trusted_only_for_pending_nodes() {
 #[tokio::test]
 async fn node_with_a_certificate_from_the_old_ca_cannot_be_dialed() {
     let rotation = Rotation::new();
-    let master = rotation.rotated(&[1]);
-    let stale_node = rotation.rig.start_node(1, Recorder::new());
-    master.know(QuicRig::node_id(1), vec![stale_node.local_addr()]);
-    let result = master.ask(QuicRig::node_id(1), envelope("/echo", "x", 700)).await;
+    let master = rotation.start_rotated_node(&[1]);
+    let stale_node = rotation.fixture.start_node(1, Recorder::new());
+    master.add_peer(QuicFixture::node_id(1), vec![stale_node.local_addr()]);
+    let result = master.ask(QuicFixture::node_id(1), envelope("/echo", "x", 700)).await;
     result.expect_err("the node has to connect and renew first");
 }
 
 #[tokio::test]
 async fn renewal_from_the_same_ca_keeps_connections_open() {
-    let fixture = QuicRig::new();
+    let fixture = QuicFixture::new();
     let a = fixture.start_node(0, Recorder::new());
     let b = fixture.start_node(1, Recorder::new());
-    a.know(QuicRig::node_id(1), vec![b.local_addr()]);
-    let echo = || a.ask(QuicRig::node_id(1), envelope("/echo", "x", ASK_DEADLINE_MS));
+    a.add_peer(QuicFixture::node_id(1), vec![b.local_addr()]);
+    let echo = || a.ask(QuicFixture::node_id(1), envelope("/echo", "x", ASK_DEADLINE_MS));
     echo().await.expect("connects");
     let mut events = b.events();
-    let another = fixture.issue(Role::Node, QuicRig::node_id(0));
+    let another = fixture.issue(Role::Node, QuicFixture::node_id(0));
     let new_leaf = another.chain()[0].clone();
     a.renew(&LinkIdentity::certified(another), now_unix_s()).expect("usable");
     echo().await.expect("the connection lives");
@@ -188,27 +198,27 @@ async fn renewal_from_the_same_ca_keeps_connections_open() {
 
     // New connections see the new certificate.
     let asker = fixture.start_node(2, Recorder::new());
-    asker.know(QuicRig::node_id(0), vec![a.local_addr()]);
+    asker.add_peer(QuicFixture::node_id(0), vec![a.local_addr()]);
     asker
-        .ask(QuicRig::node_id(0), envelope("/echo", "x", ASK_DEADLINE_MS))
+        .ask(QuicFixture::node_id(0), envelope("/echo", "x", ASK_DEADLINE_MS))
         .await
         .expect("connects");
-    assert_eq!(asker.shown_by(QuicRig::node_id(0)).first(), Some(&new_leaf.to_vec()));
+    assert_eq!(asker.peer_chain(QuicFixture::node_id(0)).first(), Some(&new_leaf.to_vec()));
 }
 
 /// Opens a transfer and returns the opener's and the acceptor's streams.
-async fn transfer(from: &QuicLink, to: &QuicLink) -> [BulkStream; 2] {
-    let mut incoming: Taken = take_transfers(to, "volume", Access::Peer);
-    from.know(to.this_node(), vec![to.local_addr()]);
+async fn open_transfer(from: &QuicLink, to: &QuicLink) -> [BulkStream; 2] {
+    let mut incoming: TransferReceiver = accept_transfers(to, "volume", Access::Peer);
+    from.add_peer(to.this_node(), vec![to.local_addr()]);
     let open = BulkOpen { kind: "volume".into(), header: Bytes::new() };
     let ours = from.open_bulk(to.this_node(), open).await.expect("it is taken");
-    let theirs = timeout(PATIENCE, incoming.recv()).await.expect("in time").expect("it came").2;
+    let theirs = timeout(TEST_TIMEOUT, incoming.recv()).await.expect("in time").expect("it came").2;
     [ours, theirs]
 }
 
 async fn cut_reason(stream: &mut BulkStream) -> String {
-    match timeout(PATIENCE, stream.reader.read()).await {
-        Ok(Err(BulkError::Cut { reason })) => reason,
+    match timeout(TEST_TIMEOUT, stream.reader.read()).await {
+        Ok(Err(BulkError::Interrupted { reason })) => reason,
         other => panic!("not cut: {other:?}"),
     }
 }
@@ -217,9 +227,9 @@ async fn cut_reason(stream: &mut BulkStream) -> String {
 #[tokio::test]
 async fn rotation_closes_existing_transfers_in_both_directions() {
     let rotation = Rotation::new();
-    let [master, other] = [0, 1].map(|n| rotation.rig.start_node(n, Recorder::new()));
-    let mut opened = transfer(&master, &other).await;
-    let mut accepted = transfer(&other, &master).await;
+    let [master, other] = [0, 1].map(|n| rotation.fixture.start_node(n, Recorder::new()));
+    let mut opened = open_transfer(&master, &other).await;
+    let mut accepted = open_transfer(&other, &master).await;
     rotation.rotate(&master, rotation.trust(&[]));
     for [theirs, ours] in [&mut opened, &mut accepted].map(|[a, b]| [b, a]) {
         let reasons = [cut_reason(theirs).await, cut_reason(ours).await];
@@ -232,15 +242,15 @@ async fn rotation_closes_existing_transfers_in_both_directions() {
 
 #[tokio::test]
 async fn transfer_between_trusted_peers_survives_renewal() {
-    let fixture = QuicRig::new();
+    let fixture = QuicFixture::new();
     let [a, b] = [0, 1].map(|n| fixture.start_node(n, Recorder::new()));
-    let [mut ours, mut theirs] = transfer(&a, &b).await;
+    let [mut ours, mut theirs] = open_transfer(&a, &b).await;
     for (link, n) in [(&a, 0), (&b, 1)] {
-        let another = LinkIdentity::certified(fixture.issue(Role::Node, QuicRig::node_id(n)));
+        let another = LinkIdentity::certified(fixture.issue(Role::Node, QuicFixture::node_id(n)));
         link.renew(&another, now_unix_s()).expect("usable");
     }
     ours.writer.write(Bytes::from_static(b"all of it")).await.expect("it goes on");
-    let read = async { timeout(PATIENCE, theirs.reader.read()).await.expect("in time") };
+    let read = async { timeout(TEST_TIMEOUT, theirs.reader.read()).await.expect("in time") };
     let (finished, received) = tokio::join!(ours.writer.finish(), read);
     assert_eq!((finished, received), (Ok(()), Ok(Some(Bytes::from_static(b"all of it")))));
 }
@@ -248,10 +258,10 @@ async fn transfer_between_trusted_peers_survives_renewal() {
 #[tokio::test]
 async fn handshake_that_spans_a_rotation_is_checked_against_the_new_ca() {
     let rotation = Rotation::new();
-    let master = rotation.rig.start_node(0, Recorder::new());
-    let _volumes = take_transfers(master.as_ref(), "volume", Access::Peer);
-    let endpoint = raw::dialer(Some(&rotation.rig.issue(Role::Node, QuicRig::node_id(1))));
-    let node = QuicRig::node_id(1);
+    let master = rotation.fixture.start_node(0, Recorder::new());
+    let _volumes = accept_transfers(master.as_ref(), "volume", Access::Peer);
+    let endpoint = raw::dialer(Some(&rotation.fixture.issue(Role::Node, QuicFixture::node_id(1))));
+    let node = QuicFixture::node_id(1);
     let hellos = [RawFrame::hello(node, new_boot()), RawFrame::bulk(node, new_boot(), "volume")];
     let mut connections = Vec::new();
     for _ in &hellos {
@@ -260,8 +270,9 @@ async fn handshake_that_spans_a_rotation_is_checked_against_the_new_ca() {
     // No node is pending, so the old CA is not trusted at all.
     rotation.rotate(&master, rotation.next.trust());
     for (connection, hello) in connections.iter().zip(&hellos) {
-        let _answer = raw::say_hello(connection, hello).await;
-        let (code, reason) = timeout(PATIENCE, raw::closed_with(connection)).await.expect("closed");
+        let _answer = raw::send_hello(connection, hello).await;
+        let (code, reason) =
+            timeout(TEST_TIMEOUT, raw::wait_for_close(connection)).await.expect("closed");
         assert_eq!((code, reason.contains("not accepted any more")), (UNTRUSTED_CODE, true));
     }
 }

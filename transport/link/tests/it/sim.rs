@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
-use gantry_link::conformance::{Recorder, Rig, await_event, check, envelope};
+use gantry_link::conformance::{LinkFixture, Recorder, await_event, check, envelope};
 use gantry_link::sim::{SimConfig, SimLink, SimNetwork, TraceKind};
 use gantry_link::{Certainty, Inbound, Link, PeerEvent};
 use gantry_wire::{AskError, BootId, NodeId, NotDelivered, Role};
@@ -23,13 +23,13 @@ fn boot(n: u64) -> BootId {
     BootId(Uuid::from_u128(0xb007_0000 + u128::from(n)))
 }
 
-struct SimRig {
+struct SimFixture {
     network: SimNetwork,
     boots: AtomicU64,
     running: Mutex<BTreeMap<usize, Arc<SimLink>>>,
 }
 
-impl SimRig {
+impl SimFixture {
     fn new(seed: u64, config: SimConfig) -> Self {
         let network = SimNetwork::new(seed, config);
         Self { network, boots: AtomicU64::new(0), running: Mutex::new(BTreeMap::new()) }
@@ -46,13 +46,13 @@ impl SimRig {
     fn pair(&self) -> ([Arc<SimLink>; 2], [Arc<Recorder>; 2]) {
         let recorders = [Recorder::new(), Recorder::new()];
         let links = [0, 1].map(|n| self.start_node(n, recorders[n].clone()));
-        links[0].know(id(1), vec![self.network.addr(id(1))]);
-        links[1].know(id(0), vec![self.network.addr(id(0))]);
+        links[0].add_peer(id(1), vec![self.network.addr(id(1))]);
+        links[1].add_peer(id(0), vec![self.network.addr(id(0))]);
         (links, recorders)
     }
 }
 
-impl Rig for SimRig {
+impl LinkFixture for SimFixture {
     fn start(&self, node: usize, inbound: Arc<dyn Inbound>) -> BoxFuture<'_, Arc<dyn Link>> {
         let link: Arc<dyn Link> = self.start_node(node, inbound);
         std::future::ready(link).boxed()
@@ -75,16 +75,16 @@ impl Rig for SimRig {
         SocketAddr::from(([10, 255, 255, 255], 1))
     }
 
-    fn silence(&self) -> Duration {
-        SimConfig::default().silence
+    fn silence_timeout(&self) -> Duration {
+        SimConfig::default().idle_timeout
     }
 
-    fn is_punctual(&self) -> bool {
+    fn has_simulated_time(&self) -> bool {
         true
     }
 }
 
-fn rough() -> SimConfig {
+fn lossy_config() -> SimConfig {
     SimConfig {
         latency_min: Duration::from_micros(50),
         latency_max: Duration::from_millis(20),
@@ -96,27 +96,27 @@ fn rough() -> SimConfig {
 
 #[tokio::test(start_paused = true)]
 async fn the_simulated_link_passes_the_suite() {
-    check(&SimRig::new(1, SimConfig::default())).await;
+    check(&SimFixture::new(1, SimConfig::default())).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_suite_passes_with_loss_and_jitter() {
     for seed in 0..8 {
-        check(&SimRig::new(seed, rough())).await;
+        check(&SimFixture::new(seed, lossy_config())).await;
     }
 }
 
 /// Runs traffic among three nodes through a partition, a crash and a restart. Returns the trace's
 /// digest and length.
 async fn busy_run(seed: u64) -> ([u8; 32], usize) {
-    let fixture = SimRig::new(seed, rough());
+    let fixture = SimFixture::new(seed, lossy_config());
     let recorders: Vec<_> = (0..3).map(|_| Recorder::new()).collect();
     let mut links: Vec<_> = (0..3).map(|n| fixture.start_node(n, recorders[n].clone())).collect();
     let mut outcomes = Vec::new();
     for round in 0..6_u8 {
         for (n, link) in links.iter().enumerate() {
             for other in (0..3).filter(|other| *other != n) {
-                link.know(id(other), vec![fixture.network.addr(id(other))]);
+                link.add_peer(id(other), vec![fixture.network.addr(id(other))]);
                 drop(link.tell(id(other), envelope("/echo", vec![round], 500)));
                 outcomes.push(link.ask(id(other), envelope("/echo", vec![round], 500)));
             }
@@ -156,7 +156,7 @@ fn same_seed_gives_the_same_trace() {
 
 #[tokio::test(start_paused = true)]
 async fn messages_held_by_a_short_partition_arrive_once_and_in_order() {
-    let fixture = SimRig::new(3, rough());
+    let fixture = SimFixture::new(3, lossy_config());
     let (links, recorders) = fixture.pair();
     let body = |n: u8| envelope("/echo", vec![n], 60_000);
     links[0].ask(id(1), body(255)).await.expect("connects");
@@ -168,11 +168,11 @@ async fn messages_held_by_a_short_partition_arrive_once_and_in_order() {
         links[0].tell(id(1), body(n)).expect("accepted");
     }
     sleep(Duration::from_millis(500)).await;
-    assert!(recorders[1].told().is_empty(), "nothing gets through");
+    assert!(recorders[1].tells().is_empty(), "nothing gets through");
     fixture.network.heal(id(0), id(1));
     recorders[1].wait_for_tells(100).await;
     let expected: Vec<_> = (0..100).map(|n: u8| vec![n]).collect();
-    assert_eq!(recorders[1].told(), expected);
+    assert_eq!(recorders[1].tells(), expected);
     let traced = fixture.network.trace();
     let tells = traced.iter().filter(|event| event.kind == TraceKind::Tell).count();
     assert_eq!(tells, 100, "each once");
@@ -184,7 +184,7 @@ async fn messages_held_by_a_short_partition_arrive_once_and_in_order() {
 
 #[tokio::test(start_paused = true)]
 async fn long_partition_times_out_on_both_sides_and_heals() {
-    let fixture = SimRig::new(4, SimConfig::default());
+    let fixture = SimFixture::new(4, SimConfig::default());
     let (links, _) = fixture.pair();
     let ask = || links[0].ask(id(1), envelope("/echo", "x", 60_000));
     ask().await.expect("connects");
@@ -215,7 +215,7 @@ async fn long_partition_times_out_on_both_sides_and_heals() {
 
 #[tokio::test(start_paused = true)]
 async fn one_way_partition_blocks_only_one_direction() {
-    let fixture = SimRig::new(7, SimConfig::default());
+    let fixture = SimFixture::new(7, SimConfig::default());
     let (links, recorders) = fixture.pair();
     let ask = || links[0].ask(id(1), envelope("/echo", "x", 60_000));
     ask().await.expect("connects");
@@ -225,7 +225,7 @@ async fn one_way_partition_blocks_only_one_direction() {
     fixture.network.partition_one_way(id(1), id(0));
     let outcome = ask().await;
     assert!(matches!(outcome, Err(AskError::Unknown(_))), "no answer comes back: {outcome:?}");
-    assert_eq!(recorders[1].asked().len(), 2, "it arrived");
+    assert_eq!(recorders[1].asks().len(), 2, "it arrived");
     let silent =
         |event: &PeerEvent| matches!(event, PeerEvent::Down { certainty: Certainty::Silent, .. });
     await_event(&mut events_0, "silence at 0", silent).await;
@@ -239,7 +239,7 @@ async fn one_way_partition_blocks_only_one_direction() {
 
 #[tokio::test(start_paused = true)]
 async fn isolated_node_is_unreachable_until_it_rejoins() {
-    let fixture = SimRig::new(5, SimConfig::default());
+    let fixture = SimFixture::new(5, SimConfig::default());
     let (links, _) = fixture.pair();
     fixture.network.isolate(id(1));
     let outcome = links[0].ask(id(1), envelope("/echo", "x", 300)).await;
@@ -250,11 +250,11 @@ async fn isolated_node_is_unreachable_until_it_rejoins() {
 
 #[tokio::test(start_paused = true)]
 async fn crash_fails_the_pending_asks_to_that_node() {
-    let fixture = SimRig::new(6, SimConfig::default());
+    let fixture = SimFixture::new(6, SimConfig::default());
     let (links, recorders) = fixture.pair();
     let ask = links[0].ask(id(1), envelope("/never", "", 60_000));
     links[0].ask(id(1), envelope("/echo", "", 60_000)).await.expect("the ask before it arrived");
-    assert_eq!(recorders[1].asked().len(), 2);
+    assert_eq!(recorders[1].asks().len(), 2);
     fixture.network.crash(id(1));
     assert!(matches!(ask.await, Err(AskError::Unknown(_))));
     let result = links[1].tell(id(0), envelope("/echo", "", 1000));

@@ -107,7 +107,7 @@ pub(crate) async fn connect(
     let node = NodeId(node.parse()?);
     let identity = LinkIdentity::Joiner { authority: ca.parse()? };
     let link = QuicLink::client(identity, BootId(uuid::Uuid::new_v4()), Arc::new(RefuseInbound))?;
-    link.know(node, tokio::net::lookup_host(address).await?.collect());
+    link.add_peer(node, tokio::net::lookup_host(address).await?.collect());
     let header = gantry_wire::encode(&Wanted { secret: secret.to_owned(), file, compression })?;
     let open = BulkOpen { kind: Wanted::KIND.into(), header: header.into() };
     let stream = link.open_bulk(node, open).await?;

@@ -218,7 +218,7 @@ impl CallHandler for InstanceCopyDisks {
 
 #[cfg(test)]
 mod tests {
-    use gantry_link::conformance::{Recorder, take_transfers};
+    use gantry_link::conformance::{Recorder, accept_transfers};
     use gantry_link::sim::{SimConfig, SimNetwork};
     use gantry_link::{BulkOpen, Link};
     use gantry_wire::{Access, BootId, NodeId, Role};
@@ -230,8 +230,8 @@ mod tests {
         let network = SimNetwork::new(1, SimConfig::default());
         let ids = [1, 2].map(|n| NodeId(uuid::Uuid::from_u128(n)));
         let links = ids.map(|id| network.start(id, Role::Node, BootId(id.0), Recorder::new()));
-        links[0].know(ids[1], vec![network.addr(ids[1])]);
-        let _transfers = take_transfers(&links[1], "disk", Access::Peer);
+        links[0].add_peer(ids[1], vec![network.addr(ids[1])]);
+        let _transfers = accept_transfers(&links[1], "disk", Access::Peer);
         let open = BulkOpen { kind: "disk".into(), header: Vec::new().into() };
         let stream = links[0].open_bulk(ids[1], open).await.expect("the peer accepts the stream");
         let (ours, _hypervisor) = UnixStream::pair().expect("sockets");

@@ -11,14 +11,17 @@ use crate::identity::ClusterUuid;
 use crate::local::{GateError, LocalClient, LocalConfig, LocalGate, LocalListener};
 use crate::quic::RefuseInbound;
 
-struct Everybody;
+struct AllowAll;
 
-impl LocalGate for Everybody {
+impl LocalGate for AllowAll {
     fn is_owner(&self, _uid: u32) -> bool {
         false
     }
 
-    fn role_of(&self, _credentials: LocalCredentials) -> BoxFuture<'_, Result<Role, GateError>> {
+    fn lookup_role(
+        &self,
+        _credentials: LocalCredentials,
+    ) -> BoxFuture<'_, Result<Role, GateError>> {
         Box::pin(std::future::ready(Ok(Role::Admin)))
     }
 }
@@ -49,7 +52,7 @@ async fn stalled_frames_use_bounded_memory_and_do_not_block_other_commands() {
         node: NodeId(Uuid::from_u128(1)),
         boot: boot(),
         inbound: Arc::new(RefuseInbound),
-        gate: Arc::new(Everybody),
+        gate: Arc::new(AllowAll),
         runtime: tokio::runtime::Handle::current(),
     })
     .expect("listens");

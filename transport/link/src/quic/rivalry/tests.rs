@@ -13,14 +13,14 @@ fn boot(n: u128) -> BootId {
     BootId(Uuid::from_u128(n))
 }
 
-fn side(us: u128, them: u128) -> Rivalry {
-    Rivalry::new(node(us), boot(us * 100), node(them))
+fn new_side(us: u128, them: u128) -> TieBreak {
+    TieBreak::new(node(us), boot(us * 100), node(them))
 }
 
 #[test]
 fn the_dial_of_the_smaller_id_is_kept_when_both_dial_at_once() {
-    let mut small = side(1, 2);
-    let mut large = side(2, 1);
+    let mut small = new_side(1, 2);
+    let mut large = new_side(2, 1);
     let from_small = 1;
     let from_large = 1;
     let small_accepted = small.begin_dial(from_small).expect("no connection");
@@ -33,20 +33,20 @@ fn the_dial_of_the_smaller_id_is_kept_when_both_dial_at_once() {
 
 #[test]
 fn dial_yields_to_an_existing_connection() {
-    let mut a = side(1, 2);
+    let mut a = new_side(1, 2);
     assert_eq!(a.on_hello(boot(200), 1, None), Verdict::Accept);
     assert_eq!(a.begin_dial(1), Err(Verdict::Duplicate));
 }
 
 #[test]
 fn a_peer_that_lost_the_connection_replaces_it() {
-    let mut a = side(1, 2);
-    let mut b = side(2, 1);
+    let mut a = new_side(1, 2);
+    let mut b = new_side(2, 1);
     let dial = 1;
     let accepted = a.begin_dial(dial).expect("no connection");
     assert_eq!(b.on_hello(boot(100), dial, accepted), Verdict::Accept);
     assert_eq!(a.on_reply(dial, boot(200)), Verdict::Accept);
-    b.ended();
+    b.on_closed();
     let redial = 1;
     let accepted = b.begin_dial(redial).expect("lost");
     assert_eq!(a.on_hello(boot(200), redial, accepted), Verdict::Accept);
@@ -54,7 +54,7 @@ fn a_peer_that_lost_the_connection_replaces_it() {
 
 #[test]
 fn new_boot_replaces_the_old_one_for_good() {
-    let mut a = side(1, 2);
+    let mut a = new_side(1, 2);
     assert_eq!(a.on_hello(boot(200), 1, None), Verdict::Accept);
     assert_eq!(a.on_hello(boot(201), 1, None), Verdict::Accept);
     assert_eq!(a.on_hello(boot(200), 2, None), Verdict::Stale);
@@ -62,68 +62,76 @@ fn new_boot_replaces_the_old_one_for_good() {
 
 #[test]
 fn a_hello_that_comes_late_does_not_replace_a_newer_connection() {
-    let mut a = side(1, 2);
+    let mut a = new_side(1, 2);
     assert_eq!(a.on_hello(boot(200), 2, None), Verdict::Accept);
     assert_eq!(a.on_hello(boot(200), 1, None), Verdict::Stale);
 }
 
 /// One connection attempt in the model.
 #[derive(Clone, Debug)]
-struct Dialed {
-    by: usize,
+struct Attempt {
+    dialer: usize,
     dial: u64,
-    knows: Option<AcceptedDial>,
-    answered: Option<Verdict>,
-    seen: bool,
+    accepted: Option<AcceptedDial>,
+    verdict: Option<Verdict>,
+    is_reply_delivered: bool,
 }
 
 /// Two peers that follow the link's rules: dial only without a connection, dial at most once at a
 /// time, and drop replaced connections.
 struct Pair {
-    sides: [Rivalry; 2],
-    holds: [Option<usize>; 2],
+    sides: [TieBreak; 2],
+    current: [Option<usize>; 2],
     dialing: [bool; 2],
-    connections: Vec<Dialed>,
+    connections: Vec<Attempt>,
 }
 
 impl Pair {
     fn new() -> Self {
         Self {
-            sides: [side(1, 2), side(2, 1)],
-            holds: [None; 2],
+            sides: [new_side(1, 2), new_side(2, 1)],
+            current: [None; 2],
             dialing: [false; 2],
             connections: Vec::new(),
         }
     }
 
-    fn dial(&mut self, by: usize) {
-        if self.holds[by].is_none() && !self.dialing[by] {
+    fn dial(&mut self, dialer: usize) {
+        if self.current[dialer].is_none() && !self.dialing[dialer] {
             let dial = self.connections.len() as u64 + 1;
-            let knows = self.sides[by].begin_dial(dial).expect("holds none");
-            self.dialing[by] = true;
-            self.connections.push(Dialed { by, dial, knows, answered: None, seen: false });
+            let accepted = self.sides[dialer].begin_dial(dial).expect("holds none");
+            self.dialing[dialer] = true;
+            self.connections.push(Attempt {
+                dialer,
+                dial,
+                accepted,
+                verdict: None,
+                is_reply_delivered: false,
+            });
         }
     }
 
     fn deliver_hello(&mut self, index: usize) {
         let Some(connection) = self.connections.get_mut(index) else { return };
-        if connection.answered.is_some() {
+        if connection.verdict.is_some() {
             return;
         }
-        let to = 1 - connection.by;
-        let from_boot = self.sides[connection.by].our_boot;
-        let verdict = self.sides[to].on_hello(from_boot, connection.dial, connection.knows);
-        connection.answered = Some(verdict);
+        let to = 1 - connection.dialer;
+        let from_boot = self.sides[connection.dialer].our_boot;
+        let verdict = self.sides[to].on_hello(from_boot, connection.dial, connection.accepted);
+        connection.verdict = Some(verdict);
         if verdict == Verdict::Accept {
-            self.holds[to] = Some(index);
+            self.current[to] = Some(index);
         }
     }
 
     fn deliver_answer(&mut self, index: usize) {
         let Some(connection) = self.connections.get_mut(index) else { return };
-        let (Some(verdict), false) = (connection.answered, connection.seen) else { return };
-        connection.seen = true;
-        let by = connection.by;
+        let (Some(verdict), false) = (connection.verdict, connection.is_reply_delivered) else {
+            return;
+        };
+        connection.is_reply_delivered = true;
+        let by = connection.dialer;
         let dial = connection.dial;
         self.dialing[by] = false;
         if verdict != Verdict::Accept {
@@ -132,18 +140,18 @@ impl Pair {
         }
         let other = self.sides[1 - by].our_boot;
         if self.sides[by].on_reply(dial, other) == Verdict::Accept {
-            self.holds[by] = Some(index);
+            self.current[by] = Some(index);
         }
     }
 
     /// Lets one side notice that the peer has dropped the connection, as if the close had arrived.
     fn notice_closed(&mut self, side: usize) {
-        let Some(index) = self.holds[side] else { return };
+        let Some(index) = self.current[side] else { return };
         let connection = &self.connections[index];
-        let other_may_still_take_it = connection.by != side && !connection.seen;
-        if self.holds[1 - side] != Some(index) && !other_may_still_take_it {
-            self.holds[side] = None;
-            self.sides[side].ended();
+        let other_may_still_take_it = connection.dialer != side && !connection.is_reply_delivered;
+        if self.current[1 - side] != Some(index) && !other_may_still_take_it {
+            self.current[side] = None;
+            self.sides[side].on_closed();
         }
     }
 
@@ -179,14 +187,14 @@ proptest! {
                 _ => {
                     // One side loses its connection without the other noticing.
                     let side = n % 2;
-                    if pair.holds[side].take().is_some() {
-                        pair.sides[side].ended();
+                    if pair.current[side].take().is_some() {
+                        pair.sides[side].on_closed();
                     }
                 }
             }
         }
         pair.settle();
-        prop_assert!(pair.holds[0].is_some(), "{:?}", pair.connections);
-        prop_assert_eq!(pair.holds[0], pair.holds[1], "{:?}", pair.connections);
+        prop_assert!(pair.current[0].is_some(), "{:?}", pair.connections);
+        prop_assert_eq!(pair.current[0], pair.current[1], "{:?}", pair.connections);
     }
 }

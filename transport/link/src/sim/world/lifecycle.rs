@@ -3,11 +3,13 @@
 use gantry_wire::{BootId, NodeId};
 use tokio::time::Instant;
 
-use super::{Between, Connection, Entry, Farewell, Flight, Load, Side, Why, World};
+use super::{
+    CloseReason, Connection, Event, LossCause, NodePair, Packet, Payload, SideState, World,
+};
 use crate::contract::{Certainty, PeerEvent};
 use crate::frame::Lane;
-use crate::limits::{BACKOFF_FIRST, BACKOFF_MAX};
-use crate::sim::end::End;
+use crate::limits::{BACKOFF_INITIAL, BACKOFF_MAX};
+use crate::sim::end::Process;
 use crate::sim::trace::TraceKind;
 
 impl World {
@@ -15,44 +17,46 @@ impl World {
 
     /// Starts dialing unless a dial is already in progress.
     pub(in crate::sim) fn ensure_dialing(&mut self, from: NodeId, to: NodeId, now: Instant) {
-        let Some(process) = self.ends.get_mut(&from) else { return };
+        let Some(process) = self.processes.get_mut(&from) else { return };
         let boot = process.boot;
-        let peer_state = process.toward.entry(to).or_default();
+        let peer_state = process.peer_states.entry(to).or_default();
         if !peer_state.dialing && !peer_state.addrs.is_empty() {
             peer_state.dialing = true;
             peer_state.dials = 0;
-            self.enter(now, Entry::Dial { from, boot, to });
+            self.schedule(now, Event::Dial { from, boot, to });
         }
     }
 
     pub(super) fn dial(&mut self, from: NodeId, boot: BootId, to: NodeId, now: Instant) {
         let is_up = self.is_up(from, to);
-        let Some(process) = self.ends.get_mut(&from).filter(|process| process.boot == boot) else {
+        let Some(process) = self.processes.get_mut(&from).filter(|process| process.boot == boot)
+        else {
             return;
         };
         process.drop_expired(to, now);
-        let needs_connection = process.wants(to, now);
-        let peer_state = process.toward.entry(to).or_default();
+        let needs_connection = process.needs_connection(to, now);
+        let peer_state = process.peer_states.entry(to).or_default();
         if is_up || !needs_connection {
             peer_state.dialing = false;
             return;
         }
         peer_state.dials += 1;
         let addrs = peer_state.addrs.clone();
-        let backoff = BACKOFF_FIRST.saturating_mul(1 << peer_state.dials.min(10)).min(BACKOFF_MAX);
-        let reachable = self.cut_number(Between::new(from, to)).is_none();
+        let backoff =
+            BACKOFF_INITIAL.saturating_mul(1 << peer_state.dials.min(10)).min(BACKOFF_MAX);
+        let reachable = self.partition_id(NodePair::new(from, to)).is_none();
         let answers =
-            |process: &&End| reachable && process.is_node() && addrs.contains(&process.addr);
-        let to_boot = self.ends.get(&to).filter(answers).map(|process| process.boot);
+            |process: &&Process| reachable && process.is_node() && addrs.contains(&process.addr);
+        let to_boot = self.processes.get(&to).filter(answers).map(|process| process.boot);
         let mut retry_at = now + backoff;
         if let Some(to_boot) = to_boot {
             // The handshake's round trip, then the hello.
             let at = now + self.latency() + self.latency() + self.latency();
-            self.enter(at, Entry::Accept { from, from_boot: boot, to, to_boot });
+            self.schedule(at, Event::Accept { from, from_boot: boot, to, to_boot });
             // Wait longer than the hello can take, to avoid dialing twice.
             retry_at = retry_at.max(at + self.config.latency_max * 2);
         }
-        self.enter(retry_at, Entry::Dial { from, boot, to });
+        self.schedule(retry_at, Event::Dial { from, boot, to });
     }
 
     pub(super) fn accept(
@@ -63,14 +67,14 @@ impl World {
         to_boot: BootId,
         now: Instant,
     ) {
-        let between = Between::new(from, to);
+        let between = NodePair::new(from, to);
         let alive = |node, boot| {
-            self.ends
+            self.processes
                 .get(&node)
-                .is_some_and(|process: &End| process.boot == boot && !process.closed)
+                .is_some_and(|process: &Process| process.boot == boot && !process.closed)
         };
         let both_alive = alive(from, from_boot) && alive(to, to_boot);
-        if !both_alive || self.cut_number(between).is_some() {
+        if !both_alive || self.partition_id(between).is_some() {
             return;
         }
         let dialer = between.side(from);
@@ -78,7 +82,7 @@ impl World {
         if let Some(previous) = self.connections.get(&between) {
             let same_boots =
                 previous.boots[dialer] == from_boot && previous.boots[acceptor] == to_boot;
-            if same_boots && previous.sides[dialer] != Side::Down {
+            if same_boots && previous.sides[dialer] != SideState::Down {
                 return;
             }
             let certainty = if previous.boots[dialer] == from_boot {
@@ -88,54 +92,55 @@ impl World {
             };
             let id = previous.id;
             let reason = "a newer connection replaced it";
-            self.take_down(between, id, acceptor, certainty, reason, now);
+            self.mark_down(between, id, acceptor, certainty, reason, now);
         }
         self.last_connection += 1;
         let id = self.last_connection;
         let mut boots = [from_boot; 2];
         boots[acceptor] = to_boot;
-        let mut sides = [Side::Coming; 2];
-        sides[acceptor] = Side::Up;
+        let mut sides = [SideState::Connecting; 2];
+        sides[acceptor] = SideState::Up;
         let reply_at = now + self.latency();
         // Messages that the acceptor sends immediately must not overtake its hello reply.
         let arrivals = [[reply_at; 2]; 2];
         let stalled = Vec::new();
         let connection = Connection { id, boots, sides, arrivals, stalled };
         self.connections.insert(between, connection);
-        self.enter(reply_at, Entry::Connected { between, connection: id, side: dialer });
-        self.come_up(between, acceptor, now);
+        self.schedule(reply_at, Event::Connected { between, connection: id, side: dialer });
+        self.mark_up(between, acceptor, now);
     }
 
-    pub(super) fn connected(
+    pub(super) fn on_connected(
         &mut self,
-        between: Between,
+        between: NodePair,
         connection: u64,
         side: usize,
         now: Instant,
     ) {
-        let is_partitioned = self.cut_number(between).is_some();
+        let is_partitioned = self.partition_id(between).is_some();
         let Some(current) = self.connections.get_mut(&between) else { return };
         let node = between.0[side];
-        let alive = self.ends.get(&node).is_some_and(|process| process.boot == current.boots[side]);
-        if current.id != connection || current.sides[side] != Side::Coming || !alive {
+        let alive =
+            self.processes.get(&node).is_some_and(|process| process.boot == current.boots[side]);
+        if current.id != connection || current.sides[side] != SideState::Connecting || !alive {
             return;
         }
         if is_partitioned {
             // The hello reply is lost too; the other side will time out.
-            current.sides[side] = Side::Down;
+            current.sides[side] = SideState::Down;
             return;
         }
-        current.sides[side] = Side::Up;
-        self.come_up(between, side, now);
+        current.sides[side] = SideState::Up;
+        self.mark_up(between, side, now);
     }
 
     /// Reports the peer as up on one side and sends that side's queued messages.
-    pub(super) fn come_up(&mut self, between: Between, side: usize, now: Instant) {
+    pub(super) fn mark_up(&mut self, between: NodePair, side: usize, now: Instant) {
         let node = between.0[side];
         let other = between.0[1 - side];
-        let Some(peer) = self.ends.get(&other).map(End::as_peer) else { return };
-        let Some(process) = self.ends.get_mut(&node) else { return };
-        let peer_state = process.toward.entry(other).or_default();
+        let Some(peer) = self.processes.get(&other).map(Process::as_peer) else { return };
+        let Some(process) = self.processes.get_mut(&node) else { return };
+        let peer_state = process.peer_states.entry(other).or_default();
         peer_state.probe_until = None;
         let last_down = peer_state.last_down.take();
         let ended_boot =
@@ -147,46 +152,51 @@ impl World {
         }
         process.announce(PeerEvent::Up(peer));
         if ended_boot.is_some() {
-            self.note(now, other, node, TraceKind::DownGone);
+            self.record(now, other, node, TraceKind::DownGone);
         }
-        self.note(now, other, node, TraceKind::Up);
+        self.record(now, other, node, TraceKind::Up);
         self.flush(node, other, now);
     }
 
     // ---- losing ---------------------------------------------------------------------------
 
-    pub(super) fn side_down(&mut self, between: Between, connection: u64, side: usize) -> bool {
+    pub(super) fn set_side_down(
+        &mut self,
+        between: NodePair,
+        connection: u64,
+        side: usize,
+    ) -> bool {
         let Some(current) = self.connections.get_mut(&between) else { return false };
         if current.id != connection {
             return false;
         }
-        let was_up = std::mem::replace(&mut current.sides[side], Side::Down) == Side::Up;
-        if current.sides == [Side::Down; 2] {
+        let was_up = std::mem::replace(&mut current.sides[side], SideState::Down) == SideState::Up;
+        if current.sides == [SideState::Down; 2] {
             self.connections.remove(&between);
         }
         was_up
     }
 
-    pub(super) fn lost(
+    pub(super) fn on_lost(
         &mut self,
-        between: Between,
+        between: NodePair,
         connection: u64,
         side: usize,
-        cause: Why,
+        cause: LossCause,
         now: Instant,
     ) {
         let reason = match cause {
-            Why::Cut { number } if self.cut_number(between) != Some(number) => return,
-            Why::Cut { .. } | Why::Dead => "nothing came from it for too long",
-            Why::Reset => "it does not know the connection any more",
+            LossCause::Cut { id } if self.partition_id(between) != Some(id) => return,
+            LossCause::Cut { .. } | LossCause::Dead => "nothing came from it for too long",
+            LossCause::Reset => "it does not know the connection any more",
         };
-        self.take_down(between, connection, side, Certainty::Silent, reason, now);
+        self.mark_down(between, connection, side, Certainty::Silent, reason, now);
     }
 
     /// Marks one side as down, fails its sent asks and redials if needed.
-    pub(super) fn take_down(
+    pub(super) fn mark_down(
         &mut self,
-        between: Between,
+        between: NodePair,
         connection: u64,
         side: usize,
         certainty: Certainty,
@@ -196,18 +206,27 @@ impl World {
         let boot = self.connections.get(&between).map(|current| current.boots[1 - side]);
         let node = between.0[side];
         let other = between.0[1 - side];
-        let (true, Some(boot)) = (self.side_down(between, connection, side), boot) else { return };
-        let Some(process) = self.ends.get_mut(&node) else { return };
+        let (true, Some(boot)) = (self.set_side_down(between, connection, side), boot) else {
+            return;
+        };
+        let Some(process) = self.processes.get_mut(&node) else { return };
         process.fail_sent(connection, reason);
         let down = PeerEvent::Down { node: other, boot, certainty, reason: reason.to_owned() };
         process.announce(down);
-        let peer_state = process.toward.entry(other).or_default();
+        let peer_state = process.peer_states.entry(other).or_default();
         peer_state.last_down = Some((boot, certainty));
         let probe = certainty < Certainty::Gone && !peer_state.addrs.is_empty();
-        peer_state.probe_until = probe.then(|| now + self.config.silence);
+        peer_state.probe_until = probe.then(|| now + self.config.idle_timeout);
         let gone = certainty >= Certainty::Gone;
-        self.note(now, other, node, if gone { TraceKind::DownGone } else { TraceKind::DownSilent });
-        if probe || self.ends.get(&node).is_some_and(|process| process.wants(other, now)) {
+        self.record(
+            now,
+            other,
+            node,
+            if gone { TraceKind::DownGone } else { TraceKind::DownSilent },
+        );
+        if probe
+            || self.processes.get(&node).is_some_and(|process| process.needs_connection(other, now))
+        {
             self.ensure_dialing(node, other, now);
         }
     }
@@ -217,39 +236,39 @@ impl World {
         &mut self,
         from: NodeId,
         to: NodeId,
-        reason: Farewell,
+        reason: CloseReason,
         now: Instant,
     ) -> Option<Instant> {
-        let between = Between::new(from, to);
+        let between = NodePair::new(from, to);
         let side = between.side(from);
         let current = self.connections.get(&between)?;
-        if current.sides[side] != Side::Up {
+        if current.sides[side] != SideState::Up {
             return None;
         }
         let connection = current.id;
         // The close must arrive after everything sent before it, on any lane.
         let last = current.arrivals[side].into_iter().max()?;
         self.connections.get_mut(&between)?.arrivals[side] = [last; 2];
-        let load = Load::Close(reason);
+        let payload = Payload::Close(reason);
         let lane = Lane::Control;
-        self.send(Flight { between, connection, from: side, lane, load }, now);
+        self.send(Packet { between, connection, from: side, lane, payload }, now);
         self.connections.get(&between).map(|current| current.arrivals[side][lane.index()])
     }
 
     pub(in crate::sim) fn forget(&mut self, from: NodeId, to: NodeId, now: Instant) {
-        let between = Between::new(from, to);
+        let between = NodePair::new(from, to);
         let connection = self.connections.get(&between).map(|current| current.id);
-        self.close(from, to, Farewell::Forgotten, now);
-        let Some(process) = self.ends.get_mut(&from) else { return };
+        self.close(from, to, CloseReason::Forgotten, now);
+        let Some(process) = self.processes.get_mut(&from) else { return };
         process.stop_asks(Some(to), "the peer was forgotten");
-        process.toward.remove(&to);
+        process.peer_states.remove(&to);
         if let Some(id) = connection {
             let side = between.side(from);
             let reason = "it was forgotten";
-            self.take_down(between, id, side, Certainty::Silent, reason, now);
+            self.mark_down(between, id, side, Certainty::Silent, reason, now);
         }
-        if let Some(process) = self.ends.get_mut(&from) {
-            process.toward.remove(&to);
+        if let Some(process) = self.processes.get_mut(&from) {
+            process.peer_states.remove(&to);
         }
     }
 }

@@ -10,15 +10,15 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use gantry_link::conformance::Rig;
+use gantry_link::conformance::LinkFixture;
 use gantry_link::identity::{CertificateAuthority, ClusterUuid, Credentials, EndpointKeys};
-use gantry_link::quic::{LinkIdentity, PEER_SILENCE, PeerLimits, QuicConfig, QuicLink};
+use gantry_link::quic::{LinkIdentity, PEER_IDLE_TIMEOUT, PeerLimits, QuicConfig, QuicLink};
 use gantry_link::{Inbound, Link};
 use gantry_wire::{BootId, NodeId, Role};
 use uuid::Uuid;
 
 /// A generous timeout for things that should be quick. Only a failing test waits this long.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
+pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The deadline of asks that are meant to succeed.
 pub(crate) const ASK_DEADLINE_MS: u32 = 60_000;
@@ -42,23 +42,23 @@ pub(crate) fn new_boot() -> BootId {
 }
 
 /// A cluster whose nodes keep their id, address, certificate and keys across restarts.
-pub(crate) struct QuicRig {
+pub(crate) struct QuicFixture {
     pub(crate) authority: CertificateAuthority,
-    places: Mutex<BTreeMap<usize, Place>>,
+    nodes: Mutex<BTreeMap<usize, NodeState>>,
 }
 
-struct Place {
+struct NodeState {
     credentials: Credentials,
     keys: EndpointKeys,
     port: u16,
     link: Option<Arc<QuicLink>>,
 }
 
-impl QuicRig {
+impl QuicFixture {
     pub(crate) fn new() -> Self {
         let cluster = ClusterUuid(Uuid::from_u128(0xc1));
         let authority = CertificateAuthority::create(cluster, now_unix_s()).expect("authority");
-        Self { authority, places: Mutex::new(BTreeMap::new()) }
+        Self { authority, nodes: Mutex::new(BTreeMap::new()) }
     }
 
     pub(crate) fn issue(&self, role: Role, id: NodeId) -> Credentials {
@@ -83,8 +83,8 @@ impl QuicRig {
     }
 
     pub(crate) fn start_node(&self, n: usize, inbound: Arc<dyn Inbound>) -> Arc<QuicLink> {
-        let mut nodes = self.places.lock().expect("lock");
-        let node = nodes.entry(n).or_insert_with(|| Place {
+        let mut nodes = self.nodes.lock().expect("lock");
+        let node = nodes.entry(n).or_insert_with(|| NodeState {
             credentials: self.issue(Role::Node, Self::node_id(n)),
             keys: EndpointKeys::generate().expect("keys"),
             port: 0,
@@ -100,7 +100,7 @@ impl QuicRig {
     }
 }
 
-impl Rig for QuicRig {
+impl LinkFixture for QuicFixture {
     fn start(&self, node: usize, inbound: Arc<dyn Inbound>) -> BoxFuture<'_, Arc<dyn Link>> {
         let link: Arc<dyn Link> = self.start_node(node, inbound);
         std::future::ready(link).boxed()
@@ -108,7 +108,7 @@ impl Rig for QuicRig {
 
     fn crash(&self, node: usize) -> BoxFuture<'_, ()> {
         let link =
-            self.places.lock().expect("lock").get_mut(&node).and_then(|state| state.link.take());
+            self.nodes.lock().expect("lock").get_mut(&node).and_then(|state| state.link.take());
         async move { link.expect("it runs").abort().await }.boxed()
     }
 
@@ -117,18 +117,18 @@ impl Rig for QuicRig {
     }
 
     fn addr(&self, node: usize) -> SocketAddr {
-        loopback(self.places.lock().expect("lock")[&node].port)
+        loopback(self.nodes.lock().expect("lock")[&node].port)
     }
 
     fn dead_addr(&self) -> SocketAddr {
         loopback(9)
     }
 
-    fn silence(&self) -> Duration {
-        PEER_SILENCE
+    fn silence_timeout(&self) -> Duration {
+        PEER_IDLE_TIMEOUT
     }
 
-    fn is_punctual(&self) -> bool {
+    fn has_simulated_time(&self) -> bool {
         false
     }
 }

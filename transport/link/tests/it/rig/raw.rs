@@ -163,10 +163,10 @@ pub(crate) fn dialer(credentials: Option<&Credentials>) -> Endpoint {
         .with_protocol_versions(&[&rustls::version::TLS13])
         .expect("TLS 1.3")
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(BelieveAll));
+        .with_custom_certificate_verifier(Arc::new(TrustAll));
     let mut tls = match credentials {
         Some(credentials) => {
-            let (chain, key) = parts(credentials);
+            let (chain, key) = chain_and_key(credentials);
             builder.with_client_auth_cert(chain, key).expect("certificate")
         }
         None => builder.with_no_client_auth(),
@@ -184,7 +184,7 @@ pub(crate) fn dialer(credentials: Option<&Credentials>) -> Endpoint {
 
 /// Creates a server endpoint that presents `credentials`.
 pub(crate) fn acceptor(credentials: &Credentials) -> Endpoint {
-    let (chain, key) = parts(credentials);
+    let (chain, key) = chain_and_key(credentials);
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut tls = rustls::ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
@@ -198,7 +198,9 @@ pub(crate) fn acceptor(credentials: &Credentials) -> Endpoint {
     Endpoint::server(config, loopback(0)).expect("binds")
 }
 
-fn parts(credentials: &Credentials) -> (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>) {
+fn chain_and_key(
+    credentials: &Credentials,
+) -> (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>) {
     let key = PrivateKeyDer::from_pem_slice(credentials.to_pem().as_bytes()).expect("a key");
     (credentials.chain().to_vec(), key)
 }
@@ -208,7 +210,7 @@ pub(crate) async fn connect(endpoint: &Endpoint, addr: SocketAddr) -> Connection
 }
 
 /// Sends a hello and returns the stream on which the reply arrives.
-pub(crate) async fn say_hello(connection: &Connection, hello: &RawFrame) -> RecvStream {
+pub(crate) async fn send_hello(connection: &Connection, hello: &RawFrame) -> RecvStream {
     let (mut send, recv) = connection.open_bi().await.expect("opens");
     send.write_all(&hello.to_bytes()).await.expect("writes");
     recv
@@ -222,7 +224,7 @@ pub(crate) async fn open_lane(connection: &Connection, lane: RawLane) -> (SendSt
 }
 
 /// Waits for the peer to close the connection, and returns the close code and message.
-pub(crate) async fn closed_with(connection: &Connection) -> (u64, String) {
+pub(crate) async fn wait_for_close(connection: &Connection) -> (u64, String) {
     match connection.closed().await {
         ConnectionError::ApplicationClosed(close) => {
             (close.error_code.into_inner(), String::from_utf8_lossy(&close.reason).into_owned())
@@ -232,9 +234,9 @@ pub(crate) async fn closed_with(connection: &Connection) -> (u64, String) {
 }
 
 #[derive(Debug)]
-struct BelieveAll;
+struct TrustAll;
 
-impl ServerCertVerifier for BelieveAll {
+impl ServerCertVerifier for TrustAll {
     fn verify_server_cert(
         &self,
         _end_entity: &CertificateDer<'_>,
