@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gantry_link::Link;
-use gantry_master::job::hosting::host_jobs;
+use gantry_master::job::hosting::spawn_job_host;
 use gantry_master::{CertificateSigner, LockWaits, Master, MasterConfig, witness};
 use gantry_model::config::Node;
 use gantry_model::config::trust::Distrust;
@@ -167,7 +167,7 @@ impl Assembly {
             software_version: env!("CARGO_PKG_VERSION").to_owned(),
             vcs_version: option_env!("GANTRY_VCS_VERSION").unwrap_or_default().to_owned(),
         };
-        if let Err(error) = host_jobs(&self.system, store, &config) {
+        if let Err(error) = spawn_job_host(&self.system, store, &config) {
             tracing::warn!(error = %ErrorChain(&error), "this node cannot run jobs for the master");
         }
         let leader = MasterSupervisor {

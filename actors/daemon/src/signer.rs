@@ -146,7 +146,7 @@ impl Keyring {
 }
 
 impl CertificateSigner for Keyring {
-    fn found(&self, state: &ClusterState) -> Result<Vec<TrustChange>, SignError> {
+    fn bootstrap_changes(&self, state: &ClusterState) -> Result<Vec<TrustChange>, SignError> {
         if state.trust.signing.is_some() {
             return Ok(Vec::new());
         }
@@ -176,7 +176,7 @@ impl CertificateSigner for Keyring {
         Ok(vec![sealing, TrustChange::AuthorityFound(record)])
     }
 
-    fn settled(&self, state: &ClusterState) -> Result<(), SignError> {
+    fn remove_obsolete_keys(&self, state: &ClusterState) -> Result<(), SignError> {
         // Verify that the sealed copies can be opened before deleting any other copy.
         for name in state.secrets.keys() {
             self.open_secret(state, name)?;

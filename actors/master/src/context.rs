@@ -17,20 +17,20 @@ use gantry_store::{ProposeError, Snapshot, Store};
 use gantry_wire::{NodeId, Role};
 use uuid::Uuid;
 
-use crate::down_nodes::Absences;
+use crate::down_nodes::DownNodes;
 use crate::keys::data_key::DataKeys;
 use crate::lock_waits::LockWaits;
-use crate::reconcilers::master_ip::Address;
-use crate::requests::Requests;
+use crate::reconcilers::master_ip::MasterIpHandle;
+use crate::requests::MembershipRequests;
 
 /// How long a commit may take before its outcome counts as unknown. A commit is one disk flush. A
 /// disk that needs longer is broken or overloaded, and waiting longer would only hide that.
-pub(crate) const COMMIT_DEADLINE: Duration = Duration::from_secs(30);
+pub(crate) const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long a key operation waits for a thread of the disk pool. A signature takes a millisecond
 /// and a flush a few more. A lower value fails jobs when a disk hiccups; a higher one makes nodes
 /// wait for a broken disk.
-const KEYS_WAIT: Duration = Duration::from_secs(30);
+const KEY_OPERATION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Why a key could not be used.
 #[derive(Debug, thiserror::Error)]
@@ -51,14 +51,14 @@ pub trait CertificateSigner: Send + Sync + 'static {
     ///
     /// # Errors
     /// [`SignError`] if there is no CA or its files cannot be read.
-    fn found(&self, state: &ClusterState) -> Result<Vec<TrustChange>, SignError>;
+    fn bootstrap_changes(&self, state: &ClusterState) -> Result<Vec<TrustChange>, SignError>;
 
     /// Removes the key files and old cluster keys that the committed state has made obsolete.
     ///
     /// # Errors
     /// [`SignError`] if the log's secrets cannot be unsealed (nothing is removed then), or on a
     /// disk error.
-    fn settled(&self, state: &ClusterState) -> Result<(), SignError>;
+    fn remove_obsolete_keys(&self, state: &ClusterState) -> Result<(), SignError>;
 
     /// Issues a certificate with the signing CA. Returns the chain in DER form, leaf first.
     ///
@@ -131,17 +131,17 @@ pub struct MasterConfig {
 pub(crate) struct MasterContext {
     pub(crate) system: System,
     pub(crate) store: Store,
-    pub(crate) reign: ReignId,
+    pub(crate) term: ReignId,
     pub(crate) config: MasterConfig,
-    pub(crate) requests: Requests,
+    pub(crate) requests: MembershipRequests,
     /// Master candidates that lack the current cluster key.
     pub(crate) keyless: Arc<Mutex<BTreeSet<NodeUuid>>>,
     /// Decrypted at their first use, and again after a rotation.
     pub(crate) data_keys: Arc<Mutex<Option<Arc<DataKeys>>>>,
     /// The status of the master IP.
-    pub(crate) address: Address,
+    pub(crate) master_ip: MasterIpHandle,
     /// Nodes that jobs should not wait for.
-    pub(crate) absences: Absences,
+    pub(crate) down_nodes: DownNodes,
 }
 
 impl MasterContext {
@@ -164,7 +164,7 @@ impl MasterContext {
     ///
     /// # Errors
     /// `NotMaster` if this node's state has diverged. The client should ask the next master.
-    pub(crate) fn believed_state(&self) -> Result<Snapshot, Fault> {
+    pub(crate) fn verified_state(&self) -> Result<Snapshot, Fault> {
         let state = self.state();
         match state.divergence() {
             None => Ok(state),
@@ -176,7 +176,7 @@ impl MasterContext {
     }
 
     /// Runs a key operation on the disk pool.
-    pub(crate) async fn keys<T: Send + 'static>(
+    pub(crate) async fn with_signer<T: Send + 'static>(
         &self,
         attempted: &'static str,
         work: impl FnOnce(&dyn CertificateSigner, &ClusterState) -> Result<T, SignError>
@@ -185,7 +185,7 @@ impl MasterContext {
     ) -> Result<T, Fault> {
         let signer = Arc::clone(&self.config.signer);
         let state = self.state();
-        let deadline = self.system.platform().clock().now() + KEYS_WAIT;
+        let deadline = self.system.platform().clock().now() + KEY_OPERATION_TIMEOUT;
         let work = move || work(signer.as_ref(), &state);
         let path = cluster_path();
         let done = self
@@ -203,7 +203,7 @@ impl MasterContext {
     /// Changes secrets or certificate authorities outside of any job.
     pub(crate) async fn change_trust(&self, changes: Vec<TrustChange>) -> Result<(), Fault> {
         let deltas = changes.into_iter().map(|change| ConfigDelta::Trust(Box::new(change)));
-        let command = Command::Config { reign: self.reign, deltas: deltas.collect() };
+        let command = Command::Config { reign: self.term, deltas: deltas.collect() };
         self.commit(command).await.map(|_| ())
     }
 
@@ -213,11 +213,11 @@ impl MasterContext {
     /// The state machine's fault if it rejects the command. [`FaultCode::StaleToken`] if Raft
     /// fails: the outcome is then unknown, and the caller must read the state again.
     pub(crate) async fn commit(&self, command: Command) -> Result<Applied, Fault> {
-        self.commit_or(FaultCode::StaleToken, command).await
+        self.commit_with_code(FaultCode::StaleToken, command).await
     }
 
     /// Whether another node could become the leader if this one fails.
-    fn others_vote(&self) -> bool {
+    fn has_other_voters(&self) -> bool {
         let local_node = self.config.node;
         self.store.members().voters.iter().flatten().any(|voter| *voter != local_node)
     }
@@ -227,14 +227,18 @@ impl MasterContext {
     /// # Errors
     /// `OutcomeUnknown` if another node leads now or soon will, so that the client can retry
     /// there. A disk failure of the only voter is reported at once.
-    pub(crate) async fn commit_asked(&self, command: Command) -> Result<Applied, Fault> {
-        self.commit_or(FaultCode::OutcomeUnknown, command).await
+    pub(crate) async fn commit_for_client(&self, command: Command) -> Result<Applied, Fault> {
+        self.commit_with_code(FaultCode::OutcomeUnknown, command).await
     }
 
-    async fn commit_or(&self, superseded: FaultCode, command: Command) -> Result<Applied, Fault> {
+    async fn commit_with_code(
+        &self,
+        superseded: FaultCode,
+        command: Command,
+    ) -> Result<Applied, Fault> {
         let failed =
             |code, error: ProposeError| Err(Fault::from_error(code, "write to the log", &error));
-        match self.store.propose(command, COMMIT_DEADLINE).await {
+        match self.store.propose(command, COMMIT_TIMEOUT).await {
             Ok(committed) => match committed.applied {
                 Applied::Refused(fault) if fault.code == FaultCode::StaleToken => {
                     Err(Fault { code: superseded, ..fault })
@@ -252,7 +256,7 @@ impl MasterContext {
                 | ProposeError::LeaderChanged { .. }
                 | ProposeError::Stopped),
             ) => failed(superseded, error),
-            Err(error @ ProposeError::Storage { .. }) if self.others_vote() => {
+            Err(error @ ProposeError::Storage { .. }) if self.has_other_voters() => {
                 failed(superseded, error)
             }
             Err(error) => failed(FaultCode::StaleToken, error),

@@ -18,30 +18,31 @@ const DOWN_AFTER: Duration = Duration::from_secs(10);
 
 /// A shared handle to the connection history of the nodes. The default value tracks nothing.
 #[derive(Clone, Default)]
-pub(crate) struct Absences(Option<Arc<Noted>>);
+pub(crate) struct DownNodes(Option<Arc<Tracker>>);
 
-struct Noted {
-    began: Instant,
+struct Tracker {
+    started_at: Instant,
     /// When each node was last disconnected.
-    lost: Mutex<BTreeMap<NodeId, Instant>>,
+    disconnected_at: Mutex<BTreeMap<NodeId, Instant>>,
     /// The boot id of each daemon whose report is in the observed state.
     reported: Mutex<BTreeMap<NodeId, BootId>>,
 }
 
-impl Absences {
+impl DownNodes {
     /// Starts tracking for a new master.
-    pub(crate) fn begin() -> Self {
-        Self(Some(Arc::new(Noted {
-            began: Instant::now(),
-            lost: Mutex::default(),
+    pub(crate) fn start() -> Self {
+        Self(Some(Arc::new(Tracker {
+            started_at: Instant::now(),
+            disconnected_at: Mutex::default(),
             reported: Mutex::default(),
         })))
     }
 
     /// Records that a node's connection has closed.
-    pub(crate) fn lost(&self, node: NodeId) {
+    pub(crate) fn record_disconnect(&self, node: NodeId) {
         if let Some(tracker) = &self.0 {
-            let mut disconnects = tracker.lost.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut disconnects =
+                tracker.disconnected_at.lock().unwrap_or_else(PoisonError::into_inner);
             disconnects.insert(node, Instant::now());
         }
     }
@@ -70,14 +71,17 @@ impl Absences {
 
     /// Whether a currently disconnected node has used up its grace period.
     pub(crate) fn is_down(&self, node: NodeId) -> bool {
-        self.grace(node).is_some_and(|remaining| remaining.is_zero())
+        self.remaining_grace(node).is_some_and(|remaining| remaining.is_zero())
     }
 
     /// How much longer a currently disconnected node may take to reconnect, if that is known.
-    pub(crate) fn grace(&self, node: NodeId) -> Option<Duration> {
+    pub(crate) fn remaining_grace(&self, node: NodeId) -> Option<Duration> {
         let tracker = self.0.as_ref()?;
-        let disconnects = tracker.lost.lock().unwrap_or_else(PoisonError::into_inner);
-        Some(DOWN_AFTER.saturating_sub(disconnects.get(&node).unwrap_or(&tracker.began).elapsed()))
+        let disconnects = tracker.disconnected_at.lock().unwrap_or_else(PoisonError::into_inner);
+        Some(
+            DOWN_AFTER
+                .saturating_sub(disconnects.get(&node).unwrap_or(&tracker.started_at).elapsed()),
+        )
     }
 }
 
@@ -88,14 +92,14 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_node_counts_as_down_only_after_a_while_without_a_connection() {
         let [never_seen, disconnected] = [1, 2].map(|id| NodeId(uuid::Uuid::from_u128(id)));
-        let down_nodes = Absences::begin();
+        let down_nodes = DownNodes::start();
         assert!(!down_nodes.is_down(never_seen), "a new master has not heard of anybody yet");
         tokio::time::advance(DOWN_AFTER).await;
-        down_nodes.lost(disconnected);
+        down_nodes.record_disconnect(disconnected);
         assert!(down_nodes.is_down(never_seen));
-        assert_eq!(down_nodes.grace(disconnected), Some(DOWN_AFTER));
+        assert_eq!(down_nodes.remaining_grace(disconnected), Some(DOWN_AFTER));
         tokio::time::advance(DOWN_AFTER).await;
         assert!(down_nodes.is_down(disconnected));
-        assert!(!Absences::default().is_down(disconnected), "only the master tracks connections");
+        assert!(!DownNodes::default().is_down(disconnected), "only the master tracks connections");
     }
 }

@@ -37,30 +37,32 @@ use gantry_runtime::{Actor, Context, Handler, LocalRef, Protocol, Reply};
 use gantry_wire::TraceId;
 use tracing::field::{DisplayValue, display};
 
-use self::master_handle::Side;
-use self::nodes::{call_node, gather_more, is_off};
-pub(crate) use self::nodes::{gather_also, gather_facts};
+use self::master_handle::MasterHandle;
+use self::nodes::{call_node, gather_follow_up_facts, is_abandoned};
+pub(crate) use self::nodes::{extend_facts, gather_facts};
 use crate::cluster::ClusterActor;
 use crate::context::MasterContext;
 use crate::job::expected::check_expected;
-use crate::job::hosting::{AcquireHosted, CommitHosted, Hosted, JobNews, Placement, TellHosted};
+use crate::job::hosting::{
+    AcquireHosted, CommitHosted, HostContext, HostedJobUpdate, JobUpdate, Placement,
+};
 use crate::locks::LockActor;
-use crate::requests::await_holder;
+use crate::requests::await_role_change;
 
 /// Timeout for acquiring locks. A job that has waited a week has been forgotten by its owner, and
 /// ending it frees the queue.
-const LOCK_WAIT_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// Timeout for a simple request to a node. It is longer than a daemon restart (about a second), but
 /// short enough for an operator to wait.
-const NODE_ANSWER: Duration = Duration::from_secs(10);
+const NODE_REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Delay before a job is placed again.
-const REACH_PAUSE: Duration = Duration::from_millis(100);
+const PLACEMENT_DELAY: Duration = Duration::from_millis(100);
 
 pub(crate) struct JobActor {
     context: MasterContext,
-    side: Side,
+    master: MasterHandle,
     id: JobId,
     /// The trace id of the submitting command, if it is still known.
     trace: Option<TraceId>,
@@ -73,7 +75,7 @@ pub(crate) struct JobActor {
     /// Whether a placement by this actor has been committed; see [`JobMachine::confirmed`].
     is_confirmed: bool,
     /// Whether the job has reported that it waits for replies from nodes.
-    names_silent_nodes: Cell<bool>,
+    has_reported_node_wait: Cell<bool>,
 }
 
 impl JobActor {
@@ -87,31 +89,34 @@ impl JobActor {
         placed_before: Arc<AtomicBool>,
         host: Option<NodeUuid>,
     ) -> Self {
-        let master = Side::Master { cluster, locks };
-        Self { host, ..Self::on(context, master, (id, JobAttempt(0)), trace, placed_before) }
+        let master = MasterHandle::Local { cluster, locks };
+        Self {
+            host,
+            ..Self::with_master(context, master, (id, JobAttempt(0)), trace, placed_before)
+        }
     }
 
     /// Creates the actor that runs a job on this node for a remote master.
     pub(crate) fn hosted(
         context: MasterContext,
-        hosted: Hosted,
+        hosted: HostContext,
         placement: Placement,
         trace: Option<TraceId>,
         placed_before: Arc<AtomicBool>,
     ) -> Self {
-        Self::on(context, Side::Host(hosted), placement, trace, placed_before)
+        Self::with_master(context, MasterHandle::Remote(hosted), placement, trace, placed_before)
     }
 
-    fn on(
+    fn with_master(
         context: MasterContext,
-        side: Side,
+        master: MasterHandle,
         (id, attempt): Placement,
         trace: Option<TraceId>,
         placed_before: Arc<AtomicBool>,
     ) -> Self {
         Self {
             context,
-            side,
+            master,
             id,
             trace,
             attempt,
@@ -119,7 +124,7 @@ impl JobActor {
             placed_before,
             host: None,
             is_confirmed: false,
-            names_silent_nodes: Cell::new(false),
+            has_reported_node_wait: Cell::new(false),
         }
     }
 
@@ -128,22 +133,22 @@ impl JobActor {
     }
 
     /// The trace id as a log field, which links every log line of a job to its command.
-    fn shown(&self) -> Option<DisplayValue<TraceId>> {
+    fn trace_field(&self) -> Option<DisplayValue<TraceId>> {
         self.trace.map(display)
     }
 
     /// Restores the state machine from the log and starts it.
-    fn begin(&mut self, ctx: &mut Context<Self>) {
+    fn start(&mut self, ctx: &mut Context<Self>) {
         let state = self.context.state();
         let Some(record) = state.jobs.get(&self.id).filter(|job| !job.status().is_final()) else {
             // The job ended without this actor: it was canceled before it started.
-            self.tell(JobNews::Release);
-            self.ended(ctx);
+            self.notify_master(JobUpdate::ReleaseLocks);
+            self.finish(ctx);
             return;
         };
         let held = state.locks.get(&self.id).map(|held| held.as_ref().clone()).unwrap_or_default();
-        let restored = match &self.side {
-            Side::Master { cluster, locks } => {
+        let restored = match &self.master {
+            MasterHandle::Local { cluster, locks } => {
                 let id = self.id;
                 let attempt = record.attempt;
                 let held = held.clone();
@@ -154,17 +159,19 @@ impl JobActor {
                     locks.restore_job(id, attempt, held);
                 })
             }
-            Side::Host(_) if record.attempt == self.attempt => Ok(()),
-            Side::Host(_) => return self.give_back(self.is_over(self.attempt), ctx),
+            MasterHandle::Remote(_) if record.attempt == self.attempt => Ok(()),
+            MasterHandle::Remote(_) => {
+                return self.return_to_master(self.stale_attempt_fault(self.attempt), ctx);
+            }
         };
         if let Err(error) = restored {
-            let trace = self.shown();
+            let trace = self.trace_field();
             tracing::error!(job = %self.id, trace, %error, "the lock actor does not answer");
             self.place_again(ctx);
             return;
         }
         if let Some(host) = self.host {
-            self.send_away(host, state.revision, ctx);
+            self.delegate_to_host(host, state.revision, ctx);
             return;
         }
         let machine = JobMachine::new(record, held);
@@ -179,58 +186,58 @@ impl JobActor {
         self.host = None;
         let state = self.context.state();
         if state.jobs.get(&self.id).is_none_or(|job| job.status().is_final()) {
-            self.begin(ctx);
+            self.start(ctx);
             return;
         }
         let context = self.context.clone();
-        let command = Command::Place { reign: context.reign, job: self.id };
+        let command = Command::Place { reign: context.term, job: self.id };
         ctx.spawn_then(
             async move {
-                tokio::time::sleep(REACH_PAUSE).await;
+                tokio::time::sleep(PLACEMENT_DELAY).await;
                 context.commit(command).await
             },
             |actor, placed, ctx| match placed {
                 Ok(_) => {
                     actor.is_confirmed = true;
-                    actor.begin(ctx);
+                    actor.start(ctx);
                 }
-                Err(fault) => actor.stranded(&fault, ctx),
+                Err(fault) => actor.retry_placement_later(&fault, ctx),
             },
         );
     }
 
     /// Handles a rejected proposal. If the master term is over, the daemon stops this actor;
     /// otherwise the log may accept a new placement later.
-    fn stranded(&mut self, fault: &Fault, ctx: &mut Context<Self>) {
-        let trace = self.shown();
+    fn retry_placement_later(&mut self, fault: &Fault, ctx: &mut Context<Self>) {
+        let trace = self.trace_field();
         let fault = fault.one_line();
         tracing::warn!(job = %self.id, trace, fault, "the log rejected the job");
         ctx.after(RETRY_DELAY_MAX.into(), |actor, ctx| actor.place_again(ctx)).detach();
     }
 
-    fn ended(&mut self, ctx: &mut Context<Self>) {
+    fn finish(&mut self, ctx: &mut Context<Self>) {
         let id = self.id;
         let state = self.context.state();
         let status = state.jobs.get(&id).map(|job| job.status().as_str());
-        tracing::info!(job = %id, trace = self.shown(), status, "job ended");
+        tracing::info!(job = %id, trace = self.trace_field(), status, "job ended");
         if let Some(job) = state.jobs.get(&id) {
             // A job outlives actors and masters, so its span is synthesized when it ends.
             let _exported = tracing::debug_span!(
                 target: "gantry_trace",
                 "job",
-                trace = self.shown(),
+                trace = self.trace_field(),
                 job = id.0,
                 name = job.summary(),
                 status,
                 began_us = job.received.0
             );
         }
-        if let Side::Master { cluster, .. } = &self.side
+        if let MasterHandle::Local { cluster, .. } = &self.master
             && let Err(error) = cluster.act(move |cluster, ctx| cluster.job_ended(id, ctx))
         {
-            tracing::debug!(job = %id, trace = self.shown(), %error, "the cluster actor is gone");
+            tracing::debug!(job = %id, trace = self.trace_field(), %error, "the cluster actor is gone");
         }
-        self.tell_host(Ok(()));
+        self.report_end_to_host(Ok(()));
         ctx.stop();
     }
 
@@ -242,77 +249,77 @@ impl JobActor {
         let effects = machine.step(event, now);
         let status = machine.live_status();
         if status != before {
-            self.tell(JobNews::Is(status));
+            self.notify_master(JobUpdate::Status(status));
         }
         for effect in effects {
-            self.carry_out(effect, ctx);
+            self.execute(effect, ctx);
         }
     }
 
-    fn carry_out(&mut self, effect: JobEffect, ctx: &mut Context<Self>) {
+    fn execute(&mut self, effect: JobEffect, ctx: &mut Context<Self>) {
         match effect {
             JobEffect::DeclareLocks { stage, .. } => self.declare(stage, ctx),
             JobEffect::DeclareFacts { .. } => {
-                let queries = self.ask_unit(|op, state, _| gantry_ops::facts(op, state));
+                let queries = self.call_logical_unit(|op, state, _| gantry_ops::facts(op, state));
                 self.feed(JobEvent::FactsDeclared(queries), ctx);
             }
             JobEffect::Check { facts, .. } => self.check(&facts, ctx),
             JobEffect::Decide { .. } => {
-                let next = self.ask_unit(|op, _, machine| match machine.plan() {
+                let next = self.call_logical_unit(|op, _, machine| match machine.plan() {
                     Some(plan) => gantry_ops::next(op, plan, machine.steps()),
                     None => Err(Fault::new(FaultCode::InternalError, "there is no plan")),
                 });
                 self.feed(JobEvent::Next(next), ctx);
             }
             JobEffect::Replay { .. } => {
-                let replayed = self.ask_unit(|op, _, machine| match machine.plan() {
+                let replayed = self.call_logical_unit(|op, _, machine| match machine.plan() {
                     Some(plan) => gantry_ops::replay(op, plan, machine.steps()),
                     None => Err(Fault::new(FaultCode::InternalError, "there is no plan")),
                 });
                 self.feed(JobEvent::Replayed(replayed), ctx);
             }
             JobEffect::Acquire { changes, priority } => self.acquire(changes, priority, ctx),
-            JobEffect::Reprioritize(priority) => self.tell(JobNews::Priority(priority)),
+            JobEffect::Reprioritize(priority) => self.notify_master(JobUpdate::Priority(priority)),
             JobEffect::Gather(queries) => self.gather(queries, ctx),
             JobEffect::Commit(facts) => self.commit(facts, ctx),
             JobEffect::Call { step, node, call } => self.call(step, node, *call, ctx),
             JobEffect::AbortGuestShutdown { step, node, instance } => {
-                self.give_up_guest(step, node, instance, ctx);
+                self.abandon_guest_wait(step, node, instance, ctx);
             }
-            JobEffect::InstallTerm { node, step } => self.install(node, step, ctx),
+            JobEffect::InstallTerm { node, step } => self.install_term(node, step, ctx),
             JobEffect::Wait(wait) => {
                 let wait = tokio::time::sleep(wait.into());
-                self.later(ctx, wait, |_, ()| JobEvent::Elapsed);
+                self.spawn_and_feed(ctx, wait, |_, ()| JobEvent::Elapsed);
             }
             JobEffect::AwaitRaftMember { node, in_service } => {
                 let context = self.context.clone();
-                let changed = async move { await_holder(&context, node, in_service).await };
-                self.follow(changed, ctx);
+                let changed = async move { await_role_change(&context, node, in_service).await };
+                self.await_reconciler(changed, ctx);
             }
             JobEffect::AwaitMasterIp => {
                 let context = self.context.clone();
                 let changed =
                     async move { crate::reconcilers::master_ip::await_master_ip(&context).await };
-                self.follow(changed, ctx);
+                self.await_reconciler(changed, ctx);
             }
-            JobEffect::SetWaitReason(reason) => self.tell(JobNews::Waits(reason)),
-            JobEffect::ReleaseEarly(changes) => self.tell(JobNews::GiveUp(changes)),
-            JobEffect::Release => self.tell(JobNews::Release),
-            JobEffect::Ended => self.ended(ctx),
+            JobEffect::SetWaitReason(reason) => self.notify_master(JobUpdate::WaitReason(reason)),
+            JobEffect::ReleaseEarly(changes) => self.notify_master(JobUpdate::RelaxLocks(changes)),
+            JobEffect::Release => self.notify_master(JobUpdate::ReleaseLocks),
+            JobEffect::Ended => self.finish(ctx),
             JobEffect::Abandon(fault) => self.abandon(&fault, ctx),
         }
     }
 
     fn declare(&mut self, stage: u32, ctx: &mut Context<Self>) {
-        let declared = self.ask_unit(|op, state, _| {
-            may_begin(state, self.id)?;
+        let declared = self.call_logical_unit(|op, state, _| {
+            check_dependencies(state, self.id)?;
             gantry_ops::locks(op, stage, state)
         });
         self.feed(JobEvent::LocksDeclared(declared), ctx);
     }
 
     fn check(&mut self, facts: &Facts, ctx: &mut Context<Self>) {
-        let checked = self.ask_unit(|op, state, machine| {
+        let checked = self.call_logical_unit(|op, state, machine| {
             if let Some(request) = machine.op() {
                 check_expected(&request.common, state)?;
             }
@@ -322,12 +329,12 @@ impl JobActor {
     }
 
     /// Waits for a reconciler and reports the result to the state machine like the end of a call.
-    fn follow(
+    fn await_reconciler(
         &self,
         done: impl Future<Output = Result<(), Fault>> + 'static,
         ctx: &mut Context<Self>,
     ) {
-        self.later(ctx, done, |_, done| {
+        self.spawn_and_feed(ctx, done, |_, done| {
             JobEvent::CallEnded(match done {
                 Ok(()) => CallEnd::Done(Default::default()),
                 Err(fault) => CallEnd::Failed(fault),
@@ -337,16 +344,16 @@ impl JobActor {
 
     /// Sends an update to the master's other actors. Losing it is harmless: the next placement or
     /// the end of the job releases the locks, and the other updates are only informational.
-    fn tell(&self, update: JobNews) {
+    fn notify_master(&self, update: JobUpdate) {
         let what = format_args!("{update:?}").to_string();
-        if let Err(error) = self.side.tell(&self.context, self.placement(), update) {
-            tracing::warn!(job = %self.id, trace = self.shown(), what, %error, "not told");
+        if let Err(error) = self.master.notify(&self.context, self.placement(), update) {
+            tracing::warn!(job = %self.id, trace = self.trace_field(), what, %error, "not told");
         }
     }
 
     /// Runs `work` and feeds its result to the state machine. The result is dropped if the job has
     /// been placed again meanwhile, because it means nothing to the new machine.
-    fn later<T: 'static>(
+    fn spawn_and_feed<T: 'static>(
         &self,
         ctx: &mut Context<Self>,
         work: impl Future<Output = T> + 'static,
@@ -364,17 +371,19 @@ impl JobActor {
     /// Ends this placement because another has taken over or the outcome of a proposal is unknown.
     /// The log is authoritative: if this master must still run the job, it is placed again.
     fn abandon(&mut self, fault: &Fault, ctx: &mut Context<Self>) {
-        let trace = self.shown();
+        let trace = self.trace_field();
         tracing::warn!(job = %self.id, trace, fault = fault.one_line(), "placement abandoned");
-        match self.side {
-            Side::Master { .. } if fault.code == FaultCode::StaleToken => self.place_again(ctx),
+        match self.master {
+            MasterHandle::Local { .. } if fault.code == FaultCode::StaleToken => {
+                self.place_again(ctx)
+            }
             // This is a bug, so do not retry as fast as the log can reject it.
-            Side::Master { .. } => self.stranded(fault, ctx),
-            Side::Host(_) => self.give_back(fault.clone(), ctx),
+            MasterHandle::Local { .. } => self.retry_placement_later(fault, ctx),
+            MasterHandle::Remote(_) => self.return_to_master(fault.clone(), ctx),
         }
     }
 
-    fn ask_unit<T>(
+    fn call_logical_unit<T>(
         &self,
         ask: impl FnOnce(&OpCode, &ClusterState, &JobMachine) -> Result<T, Fault>,
     ) -> Result<T, Fault> {
@@ -391,8 +400,8 @@ impl JobActor {
         priority: i8,
         ctx: &mut Context<Self>,
     ) {
-        let granted = self.side.acquire(&self.context, self.placement(), priority, changes);
-        let expediting = self.hurry_others();
+        let granted = self.master.acquire(&self.context, self.placement(), priority, changes);
+        let expediting = self.expedite_running_stops();
         let acquiring = async move {
             tokio::select! {
                 biased;
@@ -420,10 +429,10 @@ impl JobActor {
 
     fn commit(&mut self, facts: Vec<JobFact>, ctx: &mut Context<Self>) {
         if !fault_injection::holds(Guard::LockRelease) {
-            self.tell(JobNews::Release);
+            self.notify_master(JobUpdate::ReleaseLocks);
         }
-        let commit = self.side.commit(&self.context, self.placement(), facts);
-        self.later(ctx, commit, |_, committed| JobEvent::Committed(committed));
+        let commit = self.master.commit(&self.context, self.placement(), facts);
+        self.spawn_and_feed(ctx, commit, |_, committed| JobEvent::Committed(committed));
     }
 
     fn gather(&mut self, queries: Vec<(NodeUuid, FactQuery)>, ctx: &mut Context<Self>) {
@@ -431,7 +440,7 @@ impl JobActor {
         let context = self.context.clone();
         let op = request.op.clone();
         let is_dry_run = request.common.dry_run;
-        let notice = self.name_silent_nodes_later(&queries, ctx);
+        let notice = self.schedule_wait_notice(&queries, ctx);
         let gather = async move {
             let _until_answered = notice;
             if !is_dry_run
@@ -446,13 +455,13 @@ impl JobActor {
                 // Queries contain cluster and group defaults, which no lock protects.
                 let mut changed_queries = gantry_ops::facts(&op, &state).unwrap_or_default();
                 changed_queries.retain(|(node, query)| facts.get(*node, query).is_none());
-                facts = gather_also(context.clone(), changed_queries, facts).await;
+                facts = extend_facts(context.clone(), changed_queries, facts).await;
             }
-            gather_more(context, &op, &state, facts).await
+            gather_follow_up_facts(context, &op, &state, facts).await
         };
-        self.later(ctx, gather, |actor, facts| {
-            if actor.names_silent_nodes.replace(false) {
-                actor.tell(JobNews::Waits(None));
+        self.spawn_and_feed(ctx, gather, |actor, facts| {
+            if actor.has_reported_node_wait.replace(false) {
+                actor.notify_master(JobUpdate::WaitReason(None));
             }
             JobEvent::Gathered(facts)
         });
@@ -464,7 +473,7 @@ impl JobActor {
         let output_instance = call.remarks_on();
         let message = CallNode {
             step,
-            reign: context.reign,
+            reign: context.term,
             attempt: self.attempt,
             settled_below: state.settled_below(),
             revision: state.revision,
@@ -472,20 +481,20 @@ impl JobActor {
         };
         let call = call_node(context, node, message, self.trace);
         let call = match output_instance {
-            Some(instance) => self.with_remarks(node, instance, step.op_idx, call),
+            Some(instance) => self.with_call_output(node, instance, step.op_idx, call),
             None => Box::pin(call),
         };
-        self.later(ctx, call, |_, end| JobEvent::CallEnded(end));
+        self.spawn_and_feed(ctx, call, |_, end| JobEvent::CallEnded(end));
     }
 
-    fn install(&mut self, node: NodeUuid, step: StepId, ctx: &mut Context<Self>) {
-        let message = InstallReign { reign: self.context.reign, steps: vec![step] };
+    fn install_term(&mut self, node: NodeUuid, step: StepId, ctx: &mut Context<Self>) {
+        let message = InstallReign { reign: self.context.term, steps: vec![step] };
         let request = self
             .context
             .system
             .remote::<InstallReign>(node.into(), node_path(node))
-            .ask(message, NODE_ANSWER);
-        self.later(ctx, request, move |actor, answer| {
+            .ask(message, NODE_REPLY_TIMEOUT);
+        self.spawn_and_feed(ctx, request, move |actor, answer| {
             let installed = match answer {
                 Ok(Ok(installed)) => Ok(installed
                     .results
@@ -493,7 +502,7 @@ impl JobActor {
                     .find(|(id, _)| *id == step)
                     .and_then(|(_, result): (StepId, Option<StepResult>)| result)),
                 Ok(Err(fault)) => Err(fault),
-                Err(error) if is_off(&actor.context, node) => {
+                Err(error) if is_abandoned(&actor.context, node) => {
                     Ok(Some(StepResult::Failed(Fault::from_ask(&error))))
                 }
                 Err(error) => Err(Fault::from_ask(&error)),
@@ -511,24 +520,24 @@ impl Actor for JobActor {
             .on::<JobTouched>()
             .on::<CommitHosted>()
             .on::<AcquireHosted>()
-            .on::<TellHosted>()
+            .on::<HostedJobUpdate>()
     }
 
     fn started(&mut self, ctx: &mut Context<Self>) {
         let is_restart = self.placed_before.swap(true, Ordering::AcqRel);
-        match self.side.clone() {
-            Side::Master { .. } if is_restart => self.place_again(ctx),
-            Side::Master { .. } => self.begin(ctx),
-            Side::Host(_) if is_restart => {
+        match self.master.clone() {
+            MasterHandle::Local { .. } if is_restart => self.place_again(ctx),
+            MasterHandle::Local { .. } => self.start(ctx),
+            MasterHandle::Remote(_) if is_restart => {
                 let text = "the actor of the job has failed";
-                self.give_back(Fault::new(FaultCode::InternalError, text), ctx);
+                self.return_to_master(Fault::new(FaultCode::InternalError, text), ctx);
             }
-            Side::Host(Hosted { revision, .. }) => {
+            MasterHandle::Remote(HostContext { revision, .. }) => {
                 let context = self.context.clone();
                 let caught_up = async move { master_handle::catch_up(&context, revision).await };
                 ctx.spawn_then(caught_up, |actor, caught_up, ctx| match caught_up {
-                    Ok(()) => actor.begin(ctx),
-                    Err(fault) => actor.give_back(fault, ctx),
+                    Ok(()) => actor.start(ctx),
+                    Err(fault) => actor.return_to_master(fault, ctx),
                 });
             }
         }
@@ -539,7 +548,7 @@ impl Actor for JobActor {
 impl Handler<JobTouched> for JobActor {
     fn handle(&mut self, _: JobTouched, reply: Reply<()>, ctx: &mut Context<Self>) {
         if let Some(host) = self.host {
-            self.touch_host(host);
+            self.notify_host_of_change(host);
             return reply.send(());
         }
         let state = self.context.state();
@@ -556,7 +565,7 @@ impl Handler<JobTouched> for JobActor {
 }
 
 /// Fails a job before it does anything if its dependencies did not end as required.
-fn may_begin(state: &ClusterState, id: JobId) -> Result<(), Fault> {
+fn check_dependencies(state: &ClusterState, id: JobId) -> Result<(), Fault> {
     match state.jobs.get(&id).map(|record| readiness(state, record)) {
         Some(Readiness::Fails(fault)) => Err(fault),
         _ => Ok(()),

@@ -17,5 +17,5 @@ mod term;
 pub mod witness;
 
 pub use context::{CertificateSigner, MasterConfig, SignError};
-pub use lock_waits::{LockWaits, LockWaitsSeen};
+pub use lock_waits::{LockWaits, LockWaitsSnapshot};
 pub use term::{Master, StartError};

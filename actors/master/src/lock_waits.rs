@@ -11,7 +11,7 @@ use std::time::Duration;
 /// Other locks are held for a job step: milliseconds for a configuration change, seconds for a
 /// guest start or stop, minutes to hours for a disk copy. Fewer buckets could not tell these apart,
 /// and each further one adds a time series for every master.
-const BOUNDS: [Duration; 8] = [
+const BUCKET_BOUNDS: [Duration; 8] = [
     Duration::from_millis(1),
     Duration::from_millis(10),
     Duration::from_millis(100),
@@ -26,7 +26,7 @@ const BOUNDS: [Duration; 8] = [
 #[derive(Debug, Default)]
 pub struct LockWaits {
     /// Grants per bucket. The last bucket has no upper bound.
-    grants: [AtomicU64; BOUNDS.len() + 1],
+    grants: [AtomicU64; BUCKET_BOUNDS.len() + 1],
     waited_us: AtomicU64,
     waiting: AtomicU64,
     held: AtomicU64,
@@ -34,7 +34,7 @@ pub struct LockWaits {
 
 /// The values of [`LockWaits`] at one point in time.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LockWaitsSeen {
+pub struct LockWaitsSnapshot {
     /// The number of granted requests per bucket (not cumulative), with the bucket's inclusive
     /// upper bound. `None` means unbounded.
     pub grants: Vec<(Option<Duration>, u64)>,
@@ -48,25 +48,25 @@ pub struct LockWaitsSeen {
 
 impl LockWaits {
     /// Records a request that was granted after waiting for `waited`.
-    pub(crate) fn granted_after(&self, waited: Duration) {
-        let bucket = BOUNDS.iter().take_while(|bound| waited > **bound).count();
+    pub(crate) fn record_grant(&self, waited: Duration) {
+        let bucket = BUCKET_BOUNDS.iter().take_while(|bound| waited > **bound).count();
         self.grants[bucket].fetch_add(1, Ordering::Relaxed);
         let us = u64::try_from(waited.as_micros()).unwrap_or(u64::MAX);
         self.waited_us.fetch_add(us, Ordering::Relaxed);
     }
 
     /// Sets the current numbers of waiting jobs and held locks.
-    pub(crate) fn stand(&self, waiting: usize, held: usize) {
+    pub(crate) fn set_gauges(&self, waiting: usize, held: usize) {
         self.waiting.store(waiting as u64, Ordering::Relaxed);
         self.held.store(held as u64, Ordering::Relaxed);
     }
 
     /// Reads the current values.
     #[must_use]
-    pub fn seen(&self) -> LockWaitsSeen {
-        let bounds = BOUNDS.into_iter().map(Some).chain([None]);
+    pub fn snapshot(&self) -> LockWaitsSnapshot {
+        let bounds = BUCKET_BOUNDS.into_iter().map(Some).chain([None]);
         let counts = self.grants.iter().map(|count| count.load(Ordering::Relaxed));
-        LockWaitsSeen {
+        LockWaitsSnapshot {
             grants: bounds.zip(counts).collect(),
             waited: Duration::from_micros(self.waited_us.load(Ordering::Relaxed)),
             waiting: self.waiting.load(Ordering::Relaxed),
@@ -85,15 +85,15 @@ mod tests {
         let ms = Duration::from_millis;
         let secs = Duration::from_secs;
         for waited in [Duration::ZERO, ms(1), ms(2), secs(10), secs(7200)] {
-            waits.granted_after(waited);
+            waits.record_grant(waited);
         }
-        waits.stand(3, 7);
-        let snapshot = waits.seen();
+        waits.set_gauges(3, 7);
+        let snapshot = waits.snapshot();
         let counts: Vec<u64> = snapshot.grants.iter().map(|(_, count)| *count).collect();
         assert_eq!(counts, [2, 1, 0, 0, 1, 0, 0, 0, 1]);
         assert_eq!(snapshot.grants.last().map(|(bound, _)| *bound), Some(None));
         assert_eq!(snapshot.waited, secs(7210) + ms(3));
         assert_eq!((snapshot.waiting, snapshot.held), (3, 7));
-        assert!(BOUNDS.is_sorted());
+        assert!(BUCKET_BOUNDS.is_sorted());
     }
 }

@@ -16,31 +16,31 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::context::MasterContext;
-use crate::reconcilers::membership::{holds, membership};
+use crate::reconcilers::membership::{is_raft_member, membership};
 
 /// Each poll only reads a few words of memory. A higher value needlessly delays jobs.
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Timeout for removing a leaving node from the Raft group. Changing the voters needs a majority,
 /// and without one nothing else works either.
-const RELEASE: Duration = Duration::from_secs(60);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long a job waits for the membership to match the node flags. A new member restarts its
 /// actors and receives a snapshot. For a dead node, waiting longer would not help.
-const FOLLOW: Duration = Duration::from_secs(30);
+const ROLE_CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The membership requests of one master term.
 #[derive(Clone, Default)]
-pub(crate) struct Requests {
-    now: Arc<Mutex<MembershipRequests>>,
+pub(crate) struct MembershipRequests {
+    pending: Arc<Mutex<MembershipRequests>>,
     changed: Arc<Notify>,
     /// Whether each node holds the log, according to its latest reply. Omits restarting nodes.
     confirmed: Arc<Mutex<BTreeMap<NodeUuid, bool>>>,
 }
 
-impl Requests {
-    pub(crate) fn all(&self) -> MembershipRequests {
-        self.now.lock().unwrap_or_else(PoisonError::into_inner).clone()
+impl MembershipRequests {
+    pub(crate) fn snapshot(&self) -> MembershipRequests {
+        self.pending.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Completes when the requests change or a job wakes the reconciler.
@@ -67,30 +67,30 @@ impl Requests {
     }
 
     fn change(&self, change: impl FnOnce(&mut MembershipRequests)) {
-        change(&mut self.now.lock().unwrap_or_else(PoisonError::into_inner));
+        change(&mut self.pending.lock().unwrap_or_else(PoisonError::into_inner));
         self.changed.notify_waiters();
     }
 }
 
 /// Polls until `condition` is true. Returns false if `timeout` elapses first.
-pub(crate) async fn becomes(condition: impl Fn() -> bool, timeout: Duration) -> bool {
+pub(crate) async fn poll_until(condition: impl Fn() -> bool, timeout: Duration) -> bool {
     let deadline = Instant::now() + timeout;
     while !condition() {
         if Instant::now() >= deadline {
             return false;
         }
-        tokio::time::sleep(LOOK_AGAIN).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     true
 }
 
 /// Waits until a leaving node is no longer a Raft member, so that its log can be discarded.
-pub(crate) async fn release(context: &MasterContext, node: NodeUuid) -> Result<(), Fault> {
-    let is_removed = || holds(context, node) == Some(false);
+pub(crate) async fn remove_from_raft(context: &MasterContext, node: NodeUuid) -> Result<(), Fault> {
+    let is_removed = || is_raft_member(context, node) == Some(false);
     context.requests.change(|requests| {
         requests.leaving.insert(node);
     });
-    if becomes(is_removed, RELEASE).await {
+    if poll_until(is_removed, RELEASE_TIMEOUT).await {
         return Ok(());
     }
     context.requests.change(|requests| {
@@ -102,7 +102,7 @@ pub(crate) async fn release(context: &MasterContext, node: NodeUuid) -> Result<(
 }
 
 /// Whether a Raft member is a voter, or the cluster already has all the voters that it can get.
-fn has_its_vote(context: &MasterContext, node: NodeUuid) -> bool {
+fn is_voting_settled(context: &MasterContext, node: NodeUuid) -> bool {
     let state = context.state();
     let members = membership(&context.store.committed_members());
     let reachable = members.learners.iter().filter(|node| context.is_connected((**node).into()));
@@ -115,7 +115,7 @@ fn has_its_vote(context: &MasterContext, node: NodeUuid) -> bool {
 
 /// Waits until the Raft membership matches a node's flags. With `in_service`, also waits until the
 /// node has restarted in its new role.
-pub(crate) async fn await_holder(
+pub(crate) async fn await_role_change(
     context: &MasterContext,
     node: NodeUuid,
     in_service: bool,
@@ -125,7 +125,7 @@ pub(crate) async fn await_holder(
 }
 
 fn is_down(context: &MasterContext, node: NodeUuid) -> bool {
-    !context.is_connected(node.into()) && context.absences.is_down(node.into())
+    !context.is_connected(node.into()) && context.down_nodes.is_down(node.into())
 }
 
 /// A node restarts its actors for a new role. Until it has reported again, jobs that need it would
@@ -136,13 +136,15 @@ async fn await_restart(context: &MasterContext, node: NodeUuid) -> Result<(), Fa
         return Ok(());
     }
     let is_in_service = || {
-        let wanted = context.state().should_be_member(node, &context.requests.all());
+        let wanted = context.state().should_be_member(node, &context.requests.snapshot());
         let peers = context.system.link().map(|link| link.peers()).unwrap_or_default();
         let peer = peers.iter().find(|peer| peer.node == node.into());
         context.requests.has_confirmed(node, wanted)
-            && peer.is_some_and(|peer| context.absences.has_reported(peer.node, peer.boot))
+            && peer.is_some_and(|peer| context.down_nodes.has_reported(peer.node, peer.boot))
     };
-    if becomes(|| is_in_service() || is_down(context, node), FOLLOW).await && is_in_service() {
+    if poll_until(|| is_in_service() || is_down(context, node), ROLE_CHANGE_TIMEOUT).await
+        && is_in_service()
+    {
         return Ok(());
     }
     let text = "the node will take its new role as soon as it responds: check `gnt-node list`";
@@ -152,20 +154,24 @@ async fn await_restart(context: &MasterContext, node: NodeUuid) -> Result<(), Fa
 /// Waits until a node has joined or left the Raft group, as its flags require. A future voter has
 /// its vote by then, so that the next node can be switched off.
 async fn await_membership(context: &MasterContext, node: NodeUuid) -> Result<(), Fault> {
-    let should_be_member = || context.state().should_be_member(node, &context.requests.all());
+    let should_be_member = || context.state().should_be_member(node, &context.requests.snapshot());
     let is_done = || {
-        holds(context, node) == Some(should_be_member())
-            && (!should_be_member() || has_its_vote(context, node))
+        is_raft_member(context, node) == Some(should_be_member())
+            && (!should_be_member() || is_voting_settled(context, node))
     };
     context.requests.changed.notify_waiters();
-    if becomes(|| is_done() || (should_be_member() && is_down(context, node)), FOLLOW).await
+    if poll_until(
+        || is_done() || (should_be_member() && is_down(context, node)),
+        ROLE_CHANGE_TIMEOUT,
+    )
+    .await
         && is_done()
     {
         return Ok(());
     }
     let text = if !should_be_member() {
         "it still holds the log: do not switch it off yet"
-    } else if holds(context, node) == Some(true) {
+    } else if is_raft_member(context, node) == Some(true) {
         "it does not vote yet: check `gnt-cluster info` before you switch another node off"
     } else {
         "the node will receive the log as soon as it responds"
@@ -179,11 +185,11 @@ async fn await_membership(context: &MasterContext, node: NodeUuid) -> Result<(),
 /// `UnknownEntity` or `WrongState` if the node is not a master candidate, `EnvironmentError` if it
 /// does not take over in time. Nothing has changed then.
 pub(crate) async fn hand_over(context: &MasterContext, to: NodeUuid) -> Result<(), Fault> {
-    may_lead(&context.state(), to)?;
+    check_may_lead(&context.state(), to)?;
     context.requests.change(|requests| requests.next_leader = Some(to));
     let leadership = context.store.leadership();
     let has_stepped_down = || *leadership.borrow() != Leadership::Leader;
-    if becomes(has_stepped_down, FAILOVER_WAIT).await {
+    if poll_until(has_stepped_down, FAILOVER_WAIT).await {
         return Ok(());
     }
     // Keep a request for a different node that has arrived meanwhile.
@@ -201,7 +207,7 @@ pub(crate) async fn hand_over(context: &MasterContext, to: NodeUuid) -> Result<(
 }
 
 /// The error message is the same as in Ganeti.
-fn may_lead(state: &ClusterState, node: NodeUuid) -> Result<(), Fault> {
+fn check_may_lead(state: &ClusterState, node: NodeUuid) -> Result<(), Fault> {
     if state.may_lead(node, &MembershipRequests::default()) {
         return Ok(());
     }

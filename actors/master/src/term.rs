@@ -12,13 +12,13 @@ use gantry_store::{Store, StoreError};
 use tokio::sync::watch;
 
 use crate::cluster::ClusterActor;
-use crate::context::{COMMIT_DEADLINE, MasterConfig, MasterContext};
-use crate::down_nodes::Absences;
+use crate::context::{COMMIT_TIMEOUT, MasterConfig, MasterContext};
+use crate::down_nodes::DownNodes;
 use crate::locks::LockActor;
 use crate::reconcilers;
 use crate::reconcilers::master_ip;
-use crate::reconcilers::master_ip::Address;
-use crate::requests::Requests;
+use crate::reconcilers::master_ip::MasterIpHandle;
+use crate::requests::MembershipRequests;
 
 /// Why a leader could not start its master term.
 #[derive(Debug, thiserror::Error)]
@@ -35,15 +35,15 @@ pub enum StartError {
 pub struct Master {
     system: System,
     store: Store,
-    reign: ReignId,
+    term: ReignId,
     context: MasterContext,
     /// Stops the reconcilers.
-    ends: watch::Sender<bool>,
+    shutdown: watch::Sender<bool>,
 }
 
 impl std::fmt::Debug for Master {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Master").field("term", &self.reign).finish_non_exhaustive()
+        f.debug_struct("Master").field("term", &self.term).finish_non_exhaustive()
     }
 }
 
@@ -60,20 +60,20 @@ impl Master {
         config: MasterConfig,
     ) -> Result<Self, StartError> {
         let former = store.snapshot().master;
-        let reign = store.take_over(COMMIT_DEADLINE).await.map_err(StartError::TakeOver)?;
+        let reign = store.take_over(COMMIT_TIMEOUT).await.map_err(StartError::TakeOver)?;
         tracing::info!(term = %reign, "this node is now the master");
         let context = MasterContext {
             system: system.clone(),
             store: store.clone(),
-            reign,
+            term: reign,
             config,
-            requests: Requests::default(),
+            requests: MembershipRequests::default(),
             keyless: Arc::default(),
             data_keys: Arc::default(),
-            address: Address::default(),
-            absences: Absences::begin(),
+            master_ip: MasterIpHandle::default(),
+            down_nodes: DownNodes::start(),
         };
-        crate::keys::cluster_key::found(&context).await;
+        crate::keys::cluster_key::bootstrap(&context).await;
         let for_cluster = context.clone();
         let control = || SpawnOptions { thread: Thread::Control, ..SpawnOptions::default() };
         let for_locks = Arc::new(context.clone());
@@ -86,27 +86,27 @@ impl Master {
             })
             .map_err(StartError::Spawn)?;
         if let Some(former) = former.filter(|former| *former != context.config.node) {
-            tell_scripts(&context, former);
+            run_failover_hooks(&context, former);
         }
-        let ends = watch::Sender::new(false);
-        reconcilers::start_all(&context, former, &ends);
-        Ok(Self { system, store, reign, context, ends })
+        let shutdown = watch::Sender::new(false);
+        reconcilers::start_all(&context, former, &shutdown);
+        Ok(Self { system, store, term: reign, context, shutdown })
     }
 
     /// The id of this master term.
     #[must_use]
-    pub fn reign(&self) -> ReignId {
-        self.reign
+    pub fn term(&self) -> ReignId {
+        self.term
     }
 
     /// Ends the master term on this node. Its actors stop wherever they are, and the next leader
     /// resumes their jobs.
     pub async fn stop(self, grace: Duration) {
-        tracing::info!(term = %self.reign, "this node is no longer the master");
-        self.ends.send_replace(true);
+        tracing::info!(term = %self.term, "this node is no longer the master");
+        self.shutdown.send_replace(true);
         // Wait for the reconcilers, so that their last messages precede the release of the IP.
-        drop(tokio::time::timeout(grace, self.ends.closed()).await);
-        master_ip::end(&self.context).await;
+        drop(tokio::time::timeout(grace, self.shutdown.closed()).await);
+        master_ip::release_at_term_end(&self.context).await;
         let mut all_stopped = self.system.stop_and_wait(cluster_path(), grace).await;
         for id in &self.store.snapshot().unfinished {
             all_stopped &= self.system.stop_and_wait(job_path(*id), grace).await;
@@ -119,7 +119,7 @@ impl Master {
 }
 
 /// Runs the master-failover hooks on this node without waiting for them.
-fn tell_scripts(context: &MasterContext, former: NodeUuid) {
+fn run_failover_hooks(context: &MasterContext, former: NodeUuid) {
     let node = context.config.node;
     let state = context.state();
     let message = MasterHasChanged {

@@ -12,7 +12,7 @@ use gantry_store::Store;
 use gantry_wire::ErrorChain;
 
 /// Timeout for a leadership transfer. An election takes at most a second.
-const HAND_OVER: Duration = Duration::from_secs(10);
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Whether this node is a witness according to its local state.
 #[must_use]
@@ -29,7 +29,7 @@ pub async fn hand_over(store: &Store) {
         **node != store.node() && state.may_lead(**node, &MembershipRequests::default())
     };
     for successor in voters.iter().flatten().filter(may_lead) {
-        match store.transfer_leadership(*successor, HAND_OVER).await {
+        match store.transfer_leadership(*successor, HANDOVER_TIMEOUT).await {
             Ok(()) => {
                 tracing::info!(node = %successor, "leadership was handed over");
                 return;

@@ -43,7 +43,7 @@ fn seal(generation: KeyGeneration, secret: &[u8]) -> SealedSecret {
 }
 
 impl CertificateSigner for SimAuthority {
-    fn found(&self, state: &ClusterState) -> Result<Vec<TrustChange>, SignError> {
+    fn bootstrap_changes(&self, state: &ClusterState) -> Result<Vec<TrustChange>, SignError> {
         if state.trust.signing.is_some() {
             return Ok(Vec::new());
         }
@@ -55,7 +55,7 @@ impl CertificateSigner for SimAuthority {
         Ok(vec![sealing, TrustChange::AuthorityFound(authority)])
     }
 
-    fn settled(&self, _state: &ClusterState) -> Result<(), SignError> {
+    fn remove_obsolete_keys(&self, _state: &ClusterState) -> Result<(), SignError> {
         Ok(())
     }
 

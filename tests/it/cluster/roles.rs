@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use gantry_engine::state::ClusterState;
 use gantry_master::job::hosting::{
-    AcquireHosted, CommitHosted, HostJob, TellHosted, TouchHosted, job_host_path,
+    AcquireHosted, CommitHosted, HostJob, HostedJobChanged, HostedJobUpdate, job_host_path,
 };
 use gantry_model::config::NodeTerms;
 use gantry_model::ids::{HolderUuid, InstanceUuid, JobId, NodeUuid};
@@ -77,7 +77,7 @@ fn every_message(cluster: &SimCluster, instance: InstanceUuid, job: JobId) -> Ve
         entry::<JobTouched>(&job_path(job)),
         entry::<CommitHosted>(&job_path(job)),
         entry::<AcquireHosted>(&job_path(job)),
-        entry::<TellHosted>(&job_path(job)),
+        entry::<HostedJobUpdate>(&job_path(job)),
         entry::<QueryCluster>(&to),
         entry::<SearchTags>(&to),
         entry::<QueryHealth>(&to),
@@ -174,7 +174,7 @@ fn messages_of_the_log() -> Vec<Entry> {
     vec![
         entry::<RaftRequest>(&ActorPath::new("/raft").expect("a valid path")),
         entry::<HostJob>(&job_host),
-        entry::<TouchHosted>(&job_host),
+        entry::<HostedJobChanged>(&job_host),
     ]
 }
 

@@ -5,7 +5,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use gantry_master::LockWaitsSeen;
+use gantry_master::LockWaitsSnapshot;
 use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
@@ -13,7 +13,7 @@ use prometheus_client::registry::Registry;
 use super::page::add_gauge;
 
 /// Registers the wait times since the daemon started and the current lock counts.
-pub(super) fn add(stats: &LockWaitsSeen, registry: &mut Registry) {
+pub(super) fn add(stats: &LockWaitsSnapshot, registry: &mut Registry) {
     let histogram = WaitHistogram(stats.clone());
     let help = "Time that jobs waited for locks while this node was the master";
     registry.register("lock_wait_seconds", help, histogram);
@@ -23,7 +23,7 @@ pub(super) fn add(stats: &LockWaitsSeen, registry: &mut Registry) {
 }
 
 #[derive(Debug)]
-struct WaitHistogram(LockWaitsSeen);
+struct WaitHistogram(LockWaitsSnapshot);
 
 impl EncodeMetric for WaitHistogram {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> Result<(), fmt::Error> {
@@ -49,7 +49,7 @@ mod tests {
 
     #[test]
     fn the_buckets_add_up_to_the_count() {
-        let stats = LockWaitsSeen {
+        let stats = LockWaitsSnapshot {
             grants: vec![
                 (Some(Duration::from_millis(1)), 5),
                 (Some(Duration::from_secs(1)), 2),

@@ -48,9 +48,9 @@ impl Fixture {
     fn with_ca_in_log() -> Self {
         let mut fixture = Self::new();
         let keyring = fixture.keyring();
-        let changes = keyring.found(&fixture.state).expect("an authority");
+        let changes = keyring.bootstrap_changes(&fixture.state).expect("an authority");
         fixture.apply_changes(changes);
-        keyring.settled(&fixture.state).expect("it can be opened");
+        keyring.remove_obsolete_keys(&fixture.state).expect("it can be opened");
         fixture
     }
 
@@ -105,7 +105,7 @@ fn the_ca_moves_from_its_file_into_the_log() {
         assert!(fixture.state.trust.signing.is_some());
         // After a restart, the node signs with the CA from the log.
         let keyring = fixture.keyring();
-        assert_eq!(keyring.found(&fixture.state).expect("nothing to do"), []);
+        assert_eq!(keyring.bootstrap_changes(&fixture.state).expect("nothing to do"), []);
         let credentials = fixture.certify(&keyring).expect("a certificate");
         let issuer = credentials.chain().last().map(|der| Fingerprint::from_der(der).to_string());
         assert_eq!(
@@ -120,8 +120,8 @@ fn the_ca_file_is_kept_until_the_ca_is_in_the_log() {
     simulate(async {
         let fixture = Fixture::new();
         let keyring = fixture.keyring();
-        keyring.found(&fixture.state).expect("an authority");
-        keyring.settled(&fixture.state).expect_err("the log has none");
+        keyring.bootstrap_changes(&fixture.state).expect("an authority");
+        keyring.remove_obsolete_keys(&fixture.state).expect_err("the log has none");
         assert!(fixture.identity().load_authority(CLUSTER).expect("readable").is_some());
     });
 }
@@ -130,9 +130,9 @@ fn the_ca_file_is_kept_until_the_ca_is_in_the_log() {
 fn an_interrupted_ca_import_is_repeated_with_the_same_key() {
     simulate(async {
         let mut fixture = Fixture::new();
-        let lost = fixture.keyring().found(&fixture.state).expect("an authority");
+        let lost = fixture.keyring().bootstrap_changes(&fixture.state).expect("an authority");
         // The daemon crashes here. Either this entry or the one after the restart may be committed.
-        let again = fixture.keyring().found(&fixture.state).expect("an authority");
+        let again = fixture.keyring().bootstrap_changes(&fixture.state).expect("an authority");
         for changes in [lost, again] {
             let before = fixture.state.clone();
             fixture.apply_changes(changes);
@@ -150,7 +150,7 @@ fn the_log_contains_no_plaintext_key() {
             fixture.identity().load_authority(CLUSTER).expect("readable").expect("there").to_pem();
         let secret = pem.split("PRIVATE KEY-----\n").nth(1).expect("a key").lines().next();
         let secret = secret.expect("a line").to_owned();
-        let changes = fixture.keyring().found(&fixture.state).expect("an authority");
+        let changes = fixture.keyring().bootstrap_changes(&fixture.state).expect("an authority");
         fixture.apply_changes(changes);
         let state = serde_json::to_string(&fixture.state).expect("encodes");
         assert!(!state.contains(&secret) && !state.contains("PRIVATE"), "sealed");
@@ -176,7 +176,7 @@ fn after_a_key_rotation_only_the_new_key_opens_secrets() {
         }
         let change = keyring.next_cluster_key(&fixture.state).expect("sealed anew");
         fixture.apply_changes(vec![change]);
-        keyring.settled(&fixture.state).expect("it can be opened");
+        keyring.remove_obsolete_keys(&fixture.state).expect("it can be opened");
         let contents = std::fs::read_to_string(key_file(&fixture)).expect("the file");
         assert_eq!(contents.lines().count(), 1, "the old key is forgotten");
     });
@@ -243,7 +243,7 @@ fn sealed_job_parameters_survive_a_key_rotation() {
         assert_eq!(keyring.open_secret(&fixture.state, &name).expect("opened"), b"hunter2");
         let change = keyring.next_cluster_key(&fixture.state).expect("another key");
         fixture.apply_changes(vec![change]);
-        keyring.settled(&fixture.state).expect("all can be opened");
+        keyring.remove_obsolete_keys(&fixture.state).expect("all can be opened");
         assert_eq!(keyring.open_secret(&fixture.state, &name).expect("opened"), b"hunter2");
     });
 }

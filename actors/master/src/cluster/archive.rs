@@ -27,13 +27,13 @@ impl Handler<ArchiveJobs> for ClusterActor {
                 archived.extend(archive_batch(&context, batch.to_vec()).await?);
             }
             let state = context.state();
-            Ok(requested.iter().map(|id| archived_or_why(&state, &archived, *id)).collect())
+            Ok(requested.iter().map(|id| archive_result(&state, &archived, *id)).collect())
         };
         ctx.spawn_then(archiving, |_, answer, _| reply.send(answer));
     }
 }
 
-fn archived_or_why(state: &ClusterState, archived: &[JobId], id: JobId) -> Result<(), Fault> {
+fn archive_result(state: &ClusterState, archived: &[JobId], id: JobId) -> Result<(), Fault> {
     if archived.contains(&id) {
         return Ok(());
     }
@@ -66,7 +66,10 @@ impl Handler<AutoArchiveJobs> for ClusterActor {
 }
 
 /// Reads an archived job from the history.
-pub(super) async fn from_history(context: &MasterContext, id: JobId) -> Result<JobRecord, Fault> {
+pub(super) async fn load_archived_job(
+    context: &MasterContext,
+    id: JobId,
+) -> Result<JobRecord, Fault> {
     if id > context.state().last_job {
         return Err(no_such_job(id));
     }

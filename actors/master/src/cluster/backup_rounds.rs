@@ -10,19 +10,22 @@ use gantry_wire::RequestId;
 use super::ClusterActor;
 
 /// The polling interval, which is also the minimum time between two backups on a node.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 impl ClusterActor {
     /// Polls for due backups. The next poll is scheduled only after this poll's jobs are committed.
     pub(super) fn run_backup_rounds(&self, mut rounds: BackupScheduler, ctx: &mut Context<Self>) {
-        ctx.after(LOOK_EVERY, move |actor, ctx| {
+        ctx.after(POLL_INTERVAL, move |actor, ctx| {
             let context = actor.context.clone();
             let (jobs, ends) = rounds.step(&context.state(), context.now());
             if !ends.is_empty() {
                 let deltas = ends.into_iter().map(ConfigDelta::Repository).collect();
-                let command = Command::Config { reign: context.reign, deltas };
+                let command = Command::Config { reign: context.term, deltas };
                 // If the commit fails, the next poll repeats it.
-                ctx.spawn_then(async move { context.commit_asked(command).await }, |_, _, _| {});
+                ctx.spawn_then(
+                    async move { context.commit_for_client(command).await },
+                    |_, _, _| {},
+                );
             }
             if jobs.is_empty() {
                 return actor.run_backup_rounds(rounds, ctx);

@@ -20,21 +20,21 @@ use super::ClusterActor;
 use crate::context::{CertificateSigner, SignError};
 
 /// The node that sent a request, and the effective role of its connection.
-struct Asker {
+struct Requester {
     node: NodeUuid,
     role: Role,
 }
 
 impl ClusterActor {
-    fn asker(&self, ctx: &Context<Self>) -> Result<Asker, Fault> {
+    fn requester(&self, ctx: &Context<Self>) -> Result<Requester, Fault> {
         let delivery = ctx.delivery();
         let requester = match &delivery.from {
             _ if delivery.passed_on => {
                 let text = "this request must be sent directly; it cannot be forwarded";
                 return Err(Fault::new(FaultCode::Forbidden, text));
             }
-            Sender::Local => Asker { node: self.context.config.node, role: Role::Candidate },
-            Sender::Peer(peer) => Asker { node: peer.node.into(), role: delivery.role() },
+            Sender::Local => Requester { node: self.context.config.node, role: Role::Candidate },
+            Sender::Peer(peer) => Requester { node: peer.node.into(), role: delivery.role() },
         };
         if self.is_member(requester.node) {
             return Ok(requester);
@@ -57,9 +57,9 @@ impl ClusterActor {
     }
 
     /// The role to put into the requester's certificate.
-    fn role_for(&self, requester: &Asker, kind: CertificateKind) -> Result<Role, Fault> {
+    fn role_for(&self, requester: &Requester, kind: CertificateKind) -> Result<Role, Fault> {
         let state = self.context.state();
-        let may_have = |role| may_have(&state, requester.node, role);
+        let may_have = |role| may_have_role(&state, requester.node, role);
         match kind.operator() {
             None if may_have(Role::Candidate) => Ok(Role::Candidate),
             None => Ok(Role::Node),
@@ -74,7 +74,7 @@ impl ClusterActor {
 
 /// Whether a node may have a certificate with this role in `state`. The certificate records the
 /// revision of `state`, so no earlier revocation applies to it.
-fn may_have(state: &ClusterState, node: NodeUuid, role: Role) -> bool {
+fn may_have_role(state: &ClusterState, node: NodeUuid, role: Role) -> bool {
     state.nodes.get(&node).is_some_and(|node| match role {
         Role::Node => true,
         Role::Candidate => node.is_to_hold_log(),
@@ -89,7 +89,7 @@ impl Handler<CertificateRenew> for ClusterActor {
         reply: Reply<Result<CertificateIssued, Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        let checked = self.asker(ctx).and_then(|requester| {
+        let checked = self.requester(ctx).and_then(|requester| {
             let role = self.role_for(&requester, message.kind)?;
             Ok((requester.node, role, self.trust_view(requester.node.into())?))
         });
@@ -100,13 +100,13 @@ impl Handler<CertificateRenew> for ClusterActor {
         let context = self.context.clone();
         let signing = async move {
             let sign = move |keys: &dyn CertificateSigner, state: &ClusterState| {
-                if !may_have(state, node, role) {
+                if !may_have_role(state, node, role) {
                     let reason = "the node was removed or demoted meanwhile".to_owned();
                     return Err(SignError { reason });
                 }
                 keys.sign(state, role, node.0, &message.csr)
             };
-            let chain = context.keys("sign a certificate", sign).await?;
+            let chain = context.with_signer("sign a certificate", sign).await?;
             tracing::info!(%node, %role, "a certificate was issued");
             Ok(CertificateIssued { chain, trust })
         };
@@ -162,7 +162,7 @@ impl Handler<CertificateIssue> for ClusterActor {
             let sign = move |keys: &dyn CertificateSigner, state: &ClusterState| {
                 keys.sign(state, role, id, &csr)
             };
-            let chain = context.keys("sign a certificate", sign).await?;
+            let chain = context.with_signer("sign a certificate", sign).await?;
             tracing::info!(%role, %id, holder, by = %requester_role,
                 "an operator's certificate was issued");
             let certificate = CertificateIssued { chain, trust };
@@ -215,7 +215,7 @@ impl Handler<QueryCertificates> for ClusterActor {
         reply: Reply<Result<Vec<CertificateRow>, Fault>>,
         _: &mut Context<Self>,
     ) {
-        let state = match self.context.believed_state() {
+        let state = match self.context.verified_state() {
             Ok(state) => state,
             Err(fault) => return reply.send(Err(fault)),
         };
@@ -237,7 +237,7 @@ impl Handler<QueryDistrust> for ClusterActor {
         reply: Reply<Result<Distrust, Fault>>,
         _ctx: &mut Context<Self>,
     ) {
-        reply.send(self.context.believed_state().map(|state| state.revocation_list()));
+        reply.send(self.context.verified_state().map(|state| state.revocation_list()));
     }
 }
 
@@ -248,7 +248,7 @@ impl Handler<QueryTrust> for ClusterActor {
         reply: Reply<Result<TrustView, Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        let requester = match self.asker(ctx) {
+        let requester = match self.requester(ctx) {
             Ok(requester) => requester,
             Err(fault) => return reply.send(Err(fault)),
         };
@@ -284,7 +284,7 @@ impl Handler<ClusterKeyFetch> for ClusterActor {
     ) {
         // The certificate's role has been checked. Also check that the node is still a candidate.
         let state = self.context.state();
-        let allowed = self.asker(ctx).and_then(|requester| {
+        let allowed = self.requester(ctx).and_then(|requester| {
             let is_candidate =
                 state.nodes.get(&requester.node).is_some_and(|node| node.master_candidate);
             if is_candidate && requester.role == Role::Candidate {
@@ -298,7 +298,9 @@ impl Handler<ClusterKeyFetch> for ClusterActor {
         };
         let context = self.context.clone();
         let fetching = async move {
-            context.keys("hand over the cluster key", |keys, state| keys.cluster_key(state)).await
+            context
+                .with_signer("hand over the cluster key", |keys, state| keys.cluster_key(state))
+                .await
         };
         ctx.spawn_then(fetching, move |_, result, _| {
             tracing::info!(%node, done = result.is_ok(), "the cluster key was requested");

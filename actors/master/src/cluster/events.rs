@@ -20,45 +20,45 @@ use super::ClusterActor;
 use crate::context::MasterContext;
 
 /// Iterates over the history, newest record first.
-struct Walk<'a> {
+struct HistoryWalker<'a> {
     context: &'a MasterContext,
     /// The configuration before the records that were undone so far.
     state: ClusterState,
     /// The positions that have not been read.
     unread: std::ops::Range<u64>,
-    read: VecDeque<HistoryRecord>,
+    buffered: VecDeque<HistoryRecord>,
     /// Whether the walk stopped at records that this node lacks. After an import, they never come.
     met_gap: bool,
 }
 
-impl<'a> Walk<'a> {
+impl<'a> HistoryWalker<'a> {
     fn new(context: &'a MasterContext, state: &ClusterState, lowest: u64) -> Self {
         let unread = lowest..state.history.count;
-        let read = VecDeque::new();
-        Self { context, state: state.clone(), unread, read, met_gap: false }
+        let buffered = VecDeque::new();
+        Self { context, state: state.clone(), unread, buffered, met_gap: false }
     }
 
     /// The next older record; `None` at the start of the retained history.
     async fn next(&mut self) -> Result<Option<HistoryRecord>, Fault> {
-        if self.read.is_empty() && !self.unread.is_empty() {
+        if self.buffered.is_empty() && !self.unread.is_empty() {
             let earlier = self.context.store.history(self.unread.clone()).await;
             let failed =
                 |error| Fault::from_error(FaultCode::EnvironmentError, "read the history", &error);
             match earlier.map_err(failed)? {
-                Earlier::Records(records) => self.read = records.into(),
+                Earlier::Records(records) => self.buffered = records.into(),
                 Earlier::Gone => return Ok(None),
                 Earlier::BeingFetched => {
                     self.met_gap = true;
                     return Ok(None);
                 }
             }
-            self.unread.end -= self.read.len() as u64;
+            self.unread.end -= self.buffered.len() as u64;
         }
-        Ok(self.read.pop_front())
+        Ok(self.buffered.pop_front())
     }
 
     /// Undoes a record, and returns the event to show for it, if any.
-    fn pass(&mut self, record: &HistoryRecord) -> Result<Option<Event>, Fault> {
+    fn undo_record(&mut self, record: &HistoryRecord) -> Result<Option<Event>, Fault> {
         let what = match &record.event {
             HistoryEvent::Job { .. } => return Ok(None),
             HistoryEvent::Guest { instance, transition } => Happening::Guest {
@@ -85,7 +85,7 @@ impl<'a> Walk<'a> {
 }
 
 /// The configuration before the entry `revision`, and a note that describes it to the user.
-pub(super) async fn before(
+pub(super) async fn config_before(
     context: &MasterContext,
     current: &ClusterState,
     revision: Revision,
@@ -97,7 +97,7 @@ pub(super) async fn before(
             current.revision
         ));
     }
-    let mut walk = Walk::new(context, current, 0);
+    let mut walk = HistoryWalker::new(context, current, 0);
     let mut next_change = None;
     let mut oldest = current.revision;
     loop {
@@ -130,23 +130,23 @@ pub(super) async fn before(
 
 /// The events from `position` of the history on, newest first. Only the last [`EVENTS_MAX`]
 /// records are read.
-pub(super) async fn since(
+pub(super) async fn events_since(
     context: &MasterContext,
     state: &ClusterState,
     position: u64,
 ) -> Result<Vec<Event>, Fault> {
     let lowest = position.max(state.history.count.saturating_sub(EVENTS_MAX as u64));
-    let mut walk = Walk::new(context, state, lowest);
+    let mut walk = HistoryWalker::new(context, state, lowest);
     let mut events = Vec::new();
     while let Some(record) = walk.next().await? {
-        events.extend(walk.pass(&record)?);
+        events.extend(walk.undo_record(&record)?);
         tokio::task::yield_now().await;
     }
     Ok(events)
 }
 
 /// Keeps only the parts of an event that concern objects with this name. False if there are none.
-fn narrow(event: &mut Event, object: &str) -> bool {
+fn retain_object(event: &mut Event, object: &str) -> bool {
     let is_match = |name: &str| {
         name.strip_prefix(object).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
     };
@@ -164,8 +164,8 @@ fn narrow(event: &mut Event, object: &str) -> bool {
 }
 
 /// The last `limit` events of a walk, oldest first.
-async fn latest(
-    mut walk: Walk<'_>,
+async fn latest_events(
+    mut walk: HistoryWalker<'_>,
     object: Option<&str>,
     limit: usize,
     is_wanted: impl Fn() -> bool,
@@ -173,8 +173,8 @@ async fn latest(
     let mut events = Vec::new();
     while events.len() < limit && is_wanted() {
         let Some(record) = walk.next().await? else { break };
-        if let Some(mut event) = walk.pass(&record)?
-            && object.is_none_or(|object| narrow(&mut event, object))
+        if let Some(mut event) = walk.undo_record(&record)?
+            && object.is_none_or(|object| retain_object(&mut event, object))
         {
             events.push(event);
         }
@@ -198,7 +198,7 @@ fn job_events(state: &ClusterState, after: &EventCursor) -> Vec<Event> {
     new().map(|job| event(job, job.received, JobStatus::Queued)).chain(ends).collect()
 }
 
-fn cursor(state: &ClusterState) -> EventCursor {
+fn current_cursor(state: &ClusterState) -> EventCursor {
     let unfinished = state.unfinished.iter().copied().collect();
     EventCursor { position: state.history.count, last_job: state.last_job, unfinished }
 }
@@ -211,14 +211,14 @@ impl Handler<QueryHistory> for ClusterActor {
         ctx: &mut Context<Self>,
     ) {
         let context = self.context.clone();
-        let permit = self.questions.admit(ctx.delivery());
+        let permit = self.query_pool.admit(ctx.delivery());
         let answering = async move {
             let reading = async {
                 let permit = permit?;
-                let _turn = permit.turn().await;
-                let walk = Walk::new(&context, &*context.believed_state()?, 0);
+                let _turn = permit.acquire().await;
+                let walk = HistoryWalker::new(&context, &*context.verified_state()?, 0);
                 let limit = EVENTS_MAX.min(limit as usize);
-                latest(walk, object.as_deref(), limit, || reply.is_wanted()).await
+                latest_events(walk, object.as_deref(), limit, || reply.is_wanted()).await
             };
             let answer = reading.await;
             reply.send(answer);
@@ -234,22 +234,22 @@ impl Handler<QueryNews> for ClusterActor {
         reply: Reply<Result<News, Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        let state = match self.context.believed_state() {
+        let state = match self.context.verified_state() {
             Ok(state) => state,
             Err(fault) => return reply.send(Err(fault)),
         };
-        let cursor = cursor(&state);
+        let cursor = current_cursor(&state);
         let Some(after) = message.after.filter(|after| *after != cursor) else {
             return reply.send(Ok(News { cursor, ..News::default() }));
         };
         let context = self.context.clone();
-        let permit = self.questions.admit(ctx.delivery());
+        let permit = self.query_pool.admit(ctx.delivery());
         let reading = async move {
             let permit = permit?;
-            let _turn = permit.turn().await;
-            let walk = Walk::new(&context, &state, after.position);
+            let _turn = permit.acquire().await;
+            let walk = HistoryWalker::new(&context, &state, after.position);
             let News { mut events, is_cut, .. } =
-                latest(walk, None, EVENTS_MAX + 1, || true).await?;
+                latest_events(walk, None, EVENTS_MAX + 1, || true).await?;
             events.extend(job_events(&state, &after));
             // The sort is stable, so a change stays before the end of its job, at the same time.
             events.sort_by_key(|event| event.at);

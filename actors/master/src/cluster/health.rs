@@ -24,7 +24,7 @@ use gantry_runtime::{BlockingClass, Context, Handler, LocalRef, Reply};
 use gantry_store::Snapshot;
 
 use super::ClusterActor;
-use super::query_pool::is_looker;
+use super::query_pool::is_read_only;
 use crate::context::MasterContext;
 use crate::job::gather_facts;
 
@@ -33,7 +33,7 @@ const TICK: Duration = Duration::from_secs(5);
 
 /// The delay after a health check is this many times its duration, so that a busy cluster spends
 /// about two percent of a core on health checks.
-const PAUSE_FACTOR: u32 = 50;
+const DELAY_FACTOR: u32 = 50;
 
 /// Ticks between health checks while nothing changes. More would delay noticing a repaired node.
 const QUIET_TICKS: u32 = 12;
@@ -48,27 +48,27 @@ const SUSPECT_AGE: Millis = Millis(60_000);
 const SUSPECT_AGE_FOR_READERS: Millis = Millis(10_000);
 
 /// How long a health check waits for nodes to respond. After that it uses their previous results.
-const PATIENCE: Duration = Duration::from_secs(3);
+const EXAMINE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long a health check waits for a compute thread.
-const THREAD_WAIT: Duration = Duration::from_secs(30);
+const COMPUTE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The state that is kept between health checks.
 #[derive(Default)]
 pub(super) struct Health {
     examined: Mutex<BTreeMap<NodeUuid, Arc<Examined>>>,
     /// The nodes that are being examined. Each node has at most one examination in flight.
-    asking: tokio::sync::watch::Sender<BTreeSet<NodeUuid>>,
+    in_flight: tokio::sync::watch::Sender<BTreeSet<NodeUuid>>,
     /// Examination results from before this time are stale.
-    doubted: Mutex<Option<Timestamp>>,
+    stale_before: Mutex<Option<Timestamp>>,
     /// Held while checks run, so that an older verdict never replaces a newer one.
-    past: tokio::sync::Mutex<Past>,
+    tracker: tokio::sync::Mutex<FindingTracker>,
     /// The nodes that the last verdict mentions.
     suspects: Mutex<BTreeSet<NodeUuid>>,
 }
 
 #[derive(Default)]
-struct Past {
+struct FindingTracker {
     /// The first occurrence and the cause of each finding, by object, code and text.
     findings: BTreeMap<(String, Code, String), (Timestamp, Option<String>)>,
     /// The length of the history at the last health check.
@@ -78,15 +78,15 @@ struct Past {
 impl Health {
     /// Marks all examination results as stale. Called after a job has examined the nodes itself, so
     /// that its findings also appear here.
-    pub(super) fn doubt_all(&self, now: Timestamp) {
-        *lock(&self.doubted) = Some(now);
+    pub(super) fn invalidate_all(&self, now: Timestamp) {
+        *lock(&self.stale_before) = Some(now);
     }
 }
 
 /// The state of the background polling: the last fingerprint, and the ticks since it was checked.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Rhythm {
-    signs: (u64, usize, usize),
+pub(super) struct PollState {
+    fingerprint: (u64, usize, usize),
     n_quiet: u32,
 }
 
@@ -95,7 +95,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// A cheap fingerprint that changes with the configuration, guests, connections and disk health.
-fn signs(state: &ClusterState, observed: &ObservedState) -> (u64, usize, usize) {
+fn change_fingerprint(state: &ClusterState, observed: &ObservedState) -> (u64, usize, usize) {
     let nodes = state.nodes.keys().filter_map(|node| observed.node(*node));
     let troubles: Vec<_> =
         nodes.filter(|node| node.connected).map(|node| node.info.troubles.len()).collect();
@@ -106,49 +106,54 @@ impl ClusterActor {
     /// Runs a health check whenever something changes, for the lifetime of this actor.
     pub(super) fn watch_health(
         &self,
-        poll_state: Rhythm,
+        poll_state: PollState,
         delay: Duration,
         ctx: &mut Context<Self>,
     ) {
         ctx.after(delay.clamp(TICK, TICK * QUIET_TICKS), move |actor, ctx| {
-            let current = signs(&actor.context.state(), &actor.picture);
-            if current == poll_state.signs && poll_state.n_quiet < QUIET_TICKS {
-                let poll_state = Rhythm { signs: current, n_quiet: poll_state.n_quiet + 1 };
+            let current = change_fingerprint(&actor.context.state(), &actor.observed);
+            if current == poll_state.fingerprint && poll_state.n_quiet < QUIET_TICKS {
+                let poll_state =
+                    PollState { fingerprint: current, n_quiet: poll_state.n_quiet + 1 };
                 return actor.watch_health(poll_state, TICK, ctx);
             }
             let began = tokio::time::Instant::now();
-            let poll_state = Rhythm { signs: current, n_quiet: 0 };
-            let check = actor.look(ctx);
-            let checking = async move { check.judge(check.examine(SUSPECT_AGE).await?).await };
+            let poll_state = PollState { fingerprint: current, n_quiet: 0 };
+            let check = actor.new_health_check(ctx);
+            let checking = async move { check.evaluate(check.examine(SUSPECT_AGE).await?).await };
             ctx.spawn_then(checking, move |actor, verdict, ctx| {
                 if let Err(fault) = verdict {
                     tracing::debug!(fault = fault.one_line(), "the cluster was not verified");
                 }
-                actor.watch_health(poll_state, began.elapsed() * PAUSE_FACTOR, ctx);
+                actor.watch_health(poll_state, began.elapsed() * DELAY_FACTOR, ctx);
             });
         })
         .detach();
     }
 
-    fn look(&self, ctx: &Context<Self>) -> Look {
-        Look { context: self.context.clone(), health: Arc::clone(&self.health), actor: ctx.local() }
+    fn new_health_check(&self, ctx: &Context<Self>) -> HealthCheckRun {
+        HealthCheckRun {
+            context: self.context.clone(),
+            health: Arc::clone(&self.health),
+            actor: ctx.local(),
+        }
     }
 }
 
 /// One health check of the cluster, which runs outside the actor.
-struct Look {
+struct HealthCheckRun {
     context: MasterContext,
     health: Arc<Health>,
     actor: LocalRef<ClusterActor>,
 }
 
-impl Look {
+impl HealthCheckRun {
     /// A consistent snapshot of the cluster state and the nodes' reports.
-    async fn known(&self) -> Result<(Snapshot, Evidence), Fault> {
+    async fn gather_evidence(&self) -> Result<(Snapshot, Evidence), Fault> {
         let (send, receive) = tokio::sync::oneshot::channel();
         // If the actor is gone, the sender is dropped and receiving fails.
         let _sent = self.actor.act(move |actor, _| {
-            drop(send.send((actor.context.state(), Arc::clone(&actor.picture))));
+            drop(send.send((actor.context.state(), Arc::clone(&actor.observed))));
         });
         let gone = |_| Fault::new(FaultCode::NotStarted, "the master is busy or has changed");
         let (state, picture) = receive.await.map_err(gone)?;
@@ -159,13 +164,13 @@ impl Look {
 
     /// Examines the nodes whose last result is old or belongs to another configuration. For nodes
     /// with findings the age limit is `suspect_age`, because the operator may just have repaired
-    /// them. Returns the nodes that have not responded within [`PATIENCE`].
+    /// them. Returns the nodes that have not responded within [`EXAMINE_TIMEOUT`].
     async fn examine(&self, suspect_age: Millis) -> Result<BTreeSet<NodeUuid>, Fault> {
         let Self { context, health, .. } = self;
-        let (state, evidence) = self.known().await?;
+        let (state, evidence) = self.gather_evidence().await?;
         let now = context.now();
         let suspects = lock(&health.suspects).clone();
-        let stale_before = lock(&health.doubted).filter(|at| *at <= now);
+        let stale_before = lock(&health.stale_before).filter(|at| *at <= now);
         let select_due = move || {
             let reaches = |node| state.nodes.get(&node).is_some_and(|node| evidence.reaches(node));
             let mut due = verify::checkups(&state, Depth::Routine, &reaches);
@@ -180,7 +185,7 @@ impl Look {
         };
         let (due, work, before) = compute(context, select_due).await?;
         let mut pending = BTreeSet::new();
-        let mut in_flight = health.asking.subscribe();
+        let mut in_flight = health.in_flight.subscribe();
         pending.extend(due.keys().copied());
         let context = context.clone();
         let health = Arc::clone(health);
@@ -188,7 +193,7 @@ impl Look {
         // The actor owns this task, so that late results are kept even if the caller stops waiting.
         let _sent = self.actor.act(move |_, ctx| {
             let mut due = due;
-            health.asking.send_modify(|in_flight| due.retain(|node, _| in_flight.insert(*node)));
+            health.in_flight.send_modify(|in_flight| due.retain(|node, _| in_flight.insert(*node)));
             let _sent = send.send(());
             let examining = async move {
                 let examine = |(node, request)| {
@@ -200,23 +205,23 @@ impl Look {
         });
         let _gone = begun.await;
         let done = in_flight.wait_for(|in_flight| in_flight.is_disjoint(&pending));
-        drop(tokio::time::timeout(PATIENCE, done).await);
+        drop(tokio::time::timeout(EXAMINE_TIMEOUT, done).await);
         pending.retain(|node| in_flight.borrow().contains(node));
         Ok(pending)
     }
 
     /// Runs all checks on the current state and the latest examination results.
-    async fn judge(&self, overdue: BTreeSet<NodeUuid>) -> Result<Verdict, Fault> {
+    async fn evaluate(&self, overdue: BTreeSet<NodeUuid>) -> Result<Verdict, Fault> {
         let Self { context, health, .. } = self;
-        let mut tracker = health.past.lock().await;
-        let (state, evidence) = self.known().await?;
+        let mut tracker = health.tracker.lock().await;
+        let (state, evidence) = self.gather_evidence().await?;
         let now = context.now();
         let checked = state.clone();
         let check = move || {
             let evidence = Evidence { overdue, work: Work::default().and(&checked), ..evidence };
             let mut parts = vec![verify::config(&checked, &evidence.work, now)?];
             parts.extend(verify::groups(&checked, &evidence, None)?);
-            let suspects = suspects(&checked, &parts);
+            let suspects = suspect_nodes(&checked, &parts);
             parts.iter_mut().for_each(verify::shorten);
             Ok::<_, Fault>((Verdict { now, parts }, suspects))
         };
@@ -235,7 +240,7 @@ async fn compute<T: Send + 'static>(
     let platform = context.system.platform();
     let path = cluster_path();
     let name = "verify the cluster";
-    let deadline = platform.clock().now() + THREAD_WAIT;
+    let deadline = platform.clock().now() + COMPUTE_TIMEOUT;
     let done = platform.blocking(BlockingClass::Compute, name, path.as_str(), deadline, work);
     done.await.map_err(|error| Fault::from_error(FaultCode::NotStarted, name, &error))
 }
@@ -250,7 +255,7 @@ async fn examine_node(
 ) {
     let query = FactQuery::Checkup(Box::new(request));
     let mut facts = gather_facts(context.clone(), vec![(node, query)]).await;
-    health.asking.send_modify(|in_flight| in_flight.retain(|other| *other != node));
+    health.in_flight.send_modify(|in_flight| in_flight.retain(|other| *other != node));
     let Some((_, FactQuery::Checkup(request), answer)) = facts.answers.pop() else { return };
     let work = work.clone().and(&context.state());
     let mut examined = Examined::new(&request, answer, facts.now, !work.nodes.contains(&node));
@@ -262,7 +267,7 @@ async fn examine_node(
 }
 
 /// The nodes whose examination may have led to a finding.
-fn suspects(state: &ClusterState, parts: &[VerdictPart]) -> BTreeSet<NodeUuid> {
+fn suspect_nodes(state: &ClusterState, parts: &[VerdictPart]) -> BTreeSet<NodeUuid> {
     let mut nodes = BTreeSet::new();
     for part in parts {
         for Finding { object, problem, .. } in &part.findings {
@@ -297,7 +302,7 @@ fn suspects(state: &ClusterState, parts: &[VerdictPart]) -> BTreeSet<NodeUuid> {
     nodes
 }
 
-impl Past {
+impl FindingTracker {
     /// Gives each finding its age and cause, and forgets those that are gone.
     async fn annotate(
         &mut self,
@@ -315,15 +320,15 @@ impl Past {
                 None => {
                     if let (None, Some(position)) = (&events, position) {
                         // A finding is worth reporting even if its cause cannot be read.
-                        let read = super::events::since(context, state, position).await;
+                        let read = super::events::events_since(context, state, position).await;
                         events = Some(read.unwrap_or_default());
                     }
                     let mut events = events.iter().flatten();
-                    (verdict.now, events.find_map(|event| cause(state, finding, event)))
+                    (verdict.now, events.find_map(|event| describe_cause(state, finding, event)))
                 }
             };
             finding.since = Some(since);
-            finding.cause = cause.clone().or_else(|| death(state, finding));
+            finding.cause = cause.clone().or_else(|| guest_kill_cause(state, finding));
             self.findings.insert(key, (since, cause));
         }
         // These were not checked, so their findings may still hold.
@@ -337,7 +342,7 @@ impl Past {
 
 /// The signal that killed the guest of an instance that is down. The log may record it slightly
 /// after the finding first appears.
-fn death(state: &ClusterState, finding: &Finding) -> Option<String> {
+fn guest_kill_cause(state: &ClusterState, finding: &Finding) -> Option<String> {
     let is_down = finding.problem.code == Code::InstanceDown;
     if !is_down {
         return None;
@@ -349,7 +354,7 @@ fn death(state: &ClusterState, finding: &Finding) -> Option<String> {
 }
 
 /// Describes the event, if it may have caused the finding.
-fn cause(state: &ClusterState, finding: &Finding, event: &Event) -> Option<String> {
+fn describe_cause(state: &ClusterState, finding: &Finding, event: &Event) -> Option<String> {
     let name = &finding.object;
     let code = finding.problem.code;
     let Happening::Change { author, changes, .. } = &event.what else { return None };
@@ -388,20 +393,20 @@ impl Handler<QueryHealth> for ClusterActor {
         reply: Reply<Result<Verdict, Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        let admitted = self.context.believed_state().and_then(|state| {
+        let admitted = self.context.verified_state().and_then(|state| {
             let group =
                 message.group.map(|name| state.find_group(&name).map(|group| group.name.clone()));
-            Ok((group.transpose()?, self.questions.admit(ctx.delivery())?))
+            Ok((group.transpose()?, self.query_pool.admit(ctx.delivery())?))
         });
         let (group, permit) = match admitted {
             Ok(admitted) => admitted,
             Err(fault) => return reply.send(Err(fault)),
         };
-        let age = if is_looker(ctx.delivery()) { SUSPECT_AGE_FOR_READERS } else { Millis(0) };
-        let check = self.look(ctx);
+        let age = if is_read_only(ctx.delivery()) { SUSPECT_AGE_FOR_READERS } else { Millis(0) };
+        let check = self.new_health_check(ctx);
         let answering = async move {
-            let _turn = permit.turn().await;
-            let mut verdict = check.judge(check.examine(age).await?).await?;
+            let _turn = permit.acquire().await;
+            let mut verdict = check.evaluate(check.examine(age).await?).await?;
             verdict.parts.retain(|part| group.is_none() || part.group == group);
             Ok(verdict)
         };
@@ -430,7 +435,8 @@ mod tests {
             let problem =
                 Problem::new(Code::NodeRpc, String::new(), String::new()).error_if(is_error);
             let finding = Finding { object: "slow".to_owned(), problem, since: None, cause: None };
-            suspects(&state, &[VerdictPart { findings: vec![finding], ..Default::default() }]).len()
+            suspect_nodes(&state, &[VerdictPart { findings: vec![finding], ..Default::default() }])
+                .len()
         };
         assert_eq!([false, true].map(n_suspects), [0, 1]);
     }

@@ -19,33 +19,33 @@ use gantry_runtime::{Context, Handler, Reply};
 
 use super::ClusterActor;
 
-type CancelAnswer = Reply<Result<Canceled, Fault>>;
+type CancelReply = Reply<Result<Canceled, Fault>>;
 
 impl Handler<CancelJob> for ClusterActor {
-    fn handle(&mut self, message: CancelJob, reply: CancelAnswer, ctx: &mut Context<Self>) {
+    fn handle(&mut self, message: CancelJob, reply: CancelReply, ctx: &mut Context<Self>) {
         let CancelJob { job, kill } = message;
         let state = self.context.state();
         let Some(record) = state.jobs.get(&job) else {
-            reply.send(Err(unknown(job)));
+            reply.send(Err(unknown_job(job)));
             return;
         };
         if record.status().is_final() {
             // A client that retries after a failover cannot know that its own request succeeded.
             let is_canceled = record.status() == JobStatus::Canceled;
-            reply.send(Ok(if is_canceled { stopped(record) } else { Canceled::Over }));
+            reply.send(Ok(if is_canceled { canceled_reply(record) } else { Canceled::Over }));
             return;
         }
         if kill && self.status_of(record) == JobStatus::Running {
-            reply.send(Err(no_kill(job)));
+            reply.send(Err(cannot_kill(job)));
             return;
         }
         let context = self.context.clone();
-        let command = Command::Cancel { reign: context.reign, job };
+        let command = Command::Cancel { reign: context.term, job };
         ctx.spawn_then(
-            async move { context.commit_asked(command).await },
+            async move { context.commit_for_client(command).await },
             move |actor, committed, ctx| match committed {
                 Ok(_) => actor.stop_job(job, reply, ctx),
-                Err(fault) => reply.send(actor.not_stopped(job, fault)),
+                Err(fault) => reply.send(actor.cancel_failed(job, fault)),
             },
         );
     }
@@ -68,30 +68,30 @@ impl Handler<ChangeJobPriority> for ClusterActor {
         }
         let state = self.context.state();
         let Some(record) = state.jobs.get(&job) else {
-            reply.send(Err(unknown(job)));
+            reply.send(Err(unknown_job(job)));
             return;
         };
-        if let Some(answer) = unchangeable(record) {
+        if let Some(answer) = priority_change_blocker(record) {
             reply.send(Ok(answer));
             return;
         }
         let context = self.context.clone();
-        let command = Command::ChangePriority { reign: context.reign, job, priority };
+        let command = Command::ChangePriority { reign: context.term, job, priority };
         ctx.spawn_then(
-            async move { context.commit_asked(command).await },
+            async move { context.commit_for_client(command).await },
             move |actor, changed, _| {
                 let state = actor.context.state();
                 let record = state.jobs.get(&job);
                 reply.send(match (changed, record) {
                     (Ok(_), Some(record)) => {
                         actor.scheduler.reprioritize(job, record.priority());
-                        actor.touch(job);
+                        actor.notify_job_actor(job);
                         Ok(PriorityChanged::Done { priority })
                     }
                     (Ok(_), None) => Ok(PriorityChanged::Finished),
                     // The job may have advanced while the entry was being committed.
                     (Err(fault), record) => {
-                        record.and_then(|record| unchangeable(record)).ok_or(fault)
+                        record.and_then(|record| priority_change_blocker(record)).ok_or(fault)
                     }
                 });
             },
@@ -101,7 +101,7 @@ impl Handler<ChangeJobPriority> for ClusterActor {
 
 impl ClusterActor {
     /// Stops a job after its cancellation has been committed.
-    fn stop_job(&mut self, job: JobId, reply: CancelAnswer, ctx: &mut Context<Self>) {
+    fn stop_job(&mut self, job: JobId, reply: CancelReply, ctx: &mut Context<Self>) {
         let state = self.context.state();
         let record = state.jobs.get(&job);
         let status = record.map(|record| record.status());
@@ -112,7 +112,7 @@ impl ClusterActor {
             reply.send(Ok(if dequeued { Canceled::Dequeued } else { Canceled::Acts }));
             return;
         }
-        self.touch(job);
+        self.notify_job_actor(job);
         let ends_soon = record.is_some_and(|record| record.awaits_guest());
         if status == Some(JobStatus::Running) && !ends_soon {
             reply.send(Ok(Canceled::Acts));
@@ -126,7 +126,7 @@ impl ClusterActor {
             Box::new(move |_, record, _| {
                 if let Some(reply) = on_end.take() {
                     reply.send(Ok(match record.status() {
-                        JobStatus::Canceled => stopped(record),
+                        JobStatus::Canceled => canceled_reply(record),
                         other => Canceled::EndedAs(other),
                     }));
                 }
@@ -143,7 +143,7 @@ impl ClusterActor {
     }
 
     /// Handles a failed commit: either the job has ended in the meantime, or `fault` is returned.
-    fn not_stopped(&self, job: JobId, fault: Fault) -> Result<Canceled, Fault> {
+    fn cancel_failed(&self, job: JobId, fault: Fault) -> Result<Canceled, Fault> {
         let state = self.context.state();
         match state.jobs.get(&job).map(|record| record.status()) {
             Some(status) if status.is_final() => Ok(Canceled::EndedAs(status)),
@@ -152,7 +152,7 @@ impl ClusterActor {
     }
 
     /// Tells a job's actor that its record has changed.
-    fn touch(&self, job: JobId) {
+    fn notify_job_actor(&self, job: JobId) {
         if !self.scheduler.is_running(job) {
             return;
         }
@@ -164,12 +164,12 @@ impl ClusterActor {
 }
 
 /// The reply for a job that was canceled.
-fn stopped(record: &JobRecord) -> Canceled {
+fn canceled_reply(record: &JobRecord) -> Canceled {
     record.left_by_cancel().map_or(Canceled::Stopped, Canceled::GaveUp)
 }
 
 /// Why a job's priority cannot be changed, according to its record; `None` if it can.
-fn unchangeable(record: &JobRecord) -> Option<PriorityChanged> {
+fn priority_change_blocker(record: &JobRecord) -> Option<PriorityChanged> {
     if record.status().is_final() {
         Some(PriorityChanged::Finished)
     } else if record.cancel {
@@ -181,11 +181,11 @@ fn unchangeable(record: &JobRecord) -> Option<PriorityChanged> {
     }
 }
 
-fn unknown(job: JobId) -> Fault {
+fn unknown_job(job: JobId) -> Fault {
     Fault::new(FaultCode::UnknownEntity, format!("job {job} does not exist"))
 }
 
-fn no_kill(job: JobId) -> Fault {
+fn cannot_kill(job: JobId) -> Fault {
     let text = format!(
         "job {job} is running and has no process that could be killed: it always continues from \
          its journal until it has finished or is rolled back"

@@ -25,20 +25,20 @@ use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
 use super::ClusterActor;
-use super::level::check_joiner;
-use super::submit::no_priority;
+use super::level::check_joining_level;
+use super::submit::invalid_priority_fault;
 use crate::context::{CertificateSigner, MasterContext};
 
 /// Maximum number of master candidates in a token. With fewer, one dead machine makes the token
 /// useless. With more, it is longer and expires more often: when any of them is removed or demoted.
-const CANDIDATES_NAMED_MAX: usize = 3;
+const TOKEN_CANDIDATES_MAX: usize = 3;
 
 /// Maximum number of addresses per candidate in a token: one for each IP version.
-const ADDRESSES_OF_ONE_MAX: usize = 2;
+const ADDRESSES_PER_CANDIDATE_MAX: usize = 2;
 
 /// Timeout for resolving a candidate's name. A lower value omits candidates behind a slow resolver;
 /// a higher one delays `node add` when a resolver does not answer.
-const LOOKUP_MAX: Duration = Duration::from_secs(5);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Length of a token's secret.
 const SECRET_BYTES: usize = 32;
@@ -52,11 +52,11 @@ const ADDRESS_BYTES_MAX: usize = NAME_BYTES_MAX + ":65535".len();
 
 /// Maximum number of requests that wait for one token's job. A node tries each address in turn, so
 /// a lower value would reject its last attempt; a higher one lets a token holder fill the memory.
-const WAITING_MAX: usize = 8;
+const WAITING_REQUESTS_MAX: usize = 8;
 
 /// The join job is canceled this long before the node stops waiting, because canceling takes a log
 /// entry. A higher value gives the running jobs less time to finish.
-const ANSWER_BEFORE: Duration = Duration::from_secs(10);
+const CANCEL_MARGIN: Duration = Duration::from_secs(10);
 
 impl Handler<TokenIssue> for ClusterActor {
     fn handle(
@@ -72,7 +72,7 @@ impl Handler<TokenIssue> for ClusterActor {
             return;
         }
         if !PRIORITIES_SUBMITTED.contains(&priority) {
-            reply.send(Err(no_priority(priority)));
+            reply.send(Err(invalid_priority_fault(priority)));
             return;
         }
         let state = self.context.state();
@@ -100,14 +100,14 @@ impl Handler<TokenIssue> for ClusterActor {
             priority,
             reason,
         };
-        let issuing = issue(self.context.clone(), record, secret);
+        let issuing = issue_token(self.context.clone(), record, secret);
         ctx.spawn_then(issuing, move |_, issued, _| reply.send(issued));
     }
 }
 
 /// Selects the nodes that a token names: the master, then connected candidates, which forward the
 /// request to the current master. A rejoining node is excluded because it is about to be demoted.
-fn candidates_for(context: &MasterContext, joining: NodeUuid) -> Vec<Arc<Node>> {
+fn token_candidates(context: &MasterContext, joining: NodeUuid) -> Vec<Arc<Node>> {
     let state = context.state();
     let local_node = context.config.node;
     let peers = context.system.link().map(|link| link.peers()).unwrap_or_default();
@@ -119,31 +119,31 @@ fn candidates_for(context: &MasterContext, joining: NodeUuid) -> Vec<Arc<Node>> 
     });
     let mut candidates: Vec<Arc<Node>> = candidates.cloned().collect();
     candidates.sort_by_key(|node| node.uuid != local_node);
-    candidates.truncate(CANDIDATES_NAMED_MAX);
+    candidates.truncate(TOKEN_CANDIDATES_MAX);
     candidates
 }
 
-async fn doors_of(node: &Node) -> Result<Vec<JoinEndpoint>, Fault> {
+async fn resolve_endpoints(node: &Node) -> Result<Vec<JoinEndpoint>, Fault> {
     let name = &node.name;
     let address = &node.address;
     let attempted = || format!("look up the address {address} of node {name}");
-    let addrs = tokio::time::timeout(LOOKUP_MAX, tokio::net::lookup_host(address)).await;
+    let addrs = tokio::time::timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host(address)).await;
     let addrs = addrs
         .map_err(|error| Fault::from_error(FaultCode::ResolverError, attempted(), &error))?
         .map_err(|error| Fault::from_error(FaultCode::ResolverError, attempted(), &error))?;
     let endpoints = addrs.map(|addr| JoinEndpoint { node: node.uuid.into(), addr });
-    Ok(endpoints.take(ADDRESSES_OF_ONE_MAX).collect())
+    Ok(endpoints.take(ADDRESSES_PER_CANDIDATE_MAX).collect())
 }
 
 /// Commits the token record, then returns the token text, which contains the secret.
-async fn issue(
+async fn issue_token(
     context: MasterContext,
     record: JoinTokenRecord,
     secret: [u8; SECRET_BYTES],
 ) -> Result<TokenIssued, Fault> {
     let mut endpoints = Vec::new();
-    let candidates = candidates_for(&context, record.node);
-    let resolved = join_all(candidates.iter().map(|node| doors_of(node))).await;
+    let candidates = token_candidates(&context, record.node);
+    let resolved = join_all(candidates.iter().map(|node| resolve_endpoints(node))).await;
     for (node, resolved) in candidates.iter().zip(resolved) {
         match resolved {
             Ok(resolved) => endpoints.extend(resolved),
@@ -172,18 +172,18 @@ async fn issue(
     let replaces =
         same_node.any(|old| old.redeemed_by.is_none() && !old.has_expired(context.now()));
     let deltas = vec![ConfigDelta::TokenIssue(record)];
-    context.commit_asked(Command::Config { reign: context.reign, deltas }).await?;
+    context.commit_for_client(Command::Config { reign: context.term, deltas }).await?;
     Ok(TokenIssued { token: token.to_string(), expires, address, replaces })
 }
 
 /// How a join request is handled.
 enum Admission {
     /// The job has succeeded, but the reply was lost.
-    Done,
+    AlreadyJoined,
     /// The job has not finished yet.
-    Waits(JobId),
+    JobPending(JobId),
     /// A job must be submitted.
-    New,
+    NeedsJob,
 }
 
 impl Handler<Join> for ClusterActor {
@@ -206,19 +206,21 @@ impl Handler<Join> for ClusterActor {
         };
         // An identical request comes from the same node, whose reply may have been lost.
         let key_hash = hex(&Sha256::digest(&csr));
-        let decision = check_joiner(&token.node_name, levels, state.level)
-            .and_then(|()| check_kept(&state, token, keeps))
-            .and_then(|()| admission(&state, token, &key_hash, self.context.now()));
-        let until = ctx.delivery().deadline - ANSWER_BEFORE;
-        let request = Joiner { node: token.node, csr, until, reply };
+        let decision = check_joining_level(&token.node_name, levels, state.level)
+            .and_then(|()| check_existing_state(&state, token, keeps))
+            .and_then(|()| decide_admission(&state, token, &key_hash, self.context.now()));
+        let deadline = ctx.delivery().deadline - CANCEL_MARGIN;
+        let request = JoinRequest { node: token.node, csr, deadline, reply };
         match decision {
             Err(fault) => request.reply.send(Err(fault)),
-            Ok(Admission::Done) => self.answer_joiner(request, None, ctx),
-            Ok(Admission::Waits(job)) if self.n_waiting_for(job) >= WAITING_MAX => {
-                request.reply.send(Err(in_use(&format!("job {job}"), &token.node_name)));
+            Ok(Admission::AlreadyJoined) => self.reply_to_join(request, None, ctx),
+            Ok(Admission::JobPending(job)) if self.n_end_callbacks(job) >= WAITING_REQUESTS_MAX => {
+                request
+                    .reply
+                    .send(Err(token_in_use_fault(&format!("job {job}"), &token.node_name)));
             }
-            Ok(Admission::Waits(job)) => self.answer_joiner_after(job, request, ctx),
-            Ok(Admission::New) => {
+            Ok(Admission::JobPending(job)) => self.reply_to_join_after(job, request, ctx),
+            Ok(Admission::NeedsJob) => {
                 let existing = state.nodes.get(&token.node).filter(|_| is_address_guessed);
                 let address = existing.map_or(address, |node| node.address.clone());
                 let op = NodeAdd {
@@ -234,43 +236,43 @@ impl Handler<Join> for ClusterActor {
                 let priority = token.priority;
                 let reason = token.reason.clone();
                 let common = OpCommon { priority, reason, ..OpCommon::default() };
-                self.add_joiner(op, common, request, ctx);
+                self.submit_node_add(op, common, request, ctx);
             }
         }
     }
 }
 
 /// A join request that waits for its reply.
-struct Joiner {
+struct JoinRequest {
     node: NodeUuid,
     csr: Vec<u8>,
     /// The job is canceled if it has not started by then.
-    until: Instant,
+    deadline: Instant,
     reply: Reply<Result<Joined, Fault>>,
 }
 
 impl ClusterActor {
     /// Submits the job that adds a node.
-    fn add_joiner(
+    fn submit_node_add(
         &mut self,
         op: NodeAdd,
         common: OpCommon,
-        request: Joiner,
+        request: JoinRequest,
         ctx: &mut Context<Self>,
     ) {
         if let Err(fault) = gantry_ops::arguments(&op.clone().into()) {
             return request.reply.send(Err(fault));
         }
         let secret_hash = op.secret_hash.clone();
-        if !self.joining.insert(secret_hash.clone()) {
-            return request.reply.send(Err(in_use("another request", &op.node_name)));
+        if !self.joining_tokens.insert(secret_hash.clone()) {
+            return request.reply.send(Err(token_in_use_fault("another request", &op.node_name)));
         }
         let request_id = RequestId(ctx.system().platform().random_uuid());
         let job = NewJob { ops: vec![OpRequest { op: op.into(), common }] };
         self.submit(request_id, vec![job], ctx, move |actor, submitted, ctx| {
-            actor.joining.remove(&secret_hash);
+            actor.joining_tokens.remove(&secret_hash);
             match submitted.map(|ids| ids.first().copied()) {
-                Ok(Some(job)) => actor.answer_joiner_after(job, request, ctx),
+                Ok(Some(job)) => actor.reply_to_join_after(job, request, ctx),
                 Ok(None) => {
                     let text = "the job got no id";
                     request.reply.send(Err(Fault::new(FaultCode::InternalError, text)));
@@ -280,19 +282,19 @@ impl ClusterActor {
         });
     }
 
-    fn answer_joiner_after(&mut self, job: JobId, request: Joiner, ctx: &mut Context<Self>) {
-        cancel_unless_begun(job, request.until, ctx);
+    fn reply_to_join_after(&mut self, job: JobId, request: JoinRequest, ctx: &mut Context<Self>) {
+        cancel_unless_started(job, request.deadline, ctx);
         self.on_job_end(
             job,
             Box::new(move |actor, record, ctx| {
-                actor.answer_joiner(request, failure_of(record), ctx);
+                actor.reply_to_join(request, job_failure(record), ctx);
             }),
         );
     }
 
-    fn answer_joiner(&self, request: Joiner, failure: Option<Fault>, ctx: &mut Context<Self>) {
-        let Joiner { node, csr, reply, .. } = request;
-        let building = welcome(self.context.clone(), node, csr, failure);
+    fn reply_to_join(&self, request: JoinRequest, failure: Option<Fault>, ctx: &mut Context<Self>) {
+        let JoinRequest { node, csr, reply, .. } = request;
+        let building = build_join_reply(self.context.clone(), node, csr, failure);
         ctx.spawn_then(building, move |_, joined, _| reply.send(joined));
     }
 }
@@ -315,7 +317,7 @@ fn check_lengths(request: &Join) -> Result<(), Fault> {
 }
 
 /// Checks the token before a job is submitted, because each join job locks the whole cluster.
-fn admission(
+fn decide_admission(
     state: &ClusterState,
     token: &JoinTokenRecord,
     key_hash: &str,
@@ -328,16 +330,16 @@ fn admission(
     if token.redeemed_by.as_deref().is_some_and(|used_by| used_by != key_hash) {
         return refuse("the join token has already been used");
     }
-    match job_of(state, &token.secret_hash) {
-        Some((job, add)) if add.key_hash == key_hash => Ok(Admission::Waits(job)),
-        Some((job, _)) => Err(in_use(&format!("job {job}"), &token.node_name)),
-        None if token.redeemed_by.is_some() => Ok(Admission::Done),
-        None => Ok(Admission::New),
+    match find_join_job(state, &token.secret_hash) {
+        Some((job, add)) if add.key_hash == key_hash => Ok(Admission::JobPending(job)),
+        Some((job, _)) => Err(token_in_use_fault(&format!("job {job}"), &token.node_name)),
+        None if token.redeemed_by.is_some() => Ok(Admission::AlreadyJoined),
+        None => Ok(Admission::NeedsJob),
     }
 }
 
 /// Returns the unfinished job that adds a node with this token, if there is one.
-fn job_of<'a>(state: &'a ClusterState, secret_hash: &str) -> Option<(JobId, &'a NodeAdd)> {
+fn find_join_job<'a>(state: &'a ClusterState, secret_hash: &str) -> Option<(JobId, &'a NodeAdd)> {
     let unfinished = state.unfinished.iter().filter_map(|id| state.jobs.get(id));
     unfinished.flat_map(|job| job.ops.iter().map(|op| (job.id, &op.input.op))).find_map(
         |(job, op)| match op {
@@ -347,7 +349,7 @@ fn job_of<'a>(state: &'a ClusterState, secret_hash: &str) -> Option<(JobId, &'a 
     )
 }
 
-fn in_use(by: &str, node: &NodeName) -> Fault {
+fn token_in_use_fault(by: &str, node: &NodeName) -> Fault {
     let text = format!(
         "{by} is already adding node {node} with this join token: try again when it has finished"
     );
@@ -356,12 +358,12 @@ fn in_use(by: &str, node: &NodeName) -> Fault {
 
 /// A job that waits for the big lock blocks all others. If the node has stopped waiting, the job is
 /// useless, and it would use up the token for a key that no longer exists.
-fn cancel_unless_begun(job: JobId, deadline: Instant, ctx: &mut Context<ClusterActor>) {
+fn cancel_unless_started(job: JobId, deadline: Instant, ctx: &mut Context<ClusterActor>) {
     ctx.spawn_then(tokio::time::sleep_until(deadline), move |actor, (), ctx| {
         if actor.context.state().unfinished.contains(&job) {
             let cluster = ctx.system().actor_ref::<CancelJob>(cluster_path());
             // A job that has started finishes soon, and the node then gets its result.
-            let canceling = cluster.ask(CancelJob { job, kill: false }, ANSWER_BEFORE);
+            let canceling = cluster.ask(CancelJob { job, kill: false }, CANCEL_MARGIN);
             ctx.spawn_then(canceling, |_, _, _| ());
         }
     });
@@ -370,7 +372,7 @@ fn cancel_unless_begun(job: JobId, deadline: Instant, ctx: &mut Context<ClusterA
 /// Checks the state directory that the joining node already has. Only the same node may reuse it,
 /// and only to rejoin. The directory of a node that was removed from this cluster, perhaps while it
 /// was powered off, is free for any node.
-fn check_kept(
+fn check_existing_state(
     state: &ClusterState,
     token: &JoinTokenRecord,
     existing: Option<(ClusterUuid, NodeUuid)>,
@@ -390,7 +392,7 @@ fn check_kept(
 }
 
 /// Returns why a join job failed, or `None` if it succeeded.
-fn failure_of(job: &JobRecord) -> Option<Fault> {
+fn job_failure(job: &JobRecord) -> Option<Fault> {
     if job.status() == JobStatus::Success {
         return None;
     }
@@ -405,7 +407,7 @@ fn failure_of(job: &JobRecord) -> Option<Fault> {
 }
 
 /// Signs the node's certificate and builds the reply, unless the join job has failed.
-async fn welcome(
+async fn build_join_reply(
     context: MasterContext,
     node: NodeUuid,
     csr: Vec<u8>,
@@ -419,7 +421,7 @@ async fn welcome(
     let sign = move |keys: &dyn CertificateSigner, state: &ClusterState| {
         keys.sign(state, role, node.0, &csr)
     };
-    let chain = context.keys("sign the node's certificate", sign).await?;
+    let chain = context.with_signer("sign the node's certificate", sign).await?;
     let state = context.state();
     let member = state.nodes.get(&node);
     let master = state.nodes.get(&context.config.node);

@@ -25,27 +25,27 @@ use crate::context::MasterContext;
 
 /// Interval at which the Raft members are polled. Programs change only a few times a year, so a
 /// lower value wastes messages; a higher one delays the new level after the last upgrade.
-const LEVEL_EVERY: Duration = Duration::from_secs(10);
+const LEVEL_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 impl ClusterActor {
     /// Raises the level as far as possible, now and then periodically while this actor runs.
-    pub(super) fn raise_level(&self, ctx: &mut Context<Self>) {
-        ctx.spawn_then(raise(self.context.clone()), |actor, status, ctx| {
+    pub(super) fn start_level_upgrades(&self, ctx: &mut Context<Self>) {
+        ctx.spawn_then(raise_level(self.context.clone()), |actor, status, ctx| {
             if status != actor.level {
-                tell(&status);
+                log_level_status(&status);
                 actor.level = status;
             }
-            ctx.after(LEVEL_EVERY, |actor, ctx| actor.raise_level(ctx)).detach();
+            ctx.after(LEVEL_POLL_INTERVAL, |actor, ctx| actor.start_level_upgrades(ctx)).detach();
         });
     }
 
     /// Returns the current level and the members that blocked the next one at the last poll.
-    pub(super) fn level_standing(&self, state: &ClusterState) -> LevelStanding {
+    pub(super) fn level_status(&self, state: &ClusterState) -> LevelStanding {
         LevelStanding { level: state.level, ..self.level.clone() }
     }
 }
 
-fn tell(status: &LevelStanding) {
+fn log_level_status(status: &LevelStanding) {
     let LevelStanding { level, newest, held_by } = status;
     if held_by.is_empty() {
         tracing::info!(level, "all nodes that hold the log support the state level");
@@ -55,24 +55,27 @@ fn tell(status: &LevelStanding) {
     }
 }
 
-async fn raise(context: MasterContext) -> LevelStanding {
+async fn raise_level(context: MasterContext) -> LevelStanding {
     loop {
         let supported = context.store.survey_levels().await;
         let state = context.state();
         let LevelDecision::Raise { to } = decide_level(state.level, &supported) else {
-            return standing(&state, &supported);
+            return compute_level_status(&state, &supported);
         };
-        match context.commit(Command::RaiseLevel { reign: context.reign, to }).await {
+        match context.commit(Command::RaiseLevel { reign: context.term, to }).await {
             Ok(_) => tracing::info!(to, "the state level was raised"),
             Err(fault) => {
                 tracing::warn!(to, fault = fault.one_line(), "the state level was not raised");
-                return standing(&state, &supported);
+                return compute_level_status(&state, &supported);
             }
         }
     }
 }
 
-fn standing(state: &ClusterState, supported: &BTreeMap<NodeUuid, Option<Levels>>) -> LevelStanding {
+fn compute_level_status(
+    state: &ClusterState,
+    supported: &BTreeMap<NodeUuid, Option<Levels>>,
+) -> LevelStanding {
     let level = state.level;
     let newest = supported.values().flatten().map(|levels| levels.newest).max().unwrap_or(level);
     let blockers = match decide_level(level, supported) {
@@ -88,7 +91,11 @@ fn standing(state: &ClusterState, supported: &BTreeMap<NodeUuid, Option<Levels>>
 }
 
 /// Checks that a joining node supports the current level: it may become a Raft member at any time.
-pub(super) fn check_joiner(name: &NodeName, levels: Levels, level: u32) -> Result<(), Fault> {
+pub(super) fn check_joining_level(
+    name: &NodeName,
+    levels: Levels,
+    level: u32,
+) -> Result<(), Fault> {
     if levels.knows(level) {
         return Ok(());
     }

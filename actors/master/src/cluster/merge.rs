@@ -23,8 +23,9 @@ impl Handler<QueryHoldings> for ClusterActor {
         ctx: &mut Context<Self>,
     ) {
         let context = self.context.clone();
-        let holdings =
-            async move { merge::holdings(&with_open_secrets(&context).await?).map(Box::new) };
+        let holdings = async move {
+            merge::holdings(&state_with_unsealed_secrets(&context).await?).map(Box::new)
+        };
         ctx.spawn_then(holdings, |_, holdings, _| reply.send(holdings));
     }
 }
@@ -58,15 +59,15 @@ impl Handler<Merge> for ClusterActor {
         reply: Reply<Result<MergeReport, Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        let slot = match self.questions.admit(ctx.delivery()) {
+        let slot = match self.query_pool.admit(ctx.delivery()) {
             Ok(slot) => slot,
             Err(fault) => return reply.send(Err(fault)),
         };
         let context = self.context.clone();
         let deadline = ctx.delivery().deadline;
         let merging = async move {
-            let permit = slot.plan().await;
-            let state = with_open_secrets(&context).await?;
+            let permit = slot.acquire_for_plan().await;
+            let state = state_with_unsealed_secrets(&context).await?;
             let now = context.now();
             let is_dry_run = message.dry_run;
             let plan = move || merge::plan(&state, &message, now);
@@ -86,11 +87,11 @@ impl Handler<Merge> for ClusterActor {
 }
 
 async fn commit(context: MasterContext, deltas: Vec<ConfigDelta>) -> Result<(), Fault> {
-    context.commit_asked(Command::Config { reign: context.reign, deltas }).await.map(drop)
+    context.commit_for_client(Command::Config { reign: context.term, deltas }).await.map(drop)
 }
 
 /// The two clusters seal with different keys, so they compare and exchange the plain values.
-async fn with_open_secrets(context: &MasterContext) -> Result<ClusterState, Fault> {
+async fn state_with_unsealed_secrets(context: &MasterContext) -> Result<ClusterState, Fault> {
     let mut state = ClusterState::clone(&context.state());
     for (name, repository) in state.repositories.clone() {
         state

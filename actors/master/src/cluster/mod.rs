@@ -49,173 +49,173 @@ use gantry_model::messages::{
 use gantry_model::opcodes::{JobStatus, OpCode};
 use gantry_runtime::{Actor, Context, LocalRef, Protocol, SpawnOptions, Thread};
 use gantry_wire::TraceId;
-use query_pool::Questions;
+use query_pool::QueryPool;
 use tokio::time::Instant;
 use waiting::Waiters;
 
 use crate::context::MasterContext;
 use crate::job::JobActor;
-use crate::job::hosting::host_for;
+use crate::job::hosting::choose_host;
 use crate::locks;
 use crate::locks::LockActor;
 
 /// Runs when a job has ended.
-type OnEnd = Box<dyn FnOnce(&mut ClusterActor, &JobRecord, &mut Context<ClusterActor>)>;
+type JobEndCallback = Box<dyn FnOnce(&mut ClusterActor, &JobRecord, &mut Context<ClusterActor>)>;
 
 pub(crate) struct ClusterActor {
     context: MasterContext,
     locks: LocalRef<LockActor>,
     /// What the nodes have reported. Shared with the queries that are being computed.
-    picture: Arc<ObservedState>,
+    observed: Arc<ObservedState>,
     /// Counts changes of the observed state, except for new node measurements.
-    n_reports: u64,
-    questions: Questions,
+    observed_version: u64,
+    query_pool: QueryPool,
     /// When this actor started to collect reports.
-    began: Instant,
+    started_at: Instant,
     /// Guests whose status may have changed and is not in the log yet.
-    sightings: StatusChanges,
-    writes_transitions: bool,
+    status_changes: StatusChanges,
+    is_writing_transitions: bool,
     watcher: Watcher,
     reconnecting: ReconnectScheduler,
     health: Arc<health::Health>,
     scheduler: Scheduler,
     /// Granted locks of jobs that wait to get a running slot again.
-    grants: BTreeMap<JobId, (locks::Answer, LocksGranted)>,
+    pending_grants: BTreeMap<JobId, (locks::LockReply, LocksGranted)>,
     /// Jobs that the log may have acknowledged although their clients were told of a failure.
-    untold: BTreeSet<JobId>,
+    reported_as_failed: BTreeSet<JobId>,
     /// Jobs whose clients had not been told of them at the previous check.
-    silent: BTreeSet<JobId>,
+    previously_unanswered: BTreeSet<JobId>,
     /// The trace id of the command that submitted each unfinished job.
     traces: BTreeMap<JobId, TraceId>,
     /// Job statuses that are not in the log.
-    live: BTreeMap<JobId, JobStatus>,
-    waits: BTreeMap<JobId, WaitReason>,
+    live_statuses: BTreeMap<JobId, JobStatus>,
+    wait_reasons: BTreeMap<JobId, WaitReason>,
     waiters: Waiters,
-    on_end: BTreeMap<JobId, Vec<OnEnd>>,
+    end_callbacks: BTreeMap<JobId, Vec<JobEndCallback>>,
     /// The level status at the last poll of the Raft members.
     level: LevelStanding,
     /// The state export that a client is downloading.
     export: Option<export::Export>,
     /// Secret hashes of the join tokens whose job is being committed.
-    joining: BTreeSet<String>,
+    joining_tokens: BTreeSet<String>,
 }
 
 impl ClusterActor {
     pub(crate) fn new(context: MasterContext, locks: LocalRef<LockActor>) -> Self {
-        let traces = traces_of(&context.state());
-        let began = context.system.platform().clock().now();
+        let traces = unfinished_job_traces(&context.state());
+        let started_at = context.system.platform().clock().now();
         Self {
             context,
             locks,
-            picture: Arc::default(),
-            n_reports: 0,
-            questions: Questions::default(),
-            began,
-            sightings: StatusChanges::default(),
-            writes_transitions: false,
+            observed: Arc::default(),
+            observed_version: 0,
+            query_pool: QueryPool::default(),
+            started_at,
+            status_changes: StatusChanges::default(),
+            is_writing_transitions: false,
             watcher: Watcher::default(),
             reconnecting: ReconnectScheduler::default(),
             health: Arc::default(),
             scheduler: Scheduler::default(),
-            grants: BTreeMap::new(),
-            untold: BTreeSet::new(),
-            silent: BTreeSet::new(),
+            pending_grants: BTreeMap::new(),
+            reported_as_failed: BTreeSet::new(),
+            previously_unanswered: BTreeSet::new(),
             traces,
-            live: BTreeMap::new(),
-            waits: BTreeMap::new(),
+            live_statuses: BTreeMap::new(),
+            wait_reasons: BTreeMap::new(),
             waiters: Waiters::default(),
-            on_end: BTreeMap::new(),
+            end_callbacks: BTreeMap::new(),
             level: LevelStanding::default(),
             export: None,
-            joining: BTreeSet::new(),
+            joining_tokens: BTreeSet::new(),
         }
     }
 
     /// Records a job status that is not stored in the log.
-    pub(crate) fn job_is(&mut self, job: JobId, status: JobStatus) {
-        self.live.insert(job, status);
+    pub(crate) fn set_job_status(&mut self, job: JobId, status: JobStatus) {
+        self.live_statuses.insert(job, status);
         self.answer_waiters(job);
     }
 
     /// Frees the running slot of a job that waits for a lock.
     pub(crate) fn job_blocked(&mut self, job: JobId, ctx: &mut Context<Self>) {
         self.scheduler.mark_blocked(job);
-        self.begin_jobs(ctx);
+        self.start_jobs(ctx);
     }
 
     /// Records that a blocked job has its locks. The job is told when it gets a running slot.
     pub(crate) fn job_unblocked(
         &mut self,
         job: JobId,
-        answer: locks::Answer,
+        answer: locks::LockReply,
         granted: LocksGranted,
         ctx: &mut Context<Self>,
     ) {
-        self.grants.insert(job, (answer, granted));
+        self.pending_grants.insert(job, (answer, granted));
         self.scheduler.mark_unblocked(job);
-        self.begin_jobs(ctx);
+        self.start_jobs(ctx);
     }
 
     /// Records what a job waits for; `None` means that it continues.
-    pub(crate) fn job_waits(&mut self, job: JobId, reason: Option<WaitReason>) {
+    pub(crate) fn set_wait_reason(&mut self, job: JobId, reason: Option<WaitReason>) {
         match reason {
-            Some(reason) => self.waits.insert(job, reason),
-            None => self.waits.remove(&job),
+            Some(reason) => self.wait_reasons.insert(job, reason),
+            None => self.wait_reasons.remove(&job),
         };
     }
 
     /// Notifies the waiting clients after a job has committed a log entry.
-    pub(crate) fn job_moved(&mut self, job: JobId, _ctx: &mut Context<Self>) {
+    pub(crate) fn job_updated(&mut self, job: JobId, _ctx: &mut Context<Self>) {
         self.answer_waiters(job);
     }
 
     /// Frees the running slot of a finished job, queues its follow-ups and notifies clients.
     pub(crate) fn job_ended(&mut self, job: JobId, ctx: &mut Context<Self>) {
-        self.live.remove(&job);
+        self.live_statuses.remove(&job);
         self.traces.remove(&job);
-        self.waits.remove(&job);
-        self.grants.remove(&job);
+        self.wait_reasons.remove(&job);
+        self.pending_grants.remove(&job);
         self.scheduler.remove(job);
         let state = self.context.state();
         if let Some(record) = state.jobs.get(&job) {
             if record.ops.iter().any(|op| changes_nodes(&op.input.op)) {
-                self.learn_addresses(ctx);
+                self.update_node_addresses(ctx);
             }
             if record.ops.iter().any(|op| examines_nodes(&op.input.op)) {
-                self.health.doubt_all(self.context.now());
+                self.health.invalidate_all(self.context.now());
             }
             self.enqueue(
                 record.ops.iter().filter_map(|op| op.result.as_ref()).flat_map(follow_ups),
             );
-            for on_end in self.on_end.remove(&job).unwrap_or_default() {
+            for on_end in self.end_callbacks.remove(&job).unwrap_or_default() {
                 on_end(self, record, ctx);
             }
         }
         self.answer_waiters(job);
-        self.begin_jobs(ctx);
+        self.start_jobs(ctx);
     }
 
     /// Starts or resumes as many jobs as there are free running slots.
-    pub(crate) fn begin_jobs(&mut self, ctx: &mut Context<Self>) {
+    pub(crate) fn start_jobs(&mut self, ctx: &mut Context<Self>) {
         fault_injection::maybe_panic("begin jobs");
         let state = self.context.state();
         let running_max =
             state.cluster.as_ref().map_or(1, |cluster| cluster.max_running_jobs) as usize;
         for job in self.scheduler.resume_unblocked(running_max) {
-            if let Some((reply, granted)) = self.grants.remove(&job) {
+            if let Some((reply, granted)) = self.pending_grants.remove(&job) {
                 reply.send(Ok(granted));
             }
         }
         for job in self.scheduler.next(&state, running_max) {
-            self.begin_job(job, ctx);
+            self.start_job(job, ctx);
         }
     }
 
-    fn begin_job(&self, job: JobId, ctx: &Context<Self>) {
+    fn start_job(&self, job: JobId, ctx: &Context<Self>) {
         let context = self.context.clone();
         let cluster = ctx.local();
         let locks = self.locks.clone();
-        let host = self.context.state().jobs.get(&job).and_then(|job| host_for(&context, job));
+        let host = self.context.state().jobs.get(&job).and_then(|job| choose_host(&context, job));
         let trace = self.traces.get(&job).copied();
         let placed_before = Arc::default();
         // Same thread as the cluster and lock actors: a thread hop costs more than a message.
@@ -236,13 +236,13 @@ impl ClusterActor {
         }
     }
 
-    fn on_job_end(&mut self, job: JobId, callback: OnEnd) {
-        self.on_end.entry(job).or_default().push(callback);
+    fn on_job_end(&mut self, job: JobId, callback: JobEndCallback) {
+        self.end_callbacks.entry(job).or_default().push(callback);
     }
 
     /// The number of callbacks that wait for the end of a job.
-    fn n_waiting_for(&self, job: JobId) -> usize {
-        self.on_end.get(&job).map_or(0, Vec::len)
+    fn n_end_callbacks(&self, job: JobId) -> usize {
+        self.end_callbacks.get(&job).map_or(0, Vec::len)
     }
 
     fn is_member(&self, node: NodeUuid) -> bool {
@@ -251,7 +251,7 @@ impl ClusterActor {
 }
 
 /// Recovers the trace ids of unfinished jobs from the request ids in the state.
-fn traces_of(state: &ClusterState) -> BTreeMap<JobId, TraceId> {
+fn unfinished_job_traces(state: &ClusterState) -> BTreeMap<JobId, TraceId> {
     let jobs = state.requests.iter().flat_map(|(request, jobs)| {
         let unfinished = jobs.iter().filter(|job| state.unfinished.contains(*job));
         unfinished.map(|job| (*job, TraceId::from(*request)))
@@ -321,14 +321,14 @@ impl Actor for ClusterActor {
                 self.scheduler.enqueue(*id, record.priority());
             }
         }
-        self.learn_addresses(ctx);
+        self.update_node_addresses(ctx);
         self.watch_nodes(ctx);
         self.expect_reports(ctx);
         self.expire_unanswered(ctx);
         self.watch_instances(ctx);
         self.watch_health(Default::default(), std::time::Duration::ZERO, ctx);
         self.run_backup_rounds(Default::default(), ctx);
-        self.raise_level(ctx);
-        self.begin_jobs(ctx);
+        self.start_level_upgrades(ctx);
+        self.start_jobs(ctx);
     }
 }

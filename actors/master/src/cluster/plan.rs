@@ -20,10 +20,10 @@ use gantry_store::Snapshot;
 use tokio::time::Instant;
 
 use super::ClusterActor;
-use super::query_pool::{Turn, is_looker};
-use super::submit::{check, complete_names};
+use super::query_pool::{QueryPermit, is_read_only};
+use super::submit::{check_job, complete_names};
 use crate::context::MasterContext;
-use crate::job::{gather_also, gather_facts};
+use crate::job::{extend_facts, gather_facts};
 
 /// Maximum number of stages in which an opcode acquires locks. The longest has three; a logical
 /// unit that never reaches its last stage has a bug.
@@ -50,21 +50,21 @@ impl Handler<PlanJob> for ClusterActor {
         }
         let checked = self
             .context
-            .believed_state()
-            .and_then(|state| Ok((state, self.questions.admit(ctx.delivery())?)));
+            .verified_state()
+            .and_then(|state| Ok((state, self.query_pool.admit(ctx.delivery())?)));
         let (state, slot) = match checked {
             Ok(checked) => checked,
             Err(fault) => return reply.send(Err(fault)),
         };
         let context = self.context.clone();
-        let until = ctx.delivery().deadline;
-        let may_submit = !is_looker(ctx.delivery());
+        let deadline = ctx.delivery().deadline;
+        let may_submit = !is_read_only(ctx.delivery());
         let planning = async move {
-            let permit = slot.plan().await;
+            let permit = slot.acquire_for_plan().await;
             if !reply.is_wanted() {
                 return;
             }
-            let planner = Planner { context, permit, until, may_submit, now: state };
+            let planner = Planner { context, permit, deadline, may_submit, current: state };
             reply.send(planner.plan(job).await);
         };
         ctx.spawn_then(planning, |_, (), _| {});
@@ -73,23 +73,23 @@ impl Handler<PlanJob> for ClusterActor {
 
 struct Planner<'a> {
     context: MasterContext,
-    permit: Turn<'a>,
-    until: Instant,
+    permit: QueryPermit<'a>,
+    deadline: Instant,
     may_submit: bool,
     /// The current configuration. A read-only client may query nodes only about what it contains.
-    now: Snapshot,
+    current: Snapshot,
 }
 
 impl Planner<'_> {
     async fn plan(&self, mut job: NewJob) -> Result<JobPlan, Fault> {
-        let state = self.now.clone();
+        let state = self.current.clone();
         let validate = move || {
             complete_names(&mut job, &state)?;
-            check(&job, state.level)?;
+            check_job(&job, state.level)?;
             Ok::<NewJob, Fault>(job)
         };
-        let job = self.permit.compute(&self.context, "plan", self.until, validate).await??;
-        let mut state = Arc::new(ClusterState::clone(&self.now));
+        let job = self.permit.compute(&self.context, "plan", self.deadline, validate).await??;
+        let mut state = Arc::new(ClusterState::clone(&self.current));
         let mut ops: Vec<OpPlan> = Vec::with_capacity(job.ops.len());
         let mut n_steps = 0;
         for request in job.ops {
@@ -102,7 +102,7 @@ impl Planner<'_> {
             ops.push(plan);
             state = Arc::new(after);
         }
-        Ok(JobPlan { revision: self.now.revision, ops })
+        Ok(JobPlan { revision: self.current.revision, ops })
     }
 
     /// Returns the plan of one opcode and the configuration after it.
@@ -112,11 +112,11 @@ impl Planner<'_> {
         state: Arc<ClusterState>,
     ) -> Result<(OpPlan, ClusterState), Fault> {
         let ask = |op: &OpCode, state: &ClusterState| {
-            Ok((locks(op, state)?, gantry_ops::facts(op, state)?))
+            Ok((plan_locks(op, state)?, gantry_ops::facts(op, state)?))
         };
         let (locks, queries) = self.compute(&op, &state, ask).await?;
-        let (stubbed, queries) = without_traces(queries);
-        check_queries(&queries, &self.now, self.may_submit)?;
+        let (stubbed, queries) = stub_side_effects(queries);
+        check_queries(&queries, &self.current, self.may_submit)?;
         let mut facts = gather_facts(self.context.clone(), queries).await;
         facts.answers.extend(stubbed);
         for _ in 0..gantry_ops::more_rounds(&op) {
@@ -125,10 +125,10 @@ impl Planner<'_> {
                 Ok(gantry_ops::more_facts(op, state, &known))
             };
             let more = self.compute(&op, &state, ask_more).await?;
-            check_queries(&more, &self.now, self.may_submit)?;
-            facts = gather_also(self.context.clone(), more, facts).await;
+            check_queries(&more, &self.current, self.may_submit)?;
+            facts = extend_facts(self.context.clone(), more, facts).await;
         }
-        self.compute(&op, &state, move |op, state| decide(op, state, &facts, locks)).await
+        self.compute(&op, &state, move |op, state| build_op_plan(op, state, &facts, locks)).await
     }
 
     /// Calls the logical unit on the query pool, so that the cluster actor is not blocked.
@@ -140,11 +140,11 @@ impl Planner<'_> {
     ) -> Result<T, Fault> {
         let op = Arc::clone(op);
         let state = Arc::clone(state);
-        self.permit.compute(&self.context, "plan", self.until, move || ask(&op, &state)).await?
+        self.permit.compute(&self.context, "plan", self.deadline, move || ask(&op, &state)).await?
     }
 }
 
-fn decide(
+fn build_op_plan(
     op: &OpCode,
     before: &ClusterState,
     facts: &Facts,
@@ -156,7 +156,7 @@ fn decide(
     let is_relevant = |query: &FactQuery| !matches!(query, FactQuery::Hooks { .. });
     let queried = facts.answers.iter().filter(|(_, query, _)| is_relevant(query));
     let queried = queried.map(|(node, _, _)| *node);
-    let changed = steps.iter().filter_map(|step| node_of(&step.act));
+    let changed = steps.iter().filter_map(|step| action_node(&step.act));
     let nodes: BTreeSet<NodeUuid> = queried.chain(changed).collect();
     let mut after = before.clone();
     for step in &steps {
@@ -180,7 +180,7 @@ fn decide(
         summary: op.summary(),
         locks,
         nodes: nodes.into_iter().map(|node| before.name_of_node(node)).collect(),
-        steps: steps.iter().map(|step| planned(step, before)).collect(),
+        steps: steps.iter().map(|step| describe_step(step, before)).collect(),
         changes,
         submits: submits.collect(),
     };
@@ -191,7 +191,7 @@ type Queries = Vec<(NodeUuid, FactQuery)>;
 
 /// Answers the queries that would leave something behind on a node with placeholders. Returns these
 /// answers and the remaining queries.
-fn without_traces(queries: Queries) -> (Vec<(NodeUuid, FactQuery, Fact)>, Queries) {
+fn stub_side_effects(queries: Queries) -> (Vec<(NodeUuid, FactQuery, Fact)>, Queries) {
     let (sockets, others): (Queries, Queries) =
         queries.into_iter().partition(|(_, query)| *query == FactQuery::DelaySocket);
     let path = "a socket that the job will create";
@@ -202,7 +202,7 @@ fn without_traces(queries: Queries) -> (Vec<(NodeUuid, FactQuery, Fact)>, Querie
 /// A client that may not submit jobs can query nodes only about the `current` configuration.
 /// Otherwise it could choose which programs the nodes run and which files they open.
 fn check_queries(queries: &Queries, current: &ClusterState, may_submit: bool) -> Result<(), Fault> {
-    let forbidden = queries.iter().find_map(|(_, query)| chosen(query, current));
+    let forbidden = queries.iter().find_map(|(_, query)| user_supplied_input(query, current));
     match forbidden.filter(|_| !may_submit) {
         None => Ok(()),
         Some(what) => {
@@ -213,7 +213,7 @@ fn check_queries(queries: &Queries, current: &ClusterState, may_submit: bool) ->
 }
 
 /// Describes the part of a query that comes from the client and not from the configuration, if any.
-fn chosen(query: &FactQuery, current: &ClusterState) -> Option<&'static str> {
+fn user_supplied_input(query: &FactQuery, current: &ClusterState) -> Option<&'static str> {
     match query {
         FactQuery::Node
         | FactQuery::BootId
@@ -260,7 +260,7 @@ fn as_prerequisite(fault: Fault) -> Fault {
     Fault { prerequisite: true, ..fault }
 }
 
-fn locks(op: &OpCode, state: &ClusterState) -> Result<Vec<Vec<PlannedLock>>, Fault> {
+fn plan_locks(op: &OpCode, state: &ClusterState) -> Result<Vec<Vec<PlannedLock>>, Fault> {
     let mut stages = Vec::new();
     for number in 0..STAGES_MAX {
         let stage = gantry_ops::locks(op, number, state)?;
@@ -277,7 +277,7 @@ fn locks(op: &OpCode, state: &ClusterState) -> Result<Vec<Vec<PlannedLock>>, Fau
     Err(Fault::new(FaultCode::InternalError, text))
 }
 
-fn node_of(act: &Act) -> Option<NodeUuid> {
+fn action_node(act: &Act) -> Option<NodeUuid> {
     match act {
         Act::Call { node, .. } => Some(*node),
         Act::AwaitHolder { node, .. } => Some(*node),
@@ -285,7 +285,7 @@ fn node_of(act: &Act) -> Option<NodeUuid> {
     }
 }
 
-fn act_name(act: &Act) -> String {
+fn action_name(act: &Act) -> String {
     match act {
         Act::Call { call, .. } => call.wire_name().to_owned(),
         Act::Config(_) => "configuration".to_owned(),
@@ -293,12 +293,12 @@ fn act_name(act: &Act) -> String {
     }
 }
 
-fn planned(step: &Step, state: &ClusterState) -> PlannedStep {
+fn describe_step(step: &Step, state: &ClusterState) -> PlannedStep {
     PlannedStep {
         name: step.name.clone(),
-        act: act_name(&step.act),
-        node: node_of(&step.act).map(|node| state.name_of_node(node)),
-        undo: step.undo.as_ref().map(act_name),
+        act: action_name(&step.act),
+        node: action_node(&step.act).map(|node| state.name_of_node(node)),
+        undo: step.undo.as_ref().map(action_name),
         may_fail: step.may_fail,
     }
 }
@@ -313,7 +313,7 @@ mod tests {
     fn a_plan_leaves_no_socket_on_a_node() {
         let node = NodeUuid(Uuid::nil());
         let queries = vec![(node, FactQuery::Node), (node, FactQuery::DelaySocket)];
-        let (stubbed, remaining) = without_traces(queries);
+        let (stubbed, remaining) = stub_side_effects(queries);
         assert_eq!(remaining, [(node, FactQuery::Node)]);
         assert!(matches!(stubbed.as_slice(), [(_, FactQuery::DelaySocket, _)]), "{stubbed:?}");
     }

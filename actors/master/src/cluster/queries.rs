@@ -25,12 +25,12 @@ use gantry_runtime::{Context, Delivery, Handler, LocalRef, Reply};
 use gantry_store::Snapshot;
 
 use super::ClusterActor;
-use super::archive::from_history;
+use super::archive::load_archived_job;
 use crate::context::MasterContext;
 use crate::locks::LockActor;
 
 /// Timeout for the lock actor and the nodes to answer a user's query.
-const ANSWER: Duration = Duration::from_secs(5);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Maximum number of archived jobs in a list; the newest are shown. Each is read from a file. A
 /// lower value hides jobs that still exist; with a higher one the reply does not fit in a message.
@@ -38,7 +38,7 @@ const ARCHIVED_LIST_MAX: usize = 5_000;
 
 /// Queries with at most this many values are answered by the actor itself. They take a millisecond,
 /// about the cost of a round trip to another thread. A higher value delays all other messages.
-const QUICK_VALUES_MAX: usize = 2_000;
+const INLINE_VALUES_MAX: usize = 2_000;
 
 impl Handler<QueryTable> for ClusterActor {
     fn handle(
@@ -52,11 +52,11 @@ impl Handler<QueryTable> for ClusterActor {
         if !shows_nodes || !self.awaits_reports() {
             return self.answer_table(message, reply, &delivery, ctx);
         }
-        let slot = match self.questions.admit(&delivery) {
+        let slot = match self.query_pool.admit(&delivery) {
             Ok(slot) => slot,
             Err(fault) => return reply.send(Err(fault)),
         };
-        let remaining = (self.began + REPORTS_WAIT)
+        let remaining = (self.started_at + QUERY_DELAY_MAX)
             .saturating_duration_since(self.context.system.platform().clock().now());
         ctx.spawn_then(tokio::time::sleep(remaining), move |actor, (), ctx| {
             drop(slot);
@@ -73,7 +73,7 @@ impl ClusterActor {
         delivery: &Delivery,
         ctx: &mut Context<Self>,
     ) {
-        let state = match self.context.believed_state() {
+        let state = match self.context.verified_state() {
             Ok(state) => state,
             Err(fault) => return reply.send(Err(fault)),
         };
@@ -87,20 +87,20 @@ impl ClusterActor {
         let needs_more_data = match message.resource {
             _ if message.at.is_some() => true,
             Resource::Lock => true,
-            Resource::Job => wants_history(&message, &state),
+            Resource::Job => needs_archive(&message, &state),
             Resource::Instance | Resource::Node | Resource::Cluster => false,
             Resource::Group | Resource::Network | Resource::Filter => false,
         };
         let is_inline =
-            !needs_more_data && asked(&message).estimated_cost(&state) <= QUICK_VALUES_MAX;
+            !needs_more_data && table_query(&message).estimated_cost(&state) <= INLINE_VALUES_MAX;
         let jobs = match message.resource {
-            Resource::Job => self.live.clone(),
+            Resource::Job => self.live_statuses.clone(),
             _ => BTreeMap::new(),
         };
         let shows_nodes = matches!(message.resource, Resource::Instance | Resource::Node);
         let caveat = shows_nodes.then(|| self.caveat(&state)).flatten();
-        let picture = Arc::clone(&self.picture);
-        let inputs = View {
+        let picture = Arc::clone(&self.observed);
+        let inputs = TableInputs {
             caveat,
             state,
             past: None,
@@ -116,16 +116,16 @@ impl ClusterActor {
         let context = self.context.clone();
         let locks = self.locks.clone();
         let completing = async move {
-            let inputs = inputs.completed(&context, &locks, &message).await?;
+            let inputs = inputs.fetch_missing(&context, &locks, &message).await?;
             Ok((inputs, message))
         };
-        let fill = |(inputs, message): (View, QueryTable)| inputs.table(&message);
-        self.answer_in_turn("fill a table", completing, fill, reply, delivery, ctx);
+        let fill = |(inputs, message): (TableInputs, QueryTable)| inputs.table(&message);
+        self.answer_on_pool("fill a table", completing, fill, reply, delivery, ctx);
     }
 }
 
 /// The data from which a table is filled.
-struct View {
+struct TableInputs {
     caveat: Option<String>,
     state: Snapshot,
     /// The earlier configuration that is shown instead.
@@ -137,9 +137,9 @@ struct View {
     locks: Vec<LockRow>,
 }
 
-impl View {
+impl TableInputs {
     /// Adds the data that the cluster actor does not have: history, archived jobs and locks.
-    async fn completed(
+    async fn fetch_missing(
         mut self,
         context: &MasterContext,
         locks: &LocalRef<LockActor>,
@@ -150,8 +150,8 @@ impl View {
                 let text = format!("earlier {}s are not recorded", message.resource.as_str());
                 return Err(Fault::new(FaultCode::WrongInput, text));
             }
-            let (past, note) = super::events::before(context, &self.state, revision).await?;
-            self.cluster = self.cluster.map(|info| as_it_was(info, &past));
+            let (past, note) = super::events::config_before(context, &self.state, revision).await?;
+            self.cluster = self.cluster.map(|info| with_past_config(info, &past));
             self.past = Some(past);
             self.caveat = Some(note);
             self.picture = Arc::new(ObservedState::historical());
@@ -159,7 +159,7 @@ impl View {
         match message.resource {
             Resource::Job => self.archived = archived_jobs(context, message).await?,
             Resource::Lock => {
-                let rows = locks.to::<QueryLocks>().ask(QueryLocks {}, ANSWER).await;
+                let rows = locks.to::<QueryLocks>().ask(QueryLocks {}, QUERY_TIMEOUT).await;
                 self.locks =
                     rows.map_err(|error| Fault::from_ask(&error).within("ask for the locks"))?;
             }
@@ -179,12 +179,12 @@ impl View {
             instances_by_node: &InstancesByNode::default(),
         };
         let state = self.past.as_ref().unwrap_or(&self.state);
-        Ok(Table { caveat: self.caveat.clone(), ..table(state, live, asked(message))? })
+        Ok(Table { caveat: self.caveat.clone(), ..table(state, live, table_query(message))? })
     }
 }
 
 /// Replaces the settings, groups and master with those of an earlier configuration.
-fn as_it_was(info: ClusterInfo, past: &ClusterState) -> ClusterInfo {
+fn with_past_config(info: ClusterInfo, past: &ClusterState) -> ClusterInfo {
     let master = past.master.and_then(|master| past.nodes.get(&master));
     ClusterInfo {
         cluster: past.cluster.as_deref().cloned().unwrap_or(info.cluster),
@@ -212,16 +212,16 @@ impl Handler<SearchTags> for ClusterActor {
         reply: Reply<Result<Vec<FoundTag>, Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        let state = match self.context.believed_state() {
+        let state = match self.context.verified_state() {
             Ok(state) => state,
             Err(fault) => return reply.send(Err(fault)),
         };
-        if state.instances.len() + state.nodes.len() <= QUICK_VALUES_MAX {
+        if state.instances.len() + state.nodes.len() <= INLINE_VALUES_MAX {
             return reply.send(Ok(search_tags(&state, &message.pattern)));
         }
         let search = move |()| Ok(search_tags(&state, &message.pattern));
         let delivery = ctx.delivery().clone();
-        self.answer_in_turn("look for tags", async { Ok(()) }, search, reply, &delivery, ctx);
+        self.answer_on_pool("look for tags", async { Ok(()) }, search, reply, &delivery, ctx);
     }
 }
 
@@ -238,11 +238,11 @@ impl Handler<QueryJobs> for ClusterActor {
                 format!("{n_jobs} jobs were requested at once; the limit is {WHOLE_JOBS_MAX}");
             return reply.send(Err(Fault::new(FaultCode::WrongInput, text)));
         }
-        let state = match self.context.believed_state() {
+        let state = match self.context.verified_state() {
             Ok(state) => state,
             Err(fault) => return reply.send(Err(fault)),
         };
-        let slot = match self.questions.admit(ctx.delivery()) {
+        let slot = match self.query_pool.admit(ctx.delivery()) {
             Ok(slot) => slot,
             Err(fault) => return reply.send(Err(fault)),
         };
@@ -256,12 +256,12 @@ impl Handler<QueryJobs> for ClusterActor {
             .collect();
         let context = self.context.clone();
         let reading = async move {
-            let _permit = slot.turn().await;
+            let _permit = slot.acquire().await;
             let mut jobs = Vec::with_capacity(found.len());
             for job in found {
                 jobs.push(match job {
-                    Ok((current, status)) => as_it_is(&current, status),
-                    Err(id) => from_history(&context, id).await?,
+                    Ok((current, status)) => with_live_status(&current, status),
+                    Err(id) => load_archived_job(&context, id).await?,
                 });
                 // Let other tasks run between two jobs.
                 tokio::task::yield_now().await;
@@ -273,7 +273,7 @@ impl Handler<QueryJobs> for ClusterActor {
 }
 
 /// Returns a redacted copy of a job with its live status, which is not in the log.
-fn as_it_is(job: &JobRecord, status: JobStatus) -> JobRecord {
+fn with_live_status(job: &JobRecord, status: JobStatus) -> JobRecord {
     let mut record = job.redacted();
     if let Some(op) = record.ops.iter_mut().find(|op| !op.status.is_final()) {
         op.status = status;
@@ -283,7 +283,7 @@ fn as_it_is(job: &JobRecord, status: JobStatus) -> JobRecord {
 
 impl ClusterActor {
     /// Awaits `fetch`, runs `answer` on its result on the query pool, and sends the reply.
-    fn answer_in_turn<F: Send + 'static, T: Send + 'static>(
+    fn answer_on_pool<F: Send + 'static, T: Send + 'static>(
         &self,
         name: &'static str,
         fetch: impl Future<Output = Result<F, Fault>> + 'static,
@@ -292,14 +292,14 @@ impl ClusterActor {
         delivery: &Delivery,
         ctx: &mut Context<Self>,
     ) {
-        let slot = match self.questions.admit(delivery) {
+        let slot = match self.query_pool.admit(delivery) {
             Ok(slot) => slot,
             Err(fault) => return reply.send(Err(fault)),
         };
         let context = self.context.clone();
         let deadline = delivery.deadline;
         let answering = async move {
-            let permit = slot.turn().await;
+            let permit = slot.acquire().await;
             if !reply.is_wanted() {
                 return;
             }
@@ -317,7 +317,7 @@ impl ClusterActor {
     }
 }
 
-fn asked(message: &QueryTable) -> QueryParams<'_> {
+fn table_query(message: &QueryTable) -> QueryParams<'_> {
     let QueryTable { resource, fields, names, filter, from, .. } = message;
     let filter = filter.as_ref();
     let from = from.as_ref();
@@ -328,18 +328,18 @@ fn asked(message: &QueryTable) -> QueryParams<'_> {
 const ARCHIVED: &str = "archived";
 
 /// Whether a job list needs archived jobs.
-fn wants_history(message: &QueryTable, state: &ClusterState) -> bool {
-    let by_name = asked(message).names_from_filter();
+fn needs_archive(message: &QueryTable, state: &ClusterState) -> bool {
+    let by_name = table_query(message).names_from_filter();
     let names = by_name.as_deref().unwrap_or(&message.names);
     match names {
         [] => wants_archived(message),
-        names => names.iter().any(|name| is_elsewhere(name, state).is_some()),
+        names => names.iter().any(|name| archived_job_id(name, state).is_some()),
     }
 }
 
 /// Returns the id if `name` is the id of a job that is not in the state. Names that are not numbers
 /// are handled when the table is filled.
-fn is_elsewhere(name: &str, state: &ClusterState) -> Option<JobId> {
+fn archived_job_id(name: &str, state: &ClusterState) -> Option<JobId> {
     name.parse().ok().filter(|id| !state.jobs.contains_key(id))
 }
 
@@ -353,7 +353,7 @@ async fn archived_jobs(
     context: &MasterContext,
     message: &QueryTable,
 ) -> Result<Vec<JobRecord>, Fault> {
-    let by_name = asked(message).names_from_filter();
+    let by_name = table_query(message).names_from_filter();
     let names = by_name.as_deref().unwrap_or(&message.names);
     let n_earlier = match &message.from {
         Some(TablePlace::Number(number)) => *number as usize,
@@ -362,8 +362,8 @@ async fn archived_jobs(
     let mut jobs = Vec::new();
     // Read one more than the reply holds, to find out whether there is another page.
     for name in names.iter().skip(n_earlier).take(NAMED_ROWS_MAX + 1) {
-        if let Some(id) = is_elsewhere(name, &context.state()) {
-            match from_history(context, id).await {
+        if let Some(id) = archived_job_id(name, &context.state()) {
+            match load_archived_job(context, id).await {
                 Ok(job) => jobs.push(job),
                 Err(fault) if fault.code == FaultCode::UnknownEntity => {}
                 Err(fault) => return Err(fault),
@@ -400,29 +400,30 @@ impl Handler<QueryCluster> for ClusterActor {
         let context = self.context.clone();
         let delivery = ctx.delivery().clone();
         let reading = async move {
-            let (past, _) = super::events::before(&context, &context.state(), revision).await?;
-            Ok(as_it_was(info?, &past))
+            let (past, _) =
+                super::events::config_before(&context, &context.state(), revision).await?;
+            Ok(with_past_config(info?, &past))
         };
-        self.answer_in_turn("read the history", reading, Ok, reply, &delivery, ctx);
+        self.answer_on_pool("read the history", reading, Ok, reply, &delivery, ctx);
     }
 }
 
 /// How long a new master waits for a node's first report. Nodes retry after at most 5 s. A lower
 /// value treats nodes as dead that are about to report; a higher one delays complete results for a
 /// cluster with dead nodes.
-const FIRST_REPORT: Duration = Duration::from_secs(10);
+const FIRST_REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long node and instance queries wait after a master failover. Connected nodes report to the
 /// new master within a few hundred milliseconds. A lower value shows healthy nodes as down; a
 /// higher one delays replies.
-const REPORTS_WAIT: Duration = Duration::from_secs(1);
+const QUERY_DELAY_MAX: Duration = Duration::from_secs(1);
 
 impl ClusterActor {
     /// Whether a connected node has not reported to this master yet.
     fn awaits_reports(&self) -> bool {
         let system = &self.context.system;
         let (Some(link), true) =
-            (system.link(), system.platform().clock().now() < self.began + REPORTS_WAIT)
+            (system.link(), system.platform().clock().now() < self.started_at + QUERY_DELAY_MAX)
         else {
             return false;
         };
@@ -430,18 +431,19 @@ impl ClusterActor {
             |node: NodeUuid| node == self.context.config.node || link.is_connected(node.into());
         let state = self.context.state();
         let mut nodes = state.nodes.values().filter(|node| !node.offline && !node.witness);
-        nodes.any(|node| self.picture.node(node.uuid).is_none() && is_connected(node.uuid))
+        nodes.any(|node| self.observed.node(node.uuid).is_none() && is_connected(node.uuid))
     }
 
     /// Gives the nodes some time for their first report.
     pub(super) fn expect_reports(&mut self, ctx: &mut Context<Self>) {
-        self.repaint().expect_reports(true);
-        ctx.after(FIRST_REPORT, |actor, _| actor.repaint().expect_reports(false)).detach();
+        self.observed_mut().expect_reports(true);
+        ctx.after(FIRST_REPORT_TIMEOUT, |actor, _| actor.observed_mut().expect_reports(false))
+            .detach();
     }
 
     fn caveat(&self, state: &ClusterState) -> Option<String> {
-        let nodes = self.unheard(state).join(", ");
-        let age = (self.context.system.platform().clock().now() - self.began).as_secs();
+        let nodes = self.unreported_nodes(state).join(", ");
+        let age = (self.context.system.platform().clock().now() - self.started_at).as_secs();
         (!nodes.is_empty() && !state.instances.is_empty()).then(|| {
             format!(
                 "the master took over {age} s ago and has no report from {nodes} yet; the status \
@@ -451,15 +453,15 @@ impl ClusterActor {
     }
 
     /// Names of the nodes whose first report is still expected.
-    fn unheard(&self, state: &ClusterState) -> Vec<String> {
+    fn unreported_nodes(&self, state: &ClusterState) -> Vec<String> {
         let runs_guests = |node: &&Arc<Node>| !node.offline && node.vm_capable && !node.witness;
         let nodes = state.nodes.values().filter(runs_guests);
-        let unreported = nodes.filter(|node| self.picture.awaits_first_report(node.uuid));
+        let unreported = nodes.filter(|node| self.observed.awaits_first_report(node.uuid));
         unreported.map(|node| node.name.to_string()).collect()
     }
 
     fn info(&self) -> Result<ClusterInfo, Fault> {
-        let state = self.context.believed_state()?;
+        let state = self.context.verified_state()?;
         let master = state.master.and_then(|master| state.nodes.get(&master));
         match (&state.cluster, master) {
             (Some(cluster), Some(master)) => Ok(ClusterInfo {
@@ -477,10 +479,10 @@ impl ClusterActor {
                     export: 0,
                     vcs: self.context.config.vcs_version.clone(),
                 },
-                level: self.level_standing(&state),
-                holders: crate::reconcilers::membership::shown(&self.context, &state),
-                master_ip: self.context.address.shown(),
-                unheard: self.unheard(&state),
+                level: self.level_status(&state),
+                holders: crate::reconcilers::membership::membership_status(&self.context, &state),
+                master_ip: self.context.master_ip.status(),
+                unheard: self.unreported_nodes(&state),
                 detached: state.detached_disks(),
             }),
             _ => Err(Fault::new(FaultCode::WrongState, "there is no cluster")),
@@ -495,19 +497,19 @@ impl Handler<QueryActors> for ClusterActor {
         reply: Reply<Result<Vec<ActorRow>, Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        let slot = match self.questions.admit(ctx.delivery()) {
+        let slot = match self.query_pool.admit(ctx.delivery()) {
             Ok(slot) => slot,
             Err(fault) => return reply.send(Err(fault)),
         };
         let context = self.context.clone();
         let state = self.context.state();
         let asking = async move {
-            let _permit = slot.turn().await;
+            let _permit = slot.acquire().await;
             let ask = |node: &Arc<Node>| {
                 let node = Arc::clone(node);
                 let path = node_path(node.uuid);
                 let agent = context.system.remote::<QueryActors>(node.uuid.into(), path);
-                let request = agent.ask(QueryActors {}, ANSWER);
+                let request = agent.ask(QueryActors {}, QUERY_TIMEOUT);
                 async move { (node, request.await) }
             };
             futures_util::future::join_all(state.nodes.values().map(ask)).await

@@ -12,7 +12,7 @@ use super::ClusterActor;
 
 /// Rejects a submission while the queue is drained. A retried submission gets its earlier reply.
 /// The cluster's own jobs, such as guest restarts, bypass this check.
-pub(super) fn check_open(state: &ClusterState, request: RequestId) -> Result<(), Fault> {
+pub(super) fn check_not_drained(state: &ClusterState, request: RequestId) -> Result<(), Fault> {
     let is_drained = state.cluster.as_ref().is_some_and(|cluster| cluster.settings.queue_drained);
     if is_drained && !state.requests.contains_key(&request) {
         let text = "`gnt-cluster queue undrain` opens it again";
@@ -37,12 +37,12 @@ impl Handler<ChangeQueue> for ClusterActor {
             ChangeQueue::RemoveFilter(filter) => ConfigDelta::FilterRemove { filter },
         };
         let context = self.context.clone();
-        let command = Command::Config { reign: context.reign, deltas: vec![delta] };
-        let changing = async move { context.commit_asked(command).await.map(drop) };
+        let command = Command::Config { reign: context.term, deltas: vec![delta] };
+        let changing = async move { context.commit_for_client(command).await.map(drop) };
         ctx.spawn_then(changing, |actor, changed, ctx| {
             actor.scheduler.filters_changed(&actor.context.state());
             reply.send(changed);
-            actor.begin_jobs(ctx);
+            actor.start_jobs(ctx);
         });
     }
 }

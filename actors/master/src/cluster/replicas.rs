@@ -11,7 +11,7 @@ use gantry_model::units::Timestamp;
 use gantry_runtime::{Context, Handler, Reply};
 
 use super::ClusterActor;
-use super::reports::check_direct;
+use super::reports::check_not_forwarded;
 
 impl Handler<ReportReplicas> for ClusterActor {
     fn handle(
@@ -20,7 +20,7 @@ impl Handler<ReportReplicas> for ClusterActor {
         reply: Reply<Result<ReplicasReported, Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        if let Err(fault) = check_direct(ctx) {
+        if let Err(fault) = check_not_forwarded(ctx) {
             return reply.send(Err(fault));
         }
         if !self.is_sent_by(report.node, ctx) {
@@ -29,17 +29,17 @@ impl Handler<ReportReplicas> for ClusterActor {
         }
         let context = self.context.clone();
         let recording = async move {
-            let state = context.believed_state()?;
+            let state = context.verified_state()?;
             let mut deltas = Vec::new();
             let mut verdicts = Vec::new();
             for status in &report.replicas {
-                let (verdict, delta) = judge(&state, &report, status, context.now());
+                let (verdict, delta) = evaluate_replica(&state, &report, status, context.now());
                 verdicts.push(verdict);
                 deltas.extend(delta);
             }
             // Applying the entry checks everything again.
             if !deltas.is_empty() {
-                context.commit(Command::Config { reign: context.reign, deltas }).await?;
+                context.commit(Command::Config { reign: context.term, deltas }).await?;
             }
             let state = context.state();
             Ok(ReplicasReported {
@@ -53,7 +53,7 @@ impl Handler<ReportReplicas> for ClusterActor {
 }
 
 /// Returns the verdict on one replica, and the delta that must be committed before the reply.
-fn judge(
+fn evaluate_replica(
     state: &ClusterState,
     report: &ReportReplicas,
     status: &ReplicaStatus,

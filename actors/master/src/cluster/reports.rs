@@ -18,20 +18,20 @@ use super::ClusterActor;
 
 /// Timeout for the other Raft members to confirm the leader, which takes a few round trips. A lower
 /// value makes a cluster on a slow link look leaderless; a higher one delays local commands.
-const CONFIRM_TIME_MAX: Duration = Duration::from_secs(2);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl ClusterActor {
     /// Borrows the observed state for a change that invalidates the tables cached by clients.
-    pub(super) fn repaint(&mut self) -> &mut gantry_engine::query::ObservedState {
-        self.n_reports += 1;
-        Arc::make_mut(&mut self.picture)
+    pub(super) fn observed_mut(&mut self) -> &mut gantry_engine::query::ObservedState {
+        self.observed_version += 1;
+        Arc::make_mut(&mut self.observed)
     }
 }
 
 impl Handler<QueryStamp> for ClusterActor {
     fn handle(&mut self, _: QueryStamp, reply: Reply<Result<Stamp, Fault>>, _: &mut Context<Self>) {
-        let state = self.context.believed_state();
-        let reports = self.n_reports;
+        let state = self.context.verified_state();
+        let reports = self.observed_version;
         reply.send(state.map(|state| Stamp {
             reign: state.reign,
             revision: state.revision,
@@ -47,27 +47,27 @@ impl Handler<Report> for ClusterActor {
         reply: Reply<Result<ReportAck, Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        if let Err(fault) = check_direct(ctx) {
+        if let Err(fault) = check_not_forwarded(ctx) {
             return reply.send(Err(fault));
         }
         if !self.is_sent_by(message.node, ctx) {
             reply.send(Ok(ReportAck::NotAMember));
             return;
         }
-        self.sightings.record(&self.context.state(), &message);
-        let is_measurement = self.picture.node(message.node).is_some_and(|known| known.connected)
+        self.status_changes.record(&self.context.state(), &message);
+        let is_measurement = self.observed.node(message.node).is_some_and(|known| known.connected)
             && message
                 .events
                 .iter()
                 .all(|event| matches!(event, gantry_model::rpc::report::ReportEvent::Info(_)));
         let observed =
-            if is_measurement { Arc::make_mut(&mut self.picture) } else { self.repaint() };
+            if is_measurement { Arc::make_mut(&mut self.observed) } else { self.observed_mut() };
         let node = message.node;
         reply.send(Ok(observed.apply_report(message)));
-        if let Some(known) = self.picture.node(node).filter(|known| known.connected) {
-            self.context.absences.record_report(node.into(), known.boot);
+        if let Some(known) = self.observed.node(node).filter(|known| known.connected) {
+            self.context.down_nodes.record_report(node.into(), known.boot);
         }
-        self.write_transitions_later(ctx);
+        self.schedule_transition_write(ctx);
     }
 }
 
@@ -78,7 +78,7 @@ impl Handler<ReportLocal> for ClusterActor {
         reply: Reply<Result<LocalReported, Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        if let Err(fault) = check_direct(ctx) {
+        if let Err(fault) = check_not_forwarded(ctx) {
             return reply.send(Err(fault));
         }
         let ReportLocal { node, acts, known } = message;
@@ -87,19 +87,19 @@ impl Handler<ReportLocal> for ClusterActor {
                 format!("node {node} is not in the cluster, or the report came from another node");
             return reply.send(Err(Fault::new(FaultCode::Forbidden, text)));
         }
-        for action in self.repaint().set_local_overrides(node, acts) {
+        for action in self.observed_mut().set_local_overrides(node, acts) {
             let LocalAct { kind, name, epoch, forced, end, .. } = action;
             tracing::warn!(%node, ?kind, instance = %name, %epoch, forced, ?end,
                 "a guest was started or stopped without the master");
         }
-        let state = match self.context.believed_state() {
+        let state = match self.context.verified_state() {
             Ok(state) => state,
             Err(fault) => return reply.send(Err(fault)),
         };
         let is_primary_node =
             |id| state.instances.get(&id).is_some_and(|instance| instance.primary == node);
         let left = known.into_iter().filter(|(instance, _)| !is_primary_node(*instance)).collect();
-        reply.send(Ok(LocalReported { reign: self.context.reign, left }));
+        reply.send(Ok(LocalReported { reign: self.context.term, left }));
     }
 }
 
@@ -110,14 +110,14 @@ impl Handler<ConfirmMaster> for ClusterActor {
         reply: Reply<Result<NodeName, Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        let slot = match self.questions.admit(ctx.delivery()) {
+        let slot = match self.query_pool.admit(ctx.delivery()) {
             Ok(slot) => slot,
             Err(fault) => return reply.send(Err(fault)),
         };
         let context = self.context.clone();
         let confirming = async move {
             let _slot = slot;
-            let confirmed = context.store.read_index(CONFIRM_TIME_MAX).await;
+            let confirmed = context.store.read_index(CONFIRM_TIMEOUT).await;
             let attempted = "too few voting nodes are reachable";
             let state = confirmed
                 .map_err(|error| Fault::from_error(FaultCode::NotMaster, attempted, &error))?;
@@ -131,7 +131,7 @@ impl Handler<ConfirmMaster> for ClusterActor {
 }
 
 /// Rejects forwarded reports, which would arrive under the identity of the forwarding node.
-pub(super) fn check_direct(ctx: &Context<ClusterActor>) -> Result<(), Fault> {
+pub(super) fn check_not_forwarded(ctx: &Context<ClusterActor>) -> Result<(), Fault> {
     if !ctx.delivery().passed_on {
         return Ok(());
     }
@@ -153,22 +153,22 @@ impl ClusterActor {
     /// Tracks node connections. The reports of a disconnected node are stale.
     pub(super) fn watch_nodes(&self, ctx: &mut Context<Self>) {
         let mut events = ctx.system().watch_nodes();
-        let down_nodes = self.context.absences.clone();
+        let down_nodes = self.context.down_nodes.clone();
         let actor = ctx.local();
         ctx.spawn_then(
             async move {
                 loop {
                     match events.recv().await {
                         Ok(PeerEvent::Down { node, boot, .. }) => {
-                            down_nodes.lost(node);
+                            down_nodes.record_disconnect(node);
                             let sent = actor.act(move |cluster, _| {
                                 let is_same_boot = cluster
-                                    .picture
+                                    .observed
                                     .node(node.into())
                                     .is_some_and(|known| known.boot == boot);
                                 if is_same_boot {
-                                    cluster.repaint().mark_disconnected(node.into());
-                                    cluster.context.absences.forget_report(node);
+                                    cluster.observed_mut().mark_disconnected(node.into());
+                                    cluster.context.down_nodes.forget_report(node);
                                 }
                             });
                             if sent.is_err() {
@@ -185,7 +185,7 @@ impl ClusterActor {
     }
 
     /// Gives the link the addresses of all configured nodes, and makes it forget removed nodes.
-    pub(super) fn learn_addresses(&mut self, ctx: &mut Context<Self>) {
+    pub(super) fn update_node_addresses(&mut self, ctx: &mut Context<Self>) {
         let Some(link) = ctx.system().link() else { return };
         let state = self.context.state();
         let removed: Vec<_> = link
@@ -196,7 +196,7 @@ impl ClusterActor {
             .map(|peer| peer.node)
             .collect();
         for node in removed {
-            self.repaint().forget(node.into());
+            self.observed_mut().forget(node.into());
             link.remove_peer(node);
         }
         for node in state.nodes.values().filter(|node| node.uuid != self.context.config.node) {

@@ -15,7 +15,7 @@ use crate::context::MasterContext;
 use crate::keys::data_key::seal_private;
 
 /// A submitter must give values. The name of a sealed secret could refer to another user's secret.
-pub(super) fn check_given(job: &NewJob) -> Result<(), Fault> {
+pub(super) fn check_no_sealed_references(job: &NewJob) -> Result<(), Fault> {
     match job.ops.iter().find_map(|op| op.op.secret()) {
         Some(name) => {
             let text = format!("the job refers to the secret {name}; give the parameters instead");
@@ -43,14 +43,14 @@ pub(super) async fn seal(
             }
             let name = SecretName::parameters(request, job_idx, op_idx);
             if let Some(params) = op.op.secret_mut().and_then(|params| params.take(name.clone())) {
-                taken.push((name, encoded(&params)?));
+                taken.push((name, encode_params(&params)?));
             }
         }
     }
     if taken.is_empty() {
         return Ok(BTreeMap::new());
     }
-    let sealing = context.keys("seal secret parameters", move |keys, state| {
+    let sealing = context.with_signer("seal secret parameters", move |keys, state| {
         let sealed = taken
             .into_iter()
             .map(|(name, params)| Ok((name.clone(), keys.seal(state, &name, &params)?)));
@@ -59,7 +59,7 @@ pub(super) async fn seal(
     sealing.await
 }
 
-fn encoded(params: &PrivateParams) -> Result<Vec<u8>, Fault> {
+fn encode_params(params: &PrivateParams) -> Result<Vec<u8>, Fault> {
     let attempted = "encode secret parameters";
     gantry_wire::encode(params)
         .map_err(|error| Fault::from_error(FaultCode::InternalError, attempted, &error))

@@ -17,32 +17,32 @@ use gantry_runtime::{Context, Handler, Reply};
 use gantry_wire::{RequestId, TraceId};
 
 use super::ClusterActor;
-use super::archive::from_history;
-use super::sealing::{check_given, seal};
+use super::archive::load_archived_job;
+use super::sealing::{check_no_sealed_references, seal};
 use crate::context::MasterContext;
 use crate::job::expected::check_expected;
 
 /// How long a client can still claim a job whose submission was not answered. This is longer than
 /// a client retries. A lower value ends jobs that are about to be claimed; a higher one starts jobs
 /// that their users have given up on.
-const UNANSWERED_MAX: Duration = Duration::from_secs(120);
+const UNANSWERED_JOB_TIMEOUT: Duration = Duration::from_secs(120);
 
-type Answer = Reply<Result<Vec<Result<JobId, Fault>>, Fault>>;
+type SubmitReply = Reply<Result<Vec<Result<JobId, Fault>>, Fault>>;
 
 impl Handler<SubmitJobs> for ClusterActor {
-    fn handle(&mut self, message: SubmitJobs, reply: Answer, ctx: &mut Context<Self>) {
+    fn handle(&mut self, message: SubmitJobs, reply: SubmitReply, ctx: &mut Context<Self>) {
         let SubmitJobs { request, mut jobs, ignores_drain } = message;
         let state = self.context.state();
-        if let Err(fault) = super::queue::check_open(&state, request)
+        if let Err(fault) = super::queue::check_not_drained(&state, request)
             && !ignores_drain
         {
             return reply.send(Err(fault));
         }
         let mut checks: Vec<Result<(), Fault>> = jobs
             .iter_mut()
-            .map(|job| complete_names(job, &state).and_then(|()| check(job, state.level)))
+            .map(|job| complete_names(job, &state).and_then(|()| check_job(job, state.level)))
             .collect();
-        close_gaps(&mut jobs, &mut checks);
+        renumber_dependencies(&mut jobs, &mut checks);
         let accepted: Vec<NewJob> = jobs
             .into_iter()
             .zip(&checks)
@@ -76,12 +76,12 @@ impl ClusterActor {
             return;
         }
         let context = self.context.clone();
-        let reign = context.reign;
+        let reign = context.term;
         let submitting = async move {
             let mut jobs = jobs;
-            settle_archived(&context, &mut jobs).await;
+            drop_satisfied_dependencies(&context, &mut jobs).await;
             let secrets = seal(&context, request, &mut jobs).await?;
-            context.commit_asked(Command::Submit { reign, request, jobs, secrets }).await
+            context.commit_for_client(Command::Submit { reign, request, jobs, secrets }).await
         };
         ctx.spawn_then(submitting, move |actor, applied, ctx| {
             let ids = match applied {
@@ -94,18 +94,18 @@ impl ClusterActor {
             };
             let context = actor.context.clone();
             let acknowledge = Command::Acknowledge { reign, jobs: ids.clone() };
-            let acknowledging = async move { context.commit_asked(acknowledge).await };
+            let acknowledging = async move { context.commit_for_client(acknowledge).await };
             ctx.spawn_then(acknowledging, move |actor, acknowledged, ctx| {
                 if let Err(fault) = acknowledged {
-                    actor.untold.extend(ids);
+                    actor.reported_as_failed.extend(ids);
                     return then(actor, Err(fault), ctx);
                 }
-                actor.untold.retain(|job| !ids.contains(job));
+                actor.reported_as_failed.retain(|job| !ids.contains(job));
                 actor.traces.extend(ids.iter().map(|id| (*id, TraceId::from(request))));
                 actor.enqueue(ids.iter().copied());
                 // Reply first, so that the client can already watch the job while it starts.
                 then(actor, Ok(ids), ctx);
-                actor.begin_jobs(ctx);
+                actor.start_jobs(ctx);
             });
         });
     }
@@ -113,24 +113,25 @@ impl ClusterActor {
     /// Periodically ends the jobs that no client has claimed in time, and enqueues all other queued
     /// jobs in case the scheduler has missed one.
     pub(super) fn expire_unanswered(&self, ctx: &mut Context<Self>) {
-        ctx.after(UNANSWERED_MAX, |actor, ctx| {
+        ctx.after(UNANSWERED_JOB_TIMEOUT, |actor, ctx| {
             let state = actor.context.state();
-            actor.untold.retain(|job| state.unfinished.contains(job));
+            actor.reported_as_failed.retain(|job| state.unfinished.contains(job));
             let record = |id: &JobId| state.jobs.get(id);
             let is_unanswered = |id: &JobId| {
-                actor.untold.contains(id) || record(id).is_some_and(|job| job.is_unanswered())
+                actor.reported_as_failed.contains(id)
+                    || record(id).is_some_and(|job| job.is_unanswered())
             };
             let (unanswered, answered): (BTreeSet<JobId>, BTreeSet<JobId>) =
                 state.unfinished.iter().copied().partition(is_unanswered);
             // Overdue jobs were also unanswered last time. Timestamps are no use: clocks jump.
-            let overdue = unanswered.intersection(&actor.silent).copied();
+            let overdue = unanswered.intersection(&actor.previously_unanswered).copied();
             let (acknowledged_late, unacknowledged) =
                 overdue.partition(|id| record(id).is_some_and(|job| job.acknowledged));
-            actor.silent = unanswered;
+            actor.previously_unanswered = unanswered;
             actor.enqueue(answered);
-            actor.begin_jobs(ctx);
+            actor.start_jobs(ctx);
             ctx.spawn_then(
-                end_silent(actor.context.clone(), acknowledged_late, unacknowledged),
+                end_unanswered_jobs(actor.context.clone(), acknowledged_late, unacknowledged),
                 |actor, ended, ctx| {
                     for id in ended {
                         actor.job_ended(id, ctx);
@@ -155,7 +156,7 @@ impl ClusterActor {
 
 /// Removes dependencies on archived jobs that ended as required. Any other dependency on an
 /// archived job makes the new job fail.
-async fn settle_archived(context: &MasterContext, jobs: &mut [NewJob]) {
+async fn drop_satisfied_dependencies(context: &MasterContext, jobs: &mut [NewJob]) {
     let state = context.state();
     let is_archived = |dependency: &Dependency| {
         let id = dependency.job;
@@ -171,7 +172,7 @@ async fn settle_archived(context: &MasterContext, jobs: &mut [NewJob]) {
             .map(|dependency| dependency.job)
         {
             if let Entry::Vacant(entry) = statuses.entry(id) {
-                entry.insert(from_history(context, id).await.ok().map(|job| job.status()));
+                entry.insert(load_archived_job(context, id).await.ok().map(|job| job.status()));
             }
         }
         op.common.depends.retain(|dependency| {
@@ -184,8 +185,12 @@ async fn settle_archived(context: &MasterContext, jobs: &mut [NewJob]) {
 
 /// Ends jobs whose clients never got an id: `late` ones were acknowledged after the client was told
 /// of a failure, `due` ones were never acknowledged. Returns the jobs that were ended.
-async fn end_silent(context: MasterContext, late: Vec<JobId>, due: Vec<JobId>) -> Vec<JobId> {
-    let reign = context.reign;
+async fn end_unanswered_jobs(
+    context: MasterContext,
+    late: Vec<JobId>,
+    due: Vec<JobId>,
+) -> Vec<JobId> {
+    let reign = context.term;
     let mut ended = Vec::new();
     if !due.is_empty() {
         tracing::warn!(?due, "these jobs were never acknowledged to a client and will not start");
@@ -232,7 +237,7 @@ pub(super) fn complete_names(job: &mut NewJob, state: &ClusterState) -> Result<(
 
 /// Rejected jobs get no id, so relative dependencies must not count them. A job that depends on a
 /// rejected job is rejected too.
-fn close_gaps(jobs: &mut [NewJob], checks: &mut [Result<(), Fault>]) {
+fn renumber_dependencies(jobs: &mut [NewJob], checks: &mut [Result<(), Fault>]) {
     for idx in 0..jobs.len() {
         let n_rejected_before =
             |end: usize| checks[..end].iter().filter(|result| result.is_err()).count();
@@ -255,22 +260,22 @@ fn close_gaps(jobs: &mut [NewJob], checks: &mut [Result<(), Fault>]) {
 }
 
 /// The fault for a priority that clients may not use.
-pub(super) fn no_priority(priority: i8) -> Fault {
+pub(super) fn invalid_priority_fault(priority: i8) -> Fault {
     let text = format!("priority {priority} is not one of -10, 0, 10");
     Fault::new(FaultCode::WrongInput, text)
 }
 
 /// Validates a job as far as the state level alone allows.
-pub(super) fn check(job: &NewJob, level: u32) -> Result<(), Fault> {
+pub(super) fn check_job(job: &NewJob, level: u32) -> Result<(), Fault> {
     let refuse = |text: String| Err(Fault::new(FaultCode::WrongInput, text));
     if job.ops.is_empty() {
         return refuse("a job needs at least one opcode".into());
     }
-    check_given(job)?;
+    check_no_sealed_references(job)?;
     for request in &job.ops {
         let priority = request.common.priority;
         if !PRIORITIES_SUBMITTED.contains(&priority) {
-            return Err(no_priority(priority));
+            return Err(invalid_priority_fault(priority));
         }
         let operation = request.op.op_id();
         let required = request.op.level();

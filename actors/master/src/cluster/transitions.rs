@@ -14,41 +14,41 @@ const TRANSITION_WINDOW: Duration = Duration::from_millis(500);
 
 impl ClusterActor {
     /// Schedules a write of the collected changes. Only one entry is in flight at a time.
-    pub(super) fn write_transitions_later(&mut self, ctx: &mut Context<Self>) {
-        if self.sightings.is_empty() || self.writes_transitions {
+    pub(super) fn schedule_transition_write(&mut self, ctx: &mut Context<Self>) {
+        if self.status_changes.is_empty() || self.is_writing_transitions {
             return;
         }
-        self.writes_transitions = true;
+        self.is_writing_transitions = true;
         ctx.after(TRANSITION_WINDOW, |actor, ctx| actor.write_transitions(ctx)).detach();
     }
 
     fn write_transitions(&mut self, ctx: &mut Context<Self>) {
         let context = self.context.clone();
-        let seen = self.sightings.take(&context.state(), &self.picture, context.now());
+        let seen = self.status_changes.take(&context.state(), &self.observed, context.now());
         if seen.is_empty() {
-            self.writes_transitions = false;
-            return self.write_transitions_later(ctx);
+            self.is_writing_transitions = false;
+            return self.schedule_transition_write(ctx);
         }
-        let command = Command::Transitions { reign: context.reign, seen: seen.clone() };
+        let command = Command::Transitions { reign: context.term, seen: seen.clone() };
         ctx.spawn_then(async move { context.commit(command).await }, move |actor, done, ctx| {
             match done {
-                Ok(_) => tell_deaths(&actor.context.state(), &seen),
+                Ok(_) => log_guest_deaths(&actor.context.state(), &seen),
                 Err(fault) => {
                     tracing::warn!(
                         fault = fault.one_line(),
                         "could not record guest state changes"
                     );
-                    actor.sightings.requeue(&seen);
+                    actor.status_changes.requeue(&seen);
                 }
             }
-            actor.writes_transitions = false;
-            actor.write_transitions_later(ctx);
+            actor.is_writing_transitions = false;
+            actor.schedule_transition_write(ctx);
         });
     }
 }
 
 /// Logs a warning for each guest that has died.
-fn tell_deaths(state: &ClusterState, seen: &[GuestSeen]) {
+fn log_guest_deaths(state: &ClusterState, seen: &[GuestSeen]) {
     for guest in seen {
         let last = state.last_transition(guest.instance);
         let Some(instance) = state.instances.get(&guest.instance) else { continue };

@@ -17,7 +17,7 @@ use gantry_wire::RequestId;
 use super::ClusterActor;
 
 /// A lower value costs more with many instances; a higher one leaves them down for longer.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The longest pause is a year. A longer one is probably given in the wrong unit.
 const PAUSE_MAX: Millis = Millis(366 * 24 * 3600 * 1000);
@@ -25,19 +25,19 @@ const PAUSE_MAX: Millis = Millis(366 * 24 * 3600 * 1000);
 impl ClusterActor {
     /// Checks the instances periodically while this actor runs.
     pub(super) fn watch_instances(&self, ctx: &mut Context<Self>) {
-        ctx.after(LOOK_EVERY, |actor, ctx| {
-            actor.start_what_is_down(ctx);
+        ctx.after(POLL_INTERVAL, |actor, ctx| {
+            actor.restart_down_instances(ctx);
             actor.watch_instances(ctx);
         })
         .detach();
     }
 
-    fn start_what_is_down(&mut self, ctx: &mut Context<Self>) {
+    fn restart_down_instances(&mut self, ctx: &mut Context<Self>) {
         let state = self.context.state();
-        let down = down_instances(&state, &self.picture);
+        let down = down_instances(&state, &self.observed);
         let effects = self.watcher.step(&state, &down, self.context.now());
         // A start connects the replicas too.
-        let disconnected = &disconnected_instances(&state, &self.picture) - &down;
+        let disconnected = &disconnected_instances(&state, &self.observed) - &down;
         let mut jobs = self.reconnecting.step(&state, &disconnected, self.context.now());
         for effect in effects {
             match effect {
@@ -79,9 +79,9 @@ impl Handler<PauseWatcher> for ClusterActor {
         let pause = message.pause.unwrap_or(Millis(0));
         let change = ClusterChange { watcher_pause: Some(pause), ..ClusterChange::default() };
         let delta = ConfigDelta::ClusterChange { expected: None, change };
-        let command = Command::Config { reign: context.reign, deltas: vec![delta] };
+        let command = Command::Config { reign: context.term, deltas: vec![delta] };
         let pausing = async move {
-            context.commit_asked(command).await?;
+            context.commit_for_client(command).await?;
             Ok(context.state().watcher_pause(context.now()))
         };
         ctx.spawn_then(pausing, |_, until, _| reply.send(until));

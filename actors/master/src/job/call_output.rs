@@ -14,7 +14,7 @@ use super::{JobActor, gather_facts};
 
 /// Returns the delay before the next poll, and whether to keep all lines or only the last one.
 /// This keeps the log of a script that prints for a whole day below a megabyte.
-fn pace(n_answers: u32) -> (Duration, bool) {
+fn poll_schedule(n_answers: u32) -> (Duration, bool) {
     match n_answers {
         0..60 => (Duration::from_secs(2), true),
         60..100 => (Duration::from_secs(10), true),
@@ -24,7 +24,7 @@ fn pace(n_answers: u32) -> (Duration, bool) {
 
 impl JobActor {
     /// Runs `call` and logs its output. All lines are committed before the result is returned.
-    pub(super) fn with_remarks(
+    pub(super) fn with_call_output(
         &self,
         node: NodeUuid,
         instance: InstanceUuid,
@@ -32,7 +32,7 @@ impl JobActor {
         call: impl Future<Output = CallEnd> + 'static,
     ) -> LocalBoxFuture<'static, CallEnd> {
         let context = self.context.clone();
-        let master = self.side.clone();
+        let master = self.master.clone();
         let placement = self.placement();
         let poll_output = async move |keeps_all: bool| {
             let queries = vec![(node, FactQuery::Remarks { instance })];
@@ -54,7 +54,7 @@ impl JobActor {
             let mut call = pin!(call);
             let mut n_answers = 0;
             loop {
-                let (delay, keeps_all) = pace(n_answers);
+                let (delay, keeps_all) = poll_schedule(n_answers);
                 if let Ok(end) = tokio::time::timeout(delay, &mut call).await {
                     return end;
                 }

@@ -18,7 +18,7 @@ pub(crate) fn check_expected(common: &OpCommon, state: &ClusterState) -> Result<
     common.expected.iter().try_for_each(|expected| match expected {
         Expected::Instance { name, uuid } => {
             let found = state.find_instance(name.as_str())?;
-            agree("instance", &found.name, &found.uuid, uuid)
+            check_uuid("instance", &found.name, &found.uuid, uuid)
         }
         Expected::PrimaryOut { instance, offline } => {
             let node = state.nodes.get(&state.find_instance(instance.as_str())?.primary);
@@ -39,21 +39,21 @@ pub(crate) fn check_expected(common: &OpCommon, state: &ClusterState) -> Result<
         }
         Expected::Tagged { instance, tag } => {
             let mut tags = state.find_instance(instance.as_str())?.tags.iter();
-            is_allowed(instance, tags.any(|actual| actual.as_str() == tag))
+            check_in_scope(instance, tags.any(|actual| actual.as_str() == tag))
         }
         Expected::InGroup { instance, group } => {
             let uuid = state.group_of(state.find_instance(instance.as_str())?.primary);
             let actual = uuid.and_then(|uuid| state.groups.get(&uuid));
-            is_allowed(instance, actual.is_some_and(|actual| actual.name.as_str() == group))
+            check_in_scope(instance, actual.is_some_and(|actual| actual.name.as_str() == group))
         }
         Expected::Node { name, uuid } => {
             let found = state.find_node(name.as_str())?;
-            agree("node", &found.name, &found.uuid, uuid)
+            check_uuid("node", &found.name, &found.uuid, uuid)
         }
     })
 }
 
-fn is_allowed(instance: &InstanceName, is_in_scope: bool) -> Result<(), Fault> {
+fn check_in_scope(instance: &InstanceName, is_in_scope: bool) -> Result<(), Fault> {
     if is_in_scope {
         return Ok(());
     }
@@ -62,7 +62,7 @@ fn is_allowed(instance: &InstanceName, is_in_scope: bool) -> Result<(), Fault> {
 }
 
 /// The error message is the same as in Ganeti.
-fn agree<Id: PartialEq + std::fmt::Display>(
+fn check_uuid<Id: PartialEq + std::fmt::Display>(
     kind: &str,
     name: &impl std::fmt::Display,
     actual: &Id,

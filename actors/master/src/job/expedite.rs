@@ -15,24 +15,24 @@ use gantry_model::units::Millis;
 use gantry_runtime::Context;
 use tokio::time::Instant;
 
-use super::{JobActor, NODE_ANSWER};
+use super::{JobActor, NODE_REPLY_TIMEOUT};
 
 /// How long a job waits for its locks before it expedites their holder. Free locks are granted
 /// sooner than this; a higher value needlessly delays a kill.
-const HURRY_FIRST: Duration = Duration::from_millis(50);
+const EXPEDITE_DELAY_MIN: Duration = Duration::from_millis(50);
 
 /// Maximum delay between two expedite messages. The shutdown may start long after the job began to
 /// wait, for example in a failover. A lower value sends more messages for each waiting job.
-const HURRY_MAX: Duration = Duration::from_secs(2);
+const EXPEDITE_DELAY_MAX: Duration = Duration::from_secs(2);
 
 /// Delay before a node is told again to stop waiting for a guest, since the message may overtake
 /// the call that it refers to. A higher value delays the cancellation; a lower one adds load.
-const GIVE_UP_AGAIN: Duration = Duration::from_millis(200);
+const ABANDON_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 impl JobActor {
     /// While the future is polled, a running shutdown of the opcode's guest gets no more time than
     /// this opcode would allow. A kill must not have to wait for a graceful shutdown.
-    pub(super) fn hurry_others(&self) -> impl Future<Output = Infallible> + 'static {
+    pub(super) fn expedite_running_stops(&self) -> impl Future<Output = Infallible> + 'static {
         let system = self.context.system.clone();
         let target = self.machine.as_ref().and_then(|machine| {
             let request = machine.op().filter(|request| !request.common.dry_run)?;
@@ -46,10 +46,10 @@ impl JobActor {
                 return std::future::pending().await;
             };
             let deadline = Instant::now() + timeout.into();
-            let mut delay = HURRY_FIRST;
+            let mut delay = EXPEDITE_DELAY_MIN;
             loop {
                 tokio::time::sleep(delay).await;
-                delay = (delay * 2).min(HURRY_MAX);
+                delay = (delay * 2).min(EXPEDITE_DELAY_MAX);
                 let remaining = deadline.saturating_duration_since(Instant::now());
                 let remaining = Millis(u64::try_from(remaining.as_millis()).unwrap_or(u64::MAX));
                 for node in &nodes {
@@ -67,7 +67,7 @@ impl JobActor {
     }
 
     /// Tells a node that this step no longer waits for its guest. Repeats until the call ends.
-    pub(super) fn give_up_guest(
+    pub(super) fn abandon_guest_wait(
         &self,
         step: StepId,
         node: NodeUuid,
@@ -75,12 +75,12 @@ impl JobActor {
         ctx: &mut Context<Self>,
     ) {
         let guest = self.context.system.remote(node.into(), instance_path(instance));
-        let request = guest.ask(HastenStop { haste: Haste::GiveUp(step) }, NODE_ANSWER);
+        let request = guest.ask(HastenStop { haste: Haste::GiveUp(step) }, NODE_REPLY_TIMEOUT);
         let notifying = async move {
             let reply = request.await;
             tracing::debug!(%instance, %step, ?reply, "no longer waiting for a guest");
-            tokio::time::sleep(GIVE_UP_AGAIN).await;
+            tokio::time::sleep(ABANDON_RETRY_DELAY).await;
         };
-        self.later(ctx, notifying, |_, ()| JobEvent::Cancel);
+        self.spawn_and_feed(ctx, notifying, |_, ()| JobEvent::Cancel);
     }
 }

@@ -31,15 +31,15 @@ use gantry_wire::{Access, ActorPath, Message};
 use serde::{Deserialize, Serialize};
 
 use crate::context::{MasterConfig, MasterContext};
-use crate::down_nodes::Absences;
+use crate::down_nodes::DownNodes;
 use crate::job::JobActor;
-use crate::reconcilers::master_ip::Address;
-use crate::reconcilers::membership::{SILENT_FOR, membership};
-use crate::requests::Requests;
+use crate::reconcilers::master_ip::MasterIpHandle;
+use crate::reconcilers::membership::{UNRESPONSIVE_AFTER, membership};
+use crate::requests::MembershipRequests;
 
 /// How long a host may take to apply a revision that the master already has. The entry is already
 /// in flight; a host that lags further behind would only delay its jobs.
-pub(crate) const CATCH_UP: Duration = Duration::from_secs(10);
+pub(crate) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Asks `/job-host` to run a job. The reply comes when the job's end is committed, or when the
 /// master must take the job back.
@@ -58,7 +58,7 @@ pub struct HostJob {
 /// Tells `/job-host` that the log has a change to a hosted job, as [`JobTouched`] does on the
 /// master.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TouchHosted {
+pub struct HostedJobChanged {
     pub job: JobId,
     /// The placement to notify.
     pub attempt: JobAttempt,
@@ -94,25 +94,25 @@ pub struct HostedLocks {
 
 /// Sends an update to a job's proxy on the master. It needs no reply.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TellHosted {
+pub struct HostedJobUpdate {
     pub attempt: JobAttempt,
-    pub news: JobNews,
+    pub update: JobUpdate,
 }
 
 /// An update from a job to the master's cluster actor or lock actor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum JobNews {
+pub enum JobUpdate {
     /// The job's live status, which is not in the log.
-    Is(JobStatus),
+    Status(JobStatus),
     /// What the job waits for; `None` when it continues.
-    Waits(Option<WaitReason>),
+    WaitReason(Option<WaitReason>),
     /// The new priority of the job's pending lock request.
     Priority(i8),
     /// The job releases or downgrades some locks. Its changes under them are committed.
-    GiveUp(Vec<(LockName, LockChange)>),
+    RelaxLocks(Vec<(LockName, LockChange)>),
     /// The job releases all locks and withdraws its request. Its changes are committed.
-    Release,
+    ReleaseLocks,
 }
 
 /// `message!(Type = "wire.name", Reply)` declares a message that only Raft members may send.
@@ -126,10 +126,10 @@ macro_rules! message {
     };
 }
 message!(HostJob = "job.host", Result<(), Fault>);
-message!(TouchHosted = "job.touch-hosted", ());
+message!(HostedJobChanged = "job.touch-hosted", ());
 message!(CommitHosted = "job.commit-hosted", Result<Revision, Fault>);
 message!(AcquireHosted = "job.acquire-hosted", Result<HostedLocks, Fault>);
-message!(TellHosted = "job.tell-hosted", ());
+message!(HostedJobUpdate = "job.tell-hosted", ());
 
 /// The path of the actor that runs jobs for the master. Every Raft member has one.
 ///
@@ -148,7 +148,7 @@ fn hosted_path((job, attempt): Placement) -> ActorPath {
 
 /// Chooses the node that runs a job; `None` means this master. Jobs are spread round-robin over the
 /// voters that respond and are eligible to lead.
-pub(crate) fn host_for(context: &MasterContext, job: &JobRecord) -> Option<NodeUuid> {
+pub(crate) fn choose_host(context: &MasterContext, job: &JobRecord) -> Option<NodeUuid> {
     let state = context.state();
     let placement = state.cluster.as_ref()?.settings.job_placement;
     let may_run_elsewhere = || job.ops.iter().all(|op| gantry_ops::may_run_elsewhere(&op.input.op));
@@ -158,7 +158,8 @@ pub(crate) fn host_for(context: &MasterContext, job: &JobRecord) -> Option<NodeU
     let local_node = context.config.node;
     let no_requests = MembershipRequests::default();
     let is_eligible = |node: &NodeUuid| {
-        let is_responsive = || context.store.heard_from(*node).is_some_and(|ago| ago < SILENT_FOR);
+        let is_responsive =
+            || context.store.heard_from(*node).is_some_and(|ago| ago < UNRESPONSIVE_AFTER);
         *node == local_node || (state.may_lead(*node, &no_requests) && is_responsive())
     };
     let voters: Vec<NodeUuid> =
@@ -182,22 +183,26 @@ pub(crate) struct JobHost {
 ///
 /// # Errors
 /// [`SpawnError`] if the actor system is shutting down.
-pub fn host_jobs(system: &System, store: &Store, config: &MasterConfig) -> Result<(), SpawnError> {
+pub fn spawn_job_host(
+    system: &System,
+    store: &Store,
+    config: &MasterConfig,
+) -> Result<(), SpawnError> {
     let parts = (system.clone(), store.clone(), config.clone());
     let make = move || {
         let (system, store, config) = parts.clone();
         JobHost { system, store, config, running: BTreeMap::new() }
     };
-    system.spawn(job_host_path(), control(), make).map(drop)
+    system.spawn(job_host_path(), control_thread_options(), make).map(drop)
 }
 
-fn control() -> SpawnOptions {
+fn control_thread_options() -> SpawnOptions {
     SpawnOptions { thread: Thread::Control, ..SpawnOptions::default() }
 }
 
 impl JobHost {
     /// Tells the master that a job has ended, or that it must take the job back.
-    pub(crate) fn over(&mut self, placement: Placement, result: Result<(), Fault>) {
+    pub(crate) fn finish(&mut self, placement: Placement, result: Result<(), Fault>) {
         if let Some(reply) = self.running.remove(&placement) {
             reply.send(result);
         }
@@ -208,7 +213,7 @@ impl Actor for JobHost {
     const KIND: &'static str = "job-host";
 
     fn protocol() -> Protocol<Self> {
-        Protocol::new().on::<HostJob>().on::<TouchHosted>()
+        Protocol::new().on::<HostJob>().on::<HostedJobChanged>()
     }
 }
 
@@ -219,28 +224,28 @@ impl Handler<HostJob> for JobHost {
         reply: Reply<Result<(), Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        let HostJob { job, attempt, reign, master, revision } = message;
+        let HostJob { job, attempt, reign: term, master, revision } = message;
         let context = MasterContext {
             system: self.system.clone(),
             store: self.store.clone(),
-            reign,
+            term,
             config: self.config.clone(),
             data_keys: Arc::default(),
             // Unused here: opcodes that need them run on the master.
-            requests: Requests::default(),
+            requests: MembershipRequests::default(),
             keyless: Arc::default(),
-            address: Address::default(),
-            absences: Absences::default(),
+            master_ip: MasterIpHandle::default(),
+            down_nodes: DownNodes::default(),
         };
         let trace = ctx.delivery().trace.map(|trace| trace.trace);
         let job_host = ctx.local();
         let placed_before = Arc::default();
         let make = move || {
-            let hosted = Hosted { master, host: job_host.clone(), revision };
+            let hosted = HostContext { master, host: job_host.clone(), revision };
             let placed_before = Arc::clone(&placed_before);
             JobActor::hosted(context.clone(), hosted, (job, attempt), trace, placed_before)
         };
-        match self.system.spawn(hosted_path((job, attempt)), control(), make) {
+        match self.system.spawn(hosted_path((job, attempt)), control_thread_options(), make) {
             Ok(_) => drop(self.running.insert((job, attempt), reply)),
             Err(error) => {
                 let fault = Fault::from_error(FaultCode::InternalError, "host the job", &error);
@@ -250,11 +255,11 @@ impl Handler<HostJob> for JobHost {
     }
 }
 
-impl Handler<TouchHosted> for JobHost {
-    fn handle(&mut self, message: TouchHosted, reply: Reply<()>, ctx: &mut Context<Self>) {
-        let TouchHosted { job, attempt, revision } = message;
+impl Handler<HostedJobChanged> for JobHost {
+    fn handle(&mut self, message: HostedJobChanged, reply: Reply<()>, ctx: &mut Context<Self>) {
+        let HostedJobChanged { job, attempt, revision } = message;
         let store = self.store.clone();
-        let applied = async move { store.wait_for(revision, CATCH_UP).await.map(drop) };
+        let applied = async move { store.wait_for(revision, CATCH_UP_TIMEOUT).await.map(drop) };
         ctx.spawn_then(applied, move |host, applied, _| {
             let path = hosted_path((job, attempt));
             let sent = host.system.actor_ref::<JobTouched>(path).tell(JobTouched {});
@@ -267,7 +272,7 @@ impl Handler<TouchHosted> for JobHost {
 
 /// The master and the `/job-host` actor that a hosted job works for.
 #[derive(Clone)]
-pub(crate) struct Hosted {
+pub(crate) struct HostContext {
     pub(crate) master: NodeUuid,
     pub(crate) host: LocalRef<JobHost>,
     /// The job starts once this revision is applied locally.

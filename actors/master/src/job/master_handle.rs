@@ -9,66 +9,76 @@ use gantry_model::messages::{AcquireLocks, ReleaseLocks, job_path, locks_path};
 use gantry_runtime::{ActorRef, LocalRef};
 use gantry_wire::{Message, NotDelivered};
 
-use super::LOCK_WAIT_MAX;
+use super::LOCK_TIMEOUT;
 use crate::cluster::ClusterActor;
-use crate::context::{COMMIT_DEADLINE, MasterContext};
+use crate::context::{COMMIT_TIMEOUT, MasterContext};
 use crate::job::hosting::{
-    AcquireHosted, CATCH_UP, CommitHosted, Hosted, HostedLocks, JobNews, Placement, TellHosted,
+    AcquireHosted, CATCH_UP_TIMEOUT, CommitHosted, HostContext, HostedJobUpdate, HostedLocks,
+    JobUpdate, Placement,
 };
 use crate::locks::LockActor;
 
 /// The locks that a job holds, or the reason why its request was rejected.
-pub(super) type Granted = Result<Vec<(LockName, LockMode)>, Fault>;
+pub(super) type LockResult = Result<Vec<(LockName, LockMode)>, Fault>;
 
 /// How a job reaches the master's actors.
 #[derive(Clone)]
-pub(super) enum Side {
+pub(super) enum MasterHandle {
     /// The job runs on the master.
-    Master { cluster: LocalRef<ClusterActor>, locks: LocalRef<LockActor> },
+    Local { cluster: LocalRef<ClusterActor>, locks: LocalRef<LockActor> },
     /// The job is hosted on this node for a remote master.
-    Host(Hosted),
+    Remote(HostContext),
 }
 
 /// The job's proxy on the master.
-fn on_master<M: Message>(context: &MasterContext, hosted: &Hosted, job: JobId) -> ActorRef<M> {
+fn master_job_actor<M: Message>(
+    context: &MasterContext,
+    hosted: &HostContext,
+    job: JobId,
+) -> ActorRef<M> {
     context.system.remote(hosted.master.into(), job_path(job))
 }
 
 /// The fault for an unknown outcome, after which the job must be placed again.
-fn lost(attempted: &str, error: &(dyn std::error::Error + 'static)) -> Fault {
+fn unknown_outcome_fault(attempted: &str, error: &(dyn std::error::Error + 'static)) -> Fault {
     Fault::from_error(FaultCode::StaleToken, attempted, error)
 }
 
 /// Waits until the local state has reached the revision that a reply of the master is based on.
 pub(super) async fn catch_up(context: &MasterContext, revision: Revision) -> Result<(), Fault> {
-    let applied = context.store.wait_for(revision, CATCH_UP).await;
-    applied.map(drop).map_err(|error| lost("follow the master", &error))
+    let applied = context.store.wait_for(revision, CATCH_UP_TIMEOUT).await;
+    applied.map(drop).map_err(|error| unknown_outcome_fault("follow the master", &error))
 }
 
-impl Side {
+impl MasterHandle {
     /// Sends an update that needs no reply.
-    pub(super) fn tell(
+    pub(super) fn notify(
         &self,
         context: &MasterContext,
         (job, attempt): Placement,
-        news: JobNews,
+        update: JobUpdate,
     ) -> Result<(), NotDelivered> {
         let (cluster, locks) = match self {
-            Self::Master { cluster, locks } => (cluster, locks),
-            Self::Host(hosted) => {
-                return on_master(context, hosted, job).tell(TellHosted { attempt, news });
+            Self::Local { cluster, locks } => (cluster, locks),
+            Self::Remote(hosted) => {
+                return master_job_actor(context, hosted, job)
+                    .tell(HostedJobUpdate { attempt, update });
             }
         };
-        match news {
-            JobNews::Is(status) => cluster.act(move |cluster, _| cluster.job_is(job, status)),
-            JobNews::Waits(reason) => cluster.act(move |cluster, _| cluster.job_waits(job, reason)),
-            JobNews::Priority(priority) => {
+        match update {
+            JobUpdate::Status(status) => {
+                cluster.act(move |cluster, _| cluster.set_job_status(job, status))
+            }
+            JobUpdate::WaitReason(reason) => {
+                cluster.act(move |cluster, _| cluster.set_wait_reason(job, reason))
+            }
+            JobUpdate::Priority(priority) => {
                 locks.act(move |locks, _| locks.change_priority(job, priority))
             }
-            JobNews::GiveUp(changes) => {
-                locks.act(move |locks, _| locks.give_up(job, attempt, changes))
+            JobUpdate::RelaxLocks(changes) => {
+                locks.act(move |locks, _| locks.relax_locks(job, attempt, changes))
             }
-            JobNews::Release => locks.to::<ReleaseLocks>().tell(ReleaseLocks { job }),
+            JobUpdate::ReleaseLocks => locks.to::<ReleaseLocks>().tell(ReleaseLocks { job }),
         }
     }
 
@@ -81,22 +91,23 @@ impl Side {
         (job, attempt): Placement,
         priority: i8,
         changes: Vec<(LockName, LockChange)>,
-    ) -> LocalBoxFuture<'static, Result<Granted, Fault>> {
+    ) -> LocalBoxFuture<'static, Result<LockResult, Fault>> {
         let attempted = "acquire locks";
-        let Self::Host(hosted) = self else {
+        let Self::Remote(hosted) = self else {
             let message = AcquireLocks { job, attempt, priority, changes };
             let locks = context.system.actor_ref::<AcquireLocks>(locks_path());
-            let request = locks.ask(message, LOCK_WAIT_MAX);
+            let request = locks.ask(message, LOCK_TIMEOUT);
             return Box::pin(async move {
-                let answer = request.await.map_err(|error| lost(attempted, &error))?;
+                let answer =
+                    request.await.map_err(|error| unknown_outcome_fault(attempted, &error))?;
                 Ok(answer.map(|granted| granted.held))
             });
         };
         let message = AcquireHosted { attempt, priority, changes };
-        let request = on_master(context, hosted, job).ask(message, LOCK_WAIT_MAX);
+        let request = master_job_actor(context, hosted, job).ask(message, LOCK_TIMEOUT);
         let context = context.clone();
         Box::pin(async move {
-            match request.await.map_err(|error| lost(attempted, &error))? {
+            match request.await.map_err(|error| unknown_outcome_fault(attempted, &error))? {
                 Ok(HostedLocks { held, revision }) => {
                     catch_up(&context, revision).await?;
                     Ok(Ok(held))
@@ -115,22 +126,24 @@ impl Side {
     ) -> LocalBoxFuture<'static, Result<(), Fault>> {
         let context = context.clone();
         match self {
-            Self::Master { cluster, .. } => {
+            Self::Local { cluster, .. } => {
                 let cluster = cluster.clone();
                 Box::pin(async move {
-                    let entry = JobEntry { reign: context.reign, job, attempt, facts };
+                    let entry = JobEntry { reign: context.term, job, attempt, facts };
                     let committed = context.commit(Command::Job(Box::new(entry))).await;
-                    let _ignored = cluster.act(move |cluster, ctx| cluster.job_moved(job, ctx));
+                    let _ignored = cluster.act(move |cluster, ctx| cluster.job_updated(job, ctx));
                     committed.map(drop)
                 })
             }
-            Self::Host(hosted) => {
+            Self::Remote(hosted) => {
                 // The master's own timeout, plus time for the round trip.
-                let timeout = COMMIT_DEADLINE + CATCH_UP;
+                let timeout = COMMIT_TIMEOUT + CATCH_UP_TIMEOUT;
                 let message = CommitHosted { attempt, facts };
-                let request = on_master(&context, hosted, job).ask(message, timeout);
+                let request = master_job_actor(&context, hosted, job).ask(message, timeout);
                 Box::pin(async move {
-                    let answer = request.await.map_err(|error| lost("write to the log", &error))?;
+                    let answer = request
+                        .await
+                        .map_err(|error| unknown_outcome_fault("write to the log", &error))?;
                     catch_up(&context, answer?).await
                 })
             }

@@ -14,59 +14,60 @@ use gantry_model::rpc::facts::{ALLOCATOR_TIME, Fact, FactQuery, Facts, REPOSITOR
 use gantry_runtime::{AskOptions, Context, TimerHandle};
 use gantry_wire::{AskError, NodeId, NotDelivered, SpanId, TraceContext, TraceId};
 
-use super::{JobActor, JobNews, NODE_ANSWER};
+use super::{JobActor, JobUpdate, NODE_REPLY_TIMEOUT};
 use crate::context::MasterContext;
 use crate::job::secrets;
 
 /// How long to wait for a disconnected node that is down, offline or abandoned. A lower value
 /// misses a node that is reconnecting over a slow link; a higher one delays the whole queue for
 /// each job that needs the node.
-const GONE_ANSWER: Duration = Duration::from_secs(2);
+const DOWN_NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Replaces [`GONE_ANSWER`] when a job queries many nodes and rarely needs all of them, as for
+/// Replaces [`DOWN_NODE_TIMEOUT`] when a job queries many nodes and rarely needs all of them, as for
 /// allocation or hooks. A lower value misses a node that has just reconnected; a higher one delays
 /// every job that waits for the locks of all nodes.
-const GONE_ANSWER_OF_MANY: Duration = Duration::from_millis(200);
+const DOWN_NODE_BROADCAST_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// The number of queried nodes from which [`GONE_ANSWER_OF_MANY`] applies.
-const MANY: usize = 3;
+/// The number of queried nodes from which [`DOWN_NODE_BROADCAST_TIMEOUT`] applies.
+const BROADCAST_NODES_MIN: usize = 3;
 
 /// Timeout for a connected node to return facts. LVM needs tens of seconds when the disks are
 /// saturated. A higher value makes jobs hold their locks longer when a node's storage hangs.
-const FACTS_TIME: Duration = Duration::from_secs(30);
+const FACTS_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Interval at which a running call checks whether its node is being forced offline. Each check
 /// scans all jobs; a higher value delays the operator who forces the node offline.
-const FORCED_LOOK: Duration = Duration::from_secs(10);
+const FORCED_OFFLINE_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Delay before a request to a stopping daemon is retried. A role change restarts the daemon, which
 /// takes tens of milliseconds.
-const RESTART_PAUSE: Duration = Duration::from_millis(100);
+const RESTART_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Delay before a job reports which nodes it waits for. That must happen before a command shows the
 /// wait reason. A lower value names nodes whose daemon is merely restarting.
-const NOTICE_AFTER: Duration = Duration::from_secs(2);
+const WAIT_NOTICE_DELAY: Duration = Duration::from_secs(2);
 
 impl JobActor {
     /// Starts a timer that reports which nodes the job waits for. Dropping the handle cancels it.
-    pub(super) fn name_silent_nodes_later(
+    pub(super) fn schedule_wait_notice(
         &self,
         queries: &[(NodeUuid, FactQuery)],
         ctx: &mut Context<Self>,
     ) -> TimerHandle {
         let queried: BTreeSet<NodeUuid> = queries.iter().map(|(node, _)| *node).collect();
-        ctx.after(NOTICE_AFTER, move |actor, _| {
+        ctx.after(WAIT_NOTICE_DELAY, move |actor, _| {
             let state = actor.context.state();
-            let disconnected = queried.iter().filter(|node| is_silent(&actor.context, **node));
+            let disconnected =
+                queried.iter().filter(|node| is_disconnected(&actor.context, **node));
             let nodes = gantry_ops::some_names(disconnected.map(|node| state.name_of_node(*node)));
-            actor.names_silent_nodes.set(true);
-            actor.tell(JobNews::Waits(Some(WaitReason::Answers { nodes })));
+            actor.has_reported_node_wait.set(true);
+            actor.notify_master(JobUpdate::WaitReason(Some(WaitReason::Answers { nodes })));
         })
     }
 }
 
 /// Gathers the further facts that an opcode requests after it has seen `facts`.
-pub(crate) async fn gather_more(
+pub(crate) async fn gather_follow_up_facts(
     context: MasterContext,
     op: &OpCode,
     state: &ClusterState,
@@ -74,13 +75,13 @@ pub(crate) async fn gather_more(
 ) -> Facts {
     for _ in 0..gantry_ops::more_rounds(op) {
         let more = gantry_ops::more_facts(op, state, &facts);
-        facts = gather_also(context.clone(), more, facts).await;
+        facts = extend_facts(context.clone(), more, facts).await;
     }
     facts
 }
 
 /// Sends more queries and adds their answers to `facts`.
-pub(crate) async fn gather_also(
+pub(crate) async fn extend_facts(
     context: MasterContext,
     more: Vec<(NodeUuid, FactQuery)>,
     mut facts: Facts,
@@ -107,7 +108,11 @@ pub(crate) async fn gather_facts(
         }
         by_node.entry(node).or_default().push(query);
     }
-    let down_timeout = if by_node.len() < MANY { GONE_ANSWER } else { GONE_ANSWER_OF_MANY };
+    let down_timeout = if by_node.len() < BROADCAST_NODES_MIN {
+        DOWN_NODE_TIMEOUT
+    } else {
+        DOWN_NODE_BROADCAST_TIMEOUT
+    };
     let requests = by_node.into_iter().map(|(node, queries)| {
         let agent = context.system.remote::<GatherFacts>(node.into(), node_path(node));
         let context = &context;
@@ -119,25 +124,31 @@ pub(crate) async fn gather_facts(
             let ask_within = |limit| agent.ask(GatherFacts { queries: opened.clone() }, limit);
             let ask = || async {
                 // Without the short timeout, every job would hold its locks for a dead node.
-                let timeout = match (is_gone(context, node), is_silent(context, node)) {
-                    (true, _) => down_timeout,
-                    (false, true) => NODE_ANSWER + work(&queries),
-                    (false, false) => FACTS_TIME.max(NODE_ANSWER + work(&queries)),
-                };
+                let timeout =
+                    match (is_presumed_down(context, node), is_disconnected(context, node)) {
+                        (true, _) => down_timeout,
+                        (false, true) => NODE_REPLY_TIMEOUT + extra_query_time(&queries),
+                        (false, false) => {
+                            FACTS_TIMEOUT.max(NODE_REPLY_TIMEOUT + extra_query_time(&queries))
+                        }
+                    };
                 tokio::select! {
                     biased;
                     answer = ask_within(timeout) => answer,
-                    () = goes_down(context, node) => ask_within(down_timeout).await,
+                    () = wait_until_down(context, node) => ask_within(down_timeout).await,
                 }
             };
             let started = tokio::time::Instant::now();
             let mut answer = ask().await;
             if answer.as_ref().is_err_and(is_stopping) {
-                answer = past_restart(|| ask_within(NODE_ANSWER + work(&queries))).await;
+                answer = retry_during_restart(|| {
+                    ask_within(NODE_REPLY_TIMEOUT + extra_query_time(&queries))
+                })
+                .await;
             }
             // A node that has just started may close its first connections to switch certificates.
             let may_repeat =
-                !queries.contains(&FactQuery::DelaySocket) && started.elapsed() < FACTS_TIME;
+                !queries.contains(&FactQuery::DelaySocket) && started.elapsed() < FACTS_TIMEOUT;
             if matches!(answer, Err(AskError::Unknown(_))) && may_repeat {
                 answer = ask().await;
             }
@@ -145,7 +156,7 @@ pub(crate) async fn gather_facts(
         }
     });
     for (node, queries, answer) in futures_util::future::join_all(requests).await {
-        let facts = facts_from(&context, &queries, answer);
+        let facts = facts_from_reply(&context, &queries, answer);
         answers.extend(queries.into_iter().zip(facts).map(|(query, fact)| (node, query, fact)));
     }
     for (_, query, fact) in &mut answers {
@@ -159,14 +170,14 @@ fn is_stopping(error: &AskError) -> bool {
     matches!(error, AskError::NotDelivered(NotDelivered::Stopped(_)))
 }
 
-/// Retries while the daemon is shutting down, for at most [`NODE_ANSWER`].
-async fn past_restart<T, F>(ask: impl Fn() -> F) -> Result<T, AskError>
+/// Retries while the daemon is shutting down, for at most [`NODE_REPLY_TIMEOUT`].
+async fn retry_during_restart<T, F>(ask: impl Fn() -> F) -> Result<T, AskError>
 where
     F: Future<Output = Result<T, AskError>>,
 {
-    for _ in 0..NODE_ANSWER.as_millis() / RESTART_PAUSE.as_millis() {
+    for _ in 0..NODE_REPLY_TIMEOUT.as_millis() / RESTART_RETRY_DELAY.as_millis() {
         match ask().await {
-            Err(error) if is_stopping(&error) => tokio::time::sleep(RESTART_PAUSE).await,
+            Err(error) if is_stopping(&error) => tokio::time::sleep(RESTART_RETRY_DELAY).await,
             answer => return answer,
         }
     }
@@ -174,11 +185,11 @@ where
 }
 
 /// Completes when a recently disconnected node counts as down. Never completes if it reconnects.
-async fn goes_down(context: &MasterContext, node: NodeUuid) {
-    let grace = context.absences.grace(node.into()).filter(|grace| !grace.is_zero());
-    if let Some(grace) = grace.filter(|_| is_silent(context, node)) {
+async fn wait_until_down(context: &MasterContext, node: NodeUuid) {
+    let grace = context.down_nodes.remaining_grace(node.into()).filter(|grace| !grace.is_zero());
+    if let Some(grace) = grace.filter(|_| is_disconnected(context, node)) {
         tokio::time::sleep(grace).await;
-        if is_gone(context, node) {
+        if is_presumed_down(context, node) {
             return;
         }
     }
@@ -186,12 +197,12 @@ async fn goes_down(context: &MasterContext, node: NodeUuid) {
 }
 
 /// Whether `node` is another node and has no connection to this one.
-pub(super) fn is_silent(context: &MasterContext, node: NodeUuid) -> bool {
+pub(super) fn is_disconnected(context: &MasterContext, node: NodeUuid) -> bool {
     node != context.config.node && !context.is_connected(node.into())
 }
 
 /// The extra time that the slowest query may need; zero unless one is of a slow kind.
-fn work(queries: &[FactQuery]) -> Duration {
+fn extra_query_time(queries: &[FactQuery]) -> Duration {
     let time_for = |query: &FactQuery| match query {
         FactQuery::Allocator { .. } => ALLOCATOR_TIME,
         FactQuery::Checkup(_) => gantry_model::rpc::facts::CHECKUP_TIME,
@@ -227,13 +238,16 @@ pub(super) async fn rotate_key_for_authority(
 
 /// Creates a CA. This has no effect until a step stores it.
 async fn new_authority(context: &MasterContext) -> Fact {
-    match context.keys("create a new authority", |keys, state| keys.new_authority(state)).await {
+    match context
+        .with_signer("create a new authority", |keys, state| keys.new_authority(state))
+        .await
+    {
         Ok(authority) => Fact::NewAuthority(Box::new(authority)),
         Err(fault) => Fact::No { reason: fault.one_line() },
     }
 }
 
-fn no_facts(queries: &[FactQuery], reason: &str) -> Vec<Fact> {
+fn unreachable_facts(queries: &[FactQuery], reason: &str) -> Vec<Fact> {
     let fact = Fact::Unreachable { reason: reason.to_owned() }.shortened();
     queries.iter().map(|_| fact.clone()).collect()
 }
@@ -252,10 +266,12 @@ pub(super) async fn call_node(
     if message.call.class() != TimeoutClass::Long {
         return send(context, node, message, trace).await;
     }
-    until_answered(|| send(context.clone(), node, message.clone(), trace)).await
+    resend_until_answered(|| send(context.clone(), node, message.clone(), trace)).await
 }
 
-async fn until_answered<F: Future<Output = CallEnd>>(mut send: impl FnMut() -> F) -> CallEnd {
+async fn resend_until_answered<F: Future<Output = CallEnd>>(
+    mut send: impl FnMut() -> F,
+) -> CallEnd {
     let mut was_sent = false;
     loop {
         match send().await {
@@ -277,13 +293,13 @@ async fn send(
     trace: Option<TraceId>,
 ) -> CallEnd {
     if let NodeCall::NodeLeave(_) = message.call
-        && let Err(fault) = crate::requests::release(&context, node).await
+        && let Err(fault) = crate::requests::remove_from_raft(&context, node).await
     {
         return CallEnd::Failed(fault);
     }
-    let annotate = |fault| of_node(&context, node, fault);
-    if let Err(fault) = reach(&context, node).await {
-        if is_off(&context, node) {
+    let annotate = |fault| annotate_node_fault(&context, node, fault);
+    if let Err(fault) = wait_until_reachable(&context, node).await {
+        if is_abandoned(&context, node) {
             return CallEnd::NodeOff(annotate(fault));
         }
         let mut fault = annotate(fault);
@@ -302,7 +318,7 @@ async fn send(
         ..AskOptions::within(timeout)
     };
     // Being connected proves nothing: a connected node may never answer.
-    let unknown_outcome = |fault| match (is_off(&context, node), clock.now() >= deadline) {
+    let unknown_outcome = |fault| match (is_abandoned(&context, node), clock.now() >= deadline) {
         (true, _) => CallEnd::Abandoned(annotate(fault)),
         (false, true) => CallEnd::TimedOut(annotate(fault)),
         (false, false) => CallEnd::Unknown(annotate(fault)),
@@ -310,7 +326,7 @@ async fn send(
     let callee = context.system.remote::<CallNode>(node.into(), path);
     let request = async {
         match callee.ask_with(message.clone(), options.clone()).await {
-            Err(error) if is_stopping(&error) && is_back(&context, node).await => {
+            Err(error) if is_stopping(&error) && wait_for_restart(&context, node).await => {
                 callee.ask_with(message, options).await
             }
             answer => answer,
@@ -319,7 +335,7 @@ async fn send(
     let answer = tokio::select! {
         biased;
         answer = request => answer,
-        () = forced_off(&context, node) => {
+        () = wait_until_forced_offline(&context, node) => {
             let text = "it is being marked offline by force, and had not answered";
             return CallEnd::Abandoned(annotate(Fault::new(FaultCode::OutcomeUnknown, text)));
         }
@@ -340,15 +356,17 @@ async fn send(
 }
 
 /// Waits for a daemon that is shutting down; false if it does not restart.
-async fn is_back(context: &MasterContext, node: NodeUuid) -> bool {
+async fn wait_for_restart(context: &MasterContext, node: NodeUuid) -> bool {
     let agent = context.system.remote::<GatherFacts>(node.into(), node_path(node));
-    past_restart(|| agent.ask(GatherFacts { queries: Vec::new() }, NODE_ANSWER)).await.is_ok()
+    retry_during_restart(|| agent.ask(GatherFacts { queries: Vec::new() }, NODE_REPLY_TIMEOUT))
+        .await
+        .is_ok()
 }
 
 /// Completes when an operator forces the node offline.
-async fn forced_off(context: &MasterContext, node: NodeUuid) {
+async fn wait_until_forced_offline(context: &MasterContext, node: NodeUuid) {
     loop {
-        tokio::time::sleep(FORCED_LOOK).await;
+        tokio::time::sleep(FORCED_OFFLINE_POLL_INTERVAL).await;
         if context.state().is_being_forced_offline(node) {
             return;
         }
@@ -356,7 +374,7 @@ async fn forced_off(context: &MasterContext, node: NodeUuid) {
 }
 
 /// Replaces ids with names in a node's message. Paths are left alone, so that they stay usable.
-fn named(state: &ClusterState, text: &str) -> String {
+fn replace_ids_with_names(state: &ClusterState, text: &str) -> String {
     let replace = |word: &str| {
         if word.contains('/') { word.to_owned() } else { with_names(word, |id| state.name_of(id)) }
     };
@@ -364,10 +382,10 @@ fn named(state: &ClusterState, text: &str) -> String {
 }
 
 /// Adds what a node does not know: its own name, and the names of the ids that it mentions.
-fn of_node(context: &MasterContext, node: NodeUuid, mut fault: Fault) -> Fault {
+fn annotate_node_fault(context: &MasterContext, node: NodeUuid, mut fault: Fault) -> Fault {
     let state = context.state();
     for text in std::iter::once(&mut fault.message).chain(&mut fault.chain) {
-        *text = named(&state, text);
+        *text = replace_ids_with_names(&state, text);
     }
     if let Some(node) = state.nodes.get(&node) {
         fault.message = format!("node {}: {}", node.name, fault.message);
@@ -376,24 +394,25 @@ fn of_node(context: &MasterContext, node: NodeUuid, mut fault: Fault) -> Fault {
 }
 
 /// Whether jobs stop waiting for a node that does not answer.
-pub(super) fn is_off(context: &MasterContext, node: NodeUuid) -> bool {
+pub(super) fn is_abandoned(context: &MasterContext, node: NodeUuid) -> bool {
     context.state().is_abandoned(node)
 }
 
 /// Whether a node is disconnected and not expected to return soon.
-fn is_gone(context: &MasterContext, node: NodeUuid) -> bool {
+fn is_presumed_down(context: &MasterContext, node: NodeUuid) -> bool {
     let is_offline = || context.state().nodes.get(&node).is_some_and(|node| node.offline);
-    is_silent(context, node)
-        && (is_off(context, node) || is_offline() || context.absences.is_down(node.into()))
+    is_disconnected(context, node)
+        && (is_abandoned(context, node) || is_offline() || context.down_nodes.is_down(node.into()))
 }
 
-/// Waits until a node answers, for at most [`NODE_ANSWER`].
-async fn reach(context: &MasterContext, node: NodeUuid) -> Result<(), Fault> {
+/// Waits until a node answers, for at most [`NODE_REPLY_TIMEOUT`].
+async fn wait_until_reachable(context: &MasterContext, node: NodeUuid) -> Result<(), Fault> {
     let id: NodeId = node.into();
     if id == context.system.node() || context.is_connected(id) {
         return Ok(());
     }
-    let timeout = if is_gone(context, node) { GONE_ANSWER } else { NODE_ANSWER };
+    let timeout =
+        if is_presumed_down(context, node) { DOWN_NODE_TIMEOUT } else { NODE_REPLY_TIMEOUT };
     let request = context
         .system
         .remote::<GatherFacts>(id, node_path(node))
@@ -405,7 +424,7 @@ async fn reach(context: &MasterContext, node: NodeUuid) -> Result<(), Fault> {
 }
 
 /// Converts a node's reply into exactly one fact for each query.
-fn facts_from(
+fn facts_from_reply(
     context: &MasterContext,
     queries: &[FactQuery],
     answer: Result<Result<Vec<Fact>, Fault>, AskError>,
@@ -413,14 +432,16 @@ fn facts_from(
     match answer {
         Ok(Ok(facts)) if facts.len() == queries.len() => {
             let resolve_ids = |fact| match fact {
-                Fact::No { reason } => Fact::No { reason: named(&context.state(), &reason) },
+                Fact::No { reason } => {
+                    Fact::No { reason: replace_ids_with_names(&context.state(), &reason) }
+                }
                 fact => fact,
             };
             facts.into_iter().map(Fact::shortened).map(resolve_ids).collect()
         }
-        Ok(Ok(_)) => no_facts(queries, "it returned the wrong number of answers"),
-        Ok(Err(fault)) => no_facts(queries, &fault.shortened().one_line()),
-        Err(error) => no_facts(queries, &error.reason()),
+        Ok(Ok(_)) => unreachable_facts(queries, "it returned the wrong number of answers"),
+        Ok(Err(fault)) => unreachable_facts(queries, &fault.shortened().one_line()),
+        Err(error) => unreachable_facts(queries, &error.reason()),
     }
 }
 
@@ -430,9 +451,10 @@ mod tests {
 
     use super::*;
 
-    fn end_after(ends: &[fn(Fault) -> CallEnd]) -> CallEnd {
+    fn outcome_after(ends: &[fn(Fault) -> CallEnd]) -> CallEnd {
         let mut ends = ends.iter().map(|end| end(Fault::new(FaultCode::InternalError, "why")));
-        let ending = until_answered(|| std::future::ready(ends.next().expect("sent too often")));
+        let ending =
+            resend_until_answered(|| std::future::ready(ends.next().expect("sent too often")));
         ending.now_or_never().expect("nothing waits")
     }
 
@@ -440,7 +462,7 @@ mod tests {
     async fn a_restarting_daemon_is_retried_until_the_timeout() {
         for (n_failures, is_answered) in [(3, true), (u32::MAX, false)] {
             let n_attempts = std::cell::Cell::new(0);
-            let answer = past_restart(|| async {
+            let answer = retry_during_restart(|| async {
                 if n_attempts.replace(n_attempts.get() + 1) < n_failures {
                     Err(NotDelivered::Stopped("shutting down".into()).into())
                 } else {
@@ -454,14 +476,17 @@ mod tests {
     #[test]
     fn a_long_call_outlasts_its_timeout() {
         assert!(matches!(
-            end_after(&[CallEnd::TimedOut, CallEnd::TimedOut, CallEnd::Failed]),
+            outcome_after(&[CallEnd::TimedOut, CallEnd::TimedOut, CallEnd::Failed]),
             CallEnd::Failed(_)
         ));
     }
 
     #[test]
     fn a_call_that_was_sent_once_never_counts_as_not_sent() {
-        assert!(matches!(end_after(&[CallEnd::NotSent]), CallEnd::NotSent(_)));
-        assert!(matches!(end_after(&[CallEnd::TimedOut, CallEnd::NotSent]), CallEnd::Unknown(_)));
+        assert!(matches!(outcome_after(&[CallEnd::NotSent]), CallEnd::NotSent(_)));
+        assert!(matches!(
+            outcome_after(&[CallEnd::TimedOut, CallEnd::NotSent]),
+            CallEnd::Unknown(_)
+        ));
     }
 }

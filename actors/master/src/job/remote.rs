@@ -7,18 +7,19 @@ use gantry_model::ids::{JobAttempt, NodeUuid, Revision};
 use gantry_runtime::{AskOptions, Context, Handler, Reply};
 use gantry_wire::{SpanId, TraceContext};
 
-use super::{JobActor, Side};
+use super::{JobActor, MasterHandle};
 use crate::job::hosting::{
-    AcquireHosted, CommitHosted, HostJob, HostedLocks, TellHosted, TouchHosted, job_host_path,
+    AcquireHosted, CommitHosted, HostJob, HostedJobChanged, HostedJobUpdate, HostedLocks,
+    job_host_path,
 };
 
 /// How long another node may run a job. The job is then placed again and resumes where it was. This
 /// is longer than the lock timeout.
-const AWAY_MAX: Duration = Duration::from_secs(14 * 24 * 3600);
+const HOSTED_JOB_TIMEOUT: Duration = Duration::from_secs(14 * 24 * 3600);
 
 impl JobActor {
     /// Asks `host` to run the job, and takes the job back when the host replies or fails.
-    pub(super) fn send_away(
+    pub(super) fn delegate_to_host(
         &mut self,
         host: NodeUuid,
         revision: Revision,
@@ -26,13 +27,13 @@ impl JobActor {
     ) {
         let job = self.id;
         let attempt = self.attempt;
-        let reign = self.context.reign;
+        let reign = self.context.term;
         let master = self.context.config.node;
         let message = HostJob { job, attempt, reign, master, revision };
         let parent = SpanId(job.0);
         let options = AskOptions {
             trace: self.trace.map(|trace| TraceContext { trace, parent }),
-            ..AskOptions::within(AWAY_MAX)
+            ..AskOptions::within(HOSTED_JOB_TIMEOUT)
         };
         let job_host = self.context.system.remote::<HostJob>(host.into(), job_host_path());
         ctx.spawn_then(job_host.ask_with(message, options), move |actor, result, ctx| {
@@ -40,7 +41,7 @@ impl JobActor {
                 return;
             }
             if let Err(fault) = result.unwrap_or_else(|error| Err(Fault::from_ask(&error))) {
-                let trace = actor.shown();
+                let trace = actor.trace_field();
                 let fault = fault.one_line();
                 tracing::info!(%job, trace, %host, fault, "the job returns to the master");
             }
@@ -49,41 +50,43 @@ impl JobActor {
     }
 
     /// Tells the host that the log has a change to the job.
-    pub(super) fn touch_host(&self, host: NodeUuid) {
+    pub(super) fn notify_host_of_change(&self, host: NodeUuid) {
         let job = self.id;
         let attempt = self.attempt;
-        let message = TouchHosted { job, attempt, revision: self.context.state().revision };
-        let job_host = self.context.system.remote::<TouchHosted>(host.into(), job_host_path());
+        let message = HostedJobChanged { job, attempt, revision: self.context.state().revision };
+        let job_host = self.context.system.remote::<HostedJobChanged>(host.into(), job_host_path());
         if let Err(error) = job_host.tell(message) {
             // The job then returns to the master, which sees the change.
-            tracing::debug!(%job, trace = self.shown(), %error, "could not notify the job's host");
+            tracing::debug!(%job, trace = self.trace_field(), %error, "could not notify the job's host");
         }
     }
 
     /// Whether `attempt` is the current placement and runs on another node.
-    fn is_away(&self, attempt: JobAttempt) -> bool {
-        self.host.is_some() && self.attempt == attempt && matches!(self.side, Side::Master { .. })
+    fn is_delegated(&self, attempt: JobAttempt) -> bool {
+        self.host.is_some()
+            && self.attempt == attempt
+            && matches!(self.master, MasterHandle::Local { .. })
     }
 
-    pub(super) fn is_over(&self, attempt: JobAttempt) -> Fault {
+    pub(super) fn stale_attempt_fault(&self, attempt: JobAttempt) -> Fault {
         let text = format!("attempt {attempt} of job {} is over", self.id);
         Fault::new(FaultCode::StaleToken, text)
     }
 
     /// Returns the job to the master, which places it again.
-    pub(super) fn give_back(&mut self, fault: Fault, ctx: &mut Context<Self>) {
+    pub(super) fn return_to_master(&mut self, fault: Fault, ctx: &mut Context<Self>) {
         self.machine = None;
-        self.tell_host(Err(fault));
+        self.report_end_to_host(Err(fault));
         ctx.stop();
     }
 
     /// On a host, makes `/job-host` answer the master's request with `result`.
-    pub(super) fn tell_host(&self, result: Result<(), Fault>) {
-        let Side::Host(hosted) = &self.side else { return };
+    pub(super) fn report_end_to_host(&self, result: Result<(), Fault>) {
+        let MasterHandle::Remote(hosted) = &self.master else { return };
         let placement = self.placement();
-        if let Err(error) = hosted.host.act(move |host, _| host.over(placement, result)) {
+        if let Err(error) = hosted.host.act(move |host, _| host.finish(placement, result)) {
             // The master's request has then already failed with an unknown outcome.
-            tracing::debug!(job = %self.id, trace = self.shown(), %error, "the host is gone");
+            tracing::debug!(job = %self.id, trace = self.trace_field(), %error, "the host is gone");
         }
     }
 }
@@ -95,10 +98,10 @@ impl Handler<CommitHosted> for JobActor {
         reply: Reply<Result<Revision, Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        if !self.is_away(attempt) {
-            return reply.send(Err(self.is_over(attempt)));
+        if !self.is_delegated(attempt) {
+            return reply.send(Err(self.stale_attempt_fault(attempt)));
         }
-        let commit = self.side.commit(&self.context, self.placement(), facts);
+        let commit = self.master.commit(&self.context, self.placement(), facts);
         ctx.spawn_then(commit, |actor, committed, _| {
             reply.send(committed.map(|()| actor.context.state().revision));
         });
@@ -112,10 +115,10 @@ impl Handler<AcquireHosted> for JobActor {
         reply: Reply<Result<HostedLocks, Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        if !self.is_away(attempt) {
-            return reply.send(Err(self.is_over(attempt)));
+        if !self.is_delegated(attempt) {
+            return reply.send(Err(self.stale_attempt_fault(attempt)));
         }
-        let acquired = self.side.acquire(&self.context, self.placement(), priority, changes);
+        let acquired = self.master.acquire(&self.context, self.placement(), priority, changes);
         ctx.spawn_then(acquired, |actor, acquired, _| match acquired {
             Ok(granted) => {
                 let revision = actor.context.state().revision;
@@ -123,7 +126,7 @@ impl Handler<AcquireHosted> for JobActor {
             }
             // Dropping the reply tells the host that the outcome is unknown.
             Err(fault) => {
-                let trace = actor.shown();
+                let trace = actor.trace_field();
                 let fault = fault.one_line();
                 tracing::debug!(job = %actor.id, trace, fault, "no locks for another node");
             }
@@ -131,15 +134,15 @@ impl Handler<AcquireHosted> for JobActor {
     }
 }
 
-impl Handler<TellHosted> for JobActor {
+impl Handler<HostedJobUpdate> for JobActor {
     fn handle(
         &mut self,
-        TellHosted { attempt, news }: TellHosted,
+        HostedJobUpdate { attempt, update }: HostedJobUpdate,
         reply: Reply<()>,
         _ctx: &mut Context<Self>,
     ) {
-        if self.is_away(attempt) {
-            self.tell(news);
+        if self.is_delegated(attempt) {
+            self.notify_master(update);
         }
         reply.send(());
     }

@@ -19,7 +19,7 @@ async fn open(context: &MasterContext, params: &SecretParams) -> Result<PrivateP
         SecretParams::Sealed { secret, .. } => secret.clone(),
     };
     context
-        .keys("open secret parameters", move |keys, state| {
+        .with_signer("open secret parameters", move |keys, state| {
             gantry_wire::decode(&keys.unseal(state, &name)?)
                 .map_err(|error| SignError { reason: error.to_string() })
         })
@@ -59,7 +59,7 @@ pub(crate) async fn seal_repository(
     for params in [&mut repository.key, &mut repository.credentials] {
         let name = SecretName(format!("repository/{}", context.system.platform().random_uuid()));
         let Some(values) = params.take(name.clone()) else { continue };
-        let sealing = context.keys("seal the key of a repository", move |keys, state| {
+        let sealing = context.with_signer("seal the key of a repository", move |keys, state| {
             let bytes = gantry_wire::encode(&values)
                 .map_err(|error| SignError { reason: error.to_string() })?;
             let secret = keys.seal(state, &name, &bytes)?;
@@ -86,7 +86,7 @@ pub(crate) async fn open_call(context: &MasterContext, call: &mut NodeCall) -> R
     if let Some(params) = call.secret_mut() {
         *params = open(context, params).await?.into();
     }
-    open_private_of_call(context, call).await?;
+    open_private_params(context, call).await?;
     add_link_secrets(context, call).await;
     let NodeCall::NodeBackup(call) = call else { return Ok(()) };
     let key = open_for_node(context, &mut call.repository).await?;
@@ -105,13 +105,13 @@ pub(crate) async fn open_call(context: &MasterContext, call: &mut NodeCall) -> R
     Ok(())
 }
 
-async fn open_private_of_call(context: &MasterContext, call: &mut NodeCall) -> Result<(), Fault> {
+async fn open_private_params(context: &MasterContext, call: &mut NodeCall) -> Result<(), Fault> {
     let mut needs_key = false;
     call.visit_private(|private| needs_key |= private.is_sealed());
     if !needs_key {
         return Ok(());
     }
-    let key = DataKeys::of(context).await?;
+    let key = DataKeys::load(context).await?;
     let mut outcomes = Vec::new();
     call.visit_private(|private| outcomes.push(key.open(private)));
     outcomes.into_iter().collect()

@@ -12,8 +12,8 @@ use crate::keys::data_key::DataKeys;
 /// Moves keys that exist only in this node's files into the log, at the start of a master term.
 /// A failure is only logged: the master can do everything except issue certificates and use
 /// secrets.
-pub(crate) async fn found(context: &MasterContext) {
-    if let Err(fault) = try_found(context).await {
+pub(crate) async fn bootstrap(context: &MasterContext) {
+    if let Err(fault) = try_bootstrap(context).await {
         tracing::error!(
             fault = fault.one_line(),
             "the cluster's authority cannot be used; no certificates can be issued"
@@ -21,15 +21,22 @@ pub(crate) async fn found(context: &MasterContext) {
     }
 }
 
-async fn try_found(context: &MasterContext) -> Result<(), Fault> {
-    let changes =
-        context.keys("look for the cluster's authority", |keys, state| keys.found(state)).await?;
+async fn try_bootstrap(context: &MasterContext) -> Result<(), Fault> {
+    let changes = context
+        .with_signer("look for the cluster's authority", |keys, state| {
+            keys.bootstrap_changes(state)
+        })
+        .await?;
     if !changes.is_empty() {
         context.change_trust(changes).await?;
         tracing::info!("the authority's key was sealed into the log");
     }
     DataKeys::create_if_missing(context).await?;
-    context.keys("remove keys that are in the log", |keys, state| keys.settled(state)).await
+    context
+        .with_signer("remove keys that are in the log", |keys, state| {
+            keys.remove_obsolete_keys(state)
+        })
+        .await
 }
 
 /// Reseals every secret with a new cluster key, so that the old key can open none of them. Called
@@ -38,11 +45,13 @@ pub(crate) async fn rotate(context: &MasterContext) -> Result<KeyGeneration, Fau
     let mut data_key = [0; CLUSTER_KEY_BYTES];
     context.system.platform().fill_random(&mut data_key);
     let change = context
-        .keys("re-encrypt the secrets", move |keys, state| {
-            keys.next_cluster_key(&DataKeys::added_to(state, keys, data_key)?)
+        .with_signer("re-encrypt the secrets", move |keys, state| {
+            keys.next_cluster_key(&DataKeys::state_with_new_key(state, keys, data_key)?)
         })
         .await?;
     context.change_trust(vec![change]).await?;
-    context.keys("forget the old cluster key", |keys, state| keys.settled(state)).await?;
+    context
+        .with_signer("forget the old cluster key", |keys, state| keys.remove_obsolete_keys(state))
+        .await?;
     Ok(context.state().trust.key_generation)
 }

@@ -38,7 +38,7 @@ impl DataKeys {
         }
         let mut bytes = [0; CLUSTER_KEY_BYTES];
         context.system.platform().fill_random(&mut bytes);
-        let change = context.keys("create the data key", move |keys, state| {
+        let change = context.with_signer("create the data key", move |keys, state| {
             let secret = keys.seal(state, &name, &bytes)?;
             Ok(TrustChange::SecretSet { name, secret })
         });
@@ -47,7 +47,7 @@ impl DataKeys {
 
     /// A copy of the state with one more data key, from which to compute a rotation. The key then
     /// enters the log together with the new cluster key, and never under the old one.
-    pub(crate) fn added_to(
+    pub(crate) fn state_with_new_key(
         state: &ClusterState,
         signer: &dyn CertificateSigner,
         key: [u8; CLUSTER_KEY_BYTES],
@@ -64,13 +64,13 @@ impl DataKeys {
     }
 
     /// Returns the cached keys, or unseals them. Fails on a node that lacks the cluster key.
-    pub(crate) async fn of(context: &MasterContext) -> Result<Arc<Self>, Fault> {
+    pub(crate) async fn load(context: &MasterContext) -> Result<Arc<Self>, Fault> {
         let generation = context.state().trust.key_generation;
         if let Some(cached) = Self::cached(context).filter(|keys| keys.generation == generation) {
             return Ok(cached);
         }
         let opened = context
-            .keys("open the data keys", |signer, state| {
+            .with_signer("open the data keys", |signer, state| {
                 let keys = signer.unseal(state, &SecretName::data_key())?.as_chunks().0.to_vec();
                 if keys.is_empty() {
                     return Err(SignError { reason: "the log has no data key".to_owned() });
@@ -96,7 +96,7 @@ impl DataKeys {
     ) -> Result<SharedSecret, Fault> {
         let data_keys = match Self::cached(context) {
             Some(cached) => cached,
-            None => Self::of(context).await?,
+            None => Self::load(context).await?,
         };
         let key = blake3::derive_key("gantry drbd link", &data_keys.keys[0]);
         Ok(SharedSecret(blake3::keyed_hash(&key, salt.0.as_bytes()).to_hex()[..32].to_owned()))
@@ -147,7 +147,7 @@ pub(crate) async fn seal_private(
         {
             let mut nonce = [0; NONCE_BYTES];
             context.system.platform().fill_random(&mut nonce);
-            let sealed = DataKeys::of(context).await?.encrypt(nonce, text)?;
+            let sealed = DataKeys::load(context).await?.encrypt(nonce, text)?;
             *value = PrivateValue::Sealed { sealed };
         }
     }
@@ -159,7 +159,7 @@ pub(crate) async fn open_private(
     context: &MasterContext,
     params: &mut PrivateParams,
 ) -> Result<(), Fault> {
-    if params.is_sealed() { DataKeys::of(context).await?.open(params) } else { Ok(()) }
+    if params.is_sealed() { DataKeys::load(context).await?.open(params) } else { Ok(()) }
 }
 
 #[cfg(test)]

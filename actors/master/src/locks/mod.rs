@@ -24,13 +24,13 @@ use crate::lock_waits::LockWaits;
 
 /// Interval of the scan for convoys, and for ended jobs whose release was lost to a full mailbox.
 /// Each scan visits all waiting jobs. A convoy lasts for up to two intervals.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const SCAN_INTERVAL: Duration = Duration::from_millis(500);
 
-pub(crate) type Answer = Reply<Result<LocksGranted, Fault>>;
+pub(crate) type LockReply = Reply<Result<LocksGranted, Fault>>;
 
 /// A request that has not been answered.
 struct Request {
-    answer: Answer,
+    reply: LockReply,
     since: Instant,
     /// The job's own priority.
     priority: i8,
@@ -54,7 +54,7 @@ pub(crate) struct LockActor {
     pub(crate) cluster: Option<LocalRef<ClusterActor>>,
     clock: Clock,
     waits: Arc<LockWaits>,
-    is_looking: bool,
+    is_scan_scheduled: bool,
 }
 
 impl LockActor {
@@ -71,7 +71,7 @@ impl LockActor {
             cluster: None,
             clock: clock.clone(),
             waits: Arc::clone(waits),
-            is_looking: false,
+            is_scan_scheduled: false,
         };
         let state = context.state();
         for (job, held) in &state.locks {
@@ -89,11 +89,11 @@ impl LockActor {
         held: Vec<(LockName, LockMode)>,
     ) {
         let effects = self.table.step(LockEvent::Restore { job, attempt, held });
-        self.tell(effects);
+        self.apply_effects(effects);
     }
 
     /// Releases or downgrades some locks of a job. Its changes under them are committed.
-    pub(crate) fn give_up(
+    pub(crate) fn relax_locks(
         &mut self,
         job: JobId,
         attempt: JobAttempt,
@@ -102,7 +102,7 @@ impl LockActor {
         // A release never waits, so the priority is irrelevant.
         let event = LockEvent::Acquire { job, attempt, priority: 0, changes };
         let effects = self.table.step(event);
-        self.tell(effects);
+        self.apply_effects(effects);
     }
 
     /// Changes the priority of a job's pending request.
@@ -133,25 +133,25 @@ impl LockActor {
         changes.sort_unstable();
         for (priority, job) in changes.into_iter().rev() {
             let effects = self.table.step(LockEvent::ChangePriority { job, priority });
-            self.tell(effects);
+            self.apply_effects(effects);
         }
     }
 
     /// Schedules periodic scans for ended jobs and convoys while any job is waiting.
-    fn look_later(&mut self, ctx: &mut Context<Self>) {
-        if self.waiting.is_empty() || std::mem::replace(&mut self.is_looking, true) {
+    fn schedule_scan(&mut self, ctx: &mut Context<Self>) {
+        if self.waiting.is_empty() || std::mem::replace(&mut self.is_scan_scheduled, true) {
             return;
         }
-        ctx.spawn_then(tokio::time::sleep(LOOK_EVERY), |actor, (), ctx| {
-            actor.is_looking = false;
-            actor.free_ended();
+        ctx.spawn_then(tokio::time::sleep(SCAN_INTERVAL), |actor, (), ctx| {
+            actor.is_scan_scheduled = false;
+            actor.release_ended_jobs();
             actor.break_convoys();
-            actor.look_later(ctx);
+            actor.schedule_scan(ctx);
         });
     }
 
     /// Releases the locks of blocking jobs that have already ended according to the log.
-    fn free_ended(&mut self) {
+    fn release_ended_jobs(&mut self) {
         let state = self.context.state();
         let blockers = self.waiting.keys().flat_map(|job| self.table.blockers(*job));
         let ended: BTreeSet<JobId> =
@@ -159,11 +159,11 @@ impl LockActor {
         for job in ended {
             tracing::warn!(%job, "the job has ended, and its locks are released now");
             let effects = self.table.step(LockEvent::Release { job });
-            self.tell(effects);
+            self.apply_effects(effects);
         }
     }
 
-    fn grant(&mut self, job: JobId, reply: Answer, granted: LocksGranted) {
+    fn grant(&mut self, job: JobId, reply: LockReply, granted: LocksGranted) {
         let was_blocked = self.blocked.remove(&job);
         let Some(cluster) = self.cluster.as_ref().filter(|_| was_blocked) else {
             return reply.send(Ok(granted));
@@ -173,19 +173,19 @@ impl LockActor {
             cluster.act(move |cluster, ctx| cluster.job_unblocked(job, reply, granted, ctx));
     }
 
-    fn tell(&mut self, effects: Vec<LockEffect>) {
+    fn apply_effects(&mut self, effects: Vec<LockEffect>) {
         for effect in effects {
             match effect {
                 LockEffect::Granted { job, held, .. } => {
-                    if let Some(Request { answer, since, .. }) = self.waiting.remove(&job) {
-                        self.waits.granted_after(self.clock.now() - since);
-                        self.grant(job, answer, LocksGranted { held });
+                    if let Some(Request { reply, since, .. }) = self.waiting.remove(&job) {
+                        self.waits.record_grant(self.clock.now() - since);
+                        self.grant(job, reply, LocksGranted { held });
                     }
                 }
                 LockEffect::Refused { job, reason, .. } => {
                     tracing::debug!(%job, %reason, "locks refused");
-                    if let Some(Request { answer, .. }) = self.waiting.remove(&job) {
-                        answer.send(Err(reason.to_fault()));
+                    if let Some(Request { reply, .. }) = self.waiting.remove(&job) {
+                        reply.send(Err(reason.to_fault()));
                     }
                 }
                 LockEffect::Waiting { job, blockers } => {
@@ -198,14 +198,14 @@ impl LockActor {
                 }
             }
         }
-        self.waits.stand(self.waiting.len(), self.table.n_held());
+        self.waits.set_gauges(self.waiting.len(), self.table.n_held());
     }
 }
 
 impl Drop for LockActor {
     /// Resets the gauges at the end of the master term, or before a restart.
     fn drop(&mut self) {
-        self.waits.stand(0, 0);
+        self.waits.set_gauges(0, 0);
     }
 }
 
@@ -218,7 +218,7 @@ impl Actor for LockActor {
 }
 
 impl Handler<AcquireLocks> for LockActor {
-    fn handle(&mut self, message: AcquireLocks, reply: Answer, ctx: &mut Context<Self>) {
+    fn handle(&mut self, message: AcquireLocks, reply: LockReply, ctx: &mut Context<Self>) {
         let AcquireLocks { job, attempt, priority, changes } = message;
         // The table forgets jobs without locks, so it would grant a late request from a stopped
         // actor, and nothing would ever release those locks.
@@ -228,8 +228,7 @@ impl Handler<AcquireLocks> for LockActor {
         }
         let effective_priority =
             self.convoys.priority(job, &submitter(&self.context.state(), job), priority);
-        let request =
-            Request { answer: reply, since: self.clock.now(), priority, effective_priority };
+        let request = Request { reply, since: self.clock.now(), priority, effective_priority };
         // Any earlier request is from a stopped actor: a job has one request at a time.
         self.waiting.insert(job, request);
         let effects = self.table.step(LockEvent::Acquire {
@@ -238,8 +237,8 @@ impl Handler<AcquireLocks> for LockActor {
             priority: effective_priority,
             changes,
         });
-        self.tell(effects);
-        self.look_later(ctx);
+        self.apply_effects(effects);
+        self.schedule_scan(ctx);
     }
 }
 
@@ -248,7 +247,7 @@ impl Handler<ReleaseLocks> for LockActor {
         self.waiting.remove(&message.job);
         self.blocked.remove(&message.job);
         let effects = self.table.step(LockEvent::Release { job: message.job });
-        self.tell(effects);
+        self.apply_effects(effects);
         reply.send(());
     }
 }

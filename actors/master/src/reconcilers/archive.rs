@@ -10,12 +10,12 @@ use gantry_model::messages::AutoArchived;
 use gantry_model::units::{Millis, Timestamp};
 use tokio::time::Instant;
 
-use super::Duty;
+use super::Reconciler;
 use crate::context::MasterContext;
 
 /// Interval of automatic archiving, the same as that of Ganeti's watcher. A lower value creates a
 /// log entry for every few jobs; a higher one keeps old jobs in the state for longer.
-const ARCHIVE_EVERY: Duration = Duration::from_secs(300);
+const ARCHIVE_INTERVAL: Duration = Duration::from_secs(300);
 
 /// A job is archived this long after its end: 6 hours, as in Ganeti. A lower value hides last
 /// night's jobs from lists; a higher one makes lists and snapshots longer.
@@ -27,13 +27,13 @@ pub(crate) const ARCHIVE_BATCH: usize = 500;
 
 /// Time limit for one `autoarchive`, which reports how many jobs remain. A lower value does not
 /// finish a full queue; a higher one keeps the client waiting.
-const ARCHIVE_TIME: Duration = Duration::from_secs(10);
+const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct Archiver(pub(super) MasterContext);
 
-impl Duty for Archiver {
-    async fn round(&mut self) {
-        tokio::time::sleep(ARCHIVE_EVERY).await;
+impl Reconciler for Archiver {
+    async fn run_once(&mut self) {
+        tokio::time::sleep(ARCHIVE_INTERVAL).await;
         match auto_archive(self.0.clone(), Some(ARCHIVE_AFTER)).await {
             Ok(AutoArchived { archived: 0, .. }) => {}
             Ok(AutoArchived { archived, left }) => {
@@ -50,8 +50,8 @@ pub(crate) async fn auto_archive(
     context: MasterContext,
     age: Option<Millis>,
 ) -> Result<AutoArchived, Fault> {
-    let deadline = Instant::now() + ARCHIVE_TIME;
-    let jobs = due(&context.state(), context.now(), age);
+    let deadline = Instant::now() + ARCHIVE_TIMEOUT;
+    let jobs = jobs_to_archive(&context.state(), context.now(), age);
     let mut archived = 0;
     let mut left = jobs.len() as u64;
     for batch in jobs.chunks(ARCHIVE_BATCH) {
@@ -65,7 +65,7 @@ pub(crate) async fn auto_archive(
 }
 
 /// Returns the jobs that ended at least `age` ago, by id. `None` selects all finished jobs.
-fn due(state: &ClusterState, now: Timestamp, age: Option<Millis>) -> Vec<JobId> {
+fn jobs_to_archive(state: &ClusterState, now: Timestamp, age: Option<Millis>) -> Vec<JobId> {
     let is_old = |end: Timestamp| age.is_none_or(|age| end.has_passed(age, now));
     let is_due = |job: &JobRecord| job.status().is_final() && job.end.is_some_and(is_old);
     state.jobs.values().filter(|job| is_due(job)).map(|job| job.id).collect()
@@ -76,7 +76,7 @@ pub(crate) async fn archive_batch(
     context: &MasterContext,
     jobs: Vec<JobId>,
 ) -> Result<Vec<JobId>, Fault> {
-    match context.commit_asked(Command::Archive { reign: context.reign, jobs }).await? {
+    match context.commit_for_client(Command::Archive { reign: context.term, jobs }).await? {
         Applied::Jobs(archived) => Ok(archived),
         other => {
             let text = format!("the log answered {other:?} to archiving");
@@ -93,7 +93,7 @@ mod tests {
 
     use super::*;
 
-    fn ended(id: u64, end: Option<u64>) -> JobRecord {
+    fn job_record(id: u64, end: Option<u64>) -> JobRecord {
         JobRecord {
             id: JobId(id),
             ops: Vec::new(),
@@ -111,13 +111,15 @@ mod tests {
     fn jobs_that_ended_long_enough_ago_are_archived_in_order() {
         let mut state = ClusterState::default();
         let second = 1_000_000;
-        for job in [ended(1, Some(5 * second)), ended(2, Some(2 * second)), ended(3, None)] {
+        for job in
+            [job_record(1, Some(5 * second)), job_record(2, Some(2 * second)), job_record(3, None)]
+        {
             state.jobs.insert(job.id, Arc::new(job));
         }
         let now = Timestamp(10 * second);
-        assert_eq!(due(&state, now, Some(Millis(5_000))), [JobId(1), JobId(2)]);
-        assert_eq!(due(&state, now, Some(Millis(5_001))), [JobId(2)]);
-        assert_eq!(due(&state, now, None), [JobId(1), JobId(2)]);
-        assert_eq!(due(&state, now, Some(Millis(u64::MAX))), []);
+        assert_eq!(jobs_to_archive(&state, now, Some(Millis(5_000))), [JobId(1), JobId(2)]);
+        assert_eq!(jobs_to_archive(&state, now, Some(Millis(5_001))), [JobId(2)]);
+        assert_eq!(jobs_to_archive(&state, now, None), [JobId(1), JobId(2)]);
+        assert_eq!(jobs_to_archive(&state, now, Some(Millis(u64::MAX))), []);
     }
 }

@@ -14,68 +14,68 @@ use gantry_model::opcodes::NewJob;
 use gantry_model::rpc::calls::node_path;
 use gantry_wire::RequestId;
 
-use super::Duty;
-use crate::context::{COMMIT_DEADLINE, MasterContext};
+use super::Reconciler;
+use crate::context::{COMMIT_TIMEOUT, MasterContext};
 
 /// Interval between pings. A node counts as dead after it has missed
 /// [`gantry_engine::state::MISSED_POLLS_MAX`] of them.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A node answers a ping without doing any work. With a higher value, two rounds could overlap.
-const ANSWER: Duration = Duration::from_secs(5);
+const PING_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(super) struct Keeper {
+pub(super) struct FencingReconciler {
     context: MasterContext,
     fencing: Fencing,
     /// The effects of the previous round, which are not repeated.
-    said: Vec<FencingEffect>,
+    previous_effects: Vec<FencingEffect>,
 }
 
-impl Duty for Keeper {
-    async fn round(&mut self) {
-        tokio::time::sleep(LOOK_EVERY).await;
-        self.look().await;
+impl Reconciler for FencingReconciler {
+    async fn run_once(&mut self) {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        self.poll().await;
     }
 }
 
-impl Keeper {
+impl FencingReconciler {
     pub(super) fn new(context: MasterContext) -> Self {
-        Self { context, fencing: Fencing::default(), said: Vec::new() }
+        Self { context, fencing: Fencing::default(), previous_effects: Vec::new() }
     }
 
-    async fn look(&mut self) {
+    async fn poll(&mut self) {
         let state = self.context.state();
         let is_enabled =
             state.cluster.as_ref().is_some_and(|cluster| cluster.settings.auto_failover);
-        let answered = if is_enabled { self.ask().await } else { BTreeSet::new() };
+        let answered = if is_enabled { self.ping_nodes().await } else { BTreeSet::new() };
         // The state may have changed during the pings.
         let state = self.context.state();
         let effects = self.fencing.step(&state, &answered, self.context.now());
-        for effect in effects.iter().filter(|effect| !self.said.contains(effect)) {
-            self.carry_out(effect).await;
+        for effect in effects.iter().filter(|effect| !self.previous_effects.contains(effect)) {
+            self.execute(effect).await;
         }
-        self.said = effects;
+        self.previous_effects = effects;
     }
 
     /// Returns the nodes that answer.
-    async fn ask(&self) -> BTreeSet<NodeUuid> {
+    async fn ping_nodes(&self) -> BTreeSet<NodeUuid> {
         let state = self.context.state();
         let pings = state.other_online_nodes().map(|node| {
             let uuid = node.uuid;
             let agent = self.context.system.remote::<GatherFacts>(uuid.into(), node_path(uuid));
             async move {
-                let answer = agent.ask(GatherFacts { queries: Vec::new() }, ANSWER).await;
+                let answer = agent.ask(GatherFacts { queries: Vec::new() }, PING_TIMEOUT).await;
                 answer.is_ok().then_some(uuid)
             }
         });
         futures_util::future::join_all(pings).await.into_iter().flatten().collect()
     }
 
-    async fn carry_out(&self, effect: &FencingEffect) {
+    async fn execute(&self, effect: &FencingEffect) {
         match effect {
             FencingEffect::Submit { node, jobs } => self.submit(node, jobs.clone()).await,
             FencingEffect::TooManySilent { silent } => {
-                let silent = shown(silent);
+                let silent = join_names(silent);
                 tracing::error!(
                     silent,
                     "too many nodes are unresponsive at the same time; not powering them off or \
@@ -99,7 +99,7 @@ impl Keeper {
         let request = RequestId(self.context.system.platform().random_uuid());
         let cluster = self.context.system.actor_ref::<SubmitJobs>(cluster_path());
         let answer =
-            cluster.ask(SubmitJobs { request, jobs, ignores_drain: false }, COMMIT_DEADLINE).await;
+            cluster.ask(SubmitJobs { request, jobs, ignores_drain: false }, COMMIT_TIMEOUT).await;
         let reason = match answer {
             Ok(Ok(jobs)) => match jobs.into_iter().find_map(Result::err) {
                 Some(fault) => fault.one_line(),
@@ -123,6 +123,6 @@ impl Keeper {
     }
 }
 
-fn shown(nodes: &[NodeName]) -> String {
+fn join_names(nodes: &[NodeName]) -> String {
     nodes.iter().map(NodeName::as_str).collect::<Vec<_>>().join(", ")
 }

@@ -17,86 +17,86 @@ use gantry_model::messages::{HoldMasterIp, MasterIpStanding, ReleaseMasterIp, ma
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::Duty;
+use super::Reconciler;
 use crate::context::MasterContext;
-use crate::requests::becomes;
+use crate::requests::poll_until;
 
 /// Interval of the leader lease check. Two nodes may both have the address for this long after a
 /// lease expires. A lower value wakes the master more often.
-const LOOK_AT_LEASE: Duration = Duration::from_millis(100);
+const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Interval of the configuration check while there is no master IP. A lower value wakes the master
 /// needlessly; a higher one delays configuration changes that no job waits for.
-const LOOK: Duration = Duration::from_secs(1);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Interval at which the address is renewed; the node takes it down after ten seconds without a
 /// renewal. A lower value runs `ip` more often; with a higher one, one late message loses it.
-const KEEP_EVERY: Duration = Duration::from_secs(3);
+const RENEW_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Delay after a failure. Each attempt may run the operator's script.
-const AGAIN: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// Timeout for bringing the address up or down. The operator's script may take 30 seconds, and
 /// removing a previous address another 30.
-const CHANGE: Duration = Duration::from_secs(70);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(70);
 
 /// Timeout for the former master to confirm the release. Usually it is dead or partitioned and
 /// loses the address by itself. Nothing waits for its reply.
-const FORMER: Duration = Duration::from_secs(5);
+const FORMER_MASTER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long the end of a master term waits for the release, which the node performs in any case. A
 /// higher value delays the daemon's shutdown; a lower one lets it exit with the address still up.
-const END: Duration = Duration::from_secs(5);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a job waits for the address to match the configuration.
-const FOLLOW: Duration = Duration::from_secs(75);
+const RECONCILE_TIMEOUT: Duration = Duration::from_secs(75);
 
 /// The shared status of the master IP in this master term. Only the reconciler changes it.
 #[derive(Clone, Default)]
-pub(crate) struct Address {
-    now: Arc<Mutex<Standing>>,
-    wanted: Arc<Notify>,
+pub(crate) struct MasterIpHandle {
+    state: Arc<Mutex<IpState>>,
+    wakeup: Arc<Notify>,
 }
 
 #[derive(Clone, Default)]
-struct Standing {
+struct IpState {
     /// The address that the node was last asked to hold.
-    has: Option<Has>,
-    trouble: Option<Fault>,
+    held: Option<HeldAddress>,
+    failure: Option<Fault>,
     /// The last revision that was reconciled, successfully or not.
-    followed: Revision,
+    reconciled: Revision,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Has {
+struct HeldAddress {
     address: MasterIp,
     /// When the node was last asked to hold the address.
-    asked: Instant,
+    requested_at: Instant,
     is_up: bool,
 }
 
-impl Address {
-    fn standing(&self) -> Standing {
-        self.now.lock().unwrap_or_else(PoisonError::into_inner).clone()
+impl MasterIpHandle {
+    fn get(&self) -> IpState {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    fn set(&self, state: Standing) {
-        *self.now.lock().unwrap_or_else(PoisonError::into_inner) = state;
+    fn set(&self, state: IpState) {
+        *self.state.lock().unwrap_or_else(PoisonError::into_inner) = state;
     }
 
     /// The status that `cluster info` shows.
-    pub(crate) fn shown(&self) -> MasterIpStanding {
-        let current = self.standing();
+    pub(crate) fn status(&self) -> MasterIpStanding {
+        let current = self.get();
         MasterIpStanding {
-            is_up: current.has.is_some_and(|held| held.is_up),
-            trouble: current.trouble.map(|fault| fault.one_line()),
+            is_up: current.held.is_some_and(|held| held.is_up),
+            trouble: current.failure.map(|fault| fault.one_line()),
         }
     }
 }
 
 /// What the reconciler does next.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Next {
+enum NextAction {
     /// Bring the address up, or renew it.
     Hold(MasterIp),
     /// Take the address down.
@@ -106,25 +106,32 @@ enum Next {
 }
 
 /// Decides the next action. `has_lease` means that no other node can have been elected yet.
-fn next(desired: Option<MasterIp>, held: Option<&Has>, has_lease: bool, now: Instant) -> Next {
+fn next_action(
+    desired: Option<MasterIp>,
+    held: Option<&HeldAddress>,
+    has_lease: bool,
+    now: Instant,
+) -> NextAction {
     match (desired.filter(|_| has_lease), held) {
         (Some(address), Some(held)) if held.address == address => {
-            let interval = if held.is_up { KEEP_EVERY } else { AGAIN };
-            match (held.asked + interval).checked_duration_since(now) {
-                Some(remaining) if !remaining.is_zero() => Next::Wait(remaining.min(LOOK_AT_LEASE)),
-                Some(_) | None => Next::Hold(address),
+            let interval = if held.is_up { RENEW_INTERVAL } else { RETRY_DELAY };
+            match (held.requested_at + interval).checked_duration_since(now) {
+                Some(remaining) if !remaining.is_zero() => {
+                    NextAction::Wait(remaining.min(LEASE_POLL_INTERVAL))
+                }
+                Some(_) | None => NextAction::Hold(address),
             }
         }
-        (Some(address), _) => Next::Hold(address),
-        (None, Some(_)) => Next::Release,
-        (None, None) if has_lease => Next::Wait(LOOK),
-        (None, None) => Next::Wait(LOOK_AT_LEASE),
+        (Some(address), _) => NextAction::Hold(address),
+        (None, Some(_)) => NextAction::Release,
+        (None, None) if has_lease => NextAction::Wait(IDLE_POLL_INTERVAL),
+        (None, None) => NextAction::Wait(LEASE_POLL_INTERVAL),
     }
 }
 
-fn wanted(state: &ClusterState, context: &MasterContext) -> Option<MasterIp> {
+fn desired_address(state: &ClusterState, context: &MasterContext) -> Option<MasterIp> {
     let cluster = state.cluster.as_ref().filter(|_| !state.destroyed)?;
-    cluster.settings.wanted_master_ip(context.reign)
+    cluster.settings.wanted_master_ip(context.term)
 }
 
 /// The name of the cluster; empty before it is initialized.
@@ -133,90 +140,96 @@ pub(crate) fn cluster_name(state: &ClusterState) -> String {
 }
 
 /// Keeps the address on this node.
-pub(super) struct Keeper {
+pub(super) struct MasterIpReconciler {
     pub(super) context: MasterContext,
     /// The previous master.
     pub(super) former: Option<NodeUuid>,
 }
 
-impl Duty for Keeper {
-    async fn begin(&mut self) {
+impl Reconciler for MasterIpReconciler {
+    async fn init(&mut self) {
         let context = &self.context;
-        if wanted(&context.state(), context).is_some() {
-            drop(context.system.spawn_task(let_go(context.clone(), self.former)));
+        if desired_address(&context.state(), context).is_some() {
+            drop(context.system.spawn_task(release_on_former_master(context.clone(), self.former)));
         }
     }
 
-    async fn round(&mut self) {
+    async fn run_once(&mut self) {
         let context = &self.context;
         let state = context.state();
         let has_lease = state.divergence().is_none() && context.store.holds_lease();
-        let Standing { has, trouble, .. } = context.address.standing();
-        let action = next(wanted(&state, context), has.as_ref(), has_lease, Instant::now());
-        let followed = state.revision;
-        if let Next::Wait(_) = action {
-            context.address.set(Standing { has, trouble, followed });
+        let IpState { held, failure, .. } = context.master_ip.get();
+        let action =
+            next_action(desired_address(&state, context), held.as_ref(), has_lease, Instant::now());
+        let reconciled = state.revision;
+        if let NextAction::Wait(_) = action {
+            context.master_ip.set(IpState { held, failure, reconciled });
         }
         match action {
-            Next::Hold(address) => hold(context, address, followed).await,
-            Next::Release => release(context, followed, CHANGE).await,
+            NextAction::Hold(address) => hold(context, address, reconciled).await,
+            NextAction::Release => release(context, reconciled, CHANGE_TIMEOUT).await,
             // A waiting job can cut this short.
-            Next::Wait(wait) => {
-                drop(tokio::time::timeout(wait, context.address.wanted.notified()).await);
+            NextAction::Wait(wait) => {
+                drop(tokio::time::timeout(wait, context.master_ip.wakeup.notified()).await);
             }
         }
     }
 }
 
-async fn hold(context: &MasterContext, address: MasterIp, followed: Revision) {
-    let before = context.address.standing();
-    let held_now = |is_up| Some(Has { address: address.clone(), asked: Instant::now(), is_up });
-    if before.has.is_none() {
+async fn hold(context: &MasterContext, address: MasterIp, reconciled: Revision) {
+    let before = context.master_ip.get();
+    let held_now =
+        |is_up| Some(HeldAddress { address: address.clone(), requested_at: Instant::now(), is_up });
+    if before.held.is_none() {
         // Record the attempt first, so that the address is released if the term ends right now.
-        context.address.set(Standing { has: held_now(false), ..before.clone() });
+        context.master_ip.set(IpState { held: held_now(false), ..before.clone() });
     }
-    let reign = context.reign;
+    let reign = context.term;
     let cluster = cluster_name(&context.state());
     let message = HoldMasterIp { reign, address: address.clone(), cluster };
     let node = context.config.node;
     let agent = context.system.remote::<HoldMasterIp>(node.into(), master_ip_path(node));
-    let reply = agent.ask(message, CHANGE).await;
-    let trouble = reply.unwrap_or_else(|error| Err(Fault::from_ask(&error))).err();
-    report("the master IP is not up", trouble.as_ref(), before.trouble.as_ref());
-    context.address.set(Standing { has: held_now(trouble.is_none()), trouble, followed });
+    let reply = agent.ask(message, CHANGE_TIMEOUT).await;
+    let failure = reply.unwrap_or_else(|error| Err(Fault::from_ask(&error))).err();
+    warn_if_changed("the master IP is not up", failure.as_ref(), before.failure.as_ref());
+    context.master_ip.set(IpState { held: held_now(failure.is_none()), failure, reconciled });
 }
 
-async fn release(context: &MasterContext, followed: Revision, timeout: Duration) {
-    let before = context.address.standing();
-    let released = ask_to_release(context, context.config.node, timeout).await;
+async fn release(context: &MasterContext, reconciled: Revision, timeout: Duration) {
+    let before = context.master_ip.get();
+    let released = request_release(context, context.config.node, timeout).await;
     // `StaleToken` means that a newer master has already dealt with the address.
-    let trouble = released.err().filter(|fault| fault.code != FaultCode::StaleToken);
-    report("the master IP may still be up here", trouble.as_ref(), before.trouble.as_ref());
+    let failure = released.err().filter(|fault| fault.code != FaultCode::StaleToken);
+    warn_if_changed(
+        "the master IP may still be up here",
+        failure.as_ref(),
+        before.failure.as_ref(),
+    );
     // After a failure, the node keeps retrying by itself.
-    context.address.set(Standing { has: None, trouble, followed });
+    context.master_ip.set(IpState { held: None, failure, reconciled });
 }
 
 /// Logs a warning unless the error is the same as last time.
-fn report(text: &str, current: Option<&Fault>, previous: Option<&Fault>) {
+fn warn_if_changed(text: &str, current: Option<&Fault>, previous: Option<&Fault>) {
     if let Some(fault) = current.filter(|_| current != previous) {
         tracing::warn!(fault = fault.one_line(), "{text}");
     }
 }
 
-async fn ask_to_release(
+async fn request_release(
     context: &MasterContext,
     node: NodeUuid,
     timeout: Duration,
 ) -> Result<(), Fault> {
     let agent = context.system.remote::<ReleaseMasterIp>(node.into(), master_ip_path(node));
-    let message = ReleaseMasterIp { reign: context.reign };
+    let message = ReleaseMasterIp { reign: context.term };
     agent.ask(message, timeout).await.unwrap_or_else(|error| Err(Fault::from_ask(&error)))
 }
 
 /// Asks the former master to release the address, which it may still have if its daemon died.
-async fn let_go(context: MasterContext, former: Option<NodeUuid>) {
+async fn release_on_former_master(context: MasterContext, former: Option<NodeUuid>) {
     let Some(former) = former.filter(|node| *node != context.config.node) else { return };
-    if let Err(fault) = ask_to_release(&context, former, FORMER).await {
+    if let Err(fault) = request_release(&context, former, FORMER_MASTER_TIMEOUT).await {
         let node = context.state().name_of_node(former);
         let fault = fault.one_line();
         tracing::warn!(
@@ -229,10 +242,10 @@ async fn let_go(context: MasterContext, former: Option<NodeUuid>) {
 }
 
 /// Releases the address after the master term has ended and the reconciler has stopped.
-pub(crate) async fn end(context: &MasterContext) {
-    let state = context.address.standing();
-    if state.has.is_some() {
-        release(context, state.followed, END).await;
+pub(crate) async fn release_at_term_end(context: &MasterContext) {
+    let state = context.master_ip.get();
+    if state.held.is_some() {
+        release(context, state.reconciled, SHUTDOWN_TIMEOUT).await;
     }
 }
 
@@ -240,14 +253,14 @@ pub(crate) async fn end(context: &MasterContext) {
 pub(crate) async fn await_master_ip(context: &MasterContext) -> Result<(), Fault> {
     let revision = context.state().revision;
     let is_reconciled = || {
-        context.address.wanted.notify_waiters();
-        context.address.standing().followed >= revision
+        context.master_ip.wakeup.notify_waiters();
+        context.master_ip.get().reconciled >= revision
     };
-    if !becomes(is_reconciled, FOLLOW).await {
-        let text = format!("no answer within {} seconds", FOLLOW.as_secs());
+    if !poll_until(is_reconciled, RECONCILE_TIMEOUT).await {
+        let text = format!("no answer within {} seconds", RECONCILE_TIMEOUT.as_secs());
         return Err(Fault::new(FaultCode::TempInsufficientResources, text).retry_later());
     }
-    match context.address.standing().trouble {
+    match context.master_ip.get().failure {
         Some(fault) => Err(fault),
         None => Ok(()),
     }
@@ -264,45 +277,53 @@ mod tests {
         MasterIp { ip, netmask: 32, netdev: None, use_external_script: false }
     }
 
-    fn has(is_up: bool, requested_at: Instant) -> Has {
-        Has { address: address(9), asked: requested_at, is_up }
+    fn held_address(is_up: bool, requested_at: Instant) -> HeldAddress {
+        HeldAddress { address: address(9), requested_at, is_up }
     }
 
     // covers: P81
     #[test]
     fn a_master_without_a_lease_releases_the_address() {
         let now = Instant::now();
-        let held = has(true, now);
-        assert_eq!(next(Some(address(9)), Some(&held), false, now), Next::Release);
-        assert_eq!(next(Some(address(9)), None, false, now), Next::Wait(LOOK_AT_LEASE));
-        assert_eq!(next(Some(address(9)), None, true, now), Next::Hold(address(9)));
+        let held = held_address(true, now);
+        assert_eq!(next_action(Some(address(9)), Some(&held), false, now), NextAction::Release);
+        assert_eq!(
+            next_action(Some(address(9)), None, false, now),
+            NextAction::Wait(LEASE_POLL_INTERVAL)
+        );
+        assert_eq!(next_action(Some(address(9)), None, true, now), NextAction::Hold(address(9)));
     }
 
     #[test]
     fn the_address_is_renewed_periodically_with_lease_checks_in_between() {
         let start = Instant::now();
-        let held = has(true, start);
-        let action_after = |elapsed| next(Some(address(9)), Some(&held), true, start + elapsed);
-        assert_eq!(action_after(SECOND), Next::Wait(LOOK_AT_LEASE));
-        assert_eq!(action_after(KEEP_EVERY), Next::Hold(address(9)));
+        let held = held_address(true, start);
+        let action_after =
+            |elapsed| next_action(Some(address(9)), Some(&held), true, start + elapsed);
+        assert_eq!(action_after(SECOND), NextAction::Wait(LEASE_POLL_INTERVAL));
+        assert_eq!(action_after(RENEW_INTERVAL), NextAction::Hold(address(9)));
     }
 
     #[test]
     fn a_failed_attempt_is_retried_after_a_delay() {
         let start = Instant::now();
-        let held = has(false, start);
-        let action_after = |elapsed| next(Some(address(9)), Some(&held), true, start + elapsed);
-        assert_eq!(action_after(KEEP_EVERY), Next::Wait(LOOK_AT_LEASE));
-        assert_eq!(action_after(AGAIN), Next::Hold(address(9)));
+        let held = held_address(false, start);
+        let action_after =
+            |elapsed| next_action(Some(address(9)), Some(&held), true, start + elapsed);
+        assert_eq!(action_after(RENEW_INTERVAL), NextAction::Wait(LEASE_POLL_INTERVAL));
+        assert_eq!(action_after(RETRY_DELAY), NextAction::Hold(address(9)));
     }
 
     // covers: P63
     #[test]
     fn a_changed_or_removed_address_takes_effect_at_once() {
         let now = Instant::now();
-        let held = has(true, now);
-        assert_eq!(next(Some(address(8)), Some(&held), true, now), Next::Hold(address(8)));
-        assert_eq!(next(None, Some(&held), true, now), Next::Release);
-        assert_eq!(next(None, None, true, now), Next::Wait(LOOK));
+        let held = held_address(true, now);
+        assert_eq!(
+            next_action(Some(address(8)), Some(&held), true, now),
+            NextAction::Hold(address(8))
+        );
+        assert_eq!(next_action(None, Some(&held), true, now), NextAction::Release);
+        assert_eq!(next_action(None, None, true, now), NextAction::Wait(IDLE_POLL_INTERVAL));
     }
 }

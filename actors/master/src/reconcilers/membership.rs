@@ -22,38 +22,38 @@ use gantry_store::MembershipForm;
 use gantry_wire::{AskError, NotDelivered, Role};
 use tokio::time::Instant;
 
-use super::Duty;
+use super::Reconciler;
 use crate::context::{CertificateSigner, MasterContext};
 use crate::keys::cluster_key;
 
 /// An idle round only scans the nodes in memory. A higher value delays the promotion of a new
 /// candidate.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Timeout for a node to report its role. At most, it has to write a few small files.
-const ANSWER: Duration = Duration::from_secs(5);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Delay before a node that did not answer is asked again. A lower value wastes messages on dead
 /// nodes; a higher one lets a returning node follow the old leader for longer.
-const ASK_AGAIN: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// A Raft member counts as unresponsive after this long; it normally answers ten times a second. A
 /// lower value flags a member that is briefly slow; a higher one informs operators later.
-pub(crate) const SILENT_FOR: Duration = Duration::from_secs(3);
+pub(crate) const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(3);
 
 /// Timeout for one membership change, which transfers the log or needs a majority to commit.
-const CHANGE: Duration = Duration::from_secs(120);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Timeout for a leadership transfer. An election takes at most a second.
-const HAND_OVER: Duration = Duration::from_secs(10);
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Delay between handover attempts of a leader that is no longer a candidate. Each failed attempt
 /// briefly blocks all writes.
-const HAND_OVER_AGAIN: Duration = Duration::from_secs(30);
+const HANDOVER_RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// Delay between attempts to rotate the cluster key. They fail while this node lacks the current
 /// key.
-const KEY_AGAIN: Duration = Duration::from_secs(30);
+const KEY_ROTATION_RETRY_DELAY: Duration = Duration::from_secs(30);
 
 pub(crate) fn membership(form: &MembershipForm) -> Membership {
     Membership {
@@ -65,14 +65,14 @@ pub(crate) fn membership(form: &MembershipForm) -> Membership {
 }
 
 /// Whether a node is a Raft member, even if this leader died now. `None` while that is changing.
-pub(crate) fn holds(context: &MasterContext, node: NodeUuid) -> Option<bool> {
+pub(crate) fn is_raft_member(context: &MasterContext, node: NodeUuid) -> Option<bool> {
     let contains_node = |form: &MembershipForm| membership(form).contains(&node);
     let committed = contains_node(&context.store.committed_members());
     (contains_node(&context.store.members()) == committed).then_some(committed)
 }
 
 /// The Raft membership as users see it. A node that is becoming a voter still counts as a learner.
-pub(crate) fn shown(context: &MasterContext, state: &ClusterState) -> LogHolders {
+pub(crate) fn membership_status(context: &MasterContext, state: &ClusterState) -> LogHolders {
     let members = context.store.committed_members();
     let Membership { voters: all_voters, mut learners, .. } = membership(&members);
     let (voters, changing): (BTreeSet<NodeUuid>, BTreeSet<NodeUuid>) = all_voters
@@ -86,7 +86,8 @@ pub(crate) fn shown(context: &MasterContext, state: &ClusterState) -> LogHolders
         names
     };
     let silent = voters.union(&learners).copied().filter(|node| {
-        let is_responsive = context.store.heard_from(*node).is_some_and(|ago| ago < SILENT_FOR);
+        let is_responsive =
+            context.store.heard_from(*node).is_some_and(|ago| ago < UNRESPONSIVE_AFTER);
         *node != context.config.node && !is_responsive
     });
     let silent = names(silent.collect());
@@ -98,11 +99,11 @@ pub(crate) fn shown(context: &MasterContext, state: &ClusterState) -> LogHolders
 
 /// Installs the new master term on this node, so that it rejects the former master, which may still
 /// believe that it leads after a recovery.
-async fn install_here(context: &MasterContext) {
+async fn install_term_locally(context: &MasterContext) {
     let node = context.config.node;
-    let install = InstallReign { reign: context.reign, steps: Vec::new() };
+    let install = InstallReign { reign: context.term, steps: Vec::new() };
     let agent = context.system.remote::<InstallReign>(node.into(), node_path(node));
-    match agent.ask(install, ANSWER).await {
+    match agent.ask(install, REPLY_TIMEOUT).await {
         Ok(Ok(_)) => {}
         Ok(Err(fault)) => {
             tracing::warn!(
@@ -115,64 +116,66 @@ async fn install_here(context: &MasterContext) {
 }
 
 /// The last `FollowMaster` request to a node, and its outcome.
-struct Asked {
-    at: Instant,
-    hold: bool,
+struct LastRequest {
+    answered_at: Instant,
+    hold_log: bool,
     /// The node's own address, as sent in the request.
     address: String,
     /// The revocation list that was sent.
-    distrust: Arc<Distrust>,
-    said: Option<LogHeld>,
+    revocations: Arc<Distrust>,
+    reply: Option<LogHeld>,
     /// Whether the node replied with an error.
     has_failed: bool,
 }
 
-pub(super) struct Keeper {
+pub(super) struct MembershipReconciler {
     context: MasterContext,
-    asked: BTreeMap<NodeUuid, Asked>,
+    last_requests: BTreeMap<NodeUuid, LastRequest>,
     /// When a handover was last attempted.
-    handed_over: Option<Instant>,
+    last_handover: Option<Instant>,
     /// When a key rotation was last attempted.
-    keyed: Option<Instant>,
+    last_key_rotation: Option<Instant>,
     /// Whether this node has the cluster key of that generation.
     own_key: Option<(KeyGeneration, bool)>,
     /// The current revocation list, which is sent to all nodes.
-    distrust: Arc<Distrust>,
+    revocations: Arc<Distrust>,
 }
 
-impl Duty for Keeper {
-    async fn begin(&mut self) {
-        install_here(&self.context).await;
+impl Reconciler for MembershipReconciler {
+    async fn init(&mut self) {
+        install_term_locally(&self.context).await;
     }
 
-    async fn round(&mut self) {
-        if !self.look().await {
+    async fn run_once(&mut self) {
+        if !self.reconcile().await {
             let _woken_or_elapsed =
-                tokio::time::timeout(LOOK_EVERY, self.context.requests.changed()).await;
+                tokio::time::timeout(POLL_INTERVAL, self.context.requests.changed()).await;
         }
     }
 }
 
-impl Keeper {
+impl MembershipReconciler {
     pub(super) fn new(context: MasterContext) -> Self {
         Self {
             context,
-            asked: BTreeMap::new(),
-            handed_over: None,
-            keyed: None,
+            last_requests: BTreeMap::new(),
+            last_handover: None,
+            last_key_rotation: None,
             own_key: None,
-            distrust: Arc::default(),
+            revocations: Arc::default(),
         }
     }
 
     /// Polls the nodes and executes the next step. Returns whether to continue without a delay.
-    async fn look(&mut self) -> bool {
+    async fn reconcile(&mut self) -> bool {
         let state = self.context.state();
         if state.divergence().is_some() || state.has_ended() {
             return false;
         }
-        if state.trust.key_is_known && self.keyed.is_none_or(|at| at.elapsed() >= KEY_AGAIN) {
-            self.keyed = Some(Instant::now());
+        if state.trust.key_is_known
+            && self.last_key_rotation.is_none_or(|at| at.elapsed() >= KEY_ROTATION_RETRY_DELAY)
+        {
+            self.last_key_rotation = Some(Instant::now());
             match cluster_key::rotate(&self.context).await {
                 Ok(generation) => tracing::info!(%generation, "the cluster key was replaced"),
                 Err(fault) => {
@@ -183,15 +186,16 @@ impl Keeper {
                 }
             }
         }
-        self.dismiss(&state);
+        self.notify_removed_nodes(&state);
         let mut members = membership(&self.context.store.members());
-        self.ask(&state, &members).await;
-        self.look_for_keys(&state).await;
+        self.poll_nodes(&state, &members).await;
+        self.update_keyless(&state).await;
         let leader = self.context.config.node;
-        let requests = self.context.requests.all();
+        let requests = self.context.requests.snapshot();
         let own_key =
             self.own_key.filter(|(_, has_key)| *has_key).map(|(generation, _)| generation);
-        let replies = self.asked.iter().filter_map(|(node, request)| Some((*node, request.said?)));
+        let replies =
+            self.last_requests.iter().filter_map(|(node, request)| Some((*node, request.reply?)));
         let replies =
             replies.chain([(leader, LogHeld { holds: true, key: own_key, is_restarting: false })]);
         let link = self.context.system.link();
@@ -203,20 +207,21 @@ impl Keeper {
         let step = state.next_membership_step(leader, &requests, &members, &replies.collect());
         let Some(step) = step else { return false };
         if let MembershipStep::TransferLeadership(_) = &step {
-            let tried_recently = self.handed_over.is_some_and(|at| at.elapsed() < HAND_OVER_AGAIN);
+            let tried_recently =
+                self.last_handover.is_some_and(|at| at.elapsed() < HANDOVER_RETRY_DELAY);
             if requests.next_leader.is_none() && tried_recently {
                 return false;
             }
-            self.handed_over = Some(Instant::now());
+            self.last_handover = Some(Instant::now());
         }
-        match self.act(&step).await {
+        match self.execute(&step).await {
             Ok(()) => !matches!(step, MembershipStep::TransferLeadership(_)),
             Err(fault) => {
                 let fault = fault.one_line();
                 tracing::warn!(?step, fault, "could not change which nodes hold the log");
                 // One of the new voters may have died since its reply, so poll them all again.
                 if let MembershipStep::SetVoters(voters) = &step {
-                    self.asked.retain(|node, _| !voters.contains(node));
+                    self.last_requests.retain(|node, _| !voters.contains(node));
                 }
                 false
             }
@@ -224,7 +229,7 @@ impl Keeper {
     }
 
     /// Records which candidates lack the cluster key. As the master, they could not unseal secrets.
-    async fn look_for_keys(&mut self, state: &ClusterState) {
+    async fn update_keyless(&mut self, state: &ClusterState) {
         let current = state.trust.key_generation;
         let has_own_key = match self.own_key {
             Some((generation, has_key)) if generation == current => has_key,
@@ -232,17 +237,18 @@ impl Keeper {
                 let probe = |keys: &dyn CertificateSigner, state: &ClusterState| {
                     keys.cluster_key(state).map(drop)
                 };
-                let has_key = self.context.keys("look for the cluster key", probe).await.is_ok();
+                let has_key =
+                    self.context.with_signer("look for the cluster key", probe).await.is_ok();
                 self.own_key = Some((current, has_key));
                 has_key
             }
         };
         let lacks_key =
-            |request: &Asked| request.said.is_some_and(|reply| reply.lacks_key(current));
+            |request: &LastRequest| request.reply.is_some_and(|reply| reply.lacks_key(current));
         let needs_key = |uuid| {
             state.nodes.get(uuid).is_some_and(|node| node.is_to_hold_log() && !node.is_witness())
         };
-        let candidates = self.asked.iter().filter(|(node, _)| needs_key(*node));
+        let candidates = self.last_requests.iter().filter(|(node, _)| needs_key(*node));
         let others = candidates.filter(|(_, request)| lacks_key(request)).map(|(node, _)| *node);
         let local_node = (!has_own_key).then_some(self.context.config.node);
         let keyless = others.chain(local_node).collect();
@@ -250,7 +256,7 @@ impl Keeper {
     }
 
     /// Tells nodes that were removed while they were down to leave, once they reconnect.
-    fn dismiss(&self, state: &ClusterState) {
+    fn notify_removed_nodes(&self, state: &ClusterState) {
         let Some(link) = self.context.system.link() else { return };
         for peer in link.peers() {
             let node = NodeUuid::from(peer.node);
@@ -260,24 +266,25 @@ impl Keeper {
             if was_removed {
                 let agent = self.context.system.remote::<Depart>(peer.node, node_path(node));
                 // Sent again in every round until the node has left.
-                drop(agent.tell(Depart { reign: self.context.reign }));
+                drop(agent.tell(Depart { reign: self.context.term }));
             }
         }
     }
 
     /// Concurrently sends `FollowMaster` to all nodes whose status is unknown or outdated.
-    async fn ask(&mut self, state: &ClusterState, members: &Membership) {
+    async fn poll_nodes(&mut self, state: &ClusterState, members: &Membership) {
         let leader = self.context.config.node;
-        let requests = self.context.requests.all();
+        let requests = self.context.requests.snapshot();
         let wanted = state.desired_members(leader, &requests);
-        self.asked.retain(|node, _| state.nodes.get(node).is_some_and(|node| !node.offline));
+        self.last_requests
+            .retain(|node, _| state.nodes.get(node).is_some_and(|node| !node.offline));
         let Some(master) = state.nodes.get(&leader) else { return };
         let distrust = state.revocation_list();
         // All nodes share one `Arc`, so the list is compared once and not for each node.
-        if *self.distrust != distrust {
-            self.distrust = Arc::new(distrust);
+        if *self.revocations != distrust {
+            self.revocations = Arc::new(distrust);
         }
-        let distrust = Arc::clone(&self.distrust);
+        let distrust = Arc::clone(&self.revocations);
         let mut pending = FuturesUnordered::new();
         // A node that is leaving the cluster discards its state anyway.
         let should_poll = |node: &&Arc<Node>| {
@@ -286,14 +293,14 @@ impl Keeper {
         for node in state.nodes.values().filter(should_poll) {
             // A current Raft member must not be told to discard the log.
             let hold = wanted.contains(&node.uuid) || members.contains(&node.uuid);
-            let has_current_data = self.asked.get(&node.uuid).is_some_and(|last| {
-                Arc::ptr_eq(&last.distrust, &distrust) && last.address == node.address
+            let has_current_data = self.last_requests.get(&node.uuid).is_some_and(|last| {
+                Arc::ptr_eq(&last.revocations, &distrust) && last.address == node.address
             });
-            if has_current_data && self.is_known(node, hold, members, state) {
+            if has_current_data && self.is_up_to_date(node, hold, members, state) {
                 continue;
             }
             let message = FollowMaster {
-                reign: self.context.reign,
+                reign: self.context.term,
                 master: leader,
                 address: master.address.clone(),
                 own_address: node.address.clone(),
@@ -304,7 +311,9 @@ impl Keeper {
             let uuid = node.uuid;
             let address = node.address.clone();
             let agent = system.remote::<FollowMaster>(uuid.into(), node_path(uuid));
-            pending.push(async move { (uuid, hold, address, agent.ask(message, ANSWER).await) });
+            pending.push(
+                async move { (uuid, hold, address, agent.ask(message, REPLY_TIMEOUT).await) },
+            );
         }
         self.publish_roles();
         // Publish each reply at once: a job may wait for one node while another is down.
@@ -315,16 +324,28 @@ impl Keeper {
             );
             let reply = self.read_answer(node, answer).await;
             let reply = reply.filter(|reply| !reply.is_restarting);
-            let distrust = Arc::clone(&distrust);
-            let at = Instant::now();
-            self.asked.insert(node, Asked { at, hold, address, distrust, said: reply, has_failed });
+            let revocations = Arc::clone(&distrust);
+            let answered_at = Instant::now();
+            self.last_requests.insert(
+                node,
+                LastRequest {
+                    answered_at,
+                    hold_log: hold,
+                    address,
+                    revocations,
+                    reply,
+                    has_failed,
+                },
+            );
             self.context.requests.publish_role(node, reply.map(|reply| reply.holds));
         }
     }
 
     fn publish_roles(&self) {
-        let roles =
-            self.asked.iter().filter_map(|(node, request)| Some((*node, request.said?.holds)));
+        let roles = self
+            .last_requests
+            .iter()
+            .filter_map(|(node, request)| Some((*node, request.reply?.holds)));
         self.context.requests.publish_roles(roles.collect());
     }
 
@@ -354,59 +375,61 @@ impl Keeper {
     }
 
     /// Whether polling the node again now would yield nothing new.
-    fn is_known(
+    fn is_up_to_date(
         &self,
         node: &Node,
         hold: bool,
         members: &Membership,
         state: &ClusterState,
     ) -> bool {
-        let Some(request) = self.asked.get(&node.uuid).filter(|request| request.hold == hold)
+        let Some(request) =
+            self.last_requests.get(&node.uuid).filter(|request| request.hold_log == hold)
         else {
             return false;
         };
         let current = state.trust.key_generation;
         let needs_key = hold && !node.is_witness();
         let lacks_key = |reply: LogHeld| needs_key && reply.lacks_key(current);
-        if request.said.is_some_and(lacks_key) && members.voters.contains(&node.uuid) {
-            return request.at.elapsed() < ASK_AGAIN;
+        if request.reply.is_some_and(lacks_key) && members.voters.contains(&node.uuid) {
+            return request.answered_at.elapsed() < RETRY_DELAY;
         }
         let is_complete = |reply: LogHeld| reply.holds == hold && !lacks_key(reply);
-        let settled = request.said.is_some_and(is_complete) || members.voters.contains(&node.uuid);
-        (settled && request.said.is_some()) || request.at.elapsed() < self.patience(node, request)
+        let settled = request.reply.is_some_and(is_complete) || members.voters.contains(&node.uuid);
+        (settled && request.reply.is_some())
+            || request.answered_at.elapsed() < self.retry_delay(node, request)
     }
 
     /// A connected node is polled again soon, even if its restart lost a reply. A disconnected one
     /// is probably powered off.
-    fn patience(&self, node: &Node, request: &Asked) -> Duration {
+    fn retry_delay(&self, node: &Node, request: &LastRequest) -> Duration {
         let link = self.context.system.link();
         let is_connected = link.is_some_and(|link| link.is_connected(node.uuid.into()));
-        if is_connected && !request.has_failed { LOOK_EVERY } else { ASK_AGAIN }
+        if is_connected && !request.has_failed { POLL_INTERVAL } else { RETRY_DELAY }
     }
 
-    async fn act(&self, step: &MembershipStep) -> Result<(), Fault> {
+    async fn execute(&self, step: &MembershipStep) -> Result<(), Fault> {
         let store = &self.context.store;
         let attempted = "change which nodes hold the log";
         let failed =
             |error| Fault::from_error(FaultCode::TempInsufficientResources, attempted, &error);
         match step {
             MembershipStep::AddLearner(node) => {
-                store.add_learner(*node, CHANGE).await.map_err(failed)?;
+                store.add_learner(*node, CHANGE_TIMEOUT).await.map_err(failed)?;
                 tracing::info!(%node, "a node now holds the log");
             }
             MembershipStep::SetVoters(voters) => {
-                store.change_voters(voters.clone(), CHANGE).await.map_err(failed)?;
+                store.change_voters(voters.clone(), CHANGE_TIMEOUT).await.map_err(failed)?;
                 tracing::info!(n_voters = voters.len(), "the voters have changed");
             }
             MembershipStep::RemoveLearner(node) => {
-                store.remove_learner(*node, CHANGE).await.map_err(failed)?;
+                store.remove_learner(*node, CHANGE_TIMEOUT).await.map_err(failed)?;
                 tracing::info!(%node, "a node no longer holds the log");
                 // The removed node still has the old key.
                 cluster_key::rotate(&self.context).await?;
             }
             MembershipStep::TransferLeadership(node) => {
                 tracing::info!(%node, "handing the master role over to another node");
-                store.transfer_leadership(*node, HAND_OVER).await.map_err(failed)?;
+                store.transfer_leadership(*node, HANDOVER_TIMEOUT).await.map_err(failed)?;
             }
         }
         Ok(())

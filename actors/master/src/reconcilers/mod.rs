@@ -15,15 +15,15 @@ use tokio::sync::watch;
 use crate::context::MasterContext;
 
 /// Work that is repeated for as long as this node is the master.
-trait Duty: Send + 'static {
+trait Reconciler: Send + 'static {
     /// Runs once, before the first round.
-    fn begin(&mut self) -> impl Future<Output = ()> + Send {
+    fn init(&mut self) -> impl Future<Output = ()> + Send {
         async {}
     }
 
     /// Runs one round, including the wait for it. The future is dropped when the master term ends,
     /// so the next master must be able to continue from the log alone.
-    fn round(&mut self) -> impl Future<Output = ()> + Send;
+    fn run_once(&mut self) -> impl Future<Output = ()> + Send;
 }
 
 /// Starts all reconcilers. They stop when `shutdown` becomes true. `former` is the previous master.
@@ -32,22 +32,22 @@ pub(crate) fn start_all(
     former: Option<NodeUuid>,
     shutdown: &watch::Sender<bool>,
 ) {
-    start(context, shutdown, master_ip::Keeper { context: context.clone(), former });
-    start(context, shutdown, membership::Keeper::new(context.clone()));
-    start(context, shutdown, fencing::Keeper::new(context.clone()));
+    start(context, shutdown, master_ip::MasterIpReconciler { context: context.clone(), former });
+    start(context, shutdown, membership::MembershipReconciler::new(context.clone()));
+    start(context, shutdown, fencing::FencingReconciler::new(context.clone()));
     start(context, shutdown, archive::Archiver(context.clone()));
-    start(context, shutdown, node_health::Keeper(context.clone()));
+    start(context, shutdown, node_health::NodeHealthReconciler(context.clone()));
 }
 
-fn start(context: &MasterContext, shutdown: &watch::Sender<bool>, mut reconciler: impl Duty) {
+fn start(context: &MasterContext, shutdown: &watch::Sender<bool>, mut reconciler: impl Reconciler) {
     let mut shutdown = shutdown.subscribe();
     drop(context.system.spawn_task(async move {
-        reconciler.begin().await;
+        reconciler.init().await;
         loop {
             tokio::select! {
                 biased;
                 _ = shutdown.wait_for(|is_set| *is_set) => return,
-                () = reconciler.round() => {}
+                () = reconciler.run_once() => {}
             }
         }
     }));

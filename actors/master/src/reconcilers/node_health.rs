@@ -9,32 +9,32 @@ use std::time::Duration;
 use gantry_model::messages::StandDown;
 use gantry_model::rpc::calls::node_path;
 
-use super::Duty;
+use super::Reconciler;
 use crate::context::MasterContext;
 
 /// A lower value calls dead machines more often; a higher one lets a stale guest run for longer.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A message that has not arrived by then is dropped, so it cannot hit a node that has long been
 /// back online. The node finishes its work even if its reply comes too late.
-const ANSWER: Duration = Duration::from_secs(5);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(super) struct Keeper(pub(super) MasterContext);
+pub(super) struct NodeHealthReconciler(pub(super) MasterContext);
 
-impl Duty for Keeper {
-    async fn round(&mut self) {
-        tokio::time::sleep(LOOK_EVERY).await;
+impl Reconciler for NodeHealthReconciler {
+    async fn run_once(&mut self) {
+        tokio::time::sleep(POLL_INTERVAL).await;
         let Self(context) = self;
-        let Ok(state) = context.believed_state() else { return };
+        let Ok(state) = context.verified_state() else { return };
         let is_enabled =
             state.cluster.as_ref().is_some_and(|cluster| cluster.settings.maintain_node_health);
         if !is_enabled || state.watcher_pause(context.now()).is_some() {
             return;
         }
-        let message = StandDown { reign: context.reign };
+        let message = StandDown { reign: context.term };
         let requests = state.nodes.values().filter(|node| node.offline).map(|node| {
             let agent = context.system.remote::<StandDown>(node.uuid.into(), node_path(node.uuid));
-            async move { (&node.name, agent.ask(message, ANSWER).await) }
+            async move { (&node.name, agent.ask(message, REPLY_TIMEOUT).await) }
         });
         for (node, answer) in futures_util::future::join_all(requests).await {
             match answer {
