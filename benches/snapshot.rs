@@ -16,7 +16,7 @@ use gantry_model::config::{
 };
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::ids::{
-    ClusterUuid, DiskUuid, GroupUuid, InstanceUuid, NodeUuid, ReignId, RunEpoch, Serial,
+    ClusterUuid, DiskUuid, GroupUuid, InstanceUuid, MasterTerm, NodeUuid, RunEpoch, Serial,
 };
 use gantry_model::names::{ClusterName, GroupName, InstanceName, NodeName};
 use gantry_model::params::{BackendOverrides, HvOverrides, HypervisorKind, PrivateParams};
@@ -96,7 +96,7 @@ async fn time_changes(
     Ok((times, dir))
 }
 
-async fn commit(store: &Store, term: ReignId, deltas: Vec<ConfigDelta>) -> anyhow::Result<()> {
+async fn commit(store: &Store, term: MasterTerm, deltas: Vec<ConfigDelta>) -> anyhow::Result<()> {
     match store.propose(Command::Config { reign: term, deltas }, TIMEOUT).await?.applied {
         Applied::Refused(fault) => bail!("the change was refused: {fault:?}"),
         _ => Ok(()),
@@ -116,7 +116,7 @@ impl RaftTransport for NoPeers {
     }
 }
 
-async fn open(dir: &Path, snapshot_every: u64) -> anyhow::Result<(Store, ReignId)> {
+async fn open(dir: &Path, snapshot_every: u64) -> anyhow::Result<(Store, MasterTerm)> {
     let start = Instant::now();
     let clock = move || Timestamp(u64::try_from(start.elapsed().as_micros()).unwrap_or(u64::MAX));
     let store = Store::open(StoreConfig {

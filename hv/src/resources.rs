@@ -65,8 +65,8 @@ impl KernelView {
     #[must_use]
     pub fn resources(&self) -> Resources {
         let Self { machine, guests } = self;
-        let total = MiB::whole(machine.memory_total_bytes);
-        let available = MiB::whole(machine.memory_available_bytes);
+        let total = MiB::from_bytes_floor(machine.memory_total_bytes);
+        let available = MiB::from_bytes_floor(machine.memory_available_bytes);
         let sum = |field: fn(&GuestMemory) -> u64| guests.iter().map(field).sum::<u64>();
         let untouched = sum(|guest| guest.limit.0 - guest.occupied.0);
         let used = total.0.saturating_sub(available.0);

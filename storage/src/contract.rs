@@ -25,16 +25,16 @@ use std::path::Path;
 
 use futures_util::future::BoxFuture;
 use gantry_host::Device;
-use gantry_model::config::disks::DiskTrouble;
+use gantry_model::config::disks::DiskProblem;
 use gantry_model::config::{DiskTemplate, Volume};
 use gantry_model::errors::Fault;
 use gantry_model::ids::DiskUuid;
 use gantry_model::rpc::calls::{
-    Allocation, Answered, CallOutcome, DiskCreate, DiskGrow, DiskRemove, DiskRename, Recovery,
+    Allocation, CallOutcome, CallWithAnswer, DiskCreate, DiskGrow, DiskRemove, DiskRename, Recovery,
 };
 use gantry_model::storage_units::{ProviderReport, Spindles};
 use gantry_model::units::MiB;
-use gantry_model::verify::{Checkup, Examination};
+use gantry_model::verify::{HealthCheck, HealthReport};
 
 use crate::contract::grow::Grow;
 use crate::contract::mirror::Mirror;
@@ -82,7 +82,7 @@ impl Allocated {
     #[must_use]
     pub fn outcome(self) -> CallOutcome {
         DiskCreate::outcome(Allocation {
-            size: MiB::whole(self.size_bytes),
+            size: MiB::from_bytes_floor(self.size_bytes),
             reads_as_zeros: self.reads_as_zeros,
         })
     }
@@ -186,7 +186,7 @@ pub trait Storage: Send + Sync + 'static {
     ///
     /// # Errors
     /// The backend's tool or I/O error if the disks cannot be inspected.
-    fn troubles(&self) -> BoxFuture<'_, Result<Vec<(DiskUuid, DiskTrouble)>, StorageError>> {
+    fn troubles(&self) -> BoxFuture<'_, Result<Vec<(DiskUuid, DiskProblem)>, StorageError>> {
         Box::pin(async { Ok(Vec::new()) })
     }
 
@@ -197,9 +197,9 @@ pub trait Storage: Send + Sync + 'static {
     /// The reason why the pool does not accept new disks.
     fn examine<'a>(
         &'a self,
-        _check: &'a Checkup,
+        _check: &'a HealthCheck,
         pool: &'a str,
-        _report: &'a mut Examination,
+        _report: &'a mut HealthReport,
     ) -> BoxFuture<'a, Result<(), StorageError>> {
         Box::pin(async { self.room(pool).await.map(drop) })
     }

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use gantry_model::config::{DiskTemplate, ReplicaTrouble, Volume};
+use gantry_model::config::{DiskTemplate, ReplicaProblem, Volume};
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::DiskUuid;
 use gantry_model::units::MiB;
@@ -132,7 +132,7 @@ pub enum StorageError {
     MetadataTooSmall { disk: DiskUuid, size_max: MiB },
     /// The operation needs both replicas to be healthy and connected.
     #[error("the replica of disk {disk} on this node {}", trouble_words(*.trouble))]
-    ReplicaInTrouble { disk: DiskUuid, trouble: ReplicaTrouble },
+    ReplicaInTrouble { disk: DiskUuid, trouble: ReplicaProblem },
     /// The peer is primary, so two guests would write to one disk.
     #[error(
         "disk {disk} is in use on its other node; `gnt-instance \
@@ -276,16 +276,16 @@ pub enum StorageError {
     },
 }
 
-fn trouble_words(trouble: ReplicaTrouble) -> &'static str {
+fn trouble_words(trouble: ReplicaProblem) -> &'static str {
     match trouble {
-        ReplicaTrouble::StorageFailed => {
+        ReplicaProblem::StorageFailed => {
             "has lost its storage; `gnt-instance replace-disks --auto` rebuilds it"
         }
-        ReplicaTrouble::Disconnected => {
+        ReplicaProblem::Disconnected => {
             "does not reach the other one; check the replication network and the other node, then \
              run `gnt-instance activate-disks`"
         }
-        ReplicaTrouble::StandAlone => {
+        ReplicaProblem::StandAlone => {
             "refuses the other one, usually after a split brain (see the kernel's log); \
              `gnt-instance resolve-split-brain` keeps the side that you choose"
         }

@@ -25,7 +25,7 @@ use gantry_model::config::{DiskTemplate, Volume};
 use gantry_model::errors::Fault;
 use gantry_model::rpc::calls::{CallOutcome, DiskCreate, DiskRename, Recovery};
 use gantry_model::units::MiB;
-use gantry_model::verify::{Checkup, Examination};
+use gantry_model::verify::{HealthCheck, HealthReport};
 
 use self::directory::Directory;
 use crate::busy::Busy;
@@ -197,9 +197,9 @@ impl Storage for FileStorage {
     /// `pool_space` also serves existing disks, so it checks less than a new disk needs.
     fn examine<'a>(
         &'a self,
-        _check: &'a Checkup,
+        _check: &'a HealthCheck,
         pool: &'a str,
-        _report: &'a mut Examination,
+        _report: &'a mut HealthReport,
     ) -> BoxFuture<'a, Result<(), StorageError>> {
         let allowed = self.directory.allowed.clone();
         let path = PathBuf::from(pool);
@@ -330,7 +330,7 @@ fn room_at(path: &Path) -> Result<Room, StorageError> {
         path: existing.to_owned(),
         source: io::Error::other(error),
     })?;
-    Ok(Room::of(MiB::whole(space.total_bytes), MiB::whole(space.free_bytes)))
+    Ok(Room::of(MiB::from_bytes_floor(space.total_bytes), MiB::from_bytes_floor(space.free_bytes)))
 }
 
 fn io_error(attempt: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StorageError {

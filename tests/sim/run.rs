@@ -37,7 +37,7 @@ const CALM: Duration = Duration::from_secs(15);
 /// Runs one seed. `without` names a guard to disable, to show that the guard is needed.
 #[must_use]
 pub fn run(seed: u64, without: Option<Guard>) -> Outcome {
-    let simulation = || fault_injection::without(without, || simulate(simulation(seed)));
+    let simulation = || fault_injection::with_disabled(without, || simulate(simulation(seed)));
     let (outcome, panics) = panics::watch(simulation);
     let mut outcome = outcome.unwrap_or_else(|| Outcome { seed, ..Outcome::default() });
     outcome.violations.extend(panics);

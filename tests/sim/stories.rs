@@ -24,7 +24,7 @@ pub struct Story {
 /// Every scripted scenario.
 pub const STORIES: [Story; 2] = [
     Story {
-        guard: Guard::Reign,
+        guard: Guard::MasterTerm,
         wrong: "a voter forgot its vote because a past master told it to",
         tell: || simulate(a_voter_is_told_late_to_forget()),
     },
@@ -39,7 +39,7 @@ impl Story {
     /// Runs the scenario with the guard `without` disabled, if any. Returns whether it went wrong.
     #[must_use]
     pub fn goes_wrong(&self, without: Option<Guard>) -> bool {
-        fault_injection::without(without, self.tell)
+        fault_injection::with_disabled(without, self.tell)
     }
 }
 

@@ -9,7 +9,7 @@ use gantry_client::{Client, ClientError};
 use gantry_link::sim::SimRng;
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::JobId;
-use gantry_model::messages::WAIT_MAX;
+use gantry_model::messages::JOB_WAIT_MAX;
 use gantry_model::opcodes::{
     JobStatus, NewJob, OpCode, OpCommon, OpRequest, RebootType, ReplaceMode, TestNext,
 };
@@ -271,7 +271,7 @@ impl Worker {
         loop {
             let mut watch = self.door().watch(job);
             loop {
-                match watch.next(WAIT_MAX).await {
+                match watch.next(JOB_WAIT_MAX).await {
                     Ok(Some(change)) if change.status.is_final() => {
                         self.history.ended(job, change.status);
                         return change.status;

@@ -12,7 +12,7 @@ use gantry_link::{Inbound, Link, Peer, Responder};
 use gantry_model::errors::Fault;
 use gantry_model::ids::JobId;
 use gantry_model::jobs::LogLine;
-use gantry_model::messages::WAIT_MAX;
+use gantry_model::messages::JOB_WAIT_MAX;
 use gantry_model::opcodes::{JobStatus, NewJob, OpRequest};
 use gantry_sim::derived_uuid;
 use gantry_wire::{AskError, BootId, Envelope, NodeId, NotDelivered, Role};
@@ -153,7 +153,7 @@ impl SimClient {
         let mut log = Vec::new();
         let mut waited_for = BTreeSet::new();
         loop {
-            let change = watch.next(WAIT_MAX).await.expect("the job can be followed");
+            let change = watch.next(JOB_WAIT_MAX).await.expect("the job can be followed");
             let change = change.expect("a job that goes on has a next change");
             log.extend(change.log);
             waited_for.extend(change.waits_for.map(|reason| reason.to_string()));

@@ -11,11 +11,11 @@ use gantry_hv::fake::FakeWorld;
 use gantry_link::PresentedCertificate;
 use gantry_link::identity::JoinToken;
 use gantry_link::sim::{SimConfig, TraceEvent};
-use gantry_model::config::trust::Distrust;
+use gantry_model::config::trust::RevocationList;
 use gantry_model::errors::Fault;
 use gantry_model::ids::{JobId, NodeUuid};
 use gantry_model::levels::Levels;
-use gantry_model::messages::{Join, Joined, TokenIssue, cluster_path};
+use gantry_model::messages::{Join, JoinReply, TokenIssue, cluster_path};
 use gantry_model::names::NodeName;
 use gantry_model::units::{Millis, Timestamp};
 use gantry_node::FakeScripts;
@@ -139,7 +139,7 @@ impl SimCluster {
     ///
     /// # Panics
     /// If the cluster rejects the node.
-    pub async fn readd(&mut self, machine: MachineNumber) -> Joined {
+    pub async fn readd(&mut self, machine: MachineNumber) -> JoinReply {
         self.crash(machine);
         self.machine_mut(machine).lose_disks();
         let mut issue = TokenIssue::new(node_name(machine), TOKEN_VALID);
@@ -171,7 +171,7 @@ impl SimCluster {
             address: self.around.network.addr(node.into()).to_string(),
             is_address_guessed: false,
             levels: STATE_LEVELS,
-            keeps: None,
+            existing_identity: None,
             cpu_level: 0,
         }
     }
@@ -183,7 +183,7 @@ impl SimCluster {
     ///
     /// # Panics
     /// If there is no reply.
-    pub async fn join(&self, request: Join) -> Result<Joined, Fault> {
+    pub async fn join(&self, request: Join) -> Result<JoinReply, Fault> {
         let joiner = self.client_as(Role::Joiner, MachineNumber(1));
         let answer = joiner.ask(&cluster_path(), &request, ADMISSION).await.expect("an answer");
         joiner.die();
@@ -467,7 +467,7 @@ impl SimCluster {
 
     /// The revocation list that a machine has received.
     #[must_use]
-    pub fn distrust_of(&self, machine: MachineNumber) -> Distrust {
+    pub fn distrust_of(&self, machine: MachineNumber) -> RevocationList {
         self.machine(machine).distrust.borrow().clone()
     }
 

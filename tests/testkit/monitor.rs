@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use gantry_model::ids::{ReignId, Revision};
+use gantry_model::ids::{MasterTerm, Revision};
 use gantry_store::{Snapshot, Store};
 use tokio::task::JoinHandle;
 
@@ -24,7 +24,7 @@ struct Seen {
     ended: jobs_end_once::History,
     violations: Vec<String>,
     n_states: u64,
-    reigns: BTreeSet<ReignId>,
+    reigns: BTreeSet<MasterTerm>,
 }
 
 /// Watches the log of a cluster across all restarts.

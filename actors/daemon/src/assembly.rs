@@ -12,7 +12,7 @@ use gantry_link::Link;
 use gantry_master::job::hosting::spawn_job_host;
 use gantry_master::{CertificateSigner, LockWaits, Master, MasterConfig, witness};
 use gantry_model::config::Node;
-use gantry_model::config::trust::Distrust;
+use gantry_model::config::trust::RevocationList;
 use gantry_model::ids::NodeUuid;
 use gantry_model::messages::{cluster_path, locks_path};
 use gantry_node::journal::Journal;
@@ -63,7 +63,7 @@ pub struct NodeParts {
     /// [`gantry_node::Membership`].
     pub leave: watch::Sender<bool>,
     /// The revocation list last received from the master.
-    pub revocations: watch::Receiver<Distrust>,
+    pub revocations: watch::Receiver<RevocationList>,
 }
 
 /// The parts that only a Raft member has.

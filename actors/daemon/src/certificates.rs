@@ -431,7 +431,7 @@ impl Certificates {
     }
 
     fn role_of(&self, kind: CertificateKind) -> Role {
-        kind.operator().unwrap_or(self.role)
+        kind.operator_role().unwrap_or(self.role)
     }
 
     async fn ask_master<M, T>(&self, message: M, attempted: &str) -> Result<T, Fault>
@@ -445,8 +445,8 @@ impl Certificates {
         let result =
             network.system.actor_ref::<M>(cluster_path()).ask(message, MASTER_TIMEOUT).await;
         match result {
-            Ok(answer) => answer.map_err(|fault| fault.within(attempted)),
-            Err(error) => Err(Fault::from_ask(&error).within(attempted)),
+            Ok(answer) => answer.map_err(|fault| fault.context(attempted)),
+            Err(error) => Err(Fault::from_ask(&error).context(attempted)),
         }
     }
 
@@ -508,7 +508,7 @@ impl Renewer for NodeRenewer {
 #[cfg(test)]
 mod tests {
     use gantry_link::identity::CertificateAuthority;
-    use gantry_model::config::trust::AuthorityRecord;
+    use gantry_model::config::trust::CaRecord;
 
     use super::*;
 
@@ -528,8 +528,7 @@ mod tests {
             Certificates::new(dir.clone(), cluster, Uuid::nil(), Role::Candidate, platform);
         certificates.load_identity().expect("read");
         let (fingerprint, cross_certificate) = Default::default();
-        let record =
-            AuthorityRecord { fingerprint, certificate: old.trust().to_pem(), cross_certificate };
+        let record = CaRecord { fingerprint, certificate: old.trust().to_pem(), cross_certificate };
         let log_trust = ClusterTrust { signing: Some(record), ..ClusterTrust::default() };
         for (revision, trusted) in [(9, &new), (10, &old)] {
             certificates.apply_trust(&log_trust, Revision(revision)).await.expect("followed");

@@ -9,13 +9,15 @@ use std::sync::Arc;
 use gantry_engine::state::{InitCluster, STATE_LEVEL};
 use gantry_host::RealRunner;
 use gantry_link::identity::{CertificateAuthority, ClusterUuid as LinkCluster};
-use gantry_model::config::trust::Distrust;
+use gantry_model::config::trust::RevocationList;
 use gantry_model::config::{
     Cluster, ClusterSettings, DiskTemplate, InstancePolicy, NicParams, Node, NodeGroup,
 };
 use gantry_model::ids::{ClusterUuid, GroupUuid, NodeUuid};
 use gantry_model::names::{ClusterName, GroupName, NodeName};
-use gantry_model::params::{BackendParams, HypervisorDefaults, HypervisorKind, is_plain_path};
+use gantry_model::params::{
+    BackendParams, HypervisorDefaults, HypervisorKind, is_normalized_abs_path,
+};
 use gantry_model::units::Timestamp;
 use gantry_runtime::Platform;
 use gantry_storage::{LvmStorage, SharedMark, Storage as _, StorageError};
@@ -69,7 +71,7 @@ pub async fn init(state_dir: &StateDir, options: InitOptions) -> Result<NodeFile
         ("file storage directory", &options.file_storage_dir),
         ("shared file storage directory", &options.shared_file_storage_dir),
     ] {
-        if !is_plain_path(directory) {
+        if !is_normalized_abs_path(directory) {
             let text = format!("{what} {directory:?} is not an absolute path without . and ..");
             return Err(DaemonError::Input(text));
         }
@@ -124,7 +126,7 @@ pub async fn init(state_dir: &StateDir, options: InitOptions) -> Result<NodeFile
         journal_in_use: false,
         master: node,
         master_address: options.address,
-        distrust: Distrust::default(),
+        distrust: RevocationList::default(),
     };
     state_dir.write_storage_paths(&file)?;
     state_dir.install_first_log()?;

@@ -21,7 +21,7 @@ use gantry_link::identity::{
 use gantry_link::quic::{DialError, LinkIdentity, QuicLink, RefuseInbound};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{ClusterUuid, NodeUuid};
-use gantry_model::messages::{Join, Joined, cluster_path};
+use gantry_model::messages::{Join, JoinReply, cluster_path};
 use gantry_wire::{BootId, Envelope, ErrorChain, Message};
 use tokio::time::Instant;
 
@@ -69,7 +69,7 @@ pub async fn join(
         is_address_guessed,
         levels: STATE_LEVELS,
         cpu_level: gantry_host::cpu_level(),
-        keeps: previous.as_ref().map(|previous| (previous.cluster, previous.node)),
+        existing_identity: previous.as_ref().map(|previous| (previous.cluster, previous.node)),
     };
     let joined =
         send_join_request(token, &request).await.map_err(|error| match (&previous, error) {
@@ -85,7 +85,8 @@ pub async fn join(
             }
             (_, error) => error,
         })?;
-    let Joined { cluster, node, node_name, address, chain, master, hold_log, distrust } = joined;
+    let JoinReply { cluster, node, node_name, address, chain, master, is_raft_member, revocations } =
+        joined;
     state_dir.check_outside(&cluster.shared_file_storage_dir)?;
     let credentials = key.with_chain(chain).map_err(failed)?;
     check_certificate_subject(&credentials, node)?;
@@ -107,12 +108,12 @@ pub async fn join(
         address,
         file_storage_dir: cluster.file_storage_dir,
         shared_file_storage_dir: cluster.shared_file_storage_dir,
-        holds_log: hold_log,
+        holds_log: is_raft_member,
         log_in_use: false,
         journal_in_use: state_dir.has_journal(),
         master: master.uuid,
         master_address: master.address,
-        distrust,
+        distrust: revocations,
     };
     state_dir.write_storage_paths(&file)?;
     state_dir.save_node(&file)?;
@@ -159,14 +160,14 @@ fn restrict_to_token_ca(trust: Trust, token: &JoinToken) -> Result<Trust, Daemon
 }
 
 /// Sends the join request to one of the master candidates in the token.
-async fn send_join_request(token: &JoinToken, request: &Join) -> Result<Joined, DaemonError> {
+async fn send_join_request(token: &JoinToken, request: &Join) -> Result<JoinReply, DaemonError> {
     let boot = BootId(uuid::Uuid::new_v4());
     let link = QuicLink::client(LinkIdentity::joiner(token), boot, Arc::new(RefuseInbound))
         .map_err(DaemonError::context("open the network"))?;
     let body = gantry_wire::encode(request).map_err(DaemonError::context("encode the request"))?;
     let answer = ask_candidates(&link, &token.endpoints, &body.into()).await;
     link.close(CLOSE_TIMEOUT).await;
-    let joined: Result<Joined, Fault> =
+    let joined: Result<JoinReply, Fault> =
         gantry_wire::decode(&answer?).map_err(DaemonError::context("read the cluster's answer"))?;
     joined.map_err(|fault| DaemonError::Refused {
         attempted: "the master refused",
@@ -213,7 +214,7 @@ async fn ask_candidates(
         };
         first_error.get_or_insert(error);
     }
-    Err(failure.unwrap_or_else(|| {
+    Err(first_error.unwrap_or_else(|| {
         DaemonError::Input("the join token names no master candidate".to_owned())
     }))
 }

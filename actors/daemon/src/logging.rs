@@ -7,7 +7,7 @@ use std::os::fd::AsFd;
 use std::sync::{PoisonError, RwLock};
 use std::{fmt, io};
 
-use gantry_model::ids::with_names;
+use gantry_model::ids::replace_uuids;
 use gantry_store::Snapshot;
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::filter::Targets;
@@ -89,7 +89,7 @@ impl<W: io::Write> io::Write for NameWriter<W> {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let snapshot = NAME_SOURCE.read().unwrap_or_else(PoisonError::into_inner).clone();
         let name = |id| snapshot.as_ref().and_then(|state| state.name_of(id));
-        self.0.write_all(with_names(&String::from_utf8_lossy(line), name).as_bytes())?;
+        self.0.write_all(replace_uuids(&String::from_utf8_lossy(line), name).as_bytes())?;
         Ok(line.len())
     }
 
@@ -210,7 +210,7 @@ mod tests {
         let name = |id| (id == known).then(|| "node1".to_owned());
         let line = format!("a-b node={known} other={} é-{known}.", Uuid::from_u128(8));
         let expected = format!("a-b node=node1 other={} é-node1.", Uuid::from_u128(8));
-        assert_eq!(with_names(&line, name), expected);
+        assert_eq!(replace_uuids(&line, name), expected);
     }
 
     #[test]

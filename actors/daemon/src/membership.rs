@@ -6,10 +6,10 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_link::identity::JoinToken;
-use gantry_model::config::trust::Distrust;
+use gantry_model::config::trust::RevocationList;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{ClusterUuid, NodeUuid};
-use gantry_model::messages::{FollowMaster, LogHeld};
+use gantry_model::messages::{FollowMaster, MembershipStatus};
 use gantry_model::units::Timestamp;
 use gantry_node::Membership;
 use gantry_wire::Role;
@@ -29,7 +29,7 @@ pub(crate) struct NodeMembership {
     /// The master according to the last [`FollowMaster`] message.
     pub(crate) master: watch::Sender<NodeUuid>,
     /// The revocation list from the same message.
-    pub(crate) revocations: watch::Sender<Distrust>,
+    pub(crate) revocations: watch::Sender<RevocationList>,
     /// Present if the node is a Raft member in this run.
     pub(crate) keyring: Option<Arc<Keyring>>,
     /// Set when the node must restart because its Raft membership or its cluster has changed.
@@ -65,17 +65,18 @@ impl NodeMembership {
     }
 
     /// The node's Raft membership and cluster key in this run, as reported to the master.
-    fn log_status(&self) -> LogHeld {
+    fn log_status(&self) -> MembershipStatus {
         let keyring = self.keyring.as_ref();
-        LogHeld {
-            holds: keyring.is_some(),
+        MembershipStatus {
+            is_raft_member: keyring.is_some(),
             key: keyring.and_then(|keys| keys.newest_generation()),
             is_restarting: *self.restart.borrow(),
         }
     }
 
-    async fn handle_follow_master(&self, message: FollowMaster) -> Result<LogHeld, Fault> {
-        let FollowMaster { master, address, own_address, hold_log, distrust, .. } = message;
+    async fn handle_follow_master(&self, message: FollowMaster) -> Result<MembershipStatus, Fault> {
+        let FollowMaster { master, address, own_address, is_raft_member, revocations, .. } =
+            message;
         let _changing = self.change_lock.lock().await;
         let failed = |error: StateDirError| {
             Fault::from_error(FaultCode::EnvironmentError, "record the leader", &error)
@@ -88,10 +89,10 @@ impl NodeMembership {
             self.state_dir.save_node(&file).map_err(failed)?;
         }
         self.certificates.register_address(master, &address).await;
-        if (file.master, &file.master_address, &file.distrust) != (master, &address, &distrust) {
+        if (file.master, &file.master_address, &file.distrust) != (master, &address, &revocations) {
             file.master = master;
             file.master_address = address;
-            file.distrust = distrust;
+            file.distrust = revocations;
             self.state_dir.save_node(&file).map_err(failed)?;
             self.revocations.send_replace(file.distrust.clone());
             // A Raft member gets revocations from the log, which may be more recent.
@@ -107,27 +108,27 @@ impl NodeMembership {
         }
         self.master.send_if_modified(|known| std::mem::replace(known, master) != master);
         // A node that was marked offline may still have a certificate for a lesser role.
-        let is_certified = !hold_log || self.certificates.is_candidate();
-        if file.holds_log == hold_log && is_certified {
+        let is_certified = !is_raft_member || self.certificates.is_candidate();
+        if file.holds_log == is_raft_member && is_certified {
             return Ok(self.log_status());
         }
         // Get the certificate first: a member that its peers do not accept would be useless.
-        let role = if hold_log { Role::Candidate } else { Role::Node };
+        let role = if is_raft_member { Role::Candidate } else { Role::Node };
         match self.certificates.certify_as(role).await {
             Ok(()) => {}
             // A demoted node may still be following a former master. Its old certificate works
             // until it is renewed.
-            Err(fault) if !hold_log => {
+            Err(fault) if !is_raft_member => {
                 tracing::warn!(fault = fault.one_line(), "the old certificate is kept for now");
             }
             Err(fault) => return Err(fault),
         }
-        if file.holds_log != hold_log {
-            file.holds_log = hold_log;
+        if file.holds_log != is_raft_member {
+            file.holds_log = is_raft_member;
             file.log_in_use = false;
             self.state_dir.save_node(&file).map_err(failed)?;
         }
-        tracing::info!(hold_log, "this node's role has changed; restarting its actors");
+        tracing::info!(is_raft_member, "this node's role has changed; restarting its actors");
         self.restart.send_replace(true);
         Ok(self.log_status())
     }
@@ -171,7 +172,10 @@ impl Membership for NodeMembership {
         self.certificates.expiry().boxed()
     }
 
-    fn follow_master(&self, message: FollowMaster) -> BoxFuture<'_, Result<LogHeld, Fault>> {
+    fn follow_master(
+        &self,
+        message: FollowMaster,
+    ) -> BoxFuture<'_, Result<MembershipStatus, Fault>> {
         self.handle_follow_master(message).boxed()
     }
 

@@ -15,7 +15,7 @@ use gantry_host::fs::durable;
 use gantry_link::identity::{ClusterUuid as LinkCluster, NodeKey, Trust};
 use gantry_master::CertificateSigner;
 use gantry_model::config::Node;
-use gantry_model::config::trust::Distrust;
+use gantry_model::config::trust::RevocationList;
 use gantry_model::ids::Revision;
 use gantry_model::names::NodeName;
 use gantry_node::journal::Journal;
@@ -226,7 +226,7 @@ pub async fn import(
         journal_in_use: state_dir.has_journal(),
         master: node.uuid,
         master_address: address,
-        distrust: Distrust::default(),
+        distrust: RevocationList::default(),
     };
     state_dir.write_storage_paths(&file)?;
     state_dir.install_first_log()?;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock, PoisonError, RwLock, Weak};
 
 use gantry_link::{Link, Peer};
-use gantry_model::config::trust::Distrust;
+use gantry_model::config::trust::RevocationList;
 use gantry_model::config::{NodeRole, trust};
 use gantry_model::ids::{HolderUuid, InstanceUuid, NodeUuid, Revision};
 use gantry_runtime::{Location, Router};
@@ -22,7 +22,7 @@ pub(crate) struct ClusterRouter {
     store: Option<Store>,
     master: RwLock<Option<NodeUuid>>,
     /// The revocation list from the master. Used only if there is no store.
-    revocations: watch::Receiver<Distrust>,
+    revocations: watch::Receiver<RevocationList>,
     /// Notified when the master changes.
     moves: Arc<Notify>,
     /// Used to check which nodes are connected.
@@ -36,7 +36,7 @@ impl ClusterRouter {
         own_node: NodeUuid,
         store: Option<Store>,
         master: NodeUuid,
-        revocations: watch::Receiver<Distrust>,
+        revocations: watch::Receiver<RevocationList>,
     ) -> Arc<Self> {
         let master = RwLock::new(Some(master));
         let moves = Arc::default();
@@ -140,7 +140,7 @@ pub(crate) fn is_revoked(revoked: &BTreeMap<HolderUuid, Revision>, peer: &Peer) 
 }
 
 /// The effective role of a peer, on a node that has only the master's revocation list.
-fn effective_role_without_log(distrust: &Distrust, from: &Peer) -> Role {
+fn effective_role_without_log(distrust: &RevocationList, from: &Peer) -> Role {
     if is_revoked(&distrust.revoked, from) {
         return Role::Joiner;
     }
@@ -182,7 +182,7 @@ impl Router for ClusterRouter {
             None if is_master || is_revoked => Role::Joiner,
             None => from.role,
             Some(config) if config.is_witness() => Role::Node,
-            Some(config) if !config.is_to_hold_log() => {
+            Some(config) if !config.should_be_raft_member() => {
                 // While it is still a Raft member it may be running a job, which never needs the
                 // `cluster` actor.
                 let may_run_jobs = path.kind() != "cluster" && store.members().has(node);

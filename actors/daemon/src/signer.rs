@@ -13,9 +13,9 @@ use gantry_link::identity::{
     NONCE_BYTES, Trust,
 };
 use gantry_master::{CertificateSigner, SignError};
-use gantry_model::config::trust::{AuthorityRecord, SealedSecret, TrustChange};
+use gantry_model::config::trust::{CaRecord, SealedSecret, TrustChange};
 use gantry_model::ids::KeyGeneration;
-use gantry_model::messages::ClusterKeyHanded;
+use gantry_model::messages::ClusterKeyReply;
 use gantry_model::names::SecretName;
 use gantry_runtime::Platform;
 use gantry_wire::Role;
@@ -56,7 +56,7 @@ impl Keyring {
     ///
     /// # Errors
     /// [`SignError`] if the key is malformed or cannot be written.
-    pub fn accept_key(&self, received: &ClusterKeyHanded) -> Result<(), SignError> {
+    pub fn accept_key(&self, received: &ClusterKeyReply) -> Result<(), SignError> {
         let key = ClusterKey::from_bytes(&received.key).map_err(|error| sign_error(&error))?;
         self.update_keys(|keys| {
             keys.insert(received.generation.0, key);
@@ -129,11 +129,11 @@ impl Keyring {
     fn signing_authority(
         &self,
         state: &ClusterState,
-    ) -> Result<(CertificateAuthority, AuthorityRecord), SignError> {
+    ) -> Result<(CertificateAuthority, CaRecord), SignError> {
         let record = state.trust.signing.clone().ok_or_else(|| SignError {
             reason: "the cluster has no authority in its log".to_owned(),
         })?;
-        let pem = self.open_secret(state, &SecretName::authority(&record.fingerprint))?;
+        let pem = self.open_secret(state, &SecretName::ca_key(&record.fingerprint))?;
         let pem = String::from_utf8(pem).map_err(|error| sign_error(&error))?;
         let authority = CertificateAuthority::from_pem(self.cluster, &pem);
         let authority = authority.map_err(|error| sign_error(&error))?;
@@ -158,7 +158,7 @@ impl CertificateSigner for Keyring {
             ),
         })?;
         let record = authority_record(&authority, String::new());
-        let name = SecretName::authority(&record.fingerprint);
+        let name = SecretName::ca_key(&record.fingerprint);
         let pem = authority.to_pem();
         let current = state.trust.key_generation;
         let sealing = if current == KeyGeneration::default() {
@@ -208,10 +208,7 @@ impl CertificateSigner for Keyring {
         Ok(chain)
     }
 
-    fn new_authority(
-        &self,
-        state: &ClusterState,
-    ) -> Result<(AuthorityRecord, SealedSecret), SignError> {
+    fn new_authority(&self, state: &ClusterState) -> Result<(CaRecord, SealedSecret), SignError> {
         let (current, _) = self.signing_authority(state)?;
         let now = self.now_unix_s();
         let successor =
@@ -219,17 +216,17 @@ impl CertificateSigner for Keyring {
         let cross = current.cross_certify(&successor, now).map_err(|error| sign_error(&error))?;
         let cross = Trust { cluster: self.cluster, authorities: vec![cross], retiring: None };
         let record = authority_record(&successor, cross.to_pem());
-        let name = SecretName::authority(&record.fingerprint);
+        let name = SecretName::ca_key(&record.fingerprint);
         let pem = successor.to_pem();
         let secret =
             self.seal_with_generation(state.trust.key_generation, &name, pem.as_bytes())?;
         Ok((record, secret))
     }
 
-    fn cluster_key(&self, state: &ClusterState) -> Result<ClusterKeyHanded, SignError> {
+    fn cluster_key(&self, state: &ClusterState) -> Result<ClusterKeyReply, SignError> {
         let generation = state.trust.key_generation;
         let key = self.key(generation)?.bytes().to_vec();
-        Ok(ClusterKeyHanded { generation, key })
+        Ok(ClusterKeyReply { generation, key })
     }
 
     fn unseal(&self, state: &ClusterState, name: &SecretName) -> Result<Vec<u8>, SignError> {
@@ -258,11 +255,8 @@ impl CertificateSigner for Keyring {
     }
 }
 
-fn authority_record(
-    authority: &CertificateAuthority,
-    cross_certificate: String,
-) -> AuthorityRecord {
-    AuthorityRecord {
+fn authority_record(authority: &CertificateAuthority, cross_certificate: String) -> CaRecord {
+    CaRecord {
         fingerprint: Fingerprint::from_der(authority.certificate()).to_string(),
         certificate: authority.trust().to_pem(),
         cross_certificate,

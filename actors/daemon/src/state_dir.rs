@@ -26,7 +26,7 @@ use std::path::{Path, PathBuf};
 
 use gantry_host::fs::durable;
 use gantry_link::identity::{IdentityDir, IdentityError};
-use gantry_model::config::trust::Distrust;
+use gantry_model::config::trust::RevocationList;
 use gantry_model::ids::{ClusterUuid, NodeUuid};
 use gantry_model::names::{ClusterName, NodeName};
 use gantry_node::journal::Journal;
@@ -123,7 +123,7 @@ pub struct NodeFile {
     /// Where the master listens.
     pub master_address: String,
     /// The revocation list last received from the master.
-    pub distrust: Distrust,
+    pub distrust: RevocationList,
 }
 
 impl NodeFile {

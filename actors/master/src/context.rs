@@ -5,11 +5,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use gantry_engine::state::{Applied, ClusterState, Command};
-use gantry_model::config::trust::{AuthorityRecord, SealedSecret, TrustChange};
+use gantry_model::config::trust::{CaRecord, SealedSecret, TrustChange};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::ids::{NodeUuid, ReignId};
-use gantry_model::messages::{ClusterKeyHanded, cluster_path};
+use gantry_model::ids::{MasterTerm, NodeUuid};
+use gantry_model::messages::{ClusterKeyReply, cluster_path};
 use gantry_model::names::SecretName;
 use gantry_model::units::Timestamp;
 use gantry_runtime::{BlockingClass, System};
@@ -21,7 +21,7 @@ use crate::down_nodes::DownNodes;
 use crate::keys::data_key::DataKeys;
 use crate::lock_waits::LockWaits;
 use crate::reconcilers::master_ip::MasterIpHandle;
-use crate::requests::MembershipRequests;
+use crate::requests::SharedRequests;
 
 /// How long a commit may take before its outcome counts as unknown. A commit is one disk flush. A
 /// disk that needs longer is broken or overloaded, and waiting longer would only hide that.
@@ -76,16 +76,13 @@ pub trait CertificateSigner: Send + Sync + 'static {
     ///
     /// # Errors
     /// [`SignError`] if the current CA key cannot be used.
-    fn new_authority(
-        &self,
-        state: &ClusterState,
-    ) -> Result<(AuthorityRecord, SealedSecret), SignError>;
+    fn new_authority(&self, state: &ClusterState) -> Result<(CaRecord, SealedSecret), SignError>;
 
     /// Returns the current cluster key, to be sent to a master candidate that is not a witness.
     ///
     /// # Errors
     /// [`SignError`] if this node lacks the key.
-    fn cluster_key(&self, state: &ClusterState) -> Result<ClusterKeyHanded, SignError>;
+    fn cluster_key(&self, state: &ClusterState) -> Result<ClusterKeyReply, SignError>;
 
     /// Seals a secret with the current cluster key.
     ///
@@ -131,9 +128,9 @@ pub struct MasterConfig {
 pub(crate) struct MasterContext {
     pub(crate) system: System,
     pub(crate) store: Store,
-    pub(crate) term: ReignId,
+    pub(crate) term: MasterTerm,
     pub(crate) config: MasterConfig,
-    pub(crate) requests: MembershipRequests,
+    pub(crate) requests: SharedRequests,
     /// Master candidates that lack the current cluster key.
     pub(crate) keyless: Arc<Mutex<BTreeSet<NodeUuid>>>,
     /// Decrypted at their first use, and again after a rotation.

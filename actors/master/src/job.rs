@@ -29,7 +29,7 @@ use gantry_model::fault_injection;
 use gantry_model::fault_injection::Guard;
 use gantry_model::ids::{JobAttempt, JobId, NodeUuid};
 use gantry_model::jobs::steps::{StepId, StepResult};
-use gantry_model::messages::{CallNode, InstallReign, JobTouched};
+use gantry_model::messages::{CallNode, InstallTerm, JobControlChanged};
 use gantry_model::opcodes::{JobStatus, OpCode};
 use gantry_model::rpc::calls::{NodeCall, node_path};
 use gantry_model::rpc::facts::{FactQuery, Facts};
@@ -428,7 +428,7 @@ impl JobActor {
     }
 
     fn commit(&mut self, facts: Vec<JobFact>, ctx: &mut Context<Self>) {
-        if !fault_injection::holds(Guard::LockRelease) {
+        if !fault_injection::is_enabled(Guard::LockRelease) {
             self.notify_master(JobUpdate::ReleaseLocks);
         }
         let commit = self.master.commit(&self.context, self.placement(), facts);
@@ -470,10 +470,10 @@ impl JobActor {
     fn call(&mut self, step: StepId, node: NodeUuid, call: NodeCall, ctx: &mut Context<Self>) {
         let context = self.context.clone();
         let state = context.state();
-        let output_instance = call.remarks_on();
+        let output_instance = call.output_instance();
         let message = CallNode {
             step,
-            reign: context.term,
+            term: context.term,
             attempt: self.attempt,
             settled_below: state.settled_below(),
             revision: state.revision,
@@ -488,11 +488,11 @@ impl JobActor {
     }
 
     fn install_term(&mut self, node: NodeUuid, step: StepId, ctx: &mut Context<Self>) {
-        let message = InstallReign { reign: self.context.term, steps: vec![step] };
+        let message = InstallTerm { term: self.context.term, steps: vec![step] };
         let request = self
             .context
             .system
-            .remote::<InstallReign>(node.into(), node_path(node))
+            .remote::<InstallTerm>(node.into(), node_path(node))
             .ask(message, NODE_REPLY_TIMEOUT);
         self.spawn_and_feed(ctx, request, move |actor, answer| {
             let installed = match answer {
@@ -517,7 +517,7 @@ impl Actor for JobActor {
 
     fn protocol() -> Protocol<Self> {
         Protocol::new()
-            .on::<JobTouched>()
+            .on::<JobControlChanged>()
             .on::<CommitHosted>()
             .on::<AcquireHosted>()
             .on::<HostedJobUpdate>()
@@ -545,8 +545,8 @@ impl Actor for JobActor {
 }
 
 /// Applies a cancellation or priority change that is in the log. This is idempotent.
-impl Handler<JobTouched> for JobActor {
-    fn handle(&mut self, _: JobTouched, reply: Reply<()>, ctx: &mut Context<Self>) {
+impl Handler<JobControlChanged> for JobActor {
+    fn handle(&mut self, _: JobControlChanged, reply: Reply<()>, ctx: &mut Context<Self>) {
         if let Some(host) = self.host {
             self.notify_host_of_change(host);
             return reply.send(());

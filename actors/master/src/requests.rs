@@ -10,7 +10,7 @@ use std::time::Duration;
 use gantry_engine::state::{ClusterState, MembershipRequests, n_voters};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
-use gantry_model::messages::FAILOVER_WAIT;
+use gantry_model::messages::MASTER_FAILOVER_TIMEOUT;
 use gantry_store::{Leadership, StoreError};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -189,7 +189,7 @@ pub(crate) async fn hand_over(context: &MasterContext, to: NodeUuid) -> Result<(
     context.requests.change(|requests| requests.next_leader = Some(to));
     let leadership = context.store.leadership();
     let has_stepped_down = || *leadership.borrow() != Leadership::Leader;
-    if poll_until(has_stepped_down, FAILOVER_WAIT).await {
+    if poll_until(has_stepped_down, MASTER_FAILOVER_TIMEOUT).await {
         return Ok(());
     }
     // Keep a request for a different node that has arrived meanwhile.
@@ -201,7 +201,7 @@ pub(crate) async fn hand_over(context: &MasterContext, to: NodeUuid) -> Result<(
         Err(StoreError::NotFit { reason, .. }) => reason,
         Err(_) | Ok(()) => "it was not elected",
     };
-    let seconds = FAILOVER_WAIT.as_secs();
+    let seconds = MASTER_FAILOVER_TIMEOUT.as_secs();
     let text = format!("node {name} has not taken over within {seconds} seconds: {reason}");
     Err(Fault::new(FaultCode::EnvironmentError, text))
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use gantry_model::ids::{NodeUuid, ReignId};
+use gantry_model::ids::{MasterTerm, NodeUuid};
 use gantry_model::messages::{
     MasterHasChanged, cluster_path, job_path, locks_path, master_ip_path,
 };
@@ -18,7 +18,7 @@ use crate::locks::LockActor;
 use crate::reconcilers;
 use crate::reconcilers::master_ip;
 use crate::reconcilers::master_ip::MasterIpHandle;
-use crate::requests::MembershipRequests;
+use crate::requests::SharedRequests;
 
 /// Why a leader could not start its master term.
 #[derive(Debug, thiserror::Error)]
@@ -35,7 +35,7 @@ pub enum StartError {
 pub struct Master {
     system: System,
     store: Store,
-    term: ReignId,
+    term: MasterTerm,
     context: MasterContext,
     /// Stops the reconcilers.
     shutdown: watch::Sender<bool>,
@@ -67,7 +67,7 @@ impl Master {
             store: store.clone(),
             term: reign,
             config,
-            requests: MembershipRequests::default(),
+            requests: SharedRequests::default(),
             keyless: Arc::default(),
             data_keys: Arc::default(),
             master_ip: MasterIpHandle::default(),
@@ -95,7 +95,7 @@ impl Master {
 
     /// The id of this master term.
     #[must_use]
-    pub fn term(&self) -> ReignId {
+    pub fn term(&self) -> MasterTerm {
         self.term
     }
 

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::config::disks::templates_in_ganeti;
+use crate::config::disks::ganeti_template_names;
 use crate::config::{COLLECTORS, Cluster, DISK_PARAMETERS, Node};
 use crate::messages::Fields;
 use crate::params::{BackendParams, HypervisorKind, ParamRef, ParameterSet};
@@ -100,7 +100,7 @@ pub fn cluster(cluster: &Cluster, master: &Node) -> Value {
         ("os_hvp", json!(config.os.hvparams_tree())),
         ("beparams", json!({ "default": backend(&cluster.beparams) })),
         ("osparams", json!(config.os.parameters)),
-        ("ipolicy", cluster.policy.in_ganeti()),
+        ("ipolicy", cluster.policy.to_ganeti_json()),
         (
             "nicparams",
             json!({ "default": { "mode": nic.mode, "link": nic.link, "vlan": nic.vlan } }),
@@ -118,7 +118,7 @@ pub fn cluster(cluster: &Cluster, master: &Node) -> Value {
         ("uuid", json!(cluster.uuid)),
         ("tags", json!(cluster.tags)),
         ("primary_ip_version", json!(config.primary_ip_version.unwrap_or(master_ip_version))),
-        ("enabled_disk_templates", templates_in_ganeti(&cluster.enabled_disk_templates)),
+        ("enabled_disk_templates", ganeti_template_names(&cluster.enabled_disk_templates)),
         ("enabled_data_collectors", collectors(|collector| json!(collector.active))),
         (
             "data_collector_interval",

@@ -23,7 +23,7 @@ use crate::ids::{
 use crate::names::{GroupName, InstanceName};
 use crate::opcodes::NewJob;
 use crate::params::{BackendOverrides, HvOverrides, PrivateParams};
-use crate::tags::Tagged;
+use crate::tags::TagOwner;
 use crate::units::{MiB, Millis};
 
 /// One change of the configuration.
@@ -131,7 +131,7 @@ pub enum ConfigDelta {
     Replicas { disk: DiskUuid, update: crate::config::replicas::ReplicaUpdate },
     /// Tags are added and removed. Adding an existing tag or removing a missing one changes
     /// nothing. Refused if there would be too many.
-    Tags { object: Tagged, add: Vec<String>, remove: Vec<String> },
+    Tags { object: TagOwner, add: Vec<String>, remove: Vec<String> },
     /// An instance changes.
     InstanceChange {
         instance: InstanceUuid,
@@ -253,7 +253,7 @@ pub struct Hardware {
 impl Hardware {
     /// Copies the current parameters and devices of an instance.
     #[must_use]
-    pub fn of(instance: &Instance) -> Self {
+    pub fn from_instance(instance: &Instance) -> Self {
         let Instance { hvparams, beparams, disk_template, disks, secondary, nics, .. } =
             instance.clone();
         Self { hvparams, beparams, disk_template, disks, secondary, nics }

@@ -202,7 +202,7 @@ impl Fault {
 
     /// Wraps the fault in an outer message. The old message becomes the first cause.
     #[must_use]
-    pub fn within(mut self, message: impl Into<String>) -> Self {
+    pub fn context(mut self, message: impl Into<String>) -> Self {
         let inner = std::mem::replace(&mut self.message, message.into());
         self.chain.insert(0, inner);
         self
@@ -262,8 +262,8 @@ mod tests {
     #[test]
     fn the_chain_is_kept_in_order() {
         let fault = Fault::new(FaultCode::EnvironmentError, "no such file")
-            .within("open disk.img")
-            .within("start instance web1");
+            .context("open disk.img")
+            .context("start instance web1");
         assert_eq!(fault.one_line(), "start instance web1: open disk.img: no such file");
     }
 

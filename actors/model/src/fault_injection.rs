@@ -2,13 +2,13 @@
 //! detects the resulting failure.
 //!
 //! Without the feature `sabotage`, which only `gantry-tests` enables, every guard is a
-//! compile-time `true`. With it, guards stay enabled except on a thread that is inside [`without`].
+//! compile-time `true`. With it, guards stay enabled except on a thread that is inside [`with_disabled`].
 
 /// A safety mechanism that a simulation can disable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Guard {
     /// A node rejects requests from an earlier master term.
-    Reign,
+    MasterTerm,
     /// Data is flushed before it is acknowledged.
     Fsync,
     /// After a crash, a node checks the actual outcome of each call that it had started.
@@ -23,13 +23,13 @@ pub enum Guard {
 
 impl Guard {
     pub const ALL: [Self; 6] =
-        [Self::Reign, Self::Fsync, Self::Intent, Self::Quorum, Self::Lease, Self::LockRelease];
+        [Self::MasterTerm, Self::Fsync, Self::Intent, Self::Quorum, Self::Lease, Self::LockRelease];
 
     /// The name by which a user selects the guard.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
-            Self::Reign => "reign",
+            Self::MasterTerm => "reign",
             Self::Fsync => "fsync",
             Self::Intent => "intent",
             Self::Quorum => "quorum",
@@ -41,30 +41,30 @@ impl Guard {
 
 #[cfg(feature = "sabotage")]
 thread_local! {
-    static AWAY: std::cell::Cell<Option<Guard>> = const { std::cell::Cell::new(None) };
+    static DISABLED_GUARD: std::cell::Cell<Option<Guard>> = const { std::cell::Cell::new(None) };
 }
 
 /// Whether `guard` is enabled on this thread.
 #[cfg(feature = "sabotage")]
 #[must_use]
-pub fn holds(guard: Guard) -> bool {
-    AWAY.get() != Some(guard)
+pub fn is_enabled(guard: Guard) -> bool {
+    DISABLED_GUARD.get() != Some(guard)
 }
 
 /// Whether a guard is enabled. Always true in this build.
 #[cfg(not(feature = "sabotage"))]
 #[must_use]
 #[inline(always)]
-pub const fn holds(_: Guard) -> bool {
+pub const fn is_enabled(_: Guard) -> bool {
     true
 }
 
 /// Calls `run` with `guard` disabled on this thread. `None` leaves all guards enabled.
 #[cfg(feature = "sabotage")]
-pub fn without<T>(guard: Option<Guard>, run: impl FnOnce() -> T) -> T {
-    let before = AWAY.replace(guard);
+pub fn with_disabled<T>(guard: Option<Guard>, run: impl FnOnce() -> T) -> T {
+    let before = DISABLED_GUARD.replace(guard);
     let outcome = run();
-    AWAY.set(before);
+    DISABLED_GUARD.set(before);
     outcome
 }
 
@@ -81,14 +81,14 @@ thread_local! {
 /// Makes logical units on this thread panic at a stage, after N successful calls there. `None` ends
 /// this.
 #[cfg(feature = "sabotage")]
-pub fn units_panic(at: Option<(&'static str, u32)>) {
+pub fn inject_unit_panic(at: Option<(&'static str, u32)>) {
     PANICS.set(at);
 }
 
 /// Panics if a panic has been injected into `stage` and is due.
 ///
 /// # Panics
-/// After [`units_panic`].
+/// After [`inject_unit_panic`].
 #[cfg(feature = "sabotage")]
 pub fn maybe_panic(stage: &str) {
     match PANICS.get() {

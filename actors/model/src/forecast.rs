@@ -31,14 +31,14 @@ pub struct Forecast {
     #[serde(rename = "election_ms")]
     pub election: Option<Millis>,
     /// The instances that stop, by name.
-    pub stopped: Vec<Stopped>,
+    pub stopped: Vec<StoppedInstance>,
     /// Instances that keep running, but with one replica.
     pub unprotected: Vec<InstanceName>,
 }
 
 /// An instance that stops with its node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Stopped {
+pub struct StoppedInstance {
     pub name: InstanceName,
     pub node: NodeName,
     /// Where it runs again; `None` if it is down until its node is back.

@@ -9,12 +9,12 @@ pub const CONFIG_UPDATE: &str = "config-update";
 
 /// How long all scripts of one hook may take on a node. Ganeti allows about as long but leaves a
 /// hanging script running; Gantry kills and reports it.
-pub const HOOKS_TIME: Millis = Millis(280_000);
+pub const HOOKS_TIMEOUT: Millis = Millis(280_000);
 
 /// The hook timeout on a node that is not a master candidate, before an opcode that locks the whole
 /// cluster and so blocks all other jobs. A lower value kills scripts that do lookups over a slow
 /// network; a higher one lets a single node block the cluster for longer.
-pub const HOOKS_TIME_ALONE: Millis = Millis(30_000);
+pub const HOOKS_TIMEOUT_EXCLUSIVE: Millis = Millis(30_000);
 
 /// A hook for an event on the master that belongs to no opcode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

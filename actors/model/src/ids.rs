@@ -123,7 +123,7 @@ number_ids! {
     /// A job. IDs are positive, increasing and never reused.
     JobId
     /// A master term: the log index of a leader's takeover entry. Fences off earlier leaders.
-    ReignId
+    MasterTerm
     /// How often a job has been placed on an actor. Fences off the job's earlier actors.
     JobAttempt
     /// How often an instance has been started. Fences off the instance's earlier guests.
@@ -140,7 +140,7 @@ number_ids! {
 const ID_CHARS: usize = uuid::fmt::Hyphenated::LENGTH;
 
 /// Replaces each UUID in `line` with the name that `lookup` returns for it, if any.
-pub fn with_names(line: &str, lookup: impl Fn(Uuid) -> Option<String>) -> String {
+pub fn replace_uuids(line: &str, lookup: impl Fn(Uuid) -> Option<String>) -> String {
     let mut named = String::with_capacity(line.len());
     let mut rest = line;
     while let Some(hyphen) = rest.find('-') {

@@ -26,7 +26,7 @@ pub struct Levels {
 impl Levels {
     /// Whether a state at this level can be applied.
     #[must_use]
-    pub const fn knows(self, level: u32) -> bool {
+    pub const fn supports(self, level: u32) -> bool {
         self.lowest <= level && level <= self.newest
     }
 }
@@ -43,18 +43,18 @@ impl fmt::Display for Levels {
 
 /// The cluster's state level, and the nodes that prevent raising it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LevelStanding {
+pub struct LevelStatus {
     /// The committed level.
     pub level: u32,
     /// The highest level that any Raft member has reported support for; 0 before any was asked.
     pub newest: u32,
     /// The members that prevent raising the level; empty if it equals `newest`.
-    pub held_by: Vec<LevelHolder>,
+    pub held_by: Vec<LevelBlocker>,
 }
 
 /// A Raft member that prevents raising the level.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LevelHolder {
+pub struct LevelBlocker {
     pub node: NodeUuid,
     /// `None` if the node is not in the configuration.
     pub name: Option<NodeName>,
@@ -62,7 +62,7 @@ pub struct LevelHolder {
     pub knows: Option<Levels>,
 }
 
-impl fmt::Display for LevelHolder {
+impl fmt::Display for LevelBlocker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.name {
             Some(name) => write!(f, "{name}")?,
@@ -82,7 +82,7 @@ mod tests {
     #[test]
     fn a_range_includes_its_ends() {
         let levels = Levels { lowest: 2, newest: 4 };
-        let known: Vec<u32> = (0..7).filter(|level| levels.knows(*level)).collect();
+        let known: Vec<u32> = (0..7).filter(|level| levels.supports(*level)).collect();
         assert_eq!(known, [2, 3, 4]);
         assert_eq!(levels.to_string(), "2 to 4");
     }
@@ -92,9 +92,9 @@ mod tests {
         let node = NodeUuid(uuid::Uuid::from_u128(7));
         let knows = Some(Levels { lowest: 1, newest: 4 });
         let name = Some(NodeName::new("node2").expect("valid"));
-        let old = LevelHolder { node, name, knows };
+        let old = LevelBlocker { node, name, knows };
         assert_eq!(old.to_string(), "node2 (knows 1 to 4)");
-        let silent = LevelHolder { node, name: None, knows: None };
+        let silent = LevelBlocker { node, name: None, knows: None };
         assert_eq!(silent.to_string(), format!("{node} (did not answer)"));
     }
 }

@@ -20,7 +20,7 @@ pub const LABEL_BYTES_MAX: usize = 63;
 const DEVICE_NAME_BYTES_MAX: usize = 255;
 
 /// Describes a valid disk or NIC name, for error messages.
-pub const DEVICE_NAME: &str = "a name of at most 255 bytes other than a number, or none";
+pub const DEVICE_NAME_EXPECTED: &str = "a name of at most 255 bytes other than a number, or none";
 
 /// Whether `text` is a valid name for a disk or NIC.
 #[must_use]
@@ -151,7 +151,7 @@ pub struct SecretName(pub String);
 impl SecretName {
     /// The name of a CA's private key, from the fingerprint of its certificate.
     #[must_use]
-    pub fn authority(fingerprint: &str) -> Self {
+    pub fn ca_key(fingerprint: &str) -> Self {
         Self(format!("authority/{fingerprint}"))
     }
 

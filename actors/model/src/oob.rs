@@ -42,13 +42,13 @@ impl OobAction {
 
     /// Whether the action kills everything that runs on the machine.
     #[must_use]
-    pub fn ends_guests(self) -> bool {
+    pub fn kills_guests(self) -> bool {
         matches!(self, Self::PowerCycle | Self::PowerOff)
     }
 
     /// The power state that the action sets; `None` if it leaves the state as it was.
     #[must_use]
-    pub fn leaves_powered(self) -> Option<bool> {
+    pub fn target_power_state(self) -> Option<bool> {
         match self {
             Self::PowerOff => Some(false),
             Self::PowerOn => Some(true),
@@ -106,7 +106,7 @@ pub enum OobAnswerError {
     #[error("the answer has {0} bytes; the limit is {OOB_ANSWER_BYTES_MAX}")]
     TooLong(usize),
     #[error("it is not valid JSON")]
-    NoJson(#[source] serde_json::Error),
+    InvalidJson(#[source] serde_json::Error),
     /// The JSON value does not fit the action.
     #[error("{action} must return {expected}, not {found}")]
     Unexpected { action: OobAction, expected: &'static str, found: String },
@@ -115,7 +115,7 @@ pub enum OobAnswerError {
 }
 
 /// How many characters of an answer an error message quotes.
-const SHOWN_CHARS_MAX: usize = 80;
+const QUOTED_CHARS_MAX: usize = 80;
 
 impl OobAnswer {
     /// Parses the output of a helper that has succeeded. Power actions return `None`.
@@ -123,17 +123,17 @@ impl OobAnswer {
     /// # Errors
     /// An [`OobAnswerError`] if the output does not fit the action. The helper may have changed the
     /// power state nevertheless.
-    pub fn read(action: OobAction, stdout: &str) -> Result<Option<Self>, OobAnswerError> {
+    pub fn parse(action: OobAction, stdout: &str) -> Result<Option<Self>, OobAnswerError> {
         let stdout = stdout.trim();
         if stdout.len() > OOB_ANSWER_BYTES_MAX {
             return Err(OobAnswerError::TooLong(stdout.len()));
         }
         let value: Value = match stdout {
             "" => Value::Null,
-            text => serde_json::from_str(text).map_err(OobAnswerError::NoJson)?,
+            text => serde_json::from_str(text).map_err(OobAnswerError::InvalidJson)?,
         };
         let unexpected = |expected| {
-            let found = value.to_string().chars().take(SHOWN_CHARS_MAX).collect();
+            let found = value.to_string().chars().take(QUOTED_CHARS_MAX).collect();
             OobAnswerError::Unexpected { action, expected, found }
         };
         match action {
@@ -148,14 +148,18 @@ impl OobAnswer {
             OobAction::Health => {
                 let items = serde_json::from_value::<Vec<(String, Value)>>(value.clone());
                 let items = items.map_err(|_| unexpected("a list of [item, status]"))?;
-                let items = items.into_iter().map(|(item, status)| health_item(item, &status));
+                let items =
+                    items.into_iter().map(|(item, status)| parse_health_item(item, &status));
                 Ok(Some(Self::Health(items.collect::<Result<_, _>>()?)))
             }
         }
     }
 }
 
-fn health_item(item: String, status: &Value) -> Result<(String, HealthStatus), OobAnswerError> {
+fn parse_health_item(
+    item: String,
+    status: &Value,
+) -> Result<(String, HealthStatus), OobAnswerError> {
     let known = HealthStatus::ALL.into_iter().find(|known| *status == known.as_str());
     match known {
         Some(known) => Ok((item, known)),
@@ -167,14 +171,14 @@ fn health_item(item: String, status: &Value) -> Result<(String, HealthStatus), O
 mod tests {
     use super::*;
 
-    fn refused(action: OobAction, stdout: &str) -> String {
-        OobAnswer::read(action, stdout).expect_err("invalid answer").to_string()
+    fn parse_error(action: OobAction, stdout: &str) -> String {
+        OobAnswer::parse(action, stdout).expect_err("invalid answer").to_string()
     }
 
     // covers: X201 T69
     #[test]
     fn answers_are_parsed_according_to_the_action() {
-        let read = |action, stdout| OobAnswer::read(action, stdout).expect("valid answer");
+        let read = |action, stdout| OobAnswer::parse(action, stdout).expect("valid answer");
         for action in [OobAction::PowerOn, OobAction::PowerOff, OobAction::PowerCycle] {
             assert_eq!(read(action, ""), None);
             assert_eq!(read(action, "\n"), None);
@@ -196,15 +200,15 @@ mod tests {
     fn unexpected_answers_are_rejected() {
         let data = "{\"powered\": true}";
         for action in [OobAction::PowerOn, OobAction::PowerOff, OobAction::PowerCycle] {
-            assert!(refused(action, data).contains("must return nothing"));
+            assert!(parse_error(action, data).contains("must return nothing"));
         }
         for empty in ["", "null", "{}", "{\"powered\": \"off\"}", "[]"] {
-            assert!(refused(OobAction::PowerStatus, empty).contains("{\"powered\": true}"));
+            assert!(parse_error(OobAction::PowerStatus, empty).contains("{\"powered\": true}"));
         }
-        assert!(refused(OobAction::Health, "").contains("a list of [item, status]"));
-        assert!(refused(OobAction::Health, "[[\"fan\", \"GOOD\"]]").contains("'fan'"));
-        assert!(refused(OobAction::PowerStatus, "off").contains("not valid JSON"));
+        assert!(parse_error(OobAction::Health, "").contains("a list of [item, status]"));
+        assert!(parse_error(OobAction::Health, "[[\"fan\", \"GOOD\"]]").contains("'fan'"));
+        assert!(parse_error(OobAction::PowerStatus, "off").contains("not valid JSON"));
         let long = "x".repeat(OOB_ANSWER_BYTES_MAX + 1);
-        assert!(refused(OobAction::Health, &long).contains("the limit"));
+        assert!(parse_error(OobAction::Health, &long).contains("the limit"));
     }
 }

@@ -43,7 +43,7 @@ impl StorageKind {
 
     /// The kind of unit that holds the disks of `template`, if nodes can list such units.
     #[must_use]
-    pub fn of_template(template: DiskTemplate) -> Option<Self> {
+    pub fn for_template(template: DiskTemplate) -> Option<Self> {
         match template {
             DiskTemplate::File => Some(Self::File),
             DiskTemplate::SharedFile => Some(Self::SharedFile),

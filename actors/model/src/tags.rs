@@ -92,7 +92,7 @@ impl std::fmt::Display for TagObject {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
-pub enum Tagged {
+pub enum TagOwner {
     Cluster,
     Node(NodeUuid),
     Nodegroup(GroupUuid),

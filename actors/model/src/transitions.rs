@@ -11,7 +11,7 @@ use crate::units::Timestamp;
 /// The latest report from an instance's primary node about the instance's guest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct GuestSeen {
+pub struct GuestObservation {
     pub instance: InstanceUuid,
     pub node: NodeUuid,
     /// The guest's state and epoch; `None` if there is no guest.
@@ -82,24 +82,24 @@ pub struct Transition {
 
 /// The number of earlier transitions that are kept per instance. Fewer would hide how an incident
 /// began; more would enlarge the state of large clusters.
-pub const EARLIER_MAX: usize = 9;
+pub const EARLIER_TRANSITIONS_MAX: usize = 9;
 
 /// The recent transitions of an instance's guest.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct GuestPast {
+pub struct GuestHistory {
     /// The latest transition, which describes the current state.
     pub last: Transition,
-    /// The previous transitions, newest first, at most [`EARLIER_MAX`].
+    /// The previous transitions, newest first, at most [`EARLIER_TRANSITIONS_MAX`].
     pub earlier: Vec<Transition>,
 }
 
-impl GuestPast {
+impl GuestHistory {
     /// Returns the history `previous` with `last` added. The oldest transition may be dropped.
     #[must_use]
-    pub fn after(previous: Option<&Self>, last: Transition) -> Self {
+    pub fn appended(previous: Option<&Self>, last: Transition) -> Self {
         let earlier = previous.into_iter().flat_map(|history| history.all());
-        Self { last, earlier: earlier.take(EARLIER_MAX).copied().collect() }
+        Self { last, earlier: earlier.take(EARLIER_TRANSITIONS_MAX).copied().collect() }
     }
 
     /// All stored transitions, newest first.

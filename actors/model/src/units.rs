@@ -19,7 +19,7 @@ impl MiB {
 
     /// Converts bytes, rounding down.
     #[must_use]
-    pub fn whole(bytes: u64) -> Self {
+    pub fn from_bytes_floor(bytes: u64) -> Self {
         Self(bytes / Self(1).bytes())
     }
 }
@@ -114,7 +114,7 @@ pub struct Timestamp(pub u64);
 /// The tolerated clock skew. A timestamp that is further in the future counts as wrong. A lower
 /// value would expire tokens and pauses early when a node with a slow clock becomes the master; a
 /// higher one would keep a wrong timestamp in effect for longer.
-pub const CLOCK_SLACK: Millis = Millis(10 * 60 * 1000);
+pub const CLOCK_SKEW_MAX: Millis = Millis(10 * 60 * 1000);
 
 impl Timestamp {
     /// For messages, in whole seconds: `2026-12-30 09:15:00 UTC`.
@@ -138,11 +138,11 @@ impl Timestamp {
     }
 
     /// Whether `duration` has elapsed since this timestamp. Also true if the timestamp is more than
-    /// [`CLOCK_SLACK`] in the future: a wrong clock recorded it, so its real age is unknown.
+    /// [`CLOCK_SKEW_MAX`] in the future: a wrong clock recorded it, so its real age is unknown.
     #[must_use]
     pub fn has_passed(self, duration: Millis, now: Self) -> bool {
         let is_over = self.0.saturating_add(duration.0.saturating_mul(1000)) <= now.0;
-        is_over || self.0 > now.0.saturating_add(CLOCK_SLACK.0 * 1000)
+        is_over || self.0 > now.0.saturating_add(CLOCK_SKEW_MAX.0 * 1000)
     }
 
     /// The microseconds from `earlier` to `self`, saturating at 0.

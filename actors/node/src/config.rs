@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 use gantry_host::{CommandRunner, ImagePaths, Pool, RealRunner};
 use gantry_hv::HypervisorRegistry;
 use gantry_model::errors::Fault;
-use gantry_model::messages::{FollowMaster, LogHeld};
+use gantry_model::messages::{FollowMaster, MembershipStatus};
 use gantry_model::names::NodeName;
 use gantry_model::units::Timestamp;
 use gantry_storage::{Content, StorageRegistry};
@@ -116,7 +116,7 @@ pub trait Membership: Send + Sync + 'static {
     /// Durably records the master and the nodes that must no longer be obeyed, and makes this node
     /// a Raft member or not, as ordered. That takes a matching certificate and a restart of the
     /// daemon's actors. Idempotent; returns how far the change has come.
-    fn follow_master(&self, order: FollowMaster) -> BoxFuture<'_, Result<LogHeld, Fault>>;
+    fn follow_master(&self, order: FollowMaster) -> BoxFuture<'_, Result<MembershipStatus, Fault>>;
 
     /// Shortly stops the node, joins the cluster that issued the token, and starts the node again.
     ///

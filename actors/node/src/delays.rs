@@ -13,7 +13,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::rpc::calls::{Answered, CallOutcome, DelaySocket, NodeDelay};
+use gantry_model::rpc::calls::{CallOutcome, CallWithAnswer, DelaySocket, NodeDelay};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::UnixListener;
 use tokio::time::{Instant, timeout_at};

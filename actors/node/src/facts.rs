@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use gantry_backup::Archive;
 use gantry_hv::{GuestMemory, KernelView};
-use gantry_model::config::disks::DiskTrouble;
+use gantry_model::config::disks::DiskProblem;
 use gantry_model::config::{DiskTemplate, GuestSpec, Volume};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::DiskUuid;
@@ -47,7 +47,7 @@ pub(crate) async fn gather(
     let time_left = deadline.saturating_duration_since(started_at);
     let own_deadline = deadline - WAY_BACK.min(time_left / 10);
     let answer = |query: FactQuery| {
-        let task = query.task();
+        let task = query.description();
         let answering = answer(Arc::clone(&env), query, Arc::clone(&known_guests));
         async move {
             let answered = tokio::time::timeout_at(own_deadline, answering).await;
@@ -82,14 +82,14 @@ async fn answer(env: Arc<NodeEnv>, query: FactQuery, known_guests: Guests) -> Fa
         FactQuery::Mirror(disk) => {
             mirror_state(&env, disk, "inspect a disk replica").await.map(Fact::Mirror)
         }
-        FactQuery::DiskRoom(disk) => disk_capacity(&env, disk).await,
-        FactQuery::StorageRoom { template, pool, enough } => {
+        FactQuery::DiskCapacity(disk) => disk_capacity(&env, disk).await,
+        FactQuery::FreeSpace { template, pool, enough } => {
             storage_room(&env, *template, pool, *enough).await
         }
-        FactQuery::Checkup(checkup) => {
+        FactQuery::HealthCheck(checkup) => {
             // Boxed, because every query's future would otherwise be as large as this rare one.
             let found = Box::pin(crate::health_check::examine(&env, checkup)).await;
-            Ok(Fact::Examination(Box::new(found)))
+            Ok(Fact::HealthReport(Box::new(found)))
         }
         FactQuery::StorageUnits(kind) => storage_units(&env, *kind).await,
         FactQuery::Providers => crate::calls::providers(&env).await,
@@ -98,7 +98,7 @@ async fn answer(env: Arc<NodeEnv>, query: FactQuery, known_guests: Guests) -> Fa
         }
         FactQuery::Exports => crate::calls::query_exports(&env, None).await,
         FactQuery::Export { path } => crate::calls::query_exports(&env, Some(path.clone())).await,
-        FactQuery::Offered { handshake } => {
+        FactQuery::CrossClusterOffer { handshake } => {
             Ok(crate::calls::query_cross_cluster_offer(handshake).await)
         }
         FactQuery::Catalog { repository, instance } => {
@@ -107,8 +107,8 @@ async fn answer(env: Arc<NodeEnv>, query: FactQuery, known_guests: Guests) -> Fa
                 move |archive: Archive| archive.catalog(instance.as_ref()).map(Fact::Catalog);
             Ok(query_repository(&env, repository, list).await)
         }
-        FactQuery::Victims { repository, victims } => {
-            let victims = victims.clone();
+        FactQuery::PrunePreview { repository, selection } => {
+            let victims = selection.clone();
             let keep = repository.keep;
             let list =
                 move |archive: Archive| archive.preview_prune(&victims, keep).map(Fact::Backups);
@@ -122,9 +122,9 @@ async fn answer(env: Arc<NodeEnv>, query: FactQuery, known_guests: Guests) -> Fa
             };
             Ok(query_repository(&env, repository, find).await)
         }
-        FactQuery::Remarks { instance } => {
+        FactQuery::CallOutput { instance } => {
             let (lines, progress) = env.remarks.take(*instance);
-            Ok(Fact::Remarks { lines, progress })
+            Ok(Fact::CallOutput { lines, progress })
         }
         FactQuery::Volumes => volumes(&env).await,
         FactQuery::Image { path } => image(&env, path).await,
@@ -204,7 +204,7 @@ async fn can_run(
     known_guests: &[Arc<GuestReport>],
 ) -> Result<Fact, Fault> {
     let has_same_name = |guest: &GuestReport| {
-        guest.name == spec.name && guest.instance != spec.instance && !guest.state.is_over()
+        guest.name == spec.name && guest.instance != spec.instance && !guest.state.has_ended()
     };
     // The list may be slightly stale, and contain the guest of an instance that was just removed.
     for guest in known_guests.iter().filter(|guest| has_same_name(guest)) {
@@ -287,10 +287,10 @@ async fn storage_room(
         if let Some((_, capacity)) =
             known.find(|(name, capacity)| name == pool && capacity.free >= enough)
         {
-            return Ok(Fact::StorageRoom { free: capacity.free });
+            return Ok(Fact::FreeSpace { free: capacity.free });
         }
     }
-    Ok(Fact::StorageRoom { free: storage.room(pool).await.map_err(to_fault)?.free })
+    Ok(Fact::FreeSpace { free: storage.room(pool).await.map_err(to_fault)?.free })
 }
 
 /// Measures all pools. A pool that cannot be measured is left out, to keep the rest of the report.
@@ -319,14 +319,14 @@ async fn pools(env: &NodeEnv) -> Vec<PoolReport> {
 }
 
 /// Returns the unhealthy disks of all storage backends.
-async fn troubles(env: &NodeEnv) -> BTreeMap<DiskUuid, DiskTrouble> {
+async fn troubles(env: &NodeEnv) -> BTreeMap<DiskUuid, DiskProblem> {
     let mut by_disk = BTreeMap::new();
     for storage in env.storage.iter() {
         match storage.troubles().await {
             Ok(found) => {
                 for (disk, trouble) in found {
                     // LVM and DRBD both report on a replica.
-                    if by_disk.get(&disk) != Some(&DiskTrouble::Failed) {
+                    if by_disk.get(&disk) != Some(&DiskProblem::Failed) {
                         by_disk.insert(disk, trouble);
                     }
                 }
@@ -366,7 +366,7 @@ pub(crate) async fn node_info(
         };
         // A guest whose process has exited uses no memory.
         let memory = |guest: &GuestReport| {
-            occupied(guest).map(|bytes| GuestMemory::new(guest, MiB::whole(bytes)))
+            occupied(guest).map(|bytes| GuestMemory::new(guest, MiB::from_bytes_floor(bytes)))
         };
         machine.measure().map(|measurement| {
             (measurement, guests.iter().map(AsRef::as_ref).filter_map(memory).collect::<Vec<_>>())
@@ -397,7 +397,7 @@ pub(crate) async fn node_info(
     Ok(NodeInfo {
         memory_total: resources.memory_total,
         memory_free: resources.memory_free,
-        memory_huge_free: MiB::whole(machine.memory_huge_free_bytes),
+        memory_huge_free: MiB::from_bytes_floor(machine.memory_huge_free_bytes),
         memory_node: resources.memory_node,
         memory_guests: resources.memory_guests,
         pools: pools(env).await,

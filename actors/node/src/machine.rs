@@ -5,7 +5,7 @@ mod checks;
 use std::path::Path;
 
 use gantry_host::{NodeResources, ResourceError, process_memory_bytes};
-use gantry_model::verify::{Checkup, Problem};
+use gantry_model::verify::{HealthCheck, Problem};
 
 /// Measures a machine. Called on a blocking thread.
 pub trait Machine: Send + Sync + 'static {
@@ -33,7 +33,7 @@ pub trait Machine: Send + Sync + 'static {
 
     /// Checks for the bridges, addresses and programs that a health check names, and for what the
     /// daemon itself needs. A simulated machine has no problems.
-    fn problems(&self, _check: &Checkup, _state_dir: &Path) -> Vec<Problem> {
+    fn problems(&self, _check: &HealthCheck, _state_dir: &Path) -> Vec<Problem> {
         Vec::new()
     }
 }
@@ -59,7 +59,7 @@ impl Machine for ThisMachine {
         std::fs::OpenOptions::new().write(true).open("/proc/sysrq-trigger")
     }
 
-    fn problems(&self, check: &Checkup, state_dir: &Path) -> Vec<Problem> {
+    fn problems(&self, check: &HealthCheck, state_dir: &Path) -> Vec<Problem> {
         checks::problems(check, state_dir)
     }
 }

@@ -87,7 +87,7 @@ impl MachineAddress {
             let paths: Vec<String> =
                 self.scripts.iter().map(|path| path.display().to_string()).collect();
             let text = format!("no script to execute at {}", paths.join(" or "));
-            return Err(Fault::new(FaultCode::EnvironmentError, text).within(attempted()));
+            return Err(Fault::new(FaultCode::EnvironmentError, text).context(attempted()));
         };
         let interface = moving(address).interface(self.runner.as_ref()).await;
         let interface = interface.map_err(|error| failed(attempted(), &error))?;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use gantry_host::{Command, CommandError};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::rpc::calls::Ran;
+use gantry_model::rpc::calls::ProgramResult;
 
 use crate::env::NodeEnv;
 
@@ -25,7 +25,11 @@ pub(crate) fn shell(env: &NodeEnv) -> Command {
 }
 
 /// Runs a program and keeps its output, whatever its exit status.
-pub(crate) async fn run(env: &NodeEnv, args: &[&str], timeout: Duration) -> Result<Ran, Fault> {
+pub(crate) async fn run(
+    env: &NodeEnv,
+    args: &[&str],
+    timeout: Duration,
+) -> Result<ProgramResult, Fault> {
     let command = shell(env).args(["-c", WRAPPER, "sh"]).args(args).timeout(timeout);
     let to_fault = |text: String| Fault::new(FaultCode::EnvironmentError, text);
     let output = env.programs.run(command).await.map_err(|error| match error {
@@ -38,9 +42,9 @@ pub(crate) async fn run(env: &NodeEnv, args: &[&str], timeout: Duration) -> Resu
     ran(&output.text()).ok_or_else(|| to_fault("the exit status of the command is unknown".into()))
 }
 
-fn ran(text: &str) -> Option<Ran> {
+fn ran(text: &str) -> Option<ProgramResult> {
     let (output, status) = text.rsplit_once('\n')?;
     let kept = &output[..output.floor_char_boundary(OUTPUT_BYTES_MAX)];
     let cut = if kept.len() < output.len() { "\n[cut off]\n" } else { "" };
-    Some(Ran { status: status.parse().ok()?, output: format!("{kept}{cut}") })
+    Some(ProgramResult { status: status.parse().ok()?, output: format!("{kept}{cut}") })
 }

@@ -10,13 +10,13 @@ use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::{JobAttempt, JobId};
 use gantry_model::jobs::locks::{LockChange, LockMode, LockName};
-use gantry_model::jobs::steps::{Act, PlanRecord, Step, StepRecord, StepResult};
+use gantry_model::jobs::steps::{PlanRecord, Step, StepAction, StepRecord, StepResult};
 use gantry_model::opcodes::OpCode;
 use gantry_model::rpc::calls::{
     CallOutcome, CallTarget, CopyStage, ImageAction, NodeCall, NodeExport,
 };
 use gantry_model::rpc::report::GuestState;
-use gantry_model::tags::Tagged;
+use gantry_model::tags::TagOwner;
 use gantry_model::units::Millis;
 
 use super::rig::{NOW, Nodes, Rig, all_steps, done, journal, stages, web1};
@@ -132,8 +132,8 @@ fn every_prefix_of_the_journal_can_be_replayed() {
 fn a_journal_with_a_different_step_is_reported_as_diverged() {
     let changes: [fn(&mut Step); 3] = [
         |step| step.name.push('!'),
-        |step| step.act = Act::Wait { duration: Millis(987) },
-        |step| step.undo = Some(Act::Wait { duration: Millis(987) }),
+        |step| step.act = StepAction::Wait { duration: Millis(987) },
+        |step| step.undo = Some(StepAction::Wait { duration: Millis(987) }),
     ];
     for sample in samples::all() {
         let plan = plan_of(&sample);
@@ -148,7 +148,7 @@ fn a_journal_with_a_different_step_is_reported_as_diverged() {
             }
         }
         let mut longer = steps;
-        let action = Act::Wait { duration: Millis(1) };
+        let action = StepAction::Wait { duration: Millis(1) };
         longer.push(done(Step::new("one more", action)));
         let fault = crate::replay(&sample.op, &plan, &longer).expect_err("one step too many");
         assert!(fault.message.contains("'one more'"), "{}", fault.message);
@@ -233,8 +233,8 @@ fn an_instance_is_changed_only_under_its_exclusive_lock() {
     for sample in samples::all() {
         for step in all_steps(&sample.op, &plan_of(&sample)) {
             let affects_instance = match &step.act {
-                Act::Call { call, .. } => call.target() != CallTarget::Node,
-                Act::Config(deltas) => deltas.iter().any(|delta| {
+                StepAction::Call { call, .. } => call.target() != CallTarget::Node,
+                StepAction::Config(deltas) => deltas.iter().any(|delta| {
                     matches!(
                         delta,
                         ConfigDelta::InstanceAdd(_)
@@ -242,10 +242,12 @@ fn an_instance_is_changed_only_under_its_exclusive_lock() {
                             | ConfigDelta::InstanceChange { .. }
                             | ConfigDelta::AddressesReserve { .. }
                             | ConfigDelta::AddressesRelease { .. }
-                            | ConfigDelta::Tags { object: Tagged::Instance(_), .. }
+                            | ConfigDelta::Tags { object: TagOwner::Instance(_), .. }
                     )
                 }),
-                Act::Wait { .. } | Act::AwaitHolder { .. } | Act::AwaitMasterIp => false,
+                StepAction::Wait { .. }
+                | StepAction::AwaitHolder { .. }
+                | StepAction::AwaitMasterIp => false,
             };
             let lock = LockName::instance(&web1());
             assert!(
@@ -272,7 +274,7 @@ fn starts_anew(op: &OpCode, paused: bool) -> bool {
 fn every_call_that_creates_something_has_an_undo() {
     for sample in samples::all() {
         for step in all_steps(&sample.op, &plan_of(&sample)) {
-            let Act::Call { call, .. } = &step.act else { continue };
+            let StepAction::Call { call, .. } = &step.act else { continue };
             let needs_undo = match call.as_ref() {
                 NodeCall::InstanceStart(call) => starts_anew(&sample.op, call.paused),
                 NodeCall::InstanceCapture(call) => call.take,
@@ -347,7 +349,7 @@ fn every_step_succeeds_and_calls_are_idempotent() {
         for step in all_steps(&sample.op, &plan_of(&sample)) {
             let what = format!("{}: {}", sample.name, step.name);
             fixture.act(&step.act).unwrap_or_else(|fault| panic!("{what}: {fault}"));
-            if matches!(step.act, Act::Call { .. }) {
+            if matches!(step.act, StepAction::Call { .. }) {
                 let once = fixture.nodes.clone();
                 assert_eq!(fixture.act(&step.act), Ok(()), "{what}");
                 assert_eq!(fixture.nodes, once, "{what}");
@@ -362,7 +364,7 @@ fn an_undo_is_idempotent_and_harmless_before_its_step() {
         let mut fixture = sample.rig.clone();
         for step in all_steps(&sample.op, &plan_of(&sample)) {
             let what = format!("{}: {}", sample.name, step.name);
-            if let Some(undo @ Act::Call { .. }) = &step.undo {
+            if let Some(undo @ StepAction::Call { .. }) = &step.undo {
                 let before = fixture.nodes.clone();
                 let mut scratch = fixture.clone();
                 assert_eq!(scratch.act(undo), Ok(()), "{what}: of nothing");
@@ -411,7 +413,7 @@ fn fail_and_unwind(fixture: &mut Rig, steps: &[Step], failing: usize, with_effec
         fixture.act(&step.act).unwrap_or_else(|fault| panic!("{}: {fault}", step.name));
     }
     // The log rejects a failing configuration change, so it has no effect and needs no undo.
-    let is_call = matches!(steps[failing].act, Act::Call { .. });
+    let is_call = matches!(steps[failing].act, StepAction::Call { .. });
     if is_call && with_effect {
         fixture.act(&steps[failing].act).expect("it can be done");
     }
@@ -442,7 +444,7 @@ fn a_migration_that_fails_before_the_guest_has_moved_leaves_everything_as_it_was
         Sample { name: "migrate", op: samples::migrate().into(), rig: samples::with_mirrored() };
     let steps = all_steps(&sample.op, &plan_of(&sample));
     let resumes = |step: &Step| {
-        matches!(&step.act, Act::Call { call, .. }
+        matches!(&step.act, StepAction::Call { call, .. }
         if matches!(call.as_ref(), NodeCall::InstanceResume(_)))
     };
     let resume_index = steps.iter().position(resumes).expect("the guest resumes on the target");
@@ -517,7 +519,8 @@ fn no_view_of_a_job_or_a_change_reveals_a_disk_secret() {
         fixture.run(sample.op.clone());
         let actions = steps.iter().flat_map(|step| step.undo.iter().chain([&step.act]));
         let changes = sample.rig.state.differences(&fixture.state).expect("encodes");
-        let shown = serde_json::json!([actions.map(Act::redacted).collect::<Vec<_>>(), changes]);
+        let shown =
+            serde_json::json!([actions.map(StepAction::redacted).collect::<Vec<_>>(), changes]);
         let instances = [&sample.rig, &fixture]
             .into_iter()
             .flat_map(|fixture| fixture.state.instances.values());

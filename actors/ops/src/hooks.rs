@@ -15,16 +15,16 @@ use gantry_engine::jobs::NextStep;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::hooks::{
-    CONFIG_UPDATE, HOOKS_TIME, HOOKS_TIME_ALONE, HookFailure, HookPhase, HookScripts,
+    CONFIG_UPDATE, HOOKS_TIMEOUT, HOOKS_TIMEOUT_EXCLUSIVE, HookFailure, HookPhase, HookScripts,
 };
 use gantry_model::ids::NodeUuid;
-use gantry_model::jobs::hook_plan::{HookMoment, HookPlan, HookRun};
+use gantry_model::jobs::hook_plan::{HookPlan, HookRun, HookStage};
 use gantry_model::jobs::locks::{LockChange, LockMode, LockName};
-use gantry_model::jobs::steps::{Act, Step, StepRecord, StepResult};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord, StepResult};
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::OpCode;
-use gantry_model::rpc::calls::{Answered, NodeCall, NodeRunHooks};
-use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::rpc::calls::{CallWithAnswer, NodeCall, NodeRunHooks};
+use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::units::Millis;
 
 pub use self::env::{HookEnv, HookStates};
@@ -95,16 +95,16 @@ impl Hook {
         Some(Self::on(name, HookObject::Instance, state.master.into_iter().chain(nodes).collect()))
     }
 
-    fn moments(&self) -> impl Iterator<Item = (HookMoment, NodeUuid)> {
+    fn moments(&self) -> impl Iterator<Item = (HookStage, NodeUuid)> {
         let at = |when| move |node: &NodeUuid| (when, *node);
-        let before = self.pre.iter().map(at(HookMoment::Before));
-        let leaving = self.leaving.iter().map(at(HookMoment::Leaving));
-        before.chain(leaving).chain(self.post.iter().map(at(HookMoment::After)))
+        let before = self.pre.iter().map(at(HookStage::Before));
+        let leaving = self.leaving.iter().map(at(HookStage::Leaving));
+        before.chain(leaving).chain(self.post.iter().map(at(HookStage::After)))
     }
 }
 
 fn query(hook: &str) -> FactQuery {
-    Question::hooks(hook).into()
+    TypedQuery::hooks(hook).into()
 }
 
 fn is_online(state: &ClusterState, node: NodeUuid) -> bool {
@@ -148,7 +148,7 @@ pub(super) fn decide<U: LogicalUnit>(
     let hook_runs =
         hook.iter().flat_map(|hook| hook.moments().map(|(when, node)| (when, node, hook.name)));
     let config_update = state.master.filter(|_| U::UPDATES_CONFIG);
-    let config_update = config_update.map(|master| (HookMoment::Changed, master, CONFIG_UPDATE));
+    let config_update = config_update.map(|master| (HookStage::Changed, master, CONFIG_UPDATE));
     for (when, node, name) in hook_runs.chain(config_update) {
         let scripts = scripts_of(facts, node, name, when);
         let is_new = !runs.iter().any(|run| (run.when, run.node) == (when, node));
@@ -156,21 +156,21 @@ pub(super) fn decide<U: LogicalUnit>(
             let Some(node_name) = state.nodes.get(&node).map(|node| node.name.clone()) else {
                 continue;
             };
-            let timeout = if alone { time_alone(state, when, node) } else { HOOKS_TIME };
+            let timeout = if alone { time_alone(state, when, node) } else { HOOKS_TIMEOUT };
             runs.push(HookRun { when, node, node_name, scripts, time: timeout });
         }
     }
     // A node that is offline now runs no pre scripts; one that will be offline, no post scripts.
-    runs.retain(|run| run.when != HookMoment::Before || is_online(state, run.node));
+    runs.retain(|run| run.when != HookStage::Before || is_online(state, run.node));
     if runs.is_empty() {
         return None;
     }
     let mut env = common(op, hook.as_ref(), state);
     env.extend(unit.hook_env(&HookStates { before: state, now: state }, plan).named("GANETI_"));
     let mut env_after = BTreeMap::new();
-    if runs.iter().any(|run| matches!(run.when, HookMoment::Leaving | HookMoment::After)) {
+    if runs.iter().any(|run| matches!(run.when, HookStage::Leaving | HookStage::After)) {
         let projected = projection::after(state, &unit.steps(plan, &[]), facts.now);
-        runs.retain(|run| run.when != HookMoment::After || is_online(&projected, run.node));
+        runs.retain(|run| run.when != HookStage::After || is_online(&projected, run.node));
         let states = HookStates { before: state, now: &projected };
         env_after = unit.hook_env(&states, plan).named("GANETI_POST_");
     }
@@ -188,10 +188,10 @@ pub(super) fn as_own_steps(
     facts: &Facts,
 ) -> HookPlan {
     let run = |node: &NodeUuid| {
-        let when = HookMoment::After;
+        let when = HookStage::After;
         let node_name = state.nodes.get(node)?.name.clone();
         let scripts = scripts_of(facts, *node, hook.name, when);
-        let run = HookRun { when, node: *node, node_name, scripts, time: HOOKS_TIME };
+        let run = HookRun { when, node: *node, node_name, scripts, time: HOOKS_TIMEOUT };
         (!run.scripts.is_empty()).then_some(run)
     };
     let mut variables = common(op, Some(hook), state);
@@ -208,20 +208,20 @@ fn holds_all<U: LogicalUnit>(unit: &U, state: &ClusterState) -> bool {
 }
 
 /// Returns the script timeout for a logical unit that holds the big lock exclusively.
-fn time_alone(state: &ClusterState, when: HookMoment, node: NodeUuid) -> Millis {
+fn time_alone(state: &ClusterState, when: HookStage, node: NodeUuid) -> Millis {
     let is_trusted = state.nodes.get(&node).is_some_and(|node| node.master_candidate);
     match when {
-        HookMoment::Before | HookMoment::Leaving if !is_trusted => HOOKS_TIME_ALONE,
-        _ => HOOKS_TIME,
+        HookStage::Before | HookStage::Leaving if !is_trusted => HOOKS_TIMEOUT_EXCLUSIVE,
+        _ => HOOKS_TIMEOUT,
     }
 }
 
-fn scripts_of(facts: &Facts, node: NodeUuid, hook: &str, when: HookMoment) -> Vec<String> {
+fn scripts_of(facts: &Facts, node: NodeUuid, hook: &str, when: HookStage) -> Vec<String> {
     // As in Ganeti, a node that does not answer is skipped.
-    let Some(HookScripts { pre, post }) = facts.answer(node, &Question::hooks(hook)) else {
+    let Some(HookScripts { pre, post }) = facts.answer(node, &TypedQuery::hooks(hook)) else {
         return Vec::new();
     };
-    if when == HookMoment::Before { pre.clone() } else { post.clone() }
+    if when == HookStage::Before { pre.clone() } else { post.clone() }
 }
 
 /// Returns the environment variables that scripts get for every opcode.
@@ -247,18 +247,18 @@ pub(super) fn next(
     next_of_unit: impl FnOnce(&[StepRecord]) -> Result<NextStep, Fault>,
 ) -> Result<NextStep, Fault> {
     let step = |run| Ok(NextStep::Step(Box::new(plan.step(run))));
-    if let Some(run) = plan.at(HookMoment::Before).nth(done.len()) {
+    if let Some(run) = plan.runs_at(HookStage::Before).nth(done.len()) {
         return step(run);
     }
-    let (pre_records, rest) = done.split_at(plan.at(HookMoment::Before).count());
+    let (pre_records, rest) = done.split_at(plan.runs_at(HookStage::Before).count());
     let denials = denials(plan, pre_records);
     if !denials.is_empty() {
         return Err(Fault::denied_by(denials));
     }
-    if let Some(run) = plan.at(HookMoment::Leaving).nth(rest.len()) {
+    if let Some(run) = plan.runs_at(HookStage::Leaving).nth(rest.len()) {
         return step(run);
     }
-    let rest = &rest[plan.at(HookMoment::Leaving).count()..];
+    let rest = &rest[plan.runs_at(HookStage::Leaving).count()..];
     let is_after = |record: &&StepRecord| runs_after(plan, &record.step);
     let n_after = rest.iter().rev().take_while(is_after).count();
     let unit_records = &rest[..rest.len() - n_after];
@@ -266,9 +266,10 @@ pub(super) fn next(
         NextStep::Finish(result) => NextStep::Finish(result),
         next @ NextStep::Step(_) => return Ok(next),
     };
-    let changed = unit_records.iter().any(|record| matches!(record.step.act, Act::Config(_)));
-    let updates = plan.at(HookMoment::Changed).filter(|_| changed);
-    match plan.at(HookMoment::After).chain(updates).nth(n_after) {
+    let changed =
+        unit_records.iter().any(|record| matches!(record.step.act, StepAction::Config(_)));
+    let updates = plan.runs_at(HookStage::Changed).filter(|_| changed);
+    match plan.runs_at(HookStage::After).chain(updates).nth(n_after) {
         Some(run) => step(run),
         None => Ok(result),
     }
@@ -276,16 +277,16 @@ pub(super) fn next(
 
 /// Returns the logical unit's steps with the hook steps around them, if no script denies.
 pub(super) fn around(plan: &HookPlan, unit_steps: Vec<Step>) -> Vec<Step> {
-    let runs = |when| plan.at(when).map(|run| plan.step(run));
-    let changes = unit_steps.iter().any(|step| matches!(step.act, Act::Config(_)));
-    let before = runs(HookMoment::Before).chain(runs(HookMoment::Leaving));
-    let after = runs(HookMoment::After).chain(runs(HookMoment::Changed).filter(|_| changes));
+    let runs = |when| plan.runs_at(when).map(|run| plan.step(run));
+    let changes = unit_steps.iter().any(|step| matches!(step.act, StepAction::Config(_)));
+    let before = runs(HookStage::Before).chain(runs(HookStage::Leaving));
+    let after = runs(HookStage::After).chain(runs(HookStage::Changed).filter(|_| changes));
     before.chain(unit_steps).chain(after).collect()
 }
 
 /// Whether `step` runs post scripts, which follow the logical unit's own steps.
 fn runs_after(plan: &HookPlan, step: &Step) -> bool {
-    let Act::Call { call, .. } = &step.act else { return false };
+    let StepAction::Call { call, .. } = &step.act else { return false };
     matches!(call.as_ref(), NodeCall::NodeRunHooks(call)
         if call.phase == HookPhase::Post && (call.hook == plan.hook || call.hook == CONFIG_UPDATE))
 }
@@ -306,7 +307,7 @@ fn denials(plan: &HookPlan, pre_records: &[StepRecord]) -> Vec<HookFailure> {
         }
         Some(StepResult::Failed(_)) | None => Vec::new(),
     };
-    plan.at(HookMoment::Before).zip(pre_records).flat_map(denials_of_run).collect()
+    plan.runs_at(HookStage::Before).zip(pre_records).flat_map(denials_of_run).collect()
 }
 
 #[cfg(test)]

@@ -45,7 +45,7 @@ use gantry_model::jobs::steps::{PlanRecord, STEPS_MAX, Step, StepRecord, StepRes
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::{OpCode, Operation};
 use gantry_model::rpc::calls::CallOutcome;
-use gantry_model::rpc::facts::{Fact, FactQuery, Facts, Question};
+use gantry_model::rpc::facts::{Fact, FactQuery, Facts, TypedQuery};
 use gantry_model::units::Millis;
 use gantry_model::{fault_injection, on_opcode};
 use serde::Serialize;
@@ -424,7 +424,7 @@ fn log_entry(lines: &[String]) -> Option<String> {
 pub(crate) fn need<'a, T>(
     facts: &'a Facts,
     node: &Node,
-    query: &Question<T>,
+    query: &TypedQuery<T>,
 ) -> Result<&'a T, Fault> {
     let fact = given(facts.get(node.uuid, query.query()), node)?;
     query.read(fact).ok_or_else(|| {

@@ -2,15 +2,15 @@
 
 use gantry_engine::state::{Applied, ClusterState, Command, Entry};
 use gantry_model::errors::Fault;
-use gantry_model::jobs::steps::{Act, Step};
+use gantry_model::jobs::steps::{Step, StepAction};
 use gantry_model::units::Timestamp;
 
 /// Applies an action's configuration change, if it has one, to a copy of the state.
 ///
 /// # Errors
 /// The fault with which the state machine would reject the change.
-pub fn change(state: &mut ClusterState, act: &Act, at: Timestamp) -> Result<(), Fault> {
-    let Act::Config(deltas) = act else { return Ok(()) };
+pub fn change(state: &mut ClusterState, act: &StepAction, at: Timestamp) -> Result<(), Fault> {
+    let StepAction::Config(deltas) = act else { return Ok(()) };
     let command = Command::Config { reign: state.reign, deltas: deltas.clone() };
     match state.apply(state.revision.next(), &Entry { at, command }) {
         Applied::Refused(fault) => Err(fault),

@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::{Applied, ClusterState, Command, Entry, InitCluster, STATE_LEVEL};
 use gantry_model::config::os::OsDefinition;
-use gantry_model::config::trust::{AuthorityRecord, SealedSecret, TrustChange};
+use gantry_model::config::trust::{CaRecord, SealedSecret, TrustChange};
 use gantry_model::config::{
-    AdminState, Cluster, Disk, DiskLocation, DiskMode, DiskTemplate, Instance, JoinTokenRecord,
-    MirrorState, Node, NodeGroup, NodeTerms, ReplicaTrouble,
+    AdminState, Cluster, Disk, DiskLocation, DiskMode, DiskTemplate, Instance, JoinOptions,
+    JoinTokenRecord, MirrorState, Node, NodeGroup, ReplicaProblem,
 };
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
@@ -19,14 +19,16 @@ use gantry_model::hooks::HookScripts;
 use gantry_model::ids::{
     ClusterUuid, DiskUuid, GroupUuid, InstanceUuid, KeyGeneration, NodeUuid, RunEpoch, Serial,
 };
-use gantry_model::jobs::steps::{Act, PlanRecord};
+use gantry_model::jobs::steps::{PlanRecord, StepAction};
 use gantry_model::names::{ClusterName, GroupName, InstanceName, NodeName, SecretName};
 use gantry_model::opcodes::OpCode;
 use gantry_model::params::{
     BackendOverrides, BackendParams, HvOverrides, HypervisorKind, PrivateParams,
 };
 use gantry_model::rpc::calls::node_path;
-use gantry_model::rpc::facts::{DiskRoom, Fact, FactQuery, Facts, FittingVersions, MovableGuest};
+use gantry_model::rpc::facts::{
+    CompatibleVersions, DiskCapacity, Fact, FactQuery, Facts, MovableGuest,
+};
 use gantry_model::rpc::report::{GuestState, NodeInfo, PoolReport};
 use gantry_model::units::{MiB, Timestamp};
 use uuid::Uuid;
@@ -79,11 +81,11 @@ fn debian() -> OsDefinition {
 fn movable(report: gantry_model::rpc::report::GuestReport) -> Box<MovableGuest> {
     Box::new(MovableGuest {
         cpu_level: 0,
-        not_live: None,
+        non_live_reason: None,
         report,
         machine: None,
         version: "1.0".to_owned(),
-        fits: FittingVersions::Same,
+        compatible_versions: CompatibleVersions::Same,
         places: BTreeMap::new(),
         dimms: Vec::new(),
     })
@@ -138,15 +140,15 @@ pub(super) fn token() -> JoinTokenRecord {
         expires: Timestamp(NOW.0 + 1),
         shown_to: BTreeSet::new(),
         redeemed_by: None,
-        terms: NodeTerms::default(),
+        terms: JoinOptions::default(),
         readd: None,
         priority: 0,
         reason: Vec::new(),
     }
 }
 
-pub(super) fn authority(fingerprint: &str) -> AuthorityRecord {
-    AuthorityRecord {
+pub(super) fn authority(fingerprint: &str) -> CaRecord {
+    CaRecord {
         fingerprint: fingerprint.into(),
         certificate: format!("<{fingerprint}>"),
         cross_certificate: String::new(),
@@ -200,7 +202,7 @@ pub(crate) struct Rig {
     /// The seed from which new ids are derived.
     pub(super) seed: u64,
     /// The problem that each node reports for its replicas.
-    pub(super) troubles: BTreeMap<NodeUuid, ReplicaTrouble>,
+    pub(super) troubles: BTreeMap<NodeUuid, ReplicaProblem>,
     /// Whether the hypervisor supports live migration.
     pub(super) movable: bool,
     /// The scripts that every node has for every hook.
@@ -264,7 +266,7 @@ impl Rig {
     pub(super) fn with_authority() -> Self {
         let mut fixture = Self::new();
         let old = authority("old");
-        let name = SecretName::authority(&old.fingerprint);
+        let name = SecretName::ca_key(&old.fingerprint);
         let expected = KeyGeneration(0);
         let rotate =
             TrustChange::KeyRotate { expected, secrets: BTreeMap::from([(name, sealed())]) };
@@ -396,26 +398,31 @@ impl Rig {
             }
             FactQuery::Guests => Fact::Guests(self.nodes.guests_on(node)),
             FactQuery::Mirror(disk) => Fact::Mirror(self.mirror(node, disk.uuid)),
-            FactQuery::DiskRoom(disk) => {
+            FactQuery::DiskCapacity(disk) => {
                 let size = self.nodes.size(node, disk);
                 let free = self.storage_free;
-                Fact::DiskRoom(DiskRoom { size, free, in_use: self.in_use, has_fraction: false })
+                Fact::DiskCapacity(DiskCapacity {
+                    size,
+                    free,
+                    in_use: self.in_use,
+                    has_fraction: false,
+                })
             }
             FactQuery::CanRun(_) => self.can_run.clone(),
-            FactQuery::Checkup(checkup) => self.nodes.examine(node, checkup),
+            FactQuery::HealthCheck(checkup) => self.nodes.examine(node, checkup),
             FactQuery::StorageUnits(_) => Fact::StorageUnits(Vec::new()),
             FactQuery::Providers => Fact::Providers(Vec::new()),
             FactQuery::OsDefinitions => Fact::OsDefinitions(vec![debian()]),
             FactQuery::Exports => Fact::Exports(self.nodes.exports_on(node)),
             FactQuery::Export { path } => Fact::Export(self.nodes.export(node, path)),
             FactQuery::Catalog { .. } => Fact::Catalog(super::samples::backups::catalog()),
-            FactQuery::Victims { .. } => Fact::Backups(Vec::new()),
-            FactQuery::Backup { .. } | FactQuery::Offered { .. } => {
+            FactQuery::PrunePreview { .. } => Fact::Backups(Vec::new()),
+            FactQuery::Backup { .. } | FactQuery::CrossClusterOffer { .. } => {
                 Fact::Export(super::samples::backups::found())
             }
-            FactQuery::Remarks { .. } => Fact::Remarks { lines: Vec::new(), progress: None },
+            FactQuery::CallOutput { .. } => Fact::CallOutput { lines: Vec::new(), progress: None },
             FactQuery::Volumes => Fact::Volumes(Vec::new()),
-            FactQuery::StorageRoom { .. } => Fact::StorageRoom { free: self.storage_free },
+            FactQuery::FreeSpace { .. } => Fact::FreeSpace { free: self.storage_free },
             FactQuery::Image { .. } if self.no_image_at == Some(node) => {
                 Fact::No { reason: "there is no image".into() }
             }
@@ -483,14 +490,16 @@ impl Rig {
     }
 
     /// Executes an action. Waits return immediately.
-    pub(super) fn act(&mut self, act: &Act) -> Result<(), Fault> {
+    pub(super) fn act(&mut self, act: &StepAction) -> Result<(), Fault> {
         match act {
-            Act::Call { node, call } => {
+            StepAction::Call { node, call } => {
                 let _path_is_valid = node_path(*node);
                 self.nodes.call(*node, call)
             }
-            Act::Config(deltas) => self.config(deltas),
-            Act::Wait { .. } | Act::AwaitHolder { .. } | Act::AwaitMasterIp => Ok(()),
+            StepAction::Config(deltas) => self.config(deltas),
+            StepAction::Wait { .. }
+            | StepAction::AwaitHolder { .. }
+            | StepAction::AwaitMasterIp => Ok(()),
         }
     }
 

@@ -9,7 +9,7 @@ pub(super) mod model;
 use std::collections::BTreeMap;
 
 use gantry_model::config::{
-    AdminState, DiskTemplate, JobPlacement, JoinTokenRecord, MasterIpChoice, NodeTerms,
+    AdminState, DiskTemplate, JobPlacement, JoinOptions, JoinTokenRecord, MasterIpChoice,
 };
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::hooks::HookScripts;
@@ -253,7 +253,7 @@ pub(super) fn add_node() -> NodeAdd {
         address: "192.0.2.9:1811".into(),
         secret_hash: token().secret_hash,
         key_hash: "key".into(),
-        terms: NodeTerms::default(),
+        terms: JoinOptions::default(),
         readd: None,
     }
 }

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use gantry_engine::state::ClusterState;
 use gantry_link::identity::Fingerprint;
 use gantry_master::{CertificateSigner, SignError};
-use gantry_model::config::trust::{AuthorityRecord, SealedSecret, TrustChange};
+use gantry_model::config::trust::{CaRecord, SealedSecret, TrustChange};
 use gantry_model::ids::KeyGeneration;
-use gantry_model::messages::ClusterKeyHanded;
+use gantry_model::messages::ClusterKeyReply;
 use gantry_model::names::SecretName;
 use gantry_wire::Role;
 use sha2::{Digest, Sha256};
@@ -27,10 +27,10 @@ fn digest(parts: &[&[u8]]) -> Vec<u8> {
     hasher.finalize().to_vec()
 }
 
-fn record(number: usize, cross_certificate: String) -> AuthorityRecord {
+fn record(number: usize, cross_certificate: String) -> CaRecord {
     let certificate = format!("authority {number}\n");
     let fingerprint = Fingerprint::from_der(certificate.as_bytes()).to_string();
-    AuthorityRecord { fingerprint, certificate, cross_certificate }
+    CaRecord { fingerprint, certificate, cross_certificate }
 }
 
 /// Inverts all bits, so it is its own inverse. It only keeps tests from finding secrets in the log.
@@ -48,7 +48,7 @@ impl CertificateSigner for SimAuthority {
             return Ok(Vec::new());
         }
         let authority = record(1, String::new());
-        let name = SecretName::authority(&authority.fingerprint);
+        let name = SecretName::ca_key(&authority.fingerprint);
         let expected = state.trust.key_generation;
         let secrets = BTreeMap::from([(name.clone(), seal(expected.next(), name.0.as_bytes()))]);
         let sealing = TrustChange::KeyRotate { expected, secrets };
@@ -77,22 +77,19 @@ impl CertificateSigner for SimAuthority {
         Ok(vec![digest(&[issuer, role, id.as_bytes(), csr_der])])
     }
 
-    fn new_authority(
-        &self,
-        state: &ClusterState,
-    ) -> Result<(AuthorityRecord, SealedSecret), SignError> {
+    fn new_authority(&self, state: &ClusterState) -> Result<(CaRecord, SealedSecret), SignError> {
         let current = state.trust.signing.as_ref().map(|signing| signing.certificate.clone());
         let cross = current.ok_or_else(|| SignError { reason: "there is no authority".into() })?;
         let number = 1 + state.revision.0 as usize;
         let authority = record(number, cross);
-        let name = SecretName::authority(&authority.fingerprint);
+        let name = SecretName::ca_key(&authority.fingerprint);
         Ok((authority, seal(state.trust.key_generation, name.0.as_bytes())))
     }
 
-    fn cluster_key(&self, state: &ClusterState) -> Result<ClusterKeyHanded, SignError> {
+    fn cluster_key(&self, state: &ClusterState) -> Result<ClusterKeyReply, SignError> {
         let generation = state.trust.key_generation;
         let key = digest(&[b"key", &generation.0.to_be_bytes()]);
-        Ok(ClusterKeyHanded { generation, key })
+        Ok(ClusterKeyReply { generation, key })
     }
 
     fn unseal(&self, state: &ClusterState, name: &SecretName) -> Result<Vec<u8>, SignError> {

@@ -13,11 +13,11 @@ use gantry_hv::HypervisorRegistry;
 use gantry_hv::fake::{FakeHypervisor, FakeWorld};
 use gantry_link::Link;
 use gantry_link::sim::{SimConfig, SimNetwork};
-use gantry_model::config::trust::Distrust;
+use gantry_model::config::trust::RevocationList;
 use gantry_model::errors::Fault;
 use gantry_model::ids::{KeyGeneration, NodeUuid};
 use gantry_model::levels::Levels;
-use gantry_model::messages::{FollowMaster, Joined, LogHeld};
+use gantry_model::messages::{FollowMaster, JoinReply, MembershipStatus};
 use gantry_model::names::NodeName;
 use gantry_model::units::Timestamp;
 use gantry_node::journal::Medium;
@@ -106,7 +106,7 @@ pub struct Machine {
     /// The scripts that an operator has installed on the machine.
     pub scripts: FakeScripts,
     /// The revocation list that the machine has received.
-    pub distrust: watch::Sender<Distrust>,
+    pub distrust: watch::Sender<RevocationList>,
     /// The link to other nodes, while the daemon is running.
     link: Arc<Mutex<Option<Arc<dyn Link>>>>,
     /// The crash point at which the node agent crashes next.
@@ -345,11 +345,11 @@ impl Machine {
     }
 
     /// Adopts the settings with which the machine rejoins the cluster, from the next boot on.
-    pub fn come_again(&mut self, joined: &Joined) {
+    pub fn come_again(&mut self, joined: &JoinReply) {
         self.master = joined.master.uuid;
-        self.distrust.send_replace(joined.distrust.clone());
-        self.holds_log = joined.hold_log;
-        self.wanted.store(joined.hold_log, Ordering::Release);
+        self.distrust.send_replace(joined.revocations.clone());
+        self.holds_log = joined.is_raft_member;
+        self.wanted.store(joined.is_raft_member, Ordering::Release);
     }
 
     /// Cuts the power if the machine is running, and drops the daemon.
@@ -389,7 +389,7 @@ struct SimMembership {
     /// The trusted CA bundle.
     believed: Arc<Mutex<String>>,
     link: Arc<Mutex<Option<Arc<dyn Link>>>>,
-    distrust: watch::Sender<Distrust>,
+    distrust: watch::Sender<RevocationList>,
     leave: watch::Sender<bool>,
 }
 
@@ -422,18 +422,22 @@ impl Membership for SimMembership {
     }
 
     /// Every Raft member has the key at once, because the fake CA derives it from the generation.
-    fn follow_master(&self, order: FollowMaster) -> BoxFuture<'_, Result<LogHeld, Fault>> {
-        let FollowMaster { master, address, hold_log, distrust, .. } = order;
+    fn follow_master(&self, order: FollowMaster) -> BoxFuture<'_, Result<MembershipStatus, Fault>> {
+        let FollowMaster { master, address, is_raft_member, revocations, .. } = order;
         let link = self.link.lock().unwrap_or_else(PoisonError::into_inner).clone();
         if let (Some(link), Ok(address)) = (link, address.parse()) {
             link.add_peer(master.into(), vec![address]);
         }
         self.master.send_replace(master);
-        self.distrust.send_replace(distrust);
-        self.wanted.store(hold_log, Ordering::Release);
+        self.distrust.send_replace(revocations);
+        self.wanted.store(is_raft_member, Ordering::Release);
         let key = self.holds_log.then_some(KeyGeneration(u64::MAX));
-        let is_restarting = hold_log != self.holds_log;
-        Box::pin(std::future::ready(Ok(LogHeld { holds: self.holds_log, key, is_restarting })))
+        let is_restarting = is_raft_member != self.holds_log;
+        Box::pin(std::future::ready(Ok(MembershipStatus {
+            is_raft_member: self.holds_log,
+            key,
+            is_restarting,
+        })))
     }
 
     fn left(&self) {

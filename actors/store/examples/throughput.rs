@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use gantry_engine::state::{Applied, Command, InitCluster, STATE_LEVEL, STATE_LEVELS};
 use gantry_model::config::{Cluster, Node, NodeGroup};
-use gantry_model::ids::{ClusterUuid, GroupUuid, NodeUuid, ReignId, Revision};
+use gantry_model::ids::{ClusterUuid, GroupUuid, MasterTerm, NodeUuid, Revision};
 use gantry_model::names::{ClusterName, GroupName, NodeName};
 use gantry_model::opcodes::{NewJob, OpRequest, TestDelay};
 use gantry_model::units::Timestamp;
@@ -116,7 +116,7 @@ async fn run(dir: &Path) -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-async fn submit(store: &Store, term: ReignId, request: u128) -> Result<(), String> {
+async fn submit(store: &Store, term: MasterTerm, request: u128) -> Result<(), String> {
     let command = Command::Submit {
         reign: term,
         request: RequestId(Uuid::from_u128(request)),

@@ -1,7 +1,7 @@
 //! Cluster history: the `--at` option and the text format of events.
 
 use gantry_model::ids::Revision;
-use gantry_model::messages::{Event, Happening};
+use gantry_model::messages::{Event, EventKind};
 use gantry_model::opcodes::JobStatus;
 use gantry_model::query::Resource;
 use gantry_model::transitions::TransitionCause;
@@ -46,14 +46,14 @@ impl AtArgs {
 pub fn event_lines(event: &Event, zone: &TimeZone) -> Vec<String> {
     let at = format_time(event.at, zone);
     match &event.what {
-        Happening::Change { revision, author, changes } => {
+        EventKind::Change { revision, author, changes } => {
             let details = changes.iter().map(|change| format!("    {}", change_line(change)));
             std::iter::once(format!("{at} change {revision}: {author}")).chain(details).collect()
         }
-        Happening::Guest { instance, node, cause, signal } => {
+        EventKind::Guest { instance, node, cause, signal } => {
             vec![format!("{at} guest {instance}: {}", describe_guest_event(*cause, *signal, node))]
         }
-        Happening::Job { author, status, error } => {
+        EventKind::Job { author, status, error } => {
             let word = if *status == JobStatus::Queued { "submitted" } else { status.as_str() };
             let error = error.as_ref().map(|error| format!(": {error}")).unwrap_or_default();
             vec![format!("{at} {author}: {word}{error}")]

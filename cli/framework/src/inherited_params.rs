@@ -21,7 +21,7 @@ use crate::parse::params::hypervisor;
 /// Parameter values as text, by name.
 pub type ParamTexts = BTreeMap<String, String>;
 /// Numeric state values, by hypervisor or storage name and then by key.
-pub use gantry_model::config::States;
+pub use gantry_model::config::ResourceStates;
 
 /// Parses a secondary IP address, which is used for disk replication.
 ///
@@ -125,11 +125,11 @@ impl InheritedArgs {
         Ok(Some(by_template).filter(|by_template| !by_template.is_empty()))
     }
 
-    pub fn hv_state(&self) -> Result<Option<States>, CommandError> {
+    pub fn hv_state(&self) -> Result<Option<ResourceStates>, CommandError> {
         Ok(Some(hypervisor_states(&self.hypervisor_state)?).filter(|states| !states.is_empty()))
     }
 
-    pub fn disk_state(&self) -> Result<Option<States>, CommandError> {
+    pub fn disk_state(&self) -> Result<Option<ResourceStates>, CommandError> {
         Ok(Some(disk_states(&self.disk_state)?).filter(|states| !states.is_empty()))
     }
 }
@@ -213,7 +213,7 @@ pub fn disk_parameters(
 ///
 /// # Errors
 /// If a hypervisor or key is unknown, or a value is not a whole number.
-pub fn hypervisor_states(args: &[(String, KeyValues)]) -> Result<States, CommandError> {
+pub fn hypervisor_states(args: &[(String, KeyValues)]) -> Result<ResourceStates, CommandError> {
     parse_states(args, &HV_STATE_KEYS, |name| Ok(hypervisor(name).map(drop)?))
 }
 
@@ -221,7 +221,7 @@ pub fn hypervisor_states(args: &[(String, KeyValues)]) -> Result<States, Command
 ///
 /// # Errors
 /// If a storage type or key is unknown, or a value is not a whole number.
-pub fn disk_states(args: &[(String, KeyValues)]) -> Result<States, CommandError> {
+pub fn disk_states(args: &[(String, KeyValues)]) -> Result<ResourceStates, CommandError> {
     parse_states(args, &DISK_STATE_KEYS, check_storage_name)
 }
 
@@ -270,8 +270,8 @@ fn parse_states(
     args: &[(String, KeyValues)],
     known: &[&str],
     check: impl Fn(&str) -> Result<(), CommandError>,
-) -> Result<States, CommandError> {
-    let mut by_owner = States::new();
+) -> Result<ResourceStates, CommandError> {
+    let mut by_owner = ResourceStates::new();
     for (owner, pairs) in args {
         check(owner)?;
         for (name, value) in pairs {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use gantry_client::views::NodeView;
 use gantry_model::ids::NodeUuid;
 use gantry_model::names::{GroupName, NodeName};
-use gantry_model::query::{ListedRole, Resource};
+use gantry_model::query::{DisplayedRole, Resource};
 
 use crate::context::Context;
 use crate::error::{CommandError, CommandErrorKind, Failure};
@@ -53,7 +53,7 @@ impl NodesArgs {
         if nodes.is_empty() {
             return Err(CommandError::argument("no online node is selected"));
         }
-        nodes.sort_by_key(|node| node.role == ListedRole::Master);
+        nodes.sort_by_key(|node| node.role == DisplayedRole::Master);
         Ok(nodes.into_iter().map(|node| TargetNode { uuid: node.uuid, name: node.name }).collect())
     }
 }

@@ -30,7 +30,7 @@ pub(crate) async fn choose_master_ip(
     node_address: &str,
     settings: &ClusterSettings,
 ) -> Result<MasterIpSettings, DaemonError> {
-    let mut master_ip = settings.of_master_ip();
+    let mut master_ip = settings.master_ip_settings();
     let is_v6 = settings
         .primary_ip_version
         .map_or(host_of(node_address).contains(':'), |version| version == 6);

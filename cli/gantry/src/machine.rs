@@ -275,7 +275,7 @@ async fn initialise(args: InitArgs) -> Result<InitSummary, DaemonError> {
         enabled_disk_templates: args.enabled_disk_templates,
         file_storage_dir: file_storage_dir.display().to_string(),
         shared_file_storage_dir: args.shared_file_storage_dir.display().to_string(),
-        nicparams: args.nicparams.over(&default_nic_params()),
+        nicparams: args.nicparams.apply_to(&default_nic_params()),
         mac_prefix: args.mac_prefix,
         beparams: args.beparams,
         hvparams: args.hvparams,

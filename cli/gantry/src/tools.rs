@@ -17,7 +17,7 @@ use gantry_host::{Command, CommandRunner as _, RealRunner, accounts};
 use gantry_link::identity::IdentityDir;
 use gantry_model::config::DetachedDisk;
 use gantry_model::forecast::{Forecast, Scenario};
-use gantry_model::hooks::HOOKS_TIME;
+use gantry_model::hooks::HOOKS_TIMEOUT;
 use gantry_model::ids::ClusterUuid;
 use gantry_model::units::Timestamp;
 use gantry_node::{ScriptDirectories, Scripts as _};
@@ -72,7 +72,7 @@ impl Tools for LocalMachine {
             let scripts = ScriptDirectories::of(&state_dir);
             let mut failures = Vec::new();
             for script in scripts.find("watcher") {
-                let command = Command::new(&script.path).timeout(HOOKS_TIME.into());
+                let command = Command::new(&script.path).timeout(HOOKS_TIMEOUT.into());
                 if let Err(error) = scripts.run(command).await {
                     let error = ErrorChain(&error);
                     failures.push(format!("The watcher hook {} failed: {error}", script.name));

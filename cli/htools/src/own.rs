@@ -88,11 +88,11 @@ pub async fn wait_for_node_reports(
     let deadline = Instant::now() + REPORTS_TIMEOUT;
     loop {
         let info = client.cluster().await?;
-        if info.unheard.is_empty() {
+        if info.unreported_nodes.is_empty() {
             ctx.clear_status()?;
             return Ok(info);
         }
-        let nodes = info.unheard.join(", ");
+        let nodes = info.unreported_nodes.join(", ");
         if Instant::now() >= deadline {
             return Err(error(format_args!(
                 "the master is new and has not heard from {nodes} yet; try again"
@@ -110,13 +110,13 @@ fn build_description(
     nodes: &Table,
     instances: &Table,
 ) -> Result<Description, CommandError> {
-    let policy = info.cluster.policy.in_ganeti();
+    let policy = info.cluster.policy.to_ganeti_json();
     let group = |group: &gantry_model::config::NodeGroup| {
         json!({
             "name": group.name.to_string(),
             "uuid": group.uuid.to_string(),
             "alloc_policy": group.settings.alloc_policy,
-            "ipolicy": group.settings.policy.limits_over(&info.cluster.policy).in_ganeti(),
+            "ipolicy": group.settings.policy.apply_limits_to(&info.cluster.policy).to_ganeti_json(),
             "tags": group.tags,
         })
     };
@@ -216,8 +216,8 @@ fn complete_instance(instance: &mut Map<String, Value>) {
         instance.insert("status".to_owned(), json!("ERROR_nodedown"));
     }
     let template = instance.get("disk_template").and_then(Value::as_str);
-    if let Some(template) = template.and_then(DiskTemplate::from_word) {
-        instance.insert("disk_template".to_owned(), json!(template.in_ganeti()));
+    if let Some(template) = template.and_then(DiskTemplate::from_name) {
+        instance.insert("disk_template".to_owned(), json!(template.ganeti_name()));
     }
 }
 

@@ -94,7 +94,7 @@ impl AcceptedGuest {
             epoch: self.spec.epoch,
             live: true,
             with_disks: false,
-            limits: MigrationLimits::of(&self.spec.hvparams),
+            limits: MigrationLimits::from_hvparams(&self.spec.hvparams),
             timeout,
             progress: watch::Sender::new(Progress::default()),
         }
@@ -210,7 +210,7 @@ pub async fn a_lost_migration_is_resolved(pair: &mut dyn MigrationFixture) {
         with_disks: false,
         target: NodeUuid(Uuid::nil()),
         target_address: String::new(),
-        limits: MigrationLimits::of(&guest.spec.hvparams),
+        limits: MigrationLimits::from_hvparams(&guest.spec.hvparams),
         report_after: Millis(0),
         stage: gantry_model::rpc::calls::MigrationStage::Send,
     };

@@ -185,7 +185,7 @@ pub(super) async fn set_memory(guest: &Guest, limit: MiB) -> Result<(), HvError>
     let result = on_cgroup("limit", cgroup(guest), move |cgroup| {
         let used = cgroup.used_memory_bytes()?;
         if used >= limit.bytes() {
-            return Ok(Some(MiB::whole(used)));
+            return Ok(Some(MiB::from_bytes_floor(used)));
         }
         cgroup.set("memory.max", &limit.bytes().to_string()).map(|()| None)
     });

@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 use gantry_model::config::GuestSpec;
 use gantry_model::ids::{InstanceUuid, RunEpoch};
 use gantry_model::rpc::calls::{CallOutcome, Recovery};
-use gantry_model::rpc::facts::{FittingVersions, MovableGuest};
+use gantry_model::rpc::facts::{CompatibleVersions, MovableGuest};
 
 use super::hypervisor::{FakeHypervisor, VERSION, check_disks, check_spec, guest_report};
 use super::world::{FakeEffect, FakeGuest, LockedWorld};
@@ -134,13 +134,13 @@ impl LiveMigration for FakeHypervisor {
             }
             Ok(guest.map(|guest| MovableGuest {
                 cpu_level: 0,
-                not_live: None,
+                non_live_reason: None,
                 places: Default::default(),
                 dimms: Vec::new(),
                 report: guest_report(&guest),
                 machine: None,
                 version: VERSION.to_owned(),
-                fits: FittingVersions::Same,
+                compatible_versions: CompatibleVersions::Same,
             }))
         })
     }

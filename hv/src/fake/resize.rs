@@ -29,7 +29,7 @@ impl DiskResize for FakeHypervisor {
             self.apply_effect(FakeEffect::ResizeDisk, instance, move |view, node| {
                 let changed = view.update_guest(node, instance, |guest| {
                     for volume in guest.spec.disks.iter_mut().filter(|known| known.uuid == disk) {
-                        volume.size = MiB::whole(size_bytes);
+                        volume.size = MiB::from_bytes_floor(size_bytes);
                     }
                 });
                 changed.map(|_| ())

@@ -98,7 +98,7 @@ impl KvmHypervisor {
         let VersionTriple { major, minor, micro } = attached.execute(QueryVersion).await?.qemu;
         let version = format!("{major}.{minor}.{micro}");
         let spec = &attached.record().spec;
-        let fits = compatible_versions(&version);
+        let compatible_versions = compatible_versions(&version);
         let places = spec.places.clone();
         let dimms = spec.dimms.clone();
         let machine = machine.map(str::to_owned);
@@ -108,8 +108,8 @@ impl KvmHypervisor {
             report,
             machine,
             version,
-            fits,
-            not_live: None,
+            compatible_versions,
+            non_live_reason: None,
             places,
             dimms,
             cpu_level,
@@ -344,9 +344,7 @@ impl KvmHypervisor {
                 }
                 RunState::FinishMigrate => sleep_or_time_out(instance, started).await?,
                 _ => {
-                    return self
-                        .with_guest(instance, async |guest| guest.execute(Cont).await)
-                        .await;
+                    return self.with_guest(instance, async |guest| guest.execute(Cont).await).await;
                 }
             }
         }

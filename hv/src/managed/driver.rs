@@ -7,7 +7,7 @@ use gantry_host::Meter;
 use gantry_host::process::terminal::Terminal;
 use gantry_model::config::GuestSpec;
 use gantry_model::params::HypervisorKind;
-use gantry_model::rpc::facts::FittingVersions;
+use gantry_model::rpc::facts::CompatibleVersions;
 use gantry_model::units::MiB;
 use tokio::io::AsyncWriteExt;
 use tokio::net::UnixStream;
@@ -123,7 +123,7 @@ pub(crate) trait Migrator: Send + Sync {
         &'a self,
         guest: &'a Guest,
         configured: &'a GuestSpec,
-    ) -> BoxFuture<'a, Result<(FittingVersions, Option<String>), HvError>>;
+    ) -> BoxFuture<'a, Result<(CompatibleVersions, Option<String>), HvError>>;
 
     /// Returns once everything is sent. The guest is then paused, even if the daemon dies.
     fn send<'a>(

@@ -272,15 +272,15 @@ impl LiveMigration for Managed {
         Box::pin(async move {
             let current = self.core.lock(configured.instance).await?.1;
             let Some((guest, state)) = current else { return Ok(None) };
-            let (fits, not_live) =
+            let (compatible_versions, non_live_reason) =
                 migrator(&*self.core.driver)?.compatibility(&guest, configured).await?;
             Ok(Some(MovableGuest {
                 cpu_level: 0,
                 report: self.core.report(&guest, state),
                 machine: None,
                 version: self.core.driver.version().await?,
-                fits,
-                not_live,
+                compatible_versions,
+                non_live_reason,
                 places: Default::default(),
                 dimms: Vec::new(),
             }))

@@ -79,9 +79,9 @@ pub(super) fn render(inputs: &ConfigInputs<'_>) -> String {
     file.raw("memory", &inputs.memory.0);
     file.raw("maxmem", &spec.memory.0);
     file.raw("vcpus", &spec.vcpus);
-    let cpus = |set: &CpuSet| set.list().unwrap_or_else(|| "all".to_owned());
+    let cpus = |set: &CpuSet| set.to_taskset_list().unwrap_or_else(|| "all".to_owned());
     match CpuMask::parse(text_param(spec, "cpu_mask")) {
-        Ok(CpuMask::Guest(set)) => file.text("cpus", &set.list().unwrap_or_default()),
+        Ok(CpuMask::Guest(set)) => file.text("cpus", &set.to_taskset_list().unwrap_or_default()),
         Ok(CpuMask::PerCpu(sets)) => file.list("cpus", &sets.iter().map(cpus).collect::<Vec<_>>()),
         Err(_) => {}
     }

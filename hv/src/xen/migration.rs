@@ -12,7 +12,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use gantry_host::{Command, SocketChild};
 use gantry_model::config::GuestSpec;
-use gantry_model::rpc::facts::FittingVersions;
+use gantry_model::rpc::facts::CompatibleVersions;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 
@@ -203,7 +203,7 @@ impl Migrator for Xen {
         &'a self,
         guest: &'a Guest,
         configured: &'a GuestSpec,
-    ) -> BoxFuture<'a, Result<(FittingVersions, Option<String>), HvError>> {
+    ) -> BoxFuture<'a, Result<(CompatibleVersions, Option<String>), HvError>> {
         Box::pin(async move {
             let devices = text_param(&guest.spec, "pci_pass");
             if !devices.is_empty() {
@@ -221,7 +221,7 @@ impl Migrator for Xen {
             let reason = "this Xen was built without shadow paging, which PV guests need for that \
                           and PVH guests (guest_type=pvh) do not";
             let not_live = is_untracked.then(|| reason.to_owned());
-            Ok((FittingVersions::Among(versions.into()), not_live))
+            Ok((CompatibleVersions::Among(versions.into()), not_live))
         })
     }
 

@@ -81,7 +81,7 @@ fn outgoing_migration() -> OutgoingMigration {
         epoch: RunEpoch(2),
         live: true,
         with_disks: false,
-        limits: MigrationLimits::of(&spec(1).hvparams),
+        limits: MigrationLimits::from_hvparams(&spec(1).hvparams),
         timeout: DeadlineHandle::default().deadline(),
         progress: watch::Sender::new(Progress::default()),
     }
@@ -121,7 +121,7 @@ async fn a_migration_whose_agent_died_is_resolved() {
         with_disks: false,
         target: NodeUuid(Uuid::nil()),
         target_address: String::new(),
-        limits: MigrationLimits::of(&spec(1).hvparams),
+        limits: MigrationLimits::from_hvparams(&spec(1).hvparams),
         report_after: Millis(0),
         stage: gantry_model::rpc::calls::MigrationStage::Send,
     };

@@ -161,7 +161,7 @@ impl Matrix {
         for (name, value) in values {
             overrides.set(name, value).unwrap_or_else(|error| panic!("{name}={value}: {error}"));
         }
-        let mut params = overrides.over(&KvmParams::default());
+        let mut params = overrides.apply_to(&KvmParams::default());
         let fill = |field: &mut String, value: &str| {
             if field.is_empty() {
                 value.clone_into(field);

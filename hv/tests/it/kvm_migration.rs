@@ -47,7 +47,7 @@ fn outgoing_migration(spec: &GuestSpec, live: bool) -> OutgoingMigration {
         epoch: spec.epoch.next(),
         live,
         with_disks: false,
-        limits: MigrationLimits::of(&spec.hvparams),
+        limits: MigrationLimits::from_hvparams(&spec.hvparams),
         timeout: DeadlineHandle::default().deadline(),
         progress: watch::Sender::new(Progress::default()),
     }

@@ -88,7 +88,7 @@ fn outgoing_migration(incoming: &GuestSpec) -> OutgoingMigration {
         epoch: incoming.epoch,
         live: true,
         with_disks: false,
-        limits: MigrationLimits::of(&incoming.hvparams),
+        limits: MigrationLimits::from_hvparams(&incoming.hvparams),
         timeout: DeadlineHandle::default().deadline(),
         progress: watch::Sender::new(Progress::default()),
     }

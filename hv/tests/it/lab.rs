@@ -45,7 +45,7 @@ impl Fixture for Lab {
     fn guest(&mut self) -> (GuestSpec, Vec<Device>) {
         let id = Uuid::new_v4();
         let path = self.dir.path().join("disk");
-        let size = MiB::whole(std::fs::copy(&self.image, &path).expect("copies"));
+        let size = MiB::from_bytes_floor(std::fs::copy(&self.image, &path).expect("copies"));
         let disk = Volume {
             uuid: DiskUuid(id),
             instance: InstanceUuid(id),

@@ -8,7 +8,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::{Mutex, PoisonError};
 
-use gantry_model::config::Capture;
+use gantry_model::config::CaptureMode;
 use gantry_model::config::backups::{BackupId, DISK_SIZE_MAX};
 use gantry_model::config::exports::ExportConfig;
 use gantry_model::ids::{DiskUuid, InstanceUuid};
@@ -116,7 +116,7 @@ pub struct BackupMetadata {
     /// The id of the new backup.
     pub id: BackupId,
     /// The state of the guest when its disks were read.
-    pub capture: Capture,
+    pub capture: CaptureMode,
 }
 
 /// The content of a blob, and the extents of the disk that it holds.

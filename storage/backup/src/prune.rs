@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-use gantry_model::config::backups::{BackupId, Retention, Victims};
+use gantry_model::config::backups::{BackupId, PruneSelection, Retention};
 use gantry_model::rpc::progress::Activity;
 use uuid::Uuid;
 
@@ -60,7 +60,7 @@ fn id_prefix(id: &BlobId) -> u64 {
 
 fn select_expired(mut entries: Vec<Entry>, keep: Retention) -> Vec<Entry> {
     let of_instance = |backups: &[Entry]| {
-        let kept = keep.kept(backups.iter().map(|entry| entry.id));
+        let kept = keep.select_kept(backups.iter().map(|entry| entry.id));
         backups.iter().filter(|entry| !kept.contains(&entry.id)).cloned().collect::<Vec<_>>()
     };
     entries.sort_by(|a, b| (&a.owner, a.series).cmp(&(&b.owner, b.series)));
@@ -72,13 +72,13 @@ impl Archive {
     /// The backups that `selection` selects for removal, sorted.
     fn select_for_removal(
         &self,
-        selection: &Victims,
+        selection: &PruneSelection,
         keep: Retention,
     ) -> Result<Vec<Entry>, BackupError> {
         let mut selected = match selection {
-            Victims::Expired => select_expired(self.entries(None)?, keep),
-            Victims::Instance(name) => self.entries(Some(name))?,
-            Victims::Backups(ids) => {
+            PruneSelection::Expired => select_expired(self.entries(None)?, keep),
+            PruneSelection::Instance(name) => self.entries(Some(name))?,
+            PruneSelection::Backups(ids) => {
                 let mut entries = self.entries(None)?;
                 entries.retain(|entry| ids.contains(&entry.id));
                 let is_ambiguous =
@@ -100,11 +100,11 @@ impl Archive {
     /// is unreachable.
     pub fn preview_prune(
         &self,
-        selection: &Victims,
+        selection: &PruneSelection,
         keep: Retention,
     ) -> Result<Vec<BackupId>, BackupError> {
         let mut selected = self.select_for_removal(selection, keep)?;
-        if *selection == Victims::Expired {
+        if *selection == PruneSelection::Expired {
             let mut spared = HashSet::new();
             for entry in self.entries(None)? {
                 if selected.binary_search(&entry).is_err() && self.is_damaged(&entry)? {
@@ -125,7 +125,7 @@ impl PruneOperation {
     /// is unreachable.
     pub fn new(
         archive: Archive,
-        selection: &Victims,
+        selection: &PruneSelection,
         keep: Retention,
     ) -> Result<Self, BackupError> {
         // A repeated call finds that its backups are already gone, which is not an error.
@@ -134,7 +134,7 @@ impl PruneOperation {
             marker: archive.begin_pruning()?,
             archive: Arc::new(archive),
             to_remove,
-            is_explicit: *selection != Victims::Expired,
+            is_explicit: *selection != PruneSelection::Expired,
             unchecked: Vec::new(),
             checking: None,
             findings: Vec::new(),

@@ -39,7 +39,7 @@ impl Reader {
         let mut disks = Vec::new();
         for (index, disk) in header.disks.iter().enumerate() {
             let name = header.config.get("instance", &format!("disk{index}_name"));
-            if FirmwareDisk::named(name).is_none() {
+            if FirmwareDisk::from_name(name).is_none() {
                 disks.push((disk.bytes, archive.map(disk)?));
             }
         }

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use gantry_model::config::Capture;
+use gantry_model::config::CaptureMode;
 use gantry_model::config::backups::{
-    ACCESS_KEY, BackupId, BackupInfo, CATALOG_ROWS_MAX, KEY, NODE_KEY, Place, Repository,
-    SECRET_KEY,
+    ACCESS_KEY, BackupId, BackupInfo, CATALOG_ROWS_MAX, KEY, NODE_KEY, Repository,
+    RepositoryLocation, SECRET_KEY,
 };
 use gantry_model::config::exports::{ExportConfig, FoundExport};
 use gantry_model::config::repository_key::RepositoryKey;
@@ -38,7 +38,7 @@ pub(crate) const BACKUPS: &str = "backups";
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Header {
     pub(crate) instance: InstanceName,
-    pub(crate) capture: Capture,
+    pub(crate) capture: CaptureMode,
     pub(crate) config: ExportConfig,
     pub(crate) disks: Vec<StoredDisk>,
     pub(crate) read_bytes: u64,
@@ -128,9 +128,9 @@ impl Archive {
             let missing = || BackupError::Settings(format!("the repository has no {name}"));
             repository.credentials.reveal(name).ok_or_else(missing)
         };
-        let store: Box<dyn Store> = match Place::parse(&repository.place) {
-            Ok(Place::Directory(path)) => Box::new(Directory(path.into())),
-            Ok(Place::S3(place)) => {
+        let store: Box<dyn Store> = match RepositoryLocation::parse(&repository.place) {
+            Ok(RepositoryLocation::Directory(path)) => Box::new(Directory(path.into())),
+            Ok(RepositoryLocation::S3(place)) => {
                 let keys = [secret(ACCESS_KEY)?, secret(SECRET_KEY)?];
                 let s3 = S3::new(&place, &repository.region, keys);
                 Box::new(s3.map_err(io_error("use", &repository.place))?)

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use gantry_model::config::backups::S3Place;
+use gantry_model::config::backups::S3Location;
 use rusty_s3::actions::ListObjectsV2;
 use rusty_s3::{Bucket, Credentials, S3Action, UrlStyle};
 use ureq::http::{Response, StatusCode};
@@ -56,7 +56,11 @@ fn error_code(body: &[u8]) -> String {
 }
 
 impl S3 {
-    pub(crate) fn new(location: &S3Place<'_>, region: &str, keys: [&str; 2]) -> io::Result<Self> {
+    pub(crate) fn new(
+        location: &S3Location<'_>,
+        region: &str,
+        keys: [&str; 2],
+    ) -> io::Result<Self> {
         let endpoint = location.endpoint.parse().map_err(io::Error::other)?;
         let bucket =
             Bucket::new(endpoint, UrlStyle::Path, location.bucket.to_owned(), region.to_owned());

@@ -6,9 +6,9 @@
 use std::io::{self, Read, Write};
 use std::ops::Range;
 
-use gantry_model::config::Capture;
+use gantry_model::config::CaptureMode;
 use gantry_model::config::backups::{
-    ACCESS_KEY, BackupId, KEY, Repository, Retention, SECRET_KEY, Victims,
+    ACCESS_KEY, BackupId, KEY, PruneSelection, Repository, Retention, SECRET_KEY,
 };
 use gantry_model::ids::{DiskUuid, InstanceUuid};
 use gantry_model::names::InstanceName;
@@ -101,7 +101,7 @@ impl Fixture {
             uuid: self.instance,
             instance: web1(),
             id: BackupId(id),
-            capture: Capture::Stopped,
+            capture: CaptureMode::Stopped,
         };
         CreateOperation::new(self.open(), base, metadata, Default::default(), disks).expect("begun")
     }
@@ -137,7 +137,7 @@ impl Fixture {
 
     fn keep_last(&self) -> Result<String, BackupError> {
         let keep = Retention { last: 1, ..Retention::default() };
-        run(PruneOperation::new(self.open(), &Victims::Expired, keep)?)
+        run(PruneOperation::new(self.open(), &PruneSelection::Expired, keep)?)
     }
 
     fn ids(&self) -> Vec<u64> {
@@ -150,7 +150,7 @@ impl Fixture {
     }
 
     fn forget(&self, ids: &[u64]) -> Result<String, BackupError> {
-        let selection = Victims::Backups(ids.iter().copied().map(BackupId).collect());
+        let selection = PruneSelection::Backups(ids.iter().copied().map(BackupId).collect());
         run(PruneOperation::new(self.open(), &selection, Retention::default())?)
     }
 
@@ -298,7 +298,7 @@ fn a_backup_fails_if_the_repository_was_pruned_meanwhile() {
 fn an_interrupted_prune_blocks_backups_and_cannot_continue_after_the_next_prune() {
     let fixture = Fixture::new();
     fixture.back_up(1, b"content");
-    let selection = Victims::Instance(web1());
+    let selection = PruneSelection::Instance(web1());
     let interrupted =
         PruneOperation::new(fixture.open(), &selection, Retention::default()).expect("begun");
     assert!(matches!(
@@ -431,7 +431,7 @@ fn a_good_backup_does_not_expire_in_favour_of_one_with_a_bad_blob() {
 fn the_prune_preview_omits_backups_that_are_kept_because_of_damage() {
     let fixture = with_bad_latest(|archive, name| archive.store.remove(name));
     let keep = Retention { last: 1, ..Retention::default() };
-    let planned = || fixture.open().preview_prune(&Victims::Expired, keep).expect("listed");
+    let planned = || fixture.open().preview_prune(&PruneSelection::Expired, keep).expect("listed");
     assert_eq!(planned(), [BackupId(1)]);
     fixture.verify().expect_err("the latest is damaged");
     assert_eq!(planned(), []);

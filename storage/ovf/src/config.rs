@@ -1,9 +1,9 @@
 //! Converts between a machine and the `config.ini` of an export.
 
 use gantry_model::config::exports::section::{
-    BACKEND, EXPORT, HYPERVISOR, INSTANCE, OS, UNCHANGED,
+    BACKEND, EXPORT, HYPERVISOR, HYPERVISOR_DEFAULTS, INSTANCE, OS,
 };
-use gantry_model::config::exports::{ExportConfig, LABEL, RAW_OS, Section};
+use gantry_model::config::exports::{ExportConfig, OS_LABEL_KEY, RAW_OS, Section};
 use gantry_model::config::{DISKS_MAX, NICS_MAX};
 use gantry_model::params::BackendOverrides;
 use gantry_model::units::MiB;
@@ -26,7 +26,7 @@ pub(crate) enum ConfigError {
 }
 
 pub(crate) fn has_whole_disks(config: &ExportConfig) -> bool {
-    config.section(EXPORT).any(|(key, _)| key == LABEL)
+    config.section(EXPORT).any(|(key, _)| key == OS_LABEL_KEY)
 }
 
 pub(crate) fn dump_name(index: usize) -> String {
@@ -38,7 +38,7 @@ pub(crate) fn write(machine: &Machine) -> ExportConfig {
     let mut config = ExportConfig::default();
     for (name, section) in [
         (HYPERVISOR, &machine.hv_params),
-        (UNCHANGED, &machine.hv_defaults),
+        (HYPERVISOR_DEFAULTS, &machine.hv_defaults),
         (BACKEND, &machine.backend),
         (OS, &machine.os_params),
     ] {
@@ -47,7 +47,7 @@ pub(crate) fn write(machine: &Machine) -> ExportConfig {
     config.set(EXPORT, "version", "0");
     config.set(EXPORT, "compression", "none");
     config.set(EXPORT, OS, RAW_OS);
-    config.set(EXPORT, LABEL, machine.os.as_str());
+    config.set(EXPORT, OS_LABEL_KEY, machine.os.as_str());
     let mut set = |key: &str, value: &str| config.set(INSTANCE, key, value);
     set("name", &machine.name);
     set("tags", &machine.tags.join(" "));
@@ -70,7 +70,7 @@ pub(crate) fn write(machine: &Machine) -> ExportConfig {
         set("ivname", &format!("disk/{index}"));
         set("dump", &dump_name(index));
         set("dump_bytes", &disk.capacity_bytes.to_string());
-        set("size", &MiB::whole(disk.capacity_bytes).0.to_string());
+        set("size", &MiB::from_bytes_floor(disk.capacity_bytes).0.to_string());
         set("name", disk.name.as_deref().unwrap_or("None"));
         set("mode", disk.mode.as_deref().unwrap_or("rw"));
     }
@@ -100,14 +100,14 @@ pub(crate) fn read(config: &ExportConfig) -> Result<Machine, ConfigError> {
     if n_disks > DISKS_MAX.into() {
         return Err(ConfigError::TooManyDisks);
     }
-    let os = config.get(EXPORT, if has_whole_disks(config) { LABEL } else { OS });
+    let os = config.get(EXPORT, if has_whole_disks(config) { OS_LABEL_KEY } else { OS });
     Ok(Machine {
         name: text("name").unwrap_or_default(),
         os: os.unwrap_or_default().to_owned(),
         os_params,
         hypervisor: text(HYPERVISOR),
         hv_params: section(HYPERVISOR),
-        hv_defaults: section(UNCHANGED),
+        hv_defaults: section(HYPERVISOR_DEFAULTS),
         backend: backend.collect(),
         template: text("disk_template"),
         tags: text("tags").unwrap_or_default().split_whitespace().map(str::to_owned).collect(),

@@ -91,7 +91,7 @@ fn describe(args: &ExportArgs, config: &ExportConfig) -> Result<Machine, ExportE
     }
     if args.external {
         // Other hypervisors would show them to the guest as ordinary disks.
-        machine.disks.retain(|disk| FirmwareDisk::named(disk.name.as_deref()).is_none());
+        machine.disks.retain(|disk| FirmwareDisk::from_name(disk.name.as_deref()).is_none());
     } else {
         machine.check_parameters()?;
     }

@@ -159,7 +159,7 @@ fn config_text(machine: &Machine) -> Result<String, ImportError> {
 
 /// The hypervisor parameters that differ from their defaults and may name files or programs.
 fn changed_parameters(machine: &Machine) -> Vec<String> {
-    let kind = machine.hypervisor.as_deref().and_then(HypervisorKind::from_word);
+    let kind = machine.hypervisor.as_deref().and_then(HypervisorKind::from_name);
     let specs = kind.map_or(&[][..], HypervisorKind::specs);
     let is_risky = |(name, value): &(&String, &String)| {
         let may_name_file =

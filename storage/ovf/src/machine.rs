@@ -133,7 +133,7 @@ impl Machine {
             return Err(MachineError::TooManyDevices { n_disks, n_nics });
         }
         if let Some(name) = &self.hypervisor
-            && HypervisorKind::from_word(name).is_none()
+            && HypervisorKind::from_name(name).is_none()
         {
             return Err(MachineError::UnknownHypervisor(name.clone()));
         }
@@ -180,7 +180,7 @@ pub(crate) fn check_nic(nic: &Section) -> Result<(), NicError> {
                 NicError::Mac(value.clone())
             }
             "ip" if value.parse::<IpChoice>().is_err() => NicError::Ip(value.clone()),
-            "mode" if NicMode::from_word(value).is_none() => NicError::Mode(value.clone()),
+            "mode" if NicMode::from_name(value).is_none() => NicError::Mode(value.clone()),
             "name" if !is_device_name(value) => NicError::Name(value.clone()),
             _ => continue,
         };

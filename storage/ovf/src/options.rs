@@ -136,7 +136,7 @@ fn backend(text: &str, backend: &mut Section) -> Result<(), OptionError> {
 
 fn hypervisor(text: &str, machine: &mut Machine) -> Result<(), OptionError> {
     let (name, pairs) = text.split_once(':').unwrap_or((text, ""));
-    let Some(kind) = HypervisorKind::from_word(name) else {
+    let Some(kind) = HypervisorKind::from_name(name) else {
         return Err(OptionError::UnknownHypervisor { name: name.to_owned() });
     };
     if machine.hypervisor.replace(name.to_owned()).as_deref() != Some(name) {
@@ -152,8 +152,8 @@ fn hypervisor(text: &str, machine: &mut Machine) -> Result<(), OptionError> {
 }
 
 fn template(name: &str) -> Result<String, OptionError> {
-    match DiskTemplate::from_word(name) {
-        Some(template) => Ok(template.rules().in_ganeti.to_owned()),
+    match DiskTemplate::from_name(name) {
+        Some(template) => Ok(template.rules().ganeti_name.to_owned()),
         None => Err(OptionError::UnknownTemplate(name.to_owned())),
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use gantry_model::config::MirrorRole::{Primary, Secondary, Shared};
 use gantry_model::config::Replica::{Primary as First, Secondary as Second};
-use gantry_model::config::{MirrorRole, MirrorState, Replica, ReplicaTrouble, Volume};
+use gantry_model::config::{MirrorRole, MirrorState, Replica, ReplicaProblem, Volume};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::rpc::calls::ReplicaChange;
 use gantry_model::units::MiB;
@@ -179,7 +179,7 @@ pub async fn a_split_brain_persists_until_one_replica_is_discarded(pair: &mut dy
     }
     pair.set_link(true).await;
     until(pair, |states| {
-        states.iter().any(|state| state.trouble == Some(ReplicaTrouble::StandAlone))
+        states.iter().any(|state| state.trouble == Some(ReplicaProblem::StandAlone))
     })
     .await;
     assert!(states(pair).await.iter().all(|state| state.in_sync && state.trouble.is_some()));

@@ -17,12 +17,12 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use gantry_host::{CommandRunner, Device};
-use gantry_model::config::disks::DiskTrouble;
+use gantry_model::config::disks::DiskProblem;
 use gantry_model::config::{DiskTemplate, MirrorRole, MirrorState, Volume};
 use gantry_model::errors::Fault;
 use gantry_model::ids::DiskUuid;
 use gantry_model::rpc::calls::{CallOutcome, DiskCreate, DiskRename, Recovery, ReplicaChange};
-use gantry_model::verify::{Checkup, Examination};
+use gantry_model::verify::{HealthCheck, HealthReport};
 
 use self::resource::Resource;
 use self::status::DiskState;
@@ -136,7 +136,7 @@ impl Storage for DrbdStorage {
         self.lvm.pools()
     }
 
-    fn troubles(&self) -> BoxFuture<'_, Result<Vec<(DiskUuid, DiskTrouble)>, StorageError>> {
+    fn troubles(&self) -> BoxFuture<'_, Result<Vec<(DiskUuid, DiskProblem)>, StorageError>> {
         Box::pin(async {
             let running = resource::all(&*self.runner).await?.into_iter();
             Ok(running.filter_map(|(disk, status)| Some((disk, status.of_disk()?))).collect())
@@ -145,9 +145,9 @@ impl Storage for DrbdStorage {
 
     fn examine<'a>(
         &'a self,
-        check: &'a Checkup,
+        check: &'a HealthCheck,
         pool: &'a str,
-        report: &'a mut Examination,
+        report: &'a mut HealthReport,
     ) -> BoxFuture<'a, Result<(), StorageError>> {
         Box::pin(async {
             resource::examine(&*self.runner, check, report).await;

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use gantry_model::config::{MirrorRole, MirrorState, ReplicaTrouble};
+use gantry_model::config::{MirrorRole, MirrorState, ReplicaProblem};
 use gantry_model::units::MiB;
 use tokio::time::Instant;
 
@@ -133,9 +133,9 @@ impl DrbdStorage {
             let is_healthy =
                 self.volumes(resource).await?.is_some_and(|volumes| volumes.is_healthy());
             let trouble = if is_healthy {
-                ReplicaTrouble::Disconnected
+                ReplicaProblem::Disconnected
             } else {
-                ReplicaTrouble::StorageFailed
+                ReplicaProblem::StorageFailed
             };
             return Ok(MirrorState {
                 role: None,

@@ -11,7 +11,7 @@ use gantry_host::{Command, CommandError, CommandRunner};
 use gantry_model::config::disks::DrbdLink;
 use gantry_model::config::{DiskLocation, DiskTemplate, Replica, Volume};
 use gantry_model::ids::DiskUuid;
-use gantry_model::verify::{Checkup, Code, Examination, Problem};
+use gantry_model::verify::{Code, HealthCheck, HealthReport, Problem};
 
 use super::fencing::{FENCING_ON, operators_helper};
 use super::options;
@@ -121,7 +121,11 @@ pub(super) async fn load(runner: &dyn CommandRunner, helper: &str) -> Result<(),
 }
 
 /// Reports anything that would make [`load`] fail, and unknown replicas. Does not load the module.
-pub(super) async fn examine(runner: &dyn CommandRunner, check: &Checkup, health: &mut Examination) {
+pub(super) async fn examine(
+    runner: &dyn CommandRunner,
+    check: &HealthCheck,
+    health: &mut HealthReport,
+) {
     let mut report =
         |code, text, fix: &str| health.problems.push(Problem::new(code, text, fix.into()));
     if !runner.has_program(Path::new(DRBDSETUP)) {

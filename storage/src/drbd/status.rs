@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use gantry_model::config::ReplicaTrouble;
-use gantry_model::config::disks::DiskTrouble;
+use gantry_model::config::ReplicaProblem;
+use gantry_model::config::disks::DiskProblem;
 use gantry_model::config::replicas::DataState;
 use gantry_model::ids::DiskUuid;
 use gantry_model::units::MiB;
@@ -110,15 +110,15 @@ impl Status {
     }
 
     /// The problem with either replica, as seen from this node.
-    pub(super) fn of_disk(&self) -> Option<DiskTrouble> {
+    pub(super) fn of_disk(&self) -> Option<DiskProblem> {
         let missing = MiB(self.out_of_sync_kib.div_ceil(1024));
         Some(match (self.trouble(), self.disk, self.peer_disk) {
-            (Some(ReplicaTrouble::StorageFailed), ..) => DiskTrouble::Failed,
-            (Some(ReplicaTrouble::Disconnected), ..) => DiskTrouble::Disconnected,
-            (Some(ReplicaTrouble::StandAlone), ..) => DiskTrouble::StandAlone,
-            (None, _, DiskState::Diskless) => DiskTrouble::PeerFailed,
+            (Some(ReplicaProblem::StorageFailed), ..) => DiskProblem::Failed,
+            (Some(ReplicaProblem::Disconnected), ..) => DiskProblem::Disconnected,
+            (Some(ReplicaProblem::StandAlone), ..) => DiskProblem::StandAlone,
+            (None, _, DiskState::Diskless) => DiskProblem::PeerFailed,
             (None, DiskState::UpToDate, DiskState::UpToDate) => return None,
-            (None, ..) => DiskTrouble::Syncing { missing },
+            (None, ..) => DiskProblem::Syncing { missing },
         })
     }
 
@@ -146,11 +146,11 @@ impl Status {
         }
     }
 
-    pub(super) fn trouble(&self) -> Option<ReplicaTrouble> {
+    pub(super) fn trouble(&self) -> Option<ReplicaProblem> {
         match (self.disk, self.connection) {
-            (DiskState::Diskless, _) => Some(ReplicaTrouble::StorageFailed),
-            (_, Connection::StandAlone) => Some(ReplicaTrouble::StandAlone),
-            (_, Connection::Connecting) => Some(ReplicaTrouble::Disconnected),
+            (DiskState::Diskless, _) => Some(ReplicaProblem::StorageFailed),
+            (_, Connection::StandAlone) => Some(ReplicaProblem::StandAlone),
+            (_, Connection::Connecting) => Some(ReplicaProblem::Disconnected),
             (_, Connection::Connected) => None,
         }
     }
@@ -239,7 +239,7 @@ mod tests {
             exists device name:r minor:7 disk:UpToDate\n";
         for peer in ["", "exists peer-device name:r replication:Off peer-disk:DUnknown\n"] {
             let status = Status::read(&format!("{events}{peer}")).expect("exists");
-            assert_eq!(status.trouble(), Some(ReplicaTrouble::Disconnected), "{peer}");
+            assert_eq!(status.trouble(), Some(ReplicaProblem::Disconnected), "{peer}");
         }
     }
 

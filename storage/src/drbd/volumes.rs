@@ -57,7 +57,7 @@ fn missing(resource: &Resource<'_>) -> StorageError {
 }
 
 fn check_describes(resource: &Resource<'_>, meta: &LogicalVolume) -> Result<(), StorageError> {
-    let size_max = drbd_size_max(MiB::whole(meta.lv_size));
+    let size_max = drbd_size_max(MiB::from_bytes_floor(meta.lv_size));
     if resource.disk.size <= size_max {
         Ok(())
     } else {

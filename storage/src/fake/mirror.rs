@@ -7,7 +7,7 @@
 use std::io;
 
 use gantry_model::config::replicas::{DataState, ReplicaStatus};
-use gantry_model::config::{MirrorRole, ReplicaTrouble};
+use gantry_model::config::{MirrorRole, ReplicaProblem};
 use gantry_model::ids::DiskUuid;
 use serde::{Deserialize, Serialize};
 
@@ -34,7 +34,7 @@ pub struct FakeReplica {
     /// Whether the replica has received all writes.
     pub in_sync: bool,
     /// The reason why the replica cannot reach its peer.
-    pub trouble: Option<ReplicaTrouble>,
+    pub trouble: Option<ReplicaProblem>,
     /// Whether the replica was written to while it was disconnected.
     pub is_ahead: bool,
     /// Whether the replica has not noticed the link failure yet.
@@ -51,7 +51,7 @@ pub struct FakeReplica {
 
 impl FakeReplica {
     /// The problem that the replica has noticed and reports.
-    pub(super) fn known_trouble(self) -> Option<ReplicaTrouble> {
+    pub(super) fn known_trouble(self) -> Option<ReplicaProblem> {
         self.trouble.filter(|_| !self.is_unaware)
     }
 
@@ -108,13 +108,13 @@ impl View<'_, '_> {
                     replica.n_disconnects += 1;
                 }
                 match (link, n_ahead) {
-                    (FakeLink::Up, 2..) => replica.trouble = Some(ReplicaTrouble::StandAlone),
+                    (FakeLink::Up, 2..) => replica.trouble = Some(ReplicaProblem::StandAlone),
                     (FakeLink::Up, _) => {
                         replica.in_sync &= n_ahead == 0 || replica.is_ahead;
                         replica.trouble = None;
                         replica.is_ahead = false;
                     }
-                    _ => replica.trouble = Some(ReplicaTrouble::Disconnected),
+                    _ => replica.trouble = Some(ReplicaProblem::Disconnected),
                 }
             })?;
         }
@@ -357,7 +357,7 @@ impl View<'_, '_> {
             local.is_inconsistent = true;
         })?;
         let is_refused =
-            |(_, peer): &(_, FakeReplica)| peer.trouble == Some(ReplicaTrouble::StandAlone);
+            |(_, peer): &(_, FakeReplica)| peer.trouble == Some(ReplicaProblem::StandAlone);
         if self.other_replicas(node, disk)?.iter().any(is_refused) {
             self.set_link(disk, FakeLink::Up)?;
         }

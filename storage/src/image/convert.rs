@@ -120,7 +120,7 @@ impl ImageFile {
             progress.report();
             let end = offset + n_bytes as u64;
             if end > disk.size_bytes {
-                let disk_size = MiB::whole(disk.size_bytes);
+                let disk_size = MiB::from_bytes_floor(disk.size_bytes);
                 return Err(self.unfit(ImageProblem::LargerUnpacked { disk_size }));
             }
             let bytes = &chunk[..n_bytes];

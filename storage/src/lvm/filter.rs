@@ -52,7 +52,7 @@ impl DeviceSettings {
     /// Whether LVM scans `device` when udev or the administrator runs it.
     pub(super) fn scans(&self, device: &str) -> bool {
         let matches = |rule: &&String| {
-            Pattern::new(expression(rule)).is_ok_and(|pattern| pattern.is_in(device))
+            Pattern::new(expression(rule)).is_ok_and(|pattern| pattern.is_match(device))
         };
         !self.uses_devices_file
             && self.global_filter.iter().find(matches).is_none_or(|rule| rule.starts_with('a'))

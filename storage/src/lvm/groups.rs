@@ -31,9 +31,9 @@ impl VolumeGroups for LvmStorage {
         Box::pin(async {
             let device = |device: PhysicalVolume| StorageUnit {
                 name: device.pv_name,
-                size: MiB::whole(device.pv_size),
-                used: MiB::whole(device.pv_used),
-                free: MiB::whole(device.pv_free),
+                size: MiB::from_bytes_floor(device.pv_size),
+                used: MiB::from_bytes_floor(device.pv_used),
+                free: MiB::from_bytes_floor(device.pv_free),
                 allocatable: device.pv_allocatable && !device.pv_missing,
             };
             Ok(self.tools.devices().await?.into_iter().map(device).collect())
@@ -111,7 +111,7 @@ fn parts(segments: Vec<LogicalVolume>) -> Vec<VolumeReport> {
                     device: device.to_owned(),
                     group: vg_name.clone(),
                     name: lv_name.clone(),
-                    size: MiB::whole(lv_size),
+                    size: MiB::from_bytes_floor(lv_size),
                     partial: lv_health_status == "partial",
                 });
             }

@@ -3,7 +3,7 @@
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use gantry_model::config::disks::DiskTrouble;
+use gantry_model::config::disks::DiskProblem;
 use gantry_model::ids::DiskUuid;
 use tokio::time::Instant;
 
@@ -43,19 +43,19 @@ impl LvmStorage {
 
 /// Finds problems of the volumes that are named after a disk. DRBD cannot report these, because an
 /// idle replica does not notice a lost device.
-pub(super) fn troubles(volumes: &[LogicalVolume]) -> Vec<(DiskUuid, DiskTrouble)> {
+pub(super) fn troubles(volumes: &[LogicalVolume]) -> Vec<(DiskUuid, DiskProblem)> {
     let pools: Vec<_> = volumes.iter().filter(|volume| volume.is_thin_pool()).collect();
     let problem = |volume: &LogicalVolume| {
         let (disk, index) = volume.lv_name.split_once(".disk")?;
         let index = index.trim_end_matches("_data").trim_end_matches("_meta");
         let disk = index.parse::<u32>().ok().and(disk.parse().ok())?;
         if ["partial", "failed"].contains(&volume.lv_health_status.as_str()) {
-            return Some((disk, DiskTrouble::Failed));
+            return Some((disk, DiskProblem::Failed));
         }
         let pool_name = (&volume.vg_name, &volume.pool_lv);
         let pool = pools.iter().find(|pool| (&pool.vg_name, &pool.lv_name) == pool_name)?;
         let percent = pool.data_percent.max(pool.metadata_percent);
-        (percent >= NEARLY_FULL).then_some((disk, DiskTrouble::PoolFull { percent }))
+        (percent >= NEARLY_FULL).then_some((disk, DiskProblem::PoolFull { percent }))
     };
     volumes.iter().filter_map(problem).collect()
 }

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use gantry_host::{CommandRunner, Device};
-use gantry_model::config::disks::DiskTrouble;
+use gantry_model::config::disks::DiskProblem;
 use gantry_model::config::{DiskLocation, DiskTemplate, Volume};
 use gantry_model::errors::Fault;
 use gantry_model::ids::DiskUuid;
@@ -281,7 +281,7 @@ impl Storage for LvmStorage {
     }
 
     /// This also covers thin volumes.
-    fn troubles(&self) -> BoxFuture<'_, Result<Vec<(DiskUuid, DiskTrouble)>, StorageError>> {
+    fn troubles(&self) -> BoxFuture<'_, Result<Vec<(DiskUuid, DiskProblem)>, StorageError>> {
         Box::pin(async { Ok(health::troubles(&self.listing().await?)) })
     }
 

@@ -25,7 +25,7 @@ impl Snapshot for LvmStorage {
                 Some(found) if found.origin.is_empty() => self.tools.remove(name).await?,
                 Some(_) | None => {}
             }
-            let size = space_for(MiB::whole(self.existing(disk).await?.lv_size));
+            let size = space_for(MiB::from_bytes_floor(self.existing(disk).await?.lv_size));
             self.tools.activate(origin).await?;
             let taken = self.tools.snapshot(origin, name.volume, size).await;
             self.remember_pools(None);

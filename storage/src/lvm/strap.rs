@@ -86,7 +86,7 @@ fn is_disk(block: &Block) -> bool {
 fn described(block: Block) -> MachineDisk {
     MachineDisk {
         used: use_of(&block),
-        size: MiB::whole(block.size),
+        size: MiB::from_bytes_floor(block.size),
         model: block.model.unwrap_or_default().trim().to_owned(),
         removable: block.rm,
         path: block.path,

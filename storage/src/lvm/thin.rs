@@ -34,7 +34,7 @@ const FULL_MAX: u64 = 90;
 pub struct ThinStorage(Arc<LvmStorage>);
 
 fn room_of(pool: &LogicalVolume) -> Room {
-    let total = MiB::whole(pool.lv_size);
+    let total = MiB::from_bytes_floor(pool.lv_size);
     let free_percent = FULL_MAX.saturating_sub(pool.data_percent.into());
     let has_metadata_space = u64::from(pool.metadata_percent) < FULL_MAX;
     Room::of(total, MiB(if has_metadata_space { total.0 * free_percent / 100 } else { 0 }))
@@ -188,7 +188,7 @@ impl Grow for ThinStorage {
             let mut reads_as_zeros = false;
             if let Some(old) = self.size(disk).await?.filter(|bytes| *bytes < disk.size.bytes()) {
                 reads_as_zeros =
-                    self.check_room(name, MiB(disk.size.0 - MiB::whole(old).0)).await?;
+                    self.check_room(name, MiB(disk.size.0 - MiB::from_bytes_floor(old).0)).await?;
                 self.0.tools.extend(name, disk.size, &[]).await?;
             }
             Ok(Allocated { size_bytes: check_holds(disk, self.size(disk).await?)?, reads_as_zeros })

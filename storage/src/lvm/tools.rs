@@ -440,12 +440,12 @@ fn sum(volumes: Vec<PhysicalVolume>) -> BTreeMap<String, Group> {
     let mut groups: BTreeMap<String, Group> = BTreeMap::new();
     for volume in volumes.into_iter().filter(|volume| !volume.vg_name.is_empty()) {
         let group = groups.entry(volume.vg_name.clone()).or_default();
-        group.room.total.0 += MiB::whole(volume.pv_size).0;
+        group.room.total.0 += MiB::from_bytes_floor(volume.pv_size).0;
         group.room.spindles.total += 1;
         group.room.spindles.free += u32::from(volume.is_vacant());
-        group.used.0 += MiB::whole(volume.pv_used).0;
+        group.used.0 += MiB::from_bytes_floor(volume.pv_used).0;
         if volume.pv_allocatable && !volume.pv_missing {
-            group.room.free.0 += MiB::whole(volume.pv_free).0;
+            group.room.free.0 += MiB::from_bytes_floor(volume.pv_free).0;
             group.n_usable += 1;
         }
     }

@@ -31,7 +31,7 @@ fn volume(number: u128, location: DiskLocation) -> Volume {
 
 async fn size(storage: &dyn Storage, disk: &Volume) -> Option<MiB> {
     let found = storage.find(disk).await.expect("the tool answers");
-    found.map(|found| MiB::whole(found.size_bytes))
+    found.map(|found| MiB::from_bytes_floor(found.size_bytes))
 }
 
 /// Each call is repeated, as it is after a crash.

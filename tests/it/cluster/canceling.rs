@@ -5,7 +5,7 @@ use std::time::Duration;
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::JobId;
 use gantry_model::jobs::locks::LockName;
-use gantry_model::messages::{Canceled, PriorityChanged};
+use gantry_model::messages::{CancelOutcome, PriorityOutcome};
 use gantry_model::opcodes::{Dependency, JobStatus, NewJob, OpCommon, OpRequest};
 use gantry_runtime::simulate;
 use gantry_tests::{CrashPlan, MachineNumber, SimClient, SimCluster, ops};
@@ -76,7 +76,7 @@ fn a_job_that_waits_for_locks_ends_at_once_and_leaves_the_queue() {
         let client = cluster.client();
         assert_eq!(
             client.cancel_job(waiters[0], false).await.expect("answered"),
-            Canceled::Stopped
+            CancelOutcome::Stopped
         );
         assert!(start.elapsed() < Duration::from_secs(1));
         assert_eq!(status(&cluster, waiters[0]), JobStatus::Canceled);
@@ -101,11 +101,17 @@ fn a_queued_job_is_canceled_at_once_together_with_its_dependents() {
         };
         let queued = client.submit_one(after(holder)).await;
         let dependent = client.submit_one(after(queued)).await;
-        assert_eq!(client.cancel_job(queued, false).await.expect("answered"), Canceled::Dequeued);
+        assert_eq!(
+            client.cancel_job(queued, false).await.expect("answered"),
+            CancelOutcome::Dequeued
+        );
         assert_eq!(client.wait(queued).await.status, JobStatus::Canceled);
         assert_eq!(client.wait(dependent).await.status, JobStatus::Canceled);
         // Repeating the request succeeds too.
-        assert_eq!(client.cancel_job(queued, false).await.expect("answered"), Canceled::Stopped);
+        assert_eq!(
+            client.cancel_job(queued, false).await.expect("answered"),
+            CancelOutcome::Stopped
+        );
         assert_eq!(status(&cluster, holder), JobStatus::Running);
         cluster.assert_all_well().await;
     });
@@ -124,7 +130,10 @@ fn a_running_job_is_not_stopped_but_starts_no_further_opcode() {
         cluster.wait_for_state("the job runs", |state| state.locks.contains_key(&job)).await;
         let killed = client.cancel_job(job, true).await.expect_err("a kill is refused");
         assert_eq!(killed.fault().map(|fault| fault.code), Some(FaultCode::WrongState));
-        assert_eq!(client.cancel_job(job, false).await.expect("answered"), Canceled::Acts);
+        assert_eq!(
+            client.cancel_job(job, false).await.expect("answered"),
+            CancelOutcome::Executing
+        );
         assert_eq!(client.wait(job).await.status, JobStatus::Canceled);
         let state = cluster.state();
         let record = state.jobs.get(&job).expect("submitted");
@@ -184,7 +193,7 @@ fn a_waiting_job_with_raised_priority_overtakes_the_others() {
         let (_, waiters) = set_up(&cluster, 3).await;
         let client = cluster.client();
         let changed = client.change_job_priority(waiters[2], -10).await.expect("answered");
-        assert_eq!(changed, PriorityChanged::Done { priority: -10 });
+        assert_eq!(changed, PriorityOutcome::Done { priority: -10 });
         wait_for_queue(&cluster, &[waiters[2], waiters[0], waiters[1]]).await;
         // The priority is in the Raft log, so the next leader has the same order.
         cluster.restart(LEADER).await;
@@ -196,7 +205,7 @@ fn a_waiting_job_with_raised_priority_overtakes_the_others() {
             client.wait(*waiter).await.expect_success();
         }
         let ended = client.change_job_priority(waiters[2], 0).await.expect("answered");
-        assert_eq!(ended, PriorityChanged::Finished);
+        assert_eq!(ended, PriorityOutcome::Finished);
         let refused =
             client.change_job_priority(waiters[2], 20).await.expect_err("invalid priority");
         assert_eq!(refused.fault().map(|fault| fault.code), Some(FaultCode::WrongInput));

@@ -8,7 +8,7 @@ use gantry_model::config::Node;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::KeyGeneration;
-use gantry_model::messages::{ClusterKeyFetch, ClusterKeyHanded, QueryTrust, cluster_path};
+use gantry_model::messages::{ClusterKeyFetch, ClusterKeyReply, QueryTrust, cluster_path};
 use gantry_model::names::NodeName;
 use gantry_model::opcodes::ClusterRenewCrypto;
 use gantry_runtime::simulate;
@@ -21,7 +21,7 @@ fn rotate() -> ClusterRenewCrypto {
     ClusterRenewCrypto { cluster_certificate: true, ..ClusterRenewCrypto::default() }
 }
 
-async fn key_for(client: &SimClient) -> Result<ClusterKeyHanded, Fault> {
+async fn key_for(client: &SimClient) -> Result<ClusterKeyReply, Fault> {
     let reply = client.ask(&cluster_path(), &ClusterKeyFetch {}, ANSWER).await;
     reply.unwrap_or_else(|error| Err(Fault::from_ask(error.ask_error().expect("an answer"))))
 }

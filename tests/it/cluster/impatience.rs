@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use gantry_model::config::{AdminState, JobPlacement};
 use gantry_model::ids::InstanceUuid;
-use gantry_model::messages::{Canceled, StopLocally, local_path};
+use gantry_model::messages::{CancelOutcome, StopLocally, local_path};
 use gantry_model::opcodes::{InstanceShutdown, JobStatus, OpCode, OpCommon, OpRequest, RebootType};
 use gantry_model::units::Millis;
 use gantry_runtime::simulate;
@@ -111,7 +111,7 @@ fn a_canceled_shutdown_ends_at_once_and_leaves_the_guest_as_it_was() {
             let start = Instant::now();
             let canceled = client.cancel_job(job, false).await.expect("answered");
             assert!(start.elapsed() < AT_ONCE, "{:?}", start.elapsed());
-            let Canceled::GaveUp(message) = canceled else { panic!("{canceled:?}") };
+            let CancelOutcome::WaitAborted(message) = canceled else { panic!("{canceled:?}") };
             let expected = "stop instance web1: node node2.example: the guest is still running; \
                             it was asked to shut down and may yet do so";
             assert_eq!(message, expected);

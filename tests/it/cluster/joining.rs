@@ -76,8 +76,8 @@ fn a_node_gets_its_join_options_and_takes_no_instance_unless_vm_capable() {
     simulate(async {
         let cluster = SimCluster::new(1, 2).await;
         let mut issue = TokenIssue::new(ops::node_name(NEWCOMER), Millis(60_000));
-        issue.terms.vm_capable = false;
-        issue.terms.ndparams.ssh_port = Some(2222);
+        issue.join_options.vm_capable = false;
+        issue.join_options.ndparams.ssh_port = Some(2222);
         issue.priority = -10;
         issue.reason =
             vec![Reason { source: "gnt:user".into(), text: "more room".into(), at_ns: 7 }];
@@ -113,7 +113,7 @@ fn a_token_with_invalid_node_parameters_is_refused_at_once() {
         let cluster = SimCluster::new(1, 2).await;
         let n_tokens = cluster.state().tokens.len();
         let mut issue = TokenIssue::new(ops::node_name(NEWCOMER), Millis(60_000));
-        issue.terms.ndparams.exclusive_storage = Some(true);
+        issue.join_options.ndparams.exclusive_storage = Some(true);
         let refused = cluster
             .client()
             .issue_token(&issue)

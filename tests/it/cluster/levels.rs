@@ -14,7 +14,7 @@ use bytes::Bytes;
 use gantry_client::ClientError;
 use gantry_engine::state::{Applied, Command, NEXT_LEVEL, NEXT_LEVELS, STATE_LEVEL, STATE_LEVELS};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::levels::LevelStanding;
+use gantry_model::levels::LevelStatus;
 use gantry_model::messages::{Join, QueryCluster, SubmitJobs, TokenIssue, cluster_path};
 use gantry_model::opcodes::TestNext;
 use gantry_model::units::Millis;
@@ -50,10 +50,7 @@ async fn wait_for_leader(cluster: &SimCluster) -> MachineNumber {
 }
 
 /// Waits until the level status in the cluster info satisfies `condition`, and returns it.
-async fn standing(
-    cluster: &SimCluster,
-    condition: impl Fn(&LevelStanding) -> bool,
-) -> LevelStanding {
+async fn standing(cluster: &SimCluster, condition: impl Fn(&LevelStatus) -> bool) -> LevelStatus {
     let client = cluster.client();
     for _ in 0..600 {
         if let Ok(info) = client.cluster().await

@@ -1,6 +1,6 @@
 //! Tests that a panic in a logical unit fails only its own job.
 
-use gantry_model::fault_injection::{UNIT_STAGES, units_panic};
+use gantry_model::fault_injection::{UNIT_STAGES, inject_unit_panic};
 use gantry_model::messages::cluster_path;
 use gantry_model::opcodes::{JobStatus, OpCode};
 use gantry_runtime::simulate;
@@ -25,9 +25,9 @@ fn a_unit_that_panics_at_any_stage_leaves_no_job_and_no_lock() {
                 if client.instance_uuid("web1").await.is_err() {
                     client.done(ops::create("web1", MachineNumber(2))).await;
                 }
-                units_panic(Some((stage, n_good_calls)));
+                inject_unit_panic(Some((stage, n_good_calls)));
                 let end = client.submit_and_wait(op.clone()).await;
-                units_panic(None);
+                inject_unit_panic(None);
                 let context = format!("{}, {stage} after {n_good_calls}: {end:?}", op.op_id());
                 assert!(n_good_calls > 0 || end.status == JobStatus::Error, "{context}");
                 cluster.wait_until_idle().await;
@@ -49,9 +49,9 @@ fn a_master_steps_down_if_an_actor_fails_permanently() {
                 let is_lost =
                     |cluster: &SimCluster| !cluster.system(leader).is_live(&cluster_path());
                 cluster.wait_until("the actor has failed permanently", is_lost).await;
-                units_panic(None);
+                inject_unit_panic(None);
             };
-            units_panic(Some(("begin jobs", 0)));
+            inject_unit_panic(Some(("begin jobs", 0)));
             let (end, ()) = tokio::join!(client.submit_and_wait(ops::delay(1)), failing);
             end.expect_success();
         });

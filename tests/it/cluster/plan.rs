@@ -2,7 +2,7 @@
 
 use gantry_model::jobs::locks::LockMode;
 use gantry_model::opcodes::{InstanceStartup, NewJob, OpCode, OpRequest};
-use gantry_model::params::{GivenParams, ParamRef};
+use gantry_model::params::{ParamRef, RawHvParams};
 use gantry_runtime::simulate;
 use gantry_storage::conformance::bootable;
 use gantry_tests::{MachineNumber, SimCluster, ops};
@@ -68,7 +68,7 @@ fn a_reader_plans_only_with_what_is_in_the_configuration() {
         let client = cluster.client();
         client.done(ops::create("web1", node)).await;
         client.done(ops::shutdown("web1")).await;
-        let mut hvparams = GivenParams::default();
+        let mut hvparams = RawHvParams::default();
         hvparams.insert("migration_mode".into(), ParamRef::Text("non-live").to_value());
         let with_hvparams = InstanceStartup { hvparams, ..ops::startup("web1") };
         let image = tempfile::NamedTempFile::new().expect("a temporary file");

@@ -28,7 +28,7 @@ fn a_readded_voter_votes_only_after_it_has_received_the_log() {
         cluster.client().done(ops::create("web1", THIRD)).await;
         let serial = cluster.state().nodes[&cluster.node(THIRD)].serial;
         let joined = cluster.readd(THIRD).await;
-        assert!(joined.hold_log && joined.node == cluster.node(THIRD));
+        assert!(joined.is_raft_member && joined.node == cluster.node(THIRD));
         // The node is not a Raft member yet, so nobody asks it for a vote.
         let members = cluster.store().members();
         let contains_third =
@@ -59,7 +59,7 @@ fn a_readded_node_is_online_and_keeps_its_instances() {
         client.done(offline).await;
         assert_eq!(role(&cluster, FOURTH), NodeRole::Offline);
         let joined = cluster.readd(FOURTH).await;
-        assert_eq!((joined.hold_log, role(&cluster, FOURTH)), (false, NodeRole::Regular));
+        assert_eq!((joined.is_raft_member, role(&cluster, FOURTH)), (false, NodeRole::Regular));
         cluster.restart(FOURTH).await;
         let state = cluster.state();
         let instance = state.find_instance("web1").expect("it is still there");
@@ -112,7 +112,7 @@ fn a_state_directory_cannot_be_used_to_join_as_another_node() {
         for (token, stored_node) in [(&add_token, second), (&readd_token, first)] {
             let mut request = cluster.join_request(token, 7);
             let cluster_uuid = cluster.state().cluster.as_ref().expect("there is one").uuid;
-            request.keeps = Some((cluster_uuid, stored_node));
+            request.existing_identity = Some((cluster_uuid, stored_node));
             let fault = cluster.join(request).await.expect_err("refused");
             assert_eq!(fault.code, FaultCode::Forbidden, "{fault:?}");
         }

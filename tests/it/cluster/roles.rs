@@ -10,21 +10,22 @@ use gantry_engine::state::ClusterState;
 use gantry_master::job::hosting::{
     AcquireHosted, CommitHosted, HostJob, HostedJobChanged, HostedJobUpdate, job_host_path,
 };
-use gantry_model::config::NodeTerms;
+use gantry_model::config::JoinOptions;
 use gantry_model::ids::{HolderUuid, InstanceUuid, JobId, NodeUuid};
 use gantry_model::messages::{
     AcquireLocks, ArchiveJobs, AutoArchiveJobs, CallNode, CancelJob, CertificateIssue,
     CertificateRenew, CertificateRevoke, ChangeJobPriority, ChangeQueue, ClusterKeyFetch,
-    ConfirmMaster, ConnectDisplay, Depart, ExportState, FollowMaster, GatherFacts, HandOver,
-    HastenStop, HoldMasterIp, InstallReign, JobTouched, Join, MasterFailover, MasterHasChanged,
-    Merge, MoveToCluster, OpenDisplay, PauseWatcher, PlanJob, PutFile, QueryActors,
-    QueryCertificates, QueryCluster, QueryDistrust, QueryFields, QueryFlight, QueryGuestAddresses,
-    QueryHealth, QueryHistory, QueryHoldings, QueryJobs, QueryLinks, QueryLocalGuests, QueryLocks,
-    QueryNews, QueryStamp, QueryTable, QueryThisNode, QueryTrust, QueryUsage, QueryUsageHistory,
-    QueryVolumeDetails, ReadConsole, ReadDisplay, ReadLocalConsole, ReleaseLocks, ReleaseMasterIp,
-    Report, ReportLocal, ReportReplicas, RunOnce, RunShell, SearchTags, StandDown, StartLocally,
-    StopLocally, SubmitJobs, TokenIssue, WaitJob, WriteConsole, WriteDisplay, WriteLocalConsole,
-    cluster_path, job_path, local_path, locks_path, master_ip_path,
+    ConfirmMaster, ConnectDisplay, ExpediteStop, ExportState, FollowMaster, GatherFacts, HandOver,
+    HoldMasterIp, InstallTerm, JobControlChanged, Join, LeaveCluster, MasterFailover,
+    MasterHasChanged, Merge, MoveToCluster, OpenDisplay, PauseWatcher, PlanJob, PutFile,
+    QueryActors, QueryCertificates, QueryCluster, QueryClusterInventory, QueryEvents, QueryFields,
+    QueryFlight, QueryGuestAddresses, QueryHealth, QueryHistory, QueryJobs, QueryLinks,
+    QueryLocalGuests, QueryLocks, QueryRevocationList, QueryStamp, QueryTable, QueryThisNode,
+    QueryTrust, QueryUsage, QueryUsageHistory, QueryVolumeDetails, ReadConsole, ReadDisplay,
+    ReadLocalConsole, ReleaseLocks, ReleaseMasterIp, Report, ReportLocal, ReportReplicas, RunOnce,
+    RunShell, SearchTags, SelfFence, StartLocally, StopLocally, SubmitJobs, TokenIssue, WaitJob,
+    WriteConsole, WriteDisplay, WriteLocalConsole, cluster_path, job_path, local_path, locks_path,
+    master_ip_path,
 };
 use gantry_model::oob::OobAction;
 use gantry_model::opcodes::{
@@ -74,7 +75,7 @@ fn every_message(cluster: &SimCluster, instance: InstanceUuid, job: JobId) -> Ve
         entry::<AutoArchiveJobs>(&to),
         entry::<CancelJob>(&to),
         entry::<ChangeJobPriority>(&to),
-        entry::<JobTouched>(&job_path(job)),
+        entry::<JobControlChanged>(&job_path(job)),
         entry::<CommitHosted>(&job_path(job)),
         entry::<AcquireHosted>(&job_path(job)),
         entry::<HostedJobUpdate>(&job_path(job)),
@@ -94,17 +95,17 @@ fn every_message(cluster: &SimCluster, instance: InstanceUuid, job: JobId) -> Ve
         entry::<CertificateRevoke>(&to),
         entry::<QueryCertificates>(&to),
         entry::<QueryTrust>(&to),
-        entry::<QueryDistrust>(&to),
+        entry::<QueryRevocationList>(&to),
         entry::<ClusterKeyFetch>(&to),
         entry::<AcquireLocks>(&locks),
         entry::<ReleaseLocks>(&locks),
         entry::<QueryLocks>(&locks),
         entry::<CallNode>(&node),
         entry::<CallNode>(&guest),
-        entry::<HastenStop>(&guest),
-        entry::<InstallReign>(&node),
+        entry::<ExpediteStop>(&guest),
+        entry::<InstallTerm>(&node),
         entry::<FollowMaster>(&node),
-        entry::<Depart>(&node),
+        entry::<LeaveCluster>(&node),
         entry::<HoldMasterIp>(&master_ip),
         entry::<ReleaseMasterIp>(&master_ip),
         entry::<MasterHasChanged>(&master_ip),
@@ -113,7 +114,7 @@ fn every_message(cluster: &SimCluster, instance: InstanceUuid, job: JobId) -> Ve
         entry::<QueryFlight>(&node),
         entry::<QueryLinks>(&node),
         entry::<QueryHistory>(&to),
-        entry::<QueryNews>(&to),
+        entry::<QueryEvents>(&to),
         entry::<ReadConsole>(&guest),
         entry::<WriteConsole>(&guest),
         entry::<OpenDisplay>(&guest),
@@ -150,7 +151,7 @@ fn messages_of_a_merge(cluster: &SimCluster) -> [Entry; 4] {
     let to = cluster_path();
     let node = node_path(cluster.node(MachineNumber(2)));
     [
-        entry::<QueryHoldings>(&to),
+        entry::<QueryClusterInventory>(&to),
         entry::<HandOver>(&to),
         entry::<Merge>(&to),
         entry::<MoveToCluster>(&node),
@@ -163,7 +164,7 @@ fn messages_to_a_machine(cluster: &SimCluster) -> Vec<Entry> {
     vec![
         entry::<RunShell>(&node),
         entry::<RunOnce>(&node),
-        entry::<StandDown>(&node),
+        entry::<SelfFence>(&node),
         entry::<PutFile>(&node),
     ]
 }
@@ -342,7 +343,7 @@ fn local_overrides_are_accepted_only_from_the_node_itself() {
         let victim = MachineNumber(2);
         let impostor = cluster.client_as(Role::Node, victim);
         let node = cluster.node(victim);
-        let report = ReportLocal { node, acts: Vec::new(), known: Vec::new() };
+        let report = ReportLocal { node, actions: Vec::new(), known: Vec::new() };
         let answer = impostor.ask(&cluster_path(), &report, Duration::from_secs(10)).await;
         let fault = answer.expect("it is answered").expect_err("not from the node itself");
         assert!(fault.retryable, "{fault:?}");
@@ -457,7 +458,7 @@ fn opcodes_as_structs() -> Vec<OpCode> {
         address: "node3.example:1811".to_owned(),
         secret_hash: "0".repeat(64),
         key_hash: "0".repeat(64),
-        terms: NodeTerms::default(),
+        terms: JoinOptions::default(),
         readd: None,
     };
     let renew = ClusterRenewCrypto { node_certificates: true, ..ClusterRenewCrypto::default() };

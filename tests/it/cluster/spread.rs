@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use gantry_model::config::JobPlacement;
 use gantry_model::ids::JobId;
-use gantry_model::messages::Canceled;
+use gantry_model::messages::CancelOutcome;
 use gantry_model::opcodes::JobStatus;
 use gantry_runtime::simulate;
 use gantry_tests::{MachineNumber, SimCluster, ops};
@@ -134,7 +134,7 @@ fn a_job_that_waits_for_locks_elsewhere_can_be_canceled() {
             tokio::time::sleep(Duration::from_secs(1)).await;
             n_remote += u32::from(host_of(&cluster, waiter).is_some());
             let answer = client.cancel_job(waiter, false).await.expect("an answer");
-            assert_eq!(answer, Canceled::Stopped);
+            assert_eq!(answer, CancelOutcome::Stopped);
         }
         assert_eq!(n_remote, 2, "the master has one of three");
         client.cancel_job(lock_owner, false).await.expect("an answer");

@@ -20,7 +20,7 @@ use gantry_client::views::NodeView;
 use gantry_client::{Client, ClientConfig};
 use gantry_model::ids::JobId;
 use gantry_model::opcodes::{JobStatus, NewJob, OpRequest, TestDelay};
-use gantry_model::query::ListedRole;
+use gantry_model::query::DisplayedRole;
 use gantry_model::units::Millis;
 
 /// How long closing the connection may take.
@@ -51,7 +51,7 @@ pub(crate) async fn run(config: ClientConfig) -> Result<Vec<String>, Box<dyn Err
     let mut lines: Vec<String> =
         jobs.iter().zip(ended).map(|(job, status)| format!("job {job}: {status}")).collect();
     for node in client.list::<NodeView>(&[]).await? {
-        let is_master = node.role == ListedRole::Master;
+        let is_master = node.role == DisplayedRole::Master;
         lines.push(format!("node {:?}, master: {is_master}", node.name.as_str()));
     }
     client.close(CLOSE_TIMEOUT).await;

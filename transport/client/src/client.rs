@@ -10,17 +10,17 @@ use gantry_model::jobs::JobRecord;
 use gantry_model::jobs::locks::LockRow;
 use gantry_model::jobs::plan::JobPlan;
 use gantry_model::messages::{
-    ActorRow, ArchiveJobs, AutoArchiveJobs, AutoArchived, CANCEL_WAIT, CancelJob, Canceled,
-    ChangeJobPriority, ChangeQueue, ClusterInfo, ConsoleChunk, ExportState, FAILOVER_WAIT, Fields,
-    FlightRow, FoundTag, LinkTable, MasterFailover, PauseWatcher, PlanJob, PriorityChanged,
-    QueryActors, QueryCluster, QueryFields, QueryFlight, QueryJobs, QueryLinks, QueryLocks,
-    QueryTable, ReadConsole, SearchTags, StatePiece, SubmitJobs, TokenIssue, TokenIssued,
-    WHOLE_JOBS_MAX, WriteConsole, cluster_path, locks_path,
+    ActorRow, ArchiveJobs, AutoArchiveJobs, AutoArchiveResult, CANCEL_TIMEOUT, CancelJob,
+    CancelOutcome, ChangeJobPriority, ChangeQueue, ClusterInfo, ConsoleChunk, ExportState, Fields,
+    FlightRow, FoundTag, JOB_RECORDS_MAX, LinkTable, MASTER_FAILOVER_TIMEOUT, MasterFailover,
+    PauseWatcher, PlanJob, PriorityOutcome, QueryActors, QueryCluster, QueryFields, QueryFlight,
+    QueryJobs, QueryLinks, QueryLocks, QueryTable, ReadConsole, SearchTags, StateChunk, SubmitJobs,
+    TokenIssue, TokenIssued, WriteConsole, cluster_path, locks_path,
 };
 use gantry_model::opcodes::NewJob;
 use gantry_model::query::{Pattern, Resource, Table};
 use gantry_model::rpc::calls::{instance_path, node_path};
-use gantry_model::rpc::facts::ALLOCATOR_TIME;
+use gantry_model::rpc::facts::ALLOCATOR_TIMEOUT;
 use gantry_model::units::{Millis, Timestamp};
 use gantry_wire::{ActorPath, Envelope, Message, RequestId, SpanId, TraceContext, TraceId};
 use uuid::Uuid;
@@ -281,8 +281,8 @@ impl Client {
     /// [`ClientError::Fault`] if the job would be rejected, and [`ClientError::GaveUp`] if there is
     /// no reply. The timeout is long, because an allocator may have to run.
     pub async fn plan(&self, job: NewJob) -> Result<JobPlan, ClientError> {
-        let total_timeout = ALLOCATOR_TIME + READ_TIMEOUT;
-        let attempt_timeout = ALLOCATOR_TIME + 2 * ATTEMPT_TIMEOUT;
+        let total_timeout = ALLOCATOR_TIMEOUT + READ_TIMEOUT;
+        let attempt_timeout = ALLOCATOR_TIMEOUT + 2 * ATTEMPT_TIMEOUT;
         let attempts = Attempts::new(total_timeout, attempt_timeout);
         self.ask_with_retry(&cluster_path(), &PlanJob { job }, None, attempts, flatten_reply).await
     }
@@ -398,7 +398,7 @@ impl Client {
     pub async fn health(
         &self,
         group: Option<gantry_model::names::GroupName>,
-    ) -> Result<gantry_model::verify::Verdict, ClientError> {
+    ) -> Result<gantry_model::verify::VerifyReport, ClientError> {
         self.read(&cluster_path(), &gantry_model::messages::QueryHealth { group }).await
     }
 
@@ -416,7 +416,7 @@ impl Client {
     /// [`ClientError::Fault`] if a job is unknown, [`ClientError::GaveUp`] if there is no reply.
     pub async fn jobs(&self, jobs: Vec<JobId>) -> Result<Vec<JobRecord>, ClientError> {
         let mut records = Vec::with_capacity(jobs.len());
-        for jobs in jobs.chunks(WHOLE_JOBS_MAX) {
+        for jobs in jobs.chunks(JOB_RECORDS_MAX) {
             let jobs = jobs.to_vec();
             records.extend(self.read(&cluster_path(), &QueryJobs { jobs }).await?);
         }
@@ -429,8 +429,9 @@ impl Client {
     /// # Errors
     /// [`ClientError::Fault`] if the job is unknown, or if `kill` is set and the job is already
     /// making changes. [`ClientError::GaveUp`] if there is no reply.
-    pub async fn cancel_job(&self, job: JobId, kill: bool) -> Result<Canceled, ClientError> {
-        let attempts = Attempts::new(CANCEL_WAIT + READ_TIMEOUT, CANCEL_WAIT + ATTEMPT_TIMEOUT);
+    pub async fn cancel_job(&self, job: JobId, kill: bool) -> Result<CancelOutcome, ClientError> {
+        let attempts =
+            Attempts::new(CANCEL_TIMEOUT + READ_TIMEOUT, CANCEL_TIMEOUT + ATTEMPT_TIMEOUT);
         let message = CancelJob { job, kill };
         self.ask_with_retry(&cluster_path(), &message, None, attempts, flatten_reply).await
     }
@@ -444,7 +445,7 @@ impl Client {
         &self,
         job: JobId,
         priority: i8,
-    ) -> Result<PriorityChanged, ClientError> {
+    ) -> Result<PriorityOutcome, ClientError> {
         self.read(&cluster_path(), &ChangeJobPriority { job, priority }).await
     }
 
@@ -455,8 +456,8 @@ impl Client {
     /// [`ClientError::Fault`] if the node is not a candidate or does not take over in time, and
     /// [`ClientError::GaveUp`] if there is no reply.
     pub async fn fail_over_master(&self, to: NodeUuid) -> Result<(), ClientError> {
-        let total_timeout = FAILOVER_WAIT + READ_TIMEOUT;
-        let attempt_timeout = FAILOVER_WAIT + ATTEMPT_TIMEOUT;
+        let total_timeout = MASTER_FAILOVER_TIMEOUT + READ_TIMEOUT;
+        let attempt_timeout = MASTER_FAILOVER_TIMEOUT + ATTEMPT_TIMEOUT;
         let attempts = Attempts::new(total_timeout, attempt_timeout);
         self.ask_with_retry(&cluster_path(), &MasterFailover { to }, None, attempts, flatten_reply)
             .await
@@ -475,7 +476,10 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError::Ask`] if there is no reply.
-    pub async fn auto_archive(&self, age: Option<Millis>) -> Result<AutoArchived, ClientError> {
+    pub async fn auto_archive(
+        &self,
+        age: Option<Millis>,
+    ) -> Result<AutoArchiveResult, ClientError> {
         self.ask(&cluster_path(), &AutoArchiveJobs { age }, READ_TIMEOUT)
             .await
             .and_then(flatten_reply)
@@ -565,7 +569,7 @@ impl Client {
             let request = ExportState { revision, offset: document.len() as u64 };
             let piece =
                 self.ask(&cluster_path(), &request, READ_TIMEOUT).await.and_then(flatten_reply)?;
-            let StatePiece { revision: piece_revision, size_bytes, data } = piece;
+            let StateChunk { revision: piece_revision, size_bytes, data } = piece;
             document.extend(&data);
             if document.len() as u64 >= size_bytes || data.is_empty() {
                 return Ok(document);

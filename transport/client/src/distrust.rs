@@ -10,7 +10,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use gantry_link::identity::{ClusterUuid, IdentityError};
-use gantry_model::config::trust::Distrust;
+use gantry_model::config::trust::RevocationList;
 use gantry_wire::ErrorChain;
 
 const FILE: &str = "distrust";
@@ -20,20 +20,23 @@ const FILE: &str = "distrust";
 const BYTES_MAX: u64 = 1024 * 1024;
 
 /// Loads the cached list of `cluster`. The list is empty if the file does not exist.
-pub(crate) fn load(state_dir: &Path, cluster: ClusterUuid) -> Result<Distrust, IdentityError> {
+pub(crate) fn load(
+    state_dir: &Path,
+    cluster: ClusterUuid,
+) -> Result<RevocationList, IdentityError> {
     let path = state_dir.join(FILE);
     let file_error = |source| IdentityError::File { action: "read", path: path.clone(), source };
     let file = match File::open(&path) {
         Ok(file) => file,
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Distrust::default()),
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(RevocationList::default()),
         Err(error) => return Err(file_error(error)),
     };
     let mut bytes = Vec::new();
     file.take(BYTES_MAX).read_to_end(&mut bytes).map_err(file_error)?;
-    match gantry_wire::decode::<(ClusterUuid, Distrust)>(&bytes) {
+    match gantry_wire::decode::<(ClusterUuid, RevocationList)>(&bytes) {
         Ok((stored_cluster, revocations)) if stored_cluster == cluster => Ok(revocations),
         // The directory was used in another cluster before.
-        Ok(_) => Ok(Distrust::default()),
+        Ok(_) => Ok(RevocationList::default()),
         Err(error) => {
             let reason = ErrorChain(&error).to_string();
             Err(IdentityError::Damaged { path, reason })
@@ -45,7 +48,7 @@ pub(crate) fn load(state_dir: &Path, cluster: ClusterUuid) -> Result<Distrust, I
 pub(crate) fn save(
     state_dir: &Path,
     cluster: ClusterUuid,
-    revocations: &Distrust,
+    revocations: &RevocationList,
 ) -> Result<(), IdentityError> {
     let path = state_dir.join(FILE);
     let temp_path = state_dir.join(format!("{FILE}.{}", std::process::id()));
@@ -77,12 +80,12 @@ mod tests {
     fn the_cached_list_only_applies_to_its_own_cluster() {
         let dir = tempfile::tempdir().expect("temporary directory");
         let [ours, other] = [1, 2].map(|id| ClusterUuid(Uuid::from_u128(id)));
-        assert_eq!(load(dir.path(), ours).expect("no file"), Distrust::default());
-        let mut revocations = Distrust::default();
+        assert_eq!(load(dir.path(), ours).expect("no file"), RevocationList::default());
+        let mut revocations = RevocationList::default();
         revocations.revoked.insert(HolderUuid(Uuid::from_u128(7)), Revision(9));
         save(dir.path(), ours, &revocations).expect("saved");
         assert_eq!(load(dir.path(), ours).expect("read"), revocations);
-        assert_eq!(load(dir.path(), other).expect("read"), Distrust::default());
+        assert_eq!(load(dir.path(), other).expect("read"), RevocationList::default());
         std::fs::write(dir.path().join(FILE), b"?").expect("written");
         assert!(matches!(load(dir.path(), ours), Err(IdentityError::Damaged { .. })));
     }

@@ -38,8 +38,8 @@ impl Client {
         holder: &str,
         dir: &Path,
     ) -> Result<IssuedCertificate, ClientError> {
-        let mut kinds = CertificateKind::OF_OPERATORS.into_iter();
-        let Some(kind) = kinds.find(|kind| kind.operator() == Some(role)) else {
+        let mut kinds = CertificateKind::OPERATOR_KINDS.into_iter();
+        let Some(kind) = kinds.find(|kind| kind.operator_role() == Some(role)) else {
             let reason = format!("{role} is not an operator role");
             return Err(ClientError::Protocol { message: CertificateIssue::WIRE_NAME, reason });
         };
@@ -61,7 +61,7 @@ impl Client {
         let trust =
             Trust::from_pem(ClusterUuid(name.cluster.0), bundle).map_err(credentials_error)?;
         identities.save_trust(&trust).map_err(credentials_error)?;
-        distrust::save(dir, name.cluster, &issued.distrust).map_err(credentials_error)?;
+        distrust::save(dir, name.cluster, &issued.revocations).map_err(credentials_error)?;
         identities.save_credentials(&credentials).map_err(credentials_error)?;
         Ok(IssuedCertificate { id: name.id, endpoint: issued.endpoint })
     }

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use gantry_model::ids::NodeUuid;
 use gantry_model::messages::{
-    HandOver, Holdings, Merge, MergeReport, MoveToCluster, QueryHoldings, cluster_path,
+    ClusterInventory, HandOver, Merge, MergeReport, MoveToCluster, QueryClusterInventory,
+    cluster_path,
 };
 use gantry_model::rpc::calls::node_path;
 
@@ -19,8 +20,10 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError::Ask`] if there is no reply.
-    pub async fn inventory(&self) -> Result<Box<Holdings>, ClientError> {
-        self.ask(&cluster_path(), &QueryHoldings {}, MERGE_TIMEOUT).await.and_then(flatten_reply)
+    pub async fn inventory(&self) -> Result<Box<ClusterInventory>, ClientError> {
+        self.ask(&cluster_path(), &QueryClusterInventory {}, MERGE_TIMEOUT)
+            .await
+            .and_then(flatten_reply)
     }
 
     /// Hands this cluster over to another one, which ends this cluster. It is safe to repeat.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use gantry_model::ids::NodeUuid;
 use gantry_model::messages::{
-    NodeUsage, QueryStamp, QueryUsage, QueryUsageHistory, Stamp, UsagePoint, cluster_path,
+    ChangeStamp, NodeUsage, QueryStamp, QueryUsage, QueryUsageHistory, UsagePoint, cluster_path,
 };
 use gantry_model::rpc::calls::node_path;
 
@@ -19,7 +19,7 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError::GaveUp`] if there is no reply.
-    pub async fn change_stamp(&self) -> Result<Stamp, ClientError> {
+    pub async fn change_stamp(&self) -> Result<ChangeStamp, ClientError> {
         self.read(&cluster_path(), &QueryStamp {}).await
     }
 

@@ -1,7 +1,7 @@
 //! Queries for a cluster's events and its earlier configurations.
 
 use gantry_model::ids::Revision;
-use gantry_model::messages::{EventCursor, News, QueryHistory, QueryNews, cluster_path};
+use gantry_model::messages::{EventBatch, EventCursor, QueryEvents, QueryHistory, cluster_path};
 
 use crate::client::Client;
 use crate::error::ClientError;
@@ -20,7 +20,7 @@ impl Client {
     /// # Errors
     /// [`ClientError::Fault`] if the history cannot be read, and [`ClientError::GaveUp`] if there
     /// is no reply.
-    pub async fn history(&self, query: &QueryHistory) -> Result<News, ClientError> {
+    pub async fn history(&self, query: &QueryHistory) -> Result<EventBatch, ClientError> {
         self.read(&cluster_path(), query).await
     }
 
@@ -29,7 +29,7 @@ impl Client {
     ///
     /// # Errors
     /// As [`Client::history`].
-    pub async fn events(&self, after: Option<EventCursor>) -> Result<News, ClientError> {
-        self.read(&cluster_path(), &QueryNews { after }).await
+    pub async fn events(&self, after: Option<EventCursor>) -> Result<EventBatch, ClientError> {
+        self.read(&cluster_path(), &QueryEvents { after }).await
     }
 }

@@ -21,14 +21,14 @@ use crate::{ATTEMPT_TIMEOUT, ClientError, READ_TIMEOUT};
 const ACTION_TIMEOUT: Duration = Duration::from_secs(150);
 
 impl Client {
-    /// Lists the guests that the local node runs or knows. With `look_for_master`, it also checks
+    /// Lists the guests that the local node runs or knows. With `check_master`, it also checks
     /// whether a master is reachable, which takes seconds if none is.
     ///
     /// # Errors
     /// [`ClientError::Fault`] if a hypervisor cannot list its guests, and [`ClientError::Ask`] if
     /// there is no reply.
-    pub async fn local_guests(&self, look_for_master: bool) -> Result<LocalGuests, ClientError> {
-        let message = QueryLocalGuests { look_for_master };
+    pub async fn local_guests(&self, check_master: bool) -> Result<LocalGuests, ClientError> {
+        let message = QueryLocalGuests { check_master };
         self.ask(&local_path(), &message, ATTEMPT_TIMEOUT).await.and_then(flatten_reply)
     }
 

@@ -14,10 +14,10 @@ use futures_util::future::BoxFuture;
 use gantry_link::identity::{Credentials, PeerName, Trust};
 use gantry_link::quic::{DialError, LinkIdentity, QuicLink, RefuseInbound};
 use gantry_link::{Link, Peer};
-use gantry_model::config::trust::Distrust;
+use gantry_model::config::trust::RevocationList;
 use gantry_model::errors::Fault;
 use gantry_model::ids::Revision;
-use gantry_model::messages::{QueryDistrust, cluster_path};
+use gantry_model::messages::{QueryRevocationList, cluster_path};
 use gantry_wire::{
     Access, AskError, BootId, CodecError, Envelope, ErrorChain, Message, NodeId, NotDelivered, Role,
 };
@@ -67,7 +67,7 @@ struct Shared {
 /// The cached revocation list, which says which certificates no longer prove a master candidate.
 struct RevocationCache {
     /// The list from the last candidate that was accepted.
-    revocations: Distrust,
+    revocations: RevocationList,
     /// The node that was last asked for the list, and when.
     last_query: Option<(NodeId, Instant)>,
 }
@@ -83,7 +83,7 @@ impl QuicTransport {
         let revocations = match &state_dir {
             Some(dir) => distrust::load(dir, credentials.name().cluster)
                 .map_err(|source| ClientError::Credentials { state_dir: dir.clone(), source })?,
-            None => Distrust::default(),
+            None => RevocationList::default(),
         };
         let link = start_link(credentials.clone(), trust)?;
         let node = dial(&link, &addrs, connect_timeout).await?;
@@ -177,7 +177,7 @@ impl Shared {
     async fn check_candidate(&self, node: &Peer, message: &str) -> Result<(), NotDelivered> {
         let mut cache = self.revocation_cache.lock().await;
         let issued = Revision(node.certificate.revision);
-        let permits = |revocations: &Distrust| revocations.permits(node.node.into(), issued);
+        let permits = |revocations: &RevocationList| revocations.permits(node.node.into(), issued);
         let mut is_candidate = node.role == Role::Candidate && permits(&cache.revocations);
         let is_recent = |(asked, at): (NodeId, Instant)| {
             asked == node.node && at.elapsed() < REVOCATIONS_AGE_MAX
@@ -204,17 +204,20 @@ impl Shared {
         Err(NotDelivered::Forbidden { role, message: message.to_owned() })
     }
 
-    async fn fetch_revocations(&self, node: NodeId) -> Result<Distrust, RevocationQueryError> {
-        let body = QueryDistrust {}.to_wire()?;
+    async fn fetch_revocations(
+        &self,
+        node: NodeId,
+    ) -> Result<RevocationList, RevocationQueryError> {
+        let body = QueryRevocationList {}.to_wire()?;
         let deadline_ms = u32::try_from(REVOCATIONS_TIMEOUT.as_millis()).unwrap_or(u32::MAX);
-        let name = QueryDistrust::WIRE_NAME.into();
+        let name = QueryRevocationList::WIRE_NAME.into();
         let envelope = Envelope::new(cluster_path(), name, body, deadline_ms);
         let answer = self.link().ask(node, envelope).await?;
-        let answer = QueryDistrust::reply_from_wire(&answer)?;
+        let answer = QueryRevocationList::reply_from_wire(&answer)?;
         answer.map_err(RevocationQueryError::Refused)
     }
 
-    fn store_revocations(&self, cached: &mut Distrust, latest: Distrust) {
+    fn store_revocations(&self, cached: &mut RevocationList, latest: RevocationList) {
         if *cached == latest {
             return;
         }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use gantry_model::ids::NodeUuid;
-use gantry_model::messages::{FILE_PIECE_BYTES, PutFile, RunOnce, RunProgress, RunShell};
-use gantry_model::rpc::calls::{Ran, node_path};
+use gantry_model::messages::{FILE_CHUNK_BYTES, PutFile, RunOnce, RunProgress, RunShell};
+use gantry_model::rpc::calls::{ProgramResult, node_path};
 use uuid::Uuid;
 
 use crate::client::{Client, flatten_reply};
@@ -20,7 +20,11 @@ impl Client {
     /// # Errors
     /// [`ClientError::Fault`] if the command is killed after its timeout, and [`ClientError::Ask`]
     /// if there is no reply. The command may have run in both cases.
-    pub async fn run_shell(&self, node: NodeUuid, request: &RunShell) -> Result<Ran, ClientError> {
+    pub async fn run_shell(
+        &self,
+        node: NodeUuid,
+        request: &RunShell,
+    ) -> Result<ProgramResult, ClientError> {
         let timeout = Duration::from(request.timeout) + REPLY_TIMEOUT;
         self.ask(&node_path(node), request, timeout).await.and_then(flatten_reply)
     }
@@ -52,8 +56,8 @@ impl Client {
         mode: u32,
     ) -> Result<(), ClientError> {
         let transfer = Uuid::new_v4();
-        for start in (0..content.len().max(1)).step_by(FILE_PIECE_BYTES) {
-            let end = content.len().min(start + FILE_PIECE_BYTES);
+        for start in (0..content.len().max(1)).step_by(FILE_CHUNK_BYTES) {
+            let end = content.len().min(start + FILE_CHUNK_BYTES);
             let piece = PutFile {
                 path: path.to_owned(),
                 transfer,

@@ -9,7 +9,7 @@ use gantry_model::ids::{GroupUuid, InstanceUuid, JobId, NetworkUuid, NodeUuid};
 use gantry_model::names::{GroupName, InstanceName, NetworkName, NodeName};
 use gantry_model::opcodes::JobStatus;
 use gantry_model::params::HypervisorKind;
-use gantry_model::query::{InstanceStatus, ListedRole, Resource};
+use gantry_model::query::{DisplayedRole, InstanceStatus, Resource};
 use gantry_model::units::MiB;
 use serde::Deserialize;
 
@@ -79,7 +79,7 @@ pub struct NodeView {
     /// The group that it belongs to.
     pub group: GroupName,
     /// The node's role, as `gantry node list` shows it.
-    pub role: ListedRole,
+    pub role: DisplayedRole,
     /// Whether it may become the master. This is true of the master too.
     pub master_candidate: bool,
     /// Whether it is marked offline. A node that merely does not answer is not.

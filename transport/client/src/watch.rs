@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::Stream;
 use gantry_model::ids::JobId;
-use gantry_model::messages::{JobChange, WAIT_MAX, WaitJob, cluster_path};
+use gantry_model::messages::{JOB_WAIT_MAX, JobChange, WaitJob, cluster_path};
 use gantry_model::opcodes::JobStatus;
 use gantry_model::units::Millis;
 
@@ -43,7 +43,7 @@ impl JobWatch {
         if self.ended {
             return Ok(None);
         }
-        let wait = wait.min(WAIT_MAX);
+        let wait = wait.min(JOB_WAIT_MAX);
         let wait_ms = u64::try_from(wait.as_millis()).expect("at most WAIT_MAX");
         let message = WaitJob {
             job: self.job,
@@ -66,7 +66,7 @@ impl JobWatch {
     pub fn into_stream(self) -> impl Stream<Item = Result<JobChange, ClientError>> + Send {
         futures_util::stream::unfold(Some(self), |watch| async move {
             let mut watch = watch?;
-            match watch.next(WAIT_MAX).await {
+            match watch.next(JOB_WAIT_MAX).await {
                 Ok(Some(change)) => Some((Ok(change), Some(watch))),
                 Ok(None) => None,
                 Err(error) => Some((Err(error), None)),

@@ -12,10 +12,10 @@ use gantry_link::identity::{
 };
 use gantry_link::quic::{LinkIdentity, PeerLimits, QuicConfig, QuicLink};
 use gantry_link::{Inbound, Link, Peer, Responder};
-use gantry_model::config::trust::Distrust;
+use gantry_model::config::trust::RevocationList;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{HolderUuid, JobId, Revision};
-use gantry_model::messages::{ArchiveJobs, QueryCluster, QueryDistrust};
+use gantry_model::messages::{ArchiveJobs, QueryCluster, QueryRevocationList};
 use gantry_wire::{AskError, BootId, Envelope, ErrorChain, Message, NotDelivered, Role, encode};
 use uuid::Uuid;
 
@@ -23,7 +23,7 @@ use uuid::Uuid;
 /// request with a fault that names the sender's role.
 #[derive(Default)]
 struct FakeDaemon {
-    revocations: Distrust,
+    revocations: RevocationList,
     received: Mutex<Vec<String>>,
 }
 
@@ -34,8 +34,8 @@ impl Inbound for FakeDaemon {
 
     fn ask(&self, from: &Peer, envelope: Envelope, answer: Responder) {
         self.received.lock().expect("not poisoned").push(envelope.message.to_string());
-        if &*envelope.message == QueryDistrust::WIRE_NAME {
-            let reply: <QueryDistrust as Message>::Reply = Ok(self.revocations.clone());
+        if &*envelope.message == QueryRevocationList::WIRE_NAME {
+            let reply: <QueryRevocationList as Message>::Reply = Ok(self.revocations.clone());
             return answer.send(Ok(encode(&reply).expect("encodes").into()));
         }
         type Reply = <QueryCluster as gantry_wire::Message>::Reply;
@@ -166,7 +166,7 @@ async fn a_daemon_of_another_cluster_is_rejected() {
 async fn change_through(
     credentials: Credentials,
     dir: &tempfile::TempDir,
-    revocations: Distrust,
+    revocations: RevocationList,
 ) -> (String, Vec<String>) {
     let inbound = Arc::new(FakeDaemon { revocations, received: Mutex::default() });
     let server = serve_as(credentials, loopback(), inbound.clone());
@@ -190,7 +190,7 @@ async fn an_ordinary_node_receives_queries_but_no_changes() {
     let cluster = Identities::new();
     let dir = state_dir(&cluster, loopback());
     let node = cluster.issue(Role::Node, 5);
-    let (change_error, received) = change_through(node, &dir, Distrust::default()).await;
+    let (change_error, received) = change_through(node, &dir, RevocationList::default()).await;
     assert!(
         change_error.contains("admin on a node that is not a master candidate"),
         "{change_error}"
@@ -204,12 +204,12 @@ async fn a_client_that_knows_of_a_revocation_sends_that_node_no_changes() {
     let cluster = Identities::new();
     let dir = state_dir(&cluster, loopback());
     let [good, removed] = [1, 5].map(|id| cluster.issue(Role::Candidate, id));
-    let mut revocations = Distrust::default();
+    let mut revocations = RevocationList::default();
     revocations.revoked.insert(HolderUuid(removed.name().id), Revision(9));
     let (_, received) = change_through(good, &dir, revocations).await;
-    assert_eq!(received, [QUERY, QueryDistrust::WIRE_NAME, CHANGE]);
+    assert_eq!(received, [QUERY, QueryRevocationList::WIRE_NAME, CHANGE]);
     // This client only shares the state directory with the first one, like a new process.
-    let (change_error, received) = change_through(removed, &dir, Distrust::default()).await;
+    let (change_error, received) = change_through(removed, &dir, RevocationList::default()).await;
     assert!(change_error.contains("not a master candidate"), "{change_error}");
     assert_eq!(received, [QUERY]);
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use gantry_client::Client;
-use gantry_model::messages::Stamp;
+use gantry_model::messages::ChangeStamp;
 use serde_json::Value;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{Instant, timeout};
@@ -42,7 +42,7 @@ impl Default for Caches {
 }
 
 /// A value that is cached until the cluster changes. One request at a time computes it.
-pub(crate) struct StampCache<T>(Mutex<Option<(Instant, Stamp, T)>>);
+pub(crate) struct StampCache<T>(Mutex<Option<(Instant, ChangeStamp, T)>>);
 
 impl<T> Default for StampCache<T> {
     fn default() -> Self {
@@ -51,7 +51,7 @@ impl<T> Default for StampCache<T> {
 }
 
 impl<T: Clone> StampCache<T> {
-    /// Returns the current value. The value may depend only on state that a [`Stamp`] covers.
+    /// Returns the current value. The value may depend only on state that a [`ChangeStamp`] covers.
     pub(crate) async fn current(
         &self,
         client: &Client,
@@ -60,7 +60,7 @@ impl<T: Clone> StampCache<T> {
         let arrived = Instant::now();
         let stamp = client.change_stamp().await?;
         let mut entry = self.0.lock().await;
-        let is_current = |(started, cached_stamp, _): &&(Instant, Stamp, T)| {
+        let is_current = |(started, cached_stamp, _): &&(Instant, ChangeStamp, T)| {
             *cached_stamp == stamp || *started > arrived
         };
         if let Some((.., value)) = entry.as_ref().filter(is_current) {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use gantry_client::Client;
 use gantry_model::ids::JobId;
 use gantry_model::messages::{TENANT_SOURCE, USER_SOURCE};
-use gantry_model::opcodes::{Expected, NewJob, OpCode, OpRequest};
+use gantry_model::opcodes::{NewJob, OpCode, OpRequest, Precondition};
 use gantry_model::query::Resource;
 use gantry_model::reasons::Reason;
 use hyper::StatusCode;
@@ -157,17 +157,17 @@ pub(crate) fn reason(source: &str, text: &str) -> Reason {
 }
 
 /// Returns the conditions that must still hold when the job has acquired its locks.
-fn preconditions(call: &Call) -> ApiResult<Vec<Expected>> {
+fn preconditions(call: &Call) -> ApiResult<Vec<Precondition>> {
     let name = || call.name().parse().map_err(ApiError::bad_request);
     let mut conditions = Vec::new();
     if let Some(subject) = &call.subject {
         let uuid = subject.uuid.parse().map_err(ApiError::internal)?;
-        conditions.push(Expected::Instance { name: name()?, uuid });
+        conditions.push(Precondition::Instance { name: name()?, uuid });
         // The instance may get another owner while the job waits.
         let instance = name()?;
         conditions.extend(match call.caller.rights.scope_for(subject).cloned() {
-            Some(Scope::Tag(tag)) => Some(Expected::Tagged { instance, tag }),
-            Some(Scope::Group(group)) => Some(Expected::InGroup { instance, group }),
+            Some(Scope::Tag(tag)) => Some(Precondition::Tagged { instance, tag }),
+            Some(Scope::Group(group)) => Some(Precondition::InGroup { instance, group }),
             Some(Scope::Name(_)) | None => None,
         });
     }
@@ -178,7 +178,7 @@ fn preconditions(call: &Call) -> ApiResult<Vec<Expected>> {
         let invalid =
             || ApiError::bad_request("If-Match must be one ETag of the instance in the path");
         let (uuid, serial) = version.ok_or_else(invalid)?;
-        conditions.push(Expected::Serial { instance: name()?, uuid, serial });
+        conditions.push(Precondition::Serial { instance: name()?, uuid, serial });
     }
     Ok(conditions)
 }
@@ -254,7 +254,7 @@ async fn run_and_archive(client: Client, op: OpRequest) -> ApiResult<Value> {
     let job = submit_one(&client, vec![op]).await?;
     let mut watch = client.watch(job);
     let mut last = None;
-    while let Some(change) = watch.next(gantry_model::messages::WAIT_MAX).await? {
+    while let Some(change) = watch.next(gantry_model::messages::JOB_WAIT_MAX).await? {
         last = Some(change);
     }
     let _best_effort = client.archive(vec![job]).await;

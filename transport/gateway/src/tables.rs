@@ -169,7 +169,7 @@ pub(crate) async fn query(
         let request = table_query(parse_resource(kind)?, &fields, Vec::new(), filter);
         return Ok(compat::table(table(client, &request).await?));
     }
-    let nodes = filter.as_ref().map(|filter| filter.asks_only_for("node"));
+    let nodes = filter.as_ref().map(|filter| filter.requested_values("node"));
     let nodes = nodes.unwrap_or(Some(Vec::new()));
     let nodes =
         nodes.ok_or_else(|| ApiError::bad_request("exports can only be filtered by node"))?;

@@ -193,7 +193,7 @@ fn a_candidate_that_received_the_key_can_sign() {
         candidate.accept_key(&received).expect("stored");
         fixture.certify(&candidate).expect("a certificate");
         fixture.certify(&other.keyring()).expect("also after a restart");
-        let wrong = ClusterKeyHanded { key: vec![0; 31], ..received };
+        let wrong = ClusterKeyReply { key: vec![0; 31], ..received };
         candidate.accept_key(&wrong).expect_err("not a key");
     });
 }

@@ -2,7 +2,7 @@
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::jobs::LogKind;
-use gantry_model::jobs::steps::{Act, Direction, Step, StepId, StepResult};
+use gantry_model::jobs::steps::{Direction, Step, StepAction, StepId, StepResult};
 use gantry_model::messages::WaitReason;
 use gantry_model::rpc::calls::{CallAnswer, CallOutcome, ImageAnswer};
 use gantry_model::units::{Millis, Timestamp};
@@ -23,7 +23,7 @@ impl JobMachine {
     ) -> Vec<JobEffect> {
         self.phase = Phase::Executing { direction, seq, pause, uncertain };
         match self.action(direction, seq) {
-            Some(Act::Call { node, call }) => {
+            Some(StepAction::Call { node, call }) => {
                 let step = self.step_id(direction, seq);
                 let call = JobEffect::Call { step, node: *node, call: call.clone() };
                 let abort = match direction {
@@ -32,17 +32,17 @@ impl JobMachine {
                 };
                 [call].into_iter().chain(abort).collect()
             }
-            Some(Act::Wait { duration }) => vec![JobEffect::Wait(*duration)],
-            Some(Act::AwaitHolder { node, in_service }) => {
+            Some(StepAction::Wait { duration }) => vec![JobEffect::Wait(*duration)],
+            Some(StepAction::AwaitHolder { node, in_service }) => {
                 vec![
                     JobEffect::SetWaitReason(self.step_wait_reason(seq)),
                     JobEffect::AwaitRaftMember { node: *node, in_service: *in_service },
                 ]
             }
-            Some(Act::AwaitMasterIp) => {
+            Some(StepAction::AwaitMasterIp) => {
                 vec![JobEffect::SetWaitReason(self.step_wait_reason(seq)), JobEffect::AwaitMasterIp]
             }
-            Some(Act::Config(_)) | None => vec![JobEffect::Wait(Millis(0))],
+            Some(StepAction::Config(_)) | None => vec![JobEffect::Wait(Millis(0))],
         }
     }
 
@@ -62,7 +62,7 @@ impl JobMachine {
                 answer:
                     Some(CallAnswer::Image(ImageAnswer::Downloading) | CallAnswer::Unfinished(_)),
                 ..
-            }) if self.cancel && step.act.is_continued() => Some(cancel_fault(self.id)),
+            }) if self.cancel && step.act.is_polled() => Some(cancel_fault(self.id)),
             StepResult::Done(_) => None,
             StepResult::Failed(fault) if fault.code == FaultCode::Canceled => {
                 let mut canceled = cancel_fault(self.id);
@@ -80,7 +80,7 @@ impl JobMachine {
             .map(|record| WaitReason::Step { name: record.step.name.clone() })
     }
 
-    pub(super) fn action(&self, direction: Direction, seq: u32) -> Option<&Act> {
+    pub(super) fn action(&self, direction: Direction, seq: u32) -> Option<&StepAction> {
         let step = &self.steps.get(seq as usize)?.step;
         match direction {
             Direction::Act => Some(&step.act),
@@ -91,7 +91,14 @@ impl JobMachine {
     /// Whether the action ends with [`CallEnd`] rather than with a timer.
     pub(super) fn expects_answer(&self, direction: Direction, seq: u32) -> bool {
         let act = self.action(direction, seq);
-        matches!(act, Some(Act::Call { .. } | Act::AwaitHolder { .. } | Act::AwaitMasterIp))
+        matches!(
+            act,
+            Some(
+                StepAction::Call { .. }
+                    | StepAction::AwaitHolder { .. }
+                    | StepAction::AwaitMasterIp
+            )
+        )
     }
 
     pub(super) fn step_id(&self, direction: Direction, seq: u32) -> StepId {
@@ -165,7 +172,7 @@ impl JobMachine {
         mut fault: Fault,
         now: Timestamp,
     ) -> Vec<JobEffect> {
-        let is_node_call = matches!(self.action(direction, seq), Some(Act::Call { .. }));
+        let is_node_call = matches!(self.action(direction, seq), Some(StepAction::Call { .. }));
         if !(self.is_confirmed && is_node_call) {
             return self.abandon(fault);
         }

@@ -3,7 +3,7 @@
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
 use gantry_model::jobs::locks::{LockMode, LockName};
-use gantry_model::jobs::steps::{Act, Direction, PlanRecord, Step, StepRecord, StepResult};
+use gantry_model::jobs::steps::{Direction, PlanRecord, Step, StepAction, StepRecord, StepResult};
 use gantry_model::jobs::{JobRecord, LogKind, OpRecord};
 use gantry_model::messages::WaitReason;
 use gantry_model::opcodes::{JobStatus, OpRequest};
@@ -368,7 +368,7 @@ impl JobMachine {
         if let Err(fault) = self.plan_early_release(&step) {
             return self.fail(fault);
         }
-        let is_config = matches!(step.act, Act::Config(_));
+        let is_config = matches!(step.act, StepAction::Config(_));
         self.pending.push(JobFact::StepBegan { op_idx, seq, step: step.clone() });
         let result = is_config.then(|| StepResult::Done(Default::default()));
         self.steps.push(StepRecord { step, result, undone: None });

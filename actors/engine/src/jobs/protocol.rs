@@ -38,7 +38,7 @@ pub enum NextStep {
 impl NextStep {
     /// Whether this is a step that runs pre-hooks.
     pub(super) fn is_pre_hook(&self) -> bool {
-        matches!(self, Self::Step(step) if step.asks_leave())
+        matches!(self, Self::Step(step) if step.is_pre_hook())
     }
 }
 
@@ -117,7 +117,7 @@ impl JobEvent {
         match self {
             Self::CallEnded(end) => Self::CallEnded(end.truncated()),
             Self::TermInstalled(Ok(result)) => {
-                Self::TermInstalled(Ok(result.map(StepResult::shortened)))
+                Self::TermInstalled(Ok(result.map(StepResult::truncated)))
             }
             Self::TermInstalled(Err(fault)) => Self::TermInstalled(Err(fault.shortened())),
             other => other,

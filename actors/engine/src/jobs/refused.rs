@@ -4,7 +4,7 @@
 //! find another way to end.
 
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::jobs::steps::{Act, StepResult};
+use gantry_model::jobs::steps::{StepAction, StepResult};
 use gantry_model::units::Timestamp;
 
 use super::machine::{AfterCommit, JobMachine};
@@ -100,7 +100,7 @@ impl JobMachine {
         let rejected = facts.iter().position(|fact| match fact {
             JobFact::UndoEnded { seq, result: StepResult::Done(_), .. } => {
                 let record = self.steps.get(*seq as usize);
-                record.is_some_and(|record| matches!(record.step.undo, Some(Act::Config(_))))
+                record.is_some_and(|record| matches!(record.step.undo, Some(StepAction::Config(_))))
             }
             _ => false,
         });

@@ -6,7 +6,7 @@
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
-use gantry_model::jobs::steps::{Act, Direction, StepRecord, StepResult};
+use gantry_model::jobs::steps::{Direction, StepAction, StepRecord, StepResult};
 use gantry_model::messages::WaitReason;
 use gantry_model::units::{Millis, Timestamp};
 
@@ -97,10 +97,11 @@ impl JobMachine {
             (Direction::Act, self.steps.len() - 1, &record.step.act)
         };
         match action {
-            Act::Call { node, .. } => Some((direction, u32::try_from(seq).ok()?, *node)),
-            Act::Config(_) | Act::Wait { .. } | Act::AwaitHolder { .. } | Act::AwaitMasterIp => {
-                None
-            }
+            StepAction::Call { node, .. } => Some((direction, u32::try_from(seq).ok()?, *node)),
+            StepAction::Config(_)
+            | StepAction::Wait { .. }
+            | StepAction::AwaitHolder { .. }
+            | StepAction::AwaitMasterIp => None,
         }
     }
 }

@@ -3,7 +3,7 @@
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::jobs::LogKind;
-use gantry_model::jobs::steps::{Act, Direction, Step, StepRecord, StepResult};
+use gantry_model::jobs::steps::{Direction, Step, StepAction, StepRecord, StepResult};
 use gantry_model::units::Timestamp;
 
 use super::machine::{AfterCommit, JobMachine};
@@ -48,7 +48,7 @@ impl JobMachine {
     pub(super) fn skip_undo(&mut self, seq: u32) {
         let op_idx = self.op_number();
         let Some(record) = self.steps.get_mut(seq as usize) else { return };
-        if matches!(record.step.undo, Some(Act::Call { .. })) {
+        if matches!(record.step.undo, Some(StepAction::Call { .. })) {
             let result = StepResult::Done(Default::default());
             record.undone = Some(result.clone());
             self.pending.push(JobFact::UndoEnded { op_idx, seq, result });
@@ -60,7 +60,7 @@ impl JobMachine {
             (u32::try_from(idx).unwrap_or(u32::MAX), record.step.undo.clone())
         });
         match next {
-            Some((seq, Some(Act::Call { .. }))) => {
+            Some((seq, Some(StepAction::Call { .. }))) => {
                 self.execute(Direction::Undo, seq, RETRY_DELAY_MIN, false)
             }
             Some((seq, _)) => {

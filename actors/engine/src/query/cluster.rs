@@ -1,7 +1,7 @@
 //! Query fields of the cluster. The table has one row and is only used by programs.
 
 use gantry_model::messages::ClusterInfo;
-use gantry_model::query::{Cell, FieldKind, TablePlace};
+use gantry_model::query::{Cell, FieldKind, TableCursor};
 use serde_json::json;
 
 use super::page::{Row, Rows};
@@ -11,7 +11,7 @@ use crate::state::unknown;
 pub(super) fn rows<'a>(
     cluster: Option<&'a ClusterInfo>,
     names: Names<'a>,
-    from: Option<&'a TablePlace>,
+    from: Option<&'a TableCursor>,
 ) -> Rows<'a, ClusterInfo> {
     if names.is_empty() {
         return Rows::from_slice(cluster.map(std::slice::from_ref).unwrap_or_default(), from);
@@ -53,7 +53,7 @@ const TABLE: &[Column<ClusterInfo>] = &[
         }
     ),
     column!("architecture", "ArchInfo", Other, "Architecture information", |_, _, info| {
-        let (bits, machine) = info.architecture_words();
+        let (bits, machine) = info.ganeti_architecture();
         list([format!("{bits}bit"), machine.to_owned()])
     }),
     column!("software_version", "SoftwareVersion", Text, "Software version", |_, _, info| {

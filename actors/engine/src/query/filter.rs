@@ -146,7 +146,7 @@ impl<C> Condition<'_, C> {
         match self.test {
             Operator::IsTrue => value.as_bool().ok_or_else(type_error),
             Operator::Matches(pattern) => {
-                value.as_str().map(|text| pattern.is_in(text)).ok_or_else(type_error)
+                value.as_str().map(|text| pattern.is_match(text)).ok_or_else(type_error)
             }
             Operator::Contains(needle) => match value.as_array() {
                 Some(items) => Ok(items.iter().any(|item| is_equal(item, needle))),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use gantry_model::config::{DISK_PARAMETERS, Defaults, Instance, NodeGroup, NodeOverrides};
 use gantry_model::params::InheritedOverrides;
-use gantry_model::query::{Cell, FieldKind, TablePlace};
+use gantry_model::query::{Cell, FieldKind, TableCursor};
 use serde_json::{Value, json};
 
 use super::nice_sort::nice_rank;
@@ -17,7 +17,7 @@ use crate::state::{ClusterState, not_found};
 pub(super) fn rows<'a>(
     state: &'a ClusterState,
     names: Names<'a>,
-    from: Option<&'a TablePlace>,
+    from: Option<&'a TableCursor>,
 ) -> Rows<'a, NodeGroup> {
     if names.is_empty() {
         let groups = state.groups.values().map(Arc::as_ref);
@@ -103,7 +103,9 @@ const TABLE: &[Column<NodeGroup>] = &[
         "InstancePolicy",
         Other,
         "Instance policy of the group",
-        |state, _, group| { from_defaults(state, group, |defaults| defaults.policy().in_ganeti()) }
+        |state, _, group| {
+            from_defaults(state, group, |defaults| defaults.policy().to_ganeti_json())
+        }
     ),
     column!(
         "custom_ipolicy",

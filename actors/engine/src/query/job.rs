@@ -6,7 +6,7 @@ use std::sync::Arc;
 use gantry_model::ids::JobId;
 use gantry_model::jobs::{JobRecord, LogKind, LogLine, OpRecord};
 use gantry_model::opcodes::JobStatus;
-use gantry_model::query::{Cell, FieldKind, TablePlace};
+use gantry_model::query::{Cell, FieldKind, TableCursor};
 use gantry_model::units::Timestamp;
 use serde_json::{Value, json};
 
@@ -21,7 +21,7 @@ pub(super) fn rows<'a>(
     state: &'a ClusterState,
     archived: &'a [JobRecord],
     names: Names<'a>,
-    from: Option<&'a TablePlace>,
+    from: Option<&'a TableCursor>,
 ) -> Rows<'a, JobRecord> {
     if names.is_empty() {
         let mut jobs: Vec<&JobRecord> = archived.iter().collect();
@@ -125,7 +125,7 @@ const TABLE: &[Column<JobRecord>] = &[
         list_ops(job, |op| json!(op.status.as_str()))
     }),
     column!("opresult", "OpCode_result", Other, "List of opcodes results", |_, _, job| {
-        list_ops(job, OpRecord::shown_result)
+        list_ops(job, OpRecord::ganeti_result)
     }),
     column!("oplog", "OpCode_log", Other, "List of opcode output logs", |_, _, job| {
         list_ops(job, |op| Value::Array(op.log.iter().map(log_line).collect()))

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use gantry_model::config::job_filters::{FilterAction, JobFilter};
 use gantry_model::ids::FilterUuid;
-use gantry_model::query::{Cell, FieldKind, TablePlace};
+use gantry_model::query::{Cell, FieldKind, TableCursor};
 use serde_json::json;
 
 use super::page::{Row, Rows, last_key};
@@ -19,7 +19,7 @@ fn rank(filter: &JobFilter) -> String {
 pub(super) fn rows<'a>(
     state: &'a ClusterState,
     names: Names<'a>,
-    from: Option<&'a TablePlace>,
+    from: Option<&'a TableCursor>,
 ) -> Rows<'a, JobFilter> {
     if names.is_empty() {
         let filters = state.filters.values().map(Arc::as_ref);

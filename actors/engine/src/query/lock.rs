@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use gantry_model::jobs::locks::{LockMode, LockRow};
-use gantry_model::query::{Cell, FieldKind, TablePlace};
+use gantry_model::query::{Cell, FieldKind, TableCursor};
 use serde_json::json;
 
 use super::page::{Row, Rows};
@@ -14,7 +14,7 @@ pub(super) fn rows<'a>(
     state: &ClusterState,
     locks: &'a [LockRow],
     names: Names<'a>,
-    from: Option<&'a TablePlace>,
+    from: Option<&'a TableCursor>,
 ) -> Rows<'a, LockRow> {
     if names.is_empty() {
         return Rows::from_slice(locks, from);

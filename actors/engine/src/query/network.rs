@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use gantry_model::config::{Instance, Network};
-use gantry_model::query::{Cell, FieldKind, TablePlace};
+use gantry_model::query::{Cell, FieldKind, TableCursor};
 use serde_json::json;
 
 use super::nice_sort::{nice_key, nice_rank};
@@ -21,7 +21,7 @@ pub(super) const MAP_COST: usize = 2_000;
 pub(super) fn rows<'a>(
     state: &'a ClusterState,
     names: Names<'a>,
-    from: Option<&'a TablePlace>,
+    from: Option<&'a TableCursor>,
 ) -> Rows<'a, Network> {
     if names.is_empty() {
         let networks = state.networks.values().map(Arc::as_ref);

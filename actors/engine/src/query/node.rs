@@ -8,7 +8,7 @@ use std::sync::Arc;
 use gantry_model::config::{Instance, Node};
 use gantry_model::errors::FaultCode;
 use gantry_model::params::InheritedOverrides;
-use gantry_model::query::{Cell, FieldKind, ListedRole, TablePlace};
+use gantry_model::query::{Cell, DisplayedRole, FieldKind, TableCursor};
 use gantry_model::rpc::report::{NodeInfo, PoolReport};
 use gantry_model::units::MiB;
 use serde_json::{Value, json};
@@ -26,7 +26,7 @@ use crate::state::{ClusterState, not_found};
 pub(super) fn rows<'a>(
     state: &'a ClusterState,
     names: Names<'a>,
-    from: Option<&'a TablePlace>,
+    from: Option<&'a TableCursor>,
 ) -> Rows<'a, Node> {
     if names.is_empty() {
         let nodes = state.nodes.values().map(Arc::as_ref);
@@ -99,19 +99,19 @@ fn instance_names(instances: &[Arc<Instance>]) -> Cell {
     sorted_names(instances.iter().map(|instance| instance.name.as_str()))
 }
 
-fn role(state: &ClusterState, node: &Node) -> ListedRole {
+fn role(state: &ClusterState, node: &Node) -> DisplayedRole {
     if state.master == Some(node.uuid) {
-        ListedRole::Master
+        DisplayedRole::Master
     } else if node.master_candidate {
-        ListedRole::Candidate
+        DisplayedRole::Candidate
     } else if node.drained {
-        ListedRole::Drained
+        DisplayedRole::Drained
     } else if node.offline {
-        ListedRole::Offline
+        DisplayedRole::Offline
     } else if node.is_witness() {
-        ListedRole::Witness
+        DisplayedRole::Witness
     } else {
-        ListedRole::Regular
+        DisplayedRole::Regular
     }
 }
 

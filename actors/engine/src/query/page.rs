@@ -4,7 +4,7 @@
 //! and lets other requests run between the pages.
 
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::query::{Cell, TablePlace};
+use gantry_model::query::{Cell, TableCursor};
 use serde_json::Value;
 
 /// The encoded size after which a page ends. A lower limit needs more round trips for a long list.
@@ -170,7 +170,7 @@ impl<'a, T> Rows<'a, T> {
     /// and the name.
     pub(super) fn by_name(
         names: &'a [String],
-        from: Option<&TablePlace>,
+        from: Option<&TableCursor>,
         find: impl Fn((usize, &'a String)) -> Result<Row<'a, T>, Fault> + 'a,
     ) -> Self {
         let n_earlier = start_index(from);
@@ -179,7 +179,7 @@ impl<'a, T> Rows<'a, T> {
     }
 
     /// Returns one row per object, in the given order.
-    pub(super) fn from_slice(objects: &'a [T], from: Option<&TablePlace>) -> Self {
+    pub(super) fn from_slice(objects: &'a [T], from: Option<&TableCursor>) -> Self {
         let n_earlier = start_index(from);
         let iter = Box::new(objects.iter().skip(n_earlier).map(|object| Ok(Row::Found(object))));
         Self { iter, pagination: Pagination::Numbered { n_earlier, is_by_name: false } }
@@ -209,27 +209,27 @@ impl<'a, T> Rows<'a, T> {
 
     /// Returns the start of the next page, given that this page has `n_seen` rows and ends with
     /// `last`.
-    pub(super) fn next_position(&self, n_seen: usize, last: Option<&T>) -> Option<TablePlace> {
+    pub(super) fn next_position(&self, n_seen: usize, last: Option<&T>) -> Option<TableCursor> {
         match &self.pagination {
             Pagination::Numbered { n_earlier, .. } => {
-                u32::try_from(n_earlier + n_seen).ok().map(TablePlace::Number)
+                u32::try_from(n_earlier + n_seen).ok().map(TableCursor::Number)
             }
-            Pagination::Sorted { key } => last.map(|last| TablePlace::After(key(last))),
+            Pagination::Sorted { key } => last.map(|last| TableCursor::After(key(last))),
         }
     }
 }
 
 /// Returns the key of the previous page's last row, for sorted rows.
-pub(super) fn last_key(from: Option<&TablePlace>) -> Option<&str> {
+pub(super) fn last_key(from: Option<&TableCursor>) -> Option<&str> {
     match from {
-        Some(TablePlace::After(last)) => Some(last),
-        Some(TablePlace::Number(_)) | None => None,
+        Some(TableCursor::After(last)) => Some(last),
+        Some(TableCursor::Number(_)) | None => None,
     }
 }
 
-fn start_index(from: Option<&TablePlace>) -> usize {
+fn start_index(from: Option<&TableCursor>) -> usize {
     match from {
-        Some(TablePlace::Number(number)) => *number as usize,
-        Some(TablePlace::After(_)) | None => 0,
+        Some(TableCursor::Number(number)) => *number as usize,
+        Some(TableCursor::After(_)) | None => 0,
     }
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use gantry_model::ids::{InstanceUuid, NodeUuid};
-use gantry_model::messages::{LOCAL_ACTS_MAX, LocalAct, Report, ReportAck};
+use gantry_model::messages::{LOCAL_ACTIONS_MAX, LocalAction, Report, ReportAck};
 use gantry_model::rpc::report::{GuestReport, NodeInfo, ReportEvent, UnreadableGuest};
 use gantry_model::rpc::size_limits::GUESTS_MAX;
 use gantry_wire::BootId;
@@ -33,7 +33,7 @@ pub struct ObservedNode {
 pub struct ObservedState {
     nodes: BTreeMap<NodeUuid, Arc<ObservedNode>>,
     /// The local overrides of each node that has any.
-    local_overrides: BTreeMap<NodeUuid, Vec<LocalAct>>,
+    local_overrides: BTreeMap<NodeUuid, Vec<LocalAction>>,
     /// The nodes that report each guest, so that a guest on a wrong node is found without a scan.
     guest_locations: BTreeMap<InstanceUuid, Vec<NodeUuid>>,
     /// Whether nodes may still send their first report to a new master.
@@ -79,10 +79,14 @@ impl ObservedState {
 
     /// Replaces the local overrides of a node with the full list that the node has sent, and
     /// returns the new entries.
-    pub fn set_local_overrides(&mut self, node: NodeUuid, actions: Vec<LocalAct>) -> Vec<LocalAct> {
-        let n_older = actions.len().saturating_sub(LOCAL_ACTS_MAX as usize);
-        let actions: Vec<LocalAct> =
-            actions.into_iter().skip(n_older).map(LocalAct::shortened).collect();
+    pub fn set_local_overrides(
+        &mut self,
+        node: NodeUuid,
+        actions: Vec<LocalAction>,
+    ) -> Vec<LocalAction> {
+        let n_older = actions.len().saturating_sub(LOCAL_ACTIONS_MAX as usize);
+        let actions: Vec<LocalAction> =
+            actions.into_iter().skip(n_older).map(LocalAction::truncated).collect();
         let known = self.local_overrides(node);
         let new = actions.iter().filter(|action| !known.contains(action)).cloned().collect();
         if actions.is_empty() {
@@ -95,13 +99,13 @@ impl ObservedState {
 
     /// Returns the local overrides of a node, oldest first.
     #[must_use]
-    pub fn local_overrides(&self, node: NodeUuid) -> &[LocalAct] {
+    pub fn local_overrides(&self, node: NodeUuid) -> &[LocalAction] {
         self.local_overrides.get(&node).map(Vec::as_slice).unwrap_or_default()
     }
 
     /// Returns the latest local override of an instance on any node.
     #[must_use]
-    pub fn last_local_override(&self, instance: InstanceUuid) -> Option<(NodeUuid, &LocalAct)> {
+    pub fn last_local_override(&self, instance: InstanceUuid) -> Option<(NodeUuid, &LocalAction)> {
         let actions = self
             .local_overrides
             .iter()

@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use gantry_model::config::AdminState;
 use gantry_model::ids::{InstanceUuid, NodeUuid};
-use gantry_model::jobs::steps::Act;
-use gantry_model::messages::{LocalActKind, Report};
+use gantry_model::jobs::steps::StepAction;
+use gantry_model::messages::{LocalActionKind, Report};
 use gantry_model::rpc::calls::NodeCall;
 use gantry_model::rpc::report::ReportEvent;
-use gantry_model::transitions::{GuestEnd, GuestSeen};
+use gantry_model::transitions::{GuestEnd, GuestObservation};
 use gantry_model::units::Timestamp;
 
 use super::picture::ObservedState;
@@ -66,7 +66,7 @@ impl StatusChanges {
         state: &ClusterState,
         observed: &ObservedState,
         at: Timestamp,
-    ) -> Vec<GuestSeen> {
+    ) -> Vec<GuestObservation> {
         let nodes = std::mem::take(&mut self.nodes);
         if !nodes.is_empty() {
             let primaries =
@@ -98,7 +98,7 @@ impl StatusChanges {
     }
 
     /// Marks guests again after their changes could not be committed.
-    pub fn requeue(&mut self, seen: &[GuestSeen]) {
+    pub fn requeue(&mut self, seen: &[GuestObservation]) {
         for seen in seen {
             let end = self.instances.entry(seen.instance).or_default();
             *end = end.or(seen.end);
@@ -111,7 +111,7 @@ fn is_being_stopped(state: &ClusterState, instance: InstanceUuid) -> bool {
     let jobs = state.unfinished.iter().filter_map(|job| state.jobs.get(job));
     let steps = jobs.flat_map(|job| &job.ops).flat_map(|op| &op.steps);
     steps.fold(false, |stops, record| match &record.step.act {
-        Act::Call { call, .. } => match &**call {
+        StepAction::Call { call, .. } => match &**call {
             NodeCall::InstanceStop(stop) if stop.instance == instance => {
                 stops || stop.epoch.is_none()
             }
@@ -132,7 +132,7 @@ fn observe_guest(
     id: InstanceUuid,
     end: Option<GuestEnd>,
     at: Timestamp,
-) -> Option<GuestSeen> {
+) -> Option<GuestObservation> {
     let instance = state.instances.get(&id)?;
     let node = instance.primary;
     let known = observed.node(node).filter(|known| known.connected)?;
@@ -142,9 +142,9 @@ fn observe_guest(
     let guest = known.guests.get(&id).map(|guest| (guest.state, guest.epoch));
     let is_stopped_locally = guest.is_none()
         && observed.last_local_override(id).is_some_and(|(_, action)| {
-            action.kind == LocalActKind::Stop && action.epoch >= instance.run_epoch
+            action.kind == LocalActionKind::Stop && action.epoch >= instance.run_epoch
         });
     let ordered = GuestEnd { signal: end.and_then(|end| end.signal), is_ordered: true };
     let end = if is_stopped_locally { Some(ordered) } else { end };
-    Some(GuestSeen { node_booted: known.info.booted, instance: id, node, guest, end, at })
+    Some(GuestObservation { node_booted: known.info.booted, instance: id, node, guest, end, at })
 }

@@ -11,7 +11,7 @@ use gantry_model::messages::{ClusterInfo, Fields};
 use gantry_model::opcodes::JobStatus;
 use gantry_model::query::{
     Cell, FieldDef, FieldKind, Filter, FilterValue, QUERY_FIELDS_MAX, QUERY_NAMES_MAX, Resource,
-    Table, TablePlace,
+    Table, TableCursor,
 };
 
 use super::filter::{CompareAs, CompiledFilter, FilterField};
@@ -53,7 +53,7 @@ pub struct QueryParams<'a> {
     /// names must exist, as in Ganeti.
     pub filter: Option<&'a Filter>,
     /// The start of the page, or `None` for the first page.
-    pub from: Option<&'a TablePlace>,
+    pub from: Option<&'a TableCursor>,
 }
 
 /// A column definition and the function that computes its cell for an object.
@@ -283,7 +283,7 @@ impl QueryParams<'_> {
         let resource = self.resource;
         let filter = self.filter.filter(|_| self.names.is_empty())?;
         let values =
-            filter.asks_only_for(key_column(resource)).filter(|values| !values.is_empty())?;
+            filter.requested_values(key_column(resource)).filter(|values| !values.is_empty())?;
         // A value of another type is not a name. The filter's type check rejects it later.
         let name = |value: &FilterValue| match (resource, value) {
             (Resource::Job, FilterValue::Number(id)) => Some(id.to_string()),

@@ -11,7 +11,7 @@ use crate::state::ClusterState;
 pub fn search_tags(state: &ClusterState, pattern: &Pattern) -> Vec<FoundTag> {
     let mut found = Vec::new();
     let mut search = |path: String, tags: &[String]| {
-        let tags = tags.iter().filter(|tag| pattern.is_in(tag));
+        let tags = tags.iter().filter(|tag| pattern.is_match(tag));
         found.extend(tags.map(|tag| FoundTag { path: path.clone(), tag: tag.clone() }));
     };
     if let Some(cluster) = &state.cluster {

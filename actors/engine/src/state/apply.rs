@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use gantry_model::config::trust::SealedSecret;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::ids::{JobAttempt, JobId, NodeUuid, ReignId, Revision};
+use gantry_model::ids::{JobAttempt, JobId, MasterTerm, NodeUuid, Revision};
 use gantry_model::jobs::{JobRecord, OpRecord};
 use gantry_model::names::SecretName;
 use gantry_model::opcodes::{JobStatus, NewJob, OpRequest};
@@ -122,7 +122,7 @@ impl ClusterState {
         self.with_history(Some(entry.job), at, out, |state| state.apply_job_entry(entry, at))
     }
 
-    fn check_term(&self, term: ReignId) -> Result<(), Fault> {
+    fn check_term(&self, term: MasterTerm) -> Result<(), Fault> {
         if term != self.reign {
             let text = format!("reign {term} is over, the current one is {}", self.reign);
             return Err(Fault::new(FaultCode::StaleToken, text));
@@ -159,7 +159,7 @@ impl ClusterState {
         if self.cluster.is_none() {
             return Err(Fault::new(FaultCode::WrongState, "there is no cluster"));
         }
-        self.reign = ReignId(self.revision.0);
+        self.reign = MasterTerm(self.revision.0);
         self.master = Some(node);
         for id in self.unfinished.clone() {
             self.change_job(id, |job| job.attempt = job.attempt.next());
@@ -264,7 +264,7 @@ impl ClusterState {
         let is_in_use = |name: &SecretName| {
             self.repositories
                 .values()
-                .flat_map(|repository| repository.sealed())
+                .flat_map(|repository| repository.sealed_secret_names())
                 .any(|used| used == name)
         };
         if let Some(job) = self.jobs.get_mut(&id) {
@@ -305,13 +305,13 @@ pub(super) fn end_unfinished_ops(
 /// Whether all dependencies of `job` resolve to valid job IDs if the job gets `id`.
 fn can_resolve(id: JobId, job: &NewJob) -> bool {
     let mut dependencies = job.ops.iter().flat_map(|op| &op.common.depends);
-    dependencies.all(|dependency| dependency.resolved(id).is_some())
+    dependencies.all(|dependency| dependency.resolve(id).is_some())
 }
 
 fn queued_op(id: JobId, input: &OpRequest) -> OpRecord {
     let mut input = input.clone();
     for dependency in &mut input.common.depends {
-        if let Some(resolved) = dependency.resolved(id) {
+        if let Some(resolved) = dependency.resolve(id) {
             *dependency = resolved;
         }
     }

@@ -6,14 +6,14 @@ use gantry_model::config::trust::SealedSecret;
 use gantry_model::config::{Cluster, Node, NodeGroup};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
-use gantry_model::ids::{JobAttempt, JobId, NodeUuid, ReignId};
+use gantry_model::ids::{JobAttempt, JobId, MasterTerm, NodeUuid};
 use gantry_model::jobs::LogKind;
 use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::jobs::steps::{PlanRecord, Step, StepResult};
 use gantry_model::names::SecretName;
 use gantry_model::opcodes::{JobStatus, NewJob};
 use gantry_model::rpc::progress::Progress;
-use gantry_model::transitions::GuestSeen;
+use gantry_model::transitions::GuestObservation;
 use gantry_model::units::Timestamp;
 use gantry_wire::RequestId;
 use serde::{Deserialize, Serialize};
@@ -50,7 +50,7 @@ pub enum Command {
     },
     /// Submits jobs.
     Submit {
-        reign: ReignId,
+        reign: MasterTerm,
         /// Makes the submission idempotent: a repeated request gets the same job IDs.
         #[cfg_attr(feature = "schema", schemars(with = "String"))]
         request: RequestId,
@@ -63,49 +63,49 @@ pub enum Command {
     Job(Box<JobEntry>),
     /// Starts a new attempt of a job whose actor failed. Entries that the old attempt proposed and
     /// that are not applied yet become invalid.
-    Place { reign: ReignId, job: JobId },
+    Place { reign: MasterTerm, job: JobId },
     /// Changes the configuration outside of a job, for example for join tokens.
     Config {
-        reign: ReignId,
+        reign: MasterTerm,
         /// The changes, which are applied atomically.
         deltas: Vec<ConfigDelta>,
     },
     /// Moves finished jobs from the state to the history.
     Archive {
-        reign: ReignId,
+        reign: MasterTerm,
         /// Unfinished jobs in this list are ignored.
         jobs: Vec<JobId>,
     },
     /// Records observed status changes of guests.
     Transitions {
-        reign: ReignId,
+        reign: MasterTerm,
         /// Observations that change nothing when they are applied are ignored.
-        seen: Vec<GuestSeen>,
+        seen: Vec<GuestObservation>,
     },
     /// A command that only the next version knows, for testing upgrades.
     #[cfg(feature = "next-version")]
     #[cfg_attr(feature = "schema", schemars(skip))]
     Trial {
-        reign: ReignId,
+        reign: MasterTerm,
         /// The new value of [`ClusterState::trial`](super::ClusterState::trial).
         value: u64,
     },
     /// Raises the state level, which enables its commands. Every Raft member supports that level.
     RaiseLevel {
-        reign: ReignId,
+        reign: MasterTerm,
         /// The level after the current one.
         to: u32,
     },
     /// Asks a job to cancel.
-    Cancel { reign: ReignId, job: JobId },
+    Cancel { reign: MasterTerm, job: JobId },
     /// Records that the clients that submitted these jobs are about to receive their IDs.
-    Acknowledge { reign: ReignId, jobs: Vec<JobId> },
+    Acknowledge { reign: MasterTerm, jobs: Vec<JobId> },
     /// Gives up on submissions whose clients never asked for the result again. The jobs that were
     /// neither acknowledged nor started end as canceled.
-    Expire { reign: ReignId, jobs: Vec<JobId> },
+    Expire { reign: MasterTerm, jobs: Vec<JobId> },
     /// Changes the priority of a job's opcodes that have not started.
     ChangePriority {
-        reign: ReignId,
+        reign: MasterTerm,
         job: JobId,
         /// The new priority; lower values go first.
         priority: i8,
@@ -131,7 +131,7 @@ pub struct InitCluster {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct JobEntry {
     /// The master term in which the entry was proposed.
-    pub reign: ReignId,
+    pub reign: MasterTerm,
     pub job: JobId,
     /// The attempt that proposed the entry.
     pub attempt: JobAttempt,
@@ -197,7 +197,7 @@ pub enum Applied {
     /// The entry was applied and has no result.
     Done,
     /// A new master term has started.
-    Reign(ReignId),
+    Reign(MasterTerm),
     /// The ids of jobs that were submitted or archived, in order.
     Jobs(Vec<JobId>),
     /// A precondition did not hold; nothing has changed.
@@ -217,7 +217,7 @@ impl JobFact {
         Self::Log {
             op_idx,
             at,
-            kind: LogKind::of_progress(progress.activity),
+            kind: LogKind::for_activity(progress.activity),
             text: progress.to_string(),
             progress: Some(Box::new(progress)),
         }

@@ -186,12 +186,12 @@ impl ClusterState {
         }
         let node = Arc::make_mut(node);
         let was_candidate = node.role() == NodeRole::Candidate;
-        let was_raft_member = node.is_to_hold_log();
-        change.make(node);
+        let was_raft_member = node.should_be_raft_member();
+        change.apply_to(node);
         node.serial = node.serial.next();
         node.mtime = at;
         let is_candidate = node.role() == NodeRole::Candidate;
-        if (was_candidate && !is_candidate) || (was_raft_member && !node.is_to_hold_log()) {
+        if (was_candidate && !is_candidate) || (was_raft_member && !node.should_be_raft_member()) {
             // Copies of the node's keys must not outlive its privileges.
             self.revoke(uuid.into());
         }

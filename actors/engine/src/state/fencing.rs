@@ -278,11 +278,11 @@ impl ClusterState {
     pub fn failover_blocker(&self, instance: &Instance) -> Option<String> {
         let cluster = self.cluster.as_ref()?;
         let template = instance.disk_template;
-        if !template.is_mirrored() && !template.is_everywhere() {
+        if !template.is_mirrored() && !template.is_reachable_everywhere() {
             return Some(format!("no other node can access its disks ({template})"));
         }
         // As in Ganeti, N+1 capacity is only reserved for instances with `auto_balance`.
-        if !instance.beparams.over(&cluster.beparams).auto_balance {
+        if !instance.beparams.apply_to(&cluster.beparams).auto_balance {
             return Some("its backend parameter auto_balance is off".to_owned());
         }
         let primary = self.nodes.get(&instance.primary)?;

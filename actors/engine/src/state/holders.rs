@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use gantry_model::config::NodeRole;
 use gantry_model::ids::NodeUuid;
-use gantry_model::messages::LogHeld;
+use gantry_model::messages::MembershipStatus;
 
 use super::ClusterState;
 
@@ -73,7 +73,7 @@ impl ClusterState {
     #[must_use]
     pub fn should_be_member(&self, node: NodeUuid, requests: &MembershipRequests) -> bool {
         let known = self.nodes.get(&node);
-        known.is_some_and(|node| node.is_to_hold_log()) && !requests.leaving.contains(&node)
+        known.is_some_and(|node| node.should_be_raft_member()) && !requests.leaving.contains(&node)
     }
 
     /// Whether a node may be the master: an active candidate that is not leaving.
@@ -112,7 +112,7 @@ impl ClusterState {
         leader: NodeUuid,
         requests: &MembershipRequests,
         membership: &Membership,
-        reports: &BTreeMap<NodeUuid, LogHeld>,
+        reports: &BTreeMap<NodeUuid, MembershipStatus>,
     ) -> Option<MembershipStep> {
         let wanted = self.desired_members(leader, requests);
         let next = requests
@@ -125,7 +125,8 @@ impl ClusterState {
         if let Some(node) = membership.learners.difference(&wanted).next() {
             return Some(MembershipStep::RemoveLearner(*node));
         }
-        let is_ready = |node: &NodeUuid| reports.get(node).is_some_and(|report| report.holds);
+        let is_ready =
+            |node: &NodeUuid| reports.get(node).is_some_and(|report| report.is_raft_member);
         if let Some(node) = wanted.iter().find(|node| !membership.contains(node) && is_ready(node))
         {
             return Some(MembershipStep::AddLearner(*node));
@@ -141,11 +142,12 @@ impl ClusterState {
         leader: NodeUuid,
         requests: &MembershipRequests,
         membership: &Membership,
-        reports: &BTreeMap<NodeUuid, LogHeld>,
+        reports: &BTreeMap<NodeUuid, MembershipStatus>,
     ) -> Option<NodeUuid> {
         let generation = self.trust.key_generation;
         reports.get(&leader).filter(|report| report.lacks_key(generation))?;
-        let has_key = |report: &LogHeld| report.holds && !report.lacks_key(generation);
+        let has_key =
+            |report: &MembershipStatus| report.is_raft_member && !report.lacks_key(generation);
         let mut others =
             reports.iter().filter(|(_, report)| has_key(report)).map(|(node, _)| *node);
         others.find(|node| membership.contains(node) && self.may_lead(*node, requests))
@@ -159,14 +161,15 @@ impl ClusterState {
         next: Option<NodeUuid>,
         requests: &MembershipRequests,
         voters: &BTreeSet<NodeUuid>,
-        reports: &BTreeMap<NodeUuid, LogHeld>,
+        reports: &BTreeMap<NodeUuid, MembershipStatus>,
     ) -> Option<NodeUuid> {
         let is_eligible = |node: &NodeUuid| *node != leader && self.may_lead(*node, requests);
         if next.is_some() {
             return next.filter(|next| is_eligible(next) && voters.contains(next));
         }
         let leader_stays = self.may_lead(leader, requests) || !self.nodes.contains_key(&leader);
-        let responds = |node: &&NodeUuid| reports.get(node).is_some_and(|report| report.holds);
+        let responds =
+            |node: &&NodeUuid| reports.get(node).is_some_and(|report| report.is_raft_member);
         voters.iter().filter(responds).find(|node| !leader_stays && is_eligible(node)).copied()
     }
 
@@ -182,14 +185,14 @@ impl ClusterState {
         next: Option<NodeUuid>,
         wanted: &BTreeSet<NodeUuid>,
         membership: &Membership,
-        reports: &BTreeMap<NodeUuid, LogHeld>,
+        reports: &BTreeMap<NodeUuid, MembershipStatus>,
     ) -> BTreeSet<NodeUuid> {
         let generation = self.trust.key_generation;
         let votes = |node: &NodeUuid| membership.voters.contains(node) && wanted.contains(node);
         // A leader without the cluster key could not issue certificates. Witnesses never get it.
         let may_vote = |node: &NodeUuid| {
             let is_ready =
-                |report: &LogHeld| self.is_witness(node) || report.key >= Some(generation);
+                |report: &MembershipStatus| self.is_witness(node) || report.key >= Some(generation);
             membership.learners.contains(node)
                 && wanted.contains(node)
                 && reports.get(node).is_some_and(is_ready)

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
-use gantry_model::jobs::steps::{Act, STEPS_MAX, Step, StepRecord, StepResult};
+use gantry_model::jobs::steps::{STEPS_MAX, Step, StepAction, StepRecord, StepResult};
 use gantry_model::jobs::{JobRecord, LogLine, OpRecord};
 use gantry_model::opcodes::{JobStatus, SubmittedJob, SubmittedJobs};
 use gantry_model::rpc::calls::CallOutcome;
@@ -119,7 +119,7 @@ impl ClusterState {
         at: Timestamp,
     ) -> Result<(), Fault> {
         let mut result = None;
-        if let Act::Config(deltas) = &step.act {
+        if let StepAction::Config(deltas) = &step.act {
             let last_job = self.last_job;
             self.change_config(deltas, at)?;
             if self.last_job != last_job {
@@ -187,9 +187,12 @@ impl ClusterState {
             Ok(())
         })?;
         match undo {
-            Some(Act::Config(deltas)) => self.change_config(&deltas, at),
+            Some(StepAction::Config(deltas)) => self.change_config(&deltas, at),
             Some(
-                Act::Call { .. } | Act::Wait { .. } | Act::AwaitHolder { .. } | Act::AwaitMasterIp,
+                StepAction::Call { .. }
+                | StepAction::Wait { .. }
+                | StepAction::AwaitHolder { .. }
+                | StepAction::AwaitMasterIp,
             )
             | None => Ok(()),
         }

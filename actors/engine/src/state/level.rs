@@ -162,7 +162,7 @@ pub fn decide_level(level: u32, supported: &BTreeMap<NodeUuid, Option<Levels>>) 
     let to = level + 1;
     let by: Vec<NodeUuid> = supported
         .iter()
-        .filter(|(_, levels)| !levels.is_some_and(|levels| levels.knows(to)))
+        .filter(|(_, levels)| !levels.is_some_and(|levels| levels.supports(to)))
         .map(|(node, _)| *node)
         .collect();
     if by.is_empty() { LevelDecision::Raise { to } } else { LevelDecision::Blocked { newest, by } }

@@ -55,13 +55,14 @@ use gantry_model::config::{
     Address, Cluster, DetachedDisk, Instance, JoinTokenRecord, Network, Node, NodeGroup, Successor,
 };
 use gantry_model::ids::{
-    DiskUuid, FilterUuid, GroupUuid, InstanceUuid, JobId, NetworkUuid, NodeUuid, ReignId, Revision,
+    DiskUuid, FilterUuid, GroupUuid, InstanceUuid, JobId, MasterTerm, NetworkUuid, NodeUuid,
+    Revision,
 };
 use gantry_model::jobs::JobRecord;
 use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::names::{InstanceName, NodeName, RepositoryName, SecretName};
 use gantry_model::params::PrivateParams;
-use gantry_model::transitions::{GuestPast, Transition};
+use gantry_model::transitions::{GuestHistory, Transition};
 use gantry_wire::{CodecError, RequestId};
 pub use history::{
     EmittedRecord, HISTORY_RECORD_BYTES_MAX, HistoryEvent, HistoryHead, HistoryRecord,
@@ -111,7 +112,7 @@ pub struct ClusterState {
     /// Log index of the last applied entry.
     pub revision: Revision,
     /// The current master term: the log index of the last takeover.
-    pub reign: ReignId,
+    pub reign: MasterTerm,
     /// The node that last took over as master.
     pub master: Option<NodeUuid>,
     /// The cluster; `None` before its first entry.
@@ -158,8 +159,8 @@ pub struct ClusterState {
     #[cfg_attr(feature = "schema", schemars(with = "Map<u16, InstanceUuid>"))]
     pub network_ports: OrdMap<u16, InstanceUuid>,
     /// Recent guest state changes by instance; no entry if the guest was never observed.
-    #[cfg_attr(feature = "schema", schemars(with = "Map<InstanceUuid, GuestPast>"))]
-    pub guests: OrdMap<InstanceUuid, Arc<GuestPast>>,
+    #[cfg_attr(feature = "schema", schemars(with = "Map<InstanceUuid, GuestHistory>"))]
+    pub guests: OrdMap<InstanceUuid, Arc<GuestHistory>>,
     /// Join tokens, by hash of their secret.
     #[cfg_attr(feature = "schema", schemars(with = "Map<String, JoinTokenRecord>"))]
     pub tokens: OrdMap<String, Arc<JoinTokenRecord>>,

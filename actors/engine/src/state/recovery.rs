@@ -103,7 +103,7 @@ impl ClusterState {
                 let master_capable = is_survivor.then_some(true);
                 let change =
                     NodeChange { address, witness, master_capable, ..NodeChange::role(role) };
-                change.make(member);
+                change.apply_to(member);
                 member.serial = member.serial.next();
                 member.mtime = at;
             }

@@ -27,8 +27,12 @@ const RUNNING_MAX: usize = 4;
 
 impl ClusterState {
     fn erase_unused_secrets(&mut self, old: Option<&Repository>) {
-        for name in old.iter().flat_map(|old| old.sealed()) {
-            if !self.repositories.values().flat_map(|other| other.sealed()).any(|used| used == name)
+        for name in old.iter().flat_map(|old| old.sealed_secret_names()) {
+            if !self
+                .repositories
+                .values()
+                .flat_map(|other| other.sealed_secret_names())
+                .any(|used| used == name)
             {
                 self.secrets.remove(name);
             }
@@ -111,7 +115,7 @@ impl BackupScheduler {
         let mut jobs = Vec::new();
         let mut ends = Vec::new();
         for repository in state.repositories.values() {
-            let Some(due) = repository.due(now) else { continue };
+            let Some(due) = repository.due_round(now) else { continue };
             let new = || Round { due, submitted: BTreeSet::new() };
             let round = self.0.entry(repository.name.clone()).or_insert_with(new);
             if round.step(state, repository, &mut jobs) {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::Serial;
-use gantry_model::tags::{Tagged, changed_tags};
+use gantry_model::tags::{TagOwner, changed_tags};
 use gantry_model::units::Timestamp;
 
 use super::ClusterState;
@@ -14,7 +14,7 @@ impl ClusterState {
     /// Adds and removes tags. The serial number increases even if the tags stay the same.
     pub(super) fn change_tags(
         &mut self,
-        object: Tagged,
+        object: TagOwner,
         add: &[String],
         remove: &[String],
         at: Timestamp,
@@ -27,35 +27,35 @@ impl ClusterState {
             Ok(())
         };
         match object {
-            Tagged::Cluster => match &mut self.cluster {
+            TagOwner::Cluster => match &mut self.cluster {
                 Some(cluster) => {
                     let cluster = Arc::make_mut(cluster);
                     change(&mut cluster.tags, &mut cluster.serial, &mut cluster.mtime)
                 }
                 None => refuse(FaultCode::WrongState, "there is no cluster"),
             },
-            Tagged::Node(uuid) => match self.nodes.get_mut(&uuid) {
+            TagOwner::Node(uuid) => match self.nodes.get_mut(&uuid) {
                 Some(node) => {
                     let node = Arc::make_mut(node);
                     change(&mut node.tags, &mut node.serial, &mut node.mtime)
                 }
                 None => refuse_unknown("node", uuid),
             },
-            Tagged::Nodegroup(uuid) => match self.groups.get_mut(&uuid) {
+            TagOwner::Nodegroup(uuid) => match self.groups.get_mut(&uuid) {
                 Some(group) => {
                     let group = Arc::make_mut(group);
                     change(&mut group.tags, &mut group.serial, &mut group.mtime)
                 }
                 None => refuse_unknown("node group", uuid),
             },
-            Tagged::Network(uuid) => match self.networks.get_mut(&uuid) {
+            TagOwner::Network(uuid) => match self.networks.get_mut(&uuid) {
                 Some(network) => {
                     let network = Arc::make_mut(network);
                     change(&mut network.tags, &mut network.serial, &mut network.mtime)
                 }
                 None => refuse_unknown("network", uuid),
             },
-            Tagged::Instance(uuid) => match self.instances.get_mut(&uuid) {
+            TagOwner::Instance(uuid) => match self.instances.get_mut(&uuid) {
                 Some(instance) => {
                     let instance = Arc::make_mut(instance);
                     change(&mut instance.tags, &mut instance.serial, &mut instance.mtime)

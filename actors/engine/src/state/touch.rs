@@ -37,7 +37,7 @@ impl ClusterState {
 
     /// Cancels the given jobs that are neither acknowledged nor started, and returns their ids.
     pub(super) fn expire(&mut self, jobs: &[JobId], at: Timestamp) -> Applied {
-        let is_due = |id: &&JobId| self.jobs.get(*id).is_some_and(|job| job.is_unanswered());
+        let is_due = |id: &&JobId| self.jobs.get(*id).is_some_and(|job| job.is_unacknowledged());
         let due: Vec<JobId> = jobs.iter().filter(is_due).copied().collect();
         for id in &due {
             let text = format!("job {id} expired: its client never got its number");

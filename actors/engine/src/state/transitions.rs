@@ -9,7 +9,7 @@ use gantry_model::config::{AdminState, Instance};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::RunEpoch;
 use gantry_model::rpc::report::GuestState;
-use gantry_model::transitions::{GuestPast, GuestSeen, Transition, TransitionCause};
+use gantry_model::transitions::{GuestHistory, GuestObservation, Transition, TransitionCause};
 use gantry_model::units::Timestamp;
 
 use super::{ClusterState, EmittedRecord, HistoryEvent};
@@ -22,7 +22,7 @@ impl ClusterState {
     /// The transition that a report implies; `None` if nothing has changed, or if the report does
     /// not come from the primary node of a known instance.
     #[must_use]
-    pub fn transition(&self, seen: &GuestSeen) -> Option<Transition> {
+    pub fn transition(&self, seen: &GuestObservation) -> Option<Transition> {
         let instance = self.instances.get(&seen.instance)?;
         if instance.primary != seen.node {
             return None;
@@ -36,7 +36,7 @@ impl ClusterState {
             // The guest started and exited before it was observed.
             None if seen.end.is_some()
                 && last.is_none_or(|last| {
-                    last.state.is_none_or(GuestState::is_over) && last.epoch < instance.run_epoch
+                    last.state.is_none_or(GuestState::has_ended) && last.epoch < instance.run_epoch
                 }) =>
             {
                 (None, instance.run_epoch, exit_cause(seen, instance))
@@ -53,19 +53,19 @@ impl ClusterState {
     }
 
     /// The end of the previous run, if the next run started before that end was recorded.
-    fn end_of_previous_run(&self, seen: &GuestSeen) -> Option<Transition> {
+    fn end_of_previous_run(&self, seen: &GuestObservation) -> Option<Transition> {
         let last = self.last_transition(seen.instance)?;
         let (_, epoch) = seen.guest?;
         seen.end
-            .filter(|_| last.epoch < epoch && last.state.is_some_and(|state| !state.is_over()))?;
-        let end = self.transition(&GuestSeen { guest: None, ..*seen })?;
+            .filter(|_| last.epoch < epoch && last.state.is_some_and(|state| !state.has_ended()))?;
+        let end = self.transition(&GuestObservation { guest: None, ..*seen })?;
         Some(Transition { node: last.node, ..end })
     }
 
     /// Records the reports that are still changes, and ignores the rest.
     pub(super) fn record_transitions(
         &mut self,
-        reports: &[GuestSeen],
+        reports: &[GuestObservation],
         at: Timestamp,
         out: &mut Vec<EmittedRecord>,
     ) -> Result<(), Fault> {
@@ -78,7 +78,7 @@ impl ClusterState {
                 [self.end_of_previous_run(seen), self.transition(seen)].into_iter().flatten()
             {
                 let former = self.guests.get(&seen.instance).map(Arc::as_ref);
-                let past = GuestPast::after(former, transition);
+                let past = GuestHistory::appended(former, transition);
                 self.guests.insert(seen.instance, Arc::new(past));
                 let event = HistoryEvent::Guest { instance: seen.instance, transition };
                 self.emit(event, at, out);
@@ -89,7 +89,7 @@ impl ClusterState {
 }
 
 /// Whether the guest was last seen on another node, and no exit was observed there.
-fn has_moved(last: Option<&Transition>, seen: &GuestSeen) -> bool {
+fn has_moved(last: Option<&Transition>, seen: &GuestObservation) -> bool {
     let was_elsewhere = |last: &Transition| {
         last.node != seen.node && last.state.is_some_and(|state| state != GuestState::Shutdown)
     };
@@ -128,7 +128,7 @@ fn cause_if_present(
 /// keeps that cause after it disappears, because nothing else distinguishes it from a crashed one.
 fn cause_if_absent(
     last: &Transition,
-    seen: &GuestSeen,
+    seen: &GuestObservation,
     instance: &Instance,
 ) -> Option<TransitionCause> {
     match (last.state, instance.admin_state) {
@@ -143,7 +143,7 @@ fn cause_if_absent(
     }
 }
 
-fn exit_cause(seen: &GuestSeen, instance: &Instance) -> TransitionCause {
+fn exit_cause(seen: &GuestObservation, instance: &Instance) -> TransitionCause {
     let was_ordered = seen.end.is_some_and(|end| end.is_ordered);
     match instance.admin_state {
         AdminState::Up if !was_ordered => TransitionCause::Died,

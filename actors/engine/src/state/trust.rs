@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use gantry_model::config::trust::{
-    AuthorityRecord, ClusterTrust, Distrust, IssuedRecord, RetiringAuthority, SealedSecret,
+    CaRecord, ClusterTrust, IssuedCertificateRecord, RetiringCa, RevocationList, SealedSecret,
     TrustChange,
 };
 use gantry_model::errors::{Fault, FaultCode};
@@ -59,7 +59,7 @@ impl ClusterState {
         }
     }
 
-    fn record_issued(&mut self, holder: HolderUuid, record: &IssuedRecord) {
+    fn record_issued(&mut self, holder: HolderUuid, record: &IssuedCertificateRecord) {
         let issued = &mut self.trust_mut().issued;
         issued.insert(holder, record.clone());
         if issued.len() > ISSUED_MAX
@@ -87,10 +87,10 @@ impl ClusterState {
 
     /// The peers that nodes without the log must not accept commands from.
     #[must_use]
-    pub fn revocation_list(&self) -> Distrust {
+    pub fn revocation_list(&self) -> RevocationList {
         let witnesses = self.nodes.values().filter(|node| node.is_witness());
         let witnesses = witnesses.map(|node| node.uuid).collect();
-        Distrust { revoked: self.trust.revoked.clone(), witnesses }
+        RevocationList { revoked: self.trust.revoked.clone(), witnesses }
     }
 
     /// Adds all secrets of a submission, or none of them.
@@ -153,7 +153,7 @@ impl ClusterState {
         Ok(())
     }
 
-    fn init_ca(&mut self, authority: &AuthorityRecord) -> Result<(), Fault> {
+    fn init_ca(&mut self, authority: &CaRecord) -> Result<(), Fault> {
         if self.trust.signing.is_some() {
             return refuse(FaultCode::AlreadyExists, "the cluster already has an authority");
         }
@@ -164,13 +164,13 @@ impl ClusterState {
     }
 
     fn check_ca_key(&self, fingerprint: &str) -> Result<(), Fault> {
-        if self.secrets.contains_key(&SecretName::authority(fingerprint)) {
+        if self.secrets.contains_key(&SecretName::ca_key(fingerprint)) {
             return Ok(());
         }
         refuse(FaultCode::WrongState, format!("the key of authority {fingerprint} is not sealed"))
     }
 
-    fn add_ca(&mut self, authority: &AuthorityRecord, secret: &SealedSecret) -> Result<(), Fault> {
+    fn add_ca(&mut self, authority: &CaRecord, secret: &SealedSecret) -> Result<(), Fault> {
         if self.trust.signing.is_none() {
             return refuse(FaultCode::WrongState, "the cluster has no authority yet");
         }
@@ -178,7 +178,7 @@ impl ClusterState {
             let text = "the authority is already being replaced";
             return refuse(FaultCode::WrongState, text);
         }
-        self.set_secret(&SecretName::authority(&authority.fingerprint), secret)?;
+        self.set_secret(&SecretName::ca_key(&authority.fingerprint), secret)?;
         self.trust_mut().other = Some(authority.clone());
         self.publish_bundle();
         Ok(())
@@ -191,14 +191,14 @@ impl ClusterState {
         }
         if self.trust.other.as_ref().is_some_and(|other| other.fingerprint == fingerprint) {
             self.trust_mut().other = None;
-            self.secrets.remove(&SecretName::authority(fingerprint));
+            self.secrets.remove(&SecretName::ca_key(fingerprint));
             self.publish_bundle();
         }
         Ok(())
     }
 
     fn switch_ca(&mut self, fingerprint: &str) -> Result<(), Fault> {
-        if self.trust.authority(fingerprint).is_none() {
+        if self.trust.trusted_ca(fingerprint).is_none() {
             let text = format!("authority {fingerprint} is not known");
             return refuse(FaultCode::UnknownEntity, text);
         }
@@ -221,8 +221,8 @@ impl ClusterState {
         let pending: BTreeSet<NodeUuid> = members.copied().collect();
         let trust = self.trust_mut();
         trust.other = None;
-        trust.retiring = Some(RetiringAuthority { authority, pending });
-        self.secrets.remove(&SecretName::authority(fingerprint));
+        trust.retiring = Some(RetiringCa { authority, pending });
+        self.secrets.remove(&SecretName::ca_key(fingerprint));
         self.remove_tokens(|token| token.redeemed_by.is_none());
         self.forget_retired_ca();
         self.publish_bundle();

@@ -142,7 +142,7 @@ pub(super) fn busy_instances(state: &ClusterState) -> BTreeSet<InstanceName> {
     let jobs = state.unfinished.iter().filter_map(|job| state.jobs.get(job));
     let names = |op: &OpCode| -> Vec<InstanceName> {
         let mut op = op.clone();
-        op.named().instances.into_iter().map(|name| name.clone()).collect()
+        op.referenced_names().instances.into_iter().map(|name| name.clone()).collect()
     };
     jobs.flat_map(|job| &job.ops).flat_map(|op| names(&op.input.op)).collect()
 }

@@ -4,7 +4,7 @@ use gantry_engine::state::ClusterState;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
 use gantry_model::jobs::JobRecord;
-use gantry_model::messages::{ArchiveJobs, AutoArchiveJobs, AutoArchived};
+use gantry_model::messages::{ArchiveJobs, AutoArchiveJobs, AutoArchiveResult};
 use gantry_runtime::{Context, Handler, Reply};
 use gantry_store::Archived;
 
@@ -57,7 +57,7 @@ impl Handler<AutoArchiveJobs> for ClusterActor {
     fn handle(
         &mut self,
         message: AutoArchiveJobs,
-        reply: Reply<Result<AutoArchived, Fault>>,
+        reply: Reply<Result<AutoArchiveResult, Fault>>,
         ctx: &mut Context<Self>,
     ) {
         let archiving = auto_archive(self.context.clone(), message.age);

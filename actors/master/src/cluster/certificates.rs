@@ -5,13 +5,13 @@
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::NodeRole;
-use gantry_model::config::trust::{Distrust, IssuedRecord, TrustChange};
+use gantry_model::config::trust::{IssuedCertificateRecord, RevocationList, TrustChange};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{HolderUuid, NodeUuid};
 use gantry_model::messages::{
     CertificateIssue, CertificateIssued, CertificateKind, CertificateRenew, CertificateRevoke,
-    CertificateRow, ClusterKeyFetch, ClusterKeyHanded, OperatorCertificate, QueryCertificates,
-    QueryDistrust, QueryTrust, TrustView,
+    CertificateRow, ClusterKeyFetch, ClusterKeyReply, OperatorCertificate, QueryCertificates,
+    QueryRevocationList, QueryTrust, TrustView,
 };
 use gantry_runtime::{Context, Handler, Reply, Sender};
 use gantry_wire::Role;
@@ -60,7 +60,7 @@ impl ClusterActor {
     fn role_for(&self, requester: &Requester, kind: CertificateKind) -> Result<Role, Fault> {
         let state = self.context.state();
         let may_have = |role| may_have_role(&state, requester.node, role);
-        match kind.operator() {
+        match kind.operator_role() {
             None if may_have(Role::Candidate) => Ok(Role::Candidate),
             None => Ok(Role::Node),
             Some(role) if requester.role == Role::Candidate && may_have(role) => Ok(role),
@@ -77,7 +77,7 @@ impl ClusterActor {
 fn may_have_role(state: &ClusterState, node: NodeUuid, role: Role) -> bool {
     state.nodes.get(&node).is_some_and(|node| match role {
         Role::Node => true,
-        Role::Candidate => node.is_to_hold_log(),
+        Role::Candidate => node.should_be_raft_member(),
         _ => node.role() == NodeRole::Candidate,
     })
 }
@@ -131,7 +131,7 @@ impl Handler<CertificateIssue> for ClusterActor {
             let text = format!("role {requester_role} may not request certificates");
             return reply.send(Err(Fault::new(FaultCode::Forbidden, text)));
         }
-        let Some(role) = kind.operator() else {
+        let Some(role) = kind.operator_role() else {
             let text = "a certificate is issued to an admin or a reader";
             return reply.send(Err(Fault::new(FaultCode::WrongInput, text)));
         };
@@ -154,8 +154,11 @@ impl Handler<CertificateIssue> for ClusterActor {
         };
         let context = self.context.clone();
         let signing = async move {
-            let record =
-                IssuedRecord { role: role.to_string(), holder: holder.clone(), at: context.now() };
+            let record = IssuedCertificateRecord {
+                role: role.to_string(),
+                holder: holder.clone(),
+                at: context.now(),
+            };
             // Record the certificate before signing it: an unrecorded one could not be revoked.
             let change = TrustChange::Issue { holder: HolderUuid(id), record };
             context.change_trust(vec![change]).await?;
@@ -167,7 +170,7 @@ impl Handler<CertificateIssue> for ClusterActor {
                 "an operator's certificate was issued");
             let certificate = CertificateIssued { chain, trust };
             let revocations = context.state().revocation_list();
-            Ok(OperatorCertificate { certificate, endpoint, distrust: revocations })
+            Ok(OperatorCertificate { certificate, endpoint, revocations })
         };
         ctx.spawn_then(signing, move |_, issued, _| reply.send(issued));
     }
@@ -219,7 +222,7 @@ impl Handler<QueryCertificates> for ClusterActor {
             Ok(state) => state,
             Err(fault) => return reply.send(Err(fault)),
         };
-        let row = |(id, record): (&HolderUuid, &IssuedRecord)| CertificateRow {
+        let row = |(id, record): (&HolderUuid, &IssuedCertificateRecord)| CertificateRow {
             id: *id,
             record: record.clone(),
             revoked: state.trust.revoked.contains_key(id),
@@ -230,11 +233,11 @@ impl Handler<QueryCertificates> for ClusterActor {
     }
 }
 
-impl Handler<QueryDistrust> for ClusterActor {
+impl Handler<QueryRevocationList> for ClusterActor {
     fn handle(
         &mut self,
-        _: QueryDistrust,
-        reply: Reply<Result<Distrust, Fault>>,
+        _: QueryRevocationList,
+        reply: Reply<Result<RevocationList, Fault>>,
         _ctx: &mut Context<Self>,
     ) {
         reply.send(self.context.verified_state().map(|state| state.revocation_list()));
@@ -279,7 +282,7 @@ impl Handler<ClusterKeyFetch> for ClusterActor {
     fn handle(
         &mut self,
         _: ClusterKeyFetch,
-        reply: Reply<Result<ClusterKeyHanded, Fault>>,
+        reply: Reply<Result<ClusterKeyReply, Fault>>,
         ctx: &mut Context<Self>,
     ) {
         // The certificate's role has been checked. Also check that the node is still a candidate.

@@ -10,7 +10,7 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{JobId, Revision};
 use gantry_model::jobs::JobRecord;
 use gantry_model::messages::{
-    EVENTS_MAX, Event, EventCursor, Happening, News, QueryHistory, QueryNews,
+    EVENTS_MAX, Event, EventBatch, EventCursor, EventKind, QueryEvents, QueryHistory,
 };
 use gantry_model::opcodes::JobStatus;
 use gantry_runtime::{Context, Handler, Reply};
@@ -61,7 +61,7 @@ impl<'a> HistoryWalker<'a> {
     fn undo_record(&mut self, record: &HistoryRecord) -> Result<Option<Event>, Fault> {
         let what = match &record.event {
             HistoryEvent::Job { .. } => return Ok(None),
-            HistoryEvent::Guest { instance, transition } => Happening::Guest {
+            HistoryEvent::Guest { instance, transition } => EventKind::Guest {
                 instance: self.state.name_of(instance.0).unwrap_or_else(|| instance.to_string()),
                 node: self.state.name_of_node(transition.node),
                 cause: transition.cause,
@@ -77,7 +77,7 @@ impl<'a> HistoryWalker<'a> {
                 }
                 let revision = record.revision;
                 let author = change.author.clone();
-                Happening::Change { revision, author, changes }
+                EventKind::Change { revision, author, changes }
             }
         };
         Ok(Some(Event { at: record.at, what }))
@@ -151,15 +151,15 @@ fn retain_object(event: &mut Event, object: &str) -> bool {
         name.strip_prefix(object).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
     };
     match &mut event.what {
-        Happening::Change { changes, .. } => {
+        EventKind::Change { changes, .. } => {
             changes.retain(|change| {
                 let old_name = change.before.as_str().filter(|_| change.field == "name");
                 is_match(change.object.name()) || old_name.is_some_and(is_match)
             });
             !changes.is_empty()
         }
-        Happening::Guest { instance, .. } => is_match(instance),
-        Happening::Job { .. } => false,
+        EventKind::Guest { instance, .. } => is_match(instance),
+        EventKind::Job { .. } => false,
     }
 }
 
@@ -169,7 +169,7 @@ async fn latest_events(
     object: Option<&str>,
     limit: usize,
     is_wanted: impl Fn() -> bool,
-) -> Result<News, Fault> {
+) -> Result<EventBatch, Fault> {
     let mut events = Vec::new();
     while events.len() < limit && is_wanted() {
         let Some(record) = walk.next().await? else { break };
@@ -182,14 +182,14 @@ async fn latest_events(
         tokio::task::yield_now().await;
     }
     events.reverse();
-    Ok(News { events, is_cut: walk.met_gap, cursor: EventCursor::default() })
+    Ok(EventBatch { events, is_truncated: walk.met_gap, cursor: EventCursor::default() })
 }
 
 fn job_events(state: &ClusterState, after: &EventCursor) -> Vec<Event> {
     let event = |job: &JobRecord, at, status| {
         let fault = job.ops.iter().find_map(|op| op.fault.as_ref());
         let error = fault.filter(|_| status == JobStatus::Error).map(Fault::one_line);
-        Event { at, what: Happening::Job { author: author_of(job), status, error } }
+        Event { at, what: EventKind::Job { author: author_of(job), status, error } }
     };
     let first = JobId(after.last_job.0.saturating_add(1));
     let new = || state.jobs.range(first..).map(|(_, job)| job);
@@ -207,7 +207,7 @@ impl Handler<QueryHistory> for ClusterActor {
     fn handle(
         &mut self,
         QueryHistory { object, limit }: QueryHistory,
-        reply: Reply<Result<News, Fault>>,
+        reply: Reply<Result<EventBatch, Fault>>,
         ctx: &mut Context<Self>,
     ) {
         let context = self.context.clone();
@@ -227,11 +227,11 @@ impl Handler<QueryHistory> for ClusterActor {
     }
 }
 
-impl Handler<QueryNews> for ClusterActor {
+impl Handler<QueryEvents> for ClusterActor {
     fn handle(
         &mut self,
-        message: QueryNews,
-        reply: Reply<Result<News, Fault>>,
+        message: QueryEvents,
+        reply: Reply<Result<EventBatch, Fault>>,
         ctx: &mut Context<Self>,
     ) {
         let state = match self.context.verified_state() {
@@ -240,7 +240,7 @@ impl Handler<QueryNews> for ClusterActor {
         };
         let cursor = current_cursor(&state);
         let Some(after) = message.after.filter(|after| *after != cursor) else {
-            return reply.send(Ok(News { cursor, ..News::default() }));
+            return reply.send(Ok(EventBatch { cursor, ..EventBatch::default() }));
         };
         let context = self.context.clone();
         let permit = self.query_pool.admit(ctx.delivery());
@@ -248,13 +248,17 @@ impl Handler<QueryNews> for ClusterActor {
             let permit = permit?;
             let _turn = permit.acquire().await;
             let walk = HistoryWalker::new(&context, &state, after.position);
-            let News { mut events, is_cut, .. } =
+            let EventBatch { mut events, is_truncated, .. } =
                 latest_events(walk, None, EVENTS_MAX + 1, || true).await?;
             events.extend(job_events(&state, &after));
             // The sort is stable, so a change stays before the end of its job, at the same time.
             events.sort_by_key(|event| event.at);
             let n_older = events.len().saturating_sub(EVENTS_MAX);
-            Ok(News { events: events.split_off(n_older), is_cut: is_cut || n_older > 0, cursor })
+            Ok(EventBatch {
+                events: events.split_off(n_older),
+                is_truncated: is_truncated || n_older > 0,
+                cursor,
+            })
         };
         ctx.spawn_then(reading, |_, batch, _| reply.send(batch));
     }

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::messages::{ExportState, StatePiece, cluster_path};
+use gantry_model::messages::{ExportState, StateChunk, cluster_path};
 use gantry_runtime::{BlockingClass, Context, Handler, Reply};
 
 use super::ClusterActor;
@@ -31,7 +31,7 @@ pub(super) struct Export {
 }
 
 impl Export {
-    fn chunk(&mut self, offset: u64) -> Result<StatePiece, Fault> {
+    fn chunk(&mut self, offset: u64) -> Result<StateChunk, Fault> {
         self.n_requests += 1;
         let size_bytes = self.bytes.len() as u64;
         let begin = usize::try_from(offset).unwrap_or(usize::MAX);
@@ -41,7 +41,7 @@ impl Export {
         }
         let end = (begin + CHUNK_BYTES).min(self.bytes.len());
         let data = self.bytes[begin..end].to_vec();
-        Ok(StatePiece { revision: self.revision, size_bytes, data })
+        Ok(StateChunk { revision: self.revision, size_bytes, data })
     }
 }
 
@@ -49,7 +49,7 @@ impl Handler<ExportState> for ClusterActor {
     fn handle(
         &mut self,
         message: ExportState,
-        reply: Reply<Result<StatePiece, Fault>>,
+        reply: Reply<Result<StateChunk, Fault>>,
         ctx: &mut Context<Self>,
     ) {
         let ExportState { revision, offset } = message;
@@ -73,7 +73,7 @@ impl Handler<ExportState> for ClusterActor {
                 Err(Fault::new(FaultCode::WrongState, text))
             }
         };
-        let is_last = |chunk: &StatePiece| offset + chunk.data.len() as u64 == chunk.size_bytes;
+        let is_last = |chunk: &StateChunk| offset + chunk.data.len() as u64 == chunk.size_bytes;
         if chunk.as_ref().is_ok_and(is_last) {
             self.export = None;
         }

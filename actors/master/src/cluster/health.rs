@@ -13,11 +13,13 @@ use gantry_engine::state::ClusterState;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::plan::ChangedObject;
-use gantry_model::messages::{Event, Happening, QueryHealth, cluster_path};
+use gantry_model::messages::{Event, EventKind, QueryHealth, cluster_path};
 use gantry_model::names::InstanceName;
 use gantry_model::rpc::facts::FactQuery;
 use gantry_model::units::{Millis, Timestamp};
-use gantry_model::verify::{Checkup, Code, Finding, ObjectType, Verdict, VerdictPart};
+use gantry_model::verify::{
+    Code, Finding, HealthCheck, ObjectType, VerifyReport, VerifyReportPart,
+};
 use gantry_ops::verify;
 use gantry_ops::verify::{Depth, Evidence, Examined, Work};
 use gantry_runtime::{BlockingClass, Context, Handler, LocalRef, Reply};
@@ -211,7 +213,7 @@ impl HealthCheckRun {
     }
 
     /// Runs all checks on the current state and the latest examination results.
-    async fn evaluate(&self, overdue: BTreeSet<NodeUuid>) -> Result<Verdict, Fault> {
+    async fn evaluate(&self, overdue: BTreeSet<NodeUuid>) -> Result<VerifyReport, Fault> {
         let Self { context, health, .. } = self;
         let mut tracker = health.tracker.lock().await;
         let (state, evidence) = self.gather_evidence().await?;
@@ -223,7 +225,7 @@ impl HealthCheckRun {
             parts.extend(verify::groups(&checked, &evidence, None)?);
             let suspects = suspect_nodes(&checked, &parts);
             parts.iter_mut().for_each(verify::shorten);
-            Ok::<_, Fault>((Verdict { now, parts }, suspects))
+            Ok::<_, Fault>((VerifyReport { now, parts }, suspects))
         };
         let (mut verdict, suspects) = compute(context, check).await??;
         tracker.annotate(context, &state, &mut verdict).await;
@@ -251,12 +253,12 @@ async fn examine_node(
     before: &ClusterState,
     work: &Work,
     node: NodeUuid,
-    request: Checkup,
+    request: HealthCheck,
 ) {
-    let query = FactQuery::Checkup(Box::new(request));
+    let query = FactQuery::HealthCheck(Box::new(request));
     let mut facts = gather_facts(context.clone(), vec![(node, query)]).await;
     health.in_flight.send_modify(|in_flight| in_flight.retain(|other| *other != node));
-    let Some((_, FactQuery::Checkup(request), answer)) = facts.answers.pop() else { return };
+    let Some((_, FactQuery::HealthCheck(request), answer)) = facts.answers.pop() else { return };
     let work = work.clone().and(&context.state());
     let mut examined = Examined::new(&request, answer, facts.now, !work.nodes.contains(&node));
     let changing = work.instances.iter().filter_map(|name| before.instance_by_name(name));
@@ -267,7 +269,7 @@ async fn examine_node(
 }
 
 /// The nodes whose examination may have led to a finding.
-fn suspect_nodes(state: &ClusterState, parts: &[VerdictPart]) -> BTreeSet<NodeUuid> {
+fn suspect_nodes(state: &ClusterState, parts: &[VerifyReportPart]) -> BTreeSet<NodeUuid> {
     let mut nodes = BTreeSet::new();
     for part in parts {
         for Finding { object, problem, .. } in &part.findings {
@@ -308,7 +310,7 @@ impl FindingTracker {
         &mut self,
         context: &MasterContext,
         state: &ClusterState,
-        verdict: &mut Verdict,
+        verdict: &mut VerifyReport,
     ) {
         let mut earlier = std::mem::take(&mut self.findings);
         let mut events = None;
@@ -357,7 +359,7 @@ fn guest_kill_cause(state: &ClusterState, finding: &Finding) -> Option<String> {
 fn describe_cause(state: &ClusterState, finding: &Finding, event: &Event) -> Option<String> {
     let name = &finding.object;
     let code = finding.problem.code;
-    let Happening::Change { author, changes, .. } = &event.what else { return None };
+    let EventKind::Change { author, changes, .. } = &event.what else { return None };
     let is_own = |object: &ChangedObject| object.name() == name;
     let is_setting =
         |object: &ChangedObject| matches!(object, ChangedObject::Cluster | ChangedObject::Group(_));
@@ -390,7 +392,7 @@ impl Handler<QueryHealth> for ClusterActor {
     fn handle(
         &mut self,
         message: QueryHealth,
-        reply: Reply<Result<Verdict, Fault>>,
+        reply: Reply<Result<VerifyReport, Fault>>,
         ctx: &mut Context<Self>,
     ) {
         let admitted = self.context.verified_state().and_then(|state| {
@@ -435,8 +437,11 @@ mod tests {
             let problem =
                 Problem::new(Code::NodeRpc, String::new(), String::new()).error_if(is_error);
             let finding = Finding { object: "slow".to_owned(), problem, since: None, cause: None };
-            suspect_nodes(&state, &[VerdictPart { findings: vec![finding], ..Default::default() }])
-                .len()
+            suspect_nodes(
+                &state,
+                &[VerifyReportPart { findings: vec![finding], ..Default::default() }],
+            )
+            .len()
         };
         assert_eq!([false, true].map(n_suspects), [0, 1]);
     }

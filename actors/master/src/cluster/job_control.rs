@@ -12,14 +12,15 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
 use gantry_model::jobs::JobRecord;
 use gantry_model::messages::{
-    CANCEL_WAIT, CancelJob, Canceled, ChangeJobPriority, JobTouched, PriorityChanged, job_path,
+    CANCEL_TIMEOUT, CancelJob, CancelOutcome, ChangeJobPriority, JobControlChanged,
+    PriorityOutcome, job_path,
 };
 use gantry_model::opcodes::{JobStatus, PRIORITY_HIGHEST, PRIORITY_LOWEST};
 use gantry_runtime::{Context, Handler, Reply};
 
 use super::ClusterActor;
 
-type CancelReply = Reply<Result<Canceled, Fault>>;
+type CancelReply = Reply<Result<CancelOutcome, Fault>>;
 
 impl Handler<CancelJob> for ClusterActor {
     fn handle(&mut self, message: CancelJob, reply: CancelReply, ctx: &mut Context<Self>) {
@@ -32,7 +33,11 @@ impl Handler<CancelJob> for ClusterActor {
         if record.status().is_final() {
             // A client that retries after a failover cannot know that its own request succeeded.
             let is_canceled = record.status() == JobStatus::Canceled;
-            reply.send(Ok(if is_canceled { canceled_reply(record) } else { Canceled::Over }));
+            reply.send(Ok(if is_canceled {
+                canceled_reply(record)
+            } else {
+                CancelOutcome::AlreadyFinished
+            }));
             return;
         }
         if kill && self.status_of(record) == JobStatus::Running {
@@ -55,7 +60,7 @@ impl Handler<ChangeJobPriority> for ClusterActor {
     fn handle(
         &mut self,
         message: ChangeJobPriority,
-        reply: Reply<Result<PriorityChanged, Fault>>,
+        reply: Reply<Result<PriorityOutcome, Fault>>,
         ctx: &mut Context<Self>,
     ) {
         let ChangeJobPriority { job, priority } = message;
@@ -86,9 +91,9 @@ impl Handler<ChangeJobPriority> for ClusterActor {
                     (Ok(_), Some(record)) => {
                         actor.scheduler.reprioritize(job, record.priority());
                         actor.notify_job_actor(job);
-                        Ok(PriorityChanged::Done { priority })
+                        Ok(PriorityOutcome::Done { priority })
                     }
-                    (Ok(_), None) => Ok(PriorityChanged::Finished),
+                    (Ok(_), None) => Ok(PriorityOutcome::Finished),
                     // The job may have advanced while the entry was being committed.
                     (Err(fault), record) => {
                         record.and_then(|record| priority_change_blocker(record)).ok_or(fault)
@@ -109,13 +114,17 @@ impl ClusterActor {
             // The job has no actor. If it has ended, it was simply removed from the queue.
             let dequeued = status.is_none_or(JobStatus::is_final);
             self.job_ended(job, ctx);
-            reply.send(Ok(if dequeued { Canceled::Dequeued } else { Canceled::Acts }));
+            reply.send(Ok(if dequeued {
+                CancelOutcome::Dequeued
+            } else {
+                CancelOutcome::Executing
+            }));
             return;
         }
         self.notify_job_actor(job);
         let ends_soon = record.is_some_and(|record| record.awaits_guest());
         if status == Some(JobStatus::Running) && !ends_soon {
-            reply.send(Ok(Canceled::Acts));
+            reply.send(Ok(CancelOutcome::Executing));
             return;
         }
         // Reply exactly once: when the job has ended and released its locks, or on timeout.
@@ -127,26 +136,26 @@ impl ClusterActor {
                 if let Some(reply) = on_end.take() {
                     reply.send(Ok(match record.status() {
                         JobStatus::Canceled => canceled_reply(record),
-                        other => Canceled::EndedAs(other),
+                        other => CancelOutcome::EndedAs(other),
                     }));
                 }
             }),
         );
-        ctx.after(CANCEL_WAIT, move |actor, _| {
+        ctx.after(CANCEL_TIMEOUT, move |actor, _| {
             if let Some(reply) = on_timeout.take() {
                 let state = actor.context.state();
                 let status = state.jobs.get(&job).map(|record| actor.status_of(record));
-                reply.send(Ok(Canceled::NotYet(status.unwrap_or(JobStatus::Canceling))));
+                reply.send(Ok(CancelOutcome::NotYet(status.unwrap_or(JobStatus::Canceling))));
             }
         })
         .detach();
     }
 
     /// Handles a failed commit: either the job has ended in the meantime, or `fault` is returned.
-    fn cancel_failed(&self, job: JobId, fault: Fault) -> Result<Canceled, Fault> {
+    fn cancel_failed(&self, job: JobId, fault: Fault) -> Result<CancelOutcome, Fault> {
         let state = self.context.state();
         match state.jobs.get(&job).map(|record| record.status()) {
-            Some(status) if status.is_final() => Ok(Canceled::EndedAs(status)),
+            Some(status) if status.is_final() => Ok(CancelOutcome::EndedAs(status)),
             _ => Err(fault),
         }
     }
@@ -156,7 +165,11 @@ impl ClusterActor {
         if !self.scheduler.is_running(job) {
             return;
         }
-        let sent = self.context.system.actor_ref::<JobTouched>(job_path(job)).tell(JobTouched {});
+        let sent = self
+            .context
+            .system
+            .actor_ref::<JobControlChanged>(job_path(job))
+            .tell(JobControlChanged {});
         if let Err(error) = sent {
             tracing::warn!(%job, %error, "the job's actor could not be told of a change");
         }
@@ -164,18 +177,18 @@ impl ClusterActor {
 }
 
 /// The reply for a job that was canceled.
-fn canceled_reply(record: &JobRecord) -> Canceled {
-    record.left_by_cancel().map_or(Canceled::Stopped, Canceled::GaveUp)
+fn canceled_reply(record: &JobRecord) -> CancelOutcome {
+    record.cancel_detail().map_or(CancelOutcome::Stopped, CancelOutcome::WaitAborted)
 }
 
 /// Why a job's priority cannot be changed, according to its record; `None` if it can.
-fn priority_change_blocker(record: &JobRecord) -> Option<PriorityChanged> {
+fn priority_change_blocker(record: &JobRecord) -> Option<PriorityOutcome> {
     if record.status().is_final() {
-        Some(PriorityChanged::Finished)
+        Some(PriorityOutcome::Finished)
     } else if record.cancel {
-        Some(PriorityChanged::Canceling)
+        Some(PriorityOutcome::Canceling)
     } else if record.ops.iter().all(|op| op.status != JobStatus::Queued) {
-        Some(PriorityChanged::NothingPending)
+        Some(PriorityOutcome::NothingPending)
     } else {
         None
     }

@@ -7,12 +7,12 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use gantry_engine::state::{ClusterState, Command};
 use gantry_link::identity::{Fingerprint, JoinEndpoint, JoinToken};
-use gantry_model::config::{JoinTokenRecord, Node, NodeRole, TOKEN_VALID_MAX};
+use gantry_model::config::{JoinTokenRecord, Node, NodeRole, TOKEN_VALIDITY_MAX};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{ClusterUuid, JobId, NodeUuid};
 use gantry_model::jobs::JobRecord;
-use gantry_model::messages::{CancelJob, Join, Joined, TokenIssue, TokenIssued, cluster_path};
+use gantry_model::messages::{CancelJob, Join, JoinReply, TokenIssue, TokenIssued, cluster_path};
 use gantry_model::names::{NAME_BYTES_MAX, NodeName};
 use gantry_model::opcodes::{
     JobStatus, NewJob, NodeAdd, OpCode, OpCommon, OpRequest, PRIORITIES_SUBMITTED,
@@ -65,9 +65,9 @@ impl Handler<TokenIssue> for ClusterActor {
         reply: Reply<Result<TokenIssued, Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        let TokenIssue { node_name, valid, terms, readd, priority, reason } = message;
-        if valid.0 == 0 || valid > TOKEN_VALID_MAX {
-            let text = format!("validity must be 1 ms to {} s", TOKEN_VALID_MAX.0 / 1000);
+        let TokenIssue { node_name, valid, join_options, readd, priority, reason } = message;
+        if valid.0 == 0 || valid > TOKEN_VALIDITY_MAX {
+            let text = format!("validity must be 1 ms to {} s", TOKEN_VALIDITY_MAX.0 / 1000);
             reply.send(Err(Fault::new(FaultCode::WrongInput, text)));
             return;
         }
@@ -78,8 +78,12 @@ impl Handler<TokenIssue> for ClusterActor {
         let state = self.context.state();
         let platform = ctx.system().platform();
         let checked = match &readd {
-            Some(change) => check_readd(&state, &node_name, &terms, change).map(|node| node.uuid),
-            None => check_terms(&state, &terms).map(|_group| NodeUuid(platform.random_uuid())),
+            Some(change) => {
+                check_readd(&state, &node_name, &join_options, change).map(|node| node.uuid)
+            }
+            None => {
+                check_terms(&state, &join_options).map(|_group| NodeUuid(platform.random_uuid()))
+            }
         };
         let node = match checked {
             Ok(node) => node,
@@ -95,7 +99,7 @@ impl Handler<TokenIssue> for ClusterActor {
             expires,
             shown_to: BTreeSet::new(),
             redeemed_by: None,
-            terms,
+            terms: join_options,
             readd,
             priority,
             reason,
@@ -190,13 +194,14 @@ impl Handler<Join> for ClusterActor {
     fn handle(
         &mut self,
         message: Join,
-        reply: Reply<Result<Joined, Fault>>,
+        reply: Reply<Result<JoinReply, Fault>>,
         ctx: &mut Context<Self>,
     ) {
         if let Err(fault) = check_lengths(&message) {
             return reply.send(Err(fault));
         }
-        let Join { secret, csr, address, is_address_guessed, levels, keeps, cpu_level } = message;
+        let Join { secret, csr, address, is_address_guessed, levels, existing_identity, cpu_level } =
+            message;
         let state = self.context.state();
         let secret_hash = hex(&Sha256::digest(&secret));
         let Some(token) = state.tokens.get(&secret_hash) else {
@@ -207,7 +212,7 @@ impl Handler<Join> for ClusterActor {
         // An identical request comes from the same node, whose reply may have been lost.
         let key_hash = hex(&Sha256::digest(&csr));
         let decision = check_joining_level(&token.node_name, levels, state.level)
-            .and_then(|()| check_existing_state(&state, token, keeps))
+            .and_then(|()| check_existing_state(&state, token, existing_identity))
             .and_then(|()| decide_admission(&state, token, &key_hash, self.context.now()));
         let deadline = ctx.delivery().deadline - CANCEL_MARGIN;
         let request = JoinRequest { node: token.node, csr, deadline, reply };
@@ -248,7 +253,7 @@ struct JoinRequest {
     csr: Vec<u8>,
     /// The job is canceled if it has not started by then.
     deadline: Instant,
-    reply: Reply<Result<Joined, Fault>>,
+    reply: Reply<Result<JoinReply, Fault>>,
 }
 
 impl ClusterActor {
@@ -412,7 +417,7 @@ async fn build_join_reply(
     node: NodeUuid,
     csr: Vec<u8>,
     failure: Option<Fault>,
-) -> Result<Joined, Fault> {
+) -> Result<JoinReply, Fault> {
     if let Some(fault) = failure {
         return Err(fault);
     }
@@ -429,14 +434,14 @@ async fn build_join_reply(
         let text = "the node was removed while it joined";
         return Err(Fault::new(FaultCode::WrongState, text));
     };
-    Ok(Joined {
+    Ok(JoinReply {
         cluster: cluster.as_ref().clone(),
         node,
         node_name: member.name.clone(),
         address: member.address.clone(),
         chain,
-        hold_log: candidate,
-        distrust: state.revocation_list(),
+        is_raft_member: candidate,
+        revocations: state.revocation_list(),
         master: master.as_ref().clone(),
     })
 }

@@ -16,7 +16,7 @@ use gantry_engine::state::level::{LevelDecision, decide_level};
 use gantry_engine::state::{ClusterState, Command};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
-use gantry_model::levels::{LevelHolder, LevelStanding, Levels};
+use gantry_model::levels::{LevelBlocker, LevelStatus, Levels};
 use gantry_model::names::NodeName;
 use gantry_runtime::Context;
 
@@ -40,13 +40,13 @@ impl ClusterActor {
     }
 
     /// Returns the current level and the members that blocked the next one at the last poll.
-    pub(super) fn level_status(&self, state: &ClusterState) -> LevelStanding {
-        LevelStanding { level: state.level, ..self.level.clone() }
+    pub(super) fn level_status(&self, state: &ClusterState) -> LevelStatus {
+        LevelStatus { level: state.level, ..self.level.clone() }
     }
 }
 
-fn log_level_status(status: &LevelStanding) {
-    let LevelStanding { level, newest, held_by } = status;
+fn log_level_status(status: &LevelStatus) {
+    let LevelStatus { level, newest, held_by } = status;
     if held_by.is_empty() {
         tracing::info!(level, "all nodes that hold the log support the state level");
     } else {
@@ -55,7 +55,7 @@ fn log_level_status(status: &LevelStanding) {
     }
 }
 
-async fn raise_level(context: MasterContext) -> LevelStanding {
+async fn raise_level(context: MasterContext) -> LevelStatus {
     loop {
         let supported = context.store.survey_levels().await;
         let state = context.state();
@@ -75,19 +75,19 @@ async fn raise_level(context: MasterContext) -> LevelStanding {
 fn compute_level_status(
     state: &ClusterState,
     supported: &BTreeMap<NodeUuid, Option<Levels>>,
-) -> LevelStanding {
+) -> LevelStatus {
     let level = state.level;
     let newest = supported.values().flatten().map(|levels| levels.newest).max().unwrap_or(level);
     let blockers = match decide_level(level, supported) {
         LevelDecision::Blocked { by, .. } => by,
         LevelDecision::Raise { .. } | LevelDecision::Newest => Vec::new(),
     };
-    let held_by = blockers.into_iter().map(|node| LevelHolder {
+    let held_by = blockers.into_iter().map(|node| LevelBlocker {
         node,
         name: state.nodes.get(&node).map(|node| node.name.clone()),
         knows: supported.get(&node).copied().flatten(),
     });
-    LevelStanding { level, newest, held_by: held_by.collect() }
+    LevelStatus { level, newest, held_by: held_by.collect() }
 }
 
 /// Checks that a joining node supports the current level: it may become a Raft member at any time.
@@ -96,7 +96,7 @@ pub(super) fn check_joining_level(
     levels: Levels,
     level: u32,
 ) -> Result<(), Fault> {
-    if levels.knows(level) {
+    if levels.supports(level) {
         return Ok(());
     }
     let text = format!(

@@ -6,7 +6,9 @@ use gantry_engine::state::{ClusterState, Command};
 use gantry_model::config::backups::RepositoryChange;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
-use gantry_model::messages::{HandOver, Holdings, Merge, MergeReport, QueryHoldings};
+use gantry_model::messages::{
+    ClusterInventory, HandOver, Merge, MergeReport, QueryClusterInventory,
+};
 use gantry_ops::merge;
 use gantry_runtime::{Context, Handler, Reply};
 
@@ -15,11 +17,11 @@ use crate::context::MasterContext;
 use crate::job::secrets;
 use crate::keys::data_key::{open_private, seal_private};
 
-impl Handler<QueryHoldings> for ClusterActor {
+impl Handler<QueryClusterInventory> for ClusterActor {
     fn handle(
         &mut self,
-        _message: QueryHoldings,
-        reply: Reply<Result<Box<Holdings>, Fault>>,
+        _message: QueryClusterInventory,
+        reply: Reply<Result<Box<ClusterInventory>, Fault>>,
         ctx: &mut Context<Self>,
     ) {
         let context = self.context.clone();

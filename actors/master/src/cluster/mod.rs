@@ -36,15 +36,15 @@ use gantry_engine::query::{ObservedState, StatusChanges};
 use gantry_engine::state::{ClusterState, ReconnectScheduler, Watcher};
 use gantry_model::fault_injection;
 use gantry_model::ids::{JobId, NodeUuid};
-use gantry_model::jobs::{JobRecord, follow_ups};
-use gantry_model::levels::LevelStanding;
+use gantry_model::jobs::{JobRecord, follow_up_jobs};
+use gantry_model::levels::LevelStatus;
 use gantry_model::messages::{
     ArchiveJobs, AutoArchiveJobs, CancelJob, CertificateIssue, CertificateRenew, CertificateRevoke,
     ChangeJobPriority, ChangeQueue, ClusterKeyFetch, ConfirmMaster, ExportState, HandOver, Join,
     LocksGranted, MasterFailover, Merge, PauseWatcher, PlanJob, QueryActors, QueryCertificates,
-    QueryCluster, QueryDistrust, QueryFields, QueryHealth, QueryHistory, QueryHoldings, QueryJobs,
-    QueryNews, QueryTable, QueryTrust, Report, ReportLocal, ReportReplicas, SearchTags, SubmitJobs,
-    TokenIssue, WaitJob, WaitReason, job_path,
+    QueryCluster, QueryClusterInventory, QueryEvents, QueryFields, QueryHealth, QueryHistory,
+    QueryJobs, QueryRevocationList, QueryTable, QueryTrust, Report, ReportLocal, ReportReplicas,
+    SearchTags, SubmitJobs, TokenIssue, WaitJob, WaitReason, job_path,
 };
 use gantry_model::opcodes::{JobStatus, OpCode};
 use gantry_runtime::{Actor, Context, LocalRef, Protocol, SpawnOptions, Thread};
@@ -93,7 +93,7 @@ pub(crate) struct ClusterActor {
     waiters: Waiters,
     end_callbacks: BTreeMap<JobId, Vec<JobEndCallback>>,
     /// The level status at the last poll of the Raft members.
-    level: LevelStanding,
+    level: LevelStatus,
     /// The state export that a client is downloading.
     export: Option<export::Export>,
     /// Secret hashes of the join tokens whose job is being committed.
@@ -125,7 +125,7 @@ impl ClusterActor {
             wait_reasons: BTreeMap::new(),
             waiters: Waiters::default(),
             end_callbacks: BTreeMap::new(),
-            level: LevelStanding::default(),
+            level: LevelStatus::default(),
             export: None,
             joining_tokens: BTreeSet::new(),
         }
@@ -185,7 +185,7 @@ impl ClusterActor {
                 self.health.invalidate_all(self.context.now());
             }
             self.enqueue(
-                record.ops.iter().filter_map(|op| op.result.as_ref()).flat_map(follow_ups),
+                record.ops.iter().filter_map(|op| op.result.as_ref()).flat_map(follow_up_jobs),
             );
             for on_end in self.end_callbacks.remove(&job).unwrap_or_default() {
                 on_end(self, record, ctx);
@@ -281,7 +281,7 @@ impl Actor for ClusterActor {
             .on::<AutoArchiveJobs>()
             .on::<QueryCluster>()
             .on::<QueryHistory>()
-            .on::<QueryNews>()
+            .on::<QueryEvents>()
             .on::<SearchTags>()
             .on::<gantry_model::messages::QueryStamp>()
             .on::<QueryHealth>()
@@ -290,7 +290,7 @@ impl Actor for ClusterActor {
             .on::<CancelJob>()
             .on::<ChangeJobPriority>()
             .on::<ChangeQueue>()
-            .on::<QueryHoldings>()
+            .on::<QueryClusterInventory>()
             .on::<HandOver>()
             .on::<Merge>()
             .on::<MasterFailover>()
@@ -303,7 +303,7 @@ impl Actor for ClusterActor {
             .on::<CertificateRevoke>()
             .on::<QueryCertificates>()
             .on::<QueryTrust>()
-            .on::<QueryDistrust>()
+            .on::<QueryRevocationList>()
             .on::<ClusterKeyFetch>()
             .on::<Report>()
             .on::<ReportLocal>()
@@ -315,7 +315,7 @@ impl Actor for ClusterActor {
         let state = self.context.state();
         for id in &state.unfinished {
             if let Some(record) = state.jobs.get(id)
-                && !record.is_unanswered()
+                && !record.is_unacknowledged()
                 && !ctx.system().is_live(&job_path(*id))
             {
                 self.scheduler.enqueue(*id, record.priority());

@@ -9,7 +9,7 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::locks::LockChange;
 use gantry_model::jobs::plan::{JobPlan, OpPlan, PlannedLock, PlannedStep};
-use gantry_model::jobs::steps::{Act, Step};
+use gantry_model::jobs::steps::{Step, StepAction};
 use gantry_model::messages::PlanJob;
 use gantry_model::opcodes::{NewJob, OpCode};
 use gantry_model::params::HvOverrides;
@@ -169,7 +169,7 @@ fn build_op_plan(
         before.replace_ids_with_names(value);
     }
     let submits = steps.iter().flat_map(|step| match step.act.redacted() {
-        Act::Config(deltas) => deltas,
+        StepAction::Config(deltas) => deltas,
         _ => Vec::new(),
     });
     let submits = submits.flat_map(|delta| match delta {
@@ -221,8 +221,8 @@ fn user_supplied_input(query: &FactQuery, current: &ClusterState) -> Option<&'st
         | FactQuery::Movable { .. }
         | FactQuery::Guests
         | FactQuery::Mirror(_)
-        | FactQuery::DiskRoom(_)
-        | FactQuery::Checkup(_)
+        | FactQuery::DiskCapacity(_)
+        | FactQuery::HealthCheck(_)
         | FactQuery::StorageUnits(_)
         | FactQuery::Volumes
         | FactQuery::Providers
@@ -239,12 +239,12 @@ fn user_supplied_input(query: &FactQuery, current: &ClusterState) -> Option<&'st
             });
             (stored.as_ref() != Some(&spec.hvparams)).then_some("new hypervisor parameters")
         }
-        FactQuery::StorageRoom { .. } => Some("a pool for disks"),
+        FactQuery::FreeSpace { .. } => Some("a pool for disks"),
         FactQuery::Host { .. } => Some("a name check"),
         FactQuery::Image { .. } => Some("an image"),
         FactQuery::Export { .. } => Some("an export"),
-        FactQuery::Offered { .. } => Some("another cluster"),
-        FactQuery::Catalog { .. } | FactQuery::Victims { .. } | FactQuery::Backup { .. } => {
+        FactQuery::CrossClusterOffer { .. } => Some("another cluster"),
+        FactQuery::Catalog { .. } | FactQuery::PrunePreview { .. } | FactQuery::Backup { .. } => {
             Some("a repository")
         }
         FactQuery::Allocator { .. } | FactQuery::HasAllocator { .. } => {
@@ -252,7 +252,7 @@ fn user_supplied_input(query: &FactQuery, current: &ClusterState) -> Option<&'st
         }
         FactQuery::NewAuthority => Some("a new authority"),
         FactQuery::DelaySocket => Some("a socket"),
-        FactQuery::Remarks { .. } => Some("a running call"),
+        FactQuery::CallOutput { .. } => Some("a running call"),
     }
 }
 
@@ -277,19 +277,21 @@ fn plan_locks(op: &OpCode, state: &ClusterState) -> Result<Vec<Vec<PlannedLock>>
     Err(Fault::new(FaultCode::InternalError, text))
 }
 
-fn action_node(act: &Act) -> Option<NodeUuid> {
+fn action_node(act: &StepAction) -> Option<NodeUuid> {
     match act {
-        Act::Call { node, .. } => Some(*node),
-        Act::AwaitHolder { node, .. } => Some(*node),
-        Act::Config(_) | Act::Wait { .. } | Act::AwaitMasterIp => None,
+        StepAction::Call { node, .. } => Some(*node),
+        StepAction::AwaitHolder { node, .. } => Some(*node),
+        StepAction::Config(_) | StepAction::Wait { .. } | StepAction::AwaitMasterIp => None,
     }
 }
 
-fn action_name(act: &Act) -> String {
+fn action_name(act: &StepAction) -> String {
     match act {
-        Act::Call { call, .. } => call.wire_name().to_owned(),
-        Act::Config(_) => "configuration".to_owned(),
-        Act::Wait { .. } | Act::AwaitHolder { .. } | Act::AwaitMasterIp => "wait".to_owned(),
+        StepAction::Call { call, .. } => call.wire_name().to_owned(),
+        StepAction::Config(_) => "configuration".to_owned(),
+        StepAction::Wait { .. } | StepAction::AwaitHolder { .. } | StepAction::AwaitMasterIp => {
+            "wait".to_owned()
+        }
     }
 }
 

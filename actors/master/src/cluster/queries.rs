@@ -15,11 +15,11 @@ use gantry_model::ids::{JobId, NodeUuid};
 use gantry_model::jobs::JobRecord;
 use gantry_model::jobs::locks::LockRow;
 use gantry_model::messages::{
-    ActorRow, ClusterInfo, Fields, FoundTag, QueryActors, QueryCluster, QueryFields, QueryJobs,
-    QueryLocks, QueryTable, SearchTags, Versions, WHOLE_JOBS_MAX,
+    ActorRow, ClusterInfo, Fields, FoundTag, JOB_RECORDS_MAX, QueryActors, QueryCluster,
+    QueryFields, QueryJobs, QueryLocks, QueryTable, SearchTags, Versions,
 };
 use gantry_model::opcodes::JobStatus;
-use gantry_model::query::{Resource, Table, TablePlace};
+use gantry_model::query::{Resource, Table, TableCursor};
 use gantry_model::rpc::calls::node_path;
 use gantry_runtime::{Context, Delivery, Handler, LocalRef, Reply};
 use gantry_store::Snapshot;
@@ -161,7 +161,7 @@ impl TableInputs {
             Resource::Lock => {
                 let rows = locks.to::<QueryLocks>().ask(QueryLocks {}, QUERY_TIMEOUT).await;
                 self.locks =
-                    rows.map_err(|error| Fault::from_ask(&error).within("ask for the locks"))?;
+                    rows.map_err(|error| Fault::from_ask(&error).context("ask for the locks"))?;
             }
             Resource::Instance | Resource::Node | Resource::Cluster => {}
             Resource::Group | Resource::Network | Resource::Filter => {}
@@ -233,9 +233,9 @@ impl Handler<QueryJobs> for ClusterActor {
         ctx: &mut Context<Self>,
     ) {
         let n_jobs = message.jobs.len();
-        if n_jobs > WHOLE_JOBS_MAX {
+        if n_jobs > JOB_RECORDS_MAX {
             let text =
-                format!("{n_jobs} jobs were requested at once; the limit is {WHOLE_JOBS_MAX}");
+                format!("{n_jobs} jobs were requested at once; the limit is {JOB_RECORDS_MAX}");
             return reply.send(Err(Fault::new(FaultCode::WrongInput, text)));
         }
         let state = match self.context.verified_state() {
@@ -344,7 +344,7 @@ fn archived_job_id(name: &str, state: &ClusterState) -> Option<JobId> {
 }
 
 fn wants_archived(message: &QueryTable) -> bool {
-    let is_in_filter = message.filter.as_ref().is_some_and(|filter| filter.looks_at(ARCHIVED));
+    let is_in_filter = message.filter.as_ref().is_some_and(|filter| filter.uses_field(ARCHIVED));
     message.archived || is_in_filter || message.fields.iter().any(|field| field == ARCHIVED)
 }
 
@@ -356,8 +356,8 @@ async fn archived_jobs(
     let by_name = table_query(message).names_from_filter();
     let names = by_name.as_deref().unwrap_or(&message.names);
     let n_earlier = match &message.from {
-        Some(TablePlace::Number(number)) => *number as usize,
-        Some(TablePlace::After(_)) | None => 0,
+        Some(TableCursor::Number(number)) => *number as usize,
+        Some(TableCursor::After(_)) | None => 0,
     };
     let mut jobs = Vec::new();
     // Read one more than the reply holds, to find out whether there is another page.
@@ -468,7 +468,7 @@ impl ClusterActor {
                 cluster: cluster.as_ref().clone(),
                 master: master.as_ref().clone(),
                 groups: state.groups.values().map(|group| group.as_ref().clone()).collect(),
-                reign: state.reign,
+                term: state.reign,
                 revision: state.revision,
                 software_version: self.context.config.software_version.clone(),
                 architecture: std::env::consts::ARCH.to_owned(),
@@ -482,7 +482,7 @@ impl ClusterActor {
                 level: self.level_status(&state),
                 holders: crate::reconcilers::membership::membership_status(&self.context, &state),
                 master_ip: self.context.master_ip.status(),
-                unheard: self.unreported_nodes(&state),
+                unreported_nodes: self.unreported_nodes(&state),
                 detached: state.detached_disks(),
             }),
             _ => Err(Fault::new(FaultCode::WrongState, "there is no cluster")),

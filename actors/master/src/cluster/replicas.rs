@@ -6,7 +6,7 @@ use gantry_engine::state::{ClusterState, Command};
 use gantry_model::config::replicas::{Rejection, ReplicaStatus, ReplicaUpdate};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::messages::{ReplicaVerdict, ReplicasReported, ReportReplicas};
+use gantry_model::messages::{ReplicaReportAck, ReplicaVerdict, ReportReplicas};
 use gantry_model::units::Timestamp;
 use gantry_runtime::{Context, Handler, Reply};
 
@@ -17,7 +17,7 @@ impl Handler<ReportReplicas> for ClusterActor {
     fn handle(
         &mut self,
         report: ReportReplicas,
-        reply: Reply<Result<ReplicasReported, Fault>>,
+        reply: Reply<Result<ReplicaReportAck, Fault>>,
         ctx: &mut Context<Self>,
     ) {
         if let Err(fault) = check_not_forwarded(ctx) {
@@ -42,7 +42,7 @@ impl Handler<ReportReplicas> for ClusterActor {
                 context.commit(Command::Config { reign: context.term, deltas }).await?;
             }
             let state = context.state();
-            Ok(ReplicasReported {
+            Ok(ReplicaReportAck {
                 revision: state.revision,
                 wants_fencing: state.wants_replica_fencing(),
                 verdicts,

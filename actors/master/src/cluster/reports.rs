@@ -7,7 +7,8 @@ use gantry_link::PeerEvent;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
 use gantry_model::messages::{
-    ConfirmMaster, LocalAct, LocalReported, QueryStamp, Report, ReportAck, ReportLocal, Stamp,
+    ChangeStamp, ConfirmMaster, LocalAction, LocalReportAck, QueryStamp, Report, ReportAck,
+    ReportLocal,
 };
 use gantry_model::names::NodeName;
 use gantry_runtime::{Context, Handler, Reply, Sender};
@@ -29,11 +30,16 @@ impl ClusterActor {
 }
 
 impl Handler<QueryStamp> for ClusterActor {
-    fn handle(&mut self, _: QueryStamp, reply: Reply<Result<Stamp, Fault>>, _: &mut Context<Self>) {
+    fn handle(
+        &mut self,
+        _: QueryStamp,
+        reply: Reply<Result<ChangeStamp, Fault>>,
+        _: &mut Context<Self>,
+    ) {
         let state = self.context.verified_state();
         let reports = self.observed_version;
-        reply.send(state.map(|state| Stamp {
-            reign: state.reign,
+        reply.send(state.map(|state| ChangeStamp {
+            term: state.reign,
             revision: state.revision,
             reports,
         }));
@@ -75,20 +81,20 @@ impl Handler<ReportLocal> for ClusterActor {
     fn handle(
         &mut self,
         message: ReportLocal,
-        reply: Reply<Result<LocalReported, Fault>>,
+        reply: Reply<Result<LocalReportAck, Fault>>,
         ctx: &mut Context<Self>,
     ) {
         if let Err(fault) = check_not_forwarded(ctx) {
             return reply.send(Err(fault));
         }
-        let ReportLocal { node, acts, known } = message;
+        let ReportLocal { node, actions, known } = message;
         if !self.is_sent_by(node, ctx) {
             let text =
                 format!("node {node} is not in the cluster, or the report came from another node");
             return reply.send(Err(Fault::new(FaultCode::Forbidden, text)));
         }
-        for action in self.observed_mut().set_local_overrides(node, acts) {
-            let LocalAct { kind, name, epoch, forced, end, .. } = action;
+        for action in self.observed_mut().set_local_overrides(node, actions) {
+            let LocalAction { kind, name, epoch, forced, end, .. } = action;
             tracing::warn!(%node, ?kind, instance = %name, %epoch, forced, ?end,
                 "a guest was started or stopped without the master");
         }
@@ -99,7 +105,7 @@ impl Handler<ReportLocal> for ClusterActor {
         let is_primary_node =
             |id| state.instances.get(&id).is_some_and(|instance| instance.primary == node);
         let left = known.into_iter().filter(|(instance, _)| !is_primary_node(*instance)).collect();
-        reply.send(Ok(LocalReported { reign: self.context.term, left }));
+        reply.send(Ok(LocalReportAck { term: self.context.term, left }));
     }
 }
 

@@ -119,7 +119,7 @@ impl ClusterActor {
             let record = |id: &JobId| state.jobs.get(id);
             let is_unanswered = |id: &JobId| {
                 actor.reported_as_failed.contains(id)
-                    || record(id).is_some_and(|job| job.is_unanswered())
+                    || record(id).is_some_and(|job| job.is_unacknowledged())
             };
             let (unanswered, answered): (BTreeSet<JobId>, BTreeSet<JobId>) =
                 state.unfinished.iter().copied().partition(is_unanswered);
@@ -217,7 +217,7 @@ pub(super) fn complete_names(job: &mut NewJob, state: &ClusterState) -> Result<(
     };
     for request in &mut job.ops {
         gantry_ops::add_firmware_disks(&mut request.op, state);
-        let named = request.op.named();
+        let named = request.op.referenced_names();
         for name in named.nodes {
             match state.find_node(name.as_str()) {
                 Ok(node) => *name = node.name.clone(),
@@ -248,7 +248,7 @@ fn renumber_dependencies(jobs: &mut [NewJob], checks: &mut [Result<(), Fault>]) 
             let target = idx.checked_sub(distance);
             if let Some(fault) = target.and_then(|target| checks[target].as_ref().err()) {
                 let text = "the job depends on one that was refused";
-                rejection = Some(fault.clone().within(text));
+                rejection = Some(fault.clone().context(text));
             }
             let gaps = n_rejected_before(idx) - n_rejected_before(target.unwrap_or(0));
             *back -= u32::try_from(gaps).unwrap_or(*back).min(*back);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use gantry_engine::state::{ClusterState, Command};
-use gantry_model::transitions::{GuestSeen, TransitionCause};
+use gantry_model::transitions::{GuestObservation, TransitionCause};
 use gantry_runtime::Context;
 
 use super::ClusterActor;
@@ -48,7 +48,7 @@ impl ClusterActor {
 }
 
 /// Logs a warning for each guest that has died.
-fn log_guest_deaths(state: &ClusterState, seen: &[GuestSeen]) {
+fn log_guest_deaths(state: &ClusterState, seen: &[GuestObservation]) {
     for guest in seen {
         let last = state.last_transition(guest.instance);
         let Some(instance) = state.instances.get(&guest.instance) else { continue };

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use gantry_model::errors::Fault;
 use gantry_model::ids::JobId;
-use gantry_model::jobs::steps::Act;
+use gantry_model::jobs::steps::StepAction;
 use gantry_model::jobs::{JobRecord, OpRecord};
-use gantry_model::messages::{JobChange, WAIT_MAX, WaitJob, WaitReason};
+use gantry_model::messages::{JOB_WAIT_MAX, JobChange, WaitJob, WaitReason};
 use gantry_model::opcodes::JobStatus;
 use gantry_runtime::{Context, Handler, Reply, TimerHandle};
 use gantry_wire::NodeId;
@@ -100,7 +100,7 @@ impl Handler<WaitJob> for ClusterActor {
             return;
         }
         // Reply shortly before the client times out, so that it gets "no change" and not an error.
-        let deadline = Instant::now() + Duration::from(wait).min(WAIT_MAX);
+        let deadline = Instant::now() + Duration::from(wait).min(JOB_WAIT_MAX);
         let waiter = Waiter { known, log_after, deadline, is_read_only, reply };
         self.waiters.add(job, waiter);
         self.arm_wait_timer(ctx);
@@ -199,7 +199,7 @@ impl ClusterActor {
     fn disconnected_step_node(&self, record: &JobRecord) -> Option<WaitReason> {
         let op = record.ops.iter().find(|op| op.exec.is_some() && op.end.is_none())?;
         let step = op.steps.last().filter(|step| step.result.is_none())?;
-        let Act::Call { node, .. } = &step.step.act else { return None };
+        let StepAction::Call { node, .. } = &step.step.act else { return None };
         let id = NodeId::from(*node);
         let link = self.context.system.link()?;
         if link.is_connected(id) || *node == self.context.config.node {

@@ -35,9 +35,9 @@ impl JobActor {
         let master = self.master.clone();
         let placement = self.placement();
         let poll_output = async move |keeps_all: bool| {
-            let queries = vec![(node, FactQuery::Remarks { instance })];
+            let queries = vec![(node, FactQuery::CallOutput { instance })];
             let mut facts = gather_facts(context.clone(), queries).await;
-            let Some((_, _, Fact::Remarks { lines, progress })) = facts.answers.pop() else {
+            let Some((_, _, Fact::CallOutput { lines, progress })) = facts.answers.pop() else {
                 return false;
             };
             let n_skipped = if keeps_all { 0 } else { lines.len().saturating_sub(1) };

@@ -6,7 +6,7 @@
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::names::InstanceName;
-use gantry_model::opcodes::{Expected, OpCommon};
+use gantry_model::opcodes::{OpCommon, Precondition};
 
 /// Checks all expectations of an opcode against the state.
 ///
@@ -16,20 +16,22 @@ use gantry_model::opcodes::{Expected, OpCommon};
 /// service, and `Forbidden` if the instance has left the user's scope.
 pub(crate) fn check_expected(common: &OpCommon, state: &ClusterState) -> Result<(), Fault> {
     common.expected.iter().try_for_each(|expected| match expected {
-        Expected::Instance { name, uuid } => {
+        Precondition::Instance { name, uuid } => {
             let found = state.find_instance(name.as_str())?;
             check_uuid("instance", &found.name, &found.uuid, uuid)
         }
-        Expected::PrimaryOut { instance, offline } => {
+        Precondition::PrimaryOut { instance, offline } => {
             let node = state.nodes.get(&state.find_instance(instance.as_str())?.primary);
-            if node.is_some_and(|node| if *offline { node.offline } else { node.is_closed() }) {
+            if node
+                .is_some_and(|node| if *offline { node.offline } else { node.is_unallocatable() })
+            {
                 return Ok(());
             }
             let mark = if *offline { "offline" } else { "drained" };
             let text = format!("the primary node of instance {instance} is no longer {mark}");
             Err(Fault::new(FaultCode::WrongState, text))
         }
-        Expected::Serial { instance, uuid, serial } => {
+        Precondition::Serial { instance, uuid, serial } => {
             let found = state.find_instance(instance.as_str())?;
             if (found.uuid, found.serial.0) == (*uuid, *serial) {
                 return Ok(());
@@ -37,16 +39,16 @@ pub(crate) fn check_expected(common: &OpCommon, state: &ClusterState) -> Result<
             let text = format!("instance {instance} has changed since it was read");
             Err(Fault::new(FaultCode::ChangedMeanwhile, text))
         }
-        Expected::Tagged { instance, tag } => {
+        Precondition::Tagged { instance, tag } => {
             let mut tags = state.find_instance(instance.as_str())?.tags.iter();
             check_in_scope(instance, tags.any(|actual| actual.as_str() == tag))
         }
-        Expected::InGroup { instance, group } => {
+        Precondition::InGroup { instance, group } => {
             let uuid = state.group_of(state.find_instance(instance.as_str())?.primary);
             let actual = uuid.and_then(|uuid| state.groups.get(&uuid));
             check_in_scope(instance, actual.is_some_and(|actual| actual.name.as_str() == group))
         }
-        Expected::Node { name, uuid } => {
+        Precondition::Node { name, uuid } => {
             let found = state.find_node(name.as_str())?;
             check_uuid("node", &found.name, &found.uuid, uuid)
         }

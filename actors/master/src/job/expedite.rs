@@ -9,7 +9,7 @@ use std::time::Duration;
 use gantry_engine::jobs::JobEvent;
 use gantry_model::ids::{InstanceUuid, NodeUuid};
 use gantry_model::jobs::steps::StepId;
-use gantry_model::messages::{Haste, HastenStop};
+use gantry_model::messages::{Expedite, ExpediteStop};
 use gantry_model::rpc::calls::instance_path;
 use gantry_model::units::Millis;
 use gantry_runtime::Context;
@@ -54,7 +54,8 @@ impl JobActor {
                 let remaining = Millis(u64::try_from(remaining.as_millis()).unwrap_or(u64::MAX));
                 for node in &nodes {
                     let guest = system.remote((*node).into(), instance_path(instance));
-                    let sent = guest.tell(HastenStop { haste: Haste::Within(remaining) });
+                    let sent =
+                        guest.tell(ExpediteStop { expedite: Expedite::KillWithin(remaining) });
                     tracing::debug!(
                         %instance,
                         %node,
@@ -75,7 +76,8 @@ impl JobActor {
         ctx: &mut Context<Self>,
     ) {
         let guest = self.context.system.remote(node.into(), instance_path(instance));
-        let request = guest.ask(HastenStop { haste: Haste::GiveUp(step) }, NODE_REPLY_TIMEOUT);
+        let request =
+            guest.ask(ExpediteStop { expedite: Expedite::Abort(step) }, NODE_REPLY_TIMEOUT);
         let notifying = async move {
             let reply = request.await;
             tracing::debug!(%instance, %step, ?reply, "no longer waiting for a guest");

@@ -18,10 +18,10 @@ use std::time::Duration;
 use gantry_engine::state::{JobFact, MembershipRequests};
 use gantry_model::config::JobPlacement;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::ids::{JobAttempt, JobId, NodeUuid, ReignId, Revision};
+use gantry_model::ids::{JobAttempt, JobId, MasterTerm, NodeUuid, Revision};
 use gantry_model::jobs::JobRecord;
 use gantry_model::jobs::locks::{LockChange, LockMode, LockName};
-use gantry_model::messages::{JobTouched, WaitReason};
+use gantry_model::messages::{JobControlChanged, WaitReason};
 use gantry_model::opcodes::JobStatus;
 use gantry_runtime::{
     Actor, Context, Handler, LocalRef, Protocol, Reply, SpawnError, SpawnOptions, System, Thread,
@@ -49,13 +49,13 @@ pub struct HostJob {
     /// The placement to run.
     pub attempt: JobAttempt,
     /// The master term in which the job was placed.
-    pub reign: ReignId,
+    pub reign: MasterTerm,
     pub master: NodeUuid,
     /// A revision that includes this placement.
     pub revision: Revision,
 }
 
-/// Tells `/job-host` that the log has a change to a hosted job, as [`JobTouched`] does on the
+/// Tells `/job-host` that the log has a change to a hosted job, as [`JobControlChanged`] does on the
 /// master.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostedJobChanged {
@@ -262,7 +262,7 @@ impl Handler<HostedJobChanged> for JobHost {
         let applied = async move { store.wait_for(revision, CATCH_UP_TIMEOUT).await.map(drop) };
         ctx.spawn_then(applied, move |host, applied, _| {
             let path = hosted_path((job, attempt));
-            let sent = host.system.actor_ref::<JobTouched>(path).tell(JobTouched {});
+            let sent = host.system.actor_ref::<JobControlChanged>(path).tell(JobControlChanged {});
             // If this fails, the job has ended, or it sees the change before it continues.
             tracing::debug!(%job, ?applied, ?sent, "notified a hosted job of a change");
             reply.send(());

@@ -6,11 +6,11 @@ use std::time::Duration;
 use gantry_engine::jobs::CallEnd;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::ids::{NodeUuid, with_names};
+use gantry_model::ids::{NodeUuid, replace_uuids};
 use gantry_model::messages::{CallNode, GatherFacts, WaitReason};
 use gantry_model::opcodes::OpCode;
 use gantry_model::rpc::calls::{NodeCall, TimeoutClass, node_path};
-use gantry_model::rpc::facts::{ALLOCATOR_TIME, Fact, FactQuery, Facts, REPOSITORY_TIME};
+use gantry_model::rpc::facts::{ALLOCATOR_TIMEOUT, Fact, FactQuery, Facts, REPOSITORY_TIMEOUT};
 use gantry_runtime::{AskOptions, Context, TimerHandle};
 use gantry_wire::{AskError, NodeId, NotDelivered, SpanId, TraceContext, TraceId};
 
@@ -204,12 +204,12 @@ pub(super) fn is_disconnected(context: &MasterContext, node: NodeUuid) -> bool {
 /// The extra time that the slowest query may need; zero unless one is of a slow kind.
 fn extra_query_time(queries: &[FactQuery]) -> Duration {
     let time_for = |query: &FactQuery| match query {
-        FactQuery::Allocator { .. } => ALLOCATOR_TIME,
-        FactQuery::Checkup(_) => gantry_model::rpc::facts::CHECKUP_TIME,
+        FactQuery::Allocator { .. } => ALLOCATOR_TIMEOUT,
+        FactQuery::HealthCheck(_) => gantry_model::rpc::facts::HEALTH_CHECK_TIMEOUT,
         FactQuery::Catalog { .. }
-        | FactQuery::Victims { .. }
+        | FactQuery::PrunePreview { .. }
         | FactQuery::Backup { .. }
-        | FactQuery::Offered { .. } => REPOSITORY_TIME,
+        | FactQuery::CrossClusterOffer { .. } => REPOSITORY_TIMEOUT,
         _ => Duration::ZERO,
     };
     queries.iter().map(time_for).max().unwrap_or_default()
@@ -376,7 +376,11 @@ async fn wait_until_forced_offline(context: &MasterContext, node: NodeUuid) {
 /// Replaces ids with names in a node's message. Paths are left alone, so that they stay usable.
 fn replace_ids_with_names(state: &ClusterState, text: &str) -> String {
     let replace = |word: &str| {
-        if word.contains('/') { word.to_owned() } else { with_names(word, |id| state.name_of(id)) }
+        if word.contains('/') {
+            word.to_owned()
+        } else {
+            replace_uuids(word, |id| state.name_of(id))
+        }
     };
     text.split_inclusive(' ').map(replace).collect()
 }

@@ -119,7 +119,7 @@ async fn open_private_params(context: &MasterContext, call: &mut NodeCall) -> Re
 
 /// This cannot fail, because a failover must not depend on the cluster key.
 async fn add_link_secrets(context: &MasterContext, call: &mut NodeCall) {
-    for location in call.locations() {
+    for location in call.locations_mut() {
         let Some(link) = location.link_mut() else { continue };
         match DataKeys::link_secret(context, &link.salt).await {
             Ok(secret) => link.secret = Some(secret),
@@ -140,11 +140,11 @@ pub(crate) async fn open_queries(
     for query in &mut opened {
         match query {
             FactQuery::Catalog { repository, .. }
-            | FactQuery::Victims { repository, .. }
+            | FactQuery::PrunePreview { repository, .. }
             | FactQuery::Backup { repository, .. } => {
                 open_for_node(context, repository).await?;
             }
-            FactQuery::Offered { handshake } => open_private(context, handshake).await?,
+            FactQuery::CrossClusterOffer { handshake } => open_private(context, handshake).await?,
             _ => {}
         }
     }

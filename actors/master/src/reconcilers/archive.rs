@@ -6,7 +6,7 @@ use gantry_engine::state::{Applied, ClusterState, Command};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
 use gantry_model::jobs::JobRecord;
-use gantry_model::messages::AutoArchived;
+use gantry_model::messages::AutoArchiveResult;
 use gantry_model::units::{Millis, Timestamp};
 use tokio::time::Instant;
 
@@ -35,8 +35,8 @@ impl Reconciler for Archiver {
     async fn run_once(&mut self) {
         tokio::time::sleep(ARCHIVE_INTERVAL).await;
         match auto_archive(self.0.clone(), Some(ARCHIVE_AFTER)).await {
-            Ok(AutoArchived { archived: 0, .. }) => {}
-            Ok(AutoArchived { archived, left }) => {
+            Ok(AutoArchiveResult { archived: 0, .. }) => {}
+            Ok(AutoArchiveResult { archived, left }) => {
                 tracing::info!(archived, left, "old jobs archived");
             }
             Err(fault) => {
@@ -49,7 +49,7 @@ impl Reconciler for Archiver {
 pub(crate) async fn auto_archive(
     context: MasterContext,
     age: Option<Millis>,
-) -> Result<AutoArchived, Fault> {
+) -> Result<AutoArchiveResult, Fault> {
     let deadline = Instant::now() + ARCHIVE_TIMEOUT;
     let jobs = jobs_to_archive(&context.state(), context.now(), age);
     let mut archived = 0;
@@ -61,7 +61,7 @@ pub(crate) async fn auto_archive(
         archived += archive_batch(&context, batch.to_vec()).await?.len() as u64;
         left -= batch.len() as u64;
     }
-    Ok(AutoArchived { archived, left })
+    Ok(AutoArchiveResult { archived, left })
 }
 
 /// Returns the jobs that ended at least `age` ago, by id. `None` selects all finished jobs.

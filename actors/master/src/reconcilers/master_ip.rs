@@ -13,7 +13,7 @@ use gantry_engine::state::ClusterState;
 use gantry_model::config::MasterIp;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{NodeUuid, Revision};
-use gantry_model::messages::{HoldMasterIp, MasterIpStanding, ReleaseMasterIp, master_ip_path};
+use gantry_model::messages::{HoldMasterIp, MasterIpStatus, ReleaseMasterIp, master_ip_path};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -85,9 +85,9 @@ impl MasterIpHandle {
     }
 
     /// The status that `cluster info` shows.
-    pub(crate) fn status(&self) -> MasterIpStanding {
+    pub(crate) fn status(&self) -> MasterIpStatus {
         let current = self.get();
-        MasterIpStanding {
+        MasterIpStatus {
             is_up: current.held.is_some_and(|held| held.is_up),
             trouble: current.failure.map(|fault| fault.one_line()),
         }
@@ -131,7 +131,7 @@ fn next_action(
 
 fn desired_address(state: &ClusterState, context: &MasterContext) -> Option<MasterIp> {
     let cluster = state.cluster.as_ref().filter(|_| !state.destroyed)?;
-    cluster.settings.wanted_master_ip(context.term)
+    cluster.settings.desired_master_ip(context.term)
 }
 
 /// The name of the cluster; empty before it is initialized.
@@ -184,9 +184,9 @@ async fn hold(context: &MasterContext, address: MasterIp, reconciled: Revision) 
         // Record the attempt first, so that the address is released if the term ends right now.
         context.master_ip.set(IpState { held: held_now(false), ..before.clone() });
     }
-    let reign = context.term;
+    let term = context.term;
     let cluster = cluster_name(&context.state());
-    let message = HoldMasterIp { reign, address: address.clone(), cluster };
+    let message = HoldMasterIp { term, address: address.clone(), cluster };
     let node = context.config.node;
     let agent = context.system.remote::<HoldMasterIp>(node.into(), master_ip_path(node));
     let reply = agent.ask(message, CHANGE_TIMEOUT).await;
@@ -222,7 +222,7 @@ async fn request_release(
     timeout: Duration,
 ) -> Result<(), Fault> {
     let agent = context.system.remote::<ReleaseMasterIp>(node.into(), master_ip_path(node));
-    let message = ReleaseMasterIp { reign: context.term };
+    let message = ReleaseMasterIp { term: context.term };
     agent.ask(message, timeout).await.unwrap_or_else(|error| Err(Fault::from_ask(&error)))
 }
 

@@ -13,10 +13,12 @@ use std::time::Duration;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use gantry_engine::state::{ClusterState, Membership, MembershipStep};
 use gantry_model::config::Node;
-use gantry_model::config::trust::Distrust;
+use gantry_model::config::trust::RevocationList;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{KeyGeneration, NodeUuid};
-use gantry_model::messages::{Depart, FollowMaster, InstallReign, LogHeld, LogHolders};
+use gantry_model::messages::{
+    FollowMaster, InstallTerm, LeaveCluster, MembershipStatus, RaftMembers,
+};
 use gantry_model::rpc::calls::node_path;
 use gantry_store::MembershipForm;
 use gantry_wire::{AskError, NotDelivered, Role};
@@ -72,7 +74,7 @@ pub(crate) fn is_raft_member(context: &MasterContext, node: NodeUuid) -> Option<
 }
 
 /// The Raft membership as users see it. A node that is becoming a voter still counts as a learner.
-pub(crate) fn membership_status(context: &MasterContext, state: &ClusterState) -> LogHolders {
+pub(crate) fn membership_status(context: &MasterContext, state: &ClusterState) -> RaftMembers {
     let members = context.store.committed_members();
     let Membership { voters: all_voters, mut learners, .. } = membership(&members);
     let (voters, changing): (BTreeSet<NodeUuid>, BTreeSet<NodeUuid>) = all_voters
@@ -94,15 +96,15 @@ pub(crate) fn membership_status(context: &MasterContext, state: &ClusterState) -
     let keyless = context.keyless.lock().unwrap_or_else(PoisonError::into_inner).clone();
     let voters = names(voters);
     let learners = names(learners);
-    LogHolders { silent, keyless: names(keyless), voters, learners }
+    RaftMembers { silent, keyless: names(keyless), voters, learners }
 }
 
 /// Installs the new master term on this node, so that it rejects the former master, which may still
 /// believe that it leads after a recovery.
 async fn install_term_locally(context: &MasterContext) {
     let node = context.config.node;
-    let install = InstallReign { reign: context.term, steps: Vec::new() };
-    let agent = context.system.remote::<InstallReign>(node.into(), node_path(node));
+    let install = InstallTerm { term: context.term, steps: Vec::new() };
+    let agent = context.system.remote::<InstallTerm>(node.into(), node_path(node));
     match agent.ask(install, REPLY_TIMEOUT).await {
         Ok(Ok(_)) => {}
         Ok(Err(fault)) => {
@@ -122,8 +124,8 @@ struct LastRequest {
     /// The node's own address, as sent in the request.
     address: String,
     /// The revocation list that was sent.
-    revocations: Arc<Distrust>,
-    reply: Option<LogHeld>,
+    revocations: Arc<RevocationList>,
+    reply: Option<MembershipStatus>,
     /// Whether the node replied with an error.
     has_failed: bool,
 }
@@ -138,7 +140,7 @@ pub(super) struct MembershipReconciler {
     /// Whether this node has the cluster key of that generation.
     own_key: Option<(KeyGeneration, bool)>,
     /// The current revocation list, which is sent to all nodes.
-    revocations: Arc<Distrust>,
+    revocations: Arc<RevocationList>,
 }
 
 impl Reconciler for MembershipReconciler {
@@ -196,8 +198,10 @@ impl MembershipReconciler {
             self.own_key.filter(|(_, has_key)| *has_key).map(|(generation, _)| generation);
         let replies =
             self.last_requests.iter().filter_map(|(node, request)| Some((*node, request.reply?)));
-        let replies =
-            replies.chain([(leader, LogHeld { holds: true, key: own_key, is_restarting: false })]);
+        let replies = replies.chain([(
+            leader,
+            MembershipStatus { is_raft_member: true, key: own_key, is_restarting: false },
+        )]);
         let link = self.context.system.link();
         let is_connected =
             |node: NodeUuid| link.as_ref().is_some_and(|link| link.is_connected(node.into()));
@@ -246,7 +250,10 @@ impl MembershipReconciler {
         let lacks_key =
             |request: &LastRequest| request.reply.is_some_and(|reply| reply.lacks_key(current));
         let needs_key = |uuid| {
-            state.nodes.get(uuid).is_some_and(|node| node.is_to_hold_log() && !node.is_witness())
+            state
+                .nodes
+                .get(uuid)
+                .is_some_and(|node| node.should_be_raft_member() && !node.is_witness())
         };
         let candidates = self.last_requests.iter().filter(|(node, _)| needs_key(*node));
         let others = candidates.filter(|(_, request)| lacks_key(request)).map(|(node, _)| *node);
@@ -264,9 +271,9 @@ impl MembershipReconciler {
                 && !state.nodes.contains_key(&node)
                 && state.trust.revoked.contains_key(&node.into());
             if was_removed {
-                let agent = self.context.system.remote::<Depart>(peer.node, node_path(node));
+                let agent = self.context.system.remote::<LeaveCluster>(peer.node, node_path(node));
                 // Sent again in every round until the node has left.
-                drop(agent.tell(Depart { reign: self.context.term }));
+                drop(agent.tell(LeaveCluster { term: self.context.term }));
             }
         }
     }
@@ -300,12 +307,12 @@ impl MembershipReconciler {
                 continue;
             }
             let message = FollowMaster {
-                reign: self.context.term,
+                term: self.context.term,
                 master: leader,
                 address: master.address.clone(),
                 own_address: node.address.clone(),
-                hold_log: hold,
-                distrust: distrust.as_ref().clone(),
+                is_raft_member: hold,
+                revocations: distrust.as_ref().clone(),
             };
             let system = &self.context.system;
             let uuid = node.uuid;
@@ -337,7 +344,7 @@ impl MembershipReconciler {
                     has_failed,
                 },
             );
-            self.context.requests.publish_role(node, reply.map(|reply| reply.holds));
+            self.context.requests.publish_role(node, reply.map(|reply| reply.is_raft_member));
         }
     }
 
@@ -345,15 +352,15 @@ impl MembershipReconciler {
         let roles = self
             .last_requests
             .iter()
-            .filter_map(|(node, request)| Some((*node, request.reply?.holds)));
+            .filter_map(|(node, request)| Some((*node, request.reply?.is_raft_member)));
         self.context.requests.publish_roles(roles.collect());
     }
 
     async fn read_answer(
         &self,
         node: NodeUuid,
-        answer: Result<Result<LogHeld, Fault>, AskError>,
-    ) -> Option<LogHeld> {
+        answer: Result<Result<MembershipStatus, Fault>, AskError>,
+    ) -> Option<MembershipStatus> {
         match answer {
             Ok(Ok(held)) => Some(held),
             Ok(Err(fault)) => {
@@ -389,11 +396,12 @@ impl MembershipReconciler {
         };
         let current = state.trust.key_generation;
         let needs_key = hold && !node.is_witness();
-        let lacks_key = |reply: LogHeld| needs_key && reply.lacks_key(current);
+        let lacks_key = |reply: MembershipStatus| needs_key && reply.lacks_key(current);
         if request.reply.is_some_and(lacks_key) && members.voters.contains(&node.uuid) {
             return request.answered_at.elapsed() < RETRY_DELAY;
         }
-        let is_complete = |reply: LogHeld| reply.holds == hold && !lacks_key(reply);
+        let is_complete =
+            |reply: MembershipStatus| reply.is_raft_member == hold && !lacks_key(reply);
         let settled = request.reply.is_some_and(is_complete) || members.voters.contains(&node.uuid);
         (settled && request.reply.is_some())
             || request.answered_at.elapsed() < self.retry_delay(node, request)

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use gantry_model::messages::StandDown;
+use gantry_model::messages::SelfFence;
 use gantry_model::rpc::calls::node_path;
 
 use super::Reconciler;
@@ -31,9 +31,9 @@ impl Reconciler for NodeHealthReconciler {
         if !is_enabled || state.watcher_pause(context.now()).is_some() {
             return;
         }
-        let message = StandDown { reign: context.term };
+        let message = SelfFence { term: context.term };
         let requests = state.nodes.values().filter(|node| node.offline).map(|node| {
-            let agent = context.system.remote::<StandDown>(node.uuid.into(), node_path(node.uuid));
+            let agent = context.system.remote::<SelfFence>(node.uuid.into(), node_path(node.uuid));
             async move { (&node.name, agent.ask(message, REPLY_TIMEOUT).await) }
         });
         for (node, answer) in futures_util::future::join_all(requests).await {

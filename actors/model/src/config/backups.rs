@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::config::Capture;
+use crate::config::CaptureMode;
 use crate::names::{InstanceName, RepositoryName, SecretName};
 use crate::params::{PrivateParams, SecretParams};
 use crate::units::{MiB, Timestamp};
@@ -64,7 +64,7 @@ impl FromStr for BackupId {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Repository {
     pub name: RepositoryName,
-    /// The location, in a form that [`Place::parse`] accepts.
+    /// The location, in a form that [`RepositoryLocation::parse`] accepts.
     pub place: String,
     /// Used only for S3.
     pub region: String,
@@ -99,7 +99,7 @@ impl Repository {
     }
 
     /// The names under which its secrets are sealed.
-    pub fn sealed(&self) -> impl Iterator<Item = &SecretName> {
+    pub fn sealed_secret_names(&self) -> impl Iterator<Item = &SecretName> {
         self.key.secret().into_iter().chain(self.credentials.secret())
     }
 
@@ -115,7 +115,7 @@ impl Repository {
 
     /// The time of the latest round, unless it has finished. Earlier missed rounds are skipped.
     #[must_use]
-    pub fn due(&self, now: Timestamp) -> Option<Timestamp> {
+    pub fn due_round(&self, now: Timestamp) -> Option<Timestamp> {
         let latest = |minute: &u16| {
             let offset = u64::from(*minute) * MINUTE_US;
             Some(Timestamp(now.0.checked_sub(offset)? / DAY_US * DAY_US + offset))
@@ -126,16 +126,16 @@ impl Repository {
 
 /// The parsed location of a repository.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Place<'a> {
+pub enum RepositoryLocation<'a> {
     /// An absolute path, the same on all nodes.
     Directory(&'a str),
     /// An S3 bucket.
-    S3(S3Place<'a>),
+    S3(S3Location<'a>),
 }
 
 /// The parts of `s3:https://HOST[:PORT]/BUCKET[/PREFIX]`.
 #[derive(Debug, PartialEq, Eq)]
-pub struct S3Place<'a> {
+pub struct S3Location<'a> {
     /// The host and port, with the URL scheme.
     pub endpoint: &'a str,
     pub bucket: &'a str,
@@ -143,17 +143,17 @@ pub struct S3Place<'a> {
     pub prefix: &'a str,
 }
 
-/// Text that is not a [`Place`]. The error omits the text, which may contain a password.
+/// Text that is not a [`RepositoryLocation`]. The error omits the text, which may contain a password.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("place must be an absolute path, or s3:https://HOST[:PORT]/BUCKET[/PREFIX]")]
-pub struct InvalidPlace;
+pub struct InvalidRepositoryLocation;
 
-impl<'a> Place<'a> {
+impl<'a> RepositoryLocation<'a> {
     /// Parses a repository location.
     ///
     /// # Errors
-    /// [`InvalidPlace`] if the text is neither an absolute path nor the URL of a bucket.
-    pub fn parse(text: &'a str) -> Result<Self, InvalidPlace> {
+    /// [`InvalidRepositoryLocation`] if the text is neither an absolute path nor the URL of a bucket.
+    pub fn parse(text: &'a str) -> Result<Self, InvalidRepositoryLocation> {
         let is_plain = |part: &str| {
             let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
             !part.trim_matches('.').is_empty() && part.chars().all(is_allowed)
@@ -165,12 +165,12 @@ impl<'a> Place<'a> {
             let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
             let endpoint = &url[..url.len() - path.len() - 1];
             (is_plain(&host.replace([':', '[', ']'], "")) && path.split('/').all(is_plain))
-                .then_some(Self::S3(S3Place { endpoint, bucket, prefix }))
+                .then_some(Self::S3(S3Location { endpoint, bucket, prefix }))
         };
         let location = if text.starts_with('/') { Some(Self::Directory(text)) } else { s3() };
         location
             .filter(|_| text.len() <= 512 && !text.contains(char::is_control))
-            .ok_or(InvalidPlace)
+            .ok_or(InvalidRepositoryLocation)
     }
 }
 
@@ -191,7 +191,7 @@ pub struct Retention {
 
 /// Converts days since the Unix epoch to a month count that starts in March of the year 0. An era
 /// is the 400 years after which the Gregorian calendar repeats.
-fn month_of(day: u64) -> u64 {
+fn month_number(day: u64) -> u64 {
     let era = (day + 719_468) / 146_097;
     let day = (day + 719_468) % 146_097;
     let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;
@@ -201,7 +201,7 @@ fn month_of(day: u64) -> u64 {
 
 impl Retention {
     /// Returns the backups of one instance that at least one rule keeps.
-    pub fn kept(self, backups: impl Iterator<Item = BackupId>) -> BTreeSet<BackupId> {
+    pub fn select_kept(self, backups: impl Iterator<Item = BackupId>) -> BTreeSet<BackupId> {
         let backups: BTreeSet<_> = backups.collect();
         if self == Self::default() {
             return backups;
@@ -211,7 +211,7 @@ impl Retention {
             (self.last, |time_us| time_us),
             (self.daily, |time_us| time_us / DAY_US),
             (self.weekly, |time_us| (time_us / DAY_US + 3) / 7),
-            (self.monthly, |time_us| month_of(time_us / DAY_US)),
+            (self.monthly, |time_us| month_number(time_us / DAY_US)),
         ];
         let by_rule = |(count, period): Rule| {
             let mut latest: Vec<_> = backups.iter().rev().copied().collect();
@@ -226,7 +226,7 @@ impl Retention {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
-pub enum Victims {
+pub enum PruneSelection {
     /// The backups that the [`Retention`] does not keep.
     Expired,
     /// All backups of one instance.
@@ -255,7 +255,7 @@ pub struct BackupInfo {
     /// `None` if it is unknown, because the backup is damaged.
     pub instance: Option<InstanceName>,
     /// What the guest was doing; `None` if the backup is damaged.
-    pub capture: Option<Capture>,
+    pub capture: Option<CaptureMode>,
     /// Identifies the instance even if its name was reused. Retention applies to each series.
     pub series: u64,
     /// How many backups the row stands for.
@@ -312,20 +312,23 @@ mod tests {
         ] {
             let day = |id: BackupId| (id.0 / DAY_US) as i64 - MARCH as i64;
             assert_eq!(
-                keep.kept(backups()).into_iter().map(day).collect::<Vec<_>>(),
+                keep.select_kept(backups()).into_iter().map(day).collect::<Vec<_>>(),
                 days,
                 "{keep:?}"
             );
         }
-        assert_eq!(none.kept(backups()).len(), backups().count());
+        assert_eq!(none.select_kept(backups()).len(), backups().count());
     }
 
     #[test]
     fn a_location_is_a_path_or_a_bucket_without_credentials() {
-        let location = S3Place { endpoint: "http://[::1]:80", bucket: "b", prefix: "c/d" };
-        assert_eq!(Place::parse("s3:http://[::1]:80/b/c/d/"), Ok(Place::S3(location)));
+        let location = S3Location { endpoint: "http://[::1]:80", bucket: "b", prefix: "c/d" };
+        assert_eq!(
+            RepositoryLocation::parse("s3:http://[::1]:80/b/c/d/"),
+            Ok(RepositoryLocation::S3(location))
+        );
         for bad in ["x", "s3:b", "s3:https://h", "s3:https://u:p@h/b", "s3:https://h/b/../c"] {
-            assert!(Place::parse(bad).is_err(), "{bad}");
+            assert!(RepositoryLocation::parse(bad).is_err(), "{bad}");
         }
     }
 }

@@ -47,7 +47,7 @@ pub enum CloudInitError {
     BadValue(String, &'static str),
 }
 
-fn is_user(name: &str) -> bool {
+fn is_user_name(name: &str) -> bool {
     let is_first = |c: char| c.is_ascii_lowercase() || c == '_';
     let is_other = |c: char| is_first(c) || c.is_ascii_digit() || c == '-';
     name.len() <= 32 && name.starts_with(is_first) && name.chars().all(is_other)
@@ -80,7 +80,7 @@ impl CloudInit {
                     is_enabled = value == "yes";
                 }
                 "cloud-init" => return Err(bad("yes or no")),
-                "user" if is_user(value) => config.user = Some(value.clone()),
+                "user" if is_user_name(value) => config.user = Some(value.clone()),
                 "user" => return Err(bad("the name of an account, such as admin")),
                 "dns" => {
                     let servers =

@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::config::{
-    ClusterSettings, DiskTemplate, InstancePolicy, NicParams, NodeChange, NodeTerms,
+    ClusterSettings, DiskTemplate, InstancePolicy, JoinOptions, NicParams, NodeChange,
 };
 use crate::ids::{ClusterUuid, NodeUuid, Serial};
 use crate::names::{ClusterName, NodeName};
 use crate::params::{BackendParams, HypervisorDefaults, HypervisorKind};
 use crate::reasons::Reason;
-use crate::units::{CLOCK_SLACK, Millis, Timestamp};
+use crate::units::{CLOCK_SKEW_MAX, Millis, Timestamp};
 
 /// Cluster-wide configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -73,7 +73,7 @@ impl Cluster {
     /// The hypervisor parameters of the instance's next start.
     #[must_use]
     pub fn hvparams_of(&self, instance: &super::Instance) -> crate::params::HvParams {
-        instance.hvparams.over(&self.hypervisor_defaults(&instance.os))
+        instance.hvparams.apply_to(&self.hypervisor_defaults(&instance.os))
     }
 
     /// Creates a cluster with no enabled hypervisors or disk templates, a policy that allows every
@@ -117,14 +117,14 @@ pub struct Successor {
 
 /// Maximum validity of a join token: a week. A token is as powerful as a key to the cluster, and
 /// one that stays unused for longer has been forgotten.
-pub const TOKEN_VALID_MAX: Millis = Millis(7 * 24 * 3600 * 1000);
+pub const TOKEN_VALIDITY_MAX: Millis = Millis(7 * 24 * 3600 * 1000);
 
 impl JoinTokenRecord {
     /// Whether the token has expired. A token that expires later than the maximum validity allows
     /// was issued while a clock was wrong, and also counts as expired.
     #[must_use]
     pub fn has_expired(&self, now: Timestamp) -> bool {
-        let longest = (TOKEN_VALID_MAX.0 + CLOCK_SLACK.0) * 1000;
+        let longest = (TOKEN_VALIDITY_MAX.0 + CLOCK_SKEW_MAX.0) * 1000;
         self.expires <= now || self.expires.0 > now.0.saturating_add(longest)
     }
 }
@@ -147,7 +147,7 @@ pub struct JoinTokenRecord {
     /// repeated, because its reply may have been lost.
     pub redeemed_by: Option<String>,
     /// The join options of the node.
-    pub terms: NodeTerms,
+    pub terms: JoinOptions,
     /// For a node that rejoins the cluster: the settings to change. All others are kept.
     pub readd: Option<Box<NodeChange>>,
     /// Priority of the job that will add the node.

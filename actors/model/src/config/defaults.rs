@@ -20,7 +20,7 @@ pub struct Defaults<'a> {
 impl<'a> Defaults<'a> {
     /// The cluster's defaults, without a node group.
     #[must_use]
-    pub fn of(cluster: &'a Cluster) -> Self {
+    pub fn for_cluster(cluster: &'a Cluster) -> Self {
         Self { cluster, group: None }
     }
 
@@ -29,8 +29,10 @@ impl<'a> Defaults<'a> {
     pub fn node_parameters(self, overrides: &NodeOverrides) -> NodeParams {
         let cluster_level = &self.cluster.settings.ndparams;
         match self.group {
-            Some(group) => overrides.over(&group.settings.ndparams).over(cluster_level).filled(),
-            None => overrides.over(cluster_level).filled(),
+            Some(group) => {
+                overrides.apply_to(&group.settings.ndparams).apply_to(cluster_level).filled()
+            }
+            None => overrides.apply_to(cluster_level).filled(),
         }
     }
 
@@ -48,7 +50,7 @@ impl<'a> Defaults<'a> {
     pub fn disk_overrides(self) -> DiskOverrides {
         let cluster_level = &self.cluster.settings.diskparams;
         match self.group {
-            Some(group) => group.settings.diskparams.over(cluster_level),
+            Some(group) => group.settings.diskparams.apply_to(cluster_level),
             None => cluster_level.clone(),
         }
     }
@@ -57,7 +59,7 @@ impl<'a> Defaults<'a> {
     #[must_use]
     pub fn policy(self) -> InstancePolicy {
         match self.group {
-            Some(group) => group.settings.policy.limits_over(&self.cluster.policy),
+            Some(group) => group.settings.policy.apply_limits_to(&self.cluster.policy),
             None => self.cluster.policy.clone(),
         }
     }
@@ -72,12 +74,12 @@ impl<'a> Defaults<'a> {
     #[must_use]
     pub fn nic_parameters(self, nic: &Nic) -> NicParams {
         let connection = nic.network.and_then(|network| self.connection(network));
-        nic.nicparams.over(connection.unwrap_or(&self.cluster.nicparams))
+        nic.nicparams.apply_to(connection.unwrap_or(&self.cluster.nicparams))
     }
 
     /// Returns a copy of a NIC with all parameters set, as a node needs it.
     #[must_use]
-    pub fn filled(self, nic: &Nic) -> Nic {
+    pub fn filled_nic(self, nic: &Nic) -> Nic {
         let NicParams { mode, link, vlan } = self.nic_parameters(nic);
         let nicparams = NicOverrides { mode: Some(mode), link: Some(link), vlan: Some(vlan) };
         Nic { nicparams, ..nic.clone() }
@@ -95,14 +97,14 @@ mod tests {
     use crate::params::InheritedOverrides;
     use crate::units::Timestamp;
 
-    fn levels() -> (Cluster, NodeGroup) {
+    fn cluster_and_group() -> (Cluster, NodeGroup) {
         let id = Uuid::nil();
         let at = Timestamp(0);
         let cluster = Cluster::new(ClusterUuid(id), "c".parse().expect("valid"), at);
         (cluster, NodeGroup::new(GroupUuid(id), "g".parse().expect("valid"), at))
     }
 
-    fn plain(pairs: &[(&str, &str)]) -> NodeOverrides {
+    fn node_overrides(pairs: &[(&str, &str)]) -> NodeOverrides {
         let mut overrides = NodeOverrides::default();
         for (name, text) in pairs {
             overrides.set(name, text).expect("valid");
@@ -113,11 +115,11 @@ mod tests {
     // covers: P12
     #[test]
     fn the_nearest_level_that_sets_a_node_parameter_wins() {
-        let (mut cluster, mut group) = levels();
+        let (mut cluster, mut group) = cluster_and_group();
         cluster.settings.ndparams =
-            plain(&[("ssh_port", "1"), ("cpu_speed", "1.5"), ("ovs", "True")]);
-        group.settings.ndparams = plain(&[("ssh_port", "2"), ("cpu_speed", "2.5")]);
-        let own = plain(&[("ssh_port", "3")]);
+            node_overrides(&[("ssh_port", "1"), ("cpu_speed", "1.5"), ("ovs", "True")]);
+        group.settings.ndparams = node_overrides(&[("ssh_port", "2"), ("cpu_speed", "2.5")]);
+        let own = node_overrides(&[("ssh_port", "3")]);
         let params =
             Defaults { cluster: &cluster, group: Some(&group) }.node_parameters(&own).to_json();
         let values = ["ssh_port", "cpu_speed", "ovs", "ovs_name"].map(|name| params[name].clone());
@@ -127,12 +129,12 @@ mod tests {
     // covers: P12 X201
     #[test]
     fn a_node_can_opt_out_of_the_inherited_oob_program() {
-        let (mut cluster, _) = levels();
-        let own = |program| plain(&[("oob_program", program)]);
-        assert_eq!(Defaults::of(&cluster).oob_program(&plain(&[])), None);
+        let (mut cluster, _) = cluster_and_group();
+        let own = |program| node_overrides(&[("oob_program", program)]);
+        assert_eq!(Defaults::for_cluster(&cluster).oob_program(&node_overrides(&[])), None);
         cluster.settings.ndparams = own("/bin/all");
-        let defaults = Defaults::of(&cluster);
-        assert_eq!(defaults.oob_program(&plain(&[])), Some("/bin/all"));
+        let defaults = Defaults::for_cluster(&cluster);
+        assert_eq!(defaults.oob_program(&node_overrides(&[])), Some("/bin/all"));
         assert_eq!(defaults.oob_program(&own("/bin/one")), Some("/bin/one"));
         assert_eq!(defaults.oob_program(&own("!")), None);
         assert_eq!(defaults.oob_program(&own("")), None);
@@ -141,7 +143,7 @@ mod tests {
     // covers: P3
     #[test]
     fn a_group_replaces_only_the_limits_that_it_sets() {
-        let (cluster, mut group) = levels();
+        let (cluster, mut group) = cluster_and_group();
         group.settings.policy.vcpu_ratio = Some(Ratio(1_000));
         let policy = Defaults { cluster: &cluster, group: Some(&group) }.policy();
         assert_eq!(policy, InstancePolicy { vcpu_ratio: Ratio(1_000), ..cluster.policy.clone() });

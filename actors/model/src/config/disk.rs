@@ -76,13 +76,13 @@ pub struct MirrorState {
     pub is_inconsistent: bool,
     /// The amount of data that remains to be synced.
     pub missing: MiB,
-    pub trouble: Option<ReplicaTrouble>,
+    pub trouble: Option<ReplicaProblem>,
 }
 
 /// Why a replica is not following its peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum ReplicaTrouble {
+pub enum ReplicaProblem {
     /// Its own storage is missing or has failed.
     StorageFailed,
     /// It cannot reach its peer.
@@ -172,7 +172,7 @@ impl FirmwareDisk {
 
     /// The kind of firmware disk that has this name, if any.
     #[must_use]
-    pub fn named(name: Option<&str>) -> Option<Self> {
+    pub fn from_name(name: Option<&str>) -> Option<Self> {
         Self::ALL.into_iter().find(|disk| Some(disk.name()) == name)
     }
 
@@ -216,14 +216,14 @@ pub const FIRMWARE_DISK_SIZE_MAX: MiB = MiB(64);
 impl Disk {
     /// An id that stays the same across moves and conversions.
     #[must_use]
-    pub fn lasting_id(&self) -> DiskUuid {
+    pub fn stable_id(&self) -> DiskUuid {
         self.origin.unwrap_or(self.uuid)
     }
 
     /// The kind of [`FirmwareDisk`], if this is one.
     #[must_use]
     pub fn firmware(&self) -> Option<FirmwareDisk> {
-        FirmwareDisk::named(self.name.as_deref())
+        FirmwareDisk::from_name(self.name.as_deref())
     }
 
     /// Whether it is a [`FirmwareDisk`].

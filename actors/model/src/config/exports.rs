@@ -12,7 +12,7 @@ pub const CONFIG_BYTES_MAX: usize = 256 * 1024;
 
 /// The keys that a node needs to read an instance from another cluster: the id and address of the
 /// source node, the fingerprint of that cluster's CA, and the secret of the offer.
-pub const HANDSHAKE: [&str; 4] = ["node", "address", "authority", SECRET];
+pub const HANDSHAKE_KEYS: [&str; 4] = ["node", "address", "authority", SECRET];
 
 /// The key of the secret.
 pub const SECRET: &str = "secret";
@@ -29,7 +29,7 @@ pub mod section {
     /// Hypervisor parameters that were set explicitly.
     pub const HYPERVISOR: &str = "hypervisor";
     /// The other hypervisor parameters. They are separate because Ganeti rejects unknown ones.
-    pub const UNCHANGED: &str = "gantry_hypervisor_defaults";
+    pub const HYPERVISOR_DEFAULTS: &str = "gantry_hypervisor_defaults";
     /// Backend parameters.
     pub const BACKEND: &str = "backend";
     /// Public OS parameters. Also the key of the OS in [`EXPORT`].
@@ -37,16 +37,16 @@ pub mod section {
 }
 
 /// This key marks an export of raw disks. Its value is the instance's OS, which may be empty.
-pub const LABEL: &str = "os_label";
+pub const OS_LABEL_KEY: &str = "os_label";
 
 /// The `os` of such an export. Without one, Ganeti reports success and leaves the disks empty.
 pub const RAW_OS: &str = "noop";
 
-const PRIVATE: &str = "os_private";
+const PRIVATE_SECTION: &str = "os_private";
 
 /// Whether trailing whitespace is part of the values in this section.
 fn is_verbatim(section: &str) -> bool {
-    ["os", PRIVATE].contains(&section)
+    ["os", PRIVATE_SECTION].contains(&section)
 }
 
 /// Keys and their values.
@@ -124,7 +124,7 @@ impl ExportConfig {
                 _ => return Err(ConfigSyntaxError { line: number }),
             }
         }
-        let private = sections.remove(PRIVATE).into_iter().flatten().collect();
+        let private = sections.remove(PRIVATE_SECTION).into_iter().flatten().collect();
         Ok(Self { sections, private })
     }
 
@@ -135,7 +135,7 @@ impl ExportConfig {
         let private: Section = self.private.names().filter_map(revealed).collect();
         let sections = self.sections.iter().map(|(name, section)| (name.as_str(), section));
         let mut text = String::new();
-        for (name, section) in sections.chain([(PRIVATE, &private)]) {
+        for (name, section) in sections.chain([(PRIVATE_SECTION, &private)]) {
             let _infallible = writeln!(text, "[{name}]");
             for (key, value) in section {
                 let value = value.replace('%', "%%").replace('\n', "\n\t");

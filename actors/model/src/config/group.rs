@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{DiskTemplate, NicParams, NodeOverrides, PolicyChange, Ratio, SpecBounds, States};
+use super::{
+    DiskTemplate, NicParams, NodeOverrides, PolicyChange, Ratio, ResourceStates, SpecBounds,
+};
 use crate::config::disks::DiskOverrides;
 use crate::ids::{GroupUuid, NetworkUuid, Serial};
 use crate::names::GroupName;
@@ -48,9 +50,9 @@ pub struct GroupSettings {
     pub ndparams: NodeOverrides,
     pub diskparams: DiskOverrides,
     /// Only stored, as in Ganeti.
-    pub hv_state: States,
+    pub hv_state: ResourceStates,
     /// Only stored, as in Ganeti.
-    pub disk_state: States,
+    pub disk_state: ResourceStates,
     /// Never contains the `std` specification.
     pub policy: PolicyChange,
 }
@@ -120,7 +122,7 @@ pub struct GroupPolicyChange {
 impl GroupPolicyChange {
     /// Applies this change to the group's current overrides.
     #[must_use]
-    pub fn over(self, current: PolicyChange) -> PolicyChange {
+    pub fn apply_to(self, current: PolicyChange) -> PolicyChange {
         PolicyChange {
             minmax: self.minmax.map_or(current.minmax, OrDefault::own),
             std: current.std,

@@ -15,7 +15,7 @@ use crate::units::{MiB, Timestamp};
 pub const IMAGES_MAX: usize = 256;
 
 /// Maximum length of an image's path or URL, which is stored in the configuration.
-const PLACE_BYTES_MAX: usize = 2048;
+const LOCATION_BYTES_MAX: usize = 2048;
 
 /// The OS `image:NAME` is installed from an image. In the cluster's settings, the prefix alone
 /// stands for all images. Plain `image` is already the name of a Ganeti OS definition.
@@ -90,8 +90,8 @@ pub fn is_download(location: &str) -> bool {
 
 /// Why the path or URL of an image is invalid. Each message completes the sentence "it must be".
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ImagePlaceError {
-    #[error("at most {PLACE_BYTES_MAX} bytes long")]
+pub enum ImageLocationError {
+    #[error("at most {LOCATION_BYTES_MAX} bytes long")]
     TooLong,
     #[error("free of control characters")]
     ControlCharacter,
@@ -104,20 +104,20 @@ pub enum ImagePlaceError {
 /// Checks the path or URL of an image.
 ///
 /// # Errors
-/// An [`ImagePlaceError`] if it is neither, or cannot be stored and shown safely.
-pub fn check_place(location: &str) -> Result<(), ImagePlaceError> {
-    if location.len() > PLACE_BYTES_MAX {
-        return Err(ImagePlaceError::TooLong);
+/// An [`ImageLocationError`] if it is neither, or cannot be stored and shown safely.
+pub fn check_image_location(location: &str) -> Result<(), ImageLocationError> {
+    if location.len() > LOCATION_BYTES_MAX {
+        return Err(ImageLocationError::TooLong);
     }
     if location.contains(char::is_control) {
-        return Err(ImagePlaceError::ControlCharacter);
+        return Err(ImageLocationError::ControlCharacter);
     }
     // Reject `@` anywhere: a password can contain slashes, and curl accepts `https:///`.
     if is_download(location) && location.contains('@') {
-        return Err(ImagePlaceError::Password);
+        return Err(ImageLocationError::Password);
     }
     if !is_download(location) && !location.starts_with('/') {
-        return Err(ImagePlaceError::NotAbsolute);
+        return Err(ImageLocationError::NotAbsolute);
     }
     Ok(())
 }

@@ -9,7 +9,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use super::ClusterSettings;
-use crate::ids::ReignId;
+use crate::ids::MasterTerm;
 use crate::params::is_interface;
 
 /// All settings of the master IP.
@@ -25,7 +25,7 @@ pub struct MasterIpSettings {
     /// Whether the operator's script sets up the address.
     pub use_external_script: bool,
     /// The master term in which the address was deactivated. It is active again in the next term.
-    pub off_in: Option<ReignId>,
+    pub off_in: Option<MasterTerm>,
 }
 
 /// The master IP as it is sent to a node.
@@ -63,7 +63,7 @@ pub enum MasterIpError {
 }
 
 /// The length of an address of this IP version, in bits.
-fn bits(version: u8) -> u8 {
+fn address_bits(version: u8) -> u8 {
     if version == 6 { 128 } else { 32 }
 }
 
@@ -75,10 +75,11 @@ impl MasterIpSettings {
     /// A [`MasterIpError`] for the first invalid value.
     pub fn check(&self, version: u8) -> Result<(), MasterIpError> {
         let version = self.ip.map_or(version, |ip| if ip.is_ipv6() { 6 } else { 4 });
-        if let Some(ip) = self.ip.filter(|ip| !is_of_one_machine(ip)) {
+        if let Some(ip) = self.ip.filter(|ip| !is_host_address(ip)) {
             return Err(MasterIpError::Ip(ip));
         }
-        if let Some(netmask) = self.netmask.filter(|length| *length == 0 || *length > bits(version))
+        if let Some(netmask) =
+            self.netmask.filter(|length| *length == 0 || *length > address_bits(version))
         {
             return Err(MasterIpError::Netmask(netmask));
         }
@@ -89,7 +90,7 @@ impl MasterIpSettings {
     }
 }
 
-fn is_of_one_machine(ip: &IpAddr) -> bool {
+fn is_host_address(ip: &IpAddr) -> bool {
     let is_broadcast = matches!(ip, IpAddr::V4(ip) if ip.is_broadcast());
     !(ip.is_unspecified() || ip.is_loopback() || ip.is_multicast() || is_broadcast)
 }
@@ -97,7 +98,7 @@ fn is_of_one_machine(ip: &IpAddr) -> bool {
 impl ClusterSettings {
     /// Collects the master IP settings.
     #[must_use]
-    pub fn of_master_ip(&self) -> MasterIpSettings {
+    pub fn master_ip_settings(&self) -> MasterIpSettings {
         MasterIpSettings {
             ip: self.master_ip,
             netdev: self.master_netdev.clone(),
@@ -119,9 +120,9 @@ impl ClusterSettings {
     /// The address that the master should have in this master term. `None` if there is none or it
     /// has been deactivated.
     #[must_use]
-    pub fn wanted_master_ip(&self, term: ReignId) -> Option<MasterIp> {
+    pub fn desired_master_ip(&self, term: MasterTerm) -> Option<MasterIp> {
         let ip = self.master_ip.filter(|_| self.master_ip_off_in != Some(term))?;
-        let netmask = self.master_netmask.unwrap_or(bits(if ip.is_ipv6() { 6 } else { 4 }));
+        let netmask = self.master_netmask.unwrap_or(address_bits(if ip.is_ipv6() { 6 } else { 4 }));
         let netdev = self.master_netdev.clone();
         let use_external_script = self.use_external_mip_script;
         Some(MasterIp { ip, netmask, netdev, use_external_script })
@@ -135,7 +136,7 @@ impl ClusterSettings {
 #[cfg_attr(feature = "schema", schemars(with = "String"))]
 pub enum MasterIpChoice {
     /// The cluster has no master IP.
-    Nothing,
+    Disabled,
     /// The cluster uses this address.
     Ip(IpAddr),
 }
@@ -143,23 +144,24 @@ pub enum MasterIpChoice {
 /// Text that is neither an IP address nor `none`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is neither an IP address nor none")]
-pub struct NoMasterIp(String);
+pub struct InvalidMasterIp(String);
 
 impl FromStr for MasterIpChoice {
-    type Err = NoMasterIp;
+    type Err = InvalidMasterIp;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         match text {
-            "none" => Ok(Self::Nothing),
-            _ => {
-                text.parse().map(Self::Ip).map_err(|_| NoMasterIp(text.chars().take(80).collect()))
-            }
+            "none" => Ok(Self::Disabled),
+            _ => text
+                .parse()
+                .map(Self::Ip)
+                .map_err(|_| InvalidMasterIp(text.chars().take(80).collect())),
         }
     }
 }
 
 impl TryFrom<String> for MasterIpChoice {
-    type Error = NoMasterIp;
+    type Error = InvalidMasterIp;
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
         text.parse()
@@ -177,7 +179,7 @@ impl MasterIpChoice {
     #[must_use]
     pub fn ip(self) -> Option<IpAddr> {
         match self {
-            Self::Nothing => None,
+            Self::Disabled => None,
             Self::Ip(ip) => Some(ip),
         }
     }
@@ -197,10 +199,10 @@ mod tests {
         for (ip, netmask) in [("192.0.2.9", 32), ("2001:db8::9", 128)] {
             let mut cluster = ClusterSettings::default();
             cluster.set_master_ip(&settings(ip));
-            let desired = cluster.wanted_master_ip(ReignId(3)).expect("it has one");
+            let desired = cluster.desired_master_ip(MasterTerm(3)).expect("it has one");
             assert_eq!((desired.ip.to_string().as_str(), desired.netmask), (ip, netmask));
             cluster.master_netmask = Some(24);
-            assert_eq!(cluster.wanted_master_ip(ReignId(3)).map(|ip| ip.netmask), Some(24));
+            assert_eq!(cluster.desired_master_ip(MasterTerm(3)).map(|ip| ip.netmask), Some(24));
         }
     }
 
@@ -208,11 +210,13 @@ mod tests {
     #[test]
     fn a_deactivated_address_is_active_again_in_the_next_term() {
         let mut cluster = ClusterSettings::default();
-        cluster
-            .set_master_ip(&MasterIpSettings { off_in: Some(ReignId(3)), ..settings("192.0.2.9") });
-        assert_eq!(cluster.wanted_master_ip(ReignId(3)), None);
-        assert!(cluster.wanted_master_ip(ReignId(4)).is_some());
-        assert_eq!(cluster.of_master_ip().off_in, Some(ReignId(3)));
+        cluster.set_master_ip(&MasterIpSettings {
+            off_in: Some(MasterTerm(3)),
+            ..settings("192.0.2.9")
+        });
+        assert_eq!(cluster.desired_master_ip(MasterTerm(3)), None);
+        assert!(cluster.desired_master_ip(MasterTerm(4)).is_some());
+        assert_eq!(cluster.master_ip_settings().off_in, Some(MasterTerm(3)));
     }
 
     // covers: P63 P80

@@ -28,35 +28,36 @@ mod snapshot;
 pub mod trust;
 
 pub use addresses::{Address, AddressError, AddressRange, AddressSet, Subnet};
-pub use cluster::{Cluster, JoinTokenRecord, Successor, TOKEN_VALID_MAX};
+pub use cluster::{Cluster, JoinTokenRecord, Successor, TOKEN_VALIDITY_MAX};
 pub use defaults::Defaults;
 pub use disk::{
     DISKS_MAX, DetachedDisk, Disk, DiskDamage, DiskMode, FIRMWARE_DISK_SIZE,
-    FIRMWARE_DISK_SIZE_MAX, FirmwareDisk, Growth, MirrorRole, MirrorState, Replica, ReplicaTrouble,
+    FIRMWARE_DISK_SIZE_MAX, FirmwareDisk, Growth, MirrorRole, MirrorState, Replica, ReplicaProblem,
     Volume,
 };
 pub use group::{AllocPolicy, GroupPolicyChange, GroupSettings, NodeGroup, OrDefault};
 pub use instance::{AdminState, GuestSpec, Instance, OpenMigration};
-pub use master_ip::{MasterIp, MasterIpChoice, MasterIpError, MasterIpSettings, NoMasterIp};
+pub use master_ip::{InvalidMasterIp, MasterIp, MasterIpChoice, MasterIpError, MasterIpSettings};
 pub use network::{MacPrefix, Network, NetworkError, OrNone, RANGES_MAX};
 pub use nic::{
     NICS_MAX, Nic, NicError, NicMode, NicOverrides, NicParams, VLAN_MAX, Vlans, parse_mac,
 };
 pub use node::{
-    Node, NodeTerms, NodeTermsError, States, change_own_parameters, check_states, host_of,
+    JoinOptions, JoinOptionsError, Node, ResourceStates, change_own_parameters, check_states,
+    host_of,
 };
 pub use node_change::{NodeChange, NodeRole};
 pub use node_params::{CLUSTER_NODE_PARAMETERS, NodeOverrides, NodeParams};
 pub use policy::{
-    InstancePolicy, InstanceSpec, InvalidRatio, Measured, PolicyChange, PolicyError, Ratio,
-    SPEC_NAMES, SpecBounds,
+    InstancePolicy, InstanceResources, InstanceSpec, InvalidRatio, PolicyChange, PolicyError,
+    Ratio, SPEC_NAMES, SpecBounds,
 };
 pub use settings::{
     COLLECTORS, COMPRESSION_TOOLS, ClusterSettings, Collector, DISK_STATE_KEYS, HV_STATE_KEYS,
     JobPlacement, WatcherPause,
 };
 pub use snapshot::{
-    Capture, InvalidSnapshotName, SNAPSHOTS_MAX, Snapshot, SnapshotState, check_snapshot_name,
+    CaptureMode, InvalidSnapshotName, SNAPSHOTS_MAX, Snapshot, SnapshotState, check_snapshot_name,
 };
 
 pub use crate::config::disks::{DISK_PARAMETERS, DiskLocation, DiskTemplate};

@@ -44,7 +44,7 @@ impl NicMode {
 
     /// Parses a name that [`Self::as_str`] returns.
     #[must_use]
-    pub fn from_word(word: &str) -> Option<Self> {
+    pub fn from_name(word: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|mode| mode.as_str() == word)
     }
 }
@@ -176,7 +176,7 @@ pub struct NicOverrides {
 impl NicOverrides {
     /// Returns `defaults` with these overrides applied.
     #[must_use]
-    pub fn over(&self, defaults: &NicParams) -> NicParams {
+    pub fn apply_to(&self, defaults: &NicParams) -> NicParams {
         // A routed NIC must not inherit a bridge name as its routing table.
         let routed = NicParams { mode: NicMode::Routed, link: String::new(), vlan: String::new() };
         let becomes_routed = self.mode == Some(NicMode::Routed) && defaults.mode != NicMode::Routed;
@@ -270,7 +270,7 @@ mod tests {
     #[test]
     fn unset_parameters_come_from_the_cluster() {
         let own = NicOverrides { link: Some("br7".into()), ..NicOverrides::default() };
-        let filled = own.over(&NicParams::default());
+        let filled = own.apply_to(&NicParams::default());
         assert_eq!((filled.mode, filled.link.as_str()), (NicMode::Bridged, "br7"));
     }
 }

@@ -43,9 +43,9 @@ pub struct Node {
     /// The parameters that override the cluster's.
     pub ndparams: NodeOverrides,
     /// Hypervisor state, by hypervisor. Only stored, as in Ganeti.
-    pub hv_state: States,
+    pub hv_state: ResourceStates,
     /// Storage state, by storage type and name. Only stored, as in Ganeti.
-    pub disk_state: States,
+    pub disk_state: ResourceStates,
     /// Votes in elections but never serves as master; see [`Node::is_witness`].
     pub witness: bool,
     /// The power state that the cluster last set.
@@ -62,7 +62,7 @@ impl Node {
 
     /// Whether the node accepts no new instances because it is drained or in maintenance.
     #[must_use]
-    pub fn is_closed(&self) -> bool {
+    pub fn is_unallocatable(&self) -> bool {
         self.drained || self.is_in_maintenance()
     }
 
@@ -130,7 +130,7 @@ pub fn host_of(address: &str) -> &str {
 /// they are stored with the join token.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct NodeTerms {
+pub struct JoinOptions {
     /// `None` selects the cluster's only group.
     pub group: Option<GroupUuid>,
     /// Whether it may become a candidate.
@@ -142,14 +142,14 @@ pub struct NodeTerms {
     /// The parameters that override the cluster's.
     pub ndparams: NodeOverrides,
     /// Hypervisor state, by hypervisor.
-    pub hv_state: States,
+    pub hv_state: ResourceStates,
     /// Storage state, by storage type and name.
-    pub disk_state: States,
+    pub disk_state: ResourceStates,
     /// Whether the node votes in elections but never serves as master.
     pub witness: bool,
 }
 
-impl Default for NodeTerms {
+impl Default for JoinOptions {
     fn default() -> Self {
         Self {
             group: None,
@@ -166,7 +166,7 @@ impl Default for NodeTerms {
 
 /// Why the settings of a node are invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NodeTermsError {
+pub enum JoinOptionsError {
     /// As in Ganeti, DRBD replicates over IPv4 only.
     #[error("Secondary IP ({0}) needs to be a valid IPv4 address")]
     SecondaryIp(IpAddr),
@@ -182,17 +182,17 @@ pub enum NodeTermsError {
     CapableWitness,
 }
 
-impl NodeTerms {
+impl JoinOptions {
     /// Validates the options.
     ///
     /// # Errors
-    /// A [`NodeTermsError`] for the first invalid option.
-    pub fn check(&self) -> Result<(), NodeTermsError> {
+    /// A [`JoinOptionsError`] for the first invalid option.
+    pub fn check(&self) -> Result<(), JoinOptionsError> {
         if let Some(address @ IpAddr::V6(_)) = self.secondary_ip {
-            return Err(NodeTermsError::SecondaryIp(address));
+            return Err(JoinOptionsError::SecondaryIp(address));
         }
         if self.witness && self.master_capable {
-            return Err(NodeTermsError::CapableWitness);
+            return Err(JoinOptionsError::CapableWitness);
         }
         // A decoded value has the right type, but may be out of range.
         change_own_parameters(&NodeOverrides::default(), &self.ndparams.to_texts())?;
@@ -203,21 +203,21 @@ impl NodeTerms {
 /// Applies `changes` (values as text, by parameter name) to the parameters of a single node.
 ///
 /// # Errors
-/// [`NodeTermsError::Parameter`] if a single node cannot have one of them, and
-/// [`NodeTermsError::Value`] if a value is not valid.
+/// [`JoinOptionsError::Parameter`] if a single node cannot have one of them, and
+/// [`JoinOptionsError::Value`] if a value is not valid.
 pub fn change_own_parameters(
     old: &NodeOverrides,
     changes: &BTreeMap<String, String>,
-) -> Result<NodeOverrides, NodeTermsError> {
+) -> Result<NodeOverrides, JoinOptionsError> {
     let mut new = old.clone();
     for (name, text) in changes {
         if CLUSTER_NODE_PARAMETERS.contains(&name.as_str()) && text != PARAMETER_DEFAULT {
-            return Err(NodeTermsError::Parameter(name.clone()));
+            return Err(JoinOptionsError::Parameter(name.clone()));
         }
         new.set(name, text).map_err(|error| match error {
-            InheritedError::Unknown { name } => NodeTermsError::Parameter(name),
+            InheritedError::Unknown { name } => JoinOptionsError::Parameter(name),
             InheritedError::Invalid { name, text, expected } => {
-                NodeTermsError::Value { name: name.to_owned(), value: text, expected }
+                JoinOptionsError::Value { name: name.to_owned(), value: text, expected }
             }
         })?;
     }
@@ -227,21 +227,24 @@ pub fn change_own_parameters(
 /// Checks the keys of `hv_state` and `disk_state`.
 ///
 /// # Errors
-/// [`NodeTermsError::State`] for the first unknown key.
-pub fn check_states(hv_state: &States, disk_state: &States) -> Result<(), NodeTermsError> {
-    let find_unknown = |states: &States, known: &[&str]| {
+/// [`JoinOptionsError::State`] for the first unknown key.
+pub fn check_states(
+    hv_state: &ResourceStates,
+    disk_state: &ResourceStates,
+) -> Result<(), JoinOptionsError> {
+    let find_unknown = |states: &ResourceStates, known: &[&str]| {
         let mut names = states.values().flat_map(BTreeMap::keys);
         names.find(|name| !known.contains(&name.as_str())).cloned()
     };
     let unknown = find_unknown(hv_state, &HV_STATE_KEYS);
     match unknown.or_else(|| find_unknown(disk_state, &DISK_STATE_KEYS)) {
-        Some(name) => Err(NodeTermsError::State(name)),
+        Some(name) => Err(JoinOptionsError::State(name)),
         None => Ok(()),
     }
 }
 
 /// Named numbers for each hypervisor, or for each storage type and name.
-pub type States = BTreeMap<String, BTreeMap<String, u64>>;
+pub type ResourceStates = BTreeMap<String, BTreeMap<String, u64>>;
 
 #[cfg(test)]
 mod tests {
@@ -255,8 +258,8 @@ mod tests {
             let numbers = BTreeMap::from([(key.to_owned(), 1)]);
             BTreeMap::from([("kvm".to_owned(), numbers)])
         };
-        let check_error = |options: NodeTerms| options.check().expect_err("invalid").to_string();
-        let with = |ndparams| NodeTerms { ndparams, ..NodeTerms::default() };
+        let check_error = |options: JoinOptions| options.check().expect_err("invalid").to_string();
+        let with = |ndparams| JoinOptions { ndparams, ..JoinOptions::default() };
         let port = |port| NodeOverrides { ssh_port: Some(port), ..NodeOverrides::default() };
         assert_eq!(with(port(22)).check(), Ok(()));
         assert!(check_error(with(port(0))).contains("from 1 to 65535"));
@@ -269,11 +272,15 @@ mod tests {
         assert!(change_error("colour", "red").contains("not a node parameter"));
         assert!(change_error("ovs", "maybe").contains("yes or no"));
         let secondary_ip = Some("2001:db8::1".parse().expect("an address"));
-        assert!(check_error(NodeTerms { secondary_ip, ..NodeTerms::default() }).contains("IPv4"));
+        assert!(
+            check_error(JoinOptions { secondary_ip, ..JoinOptions::default() }).contains("IPv4")
+        );
         let hv_state = state("colour");
-        assert!(check_error(NodeTerms { hv_state, ..NodeTerms::default() }).contains("colour"));
+        assert!(check_error(JoinOptions { hv_state, ..JoinOptions::default() }).contains("colour"));
         let disk_state = state("mem_hv");
-        assert!(check_error(NodeTerms { disk_state, ..NodeTerms::default() }).contains("mem_hv"));
+        assert!(
+            check_error(JoinOptions { disk_state, ..JoinOptions::default() }).contains("mem_hv")
+        );
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 use super::NodeOverrides;
-use super::node::{Node, States};
+use super::node::{Node, ResourceStates};
 
 /// The role of a node. At most one of the node's three role flags is set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -50,9 +50,9 @@ pub struct NodeChange {
     /// Replaces all of the node's own parameters.
     pub ndparams: Option<NodeOverrides>,
     /// Replaces the whole hypervisor state.
-    pub hv_state: Option<States>,
+    pub hv_state: Option<ResourceStates>,
     /// Replaces the whole storage state.
-    pub disk_state: Option<States>,
+    pub disk_state: Option<ResourceStates>,
     /// Whether the node votes in elections but never serves as master.
     pub witness: Option<bool>,
     /// Whether it has power.
@@ -81,7 +81,7 @@ impl NodeChange {
     }
 
     /// Applies the change to `node`.
-    pub fn make(&self, node: &mut Node) {
+    pub fn apply_to(&self, node: &mut Node) {
         let set = |flag: &mut bool, value: Option<bool>| *flag = value.unwrap_or(*flag);
         set(&mut node.master_capable, self.master_capable);
         set(&mut node.vm_capable, self.vm_capable);
@@ -136,7 +136,7 @@ impl Node {
 
     /// Whether the node should be a Raft member, as a candidate or as a witness.
     #[must_use]
-    pub fn is_to_hold_log(&self) -> bool {
+    pub fn should_be_raft_member(&self) -> bool {
         self.role() == NodeRole::Candidate || self.is_witness()
     }
 
@@ -167,7 +167,7 @@ mod tests {
         let mut node = node();
         let roles = [NodeRole::Candidate, NodeRole::Drained, NodeRole::Offline, NodeRole::Regular];
         for role in roles {
-            NodeChange::role(role).make(&mut node);
+            NodeChange::role(role).apply_to(&mut node);
             assert_eq!(node.role(), role);
             let set = [node.master_candidate, node.drained, node.offline];
             let n_set = set.into_iter().filter(|flag| *flag).count();
@@ -180,11 +180,11 @@ mod tests {
         let mut node = node();
         let ndparams = NodeOverrides { ssh_port: Some(23), ..NodeOverrides::default() };
         let change = NodeChange { ndparams: Some(ndparams.clone()), ..NodeChange::default() };
-        change.make(&mut node);
+        change.apply_to(&mut node);
         let before = node.clone();
-        NodeChange::default().make(&mut node);
+        NodeChange::default().apply_to(&mut node);
         assert_eq!(node, before);
-        NodeChange { vm_capable: Some(false), ..NodeChange::default() }.make(&mut node);
+        NodeChange { vm_capable: Some(false), ..NodeChange::default() }.apply_to(&mut node);
         assert_eq!(
             (node.vm_capable, node.master_capable, &node.ndparams),
             (false, true, &ndparams)

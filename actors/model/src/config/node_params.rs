@@ -34,7 +34,7 @@ impl InheritedValue for Ratio {
     const EXPECTED: &'static str = "a number with at most three decimals";
 
     fn parse(text: &str) -> Option<Self> {
-        Self::read(text)
+        Self::parse_decimal(text)
     }
 
     fn to_text(&self) -> String {

@@ -71,7 +71,10 @@ pub enum OsError {
 ///
 /// # Errors
 /// [`OsError::NotFound`], or [`OsError::Invalid`] if the first match is invalid.
-pub fn usable<'a>(definitions: &'a [OsDefinition], os: &str) -> Result<&'a OsDefinition, OsError> {
+pub fn find_usable<'a>(
+    definitions: &'a [OsDefinition],
+    os: &str,
+) -> Result<&'a OsDefinition, OsError> {
     let name = split_variant(os).0;
     let Some(definition) = definitions.iter().find(|definition| definition.name == name) else {
         return Err(OsError::NotFound { name: name.to_owned() });
@@ -84,7 +87,7 @@ pub fn usable<'a>(definitions: &'a [OsDefinition], os: &str) -> Result<&'a OsDef
 
 /// The environment variable that passes an OS parameter to the scripts.
 #[must_use]
-pub fn variable_of(parameter: &str) -> String {
+pub fn parameter_variable(parameter: &str) -> String {
     format!("OSP_{}", parameter.to_uppercase().replace('-', "_"))
 }
 
@@ -135,7 +138,7 @@ pub struct OsSettings {
 
 /// An OS without its variant. Each image counts as a variant of [`IMAGE_OS`].
 #[must_use]
-pub fn whole(os: &str) -> &str {
+pub fn base_os_name(os: &str) -> &str {
     image_of(os).map_or(split_variant(os).0, |_| IMAGE_OS)
 }
 
@@ -143,8 +146,12 @@ impl OsSettings {
     /// The effective OS parameters of an instance: `own` overrides the variant's defaults, which
     /// override the OS's.
     #[must_use]
-    pub fn filled(&self, os: &str, own: &BTreeMap<String, String>) -> BTreeMap<String, String> {
-        let levels = [self.parameters.get(whole(os)), self.parameters.get(os), Some(own)];
+    pub fn effective_parameters(
+        &self,
+        os: &str,
+        own: &BTreeMap<String, String>,
+    ) -> BTreeMap<String, String> {
+        let levels = [self.parameters.get(base_os_name(os)), self.parameters.get(os), Some(own)];
         levels.into_iter().flatten().flat_map(Clone::clone).collect()
     }
 
@@ -158,9 +165,9 @@ impl OsSettings {
     ) -> Cow<'a, HypervisorDefaults> {
         let mut defaults = Cow::Borrowed(cluster);
         for overrides in
-            [whole(os), os].into_iter().filter_map(|name| self.hvparams.get(name)).flatten()
+            [base_os_name(os), os].into_iter().filter_map(|name| self.hvparams.get(name)).flatten()
         {
-            let params = overrides.over(&defaults);
+            let params = overrides.apply_to(&defaults);
             defaults.to_mut().put(params);
         }
         defaults
@@ -177,8 +184,8 @@ impl OsSettings {
 
     /// Whether `os`, or all of its variants, are blacklisted.
     #[must_use]
-    pub fn forbids(&self, os: &str) -> bool {
-        self.blacklisted.iter().any(|entry| entry == os || entry == whole(os))
+    pub fn is_blacklisted(&self, os: &str) -> bool {
+        self.blacklisted.iter().any(|entry| entry == os || entry == base_os_name(os))
     }
 }
 

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::config::DiskTemplate;
-use crate::config::disks::templates_in_ganeti;
+use crate::config::disks::ganeti_template_names;
 
 /// One value for each resource that a policy limits. Sizes are in MiB.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -149,7 +149,7 @@ impl schemars::JsonSchema for Ratio {
 impl Ratio {
     /// Parses a number with at most three decimals, such as `4` or `1.5`.
     #[must_use]
-    pub fn read(text: &str) -> Option<Self> {
+    pub fn parse_decimal(text: &str) -> Option<Self> {
         let (whole, decimals) = text.split_once('.').unwrap_or((text, "0"));
         let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_digit());
         if !is_digits(whole) || !is_digits(decimals) || decimals.len() > 3 {
@@ -216,8 +216,8 @@ impl PolicyChange {
     /// # Errors
     /// [`PolicyError::Unknown`] for an unknown name in `std`, or any error of
     /// [`InstancePolicy::check`].
-    pub fn over(&self, current: &InstancePolicy) -> Result<InstancePolicy, PolicyError> {
-        let mut policy = self.limits_over(current);
+    pub fn apply_to(&self, current: &InstancePolicy) -> Result<InstancePolicy, PolicyError> {
+        let mut policy = self.apply_limits_to(current);
         for (name, value) in &self.std {
             if !policy.std.set(name, *value) {
                 return Err(PolicyError::Unknown(name.clone()));
@@ -228,7 +228,7 @@ impl PolicyChange {
 
     /// Applies everything except `std` to `current`, without validating the result.
     #[must_use]
-    pub fn limits_over(&self, current: &InstancePolicy) -> InstancePolicy {
+    pub fn apply_limits_to(&self, current: &InstancePolicy) -> InstancePolicy {
         InstancePolicy {
             bounds: self.minmax.clone().unwrap_or_else(|| current.bounds.clone()),
             std: current.std,
@@ -270,7 +270,7 @@ impl InstancePolicy {
 
     /// The policy in Ganeti's JSON format, for tools that know only Ganeti's disk templates.
     #[must_use]
-    pub fn in_ganeti(&self) -> Value {
+    pub fn to_ganeti_json(&self) -> Value {
         let spec = |spec: &InstanceSpec| -> Value {
             spec.values().into_iter().map(|(name, value)| (name.to_owned(), json!(value))).collect()
         };
@@ -279,7 +279,7 @@ impl InstancePolicy {
         json!({
             "minmax": self.bounds.iter().map(bounds).collect::<Vec<_>>(),
             "std": spec(&self.std),
-            "disk-templates": templates_in_ganeti(&self.disk_templates),
+            "disk-templates": ganeti_template_names(&self.disk_templates),
             "vcpu-ratio": self.vcpu_ratio,
             "spindle-ratio": self.spindle_ratio,
         })
@@ -302,7 +302,10 @@ impl InstancePolicy {
             return Err(PolicyError::NoTemplate);
         }
         let fits_standard = |bounds: &SpecBounds| {
-            self.std.values().into_iter().all(|(name, value)| bounds.refusal(name, value).is_none())
+            self.std
+                .values()
+                .into_iter()
+                .all(|(name, value)| bounds.violation(name, value).is_none())
         };
         match self.bounds.as_slice() {
             [] => Err(PolicyError::NoBounds),
@@ -313,7 +316,7 @@ impl InstancePolicy {
 
     /// The instance's violations of the policy, as Ganeti's messages. Empty if there are none.
     #[must_use]
-    pub fn violations(&self, instance: &Measured) -> Vec<String> {
+    pub fn violations(&self, instance: &InstanceResources) -> Vec<String> {
         let mut violations = Vec::new();
         if !self.disk_templates.contains(&instance.template) {
             let names: Vec<&str> =
@@ -333,28 +336,30 @@ impl InstancePolicy {
 }
 
 impl SpecBounds {
-    fn violations(&self, instance: &Measured) -> Vec<String> {
-        let Measured { memory_size, cpu_count, nic_count, spindle_use, disk_sizes, .. } = instance;
+    fn violations(&self, instance: &InstanceResources) -> Vec<String> {
+        let InstanceResources {
+            memory_size, cpu_count, nic_count, spindle_use, disk_sizes, ..
+        } = instance;
         let mut checked: Vec<Option<String>> = vec![
-            self.refusal("memory-size", *memory_size),
-            self.refusal("cpu-count", *cpu_count),
-            self.refusal("nic-count", *nic_count),
-            self.refusal("spindle-use", *spindle_use),
+            self.violation("memory-size", *memory_size),
+            self.violation("cpu-count", *cpu_count),
+            self.violation("nic-count", *nic_count),
+            self.violation("spindle-use", *spindle_use),
         ];
         for (idx, size) in disk_sizes.iter().enumerate() {
-            checked.push(self.refusal_of("disk-size", &format!("disk-size/{idx}"), *size));
+            checked.push(self.labeled_violation("disk-size", &format!("disk-size/{idx}"), *size));
         }
         if !disk_sizes.is_empty() {
-            checked.push(self.refusal("disk-count", disk_sizes.len() as u64));
+            checked.push(self.violation("disk-count", disk_sizes.len() as u64));
         }
         checked.into_iter().flatten().collect()
     }
 
-    fn refusal(&self, name: &str, value: u64) -> Option<String> {
-        self.refusal_of(name, name, value)
+    fn violation(&self, name: &str, value: u64) -> Option<String> {
+        self.labeled_violation(name, name, value)
     }
 
-    fn refusal_of(&self, name: &str, label: &str, value: u64) -> Option<String> {
+    fn labeled_violation(&self, name: &str, label: &str, value: u64) -> Option<String> {
         let min = self.min.get(name)?;
         let max = self.max.get(name)?;
         let outside = value < min || value > max;
@@ -364,7 +369,7 @@ impl SpecBounds {
 
 /// The properties of an instance that a policy checks.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Measured {
+pub struct InstanceResources {
     /// Maximum memory, in MiB.
     pub memory_size: u64,
     pub cpu_count: u64,
@@ -401,8 +406,8 @@ mod tests {
         InstancePolicy::new(vec![DiskTemplate::File, DiskTemplate::Diskless])
     }
 
-    fn usual() -> Measured {
-        Measured {
+    fn standard_instance() -> InstanceResources {
+        InstanceResources {
             memory_size: 128,
             cpu_count: 1,
             nic_count: 1,
@@ -416,15 +421,19 @@ mod tests {
     #[test]
     fn default_policy_allows_standard_and_diskless_instances() {
         assert_eq!(policy().check(), Ok(()));
-        assert_eq!(policy().violations(&usual()), Vec::<String>::new());
-        let diskless = Measured { disk_sizes: vec![], template: DiskTemplate::Diskless, ..usual() };
+        assert_eq!(policy().violations(&standard_instance()), Vec::<String>::new());
+        let diskless = InstanceResources {
+            disk_sizes: vec![],
+            template: DiskTemplate::Diskless,
+            ..standard_instance()
+        };
         assert_eq!(policy().violations(&diskless), Vec::<String>::new());
     }
 
     // covers: P2 P6
     #[test]
     fn every_violation_is_reported() {
-        let instance = Measured {
+        let instance = InstanceResources {
             memory_size: 65_536,
             cpu_count: 9,
             nic_count: 0,
@@ -453,9 +462,10 @@ mod tests {
         large.min.memory_size = 40_000;
         large.max.memory_size = 80_000;
         policy.bounds.push(large);
-        let fits_second = Measured { memory_size: 65_536, ..usual() };
+        let fits_second = InstanceResources { memory_size: 65_536, ..standard_instance() };
         assert_eq!(policy.violations(&fits_second), Vec::<String>::new());
-        let fits_none = Measured { memory_size: 36_000, cpu_count: 9, ..usual() };
+        let fits_none =
+            InstanceResources { memory_size: 36_000, cpu_count: 9, ..standard_instance() };
         assert_eq!(policy.violations(&fits_none).len(), 2);
     }
 
@@ -491,11 +501,11 @@ mod tests {
         for (text, ratio, shown) in
             [("4", 4000, "4"), ("4.0", 4000, "4"), ("1.5", 1500, "1.5"), ("0.125", 125, "0.125")]
         {
-            assert_eq!(Ratio::read(text), Some(Ratio(ratio)), "{text}");
+            assert_eq!(Ratio::parse_decimal(text), Some(Ratio(ratio)), "{text}");
             assert_eq!(Ratio(ratio).to_string(), shown);
         }
         for bad in ["", ".", "1.", ".5", "-1", "1.2345", "x", "99999999999999999999"] {
-            assert_eq!(Ratio::read(bad), None, "{bad}");
+            assert_eq!(Ratio::parse_decimal(bad), None, "{bad}");
         }
     }
 }

@@ -176,10 +176,10 @@ impl ReplicaSet {
         match (status.data, status.peer_data) {
             (UpToDate, Some(UpToDate)) if is_credible => self.stale = None,
             (UpToDate, Some(Inconsistent)) if own_record.is_none() => {
-                self.mark(peer, StaleReason::Incomplete, now);
+                self.mark_stale(peer, StaleReason::Incomplete, now);
             }
             (Inconsistent, Some(UpToDate)) if is_credible => {
-                self.mark(node, StaleReason::Incomplete, now);
+                self.mark_stale(node, StaleReason::Incomplete, now);
             }
             (Diskless, Some(UpToDate)) => match self.stale {
                 // A replica whose peer is diskless cannot learn which writes it has missed.
@@ -187,7 +187,7 @@ impl ReplicaSet {
                     return Err(Rejection::Stale(stale));
                 }
                 Some(stale) if stale.node == node => {}
-                _ => self.mark(node, StaleReason::Failed, now),
+                _ => self.mark_stale(node, StaleReason::Failed, now),
             },
             (UpToDate, peer_data @ (None | Some(Diskless | Outdated))) => {
                 if let Some(own) = own_record {
@@ -219,7 +219,7 @@ impl ReplicaSet {
             (None, None) if !status.is_primary => StaleReason::MaybeDiverged,
             _ => StaleReason::Behind,
         };
-        self.mark(peer, reason, now);
+        self.mark_stale(peer, reason, now);
     }
 
     /// Gives `node` the right to write.
@@ -235,15 +235,17 @@ impl ReplicaSet {
     ) -> Result<(), Rejection> {
         let peer = self.peer_of(node).ok_or(Rejection::NotWriter)?;
         match (handover, self.stale_on(node)) {
-            (Handover::Forced, Some(own)) => self.mark(peer, StaleReason::Diverged, own.since),
+            (Handover::Forced, Some(own)) => {
+                self.mark_stale(peer, StaleReason::Diverged, own.since)
+            }
             (Handover::InSync | Handover::WithoutPeer, Some(own)) => {
                 return Err(Rejection::Stale(own));
             }
             (Handover::WithoutPeer, None) if self.stale.is_none() && self.is_fenced => {
-                self.mark(peer, StaleReason::Behind, now);
+                self.mark_stale(peer, StaleReason::Behind, now);
             }
             (Handover::WithoutPeer | Handover::Forced, None) if self.stale.is_none() => {
-                self.mark(peer, StaleReason::MaybeDiverged, now);
+                self.mark_stale(peer, StaleReason::MaybeDiverged, now);
             }
             _ => {}
         }
@@ -255,7 +257,7 @@ impl ReplicaSet {
     /// Keeps the replica on `node` and abandons any writes that only its peer has.
     pub fn resolve(&mut self, node: NodeUuid, now: Timestamp) {
         if let Some(peer) = self.peer_of(node) {
-            self.mark(peer, StaleReason::Behind, now);
+            self.mark_stale(peer, StaleReason::Behind, now);
         }
     }
 
@@ -266,13 +268,13 @@ impl ReplicaSet {
         self.old_copies.extend(left.filter(|copy| copy.reason.may_have_own_writes()));
         self.old_copies.retain(has_left);
         if self.peer_of(secondary).is_none() {
-            self.mark(secondary, StaleReason::Incomplete, now);
+            self.mark_stale(secondary, StaleReason::Incomplete, now);
         }
         self.writer = primary;
         self.follower = secondary;
     }
 
-    fn mark(&mut self, node: NodeUuid, reason: StaleReason, now: Timestamp) {
+    fn mark_stale(&mut self, node: NodeUuid, reason: StaleReason, now: Timestamp) {
         let since = self.stale_on(node).map_or(now, |known| known.since);
         self.stale = Some(StaleReplica { node, reason, since });
     }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::NodeOverrides;
 use crate::config::disks::DiskOverrides;
-use crate::ids::ReignId;
+use crate::ids::MasterTerm;
 use crate::units::{Millis, Timestamp};
 
 /// Settings of the cluster.
@@ -21,7 +21,7 @@ pub struct ClusterSettings {
     /// The floating IP address of the master.
     pub master_ip: Option<IpAddr>,
     /// The master term during which the master IP is deactivated.
-    pub master_ip_off_in: Option<ReignId>,
+    pub master_ip_off_in: Option<MasterTerm>,
     /// The interface that gets the master IP.
     pub master_netdev: Option<String>,
     /// The prefix length of the master IP.

@@ -25,7 +25,7 @@ pub struct Snapshot {
     pub disks: Vec<DiskUuid>,
     pub state: SnapshotState,
     /// `None` until it has been taken.
-    pub capture: Option<Capture>,
+    pub capture: Option<CaptureMode>,
 }
 
 /// What can be done with a snapshot.
@@ -44,7 +44,7 @@ pub enum SnapshotState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
-pub enum Capture {
+pub enum CaptureMode {
     /// The guest was not running.
     Stopped,
     /// The guest agent had flushed and frozen the file systems.

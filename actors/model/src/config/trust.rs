@@ -53,7 +53,7 @@ impl std::fmt::Debug for SealedSecret {
 /// The public part of a CA.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct AuthorityRecord {
+pub struct CaRecord {
     /// SHA-256 of its certificate, hexadecimal. Join tokens carry it.
     pub fingerprint: String,
     /// Its certificate, PEM.
@@ -66,8 +66,8 @@ pub struct AuthorityRecord {
 /// A CA that no longer signs certificates.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct RetiringAuthority {
-    pub authority: AuthorityRecord,
+pub struct RetiringCa {
+    pub authority: CaRecord,
     /// The nodes whose certificates from this CA are still accepted, but only for renewal.
     pub pending: BTreeSet<NodeUuid>,
 }
@@ -79,11 +79,11 @@ pub struct ClusterTrust {
     /// The key that every secret is sealed with.
     pub key_generation: KeyGeneration,
     /// The CA that signs; `None` until the first leader has sealed its key.
-    pub signing: Option<AuthorityRecord>,
+    pub signing: Option<CaRecord>,
     /// The second fully trusted CA during a rotation.
-    pub other: Option<AuthorityRecord>,
+    pub other: Option<CaRecord>,
     /// The replaced CA, as long as nodes have certificates from it.
-    pub retiring: Option<RetiringAuthority>,
+    pub retiring: Option<RetiringCa>,
     /// The cluster key is compromised: everyone who had it before a recovery still has it. The
     /// leader rotates the key as soon as it can.
     pub key_is_known: bool,
@@ -91,13 +91,13 @@ pub struct ClusterTrust {
     /// Contains removed and demoted nodes, and operators whose certificate was revoked.
     pub revoked: BTreeMap<HolderUuid, Revision>,
     /// Certificates issued to operators on other machines, by the holder ID that they contain.
-    pub issued: BTreeMap<HolderUuid, IssuedRecord>,
+    pub issued: BTreeMap<HolderUuid, IssuedCertificateRecord>,
 }
 
 /// The cluster's record of an operator's certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct IssuedRecord {
+pub struct IssuedCertificateRecord {
     /// The role that the certificate grants, such as `reader`.
     pub role: String,
     /// The holder's name, as given when the certificate was issued.
@@ -116,7 +116,7 @@ impl ClusterTrust {
 
     /// The CA with this fingerprint, if it is fully trusted.
     #[must_use]
-    pub fn authority(&self, fingerprint: &str) -> Option<&AuthorityRecord> {
+    pub fn trusted_ca(&self, fingerprint: &str) -> Option<&CaRecord> {
         let mut trusted = self.signing.iter().chain(&self.other);
         trusted.find(|authority| authority.fingerprint == fingerprint)
     }
@@ -125,14 +125,14 @@ impl ClusterTrust {
 /// The nodes that must not be accepted as master candidates, whatever their certificates claim.
 /// The master sends this list to nodes, and clients fetch it, because they cannot read the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Distrust {
+pub struct RevocationList {
     /// See [`ClusterTrust::revoked`].
     pub revoked: BTreeMap<HolderUuid, Revision>,
     /// Raft members that never serve as master.
     pub witnesses: BTreeSet<NodeUuid>,
 }
 
-impl Distrust {
+impl RevocationList {
     /// Whether to accept a master candidate's certificate that was issued to `node` at `issued`.
     #[must_use]
     pub fn permits(&self, node: NodeUuid, issued: Revision) -> bool {
@@ -166,9 +166,9 @@ pub enum TrustChange {
         secrets: BTreeMap<SecretName, SealedSecret>,
     },
     /// Records the first CA. Its key is among the secrets.
-    AuthorityFound(AuthorityRecord),
+    AuthorityFound(CaRecord),
     /// Adds a second trusted CA. Refused while another rotation is in progress.
-    AuthorityAdd { authority: AuthorityRecord, secret: SealedSecret },
+    AuthorityAdd { authority: CaRecord, secret: SealedSecret },
     /// Stops trusting the CA that does not sign. Does nothing if it is not trusted.
     AuthorityDrop { fingerprint: String },
     /// This CA signs from now on. The other one is still trusted.
@@ -184,7 +184,7 @@ pub enum TrustChange {
     Issue {
         /// The holder ID in the certificate.
         holder: HolderUuid,
-        record: IssuedRecord,
+        record: IssuedCertificateRecord,
     },
     /// Revokes all certificates that the holder has now.
     Revoke { holder: HolderUuid },
@@ -234,7 +234,7 @@ mod tests {
 
     #[test]
     fn nothing_prints_the_bytes_of_a_secret() {
-        let name = SecretName::authority("00");
+        let name = SecretName::ca_key("00");
         let changes = [
             TrustChange::SecretSet { name: name.clone(), secret: secret() },
             TrustChange::KeyRotate {

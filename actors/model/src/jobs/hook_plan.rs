@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::hooks::{CONFIG_UPDATE, HookPhase};
 use crate::ids::NodeUuid;
 use crate::jobs::locks::{LockMode, LockName};
-use crate::jobs::steps::{Act, Step};
+use crate::jobs::steps::{Step, StepAction};
 use crate::names::NodeName;
 use crate::rpc::calls::NodeRunHooks;
 use crate::units::Millis;
@@ -21,7 +21,7 @@ use crate::units::Millis;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
-pub enum HookMoment {
+pub enum HookStage {
     /// Before any change. The scripts may reject the opcode.
     Before,
     /// After the pre hooks have passed, on nodes that the opcode is about to remove.
@@ -32,7 +32,7 @@ pub enum HookMoment {
     Changed,
 }
 
-impl HookMoment {
+impl HookStage {
     fn phase(self) -> HookPhase {
         match self {
             Self::Before => HookPhase::Pre,
@@ -45,7 +45,7 @@ impl HookMoment {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct HookRun {
-    pub when: HookMoment,
+    pub when: HookStage,
     pub node: NodeUuid,
     pub node_name: NodeName,
     /// The scripts found during planning, for display only. The node runs those that exist later.
@@ -72,7 +72,7 @@ pub struct HookPlan {
 
 impl HookPlan {
     /// The runs of one stage.
-    pub fn at(&self, when: HookMoment) -> impl Iterator<Item = &HookRun> {
+    pub fn runs_at(&self, when: HookStage) -> impl Iterator<Item = &HookRun> {
         self.runs.iter().filter(move |run| run.when == when)
     }
 
@@ -82,19 +82,19 @@ impl HookPlan {
     pub fn step(&self, run: &HookRun) -> Step {
         let phase = run.when.phase();
         let hook = match run.when {
-            HookMoment::Changed => CONFIG_UPDATE,
-            HookMoment::Before | HookMoment::Leaving | HookMoment::After => &self.hook,
+            HookStage::Changed => CONFIG_UPDATE,
+            HookStage::Before | HookStage::Leaving | HookStage::After => &self.hook,
         };
         let mut env = self.env.clone();
-        if matches!(run.when, HookMoment::Leaving | HookMoment::After) {
+        if matches!(run.when, HookStage::Leaving | HookStage::After) {
             env.extend(self.env_after.clone());
         }
         let name = format!("run hooks {}: {}", phase.directory(hook), run.scripts.join(", "));
         let call = NodeRunHooks { hook: hook.to_owned(), phase, env, time: run.time };
-        let step = Step::new(name, Act::call(run.node, call)).may_fail();
+        let step = Step::new(name, StepAction::call(run.node, call)).may_fail();
         match run.when {
-            HookMoment::After | HookMoment::Changed if self.alone => {
-                step.keeps(vec![(LockName::bgl(), LockMode::Shared)])
+            HookStage::After | HookStage::Changed if self.alone => {
+                step.keep_locks(vec![(LockName::bgl(), LockMode::Shared)])
             }
             _ => step,
         }

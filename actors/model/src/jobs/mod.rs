@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::errors::{Fault, FaultCode};
 use crate::ids::{JobAttempt, JobId};
-use crate::jobs::steps::{Act, PlanRecord, StepRecord};
+use crate::jobs::steps::{PlanRecord, StepAction, StepRecord};
 use crate::opcodes::{JobStatus, OpRequest};
 use crate::rpc::progress::{Activity, Progress};
 use crate::units::Timestamp;
@@ -33,7 +33,7 @@ pub enum LogKind {
 impl LogKind {
     /// The kind that Ganeti uses for a line about the progress of this activity.
     #[must_use]
-    pub fn of_progress(activity: Activity) -> Self {
+    pub fn for_activity(activity: Activity) -> Self {
         match activity {
             Activity::Wipe { .. }
             | Activity::Copy { .. }
@@ -107,7 +107,7 @@ impl OpRecord {
     /// The result as clients see it. A failure has Ganeti's error format: the class, the message
     /// and, for a prerequisite error, the error code.
     #[must_use]
-    pub fn shown_result(&self) -> Value {
+    pub fn ganeti_result(&self) -> Value {
         match &self.fault {
             None => self.result.clone().unwrap_or_default(),
             Some(fault) if fault.code == FaultCode::Canceled => {
@@ -155,7 +155,7 @@ pub struct JobRecord {
 }
 
 /// The jobs that an opcode has submitted, from its stored result. Accepts any opcode's result.
-pub fn follow_ups(result: &serde_json::Value) -> impl Iterator<Item = JobId> {
+pub fn follow_up_jobs(result: &serde_json::Value) -> impl Iterator<Item = JobId> {
     let submitted = crate::opcodes::SubmittedJobs::deserialize(result).ok();
     let jobs = submitted.filter(|_| result.is_object()).map(|submitted| submitted.jobs);
     jobs.into_iter().flatten().map(|job| job.id)
@@ -164,7 +164,7 @@ pub fn follow_ups(result: &serde_json::Value) -> impl Iterator<Item = JobId> {
 impl JobRecord {
     /// Whether the job is still queued and its client has not received its ID.
     #[must_use]
-    pub fn is_unanswered(&self) -> bool {
+    pub fn is_unacknowledged(&self) -> bool {
         !self.acknowledged && self.start.is_none() && self.status() == JobStatus::Queued
     }
 
@@ -188,22 +188,22 @@ impl JobRecord {
     /// The job's status, derived from its opcodes.
     #[must_use]
     pub fn status(&self) -> JobStatus {
-        JobStatus::of_job(self.ops.iter().map(|op| op.status))
+        JobStatus::from_opcodes(self.ops.iter().map(|op| op.status))
     }
 
-    /// Whether the job is waiting for a guest (see [`Act::awaits_guest`]) or for a long transfer.
+    /// Whether the job is waiting for a guest (see [`StepAction::awaits_guest`]) or for a long transfer.
     /// Canceling the job ends that wait.
     #[must_use]
     pub fn awaits_guest(&self) -> bool {
         let running = self.ops.iter().find(|op| op.status == JobStatus::Running);
         let last = running.filter(|op| op.unwinding.is_none()).and_then(|op| op.steps.last());
         let action = last.filter(|last| last.result.is_none()).map(|last| &last.step.act);
-        action.is_some_and(|action| action.awaits_guest().is_some() || action.is_continued())
+        action.is_some_and(|action| action.awaits_guest().is_some() || action.is_polled())
     }
 
     /// Describes the state that a cancellation left behind; `None` if the job had changed nothing.
     #[must_use]
-    pub fn left_by_cancel(&self) -> Option<String> {
+    pub fn cancel_detail(&self) -> Option<String> {
         let mut faults = self.ops.iter().filter_map(|op| op.fault.as_ref());
         faults.find(|fault| fault.code == FaultCode::Canceled)?.cause()
     }
@@ -229,7 +229,7 @@ impl JobRecord {
             op.input.op.redact();
             for step in &mut op.steps {
                 step.step.act = step.step.act.redacted();
-                step.step.undo = step.step.undo.as_ref().map(Act::redacted);
+                step.step.undo = step.step.undo.as_ref().map(StepAction::redacted);
             }
         }
         record

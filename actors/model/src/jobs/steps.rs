@@ -10,7 +10,7 @@ use crate::ids::{InstanceUuid, JobId, NodeUuid};
 use crate::jobs::hook_plan::HookPlan;
 use crate::jobs::locks::{LockMode, LockName};
 use crate::rpc::calls::{
-    Answered, CallOutcome, CopyStage, MigrationStage, NodeCall, SnapshotAction,
+    CallOutcome, CallWithAnswer, CopyStage, MigrationStage, NodeCall, SnapshotAction,
 };
 use crate::units::Millis;
 
@@ -50,7 +50,7 @@ impl std::fmt::Display for StepId {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
-pub enum Act {
+pub enum StepAction {
     /// A call to an actor on a node.
     Call { node: NodeUuid, call: Box<NodeCall> },
     /// Configuration changes that are applied atomically.
@@ -69,7 +69,7 @@ pub enum Act {
     AwaitMasterIp,
 }
 
-impl Act {
+impl StepAction {
     /// A call to a node.
     #[must_use]
     pub fn call(node: NodeUuid, call: impl Into<NodeCall>) -> Self {
@@ -85,7 +85,7 @@ impl Act {
     /// Whether this call is repeated until a download or a repository operation has finished. A
     /// canceled job ends after such a call.
     #[must_use]
-    pub fn is_continued(&self) -> bool {
+    pub fn is_polled(&self) -> bool {
         let Self::Call { call, .. } = self else { return false };
         match call.as_ref() {
             NodeCall::NodeImage(image) => {
@@ -118,8 +118,8 @@ impl Act {
             }
             NodeCall::InstanceRunHelper(helper) => Some((*node, helper.spec.instance)),
             NodeCall::InstanceDump(dump) => Some((*node, dump.disk.instance)),
-            NodeCall::DiskWriteImage(write) => Some((*node, write.downloads_for()?)),
-            NodeCall::NodeImage(image) => Some((*node, image.copies_for()?)),
+            NodeCall::DiskWriteImage(write) => Some((*node, write.downloading_instance()?)),
+            NodeCall::NodeImage(image) => Some((*node, image.copying_instance()?)),
             NodeCall::NodeBackup(backup) => Some((*node, backup.instance()?)),
             NodeCall::InstanceSnapshot(snapshot) if snapshot.action == SnapshotAction::Take => {
                 Some((*node, snapshot.instance))
@@ -149,9 +149,9 @@ impl Act {
 pub struct Step {
     /// A description such as `create disk 0`. It is displayed, and compared on replay.
     pub name: String,
-    pub act: Act,
+    pub act: StepAction,
     /// The action that rolls the step back; `None` if there is nothing to roll back.
-    pub undo: Option<Act>,
+    pub undo: Option<StepAction>,
     /// Whether the step is rolled back only if the opcode is canceled, and not after a failure.
     pub undo_if_canceled: bool,
     /// Whether the opcode continues if the step fails. The failure becomes a warning.
@@ -176,7 +176,7 @@ pub struct Step {
 impl Step {
     /// A step that logs nothing, must succeed, keeps all locks and has no undo action.
     #[must_use]
-    pub fn new(name: impl Into<String>, action: Act) -> Self {
+    pub fn new(name: impl Into<String>, action: StepAction) -> Self {
         Self {
             name: name.into(),
             act: action,
@@ -192,14 +192,14 @@ impl Step {
 
     /// Sets the action that rolls the step back.
     #[must_use]
-    pub fn undone_by(mut self, undo: impl Into<Option<Act>>) -> Self {
+    pub fn undone_by(mut self, undo: impl Into<Option<StepAction>>) -> Self {
         self.undo = undo.into();
         self
     }
 
     /// Sets an action that rolls the step back only if the opcode is canceled.
     #[must_use]
-    pub fn undone_if_canceled(mut self, undo: Act) -> Self {
+    pub fn undone_if_canceled(mut self, undo: StepAction) -> Self {
         self.undo_if_canceled = true;
         self.undone_by(undo)
     }
@@ -219,27 +219,27 @@ impl Step {
 
     /// Sets the line that is added to the job's log when the step starts.
     #[must_use]
-    pub fn says(self, line: impl Into<String>) -> Self {
-        self.says_if(Some(line.into()))
+    pub fn with_message(self, line: impl Into<String>) -> Self {
+        self.with_optional_message(Some(line.into()))
     }
 
     /// Sets or clears the line that is added to the job's log when the step starts.
     #[must_use]
-    pub fn says_if(mut self, line: Option<String>) -> Self {
+    pub fn with_optional_message(mut self, line: Option<String>) -> Self {
         self.says = line;
         self
     }
 
     /// Sets or clears the socket that the job's log names for this step.
     #[must_use]
-    pub fn waits_at_if(mut self, socket: Option<String>) -> Self {
+    pub fn with_wait_socket(mut self, socket: Option<String>) -> Self {
         self.waits_at = socket;
         self
     }
 
     /// Releases or downgrades all locks except these when the step starts.
     #[must_use]
-    pub fn keeps(mut self, locks: Vec<(LockName, LockMode)>) -> Self {
+    pub fn keep_locks(mut self, locks: Vec<(LockName, LockMode)>) -> Self {
         self.keeps = Some(locks);
         self
     }
@@ -259,8 +259,8 @@ impl Step {
 
     /// Whether the step runs pre hooks, which may reject the opcode.
     #[must_use]
-    pub fn asks_leave(&self) -> bool {
-        let Act::Call { call, .. } = &self.act else { return false };
+    pub fn is_pre_hook(&self) -> bool {
+        let StepAction::Call { call, .. } = &self.act else { return false };
         matches!(call.as_ref(), NodeCall::NodeRunHooks(hooks) if hooks.phase == HookPhase::Pre)
     }
 }
@@ -278,7 +278,7 @@ pub enum StepResult {
 impl StepResult {
     /// Truncates the outcome or the fault to the size limits for a node's answer.
     #[must_use]
-    pub fn shortened(self) -> Self {
+    pub fn truncated(self) -> Self {
         match self {
             Self::Done(outcome) => Self::Done(outcome.shortened()),
             Self::Failed(fault) => Self::Failed(fault.shortened()),
@@ -306,14 +306,14 @@ impl StepRecord {
 
     /// The call of this step, if it is of type `C`.
     #[must_use]
-    pub fn call<C: Answered>(&self) -> Option<&C> {
-        let Act::Call { call, .. } = &self.step.act else { return None };
+    pub fn call<C: CallWithAnswer>(&self) -> Option<&C> {
+        let StepAction::Call { call, .. } = &self.step.act else { return None };
         C::from_call(call)
     }
 
     /// The node's answer, if this step is a call of type `C` that has succeeded and has one.
     #[must_use]
-    pub fn answer<C: Answered>(&self) -> Option<&C::Answer> {
+    pub fn answer<C: CallWithAnswer>(&self) -> Option<&C::Answer> {
         let Some(StepResult::Done(outcome)) = &self.result else { return None };
         self.call::<C>().and(C::answer(outcome))
     }

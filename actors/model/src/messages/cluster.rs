@@ -6,25 +6,25 @@ use gantry_wire::{BootId, RequestId};
 use serde::{Deserialize, Serialize};
 
 use crate::config::job_filters::JobFilter;
-use crate::config::trust::Distrust;
-use crate::config::{Cluster, DetachedDisk, Node, NodeChange, NodeGroup, NodeTerms};
+use crate::config::trust::RevocationList;
+use crate::config::{Cluster, DetachedDisk, JoinOptions, Node, NodeChange, NodeGroup};
 use crate::errors::Fault;
-use crate::ids::{ClusterUuid, FilterUuid, JobId, NodeUuid, ReignId, Revision};
+use crate::ids::{ClusterUuid, FilterUuid, JobId, MasterTerm, NodeUuid, Revision};
 use crate::jobs::plan::JobPlan;
 use crate::jobs::{JobRecord, LogLine};
-use crate::levels::{LevelStanding, Levels};
+use crate::levels::{LevelStatus, Levels};
 use crate::messages::WaitReason;
 use crate::messages::node::ActorRow;
 use crate::names::NodeName;
 use crate::opcodes::{JobStatus, NewJob};
-use crate::query::{FieldDef, Filter, Pattern, Resource, Table, TablePlace};
+use crate::query::{FieldDef, Filter, Pattern, Resource, Table, TableCursor};
 use crate::reasons::Reason;
 use crate::rpc::report::ReportEvent;
 use crate::units::{Millis, Timestamp};
 
 /// The longest time that one request waits for a job to change. Ganeti waits 89 s; this is shorter
 /// than any link's idle timeout. A client waits longer by asking again.
-pub const WAIT_MAX: Duration = Duration::from_secs(30);
+pub const JOB_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// Submits jobs. The reply is sent once they are durable, and has an ID or an error for each job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,7 +57,7 @@ pub struct QueryTable {
     /// place, and each of those names must exist.
     pub filter: Option<Filter>,
     /// Where to continue after a partial answer ([`Table::rest`]).
-    pub from: Option<TablePlace>,
+    pub from: Option<TableCursor>,
     /// Queries the configuration as it was before this log entry. Live values are then missing.
     pub at: Option<Revision>,
 }
@@ -81,9 +81,9 @@ pub struct Fields {
 
 /// Maximum number of full job records in one answer. A job with a few hundred steps has 100 KiB. A
 /// higher limit makes answers too large for a message; a lower one needs more round trips.
-pub const WHOLE_JOBS_MAX: usize = 100;
+pub const JOB_RECORDS_MAX: usize = 100;
 
-/// Asks for full job records, at most [`WHOLE_JOBS_MAX`].
+/// Asks for full job records, at most [`JOB_RECORDS_MAX`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryJobs {
     /// An unknown ID is an error.
@@ -105,7 +105,7 @@ pub struct AutoArchiveJobs {
 
 /// The answer to [`AutoArchiveJobs`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AutoArchived {
+pub struct AutoArchiveResult {
     pub archived: u64,
     /// The number of eligible jobs that remained when the time limit was reached.
     pub left: u64,
@@ -138,7 +138,7 @@ pub struct WaitJob {
     pub known: Option<JobStatus>,
     /// The serial of the last log line that the client has.
     pub log_after: u64,
-    /// How long to wait; capped at [`WAIT_MAX`].
+    /// How long to wait; capped at [`JOB_WAIT_MAX`].
     pub wait: Millis,
 }
 
@@ -157,18 +157,18 @@ pub struct JobChange {
 
 /// Cancels a job that has not started executing, or that is waiting for a guest to shut down.
 /// The reply is sent once the cancellation is durable and, if the job has an actor, once the job
-/// has ended or [`CANCEL_WAIT`] has passed.
+/// has ended or [`CANCEL_TIMEOUT`] has passed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CancelJob {
     pub job: JobId,
-    /// Asks to kill a job that is already executing. This is refused; see [`Canceled`].
+    /// Asks to kill a job that is already executing. This is refused; see [`CancelOutcome`].
     pub kill: bool,
 }
 
 /// How long the answer to [`CancelJob`] waits for the job to end. A job that waits for locks ends
 /// at once, and one that queries its nodes ends when they answer, within ten seconds. A lower value
 /// reports such a job as not canceled yet; a higher one exceeds the client's timeout.
-pub const CANCEL_WAIT: Duration = Duration::from_secs(12);
+pub const CANCEL_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// The outcome of a [`CancelJob`].
 ///
@@ -177,28 +177,28 @@ pub const CANCEL_WAIT: Duration = Duration::from_secs(12);
 /// finish it or roll it back.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Canceled {
+pub enum CancelOutcome {
     /// The job was still queued and will never start.
     Dequeued,
     /// The job was waiting for locks or for its nodes, and has ended.
     Stopped,
     /// The job was waiting for a guest to shut down, and has ended. The text describes the guest.
-    GaveUp(String),
+    WaitAborted(String),
     /// The job is executing. It finishes its current opcode but starts no further one.
-    Acts,
+    Executing,
     /// The job ended before it could be stopped.
     EndedAs(JobStatus),
     /// The job has been told to stop but has not done so yet.
     NotYet(JobStatus),
     /// The job had already ended when the request arrived.
-    Over,
+    AlreadyFinished,
 }
 
-impl Canceled {
+impl CancelOutcome {
     /// Whether Ganeti would report this outcome as a success.
     #[must_use]
     pub fn is_success(&self) -> bool {
-        matches!(self, Self::Dequeued | Self::Stopped | Self::GaveUp(_))
+        matches!(self, Self::Dequeued | Self::Stopped | Self::WaitAborted(_))
     }
 
     /// Ganeti's message for the outcome, extended with details that Ganeti lacks.
@@ -207,13 +207,15 @@ impl Canceled {
         match self {
             Self::Dequeued => format!("Dequeued job {job}"),
             Self::Stopped => "Job successfully cancelled".to_owned(),
-            Self::GaveUp(detail) => format!("Job successfully cancelled; {detail}"),
-            Self::Acts => "Job no longer waiting, can't cancel (informed it anyway)".to_owned(),
+            Self::WaitAborted(detail) => format!("Job successfully cancelled; {detail}"),
+            Self::Executing => {
+                "Job no longer waiting, can't cancel (informed it anyway)".to_owned()
+            }
             Self::EndedAs(status) => {
                 format!("Job exited before it could have been canceled, status {status}")
             }
             Self::NotYet(status) => format!("Job could not be canceled, status {status}"),
-            Self::Over => format!("Job {job} not found in queue: it has already ended"),
+            Self::AlreadyFinished => format!("Job {job} not found in queue: it has already ended"),
         }
     }
 }
@@ -230,7 +232,7 @@ pub struct ChangeJobPriority {
 /// The outcome of a [`ChangeJobPriority`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum PriorityChanged {
+pub enum PriorityOutcome {
     Done {
         /// The new priority of the pending opcodes.
         priority: i8,
@@ -241,7 +243,7 @@ pub enum PriorityChanged {
     Finished,
 }
 
-impl PriorityChanged {
+impl PriorityOutcome {
     /// Whether the priority was changed.
     #[must_use]
     pub fn is_success(self) -> bool {
@@ -265,7 +267,7 @@ impl PriorityChanged {
 /// Notifies `/job/<id>` that its job was canceled or had its priority changed. The actor reads the
 /// details from the state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct JobTouched {}
+pub struct JobControlChanged {}
 
 /// Asks for a [`ClusterInfo`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -281,27 +283,27 @@ pub struct ClusterInfo {
     pub master: Node,
     /// The master's group, so that clients can show its name.
     pub groups: Vec<NodeGroup>,
-    pub reign: ReignId,
+    pub term: MasterTerm,
     pub revision: Revision,
     /// Version of the program that answers.
     pub software_version: String,
     /// The master's architecture, such as `x86_64`.
     pub architecture: String,
     pub versions: Versions,
-    pub level: LevelStanding,
+    pub level: LevelStatus,
     /// The Raft members.
-    pub holders: LogHolders,
-    pub master_ip: MasterIpStanding,
+    pub holders: RaftMembers,
+    pub master_ip: MasterIpStatus,
     /// The names of nodes that have not yet reported to a new master, so their resources and
     /// guests are still unknown.
-    pub unheard: Vec<String>,
+    pub unreported_nodes: Vec<String>,
     /// Disks that belong to no instance, each with the names of its nodes.
     pub detached: Vec<(DetachedDisk, Vec<String>)>,
 }
 
 /// The status of the master IP.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MasterIpStanding {
+pub struct MasterIpStatus {
     /// Whether the address is up on the master.
     pub is_up: bool,
     /// Why the address is not in its configured state.
@@ -310,7 +312,7 @@ pub struct MasterIpStanding {
 
 /// The Raft members by name, or by UUID if they are not in the configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LogHolders {
+pub struct RaftMembers {
     /// Voters and learners that do not answer the master: they are off, disconnected, or their disk
     /// has failed.
     pub silent: Vec<String>,
@@ -325,7 +327,7 @@ pub struct LogHolders {
 impl ClusterInfo {
     /// The architecture as Ganeti reports it: the number of bits and the machine name.
     #[must_use]
-    pub fn architecture_words(&self) -> (u32, &str) {
+    pub fn ganeti_architecture(&self) -> (u32, &str) {
         let machine = self.architecture.as_str();
         let is_64 = machine.ends_with("64") || machine == "s390x";
         (if is_64 { 64 } else { 32 }, machine)
@@ -392,7 +394,7 @@ pub struct TokenIssue {
     pub node_name: NodeName,
     /// How long the token is valid.
     pub valid: Millis,
-    pub terms: NodeTerms,
+    pub join_options: JoinOptions,
     /// Set to re-add an existing node, with an empty disk or on another machine. This change is
     /// applied to the node, and its other settings stay.
     pub readd: Option<Box<NodeChange>>,
@@ -406,9 +408,9 @@ impl TokenIssue {
     /// A request for a new node with default options.
     #[must_use]
     pub fn new(node_name: NodeName, valid: Millis) -> Self {
-        let terms = NodeTerms::default();
+        let join_options = JoinOptions::default();
         let reason = Vec::new();
-        Self { node_name, valid, terms, readd: None, priority: 0, reason }
+        Self { node_name, valid, join_options, readd: None, priority: 0, reason }
     }
 }
 
@@ -441,14 +443,14 @@ pub struct Join {
     pub levels: Levels,
     /// The cluster and node whose state is already in the data directory. While that node is a
     /// cluster member, only a token that re-adds it is accepted.
-    pub keeps: Option<(ClusterUuid, NodeUuid)>,
+    pub existing_identity: Option<(ClusterUuid, NodeUuid)>,
     /// See [`Node::cpu_level`](crate::config::Node::cpu_level).
     pub cpu_level: u8,
 }
 
 /// The answer to a successful [`Join`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Joined {
+pub struct JoinReply {
     /// The cluster, including its CA certificate.
     pub cluster: Cluster,
     pub node: NodeUuid,
@@ -460,14 +462,14 @@ pub struct Joined {
     /// The master, to report to.
     pub master: Node,
     /// Whether the node is a candidate, and so a Raft member from its first start on.
-    pub hold_log: bool,
-    pub distrust: Distrust,
+    pub is_raft_member: bool,
+    pub revocations: RevocationList,
 }
 
 /// How long a candidate may take to become the master. An election takes a second; the rest is for
 /// a candidate that must first catch up with the log. A higher value keeps operators waiting for a
 /// node that is off.
-pub const FAILOVER_WAIT: Duration = Duration::from_secs(20);
+pub const MASTER_FAILOVER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Makes a candidate the master. Succeeds at once if the receiver is that node. Any other master
 /// hands over and is then no longer the master, so the client learns the result by asking again.
@@ -487,7 +489,7 @@ pub struct ExportState {
 
 /// A chunk of the exported state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StatePiece {
+pub struct StateChunk {
     pub revision: u64,
     /// The size of the whole export.
     pub size_bytes: u64,
@@ -525,20 +527,20 @@ super::messages! {
     QueryFields = "cluster.query-fields", Read, Result<Fields, Fault>;
     QueryJobs = "cluster.query-jobs", Read, Result<Vec<JobRecord>, Fault>;
     ArchiveJobs = "cluster.archive-jobs", Operate, Result<Vec<Result<(), Fault>>, Fault>;
-    AutoArchiveJobs = "cluster.auto-archive-jobs", Operate, Result<AutoArchived, Fault>;
+    AutoArchiveJobs = "cluster.auto-archive-jobs", Operate, Result<AutoArchiveResult, Fault>;
     WaitJob = "cluster.wait-job", Read, Result<JobChange, Fault>;
-    CancelJob = "cluster.cancel-job", Operate, Result<Canceled, Fault>;
-    ChangeJobPriority = "cluster.change-job-priority", Operate, Result<PriorityChanged, Fault>;
-    JobTouched = "job.touched", Consensus, ();
+    CancelJob = "cluster.cancel-job", Operate, Result<CancelOutcome, Fault>;
+    ChangeJobPriority = "cluster.change-job-priority", Operate, Result<PriorityOutcome, Fault>;
+    JobControlChanged = "job.touched", Consensus, ();
     QueryCluster = "cluster.query", Read, Result<ClusterInfo, Fault>;
-    QueryHealth = "cluster.query-health", Read, Result<crate::verify::Verdict, Fault>;
+    QueryHealth = "cluster.query-health", Read, Result<crate::verify::VerifyReport, Fault>;
     SearchTags = "cluster.search-tags", Read, Result<Vec<FoundTag>, Fault>;
     QueryActors = "node.query-actors", Read, Result<Vec<ActorRow>, Fault>;
     PauseWatcher = "cluster.pause-watcher", Operate, Result<Option<Timestamp>, Fault>;
     ChangeQueue = "cluster.change-queue", Operate, Result<(), Fault>;
     MasterFailover = "cluster.master-failover", Operate, Result<(), Fault>;
     TokenIssue = "cluster.token-issue", Operate, Result<TokenIssued, Fault>;
-    ExportState = "cluster.export-state", Operate, Result<StatePiece, Fault>;
-    Join = "cluster.join", Join, Result<Joined, Fault>;
+    ExportState = "cluster.export-state", Operate, Result<StateChunk, Fault>;
+    Join = "cluster.join", Join, Result<JoinReply, Fault>;
     Report = "cluster.report", Peer, Result<ReportAck, Fault>;
 }

@@ -13,9 +13,9 @@ pub struct ConnectDisplay {}
 
 /// A new connection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DisplayLine {
+pub struct DisplayConnection {
     /// Identifies the connection in later messages.
-    pub line: u64,
+    pub connection: u64,
     /// Only with `one_time_password`.
     pub ticket: Option<DisplayTicket>,
 }
@@ -23,20 +23,20 @@ pub struct DisplayLine {
 /// Reads what the server has sent, waiting up to `wait` for data. The reply's offset is always 0.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadDisplay {
-    pub line: u64,
+    pub connection: u64,
     pub wait: Millis,
 }
 
 /// Sends bytes to the server. An empty write closes the connection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriteDisplay {
-    pub line: u64,
+    pub connection: u64,
     #[serde(with = "serde_bytes")]
     pub bytes: Vec<u8>,
 }
 
 super::messages! {
-    ConnectDisplay = "instance.connect-display", Operate, Result<DisplayLine, Fault>;
+    ConnectDisplay = "instance.connect-display", Operate, Result<DisplayConnection, Fault>;
     ReadDisplay = "instance.read-display", Operate, Result<ConsoleChunk, Fault>;
     WriteDisplay = "instance.write-display", Operate, Result<(), Fault>;
 }

@@ -47,13 +47,13 @@ impl std::fmt::Display for Author {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
     pub at: Timestamp,
-    pub what: Happening,
+    pub what: EventKind,
 }
 
 /// The kind of an event, with its details.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Happening {
+pub enum EventKind {
     /// The configuration has changed.
     Change {
         /// The log entry that made the change.
@@ -88,23 +88,23 @@ pub struct EventCursor {
 
 /// Asks for the events since an earlier answer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct QueryNews {
+pub struct QueryEvents {
     /// `None` only asks for a cursor.
     pub after: Option<EventCursor>,
 }
 
 /// A batch of events, and the cursor from which to continue.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct News {
+pub struct EventBatch {
     /// Oldest first.
     pub events: Vec<Event>,
     /// Whether older events were left out: there were more than [`EVENTS_MAX`], or the master lacks
     /// that part of the history.
-    pub is_cut: bool,
+    pub is_truncated: bool,
     pub cursor: EventCursor,
 }
 
 super::messages! {
-    QueryHistory = "cluster.query-history", Read, Result<News, Fault>;
-    QueryNews = "cluster.query-news", Read, Result<News, Fault>;
+    QueryHistory = "cluster.query-history", Read, Result<EventBatch, Fault>;
+    QueryEvents = "cluster.query-news", Read, Result<EventBatch, Fault>;
 }

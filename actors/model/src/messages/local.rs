@@ -8,18 +8,18 @@ use serde::{Deserialize, Serialize};
 
 use super::{ConsoleChunk, ReadConsole, WriteConsole};
 use crate::errors::Fault;
-use crate::ids::{InstanceUuid, NodeUuid, ReignId, RunEpoch};
+use crate::ids::{InstanceUuid, MasterTerm, NodeUuid, RunEpoch};
 use crate::names::{InstanceName, NodeName};
 use crate::params::HypervisorKind;
 use crate::rpc::report::GuestState;
-use crate::rpc::size_limits::{DETAIL_BYTES_MAX, cut};
+use crate::rpc::size_limits::{DETAIL_BYTES_MAX, truncate_text};
 use crate::units::{Millis, Timestamp};
 
 /// Asks a node which guests run or are known there.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryLocalGuests {
     /// Whether to also check that the master is reachable. This takes seconds if it is not.
-    pub look_for_master: bool,
+    pub check_master: bool,
 }
 
 /// The guests of a node, according to the node alone.
@@ -27,7 +27,7 @@ pub struct QueryLocalGuests {
 pub struct LocalGuests {
     pub node: NodeName,
     /// Whether the master answers, with a quorum behind it.
-    pub master: MasterSeen,
+    pub master: MasterReachability,
     /// One row for each guest, by name.
     pub guests: Vec<LocalGuest>,
 }
@@ -35,7 +35,7 @@ pub struct LocalGuests {
 /// Whether a node reaches a master that can act.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum MasterSeen {
+pub enum MasterReachability {
     /// The master answers, and a majority of the Raft members confirms it.
     Reachable { master: NodeName },
     /// No master answers, or the node that answers is no longer the leader.
@@ -101,31 +101,31 @@ pub struct WriteLocalConsole {
 /// How many of the newest local overrides a node keeps. Each is typed by an operator. A lower limit
 /// could drop some during a long outage, before a master has learned of them; a higher one makes
 /// the report too long to read.
-pub const LOCAL_ACTS_MAX: u64 = 100;
+pub const LOCAL_ACTIONS_MAX: u64 = 100;
 
 /// A start or stop of a guest without the master. The node persists it before executing it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LocalAct {
+pub struct LocalAction {
     /// A sequence number, per node.
     pub number: u64,
     /// When the action began, by the node's clock.
     pub at: Timestamp,
-    pub kind: LocalActKind,
+    pub kind: LocalActionKind,
     pub instance: InstanceUuid,
     pub name: InstanceName,
     /// The run epoch of the affected guest.
     pub epoch: RunEpoch,
     /// Whether it was done although the master was reachable.
     pub forced: bool,
-    pub end: LocalActEnd,
+    pub end: LocalActionOutcome,
 }
 
-impl LocalAct {
+impl LocalAction {
     /// Truncates the reason of a failure to the size limit.
     #[must_use]
-    pub fn shortened(mut self) -> Self {
-        if let LocalActEnd::Failed(reason) = &mut self.end {
-            cut(reason, DETAIL_BYTES_MAX);
+    pub fn truncated(mut self) -> Self {
+        if let LocalActionOutcome::Failed(reason) = &mut self.end {
+            truncate_text(reason, DETAIL_BYTES_MAX);
         }
         self
     }
@@ -134,7 +134,7 @@ impl LocalAct {
 /// The actions that are possible without the master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum LocalActKind {
+pub enum LocalActionKind {
     Start,
     Stop,
 }
@@ -142,7 +142,7 @@ pub enum LocalActKind {
 /// The outcome of a local override.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum LocalActEnd {
+pub enum LocalActionOutcome {
     /// Still running, or interrupted by a daemon crash. Only the guest's state shows the result.
     Open,
     Done,
@@ -155,16 +155,16 @@ pub enum LocalActEnd {
 pub struct ReportLocal {
     pub node: NodeUuid,
     /// Oldest first.
-    pub acts: Vec<LocalAct>,
+    pub actions: Vec<LocalAction>,
     /// The epoch of each instance whose last start the node has stored.
     pub known: Vec<(InstanceUuid, RunEpoch)>,
 }
 
 /// The answer to [`ReportLocal`]: the stored starts that the node must delete.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LocalReported {
+pub struct LocalReportAck {
     /// The node deletes nothing if this term is older than the highest that it has seen.
-    pub reign: ReignId,
+    pub term: MasterTerm,
     /// The entries of `known` whose instance no longer belongs to the node.
     pub left: Vec<(InstanceUuid, RunEpoch)>,
 }
@@ -179,6 +179,6 @@ super::messages! {
     StartLocally = "local.start", OperateHere, Result<Vec<String>, Fault>;
     ReadLocalConsole = "local.read-console", OperateHere, Result<ConsoleChunk, Fault>;
     WriteLocalConsole = "local.write-console", OperateHere, Result<(), Fault>;
-    ReportLocal = "cluster.report-local", Peer, Result<LocalReported, Fault>;
+    ReportLocal = "cluster.report-local", Peer, Result<LocalReportAck, Fault>;
     ConfirmMaster = "cluster.confirm-master", Read, Result<NodeName, Fault>;
 }

@@ -1,7 +1,7 @@
 //! Messages that merge one cluster into another.
 //!
 //! The old cluster hands everything over, the new one adds it, and then each node joins the new
-//! one. These steps are not jobs, because readers can see jobs and [`Holdings`] contains secrets.
+//! one. These steps are not jobs, because readers can see jobs and [`ClusterInventory`] contains secrets.
 
 use std::collections::BTreeMap;
 
@@ -13,11 +13,11 @@ use crate::errors::Fault;
 use crate::ids::{ClusterUuid, InstanceUuid, Revision, RunEpoch};
 use crate::params::PrivateParams;
 
-const PENDING: &str = "gantry:merge:";
+const PENDING_TAG_PREFIX: &str = "gantry:merge:";
 
 /// Whether `tag` is one of the [`MergeTags`] that mark an unfinished merge.
 pub fn is_merge_tag(tag: impl AsRef<str>) -> bool {
-    tag.as_ref().starts_with(PENDING)
+    tag.as_ref().starts_with(PENDING_TAG_PREFIX)
 }
 
 /// The tags that record what is left to do of a merge.
@@ -37,8 +37,8 @@ pub struct MergeTags {
 impl MergeTags {
     /// The tags for merging the old cluster `cluster`.
     #[must_use]
-    pub fn of(cluster: ClusterUuid) -> Self {
-        let pending = format!("{PENDING}{cluster}");
+    pub fn for_cluster(cluster: ClusterUuid) -> Self {
+        let pending = format!("{PENDING_TAG_PREFIX}{cluster}");
         let candidate = format!("{pending}:candidate");
         let was_up = format!("{pending}:up");
         Self { pending, candidate, was_up, added: format!("gantry:merged:{cluster}") }
@@ -47,11 +47,11 @@ impl MergeTags {
 
 /// Asks a cluster for everything that another one would take over.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct QueryHoldings {}
+pub struct QueryClusterInventory {}
 
 /// The configuration of a cluster, with its private parameters and the keys of its backups.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Holdings {
+pub struct ClusterInventory {
     pub cluster: Cluster,
     /// Its last log entry.
     pub revision: Revision,
@@ -79,7 +79,7 @@ pub struct Holdings {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HandOver {
     pub successor: Successor,
-    /// The revision of the [`Holdings`] that the successor has checked.
+    /// The revision of the [`ClusterInventory`] that the successor has checked.
     pub expected: Revision,
     /// All instances with their latest epochs, as read before they were shut down. Every start
     /// raises the epoch, so unchanged epochs prove that no guest is running.
@@ -89,7 +89,7 @@ pub struct HandOver {
 /// How to handle a node group whose name exists in both clusters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum SameGroups {
+pub enum GroupConflictPolicy {
     /// Its nodes go into the new cluster's group.
     Merge,
     /// The old cluster's name is appended to its name.
@@ -101,9 +101,9 @@ pub enum SameGroups {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Merge {
     /// Unless this is a dry run, the old cluster must have handed these over to this cluster.
-    pub holdings: Box<Holdings>,
+    pub inventory: Box<ClusterInventory>,
     /// If `None`, a group name that exists in both clusters is a conflict.
-    pub groups: Option<SameGroups>,
+    pub groups: Option<GroupConflictPolicy>,
     /// Whether defaults that differ are conflicts; otherwise they are warnings.
     pub is_strict: bool,
     pub dry_run: bool,
@@ -132,7 +132,7 @@ impl std::fmt::Debug for MoveToCluster {
 }
 
 super::messages! {
-    QueryHoldings = "cluster.query-holdings", Operate, Result<Box<Holdings>, Fault>;
+    QueryClusterInventory = "cluster.query-holdings", Operate, Result<Box<ClusterInventory>, Fault>;
     HandOver = "cluster.hand-over", Operate, Result<(), Fault>;
     Merge = "cluster.merge", Operate, Result<MergeReport, Fault>;
     MoveToCluster = "node.move-to-cluster", Operate, Result<(), Fault>;

@@ -15,16 +15,16 @@ mod trust;
 mod wait_reason;
 
 pub use cluster::{
-    ArchiveJobs, AutoArchiveJobs, AutoArchived, CANCEL_WAIT, CancelJob, Canceled,
-    ChangeJobPriority, ChangeQueue, ClusterInfo, ExportState, FAILOVER_WAIT, Fields, FoundTag,
-    JobChange, JobTouched, Join, Joined, LogHolders, MasterFailover, MasterIpStanding,
-    PauseWatcher, PlanJob, PriorityChanged, QueryActors, QueryCluster, QueryFields, QueryHealth,
-    QueryJobs, QueryTable, Report, ReportAck, SearchTags, StatePiece, SubmitJobs, TokenIssue,
-    TokenIssued, Versions, WAIT_MAX, WHOLE_JOBS_MAX, WaitJob,
+    ArchiveJobs, AutoArchiveJobs, AutoArchiveResult, CANCEL_TIMEOUT, CancelJob, CancelOutcome,
+    ChangeJobPriority, ChangeQueue, ClusterInfo, ExportState, Fields, FoundTag, JOB_RECORDS_MAX,
+    JOB_WAIT_MAX, JobChange, JobControlChanged, Join, JoinReply, MASTER_FAILOVER_TIMEOUT,
+    MasterFailover, MasterIpStatus, PauseWatcher, PlanJob, PriorityOutcome, QueryActors,
+    QueryCluster, QueryFields, QueryHealth, QueryJobs, QueryTable, RaftMembers, Report, ReportAck,
+    SearchTags, StateChunk, SubmitJobs, TokenIssue, TokenIssued, Versions, WaitJob,
 };
-pub use display::{ConnectDisplay, DisplayLine, ReadDisplay, WriteDisplay};
+pub use display::{ConnectDisplay, DisplayConnection, ReadDisplay, WriteDisplay};
 pub use events::{
-    Author, EVENTS_MAX, Event, EventCursor, Happening, News, QueryHistory, QueryNews,
+    Author, EVENTS_MAX, Event, EventBatch, EventCursor, EventKind, QueryEvents, QueryHistory,
     TENANT_SOURCE, USER_SOURCE,
 };
 use gantry_wire::ActorPath;
@@ -32,31 +32,31 @@ pub use inspect::{
     FLIGHT_ROWS_MAX, FlightRow, LinkCounts, LinkRow, LinkTable, QueryFlight, QueryLinks,
 };
 pub use local::{
-    ConfirmMaster, LOCAL_ACTS_MAX, LocalAct, LocalActEnd, LocalActKind, LocalGuest, LocalGuests,
-    LocalReported, MasterSeen, QueryLocalGuests, ReadLocalConsole, ReportLocal, StartLocally,
-    StopLocally, WriteLocalConsole,
+    ConfirmMaster, LOCAL_ACTIONS_MAX, LocalAction, LocalActionKind, LocalActionOutcome, LocalGuest,
+    LocalGuests, LocalReportAck, MasterReachability, QueryLocalGuests, ReadLocalConsole,
+    ReportLocal, StartLocally, StopLocally, WriteLocalConsole,
 };
 pub use locks::{AcquireLocks, LocksGranted, QueryLocks, ReleaseLocks};
 pub use merge::{
-    HandOver, Holdings, Merge, MergeReport, MergeTags, MoveToCluster, QueryHoldings, SameGroups,
-    is_merge_tag,
+    ClusterInventory, GroupConflictPolicy, HandOver, Merge, MergeReport, MergeTags, MoveToCluster,
+    QueryClusterInventory, is_merge_tag,
 };
 pub use monitoring::{
-    NodeUsage, Period, QueryStamp, QueryThisNode, QueryUsage, QueryUsageHistory,
-    QueryVolumeDetails, Stamp, Usage, UsagePoint,
+    ChangeStamp, NodeUsage, Period, QueryStamp, QueryThisNode, QueryUsage, QueryUsageHistory,
+    QueryVolumeDetails, Usage, UsagePoint,
 };
 pub use node::{
-    ActorRow, CallNode, ConsoleChunk, Depart, DisplayTicket, FollowMaster, GatherFacts, Haste,
-    HastenStop, HoldMasterIp, InstallReign, LogHeld, MasterHasChanged, OpenDisplay, OpenedDisplay,
-    QueryGuestAddresses, ReadConsole, ReignInstalled, ReleaseMasterIp, StallRow, StandDown,
-    WriteConsole,
+    ActorRow, CallNode, ConsoleChunk, DisplayTicket, Expedite, ExpediteStop, FollowMaster,
+    GatherFacts, HoldMasterIp, InstallTerm, LeaveCluster, MasterHasChanged, MembershipStatus,
+    OpenDisplay, OpenedDisplay, QueryGuestAddresses, ReadConsole, ReleaseMasterIp, SelfFence,
+    StallRow, TermInstalled, WriteConsole,
 };
-pub use replicas::{ReplicaVerdict, ReplicasReported, ReportReplicas};
-pub use shell::{FILE_PIECE_BYTES, PutFile, RunOnce, RunProgress, RunShell, RunState};
+pub use replicas::{ReplicaReportAck, ReplicaVerdict, ReportReplicas};
+pub use shell::{FILE_CHUNK_BYTES, PutFile, RunOnce, RunProgress, RunShell, RunState};
 pub use trust::{
     CertificateIssue, CertificateIssued, CertificateKind, CertificateRenew, CertificateRevoke,
-    CertificateRow, ClusterKeyFetch, ClusterKeyHanded, OperatorCertificate, QueryCertificates,
-    QueryDistrust, QueryTrust, TrustView,
+    CertificateRow, ClusterKeyFetch, ClusterKeyReply, OperatorCertificate, QueryCertificates,
+    QueryRevocationList, QueryTrust, TrustView,
 };
 pub use wait_reason::WaitReason;
 

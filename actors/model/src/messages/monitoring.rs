@@ -3,12 +3,12 @@
 use serde::{Deserialize, Serialize};
 
 use crate::errors::Fault;
-use crate::ids::{InstanceUuid, NodeUuid, ReignId, Revision};
+use crate::ids::{InstanceUuid, MasterTerm, NodeUuid, Revision};
 use crate::names::{InstanceName, NodeName};
 use crate::storage_units::VolumeDetails;
 use crate::units::Timestamp;
 
-/// Asks the master for its [`Stamp`].
+/// Asks the master for its [`ChangeStamp`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryStamp {}
 
@@ -16,8 +16,8 @@ pub struct QueryStamp {}
 /// (except for disk health), groups and networks, and the set of reachable nodes. The resources of
 /// nodes may change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Stamp {
-    pub reign: ReignId,
+pub struct ChangeStamp {
+    pub term: MasterTerm,
     pub revision: Revision,
     /// Counts the changes of guests and connections that this master has heard of.
     pub reports: u64,
@@ -95,7 +95,7 @@ pub struct QueryThisNode {}
 pub struct QueryVolumeDetails {}
 
 super::messages! {
-    QueryStamp = "cluster.query-stamp", Read, Result<Stamp, Fault>;
+    QueryStamp = "cluster.query-stamp", Read, Result<ChangeStamp, Fault>;
     QueryUsage = "node.query-usage", Read, Result<NodeUsage, Fault>;
     QueryUsageHistory = "node.query-usage-history", Read, Result<Vec<UsagePoint>, Fault>;
     QueryThisNode = "local.query-node", ReadHere, Result<(NodeUuid, NodeName), Fault>;

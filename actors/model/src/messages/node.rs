@@ -3,9 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use crate::config::MasterIp;
-use crate::config::trust::Distrust;
+use crate::config::trust::RevocationList;
 use crate::errors::Fault;
-use crate::ids::{JobAttempt, JobId, KeyGeneration, NodeUuid, ReignId, Revision};
+use crate::ids::{JobAttempt, JobId, KeyGeneration, MasterTerm, NodeUuid, Revision};
 use crate::jobs::steps::{StepId, StepResult};
 use crate::params::HvParams;
 use crate::rpc::calls::{CallOutcome, NodeCall};
@@ -20,7 +20,7 @@ use crate::units::{Millis, Timestamp};
 pub struct CallNode {
     pub step: StepId,
     /// Refused if older than the highest master term that the node has seen.
-    pub reign: ReignId,
+    pub term: MasterTerm,
     /// Refused if older than the highest attempt that the node has seen for this job.
     pub attempt: JobAttempt,
     /// All jobs with a lower ID are settled, so the node may delete their journal entries.
@@ -32,16 +32,16 @@ pub struct CallNode {
 
 /// A new leader takes over a node before it resumes a job there.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct InstallReign {
+pub struct InstallTerm {
     /// The new master term. The node persists it before answering.
-    pub reign: ReignId,
+    pub term: MasterTerm,
     /// The steps whose results the leader needs.
     pub steps: Vec<StepId>,
 }
 
 /// Confirms the new master term: the node will start no call from an older one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ReignInstalled {
+pub struct TermInstalled {
     /// The journaled result of each step, or `None` if it has not finished.
     pub results: Vec<(StepId, Option<StepResult>)>,
 }
@@ -52,49 +52,49 @@ pub struct ReignInstalled {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FollowMaster {
     /// Refused if older than the highest master term that the node has seen.
-    pub reign: ReignId,
+    pub term: MasterTerm,
     pub master: NodeUuid,
     /// Where the master's daemon listens, `host:port`.
     pub address: String,
     /// The address of the node itself, which an administrator may have changed.
     pub own_address: String,
     /// Whether the node should be a Raft member.
-    pub hold_log: bool,
-    pub distrust: Distrust,
+    pub is_raft_member: bool,
+    pub revocations: RevocationList,
 }
 
 /// The node was removed from the cluster while it did not answer: it forgets the cluster and
 /// destroys its keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Depart {
+pub struct LeaveCluster {
     /// Refused if older than the highest master term that the node has seen.
-    pub reign: ReignId,
+    pub term: MasterTerm,
 }
 
 /// The node is marked offline, and `maintain_node_health` is set: it kills its guests and stops its
 /// replicas. The answer names what it has stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StandDown {
+pub struct SelfFence {
     /// Refused if older than the highest master term that the node has seen.
-    pub reign: ReignId,
+    pub term: MasterTerm,
 }
 
 /// The answer to [`FollowMaster`]: the node's progress towards its role.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LogHeld {
+pub struct MembershipStatus {
     /// Whether the node is currently a Raft member.
-    pub holds: bool,
+    pub is_raft_member: bool,
     /// The newest cluster key that it has.
     pub key: Option<KeyGeneration>,
     /// It is about to restart its actors for a new role. The other fields describe the old role.
     pub is_restarting: bool,
 }
 
-impl LogHeld {
+impl MembershipStatus {
     /// Whether the node is a Raft member that lacks the cluster key of generation `current`.
     #[must_use]
     pub fn lacks_key(&self, current: KeyGeneration) -> bool {
-        self.holds && self.key < Some(current)
+        self.is_raft_member && self.key < Some(current)
     }
 }
 
@@ -103,7 +103,7 @@ impl LogHeld {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HoldMasterIp {
     /// Refused if older than the highest master term that the node has seen.
-    pub reign: ReignId,
+    pub term: MasterTerm,
     /// Replaces any other master IP that the node has.
     pub address: MasterIp,
     /// The name of the cluster, for scripts.
@@ -114,7 +114,7 @@ pub struct HoldMasterIp {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReleaseMasterIp {
     /// Refused if older than the highest master term that the node has seen.
-    pub reign: ReignId,
+    pub term: MasterTerm,
 }
 
 /// Tells a node that has become the master to run its failover hooks. Does not wait for them.
@@ -145,18 +145,18 @@ pub struct ReadConsole {
 /// there is such a stop. The message only shortens what a step has already started, so it needs no
 /// fencing and may be repeated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HastenStop {
-    pub haste: Haste,
+pub struct ExpediteStop {
+    pub expedite: Expedite,
 }
 
 /// How to expedite a running stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Haste {
+pub enum Expedite {
     /// Kills the guest after this time, or at the existing deadline if that is earlier.
-    Within(Millis),
+    KillWithin(Millis),
     /// The stop or the migration of this step fails at once and leaves the guest where it is.
-    GiveUp(StepId),
+    Abort(StepId),
 }
 
 /// A piece of a console's output.
@@ -244,15 +244,15 @@ pub struct StallRow {
 
 super::messages! {
     CallNode = "node.call", Consensus, Result<CallOutcome, Fault>;
-    InstallReign = "node.install-reign", Consensus, Result<ReignInstalled, Fault>;
-    FollowMaster = "node.follow-master", Consensus, Result<LogHeld, Fault>;
-    Depart = "node.depart", Consensus, Result<(), Fault>;
-    StandDown = "node.stand-down", Consensus, Result<Vec<String>, Fault>;
+    InstallTerm = "node.install-reign", Consensus, Result<TermInstalled, Fault>;
+    FollowMaster = "node.follow-master", Consensus, Result<MembershipStatus, Fault>;
+    LeaveCluster = "node.depart", Consensus, Result<(), Fault>;
+    SelfFence = "node.stand-down", Consensus, Result<Vec<String>, Fault>;
     HoldMasterIp = "node.hold-master-ip", Consensus, Result<(), Fault>;
     ReleaseMasterIp = "node.release-master-ip", Consensus, Result<(), Fault>;
     MasterHasChanged = "node.master-has-changed", Consensus, ();
     GatherFacts = "node.gather-facts", Consensus, Result<Vec<Fact>, Fault>;
-    HastenStop = "instance.hasten-stop", Consensus, bool;
+    ExpediteStop = "instance.hasten-stop", Consensus, bool;
     ReadConsole = "instance.read-console", ReadConsole, Result<ConsoleChunk, Fault>;
     WriteConsole = "instance.write-console", Operate, Result<(), Fault>;
     OpenDisplay = "instance.open-display", Operate, Result<OpenedDisplay, Fault>;

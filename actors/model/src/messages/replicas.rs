@@ -17,7 +17,7 @@ pub struct ReportReplicas {
 
 /// The answer to [`ReportReplicas`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ReplicasReported {
+pub struct ReplicaReportAck {
     /// For the next report.
     pub revision: Revision,
     /// Whether a primary replica must suspend writes when it loses its peer.
@@ -43,5 +43,5 @@ pub enum ReplicaVerdict {
 }
 
 super::messages! {
-    ReportReplicas = "cluster.report-replicas", Peer, Result<ReplicasReported, Fault>;
+    ReportReplicas = "cluster.report-replicas", Peer, Result<ReplicaReportAck, Fault>;
 }

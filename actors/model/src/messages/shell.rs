@@ -7,11 +7,11 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::errors::Fault;
-use crate::rpc::calls::Ran;
+use crate::rpc::calls::ProgramResult;
 use crate::units::Millis;
 
 /// Maximum size of a file chunk. Smaller ones cost round trips; larger ones delay other messages.
-pub const FILE_PIECE_BYTES: usize = 256 * 1024;
+pub const FILE_CHUNK_BYTES: usize = 256 * 1024;
 
 /// Runs a command line with `/bin/sh`, as the daemon's user, without input.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,7 +45,7 @@ pub enum RunState {
     NotStarted,
     Running,
     /// Includes the tail of the output. The status is 124 after a timeout.
-    Ended(Ran),
+    Ended(ProgramResult),
     /// The command is gone without an exit status, for example because the machine went down.
     Interrupted,
 }
@@ -66,7 +66,7 @@ pub struct PutFile {
 }
 
 super::messages! {
-    RunShell = "node.run-shell", Operate, Result<Ran, Fault>;
+    RunShell = "node.run-shell", Operate, Result<ProgramResult, Fault>;
     RunOnce = "node.run-once", Operate, Result<RunProgress, Fault>;
     PutFile = "node.put-file", Operate, Result<(), Fault>;
 }

@@ -1,12 +1,12 @@
 //! Messages to `/cluster` about certificates, CAs and the cluster key.
 //!
 //! The sender is identified by its connection, never by the message. Therefore another node may
-//! forward only [`CertificateIssue`], [`CertificateRevoke`] and [`QueryDistrust`].
+//! forward only [`CertificateIssue`], [`CertificateRevoke`] and [`QueryRevocationList`].
 
 use gantry_wire::Role;
 use serde::{Deserialize, Serialize};
 
-use crate::config::trust::{Distrust, IssuedRecord};
+use crate::config::trust::{IssuedCertificateRecord, RevocationList};
 use crate::errors::Fault;
 use crate::ids::{HolderUuid, KeyGeneration, Revision};
 
@@ -26,11 +26,11 @@ pub enum CertificateKind {
 
 impl CertificateKind {
     /// The kinds that are for operators.
-    pub const OF_OPERATORS: [Self; 3] = [Self::Admin, Self::Reader, Self::Console];
+    pub const OPERATOR_KINDS: [Self; 3] = [Self::Admin, Self::Reader, Self::Console];
 
     /// The role of an operator with such a certificate; `None` for a node's own.
     #[must_use]
-    pub fn operator(self) -> Option<Role> {
+    pub fn operator_role(self) -> Option<Role> {
         match self {
             Self::Own => None,
             Self::Admin => Some(Role::Admin),
@@ -78,7 +78,7 @@ pub struct QueryCertificates {}
 pub struct CertificateRow {
     /// The holder ID in the certificate.
     pub id: HolderUuid,
-    pub record: IssuedRecord,
+    pub record: IssuedCertificateRecord,
     pub revoked: bool,
 }
 
@@ -89,12 +89,12 @@ pub struct OperatorCertificate {
     /// Where the master listens, `host:port`.
     pub endpoint: String,
     /// The nodes that the operator's client must not accept as master candidates.
-    pub distrust: Distrust,
+    pub revocations: RevocationList,
 }
 
 /// Asks for the revocation list. Clients store it next to their certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct QueryDistrust {}
+pub struct QueryRevocationList {}
 
 /// A newly issued certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -126,13 +126,13 @@ pub struct ClusterKeyFetch {}
 
 /// The only message that carries the cluster key. `Debug` omits the key.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ClusterKeyHanded {
+pub struct ClusterKeyReply {
     pub generation: KeyGeneration,
     #[serde(with = "serde_bytes")]
     pub key: Vec<u8>,
 }
 
-impl std::fmt::Debug for ClusterKeyHanded {
+impl std::fmt::Debug for ClusterKeyReply {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "ClusterKeyReply(generation {})", self.generation)
     }
@@ -144,8 +144,8 @@ super::messages! {
     CertificateRevoke = "cluster.certificate-revoke", Operate, Result<(), Fault>;
     QueryCertificates = "cluster.query-certificates", Read, Result<Vec<CertificateRow>, Fault>;
     QueryTrust = "cluster.query-trust", Renew, Result<TrustView, Fault>;
-    ClusterKeyFetch = "cluster.key-fetch", Consensus, Result<ClusterKeyHanded, Fault>;
-    QueryDistrust = "cluster.query-distrust", Read, Result<Distrust, Fault>;
+    ClusterKeyFetch = "cluster.key-fetch", Consensus, Result<ClusterKeyReply, Fault>;
+    QueryRevocationList = "cluster.query-distrust", Read, Result<RevocationList, Fault>;
 }
 
 #[cfg(test)]
@@ -154,7 +154,7 @@ mod tests {
 
     #[test]
     fn debug_output_omits_the_cluster_key() {
-        let reply = ClusterKeyHanded { generation: KeyGeneration(4), key: vec![173; 32] };
+        let reply = ClusterKeyReply { generation: KeyGeneration(4), key: vec![173; 32] };
         assert!(!format!("{reply:?}").contains("173"));
     }
 }

@@ -66,7 +66,7 @@ fn opcode_like() -> impl Strategy<Value = Value> {
 }
 
 /// A valid opcode with at most one field changed, so that decoding often succeeds.
-fn opcode_near() -> impl Strategy<Value = Value> {
+fn mutated_opcode() -> impl Strategy<Value = Value> {
     let near = [
         json!({"OP_CLUSTER_DESTROY": {}}),
         json!({"OP_CLUSTER_RENEW_CRYPTO": {}}),
@@ -109,7 +109,7 @@ fn check(document: &Value) -> Result<bool, TestCaseError> {
         gantry_wire::decode(&bytes).map_err(|error| TestCaseError::fail(error.to_string()))?;
     prop_assert_eq!(&round_tripped, &op);
     prop_assert!(op.summary().starts_with(op.op_id().trim_start_matches("OP_")));
-    let _names = op.named();
+    let _names = op.referenced_names();
     prop_assert!(OpRequest::from(op).input_fields()["OP_ID"].is_string());
     Ok(true)
 }
@@ -122,7 +122,7 @@ proptest! {
     }
 
     #[test]
-    fn mutated_opcode_is_decoded_or_rejected(document in opcode_near()) {
+    fn mutated_opcode_is_decoded_or_rejected(document in mutated_opcode()) {
         check(&document)?;
     }
 
@@ -138,7 +138,7 @@ fn many_mutated_opcodes_are_valid() {
     let mut runner = proptest::test_runner::TestRunner::deterministic();
     let mut n_read = 0;
     for _ in 0..200 {
-        let tree = opcode_near().new_tree(&mut runner).expect("a document");
+        let tree = mutated_opcode().new_tree(&mut runner).expect("a document");
         let document = proptest::strategy::ValueTree::current(&tree);
         n_read += usize::from(check(&document).expect("the property holds"));
     }

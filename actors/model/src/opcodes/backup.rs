@@ -45,7 +45,7 @@ opcode! {
 
 opcode! {
     /// Offers an instance that is marked offline to another cluster, or withdraws the offer. The
-    /// result has the keys of a [handshake](crate::config::exports::HANDSHAKE) except for the
+    /// result has the keys of a [handshake](crate::config::exports::HANDSHAKE_KEYS) except for the
     /// secret, and the instance's `serial`.
     BackupPrepare(instance_name) {
         instance_name: InstanceName as Existing,

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use super::declare::opcode;
 use crate::config::os::ListChange;
 use crate::config::{
-    DiskTemplate, JobPlacement, MacPrefix, MasterIpChoice, NicOverrides, PolicyChange, States,
+    DiskTemplate, JobPlacement, MacPrefix, MasterIpChoice, NicOverrides, PolicyChange,
+    ResourceStates,
 };
 use crate::names::ClusterName;
 use crate::params::{BackendOverrides, DefaultsChange, HypervisorKind};
@@ -88,8 +89,8 @@ opcode! {
         ndparams: Option<BTreeMap<String, String>> as Typed,
         /// By disk template. The value `default` restores Ganeti's default.
         diskparams: Option<BTreeMap<String, BTreeMap<String, String>>> as Typed,
-        hv_state: Option<States>,
-        disk_state: Option<States>,
+        hv_state: Option<ResourceStates>,
+        disk_state: Option<ResourceStates>,
         /// Replaces the inclusive ranges of user IDs for guests.
         uid_pool: Option<Vec<(u32, u32)>>,
         add_uids: Option<Vec<(u32, u32)>>,

@@ -64,7 +64,7 @@ pub struct FieldDescription {
     /// Its key in JSON.
     pub name: &'static str,
     /// The field's doc comment; may be empty.
-    pub meaning: &'static str,
+    pub doc: &'static str,
     /// A description of the valid values.
     pub accepts: String,
     /// A valid value, whose JSON type is the field's.
@@ -78,11 +78,11 @@ impl FieldDescription {
     #[inline(never)]
     pub(super) fn new<T: super::field::Field>(
         name: &'static str,
-        meaning: &'static str,
+        doc: &'static str,
         has_default: bool,
     ) -> Self {
         let is_required = !has_default && T::default_value().is_none();
-        Self { name, meaning, accepts: T::expected(), sample: T::sample(), is_required }
+        Self { name, doc, accepts: T::expected(), sample: T::sample(), is_required }
     }
 }
 

@@ -53,7 +53,7 @@ impl DiskRequest {
     /// Whether it is a [`FirmwareDisk`](crate::config::FirmwareDisk).
     #[must_use]
     pub fn is_firmware(&self) -> bool {
-        crate::config::FirmwareDisk::named(self.name.as_deref()).is_some()
+        crate::config::FirmwareDisk::from_name(self.name.as_deref()).is_some()
     }
 }
 
@@ -161,7 +161,7 @@ impl NicRequest {
 
     /// Applies the requested parameters to the `current` overrides of a NIC.
     #[must_use]
-    pub fn nicparams_over(&self, current: &NicOverrides) -> NicOverrides {
+    pub fn apply_nicparams_to(&self, current: &NicOverrides) -> NicOverrides {
         let merge = |requested: &Option<String>, current: &Option<String>| {
             requested.clone().or_else(|| current.clone()).filter(|text| text != PARAMETER_DEFAULT)
         };
@@ -175,18 +175,18 @@ impl NicRequest {
     /// The parameters of a new interface.
     #[must_use]
     pub fn nicparams(&self) -> NicOverrides {
-        self.nicparams_over(&NicOverrides::default())
+        self.apply_nicparams_to(&NicOverrides::default())
     }
 
     /// The requested MAC address; `None` if it is unset or should be generated.
     #[must_use]
-    pub fn own_mac(&self) -> Option<&str> {
+    pub fn requested_mac(&self) -> Option<&str> {
         self.mac.as_deref().filter(|mac| !["auto", "generate"].contains(mac))
     }
 
     /// The requested network; `None` if it is unset or `none`.
     #[must_use]
-    pub fn own_network(&self) -> Option<&NetworkName> {
+    pub fn requested_network(&self) -> Option<&NetworkName> {
         self.network.as_ref()?.0.as_ref()
     }
 }
@@ -226,7 +226,7 @@ impl DeviceRef {
         text.parse().map_or_else(|_| Self::Name(text.to_owned()), Self::Index)
     }
 
-    fn read(value: &Value) -> Option<Self> {
+    fn from_json(value: &Value) -> Option<Self> {
         value.as_i64().map(Self::Index).or_else(|| value.as_str().map(Self::new))
     }
 }
@@ -262,10 +262,10 @@ impl<'de, V: DeserializeOwned> Deserialize<'de> for DeviceChange<V> {
         let parts = Vec::<Value>::deserialize(deserializer)?;
         let (action, device, values) = match parts.as_slice() {
             [action, device, values] => {
-                (DeviceAction::deserialize(action), DeviceRef::read(device), values)
+                (DeviceAction::deserialize(action), DeviceRef::from_json(device), values)
             }
             [index @ Value::Number(_), values] => {
-                (Ok(DeviceAction::Modify), DeviceRef::read(index), values)
+                (Ok(DeviceAction::Modify), DeviceRef::from_json(index), values)
             }
             [action, values] => (DeviceAction::deserialize(action), Some(DeviceRef::LAST), values),
             _ => return Err(D::Error::custom("a change has two or three elements")),

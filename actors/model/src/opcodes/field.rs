@@ -16,14 +16,14 @@ use super::{
     InstanceCreate, NicRequest, RebootType, RecreatedDisk, ReplaceMode,
 };
 use crate::config::{
-    Address, AddressRange, AllocPolicy, DiskTemplate, GroupPolicyChange, JobPlacement, MacPrefix,
-    MasterIpChoice, NicMode, NicOverrides, NodeChange, NodeTerms, OrNone, PolicyChange, Subnet,
+    Address, AddressRange, AllocPolicy, DiskTemplate, GroupPolicyChange, JobPlacement, JoinOptions,
+    MacPrefix, MasterIpChoice, NicMode, NicOverrides, NodeChange, OrNone, PolicyChange, Subnet,
 };
 use crate::ids::{GroupUuid, NodeUuid};
 use crate::names::{ClusterName, GroupName, InstanceName, NetworkName, NodeName};
 use crate::oob::OobAction;
 use crate::params::{
-    BackendOverrides, DefaultsChange, GivenParams, HypervisorKind, MigrationMode, PrivateParams,
+    BackendOverrides, DefaultsChange, HypervisorKind, MigrationMode, PrivateParams, RawHvParams,
     SecretParams,
 };
 use crate::storage_units::StorageKind;
@@ -109,18 +109,18 @@ fields! {
     OobAction: "health, power-cycle, power-off, power-on or power-status", such as "power-on";
     HypervisorKind: "the name of a hypervisor", such as "kvm";
     StorageKind: "file, sharedfile, lvm-pv or lvm-vg", such as "lvm-vg";
-    GivenParams: "an object of parameters", such as {}, else Self::default();
+    RawHvParams: "an object of parameters", such as {}, else Self::default();
     BackendOverrides: "an object of backend parameters", such as {}, else Self::default();
     DefaultsChange: "hypervisors with an object of parameters", such as {};
     NicOverrides: "an object with mode, link and vlan", such as {};
     PolicyChange: "an object as in the policy of a cluster", such as {};
     crate::verify::Code: "an error code such as ENODERPC", such as "ENODERPC";
-    crate::verify::Skippable: "nplusone_mem or hvparam_assessment", such as "nplusone_mem";
+    crate::verify::SkippableCheck: "nplusone_mem or hvparam_assessment", such as "nplusone_mem";
     JobPlacement: "master or spread", such as "master";
     MasterIpChoice: "an IP address, or none", such as "none";
     PrivateParams: "an object of strings", such as {}, else Self::default();
     SecretParams: "an object of strings", such as {}, else Self::default();
-    NodeTerms: "the node options of a join token", such as {}, else Self::default();
+    JoinOptions: "the node options of a join token", such as {}, else Self::default();
     Box<NodeChange>: "the node options of a join token", such as {};
 }
 
@@ -298,7 +298,7 @@ impl Role<BackendOverrides> for Typed {
         name: &'static str,
     ) -> Result<Option<BackendOverrides>, OpJsonError> {
         let mut overrides = BackendOverrides::default();
-        fields.parameters(name, |name, text| match name {
+        fields.for_each_parameter(name, |name, text| match name {
             // The old name from before there were `minmem` and `maxmem`.
             "memory" => overrides.set("minmem", text).and_then(|()| overrides.set("maxmem", text)),
             _ => overrides.set(name, text),
@@ -307,12 +307,12 @@ impl Role<BackendOverrides> for Typed {
     }
 }
 
-impl Role<GivenParams> for Typed {
+impl Role<RawHvParams> for Typed {
     fn read(
         fields: &mut GanetiFields,
         name: &'static str,
-    ) -> Result<Option<GivenParams>, OpJsonError> {
-        fields.given_parameters(name)
+    ) -> Result<Option<RawHvParams>, OpJsonError> {
+        fields.raw_hv_parameters(name)
     }
 }
 
@@ -325,26 +325,27 @@ impl Role<Option<BTreeMap<String, String>>> for Typed {
     }
 }
 
-type ByTemplate = BTreeMap<String, BTreeMap<String, String>>;
+type GroupedParams = BTreeMap<String, BTreeMap<String, String>>;
 
-impl Role<Option<ByTemplate>> for Typed {
+impl Role<Option<GroupedParams>> for Typed {
     fn read(
         fields: &mut GanetiFields,
         name: &'static str,
-    ) -> Result<Option<Option<ByTemplate>>, OpJsonError> {
+    ) -> Result<Option<Option<GroupedParams>>, OpJsonError> {
         fields.grouped_parameters(name).map(Some)
     }
 }
 
-impl Role<Option<BTreeMap<String, ByTemplate>>> for Typed {
+impl Role<Option<BTreeMap<String, GroupedParams>>> for Typed {
     fn read(
         fields: &mut GanetiFields,
         name: &'static str,
-    ) -> Result<Option<Option<BTreeMap<String, ByTemplate>>>, OpJsonError> {
+    ) -> Result<Option<Option<BTreeMap<String, GroupedParams>>>, OpJsonError> {
         let Some(by_os) = fields.take(name) else { return Ok(Some(None)) };
-        let by_hypervisor =
-            |value: &_| fields.each(name, value, |params| fields.typed(name, params));
-        Ok(Some(Some(fields.each(name, &by_os, by_hypervisor)?)))
+        let by_hypervisor = |value: &_| {
+            fields.parse_groups(name, value, |params| fields.parameters_as_text(name, params))
+        };
+        Ok(Some(Some(fields.parse_groups(name, &by_os, by_hypervisor)?)))
     }
 }
 
@@ -353,7 +354,7 @@ impl Role<Vec<InstanceCreate>> for Nested {
         fields: &mut GanetiFields,
         name: &'static str,
     ) -> Result<Option<Vec<InstanceCreate>>, OpJsonError> {
-        fields.creations(name).map(Some)
+        fields.instance_creations(name).map(Some)
     }
 
     fn collect_refs<'a>(
@@ -374,7 +375,7 @@ impl Role<PrivateParams> for Private {
         fields: &mut GanetiFields,
         name: &'static str,
     ) -> Result<Option<PrivateParams>, OpJsonError> {
-        fields.hidden(name)
+        fields.private_parameters(name)
     }
 
     fn collect_refs<'a>(_: &'static str, value: &'a mut PrivateParams, refs: &mut FieldRefs<'a>) {
@@ -386,7 +387,7 @@ type ByOs = Option<BTreeMap<String, PrivateParams>>;
 
 impl Role<ByOs> for Private {
     fn read(fields: &mut GanetiFields, name: &'static str) -> Result<Option<ByOs>, OpJsonError> {
-        fields.hidden_by_os(name).map(Some)
+        fields.private_parameters_by_os(name).map(Some)
     }
 
     fn collect_refs<'a>(_: &'static str, value: &'a mut ByOs, refs: &mut FieldRefs<'a>) {
@@ -399,7 +400,7 @@ impl Role<SecretParams> for Secret {
         fields: &mut GanetiFields,
         name: &'static str,
     ) -> Result<Option<SecretParams>, OpJsonError> {
-        Ok(fields.hidden(name)?.map(SecretParams::from))
+        Ok(fields.private_parameters(name)?.map(SecretParams::from))
     }
 
     fn collect_refs<'a>(_: &'static str, value: &'a mut SecretParams, refs: &mut FieldRefs<'a>) {

@@ -9,7 +9,7 @@ fn comes_back(request: &OpRequest) {
     assert_eq!(&gantry_wire::decode::<OpRequest>(&bytes).expect("is read again"), request);
     // The master calls these accessors on every submitted opcode, so they must not panic.
     assert!(request.op.op_id().ends_with(request.op.summary().split('(').next().unwrap_or("?")));
-    let _named = request.op.clone().named();
+    let _named = request.op.clone().referenced_names();
     assert!(request.input_fields()["OP_ID"].is_string());
 }
 

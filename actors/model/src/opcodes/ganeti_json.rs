@@ -14,15 +14,15 @@ use serde_json::{Map, Value};
 
 use super::declare::UnsupportedField;
 use super::field::Field;
-use super::request::id_field;
+use super::request::required_uuid_field;
 use super::{
-    Dependency, Expected, InstanceCreate, OpCode, OpCommon, OpRequest, PARAMETER_DEFAULT,
-    PRIORITIES_SUBMITTED,
+    Dependency, InstanceCreate, OpCode, OpCommon, OpRequest, PARAMETER_DEFAULT,
+    PRIORITIES_SUBMITTED, Precondition,
 };
 use crate::ids::{InstanceUuid, JobId, NodeUuid};
 use crate::names::{InstanceName, NodeName};
 use crate::opcodes::JobStatus;
-use crate::params::{GivenParams, PrivateParams, REDACTED};
+use crate::params::{PrivateParams, REDACTED, RawHvParams};
 use crate::reasons::Reason;
 
 /// Why a document is not a valid opcode.
@@ -74,17 +74,17 @@ pub enum OpJsonError {
 }
 
 /// How many characters of a value an error quotes: enough to recognize it, but not a screenful.
-const SHOWN_CHARS_MAX: usize = 80;
+const QUOTED_CHARS_MAX: usize = 80;
 
-fn shown(value: &Value) -> String {
+fn quote_value(value: &Value) -> String {
     let text = value.to_string();
-    match text.char_indices().nth(SHOWN_CHARS_MAX) {
+    match text.char_indices().nth(QUOTED_CHARS_MAX) {
         Some((end, _)) => format!("{}...", &text[..end]),
         None => text,
     }
 }
 
-fn type_of(value: &Value) -> &'static str {
+fn json_type_name(value: &Value) -> &'static str {
     match value {
         Value::Null => "null",
         Value::Bool(_) => "a boolean",
@@ -98,55 +98,63 @@ fn type_of(value: &Value) -> &'static str {
 /// The fields of an opcode document, which are consumed one by one.
 pub(super) struct GanetiFields {
     op_id: &'static str,
-    given: Map<String, Value>,
+    remaining: Map<String, Value>,
     known: Vec<String>,
-    expected: Vec<Expected>,
+    expected: Vec<Precondition>,
 }
 
-type Read<T> = Result<T, OpJsonError>;
+type ParseResult<T> = Result<T, OpJsonError>;
 
 impl GanetiFields {
     /// Removes and returns a field's value. `null` counts as missing.
     pub(super) fn take(&mut self, field: &'static str) -> Option<Value> {
         self.known.push(field.to_owned());
-        self.given.remove(field).filter(|value| !value.is_null())
+        self.remaining.remove(field).filter(|value| !value.is_null())
     }
 
-    fn bad(&self, field: &'static str, value: &Value, expected: impl Into<String>) -> OpJsonError {
+    fn invalid_value(
+        &self,
+        field: &'static str,
+        value: &Value,
+        expected: impl Into<String>,
+    ) -> OpJsonError {
         let op_id = self.op_id;
-        let value = shown(value);
+        let value = quote_value(value);
         OpJsonError::BadValue { op_id, field, value, expected: expected.into() }
     }
 
     /// Removes and parses a field's value, if it is present.
-    pub(super) fn optional<T: Field>(&mut self, field: &'static str) -> Read<Option<T>> {
+    pub(super) fn optional<T: Field>(&mut self, field: &'static str) -> ParseResult<Option<T>> {
         let Some(value) = self.take(field) else { return Ok(None) };
         match T::deserialize(&value) {
             Ok(parsed) => Ok(Some(parsed)),
             // Include serde's error, which says which part is wrong.
             Err(error) if value.is_array() || value.is_object() => {
-                Err(self.bad(field, &value, format!("{}: {error}", T::expected())))
+                Err(self.invalid_value(field, &value, format!("{}: {error}", T::expected())))
             }
-            Err(_) => Err(self.bad(field, &value, T::expected())),
+            Err(_) => Err(self.invalid_value(field, &value, T::expected())),
         }
     }
 
-    pub(super) fn require<T>(&self, field: &'static str, value: Option<T>) -> Read<T> {
+    pub(super) fn require<T>(&self, field: &'static str, value: Option<T>) -> ParseResult<T> {
         value.ok_or(OpJsonError::Missing { op_id: self.op_id, field })
     }
 
     /// Checks that unsupported fields are missing or have a value that Gantry can honor.
-    pub(super) fn check_unsupported(&mut self, unsupported: Vec<UnsupportedField>) -> Read<()> {
+    pub(super) fn check_unsupported(
+        &mut self,
+        unsupported: Vec<UnsupportedField>,
+    ) -> ParseResult<()> {
         for UnsupportedField { name, value, accepts_any } in unsupported {
             let Some(actual) = self.take(name) else { continue };
-            if accepts_any && type_of(&actual) != type_of(&value) {
-                return Err(self.bad(name, &actual, type_of(&value)));
+            if accepts_any && json_type_name(&actual) != json_type_name(&value) {
+                return Err(self.invalid_value(name, &actual, json_type_name(&value)));
             }
             if !accepts_any && actual != value {
                 return Err(OpJsonError::NotAvailable {
                     op_id: self.op_id,
                     field: name,
-                    value: shown(&actual),
+                    value: quote_value(&actual),
                     only: value.to_string(),
                 });
             }
@@ -155,17 +163,17 @@ impl GanetiFields {
     }
 
     /// Calls `set` with the name and text of each parameter, skipping `null` and `default`.
-    pub(super) fn parameters<E: std::fmt::Display>(
+    pub(super) fn for_each_parameter<E: std::fmt::Display>(
         &mut self,
         field: &'static str,
         mut set: impl FnMut(&str, &str) -> Result<(), E>,
-    ) -> Read<()> {
+    ) -> ParseResult<()> {
         for (name, text) in self.changed_parameters(field)?.unwrap_or_default() {
             if text == PARAMETER_DEFAULT {
                 continue;
             }
             if let Err(error) = set(&name, &text) {
-                return Err(self.bad(field, &text.into(), format!("accepted: {error}")));
+                return Err(self.invalid_value(field, &text.into(), format!("accepted: {error}")));
             }
         }
         Ok(())
@@ -175,40 +183,44 @@ impl GanetiFields {
     pub(super) fn changed_parameters(
         &mut self,
         field: &'static str,
-    ) -> Read<Option<BTreeMap<String, String>>> {
-        self.take(field).map(|value| self.typed(field, &value)).transpose()
+    ) -> ParseResult<Option<BTreeMap<String, String>>> {
+        self.take(field).map(|value| self.parameters_as_text(field, &value)).transpose()
     }
 
     /// Groups of parameters as text, for example one group for each disk template.
     pub(super) fn grouped_parameters(
         &mut self,
         field: &'static str,
-    ) -> Read<Option<BTreeMap<String, BTreeMap<String, String>>>> {
+    ) -> ParseResult<Option<BTreeMap<String, BTreeMap<String, String>>>> {
         let Some(value) = self.take(field) else { return Ok(None) };
-        self.each(field, &value, |group| self.typed(field, group)).map(Some)
+        self.parse_groups(field, &value, |group| self.parameters_as_text(field, group)).map(Some)
     }
 
     /// Reads each value of an object of objects.
-    pub(super) fn each<T>(
+    pub(super) fn parse_groups<T>(
         &self,
         field: &'static str,
         value: &Value,
-        read: impl Fn(&Value) -> Read<T>,
-    ) -> Read<BTreeMap<String, T>> {
+        read: impl Fn(&Value) -> ParseResult<T>,
+    ) -> ParseResult<BTreeMap<String, T>> {
         let Value::Object(groups) = value else {
-            return Err(self.bad(field, value, "an object of objects of parameters"));
+            return Err(self.invalid_value(field, value, "an object of objects of parameters"));
         };
         groups.iter().map(|(name, group)| Ok((name.clone(), read(group)?))).collect()
     }
 
     /// A list of `OP_INSTANCE_CREATE` opcodes, in which `OP_ID` may be left out.
-    pub(super) fn creations(&mut self, field: &'static str) -> Read<Vec<InstanceCreate>> {
+    pub(super) fn instance_creations(
+        &mut self,
+        field: &'static str,
+    ) -> ParseResult<Vec<InstanceCreate>> {
         const OP_ID: &str = "OP_INSTANCE_CREATE";
         let value = self.take(field).unwrap_or_else(|| Value::Array(Vec::new()));
-        let invalid = |value: &Value| self.bad(field, value, format!("a list of {OP_ID}"));
+        let invalid =
+            |value: &Value| self.invalid_value(field, value, format!("a list of {OP_ID}"));
         let parse = |element: &Value| {
             let Some(object) = element.as_object() else {
-                return Err(invalid(&type_of(element).into()));
+                return Err(invalid(&json_type_name(element).into()));
             };
             let mut object = object.clone();
             let op_id = object.entry("OP_ID").or_insert_with(|| OP_ID.into()).clone();
@@ -220,18 +232,18 @@ impl GanetiFields {
                 _ => Err(invalid(&op_id)),
             }
         };
-        let list = value.as_array().ok_or_else(|| invalid(&type_of(&value).into()))?;
+        let list = value.as_array().ok_or_else(|| invalid(&json_type_name(&value).into()))?;
         list.iter().map(parse).collect()
     }
 
     /// Converts an object of scalar parameters to text. `null` becomes [`PARAMETER_DEFAULT`].
-    pub(super) fn typed(
+    pub(super) fn parameters_as_text(
         &self,
         field: &'static str,
         value: &Value,
-    ) -> Read<BTreeMap<String, String>> {
+    ) -> ParseResult<BTreeMap<String, String>> {
         let Value::Object(params) = value else {
-            return Err(self.bad(field, value, "an object of parameters"));
+            return Err(self.invalid_value(field, value, "an object of parameters"));
         };
         let to_text = |(name, param): (&String, &Value)| {
             let text = match param {
@@ -239,7 +251,11 @@ impl GanetiFields {
                 Value::String(text) => text.clone(),
                 Value::Bool(_) | Value::Number(_) => param.to_string(),
                 Value::Array(_) | Value::Object(_) => {
-                    return Err(self.bad(field, param, format!("a value of parameter {name:?}")));
+                    return Err(self.invalid_value(
+                        field,
+                        param,
+                        format!("a value of parameter {name:?}"),
+                    ));
                 }
             };
             Ok((name.clone(), text))
@@ -248,30 +264,36 @@ impl GanetiFields {
     }
 
     /// Parameters with their JSON types, by name, skipping `null` and `default`.
-    pub(super) fn given_parameters(&mut self, field: &'static str) -> Read<Option<GivenParams>> {
+    pub(super) fn raw_hv_parameters(
+        &mut self,
+        field: &'static str,
+    ) -> ParseResult<Option<RawHvParams>> {
         let Some(mut value) = self.take(field) else { return Ok(None) };
         if let Value::Object(params) = &mut value {
             params.retain(|_, param| !param.is_null() && param != PARAMETER_DEFAULT);
         }
-        match GivenParams::deserialize_value(&value) {
+        match RawHvParams::deserialize_value(&value) {
             Some(params) => Ok(Some(params)),
-            None => Err(self.bad(field, &value, GivenParams::expected())),
+            None => Err(self.invalid_value(field, &value, RawHvParams::expected())),
         }
     }
 
     /// Private parameters. Redacted values are refused, so that a displayed opcode cannot be
     /// resubmitted with placeholders instead of its values.
-    pub(super) fn hidden(&mut self, field: &'static str) -> Read<Option<PrivateParams>> {
+    pub(super) fn private_parameters(
+        &mut self,
+        field: &'static str,
+    ) -> ParseResult<Option<PrivateParams>> {
         let params: Option<PrivateParams> = self.optional(field)?;
         self.refuse_redacted(field, params.iter())?;
         Ok(params)
     }
 
     /// Private parameters, by OS.
-    pub(super) fn hidden_by_os(
+    pub(super) fn private_parameters_by_os(
         &mut self,
         field: &'static str,
-    ) -> Read<Option<BTreeMap<String, PrivateParams>>> {
+    ) -> ParseResult<Option<BTreeMap<String, PrivateParams>>> {
         let by_os: Option<BTreeMap<String, PrivateParams>> = self.optional(field)?;
         self.refuse_redacted(field, by_os.iter().flat_map(BTreeMap::values))?;
         Ok(by_os)
@@ -281,9 +303,9 @@ impl GanetiFields {
         &self,
         field: &'static str,
         mut params: impl Iterator<Item = &'a PrivateParams>,
-    ) -> Read<()> {
+    ) -> ParseResult<()> {
         if params.any(PrivateParams::is_redacted) {
-            Err(self.bad(field, &REDACTED.into(), "the value, which was taken out"))
+            Err(self.invalid_value(field, &REDACTED.into(), "the value, which was taken out"))
         } else {
             Ok(())
         }
@@ -295,63 +317,68 @@ impl GanetiFields {
         field: &'static str,
         document: Value,
         expected: &str,
-    ) -> Read<T> {
-        T::deserialize_value(&document).ok_or_else(|| self.bad(field, &document, expected))
+    ) -> ParseResult<T> {
+        T::deserialize_value(&document)
+            .ok_or_else(|| self.invalid_value(field, &document, expected))
     }
 
     /// The name of an existing instance. A UUID next to it becomes a precondition.
-    pub(super) fn existing_instance(&mut self, field: &'static str) -> Read<Option<InstanceName>> {
+    pub(super) fn existing_instance(
+        &mut self,
+        field: &'static str,
+    ) -> ParseResult<Option<InstanceName>> {
         let name: Option<InstanceName> = self.optional(field)?;
-        if let Some(value) = self.take(id_field(field)) {
+        if let Some(value) = self.take(required_uuid_field(field)) {
             let uuid = InstanceUuid::deserialize_value(&value);
-            let uuid =
-                uuid.ok_or_else(|| self.bad(id_field(field), &value, "the id of an instance"))?;
+            let uuid = uuid.ok_or_else(|| {
+                self.invalid_value(required_uuid_field(field), &value, "the id of an instance")
+            })?;
             let name = self.require(field, name.clone())?;
-            self.expected.push(Expected::Instance { name, uuid });
+            self.expected.push(Precondition::Instance { name, uuid });
         }
         Ok(name)
     }
 
     /// An existing node, by name, by UUID, or both.
-    pub(super) fn existing_node(&mut self, field: &'static str) -> Read<Option<NodeName>> {
+    pub(super) fn existing_node(&mut self, field: &'static str) -> ParseResult<Option<NodeName>> {
         let name: Option<NodeName> = self.optional(field)?;
-        let uuid: Option<NodeUuid> = self.optional(id_field(field))?;
+        let uuid: Option<NodeUuid> = self.optional(required_uuid_field(field))?;
         Ok(match (name, uuid) {
             (Some(name), Some(uuid)) => {
-                self.expected.push(Expected::Node { name: name.clone(), uuid });
+                self.expected.push(Precondition::Node { name: name.clone(), uuid });
                 Some(name)
             }
             (name, None) => name,
-            (None, Some(uuid)) => Some(named_by_id(uuid)),
+            (None, Some(uuid)) => Some(uuid_as_node_name(uuid)),
         })
     }
 
     /// Several existing nodes, by name, by UUID, or both in the same order.
-    pub(super) fn existing_nodes(&mut self, field: &'static str) -> Read<Vec<NodeName>> {
+    pub(super) fn existing_nodes(&mut self, field: &'static str) -> ParseResult<Vec<NodeName>> {
         let names: Vec<NodeName> = self.optional(field)?.unwrap_or_default();
-        let uuid_field = id_field(field);
+        let uuid_field = required_uuid_field(field);
         let Some(ids) = self.optional::<Vec<NodeUuid>>(uuid_field)? else { return Ok(names) };
         if names.is_empty() {
-            return Ok(ids.into_iter().map(named_by_id).collect());
+            return Ok(ids.into_iter().map(uuid_as_node_name).collect());
         }
         if names.len() != ids.len() {
             let expected = format!("one id for each of the {} names in {field:?}", names.len());
             let texts: Vec<String> = ids.iter().map(ToString::to_string).collect();
-            return Err(self.bad(uuid_field, &texts.into(), expected));
+            return Err(self.invalid_value(uuid_field, &texts.into(), expected));
         }
         let pairs = names.iter().cloned().zip(ids);
-        self.expected.extend(pairs.map(|(name, uuid)| Expected::Node { name, uuid }));
+        self.expected.extend(pairs.map(|(name, uuid)| Precondition::Node { name, uuid }));
         Ok(names)
     }
 
     /// The parameters that all opcodes have.
-    fn common(&mut self) -> Read<OpCommon> {
+    fn common(&mut self) -> ParseResult<OpCommon> {
         let dry_run = self.optional("dry_run")?.unwrap_or_default();
         let priority = match self.take("priority") {
             Some(value) => {
                 let parsed = i8::deserialize_value(&value);
                 let parsed = parsed.filter(|priority| PRIORITIES_SUBMITTED.contains(priority));
-                parsed.ok_or_else(|| self.bad("priority", &value, "-10, 0 or 10"))?
+                parsed.ok_or_else(|| self.invalid_value("priority", &value, "-10, 0 or 10"))?
             }
             None => 0,
         };
@@ -359,7 +386,8 @@ impl GanetiFields {
             Some(value) => {
                 let expected = "a list of [job, [end states]], where a job is a number, or a \
                                 negative offset to an earlier job";
-                dependencies(&value).ok_or_else(|| self.bad("depends", &value, expected))?
+                parse_dependencies(&value)
+                    .ok_or_else(|| self.invalid_value("depends", &value, expected))?
             }
             None => Vec::new(),
         };
@@ -368,7 +396,8 @@ impl GanetiFields {
         let reason = match self.take("reason") {
             Some(value) => {
                 let expected = "a list of [source, text, nanoseconds since 1970]";
-                reasons(&value).ok_or_else(|| self.bad("reason", &value, expected))?
+                parse_reasons(&value)
+                    .ok_or_else(|| self.invalid_value("reason", &value, expected))?
             }
             None => Vec::new(),
         };
@@ -377,8 +406,8 @@ impl GanetiFields {
     }
 
     /// Fails if a field is left that the opcode does not have.
-    fn end(mut self) -> Read<()> {
-        let Some((field, _)) = self.given.into_iter().next() else { return Ok(()) };
+    fn finish(mut self) -> ParseResult<()> {
+        let Some((field, _)) = self.remaining.into_iter().next() else { return Ok(()) };
         self.known.sort_unstable();
         let known = self.known.join(", ");
         Err(OpJsonError::UnknownField { op_id: self.op_id, field, known })
@@ -397,15 +426,15 @@ impl<T: DeserializeOwned> DeserializeValue for T {
 }
 
 /// Uses a UUID as a node name. Every lookup of an existing node by name accepts UUIDs too.
-fn named_by_id(uuid: NodeUuid) -> NodeName {
+fn uuid_as_node_name(uuid: NodeUuid) -> NodeName {
     NodeName::new(&uuid.to_string()).expect("hexadecimal digits and hyphens between them")
 }
 
-fn dependencies(value: &Value) -> Option<Vec<Dependency>> {
-    value.as_array()?.iter().map(dependency).collect()
+fn parse_dependencies(value: &Value) -> Option<Vec<Dependency>> {
+    value.as_array()?.iter().map(parse_dependency).collect()
 }
 
-fn dependency(value: &Value) -> Option<Dependency> {
+fn parse_dependency(value: &Value) -> Option<Dependency> {
     let [job, states] = value.as_array()?.as_slice() else { return None };
     let states = Vec::<JobStatus>::deserialize_value(states)?;
     if !states.iter().all(|state| state.is_final()) {
@@ -426,7 +455,7 @@ fn dependency(value: &Value) -> Option<Dependency> {
     }
 }
 
-fn reasons(value: &Value) -> Option<Vec<Reason>> {
+fn parse_reasons(value: &Value) -> Option<Vec<Reason>> {
     let parse_entry = |value: &Value| {
         let [source, text, at_ns] = value.as_array()?.as_slice() else { return None };
         let source = source.as_str()?.to_owned();
@@ -444,14 +473,14 @@ impl OpRequest {
     /// invalid field.
     pub fn from_ganeti(document: &Value) -> Result<Self, OpJsonError> {
         let Value::Object(given) = document else {
-            return Err(OpJsonError::NotAnObject { found: type_of(document) });
+            return Err(OpJsonError::NotAnObject { found: json_type_name(document) });
         };
-        let mut given = given.clone();
-        let op_id = match given.remove("OP_ID") {
+        let mut remaining = given.clone();
+        let op_id = match remaining.remove("OP_ID") {
             Some(Value::String(op_id)) => op_id,
             Some(other) => {
                 let known = known_op_ids();
-                return Err(OpJsonError::UnknownOpId { op_id: shown(&other), known });
+                return Err(OpJsonError::UnknownOpId { op_id: quote_value(&other), known });
             }
             None => return Err(OpJsonError::NoOpId),
         };
@@ -461,15 +490,15 @@ impl OpRequest {
         };
         // Ganeti 3.0 has this field; since 3.1, `hotplug` has its meaning.
         if *known == "OP_INSTANCE_SET_PARAMS"
-            && given.remove("hotplug_if_possible") == Some(Value::Bool(true))
+            && remaining.remove("hotplug_if_possible") == Some(Value::Bool(true))
         {
-            given.insert("hotplug".to_owned(), Value::Bool(true));
+            remaining.insert("hotplug".to_owned(), Value::Bool(true));
         }
         let op_id = *known;
-        let mut fields = GanetiFields { op_id, given, known: Vec::new(), expected: Vec::new() };
+        let mut fields = GanetiFields { op_id, remaining, known: Vec::new(), expected: Vec::new() };
         let op = OpCode::read(op_id, &mut fields)?;
         let common = fields.common()?;
-        fields.end()?;
+        fields.finish()?;
         Ok(Self { op, common })
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::declare::opcode;
-use crate::config::{AllocPolicy, GroupPolicyChange, States};
+use crate::config::{AllocPolicy, GroupPolicyChange, ResourceStates};
 use crate::names::{GroupName, NodeName};
 
 opcode! {
@@ -14,8 +14,8 @@ opcode! {
         ndparams: Option<BTreeMap<String, String>> as Typed,
         /// By disk template.
         diskparams: Option<BTreeMap<String, BTreeMap<String, String>>> as Typed,
-        hv_state: Option<States>,
-        disk_state: Option<States>,
+        hv_state: Option<ResourceStates>,
+        disk_state: Option<ResourceStates>,
         ipolicy: Option<GroupPolicyChange>,
     }
 }
@@ -38,8 +38,8 @@ opcode! {
         ndparams: Option<BTreeMap<String, String>> as Typed,
         /// By disk template.
         diskparams: Option<BTreeMap<String, BTreeMap<String, String>>> as Typed,
-        hv_state: Option<States>,
-        disk_state: Option<States>,
+        hv_state: Option<ResourceStates>,
+        disk_state: Option<ResourceStates>,
         ipolicy: Option<GroupPolicyChange>,
     }
 }

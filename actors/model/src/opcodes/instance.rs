@@ -9,7 +9,7 @@ use super::devices::{DeviceChange, DiskRequest, DiskValues, NicRequest};
 use crate::config::DiskTemplate;
 use crate::names::{GroupName, InstanceName, NodeName};
 use crate::params::{
-    BackendOverrides, GivenParams, HypervisorKind, MigrationMode, PrivateParams, SecretParams,
+    BackendOverrides, HypervisorKind, MigrationMode, PrivateParams, RawHvParams, SecretParams,
 };
 use crate::units::{MiB, Millis, Seconds};
 
@@ -42,7 +42,7 @@ opcode! {
         /// `None` is the cluster's default.
         hypervisor: Option<HypervisorKind>,
         /// Hypervisor parameters that override the cluster's defaults.
-        hvparams: GivenParams as Typed,
+        hvparams: RawHvParams as Typed,
         /// Backend parameters that override the cluster's defaults.
         beparams: BackendOverrides as Typed,
         /// The OS; required unless there is an `os-image`.
@@ -224,7 +224,7 @@ impl InstanceCreate {
             disk_template,
             disks: Vec::new(),
             hypervisor: None,
-            hvparams: GivenParams::default(),
+            hvparams: RawHvParams::default(),
             beparams: BackendOverrides::default(),
             os_type: None,
             force_variant: false,
@@ -261,7 +261,7 @@ impl InstanceCreate {
 impl InstanceMigrate {
     /// The mode from `mode`, or else from `live`.
     #[must_use]
-    pub fn wanted_mode(&self) -> Option<MigrationMode> {
+    pub fn requested_mode(&self) -> Option<MigrationMode> {
         let by_flag = |live| if live { MigrationMode::Live } else { MigrationMode::NonLive };
         self.mode.or_else(|| self.live.map(by_flag))
     }
@@ -297,7 +297,7 @@ opcode! {
         /// If the primary node is offline, only change the configured state.
         ignore_offline_nodes: bool,
         /// Hypervisor parameters for this run only.
-        hvparams: GivenParams as Typed,
+        hvparams: RawHvParams as Typed,
         /// Backend parameters for this run only.
         beparams: BackendOverrides as Typed,
         /// Do nothing if the instance is no longer configured to run. Not in Ganeti.
@@ -318,7 +318,7 @@ impl InstanceStartup {
             startup_paused: false,
             force: false,
             ignore_offline_nodes: false,
-            hvparams: GivenParams::default(),
+            hvparams: RawHvParams::default(),
             beparams: BackendOverrides::default(),
             if_wanted: false,
         }

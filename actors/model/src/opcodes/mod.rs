@@ -74,8 +74,8 @@ pub use repository::{
     RepositoryRemove, RepositorySet,
 };
 pub use request::{
-    Dependency, Expected, NewJob, OpCommon, OpRequest, PRIORITIES_SUBMITTED, PRIORITY_HIGHEST,
-    PRIORITY_LOWEST,
+    Dependency, NewJob, OpCommon, OpRequest, PRIORITIES_SUBMITTED, PRIORITY_HIGHEST,
+    PRIORITY_LOWEST, Precondition,
 };
 pub use results::{
     ActivatedDisk, BatchAllocation, CommandOutput, DiskCheck, ExportEntry, ExportStatus,
@@ -106,7 +106,7 @@ use crate::params::SecretParams;
 
 /// The names in an opcode that must refer to existing objects.
 #[derive(Debug, Default)]
-pub struct Named<'a> {
+pub struct ReferencedNames<'a> {
     pub nodes: Vec<&'a mut NodeName>,
     pub instances: Vec<&'a mut InstanceName>,
 }
@@ -476,9 +476,9 @@ opcodes! {
 impl OpCode {
     /// The names of existing objects in the opcode. Objects that it will create are not included.
     #[must_use]
-    pub fn named(&mut self) -> Named<'_> {
+    pub fn referenced_names(&mut self) -> ReferencedNames<'_> {
         let refs = self.field_refs();
-        Named {
+        ReferencedNames {
             nodes: refs.nodes.into_iter().map(|(_, name)| name).collect(),
             instances: refs.instances.into_iter().map(|(_, name)| name).collect(),
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use super::declare::opcode;
-use crate::config::{NodeChange, NodeTerms, States};
+use crate::config::{JoinOptions, NodeChange, ResourceStates};
 use crate::ids::NodeUuid;
 use crate::names::NodeName;
 use crate::params::MigrationMode;
@@ -25,7 +25,7 @@ opcode! {
         /// SHA-256 of its certificate request, hexadecimal.
         key_hash: String,
         /// The join options from the token.
-        terms: NodeTerms,
+        terms: JoinOptions,
         /// For a node that rejoins the cluster: what changes, as in the token.
         readd: Option<Box<NodeChange>>,
         /// The level of its processors in the x86-64 psABI; 0 for other processors.
@@ -116,9 +116,9 @@ opcode! {
         /// Sets the recorded power state. Refused if the node has no out-of-band helper.
         powered: Option<bool>,
         /// Changes to the hypervisor state.
-        hv_state: Option<States>,
+        hv_state: Option<ResourceStates>,
         /// Changes to the storage state.
-        disk_state: Option<States>,
+        disk_state: Option<ResourceStates>,
         /// Whether the node votes in elections but never serves as master. Not in Ganeti.
         witness: Option<bool>,
         /// The new address of the node's daemon, `host:port`. Ganeti resolves the name instead.

@@ -40,7 +40,7 @@ impl Dependency {
 
     /// Makes a relative dependency of the job `own` absolute; `None` if no such job can exist.
     #[must_use]
-    pub fn resolved(&self, own: JobId) -> Option<Self> {
+    pub fn resolve(&self, own: JobId) -> Option<Self> {
         let job = match self.back {
             None => self.job,
             Some(0) => return None,
@@ -56,7 +56,7 @@ impl Dependency {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
-pub enum Expected {
+pub enum Precondition {
     /// The primary node of an instance is out of service.
     PrimaryOut {
         instance: InstanceName,
@@ -92,7 +92,7 @@ pub struct OpCommon {
     /// The verbosity of hooks and OS scripts.
     pub debug_level: u32,
     /// Preconditions, such as UUIDs that were passed next to names.
-    pub expected: Vec<Expected>,
+    pub expected: Vec<Precondition>,
 }
 
 /// An opcode as submitted.
@@ -109,7 +109,7 @@ impl OpRequest {
     pub fn input_fields(&self) -> Value {
         let mut op = self.op.clone();
         op.redact();
-        let mut fields = encoded(&op);
+        let mut fields = encode_fields(&op);
         if let Some(secret) = op.secret_params() {
             // No opcode has two such fields.
             let field = if matches!(self.op, OpCode::RepositorySet(_)) {
@@ -148,14 +148,16 @@ impl OpRequest {
         let refs = op.field_refs();
         for expected in expected {
             let (field, uuid) = match expected {
-                Expected::Instance { name, uuid } => (field_of(&refs.instances, name), json!(uuid)),
-                Expected::PrimaryOut { .. }
-                | Expected::Serial { .. }
-                | Expected::Tagged { .. }
-                | Expected::InGroup { .. } => continue,
-                Expected::Node { name, uuid } => (field_of(&refs.nodes, name), json!(uuid)),
+                Precondition::Instance { name, uuid } => {
+                    (field_naming(&refs.instances, name), json!(uuid))
+                }
+                Precondition::PrimaryOut { .. }
+                | Precondition::Serial { .. }
+                | Precondition::Tagged { .. }
+                | Precondition::InGroup { .. } => continue,
+                Precondition::Node { name, uuid } => (field_naming(&refs.nodes, name), json!(uuid)),
             };
-            let Some(uuid_field) = field.and_then(twin_of) else { continue };
+            let Some(uuid_field) = field.and_then(uuid_field_for) else { continue };
             match fields.get_mut(uuid_field) {
                 Some(Value::Array(uuids)) => uuids.push(uuid),
                 _ if uuid_field.ends_with('s') => {
@@ -170,17 +172,18 @@ impl OpRequest {
     }
 }
 
-fn field_of<N: PartialEq>(named: &[(&'static str, &mut N)], name: &N) -> Option<&'static str> {
+fn field_naming<N: PartialEq>(named: &[(&'static str, &mut N)], name: &N) -> Option<&'static str> {
     named.iter().find(|(_, other)| **other == *name).map(|(field, _)| *field)
 }
 
 /// Ganeti's UUID field that belongs to the name field `name_field`. Panics if there is none.
-pub(super) fn id_field(name_field: &str) -> &'static str {
-    twin_of(name_field).expect("only fields that have a UUID field are read with their UUIDs")
+pub(super) fn required_uuid_field(name_field: &str) -> &'static str {
+    uuid_field_for(name_field)
+        .expect("only fields that have a UUID field are read with their UUIDs")
 }
 
 /// Ganeti's UUID field that belongs to `name_field`, if there is one.
-fn twin_of(name_field: &str) -> Option<&'static str> {
+fn uuid_field_for(name_field: &str) -> Option<&'static str> {
     Some(match name_field {
         "instance_name" => "instance_uuid",
         "node_name" => "node_uuid",
@@ -197,7 +200,7 @@ fn twin_of(name_field: &str) -> Option<&'static str> {
 }
 
 /// The fields of an opcode, which is encoded as `{"OP_ID": {parameters}}`.
-fn encoded(op: &OpCode) -> Map<String, Value> {
+fn encode_fields(op: &OpCode) -> Map<String, Value> {
     match serde_json::to_value(op).expect("opcodes are plain values") {
         Value::Object(mut wrapper) => match wrapper.remove(op.op_id()) {
             Some(Value::Object(fields)) => fields,

@@ -53,7 +53,7 @@ impl JobStatus {
 
     /// Derives the status of a job from the statuses of its opcodes, in order.
     #[must_use]
-    pub fn of_job(ops: impl IntoIterator<Item = Self>) -> Self {
+    pub fn from_opcodes(ops: impl IntoIterator<Item = Self>) -> Self {
         let mut status = Self::Queued;
         let mut all_success = true;
         for op in ops {
@@ -95,7 +95,7 @@ mod tests {
             (vec![Canceling, Queued], Canceling),
             (vec![Success, Canceled, Error], Canceled),
         ] {
-            assert_eq!(JobStatus::of_job(ops.iter().copied()), expected, "{ops:?}");
+            assert_eq!(JobStatus::from_opcodes(ops.iter().copied()), expected, "{ops:?}");
         }
     }
 }

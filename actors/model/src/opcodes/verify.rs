@@ -2,7 +2,7 @@
 
 use super::declare::opcode;
 use crate::names::{GroupName, InstanceName};
-use crate::verify::{Code, Skippable};
+use crate::verify::{Code, SkippableCheck};
 
 opcode! {
     /// Submits a job that verifies the configuration, and one for each node group.
@@ -19,7 +19,7 @@ opcode! {
         /// Print a line for each node.
         verbose: bool,
         /// The checks to skip.
-        skip_checks: Vec<Skippable>,
+        skip_checks: Vec<SkippableCheck>,
     }
     either {
         verify_clutter: false,
@@ -55,7 +55,7 @@ opcode! {
         /// Print a line for each node.
         verbose: bool,
         /// The checks to skip.
-        skip_checks: Vec<Skippable>,
+        skip_checks: Vec<SkippableCheck>,
     }
     either {
         verify_clutter: false,

@@ -56,8 +56,8 @@ macro_rules! backend_parameters {
             /// # Errors
             /// A [`ParamError`] if the parameter is unknown or the text is invalid.
             pub fn set(&mut self, name: &str, text: &str) -> Result<(), ParamError> {
-                let (_, spec) = super::set::known::<BackendParams>(name)?;
-                let value = spec.kind.read(text).ok_or_else(|| ParamError::BadValue {
+                let (_, spec) = super::set::require_spec::<BackendParams>(name)?;
+                let value = spec.kind.parse(text).ok_or_else(|| ParamError::BadValue {
                     name: spec.name,
                     value: text.to_owned(),
                     expected: spec.kind.expected(),
@@ -74,7 +74,7 @@ macro_rules! backend_parameters {
             /// # Errors
             /// A [`ParamError`] if the parameter is unknown.
             pub fn unset(&mut self, name: &str) -> Result<(), ParamError> {
-                super::set::known::<BackendParams>(name)?;
+                super::set::require_spec::<BackendParams>(name)?;
                 $(if name == stringify!($field) {
                     self.$field = None;
                 })*
@@ -83,7 +83,7 @@ macro_rules! backend_parameters {
 
             /// Returns `defaults` with these overrides applied.
             #[must_use]
-            pub fn over(&self, defaults: &BackendParams) -> BackendParams {
+            pub fn apply_to(&self, defaults: &BackendParams) -> BackendParams {
                 BackendParams { $($field: self.$field.unwrap_or(defaults.$field),)* }
             }
 
@@ -126,7 +126,7 @@ pub struct MemoryRangeError {
 impl BackendParams {
     /// The first of `minmem`, `maxmem` and `vcpus` that is zero, which is never valid.
     #[must_use]
-    pub fn nothing(&self) -> Option<&'static str> {
+    pub fn first_zero_resource(&self) -> Option<&'static str> {
         let amounts = [("minmem", self.minmem), ("maxmem", self.maxmem), ("vcpus", self.vcpus)];
         amounts.into_iter().find_map(|(name, amount)| (amount == 0).then_some(name))
     }
@@ -159,7 +159,7 @@ mod tests {
     fn overrides_win_over_defaults_and_nothing_else_changes() {
         let mut overrides = BackendOverrides::default();
         overrides.set("maxmem", "512").expect("valid");
-        let filled = overrides.over(&BackendParams::default());
+        let filled = overrides.apply_to(&BackendParams::default());
         assert_eq!(filled.maxmem, 512);
         assert_eq!(filled.vcpus, BackendParams::default().vcpus);
     }

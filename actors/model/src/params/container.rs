@@ -4,7 +4,7 @@ use super::cpu_mask::{CpuMask, CpuSet};
 use super::hypervisor::HypervisorParams;
 use super::kvm_rules::conflict;
 use super::set::{ParamSpec, ParameterSet, parameter_set};
-use super::value::ParamKind::{Number, PathNeeded, Text, Token};
+use super::value::ParamKind::{Number, RequiredPath, Text, Token};
 use super::value::{ParamError, ParamRef, ParamType};
 
 /// null, zero, full, random, urandom, aio, tty, console, ptmx and the pseudo-terminals.
@@ -12,7 +12,7 @@ const DEVICES: &str =
     "c 1:3 rw,c 1:5 rw,c 1:7 rw,c 1:8 rw,c 1:9 rw,c 1:10 rw,c 5:0 rw,c 5:1 rw,c 5:2 rw,c 136:* rw";
 
 /// Configuration keys that Gantry manages to find, limit and attach to a container.
-const OWN_KEYS: [&str; 5] =
+const MANAGED_KEYS: [&str; 5] =
     ["lxc.cgroup.dir", "lxc.cgroup.relative", "lxc.console", "lxc.include", "lxc.rootfs"];
 
 parameter_set! {
@@ -40,7 +40,7 @@ parameter_set! {
     /// Parameters of chroot guests.
     ChrootParams {
         /// The program in the guest that is called with `start` and `stop`.
-        init_script: String = Text("/ganeti-chroot"), PathNeeded;
+        init_script: String = Text("/ganeti-chroot"), RequiredPath;
     }
 }
 
@@ -57,7 +57,7 @@ impl HypervisorParams for LxcParams {
             if !line.starts_with("lxc.") || !line.contains('=') {
                 return Err(conflict("extra_config", line, "is not of the form lxc.KEY = VALUE"));
             }
-            if OWN_KEYS.iter().any(|key| line.starts_with(key)) {
+            if MANAGED_KEYS.iter().any(|key| line.starts_with(key)) {
                 return Err(conflict("extra_config", line, "would change what Gantry manages"));
             }
         }

@@ -21,8 +21,8 @@ impl CpuSet {
         let mut cpus = Vec::new();
         for piece in text.split(',') {
             let (first, last) = piece.split_once('-').unwrap_or((piece, piece));
-            let first = number(first)?;
-            let last = number(last)?;
+            let first = parse_number(first)?;
+            let last = parse_number(last)?;
             if first > last || last > CPU_MAX {
                 return None;
             }
@@ -35,7 +35,7 @@ impl CpuSet {
 
     /// The set in the format of `taskset -c`; `None` for any processor.
     #[must_use]
-    pub fn list(&self) -> Option<String> {
+    pub fn to_taskset_list(&self) -> Option<String> {
         match self {
             Self::All => None,
             Self::Some(cpus) => {
@@ -47,7 +47,7 @@ impl CpuSet {
 }
 
 /// Parses digits only; `str::parse` would also accept a sign.
-fn number(text: &str) -> Option<u32> {
+fn parse_number(text: &str) -> Option<u32> {
     text.bytes().all(|b| b.is_ascii_digit()).then(|| text.parse().ok()).flatten()
 }
 
@@ -102,7 +102,7 @@ mod tests {
         let per_cpu = CpuMask::parse("0-1:all:3").expect("a mask");
         assert_eq!(per_cpu, CpuMask::PerCpu(vec![some(&[0, 1]), CpuSet::All, some(&[3])]));
         assert_eq!(per_cpu.n_sets(), Some(3));
-        assert_eq!(some(&[0, 2]).list().as_deref(), Some("0,2"));
+        assert_eq!(some(&[0, 2]).to_taskset_list().as_deref(), Some("0,2"));
     }
 
     #[test]

@@ -11,11 +11,11 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::hypervisor::{HvOverrides, HypervisorKind};
 use super::value::{ParamError, ParamRef, ParamValue};
 
-/// Parameter values by name. [`GivenParams::of`] validates them for a hypervisor.
+/// Parameter values by name. [`RawHvParams::to_overrides`] validates them for a hypervisor.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct GivenParams(BTreeMap<String, ParamValue>);
+pub struct RawHvParams(BTreeMap<String, ParamValue>);
 
-impl GivenParams {
+impl RawHvParams {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -34,17 +34,17 @@ impl GivenParams {
     ///
     /// # Errors
     /// A [`ParamError`] for the first unknown parameter or invalid value.
-    pub fn of(&self, hypervisor: HypervisorKind) -> Result<HvOverrides, ParamError> {
+    pub fn to_overrides(&self, hypervisor: HypervisorKind) -> Result<HvOverrides, ParamError> {
         let mut overrides = HvOverrides::none(hypervisor);
-        self.put_into(&mut overrides)?;
+        self.merge_into(&mut overrides)?;
         Ok(overrides)
     }
 
     /// Sets these parameters in `overrides`.
     ///
     /// # Errors
-    /// See [`GivenParams::of`].
-    pub fn put_into(&self, overrides: &mut HvOverrides) -> Result<(), ParamError> {
+    /// See [`RawHvParams::to_overrides`].
+    pub fn merge_into(&self, overrides: &mut HvOverrides) -> Result<(), ParamError> {
         for (name, value) in &self.0 {
             overrides.set(name, &value.as_ref().to_text())?;
         }
@@ -52,20 +52,20 @@ impl GivenParams {
     }
 }
 
-impl From<&HvOverrides> for GivenParams {
+impl From<&HvOverrides> for RawHvParams {
     fn from(overrides: &HvOverrides) -> Self {
         let values = overrides.values().into_iter();
         Self(values.map(|(name, value)| (name.to_owned(), value.to_value())).collect())
     }
 }
 
-impl Serialize for GivenParams {
+impl Serialize for RawHvParams {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_map(self.0.iter().map(|(name, value)| (name, value.as_ref())))
     }
 }
 
-impl<'de> Deserialize<'de> for GivenParams {
+impl<'de> Deserialize<'de> for RawHvParams {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let values: BTreeMap<String, Scalar> = BTreeMap::deserialize(deserializer)?;
         Ok(Self(values.into_iter().map(|(name, Scalar(value))| (name, value)).collect()))
@@ -104,7 +104,7 @@ impl Visitor<'_> for ScalarVisitor {
 }
 
 #[cfg(feature = "schema")]
-impl schemars::JsonSchema for GivenParams {
+impl schemars::JsonSchema for RawHvParams {
     fn schema_name() -> std::borrow::Cow<'static, str> {
         "RawHvParams".into()
     }
@@ -126,14 +126,14 @@ mod tests {
     #[test]
     fn values_keep_their_types_and_are_checked_by_the_hypervisor() {
         let document = json!({ "acpi": false, "cpu_cores": 2, "boot_order": "disk" });
-        let params: GivenParams = serde_json::from_value(document.clone()).expect("scalars");
+        let params: RawHvParams = serde_json::from_value(document.clone()).expect("scalars");
         assert_eq!(serde_json::to_value(&params).expect("encodes"), document);
-        let overrides = params.of(HypervisorKind::Kvm).expect("kvm has them");
-        assert_eq!(GivenParams::from(&overrides), params);
-        let error = params.of(HypervisorKind::Fake).expect_err("fake does not");
+        let overrides = params.to_overrides(HypervisorKind::Kvm).expect("kvm has them");
+        assert_eq!(RawHvParams::from(&overrides), params);
+        let error = params.to_overrides(HypervisorKind::Fake).expect_err("fake does not");
         assert!(error.to_string().contains("acpi"), "{error}");
         for wrong in [json!({ "a": [1] }), json!({ "a": -1 }), json!({ "a": null }), json!([])] {
-            assert!(serde_json::from_value::<GivenParams>(wrong.clone()).is_err(), "{wrong}");
+            assert!(serde_json::from_value::<RawHvParams>(wrong.clone()).is_err(), "{wrong}");
         }
     }
 }

@@ -103,10 +103,10 @@ macro_rules! hypervisors {
         impl DefaultsChange {
             /// Returns `defaults` with this change applied.
             #[must_use]
-            pub fn over(&self, defaults: &HypervisorDefaults) -> HypervisorDefaults {
+            pub fn apply_to(&self, defaults: &HypervisorDefaults) -> HypervisorDefaults {
                 let mut changed = defaults.clone();
                 $(if let Some(overrides) = &self.$field {
-                    changed.$field = overrides.over(&defaults.$field);
+                    changed.$field = overrides.apply_to(&defaults.$field);
                 })*
                 changed
             }
@@ -159,9 +159,9 @@ macro_rules! hypervisors {
 
             /// Returns `defaults` with these overrides applied.
             #[must_use]
-            pub fn over(&self, defaults: &HypervisorDefaults) -> HvParams {
+            pub fn apply_to(&self, defaults: &HypervisorDefaults) -> HvParams {
                 match self {
-                    $(Self::$Kind(overrides) => overrides.over(&defaults.$field).into(),)*
+                    $(Self::$Kind(overrides) => overrides.apply_to(&defaults.$field).into(),)*
                 }
             }
 
@@ -295,7 +295,7 @@ impl HypervisorKind {
 
     /// Parses a name that [`Self::as_str`] returns.
     #[must_use]
-    pub fn from_word(word: &str) -> Option<Self> {
+    pub fn from_name(word: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.as_str() == word)
     }
 }

@@ -5,7 +5,7 @@
 use super::choices::Choice;
 use super::set::{ParamSpec, ParameterSet, parameter_set};
 use super::value::ParamKind::{
-    CpuMask, Flag, Listen, Number, NumberOf, Path, PathNeeded, PathOrUrl, Text, Token,
+    CpuMask, Flag, Listen, Number, NumberOf, Path, PathOrUrl, RequiredPath, Text, Token,
 };
 use super::value::{ANY_NUMBER, ParamRef, ParamType};
 use crate::params::{
@@ -49,7 +49,7 @@ parameter_set! {
         /// Kernel on the node to boot; empty boots from `boot_order`.
         kernel_path: String = Text(""), Path;
         /// The QEMU program.
-        kvm_path: String = Text("/usr/bin/qemu-system-x86_64"), PathNeeded;
+        kvm_path: String = Text("/usr/bin/qemu-system-x86_64"), RequiredPath;
         /// `-machine` of QEMU; empty is QEMU's default.
         machine_version: String = Text(""), Token;
         /// A serial console on a socket.

@@ -227,7 +227,7 @@ impl KvmParams {
 mod tests {
     use super::*;
 
-    fn refused(change: impl FnOnce(&mut KvmParams)) -> String {
+    fn check_error(change: impl FnOnce(&mut KvmParams)) -> String {
         let mut params = KvmParams::default();
         change(&mut params);
         params.check(Some(2)).expect_err("refused").to_string()
@@ -242,39 +242,41 @@ mod tests {
     #[test]
     fn conflicts_name_the_required_setting() {
         assert_eq!(
-            refused(|params| params.disk_aio = DiskAio::Native),
+            check_error(|params| params.disk_aio = DiskAio::Native),
             "parameter disk_aio: \"native\" needs disk_cache none, not default"
         );
-        assert!(refused(|params| params.initrd_path = "/i".into()).contains("kernel_path"));
+        assert!(check_error(|params| params.initrd_path = "/i".into()).contains("kernel_path"));
         assert!(
-            refused(|params| params.boot_order = BootDevice::Cdrom)
+            check_error(|params| params.boot_order = BootDevice::Cdrom)
                 .contains("needs cdrom_image_path")
         );
         assert!(
-            refused(|params| params.boot_order = BootDevice::Floppy)
+            check_error(|params| params.boot_order = BootDevice::Floppy)
                 .contains("needs floppy_image_path")
         );
-        assert!(refused(|params| params.vnc_x509_verify = true).contains("needs vnc_x509_path"));
         assert!(
-            refused(|params| params.security_model = SecurityModel::User)
+            check_error(|params| params.vnc_x509_verify = true).contains("needs vnc_x509_path")
+        );
+        assert!(
+            check_error(|params| params.security_model = SecurityModel::User)
                 .contains("needs security_domain")
         );
         assert!(
-            refused(|params| params.security_domain = "nobody".into())
+            check_error(|params| params.security_domain = "nobody".into())
                 .contains("security_model user")
         );
-        assert!(refused(|params| params.spice_use_tls = true).contains("needs spice_bind"));
-        let both = refused(|params| {
+        assert!(check_error(|params| params.spice_use_tls = true).contains("needs spice_bind"));
+        let both = check_error(|params| {
             params.spice_bind = "127.0.0.1".into();
             params.vnc_bind_address = "127.0.0.1".into();
         });
         assert!(both.contains("used with vnc_bind_address"), "{both}");
-        let family = refused(|params| {
+        let family = check_error(|params| {
             params.spice_bind = "::1".into();
             params.spice_ip_version = 4;
         });
         assert!(family.contains("address family"), "{family}");
-        let rootless = refused(|params| {
+        let rootless = check_error(|params| {
             params.kernel_path = "/k".into();
             params.root_path = String::new();
         });
@@ -284,38 +286,42 @@ mod tests {
     // covers: H24 H64
     #[test]
     fn firmware_hotplug_and_tickets_name_what_they_need() {
-        let secure_pc = refused(|params| {
+        let secure_pc = check_error(|params| {
             params.firmware = Firmware::UefiSecure;
             params.machine_version = "pc".into();
         });
         assert!(secure_pc.contains("needs a q35 machine"), "{secure_pc}");
         assert!(
-            refused(|params| (params.max_vcpus, params.acpi) = (4, false)).contains("needs acpi")
+            check_error(|params| (params.max_vcpus, params.acpi) = (4, false))
+                .contains("needs acpi")
         );
         assert!(
-            refused(|params| (params.max_memory, params.mem_path) = (9, "/h".into()))
+            check_error(|params| (params.max_memory, params.mem_path) = (9, "/h".into()))
                 .contains("mem_path")
         );
         assert!(
-            refused(|params| params.usb_devices = "host:1234:5678".into()).contains("isolated")
+            check_error(|params| params.usb_devices = "host:1234:5678".into()).contains("isolated")
         );
-        assert!(refused(|params| params.numa_nodes = "0-1".into()).contains("separated by colons"));
         assert!(
-            refused(|params| params.migration_caps = "xbzrle:x-colo".into()).contains("\"x-colo\"")
+            check_error(|params| params.numa_nodes = "0-1".into()).contains("separated by colons")
         );
-        let both = refused(|params| {
+        assert!(
+            check_error(|params| params.migration_caps = "xbzrle:x-colo".into())
+                .contains("\"x-colo\"")
+        );
+        let both = check_error(|params| {
             (params.one_time_password, params.vnc_password_file) = (true, "/p".into());
         });
         assert!(both.starts_with("parameter one_time_password"), "{both}");
         let tls =
-            refused(|params| (params.spice_use_tls, params.spice_bind) = (true, "::1".into()));
+            check_error(|params| (params.spice_use_tls, params.spice_bind) = (true, "::1".into()));
         assert!(tls.contains("needs spice_x509_path"), "{tls}");
     }
 
     // covers: H54 H56 H57 H58
     #[test]
     fn masks_and_topologies_fit_the_number_of_cpus() {
-        assert!(refused(|params| params.cpu_mask = "0:1:2".into()).contains("has 3 sets"));
+        assert!(check_error(|params| params.cpu_mask = "0:1:2".into()).contains("has 3 sets"));
         let topology = |sockets, cores, threads| {
             let params = KvmParams {
                 cpu_sockets: sockets,
@@ -327,7 +333,7 @@ mod tests {
         };
         assert!(topology(2, 2, 1) && topology(0, 2, 0) && !topology(2, 2, 2));
         assert!(topology(0, 2, 2) && !topology(0, 3, 0) && !topology(0, 0, 8));
-        let text = refused(|params| (params.cpu_cores, params.cpu_threads) = (3, 1));
+        let text = check_error(|params| (params.cpu_cores, params.cpu_threads) = (3, 1));
         let expected = "\"3\" makes a multiple of 3 CPUs with cpu_threads 1, but the guest has 2";
         assert_eq!(text, format!("parameter cpu_cores: {expected}"));
         let masked = KvmParams { cpu_mask: "0:all".into(), ..KvmParams::default() };
@@ -336,6 +342,6 @@ mod tests {
 
     #[test]
     fn deserialized_values_are_checked_too() {
-        assert!(refused(|params| params.virtio_net_queues = 9).contains("from 1 to 8"));
+        assert!(check_error(|params| params.virtio_net_queues = 9).contains("from 1 to 8"));
     }
 }

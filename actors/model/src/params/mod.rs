@@ -31,7 +31,7 @@ pub use choices::{
 pub use container::{ChrootParams, LxcParams};
 pub use cpu_mask::{CPU_MAX, CpuMask, CpuSet, NotACpuMask};
 pub use fake::FakeParams;
-pub use given::GivenParams;
+pub use given::RawHvParams;
 pub use hypervisor::{
     DefaultsChange, HvOverrides, HvParams, HypervisorDefaults, HypervisorKind, HypervisorParams,
     KvmOverrides,
@@ -46,6 +46,6 @@ pub use secret::SecretParams;
 pub use set::{Overrides, ParamSpec, ParameterSet};
 pub use value::{
     PARAM_TEXT_BYTES_MAX, ParamError, ParamKind, ParamRef, ParamType, ParamValue, is_interface,
-    is_plain_path, is_url,
+    is_normalized_abs_path, is_url,
 };
 pub use xen::{XenHvmParams, XenPvmParams};

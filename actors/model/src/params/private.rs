@@ -32,7 +32,7 @@ pub enum PrivateValue {
 }
 
 impl PrivateValue {
-    fn plain(&self) -> Option<&str> {
+    fn plaintext(&self) -> Option<&str> {
         match self {
             Self::Plain(text) => Some(text),
             Self::Sealed { .. } => None,
@@ -58,7 +58,7 @@ impl PrivateParams {
     /// The plaintext of a parameter; `None` if it is missing or sealed.
     #[must_use]
     pub fn reveal(&self, name: &str) -> Option<&str> {
-        self.0.get(name)?.plain()
+        self.0.get(name)?.plaintext()
     }
 
     /// Mutable access to the values, for sealing and unsealing.
@@ -69,7 +69,7 @@ impl PrivateParams {
     /// Whether any value is sealed.
     #[must_use]
     pub fn is_sealed(&self) -> bool {
-        self.0.values().any(|value| value.plain().is_none())
+        self.0.values().any(|value| value.plaintext().is_none())
     }
 
     /// Keeps only the parameters whose names satisfy `is_wanted`.
@@ -81,7 +81,7 @@ impl PrivateParams {
 
     /// Returns a copy with `others` merged in. On equal names, `others` wins.
     #[must_use]
-    pub fn with(&self, others: &Self) -> Self {
+    pub fn merged_with(&self, others: &Self) -> Self {
         let mut merged = self.0.clone();
         merged.extend(others.0.clone());
         Self(merged)
@@ -96,7 +96,7 @@ impl PrivateParams {
     /// Removes the parameters whose plaintext equals `value`.
     #[must_use]
     pub fn without_value(mut self, value: &str) -> Self {
-        self.0.retain(|_, stored| stored.plain() != Some(value));
+        self.0.retain(|_, stored| stored.plaintext() != Some(value));
         self
     }
 
@@ -109,7 +109,7 @@ impl PrivateParams {
     /// Whether any value is [`REDACTED`], so that the parameters cannot be used.
     #[must_use]
     pub fn is_redacted(&self) -> bool {
-        self.0.values().any(|value| value.plain() == Some(REDACTED))
+        self.0.values().any(|value| value.plaintext() == Some(REDACTED))
     }
 }
 

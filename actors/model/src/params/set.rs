@@ -58,18 +58,18 @@ pub trait ParameterSet: Default + 'static {
 
 impl ParamSpec {
     fn check(&self, value: ParamRef<'_>) -> Result<(), ParamError> {
-        if self.kind.takes(value) {
+        if self.kind.accepts(value) {
             return Ok(());
         }
-        Err(self.refused(value.to_text()))
+        Err(self.bad_value(value.to_text()))
     }
 
-    fn refused(&self, value: String) -> ParamError {
+    fn bad_value(&self, value: String) -> ParamError {
         ParamError::BadValue { name: self.name, value, expected: self.kind.expected() }
     }
 }
 
-fn spec_of<P: ParameterSet>(name: &str) -> Option<(u8, &'static ParamSpec)> {
+fn find_spec<P: ParameterSet>(name: &str) -> Option<(u8, &'static ParamSpec)> {
     (0..).zip(P::SPECS).find(|(_, spec)| spec.name == name)
 }
 
@@ -78,7 +78,7 @@ fn spec_of<P: ParameterSet>(name: &str) -> Option<(u8, &'static ParamSpec)> {
 pub struct Overrides<P> {
     /// Sorted by the index into [`ParameterSet::SPECS`].
     set: Vec<(u8, ParamValue)>,
-    of: PhantomData<fn() -> P>,
+    marker: PhantomData<fn() -> P>,
 }
 
 impl<P: ParameterSet> Overrides<P> {
@@ -87,8 +87,8 @@ impl<P: ParameterSet> Overrides<P> {
     /// # Errors
     /// [`ParamError::Unknown`] or [`ParamError::BadValue`].
     pub fn set(&mut self, name: &str, text: &str) -> Result<(), ParamError> {
-        let (idx, spec) = known::<P>(name)?;
-        let value = spec.kind.read(text).ok_or_else(|| spec.refused(text.to_owned()))?;
+        let (idx, spec) = require_spec::<P>(name)?;
+        let value = spec.kind.parse(text).ok_or_else(|| spec.bad_value(text.to_owned()))?;
         self.insert(idx, value);
         Ok(())
     }
@@ -98,7 +98,7 @@ impl<P: ParameterSet> Overrides<P> {
     /// # Errors
     /// [`ParamError::Unknown`] if there is no such parameter.
     pub fn unset(&mut self, name: &str) -> Result<(), ParamError> {
-        let (idx, _) = known::<P>(name)?;
+        let (idx, _) = require_spec::<P>(name)?;
         self.set.retain(|(spec_idx, _)| *spec_idx != idx);
         Ok(())
     }
@@ -113,7 +113,7 @@ impl<P: ParameterSet> Overrides<P> {
     /// The value of a parameter, if it is overridden.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<ParamRef<'_>> {
-        let (idx, _) = spec_of::<P>(name)?;
+        let (idx, _) = find_spec::<P>(name)?;
         let position = self.set.binary_search_by_key(&idx, |(spec_idx, _)| *spec_idx).ok()?;
         Some(self.set[position].1.as_ref())
     }
@@ -125,7 +125,7 @@ impl<P: ParameterSet> Overrides<P> {
 
     /// Returns `defaults` with these overrides applied.
     #[must_use]
-    pub fn over(&self, defaults: &P) -> P
+    pub fn apply_to(&self, defaults: &P) -> P
     where
         P: Clone,
     {
@@ -157,8 +157,10 @@ impl<P: ParameterSet> Overrides<P> {
 ///
 /// # Errors
 /// [`ParamError::Unknown`], which lists the valid names.
-pub(super) fn known<P: ParameterSet>(name: &str) -> Result<(u8, &'static ParamSpec), ParamError> {
-    spec_of::<P>(name).ok_or_else(|| {
+pub(super) fn require_spec<P: ParameterSet>(
+    name: &str,
+) -> Result<(u8, &'static ParamSpec), ParamError> {
+    find_spec::<P>(name).ok_or_else(|| {
         let known: Vec<&str> = P::SPECS.iter().map(|spec| spec.name).collect();
         ParamError::Unknown { name: name.to_owned(), known: known.join(", ") }
     })
@@ -166,13 +168,13 @@ pub(super) fn known<P: ParameterSet>(name: &str) -> Result<(u8, &'static ParamSp
 
 impl<P> Clone for Overrides<P> {
     fn clone(&self) -> Self {
-        Self { set: self.set.clone(), of: PhantomData }
+        Self { set: self.set.clone(), marker: PhantomData }
     }
 }
 
 impl<P> Default for Overrides<P> {
     fn default() -> Self {
-        Self { set: Vec::new(), of: PhantomData }
+        Self { set: Vec::new(), marker: PhantomData }
     }
 }
 
@@ -220,7 +222,7 @@ impl<'de, P: ParameterSet> Deserialize<'de> for Overrides<P> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let mut overrides = Self::default();
         let set = |idx, value| overrides.insert(idx, value);
-        deserializer.deserialize_map(Object::<P, _> { set, of: PhantomData })?;
+        deserializer.deserialize_map(ParamsVisitor::<P, _> { set, marker: PhantomData })?;
         Ok(overrides)
     }
 }
@@ -234,18 +236,18 @@ pub(super) fn deserialize_filled<'de, P: ParameterSet, D: Deserializer<'de>>(
         let type_matches = filled.put(P::SPECS[usize::from(idx)].name, value.as_ref());
         debug_assert!(type_matches, "the decoder has compared the types");
     };
-    deserializer.deserialize_map(Object::<P, _> { set, of: PhantomData })?;
+    deserializer.deserialize_map(ParamsVisitor::<P, _> { set, marker: PhantomData })?;
     Ok(filled)
 }
 
 /// Passes each parameter of a map to a callback. Skips unknown names, which come from newer
 /// versions of Gantry.
-struct Object<P, F> {
+struct ParamsVisitor<P, F> {
     set: F,
-    of: PhantomData<P>,
+    marker: PhantomData<P>,
 }
 
-impl<'de, P: ParameterSet, F: FnMut(u8, ParamValue)> Visitor<'de> for Object<P, F> {
+impl<'de, P: ParameterSet, F: FnMut(u8, ParamValue)> Visitor<'de> for ParamsVisitor<P, F> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -254,7 +256,7 @@ impl<'de, P: ParameterSet, F: FnMut(u8, ParamValue)> Visitor<'de> for Object<P, 
 
     fn visit_map<A: MapAccess<'de>>(mut self, mut object: A) -> Result<(), A::Error> {
         while let Some(name) = object.next_key::<Cow<'de, str>>()? {
-            let Some((idx, spec)) = spec_of::<P>(&name) else {
+            let Some((idx, spec)) = find_spec::<P>(&name) else {
                 let _from_newer_version: IgnoredAny = object.next_value()?;
                 continue;
             };

@@ -59,7 +59,7 @@ pub enum ParamKind {
     /// An absolute path, or empty.
     Path,
     /// An absolute path.
-    PathNeeded,
+    RequiredPath,
     /// An absolute path, a URL that QEMU can read, or empty.
     PathOrUrl,
     /// Where to listen: an address, an interface, a directory for a socket, or empty.
@@ -94,7 +94,7 @@ impl ParamKind {
             }
             Self::Token => "a word without blanks, or nothing".into(),
             Self::Path => "an absolute path without . and .., or nothing".into(),
-            Self::PathNeeded => "an absolute path without . and ..".into(),
+            Self::RequiredPath => "an absolute path without . and ..".into(),
             Self::PathOrUrl => "an absolute path, an http, https or ftp URL, or nothing".into(),
             Self::Listen => {
                 "an IP address, the name of an interface, an absolute directory, or nothing".into()
@@ -108,7 +108,7 @@ impl ParamKind {
     }
 
     /// Whether this kind accepts `text`. Boolean and numeric kinds never do.
-    fn takes_text(self, text: &str) -> bool {
+    fn accepts_text(self, text: &str) -> bool {
         if text.len() > PARAM_TEXT_BYTES_MAX || text.chars().any(char::is_control) {
             return false;
         }
@@ -117,29 +117,29 @@ impl ParamKind {
             Self::Word(words) => words.contains(&text),
             Self::Text => true,
             Self::Token => !text.contains(char::is_whitespace),
-            Self::Path => text.is_empty() || is_plain_path(text),
-            Self::PathNeeded => is_plain_path(text),
-            Self::PathOrUrl => text.is_empty() || is_plain_path(text) || is_url(text),
-            Self::Listen => text.is_empty() || is_listen(text),
+            Self::Path => text.is_empty() || is_normalized_abs_path(text),
+            Self::RequiredPath => is_normalized_abs_path(text),
+            Self::PathOrUrl => text.is_empty() || is_normalized_abs_path(text) || is_url(text),
+            Self::Listen => text.is_empty() || is_listen_target(text),
             Self::CpuMask => CpuMask::parse(text).is_ok(),
         }
     }
 
     /// Whether a value is accepted.
     #[must_use]
-    pub fn takes(self, value: ParamRef<'_>) -> bool {
+    pub fn accepts(self, value: ParamRef<'_>) -> bool {
         match (self, value) {
             (Self::Flag, ParamRef::Flag(_)) => true,
             (Self::Number(min, max), ParamRef::Number(number)) => (min..=max).contains(&number),
             (Self::NumberOf(numbers), ParamRef::Number(number)) => numbers.contains(&number),
-            (kind, ParamRef::Text(text)) => kind.takes_text(text),
+            (kind, ParamRef::Text(text)) => kind.accepts_text(text),
             (_, ParamRef::Flag(_) | ParamRef::Number(_)) => false,
         }
     }
 
     /// Parses a value from user input; `None` if this kind does not accept it.
     #[must_use]
-    pub fn read(self, text: &str) -> Option<ParamValue> {
+    pub fn parse(self, text: &str) -> Option<ParamValue> {
         let value = match self {
             Self::Flag => match text.to_ascii_lowercase().as_str() {
                 "true" | "yes" => ParamValue::Flag(true),
@@ -149,13 +149,13 @@ impl ParamKind {
             Self::Number(..) | Self::NumberOf(_) => ParamValue::Number(text.parse().ok()?),
             _ => ParamValue::Text(text.into()),
         };
-        self.takes(value.as_ref()).then_some(value)
+        self.accepts(value.as_ref()).then_some(value)
     }
 }
 
 /// Whether a path is absolute and normalized: it has no empty, `.` or `..` components.
 #[must_use]
-pub fn is_plain_path(text: &str) -> bool {
+pub fn is_normalized_abs_path(text: &str) -> bool {
     let mut names = text.split('/');
     text.len() > 1 && names.next() == Some("") && names.all(|name| !matches!(name, "" | "." | ".."))
 }
@@ -179,8 +179,8 @@ pub fn is_interface(text: &str) -> bool {
         && text.chars().all(is_allowed)
 }
 
-fn is_listen(text: &str) -> bool {
-    text.parse::<IpAddr>().is_ok() || is_plain_path(text) || is_interface(text)
+fn is_listen_target(text: &str) -> bool {
+    text.parse::<IpAddr>().is_ok() || is_normalized_abs_path(text) || is_interface(text)
 }
 
 /// An owned parameter value.
@@ -277,15 +277,15 @@ param_types! {
 mod tests {
     use super::*;
 
-    fn reads(kind: ParamKind, texts: &[&str]) -> Vec<bool> {
-        texts.iter().map(|text| kind.read(text).is_some()).collect()
+    fn parse_results(kind: ParamKind, texts: &[&str]) -> Vec<bool> {
+        texts.iter().map(|text| kind.parse(text).is_some()).collect()
     }
 
     #[test]
     fn numbers_have_bounds() {
         let kind = ParamKind::Number(1, 8);
         assert_eq!(
-            reads(kind, &["1", "8", "0", "9", "-1", "x", ""]),
+            parse_results(kind, &["1", "8", "0", "9", "-1", "x", ""]),
             [true, true, false, false, false, false, false]
         );
         assert_eq!(kind.expected(), "a whole number from 1 to 8");
@@ -294,30 +294,36 @@ mod tests {
     #[test]
     fn only_listed_words_are_accepted() {
         let kind = ParamKind::Word(&["", "mouse", "tablet"]);
-        assert_eq!(reads(kind, &["", "mouse", "Mouse", "x"]), [true, true, false, false]);
+        assert_eq!(parse_results(kind, &["", "mouse", "Mouse", "x"]), [true, true, false, false]);
         assert_eq!(kind.expected(), "one of mouse, tablet, or nothing");
     }
 
     #[test]
     fn paths_must_be_absolute_and_normalized() {
         let texts = ["", "/a/b", "a/b", "/a/../b", "/", "/a//b", "/a\n"];
-        assert_eq!(reads(ParamKind::Path, &texts), [true, true, false, false, false, false, false]);
-        assert!(!reads(ParamKind::PathNeeded, &[""])[0]);
+        assert_eq!(
+            parse_results(ParamKind::Path, &texts),
+            [true, true, false, false, false, false, false]
+        );
+        assert!(!parse_results(ParamKind::RequiredPath, &[""])[0]);
         let urls = ["https://x/y.iso", "http://", "file:///x", "/x.iso"];
-        assert_eq!(reads(ParamKind::PathOrUrl, &urls), [true, false, false, true]);
+        assert_eq!(parse_results(ParamKind::PathOrUrl, &urls), [true, false, false, true]);
     }
 
     #[test]
     fn listen_accepts_addresses_interfaces_and_directories() {
         let texts = ["0.0.0.0", "::1", "eth0", "/run/vnc", "", "a b", "averylonginterface"];
-        assert_eq!(reads(ParamKind::Listen, &texts), [true, true, true, true, true, false, false]);
+        assert_eq!(
+            parse_results(ParamKind::Listen, &texts),
+            [true, true, true, true, true, false, false]
+        );
     }
 
     #[test]
     fn text_rejects_control_characters_and_excessive_length() {
         let long = "x".repeat(PARAM_TEXT_BYTES_MAX + 1);
         let texts = ["", "ro quiet", "a\u{1b}b", long.as_str()];
-        assert_eq!(reads(ParamKind::Text, &texts), [true, true, false, false]);
-        assert_eq!(reads(ParamKind::Token, &["host,+vmx", "a b"]), [true, false]);
+        assert_eq!(parse_results(ParamKind::Text, &texts), [true, true, false, false]);
+        assert_eq!(parse_results(ParamKind::Token, &["host,+vmx", "a b"]), [true, false]);
     }
 }

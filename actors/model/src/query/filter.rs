@@ -95,7 +95,7 @@ impl Comparison {
 
     /// Parses an operator.
     #[must_use]
-    pub fn of_operator(operator: &str) -> Option<Self> {
+    pub fn from_operator(operator: &str) -> Option<Self> {
         match operator {
             "=" => Some(Self::Equal),
             _ => Self::ALL.into_iter().find(|comparison| comparison.as_str() == operator),
@@ -166,11 +166,11 @@ impl Filter {
     /// The values that `field` is compared with, if the filter consists only of equality tests on
     /// that field that are joined by `|`.
     #[must_use]
-    pub fn asks_only_for(&self, field: &str) -> Option<Vec<&FilterValue>> {
+    pub fn requested_values(&self, field: &str) -> Option<Vec<&FilterValue>> {
         match self {
             Self::Any(parts) => {
                 let parts: Option<Vec<_>> =
-                    parts.iter().map(|part| part.asks_only_for(field)).collect();
+                    parts.iter().map(|part| part.requested_values(field)).collect();
                 Some(parts?.concat())
             }
             Self::Compare { field: name, comparison: Comparison::Equal, value }
@@ -184,7 +184,7 @@ impl Filter {
 
     /// Whether any condition refers to `field`.
     #[must_use]
-    pub fn looks_at(&self, field: &str) -> bool {
+    pub fn uses_field(&self, field: &str) -> bool {
         self.fields().contains(&field)
     }
 
@@ -223,7 +223,7 @@ impl Filter {
     }
 
     fn check(&self, depth: usize, budget: &mut Budget) -> Result<(), FilterLimit> {
-        budget.node(depth)?;
+        budget.count_node(depth)?;
         match self {
             Self::All(parts) | Self::Any(parts) => {
                 parts.iter().try_for_each(|part| part.check(depth + 1, budget))
@@ -238,7 +238,7 @@ impl Filter {
                 }
             }
             Self::Matches { field, .. } => {
-                budget.pattern()?;
+                budget.count_pattern()?;
                 check_text_length(field)
             }
         }
@@ -253,7 +253,7 @@ struct Budget {
 }
 
 impl Budget {
-    fn node(&mut self, depth: usize) -> Result<(), FilterLimit> {
+    fn count_node(&mut self, depth: usize) -> Result<(), FilterLimit> {
         self.n_nodes += 1;
         if depth > FILTER_DEPTH_MAX {
             Err(FilterLimit::Depth)
@@ -264,7 +264,7 @@ impl Budget {
         }
     }
 
-    fn pattern(&mut self) -> Result<(), FilterLimit> {
+    fn count_pattern(&mut self) -> Result<(), FilterLimit> {
         self.n_patterns += 1;
         if self.n_patterns > FILTER_PATTERNS_MAX { Err(FilterLimit::Patterns) } else { Ok(()) }
     }

@@ -12,7 +12,7 @@ pub use pattern::{
     PATTERN_BYTES_MAX, PATTERN_DEPTH_MAX, PATTERN_MEMORY_BYTES_MAX, Pattern, PatternError,
 };
 use serde::{Deserialize, Serialize};
-pub use words::{DiskHealth, InstanceStatus, ListedRole};
+pub use words::{DiskHealth, DisplayedRole, InstanceStatus};
 
 /// The kind of object that a query lists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -148,7 +148,7 @@ pub const QUERY_FIELDS_MAX: usize = 1_000;
 /// The start of the next page of a table that does not fit into one response.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum TablePlace {
+pub enum TableCursor {
     /// Start at this row index. In a query by names, it is an index into the requested names.
     Number(u32),
     /// Start after the row with this name or number.
@@ -169,5 +169,5 @@ pub struct Table {
     /// The start of the next page, to be passed as [`QueryTable::from`]. `None` on the last page.
     ///
     /// [`QueryTable::from`]: crate::messages::QueryTable::from
-    pub rest: Option<TablePlace>,
+    pub rest: Option<TableCursor>,
 }

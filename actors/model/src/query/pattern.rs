@@ -64,7 +64,7 @@ impl Pattern {
             .build();
         compiled.map(Self).map_err(|error| match error {
             regex::Error::CompiledTooBig(_) => PatternError::TooLarge,
-            other => PatternError::Syntax(reason(&other.to_string())),
+            other => PatternError::Syntax(extract_reason(&other.to_string())),
         })
     }
 
@@ -73,7 +73,7 @@ impl Pattern {
     ///
     /// # Errors
     /// [`PatternError::TooLong`] or [`PatternError::TooLarge`].
-    pub fn of_glob(glob: &str) -> Result<Self, PatternError> {
+    pub fn from_glob(glob: &str) -> Result<Self, PatternError> {
         let mut text = String::from("^");
         for c in glob.chars() {
             match c {
@@ -94,7 +94,7 @@ impl Pattern {
 
     /// Whether the pattern matches anywhere in `text`.
     #[must_use]
-    pub fn is_in(&self, text: &str) -> bool {
+    pub fn is_match(&self, text: &str) -> bool {
         self.0.is_match(text.as_bytes())
     }
 }
@@ -124,7 +124,7 @@ impl ast::Visitor for NoUnicode {
 }
 
 /// Extracts the one-line reason from a regex error, which also quotes and underlines the pattern.
-fn reason(message: &str) -> String {
+fn extract_reason(message: &str) -> String {
     let sentence = message.lines().rev().find_map(|line| line.strip_prefix("error: "));
     sentence.unwrap_or(message).to_owned()
 }
@@ -182,8 +182,8 @@ mod tests {
             ("a+b", "a+b", true),
             ("a+b", "aab", false),
         ] {
-            let pattern = Pattern::of_glob(glob).expect("usable");
-            assert_eq!(pattern.is_in(name), expected, "{glob} {name}");
+            let pattern = Pattern::from_glob(glob).expect("usable");
+            assert_eq!(pattern.is_match(name), expected, "{glob} {name}");
         }
     }
 
@@ -202,7 +202,7 @@ mod tests {
         for text in [r"\pL", r"(?u)\w", r"(?iu:a)", "[a-\u{e4}]"] {
             assert!(matches!(Pattern::new(text), Err(PatternError::Syntax(_))), "{text}");
         }
-        assert!(Pattern::new("(?i)(a?u)B\u{e4}").expect("usable").is_in("ub\u{e4}"));
+        assert!(Pattern::new("(?i)(a?u)B\u{e4}").expect("usable").is_match("ub\u{e4}"));
     }
 
     #[test]

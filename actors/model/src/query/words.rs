@@ -87,7 +87,7 @@ words! {
     /// master and the witnesses.
     ///
     /// [`NodeRole`]: crate::config::NodeRole
-    ListedRole {
+    DisplayedRole {
         /// The current master.
         Master = "M",
         /// A master candidate that is not the master.

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::config::backups::{BackupId, BackupInfo, Repository, Victims};
+use crate::config::backups::{BackupId, BackupInfo, PruneSelection, Repository};
 use crate::config::disks::DiskTemplate;
 use crate::config::exports::FoundExport;
 use crate::config::os::OsDefinition;
-use crate::config::trust::{AuthorityRecord, SealedSecret};
+use crate::config::trust::{CaRecord, SealedSecret};
 use crate::config::{GuestSpec, MirrorState, Volume};
 use crate::hooks::HookScripts;
 use crate::ids::{InstanceUuid, NodeUuid};
@@ -17,16 +17,16 @@ use crate::params::HypervisorKind;
 use crate::rpc::report::{GuestReport, NodeInfo};
 use crate::storage_units::{ProviderReport, StorageKind, StorageUnit, VolumeReport};
 use crate::units::{MiB, Timestamp};
-use crate::verify::{Checkup, Examination};
+use crate::verify::{HealthCheck, HealthReport};
 
 /// Timeout for an iallocator, as in Ganeti.
-pub const ALLOCATOR_TIME: Duration = Duration::from_secs(15 * 60);
+pub const ALLOCATOR_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 /// Timeout for queries of a backup repository. Listing a catalog reads one object per row.
-pub const REPOSITORY_TIME: Duration = Duration::from_secs(10 * 60);
+pub const REPOSITORY_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
 /// Timeout for a node's health check. Ceph and external storage run a program for each disk.
-pub const CHECKUP_TIME: Duration = Duration::from_secs(60);
+pub const HEALTH_CHECK_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A request for a fact about a node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -55,9 +55,9 @@ pub enum FactQuery {
     /// The state of the node's replica of a mirrored disk.
     Mirror(Box<Volume>),
     /// The size of a disk, and how much it could grow.
-    DiskRoom(Box<Volume>),
+    DiskCapacity(Box<Volume>),
     /// Whether the node can create disks in this pool, and how much space is free.
-    StorageRoom {
+    FreeSpace {
         template: DiskTemplate,
         /// A directory or a volume group.
         pool: String,
@@ -65,7 +65,7 @@ pub enum FactQuery {
         enough: Option<MiB>,
     },
     /// Whether the node has everything that the configuration expects of it.
-    Checkup(Box<Checkup>),
+    HealthCheck(Box<HealthCheck>),
     /// The node's storage units of this kind.
     StorageUnits(StorageKind),
     /// The node's logical volumes, including those that are not instance disks.
@@ -84,13 +84,13 @@ pub enum FactQuery {
     /// All backups of an instance, or without `instance` the latest backup of each instance.
     Catalog { repository: Box<Repository>, instance: Option<InstanceName> },
     /// The backups that a prune would remove now.
-    Victims { repository: Box<Repository>, victims: Victims },
+    PrunePreview { repository: Box<Repository>, selection: PruneSelection },
     /// A backup, by default the latest, described as an export whose stamp is the backup's id.
     Backup { repository: Box<Repository>, instance: InstanceName, id: Option<BackupId> },
     /// An instance that another cluster offers, as an export of whole disks.
-    Offered { handshake: crate::params::PrivateParams },
+    CrossClusterOffer { handshake: crate::params::PrivateParams },
     /// The output of the running call on this instance since the previous query.
-    Remarks { instance: InstanceUuid },
+    CallOutput { instance: InstanceUuid },
     /// Size of an image file that is to be copied onto a disk.
     Image {
         /// Absolute path on that node.
@@ -126,28 +126,28 @@ pub enum FactQuery {
 impl FactQuery {
     /// Describes the query for error messages, as a phrase that follows "could not".
     #[must_use]
-    pub fn task(&self) -> &'static str {
+    pub fn description(&self) -> &'static str {
         match self {
             Self::Node => "measure its memory and storage",
             Self::BootId => "read the id of its boot",
             Self::Host { .. } => "resolve a host name",
-            Self::Guest { .. } | Self::Movable(_) | Self::Guests | Self::Remarks { .. } => {
+            Self::Guest { .. } | Self::Movable(_) | Self::Guests | Self::CallOutput { .. } => {
                 "query its hypervisor"
             }
             Self::CanRun(_) => "check the disks and parameters of a guest",
             Self::Mirror(_) => "inspect a disk replica",
-            Self::DiskRoom(_)
-            | Self::StorageRoom { .. }
+            Self::DiskCapacity(_)
+            | Self::FreeSpace { .. }
             | Self::StorageUnits(_)
             | Self::Volumes
             | Self::Providers => "query its storage",
-            Self::Checkup(_) => "examine itself",
+            Self::HealthCheck(_) => "examine itself",
             Self::OsDefinitions => "read its OS definitions",
             Self::Exports | Self::Export { .. } => "read its exports",
-            Self::Catalog { .. } | Self::Victims { .. } | Self::Backup { .. } => {
+            Self::Catalog { .. } | Self::PrunePreview { .. } | Self::Backup { .. } => {
                 "read a backup repository"
             }
-            Self::Offered { .. } => "query another cluster",
+            Self::CrossClusterOffer { .. } => "query another cluster",
             Self::Image { .. } => "inspect an image",
             Self::NewAuthority => "create an authority",
             Self::DelaySocket => "create a socket",
@@ -181,13 +181,13 @@ pub enum Fact {
     /// The state of the replica.
     Mirror(MirrorState),
     /// The size of the disk and the free space. If the disk exists, its storage can grow it.
-    DiskRoom(DiskRoom),
+    DiskCapacity(DiskCapacity),
     /// The node can create disks in the pool.
-    StorageRoom {
+    FreeSpace {
         free: MiB,
     },
     /// The result of a health check.
-    Examination(Box<Examination>),
+    HealthReport(Box<HealthReport>),
     StorageUnits(Vec<StorageUnit>),
     /// The logical volumes, with one entry for each device that a volume is on.
     Volumes(Vec<VolumeReport>),
@@ -209,14 +209,14 @@ pub enum Fact {
         size: MiB,
     },
     /// The public record and the sealed key of a new CA, which is not yet trusted anywhere.
-    NewAuthority(Box<(AuthorityRecord, SealedSecret)>),
+    NewAuthority(Box<(CaRecord, SealedSecret)>),
     /// The socket was created.
     DelaySocket {
         /// An absolute path.
         path: String,
     },
     /// Lines for the job's log.
-    Remarks {
+    CallOutput {
         lines: Vec<String>,
         progress: Option<crate::rpc::progress::Progress>,
     },
@@ -240,12 +240,12 @@ pub enum Fact {
 
 /// A [`FactQuery`] whose answer has the type `T`.
 #[derive(Clone, Debug)]
-pub struct Question<T> {
+pub struct TypedQuery<T> {
     query: FactQuery,
     read: fn(&Fact) -> Option<&T>,
 }
 
-impl<T> Question<T> {
+impl<T> TypedQuery<T> {
     /// The query that is sent to nodes.
     #[must_use]
     pub fn query(&self) -> &FactQuery {
@@ -259,8 +259,8 @@ impl<T> Question<T> {
     }
 }
 
-impl<T> From<Question<T>> for FactQuery {
-    fn from(typed: Question<T>) -> Self {
+impl<T> From<TypedQuery<T>> for FactQuery {
+    fn from(typed: TypedQuery<T>) -> Self {
         typed.query
     }
 }
@@ -270,7 +270,7 @@ impl<T> From<Question<T>> for FactQuery {
 macro_rules! questions {
     ($($(#[$doc:meta])* $name:ident($($field:ident: $ty:ty),*) -> $answer:ty
         = $query:expr, $fact:pat => $read:expr;)*) => {
-        $(impl Question<$answer> {
+        $(impl TypedQuery<$answer> {
             $(#[$doc])*
             #[must_use]
             pub fn $name($($field: $ty),*) -> Self {
@@ -302,18 +302,18 @@ questions! {
     /// [`FactQuery::Mirror`].
     mirror(disk: Volume) -> MirrorState
         = FactQuery::Mirror(Box::new(disk)), Fact::Mirror(state) => state;
-    /// [`FactQuery::DiskRoom`].
-    disk_room(disk: Volume) -> DiskRoom
-        = FactQuery::DiskRoom(Box::new(disk)), Fact::DiskRoom(space) => space;
-    /// [`FactQuery::StorageRoom`]; the answer is the free space.
-    storage_room(template: DiskTemplate, pool: &str) -> MiB
-        = FactQuery::StorageRoom { template, pool: pool.to_owned(), enough: None },
-        Fact::StorageRoom { free } => free;
-    /// [`FactQuery::StorageRoom`], which may reuse an earlier measurement of at least `size`. Use
+    /// [`FactQuery::DiskCapacity`].
+    disk_capacity(disk: Volume) -> DiskCapacity
+        = FactQuery::DiskCapacity(Box::new(disk)), Fact::DiskCapacity(space) => space;
+    /// [`FactQuery::FreeSpace`]; the answer is the free space.
+    free_space(template: DiskTemplate, pool: &str) -> MiB
+        = FactQuery::FreeSpace { template, pool: pool.to_owned(), enough: None },
+        Fact::FreeSpace { free } => free;
+    /// [`FactQuery::FreeSpace`], which may reuse an earlier measurement of at least `size`. Use
     /// it in jobs that roll back if the space has been taken since.
-    storage_room_for(template: DiskTemplate, pool: &str, size: MiB) -> MiB
-        = FactQuery::StorageRoom { template, pool: pool.to_owned(), enough: Some(size) },
-        Fact::StorageRoom { free } => free;
+    free_space_for(template: DiskTemplate, pool: &str, size: MiB) -> MiB
+        = FactQuery::FreeSpace { template, pool: pool.to_owned(), enough: Some(size) },
+        Fact::FreeSpace { free } => free;
     /// [`FactQuery::StorageUnits`].
     storage_units(kind: StorageKind) -> Vec<StorageUnit>
         = FactQuery::StorageUnits(kind), Fact::StorageUnits(units) => units;
@@ -334,23 +334,23 @@ questions! {
     catalog(repository: &Repository, instance: Option<InstanceName>) -> Vec<BackupInfo>
         = FactQuery::Catalog { repository: Box::new(repository.clone()), instance },
         Fact::Catalog(rows) => rows;
-    /// [`FactQuery::Victims`].
-    victims(repository: &Repository, victims: Victims) -> Vec<BackupId>
-        = FactQuery::Victims { repository: Box::new(repository.clone()), victims },
+    /// [`FactQuery::PrunePreview`].
+    prune_preview(repository: &Repository, selection: PruneSelection) -> Vec<BackupId>
+        = FactQuery::PrunePreview { repository: Box::new(repository.clone()), selection },
         Fact::Backups(ids) => ids;
     /// [`FactQuery::Backup`].
     backup(repository: &Repository, instance: InstanceName, id: Option<BackupId>) -> FoundExport
         = FactQuery::Backup { repository: Box::new(repository.clone()), instance, id },
         Fact::Export(Some(export)) => &**export;
-    /// [`FactQuery::Offered`].
-    offered(handshake: &crate::params::PrivateParams) -> FoundExport
-        = FactQuery::Offered { handshake: handshake.clone() },
+    /// [`FactQuery::CrossClusterOffer`].
+    cross_cluster_offer(handshake: &crate::params::PrivateParams) -> FoundExport
+        = FactQuery::CrossClusterOffer { handshake: handshake.clone() },
         Fact::Export(Some(export)) => &**export;
     /// [`FactQuery::Image`]; the answer is its size.
     image(path: &str) -> MiB
         = FactQuery::Image { path: path.to_owned() }, Fact::Image { size } => size;
     /// [`FactQuery::NewAuthority`].
-    new_authority() -> (AuthorityRecord, SealedSecret)
+    new_authority() -> (CaRecord, SealedSecret)
         = FactQuery::NewAuthority, Fact::NewAuthority(authority) => &**authority;
     /// [`FactQuery::DelaySocket`]; the answer is its path.
     delay_socket() -> String = FactQuery::DelaySocket, Fact::DelaySocket { path } => path;
@@ -364,7 +364,7 @@ questions! {
 
 /// The size of a disk on a node, and how much it could grow.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct DiskRoom {
+pub struct DiskCapacity {
     /// The size, rounded down; `None` if the disk does not exist.
     pub size: Option<MiB>,
     /// Whether the disk is larger than `size` by a fraction of a MiB.
@@ -375,7 +375,7 @@ pub struct DiskRoom {
     pub in_use: bool,
 }
 
-impl DiskRoom {
+impl DiskCapacity {
     /// The size, rounded up; `None` if the disk does not exist.
     #[must_use]
     pub fn rounded_up(&self) -> Option<MiB> {
@@ -393,9 +393,9 @@ pub struct MovableGuest {
     /// The version of the hypervisor that runs the guest. A newer one may be installed by now.
     pub version: String,
     /// The hypervisor versions that the guest can migrate to.
-    pub fits: FittingVersions,
+    pub compatible_versions: CompatibleVersions,
     /// If the guest can only migrate while it is paused: the reason.
-    pub not_live: Option<String>,
+    pub non_live_reason: Option<String>,
     /// The guest's [`GuestSpec::places`], which the target node must use too.
     pub places: std::collections::BTreeMap<uuid::Uuid, u32>,
     /// See [`GuestSpec::dimms`].
@@ -407,7 +407,7 @@ pub struct MovableGuest {
 /// The hypervisor versions that a running guest can migrate to.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum FittingVersions {
+pub enum CompatibleVersions {
     /// Only the version that runs the guest.
     Same,
     /// Any version.
@@ -419,7 +419,7 @@ pub enum FittingVersions {
         /// The first incompatible major version.
         major: u32,
         /// A message that explains the incompatibility.
-        why: String,
+        reason: String,
     },
 }
 
@@ -438,7 +438,7 @@ pub struct Facts {
 impl Facts {
     /// A node's answer to a query; `None` if the node was not asked, failed, or did not answer.
     #[must_use]
-    pub fn answer<T>(&self, node: NodeUuid, typed: &Question<T>) -> Option<&T> {
+    pub fn answer<T>(&self, node: NodeUuid, typed: &TypedQuery<T>) -> Option<&T> {
         self.get(node, typed.query()).and_then(|fact| typed.read(fact))
     }
 

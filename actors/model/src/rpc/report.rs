@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::config::Cluster;
-use crate::config::disks::{DiskTemplate, DiskTrouble};
+use crate::config::disks::{DiskProblem, DiskTemplate};
 use crate::ids::{DiskUuid, InstanceUuid, RunEpoch};
 use crate::names::InstanceName;
 use crate::params::HypervisorKind;
@@ -31,7 +31,7 @@ pub struct NodeInfo {
     /// The storage pools and their capacity.
     pub pools: Vec<PoolReport>,
     /// The disks on this node that are not healthy.
-    pub troubles: BTreeMap<DiskUuid, DiskTrouble>,
+    pub troubles: BTreeMap<DiskUuid, DiskProblem>,
     pub cpus: u32,
     pub booted: Timestamp,
     /// The kernel's id for the current boot; nil if unknown.
@@ -65,7 +65,7 @@ impl NodeInfo {
     #[must_use]
     pub fn disk_pool(&self, cluster: &Cluster) -> Option<&PoolReport> {
         let mut templates = cluster.enabled_disk_templates.iter();
-        let template = templates.find(|template| !template.is_everywhere());
+        let template = templates.find(|template| !template.is_reachable_everywhere());
         let template = template.copied().unwrap_or(DiskTemplate::File);
         let name = (template.rules().pool)(cluster);
         self.pools.iter().find(|pool| pool.template == template && pool.name == name)
@@ -95,7 +95,7 @@ pub enum GuestState {
 impl GuestState {
     /// Whether the guest must be started again before it can run.
     #[must_use]
-    pub fn is_over(self) -> bool {
+    pub fn has_ended(self) -> bool {
         matches!(self, Self::Shutdown | Self::Moved | Self::Leaving)
     }
 }

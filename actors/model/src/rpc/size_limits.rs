@@ -13,7 +13,7 @@ use crate::rpc::calls::{CallAnswer, CallOutcome};
 use crate::rpc::facts::Fact;
 use crate::rpc::report::{GuestReport, NodeInfo, ReportEvent, UnreadableGuest};
 use crate::storage_units::VolumeReport;
-use crate::verify::{DiskDefect, Examination};
+use crate::verify::{DiskDefect, HealthReport};
 
 /// Limit for all texts of one answer together. The Raft log keeps two copies of each for weeks. A
 /// lower limit would truncate the output of many failing scripts; a higher one would let one node
@@ -46,34 +46,34 @@ const POOLS_MAX: usize = 256;
 const VOLUMES_MAX: usize = 2 * GUESTS_MAX;
 
 /// The suffix of a truncated text.
-const CUT: &str = " [cut off]";
+const TRUNCATION_MARKER: &str = " [cut off]";
 
 /// Truncates a text that is longer than `bytes_max`, and marks it as truncated.
-pub(crate) fn cut(text: &mut String, bytes_max: usize) {
+pub(crate) fn truncate_text(text: &mut String, bytes_max: usize) {
     if text.len() > bytes_max {
         text.truncate(text.floor_char_boundary(bytes_max));
-        text.push_str(CUT);
+        text.push_str(TRUNCATION_MARKER);
     }
 }
 
 /// The remaining byte budget for the texts of one answer.
-struct Room {
+struct TextBudget {
     bytes: usize,
 }
 
-impl Room {
+impl TextBudget {
     fn new() -> Self {
         Self { bytes: ANSWER_BYTES_MAX }
     }
 
-    fn text(&mut self, text: &mut String) {
-        cut(text, self.bytes.min(TEXT_BYTES_MAX));
+    fn fit_text(&mut self, text: &mut String) {
+        truncate_text(text, self.bytes.min(TEXT_BYTES_MAX));
         self.bytes = self.bytes.saturating_sub(text.len() + TEXT_COST_BYTES);
     }
 
     /// Keeps as many items as fit. It always keeps the first, because an empty list may mean
     /// something else.
-    fn list<T>(&mut self, list: &mut Vec<T>, shorten: impl Fn(&mut Self, &mut T)) {
+    fn fit_list<T>(&mut self, list: &mut Vec<T>, shorten: impl Fn(&mut Self, &mut T)) {
         let mut n_kept = 0;
         for item in list.iter_mut() {
             if n_kept > 0 && self.bytes == 0 {
@@ -85,14 +85,14 @@ impl Room {
         list.truncate(n_kept);
     }
 
-    fn texts(&mut self, texts: &mut Vec<String>) {
-        self.list(texts, Self::text);
+    fn fit_texts(&mut self, texts: &mut Vec<String>) {
+        self.fit_list(texts, Self::fit_text);
     }
 
-    fn failures(&mut self, failures: &mut Vec<HookFailure>) {
-        self.list(failures, |budget, HookFailure { node, script, output }| {
+    fn fit_failures(&mut self, failures: &mut Vec<HookFailure>) {
+        self.fit_list(failures, |budget, HookFailure { node, script, output }| {
             for text in [node, script, output] {
-                budget.text(text);
+                budget.fit_text(text);
             }
         });
     }
@@ -102,12 +102,12 @@ impl Fault {
     /// Truncates the texts to [`ANSWER_BYTES_MAX`] in total.
     #[must_use]
     pub fn shortened(mut self) -> Self {
-        let mut budget = Room::new();
-        budget.text(&mut self.message);
-        budget.failures(&mut self.hooks);
-        budget.texts(&mut self.chain);
+        let mut budget = TextBudget::new();
+        budget.fit_text(&mut self.message);
+        budget.fit_failures(&mut self.hooks);
+        budget.fit_texts(&mut self.chain);
         if let Some(FaultDetail::UnknownFilterField(name)) = self.detail.as_deref_mut() {
-            budget.text(name);
+            budget.fit_text(name);
         }
         self
     }
@@ -118,22 +118,22 @@ impl CallOutcome {
     /// out-of-band helper has a separate budget of the same size.
     #[must_use]
     pub fn shortened(mut self) -> Self {
-        let mut budget = Room::new();
+        let mut budget = TextBudget::new();
         if let Some(CallAnswer::Denials(denials)) = &mut self.answer {
-            budget.failures(denials);
+            budget.fit_failures(denials);
         }
         if let Some(CallAnswer::Ran(program)) = &mut self.answer {
-            cut(&mut program.output, ANSWER_BYTES_MAX);
+            truncate_text(&mut program.output, ANSWER_BYTES_MAX);
         }
         if let Some(CallAnswer::Image(crate::rpc::calls::ImageAnswer::Stored(content))) =
             &mut self.answer
         {
-            cut(&mut content.sha256, DETAIL_BYTES_MAX);
+            truncate_text(&mut content.sha256, DETAIL_BYTES_MAX);
         }
-        budget.texts(&mut self.warnings);
-        budget.texts(&mut self.notes);
+        budget.fit_texts(&mut self.warnings);
+        budget.fit_texts(&mut self.notes);
         if let Some(CallAnswer::Oob(OobAnswer::Health(items))) = &mut self.answer {
-            Room::new().list(items, |budget, (item, _)| budget.text(item));
+            TextBudget::new().fit_list(items, |budget, (item, _)| budget.fit_text(item));
         }
         self
     }
@@ -143,11 +143,11 @@ impl NodeInfo {
     fn shorten(&mut self) {
         self.hypervisors.truncate(HYPERVISORS_MAX);
         for (_, description) in &mut self.hypervisors {
-            cut(description, DETAIL_BYTES_MAX);
+            truncate_text(description, DETAIL_BYTES_MAX);
         }
         self.pools.truncate(POOLS_MAX);
         for pool in &mut self.pools {
-            cut(&mut pool.name, DETAIL_BYTES_MAX);
+            truncate_text(&mut pool.name, DETAIL_BYTES_MAX);
         }
     }
 }
@@ -155,12 +155,15 @@ impl NodeInfo {
 fn shorten_guests(guests: &mut Vec<GuestReport>) {
     guests.truncate(GUESTS_MAX);
     for guest in guests {
-        cut(&mut guest.accelerator, DETAIL_BYTES_MAX);
+        truncate_text(&mut guest.accelerator, DETAIL_BYTES_MAX);
     }
 }
 
 /// Parameter descriptions are charged to the budget last, because nothing depends on them.
-fn shorten_definitions(definitions: &mut Vec<crate::config::os::OsDefinition>, budget: &mut Room) {
+fn shorten_definitions(
+    definitions: &mut Vec<crate::config::os::OsDefinition>,
+    budget: &mut TextBudget,
+) {
     definitions.truncate(POOLS_MAX);
     for os in &mut *definitions {
         os.api_versions.truncate(POOLS_MAX);
@@ -169,31 +172,31 @@ fn shorten_definitions(definitions: &mut Vec<crate::config::os::OsDefinition>, b
         let lists = os.variants.iter_mut().chain(os.parameters.iter_mut().map(|(name, _)| name));
         let fields = [&mut os.name, &mut os.path].into_iter().chain(&mut os.problem);
         for text in fields.chain(lists) {
-            budget.text(text);
+            budget.fit_text(text);
         }
     }
     for (_, description) in definitions.iter_mut().flat_map(|os| &mut os.parameters) {
-        budget.text(description);
+        budget.fit_text(description);
     }
 }
 
-impl Examination {
-    fn shorten(&mut self, budget: &mut Room) {
+impl HealthReport {
+    fn shorten(&mut self, budget: &mut TextBudget) {
         if let Some(drbd_version) = &mut self.drbd_version {
-            budget.text(drbd_version);
+            budget.fit_text(drbd_version);
         }
-        budget.text(&mut self.version);
-        budget.list(&mut self.problems, |budget, problem| {
-            budget.text(&mut problem.text);
-            budget.text(&mut problem.fix);
+        budget.fit_text(&mut self.version);
+        budget.fit_list(&mut self.problems, |budget, problem| {
+            budget.fit_text(&mut problem.text);
+            budget.fit_text(&mut problem.fix);
         });
-        shorten_definitions(&mut self.definitions, &mut Room::new());
-        Room::new().texts(&mut self.unknown_volumes);
+        shorten_definitions(&mut self.definitions, &mut TextBudget::new());
+        TextBudget::new().fit_texts(&mut self.unknown_volumes);
         self.unknown_replicas.truncate(POOLS_MAX);
         self.disks.truncate(VOLUMES_MAX);
         for (_, defect) in &mut self.disks {
             if let DiskDefect::Unknown(reason) = defect {
-                budget.text(reason);
+                budget.fit_text(reason);
             }
         }
     }
@@ -204,28 +207,30 @@ impl Fact {
     /// output is left unchanged, because only the master runs it and the output is not stored.
     #[must_use]
     pub fn shortened(mut self) -> Self {
-        let mut budget = Room::new();
+        let mut budget = TextBudget::new();
         match &mut self {
             Self::Node(info) => info.shorten(),
-            Self::Guest(Some(guest)) => cut(&mut guest.accelerator, DETAIL_BYTES_MAX),
+            Self::Guest(Some(guest)) => truncate_text(&mut guest.accelerator, DETAIL_BYTES_MAX),
             Self::Movable(Some(guest)) => {
-                cut(&mut guest.report.accelerator, DETAIL_BYTES_MAX);
-                budget.text(&mut guest.version);
+                truncate_text(&mut guest.report.accelerator, DETAIL_BYTES_MAX);
+                budget.fit_text(&mut guest.version);
                 if let Some(machine) = &mut guest.machine {
-                    budget.text(machine);
+                    budget.fit_text(machine);
                 }
             }
             Self::Guests(guests) => shorten_guests(guests),
-            Self::CanRun { warnings: lines } | Self::Remarks { lines, .. } => budget.texts(lines),
+            Self::CanRun { warnings: lines } | Self::CallOutput { lines, .. } => {
+                budget.fit_texts(lines)
+            }
             Self::StorageUnits(units) => {
                 units.truncate(VOLUMES_MAX);
-                units.iter_mut().for_each(|unit| cut(&mut unit.name, DETAIL_BYTES_MAX));
+                units.iter_mut().for_each(|unit| truncate_text(&mut unit.name, DETAIL_BYTES_MAX));
             }
             Self::Volumes(volumes) => {
                 volumes.truncate(VOLUMES_MAX);
                 for VolumeReport { device, group, name, .. } in volumes {
                     for text in [device, group, name] {
-                        cut(text, DETAIL_BYTES_MAX);
+                        truncate_text(text, DETAIL_BYTES_MAX);
                     }
                 }
             }
@@ -238,14 +243,14 @@ impl Fact {
                     let fields = [&mut provider.name, &mut provider.path]
                         .into_iter()
                         .chain(&mut provider.problem);
-                    fields.chain(parameters).for_each(|text| budget.text(text));
+                    fields.chain(parameters).for_each(|text| budget.fit_text(text));
                 }
             }
-            Self::Examination(report) => report.shorten(&mut budget),
+            Self::HealthReport(report) => report.shorten(&mut budget),
             Self::OsDefinitions(definitions) => shorten_definitions(definitions, &mut budget),
             Self::Exports(names) => {
                 names.truncate(GUESTS_MAX);
-                names.iter_mut().for_each(|name| cut(name, DETAIL_BYTES_MAX));
+                names.iter_mut().for_each(|name| truncate_text(name, DETAIL_BYTES_MAX));
             }
             Self::Backups(ids) => ids.truncate(10 * crate::config::backups::CATALOG_ROWS_MAX),
             Self::Catalog(rows) => rows.truncate(crate::config::backups::CATALOG_ROWS_MAX),
@@ -258,20 +263,20 @@ impl Fact {
                     return Self::No { reason: "the export's config.ini is too large".into() };
                 }
             }
-            Self::DelaySocket { path } => budget.text(path),
+            Self::DelaySocket { path } => budget.fit_text(path),
             Self::Hooks(scripts) => {
-                budget.texts(&mut scripts.pre);
-                budget.texts(&mut scripts.post);
+                budget.fit_texts(&mut scripts.pre);
+                budget.fit_texts(&mut scripts.post);
             }
-            Self::No { reason } | Self::Unreachable { reason } => budget.text(reason),
+            Self::No { reason } | Self::Unreachable { reason } => budget.fit_text(reason),
             Self::Guest(None)
             | Self::Export(None)
             | Self::BootId(_)
             | Self::Host(_)
             | Self::Movable(None)
             | Self::Mirror(_)
-            | Self::DiskRoom(_)
-            | Self::StorageRoom { .. }
+            | Self::DiskCapacity(_)
+            | Self::FreeSpace { .. }
             | Self::Image { .. }
             | Self::NewAuthority(_)
             | Self::HasAllocator
@@ -291,11 +296,11 @@ impl ReportEvent {
                 shorten_guests(guests);
                 unreadable.truncate(GUESTS_MAX);
                 for UnreadableGuest { reason, .. } in unreadable {
-                    cut(reason, DETAIL_BYTES_MAX);
+                    truncate_text(reason, DETAIL_BYTES_MAX);
                 }
             }
             Self::Info(info) => info.shorten(),
-            Self::Guest(guest) => cut(&mut guest.accelerator, DETAIL_BYTES_MAX),
+            Self::Guest(guest) => truncate_text(&mut guest.accelerator, DETAIL_BYTES_MAX),
             Self::Gone { .. } => {}
         }
         self
@@ -354,7 +359,7 @@ mod tests {
     fn normal_answers_are_unchanged() {
         let outcome = CallOutcome::with_notes(vec!["emulated: no /dev/kvm".into(); 100]);
         assert_eq!(outcome.clone().shortened(), outcome);
-        let fault = Fault::new(FaultCode::EnvironmentError, "x".repeat(8 * 1024)).within("start");
+        let fault = Fault::new(FaultCode::EnvironmentError, "x".repeat(8 * 1024)).context("start");
         assert_eq!(fault.clone().shortened(), fault);
     }
 }

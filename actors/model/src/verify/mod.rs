@@ -11,7 +11,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 pub use self::codes::{Code, ObjectType, Section};
-pub use self::wording::{Skippable, Wording};
+pub use self::wording::{ReportOptions, SkippableCheck};
 use crate::config::Volume;
 use crate::config::disks::DiskTemplate;
 use crate::config::os::OsDefinition;
@@ -22,7 +22,7 @@ use crate::units::{MiB, Timestamp};
 
 /// The items that a node must check. The list is complete, because nodes store no configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Checkup {
+pub struct HealthCheck {
     /// The hypervisors that must be usable. Empty for a node that runs no guests.
     pub hypervisors: Vec<HypervisorKind>,
     /// The directories and the volume group for new disks.
@@ -45,9 +45,9 @@ pub struct Checkup {
     pub neighbors: Vec<(NodeUuid, String)>,
 }
 
-/// The result of a [`Checkup`].
+/// The result of a [`HealthCheck`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Examination {
+pub struct HealthReport {
     /// `None` without a usable shared directory.
     pub lock_test: Option<LockTest>,
     /// The node's clock at the end of the check.
@@ -128,7 +128,7 @@ pub struct Finding {
 
 /// The results for the cluster configuration, or for one node group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct VerdictPart {
+pub struct VerifyReportPart {
     /// `None` for the cluster.
     pub group: Option<GroupName>,
     /// The group's nodes, and when each was checked. The time is `None` for offline nodes.
@@ -142,11 +142,11 @@ pub struct VerdictPart {
 
 /// The health of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Verdict {
+pub struct VerifyReport {
     /// The master's clock.
     pub now: Timestamp,
     /// The cluster first, then the groups by name.
-    pub parts: Vec<VerdictPart>,
+    pub parts: Vec<VerifyReportPart>,
 }
 
 /// The result of testing file locks in the shared directory: the locks of other nodes that a node
@@ -161,7 +161,7 @@ pub struct LockTest {
 
 impl LockTest {
     /// How long a node holds its lock. The directory cannot be unmounted meanwhile.
-    pub const HELD_FOR: Duration = Duration::from_secs(10);
+    pub const HOLD_DURATION: Duration = Duration::from_secs(10);
 
     /// What to do if the test fails.
     pub const FIX: &str = "mount the shared directory with NFS 4, and without nolock or local_lock";
@@ -176,6 +176,6 @@ impl LockTest {
     /// during the later test.
     #[must_use]
     pub fn overlaps(&self, other: &Self) -> bool {
-        Duration::from_micros(self.time.0.abs_diff(other.time.0)) < Self::HELD_FOR / 2
+        Duration::from_micros(self.time.0.abs_diff(other.time.0)) < Self::HOLD_DURATION / 2
     }
 }

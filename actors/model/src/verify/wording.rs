@@ -4,14 +4,14 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Code, Finding, Problem, Section, VerdictPart};
+use super::{Code, Finding, Problem, Section, VerifyReportPart};
 use crate::units::Timestamp;
 
 /// A check that can be skipped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
-pub enum Skippable {
+pub enum SkippableCheck {
     /// N+1 redundancy: whether the cluster could survive the failure of each node.
     NplusoneMem,
     /// The advice on hypervisor parameters.
@@ -20,35 +20,35 @@ pub enum Skippable {
 
 /// The options of `verify` that only change what is reported.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Wording<'a> {
+pub struct ReportOptions<'a> {
     /// Print findings as `TYPE:CODE:OBJECT_TYPE:NAME:TEXT`, without follow-up lines.
     pub error_codes: bool,
     /// These errors count as warnings.
     pub ignored: &'a [Code],
-    pub skipped: &'a [Skippable],
+    pub skipped: &'a [SkippableCheck],
     /// Print a line for each node.
     pub verbose: bool,
     /// Report a simulated error for each code, to test programs that parse the output.
     pub simulate_errors: bool,
 }
 
-const OF_CLUSTER: &[(Section, &str)] = &[
+const CLUSTER_SECTIONS: &[(Section, &str)] = &[
     (Section::Config, "* Verifying cluster config"),
     (Section::Certificates, "* Verifying cluster certificate files"),
 ];
 
-const OF_GROUP: &[(Section, &str)] = &[
+const GROUP_SECTIONS: &[(Section, &str)] = &[
     (Section::Nodes, "* Verifying node status"),
     (Section::Instances, "* Verifying instance status"),
     (Section::Orphans, "* Verifying orphan volumes"),
     (Section::Redundancy, "* Verifying N+1 Memory redundancy"),
 ];
 
-impl Wording<'_> {
+impl ReportOptions<'_> {
     /// Adds, removes and downgrades the findings of `part` according to the options.
-    pub fn apply(&self, part: &mut VerdictPart) {
+    pub fn apply(&self, part: &mut VerifyReportPart) {
         if self.simulate_errors {
-            let sections = if part.group.is_some() { OF_GROUP } else { OF_CLUSTER };
+            let sections = if part.group.is_some() { GROUP_SECTIONS } else { CLUSTER_SECTIONS };
             let belongs_to_part =
                 |code: &&Code| sections.iter().any(|(section, _)| *section == code.section());
             part.findings.extend(Code::ALL.iter().filter(belongs_to_part).map(|code| {
@@ -57,10 +57,10 @@ impl Wording<'_> {
                 Finding { object: "simulated".to_owned(), problem, since: None, cause: None }
             }));
         }
-        if self.skipped.contains(&Skippable::NplusoneMem) {
+        if self.skipped.contains(&SkippableCheck::NplusoneMem) {
             part.findings.retain(|finding| finding.problem.code != Code::NodeN1);
         }
-        if self.skipped.contains(&Skippable::HvparamAssessment) {
+        if self.skipped.contains(&SkippableCheck::HvparamAssessment) {
             part.assessment.clear();
         }
         for Finding { problem, .. } in &mut part.findings {
@@ -70,10 +70,10 @@ impl Wording<'_> {
 
     /// Formats `part`. Call [`Self::apply`] on it first.
     #[must_use]
-    pub fn lines(&self, part: &VerdictPart, now: Timestamp) -> Vec<String> {
+    pub fn format_part(&self, part: &VerifyReportPart, now: Timestamp) -> Vec<String> {
         let mut lines = Vec::new();
         let Some(group) = &part.group else {
-            self.sections(OF_CLUSTER, part, now, &mut lines);
+            self.format_sections(CLUSTER_SECTIONS, part, now, &mut lines);
             lines.extend(part.notes.iter().map(|note| format!("  - NOTICE: {note}")));
             return lines;
         };
@@ -101,8 +101,8 @@ impl Wording<'_> {
                 None => format!("* Node {node} was not examined"),
             });
         }
-        self.sections(OF_GROUP, part, now, &mut lines);
-        if !self.skipped.contains(&Skippable::HvparamAssessment) {
+        self.format_sections(GROUP_SECTIONS, part, now, &mut lines);
+        if !self.skipped.contains(&SkippableCheck::HvparamAssessment) {
             lines.push("* Assessing cluster hypervisor parameters".to_owned());
             lines.extend(part.assessment.iter().map(|advice| format!("  - {advice}")));
         }
@@ -111,22 +111,24 @@ impl Wording<'_> {
         lines
     }
 
-    fn sections(
+    fn format_sections(
         &self,
         sections: &[(Section, &str)],
-        part: &VerdictPart,
+        part: &VerifyReportPart,
         now: Timestamp,
         lines: &mut Vec<String>,
     ) {
         for (section, heading) in sections {
-            if *section == Section::Redundancy && self.skipped.contains(&Skippable::NplusoneMem) {
+            if *section == Section::Redundancy
+                && self.skipped.contains(&SkippableCheck::NplusoneMem)
+            {
                 continue;
             }
             lines.push((*heading).to_owned());
             for finding in
                 part.findings.iter().filter(|finding| finding.problem.code.section() == *section)
             {
-                lines.push(self.line(finding));
+                lines.push(self.format_finding(finding));
                 let Some(since) = finding.since.filter(|_| !self.error_codes) else { continue };
                 let after = finding.cause.as_ref().map(|cause| format!(", after {cause}"));
                 let age = age(since, now);
@@ -138,7 +140,7 @@ impl Wording<'_> {
 
     /// Formats one finding.
     #[must_use]
-    pub fn line(&self, finding: &Finding) -> String {
+    pub fn format_finding(&self, finding: &Finding) -> String {
         let Finding { object, problem: Problem { code, is_error, text, fix }, .. } = finding;
         let level = if *is_error { "ERROR" } else { "WARNING" };
         let kind = code.object_type().as_str();
@@ -151,10 +153,10 @@ impl Wording<'_> {
     }
 }
 
-impl VerdictPart {
+impl VerifyReportPart {
     /// Whether no finding is an error.
     #[must_use]
-    pub fn is_good(&self) -> bool {
+    pub fn is_healthy(&self) -> bool {
         self.findings.iter().all(|finding| !finding.problem.is_error)
     }
 }
@@ -179,50 +181,56 @@ mod tests {
 
     const NOW: Timestamp = Timestamp(600_000_000);
 
-    fn part(code: Code, text: &str) -> VerdictPart {
+    fn part(code: Code, text: &str) -> VerifyReportPart {
         let problem = Problem::new(code, text.into(), "run `it`".into());
         let since = Some(Timestamp(0));
         let cause = Some("job 7".into());
-        VerdictPart {
+        VerifyReportPart {
             group: Some("default".parse().expect("valid")),
             findings: vec![Finding { object: "node2".into(), problem, since, cause }],
-            ..VerdictPart::default()
+            ..VerifyReportPart::default()
         }
     }
 
-    fn said(wording: Wording<'_>, mut part: VerdictPart) -> (Vec<String>, bool) {
+    fn render(wording: ReportOptions<'_>, mut part: VerifyReportPart) -> (Vec<String>, bool) {
         wording.apply(&mut part);
-        let lines = wording.lines(&part, NOW).into_iter().filter(|line| !line.starts_with('*'));
-        (lines.collect(), part.is_good())
+        let lines =
+            wording.format_part(&part, NOW).into_iter().filter(|line| !line.starts_with('*'));
+        (lines.collect(), part.is_healthy())
     }
 
     #[test]
     fn a_finding_shows_its_fix_and_age() {
         let lines =
             ["  - ERROR: node node2: bad; run `it`", "    first seen 10 min ago, after job 7"];
-        assert_eq!(said(Wording::default(), part(Code::NodeRpc, "bad")).0, lines);
+        assert_eq!(render(ReportOptions::default(), part(Code::NodeRpc, "bad")).0, lines);
     }
 
     // covers: C10 V54
     #[test]
     fn an_ignored_error_is_a_warning_and_a_node_cannot_add_lines() {
-        let wording = Wording { error_codes: true, ignored: &[Code::NodeHv], ..Wording::default() };
+        let wording = ReportOptions {
+            error_codes: true,
+            ignored: &[Code::NodeHv],
+            ..ReportOptions::default()
+        };
         let line = "  - WARNING:ENODEHV:node:node2:a b; run `it`".to_owned();
-        assert_eq!(said(wording, part(Code::NodeHv, "a\nb")), (vec![line], true));
-        assert!(!said(wording, part(Code::NodeRpc, "bad")).1);
+        assert_eq!(render(wording, part(Code::NodeHv, "a\nb")), (vec![line], true));
+        assert!(!render(wording, part(Code::NodeRpc, "bad")).1);
     }
 
     // covers: V53 O114
     #[test]
     fn a_skipped_check_finds_nothing() {
-        let wording = Wording { skipped: &[Skippable::NplusoneMem], ..Wording::default() };
-        assert_eq!(said(wording, part(Code::NodeN1, "full")), (Vec::new(), true));
+        let wording =
+            ReportOptions { skipped: &[SkippableCheck::NplusoneMem], ..ReportOptions::default() };
+        assert_eq!(render(wording, part(Code::NodeN1, "full")), (Vec::new(), true));
     }
 
     // covers: V54
     #[test]
     fn simulated_errors_fail_a_healthy_cluster() {
-        let wording = Wording { simulate_errors: true, ..Wording::default() };
-        assert!(!said(wording, VerdictPart::default()).1);
+        let wording = ReportOptions { simulate_errors: true, ..ReportOptions::default() };
+        assert!(!render(wording, VerifyReportPart::default()).1);
     }
 }

@@ -10,8 +10,8 @@ use std::time::Duration;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{InstanceUuid, RunEpoch};
 use gantry_model::messages::{
-    CallNode, ConnectDisplay, ConsoleChunk, HastenStop, OpenDisplay, QueryGuestAddresses,
-    ReadConsole, ReadDisplay, WAIT_MAX, WriteConsole, WriteDisplay,
+    CallNode, ConnectDisplay, ConsoleChunk, ExpediteStop, JOB_WAIT_MAX, OpenDisplay,
+    QueryGuestAddresses, ReadConsole, ReadDisplay, WriteConsole, WriteDisplay,
 };
 use gantry_model::params::HypervisorKind;
 use gantry_model::rpc::calls::{CallTarget, NodeCall};
@@ -204,7 +204,7 @@ impl Actor for InstanceActor {
     fn protocol() -> Protocol<Self> {
         Protocol::new()
             .on::<CallNode>()
-            .on::<HastenStop>()
+            .on::<ExpediteStop>()
             .on::<ReadConsole>()
             .on::<WriteConsole>()
             .on::<OpenDisplay>()
@@ -319,7 +319,7 @@ impl Handler<ReadConsole> for InstanceActor {
             return reply.send(Err(Fault::new(FaultCode::TempInsufficientResources, text)));
         }
         self.n_readers += 1;
-        let wait = Duration::from(message.wait).min(WAIT_MAX);
+        let wait = Duration::from(message.wait).min(JOB_WAIT_MAX);
         let deadline = (Instant::now() + wait).min(reply_by(ctx));
         let console = self.console.clone();
         let env = Arc::clone(&self.env);
@@ -359,7 +359,7 @@ impl Handler<WriteConsole> for InstanceActor {
         let write = async move { console.write(message.bytes, deadline).await };
         ctx.spawn_then(write, move |_, written, _| {
             let attempted = || format!("write to the console of instance {instance}");
-            reply.send(written.map_err(|fault: Fault| fault.within(attempted())));
+            reply.send(written.map_err(|fault: Fault| fault.context(attempted())));
         });
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::InstanceUuid;
 use gantry_model::messages::{
-    ConfirmMaster, ConsoleChunk, LocalGuest, LocalGuests, MasterSeen, QueryLocalGuests,
+    ConfirmMaster, ConsoleChunk, LocalGuest, LocalGuests, MasterReachability, QueryLocalGuests,
     QueryThisNode, QueryVolumeDetails, ReadConsole, ReadLocalConsole, StartLocally, StopLocally,
     WriteConsole, WriteLocalConsole, cluster_path,
 };
@@ -57,11 +57,11 @@ impl LocalActor {
         let system = ctx.system().clone();
         let check = async move { master_seen(&system).await };
         ctx.spawn_then(check, move |actor, status, ctx| {
-            if let (MasterSeen::Reachable { master }, false) = (&status, force) {
+            if let (MasterReachability::Reachable { master }, false) = (&status, force) {
                 let text = format!("master {master} is reachable, and can do this as a job");
                 return reply.send(Err(Fault::new(FaultCode::WrongState, text)));
             }
-            let forced = matches!(status, MasterSeen::Reachable { .. });
+            let forced = matches!(status, MasterReachability::Reachable { .. });
             let guest = match activate(ctx.system(), &actor.env, &actor.refs, instance) {
                 Ok(guest) => guest,
                 Err(error) => return reply.send(Err(not_reached(instance, &error))),
@@ -104,19 +104,19 @@ fn not_reached(instance: InstanceUuid, error: &gantry_wire::NotDelivered) -> Fau
 }
 
 /// Checks whether a master with a quorum is reachable.
-async fn master_seen(system: &System) -> MasterSeen {
+async fn master_seen(system: &System) -> MasterReachability {
     let cluster = system.actor_ref::<ConfirmMaster>(cluster_path());
     let request = tokio::time::timeout(
         MASTER_PATIENCE + Duration::from_secs(1),
         cluster.ask(ConfirmMaster {}, MASTER_PATIENCE),
     );
     let reason = match request.await {
-        Ok(Ok(Ok(master))) => return MasterSeen::Reachable { master },
+        Ok(Ok(Ok(master))) => return MasterReachability::Reachable { master },
         Ok(Ok(Err(fault))) => fault.one_line(),
         Ok(Err(error)) => ErrorChain(&error).to_string(),
         Err(_) => format!("no answer within {MASTER_PATIENCE:?}"),
     };
-    MasterSeen::Unreachable { reason }
+    MasterReachability::Unreachable { reason }
 }
 
 /// Merges the running guests and the recorded starts into one row per instance, sorted by name.
@@ -186,10 +186,10 @@ impl Handler<QueryLocalGuests> for LocalActor {
         let query = async move {
             let starts = env.journal("read last starts", |journal| journal.last_starts());
             let master = async {
-                if message.look_for_master {
+                if message.check_master {
                     master_seen(&system).await
                 } else {
-                    MasterSeen::NotAsked
+                    MasterReachability::NotAsked
                 }
             };
             let (listing, starts, master) = tokio::join!(list_all(&env), starts, master);

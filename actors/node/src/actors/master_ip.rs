@@ -7,7 +7,7 @@ use std::time::Duration;
 use gantry_model::config::MasterIp;
 use gantry_model::errors::Fault;
 use gantry_model::hooks::{HookPhase, MasterHook};
-use gantry_model::ids::ReignId;
+use gantry_model::ids::MasterTerm;
 use gantry_model::messages::{HoldMasterIp, MasterHasChanged, ReleaseMasterIp};
 use gantry_runtime::{Actor, Context, Handler, Protocol, Reply, TimerHandle};
 use tokio::time::Instant;
@@ -121,7 +121,7 @@ async fn journal<T: Send + 'static>(
 }
 
 /// Rejects a leader that has been replaced, which it may not know yet.
-async fn admit(env: &NodeEnv, term: ReignId) -> Done {
+async fn admit(env: &NodeEnv, term: MasterTerm) -> Done {
     journal(env, "follow the master", move |journal| journal.install_reign(term, &[])).await?;
     Ok(())
 }
@@ -129,7 +129,7 @@ async fn admit(env: &NodeEnv, term: ReignId) -> Done {
 /// Activates the address or renews its lease. Updates `held` at each step, so that it is accurate
 /// even after a failure.
 async fn hold(env: &NodeEnv, held: &mut Option<Has>, request: HoldMasterIp) -> Done {
-    let HoldMasterIp { reign: term, address, cluster } = request;
+    let HoldMasterIp { term, address, cluster } = request;
     admit(env, term).await?;
     match held.as_ref() {
         Some(Has { address: current, since: Some(since), .. }) if *current == address => {
@@ -220,7 +220,7 @@ impl Handler<HoldMasterIp> for MasterIpActor {
 impl Handler<ReleaseMasterIp> for MasterIpActor {
     fn handle(&mut self, message: ReleaseMasterIp, reply: Reply<Done>, ctx: &mut Context<Self>) {
         let env = Arc::clone(&self.env);
-        let admitted = async move { admit(&env, message.reign).await };
+        let admitted = async move { admit(&env, message.term).await };
         ctx.hold_then(admitted, move |actor, admitted, ctx| match admitted {
             Ok(()) => actor.release(move |released| reply.send(released), ctx),
             Err(fault) => reply.send(Err(fault)),

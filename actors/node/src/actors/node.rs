@@ -15,11 +15,11 @@ use std::time::Duration;
 
 use gantry_hv::HvEvent;
 use gantry_model::errors::Fault;
-use gantry_model::ids::ReignId;
+use gantry_model::ids::MasterTerm;
 use gantry_model::messages::{
-    ActorRow, CallNode, Depart, FollowMaster, GatherFacts, InstallReign, LogHeld, MoveToCluster,
-    PutFile, QueryActors, QueryFlight, QueryLinks, QueryUsage, QueryUsageHistory, ReignInstalled,
-    RunOnce, RunShell, StallRow, StandDown,
+    ActorRow, CallNode, FollowMaster, GatherFacts, InstallTerm, LeaveCluster, MembershipStatus,
+    MoveToCluster, PutFile, QueryActors, QueryFlight, QueryLinks, QueryUsage, QueryUsageHistory,
+    RunOnce, RunShell, SelfFence, StallRow, TermInstalled,
 };
 use gantry_model::params::HypervisorKind;
 use gantry_model::rpc::calls::{CallTarget, NodeCall};
@@ -75,7 +75,7 @@ pub(crate) struct NodeActor {
     pub(super) relist: Option<TimerHandle>,
     pub(super) local_tick: Option<TimerHandle>,
     /// The newest master term that this node has seen since it started.
-    reign: Option<ReignId>,
+    reign: Option<MasterTerm>,
     readiness: watch::Sender<Readiness>,
 }
 
@@ -168,7 +168,7 @@ impl NodeActor {
     }
 
     /// Reports to a new leader immediately, because it knows nothing about this node.
-    fn report_to(&mut self, term: ReignId, ctx: &mut Context<Self>) {
+    fn report_to(&mut self, term: MasterTerm, ctx: &mut Context<Self>) {
         if self.reign < Some(term) {
             self.reign = Some(term);
             self.feed(FeedEvent::NewMaster, ctx);
@@ -198,9 +198,9 @@ impl Actor for NodeActor {
     fn protocol() -> Protocol<Self> {
         Protocol::new()
             .on::<CallNode>()
-            .on::<InstallReign>()
+            .on::<InstallTerm>()
             .on::<FollowMaster>()
-            .on::<Depart>()
+            .on::<LeaveCluster>()
             .on::<GatherFacts>()
             .on::<QueryActors>()
             .on::<QueryFlight>()
@@ -210,7 +210,7 @@ impl Actor for NodeActor {
             .on::<RunShell>()
             .on::<RunOnce>()
             .on::<MoveToCluster>()
-            .on::<StandDown>()
+            .on::<SelfFence>()
             .on::<PutFile>()
     }
 
@@ -256,18 +256,18 @@ impl Handler<CallNode> for NodeActor {
     }
 }
 
-impl Handler<InstallReign> for NodeActor {
+impl Handler<InstallTerm> for NodeActor {
     fn handle(
         &mut self,
-        message: InstallReign,
-        reply: Reply<Result<ReignInstalled, Fault>>,
+        message: InstallTerm,
+        reply: Reply<Result<TermInstalled, Fault>>,
         ctx: &mut Context<Self>,
     ) {
         let env = Arc::clone(&self.env);
-        let term = message.reign;
+        let term = message.term;
         let install = async move {
             let install = move |journal: &crate::journal::Journal| {
-                journal.install_reign(message.reign, &message.steps)
+                journal.install_reign(message.term, &message.steps)
             };
             env.journal("record the new master", install).await
         };
@@ -277,7 +277,7 @@ impl Handler<InstallReign> for NodeActor {
                 actor.report_to(term, ctx);
             }
             let answer = match installed {
-                Ok(results) => Ok(ReignInstalled { results }),
+                Ok(results) => Ok(TermInstalled { results }),
                 Err(error) => Err(error.fault(&format!("install reign {term}"))),
             };
             reply.send(answer);
@@ -289,11 +289,11 @@ impl Handler<FollowMaster> for NodeActor {
     fn handle(
         &mut self,
         message: FollowMaster,
-        reply: Reply<Result<LogHeld, Fault>>,
+        reply: Reply<Result<MembershipStatus, Fault>>,
         ctx: &mut Context<Self>,
     ) {
         let env = Arc::clone(&self.env);
-        let term = message.reign;
+        let term = message.term;
         let following = async move {
             obey(&env, term).await?;
             env.membership.follow_master(message).await
@@ -307,16 +307,16 @@ impl Handler<FollowMaster> for NodeActor {
     }
 }
 
-impl Handler<Depart> for NodeActor {
+impl Handler<LeaveCluster> for NodeActor {
     fn handle(
         &mut self,
-        message: Depart,
+        message: LeaveCluster,
         reply: Reply<Result<(), Fault>>,
         ctx: &mut Context<Self>,
     ) {
         let env = Arc::clone(&self.env);
         let leave = async move {
-            obey(&env, message.reign).await?;
+            obey(&env, message.term).await?;
             tracing::warn!("this node was removed from its cluster, and leaves it");
             env.membership.forget().await
         };
@@ -331,7 +331,7 @@ impl Handler<Depart> for NodeActor {
 
 /// Accepts the leader of this term, unless the journal has a newer term. A former leader may not
 /// know yet that it has been replaced.
-pub(super) async fn obey(env: &NodeEnv, term: ReignId) -> Result<(), Fault> {
+pub(super) async fn obey(env: &NodeEnv, term: MasterTerm) -> Result<(), Fault> {
     let install = move |journal: &crate::journal::Journal| journal.install_reign(term, &[]);
     let installed = env.journal("record the new master", install).await;
     installed.map_err(|error| error.fault(&format!("follow the master of reign {term}")))?;

@@ -16,7 +16,7 @@ use gantry_hv::DeadlineState;
 use gantry_model::config::backups::Repository;
 use gantry_model::errors::Fault;
 use gantry_model::rpc::calls::{
-    Answered, BackupAction, BackupSource, CallOutcome, LiveStage, NodeBackup, Recovery,
+    BackupAction, BackupSource, CallOutcome, CallWithAnswer, LiveStage, NodeBackup, Recovery,
 };
 use gantry_model::rpc::facts::Fact;
 use gantry_wire::ErrorChain;

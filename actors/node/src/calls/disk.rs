@@ -17,8 +17,8 @@ use gantry_model::config::images::{is_download, without_query};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::ImageUuid;
 use gantry_model::rpc::calls::{
-    Answered, CallOutcome, DiskActivate, DiskCopy, DiskCreate, DiskFence, DiskRemove, DiskRename,
-    DiskWipe, DiskWriteImage, Recovery,
+    CallOutcome, CallWithAnswer, DiskActivate, DiskCopy, DiskCreate, DiskFence, DiskRemove,
+    DiskRename, DiskWipe, DiskWriteImage, Recovery,
 };
 use gantry_model::rpc::progress::{Activity, Progress};
 use gantry_model::units::MiB;
@@ -244,7 +244,7 @@ pub(super) async fn refuse_in_use(
 ) -> Result<(), Fault> {
     let Some(kind) = used_by(env, disk, attempted).await? else { return Ok(()) };
     let text = format!("its guest runs under hypervisor {kind}");
-    Err(Fault::new(FaultCode::WrongState, text).within(attempted))
+    Err(Fault::new(FaultCode::WrongState, text).context(attempted))
 }
 
 /// The hypervisor whose guest uses the disk, if there is one.

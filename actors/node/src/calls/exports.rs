@@ -87,7 +87,7 @@ impl CallHandler for NodeExport {
         let call = self.clone();
         let to_fault = |error: Failure| {
             Fault::new(FaultCode::EnvironmentError, ErrorChain(&*error).to_string())
-                .within("change the directory of exports")
+                .context("change the directory of exports")
         };
         on_thread(env, move || change(&exports, &call))
             .map(move |result| result.map(CallOutcome::with_notes).map_err(to_fault))

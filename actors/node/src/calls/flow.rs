@@ -83,7 +83,7 @@ fn result_of(outcome: Result<CallOutcome, Fault>) -> StepResult {
 async fn begin(env: &NodeEnv, message: &CallNode) -> Result<Begin, Ended> {
     let mut call = message.clone();
     let now = env.now();
-    call.call.forget_secrets();
+    call.call.redact_transient_secrets();
     let begun = env.journal("begin a step", move |journal| journal.begin(&call, now)).await;
     begun.map_err(|error| {
         let attempted = format!("begin step {} ({})", message.step, message.call.wire_name());
@@ -103,7 +103,7 @@ async fn act(env: &NodeEnv, call: &NodeCall) -> Result<StepResult, Fault> {
     let result = stall::unless_stalled(timeout, handler(call).act(env)).await;
     // Progress reports that were not fetched are out of date now.
     let (unfetched_notes, _) =
-        call.remarks_on().map(|instance| env.remarks.take(instance)).unwrap_or_default();
+        call.output_instance().map(|instance| env.remarks.take(instance)).unwrap_or_default();
     match result {
         Ok(outcome) => Ok(result_of(outcome.map(|outcome| CallOutcome {
             notes: [unfetched_notes, outcome.notes].concat(),

@@ -18,7 +18,7 @@ use gantry_model::config::images::{ImageContent, ImageSource, without_query};
 use gantry_model::errors::Fault;
 use gantry_model::ids::{ImageUuid, InstanceUuid, NodeUuid};
 use gantry_model::rpc::calls::{
-    Answered, CallOutcome, ImageAction, ImageAnswer, NodeImage, Recovery,
+    CallOutcome, CallWithAnswer, ImageAction, ImageAnswer, NodeImage, Recovery,
 };
 use gantry_model::units::MiB;
 use gantry_runtime::BulkKind;

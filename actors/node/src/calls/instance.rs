@@ -127,7 +127,7 @@ impl CallHandler for InstanceStart {
             let hypervisor = hypervisor(env, spec.hvparams.kind(), &attempted)?;
             refuse_second(env, spec, &attempted).await?;
             env.abroad.withdraw(spec.instance);
-            let disks = attach_all(env, spec).await.map_err(|fault| fault.within(&*attempted))?;
+            let disks = attach_all(env, spec).await.map_err(|fault| fault.context(&*attempted))?;
             refuse_mounted(env, spec, &disks).await?;
             let started = if self.paused {
                 hypervisor.start_paused(spec, &disks).await
@@ -178,7 +178,7 @@ pub(super) async fn refuse_second(
         let Some(report) = running else { continue };
         if report.hypervisor != spec.hvparams.kind() {
             let text = format!("it runs under hypervisor {}", report.hypervisor);
-            return Err(Fault::new(FaultCode::WrongState, text).within(attempted));
+            return Err(Fault::new(FaultCode::WrongState, text).context(attempted));
         }
         if report.epoch != spec.epoch {
             let error = HvError::OtherEpochRuns {

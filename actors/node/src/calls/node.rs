@@ -36,7 +36,7 @@ impl CallHandler for NodeLeave {
     fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let forgotten = env.membership.forget().await;
-            forgotten.map_err(|fault| fault.within("leave the cluster"))?;
+            forgotten.map_err(|fault| fault.context("leave the cluster"))?;
             Ok(CallOutcome::default())
         }
         .boxed()
@@ -58,7 +58,7 @@ impl CallHandler for NodeTrust {
     fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let stored = env.membership.trust(&self.bundle).await;
-            stored.map_err(|fault| fault.within("store the cluster's authorities"))?;
+            stored.map_err(|fault| fault.context("store the cluster's authorities"))?;
             Ok(CallOutcome::default())
         }
         .boxed()
@@ -74,7 +74,7 @@ impl CallHandler for NodeRenewCertificate {
     fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let renewed = env.membership.renew_certificate().await;
-            renewed.map_err(|fault| fault.within("renew the node's certificate"))?;
+            renewed.map_err(|fault| fault.context("renew the node's certificate"))?;
             if env.membership.is_renewed(&self.authority, self.issued_from).await? {
                 Ok(CallOutcome::default())
             } else {

@@ -11,7 +11,9 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_host::{Command, CommandError, Device, stall};
-use gantry_model::config::os::{OsDefinition, OsScript, split_variant, usable, variable_of};
+use gantry_model::config::os::{
+    OsDefinition, OsScript, find_usable, parameter_variable, split_variant,
+};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::DiskUuid;
 use gantry_model::params::{PrivateParams, SecretParams};
@@ -71,7 +73,7 @@ pub(super) async fn run_on_disks(
     pipe: Option<Pipe>,
 ) -> Result<CallOutcome, Fault> {
     let available = definitions(env).await?;
-    let definition = usable(&available, &call.os)
+    let definition = find_usable(&available, &call.os)
         .map_err(|error| Fault::new(FaultCode::UnknownEntity, error.to_string()))?;
     let result = match attach(call, env, &attempt(call)).await {
         Ok(paths) => run(call, env, definition, &paths, pipe).await,
@@ -131,7 +133,7 @@ async fn attach(
             Ok(Device::Path(path)) => paths.push(path),
             Ok(Device::Record | Device::Rbd(_)) => {
                 let text = format!("disk {} has no device on the node", disk.index);
-                return Err(Fault::new(FaultCode::WrongState, text).within(attempted));
+                return Err(Fault::new(FaultCode::WrongState, text).context(attempted));
             }
             Err(error) => return Err(disk_fault(&error, attempted)),
         }
@@ -153,7 +155,7 @@ async fn release(call: &InstanceRunOsScript, env: &NodeEnv) -> Vec<String> {
 /// Returns the private and secret OS parameters, whose values must not appear in any log.
 pub(super) fn hidden(call: &InstanceRunOsScript) -> PrivateParams {
     match &call.secret {
-        SecretParams::Given(secret) => call.private.with(secret),
+        SecretParams::Given(secret) => call.private.merged_with(secret),
         SecretParams::Sealed { .. } => call.private.clone(),
     }
 }
@@ -196,7 +198,8 @@ pub(super) fn variables(
         variables.insert(format!("DISK_{index}_PATH"), path);
     }
     for name in hidden.names() {
-        variables.insert(variable_of(name), hidden.reveal(name).unwrap_or_default().to_owned());
+        variables
+            .insert(parameter_variable(name), hidden.reveal(name).unwrap_or_default().to_owned());
     }
     variables
 }

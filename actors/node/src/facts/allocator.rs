@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use gantry_host::{Command, CommandError};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::rpc::facts::{ALLOCATOR_TIME, Fact};
+use gantry_model::rpc::facts::{ALLOCATOR_TIMEOUT, Fact};
 use tempfile::{Builder, NamedTempFile};
 
 use crate::env::{NodeEnv, pool_fault};
@@ -28,7 +28,7 @@ pub(super) async fn ask(
     let file = written
         .map_err(|error| pool_fault(&error, &attempted))?
         .map_err(|error| Fault::from_error(FaultCode::EnvironmentError, &attempted, &error))?;
-    let command = Command::new(path).arg(file.path()).args(options).timeout(ALLOCATOR_TIME);
+    let command = Command::new(path).arg(file.path()).args(options).timeout(ALLOCATOR_TIMEOUT);
     match env.scripts.run(command).await {
         Ok(output) => Ok(Fact::Allocator { answer: output.text() }),
         Err(error) => Err(failed(name, &error)),

@@ -7,13 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use gantry_model::config::disks::{DiskTemplate, THIN_POOL};
 use gantry_model::config::{DiskLocation, Volume};
 use gantry_model::storage_units::VolumeReport;
-use gantry_model::verify::{Checkup, Code, DiskDefect, Examination, Problem};
+use gantry_model::verify::{Code, DiskDefect, HealthCheck, HealthReport, Problem};
 use gantry_storage::StorageError;
 use gantry_wire::ErrorChain;
 
 use crate::env::NodeEnv;
 
-pub(super) async fn examine(env: &NodeEnv, check: &Checkup, findings: &mut Examination) {
+pub(super) async fn examine(env: &NodeEnv, check: &HealthCheck, findings: &mut HealthReport) {
     let disks = Vec::from_iter(check.disks.iter().filter(|disk| disk.template().is_on_lvm()));
     if own_group(check).is_none() && disks.is_empty() {
         return;
@@ -29,14 +29,14 @@ pub(super) async fn examine(env: &NodeEnv, check: &Checkup, findings: &mut Exami
     }
 }
 
-fn own_group(check: &Checkup) -> Option<&str> {
+fn own_group(check: &HealthCheck) -> Option<&str> {
     check.pools.iter().find(|(template, _)| template.is_on_lvm()).map(|(_, group)| group.as_str())
 }
 
 async fn list(
     env: &NodeEnv,
-    check: &Checkup,
-    findings: &mut Examination,
+    check: &HealthCheck,
+    findings: &mut HealthReport,
 ) -> Result<Vec<VolumeReport>, StorageError> {
     let storage = env.storage.get(DiskTemplate::Plain)?;
     let groups = storage.capabilities().groups;
@@ -53,7 +53,7 @@ async fn list(
 
 /// The paths of the guests' disks. One example path stands for all DRBD and one for all RBD
 /// devices.
-fn guest_devices(check: &Checkup) -> Vec<String> {
+fn guest_devices(check: &HealthCheck) -> Vec<String> {
     let path = |disk: &Volume| match &disk.location {
         DiskLocation::Drbd { .. } => Some("/dev/drbd0".to_owned()),
         DiskLocation::Rbd { .. } => Some("/dev/rbd0".to_owned()),
@@ -76,7 +76,7 @@ fn missing_filter(scanned: &[String]) -> Option<Problem> {
     Some(Problem::new(Code::NodeLvm, text, fix).error_if(false))
 }
 
-fn compare(node: &str, check: &Checkup, volumes: &[VolumeReport], findings: &mut Examination) {
+fn compare(node: &str, check: &HealthCheck, volumes: &[VolumeReport], findings: &mut HealthReport) {
     let mut sizes = BTreeMap::new();
     let mut broken = BTreeSet::new();
     for volume in volumes {
@@ -125,7 +125,7 @@ mod tests {
     const DISK: DiskUuid = DiskUuid(Uuid::nil());
 
     /// Examines these volumes on a node that should have `vg/data` with 8 MiB.
-    fn found_among(volumes: &[(&str, &str, u64)]) -> Examination {
+    fn found_among(volumes: &[(&str, &str, u64)]) -> HealthReport {
         let disk = Volume {
             uuid: DISK,
             instance: InstanceUuid(Uuid::nil()),
@@ -148,7 +148,7 @@ mod tests {
         let mut findings = Default::default();
         compare(
             "node1",
-            &Checkup { pools, disks: vec![disk], ..Checkup::default() },
+            &HealthCheck { pools, disks: vec![disk], ..HealthCheck::default() },
             &volumes,
             &mut findings,
         );
@@ -158,7 +158,7 @@ mod tests {
     // covers: V10
     #[test]
     fn a_disk_is_missing_or_has_another_size() {
-        assert_eq!(found_among(&[("vg", "data", 8)]), Examination::default());
+        assert_eq!(found_among(&[("vg", "data", 8)]), HealthReport::default());
         assert_eq!(found_among(&[("other", "data", 8)]).disks, [(DISK, DiskDefect::Missing)]);
         assert_eq!(found_among(&[("vg", "data", 4)]).disks, [(DISK, DiskDefect::Size(MiB(4)))]);
     }

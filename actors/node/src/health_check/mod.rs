@@ -12,9 +12,9 @@ use std::time::Duration;
 use futures_util::{FutureExt as _, StreamExt as _};
 use gantry_model::config::Volume;
 use gantry_model::config::disks::DiskTemplate;
-use gantry_model::rpc::facts::CHECKUP_TIME;
+use gantry_model::rpc::facts::HEALTH_CHECK_TIMEOUT;
 use gantry_model::units::MiB;
-use gantry_model::verify::{Checkup, Code, DiskDefect, Examination, Problem};
+use gantry_model::verify::{Code, DiskDefect, HealthCheck, HealthReport, Problem};
 use gantry_storage::StorageError;
 use gantry_wire::ErrorChain;
 
@@ -25,18 +25,18 @@ use crate::env::NodeEnv;
 const DISKS_AT_ONCE: usize = 4;
 
 /// How long the storage checks may take. The master waits a little longer.
-const STORAGE_TIME: Duration = CHECKUP_TIME.saturating_sub(Duration::from_secs(10));
+const STORAGE_TIME: Duration = HEALTH_CHECK_TIMEOUT.saturating_sub(Duration::from_secs(10));
 
 /// Checks the storage, one health check at a time. A check of a hung mount never ends and blocks
 /// its thread, so it keeps the lock too. Otherwise every health check would block another thread.
-async fn storage(env: &Arc<NodeEnv>, check: &Checkup) -> Examination {
+async fn storage(env: &Arc<NodeEnv>, check: &HealthCheck) -> HealthReport {
     let task_env = Arc::clone(env);
     let task_check = check.clone();
     let checking = async {
         let guard = Arc::clone(&env.checkup_turn).lock_owned().await;
         tokio::spawn(async move {
             let _guard = guard;
-            let mut findings = Examination::default();
+            let mut findings = HealthReport::default();
             pools(&task_env, &task_check, &mut findings).await;
             lvm::examine(&task_env, &task_check, &mut findings).await;
             other_disks(&task_env, &task_check, &mut findings).await;
@@ -50,17 +50,17 @@ async fn storage(env: &Arc<NodeEnv>, check: &Checkup) -> Examination {
     }
     let text = format!("its storage does not answer within {} s", STORAGE_TIME.as_secs());
     let unknown = |disk: &Volume| (disk.uuid, DiskDefect::Unknown("no answer in time".to_owned()));
-    Examination {
+    HealthReport {
         problems: vec![Problem::new(Code::NodeSetup, text, "try `df` and `lvs` there".to_owned())],
         disks: check.disks.iter().map(unknown).collect(),
-        ..Examination::default()
+        ..HealthReport::default()
     }
 }
 
-pub(crate) async fn examine(env: &Arc<NodeEnv>, check: &Checkup) -> Examination {
+pub(crate) async fn examine(env: &Arc<NodeEnv>, check: &HealthCheck) -> HealthReport {
     let version = env!("CARGO_PKG_VERSION").to_owned();
     let (findings, unreached) = tokio::join!(storage(env, check), neighbors::unreached(env, check));
-    let mut findings = Examination { version, unreached, ..findings };
+    let mut findings = HealthReport { version, unreached, ..findings };
     hypervisors(env, check, &mut findings.problems).await;
     let machine = Arc::clone(&env.machine);
     let state_dir = env.state_dir.clone();
@@ -80,14 +80,14 @@ pub(crate) async fn examine(env: &Arc<NodeEnv>, check: &Checkup) -> Examination 
             Err(fault) => findings.problems.push(unexamined(Code::NodeOs, &fault.one_line())),
         }
     }
-    Examination { time: env.now(), ..findings }
+    HealthReport { time: env.now(), ..findings }
 }
 
 fn unexamined(code: Code, reason: &dyn std::fmt::Display) -> Problem {
     Problem::new(code, reason.to_string(), "run `gantry doctor` there".to_owned())
 }
 
-async fn hypervisors(env: &NodeEnv, check: &Checkup, problems: &mut Vec<Problem>) {
+async fn hypervisors(env: &NodeEnv, check: &HealthCheck, problems: &mut Vec<Problem>) {
     for kind in &check.hypervisors {
         let reason = match env.hypervisors.get(*kind) {
             Ok(hypervisor) => match hypervisor.node_facts().await {
@@ -109,7 +109,7 @@ async fn hypervisors(env: &NodeEnv, check: &Checkup, problems: &mut Vec<Problem>
     }
 }
 
-async fn pools(env: &NodeEnv, check: &Checkup, findings: &mut Examination) {
+async fn pools(env: &NodeEnv, check: &HealthCheck, findings: &mut HealthReport) {
     for (template, pool) in &check.pools {
         let examined = match env.storage.get(*template) {
             Ok(storage) => storage.examine(check, pool, findings).await,
@@ -148,7 +148,7 @@ async fn pools(env: &NodeEnv, check: &Checkup, findings: &mut Examination) {
     }
 }
 
-async fn other_disks(env: &NodeEnv, check: &Checkup, findings: &mut Examination) {
+async fn other_disks(env: &NodeEnv, check: &HealthCheck, findings: &mut HealthReport) {
     let mut lookups = Vec::new();
     // If the shared directory is not mounted, its disks must not count as lost, because the advice
     // for lost disks is to replace them with empty ones.

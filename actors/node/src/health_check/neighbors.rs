@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use gantry_link::BulkError;
 use gantry_model::ids::NodeUuid;
-use gantry_model::verify::Checkup;
+use gantry_model::verify::HealthCheck;
 use gantry_runtime::BulkKind;
 use gantry_wire::Access;
 
@@ -23,7 +23,7 @@ impl BulkKind for Probe {
     type Header = ();
 }
 
-pub(super) async fn unreached(env: &NodeEnv, check: &Checkup) -> Vec<NodeUuid> {
+pub(super) async fn unreached(env: &NodeEnv, check: &HealthCheck) -> Vec<NodeUuid> {
     let probe = async |(node, address): &(NodeUuid, String)| {
         let connecting = connect::<Probe>(env.link.get(), *node, address, &());
         let is_reached = match tokio::time::timeout(CONNECT_TIME, connecting).await {

@@ -8,12 +8,12 @@ use std::path::Path;
 
 use gantry_host::fs::file_locks;
 use gantry_model::config::DiskTemplate;
-use gantry_model::verify::{Checkup, Code, Examination, LockTest, Problem};
+use gantry_model::verify::{Code, HealthCheck, HealthReport, LockTest, Problem};
 use gantry_storage::SharedMark;
 
 use crate::env::NodeEnv;
 
-pub(super) async fn examine(env: &NodeEnv, check: &Checkup, findings: &mut Examination) {
+pub(super) async fn examine(env: &NodeEnv, check: &HealthCheck, findings: &mut HealthReport) {
     let code = Code::NodeSharedFileStoragePathUnusable;
     let shared = check.pools.iter().find(|(template, _)| *template == DiskTemplate::SharedFile);
     let Some((_, directory)) =
@@ -34,7 +34,7 @@ pub(super) async fn examine(env: &NodeEnv, check: &Checkup, findings: &mut Exami
         Ok((seen, file)) => {
             findings.lock_test = Some(LockTest { time: env.now(), seen });
             tokio::spawn(async move {
-                tokio::time::sleep(LockTest::HELD_FOR).await;
+                tokio::time::sleep(LockTest::HOLD_DURATION).await;
                 // Closing the file blocks on the file server.
                 tokio::task::spawn_blocking(move || drop(file));
             });

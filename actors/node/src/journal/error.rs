@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::ids::{InstanceUuid, JobAttempt, JobId, ReignId, RunEpoch};
+use gantry_model::ids::{InstanceUuid, JobAttempt, JobId, MasterTerm, RunEpoch};
 use gantry_model::jobs::steps::StepId;
 use gantry_wire::CodecError;
 
@@ -15,9 +15,9 @@ pub enum JournalError {
     #[error("reign {given} is over, this node has seen reign {seen}")]
     StaleReign {
         /// The sender's term.
-        given: ReignId,
+        given: MasterTerm,
         /// The highest term seen.
-        seen: ReignId,
+        seen: MasterTerm,
     },
     /// This node has seen a newer attempt of the job.
     #[error("attempt {given} of job {job} is over, this node has seen attempt {seen}")]

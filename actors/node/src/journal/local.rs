@@ -7,8 +7,8 @@
 use std::sync::Arc;
 
 use gantry_model::config::GuestSpec;
-use gantry_model::ids::{DiskUuid, InstanceUuid, ReignId, RunEpoch};
-use gantry_model::messages::{LOCAL_ACTS_MAX, LocalAct, LocalActEnd, LocalActKind};
+use gantry_model::ids::{DiskUuid, InstanceUuid, MasterTerm, RunEpoch};
+use gantry_model::messages::{LOCAL_ACTIONS_MAX, LocalAction, LocalActionKind, LocalActionOutcome};
 use gantry_model::rpc::calls::{
     BackupAction, CopyStage, Hotplug, InstanceCopyDisks, LiveStage, NodeBackup, NodeCall,
     SnapshotAction,
@@ -65,11 +65,11 @@ impl Journal {
     /// which instances belong here; or `Disk`.
     pub fn forget_starts(
         &self,
-        term: ReignId,
+        term: MasterTerm,
         moved_away: Vec<(InstanceUuid, RunEpoch)>,
     ) -> Result<(), JournalError> {
         self.disk.submit(move |tables| {
-            let seen = ReignId(tables.meta(META_REIGN)?);
+            let seen = MasterTerm(tables.meta(META_REIGN)?);
             if term < seen {
                 return Err(JournalError::StaleReign { given: term, seen }.into());
             }
@@ -89,16 +89,16 @@ impl Journal {
     ///
     /// # Errors
     /// `Disk`, in which case the action must not be executed.
-    pub fn begin_local(&self, action: &LocalAct) -> Result<u64, JournalError> {
+    pub fn begin_local(&self, action: &LocalAction) -> Result<u64, JournalError> {
         let action = action.clone();
         self.disk.submit(move |tables| {
             let last = tables.local_acts.last()?.map(|(number, _)| number.value());
             let number = last.map_or(0, |last| last + 1);
-            if action.kind == LocalActKind::Start {
+            if action.kind == LocalActionKind::Start {
                 begin_again(tables, action.instance, action.at)?;
             }
-            put_act(tables, &LocalAct { number, ..action })?;
-            while tables.local_acts.len()? > LOCAL_ACTS_MAX {
+            put_act(tables, &LocalAction { number, ..action })?;
+            while tables.local_acts.len()? > LOCAL_ACTIONS_MAX {
                 tables.local_acts.pop_first()?;
             }
             Ok(number)
@@ -109,11 +109,11 @@ impl Journal {
     ///
     /// # Errors
     /// `LocalDamaged` if its record cannot be decoded, or `Disk`.
-    pub fn end_local(&self, number: u64, end: LocalActEnd) -> Result<(), JournalError> {
+    pub fn end_local(&self, number: u64, end: LocalActionOutcome) -> Result<(), JournalError> {
         self.disk.submit(move |tables| {
             let known = tables.local_acts.get(number)?.map(|bytes| act_of(number, bytes.value()));
             match known.transpose()? {
-                Some(action) => put_act(tables, &LocalAct { end, ..action }),
+                Some(action) => put_act(tables, &LocalAction { end, ..action }),
                 // Newer actions have displaced the record.
                 None => Ok(()),
             }
@@ -124,7 +124,7 @@ impl Journal {
     ///
     /// # Errors
     /// `LocalDamaged` if a record cannot be decoded, or `Disk`.
-    pub fn local_acts(&self) -> Result<Vec<LocalAct>, JournalError> {
+    pub fn local_acts(&self) -> Result<Vec<LocalAction>, JournalError> {
         self.disk.submit(|tables| {
             let mut actions = Vec::new();
             for record in tables.local_acts.iter()? {
@@ -236,7 +236,7 @@ impl LastStart {
                 return None;
             }
             // New space in a file reads as zeros, and is never wiped.
-            NodeCall::DiskGrow(call) => self.is_growing |= !call.disk.template().is_files(),
+            NodeCall::DiskGrow(call) => self.is_growing |= !call.disk.template().is_file_based(),
             NodeCall::InstanceResizeDisk(_) => self.is_growing = false,
             NodeCall::InstanceHotplug(call) => self.plug(&call.change),
             _ => {}
@@ -289,7 +289,7 @@ impl LastStart {
     }
 }
 
-fn put_act(tables: &mut Tables<'_>, action: &LocalAct) -> Result<(), Stop> {
+fn put_act(tables: &mut Tables<'_>, action: &LocalAction) -> Result<(), Stop> {
     let bytes = encode("local action", action)?;
     tables.local_acts.insert(action.number, bytes.as_slice())?;
     tables.changed = true;
@@ -300,7 +300,7 @@ fn start_of(instance: InstanceUuid, bytes: &[u8]) -> Result<LastStart, Stop> {
     read(bytes, || format!("the last start of instance {instance}"))
 }
 
-fn act_of(number: u64, bytes: &[u8]) -> Result<LocalAct, Stop> {
+fn act_of(number: u64, bytes: &[u8]) -> Result<LocalAction, Stop> {
     read(bytes, || format!("local action {number}"))
 }
 

@@ -26,7 +26,7 @@ use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
 pub use error::JournalError;
-use gantry_model::ids::{JobAttempt, JobId, ReignId, Revision};
+use gantry_model::ids::{JobAttempt, JobId, MasterTerm, Revision};
 use gantry_model::jobs::steps::{StepId, StepResult};
 use gantry_model::messages::CallNode;
 use gantry_model::units::Timestamp;
@@ -79,7 +79,7 @@ impl Journal {
     /// [`JournalError::StaleReign`], `StaleAttempt` or `Settled` for an outdated token, or `Disk`.
     pub fn admit(
         &self,
-        term: ReignId,
+        term: MasterTerm,
         attempt: JobAttempt,
         job: JobId,
     ) -> Result<(), JournalError> {
@@ -127,7 +127,7 @@ impl Journal {
     /// [`JournalError::StaleReign`] if a higher term was seen, or `Disk`.
     pub fn install_reign(
         &self,
-        term: ReignId,
+        term: MasterTerm,
         steps: &[StepId],
     ) -> Result<Vec<(StepId, Option<StepResult>)>, JournalError> {
         let steps = steps.to_vec();

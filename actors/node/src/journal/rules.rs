@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use gantry_model::fault_injection;
 use gantry_model::fault_injection::Guard;
-use gantry_model::ids::{JobAttempt, JobId, ReignId, Revision, RunEpoch};
+use gantry_model::ids::{JobAttempt, JobId, MasterTerm, Revision, RunEpoch};
 use gantry_model::jobs::steps::{Direction, StepId, StepResult};
 use gantry_model::messages::CallNode;
 use gantry_model::rpc::calls::{InstanceAccept, InstanceStart, NodeCall};
@@ -37,16 +37,21 @@ impl<E: Into<redb::Error>> From<E> for Stop {
 }
 
 /// Refuses a master whose term has been superseded.
-fn check_reign(tables: &Tables<'_>, term: ReignId) -> Result<(), Stop> {
-    let seen = ReignId(tables.meta(META_REIGN)?);
-    if term < seen && fault_injection::holds(Guard::Reign) {
+fn check_reign(tables: &Tables<'_>, term: MasterTerm) -> Result<(), Stop> {
+    let seen = MasterTerm(tables.meta(META_REIGN)?);
+    if term < seen && fault_injection::is_enabled(Guard::MasterTerm) {
         return Err(JournalError::StaleReign { given: term, seen }.into());
     }
     Ok(())
 }
 
 /// Refuses tokens that are lower than the recorded ones, and settled jobs.
-fn check(tables: &Tables<'_>, term: ReignId, attempt: JobAttempt, job: JobId) -> Result<(), Stop> {
+fn check(
+    tables: &Tables<'_>,
+    term: MasterTerm,
+    attempt: JobAttempt,
+    job: JobId,
+) -> Result<(), Stop> {
     check_reign(tables, term)?;
     let below = JobId(tables.meta(META_SETTLED_BELOW)?);
     if job < below {
@@ -62,7 +67,7 @@ fn check(tables: &Tables<'_>, term: ReignId, attempt: JobAttempt, job: JobId) ->
 /// Records the tokens if they are higher than the recorded ones.
 fn raise(
     tables: &mut Tables<'_>,
-    term: ReignId,
+    term: MasterTerm,
     attempt: JobAttempt,
     job: JobId,
 ) -> Result<(), Stop> {
@@ -76,7 +81,7 @@ fn raise(
 
 pub(super) fn admit(
     tables: &mut Tables<'_>,
-    term: ReignId,
+    term: MasterTerm,
     attempt: JobAttempt,
     job: JobId,
 ) -> Result<(), Stop> {
@@ -90,7 +95,7 @@ pub(super) fn begin(
     encoded: &[u8],
     now: Timestamp,
 ) -> Result<Begin, Stop> {
-    check(tables, call.reign, call.attempt, call.step.job)?;
+    check(tables, call.term, call.attempt, call.step.job)?;
     let key = key_of(call.step);
     let begin = match stored::<CallNode>(&tables.intents, "intent", key)? {
         None => Begin::New,
@@ -105,7 +110,7 @@ pub(super) fn begin(
         }
         Some(known) => match stored::<StepResult>(&tables.results, "result", key)? {
             Some(result) => Begin::Finished(result),
-            None if fault_injection::holds(Guard::Intent) => Begin::Open(Box::new(known)),
+            None if fault_injection::is_enabled(Guard::Intent) => Begin::Open(Box::new(known)),
             None => Begin::New,
         },
     };
@@ -113,7 +118,7 @@ pub(super) fn begin(
         claim_epoch(tables, &call.call, now)?;
         local::follow_devices(tables, &call.call)?;
     }
-    raise(tables, call.reign, call.attempt, call.step.job)?;
+    raise(tables, call.term, call.attempt, call.step.job)?;
     note_revision(tables, call.revision)?;
     // The sender's own job is not settled, whatever `settled_below` says.
     prune(tables, call.settled_below.min(call.step.job))?;
@@ -169,7 +174,7 @@ pub(super) fn finish(tables: &mut Tables<'_>, step: StepId, encoded: &[u8]) -> R
 
 pub(super) fn install_reign(
     tables: &mut Tables<'_>,
-    term: ReignId,
+    term: MasterTerm,
     steps: &[StepId],
 ) -> Result<Vec<(StepId, Option<StepResult>)>, Stop> {
     check_reign(tables, term)?;

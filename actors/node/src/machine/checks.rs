@@ -6,14 +6,14 @@ use std::path::Path;
 
 use gantry_host::DiskSpace;
 use gantry_model::search_paths::MASTER_IP_SCRIPTS;
-use gantry_model::verify::{Checkup, Code, Problem};
+use gantry_model::verify::{Code, HealthCheck, Problem};
 use nix::unistd::{AccessFlags, access};
 
 /// With less free space, the next snapshot of a large cluster's state may not fit. A higher limit
 /// would complain about small system disks.
 const STATE_FREE_BYTES_MIN: u64 = 256 << 20;
 
-pub(super) fn problems(check: &Checkup, state_dir: &Path) -> Vec<Problem> {
+pub(super) fn problems(check: &HealthCheck, state_dir: &Path) -> Vec<Problem> {
     let mut problems = Vec::new();
     let mut report = |code, text, fix| problems.push(Problem::new(code, text, fix));
     for bridge in &check.bridges {
@@ -69,11 +69,11 @@ mod tests {
     // covers: V25 V34
     #[test]
     fn missing_bridges_addresses_and_programs_are_reported() {
-        let check = Checkup {
+        let check = HealthCheck {
             bridges: vec!["lo".into(), "no-such-br".into()],
             secondary_ip: Some([203, 0, 113, 7].into()),
             oob_programs: vec!["/bin/sh".into(), "/etc/passwd".into(), "/bin".into()],
-            ..Checkup::default()
+            ..HealthCheck::default()
         };
         let reported = problems(&check, &std::env::temp_dir());
         let found = reported

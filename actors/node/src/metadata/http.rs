@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use gantry_host::ImagePaths;
-use gantry_model::config::os::usable;
+use gantry_model::config::os::find_usable;
 use serde_json::{Map, Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -139,7 +139,7 @@ impl Server {
                 let scripts = Arc::clone(&self.scripts);
                 let definitions =
                     tokio::task::spawn_blocking(move || scripts.os_definitions()).await.ok()?;
-                let definition = usable(&definitions, &self.answers.metadata.os).ok()?;
+                let definition = find_usable(&definitions, &self.answers.metadata.os).ok()?;
                 (Path::new(&definition.path).join(name), None)
             }
             Resource::Text(_) => return None,

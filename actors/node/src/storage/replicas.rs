@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 use gantry_model::config::replicas::{DataState, ReplicaStatus};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{DiskUuid, InstanceUuid};
-use gantry_model::messages::{ReplicaVerdict, ReplicasReported, ReportReplicas, cluster_path};
+use gantry_model::messages::{ReplicaReportAck, ReplicaVerdict, ReportReplicas, cluster_path};
 use gantry_storage::{Arbiter, Mirror, ObservedReplica, StorageError};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -127,7 +127,7 @@ async fn persist(env: &NodeEnv, trigger: Occasion) -> Result<Option<ReplicaVerdi
         }
         drop(last);
         if Instant::now() >= deadline {
-            let fault = fault.within("ask the master which replica is current");
+            let fault = fault.context("ask the master which replica is current");
             return Err(Fault { code: FaultCode::EnvironmentError, ..fault });
         }
         tokio::time::sleep(RETRY_PAUSE).await;
@@ -157,7 +157,7 @@ async fn exchange(
             seen_after: last.revision,
             replicas: last.seen.clone(),
         };
-        let ReplicasReported { revision, wants_fencing, verdicts } = send(env, report).await?;
+        let ReplicaReportAck { revision, wants_fencing, verdicts } = send(env, report).await?;
         last.revision = revision;
         let is_policy_new = last.wants_fencing.replace(wants_fencing) != Some(wants_fencing);
         let mut requested_verdict = None;
@@ -258,7 +258,7 @@ async fn kill_guest(env: &NodeEnv, instance: InstanceUuid) {
 }
 
 /// Sends the report through the node's actor, because [`NodeEnv`] holds no actor system.
-async fn send(env: &NodeEnv, report: ReportReplicas) -> Result<ReplicasReported, Fault> {
+async fn send(env: &NodeEnv, report: ReportReplicas) -> Result<ReplicaReportAck, Fault> {
     let (sender, answer) = oneshot::channel();
     let sent = env.tasks.get().ok_or_else(stopping)?.spawn_with(move |system| {
         let master = system.actor_ref::<ReportReplicas>(cluster_path());

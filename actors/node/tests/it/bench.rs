@@ -13,14 +13,14 @@ use gantry_hv::HypervisorRegistry;
 use gantry_hv::fake::{FakeHypervisor, FakeWorld};
 use gantry_model::config::{DiskLocation, DiskMode, DiskTemplate, GuestSpec, Replica, Volume};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::hooks::{HOOKS_TIME, HookPhase};
+use gantry_model::hooks::{HOOKS_TIMEOUT, HookPhase};
 use gantry_model::ids::{
-    DiskUuid, InstanceUuid, JobAttempt, JobId, NodeUuid, ReignId, Revision, RunEpoch,
+    DiskUuid, InstanceUuid, JobAttempt, JobId, MasterTerm, NodeUuid, Revision, RunEpoch,
 };
 use gantry_model::jobs::steps::{Direction, StepId};
 use gantry_model::messages::{
-    CallNode, ConfirmMaster, FollowMaster, LocalAct, LocalReported, LogHeld, ReplicaVerdict,
-    ReplicasReported, Report, ReportAck, ReportLocal, ReportReplicas, cluster_path,
+    CallNode, ConfirmMaster, FollowMaster, LocalAction, LocalReportAck, MembershipStatus,
+    ReplicaReportAck, ReplicaVerdict, Report, ReportAck, ReportLocal, ReportReplicas, cluster_path,
 };
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::params::{FakeParams, HypervisorKind};
@@ -292,9 +292,15 @@ impl Membership for FakeMembership {
         async move { Ok(is_renewed) }.boxed()
     }
 
-    fn follow_master(&self, order: FollowMaster) -> BoxFuture<'_, Result<LogHeld, Fault>> {
-        async move { Ok(LogHeld { holds: order.hold_log, key: None, is_restarting: false }) }
-            .boxed()
+    fn follow_master(&self, order: FollowMaster) -> BoxFuture<'_, Result<MembershipStatus, Fault>> {
+        async move {
+            Ok(MembershipStatus {
+                is_raft_member: order.is_raft_member,
+                key: None,
+                is_restarting: false,
+            })
+        }
+        .boxed()
     }
 
     fn left(&self) {
@@ -315,7 +321,7 @@ pub(crate) struct Picture {
     /// Whether the leader can act as the master.
     pub(crate) leads: bool,
     /// The local overrides that the node last reported.
-    pub(crate) acts: Vec<LocalAct>,
+    pub(crate) acts: Vec<LocalAction>,
     /// Instances that belong to another node.
     pub(crate) elsewhere: Vec<InstanceUuid>,
 }
@@ -364,11 +370,11 @@ impl Handler<ReportReplicas> for Leader {
     fn handle(
         &mut self,
         report: ReportReplicas,
-        reply: Reply<Result<ReplicasReported, Fault>>,
+        reply: Reply<Result<ReplicaReportAck, Fault>>,
         _: &mut Context<Self>,
     ) {
         let verdicts = vec![ReplicaVerdict::Recorded; report.replicas.len()];
-        reply.send(Ok(ReplicasReported {
+        reply.send(Ok(ReplicaReportAck {
             revision: report.seen_after,
             wants_fencing: false,
             verdicts,
@@ -395,15 +401,15 @@ impl Handler<ReportLocal> for Leader {
     fn handle(
         &mut self,
         report: ReportLocal,
-        reply: Reply<Result<LocalReported, Fault>>,
+        reply: Reply<Result<LocalReportAck, Fault>>,
         _: &mut Context<Self>,
     ) {
         assert_eq!(report.node, NODE);
         reply.send(Ok(self.see(|state| {
-            state.acts = report.acts;
+            state.acts = report.actions;
             let mut left = report.known;
             left.retain(|(instance, _)| state.elsewhere.contains(instance));
-            LocalReported { reign: ReignId(9), left }
+            LocalReportAck { term: MasterTerm(9), left }
         })));
     }
 }
@@ -446,7 +452,7 @@ pub(crate) fn step(seq: u32) -> StepId {
 pub(crate) fn message(seq: u32, call: impl Into<NodeCall>) -> CallNode {
     CallNode {
         step: step(seq),
-        reign: ReignId(1),
+        term: MasterTerm(1),
         attempt: JobAttempt(1),
         settled_below: JobId(0),
         revision: Revision(0),
@@ -456,7 +462,7 @@ pub(crate) fn message(seq: u32, call: impl Into<NodeCall>) -> CallNode {
 
 /// The same call, resent by the job's next attempt in the next master term.
 pub(crate) fn sent_again(message: &CallNode) -> CallNode {
-    CallNode { reign: message.reign.next(), attempt: message.attempt.next(), ..message.clone() }
+    CallNode { term: message.term.next(), attempt: message.attempt.next(), ..message.clone() }
 }
 
 pub(crate) fn disk(fixture: &Bench) -> Volume {
@@ -550,7 +556,7 @@ pub(crate) fn migrate() -> InstanceMigrate {
         with_disks: false,
         target: NODE,
         target_address: String::new(),
-        limits: MigrationLimits::of(&spec(1).hvparams),
+        limits: MigrationLimits::from_hvparams(&spec(1).hvparams),
         report_after: Millis(10_000),
         stage: gantry_model::rpc::calls::MigrationStage::Send,
     }
@@ -559,7 +565,7 @@ pub(crate) fn migrate() -> InstanceMigrate {
 /// A call that runs the `instance-start` hooks.
 pub(crate) fn hooks(phase: HookPhase) -> NodeRunHooks {
     let env = BTreeMap::from([("GANETI_INSTANCE_NAME".to_owned(), "web1".to_owned())]);
-    NodeRunHooks { hook: "instance-start".to_owned(), phase, env, time: HOOKS_TIME }
+    NodeRunHooks { hook: "instance-start".to_owned(), phase, env, time: HOOKS_TIMEOUT }
 }
 
 /// A call that renames `<path>.old` to the instance's disk.

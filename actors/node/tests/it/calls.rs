@@ -6,8 +6,8 @@ use gantry_host::{CrashPoint, HookAction};
 use gantry_hv::fake::FakeEffect;
 use gantry_model::config::DiskTemplate;
 use gantry_model::errors::FaultCode;
-use gantry_model::ids::{JobAttempt, JobId, ReignId, RunEpoch};
-use gantry_model::messages::{CallNode, InstallReign};
+use gantry_model::ids::{JobAttempt, JobId, MasterTerm, RunEpoch};
+use gantry_model::messages::{CallNode, InstallTerm};
 use gantry_model::rpc::calls::{
     DiskRemove, InstanceStop, NodeCall, NodeDelay, NodeLeave, instance_path, node_path,
 };
@@ -29,7 +29,7 @@ fn a_repeated_call_returns_the_recorded_result() {
         let node = fixture.boot().await;
         // In this order every call has something to do. Each is its own job, in a new master term.
         for (number, call) in (1..).zip(every_call(&fixture)) {
-            let mut call = CallNode { reign: ReignId(2 * number), ..message(0, call) };
+            let mut call = CallNode { term: MasterTerm(2 * number), ..message(0, call) };
             call.step.job = JobId(number);
             let first = node.call(&call).await.expect("answered");
             let again = node.call(&sent_again(&call)).await.expect("answered");
@@ -64,12 +64,12 @@ fn an_older_term_and_an_older_attempt_are_refused() {
         let fixture = Bench::new();
         let node = fixture.boot().await;
         let newest = CallNode {
-            reign: ReignId(7),
+            term: MasterTerm(7),
             attempt: JobAttempt(3),
-            ..message(1, NodeDelay::of(Millis(1)))
+            ..message(1, NodeDelay::new(Millis(1)))
         };
         node.done(&newest).await;
-        let old_term = CallNode { reign: ReignId(6), step: step(2), ..newest.clone() };
+        let old_term = CallNode { term: MasterTerm(6), step: step(2), ..newest.clone() };
         let old_attempt = CallNode { attempt: JobAttempt(2), step: step(2), ..newest.clone() };
         for stale in [old_term, old_attempt] {
             assert_eq!(node.failed(&stale).await.code, FaultCode::StaleToken);
@@ -88,12 +88,12 @@ fn no_call_of_an_older_term_begins_after_a_term_is_installed() {
         let fixture = Bench::new();
         let node = fixture.boot().await;
         node.done(&message(1, start(1))).await;
-        let install = InstallReign { reign: ReignId(2), steps: vec![step(1), step(2)] };
+        let install = InstallTerm { term: MasterTerm(2), steps: vec![step(1), step(2)] };
         let installed = node.ask(node_path(NODE), install).await.expect("installed");
         assert!(matches!(installed.results[..], [(_, Some(_)), (_, None)]));
         assert_eq!(node.failed(&message(2, stop(0))).await.code, FaultCode::StaleToken);
         assert_eq!(fixture.running().await, [RunEpoch(1)]);
-        let older = InstallReign { reign: ReignId(1), steps: Vec::new() };
+        let older = InstallTerm { term: MasterTerm(1), steps: Vec::new() };
         let refused = node.ask(node_path(NODE), older).await.expect_err("older");
         assert_eq!(refused.code, FaultCode::StaleToken);
     });
@@ -117,9 +117,9 @@ fn settled_jobs_are_forgotten() {
     simulate(async {
         let fixture = Bench::new();
         let node = fixture.boot().await;
-        let old = message(1, NodeDelay::of(Millis(1)));
+        let old = message(1, NodeDelay::new(Millis(1)));
         node.done(&old).await;
-        let mut later = message(1, NodeDelay::of(Millis(1)));
+        let mut later = message(1, NodeDelay::new(Millis(1)));
         later.step.job = JobId(2);
         later.settled_below = JobId(2);
         node.done(&later).await;
@@ -188,7 +188,7 @@ fn a_guest_has_one_call_at_a_time_and_a_node_many() {
         fixture.assert_no_violation().await;
 
         let started_at = Instant::now();
-        let delays = (10..30).map(|seq| message(seq, NodeDelay::of(Millis(1_000))));
+        let delays = (10..30).map(|seq| message(seq, NodeDelay::new(Millis(1_000))));
         let delays: Vec<_> = delays.collect();
         futures_util::future::join_all(delays.iter().map(|delay| node.done(delay))).await;
         assert!(started_at.elapsed() < Duration::from_secs(2), "{:?}", started_at.elapsed());
@@ -201,7 +201,7 @@ fn the_same_step_sent_twice_at_once_acts_once() {
         let fixture = Bench::new();
         let node = fixture.boot().await;
         let started_at = Instant::now();
-        let delay = message(1, NodeDelay::of(Millis(1_000)));
+        let delay = message(1, NodeDelay::new(Millis(1_000)));
         let (first, second) = tokio::join!(node.done(&delay), node.done(&delay));
         assert_eq!(first, second);
         assert!(started_at.elapsed() < Duration::from_secs(2), "{:?}", started_at.elapsed());
@@ -313,14 +313,14 @@ fn a_shutdown_waits_for_running_calls_and_starts_no_new_ones() {
         let fixture = Bench::new();
         let node = fixture.boot().await;
         let system = node.system.clone();
-        let delay = message(1, NodeDelay::of(Millis(3_000)));
+        let delay = message(1, NodeDelay::new(Millis(3_000)));
         let path = delay.call.target().path(NODE);
         let actor = system.actor_ref::<CallNode>(path.clone());
         let running = actor.ask(delay, Duration::from_secs(60));
         tokio::time::sleep(Duration::from_secs(1)).await;
         let late = async {
             tokio::time::sleep(Duration::from_secs(1)).await;
-            let late = message(2, NodeDelay::of(Millis(1)));
+            let late = message(2, NodeDelay::new(Millis(1)));
             actor.ask(late, Duration::from_secs(60)).await
         };
         let shutdown = node.side.shutdown(Duration::from_secs(30));

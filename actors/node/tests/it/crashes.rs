@@ -10,7 +10,7 @@ use gantry_model::config::{DiskTemplate, GuestSpec, MirrorRole, Volume};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::RunEpoch;
 use gantry_model::jobs::steps::{StepId, StepResult};
-use gantry_model::messages::{CallNode, InstallReign};
+use gantry_model::messages::{CallNode, InstallTerm};
 use gantry_model::rpc::calls::{
     CallOutcome, DiskGrow, DiskRemove, DiskWriteImage, InstanceStart, NodeCall, node_path,
 };
@@ -315,7 +315,7 @@ async fn assert_result_is_known(
     message: &CallNode,
     answer: &Result<CallOutcome, Fault>,
 ) {
-    let install = InstallReign { reign: message.reign.next(), steps: vec![message.step] };
+    let install = InstallTerm { term: message.term.next(), steps: vec![message.step] };
     let installed = node.ask(node_path(NODE), install).await.expect("installed");
     let expected = match answer.clone() {
         Ok(outcome) => StepResult::Done(outcome),
@@ -475,7 +475,7 @@ fn an_effect_that_was_undone_is_not_done_again() {
         node.done(&undo).await;
         assert_eq!(node.failed(&create).await.code, FaultCode::StaleToken);
         assert!(!fixture.file_dir().join("web1/disk0").exists());
-        let known = InstallReign { reign: undo.reign, steps: vec![step(1), undo.step] };
+        let known = InstallTerm { term: undo.term, steps: vec![step(1), undo.step] };
         let known = node.ask(node_path(NODE), known).await.expect("installed");
         assert_eq!(known.results[0].1, None);
         assert!(known.results[1].1.is_some());

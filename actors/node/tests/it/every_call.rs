@@ -93,7 +93,7 @@ pub(crate) fn every_call(fixture: &Bench) -> Vec<NodeCall> {
         begin_export().into(),
         store_image(fixture).into(),
         prepare_repository(fixture).into(),
-        NodeDelay::of(Millis(500)).into(),
+        NodeDelay::new(Millis(500)).into(),
         NodeLeave {}.into(),
         NodeTrust { bundle: "two authorities".into() }.into(),
         NodeRenewCertificate { authority: AUTHORITY.into(), issued_from: Timestamp(1) }.into(),

@@ -63,7 +63,7 @@ fn file_storage_and_images_are_inspected() {
     simulate(async {
         let fixture = Bench::new();
         let node = fixture.boot().await;
-        let free_space = |pool: &str, shared| FactQuery::StorageRoom {
+        let free_space = |pool: &str, shared| FactQuery::FreeSpace {
             template: if shared { DiskTemplate::SharedFile } else { DiskTemplate::File },
             pool: pool.to_owned(),
             enough: None,
@@ -71,7 +71,7 @@ fn file_storage_and_images_are_inspected() {
         for (directory, shared) in [(&fixture.file_dir(), false), (&fixture.shared_dir(), true)] {
             let directory = directory.display().to_string();
             let free = ask(&node, free_space(&directory, shared)).await;
-            assert!(matches!(free, Fact::StorageRoom { free } if free > MiB(0)), "{free:?}");
+            assert!(matches!(free, Fact::FreeSpace { free } if free > MiB(0)), "{free:?}");
             // A directory is refused for the other template.
             assert!(reason(ask(&node, free_space(&directory, !shared)).await).contains(&directory));
         }

@@ -4,7 +4,7 @@ use std::sync::{Arc, Barrier};
 
 use gantry_model::config::GuestSpec;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::ids::{InstanceUuid, JobAttempt, JobId, ReignId, Revision, RunEpoch};
+use gantry_model::ids::{InstanceUuid, JobAttempt, JobId, MasterTerm, Revision, RunEpoch};
 use gantry_model::jobs::steps::{Direction, StepId, StepResult};
 use gantry_model::messages::CallNode;
 use gantry_model::names::InstanceName;
@@ -24,11 +24,11 @@ fn step(job: u64, seq: u32) -> StepId {
 fn delay(step: StepId, ms: u64) -> CallNode {
     CallNode {
         step,
-        reign: ReignId(5),
+        term: MasterTerm(5),
         attempt: JobAttempt(1),
         settled_below: JobId(0),
         revision: Revision(0),
-        call: NodeCall::NodeDelay(NodeDelay::of(Millis(ms))),
+        call: NodeCall::NodeDelay(NodeDelay::new(Millis(ms))),
     }
 }
 
@@ -90,10 +90,10 @@ fn the_journal_survives_reopening() {
     assert_eq!(journal.begin(&finished, NOW).expect("over"), Begin::Finished(done("a")));
     assert!(journal.may_have_begun(open.step));
     assert_eq!(journal.open_intents().expect("reads"), vec![open]);
-    let old = CallNode { reign: ReignId(4), ..delay(step(1, 2), 1) };
+    let old = CallNode { term: MasterTerm(4), ..delay(step(1, 2), 1) };
     assert!(matches!(
         journal.begin(&old, NOW),
-        Err(JournalError::StaleReign { given: ReignId(4), seen: ReignId(5) })
+        Err(JournalError::StaleReign { given: MasterTerm(4), seen: MasterTerm(5) })
     ));
 }
 
@@ -103,26 +103,26 @@ fn a_new_attempt_gets_the_result_of_the_old_one() {
     let call = delay(step(1, 0), 10);
     journal.begin(&call, NOW).expect("new");
     journal.finish(call.step, &done("a")).expect("recorded");
-    let again = CallNode { attempt: JobAttempt(2), reign: ReignId(6), ..call.clone() };
+    let again = CallNode { attempt: JobAttempt(2), term: MasterTerm(6), ..call.clone() };
     assert_eq!(journal.begin(&again, NOW).expect("over"), Begin::Finished(done("a")));
     assert!(matches!(journal.begin(&call, NOW), Err(JournalError::StaleReign { .. })));
-    let late = CallNode { reign: ReignId(6), ..call };
+    let late = CallNode { term: MasterTerm(6), ..call };
     assert!(matches!(journal.begin(&late, NOW), Err(JournalError::StaleAttempt { .. })));
 }
 
 #[test]
 fn attempts_are_fenced_per_job() {
     let (_dir, journal) = journal();
-    journal.admit(ReignId(5), JobAttempt(9), JobId(1)).expect("admitted");
-    journal.admit(ReignId(5), JobAttempt(1), JobId(2)).expect("admitted");
-    let error = journal.admit(ReignId(5), JobAttempt(8), JobId(1)).expect_err("stale");
+    journal.admit(MasterTerm(5), JobAttempt(9), JobId(1)).expect("admitted");
+    journal.admit(MasterTerm(5), JobAttempt(1), JobId(2)).expect("admitted");
+    let error = journal.admit(MasterTerm(5), JobAttempt(8), JobId(1)).expect_err("stale");
     assert_eq!(error.code(), FaultCode::StaleToken);
 }
 
 #[test]
 fn a_refused_call_leaves_no_trace() {
     let (_dir, journal) = journal();
-    journal.admit(ReignId(5), JobAttempt(9), JobId(1)).expect("admitted");
+    journal.admit(MasterTerm(5), JobAttempt(9), JobId(1)).expect("admitted");
     let flushes = journal.flushes();
     journal.begin(&delay(step(1, 0), 10), NOW).expect_err("stale attempt");
     assert_eq!(journal.flushes(), flushes);
@@ -175,14 +175,14 @@ fn installing_a_master_term_returns_the_results_so_far() {
     journal.finish(finished.step, &done("a")).expect("recorded");
     journal.begin(&open, NOW).expect("new");
     let steps = [finished.step, open.step, step(1, 2)];
-    let results = journal.install_reign(ReignId(8), &steps).expect("installed");
+    let results = journal.install_reign(MasterTerm(8), &steps).expect("installed");
     assert_eq!(results, vec![(steps[0], Some(done("a"))), (steps[1], None), (steps[2], None)]);
     assert!(matches!(journal.begin(&open, NOW), Err(JournalError::StaleReign { .. })));
     assert!(matches!(
-        journal.install_reign(ReignId(7), &steps),
+        journal.install_reign(MasterTerm(7), &steps),
         Err(JournalError::StaleReign { .. })
     ));
-    journal.install_reign(ReignId(8), &steps).expect("the same again");
+    journal.install_reign(MasterTerm(8), &steps).expect("the same again");
 }
 
 #[test]

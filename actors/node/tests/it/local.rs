@@ -1,10 +1,10 @@
 //! Tests of the local override, which starts and stops a node's guests without the master.
 
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::ids::{ReignId, RunEpoch};
+use gantry_model::ids::{MasterTerm, RunEpoch};
 use gantry_model::messages::{
-    CallNode, LOCAL_ACTS_MAX, LocalAct, LocalActEnd, LocalActKind, LocalGuests, MasterSeen,
-    QueryLocalGuests, StartLocally, StopLocally, local_path,
+    CallNode, LOCAL_ACTIONS_MAX, LocalAction, LocalActionKind, LocalActionOutcome, LocalGuests,
+    MasterReachability, QueryLocalGuests, StartLocally, StopLocally, local_path,
 };
 use gantry_model::rpc::report::GuestState;
 use gantry_model::units::{Millis, Timestamp};
@@ -14,7 +14,7 @@ use gantry_runtime::simulate;
 use crate::bench::{Bench, Node, WEB1, disk, eventually, message, spec, start, stop};
 
 async fn list(node: &Node) -> LocalGuests {
-    node.ask(local_path(), QueryLocalGuests { look_for_master: true }).await.expect("listed")
+    node.ask(local_path(), QueryLocalGuests { check_master: true }).await.expect("listed")
 }
 
 async fn start_locally(node: &Node, force: bool) -> Result<Vec<String>, Fault> {
@@ -33,7 +33,7 @@ fn without_a_master_a_guest_is_stopped_and_restarted_with_its_last_spec() {
         let node = fixture.boot().await;
         node.done(&message(1, start(3))).await;
         let guests = list(&node).await;
-        assert!(matches!(guests.master, MasterSeen::Unreachable { .. }), "{guests:?}");
+        assert!(matches!(guests.master, MasterReachability::Unreachable { .. }), "{guests:?}");
         let [guest] = &guests.guests[..] else { panic!("one guest: {guests:?}") };
         assert_eq!((guest.instance, guest.epoch), (WEB1, RunEpoch(3)));
         assert_eq!((guest.state, guest.startable), (Some(GuestState::Running), true));
@@ -128,8 +128,8 @@ fn local_actions_are_reported_to_a_later_master() {
         let actions = reported();
         let kinds: Vec<_> =
             actions.iter().map(|action| (action.kind, action.epoch, action.end.clone())).collect();
-        let expected = [LocalActKind::Stop, LocalActKind::Start]
-            .map(|kind| (kind, RunEpoch(2), LocalActEnd::Done));
+        let expected = [LocalActionKind::Stop, LocalActionKind::Start]
+            .map(|kind| (kind, RunEpoch(2), LocalActionOutcome::Done));
         assert_eq!(kinds, expected);
     });
 }
@@ -221,15 +221,15 @@ fn a_running_call_other_than_a_stop_blocks_local_actions() {
 fn only_the_newest_master_makes_a_node_forget() {
     let dir = tempfile::tempdir().expect("a directory");
     let journal = Journal::open(&dir.path().join("agent.redb")).expect("opens");
-    let started = CallNode { reign: ReignId(5), ..message(1, start(2)) };
+    let started = CallNode { term: MasterTerm(5), ..message(1, start(2)) };
     journal.begin(&started, Timestamp(7)).expect("new");
     let left = |epoch| vec![(WEB1, RunEpoch(epoch))];
-    let error = journal.forget_starts(ReignId(4), left(2)).expect_err("its term is over");
+    let error = journal.forget_starts(MasterTerm(4), left(2)).expect_err("its term is over");
     assert!(matches!(error, JournalError::StaleReign { .. }), "{error}");
-    journal.forget_starts(ReignId(5), left(1)).expect("not this start");
+    journal.forget_starts(MasterTerm(5), left(1)).expect("not this start");
     let known = journal.last_start(WEB1).expect("readable").expect("still there");
     assert_eq!((known.spec, known.at), (spec(2), Timestamp(7)));
-    journal.forget_starts(ReignId(5), left(2)).expect("this one");
+    journal.forget_starts(MasterTerm(5), left(2)).expect("this one");
     assert_eq!(journal.last_starts().expect("readable"), []);
 }
 
@@ -237,21 +237,21 @@ fn only_the_newest_master_makes_a_node_forget() {
 fn only_the_newest_local_actions_are_kept() {
     let dir = tempfile::tempdir().expect("a directory");
     let journal = Journal::open(&dir.path().join("agent.redb")).expect("opens");
-    let action = LocalAct {
+    let action = LocalAction {
         number: 0,
         at: Timestamp(7),
-        kind: LocalActKind::Stop,
+        kind: LocalActionKind::Stop,
         instance: WEB1,
         name: spec(1).name,
         epoch: RunEpoch(1),
         forced: false,
-        end: LocalActEnd::Open,
+        end: LocalActionOutcome::Open,
     };
-    for number in 0..LOCAL_ACTS_MAX + 2 {
+    for number in 0..LOCAL_ACTIONS_MAX + 2 {
         assert_eq!(journal.begin_local(&action).expect("recorded"), number);
     }
-    journal.end_local(0, LocalActEnd::Done).expect("a pruned action is ignored");
+    journal.end_local(0, LocalActionOutcome::Done).expect("a pruned action is ignored");
     let kept = journal.local_acts().expect("readable");
     let numbers: Vec<u64> = kept.iter().map(|action| action.number).collect();
-    assert_eq!(numbers, (2..LOCAL_ACTS_MAX + 2).collect::<Vec<_>>());
+    assert_eq!(numbers, (2..LOCAL_ACTIONS_MAX + 2).collect::<Vec<_>>());
 }

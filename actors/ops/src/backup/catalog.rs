@@ -9,7 +9,7 @@ use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::opcodes::BackupCatalog;
-use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 
 use crate::repository::{find, none_of};
 use crate::{LogicalUnit, master, need, one_stage};
@@ -24,19 +24,21 @@ impl LogicalUnit for BackupCatalog {
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let repository = find(state, self.repository.as_ref())?;
-        let query = Question::catalog(repository, self.instance_name.clone());
+        let query = TypedQuery::catalog(repository, self.instance_name.clone());
         Ok(vec![(master(state)?.uuid, query.into())])
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Self::Plan, Fault> {
         let repository = find(state, self.repository.as_ref())?;
-        let query = Question::catalog(repository, self.instance_name.clone());
+        let query = TypedQuery::catalog(repository, self.instance_name.clone());
         let mut rows = need(facts, master(state)?, &query)?.clone();
         // Without an instance only the latest backups are listed, and those never expire.
         let Some(name) = &self.instance_name else { return Ok(rows) };
         let series: BTreeSet<_> = rows.iter().map(|row| row.series).collect();
         let kept_in_series = |series: &u64| {
-            repository.keep.kept(rows.iter().filter(|row| row.series == *series).map(|row| row.id))
+            repository
+                .keep
+                .select_kept(rows.iter().filter(|row| row.series == *series).map(|row| row.id))
         };
         let kept: BTreeSet<_> = series.iter().flat_map(kept_in_series).collect();
         let spared: BTreeSet<_> = rows

@@ -6,7 +6,7 @@ use gantry_model::config::backups::{BackupId, DISK_SIZE_MAX};
 use gantry_model::config::{Instance, Node, Volume};
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::names::RepositoryName;
 use gantry_model::opcodes::BackupCreate;
 use gantry_model::params::{HvParams, HypervisorKind};
@@ -94,7 +94,7 @@ impl LogicalUnit for BackupCreate {
         }
         guest::not_elsewhere(state, facts, instance, None)?;
         let (reads, sources) = match guest::running(facts, instance, node)? {
-            Some(report) if !report.state.is_over() => of_running(state, facts, instance, node)?,
+            Some(report) if !report.state.has_ended() => of_running(state, facts, instance, node)?,
             _ => (BackupSource::Disks, instance.volumes(node.uuid)),
         };
         let contents = Contents { raw: true, include_private: true };
@@ -126,7 +126,7 @@ impl LogicalUnit for BackupCreate {
             let hypervisor = instance.hypervisor();
             let disks = snapshots(instance).unwrap_or_default();
             let call = InstanceCapture { instance: instance.uuid, hypervisor, disks, take };
-            Act::call(instance.primary, call)
+            StepAction::call(instance.primary, call)
         };
         match reads {
             BackupSource::Guest(_) | BackupSource::Marks(_) => task.steps(done),

@@ -12,12 +12,12 @@ use gantry_model::config::{AdminState, Disk, GuestSpec, Instance, Node, Volume};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::Fault;
 use gantry_model::ids::{DiskUuid, NodeUuid};
-use gantry_model::jobs::steps::{Act, Step, StepRecord, StepResult};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord, StepResult};
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::{BackupExport, ExportStatus, InstanceRemove};
 use gantry_model::params::SecretParams;
 use gantry_model::rpc::calls::{DumpDirection, InstanceCapture, InstanceDump, NodeExport};
-use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::units::{MiB, Millis};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -97,7 +97,7 @@ pub(super) fn outdated(
 ) -> Result<Vec<String>, Fault> {
     let mut messages = Vec::new();
     for disk in Replicas::of(instance, node.uuid).iter() {
-        if !need(facts, node, &Question::mirror(disk.clone()))?.in_sync {
+        if !need(facts, node, &TypedQuery::mirror(disk.clone()))?.in_sync {
             messages.push(format!("disk {} is not up to date on node {}", disk.index, node.name));
         }
     }
@@ -121,7 +121,7 @@ fn captures(
         .then(|| format!("disks of template {} cannot be captured", instance.disk_template));
     for name in instance.disks.iter().filter_map(provider) {
         let provider_info =
-            need(facts, node, &Question::providers())?.iter().find(|info| info.name == name);
+            need(facts, node, &TypedQuery::providers())?.iter().find(|info| info.name == name);
         if !provider_info.is_some_and(|info| info.has_snapshots) {
             obstacle = Some(format!("provider {name} has no snapshot script"));
         }
@@ -229,7 +229,7 @@ impl LogicalUnit for BackupExport {
         queries.extend(has_provider.then_some((node, FactQuery::Providers)));
         if may_restart(self, instance) || self.zero_free_space {
             let spec = guest::spec(state, instance, state.next_epoch(instance))?;
-            queries.extend([(node, FactQuery::Node), (node, Question::can_run(spec).into())]);
+            queries.extend([(node, FactQuery::Node), (node, TypedQuery::can_run(spec).into())]);
         }
         Ok(queries)
     }
@@ -239,10 +239,10 @@ impl LogicalUnit for BackupExport {
         let node = guest::primary(state, instance)?;
         let target = usable(state, &self.target_node)?;
         check_exportable(instance, target)?;
-        need(facts, target, &Question::exports())?;
+        need(facts, target, &TypedQuery::exports())?;
         guest::not_elsewhere(state, facts, instance, None)?;
         let report = guest::running(facts, instance, node)?;
-        let runs = report.is_some_and(|report| !report.state.is_over());
+        let runs = report.is_some_and(|report| !report.state.has_ended());
         if runs && self.remove_instance && !self.shutdown {
             return Err(wrong_state("Can not remove instance without shutting it down before"));
         }
@@ -310,18 +310,18 @@ impl LogicalUnit for BackupExport {
         let Plan { instance, target, .. } = plan;
         let name = || instance.name.clone();
         let id = instance.uuid;
-        let on_target = |call: NodeExport| Act::call(target.uuid, call);
+        let on_target = |call: NodeExport| StepAction::call(target.uuid, call);
         let begin =
             on_target(NodeExport::Begin { name: name(), instance: id, from: plan.node.uuid });
         let mut steps = vec![
             Step::new(format!("begin the export on node {}", target.name), begin)
                 .undone_by(on_target(NodeExport::Abandon { name: name(), instance: id }))
-                .says_if(log_entry(&plan.warnings)),
+                .with_optional_message(log_entry(&plan.warnings)),
         ];
         steps.extend(plan.leftovers.iter().cloned());
         if plan.stops {
             let stop = guest::stop_step(instance, self.shutdown_timeout.0, false);
-            steps.push(stop.says(format!("Shutting down instance {}", instance.name)));
+            steps.push(stop.with_message(format!("Shutting down instance {}", instance.name)));
         }
         steps
             .extend(plan.zeroing.iter().flat_map(|helper| helper.steps("Zeroing free disk space")));
@@ -352,7 +352,7 @@ impl LogicalUnit for BackupExport {
         let restart = done.iter().find(|record| Some(&record.step.act) == action.as_ref());
         match restart.and_then(|record| record.result.clone()) {
             Some(StepResult::Failed(fault)) => {
-                Err(fault.within("restart the instance; its export is complete"))
+                Err(fault.context("restart the instance; its export is complete"))
             }
             _ => Ok(ExportStatus {
                 is_finalized: true,
@@ -366,7 +366,7 @@ fn from_snapshots(plan: &Plan, pairs: Vec<(Volume, Volume)>, finish: Step) -> Ve
     let instance = plan.instance.uuid;
     let hypervisor = plan.instance.hypervisor();
     let capture = |take| {
-        Act::call(
+        StepAction::call(
             plan.node.uuid,
             InstanceCapture { instance, hypervisor, disks: pairs.clone(), take },
         )
@@ -389,8 +389,8 @@ fn restart(Plan { instance, node, restart, zeroing, .. }: &Plan) -> Vec<Step> {
     let expected = zeroing.is_none().then_some(instance.serial);
     let run = ConfigDelta::InstanceChange { instance: instance.uuid, expected, change: run };
     vec![
-        Step::new("begin a new run of the instance", Act::change(run)),
-        start.may_fail().says(format!("Starting instance {}", instance.name)),
+        Step::new("begin a new run of the instance", StepAction::change(run)),
+        start.may_fail().with_message(format!("Starting instance {}", instance.name)),
     ]
 }
 
@@ -408,8 +408,8 @@ fn dumps(plan: &Plan, sources: &[Volume], direction: DumpDirection) -> Vec<Step>
             file: disk.uuid.to_string(),
             compression: plan.compression,
         };
-        Step::new(format!("export disk {}", disk.index), Act::call(plan.node.uuid, call))
-            .says(format!("Exporting disk/{} to {}", disk.index, plan.target.name))
+        Step::new(format!("export disk {}", disk.index), StepAction::call(plan.node.uuid, call))
+            .with_message(format!("Exporting disk/{} to {}", disk.index, plan.target.name))
     };
     sources.iter().zip(&plan.instance.disks).zip(&plan.sizes).map(dump).collect()
 }

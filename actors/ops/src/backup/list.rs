@@ -6,7 +6,7 @@ use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::opcodes::{BackupQuery, ExportEntry};
-use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use serde::{Deserialize, Serialize};
 
 use crate::node::asked::{Asked, warnings};
@@ -33,7 +33,8 @@ impl LogicalUnit for BackupQuery {
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
-        let (answers, silent) = Asked::of(&self.nodes, state)?.answers(facts, &Question::exports());
+        let (answers, silent) =
+            Asked::of(&self.nodes, state)?.answers(facts, &TypedQuery::exports());
         let rows = answers.iter().flat_map(|(node, names)| {
             names.iter().map(|name| ExportEntry { node: node.name.clone(), name: name.clone() })
         });

@@ -15,10 +15,10 @@ mod verify;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
-use gantry_model::jobs::steps::{Act, Step};
+use gantry_model::jobs::steps::{Step, StepAction};
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::rpc::calls::NodeExport;
-use gantry_model::rpc::facts::{Facts, Question};
+use gantry_model::rpc::facts::{Facts, TypedQuery};
 
 use super::node::asked::Asked;
 
@@ -31,7 +31,7 @@ fn keepers(
     facts: &Facts,
     name: &InstanceName,
 ) -> Result<(Vec<Keeper>, Vec<String>), Fault> {
-    let (mut answers, warnings) = Asked::of(&[], state)?.answers(facts, &Question::exports());
+    let (mut answers, warnings) = Asked::of(&[], state)?.answers(facts, &TypedQuery::exports());
     answers.retain(|(_, names)| names.iter().any(|export| export == name.as_str()));
     Ok((answers.iter().map(|(node, _)| (node.uuid, node.name.clone())).collect(), warnings))
 }
@@ -39,5 +39,5 @@ fn keepers(
 fn remove_from(location: &Keeper, name: &InstanceName, except: Option<&str>) -> Step {
     let (node, node_name) = location;
     let call = NodeExport::Remove { name: name.clone(), except: except.map(str::to_owned) };
-    Step::new(format!("remove the export on node {node_name}"), Act::call(*node, call))
+    Step::new(format!("remove the export on node {node_name}"), StepAction::call(*node, call))
 }

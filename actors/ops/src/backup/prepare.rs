@@ -10,7 +10,7 @@ use gantry_model::config::{AdminState, Instance};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::opcodes::{BackupPrepare, MoveOffer};
 use gantry_model::rpc::calls::NodeExport;
 use gantry_model::rpc::facts::{FactQuery, Facts};
@@ -97,11 +97,11 @@ impl LogicalUnit for BackupPrepare {
         let node = instance.primary;
         let disks = if self.preview { Vec::new() } else { instance.volumes(node) };
         let replicas = Replicas::among(disks.clone(), node);
-        let withdraw = Act::call(node, NodeExport::Withdraw { instance: instance.uuid });
+        let withdraw = StepAction::call(node, NodeExport::Withdraw { instance: instance.uuid });
         let set = |state, expected| {
             let instance = instance.uuid;
             let change = InstanceChange::AdminState(state);
-            Act::change(ConfigDelta::InstanceChange { instance, expected, change })
+            StepAction::change(ConfigDelta::InstanceChange { instance, expected, change })
         };
         let mark = |step: Step| Vec::from_iter(self.mark.then_some(step));
         let Some(config) = config.clone().map(Box::new) else {
@@ -113,7 +113,8 @@ impl LogicalUnit for BackupPrepare {
         let offline = mark(offline.undone_by(set(AdminState::Down, None)));
         let secret = self.offer.clone();
         let offer = NodeExport::OfferAbroad { instance: instance.uuid, secret, config, disks };
-        let offer = Step::new("offer the instance", Act::call(node, offer)).undone_by(withdraw);
+        let offer =
+            Step::new("offer the instance", StepAction::call(node, offer)).undone_by(withdraw);
         [offline, replicas.use_alone(), vec![offer]].concat()
     }
 

@@ -2,14 +2,14 @@
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
-use gantry_model::config::backups::Victims;
+use gantry_model::config::backups::PruneSelection;
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::opcodes::BackupPrune;
 use gantry_model::rpc::calls::BackupAction;
-use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 
 use crate::repository::{Task, backup_id, find, no_backup, none_of};
 use crate::steps::guest;
@@ -18,13 +18,13 @@ use crate::{LogicalUnit, master, need, one_stage, some_names, wrong_input};
 /// The maximum number of backup IDs in one opcode. Every step stores a copy of them.
 const IDS_MAX: usize = 1_000;
 
-fn victims(op: &BackupPrune) -> Result<Victims, Fault> {
+fn victims(op: &BackupPrune) -> Result<PruneSelection, Fault> {
     match (&op.instance_name, op.backups.len()) {
-        (None, 0) => Ok(Victims::Expired),
-        (Some(name), 0) => Ok(Victims::Instance(name.clone())),
+        (None, 0) => Ok(PruneSelection::Expired),
+        (Some(name), 0) => Ok(PruneSelection::Instance(name.clone())),
         (None, ..=IDS_MAX) => {
             let ids = op.backups.iter().filter_map(|text| backup_id(Some(text)).transpose());
-            ids.collect::<Result<_, _>>().map(Victims::Backups)
+            ids.collect::<Result<_, _>>().map(PruneSelection::Backups)
         }
         (None, _) => Err(wrong_input(format!("backups must be at most {IDS_MAX} ids"))),
         (Some(_), _) => Err(wrong_input("instance_name and backups cannot be used together")),
@@ -45,23 +45,24 @@ impl LogicalUnit for BackupPrune {
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-        let query = Question::victims(find(state, self.repository.as_ref())?, victims(self)?);
+        let query =
+            TypedQuery::prune_preview(find(state, self.repository.as_ref())?, victims(self)?);
         Ok(vec![(master(state)?.uuid, query.into())])
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Task, Fault> {
         let repository = find(state, self.repository.as_ref())?;
         let selection = victims(self)?;
-        let query = Question::victims(repository, selection.clone());
+        let query = TypedQuery::prune_preview(repository, selection.clone());
         let found = need(facts, master(state)?, &query)?;
         match &selection {
-            Victims::Instance(name) if found.is_empty() => return Err(none_of(name)),
-            Victims::Backups(ids) => {
+            PruneSelection::Instance(name) if found.is_empty() => return Err(none_of(name)),
+            PruneSelection::Backups(ids) => {
                 if let Some(unknown) = some_names(ids.iter().filter(|id| !found.contains(id))) {
                     return Err(no_backup(&unknown));
                 }
             }
-            Victims::Instance(_) | Victims::Expired => {}
+            PruneSelection::Instance(_) | PruneSelection::Expired => {}
         }
         let node = master(state)?.uuid;
         let work_id = guest::derived(facts, "work", 0);

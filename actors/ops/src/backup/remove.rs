@@ -5,9 +5,9 @@ use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::locks::{LockMode, LockName};
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::opcodes::BackupRemove;
-use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::units::Millis;
 
 use super::{keepers, remove_from};
@@ -34,15 +34,15 @@ impl LogicalUnit for BackupRemove {
         let mut steps = warnings(&node_errors);
         // Remove it from every node that answers: a node that was down when an export failed has a
         // partial export that it does not list.
-        let (answers, _) = Asked::of(&[], state)?.answers(facts, &Question::exports());
+        let (answers, _) = Asked::of(&[], state)?.answers(facts, &TypedQuery::exports());
         let nodes = answers.iter().map(|(node, _)| (node.uuid, node.name.clone()));
         steps.extend(nodes.map(|node| remove_from(&node, name, None)));
         if locations.is_empty() {
             let message = format!(
                 " - WARNING: No export is named {name}; `gnt-backup list` shows the full names"
             );
-            let no_op = Act::Wait { duration: Millis(0) };
-            steps.push(Step::new("report that there is no export", no_op).says(message));
+            let no_op = StepAction::Wait { duration: Millis(0) };
+            steps.push(Step::new("report that there is no export", no_op).with_message(message));
         }
         Ok(steps)
     }

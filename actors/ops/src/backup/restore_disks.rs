@@ -12,7 +12,7 @@ use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::opcodes::BackupRestoreDisks;
 use gantry_model::rpc::calls::BackupAction;
-use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 
 use super::export::check_writable;
 use crate::repository::{Task, backup_id, find, locks_with_instance};
@@ -20,10 +20,13 @@ use crate::steps::mirror::Replicas;
 use crate::steps::{disk_damage, guest};
 use crate::{LogicalUnit, need, wrong_input, wrong_state};
 
-fn question(op: &BackupRestoreDisks, state: &ClusterState) -> Result<Question<FoundExport>, Fault> {
+fn question(
+    op: &BackupRestoreDisks,
+    state: &ClusterState,
+) -> Result<TypedQuery<FoundExport>, Fault> {
     let source = op.source.as_ref().unwrap_or(&op.instance_name).clone();
     let repository = find(state, op.repository.as_ref())?;
-    Ok(Question::backup(repository, source, backup_id(op.backup.as_ref())?))
+    Ok(TypedQuery::backup(repository, source, backup_id(op.backup.as_ref())?))
 }
 
 /// Returns the disks to restore, each with the name of its dump in the backup.
@@ -44,7 +47,7 @@ fn pairs(
     }
     let origin = |index: usize| backup.config.get("instance", &format!("disk{index}_origin"));
     let is_stored = |disk: &Disk| {
-        (0..n_stored).any(|index| origin(index) == Some(&disk.lasting_id().to_string()))
+        (0..n_stored).any(|index| origin(index) == Some(&disk.stable_id().to_string()))
     };
     if op.source.is_none() && !instance.disks.iter().any(is_stored) {
         return Err(wrong_input(format!(
@@ -61,7 +64,7 @@ fn pairs(
         let from = value("dump").unwrap_or_default();
         // After disks were removed, an index may belong to another disk.
         let is_other = |other: &&Disk| {
-            other.uuid != disk.uuid && value("origin") == Some(&other.lasting_id().to_string())
+            other.uuid != disk.uuid && value("origin") == Some(&other.stable_id().to_string())
         };
         if let Some(other) = instance.disks.iter().find(is_other) {
             return Err(wrong_input(format!(
@@ -71,7 +74,7 @@ fn pairs(
         }
         let disk_id = disk.uuid.to_string();
         let bytes = backup.dump_bytes.get(from).copied();
-        let is_same = value("origin") == Some(&disk.lasting_id().to_string());
+        let is_same = value("origin") == Some(&disk.stable_id().to_string());
         if !is_same && is_stored(disk) {
             return Err(wrong_input(format!(
                 "disk {index} had another index in the backup; restore it into a new instance"
@@ -82,7 +85,7 @@ fn pairs(
             let text = format!("disk {index} has {} MiB in the backup", bytes >> 20);
             return Err(wrong_input(text + "; grow it first"));
         }
-        if FirmwareDisk::named(value("name")) != disk.firmware() {
+        if FirmwareDisk::from_name(value("name")) != disk.firmware() {
             return Err(wrong_input(format!("disk {index} has another purpose in the backup")));
         }
         if !is_same && value("name") != disk.name.as_deref() {

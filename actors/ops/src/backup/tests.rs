@@ -1,7 +1,7 @@
 //! Tests of how exports and imports are planned. `tests/e2e/backup.rs` moves real data.
 
 use gantry_model::jobs::locks::{LockMode, LockName};
-use gantry_model::jobs::steps::Act;
+use gantry_model::jobs::steps::StepAction;
 use gantry_model::rpc::calls::{NodeCall, NodeExport};
 use serde_json::json;
 
@@ -137,7 +137,7 @@ fn the_disks_of_an_instance_that_may_be_moving_are_not_restored() {
 #[test]
 fn the_preview_of_a_running_instance_offers_no_disk_and_changes_no_replica() {
     let planned = all_steps(&preview(), &with_drbd().check(&preview()).expect("accepted"));
-    let [Act::Call { call, .. }] =
+    let [StepAction::Call { call, .. }] =
         &planned.iter().map(|step| step.act.clone()).collect::<Vec<_>>()[..]
     else {
         panic!("{planned:?}")
@@ -176,7 +176,7 @@ fn the_first_start_after_an_import_of_whole_disks_knows_the_os() {
     let op = import(json!({ "instance_communication": true }));
     let planned = all_steps(&op, &with_talking_export().check(&op).expect("accepted"));
     let metadata = planned.iter().find_map(|step| match &step.act {
-        Act::Call { call, .. } => match &**call {
+        StepAction::Call { call, .. } => match &**call {
             NodeCall::InstanceStart(start) => start.spec.metadata.clone(),
             _ => None,
         },

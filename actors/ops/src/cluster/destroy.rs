@@ -4,7 +4,7 @@ use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::opcodes::ClusterDestroy;
 use gantry_model::rpc::facts::Facts;
 use serde::{Deserialize, Serialize};
@@ -64,7 +64,7 @@ impl LogicalUnit for ClusterDestroy {
     }
 
     fn steps(&self, _plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
-        vec![Step::new("destroy the cluster", Act::change(ConfigDelta::ClusterDestroy))]
+        vec![Step::new("destroy the cluster", StepAction::change(ConfigDelta::ClusterDestroy))]
     }
 
     fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {

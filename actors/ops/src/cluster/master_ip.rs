@@ -9,8 +9,8 @@ use gantry_engine::state::ClusterState;
 use gantry_model::config::{Cluster, ClusterSettings, MasterIpSettings, host_of};
 use gantry_model::deltas::{ClusterChange, ConfigDelta};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::ids::{ReignId, Serial};
-use gantry_model::jobs::steps::{Act, Step};
+use gantry_model::ids::{MasterTerm, Serial};
+use gantry_model::jobs::steps::{Step, StepAction};
 use gantry_model::opcodes::ClusterSetParams;
 use serde::{Deserialize, Serialize};
 
@@ -25,9 +25,9 @@ pub struct Plan {
 ///
 /// # Errors
 /// `WrongState` if there is no cluster or it has no master IP.
-pub(super) fn switch(state: &ClusterState, off_in: Option<ReignId>) -> Result<Plan, Fault> {
+pub(super) fn switch(state: &ClusterState, off_in: Option<MasterTerm>) -> Result<Plan, Fault> {
     let cluster = cluster(state)?;
-    let settings = MasterIpSettings { off_in, ..cluster.settings.of_master_ip() };
+    let settings = MasterIpSettings { off_in, ..cluster.settings.master_ip_settings() };
     if settings.ip.is_none() {
         let text = "the cluster has no master IP; set one with `gantry cluster modify --master-ip`";
         return Err(Fault::new(FaultCode::WrongState, text));
@@ -41,8 +41,8 @@ impl Plan {
     pub(super) fn steps(&self, name: &str) -> Vec<Step> {
         let change = ClusterChange { master_ip: Some(self.settings.clone()), ..Default::default() };
         let delta = ConfigDelta::ClusterChange { expected: Some(self.serial), change };
-        let record = Step::new("record the requested state", Act::change(delta)).settles();
-        vec![record, Step::new(name, Act::AwaitMasterIp)]
+        let record = Step::new("record the requested state", StepAction::change(delta)).settles();
+        vec![record, Step::new(name, StepAction::AwaitMasterIp)]
     }
 }
 
@@ -60,7 +60,7 @@ pub(super) fn modified(
     if !op.changes_master_ip() {
         return Ok(None);
     }
-    let old = cluster(state)?.settings.of_master_ip();
+    let old = cluster(state)?.settings.master_ip_settings();
     let settings = MasterIpSettings {
         ip: op.master_ip.map_or(old.ip, |choice| choice.ip()),
         netdev: op.master_netdev.clone().or_else(|| old.netdev.clone()),
@@ -122,7 +122,7 @@ fn lines(old: &MasterIpSettings, settings: &MasterIpSettings) -> Vec<String> {
 /// Returns a step that waits until the new settings are applied. As in Ganeti, a failure is only a
 /// warning, because the configuration has already changed.
 pub(super) fn follow() -> Step {
-    Step::new("move the master IP", Act::AwaitMasterIp).may_fail()
+    Step::new("move the master IP", StepAction::AwaitMasterIp).may_fail()
 }
 
 #[cfg(test)]

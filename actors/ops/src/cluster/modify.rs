@@ -19,7 +19,7 @@ use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::locks::{LockLevel, LockMode, LockName};
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::opcodes::{ClusterSetParams, SubmittedJobs};
 use gantry_model::rpc::facts::{FactQuery, Facts};
 use serde::{Deserialize, Serialize};
@@ -146,7 +146,9 @@ impl LogicalUnit for ClusterSetParams {
         deltas.extend(plan.promoted.deltas());
         deltas.extend(plan.others.iter().cloned());
         let lines = (!plan.lines.is_empty()).then(|| plan.lines.join("\n"));
-        let modify = Step::new("modify the cluster", Act::Config(deltas)).says_if(lines).settles();
+        let modify = Step::new("modify the cluster", StepAction::Config(deltas))
+            .with_optional_message(lines)
+            .settles();
         let follow = plan.changes_master_ip.then(master_ip::follow);
         let reports = plan.replica_nodes.iter().copied().map(crate::steps::mirror::report_step);
         std::iter::once(modify).chain(follow).chain(reports).chain(plan.promoted.steps()).collect()

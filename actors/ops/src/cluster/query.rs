@@ -22,7 +22,7 @@ impl Inquiry for Query {
             cluster: guest::cluster(state)?.as_ref().clone(),
             master: master(state)?.as_ref().clone(),
             groups: Vec::new(),
-            reign: state.reign,
+            term: state.reign,
             revision: state.revision,
             software_version: env!("CARGO_PKG_VERSION").to_owned(),
             architecture: std::env::consts::ARCH.to_owned(),
@@ -34,7 +34,7 @@ impl Inquiry for Query {
             level: Default::default(),
             holders: Default::default(),
             master_ip: Default::default(),
-            unheard: Vec::new(),
+            unreported_nodes: Vec::new(),
             detached: Vec::new(),
         };
         let table = gantry_engine::query::query_config(

@@ -6,7 +6,7 @@ use gantry_model::config::Cluster;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
 use gantry_model::jobs::locks::{LockMode, LockName};
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::opcodes::ClusterRename;
 use gantry_model::rpc::facts::Facts;
 
@@ -39,7 +39,7 @@ impl LogicalUnit for ClusterRename {
 
     fn steps(&self, new: &Cluster, _done: &[StepRecord]) -> Vec<Step> {
         let set = ConfigDelta::ClusterSet { expected: new.serial, cluster: Box::new(new.clone()) };
-        vec![Step::new(format!("rename the cluster to {}", new.name), Act::change(set))]
+        vec![Step::new(format!("rename the cluster to {}", new.name), StepAction::change(set))]
     }
 
     fn result(&self, _plan: &Cluster, _done: &[StepRecord]) -> Result<Self::Output, Fault> {

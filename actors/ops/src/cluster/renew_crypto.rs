@@ -19,16 +19,16 @@ use std::sync::Arc;
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::config::Node;
-use gantry_model::config::trust::{AuthorityRecord, SealedSecret, TrustChange};
+use gantry_model::config::trust::{CaRecord, SealedSecret, TrustChange};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::locks::{LockMode, LockName};
-use gantry_model::jobs::steps::{Act, Step, StepRecord, StepResult};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord, StepResult};
 use gantry_model::names::NodeName;
 use gantry_model::opcodes::ClusterRenewCrypto;
 use gantry_model::rpc::calls::{NodeCall, NodeRenewCertificate, NodeTrust};
-use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::units::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -47,9 +47,9 @@ pub struct Plan {
     /// The offline nodes, which are not contacted.
     offline: Vec<Member>,
     /// The CA that currently signs certificates.
-    signing: AuthorityRecord,
+    signing: CaRecord,
     /// The new CA and its private key, if the CA is replaced.
-    successor: Option<(AuthorityRecord, SealedSecret)>,
+    successor: Option<(CaRecord, SealedSecret)>,
     /// Certificates issued before this time do not count as renewed.
     issued_from: Timestamp,
     /// Whether every step writes a line to the job log.
@@ -98,7 +98,7 @@ impl LogicalUnit for ClusterRenewCrypto {
         let mut successor = None;
         if self.cluster_certificate {
             may_replace_authority(state)?;
-            successor = Some(need(facts, master, &Question::new_authority())?.clone());
+            successor = Some(need(facts, master, &TypedQuery::new_authority())?.clone());
         }
         let others = state.nodes.values().filter(|node| node.uuid != master.uuid);
         let (offline, online): (Vec<_>, Vec<_>) = others.partition(|node| node.offline);
@@ -140,13 +140,13 @@ impl LogicalUnit for ClusterRenewCrypto {
 }
 
 fn believe(plan: &Plan, node: &Member, bundle: &str, what: &str) -> Step {
-    let call = |bundle: &str| Act::call(node.uuid, NodeTrust { bundle: bundle.to_owned() });
+    let call = |bundle: &str| StepAction::call(node.uuid, NodeTrust { bundle: bundle.to_owned() });
     let name = format!("node {} believes {what}", node.name);
     let line = plan.verbose.then(|| format!("  {name}"));
     Step::new(name, call(bundle))
         .undone_by(call(&plan.signing.certificate))
         .may_fail_if(node.uuid != plan.master.uuid)
-        .says_if(line)
+        .with_optional_message(line)
 }
 
 fn member(node: &Arc<Node>) -> Member {
@@ -173,11 +173,11 @@ pub fn may_replace_authority(state: &ClusterState) -> Result<(), Fault> {
     Err(Fault::new(FaultCode::WrongState, text))
 }
 
-fn trust(change: TrustChange) -> Act {
-    Act::change(ConfigDelta::Trust(Box::new(change)))
+fn trust(change: TrustChange) -> StepAction {
+    StepAction::change(ConfigDelta::Trust(Box::new(change)))
 }
 
-fn add_authority(plan: &Plan, successor: &AuthorityRecord, secret: &SealedSecret) -> Step {
+fn add_authority(plan: &Plan, successor: &CaRecord, secret: &SealedSecret) -> Step {
     let authority = successor.clone();
     let secret = secret.clone();
     let fingerprint = successor.fingerprint.clone();
@@ -188,11 +188,11 @@ fn add_authority(plan: &Plan, successor: &AuthorityRecord, secret: &SealedSecret
     };
     Step::new("add the new authority", trust(TrustChange::AuthorityAdd { authority, secret }))
         .undone_by(trust(TrustChange::AuthorityDrop { fingerprint }))
-        .says(format!("* replacing the cluster's authority{offline_note}\n{NEW_KEY}"))
+        .with_message(format!("* replacing the cluster's authority{offline_note}\n{NEW_KEY}"))
 }
 
-fn switch(plan: &Plan, successor: &AuthorityRecord) -> Step {
-    let to = |authority: &AuthorityRecord| {
+fn switch(plan: &Plan, successor: &CaRecord) -> Step {
+    let to = |authority: &CaRecord| {
         trust(TrustChange::AuthoritySwitch { fingerprint: authority.fingerprint.clone() })
     };
     Step::new("sign with the new authority", to(successor)).undone_by(to(&plan.signing))
@@ -200,7 +200,7 @@ fn switch(plan: &Plan, successor: &AuthorityRecord) -> Step {
 
 /// The master renews last: while it has its old certificate, nodes that missed the new trust bundle
 /// can still reach it.
-fn renewals(plan: &Plan, authority: &AuthorityRecord) -> Vec<Step> {
+fn renewals(plan: &Plan, authority: &CaRecord) -> Vec<Step> {
     let order = plan.nodes.iter().chain(std::iter::once(&plan.master));
     // There is no undo: a newer certificate does a node no harm.
     let step = |node: &Member| {
@@ -208,10 +208,10 @@ fn renewals(plan: &Plan, authority: &AuthorityRecord) -> Vec<Step> {
         let call = NodeRenewCertificate { authority, issued_from: plan.issued_from };
         Step::new(
             format!("renew the certificate of node {}", node.name),
-            Act::call(node.uuid, call),
+            StepAction::call(node.uuid, call),
         )
         .may_fail_if(node.uuid != plan.master.uuid)
-        .says(format!("* new certificate for node {}", node.name))
+        .with_message(format!("* new certificate for node {}", node.name))
     };
     order.map(step).collect()
 }
@@ -220,7 +220,7 @@ fn renewals(plan: &Plan, authority: &AuthorityRecord) -> Vec<Step> {
 fn not_renewed(plan: &Plan, done: &[StepRecord]) -> BTreeSet<NodeUuid> {
     let has_renewed = |node: &&Member| {
         done.iter().any(|record| {
-            let Act::Call { node: called, call } = &record.step.act else { return false };
+            let StepAction::Call { node: called, call } = &record.step.act else { return false };
             *called == node.uuid
                 && matches!(**call, NodeCall::NodeRenewCertificate(_))
                 && matches!(record.result, Some(StepResult::Done(_)))
@@ -247,7 +247,7 @@ fn retire(plan: &Plan, pending: &BTreeSet<NodeUuid>) -> Step {
         ),
     };
     let action = trust(TrustChange::AuthorityRetire { fingerprint, pending: pending.clone() });
-    Step::new("retire the old authority", action).settles().says(line)
+    Step::new("retire the old authority", action).settles().with_message(line)
 }
 
 #[cfg(test)]

@@ -11,11 +11,11 @@ use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::locks::{LockLevel, LockMode, LockName};
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::opcodes::{ClusterRepairDiskSizes, ResizedDisk};
 use gantry_model::rpc::facts::{FactQuery, Facts};
 use gantry_model::units::MiB;
-use gantry_model::verify::{Checkup, DiskDefect};
+use gantry_model::verify::{DiskDefect, HealthCheck};
 use serde::{Deserialize, Serialize};
 
 use crate::steps::guest;
@@ -116,7 +116,7 @@ impl LogicalUnit for ClusterRepairDiskSizes {
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-        let mut checks = BTreeMap::<NodeUuid, Checkup>::new();
+        let mut checks = BTreeMap::<NodeUuid, HealthCheck>::new();
         let is_online = |node: &NodeUuid| state.nodes.get(node).is_some_and(|node| !node.offline);
         for instance in instances(self, state)? {
             for node in instance.nodes().filter(is_online) {
@@ -131,7 +131,7 @@ impl LogicalUnit for ClusterRepairDiskSizes {
         }
         Ok(checks
             .into_iter()
-            .map(|(node, check)| (node, FactQuery::Checkup(Box::new(check))))
+            .map(|(node, check)| (node, FactQuery::HealthCheck(Box::new(check))))
             .collect())
     }
 
@@ -188,8 +188,8 @@ impl LogicalUnit for ClusterRepairDiskSizes {
                 plan.lines.first().map(|_| verify::report("report", &plan.lines)),
             );
         }
-        let step = Step::new("record the sizes", Act::Config(plan.changes.clone()));
-        vec![step.says_if(log_entry(&plan.lines)).settles()]
+        let step = Step::new("record the sizes", StepAction::Config(plan.changes.clone()));
+        vec![step.with_optional_message(log_entry(&plan.lines)).settles()]
     }
 
     fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {

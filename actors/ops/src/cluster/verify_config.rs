@@ -8,7 +8,7 @@ use gantry_model::errors::Fault;
 use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::opcodes::ClusterVerifyConfig;
 use gantry_model::rpc::facts::Facts;
-use gantry_model::verify::Wording;
+use gantry_model::verify::ReportOptions;
 
 use crate::verify::Work;
 use crate::{LogicalUnit, one_stage, verify};
@@ -23,7 +23,7 @@ impl LogicalUnit for ClusterVerifyConfig {
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Self::Plan, Fault> {
-        let wording = Wording {
+        let wording = ReportOptions {
             error_codes: self.error_codes,
             ignored: &self.ignore_errors,
             skipped: &[],
@@ -33,7 +33,7 @@ impl LogicalUnit for ClusterVerifyConfig {
         let mut part = verify::config(state, &Work::default().and(state), facts.now)?;
         verify::shorten(&mut part);
         wording.apply(&mut part);
-        Ok((wording.lines(&part, facts.now), part.is_good()))
+        Ok((wording.format_part(&part, facts.now), part.is_healthy()))
     }
 
     fn steps(&self, (lines, _): &Self::Plan, _done: &[StepRecord]) -> Vec<Step> {

@@ -8,8 +8,8 @@ use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::hook_plan::{HookPlan, HookRun};
 use gantry_model::jobs::steps::{Step, StepRecord, StepResult};
 use gantry_model::opcodes::ClusterVerifyGroup;
-use gantry_model::rpc::facts::{FactQuery, Facts, Question};
-use gantry_model::verify::{Code, Finding, Problem, VerdictPart, Wording};
+use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
+use gantry_model::verify::{Code, Finding, Problem, ReportOptions, VerifyReportPart};
 use serde::{Deserialize, Serialize};
 
 use crate::steps::guest;
@@ -26,8 +26,8 @@ pub struct Plan {
     hooks: HookPlan,
 }
 
-fn wording(op: &ClusterVerifyGroup) -> Wording<'_> {
-    Wording {
+fn wording(op: &ClusterVerifyGroup) -> ReportOptions<'_> {
+    ReportOptions {
         error_codes: op.error_codes,
         ignored: &op.ignore_errors,
         skipped: &op.skip_checks,
@@ -42,7 +42,7 @@ fn online_nodes(op: &ClusterVerifyGroup, state: &ClusterState) -> Result<Vec<Nod
 }
 
 /// Returns a finding for each node on which scripts failed. Their output is already in the job log.
-fn failed_hooks(op: &ClusterVerifyGroup, plan: &Plan, done: &[StepRecord]) -> VerdictPart {
+fn failed_hooks(op: &ClusterVerifyGroup, plan: &Plan, done: &[StepRecord]) -> VerifyReportPart {
     let failure = |(run, record): (&HookRun, &StepRecord)| {
         let text = match record.result.as_ref()? {
             StepResult::Done(outcome) if outcome.warnings.is_empty() => return None,
@@ -55,7 +55,7 @@ fn failed_hooks(op: &ClusterVerifyGroup, plan: &Plan, done: &[StepRecord]) -> Ve
         Some(Finding { object: run.node_name.to_string(), problem, since: None, cause: None })
     };
     let findings = plan.hooks.runs.iter().zip(done.iter().skip(1)).filter_map(failure).collect();
-    VerdictPart { findings, ..VerdictPart::default() }
+    VerifyReportPart { findings, ..VerifyReportPart::default() }
 }
 
 impl LogicalUnit for ClusterVerifyGroup {
@@ -71,7 +71,7 @@ impl LogicalUnit for ClusterVerifyGroup {
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let nodes = verify::nodes_of(state, state.find_group(&self.group_name)?.uuid);
         let mut queries = Evidence::queries(state, Depth::Live, &nodes);
-        let scripts = |node| (node, Question::hooks(HOOK).into());
+        let scripts = |node| (node, TypedQuery::hooks(HOOK).into());
         queries.extend(online_nodes(self, state)?.into_iter().map(scripts));
         Ok(queries)
     }
@@ -83,7 +83,7 @@ impl LogicalUnit for ClusterVerifyGroup {
         let mut part = verify::groups(state, &evidence, Some(group))?.pop().unwrap_or_default();
         verify::shorten(&mut part);
         wording(self).apply(&mut part);
-        let mut lines = wording(self).lines(&part, facts.now);
+        let mut lines = wording(self).format_part(&part, facts.now);
         lines.extend((!part.nodes.is_empty()).then(|| "* Hooks Results".to_owned()));
         let env = HookEnv::about(&cluster.name).set("CLUSTER_TAGS", cluster.tags.join(" "));
         let env = state.nodes_in(group).fold(env, |env, node| {
@@ -91,7 +91,7 @@ impl LogicalUnit for ClusterVerifyGroup {
         });
         let hook = Hook::on(HOOK, HookObject::Cluster, online_nodes(self, state)?);
         let hooks = hooks::as_own_steps(&self.clone().into(), &hook, env, state, facts);
-        Ok(Plan { lines, is_good: part.is_good(), hooks })
+        Ok(Plan { lines, is_good: part.is_healthy(), hooks })
     }
 
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
@@ -99,13 +99,14 @@ impl LogicalUnit for ClusterVerifyGroup {
         steps.extend(plan.hooks.runs.iter().map(|run| plan.hooks.step(run)));
         let failed = failed_hooks(self, plan, done).findings;
         if !failed.is_empty() {
-            let lines: Vec<_> = failed.iter().map(|finding| wording(self).line(finding)).collect();
+            let lines: Vec<_> =
+                failed.iter().map(|finding| wording(self).format_finding(finding)).collect();
             steps.push(verify::report("report the failed scripts", &lines));
         }
         steps
     }
 
     fn result(&self, plan: &Plan, done: &[StepRecord]) -> Result<Self::Output, Fault> {
-        Ok(plan.is_good && failed_hooks(self, plan, done).is_good())
+        Ok(plan.is_good && failed_hooks(self, plan, done).is_healthy())
     }
 }

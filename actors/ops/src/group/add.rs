@@ -6,7 +6,7 @@ use gantry_model::config::{GroupSettings, NodeGroup};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::GroupUuid;
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::opcodes::GroupAdd;
 use gantry_model::rpc::facts::Facts;
 
@@ -47,7 +47,7 @@ impl LogicalUnit for GroupAdd {
     }
 
     fn steps(&self, group: &NodeGroup, _done: &[StepRecord]) -> Vec<Step> {
-        let add = Act::change(ConfigDelta::GroupAdd(Box::new(group.clone())));
+        let add = StepAction::change(ConfigDelta::GroupAdd(Box::new(group.clone())));
         vec![Step::new(format!("add node group {}", group.name), add)]
     }
 }

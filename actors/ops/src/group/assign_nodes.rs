@@ -9,7 +9,7 @@ use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
 use gantry_model::ids::{GroupUuid, NodeUuid};
 use gantry_model::jobs::locks::{LockLevel, LockMode, LockName};
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::opcodes::GroupAssignNodes;
 use gantry_model::rpc::facts::Facts;
 use serde::{Deserialize, Serialize};
@@ -82,8 +82,8 @@ impl LogicalUnit for GroupAssignNodes {
             return Vec::new();
         }
         let assign = |node: &NodeUuid| ConfigDelta::NodeAssign { node: *node, group: plan.group };
-        let action = Act::Config(plan.nodes.iter().map(assign).collect());
+        let action = StepAction::Config(plan.nodes.iter().map(assign).collect());
         let step = Step::new(format!("assign nodes to group {}", self.group_name), action);
-        vec![step.says_if(plan.warning.clone())]
+        vec![step.with_optional_message(plan.warning.clone())]
     }
 }

@@ -66,7 +66,7 @@ fn changed(
     if let Some(change) = op.ipolicy.clone() {
         settings.policy = change.over(settings.policy);
         check_templates(cluster, settings.policy.disk_templates.as_deref().unwrap_or_default())?;
-        match settings.policy.limits_over(&cluster.policy).check() {
+        match settings.policy.apply_limits_to(&cluster.policy).check() {
             // The standard instance spec belongs to the cluster and need not fit every group.
             Ok(()) | Err(PolicyError::Standard) => {}
             Err(error) => return Err(wrong_input(format!("ipolicy: {error}"))),

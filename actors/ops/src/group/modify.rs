@@ -5,7 +5,7 @@ use gantry_engine::state::ClusterState;
 use gantry_model::config::{AllocPolicy, NodeGroup};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::opcodes::{GroupSetParams, ParameterChange};
 use gantry_model::params::InheritedOverrides;
 use gantry_model::rpc::facts::Facts;
@@ -43,8 +43,8 @@ impl LogicalUnit for GroupSetParams {
         let cluster = guest::cluster(state)?;
         let group = super::find(state, &self.group_name)?;
         let settings = super::changed(self, cluster, group.settings.clone())?;
-        let old = group.settings.policy.limits_over(&cluster.policy);
-        let new = settings.policy.limits_over(&cluster.policy);
+        let old = group.settings.policy.apply_limits_to(&cluster.policy);
+        let new = settings.policy.apply_limits_to(&cluster.policy);
         let instances =
             state.instances_in(group.uuid).map(|instance| (instance.as_ref(), &old, &new));
         let warning = newly_violating(instances, cluster);
@@ -63,9 +63,9 @@ impl LogicalUnit for GroupSetParams {
     fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
         let group = plan.group.uuid;
         let settings = Box::new(plan.group.settings.clone());
-        let set = Act::change(ConfigDelta::GroupSet { group, settings });
+        let set = StepAction::change(ConfigDelta::GroupSet { group, settings });
         let step = Step::new(format!("modify node group {}", plan.group.name), set);
-        vec![step.says_if(plan.warning.clone())]
+        vec![step.with_optional_message(plan.warning.clone())]
     }
 
     /// Returns the name and new value of each changed parameter.

@@ -5,7 +5,7 @@ use gantry_engine::state::ClusterState;
 use gantry_model::config::NodeGroup;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::opcodes::GroupRemove;
 use gantry_model::rpc::facts::Facts;
 
@@ -38,7 +38,7 @@ impl LogicalUnit for GroupRemove {
     }
 
     fn steps(&self, group: &NodeGroup, _done: &[StepRecord]) -> Vec<Step> {
-        let remove = Act::change(ConfigDelta::GroupRemove { group: group.uuid });
+        let remove = StepAction::change(ConfigDelta::GroupRemove { group: group.uuid });
         vec![Step::new(format!("remove node group {}", group.name), remove)]
     }
 }

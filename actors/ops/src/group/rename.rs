@@ -5,7 +5,7 @@ use gantry_engine::state::ClusterState;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::GroupUuid;
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::names::GroupName;
 use gantry_model::opcodes::GroupRename;
 use gantry_model::rpc::facts::Facts;
@@ -59,7 +59,7 @@ impl LogicalUnit for GroupRename {
         let group = plan.group;
         let name = self.new_name.clone();
         let step = format!("rename node group {} to {name}", plan.old_name);
-        vec![Step::new(step, Act::change(ConfigDelta::GroupRename { group, name }))]
+        vec![Step::new(step, StepAction::change(ConfigDelta::GroupRename { group, name }))]
     }
 
     fn result(&self, _plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {

@@ -6,7 +6,7 @@ use gantry_model::errors::FaultCode;
 use gantry_model::jobs::OpRecord;
 use gantry_model::jobs::steps::PlanRecord;
 use gantry_model::opcodes::{NodeSetParams, RebootType};
-use gantry_model::rpc::calls::{Answered, NodeRunHooks};
+use gantry_model::rpc::calls::{CallWithAnswer, NodeRunHooks};
 use gantry_model::rpc::facts::Fact;
 use serde_json::json;
 
@@ -33,7 +33,7 @@ fn course(steps: &[StepRecord]) -> Vec<String> {
 }
 
 fn run_of(step: &Step) -> Option<(NodeUuid, &NodeRunHooks)> {
-    let Act::Call { node, call } = &step.act else { return None };
+    let StepAction::Call { node, call } = &step.act else { return None };
     match call.as_ref() {
         NodeCall::NodeRunHooks(call) => Some((*node, call)),
         _ => None,
@@ -228,11 +228,11 @@ fn scripts_of_ordinary_nodes_get_a_short_timeout_and_post_scripts_share_the_big_
         let is_after = call.phase == HookPhase::Post && node != node_id(3);
         assert_eq!(step.keeps, is_after.then(|| shared.clone()), "{}", step.name);
         let is_short = !is_after && node != node_id(1);
-        assert_eq!(call.time, if is_short { HOOKS_TIME_ALONE } else { HOOKS_TIME });
+        assert_eq!(call.time, if is_short { HOOKS_TIMEOUT_EXCLUSIVE } else { HOOKS_TIMEOUT });
     }
     let start = planned(&with_scripts(Rig::with_instance()), samples::startup()).1;
     let runs = start.hooks.expect("scripts").runs;
-    assert!(runs.iter().all(|run| run.time == HOOKS_TIME), "other jobs keep running");
+    assert!(runs.iter().all(|run| run.time == HOOKS_TIMEOUT), "other jobs keep running");
 }
 
 fn denial(node: u8) -> HookFailure {
@@ -249,7 +249,7 @@ fn denials_are_reported_after_all_pre_scripts_and_before_any_change() {
     let outcome = |node| NodeRunHooks::outcome(vec![denial(node)]);
     journal[0].result = Some(StepResult::Done(outcome(1)));
     let next = crate::next(&op, &plan, &journal[..1]).expect("the other node is asked, too");
-    assert!(matches!(next, NextStep::Step(step) if step.asks_leave()));
+    assert!(matches!(next, NextStep::Step(step) if step.is_pre_hook()));
     journal[1].result = Some(StepResult::Done(outcome(2)));
     let fault = crate::next(&op, &plan, &journal).expect_err("refused");
     assert_eq!(fault, Fault::denied_by(vec![denial(1), denial(2)]));
@@ -387,7 +387,7 @@ fn a_denial_is_shown_as_in_ganeti() {
         priority: None,
     };
     let scripts = json!([["node1", "instance-start-pre.d/10-ask", "no owner"]]);
-    assert_eq!(record.shown_result(), json!(["HooksAbort", [scripts]]));
+    assert_eq!(record.ganeti_result(), json!(["HooksAbort", [scripts]]));
 }
 
 #[test]
@@ -398,7 +398,7 @@ fn opcodes_without_updates_config_do_not_change_the_configuration() {
         // Submitting jobs does not change the configuration; those jobs run the hook themselves.
         let is_change = |delta: &ConfigDelta| !matches!(delta, ConfigDelta::JobsSubmit(_));
         let changes = steps.iter().any(|record| match &record.step.act {
-            Act::Config(deltas) => deltas.iter().any(is_change),
+            StepAction::Config(deltas) => deltas.iter().any(is_change),
             _ => false,
         });
         let answers = sample.rig.facts(&sample.op).expect("facts").answers;

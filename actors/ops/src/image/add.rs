@@ -10,7 +10,7 @@ use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::names::NodeName;
 use gantry_model::opcodes::ImageAdd;
 use gantry_model::rpc::calls::{ImageAction, ImageAnswer, NodeImage};
-use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::units::{MiB, Millis};
 
 use super::NewImage;
@@ -18,7 +18,7 @@ use crate::node::asked::usable;
 use crate::{LogicalUnit, need, one_stage, wrong_input, wrong_state};
 
 fn check_place(field: &str, location: &str) -> Result<(), Fault> {
-    gantry_model::config::images::check_place(location)
+    gantry_model::config::images::check_image_location(location)
         .map_err(|accepted| wrong_input(format!("{field} must be {accepted}")))
 }
 
@@ -39,10 +39,11 @@ fn node_of<'a>(op: &ImageAdd, state: &'a ClusterState) -> Result<&'a Node, Fault
 
 /// Returns the query that checks whether the source file is an image, if that can be done up front.
 /// A file must not be parsed before it is verified, and a compressed one must be unpacked first.
-fn question(op: &ImageAdd) -> Option<Question<MiB>> {
+fn question(op: &ImageAdd) -> Option<TypedQuery<MiB>> {
     let has_proof = op.checksum.is_some() || op.checksums.is_some() || op.signature.is_some();
     let is_compressed = [".gz", ".xz", ".zst"].iter().any(|suffix| op.source.ends_with(suffix));
-    (!has_proof && !is_compressed && !is_download(&op.source)).then(|| Question::image(&op.source))
+    (!has_proof && !is_compressed && !is_download(&op.source))
+        .then(|| TypedQuery::image(&op.source))
 }
 
 impl LogicalUnit for ImageAdd {
@@ -118,14 +119,14 @@ impl LogicalUnit for ImageAdd {
             let action = ImageAction::Download { source: source.clone(), report_after };
             let step = new_image.step("download the image", action);
             match nth {
-                0 => step.says(format!("Downloading to node {node}")),
+                0 => step.with_message(format!("Downloading to node {node}")),
                 _ => step.undone_by(None),
             }
         };
         let mut steps: Vec<_> =
             (0..reports.count() + usize::from(downloads)).map(download).collect();
         let store = new_image.step("store the image", ImageAction::Store { source });
-        steps.push(store.says(format!("Storing {} on node {node}", new_image.source)));
+        steps.push(store.with_message(format!("Storing {} on node {node}", new_image.source)));
         steps.push(new_image.add(done));
         steps
     }

@@ -53,7 +53,7 @@ impl LogicalUnit for ImageCapture {
         let (new_image, disk) = plan;
         let copy =
             new_image.step("copy disk 0", ImageAction::Capture { disk: Box::new(disk.clone()) });
-        let copy = copy.says(format!("Copying disk 0 of {}", new_image.source));
+        let copy = copy.with_message(format!("Copying disk 0 of {}", new_image.source));
         let mut steps = Replicas::among(vec![disk.clone()], new_image.node).written(vec![copy]);
         steps.push(new_image.add(done));
         steps

@@ -14,7 +14,7 @@ use gantry_model::config::{Cluster, Instance};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
 use gantry_model::ids::{ImageUuid, NodeUuid};
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::names::ImageName;
 use gantry_model::params::HypervisorKind;
 use gantry_model::rpc::calls::{ImageAction, ImageAnswer, NodeImage};
@@ -76,7 +76,7 @@ impl NewImage {
     }
 
     fn step(&self, name: &str, action: ImageAction) -> Step {
-        let call = |action| Act::call(self.node, NodeImage { image: self.uuid, action });
+        let call = |action| StepAction::call(self.node, NodeImage { image: self.uuid, action });
         Step::new(name, call(action)).undone_by(call(ImageAction::Remove))
     }
 
@@ -97,9 +97,9 @@ impl NewImage {
         );
         let nodes = [self.node].into();
         let image = Image { uuid: self.uuid, name, content, source, ctime: self.ctime, nodes };
-        let add = Act::change(ConfigDelta::Image(ImageChange::Add(Box::new(image))));
+        let add = StepAction::change(ConfigDelta::Image(ImageChange::Add(Box::new(image))));
         Step::new(format!("add image {}", self.name), add)
             .settles()
-            .says_if(is_known.then_some(message))
+            .with_optional_message(is_known.then_some(message))
     }
 }

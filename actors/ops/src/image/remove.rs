@@ -9,10 +9,10 @@ use gantry_model::config::images::ImageChange;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::opcodes::ImageRemove;
 use gantry_model::rpc::calls::{ImageAction, NodeImage};
-use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 
 use crate::node::asked::Asked;
 use crate::steps::imaging::find_image;
@@ -36,7 +36,7 @@ impl LogicalUnit for ImageRemove {
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Vec<Step>, Fault> {
         let image = find_image(crate::steps::guest::cluster(state)?, self.image_name.as_str())?;
         let is_reachable =
-            |node: &&Arc<Node>| facts.answer(node.uuid, &Question::boot_id()).is_some();
+            |node: &&Arc<Node>| facts.answer(node.uuid, &TypedQuery::boot_id()).is_some();
         let (mut online, mut unreachable): (Vec<_>, Vec<_>) =
             state.nodes.values().partition(is_reachable);
         online.sort_by_key(|node| !image.nodes.contains(&node.uuid));
@@ -45,14 +45,16 @@ impl LogicalUnit for ImageRemove {
             let file = format!("image-store/{}.raw", image.uuid);
             format!(" - WARNING: Nodes that are down keep their copy; remove {file} on {names}")
         });
-        let remove = Act::change(ConfigDelta::Image(ImageChange::Remove(image.uuid)));
+        let remove = StepAction::change(ConfigDelta::Image(ImageChange::Remove(image.uuid)));
         let mut steps = vec![
-            Step::new(format!("remove image {}", image.name), remove).settles().says_if(warning),
+            Step::new(format!("remove image {}", image.name), remove)
+                .settles()
+                .with_optional_message(warning),
         ];
         steps.extend(online.iter().map(|node| {
             let call = NodeImage { image: image.uuid, action: ImageAction::Remove };
             let name = format!("remove image-store/{}.raw on node {}", image.uuid, node.name);
-            Step::new(name, Act::call(node.uuid, call)).may_fail()
+            Step::new(name, StepAction::call(node.uuid, call)).may_fail()
         }));
         Ok(steps)
     }

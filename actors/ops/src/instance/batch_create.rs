@@ -9,7 +9,7 @@ use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::{BatchAllocation, InstanceCreate, InstanceMultiAlloc};
-use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use serde::{Deserialize, Serialize};
 
 use crate::steps::allocator::{Choice, Wanted, check_iallocator, node_queries, takers};
@@ -46,7 +46,7 @@ fn choice<'a>(
         allocator::eligible(create, state)?;
     }
     let mut nodes = takers(state);
-    nodes.retain(|node| facts.answer(node.uuid, &Question::node()).is_some());
+    nodes.retain(|node| facts.answer(node.uuid, &TypedQuery::node()).is_some());
     let fit = nodes.iter().map(|node| node.name.to_string()).collect();
     let allocator = allocator::allocator(op.iallocator.as_ref(), cluster);
     Ok(Choice { allocator, state, cluster, facts, wanted: Wanted::Many(&op.instances), fit })

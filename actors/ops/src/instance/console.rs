@@ -20,7 +20,7 @@ impl Inquiry for InstanceConsole {
         let instance = state.find_instance(self.instance_name.as_str())?;
         let node = guest::primary(state, instance)?;
         match need(facts, node, &guest::guest_question(instance))? {
-            Some(report) if !report.state.is_over() => {
+            Some(report) if !report.state.has_ended() => {
                 Ok(gantry_engine::query::console_info(state, instance))
             }
             _ => Err(wrong_state(format!("instance {} is not running", instance.name))),

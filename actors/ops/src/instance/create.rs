@@ -22,11 +22,11 @@ use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{InstanceUuid, NodeUuid, RunEpoch, Serial};
 use gantry_model::jobs::locks::{LockChange, LockMode, LockName};
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::names::NodeName;
 use gantry_model::opcodes::InstanceCreate;
 use gantry_model::params::{CLUSTER_ONLY, HvOverrides, HypervisorKind};
-use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::tags::{check_tags, sorted_tags};
 use gantry_model::units::MiB;
 use serde::{Deserialize, Serialize};
@@ -229,7 +229,7 @@ impl LogicalUnit for InstanceCreate {
             steps.extend(Replicas::of(instance, plan.node.uuid).written(wipes));
         }
         if let (Some(image), Some(disk)) = (&plan.image, instance.disks.first()) {
-            let keep = |step: Step| step.keeps(kept_locks(instance, true));
+            let keep = |step: Step| step.keep_locks(kept_locks(instance, true));
             steps.extend(image.preparations().into_iter().map(keep));
             let write = vec![write_image(instance, &plan.node, disk, image)];
             steps.extend(
@@ -243,7 +243,7 @@ impl LogicalUnit for InstanceCreate {
         } else if let Some(scripts) = &plan.scripts {
             steps.extend(scripts.run(OsScript::Create, |step| {
                 let message = "* running the instance OS create scripts...";
-                step.keeps(kept_locks(instance, false)).says(message)
+                step.keep_locks(kept_locks(instance, false)).with_message(message)
             }));
         }
         steps.extend(last_steps(self, plan, add_step, done));
@@ -286,7 +286,7 @@ fn last_steps(
     if op.start && plan.may_start {
         steps.push(begin_first_run(plan));
         let start = guest::start_step(&plan.spec, &plan.node, false);
-        steps.push(start.says("* starting instance..."));
+        steps.push(start.with_message("* starting instance..."));
     }
     steps
 }
@@ -354,7 +354,7 @@ fn last_queries(
 
 /// Returns the query whether a node can run the guest, without its disks, which do not exist yet.
 fn can_run(spec: &GuestSpec) -> FactQuery {
-    Question::can_run(GuestSpec { disks: Vec::new(), ..spec.clone() }).into()
+    TypedQuery::can_run(GuestSpec { disks: Vec::new(), ..spec.clone() }).into()
 }
 
 /// Builds the plan and checks everything except whether the node can run the guest.
@@ -444,7 +444,7 @@ fn hvparams_of(op: &InstanceCreate, kind: HypervisorKind) -> Result<HvOverrides,
             let text = format!("parameter {name} can only be set for the whole cluster");
             Err(Fault::new(FaultCode::WrongInput, text))
         }
-        None => op.hvparams.of(kind).map_err(|error| guest::refused(&error)),
+        None => op.hvparams.to_overrides(kind).map_err(|error| guest::refused(&error)),
     }
 }
 
@@ -539,7 +539,7 @@ fn new_instance(
 
 /// Checks that the node has the hypervisor, even if the guest is not started now.
 fn check_hypervisor(node: &Node, spec: &GuestSpec, facts: &Facts) -> Result<(), Fault> {
-    let info = need(facts, node, &Question::node())?;
+    let info = need(facts, node, &TypedQuery::node())?;
     let kind = spec.hvparams.kind();
     if !info.hypervisors.iter().any(|(known, _)| *known == kind) {
         let text = format!("node {} has no usable hypervisor {kind}", node.name);
@@ -581,8 +581,11 @@ fn kept_locks(instance: &Instance, node_res: bool) -> Vec<(LockName, LockMode)> 
 fn write_image(instance: &Instance, node: &Node, disk: &Disk, image: &Imaging) -> Step {
     image
         .write(node.uuid, instance.volume(disk, node.uuid))
-        .keeps(kept_locks(instance, true))
-        .says(format!("* imaging instance disks...\n{}", guest::imaging(instance, node, disk)))
+        .keep_locks(kept_locks(instance, true))
+        .with_message(format!(
+            "* imaging instance disks...\n{}",
+            guest::imaging(instance, node, disk)
+        ))
 }
 
 /// Returns the step that adds the instance. It settles: the instance stays if its start fails.
@@ -597,11 +600,11 @@ fn add_to_config(plan: &Plan, instance: &Instance) -> Step {
         .filter(|addresses| !addresses.is_empty());
     let release = reserved
         .map(|addresses| ConfigDelta::AddressesRelease { instance: instance.uuid, addresses });
-    let add = Act::Config(check.into_iter().chain([add]).chain(release).collect());
+    let add = StepAction::Config(check.into_iter().chain([add]).chain(release).collect());
     Step::new(format!("add instance {}", instance.name), add)
-        .keeps(kept_locks(instance, false))
+        .keep_locks(kept_locks(instance, false))
         .settles()
-        .says(format!(
+        .with_message(format!(
             "adding instance {} to cluster config\nadding disks to cluster config",
             instance.name
         ))

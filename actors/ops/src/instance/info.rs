@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use gantry_engine::state::ClusterState;
 use gantry_model::compat;
-use gantry_model::config::{AdminState, Disk, Instance, MirrorState, ReplicaTrouble};
+use gantry_model::config::{AdminState, Disk, Instance, MirrorState, ReplicaProblem};
 use gantry_model::errors::Fault;
 use gantry_model::ids::{DiskUuid, NodeUuid};
 use gantry_model::opcodes::InstanceQueryData;
@@ -90,7 +90,7 @@ impl Inquiry for InstanceQueryData {
                 (FactQuery::Guest { instance, .. }, Fact::Guest(report)) => {
                     running.insert(
                         *instance,
-                        report.as_ref().is_some_and(|report| !report.state.is_over()),
+                        report.as_ref().is_some_and(|report| !report.state.has_ended()),
                     );
                 }
                 (FactQuery::Mirror(disk), Fact::Mirror(mirror)) => {
@@ -152,7 +152,7 @@ fn details(
 fn disk(state: &ClusterState, instance: &Instance, disk: &Disk, replicas: &Replicas) -> Value {
     let id = Value::from_iter(disk.location.id().into_iter().map(|(_, part)| part));
     let mut info = json!({
-        "iv_name": format!("disk/{}", disk.index), "dev_type": disk.template().in_ganeti(),
+        "iv_name": format!("disk/{}", disk.index), "dev_type": disk.template().ganeti_name(),
         "logical_id": id, "drbd_info": null, "pstatus": null, "sstatus": null, "children": [],
         "mode": disk.mode, "size": disk.size, "spindles": null, "name": disk.name,
         "uuid": disk.uuid,
@@ -194,6 +194,6 @@ fn status(disk: &Disk, minor: u16, replica: &MirrorState) -> Value {
     let missing = replica.missing.0 as f64 / disk.size.0.max(1) as f64;
     let percent = (missing > 0.0).then(|| 100.0 * (1.0 - missing).max(0.0));
     let is_degraded = !replica.in_sync || replica.trouble.is_some();
-    let storage = if replica.trouble == Some(ReplicaTrouble::StorageFailed) { 3 } else { 1 };
+    let storage = if replica.trouble == Some(ReplicaProblem::StorageFailed) { 3 } else { 1 };
     json!([format!("/dev/drbd{minor}"), DRBD_MAJOR, minor, percent, null, is_degraded, storage])
 }

@@ -1,7 +1,7 @@
 //! Tests of how much memory a guest gets between `minmem` and `maxmem`.
 
 use gantry_model::errors::FaultCode;
-use gantry_model::jobs::steps::Act;
+use gantry_model::jobs::steps::StepAction;
 use gantry_model::opcodes::{InstanceMigrate, OpCode};
 use gantry_model::rpc::calls::NodeCall;
 use gantry_model::units::MiB;
@@ -23,7 +23,7 @@ fn balloon(fixture: &Rig, op: impl Into<OpCode>) -> Option<MiB> {
     let op = op.into();
     let steps = all_steps(&op, &fixture.check(&op).expect("not refused"));
     let target = steps.into_iter().find_map(|step| match step.act {
-        Act::Call { call, .. } => match &*call {
+        StepAction::Call { call, .. } => match &*call {
             NodeCall::InstanceStart(start) => Some(start.spec.balloon),
             NodeCall::InstanceAccept(accept) => Some(accept.spec.balloon),
             _ => None,

@@ -18,7 +18,7 @@ use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::opcodes::{InstanceMigrate, SHUTDOWN_TIMEOUT};
 use gantry_model::params::MigrationMode;
-use gantry_model::rpc::facts::{FactQuery, Facts, MovableGuest, Question};
+use gantry_model::rpc::facts::{FactQuery, Facts, MovableGuest, TypedQuery};
 use gantry_model::rpc::report::GuestState;
 use serde::{Deserialize, Serialize};
 
@@ -175,9 +175,9 @@ impl LogicalUnit for InstanceMigrate {
 fn movable(
     state: &ClusterState,
     instance: &Instance,
-) -> Result<Question<Option<Box<MovableGuest>>>, Fault> {
+) -> Result<TypedQuery<Option<Box<MovableGuest>>>, Fault> {
     let spec = guest::spec(state, instance, state.next_epoch(instance))?;
-    Ok(Question::movable(spec))
+    Ok(TypedQuery::movable(spec))
 }
 
 /// Returns Ganeti's message if the migration falls back to a failover. Fails with `WrongState` if

@@ -19,10 +19,10 @@ use gantry_model::deltas::{ConfigDelta, Hardware, InstanceChange};
 use gantry_model::errors::Fault;
 use gantry_model::ids::{DiskUuid, NodeUuid};
 use gantry_model::jobs::locks::{LockMode, LockName};
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::opcodes::{InstanceSetParams, PARAMETER_DEFAULT, ParameterChange};
 use gantry_model::rpc::calls::CopyStage;
-use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::units::MiB;
 use serde::{Deserialize, Serialize};
 
@@ -94,7 +94,7 @@ impl Plan {
 
     /// Whether the change affects the guest's hardware.
     fn changes_guest(&self) -> bool {
-        Hardware::of(&self.old) != Hardware::of(&self.new)
+        Hardware::from_instance(&self.old) != Hardware::from_instance(&self.new)
             || (self.hotplugs && (self.touches("be/vcpus") || self.touches("be/maxmem")))
     }
 
@@ -223,7 +223,7 @@ impl LogicalUnit for InstanceSetParams {
             // New disks do not exist yet.
             Some((
                 plan.node.uuid,
-                Question::can_run(GuestSpec { disks: Vec::new(), ..spec }).into(),
+                TypedQuery::can_run(GuestSpec { disks: Vec::new(), ..spec }).into(),
             ))
         });
         query.into_iter().collect()
@@ -293,9 +293,11 @@ impl LogicalUnit for InstanceSetParams {
         }
         steps.extend(hotplug::steps_before(plan));
         steps.extend(live.map(|copies| Step::new("pause the guest", copies.call(CopyStage::Hold))));
-        let record =
-            Step::new(format!("modify instance {}", old.name), Act::Config(deltas(plan, done)));
-        steps.push(record.says_if(log_entry(&plan.lines)).settles());
+        let record = Step::new(
+            format!("modify instance {}", old.name),
+            StepAction::Config(deltas(plan, done)),
+        );
+        steps.push(record.with_optional_message(log_entry(&plan.lines)).settles());
         steps.extend(
             live.map(|copies| Step::new("switch to the new disks", copies.call(CopyStage::Switch))),
         );
@@ -323,7 +325,7 @@ fn changed(op: &InstanceSetParams, state: &ClusterState, facts: &Facts) -> Resul
     let old = guest::find(state, &op.instance_name)?.as_ref();
     let node = guest::primary_even_if_offline(state, old)?;
     let report = guest::running(facts, old, node).ok().flatten();
-    let runs = report.is_some_and(|report| !report.state.is_over());
+    let runs = report.is_some_and(|report| !report.state.has_ended());
     let mut plan = Plan {
         old: old.clone(),
         new: old.clone(),
@@ -385,7 +387,7 @@ fn deltas(plan: &Plan, done: &[StepRecord]) -> Vec<ConfigDelta> {
     let stopped = !plan.node.offline;
     let changes = [
         // Included even if nothing differs, so that the serial is always checked.
-        Some(InstanceChange::Hardware(Box::new(Hardware::of(&allocated(new, done))))),
+        Some(InstanceChange::Hardware(Box::new(Hardware::from_instance(&allocated(new, done))))),
         Some(os(new)).filter(|change| *change != os(old)),
         (new.admin_state != old.admin_state).then_some(InstanceChange::AdminState(new.admin_state)),
         (primary != old.primary).then_some(InstanceChange::Move {

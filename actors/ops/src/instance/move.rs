@@ -12,11 +12,11 @@ use gantry_model::deltas::{ConfigDelta, Hardware, InstanceChange};
 use gantry_model::errors::Fault;
 use gantry_model::ids::{DiskUuid, NodeUuid};
 use gantry_model::jobs::locks::{LockMode, LockName};
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::InstanceMove;
 use gantry_model::rpc::calls::{DiskFetch, DiskGrow, DiskOffer};
-use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::units::{MiB, Millis};
 use serde::{Deserialize, Serialize};
 
@@ -122,7 +122,7 @@ impl LogicalUnit for InstanceMove {
         if self.live || instance.admin_state == AdminState::Up {
             queries.push((target.uuid, FactQuery::Node));
             queries
-                .push((target.uuid, Question::can_run(outline(state, instance, target)?).into()));
+                .push((target.uuid, TypedQuery::can_run(outline(state, instance, target)?).into()));
         }
         Ok(queries)
     }
@@ -146,9 +146,9 @@ impl LogicalUnit for InstanceMove {
         Space::of(&new.disks).check(facts, target)?;
         crate::steps::exclusive::check(state, [target.uuid], &new.disks)?;
         for disk in &mut new.disks {
-            disk.origin = Some(disk.lasting_id());
+            disk.origin = Some(disk.stable_id());
             disk.uuid = DiskUuid(guest::derived(facts, "disk", disk.index));
-            disk.location = disk.location.named_after(disk.uuid, disk.index);
+            disk.location = disk.location.for_copy(disk.uuid, disk.index);
         }
         let spec = GuestSpec { balloon, ..guest::spec_on(state, &new, target)? };
         let live = || {
@@ -191,7 +191,7 @@ impl LogicalUnit for InstanceMove {
         } else {
             let stopping = format!("* shutting down the instance on node {}", source.name);
             let message = lines.iter().chain([&stopping]).cloned().collect::<Vec<_>>().join("\n");
-            steps.push(guest::stop_step(old, self.shutdown_timeout.0, false).says(message));
+            steps.push(guest::stop_step(old, self.shutdown_timeout.0, false).with_message(message));
             if old.disk_template.rules().kind != DiskKind::Record {
                 // This fails while a disk is mounted.
                 steps.extend(steps_on(old, source.uuid, false));
@@ -204,7 +204,7 @@ impl LogicalUnit for InstanceMove {
         steps.extend(originals.map(|disk| discard("the original of disk", source.uuid, disk)));
         if old.admin_state == AdminState::Up && migration.is_none() {
             let message = format!("* starting the instance on node {}", target.name);
-            steps.push(guest::start_step(spec, target, false).says(message));
+            steps.push(guest::start_step(spec, target, false).with_message(message));
         }
         steps
     }
@@ -216,12 +216,12 @@ fn give(Plan { old, new, target, spec, .. }: &Plan, done: &[StepRecord]) -> Step
     let primary = target.uuid;
     let epoch = spec.epoch;
     let changes = [
-        (Some(old.serial), InstanceChange::Hardware(Box::new(Hardware::of(new)))),
+        (Some(old.serial), InstanceChange::Hardware(Box::new(Hardware::from_instance(new)))),
         (None, InstanceChange::Move { primary, secondary: None, epoch, stopped: true }),
     ];
     let delta =
         |(expected, change)| ConfigDelta::InstanceChange { instance: old.uuid, expected, change };
-    let action = Act::Config(changes.map(delta).to_vec());
+    let action = StepAction::Config(changes.map(delta).to_vec());
     Step::new(format!("assign the instance to node {}", target.name), action).settles()
 }
 
@@ -230,16 +230,20 @@ fn copy(plan: &Plan, from: &Disk, to: &Disk, done: &[StepRecord]) -> Vec<Step> {
     let source = plan.source.uuid;
     let target = plan.target.uuid;
     let index = to.index;
-    let offer = |to| Act::call(source, DiskOffer { disk: plan.old.volume(from, source), to });
+    let offer =
+        |to| StepAction::call(source, DiskOffer { disk: plan.old.volume(from, source), to });
     let offer_step = || Step::new(format!("offer disk {index}"), offer(Some(target)));
     let mut steps =
-        vec![offer_step().undone_by(offer(None)).says(format!("* copying disk {index}"))];
+        vec![offer_step().undone_by(offer(None)).with_message(format!("* copying disk {index}"))];
     if to.size > from.size {
         // Chunks are whole MiB, but a file that a script has enlarged may end inside one.
         let disk = Volume { size: to.size, ..plan.old.volume(from, source) };
         steps.insert(
             0,
-            Step::new(format!("round disk {index} up"), Act::call(source, DiskGrow { disk })),
+            Step::new(
+                format!("round disk {index} up"),
+                StepAction::call(source, DiskGrow { disk }),
+            ),
         );
     }
     let is_for_disk = |record: &&StepRecord| {
@@ -266,7 +270,8 @@ fn copy(plan: &Plan, from: &Disk, to: &Disk, done: &[StepRecord]) -> Vec<Step> {
             };
             let name = format!("copy disk {index} from offset {offset}");
             steps.push(
-                Step::new(name, Act::call(target, fetch)).may_fail_if(n_retries < RETRIES_MAX),
+                Step::new(name, StepAction::call(target, fetch))
+                    .may_fail_if(n_retries < RETRIES_MAX),
             );
             if failures.next() != Some(true) || n_retries == RETRIES_MAX {
                 break;
@@ -274,7 +279,7 @@ fn copy(plan: &Plan, from: &Disk, to: &Disk, done: &[StepRecord]) -> Vec<Step> {
             n_retries += 1;
             steps.push(Step::new(
                 "wait before the next attempt",
-                Act::Wait { duration: RETRY_PAUSE },
+                StepAction::Wait { duration: RETRY_PAUSE },
             ));
             steps.push(offer_step());
         }

@@ -7,11 +7,11 @@ use gantry_model::config::{AdminState, GuestSpec, Instance, Node};
 use gantry_model::deltas::InstanceChange;
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::{InstanceReboot, RebootType};
 use gantry_model::rpc::calls;
-use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -82,7 +82,7 @@ impl LogicalUnit for InstanceReboot {
         let mut queries = vec![
             (node.uuid, FactQuery::Node),
             (node.uuid, guest::guest_query(instance)),
-            (node.uuid, Question::can_run(spec).into()),
+            (node.uuid, TypedQuery::can_run(spec).into()),
         ];
         queries.extend(guest::elsewhere_queries(state, instance));
         Ok(queries)
@@ -96,7 +96,7 @@ impl LogicalUnit for InstanceReboot {
         let report = guest::running(facts, instance, node)?;
         let before = match report {
             None => Before::Nothing,
-            Some(report) if report.state.is_over() => Before::Ended,
+            Some(report) if report.state.has_ended() => Before::Ended,
             Some(report) if report.ends_on_reset => Before::Running,
             Some(_) => Before::Resettable,
         };
@@ -161,7 +161,9 @@ impl LogicalUnit for InstanceReboot {
             let name = &plan.instance.name;
             format!(" - INFO: Instance {name} was already stopped, starting now")
         });
-        steps.push(Step::new("begin a new run of the instance", action).says_if(message));
+        steps.push(
+            Step::new("begin a new run of the instance", action).with_optional_message(message),
+        );
         if let Some(secondary) = plan.secondary.as_ref().filter(|_| !keeps_disks) {
             let follow = secondary.follow().into_iter();
             steps.extend(follow.map(|step| step.may_fail_if(self.ignore_secondaries)));
@@ -178,8 +180,10 @@ fn reset(plan: &Plan) -> Vec<Step> {
         hypervisor: instance.hypervisor(),
         mark: plan.mark,
     };
-    let reset =
-        Step::new(format!("reboot instance {}", instance.name), Act::call(plan.node.uuid, call));
+    let reset = Step::new(
+        format!("reboot instance {}", instance.name),
+        StepAction::call(plan.node.uuid, call),
+    );
     let up = InstanceChange::AdminState(AdminState::Up);
     let mark_up = (instance.admin_state != AdminState::Up).then(|| {
         Step::new("mark instance as up", guest::change(instance.uuid, instance.serial, up))

@@ -13,12 +13,12 @@ use gantry_model::config::{AdminState, Cluster, Disk, DiskDamage, Instance, Node
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{DiskUuid, NodeUuid};
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::opcodes::{
     HELPER_SHUTDOWN_TIMEOUT, HELPER_STARTUP_TIMEOUT, InstanceReinstall, PARAMETER_DEFAULT,
 };
 use gantry_model::params::PrivateParams;
-use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::units::MiB;
 use serde::{Deserialize, Serialize};
 
@@ -92,7 +92,7 @@ impl LogicalUnit for InstanceReinstall {
         if let Some(path) =
             osparams(self, instance).remove(OS_IMAGE).filter(|path| !is_download(path))
         {
-            queries.push((node, Question::image(&path).into()));
+            queries.push((node, TypedQuery::image(&path).into()));
         }
         // A helper guest needs memory.
         let script_queries = [FactQuery::OsDefinitions, FactQuery::Node].map(|query| (node, query));
@@ -190,7 +190,7 @@ impl LogicalUnit for InstanceReinstall {
                 writes.extend(wipe_parts(&disk, MiB(0), plan.node.uuid));
             }
             let write = image.write(plan.node.uuid, disk.clone());
-            writes.push(write.settles().says(beginning(self, plan)));
+            writes.push(write.settles().with_message(beginning(self, plan)));
             steps.extend(Replicas::among(vec![disk], plan.node.uuid).written(writes));
         }
         let mut others = plan.instance.volumes(plan.node.uuid);
@@ -201,7 +201,7 @@ impl LogicalUnit for InstanceReinstall {
         steps.extend(Replicas::among(others, plan.node.uuid).written(wipes));
         if let Some(scripts) = &plan.scripts {
             let message = "Running the instance OS create scripts...";
-            steps.extend(scripts.run(OsScript::Create, |step| step.says(message)));
+            steps.extend(scripts.run(OsScript::Create, |step| step.with_message(message)));
         }
         if let Some((os, osparams)) = plan.os.clone() {
             let message =
@@ -210,9 +210,14 @@ impl LogicalUnit for InstanceReinstall {
             let change = InstanceChange::Os { os, osparams, osparams_private };
             let instance = plan.instance.uuid;
             // The earlier steps have changed the serial.
-            let action =
-                Act::change(ConfigDelta::InstanceChange { instance, expected: None, change });
-            steps.push(Step::new("change the OS of the instance", action).says_if(message));
+            let action = StepAction::change(ConfigDelta::InstanceChange {
+                instance,
+                expected: None,
+                change,
+            });
+            steps.push(
+                Step::new("change the OS of the instance", action).with_optional_message(message),
+            );
         }
         steps.push(plan.mark_usable());
         steps

@@ -6,7 +6,7 @@ use gantry_model::config::{AdminState, Disk, Instance};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::InstanceRemove;
 use gantry_model::rpc::calls::DiskRemove;
@@ -83,7 +83,7 @@ impl LogicalUnit for InstanceRemove {
         );
         steps.extend(instance.disks.iter().flat_map(|disk| remove_disk(instance, disk, self)));
         let name = format!("remove instance {}", instance.name);
-        let action = Act::change(ConfigDelta::InstanceRemove { instance: instance.uuid });
+        let action = StepAction::change(ConfigDelta::InstanceRemove { instance: instance.uuid });
         steps.push(Step::new(name, action));
         steps
     }
@@ -104,7 +104,7 @@ fn remove_disk(
         } else {
             format!("remove the replica of disk {index}")
         };
-        Step::new(name, Act::call(node, DiskRemove { disk: instance.volume(disk, node) }))
+        Step::new(name, StepAction::call(node, DiskRemove { disk: instance.volume(disk, node) }))
             .may_fail_if(ignored)
     })
 }

@@ -11,7 +11,7 @@ use gantry_model::deltas::InstanceChange;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::locks::{LockMode, LockName};
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::InstanceRename;
 use gantry_model::params::SecretParams;
@@ -36,14 +36,15 @@ pub(crate) fn give_to(
     old_owner: &InstanceName,
     new_owner: &InstanceName,
 ) -> Option<Step> {
-    let location = disk.location.for_owner(new_owner).filter(|_| old_owner != new_owner)?;
+    let location =
+        disk.location.after_instance_rename(new_owner).filter(|_| old_owner != new_owner)?;
     let old = instance.volume(disk, instance.primary);
     disk.location = location;
     let new = instance.volume(disk, instance.primary);
     let rename = |from: &Volume, to: &Volume, owner: &InstanceName| {
         let from = from.location.clone();
         let owner = Some(owner.clone());
-        Act::call(instance.primary, DiskRename { disk: to.clone(), from, owner })
+        StepAction::call(instance.primary, DiskRename { disk: to.clone(), from, owner })
     };
     let step = Step::new(format!("rename disk {}", disk.index), rename(&old, &new, new_owner));
     Some(step.undone_by(rename(&new, &old, old_owner)))
@@ -132,7 +133,7 @@ impl LogicalUnit for InstanceRename {
         let name = format!("rename instance {} to {}", instance.name, new.name);
         let change = InstanceChange::Rename { name: new.name, disks: new.disks };
         let change = guest::change(instance.uuid, instance.serial, change);
-        steps.push(Step::new(name, change).says_if(warning.clone()).settles());
+        steps.push(Step::new(name, change).with_optional_message(warning.clone()).settles());
         let script = scripts.iter().flat_map(|scripts| scripts.run(OsScript::Rename, |step| step));
         steps.extend(script.map(Step::may_fail));
         steps

@@ -72,7 +72,7 @@ impl LogicalUnit for InstanceShutdown {
         let mut steps = Vec::new();
         if !self.no_remember && plan.instance.admin_state == AdminState::Up {
             let message = plan.offline.then(|| NODE_OFFLINE.to_owned());
-            steps.push(guest::mark_down_step(&plan.instance).says_if(message));
+            steps.push(guest::mark_down_step(&plan.instance).with_optional_message(message));
         }
         steps.extend(
             plan.strays.iter().filter_map(|stray| guest::note_stray(&plan.instance, stray)),

@@ -6,7 +6,7 @@
 use gantry_model::config::{Disk, Instance, Snapshot, SnapshotState};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::jobs::steps::{Act, Step};
+use gantry_model::jobs::steps::{Step, StepAction};
 use gantry_model::rpc::calls::{InstanceSnapshot, SnapshotAction};
 use serde::{Deserialize, Serialize};
 
@@ -32,7 +32,7 @@ impl Subject {
         Ok(Self { instance: instance.clone(), snapshot: snapshot.clone() })
     }
 
-    pub(crate) fn call(&self, action: SnapshotAction) -> Act {
+    pub(crate) fn call(&self, action: SnapshotAction) -> StepAction {
         let Self { instance, snapshot } = self;
         let mut disks = instance.volumes(instance.primary);
         disks.retain(|disk| snapshot.disks.contains(&disk.uuid));
@@ -40,7 +40,7 @@ impl Subject {
         let snapshot = snapshot.uuid;
         let call =
             InstanceSnapshot { instance: instance.uuid, hypervisor, snapshot, disks, action };
-        Act::call(instance.primary, call)
+        StepAction::call(instance.primary, call)
     }
 
     /// Returns the step that stores `updated` in the configuration, or removes the snapshot from it
@@ -59,7 +59,7 @@ impl Subject {
         let change = InstanceChange::Snapshots(snapshots);
         let delta =
             ConfigDelta::InstanceChange { instance: self.instance.uuid, expected: None, change };
-        Step::new(format!("{verb} snapshot {}", self.snapshot.name), Act::change(delta))
+        Step::new(format!("{verb} snapshot {}", self.snapshot.name), StepAction::change(delta))
     }
 
     pub(crate) fn mark(&self, state: SnapshotState) -> Step {

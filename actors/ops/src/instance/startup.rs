@@ -7,10 +7,10 @@ use gantry_model::config::{AdminState, GuestSpec, Instance, Node};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{NodeUuid, Serial};
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::opcodes::InstanceStartup;
 use gantry_model::params::BackendOverrides;
-use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::rpc::report::GuestState;
 use serde::{Deserialize, Serialize};
 
@@ -86,7 +86,7 @@ impl LogicalUnit for InstanceStartup {
         let mut queries = vec![
             (node.uuid, FactQuery::Node),
             (node.uuid, guest::guest_query(instance)),
-            (node.uuid, Question::can_run(spec).into()),
+            (node.uuid, TypedQuery::can_run(spec).into()),
         ];
         queries.extend(guest::elsewhere_queries(state, instance));
         Ok(queries)
@@ -115,9 +115,9 @@ impl LogicalUnit for InstanceStartup {
         let node = guest::primary(state, instance)?;
         guest::not_elsewhere(state, facts, instance, None)?;
         let report = guest::running(facts, instance, node)?;
-        let ended = report.is_some_and(|report| report.state.is_over());
+        let ended = report.is_some_and(|report| report.state.has_ended());
         let runs = match report {
-            Some(report) if report.state.is_over() => false,
+            Some(report) if report.state.has_ended() => false,
             Some(report) if report.epoch == instance.run_epoch => true,
             Some(report) => return Err(guest::other_start(report, instance, node)),
             None => false,
@@ -160,7 +160,7 @@ impl LogicalUnit for InstanceStartup {
         };
         if plan.offline {
             let up = InstanceChange::AdminState(AdminState::Up);
-            let step = change(up, "mark instance as up").says(NODE_OFFLINE);
+            let step = change(up, "mark instance as up").with_message(NODE_OFFLINE);
             return if remember { vec![step] } else { Vec::new() };
         }
         if plan.runs {
@@ -184,7 +184,7 @@ impl LogicalUnit for InstanceStartup {
             change: start,
         };
         steps.extend(growths);
-        steps.push(Step::new("begin a new run of the instance", Act::change(begin)));
+        steps.push(Step::new("begin a new run of the instance", StepAction::change(begin)));
         if let Some(secondary) = plan.secondary.as_ref() {
             let follow = secondary.follow().into_iter();
             steps.extend(follow.map(|step| step.may_fail_if(self.force)));
@@ -229,7 +229,7 @@ fn check_sizes(beparams: &BackendOverrides) -> Result<(), Fault> {
 /// Returns the instance with the opcode's temporary parameters applied.
 fn for_this_run(op: &InstanceStartup, instance: &Instance) -> Result<Instance, Fault> {
     let mut effective = instance.clone();
-    op.hvparams.put_into(&mut effective.hvparams).map_err(|error| guest::refused(&error))?;
+    op.hvparams.merge_into(&mut effective.hvparams).map_err(|error| guest::refused(&error))?;
     for (name, text) in op.beparams.rows() {
         effective.beparams.set(name, &text).map_err(|error| guest::refused(&error))?;
     }

@@ -11,9 +11,9 @@ use gantry_engine::state::{ClusterState, ENTRY_BYTES_MAX};
 use gantry_model::config::Cluster;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::jobs::steps::Act;
-use gantry_model::messages::{Holdings, Merge, MergeReport, MergeTags};
-use gantry_model::tags::Tagged;
+use gantry_model::jobs::steps::StepAction;
+use gantry_model::messages::{ClusterInventory, Merge, MergeReport, MergeTags};
+use gantry_model::tags::TagOwner;
 use gantry_model::units::Timestamp;
 
 use crate::projection;
@@ -23,13 +23,13 @@ use crate::steps::guest;
 const ENVELOPE_BYTES: usize = 64 * 1024;
 
 /// Returns everything that another cluster would take over from this one.
-pub fn holdings(state: &ClusterState) -> Result<Holdings, Fault> {
+pub fn holdings(state: &ClusterState) -> Result<ClusterInventory, Fault> {
     fn clone_all<'a, T: Clone + 'a>(
         objects: impl Iterator<Item = &'a std::sync::Arc<T>>,
     ) -> Vec<T> {
         objects.map(|object| T::clone(object)).collect()
     }
-    Ok(Holdings {
+    Ok(ClusterInventory {
         cluster: Cluster::clone(guest::cluster(state)?),
         revision: state.revision,
         level: state.level,
@@ -65,9 +65,9 @@ pub fn plan(
     at: Timestamp,
 ) -> Result<(MergeReport, Vec<ConfigDelta>), Fault> {
     let ours = guest::cluster(state)?;
-    let theirs = &request.holdings.cluster;
+    let theirs = &request.inventory.cluster;
     let refuse = |text: String| Err(Fault::new(FaultCode::WrongState, text));
-    match &request.holdings.successor {
+    match &request.inventory.successor {
         _ if ours.uuid == theirs.uuid => {
             return refuse(format!(
                 "the certificate is for this cluster, {}; make one in the other",
@@ -88,9 +88,9 @@ pub fn plan(
     draft.readiness(ours);
     draft.settings(ours);
     draft.objects();
-    let MergeTags { pending, added, .. } = MergeTags::of(theirs.uuid);
+    let MergeTags { pending, added, .. } = MergeTags::for_cluster(theirs.uuid);
     let tags =
-        ConfigDelta::Tags { object: Tagged::Cluster, add: vec![added], remove: vec![pending] };
+        ConfigDelta::Tags { object: TagOwner::Cluster, add: vec![added], remove: vec![pending] };
     draft.add(tags, "remove some of the cluster's");
     let bytes = gantry_wire::encode(&draft.deltas).map_or(usize::MAX, |encoded| encoded.len());
     if bytes > ENTRY_BYTES_MAX - ENVELOPE_BYTES {
@@ -109,7 +109,7 @@ impl Draft<'_> {
     }
 
     fn readiness(&mut self, ours: &Cluster) {
-        let holdings = &self.asked.holdings;
+        let holdings = &self.asked.inventory;
         let level = self.state.level;
         let obstacles = [
             (holdings.level != level, "it has another state level; upgrade both to one version"),
@@ -135,7 +135,7 @@ impl Draft<'_> {
 
     /// Adds a change. If the state machine would reject it, reports a conflict with `advice`.
     fn add(&mut self, delta: ConfigDelta, advice: &str) {
-        match projection::change(&mut self.state, &Act::change(delta.clone()), self.at) {
+        match projection::change(&mut self.state, &StepAction::change(delta.clone()), self.at) {
             Ok(()) => self.deltas.push(delta),
             Err(fault) => self.conflict(format!("{}; {advice}", fault.message)),
         }

@@ -12,7 +12,7 @@ use gantry_model::config::{
 };
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::ids::{GroupUuid, NetworkUuid};
-use gantry_model::messages::{MergeTags, SameGroups};
+use gantry_model::messages::{GroupConflictPolicy, MergeTags};
 use gantry_model::names::GroupName;
 use gantry_model::tags::sorted_tags;
 use serde_json::json;
@@ -26,8 +26,8 @@ type Ids<T> = BTreeMap<T, T>;
 
 impl Draft<'_> {
     pub(super) fn objects(&mut self) {
-        let holdings = &self.asked.holdings;
-        let tags = MergeTags::of(holdings.cluster.uuid);
+        let holdings = &self.asked.inventory;
+        let tags = MergeTags::for_cluster(holdings.cluster.uuid);
         let n_conflicts = self.report.conflicts.len();
         let networks: Ids<_> =
             holdings.networks.iter().map(|network| (network.uuid, self.network(network))).collect();
@@ -105,12 +105,12 @@ impl Draft<'_> {
             .collect();
         let ours = self.state.groups.values().find(|ours| ours.name == group.name).cloned();
         match (ours, self.asked.groups) {
-            (Some(ours), Some(SameGroups::Merge)) => {
+            (Some(ours), Some(GroupConflictPolicy::Merge)) => {
                 self.join_groups(&ours, group);
                 return ours.uuid;
             }
-            (Some(_), Some(SameGroups::Rename)) => {
-                let name = format!("{}-{}", group.name, self.asked.holdings.cluster.name);
+            (Some(_), Some(GroupConflictPolicy::Rename)) => {
+                let name = format!("{}-{}", group.name, self.asked.inventory.cluster.name);
                 group.name = GroupName::new(&name).unwrap_or(group.name);
             }
             _ => {}
@@ -247,7 +247,7 @@ struct Ports {
 
 impl Ports {
     fn new(draft: &Draft<'_>) -> Self {
-        let holdings = &draft.asked.holdings;
+        let holdings = &draft.asked.inventory;
         let ours: BTreeSet<u16> = draft.state.network_ports.keys().copied().collect();
         let mut theirs = BTreeSet::from_iter(holdings.instances.iter().flat_map(Instance::ports));
         theirs.extend(holdings.detached.iter().flat_map(|detached| detached.disk.location.ports()));

@@ -11,7 +11,7 @@ use super::Draft;
 
 impl Draft<'_> {
     pub(super) fn settings(&mut self, ours: &Cluster) {
-        let holdings = &self.asked.holdings;
+        let holdings = &self.asked.inventory;
         let theirs = &holdings.cluster;
         self.needs(ours);
         for difference in differences("", &defaults(ours, theirs), &defaults(theirs, ours)) {
@@ -64,7 +64,7 @@ impl Draft<'_> {
 
     /// Checks that this cluster supports the hypervisors and storage that the other one uses.
     fn needs(&mut self, ours: &Cluster) {
-        let holdings = &self.asked.holdings;
+        let holdings = &self.asked.inventory;
         let instances = holdings.instances.iter();
         let theirs = &holdings.cluster;
         for kind in instances.clone().map(Instance::hypervisor).collect::<BTreeSet<_>>() {
@@ -100,7 +100,7 @@ impl Draft<'_> {
     }
 
     fn repositories(&mut self) {
-        for repository in &self.asked.holdings.repositories {
+        for repository in &self.asked.inventory.repositories {
             let name = &repository.name;
             match self.state.repositories.get(name) {
                 Some(own) if content(own) == content(repository) => {

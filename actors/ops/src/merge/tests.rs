@@ -5,7 +5,7 @@ use gantry_model::config::disks::{DiskLocation, DrbdLink};
 use gantry_model::config::{AdminState, DiskTemplate, Instance, Node, Successor};
 use gantry_model::deltas::InstanceChange;
 use gantry_model::ids::{ClusterUuid, GroupUuid, InstanceUuid, RunEpoch};
-use gantry_model::messages::SameGroups;
+use gantry_model::messages::GroupConflictPolicy;
 use gantry_model::names::{ClusterName, InstanceName, RepositoryName};
 use gantry_model::params::{HvOverrides, HypervisorKind};
 use uuid::Uuid;
@@ -33,8 +33,8 @@ fn merge(fixture: &Rig) -> Merge {
     let admin_state = AdminState::Up;
     other.instances =
         vec![Instance { uuid: DB1, name, primary: node_id(4), admin_state, ..instance() }];
-    let groups = Some(SameGroups::Rename);
-    Merge { holdings: Box::new(other), groups, is_strict: true, dry_run: false }
+    let groups = Some(GroupConflictPolicy::Rename);
+    Merge { inventory: Box::new(other), groups, is_strict: true, dry_run: false }
 }
 
 fn merged(mut fixture: Rig, request: &Merge) -> ClusterState {
@@ -54,7 +54,7 @@ fn with_web1(web1: Instance) -> Rig {
 #[test]
 fn nodes_arrive_offline_and_instances_stopped() {
     let fixture = Rig::new();
-    let tags = MergeTags::of(ClusterUuid(Uuid::from_u128(0xea57)));
+    let tags = MergeTags::for_cluster(ClusterUuid(Uuid::from_u128(0xea57)));
     let request = merge(&fixture);
     let state = merged(fixture, &request);
     let node4 = &state.nodes[&node_id(4)];
@@ -71,9 +71,9 @@ fn nodes_arrive_offline_and_instances_stopped() {
 #[test]
 fn groups_with_the_same_name_can_be_merged() {
     let fixture = Rig::new();
-    let mut request = Merge { groups: Some(SameGroups::Merge), ..merge(&fixture) };
+    let mut request = Merge { groups: Some(GroupConflictPolicy::Merge), ..merge(&fixture) };
     // This equals the default, so it is not a conflict.
-    request.holdings.groups[0].settings.ndparams.exclusive_storage = Some(false);
+    request.inventory.groups[0].settings.ndparams.exclusive_storage = Some(false);
     let state = merged(fixture, &request);
     assert_eq!((state.groups.len(), state.group_of(node_id(4))), (1, state.group_of(node_id(1))));
 }
@@ -82,7 +82,7 @@ fn groups_with_the_same_name_can_be_merged() {
 fn only_ports_that_collide_change() {
     let fixture = with_web1(Instance { network_port: Some(11_007), ..instance() });
     let mut request = merge(&fixture);
-    let db1 = &mut request.holdings.instances[0];
+    let db1 = &mut request.inventory.instances[0];
     db1.secondary = Some(node_id(5));
     for (disk, minor) in db1.disks.iter_mut().zip([7, 0]) {
         let link = Box::new(DrbdLink { minor, port: 11_000 + minor, ..DrbdLink::default() });
@@ -101,34 +101,34 @@ fn only_ports_that_collide_change() {
 fn each_obstacle_is_one_conflict() {
     type Change = fn(&mut Merge);
     let cases: [(Change, &str); 11] = [
-        (|request| request.holdings.level += 1, "another state level"),
-        (|request| request.holdings.is_merging = true, "finish that merge first"),
+        (|request| request.inventory.level += 1, "another state level"),
+        (|request| request.inventory.is_merging = true, "finish that merge first"),
         (|request| request.groups = None, "--groups merge"),
         (
-            |request| request.holdings.instances[0].name = instance().name,
+            |request| request.inventory.instances[0].name = instance().name,
             "both clusters have an instance web1",
         ),
-        (|request| request.holdings.nodes[0].name = node(2).name, "node node2 is already"),
+        (|request| request.inventory.nodes[0].name = node(2).name, "node node2 is already"),
         (
-            |request| request.holdings.nodes[1].address = node(2).address,
+            |request| request.inventory.nodes[1].address = node(2).address,
             "conflict with existing node node2",
         ),
-        (|request| request.holdings.nodes[1].offline = true, "node node5 is offline"),
+        (|request| request.inventory.nodes[1].offline = true, "node node5 is offline"),
         (
-            |request| request.holdings.cluster.file_storage_dir = "/else".into(),
+            |request| request.inventory.cluster.file_storage_dir = "/else".into(),
             "file_storage_dir is",
         ),
         (
-            |request| request.holdings.cluster.beparams.vcpus = 7,
+            |request| request.inventory.cluster.beparams.vcpus = 7,
             "beparams/vcpus is 1 here and 7 there",
         ),
         (
-            |request| request.holdings.instances[0].disk_template = DiskTemplate::SharedFile,
+            |request| request.inventory.instances[0].disk_template = DiskTemplate::SharedFile,
             "shared directory",
         ),
         (
             |request| {
-                request.holdings.instances[0].hvparams = HvOverrides::none(HypervisorKind::Lxc)
+                request.inventory.instances[0].hvparams = HvOverrides::none(HypervisorKind::Lxc)
             },
             "lxc",
         ),
@@ -149,7 +149,7 @@ fn each_obstacle_is_one_conflict() {
 fn a_cluster_that_is_in_service_is_not_added() {
     let fixture = Rig::new();
     let mut request = merge(&fixture);
-    request.holdings.successor = None;
+    request.inventory.successor = None;
     let fault = plan(&fixture.state, &request, NOW).expect_err("its guests may run");
     assert_eq!(fault.message, "cluster east is still in service");
 }
@@ -164,7 +164,7 @@ fn a_repository_with_another_key_is_a_conflict() {
     let set = RepositoryChange::Set(Box::new(repository("ours")));
     fixture.config(&[ConfigDelta::Repository(set)]).expect("new");
     let mut request = merge(&fixture);
-    request.holdings.repositories = vec![repository("theirs")];
+    request.inventory.repositories = vec![repository("theirs")];
     assert_eq!(plan(&fixture.state, &request, NOW).expect("planned").0.conflicts.len(), 1);
 }
 
@@ -182,7 +182,7 @@ fn refusal_after(change: ConfigDelta, is_checked_again: bool) -> Option<String> 
 }
 
 fn tag(tag: &str) -> ConfigDelta {
-    ConfigDelta::Tags { object: Tagged::Cluster, add: vec![tag.to_owned()], remove: Vec::new() }
+    ConfigDelta::Tags { object: TagOwner::Cluster, add: vec![tag.to_owned()], remove: Vec::new() }
 }
 
 #[test]

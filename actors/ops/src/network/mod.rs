@@ -14,7 +14,7 @@ use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::Serial;
 use gantry_model::jobs::locks::{LockMode, LockName};
-use gantry_model::jobs::steps::{Act, Step};
+use gantry_model::jobs::steps::{Step, StepAction};
 use gantry_model::names::{GroupName, NetworkName};
 use serde::{Deserialize, Serialize};
 
@@ -43,7 +43,7 @@ fn hook_env(network: &Network) -> HookEnv {
 /// Returns the step that stores a network. `expected` is its old serial, or `None` if it is new.
 fn store(verb: &str, network: &Network, expected: Option<Serial>) -> Step {
     let set = ConfigDelta::NetworkSet { expected, network: Box::new(network.clone()) };
-    Step::new(format!("{verb} network {}", network.name), Act::change(set))
+    Step::new(format!("{verb} network {}", network.name), StepAction::change(set))
 }
 
 /// The plan for connecting a network to a node group, or disconnecting it.
@@ -87,8 +87,8 @@ impl Connection {
         let network = self.network.uuid;
         let group = self.group.uuid;
         let params = self.params.clone();
-        let action = Act::change(ConfigDelta::NetworkConnect { network, group, params });
-        Step::new(name, action).says_if(log_entry(&self.lines))
+        let action = StepAction::change(ConfigDelta::NetworkConnect { network, group, params });
+        Step::new(name, action).with_optional_message(log_entry(&self.lines))
     }
 }
 

@@ -5,7 +5,7 @@ use gantry_engine::state::ClusterState;
 use gantry_model::config::Network;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::opcodes::NetworkRemove;
 use gantry_model::rpc::facts::Facts;
 
@@ -38,7 +38,7 @@ impl LogicalUnit for NetworkRemove {
     }
 
     fn steps(&self, network: &Network, _done: &[StepRecord]) -> Vec<Step> {
-        let remove = Act::change(ConfigDelta::NetworkRemove { network: network.uuid });
+        let remove = StepAction::change(ConfigDelta::NetworkRemove { network: network.uuid });
         vec![Step::new(format!("remove network {}", network.name), remove)]
     }
 }

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
-use gantry_model::config::{Node, NodeTerms, host_of};
+use gantry_model::config::{JoinOptions, Node, host_of};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::GroupUuid;
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::opcodes::NodeAdd;
 use gantry_model::rpc::facts::Facts;
 use serde::{Deserialize, Serialize};
@@ -116,9 +116,9 @@ impl LogicalUnit for NodeAdd {
             return again.steps(&self.node_name, redeem);
         }
         let Some(node) = &plan.node else { return Vec::new() };
-        let action = Act::Config(vec![redeem, ConfigDelta::NodeAdd(Box::new(node.clone()))]);
+        let action = StepAction::Config(vec![redeem, ConfigDelta::NodeAdd(Box::new(node.clone()))]);
         let message = format!("* adding node {} to the cluster", node.name);
-        vec![Step::new(format!("add node {}", node.name), action).says(message)]
+        vec![Step::new(format!("add node {}", node.name), action).with_message(message)]
     }
 }
 
@@ -127,7 +127,7 @@ impl LogicalUnit for NodeAdd {
 ///
 /// It is called when the token is issued, so that the operator sees errors immediately, and again
 /// when the node joins, because the cluster may have changed in the meantime.
-pub fn check_terms(state: &ClusterState, options: &NodeTerms) -> Result<GroupUuid, Fault> {
+pub fn check_terms(state: &ClusterState, options: &JoinOptions) -> Result<GroupUuid, Fault> {
     let refuse = |code, text: String| Err(Fault::new(code, text));
     options.check().map_err(|error| Fault::new(FaultCode::WrongInput, error.to_string()))?;
     let group = group_of(state, options)?;
@@ -153,7 +153,7 @@ pub fn check_terms(state: &ClusterState, options: &NodeTerms) -> Result<GroupUui
 /// Ganeti's message. Either all nodes have a secondary IP or none does.
 const NO_SECONDARY: &str = "The master has a secondary ip but the new node doesn't have one";
 
-fn group_of(state: &ClusterState, options: &NodeTerms) -> Result<GroupUuid, Fault> {
+fn group_of(state: &ClusterState, options: &JoinOptions) -> Result<GroupUuid, Fault> {
     match (options.group, state.groups.len()) {
         (Some(group), _) if state.groups.contains_key(&group) => Ok(group),
         (Some(group), _) => {

@@ -9,9 +9,9 @@ use gantry_model::config::Node;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::locks::{LockMode, LockName};
-use gantry_model::jobs::steps::{Act, Step};
+use gantry_model::jobs::steps::{Step, StepAction};
 use gantry_model::names::NodeName;
-use gantry_model::rpc::facts::{Fact, FactQuery, Facts, Question};
+use gantry_model::rpc::facts::{Fact, FactQuery, Facts, TypedQuery};
 use gantry_model::units::Millis;
 
 use crate::one_stage;
@@ -48,7 +48,7 @@ impl<'a> Asked<'a> {
     pub(crate) fn answers<'f, T>(
         &self,
         facts: &'f Facts,
-        query: &Question<T>,
+        query: &TypedQuery<T>,
     ) -> (Vec<(&'a Node, &'f T)>, Vec<String>) {
         let mut answers = Vec::new();
         let mut warning_lines = Vec::new();
@@ -80,8 +80,8 @@ pub(crate) fn warnings(lines: &[String]) -> Vec<Step> {
     if lines.is_empty() {
         return Vec::new();
     }
-    let no_op = Act::Wait { duration: Millis(0) };
-    vec![Step::new("report the nodes that did not answer", no_op).says(lines.join("\n"))]
+    let no_op = StepAction::Wait { duration: Millis(0) };
+    vec![Step::new("report the nodes that did not answer", no_op).with_message(lines.join("\n"))]
 }
 
 /// Fails with `WrongInput` if a requested output field is unknown.

@@ -8,7 +8,7 @@ use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::names::NodeName;
 use gantry_model::opcodes::NodeQueryStorage;
-use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::storage_units::{StorageKind, StorageUnit};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -30,7 +30,7 @@ pub struct Plan {
 fn kind(op: &NodeQueryStorage, state: &ClusterState) -> Result<StorageKind, Fault> {
     let cluster = guest::cluster(state)?;
     let default = || cluster.enabled_disk_templates.first().copied();
-    let kind = op.storage_type.or_else(|| default().and_then(StorageKind::of_template));
+    let kind = op.storage_type.or_else(|| default().and_then(StorageKind::for_template));
     kind.ok_or_else(|| {
         let kinds = StorageKind::ALL.map(StorageKind::as_str).join(", ");
         let text = format!(
@@ -62,7 +62,7 @@ impl LogicalUnit for NodeQueryStorage {
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
         let kind = kind(self, state)?;
         let nodes = Asked::of(&self.nodes, state)?;
-        let (answers, silent) = nodes.answers(facts, &Question::storage_units(kind));
+        let (answers, silent) = nodes.answers(facts, &TypedQuery::storage_units(kind));
         let mut units = Vec::new();
         for (node, node_units) in answers {
             let is_selected =

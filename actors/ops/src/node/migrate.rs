@@ -38,7 +38,7 @@ impl LogicalUnit for NodeMigrate {
         let by_name = state.instance_names.values().filter_map(|id| state.instances.get(id));
         for instance in by_name.filter(|instance| instance.primary == node) {
             // A mirrored instance can only go to its secondary node.
-            let can_go_anywhere = instance.disk_template.is_everywhere();
+            let can_go_anywhere = instance.disk_template.is_reachable_everywhere();
             plan.add(InstanceMigrate {
                 mode: self.mode,
                 live: self.live,

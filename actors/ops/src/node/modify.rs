@@ -14,16 +14,16 @@ use std::net::IpAddr;
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::{ClusterState, not_known};
 use gantry_model::config::{
-    Node, NodeChange, NodeOverrides, NodeRole, NodeTermsError, States, change_own_parameters,
-    check_states,
+    JoinOptionsError, Node, NodeChange, NodeOverrides, NodeRole, ResourceStates,
+    change_own_parameters, check_states,
 };
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{NodeUuid, Serial};
 use gantry_model::jobs::locks::{LockLevel, LockMode, LockName};
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::opcodes::{NodeSetParams, ParameterChange};
-use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use serde::{Deserialize, Serialize};
 
 use self::returned::OldGuest;
@@ -70,14 +70,15 @@ impl LogicalUnit for NodeSetParams {
         if let Some(address) = &self.address {
             check_address(address)?;
         }
-        let to_fault = |error: NodeTermsError| Fault::new(FaultCode::WrongInput, error.to_string());
+        let to_fault =
+            |error: JoinOptionsError| Fault::new(FaultCode::WrongInput, error.to_string());
         if let Some(address @ IpAddr::V6(_)) = self.secondary_ip {
-            return Err(to_fault(NodeTermsError::SecondaryIp(address)));
+            return Err(to_fault(JoinOptionsError::SecondaryIp(address)));
         }
         if let Some(changes) = &self.ndparams {
             change_own_parameters(&NodeOverrides::default(), changes).map_err(to_fault)?;
         }
-        let empty = States::new();
+        let empty = ResourceStates::new();
         let hv_state = self.hv_state.as_ref().unwrap_or(&empty);
         check_states(hv_state, self.disk_state.as_ref().unwrap_or(&empty)).map_err(to_fault)
     }
@@ -130,7 +131,7 @@ impl LogicalUnit for NodeSetParams {
             returned::check_idle(state, facts, node)?;
         }
         if case.brings_back() {
-            need(facts, node, &Question::node()).map_err(|fault| {
+            need(facts, node, &TypedQuery::node()).map_err(|fault| {
                 let text = format!(
                     "Node {} is being de-offlined but fails to report its version: {}",
                     node.name, fault.message
@@ -148,7 +149,7 @@ impl LogicalUnit for NodeSetParams {
         lines.extend(promoted.line());
         let change = requested_change(&case, new)?;
         let mut changed = node.clone();
-        change.make(&mut changed);
+        change.apply_to(&mut changed);
         if self.address.is_some() {
             check_not_taken(state, &changed)?;
             lines.push(format!(
@@ -158,7 +159,7 @@ impl LogicalUnit for NodeSetParams {
             ));
         }
         lines.extend(promoted.warning(state, node.uuid, Some(&changed)));
-        let awaits = node.is_to_hold_log() != changed.is_to_hold_log();
+        let awaits = node.should_be_raft_member() != changed.should_be_raft_member();
         let result = shown(self, old, new);
         Ok(Plan {
             node: node.uuid,
@@ -166,7 +167,7 @@ impl LogicalUnit for NodeSetParams {
             change,
             promoted,
             awaits,
-            holds: changed.is_to_hold_log(),
+            holds: changed.should_be_raft_member(),
             returns: case.brings_back(),
             lines,
             result,
@@ -203,15 +204,17 @@ impl LogicalUnit for NodeSetParams {
         let mut deltas = vec![ConfigDelta::NodeChange { node, expected, change }];
         deltas.extend(plan.promoted.deltas());
         let lines = (!plan.lines.is_empty()).then(|| plan.lines.join("\n"));
-        let modify = Step::new(format!("modify node {name}"), Act::Config(deltas));
+        let modify = Step::new(format!("modify node {name}"), StepAction::Config(deltas));
         let mut steps = returned::steps(node, name, &plan.old_guests);
-        steps.push(modify.says_if(lines).settles());
+        steps.push(modify.with_optional_message(lines).settles());
         if plan.awaits {
             let is_member = plan.holds || plan.change.role == Some(NodeRole::Candidate);
             steps.push(promoted::await_holder(node, name.as_str(), is_member));
         } else if plan.returns {
             let name = format!("wait for node {name} to take its role");
-            steps.push(Step::new(name, Act::AwaitHolder { node, in_service: true }).may_fail());
+            steps.push(
+                Step::new(name, StepAction::AwaitHolder { node, in_service: true }).may_fail(),
+            );
         }
         steps.extend(plan.promoted.steps());
         steps

@@ -5,9 +5,9 @@ use gantry_engine::state::ClusterState;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::locks::{LockMode, LockName};
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::opcodes::NodeModifyStorage;
-use gantry_model::params::is_plain_path;
+use gantry_model::params::is_normalized_abs_path;
 use gantry_model::rpc::calls::StorageModify;
 use gantry_model::rpc::facts::Facts;
 use gantry_model::storage_units::StorageKind;
@@ -43,7 +43,7 @@ impl LogicalUnit for NodeModifyStorage {
         if self.changes.is_empty() {
             return refuse("changes: nothing to change".into());
         }
-        if is_plain_path(&self.name) {
+        if is_normalized_abs_path(&self.name) {
             Ok(())
         } else {
             refuse(format!("name: {:?} is not the path of a device", self.name))
@@ -62,6 +62,6 @@ impl LogicalUnit for NodeModifyStorage {
     fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
         let allocatable = self.changes.get(ALLOCATABLE).copied().unwrap_or(true);
         let call = StorageModify { name: self.name.clone(), allocatable };
-        vec![Step::new(format!("change device {}", self.name), Act::call(plan.node, call))]
+        vec![Step::new(format!("change device {}", self.name), StepAction::call(plan.node, call))]
     }
 }

@@ -16,11 +16,11 @@ use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::locks::{LockLevel, LockMode, LockName};
-use gantry_model::jobs::steps::{Act, STEPS_MAX, Step, StepRecord, StepResult};
+use gantry_model::jobs::steps::{STEPS_MAX, Step, StepAction, StepRecord, StepResult};
 use gantry_model::names::NodeName;
 use gantry_model::oob::{OobAction, OobAnswer};
 use gantry_model::opcodes::{OOB_TIMEOUT_MAX, OobCommand, OobOutcome, OobReport};
-use gantry_model::rpc::calls::{Answered, NodeOob};
+use gantry_model::rpc::calls::{CallWithAnswer, NodeOob};
 use gantry_model::rpc::facts::{Fact, FactQuery, Facts};
 use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
@@ -97,7 +97,7 @@ impl LogicalUnit for OobCommand {
         } else {
             named(self, state)?
         };
-        if self.command.ends_guests() {
+        if self.command.kills_guests() {
             match nodes.iter().find(|node| node.uuid == master) {
                 Some(node) if !self.node_names.is_empty() => {
                     return refuse_master(self, state, node);
@@ -229,15 +229,18 @@ impl<'a> Walk<'a> {
         let Some(program) = &machine.program else { return Some(OobOutcome::Unavailable) };
         let outcome = self.ask(machine, program, self.op.command)?;
         let outcome = if self.op.prove { self.look_until_off(machine, program)? } else { outcome };
-        let (OobOutcome::Done(_), Some(powered)) = (&outcome, self.op.command.leaves_powered())
+        let (OobOutcome::Done(_), Some(powered)) = (&outcome, self.op.command.target_power_state())
         else {
             return Some(outcome);
         };
         // The same log entry marks a confirmed node offline, so nothing has to wait for a lock.
         let role = self.op.prove.then_some(NodeRole::Offline);
         let change = Box::new(NodeChange { role, ..NodeChange::powered(powered) });
-        let record =
-            Act::change(ConfigDelta::NodeChange { node: machine.node, expected: None, change });
+        let record = StepAction::change(ConfigDelta::NodeChange {
+            node: machine.node,
+            expected: None,
+            change,
+        });
         let power = match (powered, self.op.prove) {
             (true, _) => "on",
             (false, false) => "off",
@@ -245,7 +248,7 @@ impl<'a> Walk<'a> {
         };
         self.step(Step::new(format!("record that node {} is {power}", machine.name), record))?;
         if powered && !is_last && self.op.power_delay.0.0 > 0 {
-            let wait = Act::Wait { duration: self.op.power_delay.0 };
+            let wait = StepAction::Wait { duration: self.op.power_delay.0 };
             self.step(Step::new(format!("wait after node {}", machine.name), wait))?;
         }
         Some(outcome)
@@ -256,7 +259,7 @@ impl<'a> Walk<'a> {
     fn look_until_off(&mut self, machine: &Machine, program: &str) -> Option<OobOutcome> {
         for poll in 0..LOOKS_MAX {
             if poll > 0 {
-                let wait = Act::Wait { duration: LOOK_PAUSE };
+                let wait = StepAction::Wait { duration: LOOK_PAUSE };
                 self.step(Step::new(
                     format!("give node {} time to power off", machine.name),
                     wait,
@@ -278,7 +281,7 @@ impl<'a> Walk<'a> {
         let about = machine.name.clone();
         let call = NodeOob { program, action, about, timeout: self.op.timeout.0 };
         let name = format!("{action} of node {} out of band", machine.name);
-        let step = Step::new(name, Act::call(self.master, call)).may_fail();
+        let step = Step::new(name, StepAction::call(self.master, call)).may_fail();
         Some(match self.step(step)? {
             StepResult::Done(outcome) => OobOutcome::Done(NodeOob::answer(outcome).cloned()),
             StepResult::Failed(_) => OobOutcome::Failed,

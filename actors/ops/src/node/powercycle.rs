@@ -6,10 +6,10 @@ use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::opcodes::NodePowercycle;
 use gantry_model::rpc::calls::NodePowerCycle;
-use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use uuid::Uuid;
 
 use super::find;
@@ -34,12 +34,12 @@ impl LogicalUnit for NodePowercycle {
             let text = format!("node {} is the master; --force resets it anyway", node.name);
             return Err(wrong_input(text));
         }
-        Ok((node.uuid, *need(facts, node, &Question::boot_id())?))
+        Ok((node.uuid, *need(facts, node, &TypedQuery::boot_id())?))
     }
 
     fn steps(&self, &(node, boot): &Self::Plan, _done: &[StepRecord]) -> Vec<Step> {
         let name = format!("reset the machine of node {}", self.node_name);
-        vec![Step::new(name, Act::call(node, NodePowerCycle { boot }))]
+        vec![Step::new(name, StepAction::call(node, NodePowerCycle { boot }))]
     }
 
     fn result(&self, _plan: &Self::Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {

@@ -8,7 +8,7 @@ use gantry_engine::state::{ClusterState, n_voters};
 use gantry_model::config::{Node, NodeChange, NodeRole};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::ids::NodeUuid;
-use gantry_model::jobs::steps::{Act, Step};
+use gantry_model::jobs::steps::{Step, StepAction};
 use gantry_model::names::NodeName;
 use serde::{Deserialize, Serialize};
 
@@ -91,5 +91,5 @@ pub(crate) fn await_holder(node: NodeUuid, name: &str, is_member: bool) -> Step 
     } else {
         format!("remove the log from node {name}")
     };
-    Step::new(name, Act::AwaitHolder { node, in_service: true }).may_fail()
+    Step::new(name, StepAction::AwaitHolder { node, in_service: true }).may_fail()
 }

@@ -7,7 +7,7 @@ use gantry_engine::state::{ClusterState, not_known};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{DiskUuid, NodeUuid};
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::opcodes::NodeRemove;
 use gantry_model::rpc::calls::NodeLeave;
 use gantry_model::rpc::facts::Facts;
@@ -88,10 +88,10 @@ impl LogicalUnit for NodeRemove {
     /// removed anyway, and the cluster no longer trusts it when it comes back.
     fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
         let name = &self.node_name;
-        let leave = Act::call(plan.node, NodeLeave {});
+        let leave = StepAction::call(plan.node, NodeLeave {});
         let forget = plan.lost.iter().map(|disk| ConfigDelta::DiskAttach { disk: *disk });
         let remove = forget.chain([ConfigDelta::NodeRemove { node: plan.node }]);
-        let remove = Act::Config(remove.chain(plan.promoted.deltas()).collect());
+        let remove = StepAction::Config(remove.chain(plan.promoted.deltas()).collect());
         let lines = [
             Some(format!("* removing node {name} from the cluster")),
             plan.promoted.line(),
@@ -102,7 +102,7 @@ impl LogicalUnit for NodeRemove {
         let lines: Vec<String> = lines.into_iter().flatten().chain(lost).collect();
         let mut steps = vec![
             Step::new(format!("tell node {name} to leave"), leave).may_fail(),
-            Step::new(format!("remove node {name}"), remove).says(lines.join("\n")),
+            Step::new(format!("remove node {name}"), remove).with_message(lines.join("\n")),
         ];
         steps.extend(plan.promoted.steps());
         steps

@@ -13,10 +13,10 @@ use gantry_model::config::{DiskDamage, Volume};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::locks::{LockMode, LockName};
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::opcodes::RepairNodeStorage;
 use gantry_model::rpc::calls::{ReplicaChange, StorageRepair};
-use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::storage_units::StorageKind;
 use serde::{Deserialize, Serialize};
 
@@ -62,7 +62,7 @@ impl LogicalUnit for RepairNodeStorage {
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
         let node = usable(state, &self.node_name)?;
-        let volumes = need(facts, node, &Question::volumes())?;
+        let volumes = need(facts, node, &TypedQuery::volumes())?;
         let lost = volumes.iter().filter(|volume| volume.partial && volume.group == self.name);
         let lost: BTreeMap<&str, String> = lost
             .map(|volume| {
@@ -91,14 +91,14 @@ impl LogicalUnit for RepairNodeStorage {
         let remove_volumes = !plan.lost.is_empty();
         let call = StorageRepair { group: self.name.clone(), remove_volumes };
         let name = format!("remove missing devices from volume group {}", self.name);
-        let step = Step::new(name, Act::call(plan.node, call));
+        let step = Step::new(name, StepAction::call(plan.node, call));
         let warning =
             remove_volumes.then(|| format!(" - WARNING: Removing {}", plan.lost.join(", ")));
 
         // An idle replica has not noticed the loss, and keeps its volumes open.
         let replicas = Replicas::among(plan.disks.clone(), plan.node);
         let mut steps = replicas.change(&ReplicaChange::DetachStorage);
-        steps.push(step.says_if(warning));
+        steps.push(step.with_optional_message(warning));
         steps.extend(replicas.report());
         for disk in plan.disks.iter().filter(|disk| disk.replica.is_none()) {
             steps.push(

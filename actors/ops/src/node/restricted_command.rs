@@ -6,9 +6,9 @@ use gantry_engine::state::ClusterState;
 use gantry_model::config::Node;
 use gantry_model::errors::Fault;
 use gantry_model::jobs::locks::{LockMode, LockName};
-use gantry_model::jobs::steps::{Act, Step, StepRecord, StepResult};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord, StepResult};
 use gantry_model::opcodes::{CommandOutput, RestrictedCommand};
-use gantry_model::rpc::calls::{NodeRunRestricted, Ran};
+use gantry_model::rpc::calls::{NodeRunRestricted, ProgramResult};
 use gantry_model::rpc::facts::Facts;
 use gantry_model::search_paths::is_program_name;
 use gantry_model::units::Millis;
@@ -53,7 +53,7 @@ impl LogicalUnit for RestrictedCommand {
         let step = |node: &Node| {
             let call = NodeRunRestricted { command: self.command.clone(), timeout: TIME_MAX };
             let name = format!("run {} on node {}", self.command, node.name);
-            Step::new(name, Act::call(node.uuid, call)).may_fail()
+            Step::new(name, StepAction::call(node.uuid, call)).may_fail()
         };
         nodes.iter().filter(|node| !node.offline).map(step).collect()
     }
@@ -66,10 +66,10 @@ impl LogicalUnit for RestrictedCommand {
                 return failure("the node is marked offline".to_owned());
             };
             match (record.answer::<NodeRunRestricted>(), &record.result) {
-                (Some(Ran { status: 0, output }), _) => {
+                (Some(ProgramResult { status: 0, output }), _) => {
                     CommandOutput { has_succeeded: true, output: output.clone() }
                 }
-                (Some(Ran { status, output }), _) => {
+                (Some(ProgramResult { status, output }), _) => {
                     failure(format!("the command ended with status {status}\n{output}"))
                 }
                 (None, Some(StepResult::Failed(fault))) => failure(fault.one_line()),

@@ -9,7 +9,7 @@ use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::opcodes::NodeQueryvols;
-use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::storage_units::VolumeReport;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -54,7 +54,7 @@ impl LogicalUnit for NodeQueryvols {
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
         let nodes = Asked::of(&self.nodes, state)?;
-        let (answers, silent) = nodes.answers(facts, &Question::volumes());
+        let (answers, silent) = nodes.answers(facts, &TypedQuery::volumes());
         let mut rows = Vec::new();
         for (node, answer) in answers {
             let mut volumes: Vec<&VolumeReport> = answer.iter().collect();

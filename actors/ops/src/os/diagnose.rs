@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::config::Node;
-use gantry_model::config::os::{OsDefinition, OsSettings, split_variant, usable};
+use gantry_model::config::os::{OsDefinition, OsSettings, find_usable, split_variant};
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::opcodes::OsDiagnose;
 use gantry_model::params::REDACTED;
-use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -74,12 +74,12 @@ fn node_status(answers: &Answers<'_>, name: &str) -> Value {
 
 fn cell(settings: &OsSettings, answers: &Answers<'_>, name: &str, field: &str) -> Value {
     let working: Vec<_> =
-        answers.iter().filter_map(|(_, definitions)| usable(definitions, name).ok()).collect();
+        answers.iter().filter_map(|(_, definitions)| find_usable(definitions, name).ok()).collect();
     match field {
         "name" => json!(name),
         "valid" => json!(working.len() == answers.len()),
         "hidden" => json!(settings.hidden.iter().any(|hidden| hidden == name)),
-        "blacklisted" => json!(settings.forbids(name)),
+        "blacklisted" => json!(settings.is_blacklisted(name)),
         "variants" => shared(&working, |definition| &definition.variants),
         "api_versions" => shared(&working, |definition| &definition.api_versions),
         "parameters" => shared(&working, |definition| &definition.parameters),
@@ -122,7 +122,7 @@ impl LogicalUnit for OsDiagnose {
         }
         let settings = &settings;
         let (mut answers, silent) =
-            Asked::of(&[], state)?.answers(facts, &Question::os_definitions());
+            Asked::of(&[], state)?.answers(facts, &TypedQuery::os_definitions());
         answers.retain(|(node, _)| node.vm_capable);
         let mut names: BTreeSet<_> = answers
             .iter()

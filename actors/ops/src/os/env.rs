@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use gantry_engine::state::ClusterState;
-use gantry_model::config::os::variable_of;
+use gantry_model::config::os::parameter_variable;
 use gantry_model::config::{Instance, NicMode};
 use gantry_model::errors::Fault;
 use gantry_model::params::{ParamRef, ParameterSet as _};
@@ -64,7 +64,7 @@ pub(super) fn of_instance(
         env.set(name("SIZE"), disk.size.0);
         env.set(
             name("BACKEND_TYPE"),
-            if disk.template().is_files() { "file:loop" } else { "block" },
+            if disk.template().is_file_based() { "file:loop" } else { "block" },
         );
         env.set_some(name("NAME"), disk.name.as_ref());
         env.set_some(name("URI"), disk.location.userspace_uri());
@@ -94,8 +94,9 @@ pub(super) fn of_instance(
     for (name, value) in hvparams.rows() {
         env.set(format!("INSTANCE_HV_{name}"), value);
     }
-    for (name, value) in cluster.settings.os.filled(&instance.os, &instance.osparams) {
-        env.set(variable_of(&name), value);
+    for (name, value) in cluster.settings.os.effective_parameters(&instance.os, &instance.osparams)
+    {
+        env.set(parameter_variable(&name), value);
     }
     Ok(env.0)
 }

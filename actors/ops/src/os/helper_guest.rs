@@ -7,10 +7,10 @@ use gantry_model::config::{GuestSpec, Instance};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::Fault;
 use gantry_model::ids::{NodeUuid, RunEpoch};
-use gantry_model::jobs::steps::{Act, Step};
+use gantry_model::jobs::steps::{Step, StepAction};
 use gantry_model::params::HypervisorKind;
 use gantry_model::rpc::calls::{InstanceRunHelper, InstanceRunOsScript};
-use gantry_model::rpc::facts::{Facts, Question};
+use gantry_model::rpc::facts::{Facts, TypedQuery};
 use gantry_model::units::{MiB, Millis};
 use serde::{Deserialize, Serialize};
 
@@ -78,9 +78,9 @@ impl Helper {
     }
 
     /// The query that checks the zeroing image before the guest is stopped. `None` for a URL.
-    pub(crate) fn zeroing_image(state: &ClusterState) -> Option<Question<MiB>> {
+    pub(crate) fn zeroing_image(state: &ClusterState) -> Option<TypedQuery<MiB>> {
         let location = &state.cluster.as_ref()?.settings.zeroing_image;
-        location.starts_with('/').then(|| Question::image(location))
+        location.starts_with('/').then(|| TypedQuery::image(location))
     }
 
     /// Plans a run that zeroes free space. The helper guest gets no NICs, so that it does not
@@ -118,7 +118,7 @@ impl Helper {
     }
 
     pub(crate) fn steps(&self, message: &str) -> Vec<Step> {
-        self.steps_with(|step| step.says(message))
+        self.steps_with(|step| step.with_message(message))
     }
 
     /// Like `steps`, but `finish` can modify the step that runs the helper guest.
@@ -126,10 +126,13 @@ impl Helper {
         let instance = self.call.spec.instance;
         let epoch = self.call.spec.epoch;
         let change = InstanceChange::Start { epoch, remember: false };
-        let begin = Act::change(ConfigDelta::InstanceChange { instance, expected: None, change });
+        let begin =
+            StepAction::change(ConfigDelta::InstanceChange { instance, expected: None, change });
         let begin = self.is_known.then(|| Step::new("begin the run of the helper guest", begin));
-        let run =
-            finish(Step::new("run the helper guest", Act::call(self.node, self.call.clone())));
+        let run = finish(Step::new(
+            "run the helper guest",
+            StepAction::call(self.node, self.call.clone()),
+        ));
         let run = Replicas::among(self.call.spec.disks.clone(), self.node).written(vec![run]);
         begin.into_iter().chain(run).collect()
     }

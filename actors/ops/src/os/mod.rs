@@ -10,16 +10,16 @@ use gantry_engine::state::ClusterState;
 use gantry_model::config::disks::DiskKind;
 use gantry_model::config::images::image_of;
 use gantry_model::config::os::{
-    API_WITH_PARAMETERS, OsDefinition, OsScript, split_variant, usable, whole,
+    API_WITH_PARAMETERS, OsDefinition, OsScript, base_os_name, find_usable, split_variant,
 };
 use gantry_model::config::{DiskTemplate, Instance, Node, Volume};
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
-use gantry_model::jobs::steps::{Act, Step};
+use gantry_model::jobs::steps::{Step, StepAction};
 use gantry_model::opcodes::{ClusterSetParams, PARAMETER_DEFAULT};
 use gantry_model::params::SecretParams;
 use gantry_model::rpc::calls::InstanceRunOsScript;
-use gantry_model::rpc::facts::{Facts, Question};
+use gantry_model::rpc::facts::{Facts, TypedQuery};
 use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
 
@@ -38,7 +38,7 @@ pub(super) fn has_scripts(os: &str, template: DiskTemplate, n_disks: usize) -> b
 }
 
 pub(super) fn check_allowed(state: &ClusterState, os: &str) -> Result<(), Fault> {
-    if guest::cluster(state)?.settings.os.forbids(os) {
+    if guest::cluster(state)?.settings.os.is_blacklisted(os) {
         Err(wrong_input(format!("Guest OS '{os}' is not allowed for installation")))
     } else {
         Ok(())
@@ -68,10 +68,10 @@ pub(super) fn check_defaults(
     definitions: &[OsDefinition],
 ) -> Result<(), Fault> {
     let is_in_use = |definition: &&OsDefinition| {
-        usable(definitions, &definition.name).is_ok_and(|used| used == *definition)
+        find_usable(definitions, &definition.name).is_ok_and(|used| used == *definition)
     };
     for definition in definitions.iter().filter(is_in_use) {
-        let is_same_os = |os: &str| whole(os) == definition.name;
+        let is_same_os = |os: &str| base_os_name(os) == definition.name;
         for (_, public) in op.osparams.iter().flatten().filter(|(os, _)| is_same_os(os)) {
             let set = public.iter().filter(|(_, value)| *value != PARAMETER_DEFAULT);
             check_parameters(definition, set.map(|(name, _)| name.as_str()))?;
@@ -105,8 +105,8 @@ impl Scripts {
         node: &Node,
         secret: &SecretParams,
     ) -> Result<(Self, OsDefinition), Fault> {
-        let definitions = need(facts, node, &Question::os_definitions())?;
-        let definition = usable(definitions, &instance.os)
+        let definitions = need(facts, node, &TypedQuery::os_definitions())?;
+        let definition = find_usable(definitions, &instance.os)
             .map_err(|reason| wrong_input(format!("node {}: {reason}", node.name)))?;
         let disks = instance.disks.iter().filter(|disk| !disk.is_firmware());
         let call = InstanceRunOsScript {
@@ -142,7 +142,10 @@ impl Scripts {
         if !force_variant {
             check_variant(&definition, split_variant(&instance.os).1)?;
         }
-        let public = guest::cluster(state)?.settings.os.filled(&instance.os, &instance.osparams);
+        let public = guest::cluster(state)?
+            .settings
+            .os
+            .effective_parameters(&instance.os, &instance.osparams);
         let hidden = scripts.call.private.names().chain(secret.names());
         let checked =
             check_parameters(&definition, public.keys().map(String::as_str).chain(hidden));
@@ -170,7 +173,8 @@ impl Scripts {
         let script = OsScript::Verify;
         let disks = Vec::new();
         let call = InstanceRunOsScript { script, disks, env, ..self.call.clone() };
-        self.has_verify.then(|| Step::new("check the OS parameters", Act::call(self.node, call)))
+        self.has_verify
+            .then(|| Step::new("check the OS parameters", StepAction::call(self.node, call)))
     }
 
     /// The call that dumps or restores `disk`, one of `volumes`. `None` for a firmware disk.
@@ -192,7 +196,7 @@ impl Scripts {
         }
         let call = InstanceRunOsScript { script, ..self.call.clone() };
         let name = format!("run the {} script of OS {}", script.as_str(), self.call.os);
-        let step = finish(Step::new(name, Act::call(self.node, call)));
+        let step = finish(Step::new(name, StepAction::call(self.node, call)));
         Replicas::among(self.call.disks.clone(), self.node).written(vec![step])
     }
 }

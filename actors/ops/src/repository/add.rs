@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::config::backups::{
-    ACCESS_KEY, KEY, Place, Repository, RepositoryChange, SECRET_KEY,
+    ACCESS_KEY, KEY, Repository, RepositoryChange, RepositoryLocation, SECRET_KEY,
 };
 use gantry_model::config::repository_key::{InvalidKey, RepositoryKey};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::jobs::locks::{LockMode, LockName};
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::opcodes::RepositorySet;
 use gantry_model::params::SecretParams;
 use gantry_model::rpc::calls::BackupAction;
@@ -50,7 +50,10 @@ fn check_values(secrets: &SecretParams) -> Result<(), Fault> {
 }
 
 fn check_secrets(repository: &Repository) -> Result<(), Fault> {
-    let is_s3 = matches!(Place::parse(&repository.place).map_err(wrong_input)?, Place::S3(_));
+    let is_s3 = matches!(
+        RepositoryLocation::parse(&repository.place).map_err(wrong_input)?,
+        RepositoryLocation::S3(_)
+    );
     if !repository.key.names().any(|name| name == KEY) {
         return Err(wrong_input(InvalidKey.to_string()));
     }
@@ -68,7 +71,7 @@ impl LogicalUnit for RepositorySet {
     type Plan = (Repository, Option<Task>);
 
     fn arguments(&self) -> Result<(), Fault> {
-        self.place.as_deref().map(Place::parse).transpose().map_err(wrong_input)?;
+        self.place.as_deref().map(RepositoryLocation::parse).transpose().map_err(wrong_input)?;
         self.schedule.as_deref().map(schedule).transpose()?;
         check_values(&self.secrets)?;
         let is_region = |region: &String| {
@@ -142,8 +145,9 @@ impl LogicalUnit for RepositorySet {
     }
 
     fn steps(&self, (new, task): &Self::Plan, done: &[StepRecord]) -> Vec<Step> {
-        let set =
-            Act::change(ConfigDelta::Repository(RepositoryChange::Set(Box::new(new.clone()))));
+        let set = StepAction::change(ConfigDelta::Repository(RepositoryChange::Set(Box::new(
+            new.clone(),
+        ))));
         let set = Step::new(format!("store the settings of repository {}", new.name), set);
         task.iter().flat_map(|task| task.steps(done)).chain([set.settles()]).collect()
     }

@@ -13,7 +13,7 @@ use gantry_model::config::backups::{BackupId, Repository};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::locks::{LockMode, LockName};
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::names::{InstanceName, RepositoryName};
 use gantry_model::rpc::calls::{BackupAction, NodeBackup, NodeCall};
 use gantry_model::units::Millis;
@@ -99,14 +99,16 @@ impl Task {
                 _ => 900_000,
             }));
             let call = NodeBackup { report_after, ..self.call.clone() };
-            Step::new(&self.name, Act::call(self.node, call))
+            Step::new(&self.name, StepAction::call(self.node, call))
         };
         let is_own = |record: &&StepRecord| {
-            matches!(&record.step.act, Act::Call { call, .. }
+            matches!(&record.step.act, StepAction::Call { call, .. }
                 if matches!(&**call, NodeCall::NodeBackup(backup) if backup.work == self.call.work))
         };
         let reports = done.iter().filter(is_own).filter_map(StepRecord::answer::<NodeBackup>);
-        let first = step(0).says(&self.says).undone_by(Act::call(self.node, self.call.clone()));
+        let first = step(0)
+            .with_message(&self.says)
+            .undone_by(StepAction::call(self.node, self.call.clone()));
         std::iter::once(first).chain((1..=reports.count()).map(step)).collect()
     }
 }

@@ -6,7 +6,7 @@ use gantry_model::config::backups::RepositoryChange;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
 use gantry_model::jobs::locks::{LockMode, LockName};
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::opcodes::RepositoryRemove;
 use gantry_model::rpc::facts::Facts;
 
@@ -26,7 +26,8 @@ impl LogicalUnit for RepositoryRemove {
 
     fn steps(&self, location: &String, _done: &[StepRecord]) -> Vec<Step> {
         let remove = ConfigDelta::Repository(RepositoryChange::Remove(self.name.clone()));
-        let step = Step::new(format!("remove repository {}", self.name), Act::change(remove));
-        vec![step.settles().says(format!("The backups stay in {location}"))]
+        let step =
+            Step::new(format!("remove repository {}", self.name), StepAction::change(remove));
+        vec![step.settles().with_message(format!("The backups stay in {location}"))]
     }
 }

@@ -15,7 +15,7 @@ use gantry_model::rpc::calls::{
 use gantry_model::rpc::facts::Fact;
 use gantry_model::rpc::report::{GuestReport, GuestState};
 use gantry_model::units::MiB;
-use gantry_model::verify::{Checkup, DiskDefect, Examination};
+use gantry_model::verify::{DiskDefect, HealthCheck, HealthReport};
 
 /// The state of all fake nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -50,23 +50,23 @@ pub(crate) struct Nodes {
     /// Finished exports, by name.
     pub(crate) exports: BTreeMap<(NodeUuid, String), Box<ExportConfig>>,
     /// Per-node replacements for the default health check result, apart from the disks.
-    pub(crate) examinations: BTreeMap<NodeUuid, Examination>,
+    pub(crate) examinations: BTreeMap<NodeUuid, HealthReport>,
 }
 
 impl Nodes {
-    pub(crate) fn healthy() -> Examination {
+    pub(crate) fn healthy() -> HealthReport {
         let version = env!("CARGO_PKG_VERSION").to_owned();
-        Examination { time: super::NOW, version, ..Examination::default() }
+        HealthReport { time: super::NOW, version, ..HealthReport::default() }
     }
 
-    pub(super) fn examine(&self, node: NodeUuid, health_check: &Checkup) -> Fact {
+    pub(super) fn examine(&self, node: NodeUuid, health_check: &HealthCheck) -> Fact {
         let defect = |disk: &Volume| match self.size(node, disk) {
             None => Some((disk.uuid, DiskDefect::Missing)),
             Some(size) => (size != disk.size).then_some((disk.uuid, DiskDefect::Size(size))),
         };
         let disks = health_check.disks.iter().filter_map(defect).collect();
         let rest = self.examinations.get(&node).cloned().unwrap_or_else(Self::healthy);
-        Fact::Examination(Box::new(Examination { disks, ..rest }))
+        Fact::HealthReport(Box::new(HealthReport { disks, ..rest }))
     }
 
     pub(super) fn exports_on(&self, node: NodeUuid) -> Vec<String> {
@@ -336,8 +336,9 @@ impl Nodes {
             }
             return fail(format!("epoch {} is still there", existing.epoch));
         }
-        let is_reachable =
-            |location: NodeUuid, disk: &Volume| location == node || disk.template().is_everywhere();
+        let is_reachable = |location: NodeUuid, disk: &Volume| {
+            location == node || disk.template().is_reachable_everywhere()
+        };
         let is_missing = |disk: &&Volume| {
             !self
                 .disks

@@ -3,7 +3,7 @@
 use gantry_engine::jobs::{LockStage, NextStep};
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
-use gantry_model::jobs::steps::{Act, PlanRecord, Step, StepRecord, StepResult};
+use gantry_model::jobs::steps::{PlanRecord, Step, StepAction, StepRecord, StepResult};
 use gantry_model::oob::{HealthStatus, OobAction, OobAnswer};
 use gantry_model::opcodes::OpCode;
 use gantry_model::rpc::calls::{CallAnswer, CallOutcome, NodeCall};
@@ -36,10 +36,13 @@ pub(crate) fn stages(op: &OpCode, state: &ClusterState) -> Result<Vec<LockStage>
 
 pub(crate) fn done(step: Step) -> StepRecord {
     let answer = match &step.act {
-        Act::Call { call, .. } => {
+        StepAction::Call { call, .. } => {
             helper_says(call).map(CallAnswer::Oob).or(crate::samples::images::answer(call))
         }
-        Act::Config(_) | Act::Wait { .. } | Act::AwaitHolder { .. } | Act::AwaitMasterIp => None,
+        StepAction::Config(_)
+        | StepAction::Wait { .. }
+        | StepAction::AwaitHolder { .. }
+        | StepAction::AwaitMasterIp => None,
     };
     let outcome = CallOutcome { answer, ..CallOutcome::default() };
     StepRecord { step, result: Some(StepResult::Done(outcome)), undone: None }

@@ -1,6 +1,6 @@
 //! Sample opcodes for disks.
 
-use gantry_model::config::{DiskTemplate, ReplicaTrouble};
+use gantry_model::config::{DiskTemplate, ReplicaProblem};
 use gantry_model::opcodes::{InstanceCreate, OpCode};
 use gantry_model::params::HypervisorKind;
 use serde_json::{Value, json};
@@ -88,7 +88,7 @@ pub(super) fn all() -> Vec<Sample> {
     lost.nodes.sizes.clear();
     lost.nodes.images.clear();
     let mut split = with_drbd();
-    split.troubles.insert(node_id(3), ReplicaTrouble::StandAlone);
+    split.troubles.insert(node_id(3), ReplicaProblem::StandAlone);
     let keep = json!({ "instance_name": "web1", "keep_node": "node2" });
     let new_node = json!({ "mode": "replace_new_secondary" });
     let anywhere = json!({ "instance_name": "web1", "iallocator": "hail" });

@@ -2,7 +2,7 @@
 
 use gantry_model::config::Instance;
 use gantry_model::ids::NodeUuid;
-use gantry_model::jobs::steps::{Act, Step};
+use gantry_model::jobs::steps::{Step, StepAction};
 use gantry_model::rpc::calls::DiskActivate;
 
 /// The steps that activate or deactivate all disks on one node.
@@ -11,7 +11,7 @@ pub(crate) fn steps_on(instance: &Instance, node: NodeUuid, active: bool) -> Vec
     let part = if node == instance.primary { "" } else { "the replica of " };
     let step = |disk: gantry_model::config::Volume| {
         let name = format!("{verb} {part}disk {}", disk.index);
-        Step::new(name, Act::call(node, DiskActivate { disk, active }))
+        Step::new(name, StepAction::call(node, DiskActivate { disk, active }))
     };
     instance.volumes(node).into_iter().map(step).collect()
 }

@@ -1,11 +1,11 @@
 //! Tracks damaged disks, which must not be used for a start, an image capture or a backup.
 
-use gantry_model::config::disks::DiskTrouble;
+use gantry_model::config::disks::DiskProblem;
 use gantry_model::config::{DiskDamage, Instance, Snapshot, SnapshotState};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::Fault;
 use gantry_model::ids::{DiskUuid, InstanceUuid};
-use gantry_model::jobs::steps::{Act, Step};
+use gantry_model::jobs::steps::{Step, StepAction};
 
 use crate::wrong_state;
 
@@ -13,7 +13,7 @@ use crate::wrong_state;
 pub(crate) fn check_intact(instance: &Instance) -> Result<(), Fault> {
     for disk in &instance.disks {
         if let Some(damage) = disk.damage {
-            let advice = DiskTrouble::Damaged(damage).advice(&instance.name, disk);
+            let advice = DiskProblem::Damaged(damage).advice(&instance.name, disk);
             return Err(wrong_state(format!(
                 "disk {} of instance {} cannot be used: {advice}",
                 disk.index, instance.name
@@ -43,8 +43,11 @@ pub(crate) fn record(
 ) -> Step {
     let name = if damage.is_some() { "mark disks as unusable" } else { "mark disks as usable" };
     let change = InstanceChange::DiskDamage { disks, damage };
-    Step::new(name, Act::change(ConfigDelta::InstanceChange { instance, expected: None, change }))
-        .settles()
+    Step::new(
+        name,
+        StepAction::change(ConfigDelta::InstanceChange { instance, expected: None, change }),
+    )
+    .settles()
 }
 
 /// The step that marks completely rewritten disks as usable. `None` if none of them was damaged.

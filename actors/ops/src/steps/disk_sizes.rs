@@ -8,7 +8,7 @@ use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::steps::StepRecord;
 use gantry_model::rpc::calls::{Allocation, DiskCreate, DiskGrow};
-use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::units::MiB;
 
 use crate::{need, wrong_state};
@@ -16,13 +16,13 @@ use crate::{need, wrong_state};
 /// The queries for the size of each disk on the primary node.
 pub(crate) fn queries(instance: &Instance) -> Vec<(NodeUuid, FactQuery)> {
     let volumes = instance.volumes(instance.primary).into_iter();
-    volumes.map(|volume| (instance.primary, Question::disk_room(volume).into())).collect()
+    volumes.map(|volume| (instance.primary, TypedQuery::disk_capacity(volume).into())).collect()
 }
 
 /// The size that a copy of a volume needs.
 pub(crate) fn size_of_copy(facts: &Facts, node: &Node, volume: Volume) -> Result<MiB, Fault> {
     let missing = wrong_state(format!("disk {} does not exist on its node", volume.index));
-    need(facts, node, &Question::disk_room(volume))?.rounded_up().ok_or(missing)
+    need(facts, node, &TypedQuery::disk_capacity(volume))?.rounded_up().ok_or(missing)
 }
 
 /// The instance with the sizes that copies of its disks need.

@@ -4,7 +4,7 @@ use gantry_engine::state::ClusterState;
 use gantry_model::config::Instance;
 use gantry_model::config::disks::{DiskKind, Fencing};
 use gantry_model::ids::NodeUuid;
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::rpc::calls::DiskFence;
 
 use crate::steps::activation::steps_on;
@@ -15,11 +15,16 @@ const WAITS_FOR_LEASE: &str = "* waiting until the old node's locks on the disks
 /// The steps to run just before `node` takes over the disks. Empty unless the disks are shared.
 pub(crate) fn steps(instance: &Instance, node: NodeUuid) -> Vec<Step> {
     let mut steps = Vec::new();
-    for disk in instance.volumes(node).into_iter().filter(|disk| disk.template().is_everywhere()) {
+    for disk in
+        instance.volumes(node).into_iter().filter(|disk| disk.template().is_reachable_everywhere())
+    {
         let message = (disk.index == 0 && disk.template().features().fencing == Fencing::LockLease)
             .then(|| WAITS_FOR_LEASE.to_owned());
         let name = format!("keep other nodes from writing to disk {}", disk.index);
-        steps.push(Step::new(name, Act::call(node, DiskFence { disk })).says_if(message));
+        steps.push(
+            Step::new(name, StepAction::call(node, DiskFence { disk }))
+                .with_optional_message(message),
+        );
     }
     steps
 }
@@ -28,7 +33,7 @@ pub(crate) fn steps(instance: &Instance, node: NodeUuid) -> Vec<Step> {
 /// fail while one is open, for example because an operator has mounted it.
 pub(crate) fn release_steps(instance: &Instance) -> Vec<Step> {
     let template = instance.disk_template;
-    if template.is_everywhere() && template.rules().kind == DiskKind::BlockDevice {
+    if template.is_reachable_everywhere() && template.rules().kind == DiskKind::BlockDevice {
         steps_on(instance, instance.primary, false)
     } else {
         Vec::new()

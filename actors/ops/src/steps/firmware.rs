@@ -98,7 +98,7 @@ pub fn add_disk(op: &mut OpCode, state: &ClusterState) {
 /// reject.
 pub(crate) fn add_to(op: &mut InstanceCreate, cluster: &Cluster) {
     let kind = op.hypervisor.or_else(|| cluster.enabled_hypervisors.first().copied());
-    let Some(overrides) = kind.and_then(|kind| op.hvparams.of(kind).ok()) else { return };
+    let Some(overrides) = kind.and_then(|kind| op.hvparams.to_overrides(kind).ok()) else { return };
     let Some(first) = op.disks.first().filter(|disk| disk.adopt.is_none()).cloned() else { return };
     let hvparams = super::parameters::hvparams(op, &overrides, cluster);
     for kind in FirmwareDisk::ALL.into_iter().filter(|kind| uses(&hvparams, *kind)) {

@@ -2,7 +2,7 @@
 //! checks.
 
 use gantry_model::deltas::ConfigDelta;
-use gantry_model::jobs::steps::{Act, Step};
+use gantry_model::jobs::steps::{Step, StepAction};
 use gantry_model::opcodes::{NewJob, OpRequest};
 use serde::{Deserialize, Serialize};
 
@@ -22,8 +22,8 @@ impl FollowUps {
     }
 
     pub(crate) fn steps(&self) -> Vec<Step> {
-        let submit = Act::change(ConfigDelta::JobsSubmit(self.jobs.clone()));
+        let submit = StepAction::change(ConfigDelta::JobsSubmit(self.jobs.clone()));
         let step = Step::new(format!("submit {} job(s)", self.jobs.len()), submit);
-        vec![step.says_if(log_entry(&self.lines)).settles()]
+        vec![step.with_optional_message(log_entry(&self.lines)).settles()]
     }
 }

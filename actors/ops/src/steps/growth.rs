@@ -9,7 +9,7 @@ use gantry_model::config::{Disk, Instance, Volume};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
-use gantry_model::jobs::steps::{Act, Step, StepRecord, StepResult};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord, StepResult};
 use gantry_model::rpc::calls::DiskGrow;
 use gantry_model::units::MiB;
 use serde::{Deserialize, Serialize};
@@ -50,13 +50,15 @@ impl Unfinished {
     pub(crate) fn steps(&self, done: &[StepRecord]) -> Vec<Step> {
         let mut steps = Vec::new();
         for Open { disk, node, volume, wipe_from } in &self.0 {
-            let grow = Act::call(*node, DiskGrow { disk: volume.clone() });
+            let grow = StepAction::call(*node, DiskGrow { disk: volume.clone() });
             let has_failed =
                 done.iter().any(|record| record.step.act == grow && had_no_effect(record));
             let message =
                 format!(" - INFO: Finishing the interrupted growth of disk {}", disk.index);
             steps.push(
-                Step::new(format!("grow disk {}", disk.index), grow).may_fail().says(message),
+                Step::new(format!("grow disk {}", disk.index), grow)
+                    .may_fail()
+                    .with_message(message),
             );
             if has_failed {
                 continue;
@@ -93,7 +95,7 @@ pub(crate) fn unused_from(instance: &Instance, disk: &Disk) -> Option<MiB> {
 pub(crate) fn finished(disk: &Disk) -> Step {
     let change = InstanceChange::DiskSize { disk: disk.uuid, size: disk.size, growth: None };
     let delta = ConfigDelta::InstanceChange { instance: disk.instance, expected: None, change };
-    Step::new(format!("record that disk {} has grown", disk.index), Act::change(delta))
+    Step::new(format!("record that disk {} has grown", disk.index), StepAction::change(delta))
 }
 
 /// Rejects an unfinished growth, for operations that would use the new space without a start.

@@ -16,11 +16,11 @@ use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{InstanceUuid, NodeUuid, RunEpoch, Serial};
 use gantry_model::jobs::locks::{LockMode, LockName};
-use gantry_model::jobs::steps::{Act, Step};
+use gantry_model::jobs::steps::{Step, StepAction};
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::params::{HvParams, MemoryRangeError, ParamError, SecurityModel};
 use gantry_model::rpc::calls::{InstanceStart, InstanceStop};
-use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::rpc::report::{GuestReport, GuestState};
 use gantry_model::units::{MiB, Millis};
 use serde::{Deserialize, Serialize};
@@ -40,7 +40,7 @@ pub(crate) fn cluster(state: &ClusterState) -> Result<&Arc<Cluster>, Fault> {
 /// What instances on a node inherit from its group and from the cluster.
 pub(crate) fn defaults(state: &ClusterState, node: NodeUuid) -> Result<Defaults<'_>, Fault> {
     let cluster = cluster(state)?;
-    Ok(state.defaults_on(node).unwrap_or(Defaults::of(cluster)))
+    Ok(state.defaults_on(node).unwrap_or(Defaults::for_cluster(cluster)))
 }
 
 /// Checks that the instance is not marked up and that no node runs it.
@@ -180,7 +180,7 @@ fn spec_at(
         memory: MiB(u64::from(beparams.maxmem)),
         vcpus: beparams.vcpus,
         disks: instance.volumes(node),
-        nics: instance.nics.iter().map(|nic| defaults.filled(nic)).collect(),
+        nics: instance.nics.iter().map(|nic| defaults.filled_nic(nic)).collect(),
         networks: networks.map(|network| (network.uuid, network.variables())).collect(),
         places: Default::default(),
         dimms: Vec::new(),
@@ -204,8 +204,8 @@ pub(crate) fn spec_on(
 }
 
 /// The typed query for the state of the instance's guest.
-pub(crate) fn guest_question(instance: &Instance) -> Question<Option<GuestReport>> {
-    Question::guest(instance.uuid, instance.hypervisor())
+pub(crate) fn guest_question(instance: &Instance) -> TypedQuery<Option<GuestReport>> {
+    TypedQuery::guest(instance.uuid, instance.hypervisor())
 }
 
 /// The same query as a [`FactQuery`].
@@ -264,7 +264,7 @@ pub(crate) fn elsewhere_queries(
     let former = instance.unstopped.iter().filter(|node| state.nodes.contains_key(*node));
     let secondary = instance.secondary.filter(|node| state.nodes.contains_key(node));
     let can_host = |node: &&Arc<Node>| node.vm_capable && !node.offline;
-    let is_shared = instance.disk_template.is_everywhere();
+    let is_shared = instance.disk_template.is_reachable_everywhere();
     let sharing = state.nodes.values().filter(|_| is_shared).filter(can_host);
     let target = migration_target(state, instance).map(|node| node.uuid);
     let nodes = former.copied().chain(secondary).chain(target).chain(sharing.map(|node| node.uuid));
@@ -382,8 +382,9 @@ pub(crate) fn note_stray(instance: &Instance, stray: &Stray) -> Option<Step> {
     let change = InstanceChange::Start { epoch: stray.epoch, remember: false };
     // The instance may just have been marked as down.
     let delta = ConfigDelta::InstanceChange { instance: instance.uuid, expected: None, change };
-    (stray.epoch > instance.run_epoch)
-        .then(|| Step::new(format!("record the run on node {}", stray.name), Act::change(delta)))
+    (stray.epoch > instance.run_epoch).then(|| {
+        Step::new(format!("record the run on node {}", stray.name), StepAction::change(delta))
+    })
 }
 
 /// The steps that stop the remnants of finished migrations. Remnants keep disks open, so these
@@ -408,7 +409,7 @@ pub(crate) fn stop_stray(instance: &Instance, stray: &Stray, timeout: Millis) ->
         disks: instance.volumes(stray.node),
     };
     let name = format!("stop instance {} on node {}", instance.name, stray.name);
-    Step::new(name, Act::call(stray.node, stop))
+    Step::new(name, StepAction::call(stray.node, stop))
 }
 
 /// Converts a parameter error into a `WrongInput` fault.
@@ -443,8 +444,8 @@ pub(crate) fn not_offline(instance: &Instance) -> Result<(), Fault> {
 }
 
 /// The action that changes an instance, provided that it still has this serial number.
-pub(crate) fn change(instance: InstanceUuid, serial: Serial, change: InstanceChange) -> Act {
-    Act::change(ConfigDelta::InstanceChange { instance, expected: Some(serial), change })
+pub(crate) fn change(instance: InstanceUuid, serial: Serial, change: InstanceChange) -> StepAction {
+    StepAction::change(ConfigDelta::InstanceChange { instance, expected: Some(serial), change })
 }
 
 /// The step that starts a guest.
@@ -457,15 +458,15 @@ pub(crate) fn start_step(spec: &GuestSpec, node: &Node, paused: bool) -> Step {
         disks: spec.disks.clone(),
     };
     let start = InstanceStart { spec: spec.clone(), paused };
-    Step::new(format!("start instance {}", spec.name), Act::call(node.uuid, start))
-        .undone_by(Act::call(node.uuid, stop))
+    Step::new(format!("start instance {}", spec.name), StepAction::call(node.uuid, start))
+        .undone_by(StepAction::call(node.uuid, stop))
 }
 
 /// The step that resumes an existing guest. A failure leaves the guest unchanged, so the step has
 /// no rollback.
 pub(crate) fn continue_step(spec: &GuestSpec, node: &Node) -> Step {
     let start = InstanceStart { spec: spec.clone(), paused: false };
-    Step::new(format!("resume instance {}", spec.name), Act::call(node.uuid, start))
+    Step::new(format!("resume instance {}", spec.name), StepAction::call(node.uuid, start))
 }
 
 /// Removes the remains of a guest that shut itself down or was lost in a migration. The hypervisor
@@ -478,8 +479,10 @@ pub(crate) fn clean_up_steps(spec: &GuestSpec, node: &Node) -> Vec<Step> {
         epoch: None,
         disks: spec.disks.clone(),
     };
-    let stop =
-        Step::new(format!("clean up after instance {}", spec.name), Act::call(node.uuid, stop));
+    let stop = Step::new(
+        format!("clean up after instance {}", spec.name),
+        StepAction::call(node.uuid, stop),
+    );
     iter::once(stop).chain(Replicas::among(spec.disks.clone(), node.uuid).use_alone()).collect()
 }
 
@@ -497,7 +500,7 @@ fn stop(instance: &Instance, timeout: Millis, disks: Vec<Volume>) -> Step {
     let epoch = None;
     let hypervisor = instance.hypervisor();
     let stop = InstanceStop { instance: instance.uuid, hypervisor, timeout, epoch, disks };
-    Step::new(format!("stop instance {}", instance.name), Act::call(instance.primary, stop))
+    Step::new(format!("stop instance {}", instance.name), StepAction::call(instance.primary, stop))
 }
 
 /// The step that marks an instance as down before its guest is stopped. If the stop fails, the
@@ -511,7 +514,7 @@ pub(crate) fn mark_down_step(instance: &Instance) -> Step {
         change: InstanceChange::AdminState(AdminState::Up),
     };
     Step::new("mark instance as down", change(instance.uuid, instance.serial, down))
-        .undone_if_canceled(Act::change(up))
+        .undone_if_canceled(StepAction::change(up))
 }
 
 /// The job log line for copying an image, in Ganeti's wording.

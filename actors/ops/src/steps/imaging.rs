@@ -7,10 +7,10 @@ use gantry_model::config::{Cluster, Instance, Node, Volume};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{ImageUuid, NodeUuid};
-use gantry_model::jobs::steps::{Act, Step};
+use gantry_model::jobs::steps::{Step, StepAction};
 use gantry_model::params::SecretParams;
 use gantry_model::rpc::calls::{DiskWriteImage, ImageAction, NodeImage};
-use gantry_model::rpc::facts::{Facts, Question};
+use gantry_model::rpc::facts::{Facts, TypedQuery};
 use serde::{Deserialize, Serialize};
 
 use crate::steps::guest;
@@ -44,7 +44,7 @@ impl Imaging {
             (None, Some(url)) if is_download(url) => return Ok(Some(Self::File(url.clone()))),
             (None, Some(path)) => (
                 path.as_str(),
-                *need(facts, node, &Question::image(path))?,
+                *need(facts, node, &TypedQuery::image(path))?,
                 Self::File(path.clone()),
             ),
             (Some(name), _) => {
@@ -85,15 +85,17 @@ impl Imaging {
             size_max: disk.size,
         };
         let call = NodeImage { image: ImageUuid(disk.uuid.0), action };
-        is_download(url).then(|| Step::new("download the image", Act::call(node, call)))
+        is_download(url).then(|| Step::new("download the image", StepAction::call(node, call)))
     }
 
     pub(crate) fn write(&self, node: NodeUuid, disk: Volume) -> Step {
         let act = match self {
-            Self::File(path) => Act::call(node, DiskWriteImage { disk, image: path.clone() }),
+            Self::File(path) => {
+                StepAction::call(node, DiskWriteImage { disk, image: path.clone() })
+            }
             Self::Stored(image, _) => {
                 let action = ImageAction::Write { disk: Box::new(disk) };
-                Act::call(node, NodeImage { image: *image, action })
+                StepAction::call(node, NodeImage { image: *image, action })
             }
         };
         Step::new("copy an image onto disk 0", act)
@@ -138,12 +140,16 @@ fn fetch(
         }),
         (!has_copy).then(|| format!("* copying image {name} to node {}...", node.name)),
     ];
-    let get = Act::call(node.uuid, NodeImage { image: image.uuid, action });
+    let get = StepAction::call(node.uuid, NodeImage { image: image.uuid, action });
     let message = crate::log_entry(&Vec::from_iter(lines.into_iter().flatten()));
-    let mut steps = vec![Step::new(format!("get image {name}"), get).says_if(message)];
+    let mut steps =
+        vec![Step::new(format!("get image {name}"), get).with_optional_message(message)];
     if !has_copy {
         let copied = ConfigDelta::Image(ImageChange::Copied { image: image.uuid, node: node.uuid });
-        steps.push(Step::new(format!("record the copy of image {name}"), Act::change(copied)));
+        steps.push(Step::new(
+            format!("record the copy of image {name}"),
+            StepAction::change(copied),
+        ));
     }
     Ok(steps)
 }

@@ -10,9 +10,9 @@ use gantry_model::config::{Disk, DiskTemplate, Instance, Node};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
-use gantry_model::jobs::steps::{Act, Step};
+use gantry_model::jobs::steps::{Step, StepAction};
 use gantry_model::names::NodeName;
-use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::units::MiB;
 
 use super::guest;
@@ -71,7 +71,10 @@ pub(crate) fn reserve<'a>(
     }
     let reserve = ConfigDelta::PortsReserve { instance: instance.uuid, ports: ports.clone() };
     let release = ConfigDelta::PortsRelease { instance: instance.uuid, ports };
-    Some(Step::new("reserve ports", Act::change(reserve)).undone_by(Act::change(release)))
+    Some(
+        Step::new("reserve ports", StepAction::change(reserve))
+            .undone_by(StepAction::change(release)),
+    )
 }
 
 /// The error for disks that do not fit into a node's storage pool.
@@ -110,12 +113,12 @@ impl Space {
 
     pub(crate) fn queries(&self, node: NodeUuid) -> impl Iterator<Item = (NodeUuid, FactQuery)> {
         let pools = self.0.keys();
-        pools.map(move |(template, pool)| (node, Question::storage_room(*template, pool).into()))
+        pools.map(move |(template, pool)| (node, TypedQuery::free_space(*template, pool).into()))
     }
 
     pub(crate) fn check(&self, facts: &Facts, node: &Node) -> Result<(), Fault> {
         for ((template, pool), needed) in &self.0 {
-            let free = need(facts, node, &Question::storage_room(*template, pool))?;
+            let free = need(facts, node, &TypedQuery::free_space(*template, pool))?;
             if free < needed {
                 return Err(no_room(*template, pool, &node.name, *needed, *free));
             }

@@ -1,8 +1,8 @@
 //! Live block copy of a running guest's disks, for a template conversion or a move.
 
 use gantry_model::config::Instance;
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
-use gantry_model::rpc::calls::{CopyStage, InstanceCopyDisks, Receiver};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
+use gantry_model::rpc::calls::{CopyDestination, CopyStage, InstanceCopyDisks};
 use gantry_model::units::Millis;
 
 /// An instance with the disks that its guest uses (`old`) and with their copies (`new`).
@@ -24,23 +24,23 @@ pub(crate) fn report_after(n_reports: usize) -> Millis {
 }
 
 impl Copies<'_> {
-    pub(crate) fn call(self, stage: CopyStage) -> Act {
+    pub(crate) fn call(self, stage: CopyStage) -> StepAction {
         let Self { old, new } = self;
         let node = if stage == CopyStage::Arrive { new.primary } else { old.primary };
         let disks = old.disks.iter().map(|disk| disk.uuid).zip(new.volumes(new.primary)).collect();
-        Act::call(
+        StepAction::call(
             node,
             InstanceCopyDisks { instance: old.uuid, hypervisor: old.hypervisor(), disks, stage },
         )
     }
 
     /// The steps that copy the disks until they are in sync, and then verify the copies.
-    pub(crate) fn run(self, to: Option<&Receiver>, done: &[StepRecord]) -> Vec<Step> {
+    pub(crate) fn run(self, to: Option<&CopyDestination>, done: &[StepRecord]) -> Vec<Step> {
         let copy = |n_reports| {
             let stage = CopyStage::Run { to: to.cloned(), report_after: report_after(n_reports) };
             Step::new("copy the disks of the running guest", self.call(stage))
         };
-        let first = copy(0).says("* copying the disks while the guest runs");
+        let first = copy(0).with_message("* copying the disks while the guest runs");
         let mut steps = vec![first.undone_by(self.call(CopyStage::Abandon))];
         for _ in reports(done, |stage| matches!(stage, CopyStage::Run { .. })) {
             steps.push(copy(steps.len()));
@@ -55,7 +55,8 @@ impl Copies<'_> {
             };
             Step::new("verify the copies of the disks", self.call(stage))
         };
-        steps.push(verify(steps.len(), 0).says("* comparing the copies with the originals"));
+        steps
+            .push(verify(steps.len(), 0).with_message("* comparing the copies with the originals"));
         for offset in reports(done, |stage| matches!(stage, CopyStage::Verify { .. })) {
             steps.push(verify(steps.len(), offset));
         }

@@ -3,16 +3,16 @@
 //! Disks that are not mirrored produce no steps, so callers need not check the disk template.
 
 use gantry_model::config::replicas::{Handover, ReplicaUpdate};
-use gantry_model::config::{Instance, MirrorRole, Node, Replica, ReplicaTrouble, Volume};
+use gantry_model::config::{Instance, MirrorRole, Node, Replica, ReplicaProblem, Volume};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::locks::{LockMode, LockName};
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::rpc::calls::{
     DiskAwaitSync, DiskChangeReplica, DiskRemove, DiskSetRole, NodeReportReplicas, ReplicaChange,
 };
-use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
 
@@ -55,13 +55,13 @@ impl Replicas {
 
     /// The queries for the state of each replica.
     pub(crate) fn queries(&self) -> impl Iterator<Item = (NodeUuid, FactQuery)> {
-        self.iter().map(|disk| (self.node, Question::mirror(disk.clone()).into()))
+        self.iter().map(|disk| (self.node, TypedQuery::mirror(disk.clone()).into()))
     }
 
     /// Keeps the replicas that have no role, for example because their node has rebooted.
     pub(crate) fn inactive(mut self, facts: &Facts) -> Self {
         self.volumes.retain(|disk| {
-            let state = facts.answer(self.node, &Question::mirror(disk.clone()));
+            let state = facts.answer(self.node, &TypedQuery::mirror(disk.clone()));
             state.is_some_and(|state| state.role.is_none())
         });
         self
@@ -113,7 +113,7 @@ impl Replicas {
         let step = |disk: &Volume| {
             let name = format!("wait until disk {} is in sync", disk.index);
             let wait = DiskAwaitSync { disk: disk.clone(), report_after: None };
-            Step::new(name, Act::call(self.node, wait))
+            Step::new(name, StepAction::call(self.node, wait))
         };
         self.iter().map(step).collect()
     }
@@ -135,7 +135,8 @@ impl Replicas {
                     6..60 => Millis(60_000),
                     _ => Millis(900_000),
                 });
-                let wait = Act::call(self.node, DiskAwaitSync { disk: disk.clone(), report_after });
+                let wait =
+                    StepAction::call(self.node, DiskAwaitSync { disk: disk.clone(), report_after });
                 steps.push(Step::new(format!("wait until disk {} is in sync", disk.index), wait));
             }
         }
@@ -165,8 +166,9 @@ impl Replicas {
             ReplicaChange::Release => "end",
         };
         let step = |disk: &Volume| {
-            let call =
-                |change| Act::call(self.node, DiskChangeReplica { disk: disk.clone(), change });
+            let call = |change| {
+                StepAction::call(self.node, DiskChangeReplica { disk: disk.clone(), change })
+            };
             let side = if disk.replica == Some(Replica::Primary) { "primary" } else { "secondary" };
             let adopts = matches!(change, ReplicaChange::Adopt { .. });
             let name = format!("{verb} the {side} replica of disk {}", disk.index);
@@ -179,8 +181,8 @@ impl Replicas {
     /// Keeps the replicas whose node reports that their storage has failed.
     pub(crate) fn failed(mut self, facts: &Facts) -> Self {
         self.volumes.retain(|disk| {
-            let state = facts.answer(self.node, &Question::mirror(disk.clone()));
-            state.is_some_and(|state| state.trouble == Some(ReplicaTrouble::StorageFailed))
+            let state = facts.answer(self.node, &TypedQuery::mirror(disk.clone()));
+            state.is_some_and(|state| state.trouble == Some(ReplicaProblem::StorageFailed))
         });
         self
     }
@@ -188,7 +190,7 @@ impl Replicas {
     /// Keeps the replicas whose peers report that they are primary and write without them.
     pub(crate) fn left_behind(mut self, peers: &Self, facts: &Facts) -> Self {
         let writes_alone = |peer: &Volume| {
-            let state = facts.answer(peers.node, &Question::mirror(peer.clone()));
+            let state = facts.answer(peers.node, &TypedQuery::mirror(peer.clone()));
             let in_use =
                 state.filter(|state| state.in_sync && state.role == Some(MirrorRole::Primary));
             in_use.is_some_and(|state| state.trouble.is_some())
@@ -214,8 +216,10 @@ impl Replicas {
 
     /// The step that applies [`Self::take_over`], if there are any replicas.
     pub(crate) fn take_over_step(&self, handover: Handover) -> Option<Step> {
-        let step =
-            Step::new("record which replicas are written", Act::Config(self.take_over(handover)));
+        let step = Step::new(
+            "record which replicas are written",
+            StepAction::Config(self.take_over(handover)),
+        );
         (!self.volumes.is_empty()).then_some(step)
     }
 
@@ -226,7 +230,7 @@ impl Replicas {
             let call = DiskSetRole { disk: disk.clone(), role: MirrorRole::Primary, force: true };
             Step::new(
                 format!("use disk {} even if outdated", disk.index),
-                Act::call(self.node, call),
+                StepAction::call(self.node, call),
             )
             .undone_by(set_role(self.node, disk, MirrorRole::Secondary))
         };
@@ -259,15 +263,16 @@ impl Replicas {
 /// shows the disk's UUID, which is part of the volume's name in every storage backend.
 pub(crate) fn discard(what: &str, node: NodeUuid, disk: Volume) -> Step {
     let name = format!("remove {what} {} ({})", disk.index, disk.uuid);
-    Step::new(name, Act::call(node, DiskRemove { disk })).may_fail()
+    Step::new(name, StepAction::call(node, DiskRemove { disk })).may_fail()
 }
 
-pub(crate) fn set_role(node: NodeUuid, disk: &Volume, role: MirrorRole) -> Act {
-    Act::call(node, DiskSetRole { disk: disk.clone(), role, force: false })
+pub(crate) fn set_role(node: NodeUuid, disk: &Volume, role: MirrorRole) -> StepAction {
+    StepAction::call(node, DiskSetRole { disk: disk.clone(), role, force: false })
 }
 
 /// The step that makes a node report its replicas. If it fails, the node's next periodic report has
 /// the same effect.
 pub(crate) fn report_step(node: NodeUuid) -> Step {
-    Step::new("record the state of the replicas", Act::call(node, NodeReportReplicas {})).may_fail()
+    Step::new("record the state of the replicas", StepAction::call(node, NodeReportReplicas {}))
+        .may_fail()
 }

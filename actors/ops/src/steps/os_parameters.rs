@@ -4,7 +4,7 @@ use gantry_engine::state::ClusterState;
 use gantry_model::config::cloud_init::{CloudInit, PARAMETERS};
 use gantry_model::config::images::image_of;
 use gantry_model::config::metadata::Metadata;
-use gantry_model::config::os::whole;
+use gantry_model::config::os::base_os_name;
 use gantry_model::config::{Cluster, Instance};
 use gantry_model::errors::Fault;
 use gantry_model::params::PrivateParams;
@@ -25,7 +25,7 @@ pub(crate) fn cloud_init(
     instance: &Instance,
 ) -> Result<Option<Box<CloudInit>>, Fault> {
     let parameters = if image_of(&instance.os).is_some() {
-        cluster.settings.os.filled(&instance.os, &instance.osparams)
+        cluster.settings.os.effective_parameters(&instance.os, &instance.osparams)
     } else {
         let mut instance_params = instance.osparams.clone();
         let is_plain_image = instance.os.is_empty() && instance_params.contains_key(OS_IMAGE);
@@ -49,12 +49,14 @@ pub(crate) fn not_hidden(name: &str) -> Fault {
 /// The instance's private OS parameters, merged over the cluster's private defaults. A public
 /// parameter of the instance also overrides a private default.
 pub(crate) fn private(state: &ClusterState, instance: &Instance) -> PrivateParams {
-    let levels = [whole(&instance.os), &instance.os].map(|os| state.os_private.get(os));
+    let levels = [base_os_name(&instance.os), &instance.os].map(|os| state.os_private.get(os));
     let defaults = levels
         .into_iter()
         .flatten()
-        .fold(PrivateParams::default(), |merged, level| merged.with(level));
-    defaults.filter(|name| !instance.osparams.contains_key(name)).with(&instance.osparams_private)
+        .fold(PrivateParams::default(), |merged, level| merged.merged_with(level));
+    defaults
+        .filter(|name| !instance.osparams.contains_key(name))
+        .merged_with(&instance.osparams_private)
 }
 
 /// The data that the metadata service gives the guest. `None` if the guest has no NIC to reach it.
@@ -67,6 +69,6 @@ pub(crate) fn metadata(
     }
     let os = instance.os.clone();
     let private = private(state, instance);
-    let public = guest::cluster(state)?.settings.os.filled(&os, &instance.osparams);
+    let public = guest::cluster(state)?.settings.os.effective_parameters(&os, &instance.osparams);
     Ok(Some(Box::new(Metadata { os, public, private })))
 }

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 
 use gantry_model::config::disks::{DiskOverrides, disk_parameters_of};
 use gantry_model::config::{
-    Cluster, DISK_PARAMETERS, DiskMode, DiskTemplate, Instance, NodeOverrides, States, check_states,
+    Cluster, DISK_PARAMETERS, DiskMode, DiskTemplate, Instance, NodeOverrides, ResourceStates,
+    check_states,
 };
 use gantry_model::errors::Fault;
 use gantry_model::opcodes::{InstanceCreate, PARAMETER_DEFAULT};
@@ -108,7 +109,7 @@ pub(crate) fn change_diskparams(
 }
 
 /// Returns `old` with the values of `change` added or replaced.
-pub(crate) fn merged_states(old: &States, change: &States) -> States {
+pub(crate) fn merged_states(old: &ResourceStates, change: &ResourceStates) -> ResourceStates {
     let mut merged = old.clone();
     for (key, numbers) in change {
         let known = merged.entry(key.clone()).or_default();
@@ -119,10 +120,10 @@ pub(crate) fn merged_states(old: &States, change: &States) -> States {
 
 /// Applies changes to the hypervisor state and the disk state, and validates the result.
 pub(crate) fn change_states(
-    hv_state: &mut States,
-    disk_state: &mut States,
-    hv_changes: Option<&States>,
-    disk_changes: Option<&States>,
+    hv_state: &mut ResourceStates,
+    disk_state: &mut ResourceStates,
+    hv_changes: Option<&ResourceStates>,
+    disk_changes: Option<&ResourceStates>,
 ) -> Result<(), Fault> {
     if let Some(changes) = hv_changes {
         *hv_state = merged_states(hv_state, changes);

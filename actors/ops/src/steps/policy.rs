@@ -1,7 +1,7 @@
 //! Checks instances against the instance policy.
 
 use gantry_engine::state::ClusterState;
-use gantry_model::config::{Cluster, Defaults, Instance, InstancePolicy, Measured, Node};
+use gantry_model::config::{Cluster, Defaults, Instance, InstancePolicy, InstanceResources, Node};
 use gantry_model::errors::{Fault, FaultCode};
 
 use crate::steps::guest;
@@ -121,7 +121,7 @@ pub(crate) fn violations(
     let beparams = instance.beparams.over(&cluster.beparams);
     // With exclusive storage, the actual spindles of the disks count instead of `spindle_use`.
     let spindles = instance.disks.iter().filter_map(|disk| disk.location.spindles());
-    policy.violations(&Measured {
+    policy.violations(&InstanceResources {
         memory_size: beparams.maxmem.into(),
         cpu_count: beparams.vcpus.into(),
         nic_count: instance.nics.len() as u64,

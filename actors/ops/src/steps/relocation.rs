@@ -17,10 +17,10 @@ use gantry_model::deltas::InstanceChange;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{NodeUuid, RunEpoch};
 use gantry_model::jobs::locks::{LockMode, LockName};
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::rpc::calls::{InstanceStop, ReplicaChange};
-use gantry_model::rpc::facts::{Fact, FactQuery, Facts, Question};
+use gantry_model::rpc::facts::{Fact, FactQuery, Facts, TypedQuery};
 use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
 
@@ -101,7 +101,7 @@ fn target<'a>(
         }
         return Ok(secondary);
     }
-    if !template.is_everywhere() {
+    if !template.is_reachable_everywhere() {
         let text = format!("Instance's disk layout '{template}' does not allow {}", wording.what);
         return refuse(FaultCode::WrongState, text);
     }
@@ -224,7 +224,7 @@ pub(crate) fn facts(
     if instance.admin_state == AdminState::Up {
         let spec = guest::spec_on(state, instance, target)?;
         queries.push((target.uuid, FactQuery::Node));
-        queries.push((target.uuid, Question::can_run(spec).into()));
+        queries.push((target.uuid, TypedQuery::can_run(spec).into()));
     }
     queries.extend(Replicas::of(instance, target.uuid).queries());
     queries.push((source.uuid, guest::guest_query(instance)));
@@ -402,7 +402,7 @@ impl Script {
     /// Adds a no-op step for the pending lines, if there are any.
     pub(crate) fn end(&mut self) {
         if !self.lines.is_empty() {
-            self.add(Step::new("end".to_owned(), Act::Wait { duration: Millis(0) }));
+            self.add(Step::new("end".to_owned(), StepAction::Wait { duration: Millis(0) }));
         }
     }
 
@@ -493,7 +493,7 @@ pub(crate) fn steps(plan: &Failover, shutdown_timeout: Millis, done: &[StepRecor
     }));
     let mut assign = give(instance, source, target, spec.epoch, *source_answers);
     // Use the same log entry: the source may have reported unreplicated writes since the check.
-    if let Act::Config(deltas) = &mut assign.act {
+    if let StepAction::Config(deltas) = &mut assign.act {
         deltas.extend(handovers);
     }
     builder.add(assign);
@@ -537,6 +537,6 @@ pub(crate) fn stop_old(instance: &Instance, node: NodeUuid, epoch: RunEpoch) -> 
     };
     Step::new(
         format!("stop an outdated guest of instance {}", instance.name),
-        Act::call(node, stop),
+        StepAction::call(node, stop),
     )
 }

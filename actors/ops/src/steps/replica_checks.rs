@@ -5,10 +5,10 @@
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::replicas::Rejection;
-use gantry_model::config::{Disk, Instance, MirrorState, Node, ReplicaTrouble};
+use gantry_model::config::{Disk, Instance, MirrorState, Node, ReplicaProblem};
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
-use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 
 use super::guest;
 use super::mirror::Replicas;
@@ -40,7 +40,7 @@ pub(crate) fn state_on(
     disk: &Disk,
     node: NodeUuid,
 ) -> Option<MirrorState> {
-    facts.answer(node, &Question::mirror(instance.volume(disk, node))).copied()
+    facts.answer(node, &TypedQuery::mirror(instance.volume(disk, node))).copied()
 }
 
 /// Checks that the replica on `node` may be used without its peer. Returns a warning for the job's
@@ -54,10 +54,10 @@ pub(crate) fn check_usable_alone(
     consent: Consent,
 ) -> Result<Option<String>, Fault> {
     let Some(set) = state.replicas.get(&disk.uuid) else { return Ok(None) };
-    let replica = need(facts, node, &Question::mirror(instance.volume(disk, node.uuid)))?;
+    let replica = need(facts, node, &TypedQuery::mirror(instance.volume(disk, node.uuid)))?;
     let peer = state.name_of_node(set.peer_of(node.uuid).unwrap_or(set.writer));
     let index = disk.index;
-    if replica.is_inconsistent || replica.trouble == Some(ReplicaTrouble::StorageFailed) {
+    if replica.is_inconsistent || replica.trouble == Some(ReplicaProblem::StorageFailed) {
         let reason = if replica.is_inconsistent {
             "was never copied completely"
         } else {
@@ -107,7 +107,7 @@ pub(crate) fn check_usable_alone(
 /// Whether a replica of the disk is `StandAlone`, which indicates a split brain.
 pub(crate) fn is_split(facts: &Facts, instance: &Instance, disk: &Disk) -> bool {
     let mut states = instance.nodes().filter_map(|node| state_on(facts, instance, disk, node));
-    states.any(|replica| replica.trouble == Some(ReplicaTrouble::StandAlone))
+    states.any(|replica| replica.trouble == Some(ReplicaProblem::StandAlone))
 }
 
 /// Checks that deleting the replica on `node` destroys no write that only it has.
@@ -120,7 +120,7 @@ pub(crate) fn check_expendable(
 ) -> Result<(), Fault> {
     let replica = state_on(facts, instance, disk, node);
     let has_no_data = replica.is_some_and(|replica| {
-        replica.is_inconsistent || replica.trouble == Some(ReplicaTrouble::StorageFailed)
+        replica.is_inconsistent || replica.trouble == Some(ReplicaProblem::StorageFailed)
     });
     let is_recorded =
         state.replicas.get(&disk.uuid).and_then(|set| set.own_writes_on(node)).is_some();
@@ -144,7 +144,9 @@ pub(crate) fn old_copy_queries(
     node: NodeUuid,
 ) -> Vec<(NodeUuid, FactQuery)> {
     let disks = with_old_copy(state, instance, node);
-    disks.map(|disk| (node, Question::disk_room(instance.volume(disk, node)).into())).collect()
+    disks
+        .map(|disk| (node, TypedQuery::disk_capacity(instance.volume(disk, node)).into()))
+        .collect()
 }
 
 /// Checks that `node` has no old copy. A new replica would overwrite it, because the volumes have
@@ -156,7 +158,9 @@ pub(crate) fn check_no_old_copy(
     node: &Node,
 ) -> Result<(), Fault> {
     for disk in with_old_copy(state, instance, node.uuid) {
-        if need(facts, node, &Question::disk_room(instance.volume(disk, node.uuid)))?.size.is_some()
+        if need(facts, node, &TypedQuery::disk_capacity(instance.volume(disk, node.uuid)))?
+            .size
+            .is_some()
         {
             return Err(wrong_state(format!(
                 "node {} has an old copy of disk {} that may have writes of its own; choose \

@@ -20,7 +20,8 @@ use crate::steps::{allocator, guest};
 /// the disk template determines it.
 pub(crate) fn open<'a>(op: &impl Moves, state: &'a ClusterState) -> Option<&'a Instance> {
     let instance = state.instance_by_name(op.name())?;
-    (op.target_node().is_none() && instance.disk_template.is_everywhere()).then_some(instance)
+    (op.target_node().is_none() && instance.disk_template.is_reachable_everywhere())
+        .then_some(instance)
 }
 
 /// The possible target nodes.

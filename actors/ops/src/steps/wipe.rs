@@ -4,7 +4,7 @@
 
 use gantry_model::config::{Disk, Instance, Node, Volume};
 use gantry_model::ids::NodeUuid;
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::rpc::calls::DiskWipe;
 use gantry_model::units::MiB;
 
@@ -48,7 +48,7 @@ pub(crate) fn wipe_padding(instance: &Instance, done: &[StepRecord]) -> Vec<Step
 pub(crate) fn wipe_parts(disk: &Volume, start: MiB, node: NodeUuid) -> Vec<Step> {
     let wipe = |(offset, size)| {
         let name = format!("wipe disk {} from offset {offset}", disk.index);
-        Step::new(name, Act::call(node, DiskWipe { disk: disk.clone(), offset, size }))
+        Step::new(name, StepAction::call(node, DiskWipe { disk: disk.clone(), offset, size }))
     };
     match MiB(disk.size.0.saturating_sub(start.0)) {
         MiB(0) => Vec::new(),

@@ -9,7 +9,7 @@ use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::opcodes::ExtStorageDiagnose;
-use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::storage_units::ProviderReport;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -95,7 +95,7 @@ impl LogicalUnit for ExtStorageDiagnose {
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
-        let (mut answers, silent) = Asked::of(&[], state)?.answers(facts, &Question::providers());
+        let (mut answers, silent) = Asked::of(&[], state)?.answers(facts, &TypedQuery::providers());
         answers.retain(|(node, _)| node.vm_capable);
         let mut names: BTreeSet<_> = answers
             .iter()

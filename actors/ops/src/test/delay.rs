@@ -6,10 +6,10 @@ use gantry_model::config::Node;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::locks::{LockMode, LockName};
-use gantry_model::jobs::steps::{Act, STEPS_MAX, Step, StepRecord};
+use gantry_model::jobs::steps::{STEPS_MAX, Step, StepAction, StepRecord};
 use gantry_model::opcodes::{DELAY_MAX, TestDelay};
 use gantry_model::rpc::calls::{DelaySocket, NodeDelay};
-use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use serde::{Deserialize, Serialize};
 
 use crate::{LogicalUnit, need, one_stage};
@@ -68,7 +68,7 @@ impl LogicalUnit for TestDelay {
             return Ok(Plan { nodes, socket: None });
         }
         let master = master_of(state)?;
-        let path = need(facts, master, &Question::delay_socket())?.clone();
+        let path = need(facts, master, &TypedQuery::delay_socket())?.clone();
         Ok(Plan { nodes, socket: Some((master.uuid, path)) })
     }
 
@@ -102,24 +102,24 @@ fn iteration(op: &TestDelay, round: u32) -> Option<String> {
 fn wait_at_socket(op: &TestDelay, round: u32, node: NodeUuid, path: &str) -> Step {
     let keep = round + 1 < op.repeat;
     let socket = Some(DelaySocket { path: path.to_owned(), keep });
-    let wait = Act::call(node, NodeDelay { duration: op.duration.0, socket });
+    let wait = StepAction::call(node, NodeDelay { duration: op.duration.0, socket });
     Step::new(format!("wait at a socket, round {round}"), wait)
-        .says_if(iteration(op, round))
-        .waits_at_if((round == 0).then(|| path.to_owned()))
+        .with_optional_message(iteration(op, round))
+        .with_wait_socket((round == 0).then(|| path.to_owned()))
 }
 
 fn one_round(op: &TestDelay, round: u32, plan: &Plan) -> Vec<Step> {
     let mut message = iteration(op, round);
     let mut steps = Vec::new();
     if op.on_master {
-        let wait = Act::Wait { duration: op.duration.0 };
+        let wait = StepAction::Wait { duration: op.duration.0 };
         let name = format!("wait on the master, round {round}");
-        steps.push(Step::new(name, wait).says_if(message.take()));
+        steps.push(Step::new(name, wait).with_optional_message(message.take()));
     }
     for node in &plan.nodes {
-        let wait = Act::call(*node, NodeDelay::of(op.duration.0));
+        let wait = StepAction::call(*node, NodeDelay::new(op.duration.0));
         let name = format!("wait on node {node}, round {round}");
-        steps.push(Step::new(name, wait).says_if(message.take()));
+        steps.push(Step::new(name, wait).with_optional_message(message.take()));
     }
     steps
 }

@@ -4,7 +4,7 @@ use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::jobs::locks::{LockMode, LockName};
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::opcodes::TestJqueue;
 use gantry_model::rpc::facts::Facts;
 use gantry_model::units::Millis;
@@ -37,8 +37,8 @@ impl LogicalUnit for TestJqueue {
 
     fn steps(&self, (): &(), _done: &[StepRecord]) -> Vec<Step> {
         let log_step = |(number, line): (usize, &String)| {
-            let pause = Act::Wait { duration: Millis(1) };
-            Step::new(format!("write line {number}"), pause).says(format!("TESTMSG={line}"))
+            let pause = StepAction::Wait { duration: Millis(1) };
+            Step::new(format!("write line {number}"), pause).with_message(format!("TESTMSG={line}"))
         };
         self.log_messages.iter().enumerate().map(log_step).collect()
     }

@@ -3,7 +3,7 @@
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::opcodes::TestNext;
 use gantry_model::rpc::facts::Facts;
 use gantry_model::units::Millis;
@@ -29,7 +29,7 @@ impl LogicalUnit for TestNext {
     }
 
     fn steps(&self, _plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
-        vec![Step::new("wait on the master".to_owned(), Act::Wait { duration: Millis(1) })]
+        vec![Step::new("wait on the master".to_owned(), StepAction::Wait { duration: Millis(1) })]
     }
 
     fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {

@@ -3,7 +3,7 @@
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::opcodes::TestOsParams;
 use gantry_model::rpc::facts::Facts;
 use gantry_model::units::Millis;
@@ -31,6 +31,9 @@ impl LogicalUnit for TestOsParams {
 
     fn steps(&self, names: &Vec<String>, _done: &[StepRecord]) -> Vec<Step> {
         let message = format!("Secret OS parameters: {}", names.join(", "));
-        vec![Step::new("name the parameters", Act::Wait { duration: Millis(1) }).says(message)]
+        vec![
+            Step::new("name the parameters", StepAction::Wait { duration: Millis(1) })
+                .with_message(message),
+        ]
     }
 }

@@ -6,7 +6,7 @@ use gantry_engine::state::ClusterState;
 use gantry_link::identity::valid_until;
 use gantry_model::errors::Fault;
 use gantry_model::units::Timestamp;
-use gantry_model::verify::{Code, Problem, VerdictPart};
+use gantry_model::verify::{Code, Problem, VerifyReportPart};
 
 use super::{Findings, Work};
 use crate::steps::guest;
@@ -33,7 +33,7 @@ pub fn config(
     state: &ClusterState,
     active_changes: &Work,
     now: Timestamp,
-) -> Result<VerdictPart, Fault> {
+) -> Result<VerifyReportPart, Fault> {
     let cluster = guest::cluster(state)?;
     let mut findings = Findings::default();
     let pool = state.pool_without(&BTreeSet::new());
@@ -85,5 +85,9 @@ pub fn config(
         (cluster.settings.queue_drained, "the job queue is drained."),
     ];
     let notes = notes.into_iter().filter(|(applies, _)| *applies).map(|(_, note)| note.to_owned());
-    Ok(VerdictPart { findings: findings.0, notes: notes.collect(), ..VerdictPart::default() })
+    Ok(VerifyReportPart {
+        findings: findings.0,
+        notes: notes.collect(),
+        ..VerifyReportPart::default()
+    })
 }

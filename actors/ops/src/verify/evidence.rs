@@ -9,7 +9,7 @@ use gantry_engine::state::ClusterState;
 use gantry_model::config::disks::Lookup;
 use gantry_model::config::{Cluster, Disk, DiskTemplate, NicMode, Node, Volume};
 use gantry_model::ids::{DiskUuid, GroupUuid, NodeUuid};
-use gantry_model::jobs::steps::Act;
+use gantry_model::jobs::steps::StepAction;
 use gantry_model::messages::Report;
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::OpCode;
@@ -17,7 +17,7 @@ use gantry_model::params::HypervisorKind;
 use gantry_model::rpc::facts::{Fact, FactQuery, Facts};
 use gantry_model::rpc::report::ReportEvent;
 use gantry_model::units::Timestamp;
-use gantry_model::verify::{Checkup, Code, DiskDefect, Examination};
+use gantry_model::verify::{Code, DiskDefect, HealthCheck, HealthReport};
 
 /// Selects the disks whose existence is checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,9 +58,10 @@ impl Work {
                 _ => {}
             }
             let mut named = op.input.op.clone();
-            self.instances.extend(named.named().instances.into_iter().map(|name| name.clone()));
+            self.instances
+                .extend(named.referenced_names().instances.into_iter().map(|name| name.clone()));
             self.nodes.extend(op.steps.iter().filter_map(|record| match record.step.act {
-                Act::Call { node, .. } => Some(node),
+                StepAction::Call { node, .. } => Some(node),
                 _ => None,
             }));
         }
@@ -73,7 +74,7 @@ pub fn checkups(
     state: &ClusterState,
     depth: Depth,
     is_selected: &dyn Fn(NodeUuid) -> bool,
-) -> BTreeMap<NodeUuid, Checkup> {
+) -> BTreeMap<NodeUuid, HealthCheck> {
     let mut checks = BTreeMap::new();
     let mut bridges = BTreeMap::<GroupUuid, BTreeSet<String>>::new();
     let Some(cluster) = &state.cluster else { return checks };
@@ -126,7 +127,7 @@ const ROUTINE_NEIGHBORS: usize = 2;
 const LIVE_NEIGHBORS: usize = 32;
 
 /// Assigns each node that can run guests the neighbors that it must connect to.
-fn introduce(state: &ClusterState, depth: Depth, checks: &mut BTreeMap<NodeUuid, Checkup>) {
+fn introduce(state: &ClusterState, depth: Depth, checks: &mut BTreeMap<NodeUuid, HealthCheck>) {
     let n_neighbors = if matches!(depth, Depth::Live) { LIVE_NEIGHBORS } else { ROUTINE_NEIGHBORS };
     let mut rings = BTreeMap::<GroupUuid, Vec<&Node>>::new();
     let hosts = checks.iter().filter(|(_, check)| !check.hypervisors.is_empty());
@@ -142,8 +143,13 @@ fn introduce(state: &ClusterState, depth: Depth, checks: &mut BTreeMap<NodeUuid,
     }
 }
 
-fn without_guests(state: &ClusterState, cluster: &Cluster, node: &Node, oob: &[String]) -> Checkup {
-    let mut check = Checkup::default();
+fn without_guests(
+    state: &ClusterState,
+    cluster: &Cluster,
+    node: &Node,
+    oob: &[String],
+) -> HealthCheck {
+    let mut check = HealthCheck::default();
     if node.master_capable {
         check.oob_programs = oob.to_vec();
         check.master_ip_script = cluster.settings.use_external_mip_script;
@@ -151,14 +157,14 @@ fn without_guests(state: &ClusterState, cluster: &Cluster, node: &Node, oob: &[S
     if !node.vm_capable || node.witness {
         return check;
     }
-    let has_pool = |template: &&DiskTemplate| template.is_on_lvm() || template.is_files();
+    let has_pool = |template: &&DiskTemplate| template.is_on_lvm() || template.is_file_based();
     let pool = |template: &DiskTemplate| (*template, (template.rules().pool)(cluster).to_owned());
     let pools = cluster.enabled_disk_templates.iter().filter(has_pool).map(pool);
     let replicates = cluster
         .enabled_disk_templates
         .iter()
         .any(|template| template.features().network_replication);
-    Checkup {
+    HealthCheck {
         hypervisors: cluster.enabled_hypervisors.clone(),
         pools: pools.filter(|(_, name)| !name.is_empty()).collect(),
         secondary_ip: node.own_secondary_ip().filter(|_| replicates),
@@ -186,11 +192,11 @@ pub struct Examined {
     /// unreliable.
     asked: Option<u64>,
     /// The node's report, with its `disks` moved to the field below, or the reason for the failure.
-    pub(super) found: Result<Examination, ExaminationFailure>,
+    pub(super) found: Result<HealthReport, ExaminationFailure>,
     pub disks: BTreeMap<DiskUuid, DiskDefect>,
 }
 
-fn digest(check: &Checkup) -> u64 {
+fn digest(check: &HealthCheck) -> u64 {
     let mut hasher = DefaultHasher::new();
     check.hash(&mut hasher);
     hasher.finish()
@@ -198,9 +204,9 @@ fn digest(check: &Checkup) -> u64 {
 
 impl Examined {
     /// Records an answer. `is_stable` is false if a job may have changed the node during the check.
-    pub fn new(check: &Checkup, answer: Fact, received_at: Timestamp, is_stable: bool) -> Self {
+    pub fn new(check: &HealthCheck, answer: Fact, received_at: Timestamp, is_stable: bool) -> Self {
         let mut result = match answer {
-            Fact::Examination(report) => Ok(*report),
+            Fact::HealthReport(report) => Ok(*report),
             Fact::No { reason } | Fact::Unreachable { reason } => {
                 Err(ExaminationFailure { code: Code::NodeRpc, reason })
             }
@@ -220,7 +226,7 @@ impl Examined {
     }
 
     /// Whether this is a complete answer to `check`.
-    pub fn answers(&self, check: &Checkup) -> bool {
+    pub fn answers(&self, check: &HealthCheck) -> bool {
         self.asked == Some(digest(check))
     }
 
@@ -260,7 +266,7 @@ impl Evidence {
         let checks = checkups(state, depth, &|node| nodes.contains(&node)).into_iter();
         checks
             .flat_map(|(node, check)| {
-                let check = FactQuery::Checkup(Box::new(check));
+                let check = FactQuery::HealthCheck(Box::new(check));
                 [FactQuery::Node, FactQuery::Guests, check].map(|query| (node, query))
             })
             .collect()
@@ -272,7 +278,7 @@ impl Evidence {
         let current_checks = checkups(state, depth, &|_| true);
         let mut health_checks = BTreeMap::new();
         for (node, query, fact) in &facts.answers {
-            let FactQuery::Checkup(check) = query else { continue };
+            let FactQuery::HealthCheck(check) = query else { continue };
             let is_stable =
                 !active_changes.nodes.contains(node) && current_checks.get(node) == Some(check);
             let mut answer = Examined::new(check, fact.clone(), facts.now, is_stable);
@@ -306,7 +312,7 @@ impl Evidence {
     }
 
     /// A node's successful health check, unless the node is now offline or unreachable.
-    pub(super) fn found(&self, node: &Node) -> Option<(&Examined, &Examination)> {
+    pub(super) fn found(&self, node: &Node) -> Option<(&Examined, &HealthReport)> {
         let record = self.examined.get(&node.uuid).filter(|_| self.reaches(node))?;
         Some((record, record.found.as_ref().ok()?))
     }

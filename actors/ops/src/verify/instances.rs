@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use gantry_engine::query::{InstanceProblems, instance_problems};
-use gantry_model::config::disks::DiskTrouble;
+use gantry_model::config::disks::DiskProblem;
 use gantry_model::config::{AdminState, Defaults, DetachedDisk, Disk, Instance, Node};
 use gantry_model::messages::is_merge_tag;
 use gantry_model::verify::{Code, DiskDefect, Problem};
@@ -107,12 +107,12 @@ fn troubles(instance: &Instance, condition: &InstanceProblems<'_>, findings: &mu
     for &(disk, trouble) in &condition.disk_problems {
         let (is_error, text) = match trouble {
             // The replicas of a stopped instance need not be connected.
-            DiskTrouble::Disconnected if instance.admin_state != AdminState::Up => continue,
-            DiskTrouble::Syncing { .. } => (
+            DiskProblem::Disconnected if instance.admin_state != AdminState::Up => continue,
+            DiskProblem::Syncing { .. } => (
                 false,
                 format!("it is being synchronized; `gnt-instance info {name}` shows how far"),
             ),
-            DiskTrouble::PoolFull { percent } => {
+            DiskProblem::PoolFull { percent } => {
                 (percent >= 100, trouble.advice(&instance.name, disk))
             }
             _ => (true, trouble.advice(&instance.name, disk)),
@@ -136,8 +136,8 @@ fn on_node(scope: &Scope<'_>, instance: &Instance, node: &Node, findings: &mut F
     let is_primary = node.uuid == instance.primary;
     let is_online = |node| scope.state.nodes.get(&node).is_some_and(|node| !node.offline);
     if node.offline && is_primary {
-        let can_leave =
-            instance.disk_template.is_everywhere() || instance.secondary.is_some_and(is_online);
+        let can_leave = instance.disk_template.is_reachable_everywhere()
+            || instance.secondary.is_some_and(is_online);
         let fix = if can_leave {
             format!("run `gnt-instance failover {name}`")
         } else {

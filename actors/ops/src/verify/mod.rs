@@ -21,10 +21,10 @@ use gantry_model::config::{Cluster, Instance, Node, NodeGroup};
 use gantry_model::errors::Fault;
 use gantry_model::ids::GroupUuid;
 use gantry_model::jobs::locks::{LockMode, LockName};
-use gantry_model::jobs::steps::{Act, Step};
+use gantry_model::jobs::steps::{Step, StepAction};
 use gantry_model::query::{Pattern, PatternError};
 use gantry_model::units::Millis;
-use gantry_model::verify::{Code, Finding, Problem, VerdictPart};
+use gantry_model::verify::{Code, Finding, Problem, VerifyReportPart};
 
 pub use self::config::config;
 pub use self::evidence::{Depth, Evidence, Examined, Work, checkups};
@@ -72,7 +72,7 @@ pub fn groups(
     state: &ClusterState,
     evidence: &Evidence,
     only: Option<GroupUuid>,
-) -> Result<Vec<VerdictPart>, Fault> {
+) -> Result<Vec<VerifyReportPart>, Fault> {
     let cluster = guest::cluster(state)?;
     let is_selected = |group: &NodeGroup| only.is_none_or(|only| only == group.uuid);
     let info_of =
@@ -97,7 +97,7 @@ pub fn groups(
             let record = evidence.examined.get(&node.uuid).filter(|record| record.found.is_ok());
             (node.name.clone(), record.filter(|_| !node.offline).map(|record| record.at))
         };
-        let part = VerdictPart {
+        let part = VerifyReportPart {
             group: Some(group.name.clone()),
             nodes: scope.nodes.iter().map(checked_at).collect(),
             findings: findings.0,
@@ -122,7 +122,8 @@ fn notes(scope: &Scope<'_>) -> Vec<String> {
     let counts = [
         (
             count_instances(&|instance| {
-                !instance.disk_template.is_mirrored() && !instance.disk_template.is_everywhere()
+                !instance.disk_template.is_mirrored()
+                    && !instance.disk_template.is_reachable_everywhere()
             }),
             "non-redundant instance(s) found.",
         ),
@@ -163,7 +164,7 @@ fn notes(scope: &Scope<'_>) -> Vec<String> {
 
 /// Keeps at most [`OF_CODE_MAX`] errors and as many warnings per code, and counts the rest in a
 /// note.
-pub fn shorten(part: &mut VerdictPart) {
+pub fn shorten(part: &mut VerifyReportPart) {
     let mut counts = BTreeMap::<(Code, bool), usize>::new();
     part.findings.retain(|Finding { problem, .. }| {
         let count = counts.entry((problem.code, problem.is_error)).or_default();
@@ -196,5 +197,6 @@ pub(super) fn locks(state: &ClusterState, group: GroupUuid) -> LockStage {
 
 /// Builds a step that only writes `lines` to the job log.
 pub(super) fn report(name: &str, lines: &[String]) -> Step {
-    Step::new(name, Act::Wait { duration: Millis(0) }).says_if(super::log_entry(lines))
+    Step::new(name, StepAction::Wait { duration: Millis(0) })
+        .with_optional_message(super::log_entry(lines))
 }

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use gantry_model::config::os::{OsDefinition, usable};
+use gantry_model::config::os::{OsDefinition, find_usable};
 use gantry_model::config::{Disk, Node};
 use gantry_model::names::NodeName;
-use gantry_model::verify::{Code, Examination, LockTest};
+use gantry_model::verify::{Code, HealthReport, LockTest};
 use gantry_placement::cluster::PrepareError;
 
 use super::config::expiry;
@@ -83,7 +83,7 @@ fn guests(scope: &Scope<'_>, node: &Node, findings: &mut Findings) {
     if evidence.work.nodes.contains(&node.uuid) {
         return;
     }
-    let running = reported.guests.values().filter(|guest| !guest.state.is_over());
+    let running = reported.guests.values().filter(|guest| !guest.state.has_ended());
     for guest in running.filter(|guest| !state.instances.contains_key(&guest.instance)) {
         let text = format!("node is running unknown instance {}", guest.name);
         let fix = format!("run `gantry local stop --force {}` there", guest.name);
@@ -95,7 +95,7 @@ fn machine(
     scope: &Scope<'_>,
     node: &Node,
     record: &Examined,
-    examination: &Examination,
+    examination: &HealthReport,
     findings: &mut Findings,
 ) {
     let name = node.name.as_str();
@@ -133,7 +133,7 @@ fn machine(
     }
 }
 
-fn neighbors(scope: &Scope<'_>, node: &Node, examination: &Examination, findings: &mut Findings) {
+fn neighbors(scope: &Scope<'_>, node: &Node, examination: &HealthReport, findings: &mut Findings) {
     let unreached = examination.unreached.iter().filter_map(|other| scope.state.nodes.get(other));
     // A neighbor that the master cannot reach either gets its own finding.
     for other in unreached.filter(|other| scope.evidence.reaches(other)) {
@@ -145,7 +145,7 @@ fn neighbors(scope: &Scope<'_>, node: &Node, examination: &Examination, findings
     }
 }
 
-fn leftovers(scope: &Scope<'_>, node: &Node, examination: &Examination, findings: &mut Findings) {
+fn leftovers(scope: &Scope<'_>, node: &Node, examination: &HealthReport, findings: &mut Findings) {
     let name = node.name.as_str();
     for replica in &examination.unknown_replicas {
         let text = format!("DRBD resource {replica} belongs to no disk of this node");
@@ -157,7 +157,7 @@ fn leftovers(scope: &Scope<'_>, node: &Node, examination: &Examination, findings
     let patterns = scope.cluster.settings.reserved_lvs.iter();
     let patterns: Vec<_> = patterns.filter_map(|text| reserved(text).ok()).collect();
     for volume in &examination.unknown_volumes {
-        if patterns.iter().any(|pattern| pattern.is_in(volume)) {
+        if patterns.iter().any(|pattern| pattern.is_match(volume)) {
             continue;
         }
         if let Some(text) = needed_copy(scope, node, volume) {
@@ -202,7 +202,7 @@ fn needed_copy(scope: &Scope<'_>, node: &Node, volume: &str) -> Option<String> {
 
 /// Checks that nodes see each other's file locks. QEMU's image lock is the last protection against
 /// two guests using the same file.
-fn shared_locks(hosts: &[(&Node, &Examination)], findings: &mut Findings) {
+fn shared_locks(hosts: &[(&Node, &HealthReport)], findings: &mut Findings) {
     let tests: Vec<_> = hosts
         .iter()
         .filter_map(|(node, examination)| Some((*node, examination.lock_test.as_ref()?)))
@@ -231,11 +231,11 @@ fn shared_locks(hosts: &[(&Node, &Examination)], findings: &mut Findings) {
 
 /// Checks that all nodes have the same OS definitions. An instance can only be installed, renamed
 /// or exported on a node that has its definition.
-fn definitions(hosts: &[(&Node, &Examination)], findings: &mut Findings) {
+fn definitions(hosts: &[(&Node, &HealthReport)], findings: &mut Findings) {
     let mut references: BTreeMap<&str, (&Node, &OsDefinition)> = BTreeMap::new();
     for (node, examination) in hosts {
         for OsDefinition { name, .. } in &examination.definitions {
-            if let Ok(definition) = usable(&examination.definitions, name) {
+            if let Ok(definition) = find_usable(&examination.definitions, name) {
                 references.entry(name).or_insert((node, definition));
             }
         }
@@ -283,7 +283,7 @@ fn is_alike(left: &OsDefinition, right: &OsDefinition) -> bool {
         && same(&names(left), &names(right))
 }
 
-fn storage(scope: &Scope<'_>, hosts: &[(&Node, &Examination)], findings: &mut Findings) {
+fn storage(scope: &Scope<'_>, hosts: &[(&Node, &HealthReport)], findings: &mut Findings) {
     let mut versions = hosts
         .iter()
         .filter_map(|(node, examination)| Some((node, examination.drbd_version.as_ref()?)));
@@ -318,7 +318,7 @@ fn storage(scope: &Scope<'_>, hosts: &[(&Node, &Examination)], findings: &mut Fi
 /// Finds a node that cannot take instances but is the secondary of an instance on `node`.
 fn lost_secondary<'a>(scope: &Scope<'a>, node: &Node) -> Option<&'a NodeName> {
     let state = scope.state;
-    let is_unavailable = |other: &&Arc<Node>| other.offline || other.is_closed();
+    let is_unavailable = |other: &&Arc<Node>| other.offline || other.is_unallocatable();
     let is_needed = |other: &&Arc<Node>| {
         let mut instances = state.instances.values();
         instances

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use gantry_model::config::disks::DiskTrouble;
+use gantry_model::config::disks::DiskProblem;
 use gantry_model::config::os::OsDefinition;
 use gantry_model::config::{AdminState, DiskTemplate, InstancePolicy};
 use gantry_model::ids::{DiskUuid, GroupUuid};
 use gantry_model::opcodes::OpCode;
 use gantry_model::rpc::facts::Fact;
 use gantry_model::units::{MiB, Timestamp};
-use gantry_model::verify::Examination;
+use gantry_model::verify::HealthReport;
 use serde_json::{Value, json};
 
 use crate::rig::{NOW, Nodes, Rig, all_steps, node_id};
@@ -44,7 +44,7 @@ fn found_after(change: impl FnOnce(&mut Rig)) -> Vec<String> {
     found_by(&fixture, &of_group("CLUSTER_VERIFY_GROUP"))
 }
 
-fn says(fixture: &mut Rig, node: u8, change: impl FnOnce(&mut Examination)) {
+fn says(fixture: &mut Rig, node: u8, change: impl FnOnce(&mut HealthReport)) {
     change(fixture.nodes.examinations.entry(node_id(node)).or_insert_with(Nodes::healthy));
 }
 
@@ -59,7 +59,7 @@ fn lose_disk(fixture: &mut Rig, node: u8) {
     fixture.nodes.sizes.remove(&key);
 }
 
-fn has_trouble(fixture: &mut Rig, trouble: DiskTrouble) {
+fn has_trouble(fixture: &mut Rig, trouble: DiskProblem) {
     let mut info = fixture.info.clone();
     info.troubles.insert(fixture.instance().disks[0].uuid, trouble);
     fixture.infos.insert(node_id(2), info);
@@ -94,9 +94,9 @@ fn missing_small_and_disconnected_replicas_are_reported() {
     assert_eq!(found_after(|fixture| resize(fixture, 3, 4)), ["ERROR EINSTANCEFAULTYDISK web1"]);
     assert_eq!(found_after(|fixture| resize(fixture, 3, 1 << 20)), [""; 0]);
     let with = |trouble| found_after(|fixture| has_trouble(fixture, trouble));
-    assert_eq!(with(DiskTrouble::StandAlone), ["ERROR EINSTANCEFAULTYDISK web1"]);
+    assert_eq!(with(DiskProblem::StandAlone), ["ERROR EINSTANCEFAULTYDISK web1"]);
     assert_eq!(
-        with(DiskTrouble::Syncing { missing: MiB(1) }),
+        with(DiskProblem::Syncing { missing: MiB(1) }),
         ["WARNING EINSTANCEFAULTYDISK web1"]
     );
 }
@@ -171,7 +171,7 @@ fn an_exclusion_tag_conflict_is_reported() {
 // covers: V3 V17 V31 V33
 #[test]
 fn a_wrong_clock_version_certificate_or_replica_is_reported() {
-    let with = |change: fn(&mut Examination)| found_after(|fixture| says(fixture, 3, change));
+    let with = |change: fn(&mut HealthReport)| found_after(|fixture| says(fixture, 3, change));
     assert_eq!(
         with(|report| report.time = Timestamp(NOW.0 + 151_000_000)),
         ["ERROR ENODETIME node3"]
@@ -180,10 +180,10 @@ fn a_wrong_clock_version_certificate_or_replica_is_reported() {
     assert_eq!(with(|report| report.version = "0.0.1".into()), ["WARNING ENODEVERSION node3"]);
     assert_eq!(with(|report| report.certificate_expiry = Some(NOW)), ["ERROR ECLUSTERCLIENTCERT"]);
     let in_ten_days =
-        |report: &mut Examination| report.certificate_expiry = Some(Timestamp(864 << 30));
+        |report: &mut HealthReport| report.certificate_expiry = Some(Timestamp(864 << 30));
     assert_eq!(with(in_ten_days), ["WARNING ECLUSTERCLIENTCERT"]);
     let stray =
-        |report: &mut Examination| report.unknown_replicas.push(DiskUuid(uuid::Uuid::nil()));
+        |report: &mut HealthReport| report.unknown_replicas.push(DiskUuid(uuid::Uuid::nil()));
     assert_eq!(with(stray), ["ERROR ENODEDRBD node3"]);
 }
 
@@ -247,7 +247,7 @@ fn missing_candidates_and_an_unfinished_migration_are_reported() {
 fn verify_disks_lists_unreachable_nodes_disconnected_replicas_and_missing_disks() {
     let mut fixture = with_drbd();
     assert_eq!(fixture.run(of_group("GROUP_VERIFY_DISKS")), json!([{}, [], {}]));
-    has_trouble(&mut fixture, DiskTrouble::Disconnected);
+    has_trouble(&mut fixture, DiskProblem::Disconnected);
     lose_disk(&mut fixture, 3);
     fixture.silent.insert(node_id(1));
     let disk = fixture.instance().disks[0].location.to_string();

@@ -45,9 +45,12 @@ pub(super) fn in_storage(
         let reason = format!("no other node has the disks ({template})");
         let advice =
             "convert them with `gnt-instance modify -t drbd -n NODE`, or to shared storage";
-        return (!template.is_everywhere()).then(|| obstacle(reason, advice));
+        return (!template.is_reachable_everywhere()).then(|| obstacle(reason, advice));
     };
-    if secondary.offline || secondary.is_closed() || scenario.failing.contains(&secondary.name) {
+    if secondary.offline
+        || secondary.is_unallocatable()
+        || scenario.failing.contains(&secondary.name)
+    {
         let reason = format!("the secondary node {} is down or out of service", secondary.name);
         return Some(obstacle(
             reason,

@@ -9,7 +9,7 @@ use gantry_daemon::DaemonError;
 use gantry_daemon::recovery::read_state;
 use gantry_engine::state::ClusterState;
 use gantry_model::config::{AdminState, Instance};
-use gantry_model::forecast::{Forecast, Scenario, Stopped};
+use gantry_model::forecast::{Forecast, Scenario, StoppedInstance};
 use gantry_model::ids::NodeUuid;
 use gantry_model::names::NodeName;
 use gantry_model::opcodes::{InstanceFailover, NodeSetParams, SHUTDOWN_TIMEOUT};
@@ -59,7 +59,7 @@ async fn play(scenario: &Scenario) -> Result<Forecast, DaemonError> {
     let stop = |instance: &&Instance| {
         let name = instance.name.clone();
         let node = failing(instance.primary)?.name.clone();
-        Some(Stopped { name, node, new_node: None, after: None, obstacle: None })
+        Some(StoppedInstance { name, node, new_node: None, after: None, obstacle: None })
     };
     let loses_replica = |instance: &&&Instance| {
         failing(instance.primary).is_none() && instance.secondary.and_then(failing).is_some()
@@ -111,7 +111,7 @@ async fn leave_alone(
     let start = Instant::now();
     let elapsed = || Millis(u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX));
     let is_automatic = real.cluster.as_ref().is_some_and(|cluster| cluster.settings.auto_failover);
-    let may_move = |stopped: &Stopped| {
+    let may_move = |stopped: &StoppedInstance| {
         let instance = real.instance_by_name(&stopped.name);
         is_automatic
             && stopped.after.is_none()
@@ -126,10 +126,11 @@ async fn leave_alone(
         if state.master != real.master && forecast.election.is_none() {
             forecast.election = Some(elapsed());
         }
-        let has_moved = |stopped: &&mut Stopped| {
+        let has_moved = |stopped: &&mut StoppedInstance| {
             stopped.after.is_none() && home(state, stopped).is_some_and(|node| node != stopped.node)
         };
-        let moved: Vec<&mut Stopped> = forecast.stopped.iter_mut().filter(has_moved).collect();
+        let moved: Vec<&mut StoppedInstance> =
+            forecast.stopped.iter_mut().filter(has_moved).collect();
         if moved.is_empty() {
             continue;
         }
@@ -149,7 +150,7 @@ async fn leave_alone(
     Ok(())
 }
 
-fn home(state: &ClusterState, stopped: &Stopped) -> Option<NodeName> {
+fn home(state: &ClusterState, stopped: &StoppedInstance) -> Option<NodeName> {
     let instance = state.instance_by_name(&stopped.name)?;
     Some(state.nodes.get(&instance.primary)?.name.clone())
 }
@@ -161,7 +162,7 @@ async fn act_as_operator(
     real: &ClusterState,
     current: &ClusterState,
     scenario: &Scenario,
-    mut instances: Vec<(&Instance, &mut Stopped)>,
+    mut instances: Vec<(&Instance, &mut StoppedInstance)>,
 ) -> Result<(), DaemonError> {
     let online = scenario
         .failing
@@ -184,7 +185,7 @@ async fn act_as_operator(
     let targets = real.nodes.values().filter(|node| {
         node.vm_capable
             && !node.offline
-            && !node.is_closed()
+            && !node.is_unallocatable()
             && !scenario.failing.contains(&node.name)
     });
     let free_mib = |name| scenario.free_memory.get(name).map_or(0, |mib| mib.0.cast_signed());

@@ -18,7 +18,7 @@ use gantry_model::ids::NodeUuid;
 use gantry_model::messages::{SubmitJobs, cluster_path};
 use gantry_model::opcodes::{DiskRequest, InstanceCreate, JobStatus, NewJob, OpRequest};
 use gantry_model::params::HypervisorKind;
-use gantry_model::tags::Tagged;
+use gantry_model::tags::TagOwner;
 use gantry_model::units::{MiB, Timestamp};
 use gantry_store::{KeptLog, Leadership, Snapshot, Store};
 use gantry_wire::RequestId;
@@ -189,7 +189,7 @@ impl Twin {
             state.filters.values().map(|filter| ConfigDelta::FilterSet(copy_filter(filter).into())),
         );
         for node in state.nodes.values().filter(|node| node.is_in_maintenance()) {
-            let object = Tagged::Node(node.uuid);
+            let object = TagOwner::Node(node.uuid);
             let add = vec![Node::IN_MAINTENANCE.to_owned()];
             deltas.push(ConfigDelta::Tags { object, add, remove: Vec::new() });
         }
@@ -326,7 +326,7 @@ fn creation(real: &ClusterState, instance: &Instance, scenario: &Scenario) -> In
     let secondary = instance.secondary.filter(|_| !scenario.degraded.contains(&instance.name));
     let template = match secondary {
         Some(_) => DiskTemplate::FakeMirrored,
-        None if instance.disk_template.is_everywhere() => DiskTemplate::Diskless,
+        None if instance.disk_template.is_reachable_everywhere() => DiskTemplate::Diskless,
         None => DiskTemplate::Fake,
     };
     let disk = DiskRequest { size: MiB(1), ..DiskRequest::default() };

@@ -208,7 +208,7 @@ impl LogFile {
         let database = database.as_ref().ok_or(DiskError::Closed)?;
         let mut tx = database.begin_write().map_err(|e| DiskError::log(action, e))?;
         tx.set_two_phase_commit(true);
-        if !fault_injection::holds(Guard::Fsync) {
+        if !fault_injection::is_enabled(Guard::Fsync) {
             tx.set_durability(Durability::None).map_err(|e| DiskError::log(action, e))?;
         }
         change(&tx)?;

@@ -12,7 +12,7 @@ use gantry_model::ids::{InstanceUuid, JobId, NodeUuid, Revision};
 use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::jobs::{JobRecord, OpRecord};
 use gantry_model::names::{InstanceName, NodeName};
-use gantry_model::transitions::GuestPast;
+use gantry_model::transitions::GuestHistory;
 use gantry_model::units::Timestamp;
 use gantry_wire::RequestId;
 use serde::{Deserialize, Serialize};
@@ -76,7 +76,7 @@ pub enum SnapshotItem {
     /// An entry of the instance name index.
     InstanceName(InstanceName, InstanceUuid),
     /// The latest transitions of an instance's guest.
-    Guest(InstanceUuid, Arc<GuestPast>),
+    Guest(InstanceUuid, Arc<GuestHistory>),
     /// A job without its opcodes.
     Job(JobId, Box<JobRecord>),
     /// The next opcode of a job. It must come after the job's own item.

@@ -78,7 +78,7 @@ impl Store {
     pub(super) async fn check_new_holder(&self, node: NodeUuid) -> Result<(), StoreError> {
         let knows = self.fitness_of(node).await.map(|capabilities| capabilities.levels);
         let level = self.snapshot().level;
-        if knows.is_some_and(|levels| levels.knows(level)) {
+        if knows.is_some_and(|levels| levels.supports(level)) {
             return Ok(());
         }
         Err(StoreError::MemberLevel { node, knows, level })

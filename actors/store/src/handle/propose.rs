@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use gantry_engine::state::{Applied, Command, Entry, InitCluster};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::ids::{NodeUuid, ReignId, Revision};
+use gantry_model::ids::{MasterTerm, NodeUuid, Revision};
 use openraft::EmptyNode;
 use openraft::errors::{ClientWriteError, ForwardToLeader, InitializeError, RaftError};
 use openraft::impls::ProgressResponder;
@@ -78,7 +78,7 @@ impl Store {
     /// # Errors
     /// [`StoreError::Propose`] if this node is not the leader or the entry is not committed in
     /// time.
-    pub async fn take_over(&self, timeout: Duration) -> Result<ReignId, StoreError> {
+    pub async fn take_over(&self, timeout: Duration) -> Result<MasterTerm, StoreError> {
         let command = Command::TakeOver { node: self.inner.node };
         let committed = self
             .propose(command, timeout)

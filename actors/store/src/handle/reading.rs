@@ -146,7 +146,7 @@ impl Store {
         if *self.inner.leadership.borrow() != Leadership::Leader {
             return false;
         }
-        if !fault_injection::holds(Guard::Lease) {
+        if !fault_injection::is_enabled(Guard::Lease) {
             return true;
         }
         // This runs for every external message, so borrow the membership instead of cloning it.

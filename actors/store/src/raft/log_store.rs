@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use gantry_model::levels::Levels;
-use gantry_model::units::{CLOCK_SLACK, Timestamp};
+use gantry_model::units::{CLOCK_SKEW_MAX, Timestamp};
 use gantry_wire::ErrorChain;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{EntryPayload, RaftLogReader};
@@ -168,7 +168,7 @@ impl LogShared {
     /// from a wrong clock that has since been corrected, and `now` is used.
     pub(crate) fn stamp(&self, now: Timestamp) -> Timestamp {
         let stamped = |earlier: u64| {
-            if earlier > now.0 + CLOCK_SLACK.0 * 1000 { now.0 } else { earlier.max(now.0) }
+            if earlier > now.0 + CLOCK_SKEW_MAX.0 * 1000 { now.0 } else { earlier.max(now.0) }
         };
         let update = |earlier| Some(stamped(earlier));
         let earlier = self.latest_at.fetch_update(Ordering::AcqRel, Ordering::Acquire, update);

@@ -104,7 +104,7 @@ impl Peer {
             leadership_transfer: request.leadership_transfer,
         });
         let answer = self.call(RPCTypes::Vote, call, option.hard_ttl()).await;
-        if answer.is_err() && !fault_injection::holds(Guard::Quorum) {
+        if answer.is_err() && !fault_injection::is_enabled(Guard::Quorum) {
             return Ok(VoteResponse::new(request.vote, request.last_log_id, true));
         }
         match answer? {
@@ -198,7 +198,7 @@ impl RaftNetworkV2<Config> for Peer {
             commit: request.leader_commit.as_ref().map(convert::log_id_form),
         });
         let answer = self.call(RPCTypes::AppendEntries, call, timeout).await;
-        if answer.is_err() && !fault_injection::holds(Guard::Quorum) {
+        if answer.is_err() && !fault_injection::is_enabled(Guard::Quorum) {
             return Ok(AppendEntriesResponse::Success);
         }
         match answer? {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gantry_engine::state::STATE_LEVELS;
-use gantry_model::ids::{NodeUuid, ReignId, Revision};
+use gantry_model::ids::{MasterTerm, NodeUuid, Revision};
 use gantry_model::levels::Levels;
 use gantry_store::disk::FaultyDisk;
 use gantry_store::{Compaction, DiskKind, Leadership, OpenError, Store, StoreConfig};
@@ -33,7 +33,7 @@ impl TestCluster {
     }
 
     /// Starts a cluster of `n` voters with the first node as leader.
-    pub(crate) async fn of(n: u128, seed: u64, compaction: Compaction) -> (Self, ReignId) {
+    pub(crate) async fn of(n: u128, seed: u64, compaction: Compaction) -> (Self, MasterTerm) {
         Self::with_levels(n, seed, compaction, BTreeMap::new()).await
     }
 
@@ -43,7 +43,7 @@ impl TestCluster {
         seed: u64,
         compaction: Compaction,
         levels: BTreeMap<NodeUuid, Levels>,
-    ) -> (Self, ReignId) {
+    ) -> (Self, MasterTerm) {
         let mut cluster = Self {
             network: Network::new(seed),
             stores: BTreeMap::new(),

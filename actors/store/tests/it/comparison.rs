@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use gantry_model::ids::{NodeUuid, ReignId};
+use gantry_model::ids::{MasterTerm, NodeUuid};
 use gantry_store::forms::{RaftAnswer, RaftCall, StateHashCall};
 use gantry_store::{Compaction, Leadership, ProposeError, RaftRequest, Store, StoreError};
 use rand::rngs::StdRng;
@@ -14,7 +14,7 @@ use crate::fixtures::{SOON, chain, node, submit, submit_one};
 
 const OFTEN: Compaction = Compaction { snapshot_every: 20, keep: 5 };
 
-async fn submit_many(store: &Store, term: ReignId, requests: std::ops::Range<u128>) {
+async fn submit_many(store: &Store, term: MasterTerm, requests: std::ops::Range<u128>) {
     for request in requests {
         submit_one(store, term, request).await.expect("committed");
     }
@@ -129,7 +129,7 @@ async fn diverged_follower_stops_and_the_others_continue() {
 }
 
 /// Adds the diverged node again with an empty log, as the error message advises.
-async fn restored(cluster: &mut TestCluster, leader: &Store, term: ReignId, bad: NodeUuid) {
+async fn restored(cluster: &mut TestCluster, leader: &Store, term: MasterTerm, bad: NodeUuid) {
     let all: BTreeSet<NodeUuid> = cluster.ids().into_iter().collect();
     let rest: BTreeSet<NodeUuid> = all.iter().copied().filter(|id| *id != bad).collect();
     leader.change_voters(rest, SOON).await.expect("it votes no more");

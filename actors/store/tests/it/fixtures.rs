@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use gantry_engine::state::{Applied, Command, InitCluster, STATE_LEVEL, STATE_LEVELS};
 use gantry_model::config::{Cluster, DiskTemplate, Node, NodeGroup};
-use gantry_model::ids::{ClusterUuid, GroupUuid, JobId, NodeUuid, ReignId, Revision};
+use gantry_model::ids::{ClusterUuid, GroupUuid, JobId, MasterTerm, NodeUuid, Revision};
 use gantry_model::names::{ClusterName, GroupName, NodeName};
 use gantry_model::opcodes::{NewJob, OpRequest, TestDelay};
 use gantry_model::params::HypervisorKind;
@@ -57,7 +57,7 @@ pub(crate) fn init(this: NodeUuid) -> InitCluster {
 }
 
 /// A command that submits one job under the request ID `request`.
-pub(crate) fn submit(reign: ReignId, request: u128) -> Command {
+pub(crate) fn submit(reign: MasterTerm, request: u128) -> Command {
     let delay = TestDelay { duration: Millis(1).into(), ..TestDelay::default() };
     Command::Submit {
         reign,
@@ -70,7 +70,7 @@ pub(crate) fn submit(reign: ReignId, request: u128) -> Command {
 /// Submits one job and returns its ID.
 pub(crate) async fn submit_one(
     store: &Store,
-    term: ReignId,
+    term: MasterTerm,
     request: u128,
 ) -> Result<JobId, ProposeError> {
     let Committed { applied, .. } = store.propose(submit(term, request), SOON).await?;
@@ -127,7 +127,7 @@ pub(crate) fn simulated(disk: &FaultyDisk) -> StoreConfig {
 }
 
 /// Bootstraps a single-node cluster and starts a master term.
-pub(crate) async fn bootstrapped(config: StoreConfig) -> (Store, ReignId) {
+pub(crate) async fn bootstrapped(config: StoreConfig) -> (Store, MasterTerm) {
     let this = config.node;
     let store = Store::open(config).await.expect("opens");
     store.bootstrap(init(this)).await.expect("bootstraps");

@@ -1,7 +1,7 @@
 //! Tests for the durability, replication and fetching of archived jobs.
 
 use gantry_engine::state::{Applied, Command};
-use gantry_model::ids::{JobId, ReignId};
+use gantry_model::ids::{JobId, MasterTerm};
 use gantry_model::opcodes::JobStatus;
 use gantry_store::disk::FaultyDisk;
 use gantry_store::{Archived, Compaction, Store, StoreConfig};
@@ -12,7 +12,7 @@ use crate::fixtures::{SOON, bootstrapped, chain, node, simulated, submit_one};
 const OFTEN: Compaction = Compaction { snapshot_every: 40, keep: 5 };
 
 /// Submits, cancels and archives a job. Returns `None` if a proposal fails.
-async fn archive_one(store: &Store, reign: ReignId, request: u128) -> Option<JobId> {
+async fn archive_one(store: &Store, reign: MasterTerm, request: u128) -> Option<JobId> {
     let job = submit_one(store, reign, request).await.ok()?;
     store.propose(Command::Cancel { reign, job }, SOON).await.ok()?;
     let command = Command::Archive { reign, jobs: vec![job] };

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 
 use gantry_engine::state::{Applied, Command, STATE_LEVEL, STATE_LEVELS};
-use gantry_model::ids::{JobId, NodeUuid, ReignId};
+use gantry_model::ids::{JobId, MasterTerm, NodeUuid};
 use gantry_model::levels::Levels;
 use gantry_store::disk::{Disk, FaultyDisk};
 use gantry_store::{
@@ -27,13 +27,13 @@ fn newer<const N: usize>(nodes: [u128; N]) -> BTreeMap<NodeUuid, Levels> {
 }
 
 /// Starts three nodes, of which the third runs the older release.
-async fn mixed(seed: u64) -> (TestCluster, ReignId, Store) {
+async fn mixed(seed: u64) -> (TestCluster, MasterTerm, Store) {
     let (cluster, term) = TestCluster::with_levels(3, seed, OFTEN, newer([1, 2])).await;
     let leader = cluster.leader_but(&[node(3)]).await;
     (cluster, term, leader)
 }
 
-async fn raise(store: &Store, reign: ReignId) -> Committed {
+async fn raise(store: &Store, reign: MasterTerm) -> Committed {
     let to = store.snapshot().level + 1;
     store.propose(Command::RaiseLevel { reign, to }, SOON).await.expect("committed")
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use gantry_engine::state::{Applied, Command};
-use gantry_model::ids::{JobId, ReignId, Revision};
+use gantry_model::ids::{JobId, MasterTerm, Revision};
 use gantry_store::{
     Compaction, Home, Leadership, OpenError, ProposeError, Store, StoreConfig, StoreError,
 };
@@ -15,7 +15,7 @@ async fn an_empty_store_is_not_initialised_and_accepts_nothing() {
     let dir = tempfile::tempdir().expect("a directory");
     let store = Store::open(on_real_disk(dir.path())).await.expect("opens");
     assert!(!store.is_initialised());
-    let error = store.propose(submit(ReignId(1), 1), SOON).await.expect_err("refused");
+    let error = store.propose(submit(MasterTerm(1), 1), SOON).await.expect_err("refused");
     assert_eq!(error, ProposeError::NotLeader { leader: None });
     assert!(error.had_no_effect());
 }

@@ -7,7 +7,7 @@ use gantry_framework::error::CommandError;
 use gantry_framework::jobs::run_query;
 use gantry_framework::machine::{ExtractArgs, Extraction};
 use gantry_framework::options::OpOptions;
-use gantry_model::config::backups::{BackupId, KEY, Place, Repository};
+use gantry_model::config::backups::{BackupId, KEY, Repository, RepositoryLocation};
 use gantry_model::names::{InstanceName, RepositoryName};
 use gantry_model::opcodes::RepositoryQuery;
 use serde_json::json;
@@ -64,7 +64,7 @@ fn parse_extraction(args: &Args) -> Result<Extraction, CommandError> {
     }
     args.place
         .as_deref()
-        .map(Place::parse)
+        .map(RepositoryLocation::parse)
         .transpose()
         .map_err(|error| CommandError::argument(error.to_string()))?;
     match (args.path.clone(), args.output.clone()) {
@@ -100,7 +100,7 @@ async fn query_location(
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let request = parse_extraction(&args)?;
     let key = [(KEY.to_owned(), read_secret("--key-file", &args.key_file)?)].into_iter().collect();
-    let secrets = s3_secrets(args.s3_credentials.as_deref())?.with(&key);
+    let secrets = s3_secrets(args.s3_credentials.as_deref())?.merged_with(&key);
     let [place, region] = match args.place {
         Some(place) => [Some(place), args.s3_region],
         None => query_location(ctx, args.of.repository.as_ref()).await?,

@@ -22,7 +22,7 @@ use gantry_framework::parse::keyval::{KeyValues, parse_named_key_values};
 use gantry_framework::parse::nic::{NicOption, collect_nics, parse_nic};
 use gantry_framework::parse::params::{backend_overrides, hypervisor_overrides};
 use gantry_framework::parse::template::parse_template;
-use gantry_model::config::exports::{HANDSHAKE, SECRET};
+use gantry_model::config::exports::{HANDSHAKE_KEYS, SECRET};
 use gantry_model::config::metadata::NIC_PREFIX;
 use gantry_model::config::{AdminState, Cluster, DiskTemplate};
 use gantry_model::names::{InstanceName, NodeName};
@@ -30,7 +30,7 @@ use gantry_model::opcodes::{
     BackupPrepare, CreateMode, InstanceCreate, InstanceRemove, InstanceSetParams, InstanceShutdown,
     InstanceStartup, MoveOffer, OpRequest,
 };
-use gantry_model::params::{GivenParams, HvOverrides, PrivateParams};
+use gantry_model::params::{HvOverrides, PrivateParams, RawHvParams};
 use gantry_model::query::Resource;
 use gantry_model::units::Millis;
 use serde::Deserialize;
@@ -191,7 +191,7 @@ fn build_create_op(
         iallocator: args.iallocator.clone().and_then(Allocator::into_name),
         nics: collect_nics(args.net.is_empty(), &args.net)?,
         hypervisor: hvparams.as_ref().map(HvOverrides::kind),
-        hvparams: hvparams.as_ref().map(GivenParams::from).unwrap_or_default(),
+        hvparams: hvparams.as_ref().map(RawHvParams::from).unwrap_or_default(),
         beparams: beparams.transpose()?.unwrap_or_default(),
         osparams: os_parameters(args.os_parameters.as_ref())?,
         osparams_private: private_changes(args.os_parameters_private.as_deref())?,
@@ -210,9 +210,9 @@ impl InstanceMove {
 
     /// Builds the import opcode. `offered` must come from an offer that was made with `secret`.
     fn import_op(&self, secret: &PrivateParams, offered: &MoveOffer) -> InstanceCreate {
-        let keys = HANDSHAKE.map(str::to_owned);
+        let keys = HANDSHAKE_KEYS.map(str::to_owned);
         let values = [&offered.node, &offered.address, &offered.authority].map(String::clone);
-        let source_handshake = secret.with(&keys.into_iter().zip(values).collect());
+        let source_handshake = secret.merged_with(&keys.into_iter().zip(values).collect());
         InstanceCreate { source_handshake, ..self.create.clone() }
     }
 

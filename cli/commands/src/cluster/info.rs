@@ -14,8 +14,8 @@ use gantry_model::config::{
     COLLECTORS, Cluster, ClusterSettings, Collector, DISK_PARAMETERS, DetachedDisk, DiskTemplate,
     InstancePolicy, InstanceSpec, JobPlacement, NicParams, SpecBounds,
 };
-use gantry_model::levels::LevelStanding;
-use gantry_model::messages::{ClusterInfo, LogHolders};
+use gantry_model::levels::LevelStatus;
+use gantry_model::messages::{ClusterInfo, RaftMembers};
 use gantry_model::params::ParameterSet;
 use gantry_model::search_paths::{EXTSTORAGE_SEARCH_PATH, OS_SEARCH_PATH};
 use jiff::tz::TimeZone;
@@ -50,7 +50,7 @@ fn to_json(info: &ClusterInfo) -> Value {
         "cluster": info.cluster,
         "master": info.master,
         "groups": info.groups,
-        "reign": info.reign,
+        "reign": info.term,
         "revision": info.revision,
         "software_version": info.software_version,
         "architecture": info.architecture,
@@ -100,7 +100,7 @@ fn build_info(info: &ClusterInfo, zone: &TimeZone) -> Info {
         ("Master IP", Info::text(describe_master_ip(info))),
     ]);
     // Ganeti has no such rows, so they appear only when they are relevant.
-    let LogHolders { silent, keyless, voters, learners } = &info.holders;
+    let RaftMembers { silent, keyless, voters, learners } = &info.holders;
     if !keyless.is_empty() {
         rows.push(("Master candidates without cluster.key", Info::words(keyless)));
     }
@@ -162,7 +162,7 @@ fn describe_master_ip(info: &ClusterInfo) -> String {
     let Some(ip) = settings.master_ip else { return format!("none{problem}") };
     if status.is_up {
         format!("{ip} on {}{problem}", info.master.name)
-    } else if settings.master_ip_off_in == Some(info.reign) {
+    } else if settings.master_ip_off_in == Some(info.term) {
         format!("{ip}, deactivated{problem}")
     } else {
         format!("{ip}, not up{problem}")
@@ -170,8 +170,8 @@ fn describe_master_ip(info: &ClusterInfo) -> String {
 }
 
 /// Describes which nodes keep the state level from being raised, if any do.
-fn describe_held_back_level(status: &LevelStanding) -> Option<String> {
-    let LevelStanding { level, newest, held_by } = status;
+fn describe_held_back_level(status: &LevelStatus) -> Option<String> {
+    let LevelStatus { level, newest, held_by } = status;
     if held_by.is_empty() {
         return None;
     }
@@ -181,7 +181,7 @@ fn describe_held_back_level(status: &LevelStanding) -> Option<String> {
 
 /// Formats the architecture as Ganeti does.
 fn architecture(info: &ClusterInfo) -> String {
-    let (bits, machine) = info.architecture_words();
+    let (bits, machine) = info.ganeti_architecture();
     format!("{bits}bits ({machine})")
 }
 
@@ -349,19 +349,19 @@ pub(crate) fn policy_rows(policy: &InstancePolicy) -> [(PolicyPart, &'static str
 #[cfg(test)]
 mod tests {
     use gantry_model::ids::NodeUuid;
-    use gantry_model::levels::{LevelHolder, Levels};
+    use gantry_model::levels::{LevelBlocker, Levels};
     use gantry_model::names::NodeName;
 
     use super::*;
 
     #[test]
     fn nodes_that_hold_back_the_state_level_are_listed() {
-        let mut status = LevelStanding { level: 5, newest: 6, held_by: Vec::new() };
+        let mut status = LevelStatus { level: 5, newest: 6, held_by: Vec::new() };
         assert_eq!(describe_held_back_level(&status), None);
         for (number, knows) in [(2, Some(Levels { lowest: 1, newest: 5 })), (3, None)] {
             let name = NodeName::new(&format!("node{number}")).expect("valid");
             let node = NodeUuid(uuid::Uuid::from_u128(number));
-            status.held_by.push(LevelHolder { node, name: Some(name), knows });
+            status.held_by.push(LevelBlocker { node, name: Some(name), knows });
         }
         let text = "5, 6 is held back by node2 (knows 1 to 5), node3 (did not answer)";
         assert_eq!(describe_held_back_level(&status).as_deref(), Some(text));

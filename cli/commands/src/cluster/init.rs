@@ -180,7 +180,7 @@ fn parse_hypervisors(names: &[String]) -> Result<Vec<HypervisorKind>, CommandErr
 fn hypervisor_defaults(input: &[(String, KeyValues)]) -> Result<HypervisorDefaults, CommandError> {
     let mut defaults = HypervisorDefaults::default();
     for (name, pairs) in input {
-        let params = hypervisor_overrides(name, pairs)?.over(&defaults);
+        let params = hypervisor_overrides(name, pairs)?.apply_to(&defaults);
         defaults.put(params);
     }
     defaults.check().map_err(ParamsError::Param)?;
@@ -193,7 +193,7 @@ fn nic_parameters(input: Option<&KeyValuesArgument>) -> Result<NicOverrides, Com
         None => NicOverrides::default(),
     };
     // Whether a NIC has an IP address can only be checked on the NIC itself.
-    let params = overrides.over(&NicParams::default());
+    let params = overrides.apply_to(&NicParams::default());
     params.check(None, false).map_err(|error| CommandError::argument(error.to_string()))?;
     Ok(overrides)
 }
@@ -201,8 +201,8 @@ fn nic_parameters(input: Option<&KeyValuesArgument>) -> Result<NicOverrides, Com
 fn backend_defaults(input: Option<&KeyValuesArgument>) -> Result<BackendParams, CommandError> {
     let defaults = BackendParams::default();
     let Some(KeyValuesArgument(pairs)) = input else { return Ok(defaults) };
-    let params = backend_overrides(pairs)?.over(&defaults);
-    if let Some(name) = params.nothing() {
+    let params = backend_overrides(pairs)?.apply_to(&defaults);
+    if let Some(name) = params.first_zero_resource() {
         return Err(CommandError::argument(format!("backend parameter {name} must not be 0")));
     }
     params.check_memory_range().map_err(|error| {

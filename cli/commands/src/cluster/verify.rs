@@ -5,10 +5,10 @@ use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 use gantry_framework::jobs::{BatchPosition, follow, run_one};
 use gantry_framework::options::{DryRunArgs, JobArgs, PriorityArgs, SubmitArgs};
 use gantry_framework::output::time::format_log_time;
-use gantry_model::jobs::follow_ups;
+use gantry_model::jobs::follow_up_jobs;
 use gantry_model::names::GroupName;
 use gantry_model::opcodes::{ClusterVerify, ClusterVerifyGroup, OpRequest, Operation};
-use gantry_model::verify::{Code, Skippable, VerdictPart, Wording};
+use gantry_model::verify::{Code, ReportOptions, SkippableCheck, VerifyReportPart};
 use serde_json::json;
 
 /// Check the health of the cluster
@@ -69,7 +69,7 @@ pub(super) async fn run_for_groups<O: Operation>(
     request: OpRequest,
 ) -> Result<Vec<O::Output>, CommandError> {
     let end = run_one(ctx, request, SubmitArgs::default()).await?;
-    let jobs: Vec<_> = end.iter().flat_map(|end| &end.results).flat_map(follow_ups).collect();
+    let jobs: Vec<_> = end.iter().flat_map(|end| &end.results).flat_map(follow_up_jobs).collect();
     if !jobs.is_empty() {
         let numbers: Vec<String> = jobs.iter().map(ToString::to_string).collect();
         ctx.print_line(&format!("Submitted jobs {}", numbers.join(", ")))?;
@@ -88,7 +88,7 @@ pub(super) async fn run_for_groups<O: Operation>(
     Ok(results)
 }
 
-/// Unless `is_good`, returns an error that exits with 1 and prints nothing.
+/// Unless `is_healthy`, returns an error that exits with 1 and prints nothing.
 pub(super) fn exit_status(is_good: bool) -> Result<(), CommandError> {
     if is_good {
         Ok(())
@@ -99,8 +99,8 @@ pub(super) fn exit_status(is_good: bool) -> Result<(), CommandError> {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let skips = [
-        args.no_nplus1_mem.then_some(Skippable::NplusoneMem),
-        args.no_hv_param_assessment.then_some(Skippable::HvparamAssessment),
+        args.no_nplus1_mem.then_some(SkippableCheck::NplusoneMem),
+        args.no_hv_param_assessment.then_some(SkippableCheck::HvparamAssessment),
     ];
     let op = ClusterVerify {
         group_name: args.node_group,
@@ -121,7 +121,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
 
 async fn show_current(ctx: &mut Context<'_>, op: ClusterVerify) -> Result<(), CommandError> {
     let mut verdict = ctx.client().await?.health(op.group_name).await?;
-    let wording = Wording {
+    let wording = ReportOptions {
         error_codes: op.error_codes,
         ignored: &op.ignore_errors,
         skipped: &op.skip_checks,
@@ -135,9 +135,9 @@ async fn show_current(ctx: &mut Context<'_>, op: ClusterVerify) -> Result<(), Co
         ctx.set_document(json!(verdict));
     } else {
         let time = format_log_time(verdict.now, &(ctx.io.time_zone)());
-        for line in verdict.parts.iter().flat_map(|part| wording.lines(part, verdict.now)) {
+        for line in verdict.parts.iter().flat_map(|part| wording.format_part(part, verdict.now)) {
             ctx.print_line(&format!("{time} {line}"))?;
         }
     }
-    exit_status(verdict.parts.iter().all(VerdictPart::is_good))
+    exit_status(verdict.parts.iter().all(VerifyReportPart::is_healthy))
 }

@@ -11,7 +11,7 @@ use gantry_framework::target_nodes::{NodesArgs, TargetNode, fail_if_any, failure
 use gantry_model::messages::RunShell;
 use gantry_model::names::NodeName;
 use gantry_model::query::Resource;
-use gantry_model::rpc::calls::Ran;
+use gantry_model::rpc::calls::ProgramResult;
 use gantry_model::units::Millis;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -90,14 +90,18 @@ async fn query_candidates(client: &Client) -> Result<Vec<NodeName>, CommandError
     Ok(nodes.into_iter().filter(|node| node.master_candidate).map(|node| node.name).collect())
 }
 
-async fn run_shell(client: &Client, node: &TargetNode, command: String) -> Result<Ran, NodeError> {
+async fn run_shell(
+    client: &Client,
+    node: &TargetNode,
+    command: String,
+) -> Result<ProgramResult, NodeError> {
     let request = RunShell { command, timeout: COMMAND_TIMEOUT };
     let result =
         tokio::time::timeout(COMMAND_TIMEOUT.into(), client.run_shell(node.uuid, &request)).await;
     result.map_err(|_| NodeError::Timeout)?.map_err(NodeError::from)
 }
 
-fn checked_output(Ran { status, output }: Ran) -> Result<String, NodeError> {
+fn checked_output(ProgramResult { status, output }: ProgramResult) -> Result<String, NodeError> {
     let output = output.trim().to_owned();
     if status == 0 { Ok(output) } else { Err(NodeError::Command { output }) }
 }

@@ -15,10 +15,10 @@ use gantry_framework::parse::params::{backend_overrides, hypervisor_overrides};
 use gantry_framework::parse::template::parse_template;
 use gantry_model::config::DiskTemplate;
 use gantry_model::config::images::image_of;
-use gantry_model::config::os::whole;
+use gantry_model::config::os::base_os_name;
 use gantry_model::names::{GroupName, InstanceName};
 use gantry_model::opcodes::{CreateMode, ImageAdd, InstanceCreate};
-use gantry_model::params::{BackendOverrides, GivenParams, HvOverrides};
+use gantry_model::params::{BackendOverrides, HvOverrides, RawHvParams};
 use gantry_model::query::Resource;
 use gantry_model::units::{MiB, Millis};
 
@@ -281,7 +281,7 @@ impl Args {
         let takes_image =
             !has_image_file && !self.no_install && image_of(os).is_none() && !new.disks.is_empty();
         // A different OS has different parameters.
-        let is_same_os = whole(os) == whole(&other.os);
+        let is_same_os = base_os_name(os) == base_os_name(&other.os);
         // Without an OS, the parameters are for cloud-init, which needs an image.
         let takes_parameters = is_same_os && (!os.is_empty() || has_image_file || takes_image);
         other
@@ -382,7 +382,7 @@ impl NewInstanceArgs {
                 .filter(|_| disk_template.is_mirrored()),
             iallocator: self.iallocator.clone().and_then(Allocator::into_name),
             hypervisor: hvparams.as_ref().map(HvOverrides::kind),
-            hvparams: hvparams.as_ref().map(GivenParams::from).unwrap_or_default(),
+            hvparams: hvparams.as_ref().map(RawHvParams::from).unwrap_or_default(),
             beparams,
             osparams,
             osparams_private,

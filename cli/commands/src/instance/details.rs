@@ -6,7 +6,7 @@ use gantry_client::View;
 use gantry_framework::output::values::Parameters;
 use gantry_model::config::{AdminState, DiskMode, DiskTemplate, NicMode};
 use gantry_model::ids::{GroupUuid, InstanceUuid, RunEpoch, Serial};
-use gantry_model::messages::{LocalActEnd, LocalActKind};
+use gantry_model::messages::{LocalActionKind, LocalActionOutcome};
 use gantry_model::names::{GroupName, InstanceName, NetworkName, NodeName};
 use gantry_model::params::HypervisorKind;
 use gantry_model::query::{InstanceStatus, Resource};
@@ -107,13 +107,13 @@ pub(super) struct LastLocalAction {
     /// The node's name, or its id if it has been removed.
     pub(super) node: String,
     #[serde(rename = "act")]
-    pub(super) kind: LocalActKind,
+    pub(super) kind: LocalActionKind,
     pub(super) at: Timestamp,
     /// The epoch of the guest that the action applied to.
     pub(super) epoch: RunEpoch,
     /// The instance's current epoch.
     pub(super) run_epoch: RunEpoch,
-    pub(super) end: LocalActEnd,
+    pub(super) end: LocalActionOutcome,
 }
 
 /// A change of the guest's state.

@@ -15,7 +15,7 @@ use gantry_framework::output::values::{effective_parameters, or_none};
 use gantry_framework::parse::size::{Unit, format_size};
 use gantry_model::config::{AdminState, DiskTemplate};
 use gantry_model::ids::InstanceUuid;
-use gantry_model::messages::{LocalActEnd, LocalActKind};
+use gantry_model::messages::{LocalActionKind, LocalActionOutcome};
 use gantry_model::names::NodeName;
 use gantry_model::query::{InstanceStatus, Resource};
 use gantry_model::transitions::TransitionCause;
@@ -207,13 +207,13 @@ fn describe_local_action(action: &LastLocalAction, zone: &TimeZone) -> String {
     let LastLocalAction { node, epoch, run_epoch, .. } = action;
     let at = format_time(action.at, zone);
     let (kind, done) = match action.kind {
-        LocalActKind::Start => ("start", "started"),
-        LocalActKind::Stop => ("stop", "stopped"),
+        LocalActionKind::Start => ("start", "started"),
+        LocalActionKind::Stop => ("stop", "stopped"),
     };
     let text = match &action.end {
-        LocalActEnd::Failed(reason) => format!("{kind} on {node} at {at} failed: {reason}"),
-        LocalActEnd::Open => format!("{kind} on {node} begun at {at}"),
-        LocalActEnd::Done => format!("{done} on {node} at {at}"),
+        LocalActionOutcome::Failed(reason) => format!("{kind} on {node} at {at} failed: {reason}"),
+        LocalActionOutcome::Open => format!("{kind} on {node} begun at {at}"),
+        LocalActionOutcome::Done => format!("{done} on {node} at {at}"),
     };
     if epoch < run_epoch {
         format!("{text}; that guest is from epoch {epoch}, the cluster is at {run_epoch}")

@@ -58,7 +58,7 @@ async fn select_os(ctx: &mut Context<'_>) -> Result<String, CommandError> {
     let mut names = crate::os::names(ctx, PriorityArgs { priority: Priority::Normal }).await?;
     let cluster = ctx.client().await?.cluster().await?.cluster;
     let images = cluster.images.iter().map(|image| format!("{IMAGE_OS}{}", image.name));
-    names.extend(images.filter(|os| !cluster.settings.os.forbids(os)));
+    names.extend(images.filter(|os| !cluster.settings.os.is_blacklisted(os)));
     if names.is_empty() {
         return Err(CommandError::argument("the cluster has no OS definition and no image"));
     }

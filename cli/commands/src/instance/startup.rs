@@ -6,7 +6,7 @@ use gantry_framework::options::JobArgs;
 use gantry_framework::parse::arguments::{KeyValuesArgument, key_values_argument};
 use gantry_framework::parse::params::{backend_overrides, hypervisor_overrides};
 use gantry_model::opcodes::{InstanceStartup, OpCode};
-use gantry_model::params::GivenParams;
+use gantry_model::params::RawHvParams;
 
 use super::chosen::{InstanceSelectionArgs, Target};
 use super::many::submit_for_each;
@@ -56,7 +56,7 @@ fn opcode(args: &Args, target: &Target) -> Result<OpCode, CommandError> {
         startup_paused: args.paused,
         force: args.force,
         ignore_offline_nodes: args.ignore_offline,
-        hvparams: hvparams.as_ref().map(GivenParams::from).unwrap_or_default(),
+        hvparams: hvparams.as_ref().map(RawHvParams::from).unwrap_or_default(),
         beparams: beparams.transpose()?.unwrap_or_default(),
         ..InstanceStartup::new(target.name.clone())
     };

@@ -10,7 +10,7 @@ use gantry_framework::options::{ListArgs, UnitsArgs};
 use gantry_framework::output::cells::format_query_table;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
-use gantry_model::messages::Canceled;
+use gantry_model::messages::CancelOutcome;
 use gantry_model::opcodes::JobStatus;
 use gantry_model::query::Resource;
 use serde_json::json;
@@ -124,7 +124,7 @@ pub(super) async fn apply_to_selected(
     let mut n_failed = 0;
     for job in jobs {
         let (success, text) = match action(client.clone(), job).await {
-            Err(error) if is_unknown(&error) => (false, Canceled::Over.text(job)),
+            Err(error) if is_unknown(&error) => (false, CancelOutcome::AlreadyFinished.text(job)),
             outcome => outcome?,
         };
         n_failed += usize::from(!success);

@@ -124,7 +124,7 @@ fn op_info(op: &OpRecord, input: &Value, zone: &TimeZone) -> Info {
         time_entry("Execution start", &timestamp(op.exec)),
         time_entry("Processing end", &timestamp(op.end)),
         ("Input fields".to_owned(), Info::json(input)),
-        ("Result".to_owned(), Info::json(&op.shown_result())),
+        ("Result".to_owned(), Info::json(&op.ganeti_result())),
         ("Execution log".to_owned(), Info::List(log)),
     ])
 }

@@ -3,7 +3,7 @@
 use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::messages::{LocalGuest, LocalGuests, MasterSeen};
+use gantry_model::messages::{LocalGuest, LocalGuests, MasterReachability};
 
 /// Asks the local node for its guests. With `look_for_master`, the node also checks whether it can
 /// reach a master.
@@ -65,14 +65,14 @@ pub(super) fn check_no_master(
     job_command: &str,
 ) -> Result<(), CommandError> {
     match &local.master {
-        MasterSeen::Reachable { master } if !force => {
+        MasterReachability::Reachable { master } if !force => {
             let text = format!("master {master} is reachable, and can do this as a job");
             let error = fault_error(FaultCode::WrongState, text);
             Err(error.hint(format!("use `{job_command}`; --force does it without the master")))
         }
-        MasterSeen::Reachable { .. } | MasterSeen::Unreachable { .. } | MasterSeen::NotAsked => {
-            Ok(())
-        }
+        MasterReachability::Reachable { .. }
+        | MasterReachability::Unreachable { .. }
+        | MasterReachability::NotAsked => Ok(()),
     }
 }
 
@@ -106,8 +106,11 @@ mod tests {
             startable: true,
         };
         let node = NodeName::new("node1").expect("valid");
-        let local =
-            LocalGuests { node, master: MasterSeen::NotAsked, guests: vec![guest(1), guest(2)] };
+        let local = LocalGuests {
+            node,
+            master: MasterReachability::NotAsked,
+            guests: vec![guest(1), guest(2)],
+        };
         find_guest(&local, "web1").expect_err("the name is ambiguous");
         let second = guest(2);
         let found = find_guest(&local, &second.instance.to_string()).expect("the UUID is unique");

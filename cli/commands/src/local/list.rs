@@ -4,7 +4,7 @@ use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::listing::rows::{Column, column, show_rows_with_defaults};
 use gantry_framework::options::ListArgs;
-use gantry_model::messages::{LocalGuest, MasterSeen};
+use gantry_model::messages::{LocalGuest, MasterReachability};
 use gantry_model::query::{Cell, FieldKind};
 use gantry_model::rpc::report::GuestState;
 use serde_json::json;
@@ -49,9 +49,11 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let node = &local.node;
     let master = &local.master;
     ctx.warn(&match master {
-        MasterSeen::Reachable { master } => format!("{node} reaches master {master}."),
-        MasterSeen::Unreachable { reason } => format!("{node} cannot reach a master: {reason}"),
-        MasterSeen::NotAsked => return Ok(()),
+        MasterReachability::Reachable { master } => format!("{node} reaches master {master}."),
+        MasterReachability::Unreachable { reason } => {
+            format!("{node} cannot reach a master: {reason}")
+        }
+        MasterReachability::NotAsked => return Ok(()),
     })
 }
 

@@ -40,7 +40,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, mut args: Args) -> Result<(), Com
         overrides.link.get_or_insert_default();
     }
     let info = ctx.client().await?.cluster().await?;
-    let params = overrides.over(&info.cluster.nicparams);
+    let params = overrides.apply_to(&info.cluster.nicparams);
     if args.groups.is_empty() {
         args.groups.extend(info.groups.into_iter().map(|group| group.name));
     }

@@ -14,7 +14,7 @@ use gantry_framework::parse::arguments::{KeyValuesArgument, key_values_argument}
 use gantry_framework::parse::duration::parse_duration;
 use gantry_framework::parse::keyval::{KeyValues, parse_named_key_values};
 use gantry_framework::spelling::nearest;
-use gantry_model::config::{NodeChange, NodeGroup, NodeTerms};
+use gantry_model::config::{JoinOptions, NodeChange, NodeGroup};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::GroupUuid;
 use gantry_model::messages::TokenIssue;
@@ -109,8 +109,14 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let name = args.node_name;
     let valid = args.valid;
     let priority = args.priority.number();
-    let request =
-        TokenIssue { node_name: name.clone(), valid, terms: options, readd, priority, reason };
+    let request = TokenIssue {
+        node_name: name.clone(),
+        valid,
+        join_options: options,
+        readd,
+        priority,
+        reason,
+    };
     let issued = ctx.client().await?.issue_token(&request).await;
     let issued = issued.map_err(|error| match error.fault().map(|fault| fault.code) {
         Some(FaultCode::AlreadyExists) => already_in_cluster_error(&name),
@@ -167,7 +173,7 @@ fn already_in_cluster_error(name: &NodeName) -> CommandError {
 async fn readd_options(
     ctx: &mut Context<'_>,
     args: &Args,
-) -> Result<(NodeTerms, Option<NodeChange>), CommandError> {
+) -> Result<(JoinOptions, Option<NodeChange>), CommandError> {
     let info = ctx.client().await?.cluster().await?;
     if info.master.name == args.node_name {
         let text = format!("Node {} is the master, cannot readd", args.node_name);
@@ -189,13 +195,13 @@ async fn readd_options(
         ..NodeChange::default()
     };
     let group = args.node_group.as_deref().map(|name| find_group(&info.groups, name));
-    Ok((NodeTerms { group: group.transpose()?, ..NodeTerms::default() }, Some(change)))
+    Ok((JoinOptions { group: group.transpose()?, ..JoinOptions::default() }, Some(change)))
 }
 
-async fn join_options(ctx: &mut Context<'_>, args: &Args) -> Result<NodeTerms, CommandError> {
+async fn join_options(ctx: &mut Context<'_>, args: &Args) -> Result<JoinOptions, CommandError> {
     let is_capable =
         |choice: Option<Choice>| choice.map_or(!args.witness, |choice| choice == Choice::Yes);
-    let options = NodeTerms {
+    let options = JoinOptions {
         group: None,
         master_capable: is_capable(args.master_capable),
         vm_capable: is_capable(args.vm_capable),
@@ -207,7 +213,7 @@ async fn join_options(ctx: &mut Context<'_>, args: &Args) -> Result<NodeTerms, C
     };
     let Some(name) = &args.node_group else { return Ok(options) };
     let groups = ctx.client().await?.cluster().await?.groups;
-    Ok(NodeTerms { group: Some(find_group(&groups, name)?), ..options })
+    Ok(JoinOptions { group: Some(find_group(&groups, name)?), ..options })
 }
 
 fn find_group(groups: &[NodeGroup], name_or_uuid: &str) -> Result<GroupUuid, CommandError> {

@@ -19,7 +19,7 @@ use gantry_model::opcodes::{
     EvacuationMode, InstanceFailover, InstanceMigrate, NewJob, NodeEvacuate, NodeSetParams, OpCode,
     SHUTDOWN_TIMEOUT, TagsDel, TagsSet,
 };
-use gantry_model::query::{ListedRole, Resource};
+use gantry_model::query::{DisplayedRole, Resource};
 use gantry_model::tags::TagObject;
 use gantry_model::units::MiB;
 use serde::Deserialize;
@@ -84,7 +84,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let client = ctx.client().await?;
     ctx.record_typed_names(Resource::Node, &[args.node_name.to_string()]);
     let view: NodeView = client.get(args.node_name.as_str()).await?;
-    let is_master = view.role == ListedRole::Master;
+    let is_master = view.role == DisplayedRole::Master;
     let node = view.name;
     if view.offline {
         let error = CommandError::argument(format!("node {node} is marked offline"));

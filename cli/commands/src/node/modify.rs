@@ -95,8 +95,9 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
 
 fn opcode(args: &Args) -> Result<NodeSetParams, CommandError> {
     let is_yes = |choice: Option<Choice>| choice.map(|choice| choice == Choice::Yes);
-    let non_empty =
-        |states: gantry_framework::inherited_params::States| (!states.is_empty()).then_some(states);
+    let non_empty = |states: gantry_framework::inherited_params::ResourceStates| {
+        (!states.is_empty()).then_some(states)
+    };
     Ok(NodeSetParams {
         node_name: args.node_name.clone(),
         force: args.force,

@@ -80,7 +80,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         Power::Cycle => OobAction::PowerCycle,
         Power::Status => OobAction::PowerStatus,
     };
-    if command.ends_guests() {
+    if command.kills_guests() {
         if names.is_empty() {
             let text = "Please provide at least one node for this command".to_owned();
             return Err(CommandError::new(CommandErrorKind::Failed, Failure::Message(text)));

@@ -39,7 +39,7 @@ pub(crate) async fn names(
     let cluster = ctx.client().await?.cluster().await?.cluster;
     let settings = &cluster.settings.os;
     let is_shown = |os: &String| {
-        !settings.forbids(os)
+        !settings.is_blacklisted(os)
             && !settings.hidden.iter().any(|hidden| hidden == os || hidden == IMAGE_OS)
     };
     names.extend(

@@ -9,7 +9,7 @@ use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::jobs::run_one;
 use gantry_framework::options::JobArgs;
-use gantry_model::config::backups::{KEY, Place};
+use gantry_model::config::backups::{KEY, RepositoryLocation};
 use gantry_model::errors::FaultDetail;
 use gantry_model::names::RepositoryName;
 use gantry_model::opcodes::RepositorySet;
@@ -68,13 +68,14 @@ pub(super) fn add_key(
         })?
     };
     if let SecretParams::Given(secrets) = &mut op.secrets {
-        *secrets = secrets.with(&[(KEY.to_owned(), key)].into_iter().collect());
+        *secrets = secrets.merged_with(&[(KEY.to_owned(), key)].into_iter().collect());
     }
     Ok(())
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    Place::parse(&args.place).map_err(|error| CommandError::argument(error.to_string()))?;
+    RepositoryLocation::parse(&args.place)
+        .map_err(|error| CommandError::argument(error.to_string()))?;
     let mut op = args.settings.opcode(args.name)?;
     let path = args.key_file.as_path();
     let is_new = !path.exists();

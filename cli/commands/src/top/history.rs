@@ -3,7 +3,7 @@
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::history::event_lines;
-use gantry_model::messages::{EVENTS_MAX, News, QueryHistory};
+use gantry_model::messages::{EVENTS_MAX, EventBatch, QueryHistory};
 use serde_json::json;
 
 /// Show who has changed what, and what has happened to guests
@@ -25,13 +25,13 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let Args { object, limit } = args;
-    let News { events, is_cut, .. } =
+    let EventBatch { events, is_truncated, .. } =
         ctx.client().await?.history(&QueryHistory { object, limit }).await?;
     if ctx.json() {
-        ctx.set_document(json!({ "events": events, "is_cut": is_cut }));
+        ctx.set_document(json!({ "events": events, "is_cut": is_truncated }));
         return Ok(());
     }
-    if is_cut {
+    if is_truncated {
         ctx.warn(
             "Note: older events were lost in an import, or the master is still copying them.",
         )?;

@@ -6,7 +6,7 @@ use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::history::event_lines;
 use gantry_framework::parse::duration::parse_duration;
-use gantry_model::messages::{Event, Happening};
+use gantry_model::messages::{Event, EventKind};
 use gantry_model::units::Millis;
 use serde_json::json;
 use tokio::time::Instant;
@@ -44,9 +44,9 @@ pub(crate) struct Args {
 
 fn event_kind(event: &Event) -> Kind {
     match event.what {
-        Happening::Job { .. } => Kind::Job,
-        Happening::Change { .. } => Kind::Change,
-        Happening::Guest { .. } => Kind::Guest,
+        EventKind::Job { .. } => Kind::Job,
+        EventKind::Change { .. } => Kind::Change,
+        EventKind::Guest { .. } => Kind::Guest,
     }
 }
 
@@ -60,7 +60,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     while args.time.is_none_or(|time| started.elapsed() < Duration::from(time)) {
         tokio::time::sleep(POLL_INTERVAL).await;
         let batch = client.events(Some(cursor)).await?;
-        if batch.is_cut {
+        if batch.is_truncated {
             ctx.warn("Note: too much has happened at once; older events are left out.")?;
         }
         let is_selected =

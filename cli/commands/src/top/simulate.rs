@@ -9,7 +9,7 @@ use gantry_framework::output::join_names;
 use gantry_framework::output::table::{Column, format_table};
 use gantry_framework::target_nodes::NodesArgs;
 use gantry_htools::wait_for_node_reports;
-use gantry_model::forecast::{Forecast, Obstacle, Scenario, Stopped};
+use gantry_model::forecast::{Forecast, Obstacle, Scenario, StoppedInstance};
 use gantry_model::names::{GroupName, InstanceName, NodeName};
 use gantry_model::query::{DiskHealth, InstanceStatus, Resource};
 use gantry_model::units::{MiB, Millis};
@@ -116,7 +116,7 @@ fn format_seconds(time: Millis) -> String {
     format!("{} s", time.0.div_ceil(1000))
 }
 
-fn stopped_row(instance: &Stopped) -> Vec<String> {
+fn stopped_row(instance: &StoppedInstance) -> Vec<String> {
     let time = match (&instance.new_node, instance.after) {
         (Some(_), Some(after)) => format_seconds(after),
         (Some(_), None) => "until you fail it over".to_owned(),

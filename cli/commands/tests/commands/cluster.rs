@@ -230,7 +230,7 @@ async fn master_ip_can_be_changed_activated_and_deactivated() {
     assert_eq!(ip.as_deref(), Some("192.0.2.9"));
     assert_eq!((set.master_netdev.as_deref(), set.master_netmask), (Some("br1"), Some(24)));
     assert_eq!(unset.use_external_mip_script, Some(false));
-    assert_eq!(unset.master_ip, Some(MasterIpChoice::Nothing));
+    assert_eq!(unset.master_ip, Some(MasterIpChoice::Disabled));
 }
 
 // covers: C13 P81

@@ -15,17 +15,17 @@ use gantry_model::jobs::plan::{
 };
 use gantry_model::jobs::{JobRecord, LogKind, LogLine, OpRecord};
 use gantry_model::messages::{
-    ArchiveJobs, AutoArchiveJobs, AutoArchived, CancelJob, ChangeJobPriority, ChangeQueue,
+    ArchiveJobs, AutoArchiveJobs, AutoArchiveResult, CancelJob, ChangeJobPriority, ChangeQueue,
     ConsoleChunk, ExportState, Fields, FoundTag, JobChange, MasterFailover, PauseWatcher, PlanJob,
-    PriorityChanged, PutFile, QueryActors, QueryCertificates, QueryCluster, QueryFields,
-    QueryFlight, QueryHealth, QueryHistory, QueryJobs, QueryLinks, QueryNews, QueryTable,
+    PriorityOutcome, PutFile, QueryActors, QueryCertificates, QueryCluster, QueryEvents,
+    QueryFields, QueryFlight, QueryHealth, QueryHistory, QueryJobs, QueryLinks, QueryTable,
     ReadConsole, RunShell, SearchTags, SubmitJobs, TokenIssue, TokenIssued, WaitJob, WaitReason,
     WriteConsole, local_path,
 };
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::{InstanceCreate, JobStatus, NewJob, OpCode, OpRequest};
 use gantry_model::query::{Cell, FieldKind, Resource, Table};
-use gantry_model::rpc::calls::Ran;
+use gantry_model::rpc::calls::ProgramResult;
 use gantry_model::tags::check_tags;
 use gantry_model::units::Timestamp;
 use gantry_wire::{AskError, Envelope, Message, NotDelivered, decode, encode};
@@ -110,7 +110,7 @@ fn instance_name(text: &str) -> InstanceName {
 
 fn search_tags(request: &SearchTags) -> Result<Bytes, AskError> {
     let tags = [("/cluster", "env:test"), ("/instances/web1", "owner:user2")];
-    let matching = tags.into_iter().filter(|(_, tag)| request.pattern.is_in(tag));
+    let matching = tags.into_iter().filter(|(_, tag)| request.pattern.is_match(tag));
     let matching = matching.map(|(path, tag)| FoundTag { path: path.into(), tag: tag.into() });
     reply::<SearchTags>(&Ok(matching.collect()))
 }
@@ -195,7 +195,7 @@ fn script(op: &OpRequest) -> VecDeque<JobChange> {
         ],
         OpCode::InstanceReboot(_) => {
             let fault = Fault::new(FaultCode::EnvironmentError, "no such file: /usr/bin/qemu")
-                .within("start instance web1");
+                .context("start instance web1");
             vec![failed_job(fault)]
         }
         OpCode::TestDelay(_) if op.common.priority == 10 => {
@@ -357,9 +357,9 @@ impl FakeCluster {
             ChangeJobPriority::WIRE_NAME => {
                 let request: ChangeJobPriority = decode(body).expect("decodes");
                 reply::<ChangeJobPriority>(&Ok(match request.job.0 {
-                    7 => PriorityChanged::Finished,
-                    8 => PriorityChanged::NothingPending,
-                    _ => PriorityChanged::Done { priority: request.priority },
+                    7 => PriorityOutcome::Finished,
+                    8 => PriorityOutcome::NothingPending,
+                    _ => PriorityOutcome::Done { priority: request.priority },
                 }))
             }
             ArchiveJobs::WIRE_NAME => archive(&decode(body).expect("decodes")),
@@ -382,9 +382,11 @@ impl FakeCluster {
             PauseWatcher::WIRE_NAME => pause_watcher(&decode(body).expect("decodes")),
             QueryHistory::WIRE_NAME => reply::<QueryHistory>(&Ok(Default::default())),
             QueryHealth::WIRE_NAME => reply::<QueryHealth>(&Ok(Default::default())),
-            QueryNews::WIRE_NAME => reply::<QueryNews>(&Ok(Default::default())),
+            QueryEvents::WIRE_NAME => reply::<QueryEvents>(&Ok(Default::default())),
             PutFile::WIRE_NAME => reply::<PutFile>(&Ok(())),
-            RunShell::WIRE_NAME => reply::<RunShell>(&Ok(Ran { status: 0, output: "ok\n".into() })),
+            RunShell::WIRE_NAME => {
+                reply::<RunShell>(&Ok(ProgramResult { status: 0, output: "ok\n".into() }))
+            }
             ChangeQueue::WIRE_NAME => reply::<ChangeQueue>(&Ok(())),
             MasterFailover::WIRE_NAME => reply::<MasterFailover>(&Ok(())),
             QueryCertificates::WIRE_NAME => certificates(),
@@ -415,7 +417,7 @@ impl FakeCluster {
 
 fn auto_archive(request: &AutoArchiveJobs) -> Result<Bytes, AskError> {
     let archived = request.age.map_or(5, |age| age.0 / 3_600_000);
-    reply::<AutoArchiveJobs>(&Ok(AutoArchived { archived, left: 0 }))
+    reply::<AutoArchiveJobs>(&Ok(AutoArchiveResult { archived, left: 0 }))
 }
 
 fn pause_watcher(request: &PauseWatcher) -> Result<Bytes, AskError> {

@@ -3,14 +3,14 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use gantry_model::config::trust::IssuedRecord;
+use gantry_model::config::trust::IssuedCertificateRecord;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{HolderUuid, InstanceUuid, JobId, RunEpoch};
 use gantry_model::jobs::locks::{LockLevel, LockMode, LockName, LockRow};
 use gantry_model::messages::{
-    ActorRow, CancelJob, Canceled, CertificateRow, ConsoleChunk, ExportState, FlightRow,
-    LinkCounts, LinkRow, LinkTable, LocalGuest, LocalGuests, MasterSeen, QueryCertificates,
-    QueryFlight, QueryLocalGuests, ReadLocalConsole, StallRow, StartLocally, StatePiece,
+    ActorRow, CancelJob, CancelOutcome, CertificateRow, ConsoleChunk, ExportState, FlightRow,
+    LinkCounts, LinkRow, LinkTable, LocalGuest, LocalGuests, MasterReachability, QueryCertificates,
+    QueryFlight, QueryLocalGuests, ReadLocalConsole, StallRow, StartLocally, StateChunk,
     StopLocally, WriteLocalConsole,
 };
 use gantry_model::names::{InstanceName, NodeName};
@@ -27,7 +27,7 @@ use crate::harness::NOW;
 pub(crate) fn certificates() -> Result<Bytes, AskError> {
     let role = "reader".to_owned();
     let holder = "monitoring".to_owned();
-    let record = IssuedRecord { role, holder, at: NOW };
+    let record = IssuedCertificateRecord { role, holder, at: NOW };
     let id = HolderUuid(uuid::Uuid::from_u128(7));
     reply::<QueryCertificates>(&Ok(vec![CertificateRow { id, record, revoked: false }]))
 }
@@ -91,9 +91,9 @@ fn local_guests(has_master: bool) -> LocalGuests {
     LocalGuests {
         node: name("node2.example"),
         master: if has_master {
-            MasterSeen::Reachable { master: name("node1.example") }
+            MasterReachability::Reachable { master: name("node1.example") }
         } else {
-            MasterSeen::Unreachable { reason }
+            MasterReachability::Unreachable { reason }
         },
         guests: vec![
             LocalGuest { state: None, ..guest(2, "db1.example", 7) },
@@ -142,7 +142,7 @@ pub(crate) fn state_chunk(request: &ExportState) -> Result<Bytes, AskError> {
     let end = if begin == 0 { 20 } else { document.len() };
     let revision = 4711;
     let size_bytes = document.len() as u64;
-    reply::<ExportState>(&Ok(StatePiece {
+    reply::<ExportState>(&Ok(StateChunk {
         revision,
         size_bytes,
         data: document[begin..end].to_vec(),
@@ -151,15 +151,15 @@ pub(crate) fn state_chunk(request: &ExportState) -> Result<Bytes, AskError> {
 
 /// Job 7 has finished, 8 is executing, 9 does not exist, 12 is waiting, and 13 is slow to cancel.
 /// All other jobs are queued.
-pub(crate) fn cancel(request: &CancelJob) -> Result<Canceled, Fault> {
+pub(crate) fn cancel(request: &CancelJob) -> Result<CancelOutcome, Fault> {
     match request.job.0 {
-        7 => Ok(Canceled::Over),
+        7 => Ok(CancelOutcome::AlreadyFinished),
         8 if request.kill => Err(Fault::new(FaultCode::WrongState, "job 8 acts")),
-        8 => Ok(Canceled::Acts),
+        8 => Ok(CancelOutcome::Executing),
         9 => Err(Fault::new(FaultCode::UnknownEntity, "job 9 does not exist")),
-        12 => Ok(Canceled::Stopped),
-        13 => Ok(Canceled::NotYet(JobStatus::Canceling)),
-        _ => Ok(Canceled::Dequeued),
+        12 => Ok(CancelOutcome::Stopped),
+        13 => Ok(CancelOutcome::NotYet(JobStatus::Canceling)),
+        _ => Ok(CancelOutcome::Dequeued),
     }
 }
 

@@ -5,9 +5,9 @@ use gantry_model::config::{
     Cluster, ClusterSettings, DiskTemplate, InstancePolicy, Node, NodeGroup,
 };
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::ids::{ClusterUuid, GroupUuid, NodeUuid, ReignId, Revision};
-use gantry_model::levels::LevelStanding;
-use gantry_model::messages::{ClusterInfo, LogHolders, MasterIpStanding, QueryTable, Versions};
+use gantry_model::ids::{ClusterUuid, GroupUuid, MasterTerm, NodeUuid, Revision};
+use gantry_model::levels::LevelStatus;
+use gantry_model::messages::{ClusterInfo, MasterIpStatus, QueryTable, RaftMembers, Versions};
 use gantry_model::names::{ClusterName, GroupName, NodeName};
 use gantry_model::params::HypervisorKind;
 use gantry_model::query::{Cell, FieldDef, FieldKind, Table};
@@ -458,20 +458,20 @@ pub(crate) fn cluster() -> ClusterInfo {
             )
         },
         groups: vec![NodeGroup::new(group, GroupName::new("default").expect("valid"), at)],
-        reign: ReignId(5),
+        term: MasterTerm(5),
         revision: Revision(77),
         software_version: "0.1.0".to_owned(),
         architecture: "x86_64".to_owned(),
         versions: Versions { protocol: 1, configuration: 1, ..Versions::default() },
-        level: LevelStanding { level: 4, newest: 4, held_by: Vec::new() },
-        master_ip: MasterIpStanding::default(),
-        holders: LogHolders {
+        level: LevelStatus { level: 4, newest: 4, held_by: Vec::new() },
+        master_ip: MasterIpStatus::default(),
+        holders: RaftMembers {
             keyless: Vec::new(),
             silent: Vec::new(),
             voters: vec!["node1.example".to_owned()],
             learners: vec!["node2.example".to_owned()],
         },
-        unheard: Vec::new(),
+        unreported_nodes: Vec::new(),
         detached: Vec::new(),
     }
 }

@@ -66,8 +66,9 @@ pub(crate) fn answer(
         QueryCluster::WIRE_NAME => {
             *n_cluster_queries += 1;
             let is_new_master = *n_cluster_queries < 3;
-            let unheard = if is_new_master { vec!["node2.example".to_owned()] } else { Vec::new() };
-            Some(reply::<QueryCluster>(&Ok(ClusterInfo { unheard, ..cluster() })))
+            let unreported_nodes =
+                if is_new_master { vec!["node2.example".to_owned()] } else { Vec::new() };
+            Some(reply::<QueryCluster>(&Ok(ClusterInfo { unreported_nodes, ..cluster() })))
         }
         QueryTable::WIRE_NAME => {
             let request = decode(&envelope.body).expect("decodes");

@@ -50,7 +50,7 @@ async fn add_passes_the_join_options_to_the_token_request() {
         request.reason.iter().map(|reason| (&*reason.source, &*reason.text)).collect();
     assert_eq!(reasons, [("gnt:user", "room"), ("gnt:client:gnt-node", "add")]);
     assert_eq!(request.priority, 10);
-    let options = request.terms;
+    let options = request.join_options;
     assert!(!options.master_capable && !options.vm_capable && options.group.is_some());
     assert_eq!(options.secondary_ip, Some("192.0.2.103".parse().expect("an address")));
     assert_eq!(options.ndparams.ssh_port, Some(22));

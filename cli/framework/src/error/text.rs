@@ -356,7 +356,7 @@ mod tests {
     // covers: C213
     #[test]
     fn a_failed_prerequisite_names_its_type_on_the_next_line() {
-        let fault = Fault::new(FaultCode::WrongState, "no room").within("create web1");
+        let fault = Fault::new(FaultCode::WrongState, "no room").context("create web1");
         let fault = Fault { prerequisite: true, ..fault };
         let expected = "Failure: prerequisites not met for this operation:\n\
                         error type: wrong_state, error details:\ncreate web1\n  caused by: no \

@@ -3,7 +3,7 @@
 use gantry_client::Client;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
-use gantry_model::jobs::follow_ups;
+use gantry_model::jobs::follow_up_jobs;
 use gantry_model::opcodes::{InstanceSetParams, NewJob, OpRequest, ParameterChange};
 use gantry_model::query::Resource;
 use serde_json::{Value, json};
@@ -103,7 +103,7 @@ pub async fn run_with_follow_ups(
 /// # Errors
 /// [`Failure::SomeJobs`] if any of them fails.
 pub async fn follow_submitted(ctx: &mut Context<'_>, end: &JobEnd) -> Result<(), CommandError> {
-    let jobs: Vec<JobId> = end.results.iter().flat_map(follow_ups).collect();
+    let jobs: Vec<JobId> = end.results.iter().flat_map(follow_up_jobs).collect();
     if jobs.is_empty() {
         return Ok(());
     }

@@ -10,7 +10,7 @@ use gantry_model::errors::Fault;
 use gantry_model::ids::JobId;
 use gantry_model::jobs::locks::LockRow;
 use gantry_model::jobs::{LogKind, LogLine};
-use gantry_model::messages::{JobChange, WAIT_MAX, WaitReason};
+use gantry_model::messages::{JOB_WAIT_MAX, JobChange, WaitReason};
 use gantry_model::opcodes::{JobStatus, Operation};
 use serde_json::{Value, json};
 
@@ -25,7 +25,7 @@ use crate::output::time::format_log_time;
 /// also report jobs that only queue behind a short one; a longer one leaves users wondering.
 pub(super) const NOTICE_DELAY: Duration = Duration::from_secs(5);
 
-const _: () = assert!(NOTICE_DELAY.as_secs() < WAIT_MAX.as_secs());
+const _: () = assert!(NOTICE_DELAY.as_secs() < JOB_WAIT_MAX.as_secs());
 
 /// The outcome of a finished job, with its complete log.
 #[derive(Clone, Debug)]
@@ -167,7 +167,7 @@ pub async fn follow(
             }
         }
         // Once the last notice has been printed, there is no need to wake up early.
-        wait = if notices.is_done() { WAIT_MAX } else { NOTICE_DELAY };
+        wait = if notices.is_done() { JOB_WAIT_MAX } else { NOTICE_DELAY };
         log.extend(change.log);
         if change.status.is_final() {
             let JobChange { status, fault, results, .. } = change;

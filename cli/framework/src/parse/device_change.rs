@@ -68,7 +68,7 @@ fn disk_values(pairs: KeyValues) -> Result<DiskValues, ParseError> {
             "spindles" => values.spindles = Some(super::disk::spindles(&value)?),
             "dev_type" => {
                 let unknown = || ParseError::new("dev_type", &value, "a disk template");
-                values.dev_type = Some(DiskTemplate::from_word(&value).ok_or_else(unknown)?);
+                values.dev_type = Some(DiskTemplate::from_name(&value).ok_or_else(unknown)?);
             }
             "uuid" => {
                 let uuid = value.parse().map_err(|_| ParseError::new("disk", &value, "a UUID"))?;

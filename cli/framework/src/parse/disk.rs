@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use gantry_model::config::disks::{ACCESS, PROVIDER};
 use gantry_model::config::{DISKS_MAX, DiskMode, DiskTemplate};
-use gantry_model::names::{DEVICE_NAME, is_device_name};
+use gantry_model::names::{DEVICE_NAME_EXPECTED, is_device_name};
 use gantry_model::opcodes::{DiskRequest, RecreatedDisk, RecreatedValues};
 use gantry_model::units::MiB;
 
@@ -156,7 +156,7 @@ pub(super) fn disk_name(text: &str) -> Result<Option<String>, ParseError> {
     match text {
         "none" => Ok(None),
         name if is_device_name(name) => Ok(Some(name.to_owned())),
-        _ => Err(ParseError::new("disk name", text, DEVICE_NAME)),
+        _ => Err(ParseError::new("disk name", text, DEVICE_NAME_EXPECTED)),
     }
 }
 

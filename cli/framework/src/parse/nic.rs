@@ -1,7 +1,7 @@
 //! Parses the NIC options of a new instance: `--net N:mac=…,ip=…,mode=…,link=…,vlan=…,name=…`.
 
 use gantry_model::config::{NICS_MAX, NicMode, NicOverrides, OrDefault, VLAN_MAX, parse_mac};
-use gantry_model::names::{DEVICE_NAME, is_device_name};
+use gantry_model::names::{DEVICE_NAME_EXPECTED, is_device_name};
 use gantry_model::opcodes::{IpChoice, NicRequest, PARAMETER_DEFAULT};
 
 use super::ParseError;
@@ -106,7 +106,7 @@ fn set_override(overrides: &mut NicOverrides, key: &str, value: &str) -> Result<
     match (key, explicit) {
         ("mode", None) => overrides.mode = None,
         ("mode", Some(word)) => {
-            let mode = NicMode::from_word(word);
+            let mode = NicMode::from_name(word);
             let invalid = || ParseError::new("interface mode", word, MODES);
             overrides.mode = Some(mode.ok_or_else(invalid)?);
         }
@@ -139,7 +139,7 @@ fn parse_name(text: &str) -> Result<Option<String>, ParseError> {
     match text {
         "none" => Ok(None),
         name if is_device_name(name) => Ok(Some(name.into())),
-        _ => Err(ParseError::new("interface name", text, DEVICE_NAME)),
+        _ => Err(ParseError::new("interface name", text, DEVICE_NAME_EXPECTED)),
     }
 }
 
@@ -188,7 +188,11 @@ mod tests {
             ["0", "0:mac=auto", "0:mac=generate,ip=none,mode=default,link=default,name=none"]
         {
             let request = parse_nic(text).expect("parses").request;
-            assert_eq!((request.own_mac(), request.nicparams()), Default::default(), "{text}");
+            assert_eq!(
+                (request.requested_mac(), request.nicparams()),
+                Default::default(),
+                "{text}"
+            );
         }
     }
 
@@ -227,11 +231,11 @@ mod tests {
     #[test]
     fn cluster_nic_defaults_are_parsed() {
         let pairs = parse_key_values("link=br0,vlan=.10").expect("parses");
-        let defaults = nic_overrides(&pairs).expect("known").over(&NicParams::default());
+        let defaults = nic_overrides(&pairs).expect("known").apply_to(&NicParams::default());
         assert_eq!((defaults.link.as_str(), defaults.vlan.as_str()), ("br0", ".10"));
         let number = nic_overrides(&parse_key_values("vlan=10").expect("parses"))
             .expect("known")
-            .over(&NicParams::default());
+            .apply_to(&NicParams::default());
         assert_eq!(number.vlan, ".10");
         let bad = parse_key_values("mac=x").expect("parses");
         assert!(nic_overrides(&bad).is_err());

@@ -134,7 +134,7 @@ pub fn hypervisor_overrides(name: &str, pairs: &KeyValues) -> Result<HvOverrides
 /// # Errors
 /// [`ParamsError::Hypervisor`] if the name is unknown.
 pub fn hypervisor(name: &str) -> Result<HypervisorKind, ParamsError> {
-    HypervisorKind::from_word(name).ok_or_else(|| {
+    HypervisorKind::from_name(name).ok_or_else(|| {
         let known = HypervisorKind::ALL.map(HypervisorKind::as_str).join(", ");
         ParamsError::Hypervisor { name: name.to_owned(), known }
     })
@@ -148,7 +148,7 @@ fn value_text(
     value: &KeyValue,
 ) -> Result<Option<String>, ParamsError> {
     let kind = specs.iter().find(|spec| spec.name == name).map(|spec| spec.kind);
-    let may_be_empty = kind.is_some_and(|kind| kind.takes(ParamRef::Text("")));
+    let may_be_empty = kind.is_some_and(|kind| kind.accepts(ParamRef::Text("")));
     match value {
         KeyValue::Text(text) if text == DEFAULT => Ok(None),
         KeyValue::Text(text) if text == NONE && kind.is_some_and(is_location) => {

@@ -18,7 +18,7 @@ fn template_names() -> String {
 /// # Errors
 /// [`TemplateError`] if the name is unknown.
 pub fn parse_template(text: &str) -> Result<DiskTemplate, TemplateError> {
-    DiskTemplate::from_word(text).ok_or(TemplateError)
+    DiskTemplate::from_name(text).ok_or(TemplateError)
 }
 
 #[cfg(test)]

@@ -39,8 +39,8 @@ pub(super) fn diagnose(instance: &RepairCandidate<'_>) -> Option<(RepairKind, Ve
     };
     let replace =
         |mode| (RepairKind::FixStorage, vec![op("REPLACE_DISKS", json!({ "mode": mode }))]);
-    let can_leave =
-        instance.template.is_everywhere() || instance.secondary == Some(NodeState::Online);
+    let can_leave = instance.template.is_reachable_everywhere()
+        || instance.secondary == Some(NodeState::Online);
     let is_lost = match instance.secondary {
         Some(secondary) => secondary == NodeState::Offline,
         None => instance.template.is_on_lvm(),

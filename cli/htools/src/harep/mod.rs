@@ -19,7 +19,7 @@ use gantry_model::config::{AdminState, DiskTemplate};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
 use gantry_model::names::{GroupName, InstanceName, NodeName};
-use gantry_model::opcodes::{Expected, JobStatus, NewJob, OpRequest};
+use gantry_model::opcodes::{JobStatus, NewJob, OpRequest, Precondition};
 use gantry_model::query::{DiskHealth, Resource};
 use gantry_model::reasons::Reason;
 use serde::Deserialize;
@@ -347,7 +347,7 @@ impl Repairer<'_, '_> {
         if let Some(first) = job.first_mut().filter(|_| kind != RepairKind::FixStorage) {
             let instance = name.parse().map_err(wrong_state)?;
             let offline = kind != RepairKind::Migrate;
-            first.common.expected.push(Expected::PrimaryOut { instance, offline });
+            first.common.expected.push(Precondition::PrimaryOut { instance, offline });
         }
         if self.args.job_delay > 0.0 {
             let delay = json!({ "OP_ID": "OP_TEST_DELAY", "duration": self.args.job_delay });

@@ -176,9 +176,9 @@ mod tests {
 
     #[test]
     fn a_merge_suspends_only_the_incoming_instances() {
-        let merge = [gantry_model::messages::MergeTags::of(gantry_model::ids::ClusterUuid(
-            uuid::Uuid::nil(),
-        ))
+        let merge = [gantry_model::messages::MergeTags::for_cluster(
+            gantry_model::ids::ClusterUuid(uuid::Uuid::nil()),
+        )
         .pending];
         let allowed = tags("failover");
         let cluster = [&merge[..], &allowed].concat();

@@ -1,9 +1,9 @@
 //! Tests the conversion of query results into a cluster description.
 
 use gantry_model::config::{Cluster, Node, NodeGroup};
-use gantry_model::ids::{ClusterUuid, GroupUuid, NodeUuid, ReignId, Revision};
-use gantry_model::levels::LevelStanding;
-use gantry_model::messages::{LogHolders, MasterIpStanding, Versions};
+use gantry_model::ids::{ClusterUuid, GroupUuid, MasterTerm, NodeUuid, Revision};
+use gantry_model::levels::LevelStatus;
+use gantry_model::messages::{MasterIpStatus, RaftMembers, Versions};
 use gantry_model::names::{ClusterName, GroupName, NodeName};
 use gantry_model::query::FieldDef;
 use gantry_model::units::Timestamp;
@@ -21,15 +21,15 @@ fn info() -> ClusterInfo {
         cluster: Cluster::new(ClusterUuid(Uuid::from_u128(1)), cluster, at),
         master: Node::new(NodeUuid(Uuid::from_u128(2)), name, "n1:1".to_owned(), group, at),
         groups: vec![NodeGroup::new(group, GroupName::new("default").expect("valid"), at)],
-        reign: ReignId(1),
+        term: MasterTerm(1),
         revision: Revision(1),
         software_version: String::new(),
         architecture: String::new(),
         versions: Versions::default(),
-        level: LevelStanding { level: 1, newest: 1, held_by: Vec::new() },
-        holders: LogHolders::default(),
-        master_ip: MasterIpStanding::default(),
-        unheard: Vec::new(),
+        level: LevelStatus { level: 1, newest: 1, held_by: Vec::new() },
+        holders: RaftMembers::default(),
+        master_ip: MasterIpStatus::default(),
+        unreported_nodes: Vec::new(),
         detached: Vec::new(),
     }
 }

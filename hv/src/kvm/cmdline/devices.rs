@@ -122,7 +122,7 @@ pub(crate) fn check(disks: &[Volume], params: &KvmParams) -> Result<(), HvError>
         let value = format!("ro (disk {})", disk.index);
         return Err(invalid("disk mode", value, "rw, because kvm guests need to write"));
     }
-    let is_file = |disk: &Volume| disk.template().is_files();
+    let is_file = |disk: &Volume| disk.template().is_file_based();
     if params.disk_type.is_passthrough() && disks.iter().any(is_file) {
         let accepted = "another type: this one needs SCSI devices of the node, not files";
         return Err(invalid("disk_type", params.disk_type, accepted));
@@ -279,7 +279,7 @@ pub(crate) fn blockdev(
     // Shared disks bypass the page cache, so that two nodes never see different content. So do thin
     // volumes: a write to a full pool must fail at once, so that QEMU pauses the guest and retries.
     let template = disk.template();
-    let is_shared = template.is_everywhere() || template.is_mirrored();
+    let is_shared = template.is_reachable_everywhere() || template.is_mirrored();
     let direct =
         params.disk_cache == DiskCache::None || is_shared || template == DiskTemplate::Thin;
     let cache = direct.then_some(CacheOptions { direct, no_flush: false });

@@ -35,7 +35,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Returns the guest's actual memory size, which excludes the balloon.
 pub(crate) async fn actual_memory(guest: &AttachedGuest) -> Result<MiB, HvError> {
-    Ok(MiB::whole(guest.execute(QueryBalloon).await?.actual))
+    Ok(MiB::from_bytes_floor(guest.execute(QueryBalloon).await?.actual))
 }
 
 /// Returns the memory size that the guest was told to use.

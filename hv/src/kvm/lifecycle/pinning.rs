@@ -52,7 +52,7 @@ impl KvmHypervisor {
         thread: u32,
         all_threads: bool,
     ) -> Result<(), HvError> {
-        let Some(cpus) = set.list() else { return Ok(()) };
+        let Some(cpus) = set.to_taskset_list() else { return Ok(()) };
         let program = PathBuf::from(TASKSET);
         if !may_execute(&program) {
             return Err(HvError::ProgramMissing { program, package: "util-linux" });

@@ -3,10 +3,10 @@
 //! QEMU keeps the devices of a machine type the same in all versions, so a guest can normally move
 //! to any version that has its machine type. This file lists the known exceptions.
 
-use gantry_model::rpc::facts::FittingVersions;
+use gantry_model::rpc::facts::CompatibleVersions;
 
 /// Returns the versions to which a guest can migrate from `version`, such as `10.0.13`.
-pub(crate) fn compatible_versions(version: &str) -> FittingVersions {
+pub(crate) fn compatible_versions(version: &str) -> CompatibleVersions {
     // Tested with 10.0.13 and 11.1.3. The source reports success, and the target then exits with
     // "VQ 0 vring.num 1024 exceeds allocated max 256". Every guest has a virtio balloon.
     if version.starts_with("10.") {
@@ -14,9 +14,9 @@ pub(crate) fn compatible_versions(version: &str) -> FittingVersions {
             "QEMU {version} gives virtio devices queues of 1024 entries, and QEMU 11 takes no more \
              than 256; stop the instance and start it on the new node"
         );
-        return FittingVersions::Below { major: 11, why: reason };
+        return CompatibleVersions::Below { major: 11, reason };
     }
-    FittingVersions::All
+    CompatibleVersions::All
 }
 
 #[cfg(test)]
@@ -25,10 +25,13 @@ mod tests {
 
     #[test]
     fn only_version_10_cannot_migrate_to_version_11() {
-        assert!(matches!(compatible_versions("10.0.13"), FittingVersions::Below { major: 11, .. }));
+        assert!(matches!(
+            compatible_versions("10.0.13"),
+            CompatibleVersions::Below { major: 11, .. }
+        ));
         assert_eq!(
             [compatible_versions("7.2.22"), compatible_versions("11.1.3")],
-            [FittingVersions::All, FittingVersions::All]
+            [CompatibleVersions::All, CompatibleVersions::All]
         );
     }
 }

@@ -195,7 +195,7 @@ fn hardware(envelope: Element<'_>, machine: &mut Machine) -> Result<(), Descript
             MEMORY => {
                 let units = Some(item.text("AllocationUnits")).filter(|value| !value.is_empty());
                 let memory = bytes(quantity, units.unwrap_or("MB"));
-                let mib = MiB::whole(memory.map_err(DescriptorError::Memory)?).0;
+                let mib = MiB::from_bytes_floor(memory.map_err(DescriptorError::Memory)?).0;
                 backend.insert("maxmem".to_owned(), mib.to_string());
                 backend.insert("minmem".to_owned(), minmem.unwrap_or(mib).min(mib).to_string());
             }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gantry_model::config::disks::{DrbdLink, PORT_FIRST, SharedSecret};
-use gantry_model::config::{MirrorRole, MirrorState, Replica, ReplicaTrouble};
+use gantry_model::config::{MirrorRole, MirrorState, Replica, ReplicaProblem};
 use gantry_model::rpc::calls::ReplicaChange;
 use gantry_storage::{DrbdStorage, LvmStorage, Mirror};
 
@@ -71,7 +71,7 @@ async fn the_life_of_a_replicated_disk() {
     // The loss of the peer.
     storage.detach(&second).await.expect("detached");
     mirror.stop(&second).await.expect("stopped");
-    wait_for(mirror, &first, |state| state.trouble == Some(ReplicaTrouble::Disconnected)).await;
+    wait_for(mirror, &first, |state| state.trouble == Some(ReplicaProblem::Disconnected)).await;
     mirror.change(&first, &ReplicaChange::Outdate).await.expect("outdated");
     assert!(!mirror.state(&first).await.expect("has a state").in_sync);
     mirror.change(&second, &ReplicaChange::Connect).await.expect("connects");

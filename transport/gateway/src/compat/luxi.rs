@@ -10,7 +10,7 @@ use std::time::Duration;
 use gantry_client::Client;
 use gantry_model::compat;
 use gantry_model::ids::JobId;
-use gantry_model::messages::{ChangeQueue, USER_SOURCE, WAIT_MAX};
+use gantry_model::messages::{ChangeQueue, JOB_WAIT_MAX, USER_SOURCE};
 use gantry_model::opcodes::{NewJob, OpRequest};
 use gantry_model::query::{Resource, Table};
 use gantry_model::units::Millis;
@@ -109,7 +109,7 @@ impl Request<'_> {
     }
 
     async fn wait_for_job_change(&self) -> ApiResult<Value> {
-        let time = Duration::from_secs(self.arg::<f64>(4)? as u64).min(WAIT_MAX);
+        let time = Duration::from_secs(self.arg::<f64>(4)? as u64).min(JOB_WAIT_MAX);
         let known = &self.args[2];
         let log_after = self.arg::<Option<u64>>(3)?.unwrap_or_default();
         match tables::wait_for_job(

@@ -57,8 +57,8 @@ fn adapt_for_ganeti(resource: Resource, object: &mut Value) {
     if resource == Resource::Instance {
         object["beparams"]["memory"] = object["beparams"]["maxmem"].clone();
         // htools reject disk templates that Ganeti does not have.
-        if let Some(template) = object["disk_template"].as_str().and_then(DiskTemplate::from_word) {
-            object["disk_template"] = json!(template.in_ganeti());
+        if let Some(template) = object["disk_template"].as_str().and_then(DiskTemplate::from_name) {
+            object["disk_template"] = json!(template.ganeti_name());
         }
         // An instance made from an image has no OS. Only the CLI's lists show the image instead.
         if object["os"].is_null() {

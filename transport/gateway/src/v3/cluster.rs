@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use gantry_model::config::images::IMAGE_OS;
 use gantry_model::query::Resource;
-use gantry_model::verify::{Finding, VerdictPart};
+use gantry_model::verify::{Finding, VerifyReportPart};
 use serde_json::{Value, json};
 
 use crate::answer::{ApiError, ApiResult};
@@ -40,7 +40,7 @@ pub(crate) async fn show(call: Call) -> ApiResult {
 
 pub(crate) async fn health(call: Call) -> ApiResult {
     let verdict = call.client.health(None).await?;
-    let findings = |part: &VerdictPart| {
+    let findings = |part: &VerifyReportPart| {
         let finding = |Finding { object, problem, since, cause }: &Finding| {
             json!({
                 "code": problem.code.as_str(),

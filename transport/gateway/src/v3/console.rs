@@ -51,19 +51,19 @@ impl Console {
     async fn read(&self, offset: u64) -> ApiResult<ConsoleChunk> {
         let Self { client, instance, .. } = self;
         let wait = Duration::from_millis(PING_INTERVAL_MS);
-        let Some(line) = self.display else {
+        let Some(connection) = self.display else {
             return Ok(client.read_console(*instance, offset, wait).await?);
         };
-        let message = ReadDisplay { line, wait: Millis(PING_INTERVAL_MS) };
+        let message = ReadDisplay { connection, wait: Millis(PING_INTERVAL_MS) };
         Ok(client.ask(&instance_path(*instance), &message, wait + ATTEMPT_TIMEOUT).await??)
     }
 
     async fn write(&self, bytes: Vec<u8>) -> ApiResult<()> {
         let Self { client, instance, .. } = self;
-        let Some(line) = self.display else {
+        let Some(connection) = self.display else {
             return Ok(client.write_console(*instance, bytes).await?);
         };
-        let message = WriteDisplay { line, bytes };
+        let message = WriteDisplay { connection, bytes };
         Ok(client.ask(&instance_path(*instance), &message, ATTEMPT_TIMEOUT).await??)
     }
 }
@@ -140,7 +140,7 @@ async fn relay(
     if is_display {
         let path = instance_path(line.instance);
         let opened = line.client.ask(&path, &ConnectDisplay {}, ATTEMPT_TIMEOUT).await??;
-        line.display = Some(opened.line);
+        line.display = Some(opened.connection);
         hello["password"] = json!(opened.ticket.map(|ticket| ticket.password));
     }
     let line = &*line;

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use gantry_client::Client;
 use gantry_model::ids::JobId;
 use gantry_model::jobs::plan::ChangedObject;
-use gantry_model::messages::{Event, EventCursor, Happening, News, Stamp};
+use gantry_model::messages::{ChangeStamp, Event, EventBatch, EventCursor, EventKind};
 use gantry_model::query::{FILTER_NODES_MAX, Filter, Resource};
 use serde_json::{Value, json};
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore, watch};
@@ -139,7 +139,7 @@ fn to_api_events(event: Event) -> Vec<(&'static str, Value)> {
     let Event { at, what } = event;
     let time = format_time(at);
     match what {
-        Happening::Job { author, status, error } => {
+        EventKind::Job { author, status, error } => {
             let id = author.job;
             let summary = author.summary;
             let user = author.user;
@@ -149,13 +149,13 @@ fn to_api_events(event: Event) -> Vec<(&'static str, Value)> {
             });
             vec![("job", data)]
         }
-        Happening::Guest { instance, node, cause, .. } => {
+        EventKind::Guest { instance, node, cause, .. } => {
             vec![(
                 "instance",
                 json!({ "time": time, "name": instance, "event": cause, "node": node }),
             )]
         }
-        Happening::Change { author, changes, .. } => {
+        EventKind::Change { author, changes, .. } => {
             let mut by_object = BTreeMap::<ChangedObject, Vec<Value>>::new();
             for change in changes {
                 let entry = json!({
@@ -228,8 +228,8 @@ fn audience_of(after: Subject, event: &Value) -> Audience {
     Audience::OwnerChange(Box::new(OwnerChange { before, after, for_new_owner }))
 }
 
-async fn build_batch(client: &Client, master_batch: News) -> ApiResult<Batch> {
-    let News { events, is_cut, cursor } = master_batch;
+async fn build_batch(client: &Client, master_batch: EventBatch) -> ApiResult<Batch> {
+    let EventBatch { events, is_truncated, cursor } = master_batch;
     let api_events = Vec::from_iter(events.into_iter().flat_map(to_api_events));
     let instances = api_events.iter().filter(|(kind, _)| *kind == "instance");
     let names = Vec::from_iter(BTreeSet::from_iter(instances.map(|(_, data)| text(&data["name"]))));
@@ -247,16 +247,16 @@ async fn build_batch(client: &Client, master_batch: News) -> ApiResult<Batch> {
     }
     // The instances were read after the events and may have changed owner in between.
     let later = if subjects.is_empty() {
-        News::default()
+        EventBatch::default()
     } else {
         client.events(Some(cursor.clone())).await?
     };
-    if later.is_cut {
+    if later.is_truncated {
         subjects.clear();
     }
     let later = later.events.into_iter().flat_map(to_api_events).collect();
     let gap = Item { kind: "gap", audience: Audience::Everybody, frame: frame("gap", &json!({})) };
-    let items = is_cut
+    let items = is_truncated
         .then_some(gap)
         .into_iter()
         .chain(assign_audiences(api_events, later, subjects))
@@ -313,7 +313,7 @@ impl Hub {
     }
 
     /// Polls the master once, and adds a batch if the cluster has changed since `known`.
-    async fn poll(&self, client: &Client, known: Option<Stamp>) -> ApiResult<Stamp> {
+    async fn poll(&self, client: &Client, known: Option<ChangeStamp>) -> ApiResult<ChangeStamp> {
         let stamp = client.change_stamp().await?;
         if Some(stamp) == known {
             return Ok(stamp);

@@ -3,7 +3,7 @@
 use gantry_model::ids::InstanceUuid;
 use gantry_model::messages::QueryTable;
 use gantry_model::query::{
-    Cell, FieldDef, FieldKind, Filter, FilterValue, Pattern, Resource, Table, TablePlace,
+    Cell, FieldDef, FieldKind, Filter, FilterValue, Pattern, Resource, Table, TableCursor,
 };
 use gantry_model::units::Timestamp;
 use serde_json::{Value, json};
@@ -142,7 +142,7 @@ pub(crate) async fn page(call: Call, resource: Resource) -> ApiResult {
     let mut matching = visible_names(&call, &query).await?;
     let total = matching.len();
     if let Some(after) = call.text("after") {
-        let from = Some(TablePlace::After(after.to_owned()));
+        let from = Some(TableCursor::After(after.to_owned()));
         matching = match matching.iter().position(|name| name == after) {
             Some(index) => matching.split_off(index + 1),
             // The object was removed since the previous page.

@@ -35,7 +35,7 @@ fn opcode_schema(route: &Route, template: &JobTemplate) -> Value {
     fields.retain(|field| !fixed.contains(&field.name));
     let property = |field: &FieldDescription| {
         let mut schema = sample_schema(&field.sample);
-        let text = format!("{} Accepts {}.", field.meaning, field.accepts);
+        let text = format!("{} Accepts {}.", field.doc, field.accepts);
         schema["description"] = json!(text.trim());
         (field.name, schema)
     };

@@ -146,7 +146,7 @@ fn a_cancel_aborts_a_guest_shutdown_and_reports_what_is_left() {
         fail_call_and_finish(&mut driver, FaultCode::Canceled);
         assert_eq!(statuses(&driver), [JobStatus::Canceled]);
         assert!(driver.world.disks.is_empty(), "the job continued");
-        let left = driver.record().left_by_cancel();
+        let left = driver.record().cancel_detail();
         assert_eq!(left.as_deref(), Some("stop instance 1: the guest still runs"));
     }
 }

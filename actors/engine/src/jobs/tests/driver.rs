@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use gantry_model::config::AdminState;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::ids::{InstanceUuid, JobAttempt, JobId, ReignId, RunEpoch, Serial};
+use gantry_model::ids::{InstanceUuid, JobAttempt, JobId, MasterTerm, RunEpoch, Serial};
 use gantry_model::jobs::JobRecord;
 use gantry_model::jobs::locks::{LockChange, LockMode, LockName};
 use gantry_model::jobs::steps::{Direction, StepId};
@@ -54,7 +54,7 @@ pub(super) struct Driver {
     script: Vec<OpScript>,
     queue: VecDeque<JobEffect>,
     attempt: JobAttempt,
-    term: ReignId,
+    term: MasterTerm,
 }
 
 /// The results of a job, without the times and counters that a crash may change.
@@ -92,7 +92,7 @@ impl Driver {
             script,
             queue: VecDeque::new(),
             attempt: JobAttempt(0),
-            term: ReignId(0),
+            term: MasterTerm(0),
         };
         driver.place();
         driver

@@ -23,7 +23,7 @@ use std::fmt::Debug;
 use std::hash::{Hash, Hasher};
 
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::ids::{JobAttempt, JobId, ReignId};
+use gantry_model::ids::{JobAttempt, JobId, MasterTerm};
 use gantry_model::jobs::locks::{LockChange, LockMode, LockName};
 use gantry_model::jobs::steps::{Direction, Step, StepId, StepResult};
 use gantry_model::opcodes::{JobStatus, NewJob, OpRequest, TestDelay};
@@ -115,7 +115,7 @@ struct ModelState {
     /// Messages from the old leader that are still in flight.
     late: Vec<LateMessage>,
     /// The old leader's master term.
-    first_term: ReignId,
+    first_term: MasterTerm,
     /// Whether the nodes know the new master term.
     fenced: bool,
     taken_over: bool,
@@ -332,7 +332,7 @@ impl ModelState {
     fn commit(
         &mut self,
         job: usize,
-        reign: ReignId,
+        reign: MasterTerm,
         attempt: JobAttempt,
         facts: Vec<JobFact>,
     ) -> Result<(), Fault> {
@@ -503,7 +503,7 @@ impl Model for JobModel {
     fn properties(&self) -> Vec<Property<Self>> {
         let mut properties = vec![
             Property::always(NO_TWO_OWNERS, |_, world: &ModelState| !world.has_two_owners()),
-            Property::always(EFFECTS_IN_ORDER, |_, world: &ModelState| world.wrong.is_none()),
+            Property::always(EFFECTS_IN_ORDER, |_, world: &ModelState| world.violation.is_none()),
             Property::always(ALL_END, |model: &JobModel, world: &ModelState| {
                 let mut actions = Vec::new();
                 model.actions(world, &mut actions);

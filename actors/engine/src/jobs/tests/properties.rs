@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use gantry_model::jobs::locks::{LockMode, LockName};
-use gantry_model::jobs::steps::{Act, Direction, Step};
+use gantry_model::jobs::steps::{Direction, Step, StepAction};
 use gantry_model::opcodes::JobStatus;
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
@@ -155,7 +155,9 @@ fn check_rollbacks(driver: &Driver, script: &[OpScript]) {
             executed.map(|step| step.seq).collect::<Vec<u32>>()
         };
         let mut to_undo: Vec<u32> = executed_seqs(Direction::Act);
-        to_undo.retain(|seq| matches!(script.steps[*seq as usize].undo, Some(Act::Call { .. })));
+        to_undo.retain(|seq| {
+            matches!(script.steps[*seq as usize].undo, Some(StepAction::Call { .. }))
+        });
         to_undo.reverse();
         let expected = if op.status == JobStatus::Success { Vec::new() } else { to_undo };
         assert_eq!(

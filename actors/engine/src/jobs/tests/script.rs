@@ -4,7 +4,7 @@ use gantry_model::config::AdminState;
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::Serial;
-use gantry_model::jobs::steps::{Act, Step};
+use gantry_model::jobs::steps::{Step, StepAction};
 use gantry_model::opcodes::OpCommon;
 use gantry_model::params::HypervisorKind;
 use gantry_model::rpc::calls::{DiskCreate, DiskRemove, DiskWriteImage, InstanceStop, NodeCall};
@@ -39,13 +39,13 @@ impl OpScript {
     }
 }
 
-fn call(call: impl Into<NodeCall>) -> Act {
-    Act::call(node_id(2), call)
+fn call(call: impl Into<NodeCall>) -> StepAction {
+    StepAction::call(node_id(2), call)
 }
 
-fn step(name: String, action: Act, undo: Option<Act>) -> Step {
+fn step(name: String, action: StepAction, undo: Option<StepAction>) -> Step {
     let line = format!("* {name}");
-    Step::new(name, action).undone_by(undo).says(line)
+    Step::new(name, action).undone_by(undo).with_message(line)
 }
 
 /// Creates a disk. The undo action removes it.
@@ -66,8 +66,8 @@ pub(super) fn write(index: u32) -> Step {
 pub(super) fn add(number: u8) -> Step {
     let add = ConfigDelta::InstanceAdd(Box::new(instance(number)));
     let remove = ConfigDelta::InstanceRemove { instance: instance_id(number) };
-    let undo = Act::Config(vec![remove]);
-    step(format!("add instance {number}"), Act::Config(vec![add]), Some(undo))
+    let undo = StepAction::Config(vec![remove]);
+    step(format!("add instance {number}"), StepAction::Config(vec![add]), Some(undo))
 }
 
 /// Marks an instance as up if its serial number is `expected`. The step has no undo action.
@@ -75,12 +75,12 @@ pub(super) fn mark(number: u8, expected: u64) -> Step {
     step(format!("mark instance {number}"), mark_action(number, Some(expected)), None)
 }
 
-pub(super) fn mark_action(number: u8, expected: Option<u64>) -> Act {
+pub(super) fn mark_action(number: u8, expected: Option<u64>) -> StepAction {
     set_admin_state(number, expected, AdminState::Up)
 }
 
-fn set_admin_state(number: u8, expected: Option<u64>, state: AdminState) -> Act {
-    Act::Config(vec![ConfigDelta::InstanceChange {
+fn set_admin_state(number: u8, expected: Option<u64>, state: AdminState) -> StepAction {
+    StepAction::Config(vec![ConfigDelta::InstanceChange {
         instance: instance_id(number),
         expected: expected.map(Serial),
         change: InstanceChange::AdminState(state),
@@ -110,14 +110,14 @@ pub(super) fn stop(number: u8) -> Step {
 pub(super) fn await_raft_member() -> Step {
     step(
         "give the log to node 2".into(),
-        Act::AwaitHolder { node: node_id(2), in_service: true },
+        StepAction::AwaitHolder { node: node_id(2), in_service: true },
         None,
     )
     .may_fail()
 }
 
 pub(super) fn wait() -> Step {
-    step("wait".into(), Act::Wait { duration: Millis(7) }, None)
+    step("wait".into(), StepAction::Wait { duration: Millis(7) }, None)
 }
 
 fn volume(index: u32) -> gantry_model::config::Volume {

@@ -2,7 +2,7 @@
 
 use gantry_model::errors::FaultCode;
 use gantry_model::jobs::LogKind;
-use gantry_model::jobs::steps::{Act, Direction, StepResult};
+use gantry_model::jobs::steps::{Direction, StepAction, StepResult};
 use gantry_model::opcodes::JobStatus;
 
 use super::driver::Driver;
@@ -155,7 +155,7 @@ fn an_undo_is_retried_until_it_is_delivered() {
 #[test]
 fn a_wait_as_undo_action_does_nothing() {
     let mut step = wait();
-    step.undo = Some(Act::Wait { duration: gantry_model::units::Millis(3) });
+    step.undo = Some(StepAction::Wait { duration: gantry_model::units::Millis(3) });
     let mut driver = Driver::with_steps([step, write(0)]);
     driver.world.fail_step("1.0.1");
     driver.run();

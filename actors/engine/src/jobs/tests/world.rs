@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::ids::ReignId;
+use gantry_model::ids::MasterTerm;
 use gantry_model::jobs::steps::{Direction, StepId, StepResult};
 use gantry_model::rpc::calls::{CallOutcome, NodeCall};
 
@@ -37,7 +37,7 @@ pub(super) struct FakeNodes {
     result_overrides: BTreeMap<String, StepResult>,
     /// Steps that the node always rejects as coming from an old master term.
     fenced_steps: BTreeSet<String>,
-    term: ReignId,
+    term: MasterTerm,
 }
 
 impl FakeNodes {
@@ -67,7 +67,7 @@ impl FakeNodes {
         executed.map(ToString::to_string).collect()
     }
 
-    pub(super) fn call(&mut self, term: ReignId, step: StepId, call: &NodeCall) -> CallEnd {
+    pub(super) fn call(&mut self, term: MasterTerm, step: StepId, call: &NodeCall) -> CallEnd {
         self.sent.push(step);
         let name = step.to_string();
         let injected = self.network_faults.get_mut(&name).and_then(VecDeque::pop_front);
@@ -115,7 +115,7 @@ impl FakeNodes {
     /// the node has executed it.
     pub(super) fn install_term(
         &mut self,
-        term: ReignId,
+        term: MasterTerm,
         step: StepId,
     ) -> Result<Option<StepResult>, Fault> {
         if self.n_install_failures > 0 {

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use gantry_model::config::disks::DiskTrouble;
-use gantry_model::config::disks::DiskTrouble::{Disconnected, Failed, PeerFailed, StandAlone};
+use gantry_model::config::disks::DiskProblem;
+use gantry_model::config::disks::DiskProblem::{Disconnected, Failed, PeerFailed, StandAlone};
 use gantry_model::config::{AdminState, Disk, Instance};
 use gantry_model::ids::InstanceUuid;
 use gantry_model::query::{Cell, DiskHealth, FieldKind};
@@ -18,7 +18,7 @@ pub(super) fn disk_problems<'a>(
     state: &'a ClusterState,
     observed: &'a ObservedState,
     instance: &'a Instance,
-) -> Option<impl Iterator<Item = (&'a Disk, Option<DiskTrouble>)>> {
+) -> Option<impl Iterator<Item = (&'a Disk, Option<DiskProblem>)>> {
     let primary = observed.node(instance.primary).filter(|primary| primary.connected)?;
     let secondary =
         instance.secondary.and_then(|node| observed.node(node)).filter(|node| node.connected);
@@ -42,19 +42,19 @@ fn add_recorded_problems(
     state: &ClusterState,
     instance: &Instance,
     disk: &Disk,
-    reported: Option<DiskTrouble>,
-) -> Option<DiskTrouble> {
+    reported: Option<DiskProblem>,
+) -> Option<DiskProblem> {
     if let Some(damage) = disk.damage {
-        return Some(DiskTrouble::Damaged(damage));
+        return Some(DiskProblem::Damaged(damage));
     }
     let Some(secondary) = instance.secondary else { return reported };
     let is_peer_stale = state.stale_replica(disk.uuid, secondary).is_some();
     let is_peer_offline = state.nodes.get(&secondary).is_some_and(|node| node.offline);
     match (reported, state.stale_replica(disk.uuid, instance.primary)) {
         (None | Some(Disconnected | PeerFailed), Some(own)) => {
-            Some(DiskTrouble::Outdated { since: own.since })
+            Some(DiskProblem::Outdated { since: own.since })
         }
-        (Some(Failed), _) if is_peer_stale => Some(DiskTrouble::OnlyCopyFailed),
+        (Some(Failed), _) if is_peer_stale => Some(DiskProblem::OnlyCopyFailed),
         (None, _) if is_peer_stale || is_peer_offline => Some(Disconnected),
         _ => reported,
     }
@@ -74,7 +74,7 @@ pub fn disconnected_instances(
     let is_cut_off = |instance: &&Instance| {
         let mut disks = disk_problems(state, observed, instance).into_iter().flatten();
         instance.admin_state == AdminState::Up
-            && disks.any(|(_, trouble)| trouble.is_some_and(DiskTrouble::is_cut_off))
+            && disks.any(|(_, trouble)| trouble.is_some_and(DiskProblem::is_replication_broken))
             && instance.nodes().all(is_reachable)
     };
     let mirrored =
@@ -95,7 +95,7 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
                 return Cell::NoData;
             };
             let trouble = disks.find_map(|(_, trouble)| trouble);
-            text(trouble.map_or(DiskHealth::Healthy, DiskTrouble::health).as_str())
+            text(trouble.map_or(DiskHealth::Healthy, DiskProblem::health).as_str())
         }
     ),
     column!(

@@ -13,11 +13,11 @@ mod standing;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use gantry_model::config::disks::DiskTrouble;
+use gantry_model::config::disks::DiskProblem;
 use gantry_model::config::{Disk, Instance};
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::{InstanceUuid, NodeUuid};
-use gantry_model::query::{InstanceStatus, TablePlace};
+use gantry_model::query::{InstanceStatus, TableCursor};
 
 pub use self::health::disconnected_instances;
 pub use self::standing::console_info;
@@ -71,7 +71,7 @@ pub struct InstanceProblems<'a> {
     /// The nodes other than the primary that run the instance.
     pub wrong_nodes: Vec<NodeUuid>,
     /// The unhealthy disks.
-    pub disk_problems: Vec<(&'a Disk, DiskTrouble)>,
+    pub disk_problems: Vec<(&'a Disk, DiskProblem)>,
 }
 
 /// Returns the problems of an instance. Only reports from connected nodes count.
@@ -108,7 +108,7 @@ pub fn instance_problems<'a>(
 pub(super) fn rows<'a>(
     state: &'a ClusterState,
     names: Names<'a>,
-    from: Option<&'a TablePlace>,
+    from: Option<&'a TableCursor>,
 ) -> Rows<'a, Instance> {
     if names.is_empty() {
         let instances = state.instances.values().map(Arc::as_ref);

@@ -25,7 +25,7 @@ fn logical_id(disk: &Disk) -> Value {
 fn nicparams(state: &ClusterState, instance: &Instance, nic: &Nic) -> NicParams {
     match state.defaults_on(instance.primary) {
         Some(defaults) => defaults.nic_parameters(nic),
-        None => nic.nicparams.over(&NicParams::default()),
+        None => nic.nicparams.apply_to(&NicParams::default()),
     }
 }
 

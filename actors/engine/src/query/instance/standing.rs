@@ -2,7 +2,7 @@
 
 use gantry_model::config::{AdminState, Instance, Node, NodeGroup};
 use gantry_model::ids::NodeUuid;
-use gantry_model::messages::{LocalAct, LocalActKind};
+use gantry_model::messages::{LocalAction, LocalActionKind};
 use gantry_model::params::ParamRef;
 use gantry_model::query::{Cell, FieldKind, InstanceStatus};
 use gantry_model::rpc::report::{GuestReport, GuestState, UnreadableGuest};
@@ -98,7 +98,7 @@ fn was_shut_down_inside(state: &ClusterState, instance: &Instance) -> bool {
 fn current_local_override<'a>(
     live: LiveData<'a>,
     instance: &Instance,
-) -> Option<(NodeUuid, &'a LocalAct)> {
+) -> Option<(NodeUuid, &'a LocalAction)> {
     let (node_id, action) = live.observed.last_local_override(instance.uuid)?;
     let guest = live.observed.node(node_id).and_then(|node| node.guests.get(&instance.uuid));
     let is_current = action.epoch >= instance.run_epoch;
@@ -109,9 +109,9 @@ fn current_local_override<'a>(
 /// Whether the guest was started by a local override whose epoch has since been superseded. Such a
 /// guest is running but no longer belongs to the instance.
 fn is_superseded_local_start(live: LiveData<'_>, instance: &Instance, guest: &GuestReport) -> bool {
-    let was_started = |action: &LocalAct| {
+    let was_started = |action: &LocalAction| {
         (action.instance, action.epoch, action.kind)
-            == (instance.uuid, guest.epoch, LocalActKind::Start)
+            == (instance.uuid, guest.epoch, LocalActionKind::Start)
     };
     guest.epoch < instance.run_epoch
         && live.observed.local_overrides(instance.primary).iter().any(was_started)
@@ -176,7 +176,7 @@ pub(super) fn status(
 /// Returns the status according to what the previous master recorded.
 fn last_status(state: &ClusterState, instance: &Instance) -> InstanceStatus {
     let last = state.last_transition(instance.uuid).and_then(|last| last.state);
-    match (last.is_some_and(|last| !last.is_over()), instance.admin_state) {
+    match (last.is_some_and(|last| !last.has_ended()), instance.admin_state) {
         (true, AdminState::Up) => InstanceStatus::Running,
         (true, _) => InstanceStatus::ErrorUp,
         (false, _) => down_status(instance, was_shut_down_inside(state, instance)),
@@ -216,14 +216,14 @@ fn status_fault(state: &ClusterState, live: LiveData<'_>, instance: &Instance) -
 /// Whether an instance should be running but its node reports it as down. This excludes an instance
 /// that a local override stopped, which stays down until it is started explicitly.
 pub(super) fn is_down(state: &ClusterState, live: LiveData<'_>, instance: &Instance) -> bool {
-    let has_ended = |report: &GuestReport| report.state.is_over();
+    let has_ended = |report: &GuestReport| report.state.has_ended();
     if instance.admin_state != AdminState::Up
         || !matches!(guest_report(state, live, instance), Ok(report) if report.is_none_or(has_ended))
     {
         return false;
     }
     let was_stopped = current_local_override(live, instance)
-        .is_some_and(|(_, action)| action.kind == LocalActKind::Stop);
+        .is_some_and(|(_, action)| action.kind == LocalActionKind::Stop);
     !was_stopped && status(state, live, instance) == Some(InstanceStatus::ErrorDown)
 }
 
@@ -267,7 +267,7 @@ fn can_migrate_live(
     let node = live.observed.node(instance.primary);
     let template = instance.disk_template;
     guest.state == GuestState::Running
-        && (template.is_everywhere() || template.is_mirrored())
+        && (template.is_reachable_everywhere() || template.is_mirrored())
         && node.is_some_and(|node| node.info.live_migration.contains(&guest.hypervisor))
         && !beparams(state, instance).always_failover
 }

@@ -3,11 +3,11 @@
 use gantry_model::config::Node;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::ids::{JobId, ReignId, Revision};
+use gantry_model::ids::{JobId, MasterTerm, Revision};
 use gantry_model::jobs::LogKind;
 use gantry_model::jobs::locks::{LockMode, LockName, LockRow};
-use gantry_model::levels::LevelStanding;
-use gantry_model::messages::{ClusterInfo, Fields, LogHolders, MasterIpStanding, Versions};
+use gantry_model::levels::LevelStatus;
+use gantry_model::messages::{ClusterInfo, Fields, MasterIpStatus, RaftMembers, Versions};
 use gantry_model::opcodes::JobStatus;
 use gantry_model::query::{Cell, FieldKind, Resource};
 use gantry_model::rpc::report::GuestState;
@@ -334,15 +334,15 @@ fn every_column_of_the_cluster() {
         cluster,
         master: node(1),
         groups: Vec::new(),
-        reign: ReignId(1),
+        term: MasterTerm(1),
         revision: Revision(2),
         software_version: "1.2.3".into(),
         architecture: "x86_64".into(),
         versions: Versions { protocol: 3, configuration: 6, os_api: 0, export: 0, vcs: "".into() },
-        level: LevelStanding::default(),
-        master_ip: MasterIpStanding::default(),
-        holders: LogHolders::default(),
-        unheard: Vec::new(),
+        level: LevelStatus::default(),
+        master_ip: MasterIpStatus::default(),
+        holders: RaftMembers::default(),
+        unreported_nodes: Vec::new(),
         detached: Vec::new(),
     });
     let expected = json!({

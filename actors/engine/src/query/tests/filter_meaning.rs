@@ -64,7 +64,7 @@ fn evaluate_naively(filter: &Value, row: &Row) -> Result<bool, ()> {
     match operator {
         "=~" => {
             let pattern = Pattern::new(operand.as_str().ok_or(())?).map_err(drop)?;
-            return value.as_str().map(|text| pattern.is_in(text)).ok_or(());
+            return value.as_str().map(|text| pattern.is_match(text)).ok_or(());
         }
         "=[]" => return value.as_array().map(|items| items.contains(operand)).ok_or(()),
         _ => {}

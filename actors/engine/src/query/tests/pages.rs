@@ -4,7 +4,7 @@ use gantry_model::config::Instance;
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::InstanceUuid;
 use gantry_model::names::InstanceName;
-use gantry_model::query::{Cell, QUERY_FIELDS_MAX, QUERY_NAMES_MAX, Resource, Table, TablePlace};
+use gantry_model::query::{Cell, QUERY_FIELDS_MAX, QUERY_NAMES_MAX, Resource, Table, TableCursor};
 use serde_json::json;
 use uuid::Uuid;
 
@@ -36,7 +36,7 @@ fn page(
     fixture: &Fixture,
     fields: &[String],
     names: &[String],
-    from: Option<&TablePlace>,
+    from: Option<&TableCursor>,
 ) -> Table {
     let query = QueryParams { resource: Resource::Instance, fields, names, filter: None, from };
     fixture.run_query(query).expect("a page")
@@ -74,7 +74,7 @@ fn a_large_table_is_split_into_pages_within_the_wire_limits() {
 #[test]
 fn changes_between_pages_do_not_shift_other_rows() {
     let mut fixture = with_instances(10);
-    let after = |number: u128| Some(TablePlace::After(format!("web{number}")));
+    let after = |number: u128| Some(TableCursor::After(format!("web{number}")));
     fixture.log.state.instances.remove(&numbered_instance(4).uuid);
     add(&mut fixture, 11);
     let rest = page(&fixture, &name(), &[], after(4).as_ref());

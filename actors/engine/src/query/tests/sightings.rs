@@ -107,15 +107,15 @@ fn a_full_report_covers_all_primary_instances() {
 
 #[test]
 fn a_stop_by_local_override_counts_as_ordered() {
-    use gantry_model::messages::{LocalAct, LocalActEnd, LocalActKind};
+    use gantry_model::messages::{LocalAction, LocalActionKind, LocalActionOutcome};
     let mut fixture = Fixture::new();
     fixture.report(ReportEvent::Guest(running()));
     let GuestReport { instance, name, epoch, .. } = running();
-    let kind = LocalActKind::Stop;
-    let end = LocalActEnd::Done;
+    let kind = LocalActionKind::Stop;
+    let end = LocalActionOutcome::Done;
     let at = Timestamp(1);
     fixture.commit();
-    let action = LocalAct { number: 1, at, kind, instance, name, epoch, forced: false, end };
+    let action = LocalAction { number: 1, at, kind, instance, name, epoch, forced: false, end };
     fixture.observed.set_local_overrides(node_id(1), vec![action]);
     fixture.report(full(Vec::new(), Vec::new()));
     let seen = fixture.changes.take(&fixture.log.state, &fixture.observed, Timestamp(5));

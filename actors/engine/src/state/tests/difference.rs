@@ -2,7 +2,7 @@
 
 use gantry_model::config::AdminState;
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
-use gantry_model::tags::Tagged;
+use gantry_model::tags::TagOwner;
 use serde_json::{Value, json};
 
 use super::sample::{Log, instance, instance_id, node, node_id};
@@ -52,7 +52,7 @@ fn added_and_removed_objects_are_reported_whole() {
 fn cluster_changes_are_reported_by_field() {
     let mut log = Log::new();
     let before = log.state.clone();
-    let object = Tagged::Cluster;
+    let object = TagOwner::Cluster;
     let add = vec!["a".to_owned()];
     log.apply_config(vec![ConfigDelta::Tags { object, add, remove: Vec::new() }]);
     let expected = ("the cluster".to_owned(), "tags".to_owned(), json!([]), json!(["a"]));

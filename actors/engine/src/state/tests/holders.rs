@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use gantry_model::config::{Node, NodeChange, NodeGroup, NodeRole};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::ids::{GroupUuid, KeyGeneration, NodeUuid};
-use gantry_model::messages::LogHeld;
+use gantry_model::messages::MembershipStatus;
 use gantry_model::names::GroupName;
 use proptest::prelude::*;
 
@@ -39,19 +39,19 @@ fn leaving(numbers: &[u8]) -> MembershipRequests {
     MembershipRequests { leaving: ids(numbers), next_leader: None }
 }
 
-fn ready() -> LogHeld {
-    LogHeld { holds: true, key: Some(KeyGeneration(0)), is_restarting: false }
+fn ready() -> MembershipStatus {
+    MembershipStatus { is_raft_member: true, key: Some(KeyGeneration(0)), is_restarting: false }
 }
 
 /// Reports in which each of these nodes has the log and the cluster key.
-fn ready_reports(numbers: &[u8]) -> BTreeMap<NodeUuid, LogHeld> {
+fn ready_reports(numbers: &[u8]) -> BTreeMap<NodeUuid, MembershipStatus> {
     numbers.iter().map(|number| (node_id(*number), ready())).collect()
 }
 
 fn next_step(
     log: &Log,
     members: &Membership,
-    reports: &BTreeMap<NodeUuid, LogHeld>,
+    reports: &BTreeMap<NodeUuid, MembershipStatus>,
 ) -> Option<MembershipStep> {
     log.state.next_membership_step(
         node_id(LEADER),
@@ -161,7 +161,10 @@ fn the_votes_spread_over_the_groups_and_then_stay() {
 fn node_without_the_cluster_key_does_not_vote() {
     let log = candidates(3);
     let mut reports = ready_reports(&[2, 3]);
-    reports.insert(node_id(3), LogHeld { holds: true, key: None, is_restarting: false });
+    reports.insert(
+        node_id(3),
+        MembershipStatus { is_raft_member: true, key: None, is_restarting: false },
+    );
     assert_eq!(next_step(&log, &members(&[1], &[2, 3]), &reports), None);
 }
 
@@ -260,7 +263,7 @@ fn demoted_leader_transfers_leadership_to_a_responsive_voter() {
 #[test]
 fn a_leader_that_has_lost_the_cluster_key_hands_over_to_one_that_has_it() {
     let log = candidates(3);
-    let keyless = LogHeld { key: None, ..ready() };
+    let keyless = MembershipStatus { key: None, ..ready() };
     let with_leader = |others: &[u8]| {
         let mut reports = ready_reports(others);
         reports.insert(node_id(LEADER), keyless);
@@ -297,7 +300,10 @@ fn witness_is_the_third_voter_for_two_candidates() {
     make_witnesses(&mut log, &[3]);
     // A witness never gets the cluster key.
     let mut reports = ready_reports(&[2]);
-    reports.insert(node_id(3), LogHeld { holds: true, key: None, is_restarting: false });
+    reports.insert(
+        node_id(3),
+        MembershipStatus { is_raft_member: true, key: None, is_restarting: false },
+    );
     assert_eq!(
         next_step(&log, &members(&[1], &[2]), &reports),
         Some(MembershipStep::AddLearner(node_id(3)))

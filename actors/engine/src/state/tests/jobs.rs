@@ -2,8 +2,8 @@
 
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::ids::{JobAttempt, JobId, ReignId};
-use gantry_model::jobs::steps::{Act, STEPS_MAX, Step, StepResult};
+use gantry_model::ids::{JobAttempt, JobId, MasterTerm};
+use gantry_model::jobs::steps::{STEPS_MAX, Step, StepAction, StepResult};
 use gantry_model::jobs::{JobRecord, LogKind};
 use gantry_model::opcodes::JobStatus;
 use gantry_model::units::{Millis, Timestamp};
@@ -27,18 +27,18 @@ fn ended(op_idx: u32, status: JobStatus) -> JobFact {
     JobFact::OpEnded { op_idx, status, result: None, fault }
 }
 
-fn step(name: &str, act: Act, undo: Option<Act>) -> Step {
+fn step(name: &str, act: StepAction, undo: Option<StepAction>) -> Step {
     Step::new(name, act).undone_by(undo)
 }
 
 fn add_instance() -> Step {
     let add = ConfigDelta::InstanceAdd(Box::new(instance(1)));
     let remove = ConfigDelta::InstanceRemove { instance: instance_id(1) };
-    step("add", Act::Config(vec![add]), Some(Act::Config(vec![remove])))
+    step("add", StepAction::Config(vec![add]), Some(StepAction::Config(vec![remove])))
 }
 
 fn wait() -> Step {
-    step("wait", Act::Wait { duration: Millis(1) }, None)
+    step("wait", StepAction::Wait { duration: Millis(1) }, None)
 }
 
 fn done() -> StepResult {
@@ -154,7 +154,7 @@ fn takeover_starts_new_attempts_and_rejects_the_old_masters_entries() {
     log.apply(log.cancel_command(finished));
     let late = log.job_command(unfinished, vec![began(0)]);
     let term = log.take_over();
-    assert_eq!(term, ReignId(log.state.revision.0));
+    assert_eq!(term, MasterTerm(log.state.revision.0));
     assert_eq!(record(&log, unfinished).attempt, JobAttempt(2));
     assert_eq!(record(&log, finished).attempt, JobAttempt(1));
     assert_eq!(log.assert_rejected(late).code, FaultCode::StaleToken);
@@ -345,7 +345,7 @@ fn log_lines_are_numbered_through_the_job() {
 fn the_job_that_destroyed_the_cluster_may_still_end() {
     let mut log = Log::new();
     let job = log.submit(new_job(1));
-    let destroy = step("destroy", Act::Config(vec![ConfigDelta::ClusterDestroy]), None);
+    let destroy = step("destroy", StepAction::Config(vec![ConfigDelta::ClusterDestroy]), None);
     log.apply_facts(job, vec![began(0), JobFact::StepBegan { op_idx: 0, seq: 0, step: destroy }]);
     assert!(log.state.destroyed);
     log.take_over();

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use gantry_model::errors::FaultCode;
-use gantry_model::ids::{NodeUuid, ReignId, Revision};
+use gantry_model::ids::{MasterTerm, NodeUuid, Revision};
 use gantry_model::levels::Levels;
 use gantry_model::units::Timestamp;
 
@@ -42,7 +42,7 @@ fn former_master_cannot_raise_the_level() {
 #[test]
 fn a_level_does_not_rise_before_there_is_a_cluster() {
     let mut log = Log::default();
-    let fault = log.assert_rejected(Command::RaiseLevel { reign: ReignId(0), to: 1 });
+    let fault = log.assert_rejected(Command::RaiseLevel { reign: MasterTerm(0), to: 1 });
     assert_eq!(fault.message, "there is no cluster");
 }
 

@@ -3,12 +3,12 @@
 use gantry_model::config::AdminState;
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::ids::{JobAttempt, JobId, ReignId, RunEpoch, Serial};
+use gantry_model::ids::{JobAttempt, JobId, MasterTerm, RunEpoch, Serial};
 use gantry_model::jobs::LogKind;
-use gantry_model::jobs::steps::{Act, Step, StepResult};
+use gantry_model::jobs::steps::{Step, StepAction, StepResult};
 use gantry_model::opcodes::JobStatus;
 use gantry_model::rpc::report::GuestState;
-use gantry_model::transitions::{GuestEnd, GuestSeen};
+use gantry_model::transitions::{GuestEnd, GuestObservation};
 use gantry_model::units::{Millis, Timestamp};
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -60,10 +60,10 @@ fn any_delta() -> impl Strategy<Value = ConfigDelta> {
     ]
 }
 
-fn any_action() -> impl Strategy<Value = Act> {
+fn any_action() -> impl Strategy<Value = StepAction> {
     prop_oneof![
-        Just(Act::Wait { duration: Millis(1) }),
-        vec(any_delta(), 1..3).prop_map(Act::Config),
+        Just(StepAction::Wait { duration: Millis(1) }),
+        vec(any_delta(), 1..3).prop_map(StepAction::Config),
     ]
 }
 
@@ -117,7 +117,7 @@ fn any_fact() -> impl Strategy<Value = JobFact> {
     ]
 }
 
-fn any_guest_report() -> impl Strategy<Value = GuestSeen> {
+fn any_guest_report() -> impl Strategy<Value = GuestObservation> {
     let state = prop_oneof![
         Just(GuestState::Running),
         Just(GuestState::Paused),
@@ -125,7 +125,7 @@ fn any_guest_report() -> impl Strategy<Value = GuestSeen> {
     ];
     let guest = proptest::option::of((state, (0..3_u64).prop_map(RunEpoch)));
     (1..5_u8, 1..4_u8, guest, any::<Option<bool>>()).prop_map(|(number, primary, guest, end)| {
-        GuestSeen {
+        GuestObservation {
             node_booted: Timestamp(0),
             instance: instance_id(number),
             node: node_id(primary),
@@ -138,7 +138,7 @@ fn any_guest_report() -> impl Strategy<Value = GuestSeen> {
 
 /// A command, and whether it belongs to the current master term and job attempt.
 fn any_command() -> impl Strategy<Value = (Command, bool)> {
-    let reign = ReignId(0);
+    let reign = MasterTerm(0);
     let attempt = JobAttempt(0);
     let job = (1..6_u64).prop_map(JobId);
     let command = prop_oneof![
@@ -171,7 +171,7 @@ fn any_command() -> impl Strategy<Value = (Command, bool)> {
 /// Sets the command's master term, or its job attempt, to the current or the previous value.
 fn with_fencing_tokens(state: &ClusterState, mut command: Command, is_current: bool) -> Command {
     let lag = u64::from(!is_current);
-    let term = ReignId(state.reign.0 - lag);
+    let term = MasterTerm(state.reign.0 - lag);
     match &mut command {
         Command::Submit { reign, .. }
         | Command::Place { reign, .. }

@@ -6,13 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use gantry_model::config::{
     AdminState, Cluster, ClusterSettings, Disk, DiskLocation, DiskMode, DiskTemplate, Instance,
-    JoinTokenRecord, Node, NodeGroup, NodeTerms,
+    JoinOptions, JoinTokenRecord, Node, NodeGroup,
 };
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
 use gantry_model::ids::{
-    ClusterUuid, DiskUuid, GroupUuid, InstanceUuid, JobId, NodeUuid, ReignId, Revision, RunEpoch,
-    Serial,
+    ClusterUuid, DiskUuid, GroupUuid, InstanceUuid, JobId, MasterTerm, NodeUuid, Revision,
+    RunEpoch, Serial,
 };
 use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::jobs::steps::PlanRecord;
@@ -133,7 +133,7 @@ pub(crate) fn token(secret_hash: &str, expires: Timestamp) -> JoinTokenRecord {
         expires,
         shown_to: BTreeSet::new(),
         redeemed_by: None,
-        terms: NodeTerms::default(),
+        terms: JoinOptions::default(),
         readd: None,
         priority: 0,
         reason: Vec::new(),
@@ -201,11 +201,11 @@ impl Log {
         fault
     }
 
-    pub(crate) fn term(&self) -> ReignId {
+    pub(crate) fn term(&self) -> MasterTerm {
         self.state.reign
     }
 
-    pub(crate) fn take_over(&mut self) -> ReignId {
+    pub(crate) fn take_over(&mut self) -> MasterTerm {
         match self.apply(Command::TakeOver { node: node_id(1) }) {
             Applied::Reign(term) => term,
             other => panic!("the takeover failed: {other:?}"),

@@ -21,7 +21,7 @@ fn sealed(generation: u64) -> SealedSecret {
 /// A cluster whose key has generation 1.
 fn with_cluster_key() -> Log {
     let mut log = Log::new();
-    let secrets = BTreeMap::from([(SecretName::authority("old"), sealed(1))]);
+    let secrets = BTreeMap::from([(SecretName::ca_key("old"), sealed(1))]);
     let first = TrustChange::KeyRotate { expected: KeyGeneration(0), secrets };
     log.apply_config(vec![ConfigDelta::Trust(Box::new(first))]);
     log
@@ -97,7 +97,7 @@ fn key_rotation_must_include_job_secrets() {
         let change = TrustChange::KeyRotate { expected: KeyGeneration(1), secrets };
         vec![ConfigDelta::Trust(Box::new(change))]
     };
-    let ca_key = SecretName::authority("old");
+    let ca_key = SecretName::ca_key("old");
     let incomplete = log.config_command(rotate(vec![ca_key.clone()]));
     assert!(log.assert_rejected(incomplete).message.contains("is not sealed with the new key"));
     log.apply_config(rotate(vec![ca_key, name.clone()]));
@@ -107,7 +107,7 @@ fn key_rotation_must_include_job_secrets() {
 #[test]
 fn job_cannot_refer_to_a_secret_from_outside_its_submission() {
     let mut log = with_cluster_key();
-    let theft = log.submit_command(7, vec![job_with_secret(&SecretName::authority("old"))]);
+    let theft = log.submit_command(7, vec![job_with_secret(&SecretName::ca_key("old"))]);
     assert_eq!(log.assert_rejected(theft).code, FaultCode::WrongInput);
 }
 

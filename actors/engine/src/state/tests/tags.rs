@@ -2,11 +2,11 @@
 
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::FaultCode;
-use gantry_model::tags::{TAGS_MAX, Tagged};
+use gantry_model::tags::{TAGS_MAX, TagOwner};
 
 use super::sample::{Log, group, instance, instance_id, instance_name, node_id};
 
-fn tags(object: Tagged, add: &[&str], remove: &[&str]) -> ConfigDelta {
+fn tags(object: TagOwner, add: &[&str], remove: &[&str]) -> ConfigDelta {
     let texts = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect();
     ConfigDelta::Tags { object, add: texts(add), remove: texts(remove) }
 }
@@ -22,28 +22,28 @@ fn with_instance() -> Log {
 fn tag_changes_apply_to_every_object_kind_and_bump_the_serial() {
     let mut log = with_instance();
     let tags_and_serial = |log: &Log, object| match object {
-        Tagged::Cluster => {
+        TagOwner::Cluster => {
             let cluster = log.state.cluster.as_ref().expect("there");
             (cluster.tags.clone(), cluster.serial.0)
         }
-        Tagged::Node(uuid) => {
+        TagOwner::Node(uuid) => {
             (log.state.nodes[&uuid].tags.clone(), log.state.nodes[&uuid].serial.0)
         }
-        Tagged::Network(uuid) => {
+        TagOwner::Network(uuid) => {
             (log.state.networks[&uuid].tags.clone(), log.state.networks[&uuid].serial.0)
         }
-        Tagged::Nodegroup(uuid) => {
+        TagOwner::Nodegroup(uuid) => {
             (log.state.groups[&uuid].tags.clone(), log.state.groups[&uuid].serial.0)
         }
-        Tagged::Instance(uuid) => {
+        TagOwner::Instance(uuid) => {
             (log.state.instances[&uuid].tags.clone(), log.state.instances[&uuid].serial.0)
         }
     };
     for object in [
-        Tagged::Cluster,
-        Tagged::Node(node_id(2)),
-        Tagged::Nodegroup(group().uuid),
-        Tagged::Instance(instance_id(1)),
+        TagOwner::Cluster,
+        TagOwner::Node(node_id(2)),
+        TagOwner::Nodegroup(group().uuid),
+        TagOwner::Instance(instance_id(1)),
     ] {
         let (_, before) = tags_and_serial(&log, object);
         log.apply_config(vec![tags(object, &["b", "a", "c"], &[])]);
@@ -61,7 +61,7 @@ fn tag_changes_apply_to_every_object_kind_and_bump_the_serial() {
 fn too_many_tags_are_rejected() {
     let mut log = with_instance();
     let many: Vec<String> = (0..TAGS_MAX).map(|n| format!("t{n}")).collect();
-    let object = Tagged::Instance(instance_id(1));
+    let object = TagOwner::Instance(instance_id(1));
     log.apply_config(vec![ConfigDelta::Tags { object, add: many, remove: Vec::new() }]);
     let fault = log.assert_rejected(log.config_command(vec![tags(object, &["one:more"], &[])]));
     assert_eq!(fault.code, FaultCode::InvalidTag);
@@ -72,7 +72,7 @@ fn too_many_tags_are_rejected() {
 #[test]
 fn unknown_objects_cannot_be_tagged() {
     let mut log = Log::new();
-    for object in [Tagged::Node(node_id(99)), Tagged::Instance(instance_id(1))] {
+    for object in [TagOwner::Node(node_id(99)), TagOwner::Instance(instance_id(1))] {
         let fault = log.assert_rejected(log.config_command(vec![tags(object, &["a"], &[])]));
         assert_eq!(fault.code, FaultCode::UnknownEntity);
     }

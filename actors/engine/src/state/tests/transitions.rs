@@ -5,7 +5,7 @@ use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::ids::RunEpoch;
 use gantry_model::rpc::report::GuestState;
 use gantry_model::rpc::report::GuestState::{Paused, Running, Shutdown};
-use gantry_model::transitions::{GuestEnd, GuestSeen, TransitionCause};
+use gantry_model::transitions::{GuestEnd, GuestObservation, TransitionCause};
 use gantry_model::units::Timestamp;
 
 use super::sample::{Log, instance, instance_id, node_id};
@@ -21,19 +21,26 @@ fn with_instance(admin_state: AdminState) -> Log {
     log
 }
 
-fn seen(guest: Option<(GuestState, u64)>) -> GuestSeen {
+fn seen(guest: Option<(GuestState, u64)>) -> GuestObservation {
     let guest = guest.map(|(state, epoch)| (state, RunEpoch(epoch)));
     let instance = instance_id(1);
     let node = node_id(1);
-    GuestSeen { node_booted: Timestamp(0), instance, node, guest, end: None, at: Timestamp(77) }
+    GuestObservation {
+        node_booted: Timestamp(0),
+        instance,
+        node,
+        guest,
+        end: None,
+        at: Timestamp(77),
+    }
 }
 
 /// A report that the guest has exited, either on request or unexpectedly.
-fn ended(is_ordered: bool) -> GuestSeen {
-    GuestSeen { end: Some(GuestEnd { signal: Some(15), is_ordered }), ..seen(None) }
+fn ended(is_ordered: bool) -> GuestObservation {
+    GuestObservation { end: Some(GuestEnd { signal: Some(15), is_ordered }), ..seen(None) }
 }
 
-fn report(log: &mut Log, reports: Vec<GuestSeen>) -> Option<TransitionCause> {
+fn report(log: &mut Log, reports: Vec<GuestObservation>) -> Option<TransitionCause> {
     let before = log.state.last_transition(instance_id(1)).copied();
     let command = Command::Transitions { reign: log.term(), seen: reports };
     assert_eq!(log.apply(command), Applied::Done);
@@ -109,8 +116,8 @@ fn every_transition_has_a_revision_and_a_history_record() {
 #[test]
 fn reports_from_other_nodes_or_about_unknown_instances_are_ignored() {
     let mut log = with_instance(AdminState::Up);
-    let wrong_node = GuestSeen { node: node_id(2), ..seen(Some((Running, 1))) };
-    let unknown_instance = GuestSeen {
+    let wrong_node = GuestObservation { node: node_id(2), ..seen(Some((Running, 1))) };
+    let unknown_instance = GuestObservation {
         node_booted: Timestamp(0),
         instance: instance_id(9),
         ..seen(Some((Running, 1)))
@@ -133,7 +140,9 @@ fn removing_an_instance_removes_its_transitions() {
 fn a_quick_restart_is_a_stop_and_a_start_however_it_is_reported() {
     use TransitionCause::{Started, Stopped};
     let next = seen(Some((Running, 2)));
-    for reports in [vec![ended(true), next], vec![GuestSeen { end: ended(true).end, ..next }]] {
+    for reports in
+        [vec![ended(true), next], vec![GuestObservation { end: ended(true).end, ..next }]]
+    {
         let mut log = with_instance(AdminState::Up);
         report(&mut log, vec![seen(Some((Running, 1)))]);
         let instance = instance_id(1);
@@ -149,7 +158,7 @@ fn a_quick_restart_is_a_stop_and_a_start_however_it_is_reported() {
 fn a_guest_that_is_missing_after_a_boot_went_down_with_its_node() {
     let mut log = with_instance(AdminState::Up);
     report(&mut log, vec![seen(Some((Running, 1)))]);
-    let missing = GuestSeen { node_booted: Timestamp(78), ..seen(None) };
+    let missing = GuestObservation { node_booted: Timestamp(78), ..seen(None) };
     assert_eq!(report(&mut log, vec![missing]), Some(TransitionCause::NodeDown));
 }
 
@@ -170,6 +179,6 @@ fn a_guest_has_not_died_on_a_node_where_it_never_ran() {
     let change = InstanceChange::Move { primary, secondary: None, epoch, stopped: false };
     let instance = instance_id(1);
     log.apply_config(vec![ConfigDelta::InstanceChange { instance, expected: None, change }]);
-    let missing = GuestSeen { node: primary, ..seen(None) };
+    let missing = GuestObservation { node: primary, ..seen(None) };
     assert_eq!(report(&mut log, vec![missing]), Some(TransitionCause::Reassigned));
 }

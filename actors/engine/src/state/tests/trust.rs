@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use gantry_model::config::trust::{AuthorityRecord, SealedSecret, TrustChange, is_revoked};
+use gantry_model::config::trust::{CaRecord, SealedSecret, TrustChange, is_revoked};
 use gantry_model::config::{NodeChange, NodeRole};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::FaultCode;
@@ -23,8 +23,8 @@ fn sealed(generation: u64) -> SealedSecret {
     SealedSecret { generation, nonce: vec![1; 12], sealed: vec![2; 32] }
 }
 
-fn ca_record(fingerprint: &str) -> AuthorityRecord {
-    AuthorityRecord {
+fn ca_record(fingerprint: &str) -> CaRecord {
+    CaRecord {
         fingerprint: fingerprint.into(),
         certificate: format!("<{fingerprint}>"),
         cross_certificate: String::new(),
@@ -47,7 +47,7 @@ fn set(text: &str, generation: u64) -> TrustChange {
 /// A cluster with the CA `old`, whose private key is sealed with key generation 1.
 fn with_ca() -> Log {
     let mut log = Log::new();
-    log.apply_config(delta(rotate(0, &[SecretName::authority("old")])));
+    log.apply_config(delta(rotate(0, &[SecretName::ca_key("old")])));
     log.apply_config(delta(TrustChange::AuthorityFound(ca_record("old"))));
     log
 }
@@ -111,7 +111,7 @@ fn ca_can_sign_only_if_its_key_is_in_the_state() {
     let mut log = Log::new();
     let create = delta(TrustChange::AuthorityFound(ca_record("old")));
     log.assert_rejected(log.config_command(create.clone()));
-    log.apply_config(delta(rotate(0, &[SecretName::authority("old")])));
+    log.apply_config(delta(rotate(0, &[SecretName::ca_key("old")])));
     log.apply_config(create.clone());
     assert_eq!(published_bundle(&log), "<old>");
     assert_eq!(log.assert_rejected(log.config_command(create)).code, FaultCode::AlreadyExists);
@@ -155,7 +155,7 @@ fn old_ca_is_forgotten_when_no_node_needs_it() {
     let retiring = log.state.trust.retiring.clone().expect("two nodes are left");
     assert_eq!(retiring.pending, BTreeSet::from([node_id(2), node_id(3)]), "9 is no member");
     assert_eq!(published_bundle(&log), "<new>");
-    assert!(!log.state.secrets.contains_key(&SecretName::authority("old")), "its key is erased");
+    assert!(!log.state.secrets.contains_key(&SecretName::ca_key("old")), "its key is erased");
     log.apply_config(delta(TrustChange::NodeRenewed { node: node_id(1) }));
     log.apply_config(delta(TrustChange::NodeRenewed { node: node_id(2) }));
     assert!(log.state.trust.retiring.is_some());

@@ -7,7 +7,7 @@ use gantry_model::deltas::{ClusterChange, ConfigDelta};
 use gantry_model::ids::{InstanceUuid, JobId, RunEpoch};
 use gantry_model::opcodes::{InstanceShutdown, JobStatus, NewJob, OpRequest};
 use gantry_model::rpc::report::GuestState;
-use gantry_model::transitions::{GuestEnd, GuestSeen};
+use gantry_model::transitions::{GuestEnd, GuestObservation};
 use gantry_model::units::{Millis, Timestamp};
 
 use super::sample::{Log, instance, instance_id, instance_name, node_id};
@@ -60,7 +60,8 @@ fn crash_guest(log: &mut Log, epoch: u64) {
         let instance = instance_id(1);
         let node = node_id(1);
         let end = guest.is_none().then_some(GuestEnd { signal: None, is_ordered: false });
-        let seen = GuestSeen { node_booted: Timestamp(0), instance, node, guest, end, at: log.now };
+        let seen =
+            GuestObservation { node_booted: Timestamp(0), instance, node, guest, end, at: log.now };
         let reign = log.state.reign;
         log.apply(Command::Transitions { reign, seen: vec![seen] });
     }

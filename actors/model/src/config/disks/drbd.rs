@@ -121,7 +121,7 @@ pub(crate) const RULES: Rules = Rules {
         pool_setting: Some("vg_name"),
         ..Features::NONE
     },
-    in_ganeti: "drbd",
+    ganeti_name: "drbd",
     reach: Reach::Pair,
     kind: DiskKind::BlockDevice,
     locate,

@@ -23,7 +23,7 @@ pub(crate) const RULES: Rules = Rules {
         lookup: Lookup::Attach,
         ..Features::NONE
     },
-    in_ganeti: "ext",
+    ganeti_name: "ext",
     reach: Reach::Everywhere,
     kind: DiskKind::BlockDevice,
     pool: |_| "external storage",

@@ -4,7 +4,7 @@ use super::{DiskKind, DiskLocation, Features, Reach, Rules};
 
 pub(crate) const RULES: Rules = Rules {
     features: Features::NONE,
-    in_ganeti: "file",
+    ganeti_name: "file",
     reach: Reach::Node,
     kind: DiskKind::Record,
     pool: |_| "",

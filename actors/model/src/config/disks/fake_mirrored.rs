@@ -3,7 +3,7 @@
 use super::{DiskLocation, Reach, Rules, fake};
 
 pub(crate) const RULES: Rules = Rules {
-    in_ganeti: "drbd",
+    ganeti_name: "drbd",
     reach: Reach::Pair,
     locate: |_| DiskLocation::FakeMirrored,
     ..fake::RULES

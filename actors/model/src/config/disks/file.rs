@@ -12,24 +12,24 @@ pub(crate) const RULES: Rules = Rules {
         pool_setting: Some("file_storage_dir"),
         ..Features::NONE
     },
-    in_ganeti: "file",
+    ganeti_name: "file",
     reach: Reach::Node,
     kind: DiskKind::File,
     pool: |cluster| &cluster.file_storage_dir,
-    locate: |new| DiskLocation::File { path: path(new) },
-    pool_of: file,
-    id: |location| vec![("DRIVER", DRIVER.into()), ("ID", file(location).into())],
+    locate: |new| DiskLocation::File { path: new_disk_path(new) },
+    pool_of: disk_path,
+    id: |location| vec![("DRIVER", DRIVER.into()), ("ID", disk_path(location).into())],
 };
 
 /// The path of a new disk, in the same layout as in Ganeti.
-pub(crate) fn path(new: &NewDisk<'_>) -> String {
+pub(crate) fn new_disk_path(new: &NewDisk<'_>) -> String {
     let NewDisk { uuid, index, instance, pool, directory, .. } = new;
     let subdirectory = directory.map_or(String::new(), |directory| format!("{directory}/"));
     format!("{pool}/{subdirectory}{instance}/{uuid}.file.disk{index}")
 }
 
 /// The path of an existing disk. It also serves as the pool: its file system has the free space.
-pub(crate) fn file(location: &DiskLocation) -> &str {
+pub(crate) fn disk_path(location: &DiskLocation) -> &str {
     match location {
         DiskLocation::File { path } | DiskLocation::SharedFile { path } => path,
         _ => "",

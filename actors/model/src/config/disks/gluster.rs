@@ -49,7 +49,7 @@ pub(crate) const RULES: Rules = Rules {
         pool_setting: Some("gluster_storage_dir"),
         ..Features::NONE
     },
-    in_ganeti: "gluster",
+    ganeti_name: "gluster",
     reach: Reach::Everywhere,
     kind: DiskKind::File,
     pool: |cluster| &cluster.settings.gluster_storage_dir,

@@ -10,7 +10,7 @@ use crate::units::{MiB, Timestamp};
 /// What is wrong with a disk, as one of its nodes sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum DiskTrouble {
+pub enum DiskProblem {
     /// Its storage on this node is missing or has failed.
     Failed,
     /// The local storage has failed, and the log records the other replica as stale.
@@ -31,7 +31,7 @@ pub enum DiskTrouble {
     PoolFull { percent: u8 },
 }
 
-impl DiskTrouble {
+impl DiskProblem {
     /// The value that lists and filters show.
     #[must_use]
     pub fn health(self) -> DiskHealth {
@@ -52,7 +52,7 @@ impl DiskTrouble {
 
     /// Whether the guest's writes reach only one of the two replicas.
     #[must_use]
-    pub fn is_cut_off(self) -> bool {
+    pub fn is_replication_broken(self) -> bool {
         matches!(self, Self::Disconnected | Self::StandAlone)
     }
 

@@ -33,7 +33,7 @@ pub use self::drbd::{
 pub use self::ext::{ExtOverrides, ExtParams, ExtParamsError, PROVIDER, check_ext_params};
 pub use self::features::{Backing, Features, Fencing, Lookup};
 pub use self::gluster::{GLUSTER_DIRECTORY, GlusterAccess, GlusterOverrides, GlusterParams};
-pub use self::health::DiskTrouble;
+pub use self::health::DiskProblem;
 pub use self::parameters::{DISK_PARAMETERS, DiskAccess, DiskOverrides, disk_parameters_of};
 pub use self::plain::{
     LvmNameError, PlainOverrides, PlainParams, check_group_name, check_volume_name,
@@ -49,7 +49,7 @@ use crate::params::InheritedValue;
 #[derive(Clone, Copy, Debug)]
 pub struct Rules {
     /// The name of the equivalent Ganeti template. It differs only for templates that Ganeti lacks.
-    pub in_ganeti: &'static str,
+    pub ganeti_name: &'static str,
     /// Which nodes can run an instance with such disks.
     pub reach: Reach,
     /// What such a disk is on its node.
@@ -255,9 +255,9 @@ templates! {
 }
 
 /// Returns Ganeti's names for these templates as a JSON list without duplicates.
-pub(crate) fn templates_in_ganeti(templates: &[DiskTemplate]) -> Value {
+pub(crate) fn ganeti_template_names(templates: &[DiskTemplate]) -> Value {
     let mut seen = BTreeSet::new();
-    let names = templates.iter().map(|template| template.in_ganeti());
+    let names = templates.iter().map(|template| template.ganeti_name());
     names.filter(|name| seen.insert(*name)).collect()
 }
 
@@ -276,13 +276,13 @@ impl DiskTemplate {
 
     /// Whether every node can run an instance with such disks without copying them.
     #[must_use]
-    pub fn is_everywhere(self) -> bool {
+    pub fn is_reachable_everywhere(self) -> bool {
         self.rules().reach == Reach::Everywhere
     }
 
     /// Whether the disks are files below a directory of the cluster.
     #[must_use]
-    pub fn is_files(self) -> bool {
+    pub fn is_file_based(self) -> bool {
         self.features().backing == Backing::Directory
     }
 
@@ -306,13 +306,13 @@ impl DiskTemplate {
 
     /// The name of the equivalent Ganeti template, for tools that know only those.
     #[must_use]
-    pub fn in_ganeti(self) -> &'static str {
-        self.rules().in_ganeti
+    pub fn ganeti_name(self) -> &'static str {
+        self.rules().ganeti_name
     }
 
     /// The inverse of [`Self::as_str`].
     #[must_use]
-    pub fn from_word(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|template| template.as_str() == name)
     }
 }
@@ -361,7 +361,7 @@ impl DiskLocation {
 
     /// Applies the user's `metavg` and `spindles` options, if the template supports them.
     #[must_use]
-    pub fn with(mut self, metavg: Option<&String>, n_spindles: Option<u32>) -> Self {
+    pub fn with_disk_options(mut self, metavg: Option<&String>, n_spindles: Option<u32>) -> Self {
         match (&mut self, metavg) {
             (Self::Drbd { meta_group, .. }, Some(metavg)) => meta_group.clone_from(metavg),
             (Self::Plain { spindles, .. }, _) => *spindles = n_spindles.or(*spindles),
@@ -373,7 +373,7 @@ impl DiskLocation {
     /// The disk's location after its instance is renamed to `name`. `None` if the storage does not
     /// record the instance name.
     #[must_use]
-    pub fn for_owner(&self, name: &InstanceName) -> Option<Self> {
+    pub fn after_instance_rename(&self, name: &InstanceName) -> Option<Self> {
         let mut moved = self.clone();
         if let Self::File { path } | Self::SharedFile { path } = &mut moved {
             let (directory, file) = path.rsplit_once('/')?;
@@ -381,13 +381,13 @@ impl DiskLocation {
         }
         let template = self.template();
         let records_name =
-            template.is_files() || template.is_on_lvm() || template == DiskTemplate::Ext;
+            template.is_file_based() || template.is_on_lvm() || template == DiskTemplate::Ext;
         records_name.then_some(moved)
     }
 
     /// The location of a copy with the id `disk`, for node-local and `ext` disks.
     #[must_use]
-    pub fn named_after(&self, disk: DiskUuid, index: u32) -> Self {
+    pub fn for_copy(&self, disk: DiskUuid, index: u32) -> Self {
         let mut copy = self.clone();
         match &mut copy {
             Self::Plain { name, .. } | Self::Thin { name, .. } => {
@@ -462,7 +462,7 @@ mod tests {
                 pool,
                 directory: None,
                 ext_params: &BTreeMap::new(),
-                defaults: Defaults::of(&cluster),
+                defaults: Defaults::for_cluster(&cluster),
             };
             let location = (rules.locate)(&new);
             assert_eq!(location.template(), template);

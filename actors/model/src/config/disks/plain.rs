@@ -20,13 +20,15 @@ pub(crate) const RULES: Rules = Rules {
         pool_setting: Some("vg_name"),
         ..Features::NONE
     },
-    in_ganeti: "plain",
+    ganeti_name: "plain",
     reach: Reach::Node,
     kind: DiskKind::BlockDevice,
     pool: |cluster| cluster.settings.vg_name.as_deref().unwrap_or_default(),
     locate,
-    pool_of: |location| id(location).0,
-    id: |location| vec![("VG", id(location).0.into()), ("ID", id(location).1.into())],
+    pool_of: |location| group_and_name(location).0,
+    id: |location| {
+        vec![("VG", group_and_name(location).0.into()), ("ID", group_and_name(location).1.into())]
+    },
 };
 
 fn locate(new: &NewDisk<'_>) -> DiskLocation {
@@ -40,7 +42,7 @@ fn locate(new: &NewDisk<'_>) -> DiskLocation {
 }
 
 /// Returns the volume group and the volume name.
-fn id(location: &DiskLocation) -> (&str, &str) {
+fn group_and_name(location: &DiskLocation) -> (&str, &str) {
     match location {
         DiskLocation::Plain { group, name, .. } | DiskLocation::Thin { group, name } => {
             (group, name)
@@ -51,14 +53,14 @@ fn id(location: &DiskLocation) -> (&str, &str) {
 
 /// Maximum combined length of a volume group name and a volume name, with hyphens counted twice.
 /// This is the kernel's limit for device-mapper names.
-const BOTH_NAMES_MAX: usize = 124;
+const COMBINED_NAME_CHARS_MAX: usize = 124;
 
 /// The longest volume name that Gantry generates: a UUID (its 4 hyphens count twice) and
 /// `.disk15_data_replaced`.
-const OWN_NAME: usize = 36 + 4 + 21;
+const VOLUME_NAME_CHARS_MAX: usize = 36 + 4 + 21;
 
 /// Name prefixes and substrings that LVM reserves.
-const RESERVED_BEGINNINGS: [&str; 2] = ["snapshot", "pvmove"];
+const RESERVED_PREFIXES: [&str; 2] = ["snapshot", "pvmove"];
 const RESERVED_PARTS: [&str; 17] = [
     "_mimage", "_mlog", "_tdata", "_tmeta", "_cdata", "_cmeta", "_corig", "_cpool", "_cvol",
     "_rimage", "_rmeta", "_vorigin", "_vdata", "_pmspare", "_iorig", "_imeta", "_wcorig",
@@ -87,12 +89,12 @@ pub fn check_volume_name(name: &str) -> Result<(), LvmNameError> {
         return Err(LvmNameError::InvalidCharacters);
     }
     let is_reserved = [".", ".."].contains(&name)
-        || RESERVED_BEGINNINGS.iter().any(|reserved| name.starts_with(reserved))
+        || RESERVED_PREFIXES.iter().any(|reserved| name.starts_with(reserved))
         || RESERVED_PARTS.iter().any(|reserved| name.contains(reserved));
     if is_reserved {
         return Err(LvmNameError::Reserved);
     }
-    if length(name) > BOTH_NAMES_MAX {
+    if escaped_length(name) > COMBINED_NAME_CHARS_MAX {
         return Err(LvmNameError::TooLong);
     }
     Ok(())
@@ -105,13 +107,13 @@ pub fn check_volume_name(name: &str) -> Result<(), LvmNameError> {
 /// long to be combined with the generated volume names.
 pub fn check_group_name(name: &str) -> Result<(), LvmNameError> {
     check_volume_name(name)?;
-    if length(name) + OWN_NAME > BOTH_NAMES_MAX {
+    if escaped_length(name) + VOLUME_NAME_CHARS_MAX > COMBINED_NAME_CHARS_MAX {
         return Err(LvmNameError::NoRoomForVolumes);
     }
     Ok(())
 }
 
-fn length(name: &str) -> usize {
+fn escaped_length(name: &str) -> usize {
     name.len() + name.matches('-').count()
 }
 

@@ -24,7 +24,7 @@ pub(crate) const RULES: Rules = Rules {
         fencing: Fencing::Blocklist,
         ..Features::NONE
     },
-    in_ganeti: "rbd",
+    ganeti_name: "rbd",
     reach: Reach::Everywhere,
     kind: DiskKind::BlockDevice,
     pool: |_| "Ceph",

@@ -11,9 +11,9 @@ pub(crate) const RULES: Rules = Rules {
         pool_has_owner: true,
         ..Features::NONE
     },
-    in_ganeti: "sharedfile",
+    ganeti_name: "sharedfile",
     reach: Reach::Everywhere,
     pool: |cluster| &cluster.shared_file_storage_dir,
-    locate: |new| DiskLocation::SharedFile { path: file::path(new) },
+    locate: |new| DiskLocation::SharedFile { path: file::new_disk_path(new) },
     ..file::RULES
 };

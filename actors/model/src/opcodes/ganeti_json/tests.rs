@@ -13,31 +13,31 @@ fn minimal_documents() -> Vec<Value> {
 }
 
 /// The minimal document for the opcode `op_id`.
-fn of(op_id: &str) -> Value {
+fn minimal_document(op_id: &str) -> Value {
     let found = minimal_documents().into_iter().find(|document| document["OP_ID"] == op_id);
     found.unwrap_or_else(|| panic!("{op_id} is not there"))
 }
 
-fn read(document: &Value) -> OpRequest {
+fn parse(document: &Value) -> OpRequest {
     OpRequest::from_ganeti(document).unwrap_or_else(|error| panic!("{document}: {error}"))
 }
 
-fn refused(document: &Value) -> OpJsonError {
+fn parse_error(document: &Value) -> OpJsonError {
     match OpRequest::from_ganeti(document) {
         Ok(request) => panic!("{document} was read as {request:?}"),
         Err(error) => error,
     }
 }
 
-fn with(document: &Value, field: &str, value: Value) -> Value {
+fn with_field(document: &Value, field: &str, value: Value) -> Value {
     let mut changed = document.clone();
     changed[field] = value;
     changed
 }
 
 /// All fields of an opcode, with defaults filled in.
-fn filled(document: &Value) -> Map<String, Value> {
-    match read(document).input_fields() {
+fn all_fields(document: &Value) -> Map<String, Value> {
+    match parse(document).input_fields() {
         Value::Object(fields) => fields,
         other => panic!("{other} is no object"),
     }
@@ -47,10 +47,10 @@ fn filled(document: &Value) -> Map<String, Value> {
 #[test]
 fn every_opcode_round_trips() {
     for document in minimal_documents() {
-        let request = read(&document);
+        let request = parse(&document);
         let shown = request.input_fields();
-        assert_eq!(read(&shown), request, "{shown}");
-        assert_eq!(read(&shown).input_fields(), shown);
+        assert_eq!(parse(&shown), request, "{shown}");
+        assert_eq!(parse(&shown).input_fields(), shown);
     }
 }
 
@@ -67,7 +67,7 @@ fn instance_create_fields_round_trip() {
         "nics": [{ "mac": "auto", "ip": "192.0.2.1", "mode": "bridged", "link": "br0" }],
         "ignore_ipolicy": true, "file_storage_dir": "a",
     });
-    let shown = read(&document).input_fields();
+    let shown = parse(&document).input_fields();
     for (field, value) in [
         ("hvparams", json!({ "acpi": false, "cpu_cores": 2 })),
         ("beparams", json!({ "minmem": 256, "maxmem": 256, "vcpus": 2 })),
@@ -78,14 +78,14 @@ fn instance_create_fields_round_trip() {
     ] {
         assert_eq!(shown[field], value, "{field}");
     }
-    assert_eq!(read(&shown), read(&document));
+    assert_eq!(parse(&shown), parse(&document));
 }
 
 // covers: O90
 #[test]
 fn every_opcode_refuses_a_field_that_it_does_not_have() {
     for document in minimal_documents() {
-        let error = refused(&with(&document, "colour", json!("red")));
+        let error = parse_error(&with_field(&document, "colour", json!("red")));
         let text = error.to_string();
         assert!(matches!(&error, OpJsonError::UnknownField { field, .. } if field == "colour"));
         assert!(text.contains("colour") && text.contains("depends, "), "{text}");
@@ -97,8 +97,8 @@ fn every_opcode_refuses_a_field_that_it_does_not_have() {
 fn every_field_of_every_opcode_refuses_a_value_of_another_type() {
     let wrong = json!([{ "x": [1] }]);
     for document in minimal_documents() {
-        for field in filled(&document).keys().filter(|field| *field != "OP_ID") {
-            let error = refused(&with(&document, field, wrong.clone()));
+        for field in all_fields(&document).keys().filter(|field| *field != "OP_ID") {
+            let error = parse_error(&with_field(&document, field, wrong.clone()));
             match &error {
                 OpJsonError::BadValue { field: named, .. }
                 | OpJsonError::NotAvailable { field: named, .. } => {
@@ -118,9 +118,9 @@ fn every_field_of_every_opcode_refuses_a_value_of_another_type() {
 fn a_missing_field_equals_null() {
     for document in minimal_documents() {
         let required = document.as_object().expect("an object");
-        for field in filled(&document).keys().filter(|field| !required.contains_key(*field)) {
-            let null = with(&document, field, Value::Null);
-            assert_eq!(read(&null), read(&document), "{field} of {document}");
+        for field in all_fields(&document).keys().filter(|field| !required.contains_key(*field)) {
+            let null = with_field(&document, field, Value::Null);
+            assert_eq!(parse(&null), parse(&document), "{field} of {document}");
         }
     }
 }
@@ -140,7 +140,7 @@ fn every_opcode_accepts_the_common_parameters() {
         ] {
             document[field] = value;
         }
-        let request = read(&document);
+        let request = parse(&document);
         let common = &request.common;
         assert!(common.dry_run && common.debug_level == 2 && common.priority == -10);
         assert_eq!(common.comment.as_deref(), Some("by hand"));
@@ -152,7 +152,7 @@ fn every_opcode_accepts_the_common_parameters() {
         assert_eq!(common.depends[2].states, states);
         let shown = request.input_fields();
         assert_eq!(shown["depends"][2], json!([-1, ["error", "canceled"]]));
-        assert_eq!(read(&shown), request);
+        assert_eq!(parse(&shown), request);
     }
 }
 
@@ -182,7 +182,7 @@ fn invalid_common_parameters_are_rejected() {
         ("dry_run", json!("yes")),
         ("comment", json!(7)),
     ] {
-        let error = refused(&with(&delay, field, value.clone()));
+        let error = parse_error(&with_field(&delay, field, value.clone()));
         let named = matches!(&error, OpJsonError::BadValue { field: named, .. } if *named == field);
         assert!(named, "{field}={value}: {error}");
     }
@@ -192,18 +192,22 @@ fn invalid_common_parameters_are_rejected() {
 #[test]
 fn a_uuid_next_to_a_name_becomes_a_precondition() {
     for (document, field, node) in [
-        (of("OP_INSTANCE_STARTUP"), "instance_uuid", false),
-        (of("OP_NODE_REMOVE"), "node_uuid", true),
-        (with(&of("OP_INSTANCE_CREATE"), "pnode", json!("node1")), "pnode_uuid", true),
+        (minimal_document("OP_INSTANCE_STARTUP"), "instance_uuid", false),
+        (minimal_document("OP_NODE_REMOVE"), "node_uuid", true),
+        (
+            with_field(&minimal_document("OP_INSTANCE_CREATE"), "pnode", json!("node1")),
+            "pnode_uuid",
+            true,
+        ),
     ] {
-        let request = read(&with(&document, field, json!(ID)));
+        let request = parse(&with_field(&document, field, json!(ID)));
         assert_eq!(request.common.expected.len(), 1, "{field}");
-        let is_node = matches!(request.common.expected[0], Expected::Node { .. });
+        let is_node = matches!(request.common.expected[0], Precondition::Node { .. });
         assert_eq!(is_node, node, "{field}");
         assert_eq!(request.input_fields()[field], json!(ID));
-        assert_eq!(read(&request.input_fields()), request);
+        assert_eq!(parse(&request.input_fields()), request);
         for wrong in [json!("web1"), json!(7), json!("")] {
-            let error = refused(&with(&document, field, wrong));
+            let error = parse_error(&with_field(&document, field, wrong));
             assert!(error.to_string().contains(field), "{error}");
         }
     }
@@ -213,22 +217,22 @@ fn a_uuid_next_to_a_name_becomes_a_precondition() {
 #[test]
 fn uuid_lists_must_match_name_lists_in_length() {
     let delay = json!({ "OP_ID": "OP_TEST_DELAY", "duration": 1, "on_nodes": ["n1", "n2"] });
-    let request = read(&with(&delay, "on_node_uuids", json!([ID, ID])));
+    let request = parse(&with_field(&delay, "on_node_uuids", json!([ID, ID])));
     assert_eq!(request.common.expected.len(), 2);
     assert_eq!(request.input_fields()["on_node_uuids"], json!([ID, ID]));
-    let error = refused(&with(&delay, "on_node_uuids", json!([ID])));
+    let error = parse_error(&with_field(&delay, "on_node_uuids", json!([ID])));
     assert!(error.to_string().contains("one id for each of the 2 names"), "{error}");
 }
 
 // covers: O97
 #[test]
 fn a_uuid_alone_selects_a_node_but_not_an_instance() {
-    let OpCode::NodeRemove(op) = read(&json!({ "OP_ID": "OP_NODE_REMOVE", "node_uuid": ID })).op
+    let OpCode::NodeRemove(op) = parse(&json!({ "OP_ID": "OP_NODE_REMOVE", "node_uuid": ID })).op
     else {
         panic!("another opcode");
     };
     assert_eq!(op.node_name.as_str(), ID);
-    let error = refused(&json!({ "OP_ID": "OP_INSTANCE_STARTUP", "instance_uuid": ID }));
+    let error = parse_error(&json!({ "OP_ID": "OP_INSTANCE_STARTUP", "instance_uuid": ID }));
     let expected = OpJsonError::Missing { op_id: "OP_INSTANCE_STARTUP", field: "instance_name" };
     assert_eq!(error, expected);
 }
@@ -250,7 +254,7 @@ fn invalid_documents_get_specific_errors() {
             "field \"new_name\" of OP_GROUP_RENAME: \"rack 1\" is not the name of a node group",
         ),
     ] {
-        let error = refused(&document).to_string();
+        let error = parse_error(&document).to_string();
         assert!(error.contains(text), "{error}");
     }
 }
@@ -261,11 +265,11 @@ fn hidden_parameters_are_read_and_shown_without_their_values() {
     let hidden = ["osparams_private", "osparams_secret"];
     let ops = ["OP_INSTANCE_CREATE", "OP_INSTANCE_REINSTALL"];
     for (op_id, field) in ops.into_iter().flat_map(|op_id| hidden.map(|field| (op_id, field))) {
-        let document = with(&of(op_id), field, json!({ "key": "hunter2" }));
-        let request = read(&document);
+        let document = with_field(&minimal_document(op_id), field, json!({ "key": "hunter2" }));
+        let request = parse(&document);
         let shown = request.input_fields();
         assert_eq!(shown[field], json!({ "key": "<redacted>" }));
-        let error = refused(&shown).to_string();
+        let error = parse_error(&shown).to_string();
         assert!(error.contains(field), "{error}");
         let mut op = request.op;
         op.redact();
@@ -275,19 +279,21 @@ fn hidden_parameters_are_read_and_shown_without_their_values() {
 
 #[test]
 fn unsupported_fields_accept_only_their_fixed_value() {
-    let create = of("OP_INSTANCE_CREATE");
-    assert_eq!(read(&with(&create, "forthcoming", json!(false))), read(&create));
+    let create = minimal_document("OP_INSTANCE_CREATE");
+    assert_eq!(parse(&with_field(&create, "forthcoming", json!(false))), parse(&create));
     for (field, value) in [("forthcoming", json!(true)), ("commit", json!(true))] {
-        let error = refused(&with(&create, field, value));
+        let error = parse_error(&with_field(&create, field, value));
         assert!(matches!(error, OpJsonError::NotAvailable { .. }), "{error}");
     }
 }
 
 #[test]
 fn invalid_parameters_get_the_command_line_errors() {
-    let create = of("OP_INSTANCE_CREATE");
-    let error = refused(&with(&create, "beparams", json!({ "vcpus": "two" }))).to_string();
+    let create = minimal_document("OP_INSTANCE_CREATE");
+    let error =
+        parse_error(&with_field(&create, "beparams", json!({ "vcpus": "two" }))).to_string();
     assert!(error.contains("'vcpus' (value two) is not a valid integer"), "{error}");
-    let disk = refused(&with(&create, "disks", json!([{ "size": 1, "colour": 1 }]))).to_string();
+    let disk =
+        parse_error(&with_field(&create, "disks", json!([{ "size": 1, "colour": 1 }]))).to_string();
     assert!(disk.contains("a disk with size, mode and name: unknown field `colour`"), "{disk}");
 }

@@ -8,8 +8,8 @@ use super::*;
 fn all_parameters_are_declared_with_valid_defaults() {
     assert_eq!(KvmParams::SPECS.len(), 73);
     for spec in KvmParams::SPECS.iter().chain(FakeParams::SPECS) {
-        assert!(spec.kind.takes(spec.default), "{}", spec.name);
-        let parsed = spec.kind.read(&spec.default.to_text());
+        assert!(spec.kind.accepts(spec.default), "{}", spec.name);
+        let parsed = spec.kind.parse(&spec.default.to_text());
         assert_eq!(parsed.as_ref().map(ParamValue::as_ref), Some(spec.default), "{}", spec.name);
     }
     let mut names: Vec<&str> = KvmParams::SPECS.iter().map(|spec| spec.name).collect();
@@ -26,7 +26,7 @@ fn only_overrides_and_non_default_values_are_encoded() {
     overrides.set("acpi", "true").expect("accepted");
     assert_eq!(serde_json::to_string(&overrides).expect("encodes"), r#"{"acpi":true}"#);
     assert_eq!(
-        serde_json::to_string(&overrides.over(&KvmParams::default())).expect("encodes"),
+        serde_json::to_string(&overrides.apply_to(&KvmParams::default())).expect("encodes"),
         "{}"
     );
 }
@@ -41,7 +41,7 @@ fn overrides_and_filled_sets_round_trip() {
         gantry_wire::decode(&gantry_wire::encode(&overrides).expect("encodes")).expect("decodes");
     assert_eq!(decoded, overrides);
     assert_eq!(decoded.get("vga"), Some(ParamRef::Text("qxl")));
-    let filled = overrides.over(&KvmParams::default());
+    let filled = overrides.apply_to(&KvmParams::default());
     let decoded_filled: KvmParams =
         gantry_wire::decode(&gantry_wire::encode(&filled).expect("encodes")).expect("decodes");
     assert_eq!(decoded_filled, filled);

@@ -21,8 +21,8 @@ const OPERATORS: &[&str] =
 impl Serialize for Filter {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {
-            Self::All(parts) => listed(serializer, ALL, parts),
-            Self::Any(parts) => listed(serializer, ANY, parts),
+            Self::All(parts) => serialize_list(serializer, ALL, parts),
+            Self::Any(parts) => serialize_list(serializer, ANY, parts),
             Self::Not(part) => (NOT, part).serialize(serializer),
             Self::IsTrue { field } => (IS_TRUE, field).serialize(serializer),
             Self::Compare { field, comparison, value } => {
@@ -34,7 +34,7 @@ impl Serialize for Filter {
     }
 }
 
-fn listed<S: Serializer>(
+fn serialize_list<S: Serializer>(
     serializer: S,
     operator: &'static str,
     parts: &[Filter],
@@ -50,17 +50,17 @@ fn listed<S: Serializer>(
 
 impl<'de> Deserialize<'de> for Filter {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Node { depth: 1, budget: &mut Budget::default() }.deserialize(deserializer)
+        NodeVisitor { depth: 1, budget: &mut Budget::default() }.deserialize(deserializer)
     }
 }
 
 /// Deserializes one tree node. It checks the limits before it descends into the children.
-struct Node<'b> {
+struct NodeVisitor<'b> {
     depth: usize,
     budget: &'b mut Budget,
 }
 
-impl<'de> DeserializeSeed<'de> for Node<'_> {
+impl<'de> DeserializeSeed<'de> for NodeVisitor<'_> {
     type Value = Filter;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Filter, D::Error> {
@@ -68,7 +68,7 @@ impl<'de> DeserializeSeed<'de> for Node<'_> {
     }
 }
 
-impl<'de> Visitor<'de> for Node<'_> {
+impl<'de> Visitor<'de> for NodeVisitor<'_> {
     type Value = Filter;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -76,31 +76,31 @@ impl<'de> Visitor<'de> for Node<'_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Filter, A::Error> {
-        self.budget.node(self.depth).map_err(beyond)?;
-        let operator: String = needed(list.next_element()?, "an operator")?;
+        self.budget.count_node(self.depth).map_err(limit_error)?;
+        let operator: String = require(list.next_element()?, "an operator")?;
         let filter = match operator.as_str() {
-            ALL => Filter::All(self.parts(&mut list)?),
-            ANY => Filter::Any(self.parts(&mut list)?),
+            ALL => Filter::All(self.read_operands(&mut list)?),
+            ANY => Filter::Any(self.read_operands(&mut list)?),
             NOT => {
-                let inner = Node { depth: self.depth + 1, budget: self.budget };
-                let inner = needed(list.next_element_seed(inner)?, "a filter after \"!\"")?;
+                let inner = NodeVisitor { depth: self.depth + 1, budget: self.budget };
+                let inner = require(list.next_element_seed(inner)?, "a filter after \"!\"")?;
                 Filter::Not(Box::new(inner))
             }
-            IS_TRUE => Filter::IsTrue { field: field(&mut list)? },
+            IS_TRUE => Filter::IsTrue { field: read_field(&mut list)? },
             MATCHES => {
-                self.budget.pattern().map_err(beyond)?;
-                let field = field(&mut list)?;
-                let pattern = needed(list.next_element()?, "a regular expression")?;
+                self.budget.count_pattern().map_err(limit_error)?;
+                let field = read_field(&mut list)?;
+                let pattern = require(list.next_element()?, "a regular expression")?;
                 Filter::Matches { field, pattern }
             }
             CONTAINS => {
-                let field = field(&mut list)?;
-                Filter::Contains { field, value: value(&mut list)? }
+                let field = read_field(&mut list)?;
+                Filter::Contains { field, value: read_value(&mut list)? }
             }
-            other => match Comparison::of_operator(other) {
+            other => match Comparison::from_operator(other) {
                 Some(comparison) => {
-                    let field = field(&mut list)?;
-                    Filter::Compare { field, comparison, value: value(&mut list)? }
+                    let field = read_field(&mut list)?;
+                    Filter::Compare { field, comparison, value: read_value(&mut list)? }
                 }
                 None => return Err(de::Error::unknown_variant(other, OPERATORS)),
             },
@@ -114,11 +114,11 @@ impl<'de> Visitor<'de> for Node<'_> {
     }
 }
 
-impl Node<'_> {
-    fn parts<'de, A: SeqAccess<'de>>(self, list: &mut A) -> Result<Vec<Filter>, A::Error> {
+impl NodeVisitor<'_> {
+    fn read_operands<'de, A: SeqAccess<'de>>(self, list: &mut A) -> Result<Vec<Filter>, A::Error> {
         let mut parts = Vec::new();
         while let Some(part) =
-            list.next_element_seed(Node { depth: self.depth + 1, budget: self.budget })?
+            list.next_element_seed(NodeVisitor { depth: self.depth + 1, budget: self.budget })?
         {
             parts.push(part);
         }
@@ -126,28 +126,28 @@ impl Node<'_> {
     }
 }
 
-fn field<'de, A: SeqAccess<'de>>(list: &mut A) -> Result<String, A::Error> {
-    let name: String = needed(list.next_element()?, "the name of a field")?;
-    short(&name)?;
+fn read_field<'de, A: SeqAccess<'de>>(list: &mut A) -> Result<String, A::Error> {
+    let name: String = require(list.next_element()?, "the name of a field")?;
+    check_length(&name)?;
     Ok(name)
 }
 
-fn value<'de, A: SeqAccess<'de>>(list: &mut A) -> Result<FilterValue, A::Error> {
-    let value = needed(list.next_element()?, "a number or text to compare with")?;
+fn read_value<'de, A: SeqAccess<'de>>(list: &mut A) -> Result<FilterValue, A::Error> {
+    let value = require(list.next_element()?, "a number or text to compare with")?;
     if let FilterValue::Text(text) = &value {
-        short(text)?;
+        check_length(text)?;
     }
     Ok(value)
 }
 
-fn short<E: de::Error>(text: &str) -> Result<(), E> {
-    if text.len() > FILTER_TEXT_BYTES_MAX { Err(beyond(FilterLimit::Text)) } else { Ok(()) }
+fn check_length<E: de::Error>(text: &str) -> Result<(), E> {
+    if text.len() > FILTER_TEXT_BYTES_MAX { Err(limit_error(FilterLimit::Text)) } else { Ok(()) }
 }
 
-fn needed<T, E: de::Error>(element: Option<T>, what: &str) -> Result<T, E> {
+fn require<T, E: de::Error>(element: Option<T>, what: &str) -> Result<T, E> {
     element.ok_or_else(|| de::Error::custom(format_args!("a filter lacks {what}")))
 }
 
-fn beyond<E: de::Error>(limit: FilterLimit) -> E {
+fn limit_error<E: de::Error>(limit: FilterLimit) -> E {
     de::Error::custom(format_args!("a filter cannot be read: {limit}"))
 }

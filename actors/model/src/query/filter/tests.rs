@@ -4,12 +4,12 @@ use serde_json::{Value, json};
 
 use super::*;
 
-fn read(value: &Value) -> Result<Filter, String> {
+fn parse(value: &Value) -> Result<Filter, String> {
     serde_json::from_value(value.clone()).map_err(|error| error.to_string())
 }
 
-fn refused(value: &Value) -> String {
-    read(value).expect_err("refused")
+fn parse_error(value: &Value) -> String {
+    parse(value).expect_err("refused")
 }
 
 // covers: C212
@@ -29,7 +29,7 @@ fn every_operator_round_trips_in_ganetis_format() {
         json!(["=[]", "tags", "web"]),
         json!(["=[]", "disk.sizes", 1024]),
     ] {
-        let filter = read(&form).expect("a filter");
+        let filter = parse(&form).expect("a filter");
         assert_eq!(serde_json::to_value(&filter).expect("encodes"), form);
         let wire = gantry_wire::encode(&filter).expect("encodes");
         assert_eq!(gantry_wire::decode::<Filter>(&wire).expect("decodes"), filter);
@@ -39,7 +39,7 @@ fn every_operator_round_trips_in_ganetis_format() {
 // covers: C212
 #[test]
 fn a_single_equals_sign_is_an_alias() {
-    assert_eq!(read(&json!(["=", "name", "a"])), read(&json!(["==", "name", "a"])));
+    assert_eq!(parse(&json!(["=", "name", "a"])), parse(&json!(["==", "name", "a"])));
 }
 
 #[test]
@@ -59,7 +59,7 @@ fn malformed_filters_are_rejected_with_a_reason() {
         (json!(["=~", "name", "("]), "regular expression: unclosed group"),
         (json!(["&", "name"]), "expected a filter"),
     ] {
-        let error = refused(&form);
+        let error = parse_error(&form);
         assert!(error.contains(expected), "{form}: {error}");
     }
 }
@@ -68,23 +68,23 @@ fn malformed_filters_are_rejected_with_a_reason() {
 fn limits_apply_to_parsed_and_constructed_filters() {
     let leaf = json!(["?", "a"]);
     let nested = |n: usize| (0..n).fold(leaf.clone(), |inner, _| json!(["!", inner]));
-    assert!(read(&nested(FILTER_DEPTH_MAX - 1)).is_ok());
-    assert!(refused(&nested(FILTER_DEPTH_MAX)).contains("nested deeper"));
+    assert!(parse(&nested(FILTER_DEPTH_MAX - 1)).is_ok());
+    assert!(parse_error(&nested(FILTER_DEPTH_MAX)).contains("nested deeper"));
 
     let wide = |part: &Value, n: usize| {
         let parts = std::iter::once(json!("|")).chain(std::iter::repeat_n(part.clone(), n));
         Value::Array(parts.collect())
     };
-    assert!(read(&wide(&leaf, FILTER_NODES_MAX - 1)).is_ok());
-    assert!(refused(&wide(&leaf, FILTER_NODES_MAX)).contains("conditions"));
+    assert!(parse(&wide(&leaf, FILTER_NODES_MAX - 1)).is_ok());
+    assert!(parse_error(&wide(&leaf, FILTER_NODES_MAX)).contains("conditions"));
 
     let pattern = json!(["=~", "a", "x"]);
-    assert!(read(&wide(&pattern, FILTER_PATTERNS_MAX)).is_ok());
-    assert!(refused(&wide(&pattern, FILTER_PATTERNS_MAX + 1)).contains("regular expressions"));
+    assert!(parse(&wide(&pattern, FILTER_PATTERNS_MAX)).is_ok());
+    assert!(parse_error(&wide(&pattern, FILTER_PATTERNS_MAX + 1)).contains("regular expressions"));
 
     let long = "x".repeat(FILTER_TEXT_BYTES_MAX + 1);
-    assert!(refused(&json!(["==", "a", long])).contains("bytes"));
-    assert!(refused(&json!(["?", long])).contains("bytes"));
+    assert!(parse_error(&json!(["==", "a", long])).contains("bytes"));
+    assert!(parse_error(&json!(["?", long])).contains("bytes"));
 
     let leaf = Filter::IsTrue { field: "a".into() };
     let exceeded_limit = |filter: Filter| filter.check_limits().expect_err("exceeds a limit");
@@ -103,8 +103,10 @@ fn limits_apply_to_parsed_and_constructed_filters() {
 #[test]
 fn filters_that_only_list_names_are_recognized() {
     let names = |form: Value| {
-        let filter = read(&form).expect("a filter");
-        filter.asks_only_for("name").map(|values| values.into_iter().cloned().collect::<Vec<_>>())
+        let filter = parse(&form).expect("a filter");
+        filter
+            .requested_values("name")
+            .map(|values| values.into_iter().cloned().collect::<Vec<_>>())
     };
     let text = |text: &str| FilterValue::Text(text.into());
     assert_eq!(names(json!(["==", "name", "a"])), Some(vec![text("a")]));

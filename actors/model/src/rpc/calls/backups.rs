@@ -3,9 +3,9 @@
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::config::backups::{BackupId, Repository, Victims};
+use crate::config::backups::{BackupId, PruneSelection, Repository};
 use crate::config::exports::ExportConfig;
-use crate::config::{Capture, Volume};
+use crate::config::{CaptureMode, Volume};
 use crate::ids::{DiskUuid, InstanceUuid};
 use crate::names::InstanceName;
 use crate::params::HypervisorKind;
@@ -50,7 +50,7 @@ pub enum BackupAction {
     /// list means all disks.
     Verify { instance: Option<InstanceName>, id: Option<BackupId>, disks: Vec<String> },
     /// Removes backups, and frees their space.
-    Prune(Victims),
+    Prune(PruneSelection),
 }
 
 /// A restore during which the guest runs. The guest reads from the backup and writes to overlays,
@@ -122,8 +122,8 @@ pub enum BackupSource {
 impl BackupSource {
     /// The guest's state during the backup, assuming that its file systems were not frozen.
     #[must_use]
-    pub fn capture(self) -> Capture {
-        if self == Self::Disks { Capture::Stopped } else { Capture::Running }
+    pub fn capture(self) -> CaptureMode {
+        if self == Self::Disks { CaptureMode::Stopped } else { CaptureMode::Running }
     }
 }
 

@@ -65,14 +65,14 @@ pub enum CopyStage {
     /// the progress after `report_after`.
     Run {
         /// `None` if the copies are on the same node.
-        to: Option<Receiver>,
+        to: Option<CopyDestination>,
         report_after: Millis,
     },
     /// Reads the copies back, and fails if they differ from the originals. The guest may pause
     /// briefly. Returns the next `offset` after `report_after`.
     Verify {
         /// `None` if the copies are on the same node.
-        to: Option<Receiver>,
+        to: Option<CopyDestination>,
         /// In the order of the copies.
         originals: Vec<Volume>,
         /// The number of bytes that are already verified, summed over all disks.
@@ -93,7 +93,7 @@ pub enum CopyStage {
 /// The target node of a migration that includes the disks.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Receiver {
+pub struct CopyDestination {
     pub node: NodeUuid,
     /// The address of the node's daemon, as `host:port`.
     pub address: String,

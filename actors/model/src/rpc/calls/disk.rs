@@ -194,7 +194,7 @@ pub struct DiskFetch {
 
 impl DiskWriteImage {
     /// If the image is downloaded: the instance whose actor does that, so that it can be canceled.
-    pub(crate) fn downloads_for(&self) -> Option<crate::ids::InstanceUuid> {
+    pub(crate) fn downloading_instance(&self) -> Option<crate::ids::InstanceUuid> {
         crate::config::images::is_download(&self.image).then_some(self.disk.instance)
     }
 }

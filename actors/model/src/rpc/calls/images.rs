@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{CallTarget, disk};
+use super::{CallTarget, disk_target};
 use crate::config::Volume;
 use crate::config::images::{ImageContent, ImageSource};
 use crate::ids::{ImageUuid, InstanceUuid, NodeUuid};
@@ -58,7 +58,7 @@ pub enum ImageAnswer {
 
 impl NodeImage {
     /// For long copies: the instance whose actor runs the copy, so that it can be canceled.
-    pub(crate) fn copies_for(&self) -> Option<InstanceUuid> {
+    pub(crate) fn copying_instance(&self) -> Option<InstanceUuid> {
         match &self.action {
             ImageAction::Capture { disk } => Some(disk.instance),
             ImageAction::Fetch { instance, .. } | ImageAction::Prefetch { instance, .. } => {
@@ -70,8 +70,8 @@ impl NodeImage {
 
     pub(super) fn target(&self) -> CallTarget {
         match &self.action {
-            ImageAction::Write { disk: volume } => disk(volume),
-            _ => self.copies_for().map_or(CallTarget::Node, CallTarget::Instance),
+            ImageAction::Write { disk: volume } => disk_target(volume),
+            _ => self.copying_instance().map_or(CallTarget::Node, CallTarget::Instance),
         }
     }
 }

@@ -98,7 +98,7 @@ pub enum MigrationStage {
 /// The state of an unfinished migration. Repeating the call as a new step waits for the rest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Sending {
+pub struct MigrationInProgress {
     /// Whether the guest writes faster than its memory is sent, and post-copy is allowed.
     pub is_behind: bool,
 }
@@ -136,7 +136,7 @@ pub struct InstanceResume {
 impl MigrationLimits {
     /// The limits that `hvparams` configure. Hypervisors other than KVM use KVM's defaults.
     #[must_use]
-    pub fn of(hvparams: &HvParams) -> Self {
+    pub fn from_hvparams(hvparams: &HvParams) -> Self {
         let defaults;
         let params = match hvparams {
             HvParams::Kvm(params) => params.as_ref(),

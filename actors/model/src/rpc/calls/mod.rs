@@ -22,7 +22,7 @@ mod storage;
 use std::time::Duration;
 
 pub use backups::{BackupAction, BackupSource, LiveRestore, LiveStage, NewBackup, NodeBackup};
-pub use copies::{CopyStage, InstanceCopyDisks, InstanceSnapshot, Receiver, SnapshotAction};
+pub use copies::{CopyDestination, CopyStage, InstanceCopyDisks, InstanceSnapshot, SnapshotAction};
 pub use disk::{
     Allocation, DiskActivate, DiskAwaitSync, DiskChangeReplica, DiskCopy, DiskCreate, DiskFence,
     DiskFetch, DiskGrow, DiskOffer, DiskRemove, DiskRename, DiskSetRole, DiskWipe, DiskWriteImage,
@@ -34,18 +34,19 @@ pub use hooks::NodeRunHooks;
 pub use images::{ImageAction, ImageAnswer, NodeImage};
 pub use instance::{
     Hotplug, InstanceAccept, InstanceHotplug, InstanceMigrate, InstanceReboot, InstanceResizeDisk,
-    InstanceResume, InstanceStart, InstanceStop, MigrationLimits, MigrationStage, Sending,
+    InstanceResume, InstanceStart, InstanceStop, MigrationInProgress, MigrationLimits,
+    MigrationStage,
 };
 pub use node::{
     DelaySocket, NodeDelay, NodeLeave, NodePowerCycle, NodeRenewCertificate, NodeRunRestricted,
-    NodeTrust, Ran,
+    NodeTrust, ProgramResult,
 };
 pub use oob::NodeOob;
 pub use os::{InstanceRunHelper, InstanceRunOsScript};
 use serde::{Deserialize, Serialize};
 pub use storage::{NodeReportReplicas, StorageModify, StorageRepair};
 
-use crate::config::{Capture, Volume};
+use crate::config::{CaptureMode, Volume};
 use crate::errors::Fault;
 use crate::hooks::HookFailure;
 use crate::ids::{InstanceUuid, NodeUuid};
@@ -78,7 +79,7 @@ impl TimeoutClass {
 }
 
 /// A call whose answer the rest of the job depends on. The table of calls implements it.
-pub trait Answered: Sized {
+pub trait CallWithAnswer: Sized {
     /// What the node answers.
     type Answer;
 
@@ -153,7 +154,7 @@ macro_rules! node_calls {
             fn from(call: $name) -> Self { Self::$name(call) }
         })*
 
-        $($(impl Answered for $name {
+        $($(impl CallWithAnswer for $name {
             type Answer = $answer;
 
             fn from_call(call: &NodeCall) -> Option<&Self> {
@@ -176,34 +177,34 @@ macro_rules! node_calls {
 
 node_calls! {
     /// Creates the storage of a disk.
-    DiskCreate = "disk.create", Long, |call| disk(&call.disk) => Allocation(Allocation);
+    DiskCreate = "disk.create", Long, |call| disk_target(&call.disk) => Allocation(Allocation);
     /// Removes the storage of a disk.
-    DiskRemove = "disk.remove", Normal, |call| disk(&call.disk);
+    DiskRemove = "disk.remove", Normal, |call| disk_target(&call.disk);
     /// Copies an image onto a disk.
     DiskWriteImage = "disk.write-image", Long,
-        |call| call.downloads_for().map_or(disk(&call.disk), CallTarget::Instance);
+        |call| call.downloading_instance().map_or(disk_target(&call.disk), CallTarget::Instance);
     /// Overwrites a range of a disk with zeros.
-    DiskWipe = "disk.wipe", Long, |call| disk(&call.disk);
+    DiskWipe = "disk.wipe", Long, |call| disk_target(&call.disk);
     /// Grows a disk.
-    DiskGrow = "disk.grow", Long, |call| disk(&call.disk) => Allocation(Allocation);
+    DiskGrow = "disk.grow", Long, |call| disk_target(&call.disk) => Allocation(Allocation);
     /// Renames the storage of a disk.
-    DiskRename = "disk.rename", Normal, |call| disk(&call.disk);
+    DiskRename = "disk.rename", Normal, |call| disk_target(&call.disk);
     /// Sets the role of a replica of a mirrored disk.
-    DiskSetRole = "disk.set-role", Normal, |call| disk(&call.disk);
+    DiskSetRole = "disk.set-role", Normal, |call| disk_target(&call.disk);
     /// Waits until the replicas of a mirrored disk are in sync.
-    DiskAwaitSync = "disk.await-sync", Long, |call| disk(&call.disk) => Unfinished(u64);
+    DiskAwaitSync = "disk.await-sync", Long, |call| disk_target(&call.disk) => Unfinished(u64);
     /// Connects, checks or rebuilds the replica of a mirrored disk.
-    DiskChangeReplica = "disk.change-replica", Normal, |call| disk(&call.disk);
+    DiskChangeReplica = "disk.change-replica", Normal, |call| disk_target(&call.disk);
     /// Activates a disk on its node without a guest, or deactivates it.
-    DiskActivate = "disk.activate", Normal, |call| disk(&call.disk) => Device(String);
+    DiskActivate = "disk.activate", Normal, |call| disk_target(&call.disk) => Device(String);
     /// Keeps other nodes from writing to a shared disk.
-    DiskFence = "disk.fence", Normal, |call| disk(&call.disk);
+    DiskFence = "disk.fence", Normal, |call| disk_target(&call.disk);
     /// Copies another disk of the node onto a disk.
-    DiskCopy = "disk.copy", Long, |call| disk(&call.disk);
+    DiskCopy = "disk.copy", Long, |call| disk_target(&call.disk);
     /// Lets another node read a disk.
-    DiskOffer = "disk.offer", Normal, |call| disk(&call.disk);
+    DiskOffer = "disk.offer", Normal, |call| disk_target(&call.disk);
     /// Copies a range of another node's disk onto a local disk.
-    DiskFetch = "disk.fetch", Long, |call| disk(&call.disk) => Copied(u64);
+    DiskFetch = "disk.fetch", Long, |call| disk_target(&call.disk) => Copied(u64);
     /// Starts a guest.
     InstanceStart = "instance.start", Normal, |call| Instance(call.spec.instance);
     /// Stops a guest.
@@ -214,7 +215,7 @@ node_calls! {
     InstanceAccept = "instance.accept", Normal, |call| Instance(call.spec.instance);
     /// Migrates a running guest to another node.
     InstanceMigrate = "instance.migrate", Long + report_after, |call| Instance(call.instance)
-        => Sending(Sending);
+        => Sending(MigrationInProgress);
     /// Tells a running guest the new size of a disk.
     InstanceResizeDisk = "instance.resize-disk", Normal, |call| Instance(call.disk.instance);
     /// Adds a device to a running guest, or removes one.
@@ -224,7 +225,7 @@ node_calls! {
         => LacksMemory(bool);
     /// Takes a snapshot of the disks of an instance, reverts to it, or removes it.
     InstanceSnapshot = "instance.snapshot", Long, |call| Instance(call.instance)
-        => Captured(Capture);
+        => Captured(CaptureMode);
     /// Copies the disks of a running guest.
     InstanceCopyDisks = "instance.copy-disks", Long, |call| Instance(call.instance)
         => Unfinished(u64);
@@ -256,7 +257,7 @@ node_calls! {
     /// Runs hook scripts.
     NodeRunHooks = "node.run-hooks", Urgent + time, |_| Node => Denials(Vec<HookFailure>);
     /// Runs one of the node's restricted commands.
-    NodeRunRestricted = "node.run-restricted", Urgent + timeout, |_| Node => Ran(Ran);
+    NodeRunRestricted = "node.run-restricted", Urgent + timeout, |_| Node => Ran(ProgramResult);
     /// Resets the node's machine.
     NodePowerCycle = "node.power-cycle", Urgent, |_| Node;
     /// Records the current state of the node's replicas in the Raft log.
@@ -267,7 +268,7 @@ node_calls! {
     StorageRepair = "storage.repair", Normal, |_| Node;
 }
 
-fn disk(volume: &Volume) -> CallTarget {
+fn disk_target(volume: &Volume) -> CallTarget {
     CallTarget::Disk(volume.instance, volume.index)
 }
 
@@ -331,7 +332,7 @@ pub struct CallOutcome {
     pub answer: Option<CallAnswer>,
 }
 
-/// The stored form of all answers. [`Answered`] writes and reads it with the type of each call.
+/// The stored form of all answers. [`CallWithAnswer`] writes and reads it with the type of each call.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub enum CallAnswer {
@@ -342,11 +343,11 @@ pub enum CallAnswer {
     /// The number of bytes that were fetched from another node. The rest of the range was zeros.
     Copied(u64),
     /// The guest's state when a snapshot was taken.
-    Captured(Capture),
+    Captured(CaptureMode),
     /// The path of a disk that was activated.
     Device(String),
     /// A migration is still under way.
-    Sending(Sending),
+    Sending(MigrationInProgress),
     /// After a switch to post-copy: whether the guest still needs its old node.
     LacksMemory(bool),
     /// A copy or a sync is still running, and has reached this [`Progress::done`]. Repeating the
@@ -359,7 +360,7 @@ pub enum CallAnswer {
     /// The hook scripts that failed, and thereby veto the operation.
     Denials(Vec<HookFailure>),
     /// The exit status and output of a program.
-    Ran(Ran),
+    Ran(ProgramResult),
 }
 
 impl CallOutcome {

@@ -50,7 +50,7 @@ pub struct NodeRenewCertificate {
 impl NodeDelay {
     /// A delay that cannot be interrupted.
     #[must_use]
-    pub fn of(duration: Millis) -> Self {
+    pub fn new(duration: Millis) -> Self {
         Self { duration, socket: None }
     }
 }
@@ -68,7 +68,7 @@ pub struct NodeRunRestricted {
 /// The exit status and output of a program on a node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Ran {
+pub struct ProgramResult {
     /// As in a shell: the exit code, or 128 plus the number of the signal that killed the program.
     pub status: u8,
     /// Standard output and standard error, in the order in which they were written.

@@ -45,14 +45,14 @@ pub struct InstanceRunHelper {
 
 impl super::NodeCall {
     /// The instance, if the call produces output for the job's log while it runs. The master polls
-    /// for the output with [`FactQuery::Remarks`](crate::rpc::facts::FactQuery::Remarks).
+    /// for the output with [`FactQuery::CallOutput`](crate::rpc::facts::FactQuery::CallOutput).
     #[must_use]
-    pub fn remarks_on(&self) -> Option<InstanceUuid> {
+    pub fn output_instance(&self) -> Option<InstanceUuid> {
         match self {
             Self::InstanceRunOsScript(call) => Some(call.instance),
             Self::InstanceRunHelper(call) => Some(call.spec.instance),
             Self::InstanceDump(call) => Some(call.disk.instance),
-            Self::DiskWriteImage(call) => call.downloads_for(),
+            Self::DiskWriteImage(call) => call.downloading_instance(),
             _ => None,
         }
     }

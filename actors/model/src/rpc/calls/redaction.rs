@@ -9,17 +9,17 @@ impl NodeCall {
     #[must_use]
     pub fn redacted(&self) -> Self {
         let mut shown = self.clone();
-        shown.locations().into_iter().for_each(DiskLocation::redact);
+        shown.locations_mut().into_iter().for_each(DiskLocation::redact);
         if let Some(private) = shown.metadata_private() {
             *private = private.redacted();
         }
-        shown.forget_secrets();
+        shown.redact_transient_secrets();
         shown
     }
 
     /// Redacts the values that must never be stored. The master resends them whenever it repeats
     /// the call. Values that a guest needs to start without a master are kept.
-    pub fn forget_secrets(&mut self) {
+    pub fn redact_transient_secrets(&mut self) {
         self.visit_transient_private(|private| *private = private.redacted());
         if let Some(secret) = self.secret_mut() {
             *secret = secret.redacted().into();
@@ -34,7 +34,7 @@ impl NodeCall {
 
     /// The secret parameters of the call's OS script.
     pub fn secret_mut(&mut self) -> Option<&mut SecretParams> {
-        self.script().map(|call| &mut call.secret)
+        self.script_mut().map(|call| &mut call.secret)
     }
 
     /// Visits all private parameters, and the secrets of a move between clusters.
@@ -47,7 +47,7 @@ impl NodeCall {
 
     /// Visits the private parameters that the node needs only during the call.
     fn visit_transient_private(&mut self, mut visit: impl FnMut(&mut PrivateParams)) {
-        if let Some(script) = self.script() {
+        if let Some(script) = self.script_mut() {
             visit(&mut script.private);
         }
         match self {
@@ -86,7 +86,7 @@ impl NodeCall {
         }
     }
 
-    fn script(&mut self) -> Option<&mut InstanceRunOsScript> {
+    fn script_mut(&mut self) -> Option<&mut InstanceRunOsScript> {
         match self {
             Self::InstanceRunOsScript(call) => Some(call),
             Self::InstanceDump(call) => call.script.as_deref_mut(),
@@ -96,7 +96,7 @@ impl NodeCall {
     }
 
     /// The locations of all disks that the call refers to.
-    pub fn locations(&mut self) -> Vec<&mut DiskLocation> {
+    pub fn locations_mut(&mut self) -> Vec<&mut DiskLocation> {
         // No wildcard arm, so that a new call cannot be forgotten.
         let volumes: Vec<&mut Volume> = match self {
             Self::DiskRename(call) => return vec![&mut call.disk.location, &mut call.from],

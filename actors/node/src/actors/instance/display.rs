@@ -8,7 +8,8 @@ use std::time::Duration;
 use gantry_hv::Hypervisor;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::messages::{
-    ConnectDisplay, ConsoleChunk, DisplayLine, OpenedDisplay, ReadDisplay, WAIT_MAX, WriteDisplay,
+    ConnectDisplay, ConsoleChunk, DisplayConnection, JOB_WAIT_MAX, OpenedDisplay, ReadDisplay,
+    WriteDisplay,
 };
 use gantry_model::names::InstanceName;
 use gantry_model::params::ParamRef;
@@ -24,7 +25,7 @@ use super::guest_requests::ask;
 /// Maximum number of viewers per guest. The hypervisor encodes the screen separately for each.
 const LINES_MAX: usize = 8;
 
-/// A connection that is not read for this long has lost its viewer. Must exceed [`WAIT_MAX`].
+/// A connection that is not read for this long has lost its viewer. Must exceed [`JOB_WAIT_MAX`].
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
 /// Timeout for connecting or writing to the VNC server.
@@ -107,7 +108,7 @@ impl Handler<ConnectDisplay> for InstanceActor {
     fn handle(
         &mut self,
         _: ConnectDisplay,
-        reply: Reply<Result<DisplayLine, Fault>>,
+        reply: Reply<Result<DisplayConnection, Fault>>,
         ctx: &mut Context<Self>,
     ) {
         let env = Arc::clone(&self.env);
@@ -127,9 +128,9 @@ impl Handler<ConnectDisplay> for InstanceActor {
                 if actor.lines.0.len() >= LINES_MAX {
                     return Err(refused(format!("the display already has {LINES_MAX} viewers")));
                 }
-                let line = ctx.system().platform().random_u64();
-                actor.keep_line(line, Arc::new(socket), ctx);
-                Ok(DisplayLine { line, ticket })
+                let connection = ctx.system().platform().random_u64();
+                actor.keep_line(connection, Arc::new(socket), ctx);
+                Ok(DisplayConnection { connection, ticket })
             }));
         });
     }
@@ -138,19 +139,19 @@ impl Handler<ConnectDisplay> for InstanceActor {
 impl Handler<ReadDisplay> for InstanceActor {
     fn handle(
         &mut self,
-        ReadDisplay { line, wait }: ReadDisplay,
+        ReadDisplay { connection, wait }: ReadDisplay,
         reply: Reply<Result<ConsoleChunk, Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        let socket = match self.line(line) {
+        let socket = match self.line(connection) {
             Ok(socket) => socket,
             Err(fault) => return reply.send(Err(fault)),
         };
-        self.keep_line(line, Arc::clone(&socket), ctx);
+        self.keep_line(connection, Arc::clone(&socket), ctx);
         let reading = async move {
             let mut bytes = Vec::with_capacity(CHUNK_BYTES);
             let read = async { socket.reader.lock().await.read_buf(&mut bytes).await };
-            let n_read = timeout(WAIT_MAX.min(wait.into()), read).await.ok().transpose();
+            let n_read = timeout(JOB_WAIT_MAX.min(wait.into()), read).await.ok().transpose();
             Ok(ConsoleChunk { offset: 0, closed: n_read.map_err(broken)? == Some(0), bytes })
         };
         ctx.spawn_then(reading, |_, chunk, _| reply.send(chunk));
@@ -160,13 +161,13 @@ impl Handler<ReadDisplay> for InstanceActor {
 impl Handler<WriteDisplay> for InstanceActor {
     fn handle(
         &mut self,
-        WriteDisplay { line, bytes }: WriteDisplay,
+        WriteDisplay { connection, bytes }: WriteDisplay,
         reply: Reply<Result<(), Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        let socket = self.line(line);
+        let socket = self.line(connection);
         if bytes.is_empty() {
-            self.lines.0.remove(&line);
+            self.lines.0.remove(&connection);
         }
         let writing = async move {
             let socket = socket?;

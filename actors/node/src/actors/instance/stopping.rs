@@ -5,7 +5,7 @@
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::jobs::steps::StepId;
-use gantry_model::messages::{CallNode, Haste, HastenStop};
+use gantry_model::messages::{CallNode, Expedite, ExpediteStop};
 use gantry_model::rpc::calls::NodeCall;
 use gantry_model::units::Millis;
 use gantry_runtime::{Context, Handler, Reply};
@@ -79,15 +79,15 @@ impl InstanceActor {
     }
 }
 
-impl Handler<HastenStop> for InstanceActor {
-    fn handle(&mut self, message: HastenStop, reply: Reply<bool>, _: &mut Context<Self>) {
+impl Handler<ExpediteStop> for InstanceActor {
+    fn handle(&mut self, message: ExpediteStop, reply: Reply<bool>, _: &mut Context<Self>) {
         let stops = &self.env.stops;
-        reply.send(match message.haste {
-            Haste::Within(timeout) => stops.hurry(self.instance, timeout.into()),
-            Haste::GiveUp(step) if self.queue.is_at_work(step) => {
+        reply.send(match message.expedite {
+            Expedite::KillWithin(timeout) => stops.hurry(self.instance, timeout.into()),
+            Expedite::Abort(step) if self.queue.is_at_work(step) => {
                 stops.give_up(self.instance) || self.env.departures.give_up(self.instance)
             }
-            Haste::GiveUp(step) => self.withdraw(step),
+            Expedite::Abort(step) => self.withdraw(step),
         });
     }
 }

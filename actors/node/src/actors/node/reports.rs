@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use gantry_link::PeerEvent;
 use gantry_model::errors::Fault;
-use gantry_model::messages::{LocalReported, Report, ReportAck, ReportLocal, cluster_path};
+use gantry_model::messages::{LocalReportAck, Report, ReportAck, ReportLocal, cluster_path};
 use gantry_model::rpc::report::{GuestReport, ReportEvent};
 use gantry_runtime::Context;
 use gantry_wire::Role;
@@ -112,15 +112,15 @@ impl NodeActor {
             let read = env.journal("read the local records", |journal| {
                 Ok((journal.local_acts()?, journal.last_starts()?))
             });
-            let (acts, starts) =
+            let (actions, starts) =
                 read.await.map_err(|error| error.fault("read what was done without the master"))?;
-            if acts.is_empty() && starts.is_empty() {
+            if actions.is_empty() && starts.is_empty() {
                 return Ok(());
             }
             let known = starts.iter().map(|start| (start.spec.instance, start.spec.epoch));
-            let report = ReportLocal { node: env.node, acts, known: known.collect() };
+            let report = ReportLocal { node: env.node, actions, known: known.collect() };
             let answer = cluster.ask(report, REPORT_TIMEOUT).await;
-            let LocalReported { reign: term, left } =
+            let LocalReportAck { term, left } =
                 answer.map_err(|error| Fault::from_ask(&error))??;
             if left.is_empty() {
                 return Ok(());

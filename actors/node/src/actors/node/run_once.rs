@@ -12,7 +12,7 @@ use gantry_host::ProcessIdentity;
 use gantry_host::fs::durable;
 use gantry_model::errors::Fault;
 use gantry_model::messages::{RunOnce, RunProgress, RunState};
-use gantry_model::rpc::calls::Ran;
+use gantry_model::rpc::calls::ProgramResult;
 use gantry_runtime::{Context, Handler, Reply};
 
 use crate::actors::NodeActor;
@@ -126,7 +126,9 @@ fn progress(dir: &Path) -> io::Result<RunProgress> {
     let is_running = is_running(dir)?;
     let status = durable::read(&dir.join(STATUS))?;
     let state = match status.and_then(|bytes| str::from_utf8(&bytes).ok()?.trim().parse().ok()) {
-        Some(status) => RunState::Ended(Ran { status, output: end_of(&dir.join(OUTPUT))? }),
+        Some(status) => {
+            RunState::Ended(ProgramResult { status, output: end_of(&dir.join(OUTPUT))? })
+        }
         None if is_running => RunState::Running,
         None => RunState::Interrupted,
     };

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use gantry_model::errors::Fault;
-use gantry_model::messages::StandDown;
+use gantry_model::messages::SelfFence;
 use gantry_runtime::{Context, Handler, Reply};
 
 use super::guests::list_all;
@@ -15,10 +15,10 @@ use crate::actors::NodeActor;
 use crate::calls::kill_guest;
 use crate::env::NodeEnv;
 
-impl Handler<StandDown> for NodeActor {
+impl Handler<SelfFence> for NodeActor {
     fn handle(
         &mut self,
-        message: StandDown,
+        message: SelfFence,
         reply: Reply<Result<Vec<String>, Fault>>,
         ctx: &mut Context<Self>,
     ) {
@@ -26,7 +26,7 @@ impl Handler<StandDown> for NodeActor {
         let stopping = async move {
             // Do not wait for the lock: a delayed request could run when the node is online again.
             let Ok(_guard) = env.stand_down_turn.try_lock() else { return Ok(Vec::new()) };
-            obey(&env, message.reign).await?;
+            obey(&env, message.term).await?;
             stop_all(&env).await
         };
         ctx.spawn_then(stopping, |_, stopped, _| reply.send(stopped));

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use gantry_host::fs::durable;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::messages::{PutFile, RunShell};
-use gantry_model::rpc::calls::Ran;
+use gantry_model::rpc::calls::ProgramResult;
 use gantry_runtime::{Context, Handler, Reply};
 
 use crate::actors::NodeActor;
@@ -23,7 +23,7 @@ impl Handler<RunShell> for NodeActor {
     fn handle(
         &mut self,
         message: RunShell,
-        reply: Reply<Result<Ran, Fault>>,
+        reply: Reply<Result<ProgramResult, Fault>>,
         ctx: &mut Context<Self>,
     ) {
         tracing::info!(command = message.command, "running a command for an administrator");

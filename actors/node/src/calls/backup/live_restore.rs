@@ -30,7 +30,7 @@ pub(crate) async fn lend(
     live: &LiveRestore,
 ) -> Result<(), Failure> {
     let hypervisor = env.hypervisors.get(live.hypervisor)?;
-    if hypervisor.query(live.instance).await?.is_none_or(|guest| guest.state.is_over()) {
+    if hypervisor.query(live.instance).await?.is_none_or(|guest| guest.state.has_ended()) {
         return Err("the guest has ended before its restore, so what it wrote is lost".into());
     }
     if env.loans.all().contains_key(&live.instance) {

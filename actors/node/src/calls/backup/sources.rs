@@ -10,7 +10,7 @@ use gantry_backup::{
 use gantry_hv::{
     FleecingDisk, FleecingExports, FleecingRequest, Freeze, Hypervisor, QuiesceReason,
 };
-use gantry_model::config::{Capture, Volume};
+use gantry_model::config::{CaptureMode, Volume};
 use gantry_model::errors::Fault;
 use gantry_model::ids::ImageUuid;
 use gantry_model::rpc::calls::{BackupAction, BackupSource, NewBackup};
@@ -218,7 +218,7 @@ pub(crate) async fn begin(
             _ => of_guest(env, &*hypervisor, new, &archive.id().to_string(), &base).await?,
         };
         match frozen {
-            Freeze::Frozen => capture = Capture::Frozen,
+            Freeze::Frozen => capture = CaptureMode::Frozen,
             Freeze::Failed(reason) => {
                 warnings.push(format!("The file systems were not frozen: {reason}"));
             }

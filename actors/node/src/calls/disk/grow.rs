@@ -6,7 +6,7 @@ use gantry_hv::HvError;
 use gantry_model::config::Volume;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::rpc::calls::{CallOutcome, DiskGrow, InstanceResizeDisk, Recovery};
-use gantry_model::rpc::facts::{DiskRoom, Fact};
+use gantry_model::rpc::facts::{DiskCapacity, Fact};
 use gantry_model::units::MiB;
 use gantry_storage::{DiskIntent, Found, Storage, StorageError};
 
@@ -29,7 +29,7 @@ pub(crate) async fn room(env: &NodeEnv, disk: &Volume) -> Result<Fact, Fault> {
 
     let volume = storage.find(disk).await.map_err(to_fault)?;
     let free = storage.room(disk.location.pool()).await.map_err(to_fault)?.free;
-    let mut size = volume.map(|volume| MiB::whole(volume.size_bytes));
+    let mut size = volume.map(|volume| MiB::from_bytes_floor(volume.size_bytes));
     let has_fraction = volume.is_some_and(|volume| volume.size_bytes % MiB(1).bytes() != 0);
     if let Some(mirror) = storage.capabilities().mirror
         && size > Some(disk.size)
@@ -39,7 +39,7 @@ pub(crate) async fn room(env: &NodeEnv, disk: &Volume) -> Result<Fact, Fault> {
         size = Some(disk.size);
     }
     let in_use = volume.is_some_and(|volume| volume.in_use);
-    Ok(Fact::DiskRoom(DiskRoom { size, has_fraction, free, in_use }))
+    Ok(Fact::DiskCapacity(DiskCapacity { size, has_fraction, free, in_use }))
 }
 
 impl CallHandler for DiskGrow {

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use gantry_model::config::{MirrorState, ReplicaTrouble, Volume};
+use gantry_model::config::{MirrorState, ReplicaProblem, Volume};
 use gantry_model::errors::Fault;
 use gantry_model::rpc::calls::{
-    Answered, CallOutcome, DiskAwaitSync, DiskChangeReplica, DiskSetRole, NodeReportReplicas,
+    CallOutcome, CallWithAnswer, DiskAwaitSync, DiskChangeReplica, DiskSetRole, NodeReportReplicas,
     Recovery, ReplicaChange,
 };
 use gantry_model::rpc::progress::{Activity, Progress};
@@ -112,7 +112,7 @@ impl CallHandler for DiskChangeReplica {
                 // passes.
                 let trouble = state(env, &self.disk, &attempted).await?.trouble;
                 let Some(trouble) =
-                    trouble.filter(|trouble| *trouble != ReplicaTrouble::StorageFailed)
+                    trouble.filter(|trouble| *trouble != ReplicaProblem::StorageFailed)
                 else {
                     return report(env).await;
                 };
@@ -129,10 +129,10 @@ impl CallHandler for DiskChangeReplica {
             let disk = self.disk.uuid;
             let error = match state(env, &self.disk, &attempted).await? {
                 MirrorState { in_sync: true, .. } => {
-                    replicas::permit(env, disk).await.map_err(|fault| fault.within(attempted))?;
+                    replicas::permit(env, disk).await.map_err(|fault| fault.context(attempted))?;
                     return Ok(CallOutcome::default());
                 }
-                MirrorState { trouble: Some(trouble @ ReplicaTrouble::StorageFailed), .. } => {
+                MirrorState { trouble: Some(trouble @ ReplicaProblem::StorageFailed), .. } => {
                     StorageError::ReplicaInTrouble { disk, trouble }
                 }
                 MirrorState { .. } => StorageError::Outdated { disk },
@@ -194,8 +194,8 @@ impl CallHandler for DiskAwaitSync {
                 }
                 // The peer may have refused the connection before a step of this job gave both the
                 // same options, or this machine may have rebooted since that step.
-                let is_idle = role.is_none() && trouble != Some(ReplicaTrouble::StorageFailed);
-                if (is_idle || trouble == Some(ReplicaTrouble::StandAlone))
+                let is_idle = role.is_none() && trouble != Some(ReplicaProblem::StorageFailed);
+                if (is_idle || trouble == Some(ReplicaProblem::StandAlone))
                     && !replace(&mut reconnected, true)
                 {
                     change(env, disk, &ReplicaChange::Connect, &attempted).await?;
@@ -213,7 +213,7 @@ impl CallHandler for DiskAwaitSync {
                     gantry_host::stall::report_progress();
                 }
                 let is_fatal =
-                    trouble.is_some_and(|trouble| trouble != ReplicaTrouble::Disconnected);
+                    trouble.is_some_and(|trouble| trouble != ReplicaProblem::Disconnected);
                 if is_fatal || changed_at.elapsed() >= SYNC_STILL_MAX {
                     let disk = disk.uuid;
                     let waited_s = SYNC_STILL_MAX.as_secs();

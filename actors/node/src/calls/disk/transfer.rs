@@ -16,7 +16,7 @@ use gantry_link::BulkStream;
 use gantry_model::config::Volume;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::DiskUuid;
-use gantry_model::rpc::calls::{Answered, CallOutcome, DiskFetch, DiskOffer, Recovery};
+use gantry_model::rpc::calls::{CallOutcome, CallWithAnswer, DiskFetch, DiskOffer, Recovery};
 use gantry_model::rpc::progress::{Activity, Progress};
 use gantry_runtime::BulkKind;
 use gantry_storage::{PartReader, PartWriter, Storage, StorageError};
@@ -165,7 +165,7 @@ impl CallHandler for DiskFetch {
             let started_at = tokio::time::Instant::now();
             let sent = fetch(env, self, device).await.map_err(|error| {
                 Fault::new(FaultCode::EnvironmentError, ErrorChain(&*error).to_string())
-                    .within(&*attempted)
+                    .context(&*attempted)
             })?;
             let elapsed = started_at.elapsed();
             let activity = Activity::Copy { disk: self.disk.index };

@@ -25,7 +25,7 @@ async fn take(
 ) -> Result<Option<String>, Fault> {
     let to_fault = |error| guest_fault(&error, CAPTURE);
     let report = hypervisor.query(call.instance).await.map_err(to_fault)?;
-    let is_running = report.is_some_and(|report| !report.state.is_over());
+    let is_running = report.is_some_and(|report| !report.state.has_ended());
     let warning = match hypervisor.quiescer() {
         Ok(quiesce) if is_running => {
             match quiesce.quiesce(call.instance, QuiesceReason::Snapshot).await {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use gantry_link::quic::{LinkIdentity, QuicLink, RefuseInbound};
 use gantry_link::{BulkOpen, BulkStream, Link};
 use gantry_model::config::Volume;
-use gantry_model::config::exports::{CONFIG_BYTES_MAX, ExportConfig, FoundExport, HANDSHAKE};
+use gantry_model::config::exports::{CONFIG_BYTES_MAX, ExportConfig, FoundExport, HANDSHAKE_KEYS};
 use gantry_model::params::PrivateParams;
 use gantry_model::rpc::facts::Fact;
 use gantry_model::units::MiB;
@@ -103,7 +103,7 @@ pub(crate) async fn connect(
     compression: u8,
 ) -> Result<(QuicLink, BulkStream), Failure> {
     let [node, address, ca, secret] =
-        HANDSHAKE.map(|key| handshake.reveal(key).unwrap_or_default());
+        HANDSHAKE_KEYS.map(|key| handshake.reveal(key).unwrap_or_default());
     let node = NodeId(node.parse()?);
     let identity = LinkIdentity::Joiner { authority: ca.parse()? };
     let link = QuicLink::client(identity, BootId(uuid::Uuid::new_v4()), Arc::new(RefuseInbound))?;

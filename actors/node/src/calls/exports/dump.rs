@@ -271,7 +271,7 @@ async fn import(env: &NodeEnv, call: &InstanceDump, to: DumpWriter) -> Result<()
 pub(crate) fn failed(error: &Failure, attempted: &str) -> Fault {
     let code =
         if error.is::<Canceled>() { FaultCode::Canceled } else { FaultCode::EnvironmentError };
-    let fault = Fault::new(code, ErrorChain(&**error).to_string()).within(attempted);
+    let fault = Fault::new(code, ErrorChain(&**error).to_string()).context(attempted);
     match error.downcast_ref() {
         Some(BackupError::WrongKey(_)) => fault.with_detail(FaultDetail::WrongRepositoryKey),
         _ => fault,

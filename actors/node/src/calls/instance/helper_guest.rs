@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use gantry_host::fs::durable::remove_dir;
 use gantry_host::{Command, Device};
 use gantry_hv::{DeadlineState, GuestChange, HvEvent, Hypervisor};
-use gantry_model::config::os::usable;
+use gantry_model::config::os::find_usable;
 use gantry_model::config::{DiskLocation, DiskMode, GuestSpec, Volume};
 use gantry_model::errors::Fault;
 use gantry_model::ids::{DiskUuid, ImageUuid};
@@ -63,7 +63,7 @@ async fn pack(
     script: &InstanceRunOsScript,
 ) -> Result<PathBuf, Failure> {
     let definitions = os_script::definitions(env).await.map_err(|fault| fault.one_line())?;
-    let definition = usable(&definitions, &script.os)?;
+    let definition = find_usable(&definitions, &script.os)?;
     let script = InstanceRunOsScript { secret: SecretParams::default(), ..script.clone() };
     let paths = disk_paths(spec, script.disks.len());
     let mut variables = os_script::variables(&script, definition, &paths, None);
@@ -216,7 +216,7 @@ async fn act(env: &NodeEnv, call: &InstanceRunHelper) -> Result<CallOutcome, Fau
         Err(error) => {
             let code = failed(&error, ATTEMPTED).code;
             let message = [vec![gantry_wire::ErrorChain(&*error).to_string()], notes].concat();
-            Err(Fault::new(code, message.join("\n")).within(ATTEMPTED))
+            Err(Fault::new(code, message.join("\n")).context(ATTEMPTED))
         }
     }
 }

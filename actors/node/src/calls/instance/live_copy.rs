@@ -12,7 +12,7 @@ use gantry_link::BulkStream;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::InstanceUuid;
 use gantry_model::rpc::calls::{
-    Answered, CallOutcome, CopyStage, InstanceCopyDisks, Receiver, Recovery,
+    CallOutcome, CallWithAnswer, CopyDestination, CopyStage, InstanceCopyDisks, Recovery,
 };
 use gantry_model::rpc::progress;
 use gantry_model::rpc::progress::Activity;
@@ -42,7 +42,7 @@ pub(crate) fn receive_disk(env: &NodeEnv, endpoint: Endpoint, stream: BulkStream
 }
 
 /// Opens connections to the disks on the target node.
-struct Tunnel<'a>(&'a NodeEnv, InstanceUuid, &'a Receiver);
+struct Tunnel<'a>(&'a NodeEnv, InstanceUuid, &'a CopyDestination);
 
 impl MigrationChannel for Tunnel<'_> {
     fn open(&self) -> BoxFuture<'_, Result<UnixStream, HvError>> {
@@ -85,7 +85,7 @@ async fn begin(
     env: &NodeEnv,
     hypervisor: &dyn Hypervisor,
     call: &InstanceCopyDisks,
-    to: Option<&Receiver>,
+    to: Option<&CopyDestination>,
 ) -> Result<(), Fault> {
     let to_fault = |error| guest_fault(&error, ATTEMPTED);
     let copies = hypervisor.live_copy().map_err(to_fault)?;
@@ -146,7 +146,7 @@ async fn switch(
 /// Returns warnings.
 async fn reserve(env: &NodeEnv, call: &InstanceCopyDisks) -> Vec<String> {
     let mut warnings = Vec::new();
-    for (_, copy) in call.disks.iter().filter(|(_, copy)| copy.template().is_files()) {
+    for (_, copy) in call.disks.iter().filter(|(_, copy)| copy.template().is_file_based()) {
         let reserve =
             async { env.content.reserve(&*env.storage.get(copy.template())?, copy).await };
         warnings.extend(reserve.await.err().map(|error| ErrorChain(&error).to_string()));

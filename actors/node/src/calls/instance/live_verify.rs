@@ -18,7 +18,7 @@ use gantry_hv::{DeadlineState, Hypervisor, QuiesceReason, ShutdownDeadline};
 use gantry_link::BulkStream;
 use gantry_model::config::{DiskTemplate, Volume};
 use gantry_model::ids::{DiskUuid, InstanceUuid};
-use gantry_model::rpc::calls::Receiver;
+use gantry_model::rpc::calls::CopyDestination;
 use gantry_runtime::BulkKind;
 use gantry_storage::{CHECKSUM_BLOCK_BYTES, StorageError, block_checksums};
 use gantry_wire::{Access, ErrorChain};
@@ -103,7 +103,7 @@ async fn read_checksums(
 
 async fn fetch_checksums(
     env: &NodeEnv,
-    from: &Receiver,
+    from: &CopyDestination,
     request: ChecksumRequest,
 ) -> Result<Vec<u32>, Failure> {
     let n_blocks = (request.bytes.end - request.bytes.start).div_ceil(CHECKSUM_BLOCK_BYTES);
@@ -165,7 +165,7 @@ pub(crate) struct Verifier<'a> {
     pub(crate) hypervisor: &'a dyn Hypervisor,
     pub(crate) instance: InstanceUuid,
     /// `None` if the copies are on this node.
-    pub(crate) to: Option<&'a Receiver>,
+    pub(crate) to: Option<&'a CopyDestination>,
 }
 
 impl Verifier<'_> {
@@ -228,7 +228,7 @@ impl Verifier<'_> {
 
 enum CopyLocation<'a> {
     Local(PathBuf),
-    Remote(&'a Receiver),
+    Remote(&'a CopyDestination),
 }
 
 /// A disk and its copy, ready for reading.

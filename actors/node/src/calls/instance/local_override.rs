@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::InstanceUuid;
-use gantry_model::messages::{LocalAct, LocalActEnd, LocalActKind};
+use gantry_model::messages::{LocalAction, LocalActionKind, LocalActionOutcome};
 use gantry_model::names::InstanceName;
 use gantry_model::rpc::calls::{CallOutcome, InstanceStart, InstanceStop};
 use gantry_model::rpc::report::{GuestReport, GuestState};
@@ -100,7 +100,7 @@ async fn start(
         );
         return refuse(FaultCode::WrongState, text);
     }
-    let action = act_of(env, LocalActKind::Start, &spec.name, instance, spec.epoch, forced);
+    let action = act_of(env, LocalActionKind::Start, &spec.name, instance, spec.epoch, forced);
     recorded(env, action, async {
         let attempted = format!("start instance {}", spec.name);
         // The hypervisor still has the remains of the last run.
@@ -133,7 +133,8 @@ async fn stop(
     let Some(guest) = guest else {
         return Err(Fault::new(FaultCode::WrongState, "it does not run here"));
     };
-    let action = act_of(env, LocalActKind::Stop, &guest.name, guest.instance, guest.epoch, forced);
+    let action =
+        act_of(env, LocalActionKind::Stop, &guest.name, guest.instance, guest.epoch, forced);
     recorded(env, action, stop_call(&guest, last, timeout).act(env)).await
 }
 
@@ -159,21 +160,21 @@ fn stop_call(guest: &GuestReport, last: Option<LastStart>, timeout: Millis) -> I
 
 fn act_of(
     env: &NodeEnv,
-    kind: LocalActKind,
+    kind: LocalActionKind,
     name: &InstanceName,
     instance: InstanceUuid,
     epoch: gantry_model::ids::RunEpoch,
     forced: bool,
-) -> LocalAct {
+) -> LocalAction {
     let name = name.clone();
-    let end = LocalActEnd::Open;
-    LocalAct { number: 0, at: env.now(), kind, instance, name, epoch, forced, end }
+    let end = LocalActionOutcome::Open;
+    LocalAction { number: 0, at: env.now(), kind, instance, name, epoch, forced, end }
 }
 
 /// Journals the action, runs `effect`, and journals the result.
 async fn recorded(
     env: &NodeEnv,
-    action: LocalAct,
+    action: LocalAction,
     effect: impl Future<Output = Result<CallOutcome, Fault>>,
 ) -> Result<Vec<String>, Fault> {
     let kind = action.kind;
@@ -185,8 +186,8 @@ async fn recorded(
     let number = begun.map_err(|error| error.fault("record the planned action"))?;
     let result = effect.await;
     let end = match &result {
-        Ok(_) => LocalActEnd::Done,
-        Err(fault) => LocalActEnd::Failed(fault.one_line()),
+        Ok(_) => LocalActionOutcome::Done,
+        Err(fault) => LocalActionOutcome::Failed(fault.one_line()),
     };
     let ended =
         env.journal("finish a local action", move |journal| journal.end_local(number, end)).await;
@@ -200,22 +201,22 @@ async fn recorded(
 
 /// Derives the outcome of actions that an earlier daemon left unfinished from the guests' states.
 pub(crate) fn ends_of_open(
-    actions: &[LocalAct],
+    actions: &[LocalAction],
     guests: &[GuestReport],
-) -> Vec<(u64, LocalActEnd)> {
-    let open = actions.iter().filter(|action| action.end == LocalActEnd::Open);
+) -> Vec<(u64, LocalActionOutcome)> {
+    let open = actions.iter().filter(|action| action.end == LocalActionOutcome::Open);
     open.map(|action| {
         let runs = |guest: &GuestReport| {
             (guest.instance, guest.epoch) == (action.instance, action.epoch)
                 && guest.state != GuestState::Shutdown
         };
         let runs = guests.iter().any(runs);
-        let is_done = runs == (action.kind == LocalActKind::Start);
+        let is_done = runs == (action.kind == LocalActionKind::Start);
         let reason = if runs { "the guest still runs" } else { "the guest does not run" };
         let end = if is_done {
-            LocalActEnd::Done
+            LocalActionOutcome::Done
         } else {
-            LocalActEnd::Failed(format!("the daemon ended meanwhile, and {reason}"))
+            LocalActionOutcome::Failed(format!("the daemon ended meanwhile, and {reason}"))
         };
         (action.number, end)
     })

@@ -8,8 +8,8 @@ use gantry_model::config::{GuestSpec, MirrorRole};
 use gantry_model::errors::Fault;
 use gantry_model::params::HypervisorKind;
 use gantry_model::rpc::calls::{
-    Answered, CallOutcome, InstanceAccept, InstanceMigrate, InstanceResume, MigrationStage,
-    Recovery, Sending,
+    CallOutcome, CallWithAnswer, InstanceAccept, InstanceMigrate, InstanceResume,
+    MigrationInProgress, MigrationStage, Recovery,
 };
 use gantry_model::rpc::progress::{Activity, Progress};
 use gantry_model::rpc::report::GuestState;
@@ -72,7 +72,7 @@ impl CallHandler for InstanceAccept {
             };
             refuse_second(env, spec, &attempted).await?;
             check_shared(env, spec, &attempted).await?;
-            let disks = attach_all(env, spec).await.map_err(|fault| fault.within(&*attempted))?;
+            let disks = attach_all(env, spec).await.map_err(|fault| fault.context(&*attempted))?;
             let accepted = migration.accept(spec, &disks).await;
             // If this fails, the rollback removes the guest.
             let disks = if self.with_disks && accepted.is_ok() {
@@ -122,7 +122,7 @@ impl CallHandler for InstanceMigrate {
             let in_progress = outgoing::send(env, self, hypervisor).await?;
             Ok(match in_progress {
                 None => CallOutcome::default(),
-                Some(sent) => Self::outcome(Sending { is_behind: sent.should_switch })
+                Some(sent) => Self::outcome(MigrationInProgress { is_behind: sent.should_switch })
                     .with_progress(as_progress(Activity::Migration, sent)),
             })
         }

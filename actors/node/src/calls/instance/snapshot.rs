@@ -7,10 +7,10 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_hv::{CopyTarget, DiskCopy, Freeze, Hypervisor, QuiesceReason};
-use gantry_model::config::{Capture, Volume};
+use gantry_model::config::{CaptureMode, Volume};
 use gantry_model::errors::Fault;
 use gantry_model::rpc::calls::{
-    Answered, CallOutcome, DiskCreate, InstanceSnapshot, Recovery, SnapshotAction,
+    CallOutcome, CallWithAnswer, DiskCreate, InstanceSnapshot, Recovery, SnapshotAction,
 };
 use gantry_storage::{KeptSnapshots, Storage, StorageError};
 use gantry_wire::ErrorChain;
@@ -96,7 +96,7 @@ async fn take(
             closed.map_err(disk.failed("take a snapshot of"))?;
         }
         take_at_rest(call, &others).await?;
-        return Ok(InstanceSnapshot::outcome(Capture::Stopped));
+        return Ok(InstanceSnapshot::outcome(CaptureMode::Stopped));
     };
     let quiescer = hypervisor.quiescer().map_err(to_fault)?;
     let copier =
@@ -116,7 +116,7 @@ async fn take(
         copier.finish(instance).await.map_err(to_fault)?;
     }
     take_at_rest(call, &others).await?;
-    let capture = if frozen == Freeze::Frozen { Capture::Frozen } else { Capture::Running };
+    let capture = if frozen == Freeze::Frozen { CaptureMode::Frozen } else { CaptureMode::Running };
     let mut outcome = InstanceSnapshot::outcome(capture);
     if let Freeze::Failed(reason) = frozen {
         outcome.warnings.push(format!("The file systems were not frozen: {reason}"));
@@ -136,7 +136,7 @@ async fn act(env: &NodeEnv, call: &InstanceSnapshot) -> Result<CallOutcome, Faul
     match &call.action {
         SnapshotAction::Take => {
             let report = hypervisor.query(instance).await.map_err(to_fault)?;
-            let guest = report.filter(|report| !report.state.is_over()).map(|_| hypervisor);
+            let guest = report.filter(|report| !report.state.has_ended()).map(|_| hypervisor);
             let taken = take(env, guest, call, &disks).await;
             let released = let_go(hypervisor, instance, &[]).await;
             let mut outcome = taken?;

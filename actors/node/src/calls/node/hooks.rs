@@ -8,8 +8,8 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_host::{Command, CommandError};
 use gantry_model::errors::Fault;
-use gantry_model::hooks::{HOOKS_TIME, HookFailure, HookPhase, HookScripts, MasterHook};
-use gantry_model::rpc::calls::{Answered, CallOutcome, NodeRunHooks, Recovery};
+use gantry_model::hooks::{HOOKS_TIMEOUT, HookFailure, HookPhase, HookScripts, MasterHook};
+use gantry_model::rpc::calls::{CallOutcome, CallWithAnswer, NodeRunHooks, Recovery};
 use gantry_wire::ErrorChain;
 use tokio::time::Instant;
 
@@ -63,7 +63,7 @@ pub(crate) async fn run_as_master(
     let variables = variables.map(|(name, value)| (format!("GANETI_{name}"), value.clone()));
     let hook = hook.as_str().to_owned();
     let hook_env = variables.collect();
-    let call = NodeRunHooks { hook, phase, env: hook_env, time: HOOKS_TIME };
+    let call = NodeRunHooks { hook, phase, env: hook_env, time: HOOKS_TIMEOUT };
     match call.act(env).await {
         Ok(outcome) => {
             let denials = NodeRunHooks::answer(&outcome).cloned().unwrap_or_default();
@@ -85,7 +85,7 @@ impl CallHandler for NodeRunHooks {
             let directory = self.phase.directory(&self.hook);
             let scripts = find(env, directory.clone()).await?;
             let variables = variables(self, env);
-            let deadline = Instant::now() + Duration::from(self.time.min(HOOKS_TIME));
+            let deadline = Instant::now() + Duration::from(self.time.min(HOOKS_TIMEOUT));
             let mut failures = Vec::new();
             let mut bytes_left = OUTPUT_BYTES_MAX;
             for script in scripts {

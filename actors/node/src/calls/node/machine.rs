@@ -9,7 +9,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::rpc::calls::{
-    Answered, CallOutcome, NodePowerCycle, NodeRunRestricted, Recovery,
+    CallOutcome, CallWithAnswer, NodePowerCycle, NodeRunRestricted, Recovery,
 };
 use gantry_model::search_paths::DEFAULT_STATE_DIR;
 

@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 use gantry_host::Command;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::oob::{HealthStatus, OobAction, OobAnswer};
-use gantry_model::rpc::calls::{Answered, CallOutcome, NodeOob, Recovery};
+use gantry_model::rpc::calls::{CallOutcome, CallWithAnswer, NodeOob, Recovery};
 
 use crate::calls::CallHandler;
 use crate::env::NodeEnv;
@@ -65,7 +65,7 @@ async fn ask(
     let output = env.programs.run(command).await;
     let output = output
         .map_err(|error| Fault::from_error(FaultCode::EnvironmentError, &attempted, &error))?;
-    OobAnswer::read(action, &output.text()).map_err(|error| {
+    OobAnswer::parse(action, &output.text()).map_err(|error| {
         let attempted = format!("{attempted}: its answer is not valid");
         Fault::from_error(FaultCode::EnvironmentError, &attempted, &error)
     })

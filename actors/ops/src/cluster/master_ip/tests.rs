@@ -9,7 +9,7 @@ use crate::samples::with_master_ip;
 
 fn wanted(fixture: &Rig) -> Option<MasterIp> {
     let cluster = fixture.state.cluster.as_ref().expect("there is one");
-    cluster.settings.wanted_master_ip(fixture.state.reign)
+    cluster.settings.desired_master_ip(fixture.state.reign)
 }
 
 fn of_ip(text: &str) -> ClusterSetParams {

@@ -39,13 +39,13 @@ pub(super) fn change(
     }
     if let Some(change) = &op.beparams {
         new.beparams = change.over(&old.beparams);
-        if let Some(name) = new.beparams.nothing() {
+        if let Some(name) = new.beparams.first_zero_resource() {
             return Err(wrong_input(format!("backend parameter {name} must not be 0")));
         }
         new.beparams.check_memory_range().map_err(wrong_input)?;
     }
     if let Some(change) = &op.nicparams {
-        new.nicparams = change.over(&old.nicparams);
+        new.nicparams = change.apply_to(&old.nicparams);
         new.nicparams.check(None, false).map_err(wrong_input)?;
         check_interfaces(state, &new.nicparams)?;
     }
@@ -75,7 +75,7 @@ fn check_interfaces(state: &ClusterState, defaults: &NicParams) -> Result<(), Fa
         for (number, nic) in
             instance.nics.iter().enumerate().filter(|(_, nic)| nic.network.is_none())
         {
-            nic.nicparams.over(defaults).check(nic.ip, true).map_err(|error| {
+            nic.nicparams.apply_to(defaults).check(nic.ip, true).map_err(|error| {
                 let name = &instance.name;
                 wrong_input(format!(
                     "Cannot apply the change: interface {number} of instance {name} would become \
@@ -111,12 +111,13 @@ fn change_policy(
     } else if op.ipolicy.is_none() {
         return Ok(lines);
     }
-    new.policy = change.over(&old.policy).map_err(wrong_input)?;
+    new.policy = change.apply_to(&old.policy).map_err(wrong_input)?;
     let policies: BTreeMap<_, _> = (state.groups.values())
         .map(|group| {
             (
                 group.uuid,
-                [&old.policy, &new.policy].map(|policy| group.settings.policy.limits_over(policy)),
+                [&old.policy, &new.policy]
+                    .map(|policy| group.settings.policy.apply_limits_to(policy)),
             )
         })
         .collect();

@@ -3,7 +3,7 @@
 use gantry_engine::state::ClusterState;
 use gantry_model::config::images::image_of;
 use gantry_model::config::metadata::SERVICE_ADDRESS;
-use gantry_model::config::os::whole;
+use gantry_model::config::os::base_os_name;
 use gantry_model::config::{Cluster, NicMode};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
@@ -29,13 +29,17 @@ pub(super) fn private_defaults(
             return Err(not_hidden(name));
         }
         let old = state.os_private.get(os).cloned().unwrap_or_default();
-        let parameters = old.with(changes).without_value(PARAMETER_DEFAULT);
+        let parameters = old.merged_with(changes).without_value(PARAMETER_DEFAULT);
         private_by_os.insert(os.clone(), parameters.clone());
         deltas.push(ConfigDelta::OsPrivate { os: os.clone(), parameters });
     }
     for (os, private) in &private_by_os {
-        let public =
-            new.settings.os.parameters.iter().filter(|(other_os, _)| whole(other_os) == whole(os));
+        let public = new
+            .settings
+            .os
+            .parameters
+            .iter()
+            .filter(|(other_os, _)| base_os_name(other_os) == base_os_name(os));
         let mut public_names = public.flat_map(|(_, parameters)| parameters.keys());
         if let Some(name) = public_names.find(|name| private.contains(name)) {
             return Err(wrong_input(format!(

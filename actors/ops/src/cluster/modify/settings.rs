@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use gantry_model::config::cloud_init::CloudInit;
 use gantry_model::config::disks::check_group_name;
-use gantry_model::config::images::{check_place, image_of};
+use gantry_model::config::images::{check_image_location, image_of};
 use gantry_model::config::os::{ListChange, OsSettings, split_variant};
 use gantry_model::config::{COLLECTORS, Cluster, ClusterSettings, Collector};
 use gantry_model::errors::Fault;
 use gantry_model::opcodes::{ClusterSetParams, PARAMETER_DEFAULT};
-use gantry_model::params::{HvOverrides, HypervisorKind, is_plain_path};
+use gantry_model::params::{HvOverrides, HypervisorKind, is_normalized_abs_path};
 
 use crate::steps::os_parameters::OS_IMAGE;
 use crate::steps::parameters::{change_diskparams, change_hvparam, change_ndparams, change_states};
@@ -27,7 +27,7 @@ pub(super) fn check_images(op: &ClusterSetParams) -> Result<(), Fault> {
         .filter_map(|(field, location)| Some((field, location.as_ref()?)));
     for (field, location) in cluster_images.chain(os_images) {
         if !location.is_empty() {
-            check_place(location)
+            check_image_location(location)
                 .map_err(|accepted| wrong_input(format!("{field} must be {accepted}")))?;
         }
     }
@@ -121,7 +121,7 @@ fn change_os_hvp(
     changes: &std::collections::BTreeMap<String, String>,
 ) -> Result<(), Fault> {
     let refuse = |reason: String| wrong_input(format!("os_hvp: {reason}"));
-    let kind = HypervisorKind::from_word(kind)
+    let kind = HypervisorKind::from_name(kind)
         .ok_or_else(|| refuse(format!("{kind:?} is not a hypervisor")))?;
     let index = by_hypervisor.iter().position(|entry| entry.kind() == kind);
     let mut overrides =
@@ -184,7 +184,8 @@ fn change_os(op: &ClusterSetParams, settings: &mut OsSettings) -> Result<(), Fau
     settings.hvparams.retain(|_, overrides| !overrides.is_empty());
     let changed = op.osparams.iter().flatten().map(|(os, _)| os);
     for os in changed.filter(|os| image_of(os).is_some()) {
-        let parsed = CloudInit::from_parameters(&settings.filled(os, &Default::default()));
+        let parsed =
+            CloudInit::from_parameters(&settings.effective_parameters(os, &Default::default()));
         parsed.map_err(|error| wrong_input(error.to_string()))?;
     }
     Ok(())
@@ -226,7 +227,7 @@ fn check_texts(op: &ClusterSetParams) -> Result<(), Fault> {
         ("shared_file_storage_dir", &op.shared_file_storage_dir),
     ];
     for (field, path) in directories {
-        let is_valid = |path: &&String| is_plain_path(path.trim_end_matches('/'));
+        let is_valid = |path: &&String| is_normalized_abs_path(path.trim_end_matches('/'));
         if let Some(path) = path.as_ref().filter(|path| !is_valid(path)) {
             return Err(wrong_input(format!("{field}: {path:?} is not an absolute path")));
         }
@@ -238,7 +239,9 @@ fn check_texts(op: &ClusterSetParams) -> Result<(), Fault> {
     let paths =
         [("drbd_helper", &op.drbd_helper), ("gluster_storage_dir", &op.gluster_storage_dir)];
     for (field, path) in paths {
-        if let Some(path) = path.as_ref().filter(|path| !path.is_empty() && !is_plain_path(path)) {
+        if let Some(path) =
+            path.as_ref().filter(|path| !path.is_empty() && !is_normalized_abs_path(path))
+        {
             return Err(wrong_input(format!("{field}: {path:?} is not an absolute path")));
         }
     }

@@ -6,7 +6,7 @@ use gantry_model::config::disks::DiskKind;
 use gantry_model::config::{Cluster, DiskTemplate, Instance, Node};
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
-use gantry_model::rpc::facts::{Fact, FactQuery, Facts, Question};
+use gantry_model::rpc::facts::{Fact, FactQuery, Facts, TypedQuery};
 
 use super::usable::hosts;
 use crate::{need, some_names, wrong_input, wrong_state};
@@ -32,7 +32,7 @@ pub(super) fn queries(
 ) -> Vec<(NodeUuid, FactQuery)> {
     let pools = new_pools(old, new).filter(|(_, pool)| !pool.is_empty());
     let node_queries = pools.flat_map(|(template, pool)| {
-        let queries = [Question::storage_room(template, pool).into(), FactQuery::Node];
+        let queries = [TypedQuery::free_space(template, pool).into(), FactQuery::Node];
         hosts(state).flat_map(move |node| queries.clone().map(|query| (node.uuid, query)))
     });
     node_queries.collect()
@@ -41,7 +41,7 @@ pub(super) fn queries(
 /// Checks that `node` lists `directory`. A node reports free space only for the directories that
 /// it lists, not for their subdirectories.
 fn check_listed(facts: &Facts, node: &Node, directory: &str) -> Result<(), Fault> {
-    if need(facts, node, &Question::node())?.pools.iter().any(|pool| pool.name == directory) {
+    if need(facts, node, &TypedQuery::node())?.pools.iter().any(|pool| pool.name == directory) {
         return Ok(());
     }
     Err(wrong_state(format!(
@@ -82,13 +82,14 @@ pub(super) fn check(
     let mut warnings = Vec::new();
     for (template, pool) in new_pools(old, new) {
         if pool.is_empty() {
-            let what = if template.is_files() { "directory" } else { "volume group (--vg-name)" };
+            let what =
+                if template.is_file_based() { "directory" } else { "volume group (--vg-name)" };
             return Err(wrong_input(format!("disk template {template} needs a {what}")));
         }
-        let query = Question::storage_room(template, pool);
+        let query = TypedQuery::free_space(template, pool);
         for node in hosts(state) {
             match (need(facts, node, &query), facts.get(node.uuid, query.query())) {
-                (Ok(_), _) if template.is_files() && pool != (template.rules().pool)(old) => {
+                (Ok(_), _) if template.is_file_based() && pool != (template.rules().pool)(old) => {
                     check_listed(facts, node, pool)?;
                 }
                 (Ok(_), _) => {}

@@ -11,7 +11,7 @@ use gantry_model::opcodes::ClusterSetParams;
 use gantry_model::params::{
     BootDevice, HvParams, HypervisorKind, HypervisorParams, KVM_VCPUS_MAX, KvmParams,
 };
-use gantry_model::rpc::facts::{Fact, FactQuery, Facts, Question};
+use gantry_model::rpc::facts::{Fact, FactQuery, Facts, TypedQuery};
 use gantry_model::units::MiB;
 use uuid::Uuid;
 
@@ -25,7 +25,7 @@ const MEMORY: MiB = MiB(64);
 pub(super) fn queries(op: &ClusterSetParams, state: &ClusterState) -> Vec<(NodeUuid, FactQuery)> {
     let guest = state.cluster.as_ref().and_then(|cluster| guest_with(op, cluster));
     let node_queries = guest.into_iter().flat_map(|guest| {
-        hosts(state).map(move |node| (node.uuid, Question::can_run(guest.clone()).into()))
+        hosts(state).map(move |node| (node.uuid, TypedQuery::can_run(guest.clone()).into()))
     });
     let allocator = allocator_question(op).and_then(|query| Some((state.master?, query.into())));
     let definitions = state.master.filter(|_| sets_os_defaults(op));
@@ -51,12 +51,12 @@ pub(super) fn check(
         need(facts, master, &query)?;
     }
     if let Some(master) = master.filter(|_| sets_os_defaults(op)) {
-        os::check_defaults(op, need(facts, master, &Question::os_definitions())?)?;
+        os::check_defaults(op, need(facts, master, &TypedQuery::os_definitions())?)?;
     }
     let Some(guest) = state.cluster.as_ref().and_then(|cluster| guest_with(op, cluster)) else {
         return Ok(Vec::new());
     };
-    let query = Question::can_run(guest);
+    let query = TypedQuery::can_run(guest);
     let mut reasons = Vec::new();
     let mut n_hosts = 0;
     let mut n_rejections = 0;
@@ -89,7 +89,7 @@ fn guest_with(op: &ClusterSetParams, cluster: &Cluster) -> Option<GuestSpec> {
     let nic = op.nicparams.clone().map(|nicparams| {
         let uuid = NicUuid(Uuid::nil());
         let mac = "aa:00:00:00:00:00".to_owned();
-        Defaults::of(cluster).filled(&Nic {
+        Defaults::for_cluster(cluster).filled_nic(&Nic {
             uuid,
             mac,
             ip: None,
@@ -140,7 +140,7 @@ fn fitting_vcpus(kvm: &KvmParams) -> u32 {
     (1..=KVM_VCPUS_MAX).find(|vcpus| kvm.check(Some(*vcpus)).is_ok()).unwrap_or(1)
 }
 
-fn allocator_question(op: &ClusterSetParams) -> Option<Question<()>> {
+fn allocator_question(op: &ClusterSetParams) -> Option<TypedQuery<()>> {
     let program = op.default_iallocator.as_ref().filter(|name| !name.is_empty())?;
-    Some(Question::has_allocator(program))
+    Some(TypedQuery::has_allocator(program))
 }

@@ -7,7 +7,7 @@ use gantry_model::config::trust::TrustChange;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
-use gantry_model::jobs::steps::{Act, StepRecord, StepResult};
+use gantry_model::jobs::steps::{StepAction, StepRecord, StepResult};
 use gantry_model::opcodes::{ClusterRenewCrypto, OpCode};
 
 use crate::rig::{Rig, node_id};
@@ -23,7 +23,8 @@ fn run_without(fixture: &mut Rig, op: ClusterRenewCrypto, unreachable: &[NodeUui
         let NextStep::Step(step) = crate::next(&op, &plan, &journal).expect("can be read") else {
             return;
         };
-        let fails = matches!(&step.act, Act::Call { node, .. } if unreachable.contains(node));
+        let fails =
+            matches!(&step.act, StepAction::Call { node, .. } if unreachable.contains(node));
         let result = if fails {
             assert!(step.may_fail, "{} must not fail the job", step.name);
             StepResult::Failed(Fault::new(FaultCode::NotDelivered, "no answer"))
@@ -100,12 +101,15 @@ fn a_rotation_that_fails_before_retiring_the_old_ca_is_rolled_back() {
     let op = OpCode::from(renew_authority());
     let plan = before.check(&op).expect("it is not refused");
     let steps = crate::rig::all_steps(&op, &plan);
-    let retires = |action: &Act| match action {
-        Act::Config(deltas) => deltas.iter().any(|delta| {
+    let retires = |action: &StepAction| match action {
+        StepAction::Config(deltas) => deltas.iter().any(|delta| {
             matches!(delta, ConfigDelta::Trust(change)
                 if matches!(**change, TrustChange::AuthorityRetire { .. }))
         }),
-        Act::Call { .. } | Act::Wait { .. } | Act::AwaitHolder { .. } | Act::AwaitMasterIp => false,
+        StepAction::Call { .. }
+        | StepAction::Wait { .. }
+        | StepAction::AwaitHolder { .. }
+        | StepAction::AwaitMasterIp => false,
     };
     let end = steps.iter().position(|step| retires(&step.act)).expect("it ends");
     for failing in 1..=end {

@@ -8,7 +8,7 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{InstanceUuid, NicUuid};
 use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::jobs::steps::Step;
-use gantry_model::names::{DEVICE_NAME, is_device_name};
+use gantry_model::names::{DEVICE_NAME_EXPECTED, is_device_name};
 use gantry_model::opcodes::{IpChoice, NicRequest};
 use gantry_model::rpc::facts::Facts;
 
@@ -35,9 +35,9 @@ pub(crate) fn of_nic(nic: impl std::fmt::Display, fault: Fault) -> Fault {
 
 /// Checks the parts of a request that do not depend on the cluster state.
 pub(crate) fn check_request(nic: &NicRequest) -> Result<(), Fault> {
-    nic.own_mac().map(parse_mac).transpose().map_err(wrong_input)?;
+    nic.requested_mac().map(parse_mac).transpose().map_err(wrong_input)?;
     if nic.name.as_ref().is_some_and(|name| !is_device_name(name)) {
-        return Err(wrong_input(format!("its name is not {DEVICE_NAME}")));
+        return Err(wrong_input(format!("its name is not {DEVICE_NAME_EXPECTED}")));
     }
     Ok(())
 }
@@ -48,7 +48,8 @@ pub(crate) fn network_locks<'a>(
     state: &'a ClusterState,
     requests: impl Iterator<Item = &'a NicRequest> + Clone,
 ) -> impl Iterator<Item = (LockName, LockMode)> {
-    let networks = requests.clone().filter_map(|nic| state.find_network(nic.own_network()?).ok());
+    let networks =
+        requests.clone().filter_map(|nic| state.find_network(nic.requested_network()?).ok());
     let networks = networks.map(|network| (LockName::network(network.uuid), LockMode::Exclusive));
     networks.chain(address_locks(requests))
 }
@@ -58,7 +59,7 @@ pub(crate) fn network_locks<'a>(
 pub(crate) fn address_locks<'a>(
     requests: impl Iterator<Item = &'a NicRequest>,
 ) -> impl Iterator<Item = (LockName, LockMode)> {
-    let locks = requests.filter_map(|nic| match (nic.ip, nic.own_network()) {
+    let locks = requests.filter_map(|nic| match (nic.ip, nic.requested_network()) {
         (Some(IpChoice::Address(ip)), None) => Some((LockName::address(ip), LockMode::Exclusive)),
         _ => None,
     });
@@ -104,7 +105,7 @@ impl Wiring<'_> {
         let network = self.network(request, old)?;
         let nicparams = match (network, old) {
             (Some(_), _) => NicOverrides::default(),
-            (None, Some(old)) => request.nicparams_over(&old.nicparams),
+            (None, Some(old)) => request.apply_nicparams_to(&old.nicparams),
             (None, None) => request.nicparams(),
         };
         let ip = match request.ip {
@@ -246,7 +247,7 @@ impl Wiring<'_> {
             self.state.macs.get(mac).is_none_or(|owner| Some(*owner) == self.instance)
                 && others.iter().all(|other| other.mac != *mac)
         };
-        if let Some(mac) = request.own_mac() {
+        if let Some(mac) = request.requested_mac() {
             let mac = parse_mac(mac).map_err(wrong_input)?;
             let text = format!("MAC address {mac} already in use in cluster");
             return Some(mac).filter(is_free).ok_or(Fault::new(FaultCode::ResourceNotUnique, text));

@@ -17,7 +17,7 @@ fn refuse(text: String) -> Result<(), Fault> {
 
 /// Checks a value of [`OS_IMAGE`].
 pub(crate) fn check_image(location: &str) -> Result<(), Fault> {
-    gantry_model::config::images::check_place(location)
+    gantry_model::config::images::check_image_location(location)
         .or_else(|accepted| refuse(format!("{OS_IMAGE} must be {accepted}")))
 }
 
@@ -38,7 +38,7 @@ pub(crate) fn changed_private<'a>(
 ) -> PrivateParams {
     let removed = public.filter(|(_, value)| *value == PARAMETER_DEFAULT);
     let removed = removed.map(|(name, value)| (name.clone(), value.clone())).collect();
-    old.with(&removed).with(private).without_value(PARAMETER_DEFAULT)
+    old.merged_with(&removed).merged_with(private).without_value(PARAMETER_DEFAULT)
 }
 
 /// The public, private and secret OS parameters of an instance or an opcode.

@@ -5,7 +5,7 @@ use gantry_model::config::images::{image_of, is_download};
 use gantry_model::config::{Instance, Node};
 use gantry_model::errors::Fault;
 use gantry_model::opcodes::InstanceCreate;
-use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 
 use super::disks;
 use super::import::is_import;
@@ -92,6 +92,6 @@ pub(super) fn scripts(
 pub(super) fn queries(op: &InstanceCreate) -> impl Iterator<Item = FactQuery> {
     let image = image(op)
         .filter(|location| !is_download(location))
-        .map(|path| Question::image(path).into());
+        .map(|path| TypedQuery::image(path).into());
     image.into_iter().chain(runs_scripts(op).then_some(FactQuery::OsDefinitions))
 }

@@ -10,12 +10,12 @@ use gantry_model::config::{
 };
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{DiskUuid, InstanceUuid};
-use gantry_model::jobs::steps::{Act, Step};
-use gantry_model::names::{DEVICE_NAME, is_device_name};
+use gantry_model::jobs::steps::{Step, StepAction};
+use gantry_model::names::{DEVICE_NAME_EXPECTED, is_device_name};
 use gantry_model::opcodes::{DiskRequest, InstanceCreate};
-use gantry_model::params::is_plain_path;
+use gantry_model::params::is_normalized_abs_path;
 use gantry_model::rpc::calls::{DiskCreate, DiskRemove, DiskRename};
-use gantry_model::rpc::facts::{Fact, FactQuery, Facts, Question};
+use gantry_model::rpc::facts::{Fact, FactQuery, Facts, TypedQuery};
 use gantry_model::units::MiB;
 use uuid::Uuid;
 
@@ -52,7 +52,7 @@ pub(crate) fn check_disk(
         check_disk_size(index, disk.size)?;
     }
     if disk.name.as_ref().is_some_and(|name| !is_device_name(name)) {
-        return Err(wrong_input(format!("disk {index}: its name is not {DEVICE_NAME}")));
+        return Err(wrong_input(format!("disk {index}: its name is not {DEVICE_NAME_EXPECTED}")));
     }
     template.check_options(disk).map_err(|error| wrong_input(format!("disk {index}: {error}")))
 }
@@ -93,10 +93,11 @@ pub(super) fn adopts(op: &InstanceCreate) -> bool {
 fn check_directory(op: &InstanceCreate) -> Result<(), Fault> {
     let Some(directory) = &op.file_storage_dir else { return Ok(()) };
     let refuse = |text: String| Err(Fault::new(FaultCode::WrongInput, text));
-    if !op.disk_template.is_files() {
+    if !op.disk_template.is_file_based() {
         return refuse(format!("template {} has no file storage directory", op.disk_template));
     }
-    if !is_plain_path(&format!("/{directory}")) || directory.chars().any(char::is_control) {
+    if !is_normalized_abs_path(&format!("/{directory}")) || directory.chars().any(char::is_control)
+    {
         let text = format!(
             "file storage directory {directory:?} must be a path below the cluster's directory, \
              without . and .."
@@ -123,8 +124,8 @@ fn needed<'a>(op: &'a InstanceCreate, cluster: &'a Cluster) -> BTreeMap<&'a str,
     needed
 }
 
-fn room_question(op: &InstanceCreate, pool: &str, size: MiB) -> Question<MiB> {
-    Question::storage_room_for(op.disk_template, pool, size)
+fn room_question(op: &InstanceCreate, pool: &str, size: MiB) -> TypedQuery<MiB> {
+    TypedQuery::free_space_for(op.disk_template, pool, size)
 }
 
 /// Describes the volume that `disk` adopts, with placeholder IDs and size, for a query to the node.
@@ -157,7 +158,7 @@ pub(super) fn queries(op: &InstanceCreate, cluster: &Cluster) -> Vec<FactQuery> 
     let space_queries =
         needed(op, cluster).into_iter().map(|(pool, size)| room_question(op, pool, size).into());
     let adopted = all_adopted(op, cluster).into_iter();
-    space_queries.chain(adopted.map(|disk| Question::disk_room(disk).into())).collect()
+    space_queries.chain(adopted.map(|disk| TypedQuery::disk_capacity(disk).into())).collect()
 }
 
 /// Describes the shortage if `answer` reports too little free space for the disks.
@@ -167,7 +168,7 @@ pub(super) fn lacks(
     query: &FactQuery,
     answer: &Fact,
 ) -> Option<String> {
-    let (FactQuery::StorageRoom { pool, .. }, Fact::StorageRoom { free }) = (query, answer) else {
+    let (FactQuery::FreeSpace { pool, .. }, Fact::FreeSpace { free }) = (query, answer) else {
         return None;
     };
     let needed = needed(op, cluster).get(pool.as_str()).copied().unwrap_or_default();
@@ -175,7 +176,7 @@ pub(super) fn lacks(
 }
 
 fn no_pool(template: DiskTemplate) -> Fault {
-    let what = if template.is_files() { "directory" } else { "volume group" };
+    let what = if template.is_file_based() { "directory" } else { "volume group" };
     let text = format!("the cluster has no {what} for template {template}");
     Fault::new(FaultCode::WrongState, text)
 }
@@ -217,7 +218,7 @@ pub(super) fn new_disks(
             ext_params: &request.ext_params,
             defaults,
         });
-        let location = location.with(request.metavg.as_ref(), request.spindles);
+        let location = location.with_disk_options(request.metavg.as_ref(), request.spindles);
         let size = request.size;
         let mode = request.mode;
         let name = request.name.clone();
@@ -251,7 +252,7 @@ pub(super) fn find_adopted(
         if volume.location.pool().is_empty() {
             return Err(no_pool(op.disk_template));
         }
-        let is_shared = op.disk_template.is_everywhere();
+        let is_shared = op.disk_template.is_reachable_everywhere();
         let is_here =
             |instance: &Instance| is_shared || instance.nodes().any(|uuid| uuid == node.uuid);
         let mut instances = state.instances.values().filter(|instance| is_here(instance));
@@ -276,7 +277,7 @@ pub(super) fn find_adopted(
             );
             return Err(Fault::new(FaultCode::AlreadyExists, text));
         }
-        let status = need(facts, node, &Question::disk_room(volume.clone()))?;
+        let status = need(facts, node, &TypedQuery::disk_capacity(volume.clone()))?;
         if status.in_use {
             let text = format!(
                 "{} on node {} is in use; unmount it or stop what uses it",
@@ -299,8 +300,8 @@ pub(super) fn find_adopted(
 pub(crate) fn create_disk(instance: &Instance, node: &Node, disk: &Disk) -> Step {
     let disk = instance.volume(disk, node.uuid);
     let create = DiskCreate { disk: disk.clone(), owner: instance.name.clone() };
-    Step::new(format!("create disk {}", disk.index), Act::call(node.uuid, create))
-        .undone_by(Act::call(node.uuid, DiskRemove { disk }))
+    Step::new(format!("create disk {}", disk.index), StepAction::call(node.uuid, create))
+        .undone_by(StepAction::call(node.uuid, DiskRemove { disk }))
 }
 
 /// Returns the step that adopts an existing volume. Its undo restores the volume's old name.
@@ -319,8 +320,8 @@ pub(super) fn adopt_disk(
     let adopt = DiskRename { disk: disk.clone(), from: from.clone(), owner };
     let before = Volume { location: from.clone(), ..disk.clone() };
     let release = DiskRename { disk: before, from: disk.location.clone(), owner: None };
-    Step::new(format!("adopt disk {}", disk.index), Act::call(node.uuid, adopt))
-        .undone_by(Act::call(node.uuid, release))
+    Step::new(format!("adopt disk {}", disk.index), StepAction::call(node.uuid, adopt))
+        .undone_by(StepAction::call(node.uuid, release))
 }
 
 #[cfg(test)]

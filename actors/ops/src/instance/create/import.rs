@@ -5,18 +5,18 @@
 
 use gantry_engine::state::{ClusterState, NO_NETWORK};
 use gantry_model::config::backups::{BackupId, Repository};
-use gantry_model::config::exports::{FoundExport, HANDSHAKE};
+use gantry_model::config::exports::{FoundExport, HANDSHAKE_KEYS};
 use gantry_model::config::os::OsScript;
 use gantry_model::config::{Address, Disk, Node};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{NetworkUuid, NodeUuid};
 use gantry_model::jobs::locks::{LockMode, LockName};
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::{CreateMode, InstanceCreate, IpChoice, NicRequest};
 use gantry_model::params::PrivateParams;
 use gantry_model::rpc::calls::{BackupAction, DumpDirection, InstanceDump, NodeExport};
-use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use serde::{Deserialize, Serialize};
 
 use super::{Plan, disks, kept_locks, live};
@@ -72,13 +72,13 @@ fn backup_of(
 fn backup_question(
     op: &InstanceCreate,
     state: &ClusterState,
-) -> Result<Option<Question<FoundExport>>, Fault> {
+) -> Result<Option<TypedQuery<FoundExport>>, Fault> {
     if op.mode == CreateMode::RemoteImport {
-        return Ok(Some(Question::offered(&op.source_handshake)));
+        return Ok(Some(TypedQuery::cross_cluster_offer(&op.source_handshake)));
     }
     let id = backup_id(op.backup.as_ref())?;
     Ok(backup_of(op, state)?
-        .map(|(repository, instance)| Question::backup(&repository, instance, id)))
+        .map(|(repository, instance)| TypedQuery::backup(&repository, instance, id)))
 }
 
 fn takes_nics(op: &InstanceCreate) -> bool {
@@ -98,7 +98,7 @@ pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
     let is_restore = op.mode == CreateMode::Restore;
     backup_id(op.backup.as_ref())?;
     let is_remote = op.mode == CreateMode::RemoteImport;
-    let has_handshake = HANDSHAKE.map(|key| op.source_handshake.contains(key));
+    let has_handshake = HANDSHAKE_KEYS.map(|key| op.source_handshake.contains(key));
     let imports = is_import(op);
     let problem = if has_handshake != [is_remote; 4] {
         "mode remote-import and source_handshake, with node, address, authority and secret, need \
@@ -154,7 +154,7 @@ pub(super) fn queries(
     if let Some(query) = backup_question(op, state)? {
         return Ok(vec![(crate::master(state)?.uuid, query.into())]);
     }
-    Ok(Asked::of(op.src_node.as_slice(), state)?.queries(Question::export(path(op)).query()))
+    Ok(Asked::of(op.src_node.as_slice(), state)?.queries(TypedQuery::export(path(op)).query()))
 }
 
 fn find<'a>(
@@ -167,7 +167,7 @@ fn find<'a>(
         return need(facts, master, &query).map(|found| (master.as_ref(), found));
     }
     let path = path(op);
-    let query = Question::export(path);
+    let query = TypedQuery::export(path);
     if let Some(name) = &op.src_node {
         need(facts, usable(state, name)?, &query)?;
     }
@@ -192,7 +192,7 @@ fn find<'a>(
 }
 
 fn outside(nic: &NicRequest) -> Option<(NetworkUuid, Address)> {
-    match (nic.ip, nic.own_network()) {
+    match (nic.ip, nic.requested_network()) {
         (Some(IpChoice::Address(ip)), None) => Some((NO_NETWORK, Address(ip))),
         _ => None,
     }
@@ -231,7 +231,7 @@ fn replace_used_addresses(
             continue;
         };
         let network =
-            state.networks.values().find(|network| Some(&network.name) == nic.own_network());
+            state.networks.values().find(|network| Some(&network.name) == nic.requested_network());
         let used = network.and_then(|network| state.addresses.get(&network.uuid));
         if used.is_some_and(|used| used.contains_key(&Address(ip))) {
             nic.ip = Some(IpChoice::Pool);
@@ -375,9 +375,10 @@ impl Import {
                 file,
                 compression: self.compression,
             };
-            let step = Step::new(format!("import disk {}", disk.index), Act::call(node, call));
+            let step =
+                Step::new(format!("import disk {}", disk.index), StepAction::call(node, call));
             let from = if self.foreign.is_some() { &self.path } else { self.source.name.as_str() };
-            dumps.push(step.says(format!("Importing disk/{} from {from}", disk.index)));
+            dumps.push(step.with_message(format!("Importing disk/{} from {from}", disk.index)));
         }
         if let (Some(first), Some(_)) = (dumps.first_mut(), &self.foreign) {
             first.keeps = Some(kept_locks(&plan.instance, false));
@@ -388,10 +389,11 @@ impl Import {
         }
         let path = self.path.clone();
         let stamp = self.stamp;
-        let offer = Act::call(source_node, NodeExport::Offer { path, stamp, instance, to: node });
-        let withdraw = Act::call(source_node, NodeExport::Withdraw { instance });
+        let offer =
+            StepAction::call(source_node, NodeExport::Offer { path, stamp, instance, to: node });
+        let withdraw = StepAction::call(source_node, NodeExport::Withdraw { instance });
         let offer = Step::new("offer the export", offer).undone_by(withdraw.clone());
-        let mut steps = vec![offer.keeps(kept_locks(&plan.instance, false))];
+        let mut steps = vec![offer.keep_locks(kept_locks(&plan.instance, false))];
         steps.extend(Replicas::among(volumes, node).written(dumps));
         steps.push(Step::new("withdraw the export", withdraw).may_fail());
         let scripts =

@@ -7,7 +7,7 @@ use gantry_model::config::Disk;
 use gantry_model::config::backups::{BackupId, Repository};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::names::InstanceName;
 use gantry_model::params::{HvParams, SecurityModel};
 use gantry_model::rpc::calls::{BackupAction, LiveRestore, LiveStage};
@@ -73,7 +73,7 @@ pub(super) fn steps(
         let [step_name, message] = words.map(str::to_owned);
         Task::new(node, work, repository, action, step_name, message).steps(done)
     };
-    let remove = Act::change(ConfigDelta::InstanceRemove { instance: instance.uuid });
+    let remove = StepAction::change(ConfigDelta::InstanceRemove { instance: instance.uuid });
     let mut steps = vec![
         Step { settles: false, ..add.undone_by(remove) },
         begin_first_run(plan),

@@ -6,10 +6,10 @@ use gantry_engine::state::{ClusterState, not_known};
 use gantry_model::config::{Disk, Instance, Node};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
-use gantry_model::jobs::steps::{Act, Step};
+use gantry_model::jobs::steps::{Step, StepAction};
 use gantry_model::opcodes::InstanceCreate;
 use gantry_model::rpc::calls::{DiskCreate, DiskRemove};
-use gantry_model::rpc::facts::{Facts, Question};
+use gantry_model::rpc::facts::{Facts, TypedQuery};
 
 use crate::need;
 use crate::steps::mirror;
@@ -60,7 +60,7 @@ pub(super) fn other_replica(
 ) -> Result<Option<NodeUuid>, Fault> {
     let Some(node) = find_secondary(op, state)? else { return Ok(None) };
     check_secondary(node, primary.uuid)?;
-    need(facts, node, &Question::node())?;
+    need(facts, node, &TypedQuery::node())?;
     super::disks::check_room(op, crate::steps::guest::cluster(state)?, node, facts)?;
     Ok(Some(node.uuid))
 }
@@ -68,9 +68,9 @@ pub(super) fn other_replica(
 pub(crate) fn create_replica(instance: &Instance, node: NodeUuid, disk: &Disk) -> Step {
     let disk = instance.volume(disk, node);
     let create = DiskCreate { disk: disk.clone(), owner: instance.name.clone() };
-    let create = Act::call(node, create);
+    let create = StepAction::call(node, create);
     Step::new(format!("create the replica of disk {}", disk.index), create)
-        .undone_by(Act::call(node, DiskRemove { disk }))
+        .undone_by(StepAction::call(node, DiskRemove { disk }))
 }
 
 /// Returns the job log line which reports that the replicas are in sync.

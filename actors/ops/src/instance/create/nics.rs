@@ -5,7 +5,7 @@ use gantry_model::config::disks::{PORT_FIRST, PORT_LAST};
 use gantry_model::config::{Defaults, NICS_MAX, Nic};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::jobs::steps::{Act, Step};
+use gantry_model::jobs::steps::{Step, StepAction};
 use gantry_model::opcodes::{InstanceCreate, NicRequest};
 use gantry_model::params::HvParams;
 use gantry_model::rpc::facts::Facts;
@@ -64,7 +64,10 @@ pub(super) fn reserve_addresses(plan: &super::Plan) -> Option<Step> {
     let instance = plan.instance.uuid;
     let reserve = ConfigDelta::AddressesReserve { instance, addresses: addresses.clone() };
     let release = ConfigDelta::AddressesRelease { instance, addresses };
-    Some(Step::new("reserve IP addresses", Act::change(reserve)).undone_by(Act::change(release)))
+    Some(
+        Step::new("reserve IP addresses", StepAction::change(reserve))
+            .undone_by(StepAction::change(release)),
+    )
 }
 
 /// Allocates the display port. As in Ganeti, every kvm and xen-hvm instance gets a permanent port,

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
-use gantry_model::config::os::usable;
+use gantry_model::config::os::find_usable;
 use gantry_model::config::{Cluster, Node};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
@@ -82,7 +82,9 @@ fn fit_nodes(
         let problem = queries.iter().find_map(|query| match facts.get(node.uuid, query) {
             Some(Fact::No { reason } | Fact::Unreachable { reason }) => Some(reason.clone()),
             Some(Fact::OsDefinitions(definitions)) => {
-                usable(definitions, op.os_type.as_deref()?).err().map(|error| error.to_string())
+                find_usable(definitions, op.os_type.as_deref()?)
+                    .err()
+                    .map(|error| error.to_string())
             }
             Some(answer) => disks::lacks(op, cluster, query, answer),
             None => Some("it was not asked".to_owned()),

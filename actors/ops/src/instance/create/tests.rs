@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use gantry_model::config::{AdminState, DiskLocation, DiskTemplate};
 use gantry_model::errors::FaultCode;
-use gantry_model::jobs::steps::Act;
+use gantry_model::jobs::steps::StepAction;
 use gantry_model::opcodes::{InstanceCreate, NicRequest};
 use gantry_model::params::{HypervisorKind, PrivateParams};
 use gantry_model::rpc::calls::NodeCall;
@@ -452,7 +452,7 @@ fn each_disk_gets_its_own_file() {
         let plan = fixture.check(&op).expect("not refused");
         let steps = all_steps(&op, &plan).into_iter();
         let calls = steps.filter_map(|step| match step.act {
-            Act::Call { call, .. } => Some(*call),
+            StepAction::Call { call, .. } => Some(*call),
             _ => None,
         });
         let paths = calls.filter_map(|call| match call {
@@ -484,7 +484,7 @@ fn sharedfile_disks_use_the_shared_file_storage_dir() {
     let op = op.into();
     let steps = all_steps(&op, &fixture.check(&op).expect("not refused"));
     let create = steps.into_iter().find_map(|step| match step.act {
-        Act::Call { call, .. } => match *call {
+        StepAction::Call { call, .. } => match *call {
             NodeCall::DiskCreate(call) => Some(call),
             _ => None,
         },

@@ -5,7 +5,7 @@
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::config::replicas::Handover;
-use gantry_model::config::{Instance, ReplicaTrouble};
+use gantry_model::config::{Instance, ReplicaProblem};
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::steps::{Step, StepRecord};
@@ -99,7 +99,7 @@ impl LogicalUnit for InstanceActivateDisks {
         let [forced, _] = Replicas::of(instance, instance.primary).split(&plan.forced);
         steps.extend(forced.force());
         let record = forced.take_over_step(Handover::Forced);
-        steps.extend(record.map(|step| step.says(plan.warnings.join("\n")).settles()));
+        steps.extend(record.map(|step| step.with_message(plan.warnings.join("\n")).settles()));
         steps.extend(steps_on(instance, instance.primary, true));
         if let Some(secondary) = secondary.filter(|_| self.wait_for_sync) {
             steps.extend(secondary.await_copy(instance, done));
@@ -135,7 +135,7 @@ fn plan_force(
         }
         let is_peer_gone = plan.secondary.is_none_or(|peer| {
             let replica = replica_checks::state_on(facts, instance, disk, peer);
-            replica.is_some_and(|replica| replica.trouble == Some(ReplicaTrouble::StorageFailed))
+            replica.is_some_and(|replica| replica.trouble == Some(ReplicaProblem::StorageFailed))
         });
         if !is_peer_gone {
             return Err(wrong_state(format!(
@@ -160,7 +160,7 @@ fn plan_force(
 #[cfg(test)]
 mod tests {
     use gantry_engine::state::ReconnectScheduler;
-    use gantry_model::config::ReplicaTrouble;
+    use gantry_model::config::ReplicaProblem;
     use gantry_model::units::Timestamp;
 
     use super::*;
@@ -177,7 +177,7 @@ mod tests {
             ignore_consistency: false,
         };
         assert!(fixture.step_names(op.clone()).iter().all(|step| !step.contains("outdated")));
-        fixture.troubles.insert(node_id(2), ReplicaTrouble::Disconnected);
+        fixture.troubles.insert(node_id(2), ReplicaProblem::Disconnected);
         assert_eq!(
             fixture.step_names(op.clone())[0],
             "mark as outdated the secondary replica of disk 0"

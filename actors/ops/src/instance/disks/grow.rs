@@ -15,11 +15,11 @@ use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::locks::{LockMode, LockName};
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::names::NodeName;
 use gantry_model::opcodes::InstanceGrowDisk;
 use gantry_model::rpc::calls::{DiskGrow, InstanceResizeDisk};
-use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::units::MiB;
 use serde::{Deserialize, Serialize};
 
@@ -88,7 +88,7 @@ impl LogicalUnit for InstanceGrowDisk {
         guest::secondary(state, instance)?;
         let space_queries = instance
             .nodes()
-            .map(|node| (node, Question::disk_room(instance.volume(disk, node)).into()));
+            .map(|node| (node, TypedQuery::disk_capacity(instance.volume(disk, node)).into()));
         Ok(space_queries.chain([(primary, guest::guest_query(instance))]).collect())
     }
 
@@ -103,7 +103,8 @@ impl LogicalUnit for InstanceGrowDisk {
         let secondary = guest::secondary(state, instance)?;
         let mut volumes = Vec::new();
         for node in [primary].into_iter().chain(secondary) {
-            let space = need(facts, node, &Question::disk_room(instance.volume(disk, node.uuid)))?;
+            let space =
+                need(facts, node, &TypedQuery::disk_capacity(instance.volume(disk, node.uuid)))?;
             let Some(size) = space.rounded_up() else {
                 let text = format!(
                     "disk {} does not exist: there is no {} on node {}",
@@ -156,7 +157,8 @@ impl LogicalUnit for InstanceGrowDisk {
         let mut steps: Vec<Step> = record(plan).into_iter().collect();
         // The primary replica comes last, because it announces the new size to the replication.
         steps.extend(plan.nodes.iter().rev().map(|(node, name)| {
-            let grow = Act::call(*node, DiskGrow { disk: growth::grown(instance, disk, *node) });
+            let grow =
+                StepAction::call(*node, DiskGrow { disk: growth::grown(instance, disk, *node) });
             Step::new(format!("grow disk {} on node {name}", disk.index), grow).settles()
         }));
         let disk = &allocated_disk(disk, done);
@@ -168,15 +170,17 @@ impl LogicalUnit for InstanceGrowDisk {
         // From here on the disk has grown, so a failure is only a warning. If the job failed and
         // the user repeated the command, it would add the amount again.
         // This step also tells the node that starting without the master is safe again.
-        if plan.runs || !disk.template().is_files() {
+        if plan.runs || !disk.template().is_file_based() {
             let notify = InstanceResizeDisk { hypervisor: instance.hypervisor(), disk: on_primary };
             let name = format!("notify the guest of the new size of disk {}", disk.index);
-            steps.push(Step::new(name, Act::call(instance.primary, notify)).may_fail());
+            steps.push(Step::new(name, StepAction::call(instance.primary, notify)).may_fail());
         }
         if let Some(secondary) = instance.secondary.filter(|_| self.wait_for_sync) {
             let replica = growth::grown(instance, disk, secondary);
             let sync = Replicas::among(vec![replica], secondary).await_sync();
-            steps.extend(sync.into_iter().map(|step| step.may_fail().keeps(kept_locks(instance))));
+            steps.extend(
+                sync.into_iter().map(|step| step.may_fail().keep_locks(kept_locks(instance))),
+            );
         }
         if let Some(first) = steps.first_mut() {
             first.says = Some(beginning(plan));
@@ -260,7 +264,7 @@ fn record(plan: &Plan) -> Option<Step> {
     (disk != recorded).then(|| {
         let action = guest::change(uuid, instance.serial, size_change(disk));
         let name = format!("record the new size of disk {}", disk.index);
-        Step::new(name, action).undone_by(Act::change(undo))
+        Step::new(name, action).undone_by(StepAction::change(undo))
     })
 }
 

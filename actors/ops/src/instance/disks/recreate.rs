@@ -12,10 +12,10 @@ use gantry_model::deltas::{ConfigDelta, Hardware, InstanceChange};
 use gantry_model::errors::Fault;
 use gantry_model::ids::{DiskUuid, NodeUuid, RunEpoch};
 use gantry_model::jobs::locks::{LockMode, LockName};
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::names::NodeName;
 use gantry_model::opcodes::{DiskRequest, InstanceCreate, InstanceRecreateDisks, RecreatedDisk};
-use gantry_model::rpc::facts::{DiskRoom, FactQuery, Facts, Question};
+use gantry_model::rpc::facts::{DiskCapacity, FactQuery, Facts, TypedQuery};
 use serde::{Deserialize, Serialize};
 
 use crate::instance::create::{check_disk, check_disk_size, create_disk, create_replica};
@@ -70,7 +70,7 @@ fn outline<'a>(
         };
         disk.size = values.size.unwrap_or(disk.size);
         disk.mode = values.mode.unwrap_or(disk.mode);
-        disk.location = disk.location.clone().with(None, values.spindles);
+        disk.location = disk.location.clone().with_disk_options(None, values.spindles);
         check_disk_size(index as usize, disk.size)?;
         if values.spindles.is_some() {
             let request = DiskRequest {
@@ -111,10 +111,10 @@ fn outline<'a>(
 
 /// Builds the query for a disk's size. For a replica, only the data volume counts, because the
 /// data is worth saving even without the metadata.
-fn size_of_data(instance: &Instance, disk: &Disk, node: NodeUuid) -> Question<DiskRoom> {
+fn size_of_data(instance: &Instance, disk: &Disk, node: NodeUuid) -> TypedQuery<DiskCapacity> {
     let volume = instance.volume(disk, node);
     let data = volume.data_volume().filter(|_| disk.template().features().network_replication);
-    Question::disk_room(data.unwrap_or(volume))
+    TypedQuery::disk_capacity(data.unwrap_or(volume))
 }
 
 /// Returns the old and new nodes that are online, which is where the disks might still exist.
@@ -271,7 +271,7 @@ impl LogicalUnit for InstanceRecreateDisks {
             // A provider cannot prove that a volume is gone, and a rollback removes the new one.
             if disk.template().features().lookup == Lookup::Attach {
                 let name = DiskUuid(guest::derived(facts, "disk", disk.index));
-                disk.location = disk.location.named_after(name, disk.index);
+                disk.location = disk.location.for_copy(name, disk.index);
             }
             // A new port and secret lock out the old replica if its node comes back.
             if let Some(link) = disk.location.link_mut() {
@@ -284,7 +284,7 @@ impl LogicalUnit for InstanceRecreateDisks {
             (new.primary != old.primary).then(|| (state.next_epoch(old), !is_primary_offline));
         let wipes = guest::cluster(state)?.settings.prealloc_wipe_disks;
         let left = old.nodes().filter(|node| new.nodes().all(|new_node| new_node != *node));
-        let left = left.filter(|_| !old.disk_template.is_everywhere());
+        let left = left.filter(|_| !old.disk_template.is_reachable_everywhere());
         let left = left.filter_map(|node| state.nodes.get(&node));
         let left = left.map(|node| (node.uuid, node.name.clone(), node.offline)).collect();
         Ok(Plan { old: old.clone(), new, primary, leaves, wipes, chosen: None, left })
@@ -303,7 +303,7 @@ impl LogicalUnit for InstanceRecreateDisks {
         let mut steps = Vec::from_iter(links::reserve(new, chosen(self, new), Some(old)));
         for disk in chosen(self, new) {
             let message = plan.chosen.clone().filter(|_| disk.index == 0);
-            steps.push(create_disk(new, primary, disk).says_if(message));
+            steps.push(create_disk(new, primary, disk).with_optional_message(message));
             steps.extend(new.secondary.map(|node| create_replica(new, node, disk)));
         }
         let new = &allocated(new, done);
@@ -319,8 +319,9 @@ impl LogicalUnit for InstanceRecreateDisks {
             epoch,
             stopped,
         });
-        let changes =
-            moved.into_iter().chain([InstanceChange::Hardware(Box::new(Hardware::of(new)))]);
+        let changes = moved
+            .into_iter()
+            .chain([InstanceChange::Hardware(Box::new(Hardware::from_instance(new)))]);
         let delta = |(change, expected)| ConfigDelta::InstanceChange {
             instance: old.uuid,
             expected,
@@ -341,7 +342,9 @@ impl LogicalUnit for InstanceRecreateDisks {
         });
         let warnings = warnings.reduce(|text, line| format!("{text}\n{line}"));
         steps.push(
-            Step::new("record the new disks", Act::Config(deltas)).says_if(warnings).settles(),
+            Step::new("record the new disks", StepAction::Config(deltas))
+                .with_optional_message(warnings)
+                .settles(),
         );
         let fresh: Vec<_> = chosen(self, new).map(|disk| disk.uuid).collect();
         steps.extend(crate::steps::disk_damage::clear(new, &fresh));

@@ -14,7 +14,7 @@ use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::opcodes::{InstanceReplaceDisks, ReplaceMode};
 use gantry_model::rpc::calls::{DiskAwaitSync, ReplicaChange};
-use gantry_model::rpc::facts::{DiskRoom, Fact, FactQuery, Facts, Question};
+use gantry_model::rpc::facts::{DiskCapacity, Fact, FactQuery, Facts, TypedQuery};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -88,9 +88,11 @@ fn find<'a>(
 fn size_questions<'a>(
     instance: &'a Instance,
     disk: &'a Disk,
-) -> impl Iterator<Item = (NodeUuid, Question<DiskRoom>)> {
+) -> impl Iterator<Item = (NodeUuid, TypedQuery<DiskCapacity>)> {
     let nodes = instance.nodes().filter(|_| disk.growth.is_some());
-    nodes.map(|node| (node, Question::disk_room(crate::steps::growth::grown(instance, disk, node))))
+    nodes.map(|node| {
+        (node, TypedQuery::disk_capacity(crate::steps::growth::grown(instance, disk, node)))
+    })
 }
 
 /// Returns the instance with the real sizes of its disks. Finishing a growth takes both replicas,
@@ -133,7 +135,7 @@ fn choice<'a>(
     let (instance, _) = find(op, state)?;
     let space = Space::of(&instance.disks);
     let mut nodes = targets(op, state)?;
-    nodes.retain(|node| facts.answer(node.uuid, &Question::node()).is_some());
+    nodes.retain(|node| facts.answer(node.uuid, &TypedQuery::node()).is_some());
     nodes.retain(|node| space.check(facts, node).is_ok());
     nodes.retain(|node| check_no_old_copy(state, facts, instance, node).is_ok());
     if nodes.is_empty() {
@@ -288,7 +290,7 @@ fn renewal(
     let failed_on = |node: &Node| -> Result<Vec<u32>, Fault> {
         let replicas = Replicas::of(instance, node.uuid);
         for replica in replicas.iter() {
-            need(facts, node, &Question::mirror(replica.clone()))?;
+            need(facts, node, &TypedQuery::mirror(replica.clone()))?;
         }
         Ok(replicas.failed(facts).iter().map(|disk| disk.index).collect())
     };
@@ -421,7 +423,7 @@ fn new_secondary(
     }
     links::wire(state, facts, &mut new)?;
     let removes_old = may_remove_old(state, facts, instance, old, lines)?;
-    let record = Box::new(Hardware::of(&new));
+    let record = Box::new(Hardware::from_instance(&new));
     let sizes = with_real_sizes(instance, facts).disks.into_iter().map(|disk| disk.size);
     for (disk, size) in new.disks.iter_mut().zip(sizes) {
         disk.size = size;

@@ -5,13 +5,13 @@
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::config::replicas::ReplicaUpdate;
-use gantry_model::config::{Instance, Node, ReplicaTrouble};
+use gantry_model::config::{Instance, Node, ReplicaProblem};
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::opcodes::InstanceResolveSplitBrain;
 use gantry_model::rpc::calls::ReplicaChange;
-use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::units::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -71,14 +71,14 @@ impl LogicalUnit for InstanceResolveSplitBrain {
         let mut disks = Vec::new();
         for disk in &instance.disks {
             let replica_on = |node: &Node| {
-                need(facts, node, &Question::mirror(instance.volume(disk, node.uuid)))
+                need(facts, node, &TypedQuery::mirror(instance.volume(disk, node.uuid)))
             };
             replica_on(victim)?;
             let kept = replica_on(survivor)?;
             if !replica_checks::is_split(facts, instance, disk) {
                 continue;
             }
-            if kept.is_inconsistent || kept.trouble == Some(ReplicaTrouble::StorageFailed) {
+            if kept.is_inconsistent || kept.trouble == Some(ReplicaProblem::StorageFailed) {
                 return Err(wrong_state(format!(
                     "keep_node: node {} has no complete copy of disk {}",
                     survivor.name, disk.index
@@ -117,12 +117,15 @@ impl LogicalUnit for InstanceResolveSplitBrain {
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
         let [survivors, _] = Replicas::of(&plan.instance, plan.survivor).split(&plan.disks);
         let [victims, _] = Replicas::of(&plan.instance, plan.victim).split(&plan.disks);
-        let record = Act::Config(survivors.record(&ReplicaUpdate::Resolve { keep: plan.survivor }));
+        let record =
+            StepAction::Config(survivors.record(&ReplicaUpdate::Resolve { keep: plan.survivor }));
 
         // This fails while a disk is mounted.
         let mut steps = victims.follow();
         steps.push(
-            Step::new("record which replicas are kept", record).says(&plan.warning).settles(),
+            Step::new("record which replicas are kept", record)
+                .with_message(&plan.warning)
+                .settles(),
         );
         steps.extend(victims.change(&ReplicaChange::Discard));
         steps.extend(survivors.change(&ReplicaChange::Connect));

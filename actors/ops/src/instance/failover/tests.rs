@@ -170,7 +170,7 @@ fn replicas_inactive_since_a_source_reboot_are_activated_first() {
 #[test]
 fn an_outdated_replica_can_be_accepted_if_the_storage_of_the_old_node_has_failed() {
     let mut fixture = with_mirrored_down();
-    fixture.troubles.insert(node_id(2), gantry_model::config::ReplicaTrouble::StorageFailed);
+    fixture.troubles.insert(node_id(2), gantry_model::config::ReplicaProblem::StorageFailed);
     let steps = fixture.step_names(InstanceFailover { ignore_consistency: true, ..failover() });
     assert!(steps.iter().any(|step| step == "use disk 0 even if outdated"), "{steps:?}");
     assert!(steps.iter().all(|step| !step.contains("in sync")), "{steps:?}");
@@ -188,7 +188,7 @@ fn with_one_disk_lost() -> (Rig, Facts) {
     for (node, query, fact) in &mut facts.answers {
         if let (FactQuery::Mirror(disk), Fact::Mirror(state)) = (query, fact) {
             let is_lost = *node == node_id(2) && disk.index == 0;
-            state.trouble = is_lost.then_some(gantry_model::config::ReplicaTrouble::StorageFailed);
+            state.trouble = is_lost.then_some(gantry_model::config::ReplicaProblem::StorageFailed);
         }
     }
     (fixture, facts)

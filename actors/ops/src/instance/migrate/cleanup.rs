@@ -9,7 +9,7 @@ use gantry_model::config::{Instance, Node};
 use gantry_model::deltas::InstanceChange;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{NodeUuid, RunEpoch};
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::names::NodeName;
 use gantry_model::rpc::calls::{MigrationLimits, ReplicaChange};
 use gantry_model::rpc::facts::{FactQuery, Facts};
@@ -132,7 +132,7 @@ pub(super) fn check(
             );
         }
     };
-    let limits = MigrationLimits::of(&guest::cluster(state)?.hvparams_of(instance));
+    let limits = MigrationLimits::from_hvparams(&guest::cluster(state)?.hvparams_of(instance));
     // A busy hypervisor reports a different state, so in case of doubt the guest itself is asked.
     let may_be_needed = |leftover: &GuestReport| {
         limits.post_copy && leftover.epoch < epoch && leftover.state != GuestState::Moved
@@ -183,7 +183,7 @@ pub(super) fn steps(plan: &CleanUp, done: &[StepRecord]) -> Vec<Step> {
     script.say(format!("* closing instance disks on node {}", other.name));
     script.add_all(plan.left.map(|epoch| stop_old(instance, other.uuid, epoch)));
     if plan.is_stopped {
-        let action = Act::call(home.uuid, resume(instance, plan.epoch));
+        let action = StepAction::call(home.uuid, resume(instance, plan.epoch));
         let name = format!("resume instance {} on node {}", instance.name, home.name);
         script.add(Step::new(name, action));
     }

@@ -9,7 +9,7 @@ use gantry_model::config::{GuestSpec, Instance, MirrorRole, Node, OpenMigration,
 use gantry_model::deltas::InstanceChange;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::RunEpoch;
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::names::NodeName;
 use gantry_model::opcodes::InstanceMigrate;
 use gantry_model::params::{HvParams, MigrationMode};
@@ -17,7 +17,7 @@ use gantry_model::rpc::calls;
 use gantry_model::rpc::calls::{
     InstanceAccept, InstanceResume, InstanceStop, MigrationLimits, MigrationStage, ReplicaChange,
 };
-use gantry_model::rpc::facts::{Facts, FittingVersions, MovableGuest, Question};
+use gantry_model::rpc::facts::{CompatibleVersions, Facts, MovableGuest, TypedQuery};
 use gantry_model::units::{MiB, Millis};
 use serde::{Deserialize, Serialize};
 
@@ -69,7 +69,7 @@ impl Migration {
 
     fn split(&self) -> Split<'_> {
         let Self { instance, source, target, spec, .. } = self;
-        let limits = MigrationLimits::of(&spec.hvparams);
+        let limits = MigrationLimits::from_hvparams(&spec.hvparams);
         Split { instance, source: source.uuid, target, epoch: spec.epoch, limits }
     }
 }
@@ -106,8 +106,8 @@ pub(super) fn check(
     let places = movable.places.clone();
     let dimms = movable.dimms.clone();
     notes.extend(check_versions(op, facts, movable, source, target)?);
-    let mode = op.wanted_mode().unwrap_or_else(|| spec.hvparams.migration_mode());
-    if let Some(reason) = movable.not_live.as_ref().filter(|_| mode == MigrationMode::Live) {
+    let mode = op.requested_mode().unwrap_or_else(|| spec.hvparams.migration_mode());
+    if let Some(reason) = movable.non_live_reason.as_ref().filter(|_| mode == MigrationMode::Live) {
         let name = &instance.name;
         let text = format!("Instance {name} cannot migrate live: {reason}; use --non-live");
         return Err(Fault::new(FaultCode::WrongState, text));
@@ -149,20 +149,20 @@ fn check_versions(
 ) -> Result<Vec<String>, Fault> {
     let kind = guest.report.hypervisor;
     let version = |node: &Node| -> Result<String, Fault> {
-        let info = need(facts, node, &Question::node())?;
+        let info = need(facts, node, &TypedQuery::node())?;
         let known = info.hypervisors.iter().find(|(known, _)| *known == kind);
         Ok(known.map(|(_, version)| version.clone()).unwrap_or_default())
     };
     let to = version(target)?;
-    let (from, reason) = match &guest.fits {
-        FittingVersions::All => return Ok(Vec::new()),
-        FittingVersions::Same | FittingVersions::Among(_) => (version(source)?, None),
-        FittingVersions::Below { why, .. } => (guest.version.clone(), Some(why)),
+    let (from, reason) = match &guest.compatible_versions {
+        CompatibleVersions::All => return Ok(Vec::new()),
+        CompatibleVersions::Same | CompatibleVersions::Among(_) => (version(source)?, None),
+        CompatibleVersions::Below { reason: why, .. } => (guest.version.clone(), Some(why)),
     };
-    let fits = match &guest.fits {
-        FittingVersions::Below { major, .. } => first_number(&to).is_none_or(|to| to < *major),
-        FittingVersions::Among(versions) => versions.contains(&to),
-        FittingVersions::All | FittingVersions::Same => from == to,
+    let fits = match &guest.compatible_versions {
+        CompatibleVersions::Below { major, .. } => first_number(&to).is_none_or(|to| to < *major),
+        CompatibleVersions::Among(versions) => versions.contains(&to),
+        CompatibleVersions::All | CompatibleVersions::Same => from == to,
     };
     if fits {
         return Ok(Vec::new());
@@ -202,7 +202,7 @@ pub(super) fn steps(plan: &Migration, done: &[StepRecord]) -> Vec<Step> {
     script.add_all(Replicas::of(instance, source.uuid).change(&ReplicaChange::Confirm));
     script.add_all(hand_over_replicas(plan).filter(|_| split.is_none()));
     let name = format!("resume instance {} on node {}", instance.name, target.name);
-    let resume_action = Act::call(target.uuid, resume(instance, spec.epoch));
+    let resume_action = StepAction::call(target.uuid, resume(instance, spec.epoch));
     script.add(
         split.map_or_else(|| Step::new(name, resume_action), |split| split.resume()).settles(),
     );
@@ -224,7 +224,7 @@ pub(super) fn steps(plan: &Migration, done: &[StepRecord]) -> Vec<Step> {
 fn hand_over_replicas(plan: &Migration) -> Option<Step> {
     let undo = Replicas::of(&plan.instance, plan.source.uuid).take_over(Handover::Found);
     let step = Replicas::of(&plan.instance, plan.target.uuid).take_over_step(Handover::InSync)?;
-    Some(step.undone_by(Act::Config(undo)))
+    Some(step.undone_by(StepAction::Config(undo)))
 }
 
 /// Adds the steps that start a guest on the target node, which then waits for the memory.
@@ -235,13 +235,13 @@ fn prepare(plan: &Migration, script: &mut Script) {
         script.add(balloon_step(instance, memory));
     }
     script.say(format!("* preparing {} to accept the instance", target.name));
-    let resume_source = Act::call(source.uuid, resume(instance, instance.run_epoch));
+    let resume_source = StepAction::call(source.uuid, resume(instance, instance.run_epoch));
     script.add(reserve_epoch(plan).undone_by(resume_source));
     let with_disks = with_disks::is_needed(instance);
     let accept = InstanceAccept { spec: spec.clone(), from: source.uuid, with_disks };
     let name = format!("accept instance {} on node {}", instance.name, target.name);
-    let accept = Step::new(name, Act::call(target.uuid, accept));
-    script.add(accept.undone_by(Act::call(target.uuid, take_back(plan))));
+    let accept = Step::new(name, StepAction::call(target.uuid, accept));
+    script.add(accept.undone_by(StepAction::call(target.uuid, take_back(plan))));
 }
 
 /// Adds the steps of the memory transfer. Returns `Some` if the migration switched to post-copy.
@@ -280,7 +280,7 @@ fn transfer(plan: &Migration, n_reports: usize) -> Step {
         ..plan.split().call(MigrationStage::Send, report_after(n_reports))
     };
     let name = format!("move instance {} to node {}", instance.name, target.name);
-    Step::new(name, Act::call(source.uuid, migrate))
+    Step::new(name, StepAction::call(source.uuid, migrate))
 }
 
 /// Returns the call that resumes the guest with this epoch.

@@ -3,9 +3,9 @@
 
 use gantry_model::config::{Instance, Node};
 use gantry_model::ids::{NodeUuid, RunEpoch};
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::rpc::calls::{
-    InstanceMigrate, InstanceResume, MigrationLimits, MigrationStage, Sending,
+    InstanceMigrate, InstanceResume, MigrationInProgress, MigrationLimits, MigrationStage,
 };
 use gantry_model::units::Millis;
 
@@ -31,7 +31,10 @@ pub(super) struct Split<'a> {
 }
 
 /// Returns the progress reports that the calls of one stage have returned so far.
-pub(super) fn reports(done: &[StepRecord], stage: MigrationStage) -> impl Iterator<Item = Sending> {
+pub(super) fn reports(
+    done: &[StepRecord],
+    stage: MigrationStage,
+) -> impl Iterator<Item = MigrationInProgress> {
     let is_of_stage = move |record: &&StepRecord| {
         record.call::<InstanceMigrate>().is_some_and(|call| call.stage == stage)
     };
@@ -58,7 +61,7 @@ impl Split<'_> {
     /// Switches to post-copy. After this step, the source node cannot resume the guest.
     pub(super) fn switch(&self) -> Step {
         let call = self.call(MigrationStage::Switch, report_after(0));
-        Step::new("switch to post-copy", Act::call(self.source, call)).settles()
+        Step::new("switch to post-copy", StepAction::call(self.source, call)).settles()
     }
 
     /// Resumes the guest and tells the target node which node has the remaining memory.
@@ -66,14 +69,14 @@ impl Split<'_> {
         let Self { instance, target, .. } = self;
         let call = InstanceResume { rest_from: Some(self.source), ..resume(instance, self.epoch) };
         let name = format!("resume instance {} on node {}", instance.name, target.name);
-        Step::new(name, Act::call(target.uuid, call))
+        Step::new(name, StepAction::call(target.uuid, call))
     }
 
     /// Adds the steps that follow [`Split::resume`], until the source guest can be stopped.
     pub(super) fn send_rest(&self, script: &mut Script, done: &[StepRecord]) {
         let send = |n_reports: usize| {
             let call = self.call(MigrationStage::Rest, rest_report_after(n_reports));
-            Step::new("send the rest of the memory", Act::call(self.source, call))
+            Step::new("send the rest of the memory", StepAction::call(self.source, call))
         };
         // Each transfer follows a resume call, whose answer may be that no memory is missing.
         let mut resumes = done.iter().filter(|record| record.call::<InstanceResume>().is_some());

@@ -4,8 +4,8 @@ use gantry_model::config::MirrorRole;
 use gantry_model::ids::RunEpoch;
 use gantry_model::jobs::steps::StepResult;
 use gantry_model::opcodes::OpCode;
-use gantry_model::rpc::calls::{CallAnswer, CallOutcome, Sending};
-use gantry_model::rpc::facts::{Fact, FittingVersions};
+use gantry_model::rpc::calls::{CallAnswer, CallOutcome, MigrationInProgress};
+use gantry_model::rpc::facts::{CompatibleVersions, Fact};
 use gantry_model::rpc::report::{GuestReport, GuestState};
 
 use super::*;
@@ -147,7 +147,8 @@ fn incompatible_hypervisor_version_is_rejected_with_the_reason() {
             }
             Fact::Movable(Some(guest)) => {
                 guest.version = "10.0.13".into();
-                guest.fits = FittingVersions::Below { major: 11, why: "queues".into() };
+                guest.compatible_versions =
+                    CompatibleVersions::Below { major: 11, reason: "queues".into() };
             }
             _ => {}
         }
@@ -158,7 +159,7 @@ fn incompatible_hypervisor_version_is_rejected_with_the_reason() {
     assert!(fault.message.ends_with(text), "{}", fault.message);
     for (_, _, fact) in &mut facts.answers {
         if let Fact::Movable(Some(guest)) = fact {
-            guest.fits = FittingVersions::All;
+            guest.compatible_versions = CompatibleVersions::All;
         }
     }
     crate::check(&op, &fixture.state, &facts).expect("not refused");
@@ -181,8 +182,8 @@ fn long_transfer_is_polled_in_several_steps() {
         let first = "* migrating instance to node3\n* starting memory transfer";
         assert_eq!(steps[n_done - 1].says.as_deref(), (n_reports == 0).then_some(first));
         let result = |step: &Step| {
-            let answer =
-                is_transfer(step).then_some(CallAnswer::Sending(Sending { is_behind: false }));
+            let answer = is_transfer(step)
+                .then_some(CallAnswer::Sending(MigrationInProgress { is_behind: false }));
             Some(StepResult::Done(CallOutcome { answer, ..CallOutcome::default() }))
         };
         let record = |step: Step| StepRecord { result: result(&step), step, undone: None };
@@ -298,8 +299,8 @@ fn steps_with(mut answer: impl FnMut(&str) -> Option<CallAnswer>) -> Vec<(String
 fn post_copy_keeps_the_source_guest_until_all_memory_has_arrived() {
     let mut lacks_memory = [true, true, false].into_iter();
     let steps = steps_with(|name| match name.split(' ').next()? {
-        "move" => Some(CallAnswer::Sending(Sending { is_behind: true })),
-        "send" => Some(CallAnswer::Sending(Sending { is_behind: false })),
+        "move" => Some(CallAnswer::Sending(MigrationInProgress { is_behind: true })),
+        "send" => Some(CallAnswer::Sending(MigrationInProgress { is_behind: false })),
         "resume" => lacks_memory.next().map(CallAnswer::LacksMemory),
         _ => None,
     });

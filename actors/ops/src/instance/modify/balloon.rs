@@ -4,10 +4,10 @@ use gantry_engine::memory;
 use gantry_engine::state::ClusterState;
 use gantry_model::config::Instance;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::jobs::steps::{Act, Step};
+use gantry_model::jobs::steps::{Step, StepAction};
 use gantry_model::opcodes::InstanceSetParams;
 use gantry_model::rpc::calls::{Hotplug, InstanceHotplug};
-use gantry_model::rpc::facts::{Facts, Question};
+use gantry_model::rpc::facts::{Facts, TypedQuery};
 use gantry_model::units::MiB;
 
 use super::Plan;
@@ -42,7 +42,7 @@ pub(super) fn change(
     if requested > used && !op.force {
         // Ask for more than any reservation, so that the instance's own reservation is ignored
         // while those of other instances still count.
-        let info = need(facts, node, &Question::node())?;
+        let info = need(facts, node, &TypedQuery::node())?;
         let available = memory::free_for(state, node.uuid, info, plan.old.uuid, MiB(u64::MAX));
         if requested > available {
             let text =
@@ -76,5 +76,8 @@ pub(crate) fn step(instance: &Instance, memory: MiB) -> Step {
     let hypervisor = instance.hypervisor();
     let change = Hotplug::Balloon(memory);
     let call = InstanceHotplug { instance: instance.uuid, hypervisor, change };
-    Step::new(format!("set the guest's memory to {memory}"), Act::call(instance.primary, call))
+    Step::new(
+        format!("set the guest's memory to {memory}"),
+        StepAction::call(instance.primary, call),
+    )
 }

@@ -9,11 +9,11 @@ use gantry_model::config::disks::{DiskKind, NewDisk};
 use gantry_model::config::{AdminState, Disk, DiskLocation, DiskTemplate, Instance, Volume};
 use gantry_model::errors::Fault;
 use gantry_model::ids::{DiskUuid, NodeUuid};
-use gantry_model::jobs::steps::{Act, Step};
+use gantry_model::jobs::steps::{Step, StepAction};
 use gantry_model::opcodes::{DiskRequest, InstanceSetParams};
 use gantry_model::params::HypervisorKind;
 use gantry_model::rpc::calls::{DiskCopy, ReplicaChange};
-use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 
 use super::Plan;
 use crate::instance::create::{check_disk, check_enabled, create_replica};
@@ -142,7 +142,7 @@ pub(super) fn queries(
     let primary = guest::primary(state, old)?.uuid;
     let sizes = sources(old, new.disk_template)
         .into_iter()
-        .map(|volume| (primary, Question::disk_room(volume).into()));
+        .map(|volume| (primary, TypedQuery::disk_capacity(volume).into()));
     let sizes =
         sizes.chain(disk_sizes::queries(old).into_iter().filter(|_| old.secondary.is_some()));
     let space = Space::of(&new.disks);
@@ -187,7 +187,7 @@ pub(super) fn change(
     } else {
         guest::secondary(state, &plan.old)?;
         for disk in &mut new.disks {
-            disk.origin = Some(disk.lasting_id());
+            disk.origin = Some(disk.stable_id());
             disk.uuid = DiskUuid(guest::derived(facts, "disk", disk.index));
             disk.location = locate(op, state, &plan.old, disk, new.disk_template)?;
         }
@@ -253,8 +253,11 @@ fn by_copy(new: &Instance, plan: &mut Plan) {
         let index = disk.index;
         let template = new.disk_template;
 
-        let copy =
-            Step::new(format!("copy disk {index}"), Act::call(node, DiskCopy { disk, from }));
-        plan.copies.push(copy.says(format!("* copying disk {index} to template {template}")));
+        let copy = Step::new(
+            format!("copy disk {index}"),
+            StepAction::call(node, DiskCopy { disk, from }),
+        );
+        plan.copies
+            .push(copy.with_message(format!("* copying disk {index} to template {template}")));
     }
 }

@@ -13,11 +13,11 @@ use gantry_model::config::{
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{DiskUuid, NodeUuid};
 use gantry_model::jobs::locks::{LockMode, LockName};
-use gantry_model::names::{DEVICE_NAME, is_device_name};
+use gantry_model::names::{DEVICE_NAME_EXPECTED, is_device_name};
 use gantry_model::opcodes::{
     DeviceAction, DeviceChange, DiskRequest, DiskValues, InstanceSetParams,
 };
-use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::units::MiB;
 
 use super::devices::{or_none, position};
@@ -52,7 +52,7 @@ pub(super) fn check_arguments(op: &InstanceSetParams) -> Result<(), Fault> {
                     .to_owned()
             }
             _ if name.as_ref().is_some_and(|name| !is_device_name(name)) => {
-                format!("the name is not {DEVICE_NAME}")
+                format!("the name is not {DEVICE_NAME_EXPECTED}")
             }
             _ => continue,
         };
@@ -88,7 +88,7 @@ fn needed<'a>(
     op: &'a InstanceSetParams,
     instance: &Instance,
     cluster: &'a Cluster,
-) -> impl Iterator<Item = (&'a str, MiB, Question<MiB>)> + use<'a> {
+) -> impl Iterator<Item = (&'a str, MiB, TypedQuery<MiB>)> + use<'a> {
     let mut needed = BTreeMap::new();
     let template = new_template(op, instance, cluster);
     let takes_space = template.rules().kind != DiskKind::Record;
@@ -97,7 +97,7 @@ fn needed<'a>(
         let sum = needed.entry(pool(&change.values, template, cluster)).or_insert(MiB(0));
         sum.0 = sum.0.saturating_add(change.values.size.unwrap_or_default().0);
     }
-    needed.into_iter().map(move |(pool, size)| (pool, size, Question::storage_room(template, pool)))
+    needed.into_iter().map(move |(pool, size)| (pool, size, TypedQuery::free_space(template, pool)))
 }
 
 pub(super) fn queries(
@@ -180,7 +180,7 @@ fn take_out(list_index: usize, keeps_data: bool, plan: &mut Plan) -> Result<(), 
             return Err(wrong_state(text));
         }
         plan.lines.push(format!(" - INFO: The detached disk has the UUID {}", disk.uuid));
-        let nodes = old.nodes().filter(|_| !disk.template().is_everywhere()).collect();
+        let nodes = old.nodes().filter(|_| !disk.template().is_reachable_everywhere()).collect();
         plan.detached.push(DetachedDisk { disk, owner: old.name.clone(), nodes });
     }
     plan.show(format!("disk/{list_index}"), if keeps_data { "detach" } else { "remove" });
@@ -217,7 +217,7 @@ fn attach(
     let index = u32::try_from(list_index).unwrap_or(u32::MAX);
     let mut disk = Disk { instance: old.uuid, index, ..disk.clone() };
     // Files are not moved: if the node died after the move, the configuration would lose them.
-    if !disk.template().is_files() {
+    if !disk.template().is_file_based() {
         plan.before.extend(give_to(old, &mut disk, owner, &old.name));
     }
     plan.attached.push(disk.uuid);
@@ -290,7 +290,8 @@ fn new_disk(
         size,
         mode: values.mode.unwrap_or_default(),
         name: device_name(values.name.as_ref(), None),
-        location: (template.rules().locate)(&new).with(values.metavg.as_ref(), values.spindles),
+        location: (template.rules().locate)(&new)
+            .with_disk_options(values.metavg.as_ref(), values.spindles),
         damage: None,
         origin: None,
     })

@@ -8,7 +8,7 @@
 use gantry_engine::state::ClusterState;
 use gantry_model::config::{Disk, Nic};
 use gantry_model::errors::Fault;
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::params::HvParams;
 use gantry_model::rpc::calls::{Hotplug, InstanceHotplug, NodeCall};
 use serde::{Deserialize, Serialize};
@@ -74,7 +74,8 @@ fn step(plan: &Plan, Plug { device, change }: &Plug) -> Step {
     };
     let instance = plan.old.uuid;
     let hypervisor = plan.old.hypervisor();
-    let call = |change| Act::call(plan.node.uuid, InstanceHotplug { instance, hypervisor, change });
+    let call =
+        |change| StepAction::call(plan.node.uuid, InstanceHotplug { instance, hypervisor, change });
     let undo = match change {
         Hotplug::RemoveDisk(disk) => Some(call(Hotplug::AddDisk(disk.clone()))),
         _ => None,
@@ -84,7 +85,7 @@ fn step(plan: &Plan, Plug { device, change }: &Plug) -> Step {
 
 fn has_failed(change: &Hotplug, done: &[StepRecord]) -> bool {
     done.iter().any(|record| {
-        let Act::Call { call, .. } = &record.step.act else { return false };
+        let StepAction::Call { call, .. } = &record.step.act else { return false };
         record.has_failed()
             && matches!(call.as_ref(), NodeCall::InstanceHotplug(call) if call.change == *change)
     })

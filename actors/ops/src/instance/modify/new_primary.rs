@@ -5,7 +5,7 @@ use gantry_model::config::{AdminState, Instance};
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
 use gantry_model::opcodes::InstanceSetParams;
-use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 
 use super::Plan;
 use crate::steps::policy::check_new_group;
@@ -20,7 +20,7 @@ pub(super) fn queries(
     let Some(name) = &op.pnode else { return Ok(Vec::new()) };
     let target = node::find(state, name)?;
     mirror::check_usable(target)?;
-    let can_run = Question::can_run(guest::spec_on(state, instance, target)?);
+    let can_run = TypedQuery::can_run(guest::spec_on(state, instance, target)?);
     Ok(guest::elsewhere_queries(state, instance).chain([(target.uuid, can_run.into())]).collect())
 }
 
@@ -47,7 +47,7 @@ pub(super) fn change(
     }
     let warning = check_new_group(state, &plan.node, target, old, op.ignore_ipolicy)?;
     plan.lines.extend(warning);
-    match need(facts, target, &Question::can_run(guest::spec_on(state, old, target)?)) {
+    match need(facts, target, &TypedQuery::can_run(guest::spec_on(state, old, target)?)) {
         Err(fault) if op.force => plan.lines.push(format!(" - WARNING: {}", fault.one_line())),
         checked => checked.map(drop)?,
     }

@@ -3,7 +3,7 @@
 use gantry_model::config::AdminState;
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::RunEpoch;
-use gantry_model::jobs::steps::{Act, Step};
+use gantry_model::jobs::steps::{Step, StepAction};
 use gantry_model::opcodes::{InstanceReboot, RebootType};
 use gantry_model::rpc::calls::NodeCall;
 use gantry_model::rpc::facts::Fact;
@@ -75,7 +75,7 @@ fn stops(fixture: &Rig, reboot_type: RebootType) -> Vec<(Millis, usize)> {
     let op = reboot(reboot_type).into();
     let plan = fixture.check(&op).expect("not refused");
     let stop = |step: Step| match step.act {
-        Act::Call { call, .. } => match *call {
+        StepAction::Call { call, .. } => match *call {
             NodeCall::InstanceStop(stop) => Some((stop.timeout, stop.disks.len())),
             _ => None,
         },

@@ -70,7 +70,7 @@ impl LogicalUnit for InstanceRevertSnapshot {
                 format!("check snapshot {}", snapshot.name),
                 plan.call(SnapshotAction::Check),
             ),
-            plan.mark(Reverting).says_if(log_entry(&notes)),
+            plan.mark(Reverting).with_optional_message(log_entry(&notes)),
             Step::new(format!("revert to snapshot {}", snapshot.name), revert),
             plan.mark(Ready),
         ];

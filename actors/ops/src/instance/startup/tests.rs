@@ -4,7 +4,7 @@ use gantry_model::config::AdminState;
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::RunEpoch;
 use gantry_model::opcodes::InstanceStartup;
-use gantry_model::params::{BackendOverrides, GivenParams, ParamRef};
+use gantry_model::params::{BackendOverrides, ParamRef, RawHvParams};
 use gantry_model::rpc::facts::Fact;
 use gantry_model::rpc::report::GuestState;
 use gantry_model::units::MiB;
@@ -61,7 +61,7 @@ fn error_includes_the_reason_from_the_node() {
     );
     fixture.instead = Some(Fact::Unreachable { reason: "not connected".into() });
     assert_eq!(fixture.refusal(startup()).1, "node node2 does not answer: not connected");
-    fixture.instead = Some(Fact::StorageRoom { free: MiB(1) });
+    fixture.instead = Some(Fact::FreeSpace { free: MiB(1) });
     assert_eq!(fixture.refusal(startup()).0, FaultCode::InternalError);
 }
 
@@ -180,7 +180,7 @@ fn invalid_temporary_params_are_rejected() {
     };
     assert_eq!(fixture.refusal(startup_with("minmem", "999999")).0, FaultCode::WrongInput);
     assert!(crate::arguments(&startup_with("vcpus", "0").into()).is_err());
-    let mut hvparams = GivenParams::default();
+    let mut hvparams = RawHvParams::default();
     hvparams.insert("acpi".into(), ParamRef::Flag(false).to_value());
     let (code, text) = fixture.refusal(InstanceStartup { hvparams, ..startup() });
     assert_eq!(code, FaultCode::WrongInput);

@@ -7,11 +7,11 @@
 use std::collections::BTreeSet;
 
 use gantry_engine::state::ClusterState;
-use gantry_model::config::{Node, NodeChange, NodeRole, NodeTerms, NodeTermsError};
+use gantry_model::config::{JoinOptions, JoinOptionsError, Node, NodeChange, NodeRole};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
-use gantry_model::jobs::steps::{Act, Step};
+use gantry_model::jobs::steps::{Step, StepAction};
 use gantry_model::names::NodeName;
 use gantry_model::opcodes::NodeAdd;
 use serde::{Deserialize, Serialize};
@@ -48,10 +48,10 @@ impl Again {
         let cpu_level = Some(op.cpu_level);
         let change = NodeChange { role: Some(role), address, powered, cpu_level, ..change.clone() };
         let mut changed = node.clone();
-        change.make(&mut changed);
+        change.apply_to(&mut changed);
         check_addresses(state, &changed)?;
         if changed.witness && changed.master_capable {
-            let text = NodeTermsError::CapableWitness.to_string();
+            let text = JoinOptionsError::CapableWitness.to_string();
             return Err(Fault::new(FaultCode::WrongInput, text));
         }
         let role = node.role();
@@ -74,13 +74,13 @@ impl Again {
         };
         if let Some([demotion, undo]) = demotion {
             let name = format!("remove node {name} from the candidate pool");
-            let step = Step::new(name, Act::change(change(demotion)));
-            steps.push(step.undone_by(Act::change(change(undo))));
+            let step = Step::new(name, StepAction::change(change(demotion)));
+            steps.push(step.undone_by(StepAction::change(change(undo))));
         }
         // Wait even if the node has no Raft role, because it may have lost it only a moment ago.
         steps.push(Step::new(
             format!("remove the log from node {name}"),
-            Act::AwaitHolder { node, in_service: false },
+            StepAction::AwaitHolder { node, in_service: false },
         ));
         let mut lines = vec![
             format!("* adding node {name} to the cluster again"),
@@ -91,8 +91,10 @@ impl Again {
         }
         let mut full_change = self.change.clone();
         full_change.witness = full_change.witness.or(self.witness.then_some(true));
-        let action = Act::Config(vec![redeem, change(full_change)]);
-        steps.push(Step::new(format!("add node {name} again"), action).says(lines.join("\n")));
+        let action = StepAction::Config(vec![redeem, change(full_change)]);
+        steps.push(
+            Step::new(format!("add node {name} again"), action).with_message(lines.join("\n")),
+        );
         steps
     }
 }
@@ -104,7 +106,7 @@ impl Again {
 pub fn check_readd<'a>(
     state: &'a ClusterState,
     name: &NodeName,
-    options: &NodeTerms,
+    options: &JoinOptions,
     change: &NodeChange,
 ) -> Result<&'a Node, Fault> {
     let refuse = |code, text: String| Err(Fault::new(code, text));
@@ -121,12 +123,12 @@ pub fn check_readd<'a>(
         let text = "Cannot pass a node group when a node is being readded";
         return refuse(FaultCode::WrongInput, text.into());
     }
-    let requested = NodeTerms {
+    let requested = JoinOptions {
         secondary_ip: change.secondary_ip,
         ndparams: change.ndparams.clone().unwrap_or_default(),
         hv_state: change.hv_state.clone().unwrap_or_default(),
         disk_state: change.disk_state.clone().unwrap_or_default(),
-        ..NodeTerms::default()
+        ..JoinOptions::default()
     };
     requested.check().map_err(|error| Fault::new(FaultCode::WrongInput, error.to_string()))?;
     let has_instances =

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use gantry_model::config::{JoinTokenRecord, NodeGroup, NodeOverrides, NodeTerms};
+use gantry_model::config::{JoinOptions, JoinTokenRecord, NodeGroup, NodeOverrides};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::FaultCode;
 use gantry_model::opcodes::NodeAdd;
@@ -123,7 +123,7 @@ fn two_homed(mut fixture: Rig) -> Rig {
 // covers: C106 P12 P16
 #[test]
 fn added_node_has_the_requested_options() {
-    let terms = NodeTerms {
+    let terms = JoinOptions {
         group: Some(node(1).group),
         master_capable: false,
         vm_capable: false,
@@ -136,7 +136,7 @@ fn added_node_has_the_requested_options() {
     let mut fixture = two_homed(with_changed_token(|token| token.terms = terms.clone()));
     fixture.run(NodeAdd { terms: terms.clone(), ..add_node() });
     let added = fixture.state.node_by_name(&node_name(9)).expect("a member").as_ref().clone();
-    let actual = NodeTerms {
+    let actual = JoinOptions {
         group: Some(added.group),
         master_capable: added.master_capable,
         vm_capable: added.vm_capable,
@@ -153,14 +153,14 @@ fn added_node_has_the_requested_options() {
 #[test]
 fn invalid_options_are_rejected_at_token_issue_and_at_join() {
     let with_secondary =
-        |secondary| NodeTerms { secondary_ip: address(secondary), ..NodeTerms::default() };
+        |secondary| JoinOptions { secondary_ip: address(secondary), ..JoinOptions::default() };
     let conflict = "New node ip address(es) conflict with existing node node1";
     let group = Some(gantry_model::ids::GroupUuid(uuid::Uuid::nil()));
     for (terms, code, text) in [
         (with_secondary("198.51.100.1"), FaultCode::ResourceNotUnique, conflict),
         (with_secondary("192.0.2.1"), FaultCode::ResourceNotUnique, conflict),
         (
-            NodeTerms::default(),
+            JoinOptions::default(),
             FaultCode::WrongInput,
             "The master has a secondary ip but the new node doesn't have one",
         ),
@@ -170,12 +170,12 @@ fn invalid_options_are_rejected_at_token_issue_and_at_join() {
             "Secondary IP (2001:db8::9) needs to be a valid IPv4 address",
         ),
         (
-            NodeTerms { group, ..with_secondary("198.51.100.9") },
+            JoinOptions { group, ..with_secondary("198.51.100.9") },
             FaultCode::UnknownEntity,
             "Node group '00000000-0000-0000-0000-000000000000' not found",
         ),
         (
-            NodeTerms {
+            JoinOptions {
                 ndparams: NodeOverrides {
                     exclusive_storage: Some(true),
                     ..NodeOverrides::default()
@@ -196,7 +196,7 @@ fn invalid_options_are_rejected_at_token_issue_and_at_join() {
 // covers: C106
 #[test]
 fn join_options_must_match_the_token() {
-    let terms = NodeTerms { vm_capable: false, ..NodeTerms::default() };
+    let terms = JoinOptions { vm_capable: false, ..JoinOptions::default() };
     let text = "the join token was issued with different node options";
     let error = with_token().refusal(NodeAdd { terms, ..add_node() });
     assert_eq!(error, (FaultCode::Forbidden, text.into()));
@@ -209,7 +209,7 @@ fn node_addresses_are_checked_at_join() {
         |secondary| with_changed_token(|token| token.terms.secondary_ip = address(secondary));
     let text = "The master has no secondary ip but the new node has one";
     let join = |secondary| {
-        let terms = NodeTerms { secondary_ip: address(secondary), ..NodeTerms::default() };
+        let terms = JoinOptions { secondary_ip: address(secondary), ..JoinOptions::default() };
         NodeAdd { terms, ..add_node() }
     };
     let error = single_homed("198.51.100.9").refusal(join("198.51.100.9"));

@@ -12,10 +12,10 @@ use gantry_model::config::{AdminState, Instance, Node};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::locks::{LockMode, LockName};
-use gantry_model::jobs::steps::{Act, Step};
+use gantry_model::jobs::steps::{Step, StepAction};
 use gantry_model::names::NodeName;
 use gantry_model::rpc::calls::InstanceStop;
-use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::rpc::report::{GuestReport, GuestState};
 use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
@@ -48,7 +48,7 @@ pub(super) fn locks(
 /// Fails with `WrongState` if the node runs guests. A node that does not answer passes: either it
 /// is down, or it cannot be told to stop them.
 pub(super) fn check_idle(state: &ClusterState, facts: &Facts, node: &Node) -> Result<(), Fault> {
-    let Some(guests) = facts.answer(node.uuid, &Question::guests()) else { return Ok(()) };
+    let Some(guests) = facts.answer(node.uuid, &TypedQuery::guests()) else { return Ok(()) };
     let mut names: Vec<&str> = guests
         .iter()
         .filter(|report| report.state != GuestState::Shutdown)
@@ -79,7 +79,7 @@ fn gone<'a>(
     facts: &'a Facts,
     node: &'a Node,
 ) -> impl Iterator<Item = (&'a GuestReport, Option<&'a Arc<Instance>>)> {
-    let guests = facts.answer(node.uuid, &Question::guests()).map_or(&[][..], Vec::as_slice);
+    let guests = facts.answer(node.uuid, &TypedQuery::guests()).map_or(&[][..], Vec::as_slice);
     let with_instance = guests.iter().map(|guest| (guest, state.instances.get(&guest.instance)));
     with_instance
         .filter(|(_, instance)| instance.is_none_or(|instance| instance.primary != node.uuid))
@@ -127,7 +127,7 @@ pub(super) fn old_guests(
     facts: &Facts,
     node: &Node,
 ) -> Result<Vec<OldGuest>, Fault> {
-    need(facts, node, &Question::guests())?;
+    need(facts, node, &TypedQuery::guests())?;
     let alive = gone(state, facts, node).filter(|(report, _)| report.state != GuestState::Shutdown);
     for (_, instance) in alive {
         if let Some(instance) = instance {
@@ -174,14 +174,16 @@ pub(super) fn old_guests(
 pub(super) fn steps(node: NodeUuid, node_name: &NodeName, old: &[OldGuest]) -> Vec<Step> {
     let step = |guest: &OldGuest| {
         let name = &guest.name;
-        let action = Act::call(node, guest.stop.clone());
+        let action = StepAction::call(node, guest.stop.clone());
         if guest.stop.epoch.is_none() {
             return Step::new(format!("release the disks of instance {name}"), action);
         }
-        Step::new(format!("stop an outdated guest of instance {name}"), action).says(format!(
-            " - WARNING: Node {node_name} still runs an outdated guest of instance {name}; \
+        Step::new(format!("stop an outdated guest of instance {name}"), action).with_message(
+            format!(
+                " - WARNING: Node {node_name} still runs an outdated guest of instance {name}; \
              killing it"
-        ))
+            ),
+        )
     };
     old.iter().map(step).collect()
 }

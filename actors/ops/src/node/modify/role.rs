@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use gantry_engine::state::ClusterState;
-use gantry_model::config::{Node, NodeRole, NodeTermsError};
+use gantry_model::config::{JoinOptionsError, Node, NodeRole};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::opcodes::NodeSetParams;
 
@@ -61,7 +61,7 @@ impl Case<'_> {
         self.check_power()?;
         let is_capable = op.master_capable.unwrap_or(node.master_capable);
         if op.witness.unwrap_or(node.witness) && is_capable {
-            return refuse(FaultCode::WrongInput, NodeTermsError::CapableWitness.to_string());
+            return refuse(FaultCode::WrongInput, JoinOptionsError::CapableWitness.to_string());
         }
         if op.master_capable == Some(false) && is_master {
             return refuse(FaultCode::WrongState, "Master must remain master capable".into());

@@ -2,10 +2,10 @@
 
 use gantry_engine::jobs::NextStep;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::jobs::steps::{Act, StepRecord, StepResult};
+use gantry_model::jobs::steps::{StepAction, StepRecord, StepResult};
 use gantry_model::oob::{OobAction, OobAnswer};
 use gantry_model::opcodes::{NodeSetParams, OobCommand, OpCode};
-use gantry_model::rpc::calls::{Answered, NodeOob};
+use gantry_model::rpc::calls::{CallWithAnswer, NodeOob};
 use gantry_model::units::Millis;
 use serde_json::{Value, json};
 
@@ -38,7 +38,7 @@ fn goes(fixture: &Rig, op: &OpCode, answers: &[StepResult]) -> (Vec<String>, Res
         match crate::next(op, &plan, &journal) {
             Ok(NextStep::Step(step)) => {
                 let mut record = done(*step);
-                if matches!(record.step.act, Act::Call { .. })
+                if matches!(record.step.act, StepAction::Call { .. })
                     && let Some(answer) = answers.next()
                 {
                     record.result = Some(answer.clone());

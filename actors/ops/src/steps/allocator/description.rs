@@ -172,7 +172,7 @@ pub(super) fn new_instance(
 
 /// Converts a disk template to its equivalent for placement.
 fn template(template: DiskTemplate) -> described::DiskTemplate {
-    let known = described::DiskTemplate::of_name(template.in_ganeti());
+    let known = described::DiskTemplate::of_name(template.ganeti_name());
     known.expect("the placement tools know all templates of Ganeti")
 }
 

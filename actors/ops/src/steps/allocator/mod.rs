@@ -26,7 +26,7 @@ use gantry_model::ids::{GroupUuid, NodeUuid};
 use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::opcodes::{EvacuationMode, InstanceCreate};
-use gantry_model::rpc::facts::{Fact, FactQuery, Facts, Question};
+use gantry_model::rpc::facts::{Fact, FactQuery, Facts, TypedQuery};
 use gantry_model::search_paths::is_program_name;
 use gantry_placement::allocate::AllocateOptions;
 use gantry_placement::cluster::{Cluster as Prepared, Layout, Preparation, Rules};
@@ -51,7 +51,7 @@ const OFF: &str = "False";
 
 /// Whether a node accepts new instances.
 pub(crate) fn takes_instances(node: &Node) -> bool {
-    !node.offline && !node.is_closed() && node.vm_capable
+    !node.offline && !node.is_unallocatable() && node.vm_capable
 }
 
 /// The nodes that accept new instances, sorted by name.
@@ -70,7 +70,7 @@ pub(crate) fn eligible<'a>(
     let requested_group = op.group_name.as_ref().map(|name| state.find_group(name)).transpose()?;
     let mut nodes = takers(state);
     nodes.retain(|node| requested_group.is_none_or(|group| group.uuid == node.group));
-    for name in op.nics.iter().filter_map(|nic| nic.own_network()) {
+    for name in op.nics.iter().filter_map(|nic| nic.requested_network()) {
         let network = state.find_network(name)?.uuid;
         nodes.retain(|node| state.groups_on(network).any(|group| group.uuid == node.group));
     }
@@ -91,7 +91,7 @@ pub(crate) fn also_told(
     allocator: &str,
     state: &ClusterState,
 ) -> impl Iterator<Item = (NodeUuid, FactQuery)> {
-    let is_closed = |node: &&Arc<Node>| node.is_closed() && !node.offline && node.vm_capable;
+    let is_closed = |node: &&Arc<Node>| node.is_unallocatable() && !node.offline && node.vm_capable;
     let nodes = state.nodes.values().filter(is_closed);
     let is_external = allocator != BUILT_IN;
     nodes.filter(move |_| is_external).map(|node| (node.uuid, FactQuery::Node))
@@ -327,7 +327,7 @@ impl Choice<'_> {
 
     fn run_here(&self) -> Result<Answer, Fault> {
         let policy = |group: Option<&NodeGroup>| self.policy(group);
-        let info_of = |node| self.facts.answer(node, &Question::node());
+        let info_of = |node| self.facts.answer(node, &TypedQuery::node());
         let mut description = describe(self.cluster, self.state, &info_of, &policy);
         let request = self.request(&mut description)?;
         let n_online = description.nodes.iter().filter(|node| !node.is_offline).count();

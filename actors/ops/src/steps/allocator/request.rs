@@ -9,7 +9,7 @@ use gantry_model::config::{Defaults, DiskMode, DiskTemplate, Instance, NicMode, 
 use gantry_model::ids::{NetworkUuid, NodeUuid};
 use gantry_model::opcodes::{InstanceCreate, IpChoice};
 use gantry_model::params::HypervisorKind;
-use gantry_model::rpc::facts::Question;
+use gantry_model::rpc::facts::TypedQuery;
 use gantry_model::units::MiB;
 use serde_json::{Map, Value, json};
 
@@ -27,7 +27,7 @@ pub(super) fn document(request: &Choice<'_>) -> Value {
             "name": group.name,
             "alloc_policy": group.settings.alloc_policy,
             "networks": group.networks.keys().collect::<Vec<_>>(),
-            "ipolicy": request.policy(Some(group)).in_ganeti(),
+            "ipolicy": request.policy(Some(group)).to_ganeti_json(),
             "tags": group.tags,
         });
         (group.uuid.to_string(), described)
@@ -42,7 +42,7 @@ pub(super) fn document(request: &Choice<'_>) -> Value {
         "cluster_name": cluster.name,
         "cluster_tags": cluster.tags,
         "enabled_hypervisors": kinds.collect::<Vec<_>>(),
-        "ipolicy": request.policy(None).in_ganeti(),
+        "ipolicy": request.policy(None).to_ganeti_json(),
         "nodegroups": groups.collect::<Map<_, _>>(),
         "nodes": nodes.collect::<Map<_, _>>(),
         "instances": instances.collect::<Map<_, _>>(),
@@ -80,7 +80,7 @@ impl<'a> Promised<'a> {
                 instance.nodes().all(|current| current != node.uuid) && !is_candidate
             }
         };
-        let info = facts.answer(node.uuid, &Question::node());
+        let info = facts.answer(node.uuid, &TypedQuery::node());
         let info = info.filter(|_| !is_excluded && !node.offline && node.vm_capable);
         let secondary_ip = node.own_secondary_ip().map(|ip| ip.to_string());
         let mut described = json!({
@@ -89,7 +89,7 @@ impl<'a> Promised<'a> {
             "secondary_ip": secondary_ip.as_deref().unwrap_or(node.host()),
             // A vm_capable node that has not reported its resources would look empty.
             "offline": node.offline || (node.vm_capable && info.is_none()),
-            "drained": node.is_closed(),
+            "drained": node.is_unallocatable(),
             "master_candidate": node.master_candidate,
             "master_capable": node.master_capable,
             "vm_capable": node.vm_capable,
@@ -125,7 +125,7 @@ impl<'a> Promised<'a> {
 fn instance(request: &Choice<'_>, instance: &Instance) -> Value {
     let Choice { cluster, state, .. } = request;
     let beparams = instance.beparams.over(&cluster.beparams);
-    let defaults = state.defaults_on(instance.primary).unwrap_or(Defaults::of(cluster));
+    let defaults = state.defaults_on(instance.primary).unwrap_or(Defaults::for_cluster(cluster));
     let nics = instance.nics.iter().map(|interface| {
         let ip = interface.ip.map(|ip| ip.to_string());
         nic(Some(&interface.mac), ip, interface.network, &defaults.nic_parameters(interface))
@@ -142,7 +142,7 @@ fn instance(request: &Choice<'_>, instance: &Instance) -> Value {
         "nics": nics.collect::<Vec<_>>(),
         "disks": sized(disks.clone(), instance.disk_template),
         "disk_space_total": disks.map(|(size, ..)| size.0).sum::<u64>(),
-        "disk_template": instance.disk_template.in_ganeti(),
+        "disk_template": instance.disk_template.ganeti_name(),
         "disks_active": is_up(instance),
         "hypervisor": instance.hypervisor().as_str(),
     })
@@ -154,7 +154,7 @@ fn sized(
 ) -> Vec<Value> {
     let disk = |(size, mode, spindles): (MiB, DiskMode, Option<u32>)| {
         json!({
-            "dev_type": template.in_ganeti(),
+            "dev_type": template.ganeti_name(),
             "size": size.0,
             "mode": mode.as_str(),
             "spindles": spindles,
@@ -220,12 +220,12 @@ fn new(request: &Choice<'_>, op: &InstanceCreate, candidates: &[String]) -> Valu
     let beparams = op.beparams.over(&cluster.beparams);
     let nics = op.nics.iter().map(|interface| {
         let ip = interface.ip.filter(|ip| *ip != IpChoice::None).map(|ip| ip.to_string());
-        let network = interface.own_network().and_then(|name| state.find_network(name).ok());
+        let network = interface.requested_network().and_then(|name| state.find_network(name).ok());
         nic(
-            interface.own_mac(),
+            interface.requested_mac(),
             ip,
             network.map(|network| network.uuid),
-            &interface.nicparams().over(&cluster.nicparams),
+            &interface.nicparams().apply_to(&cluster.nicparams),
         )
     });
     let disks = op.disks.iter().map(|disk| (disk.size, disk.mode, disk.spindles));
@@ -234,7 +234,7 @@ fn new(request: &Choice<'_>, op: &InstanceCreate, candidates: &[String]) -> Valu
     let mut fields = json!({
         "type": "allocate",
         "name": op.instance_name,
-        "disk_template": op.disk_template.in_ganeti(),
+        "disk_template": op.disk_template.ganeti_name(),
         "group_name": request.group_name(op),
         "tags": op.tags,
         "os": op.os_type.as_deref().unwrap_or_default(),

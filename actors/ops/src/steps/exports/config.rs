@@ -6,9 +6,9 @@
 use gantry_engine::state::ClusterState;
 use gantry_model::config::disks::DiskKind;
 use gantry_model::config::exports::section::{
-    BACKEND, EXPORT, HYPERVISOR, INSTANCE, OS, UNCHANGED,
+    BACKEND, EXPORT, HYPERVISOR, HYPERVISOR_DEFAULTS, INSTANCE, OS,
 };
-use gantry_model::config::exports::{ExportConfig, FoundExport, LABEL, RAW_OS};
+use gantry_model::config::exports::{ExportConfig, FoundExport, OS_LABEL_KEY, RAW_OS};
 use gantry_model::config::images::image_of;
 use gantry_model::config::{
     Cluster, DISKS_MAX, DiskMode, DiskTemplate, Instance, NICS_MAX, OrDefault, OrNone,
@@ -19,7 +19,7 @@ use gantry_model::opcodes::{
     CreateMode, DiskRequest, InstanceCreate, IpChoice, NicRequest, PARAMETER_DEFAULT,
 };
 use gantry_model::params::{
-    BackendOverrides, CLUSTER_ONLY, GivenParams, HvOverrides, HypervisorKind, ParameterSet as _,
+    BackendOverrides, CLUSTER_ONLY, HvOverrides, HypervisorKind, ParameterSet as _, RawHvParams,
 };
 use gantry_model::units::{MiB, Timestamp};
 use serde::de::DeserializeOwned;
@@ -54,10 +54,10 @@ pub(crate) fn of_instance(
     config.set(EXPORT, "compression", "none");
     config.set(EXPORT, OS, RAW_OS);
     let is_raw = contents.raw || instance.os.is_empty() || image_of(&instance.os).is_some();
-    config.set(EXPORT, if is_raw { LABEL } else { OS }, &instance.os);
+    config.set(EXPORT, if is_raw { OS_LABEL_KEY } else { OS }, &instance.os);
     let beparams = instance.beparams.over(&cluster.beparams);
     config.set(INSTANCE, "name", &instance.name);
-    config.set(INSTANCE, "disk_template", instance.disk_template.rules().in_ganeti);
+    config.set(INSTANCE, "disk_template", instance.disk_template.rules().ganeti_name);
     config.set(INSTANCE, "hypervisor", instance.hypervisor());
     config.set(INSTANCE, "tags", instance.tags.join(" "));
     config.set(INSTANCE, "maxmem", beparams.maxmem);
@@ -73,13 +73,18 @@ pub(crate) fn of_instance(
     {
         let Some(value) = hvparams.get(spec.name) else { continue };
         let is_unchanged = value == spec.default && instance.hvparams.get(spec.name).is_none();
-        config.set(if is_unchanged { UNCHANGED } else { HYPERVISOR }, spec.name, value.to_text());
+        config.set(
+            if is_unchanged { HYPERVISOR_DEFAULTS } else { HYPERVISOR },
+            spec.name,
+            value.to_text(),
+        );
         // With Ganeti's default, the guest would boot a kernel of the node.
         if (instance.hypervisor(), spec.name) == (HypervisorKind::Kvm, "kernel_path") {
             config.set(HYPERVISOR, spec.name, value.to_text());
         }
     }
-    for (name, value) in cluster.settings.os.filled(&instance.os, &instance.osparams) {
+    for (name, value) in cluster.settings.os.effective_parameters(&instance.os, &instance.osparams)
+    {
         // The cluster may have a public default for a private parameter.
         if !instance.osparams_private.contains(&name) {
             config.set(OS, name, value);
@@ -120,7 +125,7 @@ fn add_devices(
         for (key, value) in [
             ("ivname", format!("disk/{index}")),
             ("dump", disk.uuid.to_string()),
-            ("origin", disk.lasting_id().to_string()),
+            ("origin", disk.stable_id().to_string()),
             ("size", disk.size.0.to_string()),
             ("name", or_none(disk.name.as_ref())),
             ("mode", disk.mode.as_str().to_owned()),
@@ -171,8 +176,9 @@ pub(crate) fn fill(
     let old_name: InstanceName = read(config, "name")?.ok_or_else(|| invalid("name", ""))?;
     let mut op = requested.clone();
     let mut warnings = Vec::new();
-    let is_raw = config.section(EXPORT).any(|(key, _)| key == LABEL);
-    let os = config.get(EXPORT, if is_raw { LABEL } else { OS }).unwrap_or_default().to_owned();
+    let is_raw = config.section(EXPORT).any(|(key, _)| key == OS_LABEL_KEY);
+    let os =
+        config.get(EXPORT, if is_raw { OS_LABEL_KEY } else { OS }).unwrap_or_default().to_owned();
     let config = &if export.is_signed {
         config.clone()
     } else {
@@ -195,7 +201,7 @@ pub(crate) fn fill(
     }
     fill_hypervisor(&mut op, config, &cluster.hypervisor_defaults(&os), &mut warnings)?;
     fill_backend(&mut op, config, cluster)?;
-    fill_os(&mut op, config, &cluster.settings.os.filled(&os, &Default::default()));
+    fill_os(&mut op, config, &cluster.settings.os.effective_parameters(&os, &Default::default()));
     fill_nics(&mut op, config, cluster, old_name == requested.instance_name)?;
     if !export.is_signed {
         super::untrusted::check_routes(requested, &op.nics, cluster)?;
@@ -229,7 +235,7 @@ fn fill_hypervisor(
     let mut overrides = HvOverrides::none(kind);
     let mut unknown = Vec::new();
     let defaults = overrides.over(inherited);
-    for section in [UNCHANGED, HYPERVISOR] {
+    for section in [HYPERVISOR_DEFAULTS, HYPERVISOR] {
         for (name, text) in config.section(section) {
             if CLUSTER_ONLY.contains(&name.as_str())
                 || op.hvparams.names().any(|overridden| overridden == name)
@@ -241,7 +247,7 @@ fn fill_hypervisor(
                 continue;
             };
             let is_implied = op.identify_defaults
-                || config.section(UNCHANGED).any(|entry| entry == (name, text));
+                || config.section(HYPERVISOR_DEFAULTS).any(|entry| entry == (name, text));
             // Ganeti writes Python's `None` for a parameter without a value.
             if text != "None" && !(is_implied && default.to_text() == *text) {
                 overrides.set(name, text).map_err(|error| {
@@ -250,8 +256,8 @@ fn fill_hypervisor(
             }
         }
     }
-    op.hvparams.put_into(&mut overrides).map_err(|error| guest::refused(&error))?;
-    op.hvparams = GivenParams::from(&overrides);
+    op.hvparams.merge_into(&mut overrides).map_err(|error| guest::refused(&error))?;
+    op.hvparams = RawHvParams::from(&overrides);
     warnings.extend(some_names(unknown).map(|names| {
         format!(" - WARNING: Hypervisor {kind} lacks these parameters of the export: {names}")
     }));
@@ -293,7 +299,7 @@ fn fill_os(
     }
     let inherited =
         config.private.clone().filter(|name| !overridden.iter().any(|other| other == name));
-    let private = op.osparams_private.with(&inherited);
+    let private = op.osparams_private.merged_with(&inherited);
     op.osparams_private = private.without_value(PARAMETER_DEFAULT);
     op.osparams.retain(|_, value| value != PARAMETER_DEFAULT);
 }
@@ -346,7 +352,7 @@ fn fill_nics(
 fn changed_nic(mut exported: NicRequest, requested: NicRequest, is_same_name: bool) -> NicRequest {
     let is_other_network = requested.network != exported.network;
     let leaves_network = exported.network.is_some() && is_other_network;
-    if requested.own_network().is_some() && is_other_network {
+    if requested.requested_network().is_some() && is_other_network {
         exported = NicRequest {
             mac: exported.mac,
             name: exported.name,

@@ -4,7 +4,7 @@
 //! the node, such as a path, a program or a QEMU argument, must be the cluster's default or come
 //! from the operator.
 
-use gantry_model::config::exports::section::{HYPERVISOR, OS, UNCHANGED};
+use gantry_model::config::exports::section::{HYPERVISOR, HYPERVISOR_DEFAULTS, OS};
 use gantry_model::config::exports::{ExportConfig, FoundExport};
 use gantry_model::config::images::image_of;
 use gantry_model::config::{Cluster, NicMode, OrDefault};
@@ -118,7 +118,7 @@ pub(super) fn check_routes(
 ) -> Result<(), Fault> {
     for (index, nic) in nics.iter().enumerate() {
         let mode = nic.mode.and_then(OrDefault::own).unwrap_or(cluster.nicparams.mode);
-        let is_routed = mode == NicMode::Routed && nic.own_network().is_none();
+        let is_routed = mode == NicMode::Routed && nic.requested_network().is_none();
         let is_requested =
             requested.nics.get(index).is_some_and(|requested| requested.ip.is_some());
         if let Some(IpChoice::Address(ip)) = nic.ip
@@ -144,7 +144,7 @@ fn confine_hypervisor(
 ) -> Vec<String> {
     let inherited = HvOverrides::none(kind).over(&cluster.hypervisor_defaults(os));
     let mut to_confirm = Vec::new();
-    for section in [UNCHANGED, HYPERVISOR] {
+    for section in [HYPERVISOR_DEFAULTS, HYPERVISOR] {
         let Some(values) = config.sections.get_mut(section) else { continue };
         values.retain(|name, value| {
             // An unknown parameter only causes a warning later.
@@ -156,7 +156,7 @@ fn confine_hypervisor(
             {
                 return true;
             }
-            let is_default = section == UNCHANGED
+            let is_default = section == HYPERVISOR_DEFAULTS
                 || value == "None"
                 || spec.default.to_text() == *value
                 || GANETI_DEFAULTS.contains(&(name, value))
@@ -186,7 +186,7 @@ fn confine_os(
     if os.is_empty() || image_of(os).is_some() {
         return Vec::new();
     }
-    let inherited = cluster.settings.os.filled(os, &Default::default());
+    let inherited = cluster.settings.os.effective_parameters(os, &Default::default());
     let is_overridden = |name: &str| {
         let mut hidden = op.osparams_private.names().chain(op.osparams_secret.names());
         op.osparams.contains_key(name) || hidden.any(|overridden| overridden == name)

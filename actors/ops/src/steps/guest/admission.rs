@@ -5,7 +5,7 @@ use gantry_engine::state::ClusterState;
 use gantry_model::config::{GuestSpec, Node};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::params::HvParams;
-use gantry_model::rpc::facts::{Facts, Question};
+use gantry_model::rpc::facts::{Facts, TypedQuery};
 use gantry_model::units::MiB;
 
 use crate::need;
@@ -29,7 +29,7 @@ fn free_memory(
     spec: &GuestSpec,
     min_memory: MiB,
 ) -> Result<MiB, Fault> {
-    let info = need(facts, node, &Question::node())?;
+    let info = need(facts, node, &TypedQuery::node())?;
     let free = memory::free_for(state, node.uuid, info, spec.instance, spec.memory);
     // `mem_path` may be a hugetlbfs or a tmpfs, so either kind of memory will do.
     let free = match &spec.hvparams {
@@ -74,6 +74,6 @@ pub(crate) fn fits_on_node(
         firmware::check(instance, &spec.hvparams)?;
     }
     let free = free_memory(state, facts, node, spec, min_memory.min(spec.memory))?;
-    need(facts, node, &Question::can_run(spec.clone()))?;
+    need(facts, node, &TypedQuery::can_run(spec.clone()))?;
     Ok(Some(free).filter(|free| *free < spec.memory))
 }

@@ -1,7 +1,7 @@
 //! Tests of OP_TEST_DELAY.
 
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::jobs::steps::{Act, StepResult};
+use gantry_model::jobs::steps::{StepAction, StepResult};
 use gantry_model::opcodes::{DELAY_MAX, OpCode, TestDelay};
 use gantry_model::rpc::calls::{CallAnswer, NodeCall};
 use gantry_model::units::Millis;
@@ -66,7 +66,8 @@ fn every_round_waits_on_the_master_and_then_on_each_node() {
     let op = delay().into();
     let steps = all_steps(&op, &Rig::new().check(&op).expect("not refused"));
     assert_eq!(steps.len(), 9);
-    let kinds: Vec<bool> = steps.iter().map(|step| matches!(step.act, Act::Wait { .. })).collect();
+    let kinds: Vec<bool> =
+        steps.iter().map(|step| matches!(step.act, StepAction::Wait { .. })).collect();
     assert_eq!(kinds[..3], [true, false, false]);
     let messages: Vec<&str> = steps.iter().filter_map(|step| step.says.as_deref()).collect();
     let round = |number| format!("Test delay iteration {number}/2");
@@ -104,7 +105,7 @@ fn interruptible_delay_waits_on_the_master_and_announces_its_socket_once() {
     let keeps: Vec<bool> = steps
         .iter()
         .map(|step| match &step.act {
-            Act::Call { node, call } if *node == node_id(1) => match call.as_ref() {
+            StepAction::Call { node, call } if *node == node_id(1) => match call.as_ref() {
                 NodeCall::NodeDelay(call) => call.socket.as_ref().expect("a socket").keep,
                 other => panic!("{other:?}"),
             },

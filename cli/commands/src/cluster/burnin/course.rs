@@ -14,7 +14,7 @@ use gantry_htools::http_get;
 use gantry_model::config::{DiskTemplate, NicMode, Node};
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::opcodes::{BackupQuery, OpRequest};
-use gantry_model::params::{GivenParams, HvOverrides};
+use gantry_model::params::{HvOverrides, RawHvParams};
 use gantry_model::query::{InstanceStatus, Resource};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -108,7 +108,7 @@ async fn set_up(ctx: &mut Context<'_>, args: Args) -> Result<Setup, CommandError
         let text = format!("there is an instance or an export named {name}, which would be lost");
         return Err(CommandError::argument(text).hint("choose names that are not in use"));
     }
-    let hvparams = json!(overrides.as_ref().map(GivenParams::from).unwrap_or_default());
+    let hvparams = json!(overrides.as_ref().map(RawHvParams::from).unwrap_or_default());
     let is_routed = cluster.nicparams.mode == NicMode::Routed;
     Ok(Setup { args, nodes, hypervisor, hvparams, osparams, ext_params, is_routed })
 }

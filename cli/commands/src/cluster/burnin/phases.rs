@@ -166,7 +166,7 @@ impl Setup {
         if self.template().is_mirrored() {
             return Ok(None);
         }
-        require(self.template().is_everywhere(), SkipReason::LocalDisks)?;
+        require(self.template().is_reachable_everywhere(), SkipReason::LocalDisks)?;
         self.other_node(instance).map(Some)
     }
 
@@ -263,7 +263,7 @@ impl Setup {
     }
 
     fn move_disks(&self, instance: &TestInstance) -> Ops {
-        let is_local = !self.template().is_mirrored() && !self.template().is_everywhere();
+        let is_local = !self.template().is_mirrored() && !self.template().is_reachable_everywhere();
         require(is_local, SkipReason::NothingToCopy)?;
         let target = self.other_node(instance)?;
         let fields =

@@ -109,7 +109,7 @@ impl GroupPolicyArgs {
 
 fn ratio_argument(text: &str) -> Result<Ratio, ParseError> {
     let expected = "a number with at most three decimals";
-    Ratio::read(text).ok_or_else(|| ParseError::new("ratio", text, expected))
+    Ratio::parse_decimal(text).ok_or_else(|| ParseError::new("ratio", text, expected))
 }
 
 impl PolicyChangeArgs {
@@ -151,7 +151,7 @@ impl PolicyArgs {
             apply_legacy_spec(&mut policy, name, text)?;
         }
         let policy =
-            change.over(&policy).map_err(|error| CommandError::argument(error.to_string()))?;
+            change.apply_to(&policy).map_err(|error| CommandError::argument(error.to_string()))?;
         let disabled: Vec<&str> = (policy.disk_templates.iter())
             .filter(|template| !enabled.contains(template))
             .map(|template| template.as_str())

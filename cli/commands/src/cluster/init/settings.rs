@@ -20,7 +20,7 @@ use gantry_model::config::{
     COMPRESSION_TOOLS, ClusterSettings, DiskTemplate, JobPlacement, MacPrefix, MasterIpChoice,
 };
 use gantry_model::opcodes::ClusterSetParams;
-use gantry_model::params::is_plain_path;
+use gantry_model::params::is_normalized_abs_path;
 
 use crate::cluster::allocators::AllocatorArgs;
 use crate::cluster::master_ip::{MasterIpArgs, master_ip_argument};
@@ -289,7 +289,7 @@ fn compression_tools(input: &[String]) -> Vec<String> {
 pub(super) struct UidPool(Vec<(u32, u32)>);
 
 fn directory_argument(text: &str) -> Result<String, ParseError> {
-    if is_plain_path(text) {
+    if is_normalized_abs_path(text) {
         Ok(text.to_owned())
     } else {
         Err(ParseError::new("directory", text, "an absolute path without . and .."))
@@ -306,7 +306,10 @@ fn volume_group_argument(text: &str) -> Result<String, ParseError> {
 }
 
 fn image_argument(text: &str) -> Result<String, ParseError> {
-    if text.is_empty() || is_plain_path(text) || gantry_model::config::images::is_download(text) {
+    if text.is_empty()
+        || is_normalized_abs_path(text)
+        || gantry_model::config::images::is_download(text)
+    {
         Ok(text.to_owned())
     } else {
         Err(ParseError::new("image", text, "an absolute path, or an http, https or ftp URL"))

@@ -6,7 +6,7 @@ use gantry_client::View;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::jobs::run_quietly;
-use gantry_model::config::{AdminState, NodeTerms};
+use gantry_model::config::{AdminState, JoinOptions};
 use gantry_model::ids::NodeUuid;
 use gantry_model::messages::{MergeTags, TokenIssue};
 use gantry_model::names::{InstanceName, NodeName};
@@ -135,7 +135,7 @@ async fn move_node(
     let request = TokenIssue {
         node_name: node.name.clone(),
         valid: TOKEN_LIFETIME,
-        terms: NodeTerms::default(),
+        join_options: JoinOptions::default(),
         readd: Some(Box::default()),
         priority: 0,
         reason: ctx.reason(),

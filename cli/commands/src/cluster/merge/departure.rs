@@ -12,7 +12,7 @@ use gantry_framework::jobs::run_quietly;
 use gantry_framework::output::join_names;
 use gantry_model::config::{AdminState, Instance, Successor};
 use gantry_model::errors::FaultCode;
-use gantry_model::messages::{HandOver, Holdings, Merge, MergeTags};
+use gantry_model::messages::{ClusterInventory, HandOver, Merge, MergeTags};
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::{InstanceDeactivateDisks, InstanceShutdown, TagsDel, TagsSet};
 use gantry_model::query::InstanceStatus;
@@ -72,7 +72,7 @@ pub(super) async fn take_over(
     result.map(drop).map_err(|error| error.hint(format!("cluster {name} has ended; {RESUME_HINT}")))
 }
 
-fn running_instances(holdings: &Holdings) -> impl Iterator<Item = &str> {
+fn running_instances(holdings: &ClusterInventory) -> impl Iterator<Item = &str> {
     let up = holdings.instances.iter().filter(|instance| instance.admin_state == AdminState::Up);
     up.map(|instance| instance.name.as_str())
 }
@@ -80,13 +80,13 @@ fn running_instances(holdings: &Holdings) -> impl Iterator<Item = &str> {
 /// Submits the other cluster's configuration for merging, and returns the warnings.
 async fn submit_merge(
     ctx: &mut Context<'_>,
-    holdings: Box<Holdings>,
+    inventory: Box<ClusterInventory>,
     args: &Args,
     dry_run: bool,
 ) -> Result<Vec<String>, CommandError> {
-    let name = holdings.cluster.name.clone();
+    let name = inventory.cluster.name.clone();
     let is_strict = args.parameter_conflicts == Conflicts::Strict;
-    let merge = Merge { holdings, groups: args.same_groups(), is_strict, dry_run };
+    let merge = Merge { inventory, groups: args.same_groups(), is_strict, dry_run };
     let report = ctx.client().await?.merge(&merge).await?;
     ctx.set_document(json!(report));
     for conflict in &report.conflicts {
@@ -101,7 +101,7 @@ async fn submit_merge(
 /// Detects a firewall between the clusters before the old cluster is retired.
 async fn check_nodes_answer(
     ctx: &mut Context<'_>,
-    holdings: &Holdings,
+    holdings: &ClusterInventory,
     args: &Args,
 ) -> Result<(), CommandError> {
     for node in &holdings.nodes {
@@ -120,7 +120,7 @@ async fn check_nodes_answer(
 async fn retire_other_cluster(
     ctx: &mut Context<'_>,
     other: &mut OtherCluster,
-    holdings: &Holdings,
+    holdings: &ClusterInventory,
     args: &Args,
     tags: &MergeTags,
 ) -> Result<(), CommandError> {
@@ -158,7 +158,7 @@ async fn retire_other_cluster(
 /// stay marked as up.
 async fn stop_instances(
     ctx: &mut Context<'_>,
-    holdings: &Holdings,
+    holdings: &ClusterInventory,
     args: &Args,
 ) -> Result<(), CommandError> {
     let instances: Vec<InstanceStatusView> = ctx.client().await?.list(&[]).await?;
@@ -187,7 +187,7 @@ async fn stop_instances(
 async fn hand_over(
     ctx: &mut Context<'_>,
     other_client: &Client,
-    before: &Holdings,
+    before: &ClusterInventory,
     args: &Args,
 ) -> Result<(), CommandError> {
     ctx.print_line(&format!("Ending cluster {}", before.cluster.name))?;

@@ -14,7 +14,7 @@ use gantry_framework::error::CommandError;
 use gantry_framework::output::join_names;
 use gantry_framework::parse::arguments::address_argument;
 use gantry_framework::parse::duration::parse_duration;
-use gantry_model::messages::{MergeTags, SameGroups};
+use gantry_model::messages::{GroupConflictPolicy, MergeTags};
 use gantry_model::units::Millis;
 use serde_json::json;
 
@@ -89,10 +89,10 @@ enum Restart {
 }
 
 impl Args {
-    fn same_groups(&self) -> Option<SameGroups> {
+    fn same_groups(&self) -> Option<GroupConflictPolicy> {
         self.groups.map(|groups| match groups {
-            Groups::Merge => SameGroups::Merge,
-            Groups::Rename => SameGroups::Rename,
+            Groups::Merge => GroupConflictPolicy::Merge,
+            Groups::Rename => GroupConflictPolicy::Rename,
         })
     }
 
@@ -114,7 +114,7 @@ fn with_other_cluster_hint(error: CommandError) -> CommandError {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     // Take the cluster's id from the certificate, because the other cluster may no longer exist.
-    let tags = MergeTags::of(ctx.machine.cluster_of_certificate(&args.other)?);
+    let tags = MergeTags::for_cluster(ctx.machine.cluster_of_certificate(&args.other)?);
     if ctx.client().await?.cluster().await?.cluster.tags.contains(&tags.added) {
         let pending = arrival::pending_names(ctx, &tags).await?;
         ctx.set_document(json!({ "left": pending }));

@@ -7,8 +7,8 @@ use gantry_framework::jobs::run_quietly;
 use gantry_model::config::{AdminState, DiskTemplate};
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::opcodes::{
-    Expected, InstanceActivateDisks, InstanceMigrate, InstanceShutdown, InstanceStartup, OpRequest,
-    SHUTDOWN_TIMEOUT, TagsDel, TagsSet,
+    InstanceActivateDisks, InstanceMigrate, InstanceShutdown, InstanceStartup, OpRequest,
+    Precondition, SHUTDOWN_TIMEOUT, TagsDel, TagsSet,
 };
 use gantry_model::query::{InstanceStatus, Resource};
 use gantry_model::tags::TagObject;
@@ -55,7 +55,8 @@ impl Guest {
     }
 
     fn can_migrate(&self) -> bool {
-        let is_shared = self.disk_template.is_mirrored() || self.disk_template.is_everywhere();
+        let is_shared =
+            self.disk_template.is_mirrored() || self.disk_template.is_reachable_everywhere();
         is_shared && self.live_migration != Some(false)
     }
 
@@ -85,7 +86,7 @@ impl Guest {
         };
         // A job from an interrupted attempt may migrate the guest first. This one must not undo it.
         op.common.expected =
-            vec![Expected::PrimaryOut { instance: self.name.clone(), offline: false }];
+            vec![Precondition::PrimaryOut { instance: self.name.clone(), offline: false }];
         let tags = vec![format!("{prefix}{}", node.uuid)];
         vec![TagsSet { object: self.tag_object(), tags }.into(), op]
     }

@@ -1,10 +1,10 @@
 //! Chooses the nodes of each round. This module does no I/O.
 
-use gantry_model::messages::LogHolders;
+use gantry_model::messages::RaftMembers;
 
 /// The constraints on which nodes may share a round.
 pub(super) struct RoundRules<'a> {
-    pub(super) raft_members: &'a LogHolders,
+    pub(super) raft_members: &'a RaftMembers,
     pub(super) master: &'a str,
     /// The node on which this command runs. It goes last, because rebooting it kills the command.
     pub(super) local_node: Option<&'a str>,
@@ -14,7 +14,7 @@ pub(super) struct RoundRules<'a> {
 }
 
 /// Returns how many more voters may be down without losing the quorum.
-pub(super) fn n_spare_voters(holders: &LogHolders) -> usize {
+pub(super) fn n_spare_voters(holders: &RaftMembers) -> usize {
     let n_silent = holders.voters.iter().filter(|voter| holders.silent.contains(voter)).count();
     (holders.voters.len().saturating_sub(1) / 2).saturating_sub(n_silent)
 }
@@ -60,7 +60,7 @@ mod tests {
 
     fn rounds(nodes: &str, voters: &str, own: &str, n_max: usize) -> String {
         let voters = voters.split(' ').map(str::to_owned).collect();
-        let holders = LogHolders { voters, ..LogHolders::default() };
+        let holders = RaftMembers { voters, ..RaftMembers::default() };
         // Nodes whose names end in ! cannot be down together with others.
         let together = |names: &[&str]| {
             names
@@ -98,7 +98,7 @@ mod tests {
     #[test]
     fn unresponsive_voter_reduces_spare_voters() {
         let voters = ["a", "b", "c"].map(String::from).to_vec();
-        let mut holders = LogHolders { voters, ..LogHolders::default() };
+        let mut holders = RaftMembers { voters, ..RaftMembers::default() };
         assert_eq!(n_spare_voters(&holders), 1);
         holders.silent = vec!["c".to_owned()];
         assert_eq!(n_spare_voters(&holders), 0);

@@ -203,7 +203,7 @@ async fn poll_step(
 
 #[cfg(test)]
 mod tests {
-    use gantry_model::rpc::calls::Ran;
+    use gantry_model::rpc::calls::ProgramResult;
 
     use super::*;
 
@@ -221,7 +221,7 @@ mod tests {
 
     #[test]
     fn reboot_step_finishes_only_after_the_machine_has_booted() {
-        let ended = |status| RunState::Ended(Ran { status, output: String::new() });
+        let ended = |status| RunState::Ended(ProgramResult { status, output: String::new() });
         let judge = |line: &str, state, has_rebooted| {
             Step::new(line.to_owned()).status(&RunProgress { state, has_rebooted })
         };

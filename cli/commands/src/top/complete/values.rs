@@ -24,7 +24,7 @@ pub(super) fn candidates(verb: &str, option: &str, typed: &str) -> Vec<String> {
             complete(HypervisorKind::ALL.map(HypervisorKind::as_str).into(), ":")
         }
         "hypervisor-parameters" => {
-            let kind = typed.split(':').next().and_then(HypervisorKind::from_word);
+            let kind = typed.split(':').next().and_then(HypervisorKind::from_name);
             let specs = kind.unwrap_or(HypervisorKind::Kvm).specs().iter();
             complete(specs.map(|spec| spec.name).collect(), "=")
         }

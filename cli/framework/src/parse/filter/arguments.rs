@@ -91,6 +91,6 @@ fn name_filter(arg: &str) -> Result<Filter, RowSelectionError> {
         return Ok(Filter::equal(FIELD, FilterValue::Text(arg.to_owned())));
     }
     let invalid = |source| RowSelectionError::Glob { glob: arg.to_owned(), source };
-    let pattern = Pattern::of_glob(arg).map_err(invalid)?;
+    let pattern = Pattern::from_glob(arg).map_err(invalid)?;
     Ok(Filter::Matches { field: FIELD.to_owned(), pattern })
 }

@@ -118,7 +118,7 @@ impl Parser<'_> {
             "=*" => self.glob(field),
             "!*" => self.glob(field).map(not),
             operator => {
-                let comparison = Comparison::of_operator(operator)
+                let comparison = Comparison::from_operator(operator)
                     .expect("every other operator of the lexer is a comparison");
                 Ok(Filter::Compare { field, comparison, value: self.value()? })
             }
@@ -180,7 +180,7 @@ impl Parser<'_> {
             Token::Quoted(glob) => {
                 let invalid =
                     |error| SyntaxError { at, expected: format!("Invalid pattern ({error})") };
-                let pattern = Pattern::of_glob(&glob).map_err(invalid)?;
+                let pattern = Pattern::from_glob(&glob).map_err(invalid)?;
                 Ok(Filter::Matches { field, pattern })
             }
             _ => Err(SyntaxError { at, expected: "Expected a quoted text".to_owned() }),

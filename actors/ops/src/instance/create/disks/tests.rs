@@ -2,9 +2,9 @@
 
 use gantry_model::config::{DiskLocation, DiskTemplate};
 use gantry_model::errors::FaultCode;
-use gantry_model::jobs::steps::{Act, StepResult};
+use gantry_model::jobs::steps::{StepAction, StepResult};
 use gantry_model::opcodes::{DiskRequest, InstanceCreate};
-use gantry_model::rpc::calls::{Allocation, Answered, DiskCreate, NodeCall};
+use gantry_model::rpc::calls::{Allocation, CallWithAnswer, DiskCreate, NodeCall};
 use gantry_model::units::MiB;
 
 use crate::rig::{Rig, done, node_id};
@@ -131,7 +131,7 @@ fn disks_that_read_as_zeros_are_not_wiped() {
         crate::next(&op, &plan, &journal).expect("the plan can be read")
     {
         let mut record = done(*step);
-        if let Act::Call { call, .. } = &record.step.act {
+        if let StepAction::Call { call, .. } = &record.step.act {
             match call.as_ref() {
                 // Only the first disk reads as zeros.
                 NodeCall::DiskCreate(create) if create.disk.index == 0 => {

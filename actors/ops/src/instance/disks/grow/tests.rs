@@ -3,7 +3,7 @@
 use gantry_model::config::{AdminState, Disk, DiskTemplate, InstancePolicy};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::FaultCode;
-use gantry_model::jobs::steps::{Act, Step};
+use gantry_model::jobs::steps::{Step, StepAction};
 use gantry_model::opcodes::{InstanceGrowDisk, OpCode, RebootType};
 use gantry_model::units::MiB;
 
@@ -138,7 +138,7 @@ fn repeating_the_command_finishes_an_interrupted_growth() {
 fn growing_to_the_current_size_leaves_the_config_unchanged() {
     let fixture = Rig::with_running();
     let steps = steps(&fixture, to(1024));
-    assert!(steps.iter().all(|step| matches!(step.act, Act::Call { .. })), "{steps:?}");
+    assert!(steps.iter().all(|step| matches!(step.act, StepAction::Call { .. })), "{steps:?}");
     assert_eq!(steps.len(), 2);
 }
 
@@ -283,7 +283,7 @@ fn space_that_a_guest_may_have_used_is_never_wiped() {
     let change =
         InstanceChange::Start { epoch: fixture.instance().run_epoch.next(), remember: false };
     let start = ConfigDelta::InstanceChange { instance: instance().uuid, expected: None, change };
-    fixture.act(&Act::change(start)).expect("recorded");
+    fixture.act(&StepAction::change(start)).expect("recorded");
     assert_eq!(wiped(&fixture, to(1026)), [""; 0]);
     assert_eq!(wiped(&fixture, startup()), [""; 0]);
 }

@@ -9,10 +9,10 @@ use gantry_model::config::disks::{DiskKind, Reach};
 use gantry_model::config::{GuestSpec, Instance, Node};
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::opcodes::InstanceMigrate;
 use gantry_model::params::MigrationMode;
-use gantry_model::rpc::calls::{CopyStage, Receiver};
+use gantry_model::rpc::calls::{CopyDestination, CopyStage};
 use gantry_model::rpc::facts::{FactQuery, Facts};
 
 use super::super::{cannot_move, movable};
@@ -86,7 +86,7 @@ pub(crate) fn steps(
     script.add_all(plan.left.map(|epoch| stop_old(instance, target.uuid, epoch)));
     prepare(plan, &mut script);
     let receiver =
-        Receiver { node: target.uuid, address: target.address.clone(), epoch: spec.epoch };
+        CopyDestination { node: target.uuid, address: target.address.clone(), epoch: spec.epoch };
     script.add_all(copies.run(Some(&receiver), done).into_iter().filter(|_| is_needed(instance)));
     send_memory(plan, &mut script, done);
     if is_needed(instance) {
@@ -94,7 +94,7 @@ pub(crate) fn steps(
     }
     script.add(assign);
     let name = format!("resume instance {} on node {}", instance.name, target.name);
-    let resume_action = Act::call(target.uuid, resume(instance, spec.epoch));
+    let resume_action = StepAction::call(target.uuid, resume(instance, spec.epoch));
     let has_failed =
         done.iter().any(|record| record.step.act == resume_action && record.has_failed());
     script.add(Step::new(name, resume_action.clone()).may_fail());
