@@ -16,7 +16,7 @@ use gantry_model::config::trust::RevocationList;
 use gantry_model::ids::NodeUuid;
 use gantry_model::messages::{cluster_path, locks_path};
 use gantry_node::journal::Journal;
-use gantry_node::{NodeConfig, NodeSide};
+use gantry_node::{NodeAgent, NodeConfig};
 use gantry_runtime::{Platform, System, SystemConfig, SystemEvent};
 use gantry_store::{Leadership, Store, StoreConfig};
 use gantry_wire::{BootId, ErrorChain};
@@ -80,7 +80,7 @@ pub struct Assembly {
     store: Option<Store>,
     signer: Option<Arc<dyn CertificateSigner>>,
     lock_waits: Arc<LockWaits>,
-    node_agent: NodeSide,
+    node_agent: NodeAgent,
     leave: watch::Sender<bool>,
     /// The master according to the last `FollowMaster` message.
     announced_master: watch::Receiver<NodeUuid>,
@@ -101,7 +101,7 @@ impl Assembly {
         let NodeParts { platform, node, boot, master, candidate, node_config, leave, revocations } =
             parts;
         let system = System::new(platform.clone(), SystemConfig { node: node.into(), boot });
-        let journal = NodeSide::open_journal(&system, &node_config).await;
+        let journal = NodeAgent::open_journal(&system, &node_config).await;
         let journal = journal.map_err(DaemonError::context("open the journal"))?;
         let (store, signer) = match candidate {
             Some(CandidateParts { log, signer }) => {
@@ -229,7 +229,7 @@ impl Assembly {
             tracing::warn!("the master role was not released in time");
         }
         if let Some(store) = &self.store {
-            self.node_agent.note_revision(store.snapshot().revision).await;
+            self.node_agent.record_revision(store.snapshot().revision).await;
         }
         self.node_agent.shutdown(STOP_GRACE).await;
         if !self.system.shutdown(STOP_GRACE).await {
@@ -247,11 +247,11 @@ async fn start_actors(
     store: Option<&Store>,
     config: NodeConfig,
     journal: Journal,
-) -> Result<NodeSide, DaemonError> {
+) -> Result<NodeAgent, DaemonError> {
     if let Some(store) = store {
         raft_transport::spawn_receiver(system, store)?;
     }
-    let started = NodeSide::start(system, config, journal).await;
+    let started = NodeAgent::start(system, config, journal).await;
     started.map_err(DaemonError::context("start the actors of the node"))
 }
 

@@ -188,7 +188,7 @@ impl Membership for NodeMembership {
         Ok(())
     }
 
-    fn left(&self) {
+    fn on_left(&self) {
         self.leave.send_replace(true);
     }
 }

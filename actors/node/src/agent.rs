@@ -18,8 +18,8 @@ use tokio::sync::watch;
 
 use crate::actors::{ActorRefs, LocalActor, MasterIpActor, NodeActor, Readiness, activator};
 use crate::calls::{
-    ChecksumRequest, DiskPart, ImageCopy, Wanted, receive_disk, send_checksums, send_part,
-    serve_cross_cluster, serve_dump, serve_image,
+    ChecksumRequest, CrossClusterRequest, DiskPart, ImageCopy, receive_disk, send_checksums,
+    send_part, serve_cross_cluster, serve_dump, serve_image,
 };
 use crate::config::NodeConfig;
 use crate::env::NodeEnv;
@@ -33,15 +33,15 @@ use crate::transfer::incoming::{GuestDisk, GuestMemory, GuestPages, receive, rec
 /// Timeout for adopting the running guests. Querying a thousand guests takes a few seconds. A
 /// shorter timeout would fail the start of a busy node after a reboot; a longer one would hide a
 /// hung hypervisor.
-pub const ADOPT_DEADLINE: Duration = Duration::from_secs(60);
+pub const ADOPT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Timeout for opening the journal, which takes milliseconds, or seconds if it needs repair.
-const OPEN_DEADLINE: Duration = Duration::from_secs(60);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long a backend's blocking work waits for a thread. Image copies occupy threads for minutes,
 /// so a shorter timeout would fail operations that only need to wait; a longer one would hide hung
 /// storage.
-const BACKEND_WAIT: Duration = Duration::from_secs(30 * 60);
+const BACKEND_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 /// Why the node agent did not start. No part of it is left running.
 #[derive(Debug, thiserror::Error)]
@@ -56,21 +56,21 @@ pub enum StartError {
     #[error("could not start the node's actor")]
     Spawn(#[source] SpawnError),
     /// The guests of an earlier run could not be listed.
-    #[error("could not find the guests of an earlier run within {ADOPT_DEADLINE:?}")]
+    #[error("could not find the guests of an earlier run within {ADOPT_TIMEOUT:?}")]
     Adopt(#[source] Fault),
     /// A hypervisor did not answer at all.
-    #[error("no answer within {ADOPT_DEADLINE:?} about the guests of an earlier run")]
-    AdoptHangs,
+    #[error("no answer within {ADOPT_TIMEOUT:?} about the guests of an earlier run")]
+    AdoptTimedOut,
 }
 
 /// A handle to the running node agent. Dropping it has no effect, as the system owns the actors.
-pub struct NodeSide {
+pub struct NodeAgent {
     system: System,
     env: Arc<NodeEnv>,
     refs: Arc<ActorRefs>,
 }
 
-impl std::fmt::Debug for NodeSide {
+impl std::fmt::Debug for NodeAgent {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("NodeAgent").field("node", &self.env.node).finish_non_exhaustive()
     }
@@ -84,7 +84,7 @@ fn spawn(env: &NodeEnv, serve: impl Future<Output = ()> + Send + 'static) {
     }
 }
 
-impl NodeSide {
+impl NodeAgent {
     /// Opens the journal to pass to [`Self::start`].
     ///
     /// # Errors
@@ -94,7 +94,7 @@ impl NodeSide {
         let platform = system.platform();
         let medium = config.journal.clone();
         let location = medium.clone();
-        let deadline = platform.clock().now() + OPEN_DEADLINE;
+        let deadline = platform.clock().now() + OPEN_TIMEOUT;
         let open = move || Journal::open_on(location);
         let opened =
             platform.blocking(BlockingClass::Disk, "open the journal", "node", deadline, open);
@@ -104,7 +104,7 @@ impl NodeSide {
     /// Adopts the running guests, and then starts accepting calls.
     ///
     /// # Errors
-    /// [`StartError::Adopt`] or [`StartError::AdoptHangs`] if the guests cannot be listed, because
+    /// [`StartError::Adopt`] or [`StartError::AdoptTimedOut`] if the guests cannot be listed, because
     /// a node must not operate without knowing them. [`StartError::Spawn`] if an actor cannot
     /// start.
     pub async fn start(
@@ -114,7 +114,7 @@ impl NodeSide {
     ) -> Result<Self, StartError> {
         let env = NodeEnv::new(system, config, Arc::new(journal));
         crate::storage::replicas::set_arbiters(&env);
-        crate::storage::disk_links::forget_earlier_boot(&env).await;
+        crate::storage::disk_links::remove_stale_links(&env).await;
         let (readiness, ready) = watch::channel(Readiness::Adopting);
         let path = node_path(env.node);
         let refs = Arc::new(ActorRefs::default());
@@ -128,8 +128,8 @@ impl NodeSide {
         // These cannot be set yet, because both cells were created above.
         let _unset = env.tasks.set(TaskSpawner::new(actor.clone()));
         let _unset = refs.node.set(actor);
-        if let Err(error) = until_ready(ready).await {
-            system.stop_and_wait(&path, OPEN_DEADLINE).await;
+        if let Err(error) = wait_until_ready(ready).await {
+            system.stop_and_wait(&path, OPEN_TIMEOUT).await;
             return Err(error);
         }
         system.set_activator("instance", activator(Arc::clone(&env), Arc::clone(&refs)));
@@ -201,7 +201,7 @@ impl NodeSide {
     /// Accepts the memory and the disks of incoming migrations.
     fn accept_migrations(&self) -> Result<(), BulkError> {
         self.accept::<GuestMemory, _, _>(
-            |env, peer, header| env.arrivals.check(peer, header),
+            |env, peer, header| env.incoming_migrations.check(peer, header),
             |env, _, header, stream| {
                 let Some(tasks) = env.tasks.get() else { return };
                 let env = Arc::clone(env);
@@ -212,21 +212,23 @@ impl NodeSide {
             },
         )?;
         self.accept::<GuestPages, _, _>(
-            |env, peer, header| env.arrivals.check(peer, header),
+            |env, peer, header| env.incoming_migrations.check(peer, header),
             |env, _, header, stream| receive_pages(env, header, stream),
         )?;
         self.accept::<GuestDisk, _, _>(
-            |env, peer, header| env.arrivals.disks(peer, header),
+            |env, peer, header| env.incoming_migrations.disks(peer, header),
             |env, peer, header, stream| {
-                if let Ok(disks) = env.arrivals.disks(peer, &header) {
+                if let Ok(disks) = env.incoming_migrations.disks(peer, &header) {
                     receive_disk(env, disks.endpoint, stream);
                 }
             },
         )?;
         self.accept::<ChecksumRequest, _, _>(
-            |env, peer, request| env.arrivals.device(peer, &request.coming, request.disk),
+            |env, peer, request| env.incoming_migrations.device(peer, &request.guest, request.disk),
             |env, peer, request, stream| {
-                if let Ok(device) = env.arrivals.device(peer, &request.coming, request.disk) {
+                if let Ok(device) =
+                    env.incoming_migrations.device(peer, &request.guest, request.disk)
+                {
                     spawn(env, send_checksums(Arc::clone(env), device, request, stream));
                 }
             },
@@ -253,8 +255,8 @@ impl NodeSide {
             |_, _, _| Ok(()),
             |env, _, image, stream| spawn(env, serve_image(Arc::clone(env), image, stream)),
         )?;
-        self.accept::<Wanted, _, _>(
-            |env, _, request| env.abroad.check(&request.secret),
+        self.accept::<CrossClusterRequest, _, _>(
+            |env, _, request| env.cross_cluster_offers.check(&request.secret),
             |env, _, request, stream| {
                 spawn(env, serve_cross_cluster(Arc::clone(env), request, stream));
             },
@@ -272,8 +274,8 @@ impl NodeSide {
     }
 
     /// Records the latest revision of the Raft log, so that an older copy of the log is detected.
-    pub async fn note_revision(&self, revision: Revision) {
-        let record = move |journal: &Journal| journal.note_revision(revision);
+    pub async fn record_revision(&self, revision: Revision) {
+        let record = move |journal: &Journal| journal.record_revision(revision);
         if let Err(error) = self.env.journal("record the revision", record).await {
             let fault = error.fault("record the log position");
             tracing::warn!(
@@ -290,7 +292,7 @@ impl NodeSide {
         self.system.set_activator("instance", |_, path| {
             Err(NotDelivered::Stopped(format!("{path}: the node is shutting down")))
         });
-        if tokio::time::timeout(grace, self.env.calls_over()).await.is_err() {
+        if tokio::time::timeout(grace, self.env.wait_for_calls()).await.is_err() {
             tracing::warn!(
                 "some calls are still running; their outcome will be checked at the next start"
             );
@@ -300,17 +302,17 @@ impl NodeSide {
     }
 }
 
-async fn until_ready(mut ready: watch::Receiver<Readiness>) -> Result<(), StartError> {
+async fn wait_until_ready(mut ready: watch::Receiver<Readiness>) -> Result<(), StartError> {
     let is_ready = |readiness: &Readiness| matches!(readiness, Readiness::Ready);
-    let waited = tokio::time::timeout(ADOPT_DEADLINE, ready.wait_for(is_ready)).await;
+    let waited = tokio::time::timeout(ADOPT_TIMEOUT, ready.wait_for(is_ready)).await;
     if matches!(waited, Ok(Ok(_))) {
         return Ok(());
     }
     drop(waited);
     let last = ready.borrow().clone();
     Err(match last {
-        Readiness::NotYet(fault) => StartError::Adopt(fault),
-        Readiness::Adopting | Readiness::Ready => StartError::AdoptHangs,
+        Readiness::Retrying(fault) => StartError::Adopt(fault),
+        Readiness::Adopting | Readiness::Ready => StartError::AdoptTimedOut,
     })
 }
 
@@ -336,7 +338,7 @@ impl Blocking for PlatformBlocking {
     ) -> futures_util::future::BoxFuture<'static, Result<(), BlockingLost>> {
         let platform = self.platform.clone();
         Box::pin(async move {
-            let deadline = platform.clock().now() + BACKEND_WAIT;
+            let deadline = platform.clock().now() + BACKEND_TIMEOUT;
             let done = platform.blocking(BlockingClass::Command, "backend", "node", deadline, work);
             done.await.map_err(|error| {
                 tracing::warn!(%error, "blocking work of a backend was lost");

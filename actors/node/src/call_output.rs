@@ -15,10 +15,10 @@ const LINES_MAX: usize = 40;
 const LINE_CHARS_MAX: usize = 200;
 
 /// The minimum interval between two progress reports.
-const REPORT_PAUSE: Duration = Duration::from_secs(5);
+const REPORT_INTERVAL_MIN: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
-struct Unheard {
+struct PendingOutput {
     lines: VecDeque<String>,
     has_gap: bool,
     progress: Option<Progress>,
@@ -26,16 +26,16 @@ struct Unheard {
 
 /// The pending output per instance. The instance's lock ensures that only one job produces it.
 #[derive(Default)]
-pub(crate) struct Remarks(Mutex<BTreeMap<InstanceUuid, Unheard>>);
+pub(crate) struct CallOutput(Mutex<BTreeMap<InstanceUuid, PendingOutput>>);
 
-impl Remarks {
-    fn all(&self) -> MutexGuard<'_, BTreeMap<InstanceUuid, Unheard>> {
+impl CallOutput {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<InstanceUuid, PendingOutput>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Appends a line, and drops the oldest one if there are too many.
-    pub(crate) fn say(&self, instance: InstanceUuid, line: &str) {
-        let mut buffers = self.all();
+    pub(crate) fn push_line(&self, instance: InstanceUuid, line: &str) {
+        let mut buffers = self.lock();
         let buffer = buffers.entry(instance).or_default();
         buffer.lines.push_back(line.chars().take(LINE_CHARS_MAX).collect());
         if buffer.lines.len() > LINES_MAX {
@@ -45,7 +45,8 @@ impl Remarks {
 
     /// Removes the lines, and the latest progress, that the master has not fetched yet.
     pub(crate) fn take(&self, instance: InstanceUuid) -> (Vec<String>, Option<Progress>) {
-        let Unheard { lines, has_gap, progress } = self.all().remove(&instance).unwrap_or_default();
+        let PendingOutput { lines, has_gap, progress } =
+            self.lock().remove(&instance).unwrap_or_default();
         let gap = has_gap.then(|| "(some lines are left out)".to_owned());
         (gap.into_iter().chain(lines).collect(), progress)
     }
@@ -53,22 +54,22 @@ impl Remarks {
 
 /// Reports progress less often the longer the work takes: about 25 times in its first hour.
 pub(crate) struct Reporter<'a> {
-    remarks: &'a Remarks,
+    output: &'a CallOutput,
     instance: InstanceUuid,
-    begun: Instant,
+    started_at: Instant,
     next: Duration,
 }
 
 impl<'a> Reporter<'a> {
-    pub(crate) fn new(remarks: &'a Remarks, instance: InstanceUuid) -> Self {
-        Self { remarks, instance, begun: Instant::now(), next: REPORT_PAUSE }
+    pub(crate) fn new(output: &'a CallOutput, instance: InstanceUuid) -> Self {
+        Self { output, instance, started_at: Instant::now(), next: REPORT_INTERVAL_MIN }
     }
 
     pub(crate) fn report(&mut self, progress: Progress) {
-        let elapsed = self.begun.elapsed();
+        let elapsed = self.started_at.elapsed();
         if elapsed >= self.next {
-            self.next = elapsed + elapsed / 4 + REPORT_PAUSE;
-            self.remarks.all().entry(self.instance).or_default().progress = Some(progress);
+            self.next = elapsed + elapsed / 4 + REPORT_INTERVAL_MIN;
+            self.output.lock().entry(self.instance).or_default().progress = Some(progress);
         }
     }
 }
@@ -83,9 +84,9 @@ mod tests {
 
     #[test]
     fn overflow_keeps_the_last_lines_and_marks_the_gap() {
-        let output = Remarks::default();
+        let output = CallOutput::default();
         for number in 0..100 {
-            output.say(WEB, &number.to_string());
+            output.push_line(WEB, &number.to_string());
         }
         let (lines, _) = output.take(WEB);
         assert_eq!([&lines[0], &lines[1], &lines[40]], ["(some lines are left out)", "60", "99"]);
@@ -94,7 +95,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_hour_of_work_has_few_reports() {
-        let output = Remarks::default();
+        let output = CallOutput::default();
         let mut reporter = Reporter::new(&output, WEB);
         let mut reported = Vec::new();
         for second in 0..3600 {

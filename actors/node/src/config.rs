@@ -66,7 +66,7 @@ impl NodeConfig {
             membership,
             programs: Arc::new(RealRunner),
             master_address: Arc::new(MachineAddress::default()),
-            scripts: Arc::new(ScriptDirectories::of(state_dir)),
+            scripts: Arc::new(ScriptDirectories::for_state_dir(state_dir)),
             state_dir: state_dir.to_owned(),
             content: Content::new(Arc::new(Pool), ImagePaths::for_node(state_dir)),
             crash_points: CrashPoints::none(),
@@ -128,5 +128,5 @@ pub trait Membership: Send + Sync + 'static {
     }
 
     /// Tells the daemon to stop, once the node has left the cluster and the caller has its answer.
-    fn left(&self);
+    fn on_left(&self);
 }

@@ -22,16 +22,16 @@ use uuid::Uuid;
 /// How long a listener waits for its delay, which starts within milliseconds once its job is in the
 /// Raft log. Lower makes a slow master's delay bind its socket again; higher only keeps unused
 /// sockets, such as those from `--plan`, for longer.
-const UNUSED_MAX: Duration = Duration::from_secs(60);
+const UNUSED_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Only the owner may enter a socket's directory.
 const DIRECTORY_MODE: u32 = 0o700;
 
 /// The listeners that no delay has taken yet, by path.
 #[derive(Default)]
-pub(crate) struct DelaySockets(Mutex<BTreeMap<String, Waiting>>);
+pub(crate) struct DelaySockets(Mutex<BTreeMap<String, IdleListener>>);
 
-struct Waiting {
+struct IdleListener {
     listener: UnixListener,
     since: Instant,
 }
@@ -86,12 +86,12 @@ impl DelaySockets {
     }
 
     fn put(&self, path: String, listener: UnixListener) {
-        self.lock().insert(path, Waiting { listener, since: Instant::now() });
+        self.lock().insert(path, IdleListener { listener, since: Instant::now() });
     }
 
     fn drop_unused(&self) {
         self.lock().retain(|path, waiting| {
-            let is_recent = waiting.since.elapsed() < UNUSED_MAX;
+            let is_recent = waiting.since.elapsed() < UNUSED_TIMEOUT;
             if !is_recent {
                 unbind(path);
             }
@@ -99,7 +99,7 @@ impl DelaySockets {
         });
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, Waiting>> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, IdleListener>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -163,7 +163,7 @@ mod tests {
         Uuid::from_u64_pair(std::process::id().into(), next.into())
     }
 
-    fn at(path: &str, keep: bool) -> DelaySocket {
+    fn socket_at(path: &str, keep: bool) -> DelaySocket {
         DelaySocket { path: path.to_owned(), keep }
     }
 
@@ -183,7 +183,7 @@ mod tests {
             } else {
                 drop(connection);
             }
-            let outcome = sockets.wait(&at(&path, true), LONG).await.expect("waits");
+            let outcome = sockets.wait(&socket_at(&path, true), LONG).await.expect("waits");
             assert_eq!(NodeDelay::answer(&outcome), Some(&true));
             assert_eq!(outcome.notes.len(), 2, "{outcome:?}");
             assert!(!exists(&path));
@@ -197,11 +197,11 @@ mod tests {
         let path = sockets.open(id()).expect("a socket");
         let connection = UnixStream::connect(&path).expect("connects");
         let short = Duration::from_millis(20);
-        let outcome = sockets.wait(&at(&path, true), short).await.expect("waits");
+        let outcome = sockets.wait(&socket_at(&path, true), short).await.expect("waits");
         assert_eq!(outcome.notes, ["Received connection, time to go is 0"]);
         assert!(NodeDelay::answer(&outcome) != Some(&true) && exists(&path));
         drop(connection);
-        assert_eq!(sockets.wait(&at(&path, false), short).await, Ok(CallOutcome::default()));
+        assert_eq!(sockets.wait(&socket_at(&path, false), short).await, Ok(CallOutcome::default()));
         assert!(!exists(&path));
     }
 
@@ -210,7 +210,7 @@ mod tests {
         let path = DelaySockets::default().open(id()).expect("a socket");
         assert!(!exists(&path));
         let sockets = DelaySockets::default();
-        let socket = at(&path, false);
+        let socket = socket_at(&path, false);
         let wait = sockets.wait(&socket, LONG);
         let interrupt = async {
             let mut connection = loop {
@@ -230,7 +230,7 @@ mod tests {
         let sockets = DelaySockets::default();
         let old = sockets.open(id()).expect("a socket");
         tokio::time::pause();
-        tokio::time::advance(UNUSED_MAX).await;
+        tokio::time::advance(UNUSED_TIMEOUT).await;
         let new = sockets.open(id()).expect("a socket");
         assert!(!exists(&old) && exists(&new));
         drop(sockets);

@@ -26,14 +26,14 @@ use crate::journal::{Journal, JournalError};
 use crate::machine::Machine;
 use crate::master_ip::MasterAddress;
 use crate::scripts::Scripts;
-use crate::tables::arrivals::Arrivals;
-use crate::tables::backups::BackupWorks;
-use crate::tables::cross_cluster::OffersAbroad;
-use crate::tables::departures::Departures;
+use crate::tables::arrivals::IncomingMigrations;
+use crate::tables::backups::BackupOperations;
+use crate::tables::cross_cluster::CrossClusterOffers;
+use crate::tables::departures::OutgoingMigrations;
 use crate::tables::downloads::Downloads;
 use crate::tables::grants::Grants;
-use crate::tables::loans::Loans;
-use crate::tables::metadata::Services;
+use crate::tables::loans::NbdExports;
+use crate::tables::metadata::MetadataServices;
 use crate::tables::offers::Offers;
 use crate::tables::replicas::ReplicaReports;
 use crate::tables::stops::Stops;
@@ -42,11 +42,11 @@ use crate::tasks::TaskSpawner;
 /// How long a node call waits for a slot in the disk pool. A flush takes milliseconds and is shared
 /// by several calls, so only a hung disk exceeds this. Lower fails jobs on a brief disk stall;
 /// higher makes them wait longer for a broken disk.
-const JOURNAL_WAIT: Duration = Duration::from_secs(30);
+const DISK_POOL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long a quick check waits for a slot in its pool. Such checks take microseconds. Lower would
 /// lose measurements on a busy node; higher only delays results that are stale anyway.
-const QUICK_WAIT: Duration = Duration::from_secs(10);
+const QUICK_POOL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Shared by the actors of one node. It must not hold the `System`, which owns it through the
 /// activator.
@@ -71,32 +71,32 @@ pub(crate) struct NodeEnv {
     pub(crate) resources_changed: Notify,
     /// The sockets that interrupt test delays.
     pub(crate) delays: DelaySockets,
-    pub(crate) remarks: crate::call_output::Remarks,
+    pub(crate) call_output: crate::call_output::CallOutput,
     pub(crate) replicas: ReplicaReports,
     /// Held while a health check inspects the storage.
-    pub(crate) checkup_turn: Arc<tokio::sync::Mutex<()>>,
+    pub(crate) health_check_lock: Arc<tokio::sync::Mutex<()>>,
     /// Held while a `RunOnce` is checked or started.
-    pub(crate) run_turn: tokio::sync::Mutex<()>,
+    pub(crate) run_once_lock: tokio::sync::Mutex<()>,
     /// Held while an offline node self-fences.
-    pub(crate) stand_down_turn: tokio::sync::Mutex<()>,
+    pub(crate) self_fence_lock: tokio::sync::Mutex<()>,
     /// Guests that are being stopped.
     pub(crate) stops: Stops,
     /// Guests that are migrating to this node.
-    pub(crate) arrivals: Arrivals,
+    pub(crate) incoming_migrations: IncomingMigrations,
     /// Guests that are migrating to other nodes.
-    pub(crate) departures: Departures,
+    pub(crate) outgoing_migrations: OutgoingMigrations,
     /// Disks that other nodes may read.
     pub(crate) offers: Offers,
     /// Exports whose dumps other nodes may read or write.
     pub(crate) grants: Grants,
     /// Operations on backup repositories that continue between two calls.
-    pub(crate) backups: BackupWorks,
+    pub(crate) backups: BackupOperations,
     /// Instances that other clusters may read.
-    pub(crate) abroad: OffersAbroad,
+    pub(crate) cross_cluster_offers: CrossClusterOffers,
     /// NBD exports of the backups that guests run from.
-    pub(crate) loans: Loans,
+    pub(crate) nbd_exports: NbdExports,
     /// Guests that have the metadata service.
-    pub(crate) metadata: Services,
+    pub(crate) metadata: MetadataServices,
     /// Images that are being downloaded.
     pub(crate) downloads: Downloads,
     /// The link for bulk streams to other nodes. Weak, because the link holds this struct.
@@ -131,21 +131,21 @@ impl NodeEnv {
             reported: watch::Sender::new(false),
             resources_changed: Notify::new(),
             delays: DelaySockets::default(),
-            remarks: Default::default(),
+            call_output: Default::default(),
             replicas: Default::default(),
-            checkup_turn: Arc::default(),
-            run_turn: tokio::sync::Mutex::default(),
-            stand_down_turn: tokio::sync::Mutex::default(),
+            health_check_lock: Arc::default(),
+            run_once_lock: tokio::sync::Mutex::default(),
+            self_fence_lock: tokio::sync::Mutex::default(),
             stops: Stops::default(),
-            arrivals: Arrivals::default(),
-            departures: Departures::default(),
+            incoming_migrations: IncomingMigrations::default(),
+            outgoing_migrations: OutgoingMigrations::default(),
             offers: Offers::default(),
             grants: Grants::default(),
-            backups: BackupWorks::default(),
+            backups: BackupOperations::default(),
             downloads: Downloads::default(),
-            abroad: OffersAbroad::default(),
-            loans: Loans::default(),
-            metadata: Services::default(),
+            cross_cluster_offers: CrossClusterOffers::default(),
+            nbd_exports: NbdExports::default(),
+            metadata: MetadataServices::default(),
             link: OnceLock::new(),
             journal,
             platform: system.platform().clone(),
@@ -160,12 +160,12 @@ impl NodeEnv {
         &self,
         name: &'static str,
         work: impl FnOnce(&Journal) -> Result<T, JournalError> + Send + 'static,
-    ) -> Result<T, JournalUse> {
+    ) -> Result<T, JournalAccessError> {
         let journal = Arc::clone(&self.journal);
         let work = move || work(&journal);
-        match self.blocking(BlockingClass::Disk, name, JOURNAL_WAIT, work).await {
-            Ok(outcome) => outcome.map_err(JournalUse::Journal),
-            Err(error) => Err(JournalUse::Pool(error)),
+        match self.blocking(BlockingClass::Disk, name, DISK_POOL_TIMEOUT, work).await {
+            Ok(outcome) => outcome.map_err(JournalAccessError::Journal),
+            Err(error) => Err(JournalAccessError::Pool(error)),
         }
     }
 
@@ -184,12 +184,12 @@ impl NodeEnv {
     }
 
     /// Runs a short blocking check of the machine or of a file.
-    pub(crate) async fn quick<T: Send + 'static>(
+    pub(crate) async fn run_quick<T: Send + 'static>(
         &self,
         name: &'static str,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, BlockingError> {
-        self.blocking(BlockingClass::Quick, name, QUICK_WAIT, work).await
+        self.blocking(BlockingClass::Quick, name, QUICK_POOL_TIMEOUT, work).await
     }
 
     /// Runs blocking work that writes and flushes a file.
@@ -198,7 +198,7 @@ impl NodeEnv {
         name: &'static str,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, BlockingError> {
-        self.blocking(BlockingClass::Disk, name, JOURNAL_WAIT, work).await
+        self.blocking(BlockingClass::Disk, name, DISK_POOL_TIMEOUT, work).await
     }
 
     /// Like [`Self::on_disk`], for work on one path. An I/O error becomes an `EnvironmentError`.
@@ -218,7 +218,7 @@ impl NodeEnv {
     pub(crate) async fn boot_id(&self) -> Result<uuid::Uuid, Fault> {
         let machine = Arc::clone(&self.machine);
         let attempted = "read the id of the boot";
-        let measured = self.quick("measure the machine", move || machine.measure()).await;
+        let measured = self.run_quick("measure the machine", move || machine.measure()).await;
         let measured = measured.map_err(|error| pool_fault(&error, attempted))?;
         let to_fault = |error| Fault::from_error(FaultCode::EnvironmentError, attempted, &error);
         Ok(uuid::Uuid::from_u128(measured.map_err(to_fault)?.boot_id))
@@ -252,9 +252,9 @@ impl NodeEnv {
     }
 
     /// Counts a call as running until the guard is dropped.
-    pub(crate) fn call_at_work(self: &Arc<Self>) -> AtWork {
+    pub(crate) fn track_call(self: &Arc<Self>) -> CallGuard {
         self.calls.send_modify(|n_calls| *n_calls += 1);
-        AtWork(Arc::clone(self))
+        CallGuard(Arc::clone(self))
     }
 
     /// Prevents new calls from starting.
@@ -267,7 +267,7 @@ impl NodeEnv {
     }
 
     /// Waits until no call is running.
-    pub(crate) async fn calls_over(&self) {
+    pub(crate) async fn wait_for_calls(&self) {
         let mut calls = self.calls.subscribe();
         // This fails only if the sender is gone, and `self` owns the sender.
         let _idle = calls.wait_for(|n_calls| *n_calls == 0).await;
@@ -275,9 +275,9 @@ impl NodeEnv {
 }
 
 /// Counts one running call.
-pub(crate) struct AtWork(Arc<NodeEnv>);
+pub(crate) struct CallGuard(Arc<NodeEnv>);
 
-impl Drop for AtWork {
+impl Drop for CallGuard {
     fn drop(&mut self) {
         self.0.calls.send_modify(|n_calls| *n_calls -= 1);
     }
@@ -285,12 +285,12 @@ impl Drop for AtWork {
 
 /// Why the journal could not be used.
 #[derive(Debug)]
-pub(crate) enum JournalUse {
+pub(crate) enum JournalAccessError {
     Journal(JournalError),
     Pool(BlockingError),
 }
 
-impl JournalUse {
+impl JournalAccessError {
     pub(crate) fn fault(&self, attempted: &str) -> Fault {
         match self {
             Self::Journal(error) => error.fault(attempted),

@@ -25,16 +25,16 @@ use uuid::Uuid;
 
 use crate::calls::{disk_capacity, mirror_state, query_repository, storage_units, volumes};
 use crate::env::{NodeEnv, pool_fault};
-use crate::faults::{cannot_move, disk_fault, guest_fault};
+use crate::faults::{disk_fault, guest_fault, migration_unsupported};
 
 /// A snapshot of the node's guests. Every job asks for them, so the reports are shared.
 pub(crate) type Guests = Arc<[Arc<GuestReport>]>;
 
 /// A fact that takes longer is logged. Most take milliseconds; lower logs every slow run of LVM.
-const SLOW: Duration = Duration::from_secs(5);
+const SLOW_THRESHOLD: Duration = Duration::from_secs(5);
 
 /// The node times out this long before the caller, so that the caller learns what was too slow.
-const WAY_BACK: Duration = Duration::from_millis(500);
+const REPLY_MARGIN: Duration = Duration::from_millis(500);
 
 /// Answers all queries in order, or fails with the one that was not answered before `deadline`.
 pub(crate) async fn gather(
@@ -45,14 +45,14 @@ pub(crate) async fn gather(
 ) -> Result<Vec<Fact>, Fault> {
     let started_at = Instant::now();
     let time_left = deadline.saturating_duration_since(started_at);
-    let own_deadline = deadline - WAY_BACK.min(time_left / 10);
+    let own_deadline = deadline - REPLY_MARGIN.min(time_left / 10);
     let answer = |query: FactQuery| {
         let task = query.description();
         let answering = answer(Arc::clone(&env), query, Arc::clone(&known_guests));
         async move {
             let answered = tokio::time::timeout_at(own_deadline, answering).await;
             let seconds = started_at.elapsed().as_secs();
-            if started_at.elapsed() >= SLOW {
+            if started_at.elapsed() >= SLOW_THRESHOLD {
                 tracing::warn!(task, seconds, is_done = answered.is_ok(), "a check was slow");
             }
             answered.map_err(|_| {
@@ -68,14 +68,14 @@ pub(crate) async fn gather(
 /// logical unit must not decide on a guess.
 async fn answer(env: Arc<NodeEnv>, query: FactQuery, known_guests: Guests) -> Fact {
     let answer = match &query {
-        FactQuery::Node => node_info(&env, known_guests, WHOLE_ANSWER).await.map(Fact::Node),
+        FactQuery::Node => node_info(&env, known_guests, VERSION_TIMEOUT).await.map(Fact::Node),
         FactQuery::Guest { instance, hypervisor } => match env.hypervisors.get(*hypervisor) {
             Ok(hypervisor) => hypervisor.query(*instance).await.map(Fact::Guest),
             Err(error) => Err(error),
         }
         .map_err(|error| guest_fault(&error, "look for the guest")),
         FactQuery::BootId => env.boot_id().await.map(Fact::BootId),
-        FactQuery::Host { name, must_be_free } => Ok(host(name, *must_be_free).await),
+        FactQuery::Host { name, must_be_free } => Ok(resolve_host(name, *must_be_free).await),
         FactQuery::Movable(spec) => movable(&env, spec).await,
         FactQuery::Guests => guests(&env).await,
         FactQuery::CanRun(spec) => can_run(&env, spec, &known_guests).await,
@@ -84,7 +84,7 @@ async fn answer(env: Arc<NodeEnv>, query: FactQuery, known_guests: Guests) -> Fa
         }
         FactQuery::DiskCapacity(disk) => disk_capacity(&env, disk).await,
         FactQuery::FreeSpace { template, pool, enough } => {
-            storage_room(&env, *template, pool, *enough).await
+            storage_free_space(&env, *template, pool, *enough).await
         }
         FactQuery::HealthCheck(checkup) => {
             // Boxed, because every query's future would otherwise be as large as this rare one.
@@ -123,7 +123,7 @@ async fn answer(env: Arc<NodeEnv>, query: FactQuery, known_guests: Guests) -> Fa
             Ok(query_repository(&env, repository, find).await)
         }
         FactQuery::CallOutput { instance } => {
-            let (lines, progress) = env.remarks.take(*instance);
+            let (lines, progress) = env.call_output.take(*instance);
             Ok(Fact::CallOutput { lines, progress })
         }
         FactQuery::Volumes => volumes(&env).await,
@@ -131,13 +131,15 @@ async fn answer(env: Arc<NodeEnv>, query: FactQuery, known_guests: Guests) -> Fa
         FactQuery::DelaySocket => {
             env.delays.open(env.random_uuid()).map(|path| Fact::DelaySocket { path })
         }
-        FactQuery::Hooks { hook } => crate::calls::hooks_there(&env, hook).await.map(Fact::Hooks),
+        FactQuery::Hooks { hook } => {
+            crate::calls::list_hook_scripts(&env, hook).await.map(Fact::Hooks)
+        }
         FactQuery::HasAllocator { program } => {
             let found = allocator::find(&env, program, "look for an iallocator").await;
             found.map(|_| Fact::HasAllocator)
         }
         FactQuery::Allocator { program, options, request } => {
-            allocator::ask(&env, program, options, request).await
+            allocator::run(&env, program, options, request).await
         }
         FactQuery::NewAuthority => Ok(no("only the leader creates authorities")),
     };
@@ -150,9 +152,9 @@ fn no(reason: impl Into<String>) -> Fact {
 
 /// The port at which Ganeti probes an address, and the timeout. Lower misses slow machines.
 const PROBED_PORT: u16 = 1811;
-const PROBE_TIME: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-async fn host(name: &str, must_be_free: bool) -> Fact {
+async fn resolve_host(name: &str, must_be_free: bool) -> Fact {
     let found = tokio::net::lookup_host((name, PROBED_PORT)).await;
     let Some(address) =
         found.ok().and_then(|addresses| addresses.min_by_key(|address| address.is_ipv6()))
@@ -160,7 +162,7 @@ async fn host(name: &str, must_be_free: bool) -> Fact {
         return no(format!("the name {name} does not resolve"));
     };
     let responds = || async {
-        match tokio::time::timeout(PROBE_TIME, tokio::net::TcpStream::connect(address)).await {
+        match tokio::time::timeout(PROBE_TIMEOUT, tokio::net::TcpStream::connect(address)).await {
             Ok(Ok(_)) => true,
             // A refused connection proves that a host has this address.
             Ok(Err(error)) => error.kind() == std::io::ErrorKind::ConnectionRefused,
@@ -178,7 +180,7 @@ async fn movable(env: &NodeEnv, spec: &GuestSpec) -> Result<Fact, Fault> {
     let attempted = "check whether the guest can migrate";
     let hypervisor = env.hypervisors.get(kind).map_err(|error| guest_fault(&error, attempted))?;
     let Some(migration) = hypervisor.capabilities().live_migration else {
-        return Err(cannot_move(kind, attempted));
+        return Err(migration_unsupported(kind, attempted));
     };
     let found = migration.movable(spec).await.map_err(|error| guest_fault(&error, attempted))?;
     Ok(Fact::Movable(found.map(Box::new)))
@@ -230,7 +232,7 @@ async fn can_run(
         let to_fault = |error| disk_fault(&error, &attempted);
         let storage = env.storage.get(disk.template()).map_err(to_fault)?;
         match storage.find(disk).await.map_err(to_fault)? {
-            None => return Ok(no(missing(disk))),
+            None => return Ok(no(missing_disk_message(disk))),
             // A larger disk is fine, because the storage may round up.
             Some(found) if found.size_bytes < disk.size.bytes() => {
                 let found = found.size_bytes;
@@ -252,7 +254,7 @@ async fn can_run(
     Ok(Fact::CanRun { warnings })
 }
 
-fn missing(disk: &Volume) -> String {
+fn missing_disk_message(disk: &Volume) -> String {
     let hint = match disk.template() {
         DiskTemplate::SharedFile => "; is the shared directory mounted?",
         _ => "",
@@ -268,11 +270,11 @@ async fn image(env: &NodeEnv, path: &str) -> Result<Fact, Fault> {
         Err(error) => no(ErrorChain(&error).to_string()),
     };
     let attempted = format!("inspect image {path}");
-    env.quick("inspect an image", inspect).await.map_err(|error| pool_fault(&error, &attempted))
+    env.run_quick("inspect an image", inspect).await.map_err(|error| pool_fault(&error, &attempted))
 }
 
 /// Returns the free space of a storage pool.
-async fn storage_room(
+async fn storage_free_space(
     env: &NodeEnv,
     template: DiskTemplate,
     pool: &str,
@@ -319,7 +321,7 @@ async fn pools(env: &NodeEnv) -> Vec<PoolReport> {
 }
 
 /// Returns the unhealthy disks of all storage backends.
-async fn troubles(env: &NodeEnv) -> BTreeMap<DiskUuid, DiskProblem> {
+async fn unhealthy_disks(env: &NodeEnv) -> BTreeMap<DiskUuid, DiskProblem> {
     let mut by_disk = BTreeMap::new();
     for storage in env.storage.iter() {
         match storage.troubles().await {
@@ -344,10 +346,10 @@ async fn troubles(env: &NodeEnv) -> BTreeMap<DiskUuid, DiskProblem> {
 /// How long a hypervisor may take to report its version while the node starts. It has to run a
 /// program for that, once per daemon, and the node adopts guests and accepts calls meanwhile. Fact
 /// queries wait longer.
-pub(crate) const START_PATIENCE: Duration = Duration::from_millis(50);
+pub(crate) const STARTUP_VERSION_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// The version timeout for callers that need the complete answer and have their own deadline.
-pub(crate) const WHOLE_ANSWER: Duration = Duration::from_secs(60);
+pub(crate) const VERSION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Measures the node's resources with these guests. A hypervisor that does not report its version
 /// within `version_timeout` is left out.
@@ -372,7 +374,7 @@ pub(crate) async fn node_info(
             (measurement, guests.iter().map(AsRef::as_ref).filter_map(memory).collect::<Vec<_>>())
         })
     };
-    let measured = env.quick("measure the machine", measure).await;
+    let measured = env.run_quick("measure the machine", measure).await;
     let measured = measured.map_err(|error| pool_fault(&error, attempted))?;
     let (machine, guests) = measured
         .map_err(|error| Fault::from_error(FaultCode::EnvironmentError, attempted, &error))?;
@@ -401,7 +403,7 @@ pub(crate) async fn node_info(
         memory_node: resources.memory_node,
         memory_guests: resources.memory_guests,
         pools: pools(env).await,
-        troubles: troubles(env).await,
+        troubles: unhealthy_disks(env).await,
         cpus: resources.cpus,
         booted: Timestamp(machine.boot_time_seconds * 1_000_000),
         boot_id: Uuid::from_u128(machine.boot_id),

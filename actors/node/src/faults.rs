@@ -16,6 +16,6 @@ pub(crate) fn guest_fault(error: &HvError, attempted: &str) -> Fault {
 }
 
 /// The fault for a hypervisor that does not support live migration.
-pub(crate) fn cannot_move(kind: HypervisorKind, attempted: &str) -> Fault {
+pub(crate) fn migration_unsupported(kind: HypervisorKind, attempted: &str) -> Fault {
     guest_fault(&HvError::Unsupported { kind, what: "move running guests" }, attempted)
 }

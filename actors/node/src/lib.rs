@@ -3,7 +3,7 @@
 //! It owns the actors `/node/<uuid>`, `/instance/<uuid>` and `/instance/<uuid>/disk/<n>`, the
 //! [intent journal](journal) that makes each effect happen once, the node calls with their
 //! recovery, consoles, and the [`feed`] of events to the master. The daemon starts it with
-//! [`NodeSide::start`]; jobs reach it only through messages.
+//! [`NodeAgent::start`]; jobs reach it only through messages.
 //!
 //! The agent does not read the cluster configuration, because each call carries everything that it
 //! needs. The master makes all decisions. Hypervisors and storage backends live in other crates.
@@ -34,7 +34,7 @@ mod tasks;
 mod transfer;
 mod usage;
 
-pub use agent::{ADOPT_DEADLINE, NodeSide, PlatformBlocking, StartError};
+pub use agent::{ADOPT_TIMEOUT, NodeAgent, PlatformBlocking, StartError};
 pub use config::{JOURNAL_FILE, Membership, NodeConfig};
 pub use console::{CONSOLE_RING_BYTES, ConsoleRing};
 pub use failpoints::{CrashAt, CrashPoints, CrashSpec, CrashSpecError};

@@ -19,7 +19,7 @@ pub trait Machine: Send + Sync + 'static {
     fn occupied_bytes(&self, pid: u32) -> Option<u64>;
 
     /// Whether a kernel provides usage counters. False for a simulated machine.
-    fn has_meters(&self) -> bool {
+    fn has_usage_counters(&self) -> bool {
         false
     }
 
@@ -27,7 +27,7 @@ pub trait Machine: Send + Sync + 'static {
     ///
     /// # Errors
     /// The error of opening the file, or `Unsupported` for a simulated machine.
-    fn reset_switch(&self) -> std::io::Result<std::fs::File> {
+    fn open_sysrq_trigger(&self) -> std::io::Result<std::fs::File> {
         Err(std::io::ErrorKind::Unsupported.into())
     }
 
@@ -51,11 +51,11 @@ impl Machine for ThisMachine {
         process_memory_bytes(pid)
     }
 
-    fn has_meters(&self) -> bool {
+    fn has_usage_counters(&self) -> bool {
         true
     }
 
-    fn reset_switch(&self) -> std::io::Result<std::fs::File> {
+    fn open_sysrq_trigger(&self) -> std::io::Result<std::fs::File> {
         std::fs::OpenOptions::new().write(true).open("/proc/sysrq-trigger")
     }
 

@@ -15,21 +15,21 @@ use gantry_model::search_paths::MASTER_IP_SCRIPTS;
 /// How long the script may take. It talks to the kernel, and perhaps to a switch or a cloud API;
 /// Ganeti's own script pings for two seconds. Lower fails a slow script; higher reports a hung one
 /// later.
-const SCRIPT_TIME_MAX: Duration = Duration::from_secs(30);
+const SCRIPT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Adds the master IP to this machine, and removes it. Call one method at a time; each is
 /// idempotent.
 pub trait MasterAddress: Send + Sync + 'static {
     /// Adds the address and announces it to the neighbors. Where possible, the address expires
     /// after `lifetime`, because the daemon may no longer be there to remove it.
-    fn take<'a>(
+    fn acquire<'a>(
         &'a self,
         address: &'a MasterIp,
         lifetime: Duration,
     ) -> BoxFuture<'a, Result<(), Fault>>;
 
     /// Extends the address to `lifetime` from now. `announce` announces it to the neighbors again.
-    fn keep<'a>(
+    fn renew<'a>(
         &'a self,
         address: &'a MasterIp,
         lifetime: Duration,
@@ -53,26 +53,27 @@ impl Default for MachineAddress {
     }
 }
 
-fn moving(address: &MasterIp) -> FloatingIp {
+fn to_floating_ip(address: &MasterIp) -> FloatingIp {
     let MasterIp { ip, netmask, netdev, .. } = address.clone();
     FloatingIp { ip, prefix: netmask, interface: netdev }
 }
 
-fn failed(attempted: String, error: &(dyn std::error::Error + 'static)) -> Fault {
+fn environment_fault(attempted: String, error: &(dyn std::error::Error + 'static)) -> Fault {
     Fault::from_error(FaultCode::EnvironmentError, attempted, error)
 }
 
 impl MachineAddress {
-    async fn put_up(
+    async fn add_address(
         &self,
         address: &MasterIp,
         lifetime: Duration,
         announce: bool,
     ) -> Result<(), Fault> {
-        let floating_ip = moving(address);
+        let floating_ip = to_floating_ip(address);
         let added = floating_ip.acquire(self.runner.as_ref(), lifetime).await;
-        let interface = added
-            .map_err(|error| failed(format!("activate the master IP {}", address.ip), &error))?;
+        let interface = added.map_err(|error| {
+            environment_fault(format!("activate the master IP {}", address.ip), &error)
+        })?;
         if announce && let Err(error) = floating_ip.announce(&interface) {
             // New lookups find the address; other hosts do once their neighbor entries expire.
             tracing::warn!(%error, interface, ip = %address.ip, "could not announce the master IP");
@@ -89,22 +90,22 @@ impl MachineAddress {
             let text = format!("no script to execute at {}", paths.join(" or "));
             return Err(Fault::new(FaultCode::EnvironmentError, text).context(attempted()));
         };
-        let interface = moving(address).interface(self.runner.as_ref()).await;
-        let interface = interface.map_err(|error| failed(attempted(), &error))?;
+        let interface = to_floating_ip(address).interface(self.runner.as_ref()).await;
+        let interface = interface.map_err(|error| environment_fault(attempted(), &error))?;
         let command = Command::new(script)
             .arg(action)
             .env("MASTER_NETDEV", interface)
             .env("MASTER_IP", address.ip.to_string())
             .env("MASTER_NETMASK", address.netmask.to_string())
             .env("CLUSTER_IP_VERSION", address.ip_version().to_string())
-            .timeout(SCRIPT_TIME_MAX);
+            .timeout(SCRIPT_TIMEOUT);
         let result = self.runner.run(command).await;
-        result.map(drop).map_err(|error| failed(attempted(), &error))
+        result.map(drop).map_err(|error| environment_fault(attempted(), &error))
     }
 }
 
 impl MasterAddress for MachineAddress {
-    fn take<'a>(
+    fn acquire<'a>(
         &'a self,
         address: &'a MasterIp,
         lifetime: Duration,
@@ -112,11 +113,11 @@ impl MasterAddress for MachineAddress {
         if address.use_external_script {
             self.run_script("start", address).boxed()
         } else {
-            self.put_up(address, lifetime, true).boxed()
+            self.add_address(address, lifetime, true).boxed()
         }
     }
 
-    fn keep<'a>(
+    fn renew<'a>(
         &'a self,
         address: &'a MasterIp,
         lifetime: Duration,
@@ -126,7 +127,7 @@ impl MasterAddress for MachineAddress {
             // The script's interface has no action for renewal.
             std::future::ready(Ok(())).boxed()
         } else {
-            self.put_up(address, lifetime, announce).boxed()
+            self.add_address(address, lifetime, announce).boxed()
         }
     }
 
@@ -135,9 +136,9 @@ impl MasterAddress for MachineAddress {
             return self.run_script("stop", address).boxed();
         }
         async move {
-            let released = moving(address).release(self.runner.as_ref()).await;
+            let released = to_floating_ip(address).release(self.runner.as_ref()).await;
             let attempted = || format!("deactivate the master IP {}", address.ip);
-            released.map_err(|error| failed(attempted(), &error))
+            released.map_err(|error| environment_fault(attempted(), &error))
         }
         .boxed()
     }
@@ -149,7 +150,7 @@ mod tests {
 
     use super::*;
 
-    const TERM: Duration = Duration::from_secs(10);
+    const LIFETIME: Duration = Duration::from_secs(10);
 
     fn address() -> MasterIp {
         MasterIp {
@@ -174,8 +175,8 @@ mod tests {
         std::fs::set_permissions(&script, mode).expect("executable");
         let scripts = vec![dir.path().join("missing"), script];
         let machine = MachineAddress { scripts, ..MachineAddress::default() };
-        machine.take(&address(), TERM).await.expect("started");
-        machine.keep(&address(), TERM, true).await.expect("nothing to do");
+        machine.acquire(&address(), LIFETIME).await.expect("started");
+        machine.renew(&address(), LIFETIME, true).await.expect("nothing to do");
         machine.release(&address()).await.expect("stopped");
         let log = std::fs::read_to_string(log).expect("it has run");
         assert_eq!(log, "start eth7 192.0.2.9 24 4\nstop eth7 192.0.2.9 24 4\n");
@@ -186,7 +187,7 @@ mod tests {
     async fn a_missing_script_is_reported_with_the_searched_paths() {
         let scripts = vec!["/nowhere/a".into(), "/nowhere/b".into()];
         let machine = MachineAddress { scripts, ..MachineAddress::default() };
-        let fault = machine.take(&address(), TERM).await.expect_err("no script");
+        let fault = machine.acquire(&address(), LIFETIME).await.expect_err("no script");
         let text = fault.one_line();
         assert!(text.contains("no script to execute at /nowhere/a or /nowhere/b"), "{text}");
     }

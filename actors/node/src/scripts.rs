@@ -24,13 +24,13 @@ use gantry_model::search_paths::{
 };
 
 /// The hooks directory in the state directory, for a daemon with a non-default state directory.
-const OWN_DIRECTORY: &str = "hooks";
+const HOOKS_SUBDIR: &str = "hooks";
 /// Likewise for iallocators.
-const OWN_ALLOCATORS: &str = "iallocators";
+const ALLOCATORS_SUBDIR: &str = "iallocators";
 /// Likewise for restricted commands.
-const OWN_RESTRICTED: &str = "restricted-commands";
+const RESTRICTED_SUBDIR: &str = "restricted-commands";
 /// Likewise for OS definitions.
-const OWN_SYSTEMS: &str = "os";
+const OS_SUBDIR: &str = "os";
 
 /// An executable script.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -84,30 +84,30 @@ pub trait Scripts: Send + Sync + 'static {
 /// The scripts in the file system's search paths.
 #[derive(Clone, Debug)]
 pub struct ScriptDirectories {
-    places: Vec<PathBuf>,
+    hooks: Vec<PathBuf>,
     allocators: Vec<PathBuf>,
     restricted: Vec<PathBuf>,
-    systems: Vec<PathBuf>,
+    os: Vec<PathBuf>,
 }
 
 impl ScriptDirectories {
     /// The search paths for a daemon with this state directory.
     #[must_use]
-    pub fn of(state_dir: &Path) -> Self {
+    pub fn for_state_dir(state_dir: &Path) -> Self {
         if state_dir != Path::new(DEFAULT_STATE_DIR) {
             let in_state_dir = |directory| vec![state_dir.join(directory)];
             return Self {
-                places: in_state_dir(OWN_DIRECTORY),
-                allocators: in_state_dir(OWN_ALLOCATORS),
-                restricted: in_state_dir(OWN_RESTRICTED),
-                systems: in_state_dir(OWN_SYSTEMS),
+                hooks: in_state_dir(HOOKS_SUBDIR),
+                allocators: in_state_dir(ALLOCATORS_SUBDIR),
+                restricted: in_state_dir(RESTRICTED_SUBDIR),
+                os: in_state_dir(OS_SUBDIR),
             };
         }
         Self {
-            places: HOOKS_SEARCH_PATH.map(PathBuf::from).to_vec(),
+            hooks: HOOKS_SEARCH_PATH.map(PathBuf::from).to_vec(),
             allocators: IALLOCATOR_SEARCH_PATH.map(PathBuf::from).to_vec(),
             restricted: RESTRICTED_SEARCH_PATH.map(PathBuf::from).to_vec(),
-            systems: OS_SEARCH_PATH.map(PathBuf::from).to_vec(),
+            os: OS_SEARCH_PATH.map(PathBuf::from).to_vec(),
         }
     }
 }
@@ -115,7 +115,7 @@ impl ScriptDirectories {
 impl Scripts for ScriptDirectories {
     /// Sorted by name, and scripts with the same name by search path.
     fn find(&self, directory: &str) -> Vec<Script> {
-        let found = self.places.iter().flat_map(|dir| scripts_in(&dir.join(directory)));
+        let found = self.hooks.iter().flat_map(|dir| scripts_in(&dir.join(directory)));
         let mut found: Vec<Script> = found.collect();
         found.sort_by(|a, b| a.name.cmp(&b.name));
         found
@@ -147,7 +147,7 @@ impl Scripts for ScriptDirectories {
     }
 
     fn os_definitions(&self) -> Vec<OsDefinition> {
-        crate::scripts::os_definitions::read_all(&self.systems)
+        crate::scripts::os_definitions::read_all(&self.os)
     }
 
     fn run(&self, script: Command) -> BoxFuture<'_, Result<Output, CommandError>> {
@@ -168,7 +168,7 @@ struct FakeRecord {
 }
 
 /// How long a fake script runs.
-const FAKE_TIME: Duration = Duration::from_millis(10);
+const FAKE_RUN_DURATION: Duration = Duration::from_millis(10);
 
 impl FakeScripts {
     /// Adds a script. If `failure` is set, the script fails with that output.
@@ -200,7 +200,7 @@ impl Scripts for FakeScripts {
     }
 
     fn allocator(&self, name: &str) -> Option<PathBuf> {
-        let found = self.find(OWN_ALLOCATORS).into_iter().find(|script| script.name == name);
+        let found = self.find(ALLOCATORS_SUBDIR).into_iter().find(|script| script.name == name);
         found.map(|script| script.path)
     }
 
@@ -216,7 +216,7 @@ impl Scripts for FakeScripts {
             record.scripts.get(&key).cloned().flatten()
         };
         Box::pin(async move {
-            tokio::time::sleep(FAKE_TIME).await;
+            tokio::time::sleep(FAKE_RUN_DURATION).await;
             let Some(stdout_tail) = failure else { return Ok(Output::default()) };
             let status = ExitStatus::Code(1);
             let stderr_tail = String::new();
@@ -268,8 +268,10 @@ mod tests {
     fn executable_scripts_are_found_in_name_order() {
         let dir = tempfile::tempdir().expect("a directory");
         let places = [dir.path().join("a"), dir.path().join("b")];
-        let scripts =
-            ScriptDirectories { places: places.to_vec(), ..ScriptDirectories::of(dir.path()) };
+        let scripts = ScriptDirectories {
+            hooks: places.to_vec(),
+            ..ScriptDirectories::for_state_dir(dir.path())
+        };
         assert_eq!(names(&scripts), [""; 0], "nothing is there");
         for name in ["20-log", "10_A", "5-late", "script.sh", ".hidden", "copy~"] {
             put(&places[0].join("x-pre.d").join(name), 0o755);
@@ -286,7 +288,8 @@ mod tests {
     fn the_first_executable_allocator_in_the_search_path_is_found() {
         let dir = tempfile::tempdir().expect("a directory");
         let allocators = vec![dir.path().join("a"), dir.path().join("b")];
-        let scripts = ScriptDirectories { allocators, ..ScriptDirectories::of(dir.path()) };
+        let scripts =
+            ScriptDirectories { allocators, ..ScriptDirectories::for_state_dir(dir.path()) };
         put(&dir.path().join("elsewhere"), 0o755);
         put(&dir.path().join("a/ours"), 0o644);
         for path in ["a/both", "b/both", "b/ours"] {
@@ -303,8 +306,8 @@ mod tests {
     #[test]
     fn a_restricted_command_is_in_its_directory_and_only_its_owner_can_change_it() {
         let dir = tempfile::tempdir().expect("a directory");
-        let scripts = ScriptDirectories::of(dir.path());
-        let commands_dir = dir.path().join(OWN_RESTRICTED);
+        let scripts = ScriptDirectories::for_state_dir(dir.path());
+        let commands_dir = dir.path().join(RESTRICTED_SUBDIR);
         for (name, mode) in [("good", 0o755), ("open", 0o775), ("../outside", 0o755)] {
             put(&commands_dir.join(name), mode);
         }
@@ -322,11 +325,11 @@ mod tests {
 
     #[test]
     fn a_daemon_with_another_state_directory_ignores_the_system_scripts() {
-        let system = ScriptDirectories::of(Path::new("/var/lib/gantry/"));
-        assert_eq!(system.places, HOOKS_SEARCH_PATH.map(PathBuf::from));
+        let system = ScriptDirectories::for_state_dir(Path::new("/var/lib/gantry/"));
+        assert_eq!(system.hooks, HOOKS_SEARCH_PATH.map(PathBuf::from));
         assert_eq!(system.allocators, IALLOCATOR_SEARCH_PATH.map(PathBuf::from));
-        let demo = ScriptDirectories::of(Path::new("/tmp/trial/node2"));
-        assert_eq!(demo.places, [PathBuf::from("/tmp/trial/node2/hooks")]);
+        let demo = ScriptDirectories::for_state_dir(Path::new("/tmp/trial/node2"));
+        assert_eq!(demo.hooks, [PathBuf::from("/tmp/trial/node2/hooks")]);
         assert_eq!(demo.allocators, [PathBuf::from("/tmp/trial/node2/iallocators")]);
     }
 }

@@ -39,10 +39,11 @@ pub(crate) async fn run(
         }
         error => Fault::from_error(FaultCode::EnvironmentError, "run the command", &error),
     })?;
-    ran(&output.text()).ok_or_else(|| to_fault("the exit status of the command is unknown".into()))
+    parse_output(&output.text())
+        .ok_or_else(|| to_fault("the exit status of the command is unknown".into()))
 }
 
-fn ran(text: &str) -> Option<ProgramResult> {
+fn parse_output(text: &str) -> Option<ProgramResult> {
     let (output, status) = text.rsplit_once('\n')?;
     let kept = &output[..output.floor_char_boundary(OUTPUT_BYTES_MAX)];
     let cut = if kept.len() < output.len() { "\n[cut off]\n" } else { "" };

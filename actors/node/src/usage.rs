@@ -30,7 +30,7 @@ struct Series {
 }
 
 /// The averages between two measurements; `None` after a restart, or if the clock was set back.
-fn between(start: (Timestamp, Counters), end: (Timestamp, Counters)) -> Option<UsagePoint> {
+fn average_between(start: (Timestamp, Counters), end: (Timestamp, Counters)) -> Option<UsagePoint> {
     let (then, old) = start;
     let (at, new) = end;
     let micros = at.0.checked_sub(then.0).filter(|micros| *micros > 0)? as f64;
@@ -52,12 +52,13 @@ fn between(start: (Timestamp, Counters), end: (Timestamp, Counters)) -> Option<U
 impl Series {
     fn add(&mut self, at: Timestamp, counters: Option<Counters>) {
         let now = counters.map(|counters| (at, counters));
-        let point = self.last.zip(now).and_then(|(last, now)| between(last, now));
+        let point = self.last.zip(now).and_then(|(last, now)| average_between(last, now));
         self.hour.extend(point);
         let is_due = self.coarse.is_some_and(|(then, _)| at.0.saturating_sub(then.0) >= COARSE_US);
         if point.is_none() || is_due {
             let end = if point.is_some() { now } else { self.last };
-            self.day.extend(self.coarse.zip(end).and_then(|(begin, end)| between(begin, end)));
+            self.day
+                .extend(self.coarse.zip(end).and_then(|(begin, end)| average_between(begin, end)));
             self.coarse = now;
         }
         self.last = now;
@@ -76,7 +77,8 @@ impl Series {
     }
 
     fn points(&self, period: Period) -> Vec<UsagePoint> {
-        let partial = self.coarse.zip(self.last).and_then(|(begin, end)| between(begin, end));
+        let partial =
+            self.coarse.zip(self.last).and_then(|(begin, end)| average_between(begin, end));
         match period {
             Period::Hour => self.hour.iter().copied().collect(),
             Period::Day => self.day.iter().copied().chain(partial).collect(),
@@ -86,12 +88,12 @@ impl Series {
 
 /// All measurements of a node.
 #[derive(Debug, Default)]
-pub(crate) struct UsageBook {
+pub(crate) struct UsageRecorder {
     machine: Series,
     guests: BTreeMap<InstanceUuid, (InstanceName, Series)>,
 }
 
-impl UsageBook {
+impl UsageRecorder {
     /// Adds one round of measurements. Guests that are missing from it have stopped.
     pub(crate) fn add(
         &mut self,
@@ -134,20 +136,20 @@ mod tests {
     const WEB1: InstanceUuid = InstanceUuid(uuid::Uuid::from_u128(1));
 
     /// Measures a guest that has kept one CPU busy for `age_s` seconds.
-    fn measure(recorder: &mut UsageBook, now_s: u64, age_s: Option<u64>) {
+    fn measure(recorder: &mut UsageRecorder, now_s: u64, age_s: Option<u64>) {
         let counters = |age_s| Counters { cpu_us: age_s * SECOND_US, ..Counters::default() };
         let guest = age_s.map(|age_s| (WEB1, ("web1".parse().expect("valid"), counters(age_s))));
         recorder.add(Timestamp(now_s * SECOND_US), None, guest.into_iter().collect());
     }
 
-    fn cpus(recorder: &UsageBook, period: Period) -> Vec<f32> {
+    fn cpus(recorder: &UsageRecorder, period: Period) -> Vec<f32> {
         let points = recorder.history(&QueryUsageHistory { instance: Some(WEB1), period });
         points.iter().map(|point| point.cpus).collect()
     }
 
     #[test]
     fn two_days_of_measurements_leave_one_hour_and_one_day() {
-        let mut recorder = UsageBook::default();
+        let mut recorder = UsageRecorder::default();
         for now in (0..=2 * 86_400).step_by(30) {
             measure(&mut recorder, now, Some(now));
         }
@@ -157,7 +159,7 @@ mod tests {
 
     #[test]
     fn a_restart_is_a_gap_and_not_a_spike() {
-        let mut recorder = UsageBook::default();
+        let mut recorder = UsageRecorder::default();
         for (now, age) in [(0, 500), (30, 530), (60, 10), (90, 40)] {
             measure(&mut recorder, now, Some(age));
         }
@@ -167,7 +169,7 @@ mod tests {
 
     #[test]
     fn a_guest_that_has_left_is_remembered_for_a_day() {
-        let mut recorder = UsageBook::default();
+        let mut recorder = UsageRecorder::default();
         for (now, age) in [(0, Some(0)), (30, Some(30)), (60, None)] {
             measure(&mut recorder, now, age);
         }

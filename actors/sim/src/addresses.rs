@@ -67,7 +67,7 @@ impl MachineAddresses {
 }
 
 impl MasterAddress for MachineAddresses {
-    fn take<'a>(
+    fn acquire<'a>(
         &'a self,
         address: &'a MasterIp,
         lifetime: Duration,
@@ -75,7 +75,7 @@ impl MasterAddress for MachineAddresses {
         self.put(address, lifetime)
     }
 
-    fn keep<'a>(
+    fn renew<'a>(
         &'a self,
         address: &'a MasterIp,
         lifetime: Duration,

@@ -440,7 +440,7 @@ impl Membership for SimMembership {
         })))
     }
 
-    fn left(&self) {
+    fn on_left(&self) {
         self.leave.send_replace(true);
     }
 }

@@ -69,7 +69,7 @@ impl Tools for LocalMachine {
     fn run_watcher_hooks(&self, state_dir: PathBuf) -> BoxFuture<'_, Vec<String>> {
         Box::pin(async move {
             let state_dir = std::path::absolute(&state_dir).unwrap_or(state_dir);
-            let scripts = ScriptDirectories::of(&state_dir);
+            let scripts = ScriptDirectories::for_state_dir(&state_dir);
             let mut failures = Vec::new();
             for script in scripts.find("watcher") {
                 let command = Command::new(&script.path).timeout(HOOKS_TIMEOUT.into());

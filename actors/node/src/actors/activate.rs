@@ -26,12 +26,12 @@ pub(crate) fn activator(
     env: Arc<NodeEnv>,
     refs: Arc<ActorRefs>,
 ) -> impl Fn(&System, &ActorPath) -> Result<(), NotDelivered> + Send + Sync + 'static {
-    move |system, path| match target_of(path) {
+    move |system, path| match parse_target(path) {
         Some(CallTarget::Instance(instance)) => activate(system, &env, &refs, instance).map(drop),
         Some(CallTarget::Disk(instance, disk_idx)) => {
             let disk_env = Arc::clone(&env);
             let make = move || DiskActor::new(Arc::clone(&disk_env), instance, disk_idx);
-            match system.spawn(path.clone(), options(&env), make) {
+            match system.spawn(path.clone(), spawn_options(&env), make) {
                 Ok(_) | Err(SpawnError::AlreadyLive(_)) => Ok(()),
                 Err(error) => Err(NotDelivered::Stopped(error.to_string())),
             }
@@ -52,7 +52,7 @@ pub(crate) fn activate(
     let make =
         move || InstanceActor::new(Arc::clone(&actor_env), Arc::clone(&actor_refs), instance);
     let path = CallTarget::Instance(instance).path(env.node);
-    match system.spawn(path, options(env), make) {
+    match system.spawn(path, spawn_options(env), make) {
         Ok(actor) => {
             refs.add_instance(instance, actor.clone());
             Ok(actor)
@@ -67,7 +67,7 @@ pub(crate) fn activate(
 
 /// The actors are children of the node actor, so that they stop with it. Their failures are only
 /// reported, so that one failing actor does not take the others down.
-fn options(env: &NodeEnv) -> SpawnOptions {
+fn spawn_options(env: &NodeEnv) -> SpawnOptions {
     SpawnOptions {
         parent: Some(node_path(env.node)),
         passivate_after: Some(PASSIVATE_AFTER),
@@ -78,7 +78,7 @@ fn options(env: &NodeEnv) -> SpawnOptions {
 
 /// Parses an actor path. Only canonical paths and disk indices below the limit are accepted.
 /// Otherwise even a peer that may not send these actors anything could spawn any number of them.
-fn target_of(path: &ActorPath) -> Option<CallTarget> {
+fn parse_target(path: &ActorPath) -> Option<CallTarget> {
     let segments: Vec<_> = path.segments().collect();
     let (target, canonical) = match segments[..] {
         [INSTANCE_KIND, instance] => {
@@ -104,7 +104,7 @@ mod tests {
         let instance = InstanceUuid(uuid::Uuid::from_u128(7));
         let node = gantry_model::ids::NodeUuid(uuid::Uuid::from_u128(1));
         for target in [CallTarget::Instance(instance), CallTarget::Disk(instance, 3)] {
-            assert_eq!(target_of(&target.path(node)), Some(target));
+            assert_eq!(parse_target(&target.path(node)), Some(target));
         }
     }
 
@@ -123,7 +123,7 @@ mod tests {
             format!("/instance/{uuid}/disk/0/x"),
         ] {
             let path = ActorPath::new(&path).expect("valid");
-            assert_eq!(target_of(&path), None, "{path}");
+            assert_eq!(parse_target(&path), None, "{path}");
         }
     }
 }

@@ -7,7 +7,7 @@ use gantry_model::messages::CallNode;
 use gantry_model::rpc::calls::CallTarget;
 use gantry_runtime::{Actor, Context, Handler, Protocol, Reply};
 
-use crate::calls::{Answer, CallActor, CallCallQueue, take_call};
+use crate::calls::{Answer, CallActor, CallQueue, enqueue_call};
 use crate::env::NodeEnv;
 
 /// Runs the calls that jobs send for one disk, one at a time. Its only state is the call queue. If
@@ -15,12 +15,12 @@ use crate::env::NodeEnv;
 pub(crate) struct DiskActor {
     env: Arc<NodeEnv>,
     target: CallTarget,
-    queue: CallCallQueue,
+    queue: CallQueue,
 }
 
 impl DiskActor {
     pub(crate) fn new(env: Arc<NodeEnv>, instance: InstanceUuid, disk_idx: u32) -> Self {
-        Self { env, target: CallTarget::Disk(instance, disk_idx), queue: CallCallQueue::new(1) }
+        Self { env, target: CallTarget::Disk(instance, disk_idx), queue: CallQueue::new(1) }
     }
 }
 
@@ -33,7 +33,7 @@ impl Actor for DiskActor {
 }
 
 impl CallActor for DiskActor {
-    fn queue(&mut self) -> &mut CallCallQueue {
+    fn queue(&mut self) -> &mut CallQueue {
         &mut self.queue
     }
 
@@ -45,11 +45,11 @@ impl CallActor for DiskActor {
         self.target
     }
 
-    fn call_ended(&mut self, _: &CallNode, _: Option<&Answer>, _: &mut Context<Self>) {}
+    fn on_call_ended(&mut self, _: &CallNode, _: Option<&Answer>, _: &mut Context<Self>) {}
 }
 
 impl Handler<CallNode> for DiskActor {
     fn handle(&mut self, message: CallNode, reply: Reply<Answer>, ctx: &mut Context<Self>) {
-        take_call(self, message, reply, ctx);
+        enqueue_call(self, message, reply, ctx);
     }
 }

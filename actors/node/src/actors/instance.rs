@@ -24,8 +24,8 @@ use tokio::time::Instant;
 use super::ActorRefs;
 use super::node::NodeActor;
 use crate::calls::{
-    Answer, CallActor, CallCallQueue, PastMaster, act_past_master, hold_calls, release_calls,
-    take_call,
+    Answer, CallActor, CallQueue, LocalOverride, enqueue_call, pause_calls, resume_calls,
+    run_local_override,
 };
 use crate::console::{Console, INPUT_BYTES_MAX};
 use crate::env::NodeEnv;
@@ -41,7 +41,7 @@ const REPLY_MARGIN: Duration = Duration::from_millis(500);
 
 /// Timeout for querying a guest's state. A hypervisor normally answers in milliseconds; one that
 /// hangs is queried again on the next event.
-const LOOK_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs the calls for one guest, one at a time, and serves its console and display to clients.
 ///
@@ -51,20 +51,20 @@ pub(crate) struct InstanceActor {
     pub(super) env: Arc<NodeEnv>,
     refs: Arc<ActorRefs>,
     pub(super) instance: InstanceUuid,
-    pub(super) queue: CallCallQueue,
+    pub(super) queue: CallQueue,
     pub(super) local_stops: Vec<LocalStop>,
     console: Console,
-    pub(super) lines: display::Lines,
-    guest: Option<Followed>,
+    pub(super) display_connections: display::Connections,
+    guest: Option<FollowedGuest>,
     n_readers: usize,
     /// Whether a request to the guest agent is in flight.
-    pub(super) asks_agent: bool,
+    pub(super) is_agent_busy: bool,
     /// The number of polls that were started. Only the result of the latest one is used.
-    looks: u64,
+    n_polls: u64,
 }
 
 /// The guest whose console is being read. The pending pump future keeps the actor alive.
-struct Followed {
+struct FollowedGuest {
     epoch: RunEpoch,
     hypervisor: HypervisorKind,
     /// Tells the console pump that the guest is gone.
@@ -77,33 +77,33 @@ impl InstanceActor {
             env,
             refs,
             instance,
-            queue: CallCallQueue::new(1),
+            queue: CallQueue::new(1),
             local_stops: Vec::new(),
             console: Console::new(),
-            lines: Default::default(),
+            display_connections: Default::default(),
             guest: None,
             n_readers: 0,
-            asks_agent: false,
-            looks: 0,
+            is_agent_busy: false,
+            n_polls: 0,
         }
     }
 
     /// Queries the guest's state, and starts or stops following the guest accordingly. This is
     /// level-triggered: call it whenever something may have changed.
-    pub(crate) fn look(&mut self, ctx: &mut Context<Self>) {
-        self.looks += 1;
-        let poll_number = self.looks;
+    pub(crate) fn poll_guest(&mut self, ctx: &mut Context<Self>) {
+        self.n_polls += 1;
+        let poll_number = self.n_polls;
         let env = Arc::clone(&self.env);
         let instance = self.instance;
         let query = async move {
-            let query = tokio::time::timeout(LOOK_TIMEOUT, env.find_guest(instance));
+            let query = tokio::time::timeout(POLL_TIMEOUT, env.find_guest(instance));
             query.await.unwrap_or_else(|_| {
-                let text = format!("no answer within {LOOK_TIMEOUT:?}");
+                let text = format!("no answer within {POLL_TIMEOUT:?}");
                 Err(Fault::new(FaultCode::DeadlineExceeded, text))
             })
         };
         ctx.spawn_then(query, move |actor, guest, ctx| {
-            if actor.looks != poll_number {
+            if actor.n_polls != poll_number {
                 return;
             }
             match guest {
@@ -122,41 +122,41 @@ impl InstanceActor {
 
     /// Runs a local override. Calls from jobs wait meanwhile. If a call is already running, the
     /// override is rejected, unless both stop the guest.
-    pub(crate) fn act_past_master(
+    pub(crate) fn start_local_override(
         &mut self,
-        action: PastMaster,
+        action: LocalOverride,
         forced: bool,
         reply: Reply<Result<Vec<String>, Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        if !hold_calls(self) {
-            return self.act_later(action, forced, reply);
+        if !pause_calls(self) {
+            return self.queue_local_override(action, forced, reply);
         }
-        if matches!(action, PastMaster::Stop { .. }) {
+        if matches!(action, LocalOverride::Stop { .. }) {
             self.env.stops.begin(self.instance);
         }
         let env = Arc::clone(&self.env);
         let instance = self.instance;
         let run = async move {
-            let _running = env.call_at_work();
-            act_past_master(&env, instance, action, forced).await
+            let _running = env.track_call();
+            run_local_override(&env, instance, action, forced).await
         };
         ctx.spawn_then(run, move |actor, result, ctx| {
             actor.console.open();
-            actor.look(ctx);
+            actor.poll_guest(ctx);
             // Any record of an earlier shutdown of the guest is obsolete now.
-            actor.tell_node(move |node, ctx| {
+            actor.notify_node(move |node, ctx| {
                 node.guest_stopped(instance, ctx);
                 node.list_guests(ctx);
                 node.report_local(ctx);
             });
             reply.send(result);
             actor.env.stops.end(instance);
-            release_calls(actor, ctx);
+            resume_calls(actor, ctx);
         });
     }
 
-    fn tell_node<F>(&self, callback: F)
+    fn notify_node<F>(&self, callback: F)
     where
         F: FnOnce(&mut NodeActor, &mut Context<NodeActor>) + Send + 'static,
     {
@@ -170,7 +170,7 @@ impl InstanceActor {
 
     /// Switches the console to this guest, or closes it if there is none.
     fn follow(&mut self, current: Option<&GuestReport>, ctx: &mut Context<Self>) {
-        let is_current = |guest: &Followed| {
+        let is_current = |guest: &FollowedGuest| {
             current.is_some_and(|report| {
                 report.epoch == guest.epoch && report.hypervisor == guest.hypervisor
             })
@@ -194,7 +194,8 @@ impl InstanceActor {
         let (gone, is_gone) = watch::channel(false);
         let pump = self.console.clone().pump(hypervisor, self.instance, is_gone);
         ctx.spawn_then(pump, |_, (), _| {});
-        self.guest = Some(Followed { epoch: report.epoch, hypervisor: report.hypervisor, gone });
+        self.guest =
+            Some(FollowedGuest { epoch: report.epoch, hypervisor: report.hypervisor, gone });
     }
 }
 
@@ -215,7 +216,7 @@ impl Actor for InstanceActor {
     }
 
     fn started(&mut self, ctx: &mut Context<Self>) {
-        self.look(ctx);
+        self.poll_guest(ctx);
     }
 
     fn stopping(&mut self, _: &mut Context<Self>) {
@@ -224,7 +225,7 @@ impl Actor for InstanceActor {
 }
 
 impl CallActor for InstanceActor {
-    fn queue(&mut self) -> &mut CallCallQueue {
+    fn queue(&mut self) -> &mut CallQueue {
         &mut self.queue
     }
 
@@ -236,7 +237,7 @@ impl CallActor for InstanceActor {
         CallTarget::Instance(self.instance)
     }
 
-    fn call_begins(&mut self, message: &CallNode) {
+    fn on_call_started(&mut self, message: &CallNode) {
         // These calls can be canceled or expedited.
         if matches!(
             message.call,
@@ -257,16 +258,16 @@ impl CallActor for InstanceActor {
         }
         if !matches!(message.call, NodeCall::InstanceMigrate(_)) {
             // Any other call means that a pending migration is over.
-            self.env.departures.end(self.instance);
-            self.env.arrivals.forget(self.instance);
+            self.env.outgoing_migrations.end(self.instance);
+            self.env.incoming_migrations.forget(self.instance);
         }
     }
 
     /// A call may change the guest without causing an event, for example by starting it paused. So
     /// both this actor and the node actor poll the guest again.
-    fn call_ended(&mut self, message: &CallNode, _: Option<&Answer>, ctx: &mut Context<Self>) {
+    fn on_call_ended(&mut self, message: &CallNode, _: Option<&Answer>, ctx: &mut Context<Self>) {
         self.env.stops.end(self.instance);
-        self.look(ctx);
+        self.poll_guest(ctx);
         let kind = match &message.call {
             NodeCall::InstanceStart(start) => {
                 // A client that reads the console right after the start must not find it closed.
@@ -287,23 +288,23 @@ impl CallActor for InstanceActor {
         };
         let instance = self.instance;
         let stopped = matches!(message.call, NodeCall::InstanceStop(_));
-        self.tell_node(move |node, ctx| {
+        self.notify_node(move |node, ctx| {
             if stopped {
                 node.guest_stopped(instance, ctx);
             }
-            node.look_at(kind, instance, ctx);
+            node.poll_guest(kind, instance, ctx);
         });
     }
 
-    fn is_free(&mut self, ctx: &mut Context<Self>) {
+    fn on_idle(&mut self, ctx: &mut Context<Self>) {
         self.next_local_stop(ctx);
     }
 }
 
 impl Handler<CallNode> for InstanceActor {
     fn handle(&mut self, message: CallNode, reply: Reply<Answer>, ctx: &mut Context<Self>) {
-        self.hurry_for(&message);
-        take_call(self, message, reply, ctx);
+        self.expedite_running_stop(&message);
+        enqueue_call(self, message, reply, ctx);
     }
 }
 
@@ -320,7 +321,7 @@ impl Handler<ReadConsole> for InstanceActor {
         }
         self.n_readers += 1;
         let wait = Duration::from(message.wait).min(JOB_WAIT_MAX);
-        let deadline = (Instant::now() + wait).min(reply_by(ctx));
+        let deadline = (Instant::now() + wait).min(reply_deadline(ctx));
         let console = self.console.clone();
         let env = Arc::clone(&self.env);
         let instance = self.instance;
@@ -354,7 +355,7 @@ impl Handler<WriteConsole> for InstanceActor {
             return reply.send(Err(Fault::new(FaultCode::WrongInput, text)));
         }
         let console = self.console.clone();
-        let deadline = reply_by(ctx);
+        let deadline = reply_deadline(ctx);
         let instance = self.instance;
         let write = async move { console.write(message.bytes, deadline).await };
         ctx.spawn_then(write, move |_, written, _| {
@@ -365,7 +366,7 @@ impl Handler<WriteConsole> for InstanceActor {
 }
 
 /// The latest time at which a reply can be sent and still arrive before the caller's deadline.
-fn reply_by(ctx: &Context<InstanceActor>) -> Instant {
+fn reply_deadline(ctx: &Context<InstanceActor>) -> Instant {
     let deadline = ctx.delivery().deadline;
     deadline.checked_sub(REPLY_MARGIN).unwrap_or(deadline)
 }

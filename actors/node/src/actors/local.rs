@@ -17,18 +17,18 @@ use gantry_wire::{ErrorChain, Message};
 use super::ActorRefs;
 use super::activate::activate;
 use super::instance::InstanceActor;
-use super::node::guests::{AllGuests, list_all};
-use crate::calls::PastMaster;
+use super::node::guests::{AllGuests, list_all_guests};
+use crate::calls::LocalOverride;
 use crate::env::NodeEnv;
 use crate::journal::LastStart;
 
 /// How long the master may take to confirm that it has a quorum. That takes one round trip to the
 /// other Raft members, or two seconds if the leader changes. A shorter timeout would take a slow
 /// master for dead and allow a local override; a longer one delays operators who have no master.
-const MASTER_PATIENCE: Duration = Duration::from_secs(4);
+const MASTER_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The result of a local override: notes for the operator, or a fault.
-type Done = Result<Vec<String>, Fault>;
+type OverrideResult = Result<Vec<String>, Fault>;
 
 /// Serves operators on this machine through the daemon's socket. It checks whether a master is
 /// reachable, and forwards requests to the instance actors. It has no state to recover: after a
@@ -36,26 +36,26 @@ type Done = Result<Vec<String>, Fault>;
 pub(crate) struct LocalActor {
     pub(super) env: Arc<NodeEnv>,
     refs: Arc<ActorRefs>,
-    pub(super) lists_volumes: bool,
+    pub(super) is_listing_volumes: bool,
 }
 
 impl LocalActor {
     pub(crate) fn new(env: Arc<NodeEnv>, refs: Arc<ActorRefs>) -> Self {
-        Self { env, refs, lists_volumes: false }
+        Self { env, refs, is_listing_volumes: false }
     }
 
     /// Forwards a local override to the instance actor. Unless `force` is set, the override is
     /// rejected if a master is reachable.
-    fn act(
+    fn forward_override(
         &self,
         instance: InstanceUuid,
-        action: PastMaster,
+        action: LocalOverride,
         force: bool,
-        reply: Reply<Done>,
+        reply: Reply<OverrideResult>,
         ctx: &mut Context<Self>,
     ) {
         let system = ctx.system().clone();
-        let check = async move { master_seen(&system).await };
+        let check = async move { check_master(&system).await };
         ctx.spawn_then(check, move |actor, status, ctx| {
             if let (MasterReachability::Reachable { master }, false) = (&status, force) {
                 let text = format!("master {master} is reachable, and can do this as a job");
@@ -64,10 +64,10 @@ impl LocalActor {
             let forced = matches!(status, MasterReachability::Reachable { .. });
             let guest = match activate(ctx.system(), &actor.env, &actor.refs, instance) {
                 Ok(guest) => guest,
-                Err(error) => return reply.send(Err(not_reached(instance, &error))),
+                Err(error) => return reply.send(Err(delivery_fault(instance, &error))),
             };
             let sent = guest.act(move |guest: &mut InstanceActor, ctx| {
-                guest.act_past_master(action, forced, reply, ctx);
+                guest.start_local_override(action, forced, reply, ctx);
             });
             if let Err(error) = sent {
                 tracing::warn!(%instance, %error, "a local action did not reach the guest");
@@ -89,7 +89,7 @@ impl LocalActor {
     {
         let guest = match activate(ctx.system(), &self.env, &self.refs, instance) {
             Ok(guest) => guest,
-            Err(error) => return reply.send(Err(not_reached(instance, &error))),
+            Err(error) => return reply.send(Err(delivery_fault(instance, &error))),
         };
         let timeout = ctx.delivery().onward(Duration::MAX);
         let request = guest.to::<M>().ask_with(message, timeout);
@@ -99,28 +99,28 @@ impl LocalActor {
     }
 }
 
-fn not_reached(instance: InstanceUuid, error: &gantry_wire::NotDelivered) -> Fault {
+fn delivery_fault(instance: InstanceUuid, error: &gantry_wire::NotDelivered) -> Fault {
     Fault::from_error(FaultCode::NotDelivered, format!("reach the guest of {instance}"), error)
 }
 
 /// Checks whether a master with a quorum is reachable.
-async fn master_seen(system: &System) -> MasterReachability {
+async fn check_master(system: &System) -> MasterReachability {
     let cluster = system.actor_ref::<ConfirmMaster>(cluster_path());
     let request = tokio::time::timeout(
-        MASTER_PATIENCE + Duration::from_secs(1),
-        cluster.ask(ConfirmMaster {}, MASTER_PATIENCE),
+        MASTER_TIMEOUT + Duration::from_secs(1),
+        cluster.ask(ConfirmMaster {}, MASTER_TIMEOUT),
     );
     let reason = match request.await {
         Ok(Ok(Ok(master))) => return MasterReachability::Reachable { master },
         Ok(Ok(Err(fault))) => fault.one_line(),
         Ok(Err(error)) => ErrorChain(&error).to_string(),
-        Err(_) => format!("no answer within {MASTER_PATIENCE:?}"),
+        Err(_) => format!("no answer within {MASTER_TIMEOUT:?}"),
     };
     MasterReachability::Unreachable { reason }
 }
 
 /// Merges the running guests and the recorded starts into one row per instance, sorted by name.
-fn rows(listing: AllGuests, starts: Vec<LastStart>) -> Vec<LocalGuest> {
+fn guest_rows(listing: AllGuests, starts: Vec<LastStart>) -> Vec<LocalGuest> {
     let AllGuests { guests, unreadable } = listing;
     let last_start = |id: InstanceUuid| starts.iter().find(|start| start.spec.instance == id);
     let running_row = |guest: GuestReport| {
@@ -187,29 +187,45 @@ impl Handler<QueryLocalGuests> for LocalActor {
             let starts = env.journal("read last starts", |journal| journal.last_starts());
             let master = async {
                 if message.check_master {
-                    master_seen(&system).await
+                    check_master(&system).await
                 } else {
                     MasterReachability::NotAsked
                 }
             };
-            let (listing, starts, master) = tokio::join!(list_all(&env), starts, master);
+            let (listing, starts, master) = tokio::join!(list_all_guests(&env), starts, master);
             let starts = starts.map_err(|error| error.fault("find out what was started here"))?;
-            Ok(LocalGuests { node: env.name.clone(), master, guests: rows(listing?, starts) })
+            Ok(LocalGuests { node: env.name.clone(), master, guests: guest_rows(listing?, starts) })
         };
         ctx.spawn_then(query, |_, guests, _| reply.send(guests));
     }
 }
 
 impl Handler<StopLocally> for LocalActor {
-    fn handle(&mut self, message: StopLocally, reply: Reply<Done>, ctx: &mut Context<Self>) {
+    fn handle(
+        &mut self,
+        message: StopLocally,
+        reply: Reply<OverrideResult>,
+        ctx: &mut Context<Self>,
+    ) {
         let StopLocally { instance, timeout, force } = message;
-        self.act(instance, PastMaster::Stop { timeout, after_another: false }, force, reply, ctx);
+        self.forward_override(
+            instance,
+            LocalOverride::Stop { timeout, after_another: false },
+            force,
+            reply,
+            ctx,
+        );
     }
 }
 
 impl Handler<StartLocally> for LocalActor {
-    fn handle(&mut self, message: StartLocally, reply: Reply<Done>, ctx: &mut Context<Self>) {
-        self.act(message.instance, PastMaster::Start, message.force, reply, ctx);
+    fn handle(
+        &mut self,
+        message: StartLocally,
+        reply: Reply<OverrideResult>,
+        ctx: &mut Context<Self>,
+    ) {
+        self.forward_override(message.instance, LocalOverride::Start, message.force, reply, ctx);
     }
 }
 

@@ -19,17 +19,17 @@ use crate::journal::Journal;
 /// How long this machine keeps the address without a renewal. The leader renews every three
 /// seconds. A shorter lease would lose the address during a brief stall; a longer one would leave
 /// it on a machine whose daemon has died while another machine already has it.
-const TERM: Duration = Duration::from_secs(10);
+const LEASE_DURATION: Duration = Duration::from_secs(10);
 
 /// How long the address is announced to neighbors. A crashed daemon may have left it on another
 /// machine for that long, and that machine answers for it too.
-const ANNOUNCE_FOR: Duration = Duration::from_secs(12);
+const ANNOUNCE_DURATION: Duration = Duration::from_secs(12);
 
 /// Delay before retrying a failed deactivation. Each attempt logs a line and may run a script for
 /// thirty seconds.
-const AGAIN: Duration = Duration::from_secs(10);
+const RELEASE_RETRY_DELAY: Duration = Duration::from_secs(10);
 
-type Done = Result<(), Fault>;
+type MasterIpResult = Result<(), Fault>;
 
 /// Tracks whether the master IP is active on this machine.
 ///
@@ -38,13 +38,13 @@ type Done = Result<(), Fault>;
 /// restarted, and deactivates the address that the journal records.
 pub(crate) struct MasterIpActor {
     env: Arc<NodeEnv>,
-    has: Option<Has>,
+    held: Option<HeldAddress>,
     /// Releases the address unless the lease is renewed.
-    lapse: Option<TimerHandle>,
+    expiry_timer: Option<TimerHandle>,
 }
 
 #[derive(Clone)]
-struct Has {
+struct HeldAddress {
     address: MasterIp,
     /// The cluster name; empty if unknown.
     cluster: String,
@@ -54,20 +54,20 @@ struct Has {
 
 impl MasterIpActor {
     pub(crate) fn new(env: Arc<NodeEnv>) -> Self {
-        Self { env, has: None, lapse: None }
+        Self { env, held: None, expiry_timer: None }
     }
 
     /// Deactivates the address if it may be active, and schedules a retry if that fails.
-    fn release(&mut self, on_done: impl FnOnce(Done) + 'static, ctx: &mut Context<Self>) {
-        self.lapse = None;
-        let Some(held) = self.has.clone() else { return on_done(Ok(())) };
+    fn release(&mut self, on_done: impl FnOnce(MasterIpResult) + 'static, ctx: &mut Context<Self>) {
+        self.expiry_timer = None;
+        let Some(held) = self.held.clone() else { return on_done(Ok(())) };
         // Do not wait for the hooks: another machine may be about to activate the address.
         self.run_scripts(MasterHook::IpTurndown, HookPhase::Pre, &held, ctx);
         let released = release(Arc::clone(&self.env), held.address.clone());
         ctx.hold_then(released, move |actor, released, ctx| {
             match &released {
                 Ok(()) => {
-                    actor.has = None;
+                    actor.held = None;
                     actor.run_scripts(MasterHook::IpTurndown, HookPhase::Post, &held, ctx);
                 }
                 Err(fault) => {
@@ -75,7 +75,7 @@ impl MasterIpActor {
                         fault = fault.one_line(),
                         "the master IP remains active on this node for now"
                     );
-                    actor.release_after(AGAIN, ctx);
+                    actor.release_after(RELEASE_RETRY_DELAY, ctx);
                 }
             }
             on_done(released);
@@ -83,21 +83,27 @@ impl MasterIpActor {
     }
 
     /// Runs hook scripts in the background, and ignores their result.
-    fn run_scripts(&self, hook: MasterHook, phase: HookPhase, held: &Has, ctx: &Context<Self>) {
+    fn run_scripts(
+        &self,
+        hook: MasterHook,
+        phase: HookPhase,
+        held: &HeldAddress,
+        ctx: &Context<Self>,
+    ) {
         let env = Arc::clone(&self.env);
         let cluster = held.cluster.clone();
-        let variables = about(&held.address);
+        let variables = hook_variables(&held.address);
         let run = async move { drop(run_as_master(&env, hook, phase, &cluster, &variables).await) };
         drop(ctx.system().spawn_task(run));
     }
 
     fn release_after(&mut self, wait: Duration, ctx: &mut Context<Self>) {
-        self.lapse = Some(ctx.after(wait, |actor, ctx| actor.release(|_| {}, ctx)));
+        self.expiry_timer = Some(ctx.after(wait, |actor, ctx| actor.release(|_| {}, ctx)));
     }
 }
 
 /// The environment variables that describe the address to hook scripts, as in Ganeti.
-fn about(address: &MasterIp) -> Vec<(&'static str, String)> {
+fn hook_variables(address: &MasterIp) -> Vec<(&'static str, String)> {
     vec![
         ("MASTER_NETDEV", address.netdev.clone().unwrap_or_default()),
         ("MASTER_IP", address.ip.to_string()),
@@ -106,13 +112,16 @@ fn about(address: &MasterIp) -> Vec<(&'static str, String)> {
     ]
 }
 
-async fn release(env: Arc<NodeEnv>, address: MasterIp) -> Done {
+async fn release(env: Arc<NodeEnv>, address: MasterIp) -> MasterIpResult {
     env.master_address.release(&address).await?;
     tracing::info!(ip = %address.ip, "deactivated the master IP on this node");
-    journal(&env, "record that the master IP is gone", |journal| journal.note_master_ip(None)).await
+    with_journal(&env, "record that the master IP is gone", |journal| {
+        journal.record_master_ip(None)
+    })
+    .await
 }
 
-async fn journal<T: Send + 'static>(
+async fn with_journal<T: Send + 'static>(
     env: &NodeEnv,
     attempted: &'static str,
     work: impl FnOnce(&Journal) -> Result<T, crate::journal::JournalError> + Send + 'static,
@@ -121,20 +130,24 @@ async fn journal<T: Send + 'static>(
 }
 
 /// Rejects a leader that has been replaced, which it may not know yet.
-async fn admit(env: &NodeEnv, term: MasterTerm) -> Done {
-    journal(env, "follow the master", move |journal| journal.install_reign(term, &[])).await?;
+async fn check_term(env: &NodeEnv, term: MasterTerm) -> MasterIpResult {
+    with_journal(env, "follow the master", move |journal| journal.install_term(term, &[])).await?;
     Ok(())
 }
 
 /// Activates the address or renews its lease. Updates `held` at each step, so that it is accurate
 /// even after a failure.
-async fn hold(env: &NodeEnv, held: &mut Option<Has>, request: HoldMasterIp) -> Done {
+async fn hold(
+    env: &NodeEnv,
+    held: &mut Option<HeldAddress>,
+    request: HoldMasterIp,
+) -> MasterIpResult {
     let HoldMasterIp { term, address, cluster } = request;
-    admit(env, term).await?;
+    check_term(env, term).await?;
     match held.as_ref() {
-        Some(Has { address: current, since: Some(since), .. }) if *current == address => {
-            let announce = since.elapsed() < ANNOUNCE_FOR;
-            return env.master_address.keep(&address, TERM, announce).await;
+        Some(HeldAddress { address: current, since: Some(since), .. }) if *current == address => {
+            let announce = since.elapsed() < ANNOUNCE_DURATION;
+            return env.master_address.renew(&address, LEASE_DURATION, announce).await;
         }
         // A failed release must not block the new address: the operator may have replaced the
         // setup script because it fails.
@@ -148,18 +161,18 @@ async fn hold(env: &NodeEnv, held: &mut Option<Has>, request: HoldMasterIp) -> D
         Some(_) | None => {}
     }
     let hook = MasterHook::IpTurnup;
-    let variables = about(&address);
+    let variables = hook_variables(&address);
     let denials = run_as_master(env, hook, HookPhase::Pre, &cluster, &variables).await;
     if !denials.is_empty() {
         return Err(Fault::denied_by(denials));
     }
     let recorded = address.clone();
-    let record = move |journal: &Journal| journal.note_master_ip(Some(&recorded));
-    journal(env, "record the master IP", record).await?;
-    *held = Some(Has { address: address.clone(), cluster: cluster.clone(), since: None });
-    env.master_address.take(&address, TERM).await?;
+    let record = move |journal: &Journal| journal.record_master_ip(Some(&recorded));
+    with_journal(env, "record the master IP", record).await?;
+    *held = Some(HeldAddress { address: address.clone(), cluster: cluster.clone(), since: None });
+    env.master_address.acquire(&address, LEASE_DURATION).await?;
     tracing::info!(ip = %address.ip, %term, "activated the master IP on this node");
-    *held = Some(Has { address, cluster, since: Some(Instant::now()) });
+    *held = Some(HeldAddress { address, cluster, since: Some(Instant::now()) });
     Ok(())
 }
 
@@ -174,12 +187,12 @@ impl Actor for MasterIpActor {
     fn started(&mut self, ctx: &mut Context<Self>) {
         let env = Arc::clone(&self.env);
         let leftover = async move {
-            journal(&env, "look for a master IP of an earlier run", Journal::master_ip).await
+            with_journal(&env, "look for a master IP of an earlier run", Journal::master_ip).await
         };
         ctx.hold_then(leftover, |actor, leftover, ctx| match leftover {
             Ok(None) => {}
             Ok(Some(address)) => {
-                actor.has = Some(Has { address, cluster: String::new(), since: None });
+                actor.held = Some(HeldAddress { address, cluster: String::new(), since: None });
                 actor.release(|_| {}, ctx);
             }
             Err(fault) => {
@@ -193,24 +206,29 @@ impl Actor for MasterIpActor {
 }
 
 impl Handler<HoldMasterIp> for MasterIpActor {
-    fn handle(&mut self, message: HoldMasterIp, reply: Reply<Done>, ctx: &mut Context<Self>) {
+    fn handle(
+        &mut self,
+        message: HoldMasterIp,
+        reply: Reply<MasterIpResult>,
+        ctx: &mut Context<Self>,
+    ) {
         let env = Arc::clone(&self.env);
-        let mut held = self.has.clone();
+        let mut held = self.held.clone();
         let activate = async move {
             let result = hold(&env, &mut held, message).await;
             (held, result)
         };
         ctx.hold_then(activate, move |actor, (held, result), ctx| {
-            let before = std::mem::replace(&mut actor.has, held);
-            let is_up = |held: &Has| held.since.is_some();
-            if let Some(now) = actor.has.clone().filter(is_up)
+            let before = std::mem::replace(&mut actor.held, held);
+            let is_up = |held: &HeldAddress| held.since.is_some();
+            if let Some(now) = actor.held.clone().filter(is_up)
                 && before.is_none_or(|before| !is_up(&before) || before.address != now.address)
             {
                 actor.run_scripts(MasterHook::IpTurnup, HookPhase::Post, &now, ctx);
             }
             // A failure does not extend the lease: unless a retry succeeds, the address expires.
-            if result.is_ok() || actor.lapse.is_none() {
-                actor.release_after(TERM, ctx);
+            if result.is_ok() || actor.expiry_timer.is_none() {
+                actor.release_after(LEASE_DURATION, ctx);
             }
             reply.send(result);
         });
@@ -218,9 +236,14 @@ impl Handler<HoldMasterIp> for MasterIpActor {
 }
 
 impl Handler<ReleaseMasterIp> for MasterIpActor {
-    fn handle(&mut self, message: ReleaseMasterIp, reply: Reply<Done>, ctx: &mut Context<Self>) {
+    fn handle(
+        &mut self,
+        message: ReleaseMasterIp,
+        reply: Reply<MasterIpResult>,
+        ctx: &mut Context<Self>,
+    ) {
         let env = Arc::clone(&self.env);
-        let admitted = async move { admit(&env, message.term).await };
+        let admitted = async move { check_term(&env, message.term).await };
         ctx.hold_then(admitted, move |actor, admitted, ctx| match admitted {
             Ok(()) => actor.release(move |released| reply.send(released), ctx),
             Err(fault) => reply.send(Err(fault)),

@@ -27,12 +27,12 @@ use gantry_model::rpc::facts::Fact;
 use gantry_model::rpc::report::NodeInfo;
 use gantry_model::units::{Millis, Timestamp};
 use gantry_runtime::{Actor, ActorInfo, Context, Handler, Protocol, Reply, TimerHandle};
-use guests::{AllGuests, GuestLooks, list_all};
+use guests::{AllGuests, GuestPolls, list_all_guests};
 use tokio::sync::{broadcast, watch};
 use tokio::time::Instant;
 
 use super::ActorRefs;
-use crate::calls::{Answer, CALLS_WAITING_MAX, CallActor, CallCallQueue, take_call};
+use crate::calls::{Answer, CALLS_WAITING_MAX, CallActor, CallQueue, enqueue_call};
 use crate::env::NodeEnv;
 use crate::facts;
 use crate::feed::{FeedEvent, FeedState};
@@ -52,7 +52,7 @@ pub(crate) enum Readiness {
     /// The node is looking for guests from an earlier run of the daemon.
     Adopting,
     /// Adopting the guests failed, and will be retried.
-    NotYet(Fault),
+    Retrying(Fault),
     /// The node knows all its guests and accepts calls.
     Ready,
 }
@@ -65,17 +65,17 @@ pub(crate) enum Readiness {
 pub(crate) struct NodeActor {
     pub(super) env: Arc<NodeEnv>,
     refs: Arc<ActorRefs>,
-    pub(super) queue: CallCallQueue,
+    pub(super) queue: CallQueue,
     /// `None` until the guests are adopted: messages are held back until then.
     pub(super) feed: Option<FeedState>,
-    pub(super) looks: GuestLooks,
+    pub(super) polls: GuestPolls,
     pub(super) measuring: bool,
-    pub(super) usage: crate::usage::UsageBook,
-    pub(super) tick: Option<TimerHandle>,
-    pub(super) relist: Option<TimerHandle>,
-    pub(super) local_tick: Option<TimerHandle>,
+    pub(super) usage: crate::usage::UsageRecorder,
+    pub(super) measure_timer: Option<TimerHandle>,
+    pub(super) relist_timer: Option<TimerHandle>,
+    pub(super) local_report_timer: Option<TimerHandle>,
     /// The newest master term that this node has seen since it started.
-    reign: Option<MasterTerm>,
+    term: Option<MasterTerm>,
     readiness: watch::Sender<Readiness>,
 }
 
@@ -88,15 +88,15 @@ impl NodeActor {
         Self {
             env,
             refs,
-            queue: CallCallQueue::new(CALLS_WAITING_MAX),
+            queue: CallQueue::new(CALLS_WAITING_MAX),
             feed: None,
-            looks: GuestLooks::default(),
+            polls: GuestPolls::default(),
             measuring: false,
             usage: Default::default(),
-            tick: None,
-            relist: None,
-            local_tick: None,
-            reign: None,
+            measure_timer: None,
+            relist_timer: None,
+            local_report_timer: None,
+            term: None,
             readiness,
         }
     }
@@ -104,15 +104,15 @@ impl NodeActor {
     /// Adopts the guests of an earlier run. No other message is handled meanwhile.
     fn adopt(&mut self, backoff: Duration, ctx: &mut Context<Self>) {
         let env = Arc::clone(&self.env);
-        ctx.hold_then(find_all(env), move |actor, result, ctx| match result {
-            Ok((info, listing)) => actor.adopted(info, listing, ctx),
+        ctx.hold_then(discover_node(env), move |actor, result, ctx| match result {
+            Ok((info, listing)) => actor.finish_adoption(info, listing, ctx),
             Err(fault) => {
                 let reason = fault.one_line();
                 tracing::error!(
                     reason,
                     "could not look for guests from before the daemon's restart"
                 );
-                actor.readiness.send_replace(Readiness::NotYet(fault));
+                actor.readiness.send_replace(Readiness::Retrying(fault));
                 let wait = async move { tokio::time::sleep(backoff).await };
                 ctx.hold_then(wait, move |actor, (), ctx| {
                     actor.adopt((backoff * 2).min(ADOPT_RETRY_MAX), ctx);
@@ -121,14 +121,14 @@ impl NodeActor {
         });
     }
 
-    fn adopted(&mut self, info: NodeInfo, listing: AllGuests, ctx: &mut Context<Self>) {
+    fn finish_adoption(&mut self, info: NodeInfo, listing: AllGuests, ctx: &mut Context<Self>) {
         let AllGuests { guests, unreadable } = listing;
         tracing::info!(n_guests = guests.len(), "guests were adopted");
         self.log_unreadable(&unreadable);
         for guest in &guests {
-            self.tell_instance(guest.instance, true, ctx);
+            self.notify_instance(guest.instance, true, ctx);
         }
-        self.settle_local_acts(&guests, ctx);
+        self.resolve_open_overrides(&guests, ctx);
         let is_info_incomplete = info.hypervisors.len() < self.env.hypervisors.iter().count();
         let first = self.env.feed_next.load(Ordering::Relaxed);
         self.feed = Some(FeedState::new(info, guests, unreadable, first));
@@ -137,13 +137,13 @@ impl NodeActor {
             self.measure(ctx);
         }
         self.relist_later(ctx);
-        self.meter_later(monitoring::INTERVAL_FIRST, ctx);
+        self.schedule_usage_sample(monitoring::INTERVAL_FIRST, ctx);
         self.report_local_later(ctx);
         self.readiness.send_replace(Readiness::Ready);
     }
 
     /// Follows the events of one hypervisor.
-    fn follow(
+    fn follow_hypervisor(
         &self,
         kind: HypervisorKind,
         mut events: broadcast::Receiver<HvEvent>,
@@ -163,21 +163,21 @@ impl NodeActor {
                 // The hypervisor was dropped with the node's configuration; no more events follow.
                 Err(broadcast::error::RecvError::Closed) => return,
             }
-            actor.follow(kind, events, ctx);
+            actor.follow_hypervisor(kind, events, ctx);
         });
     }
 
     /// Reports to a new leader immediately, because it knows nothing about this node.
     fn report_to(&mut self, term: MasterTerm, ctx: &mut Context<Self>) {
-        if self.reign < Some(term) {
-            self.reign = Some(term);
+        if self.term < Some(term) {
+            self.term = Some(term);
             self.feed(FeedEvent::NewMaster, ctx);
         }
     }
 
     /// Leaves the cluster after a short delay, so that the reply is sent first.
     fn leave_soon(&self, ctx: &mut Context<Self>) {
-        ctx.after(LEAVE_GRACE, |actor, _| actor.env.membership.left()).detach();
+        ctx.after(LEAVE_GRACE, |actor, _| actor.env.membership.on_left()).detach();
     }
 
     /// All guests, as last seen.
@@ -186,10 +186,10 @@ impl NodeActor {
     }
 }
 
-async fn find_all(env: Arc<NodeEnv>) -> Result<(NodeInfo, AllGuests), Fault> {
-    let listing = list_all(&env).await?;
+async fn discover_node(env: Arc<NodeEnv>) -> Result<(NodeInfo, AllGuests), Fault> {
+    let listing = list_all_guests(&env).await?;
     let guests = listing.guests.iter().cloned().map(Arc::new).collect();
-    Ok((facts::node_info(&env, guests, facts::START_PATIENCE).await?, listing))
+    Ok((facts::node_info(&env, guests, facts::STARTUP_VERSION_TIMEOUT).await?, listing))
 }
 
 impl Actor for NodeActor {
@@ -218,14 +218,14 @@ impl Actor for NodeActor {
         self.readiness.send_replace(Readiness::Adopting);
         // Subscribe before listing the guests, so that no change in between is missed.
         for hypervisor in self.env.hypervisors.iter() {
-            self.follow(hypervisor.kind(), hypervisor.events(), ctx);
+            self.follow_hypervisor(hypervisor.kind(), hypervisor.events(), ctx);
         }
         self.adopt(ADOPT_RETRY_FIRST, ctx);
     }
 }
 
 impl CallActor for NodeActor {
-    fn queue(&mut self) -> &mut CallCallQueue {
+    fn queue(&mut self) -> &mut CallQueue {
         &mut self.queue
     }
 
@@ -237,7 +237,12 @@ impl CallActor for NodeActor {
         CallTarget::Node
     }
 
-    fn call_ended(&mut self, message: &CallNode, answer: Option<&Answer>, ctx: &mut Context<Self>) {
+    fn on_call_ended(
+        &mut self,
+        message: &CallNode,
+        answer: Option<&Answer>,
+        ctx: &mut Context<Self>,
+    ) {
         if let (NodeCall::NodeLeave(_), Some(Ok(_))) = (&message.call, answer) {
             self.leave_soon(ctx);
         }
@@ -247,11 +252,11 @@ impl CallActor for NodeActor {
 impl Handler<CallNode> for NodeActor {
     fn handle(&mut self, message: CallNode, reply: Reply<Answer>, ctx: &mut Context<Self>) {
         if !matches!(message.call, NodeCall::NodePowerCycle(_)) {
-            return take_call(self, message, reply, ctx);
+            return enqueue_call(self, message, reply, ctx);
         }
         // A power cycle is meant for a hung node, so it bypasses the call queue and the journal.
         let env = Arc::clone(&self.env);
-        let power_cycle = async move { crate::calls::handler(&message.call).act(&env).await };
+        let power_cycle = async move { crate::calls::handler(&message.call).execute(&env).await };
         ctx.spawn_then(power_cycle, |_, answer, _| reply.send(answer));
     }
 }
@@ -267,7 +272,7 @@ impl Handler<InstallTerm> for NodeActor {
         let term = message.term;
         let install = async move {
             let install = move |journal: &crate::journal::Journal| {
-                journal.install_reign(message.term, &message.steps)
+                journal.install_term(message.term, &message.steps)
             };
             env.journal("record the new master", install).await
         };
@@ -295,7 +300,7 @@ impl Handler<FollowMaster> for NodeActor {
         let env = Arc::clone(&self.env);
         let term = message.term;
         let following = async move {
-            obey(&env, term).await?;
+            accept_term(&env, term).await?;
             env.membership.follow_master(message).await
         };
         ctx.spawn_then(following, move |actor, result, ctx| {
@@ -316,7 +321,7 @@ impl Handler<LeaveCluster> for NodeActor {
     ) {
         let env = Arc::clone(&self.env);
         let leave = async move {
-            obey(&env, message.term).await?;
+            accept_term(&env, message.term).await?;
             tracing::warn!("this node was removed from its cluster, and leaves it");
             env.membership.forget().await
         };
@@ -331,8 +336,8 @@ impl Handler<LeaveCluster> for NodeActor {
 
 /// Accepts the leader of this term, unless the journal has a newer term. A former leader may not
 /// know yet that it has been replaced.
-pub(super) async fn obey(env: &NodeEnv, term: MasterTerm) -> Result<(), Fault> {
-    let install = move |journal: &crate::journal::Journal| journal.install_reign(term, &[]);
+pub(super) async fn accept_term(env: &NodeEnv, term: MasterTerm) -> Result<(), Fault> {
+    let install = move |journal: &crate::journal::Journal| journal.install_term(term, &[]);
     let installed = env.journal("record the new master", install).await;
     installed.map_err(|error| error.fault(&format!("follow the master of reign {term}")))?;
     Ok(())
@@ -364,13 +369,13 @@ impl Handler<QueryActors> for NodeActor {
         let now = clock.now();
         let wall = clock.wall();
         let actors = ctx.system().actors();
-        reply.send(Ok(actors.iter().map(|info| row(node, info, now, wall)).collect()));
+        reply.send(Ok(actors.iter().map(|info| actor_row(node, info, now, wall)).collect()));
     }
 }
 
 /// `now` and `wall` are the current time on the monotonic clock and on the wall clock. They are
 /// used to convert instants into timestamps.
-fn row(node: &str, info: &ActorInfo, now: Instant, wall: Duration) -> ActorRow {
+fn actor_row(node: &str, info: &ActorInfo, now: Instant, wall: Duration) -> ActorRow {
     let to_micros = |took: Duration| u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
     ActorRow {
         node: node.to_owned(),
@@ -421,7 +426,7 @@ mod tests {
             slowest: Vec::new(),
         };
         let later = Duration::from_secs(40);
-        let row = row("node1.example", &info, since + later, Duration::from_secs(1000));
+        let row = actor_row("node1.example", &info, since + later, Duration::from_secs(1000));
         let expected = StallRow {
             during: "node.call".to_owned(),
             since: Timestamp(960_000_000),

@@ -26,13 +26,13 @@ use uuid::Uuid;
 
 use super::CallHandler;
 use super::disk::transfer::Failure;
-use super::disk::{again, refuse_in_use};
-use super::exports::dump::{Canceled, DUMP_TIME, failed};
+use super::disk::{ensure_not_in_use, recover_by_repeating};
+use super::exports::dump::{Canceled, DUMP_TIMEOUT, transfer_fault};
 use crate::env::NodeEnv;
 
 /// The key of the call's task in `env.backups`. An instance has at most one task, so a new task
 /// replaces the one that a lost job has left behind.
-fn place(call: &NodeBackup) -> Uuid {
+fn task_key(call: &NodeBackup) -> Uuid {
     call.instance().map_or(call.work, |instance| instance.0)
 }
 
@@ -44,7 +44,7 @@ pub(super) async fn on_thread<T: Send + 'static>(
 }
 
 /// Opens a repository and runs `query` on it. An error becomes [`Fact::No`].
-pub(crate) async fn look(
+pub(crate) async fn query_repository(
     env: &NodeEnv,
     repository: &Repository,
     query: impl FnOnce(Archive) -> Result<Fact, BackupError> + Send + 'static,
@@ -123,21 +123,21 @@ async fn advance(
     let started_at = Instant::now();
     if let BackupAction::Live(live) = &call.action {
         if live.stage == LiveStage::End {
-            env.loans.end(live.instance);
+            env.nbd_exports.end(live.instance);
             return Ok(None);
         }
-        live_restore::lend(env, &call.repository, live).await?;
+        live_restore::export_backup(env, &call.repository, live).await?;
         match live.stage {
-            LiveStage::Cover => return live_restore::cover(env, live).await.map(|()| None),
+            LiveStage::Cover => return live_restore::add_overlays(env, live).await.map(|()| None),
             LiveStage::Merge => return live_restore::merge(env, live, time_slice).await,
             LiveStage::Fill { .. } | LiveStage::End => {}
         }
     }
-    let mut deadline = call.instance().map(|instance| env.stops.patience(instance, DUMP_TIME));
-    if env.backups.all().get(&place(call)).is_none_or(|(id, _)| *id != call.work) {
-        let _replaced = env.backups.all().remove(&place(call));
+    let mut deadline = call.instance().map(|instance| env.stops.deadline(instance, DUMP_TIMEOUT));
+    if env.backups.lock().get(&task_key(call)).is_none_or(|(id, _)| *id != call.work) {
+        let _replaced = env.backups.lock().remove(&task_key(call));
         let Some(work) = begin(env, call, outcome).await? else { return Ok(None) };
-        env.backups.all().insert(place(call), (call.work, work));
+        env.backups.lock().insert(task_key(call), (call.work, work));
     }
     loop {
         if deadline.as_mut().is_some_and(|deadline| deadline.state() == DeadlineState::Canceled) {
@@ -146,10 +146,10 @@ async fn advance(
         if uses_scratch(&call.action) {
             check_scratch(env).await?;
         }
-        let parked = env.backups.all().remove(&place(call));
+        let parked = env.backups.lock().remove(&task_key(call));
         let (id, mut work) = parked.ok_or(Canceled)?;
         let (progress, work) = on_thread(env, move || Ok((work.step(), work))).await?;
-        env.backups.all().insert(place(call), (id, work));
+        env.backups.lock().insert(task_key(call), (id, work));
         gantry_host::stall::report_progress();
         match progress? {
             Progress::Done(summary) => {
@@ -164,7 +164,7 @@ async fn advance(
 
 /// Releases the task's resources, whether it has succeeded or not. Returns warnings.
 async fn end(env: &NodeEnv, call: &NodeBackup, is_done: bool) -> Vec<String> {
-    let parked = env.backups.all().remove(&place(call));
+    let parked = env.backups.lock().remove(&task_key(call));
     let abandon = move || match parked {
         Some((_, mut work)) => work.abandon(),
         None => Ok(()),
@@ -188,7 +188,7 @@ async fn act(env: &NodeEnv, call: &NodeBackup) -> Result<CallOutcome, Fault> {
             _ => Vec::new(),
         };
         for disk in exclusive_disks {
-            refuse_in_use(env, disk, &attempted).await?;
+            ensure_not_in_use(env, disk, &attempted).await?;
         }
         match advance(env, call, time_slice.into(), &mut outcome).await {
             Ok(Some(progress)) => {
@@ -199,7 +199,7 @@ async fn act(env: &NodeEnv, call: &NodeBackup) -> Result<CallOutcome, Fault> {
             Err(error) => {
                 // The rollback repeats the cleanup and reports its warnings.
                 let _warnings = end(env, call, false).await;
-                return Err(failed(&error, &attempted));
+                return Err(transfer_fault(&error, &attempted));
             }
         }
     }
@@ -208,11 +208,11 @@ async fn act(env: &NodeEnv, call: &NodeBackup) -> Result<CallOutcome, Fault> {
 }
 
 impl CallHandler for NodeBackup {
-    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         act(env, self).boxed()
     }
 
     fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
-        again()
+        recover_by_repeating()
     }
 }

@@ -39,7 +39,7 @@ pub(super) fn storage_of(
 }
 
 /// Names a disk in messages. The job adds the instance's name, as the node only knows its id.
-pub(super) fn name_of(disk: &Volume) -> String {
+pub(super) fn disk_label(disk: &Volume) -> String {
     format!("disk {}", disk.index)
 }
 
@@ -52,9 +52,9 @@ pub(super) async fn recover(env: &NodeEnv, disk: &Volume, intent: DiskIntent<'_>
 }
 
 impl CallHandler for DiskCreate {
-    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
-            let attempted = format!("create {}", name_of(&self.disk));
+            let attempted = format!("create {}", disk_label(&self.disk));
             let storage = storage_of(env, &self.disk, &attempted)?;
             let created = storage.create(self).await;
             env.resources_changed.notify_one();
@@ -69,11 +69,11 @@ impl CallHandler for DiskCreate {
 }
 
 impl CallHandler for DiskRemove {
-    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
-            let attempted = format!("remove {}", name_of(&self.disk));
+            let attempted = format!("remove {}", disk_label(&self.disk));
             let storage = storage_of(env, &self.disk, &attempted)?;
-            refuse_in_use(env, &self.disk, &attempted).await?;
+            ensure_not_in_use(env, &self.disk, &attempted).await?;
             // It may still be attached from the guest's last run.
             disk_links::remove(env, &self.disk).await;
             let detached = storage.detach(&self.disk).await;
@@ -92,9 +92,9 @@ impl CallHandler for DiskRemove {
 }
 
 impl CallHandler for DiskRename {
-    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
-            let attempted = format!("make {} of {}", name_of(&self.disk), self.from);
+            let attempted = format!("make {} of {}", disk_label(&self.disk), self.from);
             let storage = storage_of(env, &self.disk, &attempted)?;
             let Some(rename) = storage.capabilities().rename else {
                 return Err(disk_fault(
@@ -115,29 +115,29 @@ impl CallHandler for DiskRename {
 
 /// How many times an open volume is polled, and at what interval. udev opens a volume briefly after
 /// a guest has closed it.
-const OPEN_LOOKS: u32 = 10;
-const OPEN_PAUSE: Duration = Duration::from_millis(300);
+const OPEN_POLLS_MAX: u32 = 10;
+const OPEN_POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Waits until a logical volume is closed. Detaching leaves a logical volume active, so it would
 /// not fail for a mounted one.
 pub(super) async fn await_closed(storage: &dyn Storage, disk: &Volume) -> Result<(), StorageError> {
-    for _ in 0..OPEN_LOOKS {
+    for _ in 0..OPEN_POLLS_MAX {
         if !disk.template().is_on_lvm()
             || !storage.find(disk).await?.is_some_and(|volume| volume.in_use)
         {
             return Ok(());
         }
-        tokio::time::sleep(OPEN_PAUSE).await;
+        tokio::time::sleep(OPEN_POLL_INTERVAL).await;
     }
     Err(StorageError::InUse { name: disk.location.to_string() })
 }
 
 impl CallHandler for DiskActivate {
-    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let disk = &self.disk;
             let verb = if self.active { "activate" } else { "deactivate" };
-            let attempted = format!("{verb} {}", name_of(disk));
+            let attempted = format!("{verb} {}", disk_label(disk));
             let storage = storage_of(env, disk, &attempted)?;
             let to_fault = |error| disk_fault(&error, &attempted);
             if self.active {
@@ -147,10 +147,10 @@ impl CallHandler for DiskActivate {
                     Device::Path(path) => Self::outcome(path.display().to_string()),
                     Device::Record | Device::Rbd(_) => CallOutcome::default(),
                 };
-                let warnings = note_clients(env, std::slice::from_ref(disk)).await;
+                let warnings = record_clients(env, std::slice::from_ref(disk)).await;
                 return Ok(CallOutcome { warnings, ..outcome });
             }
-            refuse_in_use(env, disk, &attempted).await?;
+            ensure_not_in_use(env, disk, &attempted).await?;
             disk_links::remove(env, disk).await;
             if let Some(mirror) = storage.capabilities().mirror {
                 mirror.stop(disk).await.map_err(to_fault)?;
@@ -164,16 +164,16 @@ impl CallHandler for DiskActivate {
     }
 
     fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
-        again()
+        recover_by_repeating()
     }
 }
 
 impl CallHandler for DiskFence {
-    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
-            let attempted = format!("keep other nodes from writing to {}", name_of(&self.disk));
+            let attempted = format!("keep other nodes from writing to {}", disk_label(&self.disk));
             let storage = storage_of(env, &self.disk, &attempted)?;
-            refuse_in_use(env, &self.disk, &attempted).await?;
+            ensure_not_in_use(env, &self.disk, &attempted).await?;
             let Some(fence) = storage.capabilities().fence else {
                 let warnings =
                     vec![format!("Template {} cannot {attempted}", self.disk.template())];
@@ -189,13 +189,13 @@ impl CallHandler for DiskFence {
     }
 
     fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
-        again()
+        recover_by_repeating()
     }
 }
 
 /// Records the clients of disks that were just opened for writing, so that a later [`DiskFence`]
 /// can fence them. Returns warnings.
-pub(super) async fn note_clients(env: &NodeEnv, disks: &[Volume]) -> Vec<String> {
+pub(super) async fn record_clients(env: &NodeEnv, disks: &[Volume]) -> Vec<String> {
     let mut warnings = Vec::new();
     for disk in disks {
         if let Ok(storage) = env.storage.get(disk.template())
@@ -203,7 +203,8 @@ pub(super) async fn note_clients(env: &NodeEnv, disks: &[Volume]) -> Vec<String>
             && let Err(error) = fence.note_clients(disk).await
         {
             warnings.push(
-                disk_fault(&error, &format!("prepare the fencing of {}", name_of(disk))).one_line(),
+                disk_fault(&error, &format!("prepare the fencing of {}", disk_label(disk)))
+                    .one_line(),
             );
         }
     }
@@ -211,13 +212,13 @@ pub(super) async fn note_clients(env: &NodeEnv, disks: &[Volume]) -> Vec<String>
 }
 
 impl CallHandler for DiskCopy {
-    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let attempted = format!("copy {} to {}", self.from.location, self.disk.location);
             let from = storage_of(env, &self.from, &attempted)?;
             let to = storage_of(env, &self.disk, &attempted)?;
             for disk in [&self.from, &self.disk] {
-                refuse_in_use(env, disk, &attempted).await?;
+                ensure_not_in_use(env, disk, &attempted).await?;
             }
             let copied = env.content.copy(&*from, &self.from, &*to, &self.disk).await;
             copied.map(|()| CallOutcome::default()).map_err(|error| disk_fault(&error, &attempted))
@@ -226,18 +227,18 @@ impl CallHandler for DiskCopy {
     }
 
     fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
-        again()
+        recover_by_repeating()
     }
 }
 
 /// Recovers an idempotent call by running it again. Checking what an interrupted call has written
 /// would take as long as repeating it.
-pub(super) fn again() -> BoxFuture<'static, Recovery> {
+pub(super) fn recover_by_repeating() -> BoxFuture<'static, Recovery> {
     async { Recovery::NotStarted }.boxed()
 }
 
 /// Fails if a guest uses the disk, regardless of who requests the operation.
-pub(super) async fn refuse_in_use(
+pub(super) async fn ensure_not_in_use(
     env: &NodeEnv,
     disk: &Volume,
     attempted: &str,
@@ -273,11 +274,11 @@ pub(super) async fn used_by(
 }
 
 impl CallHandler for DiskWriteImage {
-    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let shown =
                 if is_download(&self.image) { without_query(&self.image) } else { &self.image };
-            let attempted = format!("write image {shown} to {}", name_of(&self.disk));
+            let attempted = format!("write image {shown} to {}", disk_label(&self.disk));
             let storage = storage_of(env, &self.disk, &attempted)?;
             if is_download(&self.image) {
                 let disk = &self.disk;
@@ -285,25 +286,27 @@ impl CallHandler for DiskWriteImage {
                 let write =
                     async |raw: PathBuf| Ok(env.content.write_raw(&*storage, disk, raw).await?);
                 let written =
-                    super::images::with_raw(env, image, &self.image, disk.instance, write).await;
-                written.map_err(|error| super::exports::dump::failed(&error, &attempted))?;
+                    super::images::with_raw_image(env, image, &self.image, disk.instance, write)
+                        .await;
+                written
+                    .map_err(|error| super::exports::dump::transfer_fault(&error, &attempted))?;
                 return Ok(CallOutcome::default());
             }
             let written =
                 env.content.write_image(&*storage, &self.disk, Path::new(&self.image)).await;
             let format = written.map_err(|error| disk_fault(&error, &attempted))?;
-            Ok(CallOutcome::with_notes(conversion(&self.image, format)))
+            Ok(CallOutcome::with_notes(conversion_notes(&self.image, format)))
         }
         .boxed()
     }
 
     fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
-        again()
+        recover_by_repeating()
     }
 }
 
 /// The notes for the job's log if an image was unpacked or converted.
-fn conversion(image: &str, format: ImageFormat) -> Vec<String> {
+fn conversion_notes(image: &str, format: ImageFormat) -> Vec<String> {
     match format {
         ImageFormat::Raw => Vec::new(),
         format if format.is_compressed() => vec![format!("Unpacked {image} ({format})")],
@@ -313,12 +316,12 @@ fn conversion(image: &str, format: ImageFormat) -> Vec<String> {
 
 /// The job's log reports the first chunk of a disk, and each chunk that takes at least this long,
 /// as in Ganeti. A shorter time would flood the log; a longer one would leave users without news.
-const WORTH_A_LINE: Duration = Duration::from_secs(60);
+const SLOW_CHUNK_DURATION: Duration = Duration::from_secs(60);
 
 impl CallHandler for DiskWipe {
-    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
-            let attempted = format!("wipe {} from offset {}", name_of(&self.disk), self.offset);
+            let attempted = format!("wipe {} from offset {}", disk_label(&self.disk), self.offset);
             let storage = storage_of(env, &self.disk, &attempted)?;
             let started_at = Instant::now();
             let wiped = env.content.wipe(&*storage, &self.disk, self.offset, self.size).await;
@@ -329,7 +332,7 @@ impl CallHandler for DiskWipe {
     }
 
     fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
-        again()
+        recover_by_repeating()
     }
 }
 
@@ -346,7 +349,7 @@ fn wipe_outcome(wipe: &DiskWipe, elapsed: Duration) -> CallOutcome {
 
 /// Whether the job's log reports the chunk of a disk at `offset`, which took `elapsed`.
 pub(super) fn is_worth_reporting(offset: MiB, elapsed: Duration) -> bool {
-    offset.0 == 0 || elapsed >= WORTH_A_LINE
+    offset.0 == 0 || elapsed >= SLOW_CHUNK_DURATION
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ use gantry_model::rpc::facts::Fact;
 use gantry_wire::ErrorChain;
 
 use super::CallHandler;
-use super::disk::again;
+use super::disk::recover_by_repeating;
 use super::disk::transfer::{Failure, on_thread};
 use crate::env::{NodeEnv, pool_fault};
 use crate::storage::exports::Exports;
@@ -25,7 +25,7 @@ use crate::tables::grants::{DumpFile, Grant};
 pub(super) async fn open(env: &NodeEnv, peer: NodeUuid, dump: &DumpFile) -> Result<File, Failure> {
     let grant = env.grants.check(peer, dump)?;
     let file = dump.file.clone();
-    let exports = Exports::of(&env.state_dir);
+    let exports = Exports::new(&env.state_dir);
     let open = move || match grant {
         Grant::Write(name) => exports.create_dump(&name, &file),
         Grant::Read { path, stamp } => exports.open_dump(&path, stamp, &file),
@@ -34,14 +34,15 @@ pub(super) async fn open(env: &NodeEnv, peer: NodeUuid, dump: &DumpFile) -> Resu
 }
 
 /// Lists the exports, or reads the one in `path`.
-pub(crate) async fn look(env: &NodeEnv, path: Option<String>) -> Result<Fact, Fault> {
-    let exports = Exports::of(&env.state_dir);
+pub(crate) async fn query_exports(env: &NodeEnv, path: Option<String>) -> Result<Fact, Fault> {
+    let exports = Exports::new(&env.state_dir);
     let attempted = "read the exports";
     let read = move || match path {
         Some(path) => exports.find(&path).map(|export| Fact::Export(export.map(Box::new))),
         None => exports.list().map(Fact::Exports),
     };
-    let result = env.quick(attempted, read).await.map_err(|error| pool_fault(&error, attempted))?;
+    let result =
+        env.run_quick(attempted, read).await.map_err(|error| pool_fault(&error, attempted))?;
     Ok(result.unwrap_or_else(|error| Fact::No { reason: error.to_string() }))
 }
 
@@ -64,26 +65,26 @@ fn change(exports: &Exports, call: &NodeExport) -> io::Result<Vec<String>> {
 }
 
 impl CallHandler for NodeExport {
-    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         match self.clone() {
             Self::Begin { name, instance, from } => {
-                env.grants.all().insert(instance, (from, Grant::Write(name)));
+                env.grants.lock().insert(instance, (from, Grant::Write(name)));
             }
             Self::Offer { path, stamp, instance, to } => {
-                env.grants.all().insert(instance, (to, Grant::Read { path, stamp }));
+                env.grants.lock().insert(instance, (to, Grant::Read { path, stamp }));
             }
             Self::OfferAbroad { instance, secret, config, disks } => {
-                env.abroad.add(instance, &secret, *config, disks);
+                env.cross_cluster_offers.add(instance, &secret, *config, disks);
             }
             Self::Finish { instance, .. }
             | Self::Abandon { instance, .. }
             | Self::Withdraw { instance } => {
-                env.grants.all().remove(&instance);
-                env.abroad.withdraw(instance);
+                env.grants.lock().remove(&instance);
+                env.cross_cluster_offers.withdraw(instance);
             }
             Self::Remove { .. } => {}
         }
-        let exports = Exports::of(&env.state_dir);
+        let exports = Exports::new(&env.state_dir);
         let call = self.clone();
         let to_fault = |error: Failure| {
             Fault::new(FaultCode::EnvironmentError, ErrorChain(&*error).to_string())
@@ -95,6 +96,6 @@ impl CallHandler for NodeExport {
     }
 
     fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
-        again()
+        recover_by_repeating()
     }
 }

@@ -17,7 +17,7 @@ use gantry_model::messages::CallNode;
 use gantry_model::rpc::calls::{CallOutcome, NodeCall, Recovery, TimeoutClass};
 
 use super::handler;
-use crate::env::{JournalUse, NodeEnv};
+use crate::env::{JournalAccessError, NodeEnv};
 use crate::failpoints::CrashAt;
 use crate::journal::{Begin, JournalError};
 
@@ -27,20 +27,20 @@ use crate::journal::{Begin, JournalError};
 const RECORD_TRIES: u32 = 5;
 
 /// The delay between two tries.
-const RECORD_PAUSE: Duration = Duration::from_millis(250);
+const RECORD_RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// How a call ended, from the caller's point of view.
 #[derive(Debug)]
-pub(super) enum Ended {
+pub(super) enum CallEnd {
     /// The outcome is known.
     Answer(Result<CallOutcome, Fault>),
     /// The outcome is not known yet. No answer is sent, so the caller sees *outcome unknown* and
     /// resends the step. Answering with a fault would end the step.
-    Unsettled(Fault),
+    OutcomeUnknown(Fault),
 }
 
 /// Executes a call, and journals it before and after.
-pub(super) async fn perform(env: &NodeEnv, message: &CallNode) -> Ended {
+pub(super) async fn perform(env: &NodeEnv, message: &CallNode) -> CallEnd {
     let name = message.call.wire_name();
     env.crash_points.pass(CrashAt::BeforeIntent, name).await;
     let begin = match begin(env, message).await {
@@ -49,38 +49,38 @@ pub(super) async fn perform(env: &NodeEnv, message: &CallNode) -> Ended {
     };
     env.crash_points.pass(CrashAt::AfterIntent, name).await;
     let result = match begin {
-        Begin::Finished(result) => return Ended::Answer(answer(result)),
-        Begin::New => act(env, &message.call).await,
+        Begin::Finished(result) => return CallEnd::Answer(into_answer(result)),
+        Begin::New => execute(env, &message.call).await,
         // The journal has checked that this is the same call, but its copy lacks the secrets.
         Begin::Open(_) => resume(env, &message.call).await,
     };
     let result = match result {
         Ok(result) => result,
-        Err(fault) => return Ended::Unsettled(fault),
+        Err(fault) => return CallEnd::OutcomeUnknown(fault),
     };
     env.crash_points.pass(CrashAt::AfterEffect, name).await;
     if let Err(fault) = record(env, message, &result).await {
-        return Ended::Unsettled(fault);
+        return CallEnd::OutcomeUnknown(fault);
     }
     env.crash_points.pass(CrashAt::AfterRecord, name).await;
-    Ended::Answer(answer(result))
+    CallEnd::Answer(into_answer(result))
 }
 
-fn answer(result: StepResult) -> Result<CallOutcome, Fault> {
+fn into_answer(result: StepResult) -> Result<CallOutcome, Fault> {
     match result {
         StepResult::Done(outcome) => Ok(outcome),
         StepResult::Failed(fault) => Err(fault),
     }
 }
 
-fn result_of(outcome: Result<CallOutcome, Fault>) -> StepResult {
+fn into_step_result(outcome: Result<CallOutcome, Fault>) -> StepResult {
     match outcome {
         Ok(outcome) => StepResult::Done(outcome),
         Err(fault) => StepResult::Failed(fault),
     }
 }
 
-async fn begin(env: &NodeEnv, message: &CallNode) -> Result<Begin, Ended> {
+async fn begin(env: &NodeEnv, message: &CallNode) -> Result<Begin, CallEnd> {
     let mut call = message.clone();
     let now = env.now();
     call.call.redact_transient_secrets();
@@ -89,23 +89,23 @@ async fn begin(env: &NodeEnv, message: &CallNode) -> Result<Begin, Ended> {
         let attempted = format!("begin step {} ({})", message.step, message.call.wire_name());
         let fault = error.fault(&attempted);
         let refused = match &error {
-            JournalUse::Journal(JournalError::Disk { .. } | JournalError::Lost)
-            | JournalUse::Pool(_) => !env.journal_memory().may_have_begun(message.step),
-            JournalUse::Journal(_) => true,
+            JournalAccessError::Journal(JournalError::Disk { .. } | JournalError::Lost)
+            | JournalAccessError::Pool(_) => !env.journal_memory().may_have_begun(message.step),
+            JournalAccessError::Journal(_) => true,
         };
-        if refused { Ended::Answer(Err(fault)) } else { Ended::Unsettled(fault) }
+        if refused { CallEnd::Answer(Err(fault)) } else { CallEnd::OutcomeUnknown(fault) }
     })
 }
 
 /// Executes a call that has not been started. `Err` means that the outcome is unknown.
-async fn act(env: &NodeEnv, call: &NodeCall) -> Result<StepResult, Fault> {
+async fn execute(env: &NodeEnv, call: &NodeCall) -> Result<StepResult, Fault> {
     let timeout = call.timeout();
-    let result = stall::unless_stalled(timeout, handler(call).act(env)).await;
+    let result = stall::unless_stalled(timeout, handler(call).execute(env)).await;
     // Progress reports that were not fetched are out of date now.
     let (unfetched_notes, _) =
-        call.output_instance().map(|instance| env.remarks.take(instance)).unwrap_or_default();
+        call.output_instance().map(|instance| env.call_output.take(instance)).unwrap_or_default();
     match result {
-        Ok(outcome) => Ok(result_of(outcome.map(|outcome| CallOutcome {
+        Ok(outcome) => Ok(into_step_result(outcome.map(|outcome| CallOutcome {
             notes: [unfetched_notes, outcome.notes].concat(),
             ..outcome
         }))),
@@ -114,7 +114,7 @@ async fn act(env: &NodeEnv, call: &NodeCall) -> Result<StepResult, Fault> {
                 let text = format!("{} made no progress for {timeout:?}", call.wire_name());
                 Fault::new(FaultCode::DeadlineExceeded, text)
             };
-            Ok(recovered(recover(env, call).await?)
+            Ok(recovered_result(recover(env, call).await?)
                 .unwrap_or_else(|| StepResult::Failed(stalled())))
         }
     }
@@ -123,9 +123,9 @@ async fn act(env: &NodeEnv, call: &NodeCall) -> Result<StepResult, Fault> {
 /// Finds out how an interrupted call ended, and executes it if it had not started.
 async fn resume(env: &NodeEnv, call: &NodeCall) -> Result<StepResult, Fault> {
     tracing::info!(call = call.wire_name(), "checking the outcome of an interrupted step");
-    match recovered(recover(env, call).await?) {
+    match recovered_result(recover(env, call).await?) {
         Some(result) => Ok(result),
-        None => act(env, call).await,
+        None => execute(env, call).await,
     }
 }
 
@@ -139,7 +139,7 @@ async fn recover(env: &NodeEnv, call: &NodeCall) -> Result<Recovery, Fault> {
 }
 
 /// Converts a recovery to a step result; `None` if the call had not started.
-fn recovered(recovery: Recovery) -> Option<StepResult> {
+fn recovered_result(recovery: Recovery) -> Option<StepResult> {
     match recovery {
         Recovery::Done(outcome) => Some(StepResult::Done(outcome)),
         Recovery::Failed(fault) => Some(StepResult::Failed(fault)),
@@ -163,6 +163,6 @@ async fn record(env: &NodeEnv, message: &CallNode, result: &StepResult) -> Resul
             let name = message.call.wire_name();
             return Err(error.fault(&format!("record the result of step {step} ({name})")));
         }
-        tokio::time::sleep(RECORD_PAUSE).await;
+        tokio::time::sleep(RECORD_RETRY_DELAY).await;
     }
 }

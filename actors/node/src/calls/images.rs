@@ -27,9 +27,10 @@ use gantry_wire::{Access, ErrorChain};
 
 use super::CallHandler;
 use super::disk::transfer::{Failure, device_of, on_thread};
-use super::disk::{again, await_closed, refuse_in_use, storage_of};
+use super::disk::{await_closed, ensure_not_in_use, recover_by_repeating, storage_of};
 use super::exports::dump::{
-    Canceled, DUMP_TIME, Oversight, Sink, Source, carry, failed, hear, say,
+    Canceled, DUMP_TIMEOUT, Sink, Source, TransferControl, copy_dump, read_status, send_status,
+    transfer_fault,
 };
 use super::instance::detach_all;
 use crate::bulk::connect;
@@ -46,7 +47,7 @@ const PREFETCHED: &str = "prefetched";
 const INNER: &str = "inner";
 
 /// How often free space is checked. Higher lets a fast download use up the reserve between checks.
-const SPACE_PAUSE: std::time::Duration = std::time::Duration::from_millis(200);
+const SPACE_CHECK_INTERVAL: std::time::Duration = std::time::Duration::from_millis(200);
 
 /// The bulk stream that sends an image to another node, in dump format.
 pub(crate) struct ImageCopy;
@@ -59,14 +60,14 @@ impl BulkKind for ImageCopy {
 
 /// Sends this node's copy of an image.
 pub(crate) async fn serve(env: Arc<NodeEnv>, image: ImageUuid, mut stream: BulkStream) {
-    let path = ImageFiles::of(&env.state_dir, image).copy();
+    let path = ImageFiles::new(&env.state_dir, image).copy_path();
     let stream = &mut stream;
     let served = async {
         let opened = on_thread(&env, move || File::open(path)).await;
-        say(stream, opened.as_ref().err()).await?;
+        send_status(stream, opened.as_ref().err()).await?;
         let Ok(file) = opened else { return Ok(stream.writer.finish().await?) };
-        let source = Source::Here(DumpReader::new(file, u64::MAX, 0));
-        carry(&env, source, Sink::Stream(stream), Oversight::none()).await
+        let source = Source::Local(DumpReader::new(file, u64::MAX, 0));
+        copy_dump(&env, source, Sink::Stream(stream), TransferControl::without_call()).await
     };
     if let Err(error) = served.await {
         tracing::info!(%image, error = %ErrorChain(&*error), "sending an image was interrupted");
@@ -75,16 +76,16 @@ pub(crate) async fn serve(env: Arc<NodeEnv>, image: ImageUuid, mut stream: BulkS
 
 /// Stores the first copy of an image. Runs `make`, which writes the file [`NEW`], unless an earlier
 /// attempt has already succeeded.
-async fn first_copy(
+async fn store_first_copy(
     env: &NodeEnv,
     files: ImageFiles,
     make: impl Future<Output = Result<CallOutcome, Failure>>,
 ) -> Result<CallOutcome, Failure> {
-    let copy = files.copy();
+    let copy = files.copy_path();
     let existing = on_thread(env, move || ImageFiles::content(&copy)).await?;
     let outcome = if existing.is_none() { make.await? } else { CallOutcome::default() };
     let keep = move || {
-        let content = existing.map_or_else(|| files.keep(NEW, None), Ok)?;
+        let content = existing.map_or_else(|| files.commit(NEW, None), Ok)?;
         files.remove(false).map(|()| content)
     };
     let answer = NodeImage::outcome(ImageAnswer::Stored(on_thread(env, keep).await?)).answer;
@@ -120,14 +121,14 @@ async fn store(
 
 /// Calls `work` with a temporary raw copy of an image that the cluster does not store. `location`
 /// is a path or a URL.
-pub(super) async fn with_raw<T>(
+pub(super) async fn with_raw_image<T>(
     env: &NodeEnv,
     image: ImageUuid,
     location: &str,
     instance: InstanceUuid,
     work: impl AsyncFnOnce(std::path::PathBuf) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
-    let files = ImageFiles::of(&env.state_dir, image);
+    let files = ImageFiles::new(&env.state_dir, image);
     let run = async {
         let prefetched = files.path(PREFETCHED);
         if on_thread(env, move || prefetched.try_exists()).await? {
@@ -151,10 +152,11 @@ async fn make_raw(
     let (checksum, checksums, signature, keyring) = Default::default();
     let source =
         ImageSource { image: location.to_owned(), checksum, checksums, signature, keyring };
-    let mut deadline = env.stops.patience(instance, DUMP_TIME);
+    let mut deadline = env.stops.deadline(instance, DUMP_TIMEOUT);
     let make = async {
-        let mut reporter = crate::call_output::Reporter::new(&env.remarks, instance);
-        while let Some(progress) = download::wait(env, image, &source, SPACE_PAUSE).await? {
+        let mut reporter = crate::call_output::Reporter::new(&env.call_output, instance);
+        while let Some(progress) = download::wait(env, image, &source, SPACE_CHECK_INTERVAL).await?
+        {
             reporter.report(progress);
             if deadline.state() == gantry_hv::DeadlineState::Canceled {
                 return Err(Canceled.into());
@@ -162,7 +164,7 @@ async fn make_raw(
             // curl aborts a download that stalls.
             gantry_host::stall::report_progress();
         }
-        store(env, ImageFiles::of(&env.state_dir, image), &source).await.map(drop)
+        store(env, ImageFiles::new(&env.state_dir, image), &source).await.map(drop)
     };
     let result = tokio::select! {
         biased;
@@ -181,7 +183,7 @@ async fn prefetch(
     instance: InstanceUuid,
     size_max: MiB,
 ) -> Result<(), Failure> {
-    let files = ImageFiles::of(&env.state_dir, image);
+    let files = ImageFiles::new(&env.state_dir, image);
     let [new, prefetched] = [NEW, PREFETCHED].map(|part| files.path(part));
     let keep = move || {
         let size = MiB(new.metadata()?.len().div_ceil(MiB(1).bytes()));
@@ -207,10 +209,11 @@ async fn capture(env: &NodeEnv, files: ImageFiles, disk: &Volume) -> Result<Call
     let copied = async {
         let (from, to) =
             on_thread(env, move || Ok((File::open(device)?, files.create(NEW)?))).await?;
-        let source = Source::Here(DumpReader::new(from, u64::MAX, 0));
+        let source = Source::Local(DumpReader::new(from, u64::MAX, 0));
         let copy = to.try_clone()?;
-        let sink = Sink::Here(DumpWriter::new(to, DumpTarget::File));
-        carry(env, source, sink, env.stops.patience(disk.instance, DUMP_TIME).into()).await?;
+        let sink = Sink::Local(DumpWriter::new(to, DumpTarget::File));
+        copy_dump(env, source, sink, env.stops.deadline(disk.instance, DUMP_TIMEOUT).into())
+            .await?;
         // The size of an image is a whole number of MiB.
         on_thread(env, move || {
             copy.set_len(copy.metadata()?.len().next_multiple_of(MiB(1).bytes()))?;
@@ -233,9 +236,9 @@ async fn fetch(
     from: &[(NodeUuid, String)],
     instance: InstanceUuid,
 ) -> Result<CallOutcome, Failure> {
-    let files = ImageFiles::of(&env.state_dir, image);
+    let files = ImageFiles::new(&env.state_dir, image);
     let part = instance.to_string();
-    let copy = files.copy();
+    let copy = files.copy_path();
     let bytes = content.size.bytes();
     if on_thread(env, move || Ok(copy.metadata().is_ok_and(|metadata| metadata.len() == bytes)))
         .await?
@@ -246,7 +249,7 @@ async fn fetch(
     for (node, address) in from {
         let fetched = async {
             let mut stream = connect::<ImageCopy>(env.link.get(), *node, address, &image).await?;
-            let first = hear(&mut stream).await??;
+            let first = read_status(&mut stream).await??;
             let new_files = files.clone();
             let name = part.clone();
             let file = on_thread(env, move || {
@@ -254,12 +257,17 @@ async fn fetch(
             });
             let sink = DumpWriter::new(file.await?, DumpTarget::Disk { bytes, is_blank: true });
             let source = Source::Stream(&mut stream, Some(first));
-            carry(env, source, Sink::Here(sink), env.stops.patience(instance, DUMP_TIME).into())
-                .await?;
+            copy_dump(
+                env,
+                source,
+                Sink::Local(sink),
+                env.stops.deadline(instance, DUMP_TIMEOUT).into(),
+            )
+            .await?;
             let files = files.clone();
             let name = part.clone();
             let content = content.clone();
-            on_thread(env, move || files.keep(&name, Some(&content))).await
+            on_thread(env, move || files.commit(&name, Some(&content))).await
         };
         let Err(error) = fetched.await else {
             return Ok(CallOutcome { warnings, ..CallOutcome::default() });
@@ -278,15 +286,15 @@ async fn fetch(
 /// Returns an error once the file system is nearly full. Neither curl nor other nodes check that.
 async fn watch_space(env: &NodeEnv, image: ImageUuid) -> Result<(), Failure> {
     loop {
-        tokio::time::sleep(SPACE_PAUSE).await;
-        let files = ImageFiles::of(&env.state_dir, image);
+        tokio::time::sleep(SPACE_CHECK_INTERVAL).await;
+        let files = ImageFiles::new(&env.state_dir, image);
         on_thread(env, move || files.check_reserve()).await?;
     }
 }
 
 async fn perform(env: &NodeEnv, call: &NodeImage) -> Result<CallOutcome, Failure> {
     let image = call.image;
-    let files = ImageFiles::of(&env.state_dir, call.image);
+    let files = ImageFiles::new(&env.state_dir, call.image);
     match &call.action {
         ImageAction::Download { source, report_after } => {
             Ok(match download::wait(env, image, source, (*report_after).into()).await? {
@@ -301,17 +309,17 @@ async fn perform(env: &NodeEnv, call: &NodeImage) -> Result<CallOutcome, Failure
             Ok(CallOutcome::default())
         }
         ImageAction::Store { source } => {
-            first_copy(env, files.clone(), store(env, files, source)).await
+            store_first_copy(env, files.clone(), store(env, files, source)).await
         }
         ImageAction::Capture { disk } => {
-            first_copy(env, files.clone(), capture(env, files, disk)).await
+            store_first_copy(env, files.clone(), capture(env, files, disk)).await
         }
         ImageAction::Fetch { content, from, instance } => {
             fetch(env, image, content, from, *instance).await
         }
         ImageAction::Write { disk } => {
             let storage = env.storage.get(disk.template())?;
-            env.content.write_raw(&*storage, disk, files.copy()).await?;
+            env.content.write_raw(&*storage, disk, files.copy_path()).await?;
             Ok(CallOutcome::default())
         }
         ImageAction::Remove => {
@@ -322,7 +330,7 @@ async fn perform(env: &NodeEnv, call: &NodeImage) -> Result<CallOutcome, Failure
 }
 
 impl CallHandler for NodeImage {
-    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let (attempted, disk) = match &self.action {
                 ImageAction::Download { .. } | ImageAction::Prefetch { .. } => {
@@ -341,7 +349,7 @@ impl CallHandler for NodeImage {
             );
             if let Some(disk) = disk {
                 storage_of(env, disk, attempted)?;
-                refuse_in_use(env, disk, attempted).await?;
+                ensure_not_in_use(env, disk, attempted).await?;
             }
             let result = tokio::select! {
                 biased;
@@ -350,16 +358,16 @@ impl CallHandler for NodeImage {
             };
             // A partial copy must not keep the file system full.
             if let (Err(_), ImageAction::Fetch { instance, .. }) = (&result, &self.action) {
-                let part = ImageFiles::of(&env.state_dir, self.image).path(&instance.to_string());
+                let part = ImageFiles::new(&env.state_dir, self.image).path(&instance.to_string());
                 let removed = on_thread(env, move || durable::remove(&part)).await;
-                removed.map_err(|error| failed(&error, attempted))?;
+                removed.map_err(|error| transfer_fault(&error, attempted))?;
             }
-            result.map_err(|error| failed(&error, attempted))
+            result.map_err(|error| transfer_fault(&error, attempted))
         }
         .boxed()
     }
 
     fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
-        again()
+        recover_by_repeating()
     }
 }

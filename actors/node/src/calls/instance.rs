@@ -120,13 +120,13 @@ pub(super) async fn detach_all(env: &NodeEnv, disks: &[Volume]) -> Vec<String> {
 }
 
 impl CallHandler for InstanceStart {
-    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let spec = &self.spec;
             let attempted = format!("start instance {}", spec.name);
             let hypervisor = hypervisor(env, spec.hvparams.kind(), &attempted)?;
-            refuse_second(env, spec, &attempted).await?;
-            env.abroad.withdraw(spec.instance);
+            refuse_second_guest(env, spec, &attempted).await?;
+            env.cross_cluster_offers.withdraw(spec.instance);
             let disks = attach_all(env, spec).await.map_err(|fault| fault.context(&*attempted))?;
             refuse_mounted(env, spec, &disks).await?;
             let started = if self.paused {
@@ -144,7 +144,7 @@ impl CallHandler for InstanceStart {
                         )
                     }));
                     let mut warnings = crate::metadata::offer(env, spec).await;
-                    warnings.extend(disk::note_clients(env, &spec.disks).await);
+                    warnings.extend(disk::record_clients(env, &spec.disks).await);
                     Ok(CallOutcome { warnings, ..CallOutcome::with_notes(started.notes) })
                 }
                 Err(error) => {
@@ -167,7 +167,7 @@ impl CallHandler for InstanceStart {
 /// Fails if the instance already runs on this node, under another hypervisor or epoch. Each
 /// hypervisor checks its own guests again when it starts one; checking here first also avoids
 /// attaching disks needlessly.
-pub(super) async fn refuse_second(
+pub(super) async fn refuse_second_guest(
     env: &NodeEnv,
     spec: &GuestSpec,
     attempted: &str,
@@ -193,7 +193,7 @@ pub(super) async fn refuse_second(
 }
 
 impl CallHandler for InstanceStop {
-    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let attempted = format!("stop instance {}", self.instance);
             let hypervisor = hypervisor(env, self.hypervisor, &attempted)?;
@@ -205,19 +205,20 @@ impl CallHandler for InstanceStop {
                     return Ok(CallOutcome::with_notes(vec![note]));
                 }
             }
-            let deadline = env.stops.patience(self.instance, self.timeout.into());
+            let deadline = env.stops.deadline(self.instance, self.timeout.into());
             let stopped = hypervisor.stop(self.instance, deadline).await;
             env.resources_changed.notify_one();
             if stopped.is_ok() {
                 // A lost job may have left NBD exports behind.
-                env.loans.end(self.instance);
+                env.nbd_exports.end(self.instance);
             }
             let stopped = stopped.map_err(|error| match error {
                 // The guest's state is the whole message, so no context is added.
                 HvError::StopCanceled { .. } => Fault::new(error.code(), error.to_string()),
                 error => guest_fault(&error, &attempted),
             })?;
-            let mut notes: Vec<String> = note(stopped).map(str::to_owned).into_iter().collect();
+            let mut notes: Vec<String> =
+                stop_note(stopped).map(str::to_owned).into_iter().collect();
             notes.extend(detach_all(env, &self.disks).await);
             Ok(CallOutcome::with_notes(notes))
         }
@@ -239,7 +240,7 @@ impl CallHandler for InstanceStop {
 }
 
 /// The job log's note on how a guest was stopped, if any.
-fn note(stopped: StoppedBy) -> Option<&'static str> {
+fn stop_note(stopped: StoppedBy) -> Option<&'static str> {
     match stopped {
         // As in Ganeti, there is no note for a guest that was already down.
         StoppedBy::Guest | StoppedBy::KilledImmediately | StoppedBy::AlreadyDown => None,
@@ -248,7 +249,7 @@ fn note(stopped: StoppedBy) -> Option<&'static str> {
 }
 
 impl CallHandler for InstanceReboot {
-    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let attempted = format!("reboot instance {}", self.instance);
             let hypervisor = hypervisor(env, self.hypervisor, &attempted)?;

@@ -16,27 +16,29 @@ mod node;
 mod os_script;
 mod queue;
 
-pub(crate) use backup::look as query_repository;
-pub(crate) use disk::grow::room as disk_capacity;
+pub(crate) use backup::query_repository;
+pub(crate) use disk::grow::disk_capacity;
 pub(crate) use disk::mirror::state as mirror_state;
 pub(crate) use disk::storage::{providers, units as storage_units, volumes};
 pub(crate) use disk::transfer::{DiskPart, send_part};
 pub(crate) use exports::cross_cluster::{
-    Wanted, look as query_cross_cluster_offer, serve as serve_cross_cluster,
+    CrossClusterRequest, query_offer as query_cross_cluster_offer, serve as serve_cross_cluster,
 };
 pub(crate) use exports::dump::serve as serve_dump;
-pub(crate) use exports::look as query_exports;
+pub(crate) use exports::query_exports;
 use futures_util::future::BoxFuture;
 use gantry_model::errors::Fault;
 use gantry_model::rpc::calls::{CallOutcome, NodeCall, Recovery};
 pub(crate) use images::{ImageCopy, serve as serve_image};
 pub(crate) use instance::live_copy::receive_disk;
 pub(crate) use instance::live_verify::{ChecksumRequest, send_checksums};
-pub(crate) use instance::local_override::{PastMaster, act_past_master, ends_of_open, kill_guest};
-pub(crate) use node::hooks::{hooks_there, run_as_master};
+pub(crate) use instance::local_override::{
+    LocalOverride, kill_guest, resolve_open_actions, run_local_override,
+};
+pub(crate) use node::hooks::{list_hook_scripts, run_as_master};
 pub(crate) use os_script::definitions as os_definitions;
 pub(crate) use queue::{
-    Answer, CALLS_WAITING_MAX, CallActor, CallCallQueue, hold_calls, release_calls, take_call,
+    Answer, CALLS_WAITING_MAX, CallActor, CallQueue, enqueue_call, pause_calls, resume_calls,
 };
 
 use crate::env::NodeEnv;
@@ -44,7 +46,7 @@ use crate::env::NodeEnv;
 /// The implementation of one node call.
 pub(crate) trait CallHandler {
     /// Executes the call. A failure must leave no partial change behind, or say so in its fault.
-    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>>;
+    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>>;
 
     /// Determines from the node's actual state how an interrupted call ended. Never guesses, and
     /// never executes the call.

@@ -15,7 +15,7 @@ use super::CallHandler;
 use crate::env::NodeEnv;
 
 impl CallHandler for NodeDelay {
-    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             if let Some(socket) = &self.socket {
                 return env.delays.wait(socket, self.duration.into()).await;
@@ -33,7 +33,7 @@ impl CallHandler for NodeDelay {
 }
 
 impl CallHandler for NodeLeave {
-    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let forgotten = env.membership.forget().await;
             forgotten.map_err(|fault| fault.context("leave the cluster"))?;
@@ -55,7 +55,7 @@ impl CallHandler for NodeLeave {
 }
 
 impl CallHandler for NodeTrust {
-    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let stored = env.membership.trust(&self.bundle).await;
             stored.map_err(|fault| fault.context("store the cluster's authorities"))?;
@@ -71,7 +71,7 @@ impl CallHandler for NodeTrust {
 }
 
 impl CallHandler for NodeRenewCertificate {
-    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let renewed = env.membership.renew_certificate().await;
             renewed.map_err(|fault| fault.context("renew the node's certificate"))?;

@@ -20,13 +20,13 @@ use gantry_model::params::{PrivateParams, SecretParams};
 use gantry_model::rpc::calls::{CallOutcome, InstanceRunOsScript, Recovery};
 
 use super::CallHandler;
-use super::disk::{await_closed, refuse_in_use, storage_of};
+use super::disk::{await_closed, ensure_not_in_use, storage_of};
 use super::instance::detach_all;
 use crate::env::{NodeEnv, pool_fault};
 use crate::faults::disk_fault;
 
 /// Ends a script that keeps printing but never finishes. A stalled script is ended much earlier.
-const TIME_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+const SCRIPT_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// A script that prints more is stuck in a loop, and would fill the disk that holds the journal.
 const LOG_BYTES_MAX: u64 = 64 * 1024 * 1024;
@@ -39,19 +39,19 @@ const TAIL_BYTES: u64 = 8 * 1024;
 const TAIL_LINES: usize = 20;
 
 /// How often a script's log and disks are checked for progress.
-const LOOK_PAUSE: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a killed script may take to release its disks. A recovery may take one minute.
-const END_SECONDS_MAX: &str = "40";
+const EXIT_TIMEOUT_SECONDS: &str = "40";
 
 pub(crate) async fn definitions(env: &NodeEnv) -> Result<Vec<OsDefinition>, Fault> {
     let scripts = Arc::clone(&env.scripts);
     let attempted = "read the OS definitions";
-    let read = env.quick(attempted, move || scripts.os_definitions()).await;
+    let read = env.run_quick(attempted, move || scripts.os_definitions()).await;
     read.map_err(|error| pool_fault(&error, attempted))
 }
 
-fn log_of(call: &InstanceRunOsScript, env: &NodeEnv) -> PathBuf {
+fn log_path(call: &InstanceRunOsScript, env: &NodeEnv) -> PathBuf {
     env.state_dir.join("log/os").join(format!("{}-{}.log", call.script.as_str(), call.instance))
 }
 
@@ -62,7 +62,7 @@ pub(super) struct Pipe {
     pub(super) disk: DiskUuid,
 }
 
-fn attempt(call: &InstanceRunOsScript) -> String {
+fn describe_attempt(call: &InstanceRunOsScript) -> String {
     format!("run script {} of OS {}", call.script.as_str(), call.os)
 }
 
@@ -75,7 +75,7 @@ pub(super) async fn run_on_disks(
     let available = definitions(env).await?;
     let definition = find_usable(&available, &call.os)
         .map_err(|error| Fault::new(FaultCode::UnknownEntity, error.to_string()))?;
-    let result = match attach(call, env, &attempt(call)).await {
+    let result = match attach(call, env, &describe_attempt(call)).await {
         Ok(paths) => run(call, env, definition, &paths, pipe).await,
         Err(fault) => Err(fault),
     };
@@ -84,10 +84,10 @@ pub(super) async fn run_on_disks(
 }
 
 impl CallHandler for InstanceRunOsScript {
-    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             for disk in &self.disks {
-                refuse_in_use(env, disk, &attempt(self)).await?;
+                ensure_not_in_use(env, disk, &describe_attempt(self)).await?;
             }
             run_on_disks(self, env, None).await
         }
@@ -97,8 +97,8 @@ impl CallHandler for InstanceRunOsScript {
     /// Waits for the script, which is being killed. The rollback must not start before it exits.
     fn recover<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
         async move {
-            let log = log_of(self, env);
-            await_end(env, &log).await;
+            let log = log_path(self, env);
+            await_exit(env, &log).await;
             let _logged = detach_all(env, &self.disks).await;
             Recovery::Unknown(format!(
                 "script {} of OS {} was interrupted, or did nothing for ten minutes; its output \
@@ -113,9 +113,9 @@ impl CallHandler for InstanceRunOsScript {
     }
 }
 
-async fn await_end(env: &NodeEnv, log: &Path) {
+async fn await_exit(env: &NodeEnv, log: &Path) {
     let wait =
-        Command::new("/usr/bin/flock").args(["--wait", END_SECONDS_MAX]).arg(log).arg("true");
+        Command::new("/usr/bin/flock").args(["--wait", EXIT_TIMEOUT_SECONDS]).arg(log).arg("true");
     if let Err(error) = env.scripts.run(wait).await {
         tracing::warn!(%error, "could not wait for the end of an OS script");
     }
@@ -153,7 +153,7 @@ async fn release(call: &InstanceRunOsScript, env: &NodeEnv) -> Vec<String> {
 }
 
 /// Returns the private and secret OS parameters, whose values must not appear in any log.
-pub(super) fn hidden(call: &InstanceRunOsScript) -> PrivateParams {
+pub(super) fn hidden_params(call: &InstanceRunOsScript) -> PrivateParams {
     match &call.secret {
         SecretParams::Given(secret) => call.private.merged_with(secret),
         SecretParams::Sealed { .. } => call.private.clone(),
@@ -180,7 +180,7 @@ pub(super) fn variables(
     ]
     .map(|(name, value)| (name.to_owned(), value.to_owned()));
     let mut variables = call.env.clone();
-    let hidden = hidden(call);
+    let hidden = hidden_params(call);
     variables.extend(standard);
     for (index, path) in paths.iter().enumerate() {
         let path = path.display().to_string();
@@ -213,7 +213,7 @@ fn command(call: &InstanceRunOsScript, definition: &OsDefinition, log: &Path) ->
         .args([log, &Path::new(&definition.path).join(call.script.as_str())])
         .args((call.script == OsScript::Verify).then_some("parameters"))
         .cwd(&definition.path)
-        .timeout(TIME_MAX)
+        .timeout(SCRIPT_TIMEOUT)
 }
 
 async fn run(
@@ -223,9 +223,9 @@ async fn run(
     paths: &[PathBuf],
     pipe: Option<Pipe>,
 ) -> Result<(), Fault> {
-    let log = log_of(call, env);
+    let log = log_path(call, env);
     let mut n_shown = 0;
-    env.on_path(USE_LOG, &log, make_room).await?;
+    env.on_path(USE_LOG, &log, remove_old_logs).await?;
     let variables = variables(call, definition, paths, pipe.as_ref());
     let command = command(call, definition, &log).only_env(variables);
     let code = match call.script {
@@ -234,13 +234,13 @@ async fn run(
     };
     let failure = tokio::select! {
         biased;
-        exit = env.scripts.run(command) => exit.err().map(|error| (code, how_it_failed(&error))),
+        exit = env.scripts.run(command) => exit.err().map(|error| (code, describe_failure(&error))),
         killed = watch(call, env, paths, &mut n_shown) => Some(killed),
     };
     if failure.is_some() {
-        await_end(env, &log).await;
+        await_exit(env, &log).await;
     }
-    env.on_path(USE_LOG, &log, cut_to_limit).await?;
+    env.on_path(USE_LOG, &log, truncate_log).await?;
     let script = call.script.as_str();
     let os = &call.os;
     let Some((code, failure)) = failure else {
@@ -250,37 +250,37 @@ async fn run(
         }
         return Ok(());
     };
-    let (_, bytes) = output(call, env, 0).await;
+    let (_, bytes) = read_output(call, env, 0).await;
     let lines = last_lines(&String::from_utf8_lossy(&bytes));
     let text = format!("script {script} of OS {os} {failure}; its output is in {}", log.display());
     Err(Fault::new(code, [vec![text], lines].concat().join("\n")))
 }
 
 /// Reads the tail of the log after the offset `from`. Returns where the tail starts, and its bytes.
-async fn output(call: &InstanceRunOsScript, env: &NodeEnv, from: u64) -> (u64, Vec<u8>) {
+async fn read_output(call: &InstanceRunOsScript, env: &NodeEnv, from: u64) -> (u64, Vec<u8>) {
     // A script can print a private or secret value in any form, for example with `set -x`.
-    if hidden(call).names().next().is_some() {
+    if hidden_params(call).names().next().is_some() {
         return (from, Vec::new());
     }
-    env.on_path(USE_LOG, &log_of(call, env), move |log| tail(log, from))
+    env.on_path(USE_LOG, &log_path(call, env), move |log| tail(log, from))
         .await
         .unwrap_or((from, Vec::new()))
 }
 
 /// Forwards the lines after the first `n_shown` bytes of the log to the job log.
 async fn show_output(call: &InstanceRunOsScript, env: &NodeEnv, n_shown: &mut u64, is_over: bool) {
-    let (start, mut bytes) = output(call, env, *n_shown).await;
+    let (start, mut bytes) = read_output(call, env, *n_shown).await;
     if !is_over {
         let last_newline = bytes.iter().rposition(|byte| b"\n\r".contains(byte));
         bytes.truncate(last_newline.map_or(0, |position| position + 1));
     }
     *n_shown = start + bytes.len() as u64;
     for line in lines(&String::from_utf8_lossy(&bytes)) {
-        env.remarks.say(call.instance, &format!("{}: {line}", call.script.as_str()));
+        env.call_output.push_line(call.instance, &format!("{}: {line}", call.script.as_str()));
     }
 }
 
-fn how_it_failed(error: &CommandError) -> String {
+fn describe_failure(error: &CommandError) -> String {
     match error {
         CommandError::Failed { status, .. } => format!("ended with {status}"),
         CommandError::TimedOut { timeout, .. } => format!("was killed after {timeout:?}"),
@@ -299,17 +299,20 @@ async fn watch(
     disks: &[PathBuf],
     n_shown: &mut u64,
 ) -> (FaultCode, String) {
-    let log = &log_of(call, env);
+    let log = &log_path(call, env);
     let mut previous = None;
-    let mut deadline = env.stops.patience(call.instance, TIME_MAX);
+    let mut deadline = env.stops.deadline(call.instance, SCRIPT_TIMEOUT);
     loop {
-        tokio::time::sleep(LOOK_PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         if matches!(deadline.state(), gantry_hv::DeadlineState::Canceled) {
             return (FaultCode::Canceled, "was killed".to_owned());
         }
         let disks = disks.to_vec();
         let poll = move |log: &Path| {
-            Ok((log.metadata()?.len(), disks.iter().map(|disk| writes(disk)).collect::<Vec<_>>()))
+            Ok((
+                log.metadata()?.len(),
+                disks.iter().map(|disk| write_marker(disk)).collect::<Vec<_>>(),
+            ))
         };
         let current = env.on_path(USE_LOG, log, poll).await.ok();
         if current.as_ref().is_some_and(|(bytes, _)| *bytes > LOG_BYTES_MAX) {
@@ -325,7 +328,7 @@ async fn watch(
 }
 
 /// Truncates the log, because a script can print far past the limit between two checks.
-fn cut_to_limit(log: &Path) -> io::Result<()> {
+fn truncate_log(log: &Path) -> io::Result<()> {
     match log.metadata() {
         Ok(metadata) if metadata.len() > LOG_BYTES_MAX => {
             std::fs::File::options().write(true).open(log)?.set_len(LOG_BYTES_MAX)
@@ -335,7 +338,7 @@ fn cut_to_limit(log: &Path) -> io::Result<()> {
 }
 
 /// Returns a value that changes whenever the file or block device is written.
-fn writes(disk: &Path) -> Option<String> {
+fn write_marker(disk: &Path) -> Option<String> {
     let metadata = disk.metadata().ok()?;
     if metadata.is_file() {
         return Some(format!("{}.{}", metadata.mtime(), metadata.mtime_nsec()));
@@ -348,7 +351,7 @@ fn writes(disk: &Path) -> Option<String> {
 }
 
 /// Removes the oldest logs, and any earlier log with this name, which also drops its lock.
-fn make_room(log: &Path) -> io::Result<()> {
+fn remove_old_logs(log: &Path) -> io::Result<()> {
     let dir = log.parent().unwrap_or(log);
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
     let with_mtime =

@@ -12,7 +12,7 @@ use gantry_wire::TraceId;
 use tokio::time::Instant;
 use tracing::Instrument as _;
 
-use super::flow::{Ended, perform};
+use super::flow::{CallEnd, perform};
 use crate::env::NodeEnv;
 
 /// The most calls that may wait at one actor. The master sends one call at a time per job, and
@@ -23,7 +23,7 @@ pub(crate) const CALLS_WAITING_MAX: usize = 256;
 /// The answer to a call.
 pub(crate) type Answer = Result<CallOutcome, Fault>;
 
-struct Waiting {
+struct WaitingCall {
     message: CallNode,
     reply: Reply<Answer>,
     deadline: Instant,
@@ -32,26 +32,26 @@ struct Waiting {
 }
 
 /// The calls of one actor.
-pub(crate) struct CallCallQueue {
-    at_once_max: usize,
-    at_work: BTreeSet<StepId>,
-    waiting: VecDeque<Waiting>,
+pub(crate) struct CallQueue {
+    running_max: usize,
+    running: BTreeSet<StepId>,
+    waiting: VecDeque<WaitingCall>,
     /// Set while other work runs that no call may overlap with.
-    held: bool,
+    is_paused: bool,
 }
 
-impl CallCallQueue {
+impl CallQueue {
     /// Creates a queue that runs a limited number of calls at once.
-    pub(crate) fn new(at_once_max: usize) -> Self {
-        Self { at_once_max, at_work: BTreeSet::new(), waiting: VecDeque::new(), held: false }
+    pub(crate) fn new(running_max: usize) -> Self {
+        Self { running_max, running: BTreeSet::new(), waiting: VecDeque::new(), is_paused: false }
     }
 
     /// Takes the next call that may start. A resent step waits until its earlier call has ended.
-    fn next(&mut self) -> Option<Waiting> {
-        if self.held || self.at_work.len() >= self.at_once_max {
+    fn next(&mut self) -> Option<WaitingCall> {
+        if self.is_paused || self.running.len() >= self.running_max {
             return None;
         }
-        let can_start = |waiting: &Waiting| !self.at_work.contains(&waiting.message.step);
+        let can_start = |waiting: &WaitingCall| !self.running.contains(&waiting.message.step);
         let next_idx = self.waiting.iter().position(can_start)?;
         let next = self.waiting.remove(next_idx);
         if self.waiting.is_empty() {
@@ -60,8 +60,8 @@ impl CallCallQueue {
         next
     }
 
-    pub(crate) fn is_at_work(&self, step: StepId) -> bool {
-        self.at_work.contains(&step)
+    pub(crate) fn is_running(&self, step: StepId) -> bool {
+        self.running.contains(&step)
     }
 
     /// Removes a call that has not started yet, and returns its reply handle.
@@ -71,17 +71,17 @@ impl CallCallQueue {
     }
 
     /// Marks a call as finished. An idle queue frees its memory, because every instance has one.
-    fn leaves(&mut self, step: &StepId) {
-        self.at_work.remove(step);
-        if self.at_work.is_empty() {
-            self.at_work = BTreeSet::new();
+    fn finish(&mut self, step: &StepId) {
+        self.running.remove(step);
+        if self.running.is_empty() {
+            self.running = BTreeSet::new();
         }
     }
 }
 
 /// An actor that node calls are sent to.
 pub(crate) trait CallActor: Actor {
-    fn queue(&mut self) -> &mut CallCallQueue;
+    fn queue(&mut self) -> &mut CallQueue;
 
     /// The state that all actors of the node share.
     fn env(&self) -> &Arc<NodeEnv>;
@@ -90,22 +90,27 @@ pub(crate) trait CallActor: Actor {
     fn target(&self) -> CallTarget;
 
     /// Called when a call starts.
-    fn call_begins(&mut self, message: &CallNode) {
+    fn on_call_started(&mut self, message: &CallNode) {
         let _ = message;
     }
 
     /// Called when a call has ended, before the answer is sent. `None` means an unknown outcome.
-    fn call_ended(&mut self, message: &CallNode, answer: Option<&Answer>, ctx: &mut Context<Self>);
+    fn on_call_ended(
+        &mut self,
+        message: &CallNode,
+        answer: Option<&Answer>,
+        ctx: &mut Context<Self>,
+    );
 
     /// Called when no call is running, so that other work can go ahead of the waiting calls.
-    fn is_free(&mut self, ctx: &mut Context<Self>) {
+    fn on_idle(&mut self, ctx: &mut Context<Self>) {
         let _ = ctx;
     }
 }
 
 /// Queues an incoming call. Dropping the reply tells the caller *outcome unknown*, so it resends
 /// the step. That is also the right response to a call that was never started.
-pub(crate) fn take_call<A: CallActor>(
+pub(crate) fn enqueue_call<A: CallActor>(
     actor: &mut A,
     message: CallNode,
     reply: Reply<Answer>,
@@ -131,30 +136,30 @@ pub(crate) fn take_call<A: CallActor>(
     }
     let deadline = ctx.delivery().deadline;
     let trace = ctx.delivery().trace.map(|context| context.trace);
-    queue.waiting.push_back(Waiting { message, reply, deadline, trace });
+    queue.waiting.push_back(WaitingCall { message, reply, deadline, trace });
     start_calls(actor, ctx);
 }
 
 /// Stops starting calls. Returns `false`, and changes nothing, if a call is running, the queue is
 /// already paused, or the node is shutting down.
-pub(crate) fn hold_calls<A: CallActor>(actor: &mut A) -> bool {
+pub(crate) fn pause_calls<A: CallActor>(actor: &mut A) -> bool {
     let is_open = !actor.env().is_closing();
     let queue = actor.queue();
-    let can_pause = is_open && queue.at_work.is_empty() && !queue.held;
-    queue.held |= can_pause;
+    let can_pause = is_open && queue.running.is_empty() && !queue.is_paused;
+    queue.is_paused |= can_pause;
     can_pause
 }
 
 /// Starts calls again, including those that have been waiting.
-pub(crate) fn release_calls<A: CallActor>(actor: &mut A, ctx: &mut Context<A>) {
-    actor.queue().held = false;
-    actor.is_free(ctx);
+pub(crate) fn resume_calls<A: CallActor>(actor: &mut A, ctx: &mut Context<A>) {
+    actor.queue().is_paused = false;
+    actor.on_idle(ctx);
     start_calls(actor, ctx);
 }
 
 fn start_calls<A: CallActor>(actor: &mut A, ctx: &mut Context<A>) {
     while let Some(waiting) = actor.queue().next() {
-        let Waiting { message, reply, deadline, trace } = waiting;
+        let WaitingCall { message, reply, deadline, trace } = waiting;
         if Instant::now() >= deadline || actor.env().is_closing() {
             tracing::info!(
                 step = %message.step,
@@ -162,8 +167,8 @@ fn start_calls<A: CallActor>(actor: &mut A, ctx: &mut Context<A>) {
             );
             continue;
         }
-        actor.queue().at_work.insert(message.step);
-        actor.call_begins(&message);
+        actor.queue().running.insert(message.step);
+        actor.on_call_started(&message);
         let env = Arc::clone(actor.env());
         let step = message.step;
         let call = message.call.wire_name();
@@ -171,42 +176,42 @@ fn start_calls<A: CallActor>(actor: &mut A, ctx: &mut Context<A>) {
         let span = tracing::info_span!("node_call", trace = trace.map(display), %step, call);
         let answer_span = span.clone();
         let work = async move {
-            let guard = env.call_at_work();
+            let guard = env.track_call();
             let ended = perform(&env, &message).await;
             (message, ended, guard)
         };
         ctx.spawn_then(work.instrument(span), move |actor, (message, ended, guard), ctx| {
-            actor.queue().leaves(&message.step);
-            answer_span.in_scope(|| answer(actor, &message, ended, reply, ctx));
+            actor.queue().finish(&message.step);
+            answer_span.in_scope(|| send_answer(actor, &message, ended, reply, ctx));
             drop(guard);
-            if actor.queue().at_work.is_empty() {
-                actor.is_free(ctx);
+            if actor.queue().running.is_empty() {
+                actor.on_idle(ctx);
             }
             start_calls(actor, ctx);
         });
     }
 }
 
-fn answer<A: CallActor>(
+fn send_answer<A: CallActor>(
     actor: &mut A,
     message: &CallNode,
-    ended: Ended,
+    ended: CallEnd,
     reply: Reply<Answer>,
     ctx: &mut Context<A>,
 ) {
     match ended {
-        Ended::Answer(answer) => {
+        CallEnd::Answer(answer) => {
             match &answer {
                 Ok(_) => tracing::info!("node call done"),
                 Err(fault) => tracing::info!(fault = fault.one_line(), "node call failed"),
             }
-            actor.call_ended(message, Some(&answer), ctx);
+            actor.on_call_ended(message, Some(&answer), ctx);
             reply.send(answer);
         }
-        Ended::Unsettled(fault) => {
+        CallEnd::OutcomeUnknown(fault) => {
             let reason = fault.one_line();
             tracing::error!(reason, "the outcome of a node call is unknown");
-            actor.call_ended(message, None, ctx);
+            actor.on_call_ended(message, None, ctx);
         }
     }
 }

@@ -27,8 +27,8 @@ const INPUTS_WAITING_MAX: usize = 16;
 /// The first and the longest delay before a closed stream is reopened. A stream closes when the
 /// guest exits, which is reported a moment later, or when its process is replaced. Lower retries in
 /// vain; higher loses the first lines of a restarted guest.
-const REOPEN_FIRST: Duration = Duration::from_millis(50);
-const REOPEN_MAX: Duration = Duration::from_secs(2);
+const REOPEN_DELAY_FIRST: Duration = Duration::from_millis(50);
+const REOPEN_DELAY_MAX: Duration = Duration::from_secs(2);
 
 /// Separates the output of two guests, so that an old panic is not mistaken for a new one.
 const SEPARATOR: &[u8] = b"\r\n--- Gantry: the instance was started again ---\r\n";
@@ -52,7 +52,7 @@ pub(crate) struct Console {
     changed: watch::Sender<()>,
     // Boxed, because a channel allocates 32 slots up front, and every instance has a console.
     input: mpsc::Sender<Box<Input>>,
-    input_end: Arc<tokio::sync::Mutex<mpsc::Receiver<Box<Input>>>>,
+    input_receiver: Arc<tokio::sync::Mutex<mpsc::Receiver<Box<Input>>>>,
 }
 
 impl Console {
@@ -62,24 +62,24 @@ impl Console {
             output: Arc::default(),
             changed: watch::Sender::new(()),
             input,
-            input_end: Arc::new(tokio::sync::Mutex::new(input_end)),
+            input_receiver: Arc::new(tokio::sync::Mutex::new(input_end)),
         }
     }
 
     /// Marks the guest as present.
     pub(crate) fn open(&self) {
-        self.with(|output| output.closed = false);
+        self.with_output(|output| output.closed = false);
     }
 
     /// Marks the guest as gone, and tells the readers that wait at the end of the output.
     pub(crate) fn close(&self) {
-        self.with(|output| output.closed = true);
+        self.with_output(|output| output.closed = true);
         self.changed.send_replace(());
     }
 
     /// Loads the last output of a guest that exited before this console was created.
     pub(crate) async fn restore(&self, hypervisors: &HypervisorRegistry, instance: InstanceUuid) {
-        let is_empty = || self.with(|output| output.ring.end() == 0);
+        let is_empty = || self.with_output(|output| output.ring.end() == 0);
         for hypervisor in hypervisors.iter() {
             let Some(serial) = hypervisor.capabilities().console.filter(|_| is_empty()) else {
                 continue;
@@ -92,12 +92,12 @@ impl Console {
     }
 
     fn push(&self, bytes: &[u8]) {
-        self.with(|output| output.ring.push(bytes));
+        self.with_output(|output| output.ring.push(bytes));
         self.changed.send_replace(());
     }
 
-    fn look(&self, offset: u64) -> Option<ConsoleChunk> {
-        self.with(|output| {
+    fn try_read(&self, offset: u64) -> Option<ConsoleChunk> {
+        self.with_output(|output| {
             let closed = output.closed;
             match output.ring.read(offset) {
                 // The chunk always reaches the end of the output.
@@ -118,7 +118,7 @@ impl Console {
             loop {
                 // Mark as seen before reading, so that a change in between is not missed.
                 changed.borrow_and_update();
-                if let Some(chunk) = self.look(offset) {
+                if let Some(chunk) = self.try_read(offset) {
                     return chunk;
                 }
                 if changed.changed().await.is_err() {
@@ -132,7 +132,7 @@ impl Console {
 
     /// Writes to the guest, and returns when the guest's console has accepted the input.
     pub(crate) async fn write(&self, bytes: Vec<u8>, deadline: Instant) -> Result<(), Fault> {
-        if self.with(|output| output.closed) {
+        if self.with_output(|output| output.closed) {
             return Err(Fault::new(FaultCode::WrongState, "the instance is not running"));
         }
         let (written, done) = oneshot::channel();
@@ -159,24 +159,24 @@ impl Console {
         mut gone: watch::Receiver<bool>,
     ) {
         let forward = async {
-            let mut input = self.input_end.lock().await;
-            if self.with(|output| output.ring.end() > 0) {
+            let mut input = self.input_receiver.lock().await;
+            if self.with_output(|output| output.ring.end() > 0) {
                 self.push(SEPARATOR);
             }
-            let mut delay = REOPEN_FIRST;
+            let mut delay = REOPEN_DELAY_FIRST;
             loop {
                 match open(&*hypervisor, instance).await {
-                    Opened::Stream(stream) => {
-                        delay = REOPEN_FIRST;
-                        self.carry(stream, &mut input, instance).await;
+                    OpenResult::Stream(stream) => {
+                        delay = REOPEN_DELAY_FIRST;
+                        self.forward(stream, &mut input, instance).await;
                     }
                     // Dropping the input notifies its sender.
-                    Opened::HasNone => while input.recv().await.is_some() {},
-                    Opened::NotNow => {}
+                    OpenResult::NoConsole => while input.recv().await.is_some() {},
+                    OpenResult::Unavailable => {}
                 }
-                refuse_waiting(&mut input);
+                discard_pending_input(&mut input);
                 tokio::time::sleep(delay).await;
-                delay = (delay * 2).min(REOPEN_MAX);
+                delay = (delay * 2).min(REOPEN_DELAY_MAX);
             }
         };
         tokio::select! {
@@ -186,7 +186,7 @@ impl Console {
         }
     }
 
-    async fn carry(
+    async fn forward(
         &self,
         stream: Box<dyn ConsoleStream>,
         input: &mut mpsc::Receiver<Box<Input>>,
@@ -195,15 +195,15 @@ impl Console {
         let (reader, writer) = tokio::io::split(stream);
         let result = tokio::select! {
             biased;
-            result = self.carry_output(reader) => result,
-            result = carry_input(writer, input) => result,
+            result = self.forward_output(reader) => result,
+            result = forward_input(writer, input) => result,
         };
         if let Err(error) = result {
             tracing::debug!(%instance, %error, "a console stream broke");
         }
     }
 
-    async fn carry_output(
+    async fn forward_output(
         &self,
         mut reader: ReadHalf<Box<dyn ConsoleStream>>,
     ) -> std::io::Result<()> {
@@ -211,38 +211,38 @@ impl Console {
         Ok(())
     }
 
-    fn with<T>(&self, f: impl FnOnce(&mut Output) -> T) -> T {
+    fn with_output<T>(&self, f: impl FnOnce(&mut Output) -> T) -> T {
         f(&mut self.output.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
 /// The result of opening a console.
-enum Opened {
+enum OpenResult {
     Stream(Box<dyn ConsoleStream>),
     /// The guest has no console, and will not get one while it runs.
-    HasNone,
+    NoConsole,
     /// The guest is about to exit, or its console cannot be opened right now.
-    NotNow,
+    Unavailable,
 }
 
 /// Boxed, so that the memory for opening is not held while the stream is forwarded.
-fn open(hypervisor: &dyn Hypervisor, instance: InstanceUuid) -> BoxFuture<'_, Opened> {
+fn open(hypervisor: &dyn Hypervisor, instance: InstanceUuid) -> BoxFuture<'_, OpenResult> {
     let opening = async move {
         match hypervisor.console(instance).await {
-            Ok(stream) => Opened::Stream(stream),
-            Err(HvError::NotRunning { .. }) => Opened::NotNow,
-            Err(HvError::NoConsole { .. } | HvError::Unsupported { .. }) => Opened::HasNone,
+            Ok(stream) => OpenResult::Stream(stream),
+            Err(HvError::NotRunning { .. }) => OpenResult::Unavailable,
+            Err(HvError::NoConsole { .. } | HvError::Unsupported { .. }) => OpenResult::NoConsole,
             Err(error) => {
                 let reason = guest_fault(&error, "open the console").one_line();
                 tracing::warn!(%instance, reason, "could not read a console");
-                Opened::NotNow
+                OpenResult::Unavailable
             }
         }
     };
     opening.boxed()
 }
 
-async fn carry_input(
+async fn forward_input(
     mut writer: WriteHalf<Box<dyn ConsoleStream>>,
     input: &mut mpsc::Receiver<Box<Input>>,
 ) -> std::io::Result<()> {
@@ -257,7 +257,7 @@ async fn carry_input(
 }
 
 /// Drops input for a guest that is gone, rather than keeping it for the next guest.
-fn refuse_waiting(input: &mut mpsc::Receiver<Box<Input>>) {
+fn discard_pending_input(input: &mut mpsc::Receiver<Box<Input>>) {
     while input.try_recv().is_ok() {}
 }
 

@@ -10,6 +10,6 @@ mod state;
 mod tests;
 
 pub use state::{
-    BACKOFF_FIRST, BACKOFF_MAX, BATCH_EVENTS_MAX, FeedEffect, FeedEvent, FeedState, MEMBER_RETRY,
-    QUEUE_EVENTS_MAX,
+    BACKOFF_FIRST, BACKOFF_MAX, BATCH_EVENTS_MAX, FeedEffect, FeedEvent, FeedState,
+    NOT_A_MEMBER_DELAY, QUEUE_EVENTS_MAX,
 };

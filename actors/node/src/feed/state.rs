@@ -37,7 +37,7 @@ pub const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
 /// How long to wait after the master answers that this node is not in the cluster. The node may be
 /// added again at any time. Lower only retries more often; higher delays its first report.
-pub const MEMBER_RETRY: Duration = Duration::from_secs(30);
+pub const NOT_A_MEMBER_DELAY: Duration = Duration::from_secs(30);
 
 /// An input of the feed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -116,7 +116,7 @@ pub struct FeedState {
     next: u64,
     /// Events with a lower number were sent at least once, and must not change.
     sent_below: u64,
-    full_wanted: bool,
+    needs_full_report: bool,
     failures: u32,
     phase: Phase,
     attempts: u64,
@@ -142,7 +142,7 @@ impl FeedState {
             queue: VecDeque::new(),
             next: first,
             sent_below: first,
-            full_wanted: true,
+            needs_full_report: true,
             failures: 0,
             phase: Phase::Idle,
             attempts: 0,
@@ -153,31 +153,31 @@ impl FeedState {
     /// Handles an event, and returns the effects to perform. Any event may be the first.
     pub fn step(&mut self, event: FeedEvent) -> Vec<FeedEffect> {
         match event {
-            FeedEvent::Info(info) => self.measured(info),
+            FeedEvent::Info(info) => self.on_info(info),
             FeedEvent::Guest(report) => {
-                self.readable_again(report.instance);
-                self.seen(report);
+                self.mark_readable(report.instance);
+                self.on_guest(report);
             }
             FeedEvent::Gone(instance, signal) => {
-                self.readable_again(instance);
-                self.gone(instance, signal);
+                self.mark_readable(instance);
+                self.on_gone(instance, signal);
             }
-            FeedEvent::Unreadable(guest) => self.not_found_out(guest),
-            FeedEvent::Listed { guests, unreadable } => self.listed(guests, unreadable),
-            FeedEvent::Reconnected => self.reconnected(),
+            FeedEvent::Unreadable(guest) => self.mark_unreadable(guest),
+            FeedEvent::Listed { guests, unreadable } => self.on_listed(guests, unreadable),
+            FeedEvent::Reconnected => self.on_reconnected(),
             FeedEvent::NewMaster => {
-                self.reconnected();
+                self.on_reconnected();
                 self.phase = Phase::Idle;
             }
-            FeedEvent::Answered { attempt, ack } => return self.answered(attempt, &ack),
-            FeedEvent::Failed { attempt } => return self.failed(attempt),
+            FeedEvent::Answered { attempt, ack } => return self.on_answered(attempt, &ack),
+            FeedEvent::Failed { attempt } => return self.on_failed(attempt),
             FeedEvent::Woke { timer } => {
                 if self.phase == (Phase::Waiting { timer }) {
                     self.phase = Phase::Idle;
                 }
             }
         }
-        self.pump()
+        self.send_next()
     }
 
     /// All guests, as last seen.
@@ -215,7 +215,7 @@ impl FeedState {
         &self.info
     }
 
-    fn measured(&mut self, info: NodeInfo) {
+    fn on_info(&mut self, info: NodeInfo) {
         self.info = info.clone();
         // Replace an unsent measurement. Without a master, measurements would fill the queue.
         let first = self.next - self.queue.len() as u64;
@@ -228,54 +228,54 @@ impl FeedState {
         }
     }
 
-    fn seen(&mut self, report: GuestReport) {
+    fn on_guest(&mut self, report: GuestReport) {
         let previous = self.guests.insert(report.instance, Arc::new(report.clone()));
         if previous.as_deref() != Some(&report) {
             self.enqueue(ReportEvent::Guest(report));
         }
     }
 
-    fn gone(&mut self, instance: InstanceUuid, signal: Option<i32>) {
+    fn on_gone(&mut self, instance: InstanceUuid, signal: Option<i32>) {
         if self.guests.remove(&instance).is_some() {
             self.enqueue(ReportEvent::Gone { instance, signal });
         }
     }
 
     /// This is rare, so it has no event of its own and triggers a full report.
-    fn not_found_out(&mut self, guest: UnreadableGuest) {
+    fn mark_unreadable(&mut self, guest: UnreadableGuest) {
         let instance = guest.instance;
         if self.unreadable.insert(instance, guest.clone()).as_ref() != Some(&guest) {
-            self.full_wanted = true;
+            self.needs_full_report = true;
         }
     }
 
-    fn readable_again(&mut self, instance: InstanceUuid) {
+    fn mark_readable(&mut self, instance: InstanceUuid) {
         if self.unreadable.remove(&instance).is_some() {
-            self.full_wanted = true;
+            self.needs_full_report = true;
         }
     }
 
-    fn listed(&mut self, guests: Vec<GuestReport>, unreadable: Vec<UnreadableGuest>) {
+    fn on_listed(&mut self, guests: Vec<GuestReport>, unreadable: Vec<UnreadableGuest>) {
         let unreadable: BTreeMap<_, _> =
             unreadable.into_iter().map(|guest| (guest.instance, guest)).collect();
-        self.full_wanted |= self.unreadable != unreadable;
+        self.needs_full_report |= self.unreadable != unreadable;
         self.unreadable = unreadable;
         let current = by_instance(guests);
         let is_gone =
             |key: &&InstanceUuid| !current.contains_key(key) && !self.unreadable.contains_key(key);
         let gone: Vec<_> = self.guests.keys().filter(is_gone).copied().collect();
         for instance in gone {
-            self.gone(instance, None);
+            self.on_gone(instance, None);
         }
         for report in current.into_values() {
-            self.seen(Arc::unwrap_or_clone(report));
+            self.on_guest(Arc::unwrap_or_clone(report));
         }
     }
 
     /// Sends a full report without further backoff, because the master behind a new connection may
     /// know nothing about this node.
-    fn reconnected(&mut self) {
-        self.full_wanted = true;
+    fn on_reconnected(&mut self) {
+        self.needs_full_report = true;
         self.failures = 0;
         if matches!(self.phase, Phase::Waiting { .. }) {
             self.phase = Phase::Idle;
@@ -284,19 +284,19 @@ impl FeedState {
 
     fn enqueue(&mut self, event: ReportEvent) {
         // The pending full report will include this change.
-        if self.full_wanted {
+        if self.needs_full_report {
             return;
         }
         if self.queue.len() >= QUEUE_EVENTS_MAX {
             self.queue.clear();
-            self.full_wanted = true;
+            self.needs_full_report = true;
             return;
         }
         self.queue.push_back(event);
         self.next += 1;
     }
 
-    fn answered(&mut self, attempt: u64, ack: &ReportAck) -> Vec<FeedEffect> {
+    fn on_answered(&mut self, attempt: u64, ack: &ReportAck) -> Vec<FeedEffect> {
         let Phase::Sending { attempt: expected, first, begins_full } = self.phase else {
             return Vec::new();
         };
@@ -312,25 +312,25 @@ impl FeedState {
                 }
                 self.failures = 0;
                 self.phase = Phase::Idle;
-                self.pump()
+                self.send_next()
             }
             // The master claims events that were never sent, or wants events that were dropped.
             ReportAck::Next(_) | ReportAck::Full => {
-                self.full_wanted = true;
+                self.needs_full_report = true;
                 if begins_full {
                     return self.wait_after_failure();
                 }
                 self.phase = Phase::Idle;
-                self.pump()
+                self.send_next()
             }
             ReportAck::NotAMember => {
-                self.full_wanted = true;
-                self.wait(MEMBER_RETRY)
+                self.needs_full_report = true;
+                self.wait(NOT_A_MEMBER_DELAY)
             }
         }
     }
 
-    fn failed(&mut self, attempt: u64) -> Vec<FeedEffect> {
+    fn on_failed(&mut self, attempt: u64) -> Vec<FeedEffect> {
         match self.phase {
             Phase::Sending { attempt: expected, .. } if attempt == expected => {
                 self.wait_after_failure()
@@ -352,12 +352,12 @@ impl FeedState {
     }
 
     /// Sends a report if there are events and no report is in flight.
-    fn pump(&mut self) -> Vec<FeedEffect> {
+    fn send_next(&mut self) -> Vec<FeedEffect> {
         if self.phase != Phase::Idle {
             return Vec::new();
         }
-        if self.full_wanted {
-            self.full_wanted = false;
+        if self.needs_full_report {
+            self.needs_full_report = false;
             self.queue.clear();
             self.enqueue(ReportEvent::Full {
                 info: self.info.clone(),

@@ -209,7 +209,7 @@ fn a_node_that_is_not_a_member_waits_before_retrying() {
     feed.step(FeedEvent::Guest(guest(2, 1)));
     let effects = feed.step(FeedEvent::Answered { attempt: 2, ack: ReportAck::NotAMember });
     let (timer, after) = waits(&effects);
-    assert_eq!(after, MEMBER_RETRY);
+    assert_eq!(after, NOT_A_MEMBER_DELAY);
     assert!(feed.step(FeedEvent::Info(info(3))).is_empty());
     let effects = feed.step(FeedEvent::Woke { timer });
     assert!(matches!(sent(&effects).2, [ReportEvent::Full { .. }]));

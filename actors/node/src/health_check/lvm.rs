@@ -125,7 +125,7 @@ mod tests {
     const DISK: DiskUuid = DiskUuid(Uuid::nil());
 
     /// Examines these volumes on a node that should have `vg/data` with 8 MiB.
-    fn found_among(volumes: &[(&str, &str, u64)]) -> HealthReport {
+    fn examine_volumes(volumes: &[(&str, &str, u64)]) -> HealthReport {
         let disk = Volume {
             uuid: DISK,
             instance: InstanceUuid(Uuid::nil()),
@@ -158,9 +158,9 @@ mod tests {
     // covers: V10
     #[test]
     fn a_disk_is_missing_or_has_another_size() {
-        assert_eq!(found_among(&[("vg", "data", 8)]), HealthReport::default());
-        assert_eq!(found_among(&[("other", "data", 8)]).disks, [(DISK, DiskDefect::Missing)]);
-        assert_eq!(found_among(&[("vg", "data", 4)]).disks, [(DISK, DiskDefect::Size(MiB(4)))]);
+        assert_eq!(examine_volumes(&[("vg", "data", 8)]), HealthReport::default());
+        assert_eq!(examine_volumes(&[("other", "data", 8)]).disks, [(DISK, DiskDefect::Missing)]);
+        assert_eq!(examine_volumes(&[("vg", "data", 4)]).disks, [(DISK, DiskDefect::Size(MiB(4)))]);
     }
 
     // covers: V28
@@ -170,6 +170,9 @@ mod tests {
         let names = ["data", "data_replaced", "thin", &snapshot, "gone.snap.1"];
         let mut volumes = Vec::from(names.map(|name| ("vg", name, 8)));
         volumes.push(("system", "root", 8));
-        assert_eq!(found_among(&volumes).unknown_volumes, ["vg/data_replaced", "vg/gone.snap.1"]);
+        assert_eq!(
+            examine_volumes(&volumes).unknown_volumes,
+            ["vg/data_replaced", "vg/gone.snap.1"]
+        );
     }
 }

@@ -25,30 +25,30 @@ use crate::env::NodeEnv;
 const DISKS_AT_ONCE: usize = 4;
 
 /// How long the storage checks may take. The master waits a little longer.
-const STORAGE_TIME: Duration = HEALTH_CHECK_TIMEOUT.saturating_sub(Duration::from_secs(10));
+const STORAGE_TIMEOUT: Duration = HEALTH_CHECK_TIMEOUT.saturating_sub(Duration::from_secs(10));
 
 /// Checks the storage, one health check at a time. A check of a hung mount never ends and blocks
 /// its thread, so it keeps the lock too. Otherwise every health check would block another thread.
-async fn storage(env: &Arc<NodeEnv>, check: &HealthCheck) -> HealthReport {
+async fn check_storage(env: &Arc<NodeEnv>, check: &HealthCheck) -> HealthReport {
     let task_env = Arc::clone(env);
     let task_check = check.clone();
     let checking = async {
-        let guard = Arc::clone(&env.checkup_turn).lock_owned().await;
+        let guard = Arc::clone(&env.health_check_lock).lock_owned().await;
         tokio::spawn(async move {
             let _guard = guard;
             let mut findings = HealthReport::default();
-            pools(&task_env, &task_check, &mut findings).await;
+            check_pools(&task_env, &task_check, &mut findings).await;
             lvm::examine(&task_env, &task_check, &mut findings).await;
-            other_disks(&task_env, &task_check, &mut findings).await;
+            check_non_lvm_disks(&task_env, &task_check, &mut findings).await;
             shared_locks::examine(&task_env, &task_check, &mut findings).await;
             findings
         })
         .await
     };
-    if let Ok(Ok(findings)) = tokio::time::timeout(STORAGE_TIME, checking).await {
+    if let Ok(Ok(findings)) = tokio::time::timeout(STORAGE_TIMEOUT, checking).await {
         return findings;
     }
-    let text = format!("its storage does not answer within {} s", STORAGE_TIME.as_secs());
+    let text = format!("its storage does not answer within {} s", STORAGE_TIMEOUT.as_secs());
     let unknown = |disk: &Volume| (disk.uuid, DiskDefect::Unknown("no answer in time".to_owned()));
     HealthReport {
         problems: vec![Problem::new(Code::NodeSetup, text, "try `df` and `lvs` there".to_owned())],
@@ -59,35 +59,38 @@ async fn storage(env: &Arc<NodeEnv>, check: &HealthCheck) -> HealthReport {
 
 pub(crate) async fn examine(env: &Arc<NodeEnv>, check: &HealthCheck) -> HealthReport {
     let version = env!("CARGO_PKG_VERSION").to_owned();
-    let (findings, unreached) = tokio::join!(storage(env, check), neighbors::unreached(env, check));
+    let (findings, unreached) =
+        tokio::join!(check_storage(env, check), neighbors::find_unreachable(env, check));
     let mut findings = HealthReport { version, unreached, ..findings };
-    hypervisors(env, check, &mut findings.problems).await;
+    check_hypervisors(env, check, &mut findings.problems).await;
     let machine = Arc::clone(&env.machine);
     let state_dir = env.state_dir.clone();
     let task_check = check.clone();
-    match env.quick("examine the machine", move || machine.problems(&task_check, &state_dir)).await
+    match env
+        .run_quick("examine the machine", move || machine.problems(&task_check, &state_dir))
+        .await
     {
         Ok(problems) => findings.problems.extend(problems),
-        Err(error) => findings.problems.push(unexamined(Code::NodeSetup, &ErrorChain(&error))),
+        Err(error) => findings.problems.push(failed_check(Code::NodeSetup, &ErrorChain(&error))),
     }
     match env.membership.expiry().await {
         Ok(expiry) => findings.certificate_expiry = expiry,
-        Err(fault) => findings.problems.push(unexamined(Code::NodeSetup, &fault.one_line())),
+        Err(fault) => findings.problems.push(failed_check(Code::NodeSetup, &fault.one_line())),
     }
     if !check.hypervisors.is_empty() {
         match crate::calls::os_definitions(env).await {
             Ok(definitions) => findings.definitions = definitions,
-            Err(fault) => findings.problems.push(unexamined(Code::NodeOs, &fault.one_line())),
+            Err(fault) => findings.problems.push(failed_check(Code::NodeOs, &fault.one_line())),
         }
     }
     HealthReport { time: env.now(), ..findings }
 }
 
-fn unexamined(code: Code, reason: &dyn std::fmt::Display) -> Problem {
+fn failed_check(code: Code, reason: &dyn std::fmt::Display) -> Problem {
     Problem::new(code, reason.to_string(), "run `gantry doctor` there".to_owned())
 }
 
-async fn hypervisors(env: &NodeEnv, check: &HealthCheck, problems: &mut Vec<Problem>) {
+async fn check_hypervisors(env: &NodeEnv, check: &HealthCheck, problems: &mut Vec<Problem>) {
     for kind in &check.hypervisors {
         let reason = match env.hypervisors.get(*kind) {
             Ok(hypervisor) => match hypervisor.node_facts().await {
@@ -109,7 +112,7 @@ async fn hypervisors(env: &NodeEnv, check: &HealthCheck, problems: &mut Vec<Prob
     }
 }
 
-async fn pools(env: &NodeEnv, check: &HealthCheck, findings: &mut HealthReport) {
+async fn check_pools(env: &NodeEnv, check: &HealthCheck, findings: &mut HealthReport) {
     for (template, pool) in &check.pools {
         let examined = match env.storage.get(*template) {
             Ok(storage) => storage.examine(check, pool, findings).await,
@@ -148,14 +151,14 @@ async fn pools(env: &NodeEnv, check: &HealthCheck, findings: &mut HealthReport) 
     }
 }
 
-async fn other_disks(env: &NodeEnv, check: &HealthCheck, findings: &mut HealthReport) {
+async fn check_non_lvm_disks(env: &NodeEnv, check: &HealthCheck, findings: &mut HealthReport) {
     let mut lookups = Vec::new();
     // If the shared directory is not mounted, its disks must not count as lost, because the advice
     // for lost disks is to replace them with empty ones.
     let is_unmounted = |problem: &Problem| problem.code == Code::NodeSharedFileStoragePathUnusable;
     let is_unmounted = findings.problems.iter().any(is_unmounted);
     for disk in check.disks.iter().filter(|disk| !disk.template().is_on_lvm()) {
-        lookups.push(async move { (disk, size_of(env, disk).await) }.boxed());
+        lookups.push(async move { (disk, disk_size(env, disk).await) }.boxed());
     }
     let mut lookups = futures_util::stream::iter(lookups).buffered(DISKS_AT_ONCE);
     while let Some((disk, size)) = lookups.next().await {
@@ -170,7 +173,7 @@ async fn other_disks(env: &NodeEnv, check: &HealthCheck, findings: &mut HealthRe
     }
 }
 
-async fn size_of(env: &NodeEnv, disk: &Volume) -> Result<Option<MiB>, StorageError> {
+async fn disk_size(env: &NodeEnv, disk: &Volume) -> Result<Option<MiB>, StorageError> {
     let found = env.storage.get(disk.template())?.find(disk).await?;
     Ok(found.map(|found| MiB(found.size_bytes >> 20)))
 }

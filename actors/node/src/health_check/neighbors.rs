@@ -12,7 +12,7 @@ use crate::bulk::connect;
 use crate::env::NodeEnv;
 
 /// Lower reports a node that is merely busy; higher makes `verify` stop waiting for this node.
-const CONNECT_TIME: Duration = Duration::from_millis(2_500);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(2_500);
 
 /// A bulk stream without data. Any answer proves that both directions work.
 pub(crate) struct Probe;
@@ -23,10 +23,10 @@ impl BulkKind for Probe {
     type Header = ();
 }
 
-pub(super) async fn unreached(env: &NodeEnv, check: &HealthCheck) -> Vec<NodeUuid> {
+pub(super) async fn find_unreachable(env: &NodeEnv, check: &HealthCheck) -> Vec<NodeUuid> {
     let probe = async |(node, address): &(NodeUuid, String)| {
         let connecting = connect::<Probe>(env.link.get(), *node, address, &());
-        let is_reached = match tokio::time::timeout(CONNECT_TIME, connecting).await {
+        let is_reached = match tokio::time::timeout(CONNECT_TIMEOUT, connecting).await {
             Ok(Err(error)) => !matches!(error, BulkError::Unreachable { .. }),
             Ok(Ok(_)) => true,
             Err(_) => false,

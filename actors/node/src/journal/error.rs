@@ -13,7 +13,7 @@ use gantry_wire::CodecError;
 pub enum JournalError {
     /// This node has seen a newer master term.
     #[error("reign {given} is over, this node has seen reign {seen}")]
-    StaleReign {
+    StaleTerm {
         /// The sender's term.
         given: MasterTerm,
         /// The highest term seen.
@@ -126,7 +126,7 @@ impl JournalError {
     #[must_use]
     pub fn code(&self) -> FaultCode {
         match self {
-            Self::StaleReign { .. }
+            Self::StaleTerm { .. }
             | Self::StaleAttempt { .. }
             | Self::Settled { .. }
             | Self::StaleEpoch { .. } => FaultCode::StaleToken,

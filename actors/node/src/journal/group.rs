@@ -11,7 +11,7 @@ use redb::Database;
 
 use super::JournalError;
 use super::open::{Medium, begin_write};
-use super::rules::Stop;
+use super::rules::RuleError;
 use super::tables::Tables;
 
 /// The most writers in one flush. A batch costs one page allocation and one fsync. Lower means more
@@ -19,12 +19,12 @@ use super::tables::Tables;
 const BATCH_MAX: usize = 256;
 
 /// One writer's part of a transaction. It stores its own result until the commit has ended.
-type Work = Box<dyn FnOnce(&mut Tables<'_>) -> Result<(), redb::Error> + Send>;
+type TransactionFn = Box<dyn FnOnce(&mut Tables<'_>) -> Result<(), redb::Error> + Send>;
 
 struct Ticket {
-    work: Mutex<Option<Work>>,
+    work: Mutex<Option<TransactionFn>>,
     /// The result of the flush that included the work, once it has ended.
-    settled: Mutex<Option<Result<(), JournalError>>>,
+    flush_result: Mutex<Option<Result<(), JournalError>>>,
 }
 
 /// The database, behind a lock that batches writers.
@@ -65,24 +65,25 @@ impl GroupCommit {
     /// After a disk error, it is unknown whether the change was stored.
     pub(super) fn submit<T: Send + 'static>(
         &self,
-        rule: impl FnOnce(&mut Tables<'_>) -> Result<T, Stop> + Send + 'static,
+        rule: impl FnOnce(&mut Tables<'_>) -> Result<T, RuleError> + Send + 'static,
     ) -> Result<T, JournalError> {
         let value = Arc::new(Mutex::new(None));
         let slot = value.clone();
-        let work: Work = Box::new(move |tables| {
+        let work: TransactionFn = Box::new(move |tables| {
             let outcome = match rule(tables) {
                 Ok(value) => Ok(value),
-                Err(Stop::Refused(refusal)) => Err(refusal),
-                Err(Stop::Broken(error)) => return Err(error),
+                Err(RuleError::Refused(refusal)) => Err(refusal),
+                Err(RuleError::Database(error)) => return Err(error),
             };
             *lock(&slot) = Some(outcome);
             Ok(())
         });
-        let ticket = Arc::new(Ticket { work: Mutex::new(Some(work)), settled: Mutex::new(None) });
+        let ticket =
+            Arc::new(Ticket { work: Mutex::new(Some(work)), flush_result: Mutex::new(None) });
         lock(&self.waiting).push(ticket.clone());
         let settled = loop {
             let mut disk = lock(&self.disk);
-            if let Some(settled) = lock(&ticket.settled).take() {
+            if let Some(settled) = lock(&ticket.flush_result).take() {
                 break settled;
             }
             if lock(&ticket.work).is_none() {
@@ -115,7 +116,7 @@ impl GroupCommit {
             }
         }
         for ticket in batch {
-            *lock(&ticket.settled) = Some(outcome.clone());
+            *lock(&ticket.flush_result) = Some(outcome.clone());
         }
     }
 
@@ -131,7 +132,7 @@ impl GroupCommit {
         let run = || {
             let txn = begin_write(db)?;
             let changed = {
-                let mut tables = Tables::of(&txn)?;
+                let mut tables = Tables::open(&txn)?;
                 for ticket in batch {
                     let work = lock(&ticket.work).take();
                     let work = work.expect("a ticket is in one batch only");

@@ -18,8 +18,8 @@ use redb::{ReadableTable, ReadableTableMetadata};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::rules::Stop;
-use super::tables::{META_REIGN, Tables, encode};
+use super::rules::RuleError;
+use super::tables::{META_TERM, Tables, encode};
 use super::{Journal, JournalError};
 
 /// The last start of an instance on this node.
@@ -52,7 +52,7 @@ impl Journal {
     pub fn last_start(&self, instance: InstanceUuid) -> Result<Option<LastStart>, JournalError> {
         self.disk.submit(move |tables| {
             let found = tables.starts.get(instance.0.as_u128())?;
-            let read = |bytes: redb::AccessGuard<'_, &[u8]>| start_of(instance, bytes.value());
+            let read = |bytes: redb::AccessGuard<'_, &[u8]>| decode_start(instance, bytes.value());
             found.map(read).transpose()
         })
     }
@@ -61,7 +61,7 @@ impl Journal {
     /// another node. A start with a different epoch is kept.
     ///
     /// # Errors
-    /// [`JournalError::StaleReign`] if a higher term was seen, because that master may not know
+    /// [`JournalError::StaleTerm`] if a higher term was seen, because that master may not know
     /// which instances belong here; or `Disk`.
     pub fn forget_starts(
         &self,
@@ -69,13 +69,14 @@ impl Journal {
         moved_away: Vec<(InstanceUuid, RunEpoch)>,
     ) -> Result<(), JournalError> {
         self.disk.submit(move |tables| {
-            let seen = MasterTerm(tables.meta(META_REIGN)?);
+            let seen = MasterTerm(tables.meta(META_TERM)?);
             if term < seen {
-                return Err(JournalError::StaleReign { given: term, seen }.into());
+                return Err(JournalError::StaleTerm { given: term, seen }.into());
             }
             for (instance, epoch) in &moved_away {
                 let key = instance.0.as_u128();
-                let known = tables.starts.get(key)?.map(|bytes| start_of(*instance, bytes.value()));
+                let known =
+                    tables.starts.get(key)?.map(|bytes| decode_start(*instance, bytes.value()));
                 if known.transpose()?.is_some_and(|start| start.spec.epoch == *epoch) {
                     tables.starts.remove(key)?;
                     tables.changed = true;
@@ -92,14 +93,14 @@ impl Journal {
     pub fn begin_local(&self, action: &LocalAction) -> Result<u64, JournalError> {
         let action = action.clone();
         self.disk.submit(move |tables| {
-            let last = tables.local_acts.last()?.map(|(number, _)| number.value());
+            let last = tables.local_actions.last()?.map(|(number, _)| number.value());
             let number = last.map_or(0, |last| last + 1);
             if action.kind == LocalActionKind::Start {
-                begin_again(tables, action.instance, action.at)?;
+                record_restart(tables, action.instance, action.at)?;
             }
-            put_act(tables, &LocalAction { number, ..action })?;
-            while tables.local_acts.len()? > LOCAL_ACTIONS_MAX {
-                tables.local_acts.pop_first()?;
+            put_action(tables, &LocalAction { number, ..action })?;
+            while tables.local_actions.len()? > LOCAL_ACTIONS_MAX {
+                tables.local_actions.pop_first()?;
             }
             Ok(number)
         })
@@ -111,9 +112,10 @@ impl Journal {
     /// `LocalDamaged` if its record cannot be decoded, or `Disk`.
     pub fn end_local(&self, number: u64, end: LocalActionOutcome) -> Result<(), JournalError> {
         self.disk.submit(move |tables| {
-            let known = tables.local_acts.get(number)?.map(|bytes| act_of(number, bytes.value()));
+            let known =
+                tables.local_actions.get(number)?.map(|bytes| decode_action(number, bytes.value()));
             match known.transpose()? {
-                Some(action) => put_act(tables, &LocalAction { end, ..action }),
+                Some(action) => put_action(tables, &LocalAction { end, ..action }),
                 // Newer actions have displaced the record.
                 None => Ok(()),
             }
@@ -124,34 +126,34 @@ impl Journal {
     ///
     /// # Errors
     /// `LocalDamaged` if a record cannot be decoded, or `Disk`.
-    pub fn local_acts(&self) -> Result<Vec<LocalAction>, JournalError> {
+    pub fn local_actions(&self) -> Result<Vec<LocalAction>, JournalError> {
         self.disk.submit(|tables| {
             let mut actions = Vec::new();
-            for record in tables.local_acts.iter()? {
+            for record in tables.local_actions.iter()? {
                 let (number, bytes) = record?;
-                actions.push(act_of(number.value(), bytes.value())?);
+                actions.push(decode_action(number.value(), bytes.value())?);
             }
             Ok(actions)
         })
     }
 }
 
-fn last_starts(tables: &mut Tables<'_>) -> Result<Vec<LastStart>, Stop> {
+fn last_starts(tables: &mut Tables<'_>) -> Result<Vec<LastStart>, RuleError> {
     let mut starts = Vec::new();
     for record in tables.starts.iter()? {
         let (key, bytes) = record?;
         let instance = InstanceUuid(uuid::Uuid::from_u128(key.value()));
-        starts.push(start_of(instance, bytes.value())?);
+        starts.push(decode_start(instance, bytes.value())?);
     }
     Ok(starts)
 }
 
 /// Records a start whose epoch has just been claimed.
-pub(super) fn keep_start(
+pub(super) fn record_start(
     tables: &mut Tables<'_>,
     spec: &GuestSpec,
     at: Timestamp,
-) -> Result<(), Stop> {
+) -> Result<(), RuleError> {
     put_start(
         tables,
         &LastStart {
@@ -164,7 +166,7 @@ pub(super) fn keep_start(
     )
 }
 
-fn put_start(tables: &mut Tables<'_>, start: &LastStart) -> Result<(), Stop> {
+fn put_start(tables: &mut Tables<'_>, start: &LastStart) -> Result<(), RuleError> {
     let bytes = encode("last start", start)?;
     tables.starts.insert(start.spec.instance.0.as_u128(), bytes.as_slice())?;
     tables.changed = true;
@@ -172,9 +174,13 @@ fn put_start(tables: &mut Tables<'_>, start: &LastStart) -> Result<(), Stop> {
 }
 
 /// Updates the time of the last start when that start is repeated.
-fn begin_again(tables: &mut Tables<'_>, instance: InstanceUuid, at: Timestamp) -> Result<(), Stop> {
+fn record_restart(
+    tables: &mut Tables<'_>,
+    instance: InstanceUuid,
+    at: Timestamp,
+) -> Result<(), RuleError> {
     let known = tables.starts.get(instance.0.as_u128())?;
-    let known = known.map(|bytes| start_of(instance, bytes.value())).transpose()?;
+    let known = known.map(|bytes| decode_start(instance, bytes.value())).transpose()?;
     match known {
         Some(start) => put_start(tables, &LastStart { at, ..start }),
         None => Ok(()),
@@ -182,7 +188,10 @@ fn begin_again(tables: &mut Tables<'_>, instance: InstanceUuid, at: Timestamp) -
 }
 
 /// Applies a call's device changes to the last start, in the same transaction as the intent.
-pub(super) fn follow_devices(tables: &mut Tables<'_>, call: &NodeCall) -> Result<(), Stop> {
+pub(super) fn track_device_changes(
+    tables: &mut Tables<'_>,
+    call: &NodeCall,
+) -> Result<(), RuleError> {
     let instance = match call {
         NodeCall::DiskRemove(call) => call.disk.instance,
         NodeCall::DiskGrow(call) => call.disk.instance,
@@ -198,8 +207,9 @@ pub(super) fn follow_devices(tables: &mut Tables<'_>, call: &NodeCall) -> Result
     };
     let key = instance.0.as_u128();
     // A damaged record cannot be used anyway, and must not fail the call.
-    let known = tables.starts.get(key)?.and_then(|bytes| start_of(instance, bytes.value()).ok());
-    match known.and_then(|start| start.after(call)) {
+    let known =
+        tables.starts.get(key)?.and_then(|bytes| decode_start(instance, bytes.value()).ok());
+    match known.and_then(|start| start.apply_call(call)) {
         Some(start) => put_start(tables, &start),
         None => {
             let existed = tables.starts.remove(key)?.is_some();
@@ -212,11 +222,11 @@ pub(super) fn follow_devices(tables: &mut Tables<'_>, call: &NodeCall) -> Result
 impl LastStart {
     /// Applies a call. Returns `None` if the guest can no longer be started as recorded, for
     /// example because it loses a disk that it has not released.
-    fn after(mut self, call: &NodeCall) -> Option<Self> {
+    fn apply_call(mut self, call: &NodeCall) -> Option<Self> {
         match call {
             // This removes an abandoned copy, or a disk that a copy has replaced.
-            NodeCall::DiskRemove(call) if self.has_only_others(call.disk.uuid) => {}
-            NodeCall::InstanceCopyDisks(call) => self.copy(call),
+            NodeCall::DiskRemove(call) if self.has_only_other_disks(call.disk.uuid) => {}
+            NodeCall::InstanceCopyDisks(call) => self.apply_copy(call),
             NodeCall::NodeBackup(NodeBackup { action: BackupAction::Live(live), .. }) => {
                 self.is_switching = live.stage != LiveStage::End;
             }
@@ -238,7 +248,7 @@ impl LastStart {
             // New space in a file reads as zeros, and is never wiped.
             NodeCall::DiskGrow(call) => self.is_growing |= !call.disk.template().is_file_based(),
             NodeCall::InstanceResizeDisk(_) => self.is_growing = false,
-            NodeCall::InstanceHotplug(call) => self.plug(&call.change),
+            NodeCall::InstanceHotplug(call) => self.apply_hotplug(&call.change),
             _ => {}
         }
         for (index, disk) in (0..).zip(&mut self.spec.disks) {
@@ -249,11 +259,11 @@ impl LastStart {
         Some(self)
     }
 
-    fn has_only_others(&self, disk: DiskUuid) -> bool {
+    fn has_only_other_disks(&self, disk: DiskUuid) -> bool {
         !self.spec.disks.is_empty() && self.spec.disks.iter().all(|volume| volume.uuid != disk)
     }
 
-    fn copy(&mut self, call: &InstanceCopyDisks) {
+    fn apply_copy(&mut self, call: &InstanceCopyDisks) {
         self.is_switching = call.stage == CopyStage::Hold;
         if call.stage != CopyStage::Switch {
             return;
@@ -265,7 +275,7 @@ impl LastStart {
         }
     }
 
-    fn plug(&mut self, change: &Hotplug) {
+    fn apply_hotplug(&mut self, change: &Hotplug) {
         let GuestSpec { disks, nics, networks, vcpus, memory, balloon, .. } = &mut self.spec;
         match change {
             Hotplug::AddDisk(new) => {
@@ -289,28 +299,28 @@ impl LastStart {
     }
 }
 
-fn put_act(tables: &mut Tables<'_>, action: &LocalAction) -> Result<(), Stop> {
+fn put_action(tables: &mut Tables<'_>, action: &LocalAction) -> Result<(), RuleError> {
     let bytes = encode("local action", action)?;
-    tables.local_acts.insert(action.number, bytes.as_slice())?;
+    tables.local_actions.insert(action.number, bytes.as_slice())?;
     tables.changed = true;
     Ok(())
 }
 
-fn start_of(instance: InstanceUuid, bytes: &[u8]) -> Result<LastStart, Stop> {
+fn decode_start(instance: InstanceUuid, bytes: &[u8]) -> Result<LastStart, RuleError> {
     read(bytes, || format!("the last start of instance {instance}"))
 }
 
-fn act_of(number: u64, bytes: &[u8]) -> Result<LocalAction, Stop> {
+fn decode_action(number: u64, bytes: &[u8]) -> Result<LocalAction, RuleError> {
     read(bytes, || format!("local action {number}"))
 }
 
 pub(super) fn read<T: DeserializeOwned>(
     bytes: &[u8],
     what: impl Fn() -> String,
-) -> Result<T, Stop> {
+) -> Result<T, RuleError> {
     let decoded = gantry_wire::decode(bytes);
     decoded.map_err(|source| {
-        Stop::Refused(JournalError::LocalDamaged { what: what(), source: Arc::new(source) })
+        RuleError::Refused(JournalError::LocalDamaged { what: what(), source: Arc::new(source) })
     })
 }
 
@@ -369,9 +379,10 @@ mod tests {
             is_switching: false,
             unplugged: Vec::new(),
         };
-        let growing = start.clone().after(&DiskGrow { disk: disk.clone() }.into()).expect("kept");
+        let growing =
+            start.clone().apply_call(&DiskGrow { disk: disk.clone() }.into()).expect("kept");
         assert!(growing.is_growing);
         let resize = InstanceResizeDisk { hypervisor: HypervisorKind::Fake, disk };
-        assert_eq!(growing.after(&resize.into()), Some(start));
+        assert_eq!(growing.apply_call(&resize.into()), Some(start));
     }
 }

@@ -30,7 +30,7 @@ impl Journal {
     ///
     /// # Errors
     /// `Encode` or `Disk`, in which case the address must not be added.
-    pub fn note_master_ip(&self, address: Option<&MasterIp>) -> Result<(), JournalError> {
+    pub fn record_master_ip(&self, address: Option<&MasterIp>) -> Result<(), JournalError> {
         let encoded =
             address.map(|address| encode("address of the master", address)).transpose()?;
         self.disk.submit(move |tables| {

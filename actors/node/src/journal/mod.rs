@@ -33,7 +33,7 @@ use gantry_model::units::Timestamp;
 use group::GroupCommit;
 pub use local::LastStart;
 pub use open::Medium;
-use tables::{StepKey, key_of};
+use tables::{StepKey, step_key};
 
 /// The state in which [`Journal::begin`] found a step.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -69,14 +69,14 @@ impl Journal {
     /// As for [`Journal::open`].
     pub fn open_on(medium: Medium) -> Result<Self, JournalError> {
         let disk = GroupCommit::open(medium)?;
-        let begun = disk.submit(rules::begun)?;
+        let begun = disk.submit(rules::begun_steps)?;
         Ok(Self { disk, begun: Mutex::new(begun) })
     }
 
     /// Checks the fencing tokens, and persists them if they are the highest so far.
     ///
     /// # Errors
-    /// [`JournalError::StaleReign`], `StaleAttempt` or `Settled` for an outdated token, or `Disk`.
+    /// [`JournalError::StaleTerm`], `StaleAttempt` or `Settled` for an outdated token, or `Disk`.
     pub fn admit(
         &self,
         term: MasterTerm,
@@ -99,7 +99,7 @@ impl Journal {
         let call = call.clone();
         let begin = self.disk.submit(move |tables| rules::begin(tables, &call, &encoded, now))?;
         self.forget_below(settled_below);
-        self.with_begun(|begun| begun.insert(key_of(step)));
+        self.with_begun(|begun| begun.insert(step_key(step)));
         Ok(begin)
     }
 
@@ -108,7 +108,7 @@ impl Journal {
     /// nothing has happened, and `true` that the outcome is unknown until the disk works again.
     #[must_use]
     pub fn may_have_begun(&self, step: StepId) -> bool {
-        self.with_begun(|begun| begun.contains(&key_of(step)))
+        self.with_begun(|begun| begun.contains(&step_key(step)))
     }
 
     /// Records how a step ended.
@@ -124,14 +124,14 @@ impl Journal {
     /// ended). No call from an older term can begin afterwards.
     ///
     /// # Errors
-    /// [`JournalError::StaleReign`] if a higher term was seen, or `Disk`.
-    pub fn install_reign(
+    /// [`JournalError::StaleTerm`] if a higher term was seen, or `Disk`.
+    pub fn install_term(
         &self,
         term: MasterTerm,
         steps: &[StepId],
     ) -> Result<Vec<(StepId, Option<StepResult>)>, JournalError> {
         let steps = steps.to_vec();
-        self.disk.submit(move |tables| rules::install_reign(tables, term, &steps))
+        self.disk.submit(move |tables| rules::install_term(tables, term, &steps))
     }
 
     /// Deletes all records of jobs below `settled_below`, and refuses these jobs from now on.
@@ -156,8 +156,8 @@ impl Journal {
     ///
     /// # Errors
     /// `Disk` if the file cannot be written.
-    pub fn note_revision(&self, revision: Revision) -> Result<(), JournalError> {
-        self.disk.submit(move |tables| rules::note_revision(tables, revision))
+    pub fn record_revision(&self, revision: Revision) -> Result<(), JournalError> {
+        self.disk.submit(move |tables| rules::record_revision(tables, revision))
     }
 
     /// The calls of the steps that have begun but not ended, for diagnostics and tests.

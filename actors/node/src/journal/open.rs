@@ -67,7 +67,7 @@ impl Medium {
             Self::File(path) => self.open_file(path)?,
             Self::Backend(_, make) => {
                 let db = builder()
-                    .create_with_backend(Boxed(make()))
+                    .create_with_backend(BoxedBackend(make()))
                     .map_err(|error| self.error("open", error))?;
                 self.write_format(&db)?;
                 db
@@ -79,7 +79,8 @@ impl Medium {
 
     /// Creates a new file under a temporary name, so that a partly created journal is never opened.
     fn open_file(&self, path: &Path) -> Result<Database, JournalError> {
-        let io_error = |attempt| move |error: std::io::Error| self.error(attempt, error_of(error));
+        let io_error =
+            |attempt| move |error: std::io::Error| self.error(attempt, to_redb_error(error));
         if !path.try_exists().map_err(io_error("look for"))? {
             let temp_path = path.with_extension("redb.new");
             if temp_path.try_exists().map_err(io_error("look for"))? {
@@ -103,7 +104,7 @@ impl Medium {
         let write = || {
             let txn = begin_write(db)?;
             {
-                let mut tables = Tables::of(&txn)?;
+                let mut tables = Tables::open(&txn)?;
                 if tables.meta(META_FORMAT)? == 0 {
                     tables.set_meta(META_FORMAT, FORMAT)?;
                 }
@@ -116,7 +117,7 @@ impl Medium {
     fn check_format(&self, db: &Database) -> Result<(), JournalError> {
         let read = || {
             let txn = begin_write(db)?;
-            let found = Tables::of(&txn)?.meta(META_FORMAT)?;
+            let found = Tables::open(&txn)?.meta(META_FORMAT)?;
             txn.abort()?;
             Ok::<_, redb::Error>(found)
         };
@@ -144,15 +145,15 @@ fn builder() -> Builder {
     builder
 }
 
-fn error_of(error: std::io::Error) -> redb::Error {
+fn to_redb_error(error: std::io::Error) -> redb::Error {
     redb::Error::Io(error)
 }
 
 /// A type-erased backend.
 #[derive(Debug)]
-struct Boxed(Box<dyn StorageBackend>);
+struct BoxedBackend(Box<dyn StorageBackend>);
 
-impl StorageBackend for Boxed {
+impl StorageBackend for BoxedBackend {
     fn len(&self) -> std::io::Result<u64> {
         self.0.len()
     }

@@ -12,47 +12,47 @@ use gantry_model::units::Timestamp;
 use redb::ReadableTable;
 
 use super::tables::{
-    META_REIGN, META_REVISION, META_SETTLED_BELOW, StepKey, Tables, decode, key_of,
+    META_REVISION, META_SETTLED_BELOW, META_TERM, StepKey, Tables, decode, step_key,
 };
 use super::{Begin, JournalError, local};
 
 /// Why a rule failed.
-pub(super) enum Stop {
+pub(super) enum RuleError {
     /// The rule refuses the request. The rest of the flush continues.
     Refused(JournalError),
     /// The database failed, which fails the whole flush.
-    Broken(redb::Error),
+    Database(redb::Error),
 }
 
-impl From<JournalError> for Stop {
+impl From<JournalError> for RuleError {
     fn from(error: JournalError) -> Self {
         Self::Refused(error)
     }
 }
 
-impl<E: Into<redb::Error>> From<E> for Stop {
+impl<E: Into<redb::Error>> From<E> for RuleError {
     fn from(error: E) -> Self {
-        Self::Broken(error.into())
+        Self::Database(error.into())
     }
 }
 
 /// Refuses a master whose term has been superseded.
-fn check_reign(tables: &Tables<'_>, term: MasterTerm) -> Result<(), Stop> {
-    let seen = MasterTerm(tables.meta(META_REIGN)?);
+fn check_term(tables: &Tables<'_>, term: MasterTerm) -> Result<(), RuleError> {
+    let seen = MasterTerm(tables.meta(META_TERM)?);
     if term < seen && fault_injection::is_enabled(Guard::MasterTerm) {
-        return Err(JournalError::StaleReign { given: term, seen }.into());
+        return Err(JournalError::StaleTerm { given: term, seen }.into());
     }
     Ok(())
 }
 
 /// Refuses tokens that are lower than the recorded ones, and settled jobs.
-fn check(
+fn check_tokens(
     tables: &Tables<'_>,
     term: MasterTerm,
     attempt: JobAttempt,
     job: JobId,
-) -> Result<(), Stop> {
-    check_reign(tables, term)?;
+) -> Result<(), RuleError> {
+    check_term(tables, term)?;
     let below = JobId(tables.meta(META_SETTLED_BELOW)?);
     if job < below {
         return Err(JournalError::Settled { job, below }.into());
@@ -65,13 +65,13 @@ fn check(
 }
 
 /// Records the tokens if they are higher than the recorded ones.
-fn raise(
+fn raise_tokens(
     tables: &mut Tables<'_>,
     term: MasterTerm,
     attempt: JobAttempt,
     job: JobId,
-) -> Result<(), Stop> {
-    tables.raise_meta(META_REIGN, term.0)?;
+) -> Result<(), RuleError> {
+    tables.raise_meta(META_TERM, term.0)?;
     if attempt.0 > tables.attempts.get(job.0)?.map_or(0, |value| value.value()) {
         tables.attempts.insert(job.0, attempt.0)?;
         tables.changed = true;
@@ -84,9 +84,9 @@ pub(super) fn admit(
     term: MasterTerm,
     attempt: JobAttempt,
     job: JobId,
-) -> Result<(), Stop> {
-    check(tables, term, attempt, job)?;
-    raise(tables, term, attempt, job)
+) -> Result<(), RuleError> {
+    check_tokens(tables, term, attempt, job)?;
+    raise_tokens(tables, term, attempt, job)
 }
 
 pub(super) fn begin(
@@ -94,10 +94,10 @@ pub(super) fn begin(
     call: &CallNode,
     encoded: &[u8],
     now: Timestamp,
-) -> Result<Begin, Stop> {
-    check(tables, call.term, call.attempt, call.step.job)?;
-    let key = key_of(call.step);
-    let begin = match stored::<CallNode>(&tables.intents, "intent", key)? {
+) -> Result<Begin, RuleError> {
+    check_tokens(tables, call.term, call.attempt, call.step.job)?;
+    let key = step_key(call.step);
+    let begin = match load::<CallNode>(&tables.intents, "intent", key)? {
         None => Begin::New,
         // Ignore secrets: a master without the cluster key repeats a call with different ones.
         Some(known) if known.call.redacted() != call.call.redacted() => {
@@ -108,7 +108,7 @@ pub(super) fn begin(
             }
             .into());
         }
-        Some(known) => match stored::<StepResult>(&tables.results, "result", key)? {
+        Some(known) => match load::<StepResult>(&tables.results, "result", key)? {
             Some(result) => Begin::Finished(result),
             None if fault_injection::is_enabled(Guard::Intent) => Begin::Open(Box::new(known)),
             None => Begin::New,
@@ -116,10 +116,10 @@ pub(super) fn begin(
     };
     if !matches!(begin, Begin::Finished(_)) {
         claim_epoch(tables, &call.call, now)?;
-        local::follow_devices(tables, &call.call)?;
+        local::track_device_changes(tables, &call.call)?;
     }
-    raise(tables, call.term, call.attempt, call.step.job)?;
-    note_revision(tables, call.revision)?;
+    raise_tokens(tables, call.term, call.attempt, call.step.job)?;
+    record_revision(tables, call.revision)?;
     // The sender's own job is not settled, whatever `settled_below` says.
     prune(tables, call.settled_below.min(call.step.job))?;
     if begin == Begin::New {
@@ -132,7 +132,7 @@ pub(super) fn begin(
 /// A start or an incoming migration claims its epoch permanently, so an older epoch never starts
 /// here again. This is the only call-specific rule, because the epoch must reach the disk together
 /// with the intent.
-fn claim_epoch(tables: &mut Tables<'_>, call: &NodeCall, now: Timestamp) -> Result<(), Stop> {
+fn claim_epoch(tables: &mut Tables<'_>, call: &NodeCall, now: Timestamp) -> Result<(), RuleError> {
     let (NodeCall::InstanceStart(InstanceStart { spec, .. })
     | NodeCall::InstanceAccept(InstanceAccept { spec, .. })) = call
     else {
@@ -147,13 +147,17 @@ fn claim_epoch(tables: &mut Tables<'_>, call: &NodeCall, now: Timestamp) -> Resu
     }
     if given > seen {
         tables.epochs.insert(key, given.0)?;
-        local::keep_start(tables, spec, now)?;
+        local::record_start(tables, spec, now)?;
     }
     Ok(())
 }
 
-pub(super) fn finish(tables: &mut Tables<'_>, step: StepId, encoded: &[u8]) -> Result<(), Stop> {
-    let key = key_of(step);
+pub(super) fn finish(
+    tables: &mut Tables<'_>,
+    step: StepId,
+    encoded: &[u8],
+) -> Result<(), RuleError> {
+    let key = step_key(step);
     if tables.intents.get(key)?.is_none() {
         // The job was settled while the step ran, so nobody will ask for the result.
         if step.job.0 < tables.meta(META_SETTLED_BELOW)? {
@@ -172,30 +176,33 @@ pub(super) fn finish(tables: &mut Tables<'_>, step: StepId, encoded: &[u8]) -> R
     Ok(())
 }
 
-pub(super) fn install_reign(
+pub(super) fn install_term(
     tables: &mut Tables<'_>,
     term: MasterTerm,
     steps: &[StepId],
-) -> Result<Vec<(StepId, Option<StepResult>)>, Stop> {
-    check_reign(tables, term)?;
+) -> Result<Vec<(StepId, Option<StepResult>)>, RuleError> {
+    check_term(tables, term)?;
     let mut results = Vec::with_capacity(steps.len());
     for step in steps {
-        results.push((*step, stored::<StepResult>(&tables.results, "result", key_of(*step))?));
+        results.push((*step, load::<StepResult>(&tables.results, "result", step_key(*step))?));
     }
-    tables.raise_meta(META_REIGN, term.0)?;
+    tables.raise_meta(META_TERM, term.0)?;
     Ok(results)
 }
 
-pub(super) fn note_revision(tables: &mut Tables<'_>, revision: Revision) -> Result<(), Stop> {
+pub(super) fn record_revision(
+    tables: &mut Tables<'_>,
+    revision: Revision,
+) -> Result<(), RuleError> {
     Ok(tables.raise_meta(META_REVISION, revision.0)?)
 }
 
 /// A master term is numbered by the revision at which it began, so it counts as a revision too.
-pub(super) fn revision(tables: &mut Tables<'_>) -> Result<Revision, Stop> {
-    Ok(Revision(tables.meta(META_REVISION)?.max(tables.meta(META_REIGN)?)))
+pub(super) fn revision(tables: &mut Tables<'_>) -> Result<Revision, RuleError> {
+    Ok(Revision(tables.meta(META_REVISION)?.max(tables.meta(META_TERM)?)))
 }
 
-pub(super) fn prune(tables: &mut Tables<'_>, settled_below: JobId) -> Result<(), Stop> {
+pub(super) fn prune(tables: &mut Tables<'_>, settled_below: JobId) -> Result<(), RuleError> {
     if settled_below.0 > tables.meta(META_SETTLED_BELOW)? {
         tables.set_meta(META_SETTLED_BELOW, settled_below.0)?;
         tables.forget_below(settled_below)?;
@@ -203,7 +210,7 @@ pub(super) fn prune(tables: &mut Tables<'_>, settled_below: JobId) -> Result<(),
     Ok(())
 }
 
-pub(super) fn begun(tables: &mut Tables<'_>) -> Result<BTreeSet<StepKey>, Stop> {
+pub(super) fn begun_steps(tables: &mut Tables<'_>) -> Result<BTreeSet<StepKey>, RuleError> {
     let mut begun = BTreeSet::new();
     for record in tables.intents.iter()? {
         begun.insert(record?.0.value());
@@ -211,29 +218,29 @@ pub(super) fn begun(tables: &mut Tables<'_>) -> Result<BTreeSet<StepKey>, Stop> 
     Ok(begun)
 }
 
-pub(super) fn open_intents(tables: &mut Tables<'_>) -> Result<Vec<CallNode>, Stop> {
+pub(super) fn open_intents(tables: &mut Tables<'_>) -> Result<Vec<CallNode>, RuleError> {
     let mut open = Vec::new();
     for record in tables.intents.iter()? {
         let (key, bytes) = record?;
         if tables.results.get(key.value())?.is_none() {
-            open.push(decode("intent", step_of(key.value()), bytes.value())?);
+            open.push(decode("intent", step_from_key(key.value()), bytes.value())?);
         }
     }
     Ok(open)
 }
 
-fn stored<T: serde::de::DeserializeOwned>(
+fn load<T: serde::de::DeserializeOwned>(
     table: &redb::Table<'_, StepKey, &'static [u8]>,
     name: &'static str,
     key: StepKey,
-) -> Result<Option<T>, Stop> {
+) -> Result<Option<T>, RuleError> {
     match table.get(key)? {
-        Some(bytes) => Ok(Some(decode(name, step_of(key), bytes.value())?)),
+        Some(bytes) => Ok(Some(decode(name, step_from_key(key), bytes.value())?)),
         None => Ok(None),
     }
 }
 
-fn step_of((job, op_idx, seq, is_undo): StepKey) -> StepId {
+fn step_from_key((job, op_idx, seq, is_undo): StepKey) -> StepId {
     let direction = if is_undo == 0 { Direction::Act } else { Direction::Undo };
     StepId { job: JobId(job), op_idx, seq, direction }
 }

@@ -17,7 +17,7 @@ pub(super) const FORMAT: u64 = 1;
 /// Key of the format number in `meta`.
 pub(super) const META_FORMAT: &str = "format";
 /// Key of the highest master term in `meta`.
-pub(super) const META_REIGN: &str = "reign";
+pub(super) const META_TERM: &str = "reign";
 /// Key of the first job that is not settled in `meta`.
 pub(super) const META_SETTLED_BELOW: &str = "settled-below";
 /// Key of the highest revision in `meta`.
@@ -36,7 +36,7 @@ const EPOCHS: TableDefinition<'_, u128, u64> = TableDefinition::new("epochs");
 /// master. A record takes one to two kilobytes. The master reports which instances have left.
 const STARTS: TableDefinition<'_, u128, &[u8]> = TableDefinition::new("starts");
 /// Local overrides, by number.
-const LOCAL_ACTS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("local-acts");
+const LOCAL_ACTIONS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("local-acts");
 /// Cluster addresses that may be configured on this machine, by purpose.
 const ADDRESSES: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("addresses");
 const INTENTS: TableDefinition<'_, StepKey, &[u8]> = TableDefinition::new("intents");
@@ -48,7 +48,7 @@ pub(super) struct Tables<'txn> {
     pub(super) attempts: Table<'txn, u64, u64>,
     pub(super) epochs: Table<'txn, u128, u64>,
     pub(super) starts: Table<'txn, u128, &'static [u8]>,
-    pub(super) local_acts: Table<'txn, u64, &'static [u8]>,
+    pub(super) local_actions: Table<'txn, u64, &'static [u8]>,
     pub(super) addresses: Table<'txn, &'static str, &'static [u8]>,
     pub(super) intents: Table<'txn, StepKey, &'static [u8]>,
     pub(super) results: Table<'txn, StepKey, &'static [u8]>,
@@ -56,13 +56,13 @@ pub(super) struct Tables<'txn> {
 }
 
 impl<'txn> Tables<'txn> {
-    pub(super) fn of(txn: &'txn WriteTransaction) -> Result<Self, redb::Error> {
+    pub(super) fn open(txn: &'txn WriteTransaction) -> Result<Self, redb::Error> {
         Ok(Self {
             meta: txn.open_table(META)?,
             attempts: txn.open_table(ATTEMPTS)?,
             epochs: txn.open_table(EPOCHS)?,
             starts: txn.open_table(STARTS)?,
-            local_acts: txn.open_table(LOCAL_ACTS)?,
+            local_actions: txn.open_table(LOCAL_ACTIONS)?,
             addresses: txn.open_table(ADDRESSES)?,
             intents: txn.open_table(INTENTS)?,
             results: txn.open_table(RESULTS)?,
@@ -99,7 +99,7 @@ impl<'txn> Tables<'txn> {
     }
 }
 
-pub(super) fn key_of(step: StepId) -> StepKey {
+pub(super) fn step_key(step: StepId) -> StepKey {
     let is_undo = u8::from(step.direction == Direction::Undo);
     (step.job.0, step.op_idx, step.seq, is_undo)
 }

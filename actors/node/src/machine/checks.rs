@@ -32,14 +32,14 @@ pub(super) fn problems(check: &HealthCheck, state_dir: &Path) -> Vec<Problem> {
     }
     for program in check.oob_programs.iter().filter(|program| !is_program(program)) {
         let text = format!("the out-of-band program {program} is missing or not executable");
-        report(Code::NodeOobPath, text, install(program));
+        report(Code::NodeOobPath, text, install_hint(program));
     }
     let script = MASTER_IP_SCRIPTS.into_iter().find(|script| Path::new(script).exists());
     let script = script.unwrap_or(MASTER_IP_SCRIPTS[0]);
     if check.master_ip_script && !is_program(script) {
         let text = format!("the master IP script {script} is missing or not executable");
         let alternative = "or run `gnt-cluster modify --use-external-mip-script no`";
-        report(Code::NodeUserScripts, text, format!("{}, {alternative}", install(script)));
+        report(Code::NodeUserScripts, text, format!("{}, {alternative}", install_hint(script)));
     }
     if !Path::new("/sys/class/net").is_dir() {
         let fix = "run `mount -t sysfs sysfs /sys` there".to_owned();
@@ -58,7 +58,7 @@ fn is_program(path: &str) -> bool {
     Path::new(path).is_file() && access(path, AccessFlags::X_OK).is_ok()
 }
 
-fn install(path: &str) -> String {
+fn install_hint(path: &str) -> String {
     format!("copy it with `gnt-cluster copyfile {path}`, or run `chmod +x {path}` there")
 }
 

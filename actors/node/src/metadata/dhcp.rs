@@ -9,17 +9,17 @@ use gantry_model::config::metadata::SERVICE_ADDRESS;
 use tokio::net::UdpSocket;
 
 /// The length of the fixed header, and the magic cookie that precedes the options.
-const HEAD_BYTES: usize = 236;
+const HEADER_BYTES: usize = 236;
 const COOKIE: [u8; 4] = [99, 130, 83, 99];
 
 /// Some clients drop shorter replies.
 const REPLY_BYTES_MIN: usize = 300;
 
 const NETMASK: u8 = 1;
-const REQUESTED: u8 = 50;
+const REQUESTED_IP: u8 = 50;
 const LEASE_TIME: u8 = 51;
-const KIND: u8 = 53;
-const SERVER: u8 = 54;
+const MESSAGE_TYPE: u8 = 53;
+const SERVER_ID: u8 = 54;
 const ROUTES: u8 = 121;
 const END: u8 = 255;
 
@@ -46,14 +46,14 @@ fn option(mut options: &[u8], wanted: u8) -> Option<&[u8]> {
 }
 
 fn reply(request: &[u8], address: Ipv4Addr) -> Option<Vec<u8>> {
-    let (header, rest) = request.split_at_checked(HEAD_BYTES)?;
+    let (header, rest) = request.split_at_checked(HEADER_BYTES)?;
     let options = rest.strip_prefix(&COOKIE).filter(|_| header[0] == 1)?;
     let client = address.octets();
     let server = SERVICE_ADDRESS.octets();
-    let kind = match option(options, KIND)? {
+    let kind = match option(options, MESSAGE_TYPE)? {
         [DISCOVER] => OFFER,
         // A renewing client sends its address in the header (`ciaddr`).
-        [REQUEST] if option(options, REQUESTED).unwrap_or(&header[12..16]) == client => ACK,
+        [REQUEST] if option(options, REQUESTED_IP).unwrap_or(&header[12..16]) == client => ACK,
         [REQUEST] => NAK,
         _ => return None,
     };
@@ -61,9 +61,9 @@ fn reply(request: &[u8], address: Ipv4Addr) -> Option<Vec<u8>> {
     let mut reply = header[..44].to_vec();
     reply[0] = 2;
     reply[16..28].fill(0);
-    reply.resize(HEAD_BYTES, 0);
+    reply.resize(HEADER_BYTES, 0);
     reply.extend(COOKIE);
-    reply.extend([KIND, 1, kind, SERVER, 4].into_iter().chain(server));
+    reply.extend([MESSAGE_TYPE, 1, kind, SERVER_ID, 4].into_iter().chain(server));
     if kind != NAK {
         reply[16..20].copy_from_slice(&client);
         let host_part = if address.is_link_local() { 0 } else { 255 };
@@ -87,7 +87,7 @@ pub(super) async fn serve(
             // The client retries if the reply is lost.
             let _lost = socket.send_to(&reply, (Ipv4Addr::BROADCAST, 68)).await;
         }
-        tokio::time::sleep(super::PAUSE).await;
+        tokio::time::sleep(super::REQUEST_DELAY).await;
     }
 }
 
@@ -95,28 +95,28 @@ pub(super) async fn serve(
 mod tests {
     use super::*;
 
-    const OWN: Ipv4Addr = Ipv4Addr::new(169, 254, 0, 7);
+    const CLIENT: Ipv4Addr = Ipv4Addr::new(169, 254, 0, 7);
 
     fn request(options: &[u8]) -> Vec<u8> {
-        [&[1][..], &[0; HEAD_BYTES - 1], &COOKIE, options].concat()
+        [&[1][..], &[0; HEADER_BYTES - 1], &COOKIE, options].concat()
     }
 
     #[test]
     fn a_client_gets_its_own_address_and_no_other() {
         for (options, kind) in [
-            (&[0, KIND, 1, DISCOVER][..], OFFER),
-            (&[KIND, 1, REQUEST, REQUESTED, 4, 169, 254, 0, 7], ACK),
-            (&[KIND, 1, REQUEST, REQUESTED, 4, 169, 254, 0, 8], NAK),
+            (&[0, MESSAGE_TYPE, 1, DISCOVER][..], OFFER),
+            (&[MESSAGE_TYPE, 1, REQUEST, REQUESTED_IP, 4, 169, 254, 0, 7], ACK),
+            (&[MESSAGE_TYPE, 1, REQUEST, REQUESTED_IP, 4, 169, 254, 0, 8], NAK),
         ] {
-            let reply = reply(&request(options), OWN).expect("it is answered");
-            assert_eq!(option(&reply[HEAD_BYTES + 4..], KIND), Some(&[kind][..]));
-            assert_eq!(reply[16..20] == OWN.octets(), kind != NAK);
+            let reply = reply(&request(options), CLIENT).expect("it is answered");
+            assert_eq!(option(&reply[HEADER_BYTES + 4..], MESSAGE_TYPE), Some(&[kind][..]));
+            assert_eq!(reply[16..20] == CLIENT.octets(), kind != NAK);
         }
     }
 
     #[test]
     fn a_truncated_request_is_ignored() {
-        let whole = request(&[REQUESTED, 4, 169, 254, 0, 7, KIND, 1, REQUEST]);
-        assert!((0..whole.len()).all(|length| reply(&whole[..length], OWN).is_none()));
+        let whole = request(&[REQUESTED_IP, 4, 169, 254, 0, 7, MESSAGE_TYPE, 1, REQUEST]);
+        assert!((0..whole.len()).all(|length| reply(&whole[..length], CLIENT).is_none()));
     }
 }

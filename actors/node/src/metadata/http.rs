@@ -18,13 +18,13 @@ use tokio::time::timeout;
 use crate::env::NodeEnv;
 use crate::scripts::Scripts;
 use crate::storage::images::open_allowed;
-use crate::tables::metadata::Answers;
+use crate::tables::metadata::GuestMetadata;
 
 const HEAD_BYTES_MAX: usize = 8192;
 
 /// How long a request and its response may take. The guest's next request waits meanwhile.
-const REQUEST_TIME: Duration = Duration::from_secs(10);
-const ANSWER_TIME: Duration = Duration::from_secs(10 * 60);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
 const SCRIPTS: [&str; 5] = ["create", "export", "import", "rename", "verify"];
 
@@ -58,7 +58,7 @@ impl Status {
 }
 
 /// Returns the OS parameters as JSON, each with its value and its visibility.
-fn parameters(answers: &Answers) -> String {
+fn parameters(answers: &GuestMetadata) -> String {
     let public =
         answers.metadata.public.iter().map(|(name, value)| (&**name, json!([value, "public"])));
     let hidden = [(&answers.metadata.private, "private"), (&answers.secret, "secret")];
@@ -71,7 +71,11 @@ fn parameters(answers: &Answers) -> String {
 }
 
 /// Finds the requested resource. The error is the status of the response.
-fn route<'a>(answers: &'a Answers, method: &str, target: &'a str) -> Result<Resource<'a>, Status> {
+fn route<'a>(
+    answers: &'a GuestMetadata,
+    method: &str,
+    target: &'a str,
+) -> Result<Resource<'a>, Status> {
     let path = target.split('?').next().and_then(|path| path.strip_prefix("/ganeti/latest/"));
     let named =
         |name| answers.metadata.public.get(name).map(|path| Resource::NamedFile(path.as_ref()));
@@ -120,13 +124,13 @@ fn open_file(path: &Path, allowed: Option<&ImagePaths>) -> Option<(std::fs::File
 }
 
 pub(super) struct Server {
-    answers: Arc<Answers>,
+    answers: Arc<GuestMetadata>,
     scripts: Arc<dyn Scripts>,
     allowed: ImagePaths,
 }
 
 impl Server {
-    pub(super) fn new(env: &NodeEnv, answers: Arc<Answers>) -> Self {
+    pub(super) fn new(env: &NodeEnv, answers: Arc<GuestMetadata>) -> Self {
         Self { answers, scripts: Arc::clone(&env.scripts), allowed: env.content.images().clone() }
     }
 
@@ -147,8 +151,8 @@ impl Server {
         tokio::task::spawn_blocking(move || open_file(&path, allowed.as_ref())).await.ok()?
     }
 
-    async fn answer(&self, stream: &mut TcpStream) -> io::Result<()> {
-        let [method, target] = timeout(REQUEST_TIME, read_request(stream)).await??;
+    async fn respond(&self, stream: &mut TcpStream) -> io::Result<()> {
+        let [method, target] = timeout(REQUEST_TIMEOUT, read_request(stream)).await??;
         let (status, text) = match route(&self.answers, &method, &target) {
             Ok(Resource::Text(text)) => (Status::Ok, text),
             Ok(resource) => match self.open(&resource).await {
@@ -178,9 +182,9 @@ impl Server {
                 && peer.ip() == guest
             {
                 // Only the guest is affected, and it sees the connection close.
-                let _failed = timeout(ANSWER_TIME, self.answer(&mut stream)).await;
+                let _failed = timeout(RESPONSE_TIMEOUT, self.respond(&mut stream)).await;
             }
-            tokio::time::sleep(super::PAUSE).await;
+            tokio::time::sleep(super::REQUEST_DELAY).await;
         }
     }
 }
@@ -191,11 +195,11 @@ mod tests {
 
     use super::*;
 
-    fn answers() -> Answers {
+    fn answers() -> GuestMetadata {
         let params_with = |name: &str| [(name.to_owned(), "1".to_owned())];
         let public = params_with("a").into();
         let private = params_with("b").into_iter().collect();
-        Answers {
+        GuestMetadata {
             metadata: Metadata { os: "noop".into(), public, private },
             secret: params_with("c").into_iter().collect(),
             package: None,

@@ -23,15 +23,15 @@ use nix::net::if_::if_nametoindex;
 use nix::sys::socket::{self, AddressFamily, SockFlag, SockType, SockaddrIn, sockopt};
 
 use crate::env::NodeEnv;
-use crate::tables::metadata::Answers;
+use crate::tables::metadata::GuestMetadata;
 
 type Failure = Box<dyn Error + Send + Sync>;
 
 /// The delay after each request. With less, a guest could keep a thread of the daemon busy.
-const PAUSE: Duration = Duration::from_millis(20);
+const REQUEST_DELAY: Duration = Duration::from_millis(20);
 
 /// How often a service checks whether its tap device still exists.
-const LOOK_PAUSE: Duration = Duration::from_secs(2);
+const TAP_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 fn bind(tap: &str, kind: SockType, address: SocketAddrV4) -> io::Result<OwnedFd> {
     let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
@@ -61,7 +61,7 @@ async fn set_up(env: &NodeEnv, tap: &str) -> Result<[OwnedFd; 2], Failure> {
 pub(crate) async fn serve(
     env: &NodeEnv,
     spec: &GuestSpec,
-    answers: Arc<Answers>,
+    answers: Arc<GuestMetadata>,
 ) -> Result<(), Failure> {
     let nic = spec.nics.iter().find(|nic| nic.is_for_communication());
     let nic = nic.ok_or("the guest has no communication interface")?;
@@ -78,7 +78,7 @@ pub(crate) async fn serve(
     let work = async move {
         let gone = async {
             while if_nametoindex(tap.as_str()) == Ok(index) {
-                tokio::time::sleep(LOOK_PAUSE).await;
+                tokio::time::sleep(TAP_CHECK_INTERVAL).await;
             }
         };
         let error = tokio::select! {
@@ -99,7 +99,7 @@ pub(crate) async fn offer(env: &NodeEnv, spec: &GuestSpec) -> Vec<String> {
     if spec.metadata.is_none() || spec.hvparams.kind() != HypervisorKind::Kvm {
         return Vec::new();
     }
-    match serve(env, spec, Arc::new(Answers::of(spec))).await {
+    match serve(env, spec, Arc::new(GuestMetadata::new(spec))).await {
         Ok(()) => Vec::new(),
         Err(error) => vec![format!("There is no metadata service: {}", ErrorChain(&*error))],
     }

@@ -56,7 +56,7 @@ pub(crate) async fn remove(env: &NodeEnv, disk: &Volume) {
 }
 
 /// Removes the links of an earlier boot, whose devices may belong to other disks by now.
-pub(crate) async fn forget_earlier_boot(env: &NodeEnv) {
+pub(crate) async fn remove_stale_links(env: &NodeEnv) {
     if !directory(env).exists() {
         return;
     }
@@ -74,7 +74,7 @@ fn directory(env: &NodeEnv) -> PathBuf {
 
 async fn change(env: &NodeEnv, work: impl FnOnce(&Path) -> io::Result<()> + Send + 'static) {
     let dir = directory(env);
-    let result = env.quick("change links to disks", move || work(&dir)).await;
+    let result = env.run_quick("change links to disks", move || work(&dir)).await;
     if let Err(error) = result.unwrap_or_else(|error| Err(io::Error::other(error))) {
         tracing::warn!(%error, "cannot change the links in run/instance-disks");
     }

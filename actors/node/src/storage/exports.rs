@@ -20,7 +20,7 @@ const OLD: &str = ".old";
 pub(crate) struct Exports(PathBuf);
 
 /// A value that changes when the file is modified or replaced.
-fn stamp_of(metadata: &std::fs::Metadata) -> u64 {
+fn file_stamp(metadata: &std::fs::Metadata) -> u64 {
     let nanos = metadata.mtime().wrapping_mul(1_000_000_000).wrapping_add(metadata.mtime_nsec());
     nanos.cast_unsigned() ^ metadata.ino().rotate_left(32)
 }
@@ -33,7 +33,7 @@ fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 }
 
 /// Validates the dump's name, which comes from another node or from an untrusted file.
-fn dump_in(dir: &Path, file: &str) -> io::Result<PathBuf> {
+fn dump_path(dir: &Path, file: &str) -> io::Result<PathBuf> {
     if file.is_empty() || file.contains('/') || file.starts_with('.') || file == CONFIG {
         Err(io::Error::other(format!("{file:?} cannot be the name of a dump")))
     } else {
@@ -43,13 +43,13 @@ fn dump_in(dir: &Path, file: &str) -> io::Result<PathBuf> {
 
 impl Exports {
     /// The exports of the daemon with this state directory.
-    pub(crate) fn of(state_dir: &Path) -> Self {
+    pub(crate) fn new(state_dir: &Path) -> Self {
         let is_custom = state_dir != Path::new(DEFAULT_STATE_DIR);
         Self(if is_custom { state_dir.join("export") } else { EXPORT_DIR.into() })
     }
 
     /// The paths of the finished export, the export being built, and the export being replaced.
-    fn places(&self, name: &InstanceName) -> [PathBuf; 3] {
+    fn stage_paths(&self, name: &InstanceName) -> [PathBuf; 3] {
         ["", NEW, OLD].map(|stage| self.0.join(stage).join(name.as_str()))
     }
 
@@ -70,19 +70,21 @@ impl Exports {
     fn open(&self, path: &Path) -> io::Result<File> {
         let real = path.canonicalize()?;
         if !real.starts_with(self.0.canonicalize()?) || !real.is_file() {
-            return Err(self.outside(path));
+            return Err(self.outside_error(path));
         }
         File::open(real)
     }
 
-    fn outside(&self, path: &Path) -> io::Error {
+    fn outside_error(&self, path: &Path) -> io::Error {
         io::Error::other(format!("{} must be a file in {}", path.display(), self.0.display()))
     }
 
     pub(crate) fn find(&self, path: &str) -> io::Result<Option<FoundExport>> {
         let dir = self.0.join(path);
         let file = match self.open(&dir.join(CONFIG)) {
-            Err(_) if !dir.starts_with(&self.0) => return Err(self.outside(&dir.join(CONFIG))),
+            Err(_) if !dir.starts_with(&self.0) => {
+                return Err(self.outside_error(&dir.join(CONFIG)));
+            }
             opened => unless_missing(opened)?,
         };
         let Some(file) = file else { return Ok(None) };
@@ -95,7 +97,7 @@ impl Exports {
         let config = ExportConfig::parse(&text);
         let config = config.map_err(|reason| io::Error::other(format!("{CONFIG}: {reason}")))?;
         let length = |(_, file): (_, &String)| {
-            let dump = dump_in(&dir, file).and_then(|path| self.open(&path)?.metadata());
+            let dump = dump_path(&dir, file).and_then(|path| self.open(&path)?.metadata());
             Some((file.clone(), dump.ok()?.len()))
         };
         let path = dir.display().to_string();
@@ -103,7 +105,7 @@ impl Exports {
         let dump_bytes = dump_bytes.collect();
         Ok(Some(FoundExport {
             path,
-            stamp: stamp_of(&metadata),
+            stamp: file_stamp(&metadata),
             dump_bytes,
             config,
             is_signed: false,
@@ -115,8 +117,8 @@ impl Exports {
     /// export.
     pub(crate) fn open_dump(&self, dir: &str, stamp: u64, file: &str) -> io::Result<File> {
         let dir = self.0.join(dir);
-        let dump = self.open(&dump_in(&dir, file)?);
-        if unless_missing(dir.join(CONFIG).metadata())?.as_ref().map(stamp_of) == Some(stamp) {
+        let dump = self.open(&dump_path(&dir, file)?);
+        if unless_missing(dir.join(CONFIG).metadata())?.as_ref().map(file_stamp) == Some(stamp) {
             dump.map_err(|error| io::Error::other(format!("cannot open {file}: {error}")))
         } else {
             Err(io::Error::other("the export was replaced or removed meanwhile"))
@@ -125,27 +127,27 @@ impl Exports {
 
     pub(crate) fn begin(&self, name: &InstanceName) -> io::Result<()> {
         self.abandon(name)?;
-        self.make_stages()?;
-        let [_, new, _] = self.places(name);
+        self.create_stage_dirs()?;
+        let [_, new, _] = self.stage_paths(name);
         DirBuilder::new().mode(0o700).create(&new)?;
         durable::sync_parent(&new)
     }
 
     /// Always creates a new file, because an earlier attempt may still be writing to the old one.
     pub(crate) fn create_dump(&self, name: &InstanceName, file: &str) -> io::Result<File> {
-        let [_, new, _] = self.places(name);
-        let path = dump_in(&new, file)?;
+        let [_, new, _] = self.stage_paths(name);
+        let path = dump_path(&new, file)?;
         durable::remove(&path)?;
         File::options().write(true).create_new(true).mode(0o600).open(path)
     }
 
     pub(crate) fn finish(&self, name: &InstanceName, config: &ExportConfig) -> io::Result<PathBuf> {
-        let [finished, new, old] = self.places(name);
+        let [finished, new, old] = self.stage_paths(name);
         let is_new = new.try_exists()?;
         let mut complete = config.clone();
         // Record the sizes, so that an import notices a truncated copy.
         for (key, file) in config.dumps() {
-            let dump = dump_in(if is_new { &new } else { &finished }, file)?;
+            let dump = dump_path(if is_new { &new } else { &finished }, file)?;
             let bytes = dump.metadata()?.len();
             // A script may skip other disks, such as one for swap.
             if bytes == 0 && key == "disk0_dump" {
@@ -165,7 +167,7 @@ impl Exports {
     }
 
     pub(crate) fn abandon(&self, name: &InstanceName) -> io::Result<()> {
-        let [finished, new, old] = self.places(name);
+        let [finished, new, old] = self.stage_paths(name);
         if !finished.try_exists()? {
             unless_missing(durable::rename(&old, &finished))?;
         }
@@ -176,7 +178,7 @@ impl Exports {
     /// removed one is never listed. The ID is read again after the rename, because an NFS client
     /// may have shown a directory that another node has just replaced.
     pub(crate) fn remove(&self, name: &InstanceName, except: Option<&str>) -> io::Result<()> {
-        let [finished, new, old] = self.places(name);
+        let [finished, new, old] = self.stage_paths(name);
         let should_remove = |dir: &Path| {
             let Some(id) = except else { return dir.try_exists() };
             let found = self.find(&dir.to_string_lossy())?;
@@ -184,7 +186,7 @@ impl Exports {
         };
         self.abandon(name)?;
         if should_remove(&finished)? {
-            self.make_stages()?;
+            self.create_stage_dirs()?;
             durable::rename(&finished, &old)?;
             if should_remove(&old)? {
                 durable::rename(&old, &new)?;
@@ -193,7 +195,7 @@ impl Exports {
         self.abandon(name)
     }
 
-    fn make_stages(&self) -> io::Result<()> {
+    fn create_stage_dirs(&self) -> io::Result<()> {
         for stage in [OLD, NEW] {
             durable::create_dir(&self.0.join(stage))?;
         }
@@ -217,13 +219,13 @@ mod tests {
 
     /// Creates a finished export, and begins a second one.
     fn exports(dir: &Path) -> Exports {
-        let exports = Exports::of(dir);
+        let exports = Exports::new(dir);
         exports.begin(&web1()).and_then(|()| exports.create_dump(&web1(), "d")).expect("begun");
         exports.finish(&web1(), &config(1)).and_then(|_| exports.begin(&web1())).expect("begun");
         exports
     }
 
-    fn found(exports: &Exports) -> FoundExport {
+    fn find_web1(exports: &Exports) -> FoundExport {
         exports.find("web1").expect("readable").expect("there")
     }
 
@@ -233,14 +235,14 @@ mod tests {
         for version in [1, 2] {
             let dir = tempfile::tempdir().expect("made");
             let exports = exports(dir.path());
-            let [finished, new, old] = exports.places(&web1());
+            let [finished, new, old] = exports.stage_paths(&web1());
             std::fs::rename(&finished, &old).expect("moved");
             for _repeated in 0..2 {
                 match version {
                     1 => exports.abandon(&web1()).expect("abandoned"),
                     _ => drop(exports.finish(&web1(), &config(2)).expect("finished")),
                 }
-                assert_eq!(found(&exports).config, config(version));
+                assert_eq!(find_web1(&exports).config, config(version));
                 assert!(!new.exists() && !old.exists());
             }
         }
@@ -250,7 +252,7 @@ mod tests {
     fn an_import_notices_that_its_export_was_replaced() {
         let dir = tempfile::tempdir().expect("made");
         let exports = exports(dir.path());
-        let first = found(&exports);
+        let first = find_web1(&exports);
         assert!(exports.open_dump(&first.path, first.stamp, "d").is_ok());
         exports.create_dump(&web1(), "d").expect("made");
         exports.finish(&web1(), &config(2)).expect("finished");
@@ -262,7 +264,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("made");
         let exports = exports(dir.path());
         let other = dir.path().join(CONFIG);
-        let FoundExport { path, stamp, .. } = found(&exports);
+        let FoundExport { path, stamp, .. } = find_web1(&exports);
         std::fs::write(&other, "[export]\n").expect("written");
         std::os::unix::fs::symlink(&other, Path::new(&path).join("link")).expect("linked");
         for file in ["link", "../../config.ini", other.to_str().expect("text")] {

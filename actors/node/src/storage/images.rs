@@ -26,7 +26,7 @@ pub(crate) struct ImageFiles {
 }
 
 impl ImageFiles {
-    pub(crate) fn of(state_dir: &Path, image: ImageUuid) -> Self {
+    pub(crate) fn new(state_dir: &Path, image: ImageUuid) -> Self {
         let is_custom = state_dir != Path::new(DEFAULT_STATE_DIR);
         Self {
             dir: if is_custom { state_dir.join("image-store") } else { IMAGE_DIR.into() },
@@ -39,7 +39,7 @@ impl ImageFiles {
     }
 
     /// The path of the complete copy.
-    pub(crate) fn copy(&self) -> PathBuf {
+    pub(crate) fn copy_path(&self) -> PathBuf {
         self.path("raw")
     }
 
@@ -71,7 +71,7 @@ impl ImageFiles {
     }
 
     /// Renames a flushed file to the copy's name, unless its content differs from `expected`.
-    pub(crate) fn keep(
+    pub(crate) fn commit(
         &self,
         part: &str,
         expected: Option<&ImageContent>,
@@ -81,7 +81,7 @@ impl ImageFiles {
         if expected.is_some_and(|expected| *expected != content) {
             return Err(io::Error::other("its copy is damaged: the checksum differs"));
         }
-        durable::rename(&self.path(part), &self.copy()).map(|()| content)
+        durable::rename(&self.path(part), &self.copy_path()).map(|()| content)
     }
 
     /// Removes the image's files. The complete copy is removed only if `with_copy` is set.
@@ -93,7 +93,7 @@ impl ImageFiles {
         for entry in entries {
             let entry = entry?;
             let is_ours = entry.file_name().to_string_lossy().starts_with(&self.image.to_string());
-            if is_ours && (with_copy || entry.path() != self.copy()) {
+            if is_ours && (with_copy || entry.path() != self.copy_path()) {
                 durable::remove(&entry.path())?;
             }
         }

@@ -28,14 +28,14 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a call waits for permission. Lower fails jobs during an election.
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(30);
-const RETRY_PAUSE: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// How many times a report is repeated at once because the log or the fencing policy has changed.
 const ATTEMPTS_MAX: u32 = 5;
 
 /// Why the node reports.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Occasion {
+enum Trigger {
     Poll,
     /// A job needs the Raft log to be up to date.
     Call,
@@ -47,7 +47,9 @@ struct LogArbiter(Weak<NodeEnv>);
 
 impl Arbiter for LogArbiter {
     fn permit(&self, disk: DiskUuid) -> BoxFuture<'_, Result<(), Fault>> {
-        Box::pin(async move { permit(&*self.0.upgrade().ok_or_else(stopping)?, disk).await })
+        Box::pin(
+            async move { permit(&*self.0.upgrade().ok_or_else(not_running_fault)?, disk).await },
+        )
     }
 }
 
@@ -67,7 +69,7 @@ pub(crate) async fn watch(env: Arc<NodeEnv>) {
     let mut was_waiting = false;
     loop {
         let mut last = env.replicas.last.lock().await;
-        let outcome = exchange(&env, &mut last, Occasion::Poll).await;
+        let outcome = exchange(&env, &mut last, Trigger::Poll).await;
         let is_waiting = outcome.is_err() && last.seen.iter().any(|status| status.is_request);
         match outcome {
             Err(fault) if is_waiting && !was_waiting => tracing::warn!(
@@ -92,12 +94,12 @@ pub(crate) async fn watch(env: Arc<NodeEnv>) {
 
 /// Returns once the Raft log has the replicas' current state and they follow the fencing policy.
 pub(crate) async fn report(env: &NodeEnv) -> Result<(), Fault> {
-    persist(env, Occasion::Call).await.map(drop)
+    exchange_with_retries(env, Trigger::Call).await.map(drop)
 }
 
 /// See [`Arbiter::permit`].
 pub(crate) async fn permit(env: &NodeEnv, disk: DiskUuid) -> Result<(), Fault> {
-    let text = match persist(env, Occasion::Use(disk)).await? {
+    let text = match exchange_with_retries(env, Trigger::Use(disk)).await? {
         Some(ReplicaVerdict::Recorded | ReplicaVerdict::Unknown) => return Ok(()),
         Some(ReplicaVerdict::Refused(fault)) => return Err(fault),
         Some(ReplicaVerdict::Superseded(_)) => "the instance has failed over to another node",
@@ -107,7 +109,10 @@ pub(crate) async fn permit(env: &NodeEnv, disk: DiskUuid) -> Result<(), Fault> {
 }
 
 /// Repeats the exchange until a master answers.
-async fn persist(env: &NodeEnv, trigger: Occasion) -> Result<Option<ReplicaVerdict>, Fault> {
+async fn exchange_with_retries(
+    env: &NodeEnv,
+    trigger: Trigger,
+) -> Result<Option<ReplicaVerdict>, Fault> {
     env.replicas.changed.notify_one();
     let deadline = Instant::now() + PERMIT_TIMEOUT;
     loop {
@@ -118,7 +123,7 @@ async fn persist(env: &NodeEnv, trigger: Occasion) -> Result<Option<ReplicaVerdi
         };
         // Two replicas that agree need no master, so `gantry local start` works without one.
         let is_safe = |status: &ReplicaStatus| {
-            trigger == Occasion::Use(status.disk)
+            trigger == Trigger::Use(status.disk)
                 && status.is_in_sync()
                 && (status.is_fenced || last.wants_fencing == Some(false))
         };
@@ -130,7 +135,7 @@ async fn persist(env: &NodeEnv, trigger: Occasion) -> Result<Option<ReplicaVerdi
             let fault = fault.context("ask the master which replica is current");
             return Err(Fault { code: FaultCode::EnvironmentError, ..fault });
         }
-        tokio::time::sleep(RETRY_PAUSE).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
@@ -138,7 +143,7 @@ async fn persist(env: &NodeEnv, trigger: Occasion) -> Result<Option<ReplicaVerdi
 async fn exchange(
     env: &NodeEnv,
     last: &mut LastReport,
-    trigger: Occasion,
+    trigger: Trigger,
 ) -> Result<Option<ReplicaVerdict>, Fault> {
     for _ in 0..ATTEMPTS_MAX {
         let previous = std::mem::take(&mut last.seen);
@@ -147,7 +152,7 @@ async fn exchange(
         last.seen = observed.iter().map(|(_, replica)| replica.status).collect();
         let is_known = last.seen == previous
             && last.acknowledged.is_some_and(|at| at.elapsed() < REPEAT_INTERVAL);
-        if observed.is_empty() || (trigger == Occasion::Poll && is_known) {
+        if observed.is_empty() || (trigger == Trigger::Poll && is_known) {
             return Ok(None);
         }
 
@@ -163,7 +168,7 @@ async fn exchange(
         let mut requested_verdict = None;
         for ((mirror, replica), verdict) in observed.iter().zip(&verdicts) {
             end_suspensions(env, *mirror, replica, verdict).await?;
-            if trigger == Occasion::Use(replica.status.disk) {
+            if trigger == Trigger::Use(replica.status.disk) {
                 requested_verdict = Some(verdict.clone());
             }
         }
@@ -182,7 +187,7 @@ async fn exchange(
 async fn observe(
     env: &NodeEnv,
     wants_fencing: Option<bool>,
-    trigger: Occasion,
+    trigger: Trigger,
 ) -> Result<Vec<(&dyn Mirror, ObservedReplica)>, StorageError> {
     let mut replicas = Vec::new();
     for mirror in mirrors(env).collect::<Vec<_>>() {
@@ -192,7 +197,7 @@ async fn observe(
             // Until a master has answered, only a replica that is about to be used changes: it
             // gets fenced, which is the safe choice.
             let should_fence =
-                wants_fencing.unwrap_or(status.is_fenced || trigger == Occasion::Use(status.disk));
+                wants_fencing.unwrap_or(status.is_fenced || trigger == Trigger::Use(status.disk));
             let should_fence = should_fence && status.is_primary;
             if status.is_fenced == should_fence || status.data == DataState::Diskless {
                 continue;
@@ -213,7 +218,7 @@ async fn observe(
         }
         for mut replica in observed {
             let status = &mut replica.status;
-            status.is_request |= trigger == Occasion::Use(status.disk);
+            status.is_request |= trigger == Trigger::Use(status.disk);
             if !status.is_primary || status.data == DataState::Diskless {
                 // This replica cannot write alone, and gets the policy before it can.
                 status.is_fenced = wants_fencing.unwrap_or(true);
@@ -260,15 +265,15 @@ async fn kill_guest(env: &NodeEnv, instance: InstanceUuid) {
 /// Sends the report through the node's actor, because [`NodeEnv`] holds no actor system.
 async fn send(env: &NodeEnv, report: ReportReplicas) -> Result<ReplicaReportAck, Fault> {
     let (sender, answer) = oneshot::channel();
-    let sent = env.tasks.get().ok_or_else(stopping)?.spawn_with(move |system| {
+    let sent = env.tasks.get().ok_or_else(not_running_fault)?.spawn_with(move |system| {
         let master = system.actor_ref::<ReportReplicas>(cluster_path());
         let request = master.ask(report, REPORT_TIMEOUT);
         async move { drop(sender.send(request.await)) }
     });
-    sent.map_err(|_| stopping())?;
-    answer.await.map_err(|_| stopping())?.map_err(|error| Fault::from_ask(&error))?
+    sent.map_err(|_| not_running_fault())?;
+    answer.await.map_err(|_| not_running_fault())?.map_err(|error| Fault::from_ask(&error))?
 }
 
-fn stopping() -> Fault {
+fn not_running_fault() -> Fault {
     Fault::new(FaultCode::EnvironmentError, "the node is starting or stopping")
 }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 /// Identifies an incoming guest in the header of a bulk stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Coming {
+pub(crate) struct IncomingGuest {
     pub(crate) instance: InstanceUuid,
     /// The epoch under which the guest was accepted.
     pub(crate) epoch: RunEpoch,
@@ -20,7 +20,7 @@ pub(crate) struct Coming {
 
 /// A migration that this node expects.
 #[derive(Clone, Debug)]
-pub(crate) struct Arrival {
+pub(crate) struct IncomingMigration {
     pub(crate) epoch: RunEpoch,
     /// The source node.
     pub(crate) from: NodeUuid,
@@ -53,10 +53,10 @@ pub(crate) enum NotExpected {
 
 /// The expected migrations, at most one per guest.
 #[derive(Default)]
-pub(crate) struct Arrivals(Mutex<BTreeMap<InstanceUuid, Arrival>>);
+pub(crate) struct IncomingMigrations(Mutex<BTreeMap<InstanceUuid, IncomingMigration>>);
 
-impl Arrivals {
-    pub(crate) fn expect(&self, instance: InstanceUuid, migration: Arrival) {
+impl IncomingMigrations {
+    pub(crate) fn expect(&self, instance: InstanceUuid, migration: IncomingMigration) {
         self.with(|migrations| migrations.insert(instance, migration));
     }
 
@@ -66,7 +66,7 @@ impl Arrivals {
     }
 
     /// Checks that this peer may send this guest.
-    pub(crate) fn check(&self, from: &Peer, guest: &Coming) -> Result<(), NotExpected> {
+    pub(crate) fn check(&self, from: &Peer, guest: &IncomingGuest) -> Result<(), NotExpected> {
         self.with(|migrations| match migrations.get(&guest.instance) {
             Some(migration)
                 if migration.epoch == guest.epoch && from.node == migration.from.into() =>
@@ -78,7 +78,11 @@ impl Arrivals {
     }
 
     /// The disks of this guest, if this peer may write them.
-    pub(crate) fn disks(&self, from: &Peer, guest: &Coming) -> Result<IncomingDisks, NotExpected> {
+    pub(crate) fn disks(
+        &self,
+        from: &Peer,
+        guest: &IncomingGuest,
+    ) -> Result<IncomingDisks, NotExpected> {
         self.check(from, guest)?;
         let found = self.with(|migrations| migrations.get(&guest.instance)?.disks.clone());
         found.ok_or(NotExpected::AnyDisk(guest.instance))
@@ -88,7 +92,7 @@ impl Arrivals {
     pub(crate) fn device(
         &self,
         from: &Peer,
-        guest: &Coming,
+        guest: &IncomingGuest,
         disk: DiskUuid,
     ) -> Result<PathBuf, NotExpected> {
         let device = self.disks(from, guest)?.devices.remove(&disk);
@@ -97,14 +101,14 @@ impl Arrivals {
 
     /// Claims a migration for a stream. An endpoint accepts only one stream, so the entry is
     /// removed. An entry without an endpoint stays, because post-copy may reconnect.
-    pub(crate) fn take(&self, instance: InstanceUuid) -> Option<Arrival> {
+    pub(crate) fn take(&self, instance: InstanceUuid) -> Option<IncomingMigration> {
         self.with(|migrations| match migrations.get(&instance)? {
-            post_copy @ Arrival { endpoint: None, .. } => Some(post_copy.clone()),
+            post_copy @ IncomingMigration { endpoint: None, .. } => Some(post_copy.clone()),
             _ => migrations.remove(&instance),
         })
     }
 
-    fn with<T>(&self, f: impl FnOnce(&mut BTreeMap<InstanceUuid, Arrival>) -> T) -> T {
+    fn with<T>(&self, f: impl FnOnce(&mut BTreeMap<InstanceUuid, IncomingMigration>) -> T) -> T {
         f(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
@@ -137,14 +141,15 @@ mod tests {
         let epoch = RunEpoch(2);
         let hypervisor = HypervisorKind::Fake;
         let endpoint = Some(Endpoint::SharedWorld);
-        let migrations = Arrivals::default();
-        let guest = Coming { instance, epoch };
+        let migrations = IncomingMigrations::default();
+        let guest = IncomingGuest { instance, epoch };
         migrations.check(&peer(from), &guest).expect_err("it is not awaited yet");
-        migrations.expect(instance, Arrival { epoch, from, hypervisor, endpoint, disks: None });
+        migrations
+            .expect(instance, IncomingMigration { epoch, from, hypervisor, endpoint, disks: None });
         migrations.check(&peer(from), &guest).expect("it is awaited");
         migrations.disks(&peer(from), &guest).expect_err("its disks are not");
         migrations.check(&peer(other), &guest).expect_err("from another node");
-        let older = Coming { epoch: RunEpoch(1), ..guest };
+        let older = IncomingGuest { epoch: RunEpoch(1), ..guest };
         migrations.check(&peer(from), &older).expect_err("an older start");
         migrations.forget(instance);
         migrations.check(&peer(from), &guest).expect_err("it is not awaited any more");

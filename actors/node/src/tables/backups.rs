@@ -9,19 +9,19 @@ use uuid::Uuid;
 
 /// Keyed by instance, or by the operation's own ID if it has no instance. The value includes that
 /// ID.
-pub(crate) type Resting = BTreeMap<Uuid, (Uuid, Box<dyn BackupOperation>)>;
+pub(crate) type SuspendedOperations = BTreeMap<Uuid, (Uuid, Box<dyn BackupOperation>)>;
 
 /// The suspended operations. They are lost when the daemon stops.
 #[derive(Default)]
-pub(crate) struct BackupWorks(Mutex<Resting>);
+pub(crate) struct BackupOperations(Mutex<SuspendedOperations>);
 
-impl BackupWorks {
+impl BackupOperations {
     /// Closes the disks that a lost job has left open.
     pub(crate) fn forget(&self, instance: InstanceUuid) {
-        let _operation = self.all().remove(&instance.0);
+        let _operation = self.lock().remove(&instance.0);
     }
 
-    pub(crate) fn all(&self) -> MutexGuard<'_, Resting> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, SuspendedOperations> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -22,10 +22,10 @@ pub(crate) struct UnknownSecret;
 
 /// The open offers. They are lost when the daemon stops, which fails the move.
 #[derive(Default)]
-pub(crate) struct OffersAbroad(Mutex<BTreeMap<InstanceUuid, Arc<Offer>>>);
+pub(crate) struct CrossClusterOffers(Mutex<BTreeMap<InstanceUuid, Arc<Offer>>>);
 
-impl OffersAbroad {
-    fn all(&self) -> MutexGuard<'_, BTreeMap<InstanceUuid, Arc<Offer>>> {
+impl CrossClusterOffers {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<InstanceUuid, Arc<Offer>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -43,16 +43,16 @@ impl OffersAbroad {
                 disks,
             })
         });
-        self.all().extend(offer.map(|offer| (instance, offer)));
+        self.lock().extend(offer.map(|offer| (instance, offer)));
     }
 
     pub(crate) fn withdraw(&self, instance: InstanceUuid) {
-        self.all().remove(&instance);
+        self.lock().remove(&instance);
     }
 
     pub(crate) fn check(&self, secret: &str) -> Result<Arc<Offer>, UnknownSecret> {
         let matches_secret =
             |offer: &&Arc<Offer>| JoinToken::secret_matches(secret.as_bytes(), &offer.secret_hash);
-        self.all().values().find(matches_secret).cloned().ok_or(UnknownSecret)
+        self.lock().values().find(matches_secret).cloned().ok_or(UnknownSecret)
     }
 }

@@ -12,36 +12,36 @@ use gantry_model::rpc::calls::{InstanceMigrate, MigrationStage};
 use tokio::sync::watch;
 
 /// The future that sends a guest to its target node.
-pub(crate) type Work = BoxFuture<'static, Result<(), Fault>>;
+pub(crate) type MigrationFuture = BoxFuture<'static, Result<(), Fault>>;
 
 /// A migration in progress.
-struct Leaving {
+struct ActiveMigration {
     /// Identifies the calls that continue this migration.
     call: (RunEpoch, MigrationStage),
-    urge: DeadlineHandle,
+    deadline_handle: DeadlineHandle,
     progress: watch::Receiver<Progress>,
     /// `None` while a call is polling the future.
-    work: Option<Work>,
+    future: Option<MigrationFuture>,
 }
 
 /// The outgoing migrations, at most one per guest.
 #[derive(Default)]
-pub(crate) struct Departures(Mutex<BTreeMap<InstanceUuid, Leaving>>);
+pub(crate) struct OutgoingMigrations(Mutex<BTreeMap<InstanceUuid, ActiveMigration>>);
 
-impl Departures {
+impl OutgoingMigrations {
     /// Continues the parked migration, or begins one with `start`. Returns its progress if it is
     /// still running when it is time to report or to switch to post-copy.
     pub(crate) async fn advance(
         &self,
         call: &InstanceMigrate,
-        start: impl FnOnce(OutgoingMigration) -> Work,
+        start: impl FnOnce(OutgoingMigration) -> MigrationFuture,
     ) -> Result<Option<Progress>, Fault> {
         let instance = call.instance;
         let parked = self.with(|migrations| {
             let migration = migrations
                 .get_mut(&instance)
                 .filter(|migration| migration.call == (call.epoch, call.stage))?;
-            Some((migration.work.take()?, migration.progress.clone()))
+            Some((migration.future.take()?, migration.progress.clone()))
         });
         let (mut work, mut progress) = parked.unwrap_or_else(|| self.begin(call, start));
         tokio::select! {
@@ -53,7 +53,7 @@ impl Departures {
             Ok(()) = progress.wait_for(|sent| sent.should_switch).map(|result| result.map(drop)) => {}
             () = tokio::time::sleep(call.report_after.into()) => {}
         }
-        let park = |migration: &mut Leaving| migration.work = Some(work);
+        let park = |migration: &mut ActiveMigration| migration.future = Some(work);
         let parked = self.with(|migrations| migrations.get_mut(&instance).map(park));
         parked
             .map(|()| Some(*progress.borrow()))
@@ -63,20 +63,25 @@ impl Departures {
     fn begin(
         &self,
         call: &InstanceMigrate,
-        start: impl FnOnce(OutgoingMigration) -> Work,
-    ) -> (Work, watch::Receiver<Progress>) {
+        start: impl FnOnce(OutgoingMigration) -> MigrationFuture,
+    ) -> (MigrationFuture, watch::Receiver<Progress>) {
         let handle = DeadlineHandle::default();
         let progress = watch::Sender::new(Progress::default());
         let key = (call.epoch, call.stage);
         let receiver = progress.subscribe();
-        let migration = Leaving { call: key, progress: receiver.clone(), urge: handle, work: None };
+        let migration = ActiveMigration {
+            call: key,
+            progress: receiver.clone(),
+            deadline_handle: handle,
+            future: None,
+        };
         let request = OutgoingMigration {
             instance: call.instance,
             epoch: call.epoch,
             live: call.live,
             with_disks: call.with_disks,
             limits: call.limits,
-            timeout: migration.urge.deadline(),
+            timeout: migration.deadline_handle.deadline(),
             progress,
         };
         self.with(|migrations| migrations.insert(call.instance, migration));
@@ -84,9 +89,9 @@ impl Departures {
     }
 
     /// Cancels a migration, so that the guest stays here. Returns false if there is none.
-    pub(crate) fn give_up(&self, instance: InstanceUuid) -> bool {
+    pub(crate) fn cancel(&self, instance: InstanceUuid) -> bool {
         self.with(|migrations| {
-            migrations.get(&instance).map(|migration| migration.urge.cancel()).is_some()
+            migrations.get(&instance).map(|migration| migration.deadline_handle.cancel()).is_some()
         })
     }
 
@@ -96,7 +101,7 @@ impl Departures {
         drop(ended);
     }
 
-    fn with<T>(&self, f: impl FnOnce(&mut BTreeMap<InstanceUuid, Leaving>) -> T) -> T {
+    fn with<T>(&self, f: impl FnOnce(&mut BTreeMap<InstanceUuid, ActiveMigration>) -> T) -> T {
         f(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }

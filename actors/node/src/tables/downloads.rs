@@ -33,12 +33,12 @@ pub(crate) type Download = Shared<BoxFuture<'static, Result<(), Arc<DownloadErro
 pub(crate) struct Downloads(Mutex<BTreeMap<ImageUuid, Download>>);
 
 impl Downloads {
-    pub(crate) fn all(&self) -> MutexGuard<'_, BTreeMap<ImageUuid, Download>> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, BTreeMap<ImageUuid, Download>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn end(&self, image: ImageUuid) {
-        self.all().remove(&image);
+        self.lock().remove(&image);
     }
 }
 

@@ -40,12 +40,12 @@ pub(crate) struct NotGranted;
 pub(crate) struct Grants(Mutex<BTreeMap<InstanceUuid, (NodeUuid, Grant)>>);
 
 impl Grants {
-    pub(crate) fn all(&self) -> MutexGuard<'_, BTreeMap<InstanceUuid, (NodeUuid, Grant)>> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, BTreeMap<InstanceUuid, (NodeUuid, Grant)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn check(&self, peer: NodeUuid, dump: &DumpFile) -> Result<Grant, NotGranted> {
-        let found = self.all().get(&dump.instance).cloned().filter(|(node, grant)| {
+        let found = self.lock().get(&dump.instance).cloned().filter(|(node, grant)| {
             *node == peer && matches!(grant, Grant::Write(_)) == dump.is_written
         });
         found.map(|(_, grant)| grant).ok_or(NotGranted)

@@ -8,14 +8,14 @@ use gantry_model::ids::InstanceUuid;
 
 /// The exports are lost when the daemon stops. The guest then waits until the job repeats its step.
 #[derive(Default)]
-pub(crate) struct Loans(Mutex<BTreeMap<InstanceUuid, Vec<BackupNbdServer>>>);
+pub(crate) struct NbdExports(Mutex<BTreeMap<InstanceUuid, Vec<BackupNbdServer>>>);
 
-impl Loans {
-    pub(crate) fn all(&self) -> MutexGuard<'_, BTreeMap<InstanceUuid, Vec<BackupNbdServer>>> {
+impl NbdExports {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, BTreeMap<InstanceUuid, Vec<BackupNbdServer>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn end(&self, instance: InstanceUuid) {
-        self.all().remove(&instance);
+        self.lock().remove(&instance);
     }
 }

@@ -10,7 +10,7 @@ use gantry_model::config::metadata::Metadata;
 use gantry_model::params::{PrivateParams, SecretParams};
 
 /// The data that the metadata service serves to one guest.
-pub(crate) struct Answers {
+pub(crate) struct GuestMetadata {
     pub(crate) metadata: Metadata,
     pub(crate) secret: PrivateParams,
     /// The OS definition for a helper guest.
@@ -18,8 +18,8 @@ pub(crate) struct Answers {
     pub(crate) was_asked: AtomicBool,
 }
 
-impl Answers {
-    pub(crate) fn of(spec: &GuestSpec) -> Self {
+impl GuestMetadata {
+    pub(crate) fn new(spec: &GuestSpec) -> Self {
         let metadata = spec.metadata.as_deref().cloned().unwrap_or_default();
         let (secret, package, was_asked) = Default::default();
         Self { metadata, secret, package, was_asked }
@@ -30,7 +30,7 @@ impl Answers {
             SecretParams::Given(values) => values.clone(),
             SecretParams::Sealed { .. } => PrivateParams::default(),
         };
-        Self { secret, package: Some(package), ..Self::of(spec) }
+        Self { secret, package: Some(package), ..Self::new(spec) }
     }
 
     pub(crate) fn was_asked(&self) -> bool {
@@ -40,11 +40,11 @@ impl Answers {
 
 /// The running services, by the interface index of their tap device, which Linux does not reuse.
 #[derive(Default)]
-pub(crate) struct Services(Mutex<BTreeMap<u32, Weak<Answers>>>);
+pub(crate) struct MetadataServices(Mutex<BTreeMap<u32, Weak<GuestMetadata>>>);
 
-impl Services {
+impl MetadataServices {
     /// Registers a service. Returns false if the tap device already has one.
-    pub(crate) fn add(&self, index: u32, answers: &Arc<Answers>) -> bool {
+    pub(crate) fn add(&self, index: u32, answers: &Arc<GuestMetadata>) -> bool {
         let mut services = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         services.retain(|_, answers| answers.strong_count() > 0);
         let added = Arc::downgrade(answers);

@@ -27,7 +27,7 @@ impl Stops {
     }
 
     /// Returns the deadline for a stop that may take up to `timeout`.
-    pub(crate) fn patience(&self, instance: InstanceUuid, timeout: Duration) -> ShutdownDeadline {
+    pub(crate) fn deadline(&self, instance: InstanceUuid, timeout: Duration) -> ShutdownDeadline {
         self.with(|stops| match stops.get(&instance) {
             Some(handle) => {
                 handle.shorten(timeout);
@@ -39,12 +39,12 @@ impl Stops {
     }
 
     /// Shortens the deadline to at most `timeout` from now. Returns false if there is no stop.
-    pub(crate) fn hurry(&self, instance: InstanceUuid, timeout: Duration) -> bool {
+    pub(crate) fn shorten(&self, instance: InstanceUuid, timeout: Duration) -> bool {
         self.with(|stops| stops.get(&instance).map(|handle| handle.shorten(timeout)).is_some())
     }
 
     /// Stops waiting for the guest. Returns false if there is no stop.
-    pub(crate) fn give_up(&self, instance: InstanceUuid) -> bool {
+    pub(crate) fn cancel(&self, instance: InstanceUuid) -> bool {
         self.with(|stops| stops.get(&instance).map(DeadlineHandle::cancel).is_some())
     }
 

@@ -16,7 +16,7 @@ use gantry_wire::{Access, ErrorChain};
 use tokio::io::AsyncWriteExt;
 
 use crate::env::NodeEnv;
-use crate::tables::arrivals::{Arrival, Coming};
+use crate::tables::arrivals::{IncomingGuest, IncomingMigration};
 use crate::transfer::tunnel::{Tunnels, post_copy, tunnel};
 
 /// The bulk stream for the memory of a migrating guest.
@@ -25,7 +25,7 @@ pub(crate) struct GuestMemory;
 impl BulkKind for GuestMemory {
     const KIND: &'static str = "guest-memory";
     const ACCESS: Access = Access::Peer;
-    type Header = Coming;
+    type Header = IncomingGuest;
 }
 
 /// The bulk stream for post-copy: memory in one direction, and page requests in the other.
@@ -34,7 +34,7 @@ pub(crate) struct GuestPages;
 impl BulkKind for GuestPages {
     const KIND: &'static str = "guest-pages";
     const ACCESS: Access = Access::Peer;
-    type Header = Coming;
+    type Header = IncomingGuest;
 }
 
 /// The bulk stream for the source hypervisor's writes to one disk of an incoming guest, and the
@@ -44,7 +44,7 @@ pub(crate) struct GuestDisk;
 impl BulkKind for GuestDisk {
     const KIND: &'static str = "guest-disk";
     const ACCESS: Access = Access::Peer;
-    type Header = Coming;
+    type Header = IncomingGuest;
 }
 
 /// Why incoming data did not reach the hypervisor.
@@ -59,17 +59,17 @@ enum ReceiveError {
 }
 
 /// Forwards a guest's memory to the hypervisor until the source node has sent everything.
-pub(crate) async fn receive(env: Arc<NodeEnv>, guest: Coming, mut stream: BulkStream) {
+pub(crate) async fn receive(env: Arc<NodeEnv>, guest: IncomingGuest, mut stream: BulkStream) {
     let instance = guest.instance;
     // Another stream may have claimed the migration first.
-    let Some(migration) = env.arrivals.take(instance) else { return };
+    let Some(migration) = env.incoming_migrations.take(instance) else { return };
     let Some(endpoint) = &migration.endpoint else { return };
-    let received = hand_on(endpoint, &mut stream).await;
+    let received = forward_to_hypervisor(endpoint, &mut stream).await;
     let Err(error) = received else {
         return tracing::info!(%instance, "the memory of a guest has arrived");
     };
     tracing::warn!(%instance, error = %ErrorChain(&error), "an incoming migration failed");
-    if let Some(reason) = last_words(&env, &migration, guest).await {
+    if let Some(reason) = exit_reason(&env, &migration, guest).await {
         // The reason is for the job log. Without it, the source node still notices the failure.
         let sent = stream.writer.write(reason.into_bytes().into()).await;
         if sent.is_ok() {
@@ -79,10 +79,10 @@ pub(crate) async fn receive(env: Arc<NodeEnv>, guest: Coming, mut stream: BulkSt
 }
 
 /// Connects a post-copy stream to the hypervisor.
-pub(crate) fn receive_pages(env: &NodeEnv, guest: Coming, stream: BulkStream) {
-    let Some(migration) = env.arrivals.take(guest.instance) else { return };
+pub(crate) fn receive_pages(env: &NodeEnv, guest: IncomingGuest, stream: BulkStream) {
+    let Some(migration) = env.incoming_migrations.take(guest.instance) else { return };
     let hypervisors = env.hypervisors.clone();
-    Tunnels::of(env).keep_open(async move {
+    Tunnels::new(env).keep_open(async move {
         let socket = match &migration.endpoint {
             Some(endpoint) => endpoint.open().await?,
             None => {
@@ -94,7 +94,10 @@ pub(crate) fn receive_pages(env: &NodeEnv, guest: Coming, stream: BulkStream) {
     });
 }
 
-async fn hand_on(endpoint: &Endpoint, stream: &mut BulkStream) -> Result<(), ReceiveError> {
+async fn forward_to_hypervisor(
+    endpoint: &Endpoint,
+    stream: &mut BulkStream,
+) -> Result<(), ReceiveError> {
     let mut socket = endpoint.open().await?;
     while let Some(bytes) = stream.reader.read().await? {
         socket.write_all(&bytes).await?;
@@ -103,7 +106,11 @@ async fn hand_on(endpoint: &Endpoint, stream: &mut BulkStream) -> Result<(), Rec
 }
 
 /// Returns the hypervisor's error message for a guest that exited instead of accepting its memory.
-async fn last_words(env: &NodeEnv, migration: &Arrival, guest: Coming) -> Option<String> {
+async fn exit_reason(
+    env: &NodeEnv,
+    migration: &IncomingMigration,
+    guest: IncomingGuest,
+) -> Option<String> {
     let hypervisor = env.hypervisors.get(migration.hypervisor).ok()?;
     if !matches!(hypervisor.query(guest.instance).await, Ok(None)) {
         return None;

@@ -21,19 +21,19 @@ use tokio::sync::oneshot;
 
 use crate::bulk::connect;
 use crate::env::NodeEnv;
-use crate::faults::{cannot_move, guest_fault};
-use crate::tables::arrivals::Coming;
-use crate::tables::departures::Work;
+use crate::faults::{guest_fault, migration_unsupported};
+use crate::tables::arrivals::IncomingGuest;
+use crate::tables::departures::MigrationFuture;
 use crate::transfer::incoming::{GuestMemory, GuestPages};
 use crate::transfer::tunnel::{Tunnels, post_copy};
 
 /// How many bytes are read from a hypervisor at once. Lower costs more system calls; higher costs
 /// more memory per migration.
-const PIECE_BYTES: usize = 64 * 1024;
+const CHUNK_BYTES: usize = 64 * 1024;
 
 /// How long the target node may take to report why it rejects a guest; its hypervisor has to exit
 /// first. Higher delays the report of a failure when the node sends no reason.
-const REASON_TIME_MAX: Duration = Duration::from_secs(2);
+const REASON_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The most bytes of that reason that are read.
 const REASON_BYTES_MAX: usize = 4096;
@@ -44,26 +44,26 @@ pub(crate) async fn send(
     call: &InstanceMigrate,
     hypervisor: Arc<dyn Hypervisor>,
 ) -> Result<Option<Progress>, Fault> {
-    let tunnels = Tunnels::of(env);
-    let start = move |request: OutgoingMigration| -> Work {
+    let tunnels = Tunnels::new(env);
+    let start = move |request: OutgoingMigration| -> MigrationFuture {
         let (opened, connection) = oneshot::channel();
-        let channel = LinkPassage { tunnels, call: call.clone(), opened: Mutex::new(Some(opened)) };
+        let channel = LinkChannel { tunnels, call: call.clone(), opened: Mutex::new(Some(opened)) };
         match call.stage {
-            MigrationStage::Send => depart(hypervisor, request, channel, connection).boxed(),
-            _ => finish(hypervisor, request, channel).boxed(),
+            MigrationStage::Send => send_guest(hypervisor, request, channel, connection).boxed(),
+            _ => finish_post_copy(hypervisor, request, channel).boxed(),
         }
     };
-    env.departures.advance(call, start).await
+    env.outgoing_migrations.advance(call, start).await
 }
 
 /// The migration channel to the target node: a socket for the hypervisor, and a bulk stream.
-struct LinkPassage {
+struct LinkChannel {
     tunnels: Tunnels,
     call: InstanceMigrate,
     opened: Mutex<Option<oneshot::Sender<(UnixStream, BulkStream)>>>,
 }
 
-impl MigrationChannel for LinkPassage {
+impl MigrationChannel for LinkChannel {
     fn open(&self) -> BoxFuture<'_, Result<UnixStream, HvError>> {
         async move {
             let instance = self.call.instance;
@@ -73,7 +73,7 @@ impl MigrationChannel for LinkPassage {
             };
             let node = self.call.target;
             let address = &*self.call.target_address;
-            let guest = Coming { instance, epoch: self.call.epoch };
+            let guest = IncomingGuest { instance, epoch: self.call.epoch };
             if self.call.limits.post_copy {
                 let opened = self.tunnels.open::<GuestPages>(node, address, guest).await;
                 return opened.map_err(|error| not_sent(&*error));
@@ -94,10 +94,10 @@ impl MigrationChannel for LinkPassage {
 }
 
 /// Runs the last stage of post-copy, which sends the remaining memory.
-async fn finish(
+async fn finish_post_copy(
     hypervisor: Arc<dyn Hypervisor>,
     request: OutgoingMigration,
-    channel: LinkPassage,
+    channel: LinkChannel,
 ) -> Result<(), Fault> {
     let attempted = format!("move instance {} to another node", request.instance);
     let sent = async { post_copy(&*hypervisor)?.send_rest(request, &channel).await };
@@ -105,16 +105,16 @@ async fn finish(
 }
 
 /// Sends a guest. The stream is finished cleanly only if the hypervisor reports success.
-async fn depart(
+async fn send_guest(
     hypervisor: Arc<dyn Hypervisor>,
     request: OutgoingMigration,
-    channel: LinkPassage,
+    channel: LinkChannel,
     connection: oneshot::Receiver<(UnixStream, BulkStream)>,
 ) -> Result<(), Fault> {
     let instance = request.instance;
     let attempted = format!("move instance {instance} to another node");
     let Some(migration) = hypervisor.capabilities().live_migration else {
-        return Err(cannot_move(hypervisor.kind(), &attempted));
+        return Err(migration_unsupported(hypervisor.kind(), &attempted));
     };
     let tunnels = channel.tunnels.clone();
     let (failed, has_failed) = oneshot::channel();
@@ -131,13 +131,13 @@ async fn depart(
     let forwarding = async move {
         let timed_out = async {
             match has_failed.await {
-                Ok(()) => tokio::time::sleep(REASON_TIME_MAX).await,
+                Ok(()) => tokio::time::sleep(REASON_TIMEOUT).await,
                 Err(_) => std::future::pending().await,
             }
         };
         tokio::select! {
             biased;
-            forwarded = carry(connection) => forwarded,
+            forwarded = forward(connection) => forwarded,
             () = timed_out => Ok(None),
         }
     };
@@ -169,7 +169,7 @@ async fn depart(
 
 /// Why the memory of a guest did not reach the other node.
 #[derive(Debug, thiserror::Error)]
-enum CarryError {
+enum ForwardError {
     /// Reading from the hypervisor failed.
     #[error(transparent)]
     Read(std::io::Error),
@@ -182,33 +182,33 @@ enum CarryError {
 }
 
 /// Forwards the hypervisor's output to the other node until the hypervisor closes its socket.
-async fn carry(
+async fn forward(
     connection: oneshot::Receiver<(UnixStream, BulkStream)>,
-) -> Result<Option<BulkStream>, CarryError> {
+) -> Result<Option<BulkStream>, ForwardError> {
     let Ok((mut socket, mut stream)) = connection.await else { return Ok(None) };
     loop {
-        let mut chunk = Vec::with_capacity(PIECE_BYTES);
+        let mut chunk = Vec::with_capacity(CHUNK_BYTES);
         match socket.read_buf(&mut chunk).await {
             Ok(0) => return Ok(Some(stream)),
             Ok(_) => {}
-            Err(error) => return Err(CarryError::Read(error)),
+            Err(error) => return Err(ForwardError::Read(error)),
         }
         if let Err(error) = stream.writer.write(chunk.into()).await {
             // Close the socket first, so that the hypervisor notices the failure at once.
             drop(socket);
-            let reason = tokio::time::timeout(REASON_TIME_MAX, reason(stream)).await;
+            let reason = tokio::time::timeout(REASON_TIMEOUT, read_reason(stream)).await;
             let reason = reason.unwrap_or_default();
             return Err(if reason.is_empty() {
-                CarryError::Write(error)
+                ForwardError::Write(error)
             } else {
-                CarryError::RefusedByPeer { reason }
+                ForwardError::RefusedByPeer { reason }
             });
         }
     }
 }
 
 /// Reads the other node's reason for closing the stream.
-async fn reason(mut stream: BulkStream) -> String {
+async fn read_reason(mut stream: BulkStream) -> String {
     let mut message = Vec::new();
     while let Ok(Some(bytes)) = stream.reader.read().await
         && message.len() < REASON_BYTES_MAX

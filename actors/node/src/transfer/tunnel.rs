@@ -14,11 +14,11 @@ use tokio::net::UnixStream;
 
 use crate::bulk::connect;
 use crate::env::NodeEnv;
-use crate::tables::arrivals::Coming;
+use crate::tables::arrivals::IncomingGuest;
 use crate::tasks::TaskSpawner;
 
 /// How many bytes are read from a hypervisor at once. Lower costs more system calls.
-const PIECE_BYTES: usize = 128 * 1024;
+const CHUNK_BYTES: usize = 128 * 1024;
 
 pub(crate) type Failure = Box<dyn Error + Send + Sync>;
 
@@ -29,7 +29,7 @@ pub(crate) async fn tunnel(mut socket: UnixStream, stream: BulkStream) -> Result
     let (mut socket_reader, mut socket_writer) = socket.split();
     let outward = async {
         loop {
-            let mut chunk = Vec::with_capacity(PIECE_BYTES);
+            let mut chunk = Vec::with_capacity(CHUNK_BYTES);
             if socket_reader.read_buf(&mut chunk).await? == 0 {
                 return Ok(writer.finish().await?);
             }
@@ -54,7 +54,7 @@ pub(crate) struct Tunnels {
 }
 
 impl Tunnels {
-    pub(crate) fn of(env: &NodeEnv) -> Self {
+    pub(crate) fn new(env: &NodeEnv) -> Self {
         Self { link: env.link.get().cloned(), tasks: env.tasks.get().cloned() }
     }
 
@@ -75,11 +75,11 @@ impl Tunnels {
     }
 
     /// Opens a tunnel to the node that has accepted a guest, and returns the hypervisor's end.
-    pub(crate) async fn open<Kind: BulkKind<Header = Coming>>(
+    pub(crate) async fn open<Kind: BulkKind<Header = IncomingGuest>>(
         &self,
         node: NodeUuid,
         address: &str,
-        guest: Coming,
+        guest: IncomingGuest,
     ) -> Result<UnixStream, Failure> {
         let stream = connect::<Kind>(self.link.as_ref(), node, address, &guest).await?;
         let (ours, theirs) = UnixStream::pair()?;

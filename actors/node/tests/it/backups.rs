@@ -13,7 +13,7 @@ use crate::every_call::prepare_repository;
 #[test]
 fn a_restore_does_not_resume_a_lost_jobs_restore() {
     simulate(async {
-        let fixture = Bench::new();
+        let fixture = Fixture::new();
         let node = fixture.boot().await;
         let disk = disk(&fixture);
         let call = |work, action, time| NodeBackup {
@@ -24,8 +24,8 @@ fn a_restore_does_not_resume_a_lost_jobs_restore() {
         };
         let fill =
             |byte| std::fs::write(fixture.disk_path(), vec![byte; 1 << 20]).expect("written");
-        node.done(&message(1, new_disk(&disk))).await;
-        node.done(&message(2, prepare_repository(&fixture))).await;
+        node.call_ok(&message(1, new_disk(&disk))).await;
+        node.call_ok(&message(2, prepare_repository(&fixture))).await;
         fill(1);
         let new = NewBackup {
             id: BackupId(1),
@@ -44,10 +44,10 @@ fn a_restore_does_not_resume_a_lost_jobs_restore() {
         let from = disk.uuid.to_string();
         let restore =
             BackupAction::Restore { instance, id, from, disk: Box::new(disk), is_blank: false };
-        node.done(&message(3, call(1, BackupAction::Create(Box::new(new)), 60_000))).await;
-        node.done(&message(4, call(2, restore.clone(), 0))).await;
+        node.call_ok(&message(3, call(1, BackupAction::Create(Box::new(new)), 60_000))).await;
+        node.call_ok(&message(4, call(2, restore.clone(), 0))).await;
         fill(2);
-        node.done(&message(5, call(3, restore, 60_000))).await;
+        node.call_ok(&message(5, call(3, restore, 60_000))).await;
         assert!(std::fs::read(fixture.disk_path()).expect("read") == vec![1; 1 << 20]);
     });
 }

@@ -31,7 +31,7 @@ use gantry_model::rpc::calls::{
 use gantry_model::rpc::report::{GuestReport, NodeInfo, ReportEvent, UnreadableGuest};
 use gantry_model::units::{MiB, Millis, Timestamp};
 use gantry_node::{
-    CrashPoints, FakeScripts, FixedMachine, Membership, NodeConfig, NodeSide, PlatformBlocking,
+    CrashPoints, FakeScripts, FixedMachine, Membership, NodeAgent, NodeConfig, PlatformBlocking,
 };
 use gantry_runtime::{
     Actor, Context, Handler, Platform, Protocol, Reply, SimNode, SpawnOptions, System, SystemConfig,
@@ -43,13 +43,13 @@ use gantry_wire::{AskError, BootId, Message};
 use uuid::Uuid;
 
 use crate::faulty::FaultyDisk;
-use crate::oob::Management;
+use crate::oob::FakeBmc;
 
 pub(crate) const NODE: NodeUuid = NodeUuid(Uuid::from_u128(0xa));
 pub(crate) const WEB1: InstanceUuid = InstanceUuid(Uuid::from_u128(0x1));
 
 /// The state that survives restarts of the agent.
-pub(crate) struct Bench {
+pub(crate) struct Fixture {
     pub(crate) dir: tempfile::TempDir,
     pub(crate) world: FakeWorld,
     pub(crate) store: FakeStore,
@@ -58,7 +58,7 @@ pub(crate) struct Bench {
     pub(crate) membership: FakeMembership,
     pub(crate) leader: Leader,
     /// The out-of-band management of another machine.
-    pub(crate) management: Management,
+    pub(crate) management: FakeBmc,
     pub(crate) scripts: FakeScripts,
     /// The disk of the journal, if it is not a file in `dir`.
     pub(crate) journal: Option<FaultyDisk>,
@@ -68,11 +68,11 @@ pub(crate) struct Bench {
 /// One run of the agent.
 pub(crate) struct Node {
     pub(crate) system: System,
-    pub(crate) side: NodeSide,
+    pub(crate) agent: NodeAgent,
     sim: SimNode,
 }
 
-impl Bench {
+impl Fixture {
     pub(crate) fn new() -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         std::fs::write(dir.path().join("image"), bootable(b'i', 512)).expect("written");
@@ -83,7 +83,7 @@ impl Bench {
             template: DiskTemplate::File,
             membership: FakeMembership::default(),
             leader: Leader::default(),
-            management: Management::default(),
+            management: FakeBmc::default(),
             scripts: FakeScripts::default(),
             journal: None,
             boots: AtomicU64::new(1),
@@ -128,9 +128,9 @@ impl Bench {
             .spawn(cluster_path(), SpawnOptions::default(), move || leader.clone())
             .expect("the leader");
         let config = self.config(&platform, crash(sim.clone()));
-        let journal = NodeSide::open_journal(&system, &config).await.expect("opens");
-        let node_agent = NodeSide::start(&system, config, journal).await.expect("starts");
-        Node { system, side: node_agent, sim }
+        let journal = NodeAgent::open_journal(&system, &config).await.expect("opens");
+        let node_agent = NodeAgent::start(&system, config, journal).await.expect("starts");
+        Node { system, agent: node_agent, sim }
     }
 
     fn config(&self, platform: &Platform, crash_points: CrashPoints) -> NodeConfig {
@@ -178,7 +178,7 @@ impl Bench {
     }
 
     /// The epochs of the existing guests.
-    pub(crate) async fn running(&self) -> Vec<RunEpoch> {
+    pub(crate) async fn running_epochs(&self) -> Vec<RunEpoch> {
         let running = self.world.running().await.expect("readable");
         running.iter().map(|guest| guest.epoch).collect()
     }
@@ -196,12 +196,12 @@ impl Node {
     }
 
     /// Sends a call that must succeed.
-    pub(crate) async fn done(&self, message: &CallNode) -> CallOutcome {
+    pub(crate) async fn call_ok(&self, message: &CallNode) -> CallOutcome {
         self.call(message).await.expect("answered").expect("done")
     }
 
     /// Sends a call that must be refused or fail.
-    pub(crate) async fn failed(&self, message: &CallNode) -> Fault {
+    pub(crate) async fn call_err(&self, message: &CallNode) -> Fault {
         self.call(message).await.expect("answered").expect_err("failed")
     }
 
@@ -243,7 +243,7 @@ pub(crate) const AUTHORITY: &str = "authority";
 pub(crate) struct FakeMembership {
     forgotten: Arc<AtomicU64>,
     renewed: Arc<AtomicU64>,
-    pub(crate) believed: Arc<Mutex<String>>,
+    pub(crate) trusted_bundle: Arc<Mutex<String>>,
     /// Makes the next `forget` panic.
     pub(crate) panics: Arc<AtomicBool>,
     pub(crate) has_left: Arc<AtomicBool>,
@@ -274,7 +274,7 @@ impl Membership for FakeMembership {
     }
 
     fn trust<'a>(&'a self, bundle: &'a str) -> BoxFuture<'a, Result<(), Fault>> {
-        *self.believed.lock().expect("not poisoned") = bundle.to_owned();
+        *self.trusted_bundle.lock().expect("not poisoned") = bundle.to_owned();
         async { Ok(()) }.boxed()
     }
 
@@ -303,14 +303,14 @@ impl Membership for FakeMembership {
         .boxed()
     }
 
-    fn left(&self) {
+    fn on_left(&self) {
         self.has_left.store(true, Ordering::Relaxed);
     }
 }
 
 /// The leader's observed state of the node.
 #[derive(Debug, Default)]
-pub(crate) struct Picture {
+pub(crate) struct ObservedState {
     pub(crate) boot: Option<BootId>,
     pub(crate) next: u64,
     pub(crate) info: NodeInfo,
@@ -319,25 +319,25 @@ pub(crate) struct Picture {
     /// Every event that was applied.
     pub(crate) applied: Vec<ReportEvent>,
     /// Whether the leader can act as the master.
-    pub(crate) leads: bool,
+    pub(crate) is_master: bool,
     /// The local overrides that the node last reported.
-    pub(crate) acts: Vec<LocalAction>,
+    pub(crate) local_actions: Vec<LocalAction>,
     /// Instances that belong to another node.
     pub(crate) elsewhere: Vec<InstanceUuid>,
 }
 
 /// A fake `/cluster` actor that handles only the node's reports.
 #[derive(Clone, Default)]
-pub(crate) struct Leader(pub(crate) Arc<Mutex<Picture>>);
+pub(crate) struct Leader(pub(crate) Arc<Mutex<ObservedState>>);
 
 impl Leader {
-    pub(crate) fn see<T>(&self, access: impl FnOnce(&mut Picture) -> T) -> T {
+    pub(crate) fn with_state<T>(&self, access: impl FnOnce(&mut ObservedState) -> T) -> T {
         access(&mut self.0.lock().expect("not poisoned"))
     }
 
     /// The epoch of a guest in the observed state.
     pub(crate) fn epoch(&self, instance: InstanceUuid) -> Option<RunEpoch> {
-        self.see(|state| state.guests.get(&instance).map(|report| report.epoch))
+        self.with_state(|state| state.guests.get(&instance).map(|report| report.epoch))
     }
 }
 
@@ -361,7 +361,7 @@ impl Handler<Report> for Leader {
         _: &mut Context<Self>,
     ) {
         assert_eq!(report.node, NODE);
-        let ack = self.see(|state| state.take(report));
+        let ack = self.with_state(|state| state.apply(report));
         reply.send(Ok(ack));
     }
 }
@@ -389,7 +389,7 @@ impl Handler<ConfirmMaster> for Leader {
         reply: Reply<Result<NodeName, Fault>>,
         _: &mut Context<Self>,
     ) {
-        reply.send(if self.see(|state| state.leads) {
+        reply.send(if self.with_state(|state| state.is_master) {
             Ok(NodeName::new("node9.example").expect("valid"))
         } else {
             Err(Fault::new(FaultCode::NotMaster, "no quorum"))
@@ -405,8 +405,8 @@ impl Handler<ReportLocal> for Leader {
         _: &mut Context<Self>,
     ) {
         assert_eq!(report.node, NODE);
-        reply.send(Ok(self.see(|state| {
-            state.acts = report.actions;
+        reply.send(Ok(self.with_state(|state| {
+            state.local_actions = report.actions;
             let mut left = report.known;
             left.retain(|(instance, _)| state.elsewhere.contains(instance));
             LocalReportAck { term: MasterTerm(9), left }
@@ -414,8 +414,8 @@ impl Handler<ReportLocal> for Leader {
     }
 }
 
-impl Picture {
-    fn take(&mut self, report: Report) -> ReportAck {
+impl ObservedState {
+    fn apply(&mut self, report: Report) -> ReportAck {
         for (number, event) in (report.first..).zip(report.events) {
             let known = self.boot == Some(report.boot);
             if known && number < self.next {
@@ -461,11 +461,11 @@ pub(crate) fn message(seq: u32, call: impl Into<NodeCall>) -> CallNode {
 }
 
 /// The same call, resent by the job's next attempt in the next master term.
-pub(crate) fn sent_again(message: &CallNode) -> CallNode {
+pub(crate) fn resent(message: &CallNode) -> CallNode {
     CallNode { term: message.term.next(), attempt: message.attempt.next(), ..message.clone() }
 }
 
-pub(crate) fn disk(fixture: &Bench) -> Volume {
+pub(crate) fn disk(fixture: &Fixture) -> Volume {
     let path = fixture.disk_path().to_str().expect("plain").to_owned();
     let location = match fixture.template {
         DiskTemplate::File => DiskLocation::File { path },
@@ -487,7 +487,7 @@ pub(crate) fn disk(fixture: &Bench) -> Volume {
 }
 
 /// The same disk, larger.
-pub(crate) fn grown(fixture: &Bench) -> Volume {
+pub(crate) fn grown_disk(fixture: &Fixture) -> Volume {
     Volume { size: MiB(3), ..disk(fixture) }
 }
 
@@ -569,7 +569,7 @@ pub(crate) fn hooks(phase: HookPhase) -> NodeRunHooks {
 }
 
 /// A call that renames `<path>.old` to the instance's disk.
-pub(crate) fn rename(fixture: &Bench) -> DiskRename {
+pub(crate) fn rename(fixture: &Fixture) -> DiskRename {
     let disk = disk(fixture);
     let old = |path: &String| format!("{path}.old");
     let from = match &disk.location {

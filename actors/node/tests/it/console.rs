@@ -9,7 +9,7 @@ use gantry_model::units::Millis;
 use gantry_runtime::simulate;
 use tokio::time::Instant;
 
-use crate::bench::{Bench, Node, WEB1, message, start, stop};
+use crate::bench::{Fixture, Node, WEB1, message, start, stop};
 
 async fn read(node: &Node, offset: u64, wait_ms: u64) -> ConsoleChunk {
     let read = ReadConsole { offset, wait: Millis(wait_ms) };
@@ -36,9 +36,9 @@ async fn write(node: &Node, keys: &[u8]) -> Result<(), FaultCode> {
 #[test]
 fn output_is_read_by_offset_and_input_reaches_the_guest() {
     simulate(async {
-        let fixture = Bench::new();
+        let fixture = Fixture::new();
         let node = fixture.boot().await;
-        node.done(&message(1, start(1))).await;
+        node.call_ok(&message(1, start(1))).await;
         let offset = read_until(&node, 0, "GANTRY-GUEST UP boot=1").await;
         write(&node, b"r").await.expect("written");
         read_until(&node, offset, "GANTRY-GUEST UP boot=2").await;
@@ -48,9 +48,9 @@ fn output_is_read_by_offset_and_input_reaches_the_guest() {
 #[test]
 fn a_reader_waits_no_longer_than_its_timeout() {
     simulate(async {
-        let fixture = Bench::new();
+        let fixture = Fixture::new();
         let node = fixture.boot().await;
-        node.done(&message(1, start(1))).await;
+        node.call_ok(&message(1, start(1))).await;
         let offset = read_until(&node, 0, "boot=1").await;
         let offset = offset + read(&node, offset, 1_000).await.bytes.len() as u64;
         let started_at = Instant::now();
@@ -64,9 +64,9 @@ fn a_reader_waits_no_longer_than_its_timeout() {
 #[test]
 fn a_waiting_reader_does_not_block_a_call_and_sees_the_console_close() {
     simulate(async {
-        let fixture = Bench::new();
+        let fixture = Fixture::new();
         let node = fixture.boot().await;
-        node.done(&message(1, start(1))).await;
+        node.call_ok(&message(1, start(1))).await;
         let mut offset = 0;
         let started_at = Instant::now();
         let end = async {
@@ -79,7 +79,7 @@ fn a_waiting_reader_does_not_block_a_call_and_sees_the_console_close() {
             }
         };
         let stop = message(2, stop(0));
-        tokio::join!(end, node.done(&stop));
+        tokio::join!(end, node.call_ok(&stop));
         assert!(started_at.elapsed() < Duration::from_secs(5), "{:?}", started_at.elapsed());
     });
 }
@@ -87,11 +87,11 @@ fn a_waiting_reader_does_not_block_a_call_and_sees_the_console_close() {
 #[test]
 fn a_guests_last_output_is_readable_after_it_exits() {
     simulate(async {
-        let fixture = Bench::new();
+        let fixture = Fixture::new();
         let node = fixture.boot().await;
-        node.done(&message(1, start(1))).await;
+        node.call_ok(&message(1, start(1))).await;
         read_until(&node, 0, "boot=1").await;
-        node.done(&message(2, stop(0))).await;
+        node.call_ok(&message(2, stop(0))).await;
         let chunk = read(&node, 0, 30_000).await;
         assert!(chunk.closed && !chunk.bytes.is_empty(), "{chunk:?}");
     });
@@ -100,12 +100,12 @@ fn a_guests_last_output_is_readable_after_it_exits() {
 #[test]
 fn offsets_continue_across_a_restart_of_the_guest() {
     simulate(async {
-        let fixture = Bench::new();
+        let fixture = Fixture::new();
         let node = fixture.boot().await;
-        node.done(&message(1, start(1))).await;
+        node.call_ok(&message(1, start(1))).await;
         let offset = read_until(&node, 0, "boot=1").await;
-        node.done(&message(2, stop(0))).await;
-        node.done(&message(3, start(2))).await;
+        node.call_ok(&message(2, stop(0))).await;
+        node.call_ok(&message(3, start(2))).await;
         assert!(read_until(&node, offset, "boot=2").await > offset);
     });
 }
@@ -113,7 +113,7 @@ fn offsets_continue_across_a_restart_of_the_guest() {
 #[test]
 fn a_guest_that_does_not_run_has_a_closed_console() {
     simulate(async {
-        let fixture = Bench::new();
+        let fixture = Fixture::new();
         let node = fixture.boot().await;
         let chunk = read(&node, 0, 30_000).await;
         assert_eq!(chunk, ConsoleChunk { offset: 0, bytes: Vec::new(), closed: true });
@@ -124,9 +124,9 @@ fn a_guest_that_does_not_run_has_a_closed_console() {
 #[test]
 fn too_much_input_at_once_is_refused() {
     simulate(async {
-        let fixture = Bench::new();
+        let fixture = Fixture::new();
         let node = fixture.boot().await;
-        node.done(&message(1, start(1))).await;
+        node.call_ok(&message(1, start(1))).await;
         assert_eq!(write(&node, &[b'x'; 16 * 1024 + 1]).await, Err(FaultCode::WrongInput));
     });
 }

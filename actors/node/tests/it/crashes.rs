@@ -22,11 +22,11 @@ use gantry_storage::fake::{FakeReplica, FakeStorage, FakeStoreEffect};
 use gantry_wire::AskError;
 
 use crate::bench::{
-    Bench, NODE, Node, disk, message, migrate, replica, sent_again, spec, start, step,
+    Fixture, NODE, Node, disk, message, migrate, replica, resent, spec, start, step,
 };
 use crate::every_call::every_call;
 
-async fn start_and_grow(fixture: &Bench, node: &Node, grown: &Volume) {
+async fn start_and_grow(fixture: &Fixture, node: &Node, grown: &Volume) {
     let spec = GuestSpec { disks: vec![disk(fixture)], ..spec(1) };
     let calls: [NodeCall; 3] = [
         new_disk(&disk(fixture)).into(),
@@ -36,17 +36,17 @@ async fn start_and_grow(fixture: &Bench, node: &Node, grown: &Volume) {
     for (op_idx, call) in (0..).zip(calls) {
         let mut message = message(0, call);
         message.step.op_idx = op_idx;
-        node.done(&message).await;
+        node.call_ok(&message).await;
     }
 }
 
-async fn with_disk_and_guest(fixture: &Bench, node: &Node) {
-    node.done(&message(0, new_disk(&disk(fixture)))).await;
-    node.done(&CallNode { step: other_step(), ..message(0, start(1)) }).await;
+async fn create_disk_and_guest(fixture: &Fixture, node: &Node) {
+    node.call_ok(&message(0, new_disk(&disk(fixture)))).await;
+    node.call_ok(&CallNode { step: other_step(), ..message(0, start(1)) }).await;
 }
 
 /// Creates an empty disk, and a source disk with an image.
-async fn with_original(fixture: &Bench, node: &Node, from: &Volume) {
+async fn create_disk_and_source(fixture: &Fixture, node: &Node, from: &Volume) {
     let image = fixture.image().display().to_string();
     let write = DiskWriteImage { disk: from.clone(), image };
     let calls: [NodeCall; 3] =
@@ -54,12 +54,12 @@ async fn with_original(fixture: &Bench, node: &Node, from: &Volume) {
     for (op_idx, call) in (0..).zip(calls) {
         let mut message = message(0, call);
         message.step.op_idx = op_idx;
-        node.done(&message).await;
+        node.call_ok(&message).await;
     }
 }
 
 /// Sets up the guests and disks so that the call has something to do.
-async fn prepare(fixture: &Bench, call: &NodeCall) {
+async fn prepare(fixture: &Fixture, call: &NodeCall) {
     let node = fixture.boot().await;
     match call {
         NodeCall::DiskRemove(_)
@@ -70,14 +70,14 @@ async fn prepare(fixture: &Bench, call: &NodeCall) {
         | NodeCall::InstanceSnapshot(_)
         | NodeCall::InstanceDump(_)
         | NodeCall::DiskFetch(_) => {
-            node.done(&message(0, new_disk(&disk(fixture)))).await;
+            node.call_ok(&message(0, new_disk(&disk(fixture)))).await;
         }
         NodeCall::DiskRename(call) => {
             let old = Volume { location: call.from.clone(), ..disk(fixture) };
-            node.done(&message(0, new_disk(&old))).await;
+            node.call_ok(&message(0, new_disk(&old))).await;
         }
         NodeCall::InstanceResizeDisk(call) => start_and_grow(fixture, &node, &call.disk).await,
-        NodeCall::InstanceHotplug(_) => with_disk_and_guest(fixture, &node).await,
+        NodeCall::InstanceHotplug(_) => create_disk_and_guest(fixture, &node).await,
         NodeCall::DiskSetRole(_)
         | NodeCall::DiskAwaitSync(_)
         | NodeCall::DiskChangeReplica(_)
@@ -86,26 +86,26 @@ async fn prepare(fixture: &Bench, call: &NodeCall) {
                 .create(&new_disk(&replica()))
                 .await
                 .expect("made");
-            node.done(&message(0, new_disk(&replica()))).await;
+            node.call_ok(&message(0, new_disk(&replica()))).await;
         }
-        NodeCall::DiskCopy(call) => with_original(fixture, &node, &call.from).await,
+        NodeCall::DiskCopy(call) => create_disk_and_source(fixture, &node, &call.from).await,
         NodeCall::DiskWipe(_) => {
-            node.done(&message(0, new_disk(&disk(fixture)))).await;
+            node.call_ok(&message(0, new_disk(&disk(fixture)))).await;
             let image = fixture.image().display().to_string();
             let write = message(0, DiskWriteImage { disk: disk(fixture), image });
-            node.done(&CallNode { step: other_step(), ..write }).await;
+            node.call_ok(&CallNode { step: other_step(), ..write }).await;
         }
         NodeCall::InstanceStop(_) | NodeCall::InstanceReboot(_) | NodeCall::InstanceCapture(_) => {
-            node.done(&message(0, start(1))).await;
+            node.call_ok(&message(0, start(1))).await;
         }
         NodeCall::InstanceMigrate(_) | NodeCall::InstanceResume(_) => {
-            node.done(&message(0, start(1))).await;
+            node.call_ok(&message(0, start(1))).await;
             FakeHypervisor::new(&fixture.world, "node2")
                 .accept(&spec(2), &[])
                 .await
                 .expect("taken");
             if matches!(call, NodeCall::InstanceResume(_)) {
-                node.done(&CallNode { step: other_step(), ..message(0, migrate()) }).await;
+                node.call_ok(&CallNode { step: other_step(), ..message(0, migrate()) }).await;
                 assert_eq!(executing(fixture).await, [("node1", false), ("node2", false)]);
             }
         }
@@ -134,7 +134,7 @@ async fn prepare(fixture: &Bench, call: &NodeCall) {
 }
 
 /// Asserts that the call's effect has happened exactly once.
-async fn assert_effect(fixture: &Bench, call: &NodeCall) {
+async fn assert_effect(fixture: &Fixture, call: &NodeCall) {
     match call {
         NodeCall::DiskCreate(_)
         | NodeCall::DiskRemove(_)
@@ -151,7 +151,7 @@ async fn assert_effect(fixture: &Bench, call: &NodeCall) {
         }
         NodeCall::DiskActivate(_) => assert_replica(fixture, MirrorRole::Primary).await,
         NodeCall::InstanceStart(_) | NodeCall::InstanceReboot(_) => {
-            assert_eq!(fixture.running().await, [RunEpoch(1)]);
+            assert_eq!(fixture.running_epochs().await, [RunEpoch(1)]);
         }
         NodeCall::InstanceResizeDisk(call) => {
             let guests = fixture.world.running().await.expect("readable");
@@ -175,7 +175,7 @@ async fn assert_effect(fixture: &Bench, call: &NodeCall) {
         | NodeCall::NodePowerCycle(_) => {
             unreachable!("they have no effect here")
         }
-        NodeCall::InstanceStop(_) => assert_eq!(fixture.running().await, []),
+        NodeCall::InstanceStop(_) => assert_eq!(fixture.running_epochs().await, []),
         NodeCall::InstanceCapture(_) => assert_eq!(executing(fixture).await, [("node1", true)]),
         NodeCall::InstanceAccept(_) => assert_eq!(executing(fixture).await, [("node1", false)]),
         NodeCall::InstanceMigrate(_) => {
@@ -192,7 +192,10 @@ async fn assert_effect(fixture: &Bench, call: &NodeCall) {
         NodeCall::NodeDelay(_) | NodeCall::InstanceCopyDisks(_) => {}
         NodeCall::NodeLeave(_) => assert_eq!(fixture.membership.times_forgotten(), 1),
         NodeCall::NodeTrust(call) => {
-            assert_eq!(*fixture.membership.believed.lock().expect("not poisoned"), call.bundle);
+            assert_eq!(
+                *fixture.membership.trusted_bundle.lock().expect("not poisoned"),
+                call.bundle
+            );
         }
         NodeCall::NodeRenewCertificate(_) => assert_eq!(fixture.membership.times_renewed(), 1),
         NodeCall::DiskFence(_) | NodeCall::NodeReportReplicas(_) => {}
@@ -211,14 +214,14 @@ fn other_step() -> StepId {
 }
 
 /// The node of each guest, and whether the guest is executing.
-async fn executing(fixture: &Bench) -> Vec<(&'static str, bool)> {
+async fn executing(fixture: &Fixture) -> Vec<(&'static str, bool)> {
     let found = fixture.world.running().await.expect("readable").into_iter();
     let named =
         found.map(|guest| (if guest.node == "node1" { "node1" } else { "node2" }, guest.executes));
     named.collect()
 }
 
-async fn assert_replica(fixture: &Bench, role: MirrorRole) {
+async fn assert_replica(fixture: &Fixture, role: MirrorRole) {
     let disks = fixture.store.disks().await.expect("readable");
     let found = disks.iter().find(|disk| disk.node == "node1").and_then(|disk| disk.replica);
     assert_eq!(
@@ -227,7 +230,7 @@ async fn assert_replica(fixture: &Bench, role: MirrorRole) {
     );
 }
 
-async fn assert_disk(fixture: &Bench, call: &NodeCall) {
+async fn assert_disk(fixture: &Fixture, call: &NodeCall) {
     let gone = matches!(call, NodeCall::DiskRemove(_));
     let imaged = matches!(call, NodeCall::DiskWriteImage(_) | NodeCall::DiskCopy(_));
     let size = match call {
@@ -250,7 +253,7 @@ async fn assert_disk(fixture: &Bench, call: &NodeCall) {
 }
 
 async fn crash_and_send_again(call: usize, at: CrashAt, template: DiskTemplate) {
-    let fixture = Bench { template, ..Bench::new() };
+    let fixture = Fixture { template, ..Fixture::new() };
     let call = every_call(&fixture).swap_remove(call);
     if matches!(
         call,
@@ -275,7 +278,7 @@ async fn crash_and_send_again(call: usize, at: CrashAt, template: DiskTemplate) 
     node.crash().await;
 
     let node = fixture.boot().await;
-    let again = sent_again(&first);
+    let again = resent(&first);
     let answer = node.call(&again).await.expect("answered");
     // Gantry cannot tell what an interrupted script has done, so it does not run it again.
     let lost = matches!(at, CrashAt::AfterIntent | CrashAt::AfterEffect);
@@ -294,7 +297,7 @@ async fn crash_and_send_again(call: usize, at: CrashAt, template: DiskTemplate) 
         let fault = answer.clone().expect_err("it does not shut down");
         let expected = if lost { "interrupted by a restart" } else { "did not shut down" };
         assert!(format!("{fault:?}").contains(expected), "{fault:?}");
-        assert_eq!(fixture.running().await, []);
+        assert_eq!(fixture.running_epochs().await, []);
     } else if matches!(call, NodeCall::DiskFetch(_) | NodeCall::InstanceDump(_)) {
         answer.clone().expect_err("nothing is offered");
     } else if matches!(call, NodeCall::StorageModify(_) | NodeCall::StorageRepair(_)) {
@@ -409,7 +412,7 @@ fn a_start_that_crashed_inside_the_hypervisor_is_recovered() {
     for effect in [FakeEffect::Create, FakeEffect::Begin] {
         for point in [CrashPoint::BeforeEffect, CrashPoint::AfterEffect] {
             simulate(async move {
-                let fixture = Bench::new();
+                let fixture = Fixture::new();
                 let node = fixture.boot().await;
                 let call = message(1, start(1));
                 fixture.world.injector().set_crash_hook(Some(hang_at(effect, point)));
@@ -419,8 +422,8 @@ fn a_start_that_crashed_inside_the_hypervisor_is_recovered() {
                 fixture.world.injector().set_crash_hook(None);
                 node.crash().await;
                 let node = fixture.boot().await;
-                node.done(&sent_again(&call)).await;
-                assert_eq!(fixture.running().await, [RunEpoch(1)], "{effect:?} {point:?}");
+                node.call_ok(&resent(&call)).await;
+                assert_eq!(fixture.running_epochs().await, [RunEpoch(1)], "{effect:?} {point:?}");
                 fixture.assert_no_violation().await;
             });
         }
@@ -439,7 +442,7 @@ fn a_disk_call_that_crashed_inside_the_storage_is_recovered() {
     for (call_idx, effect) in effects.into_iter().enumerate() {
         for point in [CrashPoint::BeforeEffect, CrashPoint::AfterEffect] {
             simulate(async move {
-                let fixture = Bench { template: DiskTemplate::Fake, ..Bench::new() };
+                let fixture = Fixture { template: DiskTemplate::Fake, ..Fixture::new() };
                 let call = every_call(&fixture).swap_remove(call_idx);
                 prepare(&fixture, &call).await;
                 let node = fixture.boot().await;
@@ -451,7 +454,7 @@ fn a_disk_call_that_crashed_inside_the_storage_is_recovered() {
                 fixture.store.injector().set_crash_hook(None);
                 node.crash().await;
                 let node = fixture.boot().await;
-                node.done(&sent_again(&first)).await;
+                node.call_ok(&resent(&first)).await;
                 assert_effect(&fixture, &call).await;
             });
         }
@@ -461,7 +464,7 @@ fn a_disk_call_that_crashed_inside_the_storage_is_recovered() {
 #[test]
 fn an_effect_that_was_undone_is_not_done_again() {
     simulate(async {
-        let fixture = Bench::new();
+        let fixture = Fixture::new();
         let spec = CrashSpec { call: "disk.create", at: CrashAt::AfterEffect };
         let node = fixture.boot_with(|sim| CrashPoints::at(spec, move || sim.crash())).await;
         let create = message(1, new_disk(&disk(&fixture)));
@@ -470,10 +473,10 @@ fn an_effect_that_was_undone_is_not_done_again() {
 
         // The job rolls back in a new master term, without resending the first step.
         let node = fixture.boot().await;
-        let mut undo = sent_again(&message(1, DiskRemove { disk: disk(&fixture) }));
+        let mut undo = resent(&message(1, DiskRemove { disk: disk(&fixture) }));
         undo.step.direction = gantry_model::jobs::steps::Direction::Undo;
-        node.done(&undo).await;
-        assert_eq!(node.failed(&create).await.code, FaultCode::StaleToken);
+        node.call_ok(&undo).await;
+        assert_eq!(node.call_err(&create).await.code, FaultCode::StaleToken);
         assert!(!fixture.file_dir().join("web1/disk0").exists());
         let known = InstallTerm { term: undo.term, steps: vec![step(1), undo.step] };
         let known = node.ask(node_path(NODE), known).await.expect("installed");

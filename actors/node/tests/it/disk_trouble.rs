@@ -8,12 +8,12 @@ use gantry_node::{CrashAt, CrashPoints};
 use gantry_runtime::simulate;
 use gantry_wire::AskError;
 
-use crate::bench::{Bench, message, start, stop};
+use crate::bench::{Fixture, message, start, stop};
 use crate::faulty::FaultyDisk;
 
-fn faulty_fixture() -> (Bench, FaultyDisk) {
+fn faulty_fixture() -> (Fixture, FaultyDisk) {
     let disk = FaultyDisk::default();
-    (Bench { journal: Some(disk.clone()), ..Bench::new() }, disk)
+    (Fixture { journal: Some(disk.clone()), ..Fixture::new() }, disk)
 }
 
 #[test]
@@ -22,12 +22,12 @@ fn a_call_that_cannot_be_recorded_is_refused_before_any_effect() {
         let (fixture, disk) = faulty_fixture();
         let node = fixture.boot().await;
         disk.fail_sync(true);
-        let fault = node.failed(&message(1, start(1))).await;
+        let fault = node.call_err(&message(1, start(1))).await;
         assert_eq!(fault.code, FaultCode::EnvironmentError);
         assert!(fault.retryable, "{fault:?}");
-        assert_eq!(fixture.running().await, []);
+        assert_eq!(fixture.running_epochs().await, []);
         disk.fail_sync(false);
-        node.done(&message(1, start(1))).await;
+        node.call_ok(&message(1, start(1))).await;
         fixture.assert_no_violation().await;
     });
 }
@@ -49,7 +49,7 @@ fn an_effect_whose_result_cannot_be_recorded_is_never_reported_as_failed() {
         let call = message(1, start(1));
         let lost = node.call(&call).await.expect_err("not recorded");
         assert!(matches!(lost, AskError::Unknown(_)), "{lost:?}");
-        assert_eq!(fixture.running().await, [RunEpoch(1)]);
+        assert_eq!(fixture.running_epochs().await, [RunEpoch(1)]);
         // While the disk is still broken, resending the call leaves the outcome unknown.
         let lost = node.call(&call).await.expect_err("not readable");
         assert!(matches!(lost, AskError::Unknown(_)), "{lost:?}");
@@ -58,8 +58,8 @@ fn an_effect_whose_result_cannot_be_recorded_is_never_reported_as_failed() {
         disk.cut_power();
 
         let node = fixture.boot().await;
-        node.done(&call).await;
-        assert_eq!(fixture.running().await, [RunEpoch(1)]);
+        node.call_ok(&call).await;
+        assert_eq!(fixture.running_epochs().await, [RunEpoch(1)]);
         fixture.assert_no_violation().await;
     });
 }
@@ -69,12 +69,12 @@ fn tokens_survive_a_power_cut() {
     simulate(async {
         let (fixture, disk) = faulty_fixture();
         let node = fixture.boot().await;
-        node.done(&message(1, start(2))).await;
-        node.done(&message(2, stop(0))).await;
+        node.call_ok(&message(1, start(2))).await;
+        node.call_ok(&message(2, stop(0))).await;
         node.crash().await;
         disk.cut_power();
         let node = fixture.boot().await;
-        assert_eq!(node.failed(&message(3, start(1))).await.code, FaultCode::StaleToken);
-        node.done(&message(4, NodeDelay::new(Millis(1)))).await;
+        assert_eq!(node.call_err(&message(3, start(1))).await.code, FaultCode::StaleToken);
+        node.call_ok(&message(4, NodeDelay::new(Millis(1)))).await;
     });
 }

@@ -14,15 +14,15 @@ use crate::bench::*;
 use crate::oob::oob;
 
 /// Another disk of the same size, to copy from.
-pub(crate) fn original(fixture: &Bench) -> Volume {
+pub(crate) fn source_disk(fixture: &Fixture) -> Volume {
     let uuid = gantry_model::ids::DiskUuid(uuid::Uuid::from_u128(0x0419));
     Volume { uuid, location: rename(fixture).from, ..disk(fixture) }
 }
 
 /// A fetch from a node that this node has no link to.
-fn fetch(fixture: &Bench) -> DiskFetch {
+fn fetch(fixture: &Fixture) -> DiskFetch {
     let disk = disk(fixture);
-    let from = original(fixture).uuid;
+    let from = source_disk(fixture).uuid;
     let source_address = "127.0.0.1:1".into();
     let offset = MiB(0);
     let size = MiB(1);
@@ -38,14 +38,14 @@ fn fetch(fixture: &Bench) -> DiskFetch {
     }
 }
 
-pub(crate) fn snapshot(fixture: &Bench, action: SnapshotAction) -> InstanceSnapshot {
+pub(crate) fn snapshot(fixture: &Fixture, action: SnapshotAction) -> InstanceSnapshot {
     let snapshot = gantry_model::ids::SnapshotUuid(Uuid::max());
     let hypervisor = HypervisorKind::Fake;
     InstanceSnapshot { instance: WEB1, hypervisor, snapshot, disks: vec![disk(fixture)], action }
 }
 
 /// One example of every call. A new call in the model's table must be added here.
-pub(crate) fn every_call(fixture: &Bench) -> Vec<NodeCall> {
+pub(crate) fn every_call(fixture: &Fixture) -> Vec<NodeCall> {
     let image = fixture.image().display().to_string();
     let hypervisor = HypervisorKind::Fake;
     let calls: Vec<NodeCall> = vec![
@@ -53,14 +53,14 @@ pub(crate) fn every_call(fixture: &Bench) -> Vec<NodeCall> {
         DiskRemove { disk: disk(fixture) }.into(),
         DiskWriteImage { disk: disk(fixture), image: image.clone() }.into(),
         DiskWipe { disk: disk(fixture), offset: MiB(0), size: MiB(1) }.into(),
-        DiskGrow { disk: grown(fixture) }.into(),
+        DiskGrow { disk: grown_disk(fixture) }.into(),
         rename(fixture).into(),
         DiskSetRole { disk: replica(), role: MirrorRole::Primary, force: false }.into(),
         DiskAwaitSync { disk: replica(), report_after: None }.into(),
         DiskChangeReplica { disk: replica(), change: ReplicaChange::Connect }.into(),
         DiskActivate { disk: replica(), active: true }.into(),
         DiskFence { disk: disk(fixture) }.into(),
-        DiskCopy { disk: disk(fixture), from: original(fixture) }.into(),
+        DiskCopy { disk: disk(fixture), from: source_disk(fixture) }.into(),
         DiskOffer { disk: disk(fixture), to: Some(NODE) }.into(),
         fetch(fixture).into(),
         start(1).into(),
@@ -68,7 +68,7 @@ pub(crate) fn every_call(fixture: &Bench) -> Vec<NodeCall> {
         reboot().into(),
         InstanceAccept { spec: spec(2), from: NODE, with_disks: false }.into(),
         migrate().into(),
-        InstanceResizeDisk { hypervisor, disk: grown(fixture) }.into(),
+        InstanceResizeDisk { hypervisor, disk: grown_disk(fixture) }.into(),
         InstanceHotplug { instance: WEB1, hypervisor, change: Hotplug::AddDisk(disk(fixture)) }
             .into(),
         InstanceResume { instance: WEB1, hypervisor, epoch: RunEpoch(1), rest_from: None }.into(),
@@ -117,7 +117,7 @@ fn capture() -> gantry_model::rpc::calls::InstanceCapture {
     gantry_model::rpc::calls::InstanceCapture { instance: WEB1, hypervisor, disks, take: true }
 }
 
-fn dump(fixture: &Bench) -> gantry_model::rpc::calls::InstanceDump {
+fn dump(fixture: &Fixture) -> gantry_model::rpc::calls::InstanceDump {
     gantry_model::rpc::calls::InstanceDump {
         disk: disk(fixture),
         direction: gantry_model::rpc::calls::DumpDirection::Export,
@@ -135,7 +135,7 @@ fn begin_export() -> gantry_model::rpc::calls::NodeExport {
     gantry_model::rpc::calls::NodeExport::Begin { name: spec(1).name, instance: WEB1, from: NODE }
 }
 
-fn store_image(fixture: &Bench) -> gantry_model::rpc::calls::NodeImage {
+fn store_image(fixture: &Fixture) -> gantry_model::rpc::calls::NodeImage {
     let source = gantry_model::config::images::ImageSource {
         image: fixture.image().display().to_string(),
         checksum: None,
@@ -147,7 +147,7 @@ fn store_image(fixture: &Bench) -> gantry_model::rpc::calls::NodeImage {
     gantry_model::rpc::calls::NodeImage { image: gantry_model::ids::ImageUuid(WEB1.0), action }
 }
 
-pub(crate) fn prepare_repository(fixture: &Bench) -> gantry_model::rpc::calls::NodeBackup {
+pub(crate) fn prepare_repository(fixture: &Fixture) -> gantry_model::rpc::calls::NodeBackup {
     let location = fixture.dir.path().join("backups").display().to_string();
     let secrets = [("key".into(), "5e".repeat(32))].into_iter().collect();
     let name = "main".parse().expect("a name");

@@ -10,7 +10,7 @@ use gantry_model::units::MiB;
 use gantry_runtime::simulate;
 use gantry_storage::conformance::new_disk;
 
-use crate::bench::{Bench, NODE, Node, WEB1, disk, message, spec, start};
+use crate::bench::{Fixture, NODE, Node, WEB1, disk, message, spec, start};
 
 async fn ask(node: &Node, query: FactQuery) -> Fact {
     let gather = GatherFacts { queries: vec![query] };
@@ -29,11 +29,11 @@ fn reason(fact: Fact) -> String {
 #[test]
 fn a_guest_query_returns_the_current_state() {
     simulate(async {
-        let fixture = Bench::new();
+        let fixture = Fixture::new();
         let node = fixture.boot().await;
         let query = FactQuery::Guest { instance: WEB1, hypervisor: HypervisorKind::Fake };
         assert_eq!(ask(&node, query.clone()).await, Fact::Guest(None));
-        node.done(&message(1, start(1))).await;
+        node.call_ok(&message(1, start(1))).await;
         assert!(matches!(ask(&node, query).await, Fact::Guest(Some(_))));
         let query = FactQuery::Guest { instance: WEB1, hypervisor: HypervisorKind::Kvm };
         assert!(reason(ask(&node, query).await).contains("kvm"));
@@ -43,12 +43,12 @@ fn a_guest_query_returns_the_current_state() {
 #[test]
 fn a_guest_can_run_when_its_disks_exist() {
     simulate(async {
-        let fixture = Bench::new();
+        let fixture = Fixture::new();
         let node = fixture.boot().await;
         let with_disk = GuestSpec { disks: vec![disk(&fixture)], ..spec(1) };
         let query = FactQuery::CanRun(Box::new(with_disk.clone()));
         assert!(reason(ask(&node, query.clone()).await).contains("disk 0"));
-        node.done(&message(1, new_disk(&disk(&fixture)))).await;
+        node.call_ok(&message(1, new_disk(&disk(&fixture)))).await;
         assert!(matches!(ask(&node, query).await, Fact::CanRun { .. }));
 
         let kvm = GuestSpec { hvparams: KvmParams::default().into(), ..spec(1) };
@@ -61,7 +61,7 @@ fn a_guest_can_run_when_its_disks_exist() {
 #[test]
 fn file_storage_and_images_are_inspected() {
     simulate(async {
-        let fixture = Bench::new();
+        let fixture = Fixture::new();
         let node = fixture.boot().await;
         let free_space = |pool: &str, shared| FactQuery::FreeSpace {
             template: if shared { DiskTemplate::SharedFile } else { DiskTemplate::File },
@@ -89,9 +89,9 @@ fn file_storage_and_images_are_inspected() {
 #[test]
 fn the_node_is_measured_and_answers_keep_the_order_of_queries() {
     simulate(async {
-        let fixture = Bench::new();
+        let fixture = Fixture::new();
         let node = fixture.boot().await;
-        node.done(&message(1, start(1))).await;
+        node.call_ok(&message(1, start(1))).await;
         let image = FactQuery::Image { path: "x".to_owned() };
         let gather = GatherFacts { queries: vec![FactQuery::Node, image, FactQuery::Node] };
         let facts = node.ask(node_path(NODE), gather).await.expect("answered");
@@ -112,9 +112,9 @@ fn the_node_is_measured_and_answers_keep_the_order_of_queries() {
 #[test]
 fn the_actors_of_a_node_are_listed() {
     simulate(async {
-        let fixture = Bench::new();
+        let fixture = Fixture::new();
         let node = fixture.boot().await;
-        node.done(&message(1, start(1))).await;
+        node.call_ok(&message(1, start(1))).await;
         let rows = node.ask(node_path(NODE), QueryActors {}).await.expect("answered");
         let paths: Vec<_> = rows.iter().map(|row| row.path.as_str()).collect();
         assert!(paths.contains(&format!("/instance/{WEB1}").as_str()), "{paths:?}");
@@ -125,9 +125,9 @@ fn the_actors_of_a_node_are_listed() {
 #[test]
 fn the_last_turns_of_actors_are_listed_newest_first() {
     simulate(async {
-        let fixture = Bench::new();
+        let fixture = Fixture::new();
         let node = fixture.boot().await;
-        node.done(&message(1, start(1))).await;
+        node.call_ok(&message(1, start(1))).await;
         let query = |path: Option<String>, limit| QueryFlight { path, limit };
         let all_rows = node.ask(node_path(NODE), query(None, 1000)).await.expect("answered");
         assert!(all_rows.is_sorted_by(|newer, older| newer.at >= older.at), "{all_rows:?}");
@@ -144,7 +144,7 @@ fn the_last_turns_of_actors_are_listed_newest_first() {
 #[test]
 fn the_flight_record_of_an_unknown_actor_is_refused() {
     simulate(async {
-        let fixture = Bench::new();
+        let fixture = Fixture::new();
         let node = fixture.boot().await;
         for (path, code) in
             [("/node/nobody", FaultCode::UnknownEntity), ("no path", FaultCode::WrongInput)]
@@ -159,7 +159,7 @@ fn the_flight_record_of_an_unknown_actor_is_refused() {
 #[test]
 fn a_node_without_peers_has_no_links() {
     simulate(async {
-        let fixture = Bench::new();
+        let fixture = Fixture::new();
         let node = fixture.boot().await;
         let table = node.ask(node_path(NODE), QueryLinks {}).await.expect("answered");
         assert!(table.rows.iter().all(|row| row.counts.is_none()), "{table:?}");

@@ -7,18 +7,18 @@ use gantry_node::journal::Medium;
 use redb::StorageBackend;
 
 #[derive(Debug, Default)]
-struct Platter {
+struct DiskState {
     /// What survives a power cut.
     flushed: Vec<u8>,
     /// What reads return.
-    present: Vec<u8>,
+    current: Vec<u8>,
     bytes_max: Option<u64>,
     sync_fails: bool,
 }
 
 /// Clones share the contents, so the data survives reopening.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct FaultyDisk(Arc<Mutex<Platter>>);
+pub(crate) struct FaultyDisk(Arc<Mutex<DiskState>>);
 
 impl FaultyDisk {
     pub(crate) fn medium(&self) -> Medium {
@@ -32,13 +32,13 @@ impl FaultyDisk {
     /// Discards everything that was not flushed.
     pub(crate) fn cut_power(&self) {
         let mut state = self.0.lock().expect("not poisoned");
-        state.present = state.flushed.clone();
+        state.current = state.flushed.clone();
     }
 
     /// Makes the disk refuse to grow beyond its current size; `false` lifts the limit.
     pub(crate) fn set_full(&self, full: bool) {
         let mut state = self.0.lock().expect("not poisoned");
-        state.bytes_max = full.then_some(state.present.len() as u64);
+        state.bytes_max = full.then_some(state.current.len() as u64);
     }
 
     pub(crate) fn fail_sync(&self, fails: bool) {
@@ -48,13 +48,13 @@ impl FaultyDisk {
 
 impl StorageBackend for FaultyDisk {
     fn len(&self) -> std::io::Result<u64> {
-        Ok(self.0.lock().expect("not poisoned").present.len() as u64)
+        Ok(self.0.lock().expect("not poisoned").current.len() as u64)
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> std::io::Result<()> {
         let state = self.0.lock().expect("not poisoned");
         let from = offset as usize;
-        let bytes = state.present.get(from..from + out.len());
+        let bytes = state.current.get(from..from + out.len());
         out.copy_from_slice(bytes.ok_or(std::io::ErrorKind::UnexpectedEof)?);
         Ok(())
     }
@@ -64,7 +64,7 @@ impl StorageBackend for FaultyDisk {
         if state.bytes_max.is_some_and(|max| len > max) {
             return Err(std::io::ErrorKind::StorageFull.into());
         }
-        state.present.resize(len as usize, 0);
+        state.current.resize(len as usize, 0);
         Ok(())
     }
 
@@ -73,7 +73,7 @@ impl StorageBackend for FaultyDisk {
         if state.sync_fails {
             return Err(std::io::Error::other("simulated: the disk is gone"));
         }
-        state.flushed = state.present.clone();
+        state.flushed = state.current.clone();
         Ok(())
     }
 
@@ -81,7 +81,7 @@ impl StorageBackend for FaultyDisk {
         let mut state = self.0.lock().expect("not poisoned");
         let end = offset as usize + data.len();
         state
-            .present
+            .current
             .get_mut(offset as usize..end)
             .ok_or(std::io::ErrorKind::UnexpectedEof)?
             .copy_from_slice(data);

@@ -8,22 +8,22 @@ use gantry_model::rpc::calls::{InstanceStart, instance_path};
 use gantry_model::rpc::report::GuestState;
 use gantry_runtime::simulate;
 
-use crate::bench::{Bench, WEB1, eventually, message, spec, start, stop};
+use crate::bench::{Fixture, WEB1, eventually, message, spec, start, stop};
 
 #[test]
 fn guests_outlive_the_agent_and_are_adopted() {
     simulate(async {
-        let fixture = Bench::new();
+        let fixture = Fixture::new();
         let node = fixture.boot().await;
-        node.done(&message(1, start(1))).await;
+        node.call_ok(&message(1, start(1))).await;
         node.crash().await;
-        fixture.leader.see(|observed| *observed = Default::default());
+        fixture.leader.with_state(|observed| *observed = Default::default());
 
         let node = fixture.boot().await;
         assert!(node.system.is_live(&instance_path(WEB1)), "adopted before it is ready");
         let reported = || fixture.leader.epoch(WEB1) == Some(RunEpoch(1));
         eventually("it is in the first report", reported).await;
-        node.done(&message(2, stop(0))).await;
+        node.call_ok(&message(2, stop(0))).await;
         eventually("its end is reported", || fixture.leader.epoch(WEB1).is_none()).await;
         fixture.assert_no_violation().await;
     });
@@ -32,9 +32,9 @@ fn guests_outlive_the_agent_and_are_adopted() {
 #[test]
 fn a_guest_that_died_while_the_agent_was_down_is_not_reported() {
     simulate(async {
-        let fixture = Bench::new();
+        let fixture = Fixture::new();
         let node = fixture.boot().await;
-        node.done(&message(1, start(1))).await;
+        node.call_ok(&message(1, start(1))).await;
         eventually("it is reported", || fixture.leader.epoch(WEB1).is_some()).await;
         node.crash().await;
         fixture.world.crash_guest(WEB1).await.expect("dies");
@@ -47,13 +47,14 @@ fn a_guest_that_died_while_the_agent_was_down_is_not_reported() {
 #[test]
 fn a_guest_with_an_unreadable_record_is_reported_as_unreadable_not_as_stopped() {
     simulate(async {
-        let fixture = Bench::new();
+        let fixture = Fixture::new();
         let node = fixture.boot().await;
-        node.done(&message(1, start(1))).await;
+        node.call_ok(&message(1, start(1))).await;
         eventually("it is reported", || fixture.leader.epoch(WEB1).is_some()).await;
         fixture.world.set_unreadable(WEB1, true).await.expect("fault is injected");
 
-        let unreadable = || fixture.leader.see(|observed| observed.unreadable.first().cloned());
+        let unreadable =
+            || fixture.leader.with_state(|observed| observed.unreadable.first().cloned());
         // Reported with the next full listing at the latest.
         eventually("the guest is reported as unreadable", || unreadable().is_some()).await;
         let unreadable_guest = unreadable().expect("just seen");
@@ -67,14 +68,14 @@ fn a_guest_with_an_unreadable_record_is_reported_as_unreadable_not_as_stopped() 
             unreadable_guest.reason
         );
         assert_eq!(fixture.leader.epoch(WEB1), Some(RunEpoch(1)), "the last known state is kept");
-        let fault = node.failed(&message(2, start(2))).await;
+        let fault = node.call_err(&message(2, start(2))).await;
         assert!(fault.one_line().contains("reading the record"), "{}", fault.one_line());
 
         node.crash().await;
-        fixture.leader.see(|observed| *observed = Default::default());
+        fixture.leader.with_state(|observed| *observed = Default::default());
         let node = fixture.boot().await;
         eventually("the new agent reports it as unreadable", || unreadable().is_some()).await;
-        node.failed(&message(3, start(2))).await;
+        node.call_err(&message(3, start(2))).await;
         fixture.assert_no_violation().await;
 
         fixture.world.set_unreadable(WEB1, false).await.expect("fault is cleared");
@@ -86,9 +87,9 @@ fn a_guest_with_an_unreadable_record_is_reported_as_unreadable_not_as_stopped() 
 #[test]
 fn a_guest_that_dies_is_reported_at_once() {
     simulate(async {
-        let fixture = Bench::new();
+        let fixture = Fixture::new();
         let node = fixture.boot().await;
-        node.done(&message(1, start(1))).await;
+        node.call_ok(&message(1, start(1))).await;
         eventually("it is reported", || fixture.leader.epoch(WEB1).is_some()).await;
         fixture.world.crash_guest(WEB1).await.expect("dies");
         // Much shorter than the intervals of full listings and measurements.
@@ -100,22 +101,25 @@ fn a_guest_that_dies_is_reported_at_once() {
 #[test]
 fn a_user_shutdown_is_distinguished_from_a_crash() {
     simulate(async {
-        let fixture = Bench::new();
+        let fixture = Fixture::new();
         let node = fixture.boot().await;
-        node.done(&message(1, start(1))).await;
+        node.call_ok(&message(1, start(1))).await;
         eventually("it is reported", || fixture.leader.epoch(WEB1).is_some()).await;
         fixture.world.user_shutdown(WEB1).await.expect("shuts down");
-        let state =
-            || fixture.leader.see(|observed| observed.guests.get(&WEB1).map(|guest| guest.state));
+        let state = || {
+            fixture
+                .leader
+                .with_state(|observed| observed.guests.get(&WEB1).map(|guest| guest.state))
+        };
         eventually("the shutdown is reported", || state() == Some(GuestState::Shutdown)).await;
         // Longer than the listing interval: the state stays although the guest is no longer listed.
         tokio::time::sleep(Duration::from_secs(180)).await;
         assert_eq!(state(), Some(GuestState::Shutdown));
-        node.done(&message(2, start(2))).await;
+        node.call_ok(&message(2, start(2))).await;
         eventually("it runs again", || state() == Some(GuestState::Running)).await;
         fixture.world.user_shutdown(WEB1).await.expect("shuts down");
         eventually("it is reported again", || state() == Some(GuestState::Shutdown)).await;
-        node.done(&message(3, stop(0))).await;
+        node.call_ok(&message(3, stop(0))).await;
         eventually("a job has stopped it", || state().is_none()).await;
     });
 }
@@ -123,12 +127,13 @@ fn a_user_shutdown_is_distinguished_from_a_crash() {
 #[test]
 fn a_start_without_a_hypervisor_event_is_reported() {
     simulate(async {
-        let fixture = Bench::new();
+        let fixture = Fixture::new();
         let node = fixture.boot().await;
-        node.done(&message(1, InstanceStart { spec: spec(1), paused: true })).await;
+        node.call_ok(&message(1, InstanceStart { spec: spec(1), paused: true })).await;
         tokio::time::sleep(Duration::from_secs(1)).await;
-        let state =
-            fixture.leader.see(|observed| observed.guests.get(&WEB1).map(|guest| guest.state));
+        let state = fixture
+            .leader
+            .with_state(|observed| observed.guests.get(&WEB1).map(|guest| guest.state));
         assert_eq!(state, Some(GuestState::Paused));
     });
 }
@@ -136,16 +141,16 @@ fn a_start_without_a_hypervisor_event_is_reported() {
 #[test]
 fn the_actor_of_a_guest_lives_as_long_as_the_guest() {
     simulate(async {
-        let fixture = Bench::new();
+        let fixture = Fixture::new();
         let node = fixture.boot().await;
-        node.done(&message(1, start(1))).await;
+        node.call_ok(&message(1, start(1))).await;
         tokio::time::sleep(Duration::from_secs(3600)).await;
         assert!(node.system.is_live(&instance_path(WEB1)));
         fixture.world.crash_guest(WEB1).await.expect("dies");
         let ended = || !node.system.is_live(&instance_path(WEB1));
         eventually("it is passivated", ended).await;
         // The next start spawns the actor again.
-        node.done(&message(2, start(2))).await;
+        node.call_ok(&message(2, start(2))).await;
         assert!(node.system.is_live(&instance_path(WEB1)));
     });
 }

@@ -13,7 +13,7 @@ use gantry_storage::StorageRegistry;
 use crate::bench::{Leader, hooks};
 use crate::real::Agent;
 
-fn put(dir: &Path, relative_path: &str, text: &str) {
+fn write_script(dir: &Path, relative_path: &str, text: &str) {
     let path = dir.join("hooks").join(relative_path);
     std::fs::create_dir_all(path.parent().expect("has a parent")).expect("created");
     std::fs::write(&path, text).expect("written");
@@ -27,14 +27,18 @@ async fn a_script_gets_only_the_hook_environment() {
     let path = dir.path();
     let dump_env =
         format!("#!/bin/sh\nenv > {}/told\nread line || echo no input\n", path.display());
-    put(path, "instance-start-pre.d/10-tell", &dump_env);
-    put(path, "instance-start-pre.d/20-refuse", "#!/bin/sh\necho no\necho owner >&2\nexit 3\n");
-    put(path, "instance-start-pre.d/30-broken", "#!/no/such/interpreter\n");
-    put(path, "instance-start-post.d/10-fail", "#!/bin/sh\nkill -9 $$\n");
+    write_script(path, "instance-start-pre.d/10-tell", &dump_env);
+    write_script(
+        path,
+        "instance-start-pre.d/20-refuse",
+        "#!/bin/sh\necho no\necho owner >&2\nexit 3\n",
+    );
+    write_script(path, "instance-start-pre.d/30-broken", "#!/no/such/interpreter\n");
+    write_script(path, "instance-start-post.d/10-fail", "#!/bin/sh\nkill -9 $$\n");
     let no_backends = |_: &_| (HypervisorRegistry::new(), StorageRegistry::new());
     let agent = Agent::start(path, 1, &Leader::default(), no_backends).await;
 
-    let CallOutcome { answer, warnings, .. } = agent.done(1, hooks(HookPhase::Pre)).await;
+    let CallOutcome { answer, warnings, .. } = agent.call_ok(1, hooks(HookPhase::Pre)).await;
     let Some(CallAnswer::Denials(denials)) = answer else { panic!("nobody refused") };
     assert_eq!(warnings, [""; 0]);
     let outputs: Vec<(&str, &str)> =
@@ -59,7 +63,7 @@ async fn a_script_gets_only_the_hook_environment() {
     ];
     assert_eq!(env, BTreeMap::from(expected));
 
-    let post_outcome = agent.done(2, hooks(HookPhase::Post)).await;
+    let post_outcome = agent.call_ok(2, hooks(HookPhase::Post)).await;
     let expected = "On node1 script instance-start-post.d/10-fail failed, output: (no output)";
     assert_eq!((post_outcome.warnings, post_outcome.answer), (vec![expected.to_owned()], None));
     agent.stop().await;

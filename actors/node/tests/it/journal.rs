@@ -61,7 +61,7 @@ fn done(note: &str) -> StepResult {
     StepResult::Done(CallOutcome::with_notes(vec![note.to_owned()]))
 }
 
-fn journal() -> (tempfile::TempDir, Journal) {
+fn open_journal() -> (tempfile::TempDir, Journal) {
     let dir = tempfile::tempdir().expect("a directory");
     let journal = Journal::open(&dir.path().join("agent.redb")).expect("opens");
     (dir, journal)
@@ -69,7 +69,7 @@ fn journal() -> (tempfile::TempDir, Journal) {
 
 #[test]
 fn a_step_is_new_then_open_then_finished() {
-    let (_dir, journal) = journal();
+    let (_dir, journal) = open_journal();
     let call = delay(step(1, 0), 10);
     assert_eq!(journal.begin(&call, NOW).expect("new"), Begin::New);
     assert_eq!(journal.begin(&call, NOW).expect("open"), Begin::Open(Box::new(call.clone())));
@@ -79,7 +79,7 @@ fn a_step_is_new_then_open_then_finished() {
 
 #[test]
 fn the_journal_survives_reopening() {
-    let (dir, journal) = journal();
+    let (dir, journal) = open_journal();
     let finished = delay(step(1, 0), 10);
     let open = delay(step(1, 1), 10);
     journal.begin(&finished, NOW).expect("new");
@@ -93,26 +93,26 @@ fn the_journal_survives_reopening() {
     let old = CallNode { term: MasterTerm(4), ..delay(step(1, 2), 1) };
     assert!(matches!(
         journal.begin(&old, NOW),
-        Err(JournalError::StaleReign { given: MasterTerm(4), seen: MasterTerm(5) })
+        Err(JournalError::StaleTerm { given: MasterTerm(4), seen: MasterTerm(5) })
     ));
 }
 
 #[test]
 fn a_new_attempt_gets_the_result_of_the_old_one() {
-    let (_dir, journal) = journal();
+    let (_dir, journal) = open_journal();
     let call = delay(step(1, 0), 10);
     journal.begin(&call, NOW).expect("new");
     journal.finish(call.step, &done("a")).expect("recorded");
     let again = CallNode { attempt: JobAttempt(2), term: MasterTerm(6), ..call.clone() };
     assert_eq!(journal.begin(&again, NOW).expect("over"), Begin::Finished(done("a")));
-    assert!(matches!(journal.begin(&call, NOW), Err(JournalError::StaleReign { .. })));
+    assert!(matches!(journal.begin(&call, NOW), Err(JournalError::StaleTerm { .. })));
     let late = CallNode { term: MasterTerm(6), ..call };
     assert!(matches!(journal.begin(&late, NOW), Err(JournalError::StaleAttempt { .. })));
 }
 
 #[test]
 fn attempts_are_fenced_per_job() {
-    let (_dir, journal) = journal();
+    let (_dir, journal) = open_journal();
     journal.admit(MasterTerm(5), JobAttempt(9), JobId(1)).expect("admitted");
     journal.admit(MasterTerm(5), JobAttempt(1), JobId(2)).expect("admitted");
     let error = journal.admit(MasterTerm(5), JobAttempt(8), JobId(1)).expect_err("stale");
@@ -121,7 +121,7 @@ fn attempts_are_fenced_per_job() {
 
 #[test]
 fn a_refused_call_leaves_no_trace() {
-    let (_dir, journal) = journal();
+    let (_dir, journal) = open_journal();
     journal.admit(MasterTerm(5), JobAttempt(9), JobId(1)).expect("admitted");
     let flushes = journal.flushes();
     journal.begin(&delay(step(1, 0), 10), NOW).expect_err("stale attempt");
@@ -131,7 +131,7 @@ fn a_refused_call_leaves_no_trace() {
 
 #[test]
 fn another_call_under_the_same_step_is_refused_and_both_are_named() {
-    let (_dir, journal) = journal();
+    let (_dir, journal) = open_journal();
     journal.begin(&delay(step(1, 0), 10), NOW).expect("new");
     let error = journal.begin(&start(step(1, 0), 1), NOW).expect_err("another call");
     assert_eq!(error.code(), FaultCode::InternalError);
@@ -143,7 +143,7 @@ fn another_call_under_the_same_step_is_refused_and_both_are_named() {
 
 #[test]
 fn a_start_of_an_older_epoch_is_refused_even_after_pruning() {
-    let (dir, journal) = journal();
+    let (dir, journal) = open_journal();
     let newer = start(step(2, 0), 4);
     journal.begin(&newer, NOW).expect("new");
     journal.finish(newer.step, &done("runs")).expect("recorded");
@@ -157,7 +157,7 @@ fn a_start_of_an_older_epoch_is_refused_even_after_pruning() {
 
 #[test]
 fn an_open_start_superseded_by_a_newer_epoch_is_refused() {
-    let (_dir, journal) = journal();
+    let (_dir, journal) = open_journal();
     journal.begin(&start(step(1, 0), 1), NOW).expect("new");
     journal.begin(&start(step(1, 1), 2), NOW).expect("new");
     assert!(matches!(
@@ -168,26 +168,26 @@ fn an_open_start_superseded_by_a_newer_epoch_is_refused() {
 
 #[test]
 fn installing_a_master_term_returns_the_results_so_far() {
-    let (_dir, journal) = journal();
+    let (_dir, journal) = open_journal();
     let finished = delay(step(1, 0), 10);
     let open = delay(step(1, 1), 10);
     journal.begin(&finished, NOW).expect("new");
     journal.finish(finished.step, &done("a")).expect("recorded");
     journal.begin(&open, NOW).expect("new");
     let steps = [finished.step, open.step, step(1, 2)];
-    let results = journal.install_reign(MasterTerm(8), &steps).expect("installed");
+    let results = journal.install_term(MasterTerm(8), &steps).expect("installed");
     assert_eq!(results, vec![(steps[0], Some(done("a"))), (steps[1], None), (steps[2], None)]);
-    assert!(matches!(journal.begin(&open, NOW), Err(JournalError::StaleReign { .. })));
+    assert!(matches!(journal.begin(&open, NOW), Err(JournalError::StaleTerm { .. })));
     assert!(matches!(
-        journal.install_reign(MasterTerm(7), &steps),
-        Err(JournalError::StaleReign { .. })
+        journal.install_term(MasterTerm(7), &steps),
+        Err(JournalError::StaleTerm { .. })
     ));
-    journal.install_reign(MasterTerm(8), &steps).expect("the same again");
+    journal.install_term(MasterTerm(8), &steps).expect("the same again");
 }
 
 #[test]
 fn settled_jobs_are_forgotten_and_never_begin_again() {
-    let (_dir, journal) = journal();
+    let (_dir, journal) = open_journal();
     for job in 1..=3 {
         journal.begin(&delay(step(job, 0), 10), NOW).expect("new");
     }
@@ -206,20 +206,20 @@ fn settled_jobs_are_forgotten_and_never_begin_again() {
 
 #[test]
 fn the_highest_seen_revision_is_recorded() {
-    let (_dir, journal) = journal();
+    let (_dir, journal) = open_journal();
     assert_eq!(journal.revision().expect("reads"), Revision(0));
     // A master term is identified by the revision at which it began.
     journal.begin(&delay(step(1, 0), 10), NOW).expect("new");
     assert_eq!(journal.revision().expect("reads"), Revision(5));
     let call = CallNode { revision: Revision(40), ..delay(step(1, 1), 10) };
     journal.begin(&call, NOW).expect("new");
-    journal.note_revision(Revision(30)).expect("older");
+    journal.record_revision(Revision(30)).expect("older");
     assert_eq!(journal.revision().expect("reads"), Revision(40));
 }
 
 #[test]
 fn no_call_can_settle_its_own_job() {
-    let (_dir, journal) = journal();
+    let (_dir, journal) = open_journal();
     let call = CallNode { settled_below: JobId(99), ..delay(step(3, 0), 10) };
     journal.begin(&call, NOW).expect("new");
     assert_eq!(journal.begin(&call, NOW).expect("open"), Begin::Open(Box::new(call.clone())));
@@ -227,7 +227,7 @@ fn no_call_can_settle_its_own_job() {
 
 #[test]
 fn a_recorded_result_cannot_be_changed() {
-    let (_dir, journal) = journal();
+    let (_dir, journal) = open_journal();
     let call = delay(step(1, 0), 10);
     assert!(matches!(journal.finish(call.step, &done("a")), Err(JournalError::NotBegun { .. })));
     journal.begin(&call, NOW).expect("new");
@@ -241,7 +241,7 @@ fn a_recorded_result_cannot_be_changed() {
 #[test]
 fn concurrent_writers_share_flushes() {
     const WRITERS: u64 = 32;
-    let (_dir, journal) = journal();
+    let (_dir, journal) = open_journal();
     let journal = Arc::new(journal);
     let barrier = Arc::new(Barrier::new(WRITERS as usize));
     let before = journal.flushes();

@@ -11,7 +11,7 @@ use gantry_model::units::{Millis, Timestamp};
 use gantry_node::journal::{Journal, JournalError};
 use gantry_runtime::simulate;
 
-use crate::bench::{Bench, Node, WEB1, disk, eventually, message, spec, start, stop};
+use crate::bench::{Fixture, Node, WEB1, disk, eventually, message, spec, start, stop};
 
 async fn list(node: &Node) -> LocalGuests {
     node.ask(local_path(), QueryLocalGuests { check_master: true }).await.expect("listed")
@@ -29,9 +29,9 @@ async fn stop_locally(node: &Node, force: bool) -> Result<Vec<String>, Fault> {
 #[test]
 fn without_a_master_a_guest_is_stopped_and_restarted_with_its_last_spec() {
     simulate(async {
-        let fixture = Bench::new();
+        let fixture = Fixture::new();
         let node = fixture.boot().await;
-        node.done(&message(1, start(3))).await;
+        node.call_ok(&message(1, start(3))).await;
         let guests = list(&node).await;
         assert!(matches!(guests.master, MasterReachability::Unreachable { .. }), "{guests:?}");
         let [guest] = &guests.guests[..] else { panic!("one guest: {guests:?}") };
@@ -40,11 +40,15 @@ fn without_a_master_a_guest_is_stopped_and_restarted_with_its_last_spec() {
         assert!(guest.since.is_some());
 
         stop_locally(&node, false).await.expect("stopped");
-        assert_eq!(fixture.running().await, []);
+        assert_eq!(fixture.running_epochs().await, []);
         assert_eq!(list(&node).await.guests[0].state, None, "known, and down");
         tokio::time::sleep(std::time::Duration::from_secs(60)).await;
         start_locally(&node, false).await.expect("started");
-        assert_eq!(fixture.running().await, [RunEpoch(3)], "only the Raft log assigns new epochs");
+        assert_eq!(
+            fixture.running_epochs().await,
+            [RunEpoch(3)],
+            "only the Raft log assigns new epochs"
+        );
         assert!(list(&node).await.guests[0].since > guest.since, "it runs since the new start");
         let reported = || fixture.leader.epoch(WEB1) == Some(RunEpoch(3));
         eventually("the guest is reported", reported).await;
@@ -55,13 +59,13 @@ fn without_a_master_a_guest_is_stopped_and_restarted_with_its_last_spec() {
 #[test]
 fn a_guest_that_runs_is_not_started_a_second_time() {
     simulate(async {
-        let fixture = Bench::new();
+        let fixture = Fixture::new();
         let node = fixture.boot().await;
-        node.done(&message(1, start(1))).await;
+        node.call_ok(&message(1, start(1))).await;
         let fault = start_locally(&node, true).await.expect_err("it runs");
         assert_eq!(fault.code, FaultCode::WrongState);
         assert!(fault.one_line().contains("already running here"), "{}", fault.one_line());
-        assert_eq!(fixture.running().await, [RunEpoch(1)]);
+        assert_eq!(fixture.running_epochs().await, [RunEpoch(1)]);
         fixture.assert_no_violation().await;
     });
 }
@@ -69,13 +73,16 @@ fn a_guest_that_runs_is_not_started_a_second_time() {
 #[test]
 fn a_guest_that_shut_itself_down_can_be_started_again() {
     simulate(async {
-        let fixture = Bench::new();
+        let fixture = Fixture::new();
         let node = fixture.boot().await;
-        node.done(&message(1, start(1))).await;
+        node.call_ok(&message(1, start(1))).await;
         fixture.world.user_shutdown(WEB1).await.expect("shuts down");
         start_locally(&node, false).await.expect("started");
-        let state =
-            || fixture.leader.see(|observed| observed.guests.get(&WEB1).map(|guest| guest.state));
+        let state = || {
+            fixture
+                .leader
+                .with_state(|observed| observed.guests.get(&WEB1).map(|guest| guest.state))
+        };
         eventually("it is seen to run", || state() == Some(GuestState::Running)).await;
         fixture.assert_no_violation().await;
     });
@@ -84,7 +91,7 @@ fn a_guest_that_shut_itself_down_can_be_started_again() {
 #[test]
 fn a_node_cannot_start_a_guest_that_it_has_never_run() {
     simulate(async {
-        let fixture = Bench::new();
+        let fixture = Fixture::new();
         let node = fixture.boot().await;
         let fault = start_locally(&node, false).await.expect_err("unknown");
         assert_eq!(fault.code, FaultCode::UnknownEntity);
@@ -95,18 +102,21 @@ fn a_node_cannot_start_a_guest_that_it_has_never_run() {
 #[test]
 fn a_reachable_master_is_bypassed_only_with_force() {
     simulate(async {
-        let fixture = Bench::new();
+        let fixture = Fixture::new();
         let node = fixture.boot().await;
-        node.done(&message(1, start(1))).await;
-        fixture.leader.see(|observed| observed.leads = true);
+        node.call_ok(&message(1, start(1))).await;
+        fixture.leader.with_state(|observed| observed.is_master = true);
         let error = stop_locally(&node, false).await.expect_err("there is a master");
         assert!(error.one_line().contains("node9.example is reachable"), "{error:?}");
-        assert_eq!(fixture.running().await, [RunEpoch(1)]);
+        assert_eq!(fixture.running_epochs().await, [RunEpoch(1)]);
         stop_locally(&node, true).await.expect("forced");
         start_locally(&node, false).await.expect_err("there is a master");
-        assert_eq!(fixture.running().await, []);
-        let forced =
-            || fixture.leader.see(|observed| observed.acts.iter().all(|action| action.forced));
+        assert_eq!(fixture.running_epochs().await, []);
+        let forced = || {
+            fixture
+                .leader
+                .with_state(|observed| observed.local_actions.iter().all(|action| action.forced))
+        };
         eventually("the action is reported as forced", forced).await;
     });
 }
@@ -115,15 +125,15 @@ fn a_reachable_master_is_bypassed_only_with_force() {
 #[test]
 fn local_actions_are_reported_to_a_later_master() {
     simulate(async {
-        let fixture = Bench::new();
+        let fixture = Fixture::new();
         let node = fixture.boot().await;
-        node.done(&message(1, start(2))).await;
+        node.call_ok(&message(1, start(2))).await;
         stop_locally(&node, false).await.expect("stopped");
         start_locally(&node, false).await.expect("started");
         node.crash().await;
-        fixture.leader.see(|observed| *observed = Default::default());
+        fixture.leader.with_state(|observed| *observed = Default::default());
         let _node = fixture.boot().await;
-        let reported = || fixture.leader.see(|observed| observed.acts.clone());
+        let reported = || fixture.leader.with_state(|observed| observed.local_actions.clone());
         eventually("the actions are reported", || !reported().is_empty()).await;
         let actions = reported();
         let kinds: Vec<_> =
@@ -137,11 +147,11 @@ fn local_actions_are_reported_to_a_later_master() {
 #[test]
 fn an_instance_that_has_left_the_node_is_forgotten() {
     simulate(async {
-        let fixture = Bench::new();
+        let fixture = Fixture::new();
         let node = fixture.boot().await;
-        node.done(&message(1, start(1))).await;
-        node.done(&message(2, stop(0))).await;
-        fixture.leader.see(|observed| observed.elsewhere = vec![WEB1]);
+        node.call_ok(&message(1, start(1))).await;
+        node.call_ok(&message(2, stop(0))).await;
+        fixture.leader.with_state(|observed| observed.elsewhere = vec![WEB1]);
         // The node finds out with its next query to the master at the latest.
         tokio::time::sleep(std::time::Duration::from_secs(1_200)).await;
         assert_eq!(list(&node).await.guests, []);
@@ -151,40 +161,40 @@ fn an_instance_that_has_left_the_node_is_forgotten() {
 #[test]
 fn an_instance_whose_disk_is_removed_is_forgotten_at_once() {
     simulate(async {
-        let fixture = Bench::new();
+        let fixture = Fixture::new();
         let node = fixture.boot().await;
-        node.done(&message(1, start(1))).await;
-        node.done(&message(2, stop(0))).await;
+        node.call_ok(&message(1, start(1))).await;
+        node.call_ok(&message(2, stop(0))).await;
         assert_eq!(list(&node).await.guests.len(), 1);
         let disk = disk(&fixture);
         assert_eq!(disk.instance, WEB1);
-        node.done(&message(3, gantry_model::rpc::calls::DiskRemove { disk })).await;
+        node.call_ok(&message(3, gantry_model::rpc::calls::DiskRemove { disk })).await;
         assert_eq!(list(&node).await.guests, []);
     });
 }
 
 /// Stops a guest that ignores shutdown requests twice, starting `second` five seconds after
 /// `first`. Returns how long it took until both had finished.
-async fn stopped_by_two(
+async fn time_concurrent_stops(
     first: impl AsyncFnOnce(&Node),
     second: impl AsyncFnOnce(&Node),
 ) -> std::time::Duration {
-    let fixture = Bench::new();
+    let fixture = Fixture::new();
     let node = fixture.boot().await;
-    node.done(&message(1, start(1))).await;
+    node.call_ok(&message(1, start(1))).await;
     fixture.world.set_ignores_power_button(WEB1, true).await.expect("fault is injected");
     let begun = tokio::time::Instant::now();
     tokio::join!(first(&node), async {
         tokio::time::sleep(std::time::Duration::from_secs(5)).await;
         second(&node).await;
     });
-    assert_eq!(fixture.running().await, []);
+    assert_eq!(fixture.running_epochs().await, []);
     fixture.assert_no_violation().await;
     begun.elapsed()
 }
 
-async fn by_job(node: &Node, timeout_ms: u64) {
-    node.done(&message(2, stop(timeout_ms))).await;
+async fn stop_by_job(node: &Node, timeout_ms: u64) {
+    node.call_ok(&message(2, stop(timeout_ms))).await;
 }
 
 /// A stop with a short timeout does not wait for a concurrent stop with a longer one.
@@ -193,11 +203,11 @@ fn the_earlier_deadline_of_two_concurrent_stops_wins() {
     simulate(async {
         let locally = async |node: &Node| drop(stop_locally(node, false).await.expect("stopped"));
         let long = 600_000;
-        let took = stopped_by_two(async |node| by_job(node, long).await, locally).await;
+        let took = time_concurrent_stops(async |node| stop_by_job(node, long).await, locally).await;
         assert!((15..20).contains(&took.as_secs()), "a job, then a local stop: {took:?}");
-        let took = stopped_by_two(locally, async |node| by_job(node, 0).await).await;
+        let took = time_concurrent_stops(locally, async |node| stop_by_job(node, 0).await).await;
         assert!(took.as_secs() < 7, "a local stop, then a job: {took:?}");
-        let took = stopped_by_two(locally, locally).await;
+        let took = time_concurrent_stops(locally, locally).await;
         assert!((10..15).contains(&took.as_secs()), "the same timeout, later: {took:?}");
     });
 }
@@ -206,7 +216,7 @@ fn the_earlier_deadline_of_two_concurrent_stops_wins() {
 #[test]
 fn a_running_call_other_than_a_stop_blocks_local_actions() {
     simulate(async {
-        let fixture = Bench::new();
+        let fixture = Fixture::new();
         let node = fixture.boot().await;
         fixture.world.injector().set_latency(std::time::Duration::from_secs(30));
         let call = message(1, start(1));
@@ -225,7 +235,7 @@ fn only_the_newest_master_makes_a_node_forget() {
     journal.begin(&started, Timestamp(7)).expect("new");
     let left = |epoch| vec![(WEB1, RunEpoch(epoch))];
     let error = journal.forget_starts(MasterTerm(4), left(2)).expect_err("its term is over");
-    assert!(matches!(error, JournalError::StaleReign { .. }), "{error}");
+    assert!(matches!(error, JournalError::StaleTerm { .. }), "{error}");
     journal.forget_starts(MasterTerm(5), left(1)).expect("not this start");
     let known = journal.last_start(WEB1).expect("readable").expect("still there");
     assert_eq!((known.spec, known.at), (spec(2), Timestamp(7)));
@@ -251,7 +261,7 @@ fn only_the_newest_local_actions_are_kept() {
         assert_eq!(journal.begin_local(&action).expect("recorded"), number);
     }
     journal.end_local(0, LocalActionOutcome::Done).expect("a pruned action is ignored");
-    let kept = journal.local_acts().expect("readable");
+    let kept = journal.local_actions().expect("readable");
     let numbers: Vec<u64> = kept.iter().map(|action| action.number).collect();
     assert_eq!(numbers, (2..LOCAL_ACTIONS_MAX + 2).collect::<Vec<_>>());
 }

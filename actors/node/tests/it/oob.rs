@@ -13,25 +13,25 @@ use gantry_model::units::Millis;
 use gantry_node::{CrashAt, CrashPoints, CrashSpec};
 use gantry_runtime::simulate;
 
-use crate::bench::{Bench, message, sent_again};
+use crate::bench::{Fixture, message, resent};
 
 /// A fake BMC together with its out-of-band helper. Clones share their state.
 #[derive(Clone, Default)]
-pub(crate) struct Management(Arc<Mutex<Managed>>);
+pub(crate) struct FakeBmc(Arc<Mutex<BmcState>>);
 
 #[derive(Default)]
-struct Managed {
+struct BmcState {
     is_off: bool,
     /// How often the power state has actually changed.
     n_switched: usize,
     /// The command lines of all calls.
-    lines: Vec<String>,
+    command_lines: Vec<String>,
     /// Replaces the normal response: `Ok` is the standard output, `Err` an exit code.
-    instead: Option<Result<&'static str, i32>>,
+    forced_response: Option<Result<&'static str, i32>>,
 }
 
-impl Management {
-    fn with<T>(&self, access: impl FnOnce(&mut Managed) -> T) -> T {
+impl FakeBmc {
+    fn with<T>(&self, access: impl FnOnce(&mut BmcState) -> T) -> T {
         access(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
@@ -41,15 +41,15 @@ impl Management {
     }
 }
 
-impl CommandRunner for Management {
+impl CommandRunner for FakeBmc {
     fn run(&self, command: Command) -> BoxFuture<'_, Result<Output, CommandError>> {
         let line = command.line();
         let response = self.with(|bmc| {
-            bmc.lines.push(line.clone());
-            if let Some(forced) = bmc.instead {
+            bmc.command_lines.push(line.clone());
+            if let Some(forced) = bmc.forced_response {
                 return forced;
             }
-            let switch = |bmc: &mut Managed, off| {
+            let switch = |bmc: &mut BmcState, off| {
                 bmc.n_switched += usize::from(bmc.is_off != off);
                 bmc.is_off = off;
                 Ok("")
@@ -93,19 +93,19 @@ pub(crate) fn oob(action: OobAction) -> NodeOob {
 #[test]
 fn the_helper_is_called_with_the_action_and_the_name_of_the_node() {
     simulate(async {
-        let fixture = Bench::new();
+        let fixture = Fixture::new();
         let node = fixture.boot().await;
         let mut answers = Vec::new();
         for (seq, action) in (1..).zip([OobAction::PowerOff, OobAction::PowerStatus]) {
-            answers.push(node.done(&message(seq, oob(action))).await.answer);
+            answers.push(node.call_ok(&message(seq, oob(action))).await.answer);
         }
         assert_eq!(answers, [None, Some(CallAnswer::Oob(OobAnswer::Powered(false)))]);
-        let lines = fixture.management.with(|bmc| bmc.lines.clone());
+        let lines = fixture.management.with(|bmc| bmc.command_lines.clone());
         assert_eq!(
             lines,
             ["/bin/oob power-off node2.example", "/bin/oob power-status node2.example"]
         );
-        let health = node.done(&message(3, oob(OobAction::Health))).await;
+        let health = node.call_ok(&message(3, oob(OobAction::Health))).await;
         let warning = "Item 'disk0' on node 'node2.example' has status 'CRITICAL'";
         assert_eq!(health.warnings, [warning]);
     });
@@ -115,7 +115,7 @@ fn the_helper_is_called_with_the_action_and_the_name_of_the_node() {
 #[test]
 fn a_failing_helper_or_invalid_output_fails_the_call() {
     simulate(async {
-        let fixture = Bench::new();
+        let fixture = Fixture::new();
         let node = fixture.boot().await;
         let cases = [
             (OobAction::PowerOff, Ok("{\"powered\": false}"), "must return nothing"),
@@ -124,8 +124,8 @@ fn a_failing_helper_or_invalid_output_fails_the_call() {
             (OobAction::Health, Err(1), "exit code 1"),
         ];
         for (seq, (action, response, text)) in (1..).zip(cases) {
-            fixture.management.with(|bmc| bmc.instead = Some(response));
-            let fault = node.failed(&message(seq, oob(action))).await;
+            fixture.management.with(|bmc| bmc.forced_response = Some(response));
+            let fault = node.call_err(&message(seq, oob(action))).await;
             assert_eq!(fault.code, FaultCode::EnvironmentError);
             assert!(fault.one_line().contains(text), "{}", fault.one_line());
         }
@@ -135,15 +135,15 @@ fn a_failing_helper_or_invalid_output_fails_the_call() {
 #[test]
 fn a_power_cycle_that_may_have_happened_is_not_done_again() {
     simulate(async {
-        let fixture = Bench::new();
+        let fixture = Fixture::new();
         let spec = CrashSpec { call: "node.oob", at: CrashAt::AfterEffect };
         let node = fixture.boot_with(|sim| CrashPoints::at(spec, move || sim.crash())).await;
         let cycle = message(1, oob(OobAction::PowerCycle));
         node.call(&cycle).await.expect_err("the agent died");
         node.crash().await;
         let node = fixture.boot().await;
-        let fault = node.failed(&sent_again(&cycle)).await;
+        let fault = node.call_err(&resent(&cycle)).await;
         assert_eq!(fault.code, FaultCode::OutcomeUnknown);
-        assert_eq!(fixture.management.with(|bmc| bmc.lines.len()), 1);
+        assert_eq!(fixture.management.with(|bmc| bmc.command_lines.len()), 1);
     });
 }

@@ -20,8 +20,8 @@ use gantry_node::PlatformBlocking;
 use gantry_storage::conformance::new_disk;
 use gantry_storage::{FileStorage, StorageRegistry};
 
-use crate::bench::{Bench, Leader, WEB1, disk, spec};
-use crate::real::{Agent, PATIENCE};
+use crate::bench::{Fixture, Leader, WEB1, disk, spec};
+use crate::real::{Agent, TIMEOUT};
 
 /// A state directory. Dropping it kills the QEMU process that uses it.
 struct StateDir(tempfile::TempDir);
@@ -65,7 +65,7 @@ impl Agent {
     }
 }
 
-fn guest(disk: Volume) -> GuestSpec {
+fn guest_spec(disk: Volume) -> GuestSpec {
     GuestSpec {
         hvparams: KvmParams::default().into(),
         memory: MiB(16),
@@ -75,16 +75,16 @@ fn guest(disk: Volume) -> GuestSpec {
 }
 
 fn pid(leader: &Leader) -> Option<u32> {
-    leader.see(|observed| observed.guests.get(&WEB1).and_then(|guest| guest.pid))
+    leader.with_state(|observed| observed.guests.get(&WEB1).and_then(|guest| guest.pid))
 }
 
-async fn until(what: &str, condition: impl Fn() -> bool) {
+async fn wait_until(what: &str, condition: impl Fn() -> bool) {
     let wait = async {
         while !condition() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, wait).await.unwrap_or_else(|_| panic!("never: {what}"));
+    tokio::time::timeout(TIMEOUT, wait).await.unwrap_or_else(|_| panic!("never: {what}"));
 }
 
 // covers: D57
@@ -97,24 +97,24 @@ async fn a_disk_has_links_while_it_is_attached_and_the_machine_has_not_booted() 
     let file = path.join("disks/web1");
     let links = path.join("run/instance-disks");
     let location = DiskLocation::File { path: file.to_string_lossy().into_owned() };
-    let disk = Volume { location, ..disk(&Bench::new()) };
-    let spec = guest(disk.clone());
+    let disk = Volume { location, ..disk(&Fixture::new()) };
+    let spec = guest_spec(disk.clone());
     let by_name = format!("{}:0", spec.name);
     let by_id = disk.uuid.to_string();
     let targets = || [&by_name, &by_id].map(|link| links.join(link).canonicalize().ok());
 
     let agent = Agent::with_kvm(path, 1, &leader).await;
-    agent.done(1, new_disk(&disk)).await;
-    agent.done(2, InstanceStart { spec, paused: true }).await;
+    agent.call_ok(1, new_disk(&disk)).await;
+    agent.call_ok(2, InstanceStart { spec, paused: true }).await;
     agent.stop().await;
     let agent = Agent::with_kvm(path, 2, &leader).await;
     assert_eq!(targets(), [Some(file.clone()), Some(file.clone())]);
     let hypervisor = HypervisorKind::Kvm;
     let disks = vec![disk.clone()];
     let stop = InstanceStop { instance: WEB1, hypervisor, timeout: Millis(0), epoch: None, disks };
-    agent.done(3, stop).await;
+    agent.call_ok(3, stop).await;
     assert!(!links.join(&by_name).is_symlink() && !links.join(&by_id).is_symlink());
-    agent.done(4, DiskActivate { disk, active: true }).await;
+    agent.call_ok(4, DiskActivate { disk, active: true }).await;
     assert_eq!(targets(), [None, Some(file)]);
     agent.stop().await;
 
@@ -136,32 +136,32 @@ async fn a_real_guest_outlives_its_agent() {
     std::fs::write(&image, TINY_GUEST_IMAGE).expect("written");
     let location =
         DiskLocation::File { path: path.join("disks/web1").to_string_lossy().into_owned() };
-    let disk = Volume { location, ..disk(&Bench::new()) };
+    let disk = Volume { location, ..disk(&Fixture::new()) };
     let leader = Leader::default();
 
     let agent = Agent::with_kvm(path, 1, &leader).await;
-    agent.done(1, new_disk(&disk)).await;
+    agent.call_ok(1, new_disk(&disk)).await;
     let image = image.to_string_lossy().into_owned();
-    agent.done(2, DiskWriteImage { disk: disk.clone(), image }).await;
-    agent.done(3, InstanceStart { spec: guest(disk.clone()), paused: false }).await;
+    agent.call_ok(2, DiskWriteImage { disk: disk.clone(), image }).await;
+    agent.call_ok(3, InstanceStart { spec: guest_spec(disk.clone()), paused: false }).await;
     let mut offset = 0;
     agent.read_until(&mut offset, &format!("{TINY_GUEST_UP}1")).await;
-    until("it is reported", || pid(&leader).is_some()).await;
+    wait_until("it is reported", || pid(&leader).is_some()).await;
     let before = pid(&leader);
     agent.stop().await;
 
-    leader.see(|observed| *observed = Default::default());
+    leader.with_state(|observed| *observed = Default::default());
     let agent = Agent::with_kvm(path, 2, &leader).await;
-    until("it is adopted", || pid(&leader) == before).await;
+    wait_until("it is adopted", || pid(&leader) == before).await;
     // The start is in the journal, so resending it starts nothing.
-    agent.done(3, InstanceStart { spec: guest(disk.clone()), paused: false }).await;
+    agent.call_ok(3, InstanceStart { spec: guest_spec(disk.clone()), paused: false }).await;
     assert_eq!(pid(&leader), before);
     let mut offset = 0;
     agent.ask(WriteConsole { bytes: b"r".to_vec() }).await.expect("written");
     agent.read_until(&mut offset, &format!("{TINY_GUEST_UP}2")).await;
     let kvm = HypervisorKind::Kvm;
     let mark = uuid::Uuid::from_u128(0x7e);
-    agent.done(4, InstanceReboot { instance: WEB1, hypervisor: kvm, mark }).await;
+    agent.call_ok(4, InstanceReboot { instance: WEB1, hypervisor: kvm, mark }).await;
     agent.read_until(&mut offset, &format!("{TINY_GUEST_UP}3")).await;
     let stop = InstanceStop {
         instance: WEB1,
@@ -170,11 +170,11 @@ async fn a_real_guest_outlives_its_agent() {
         epoch: None,
         disks: Vec::new(),
     };
-    let stopped = agent.done(5, stop).await;
+    let stopped = agent.call_ok(5, stop).await;
     assert!(stopped.notes.is_empty(), "the guest shut down cleanly: {stopped:?}");
-    until("its end is reported", || pid(&leader).is_none()).await;
+    wait_until("its end is reported", || pid(&leader).is_none()).await;
     let process = ProcessIdentity::from_pid(before.expect("it ran")).expect("proc");
     assert!(process.is_none(), "{process:?}");
-    agent.done(6, DiskRemove { disk }).await;
+    agent.call_ok(6, DiskRemove { disk }).await;
     agent.stop().await;
 }

@@ -9,7 +9,7 @@ use gantry_hv::HypervisorRegistry;
 use gantry_model::messages::{CallNode, cluster_path};
 use gantry_model::names::NodeName;
 use gantry_model::rpc::calls::{CallOutcome, NodeCall, instance_path};
-use gantry_node::{NodeConfig, NodeSide};
+use gantry_node::{NodeAgent, NodeConfig};
 use gantry_runtime::{Platform, RealConfig, SpawnOptions, System, SystemConfig};
 use gantry_storage::{Content, StorageRegistry};
 use gantry_wire::{ActorPath, BootId, Message};
@@ -17,13 +17,13 @@ use gantry_wire::{ActorPath, BootId, Message};
 use crate::bench::{FakeMembership, Leader, NODE, WEB1, message};
 
 /// The timeout of every operation. It is generous: an emulated boot takes less than a second.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One run of the agent.
 pub(crate) struct Agent {
     platform: Platform,
     system: System,
-    side: NodeSide,
+    node_agent: NodeAgent,
 }
 
 impl Agent {
@@ -47,14 +47,14 @@ impl Agent {
         let content = Content::new(Arc::new(Pool), ImagePaths::allow_all());
         let config =
             NodeConfig { content, ..NodeConfig::new(name, dir, hypervisors, storage, membership) };
-        let journal = NodeSide::open_journal(&system, &config).await.expect("opens");
-        let side = NodeSide::start(&system, config, journal).await.expect("starts");
-        Self { platform, system, side }
+        let journal = NodeAgent::open_journal(&system, &config).await.expect("opens");
+        let node_agent = NodeAgent::start(&system, config, journal).await.expect("starts");
+        Self { platform, system, node_agent }
     }
 
     pub(crate) async fn stop(self) {
-        self.side.shutdown(PATIENCE).await;
-        assert!(self.system.shutdown(PATIENCE).await);
+        self.node_agent.shutdown(TIMEOUT).await;
+        assert!(self.system.shutdown(TIMEOUT).await);
         self.platform.stop();
     }
 
@@ -64,13 +64,13 @@ impl Agent {
 
     pub(crate) async fn ask_at<M: Message>(&self, path: ActorPath, message: M) -> M::Reply {
         let actor = self.system.actor_ref::<M>(path);
-        actor.ask(message, PATIENCE).await.expect("answered")
+        actor.ask(message, TIMEOUT).await.expect("answered")
     }
 
-    pub(crate) async fn done(&self, seq: u32, call: impl Into<NodeCall>) -> CallOutcome {
+    pub(crate) async fn call_ok(&self, seq: u32, call: impl Into<NodeCall>) -> CallOutcome {
         let message = message(seq, call);
         let path = message.call.target().path(NODE);
         let actor = self.system.actor_ref::<CallNode>(path);
-        actor.ask(message, PATIENCE).await.expect("answered").expect("done")
+        actor.ask(message, TIMEOUT).await.expect("answered").expect("done")
     }
 }

@@ -8,15 +8,15 @@ use gantry_storage::conformance::new_disk;
 use gantry_storage::fake::FakeStorage;
 use gantry_storage::{Mirror, Storage};
 
-use crate::bench::{Bench, NODE, Node, message, replica, spec};
+use crate::bench::{Fixture, NODE, Node, message, replica, spec};
 
 /// Boots a node that has one replica of a disk. Also returns the storage of the other replica.
-async fn with_replicas(fixture: &Bench) -> (Node, FakeStorage) {
+async fn with_replicas(fixture: &Fixture) -> (Node, FakeStorage) {
     let other = FakeStorage::mirrored(&fixture.store, "node2");
     other.create(&new_disk(&replica())).await.expect("made");
     let node = fixture.boot().await;
     let here = Volume { replica: Some(Replica::Secondary), ..replica() };
-    node.done(&message(1, new_disk(&here))).await;
+    node.call_ok(&message(1, new_disk(&here))).await;
     (node, other)
 }
 
@@ -24,20 +24,20 @@ async fn with_replicas(fixture: &Bench) -> (Node, FakeStorage) {
 #[test]
 fn waiting_for_a_stalled_resync_fails() {
     simulate(async {
-        let fixture = Bench::new();
+        let fixture = Fixture::new();
         let (node, other) = with_replicas(&fixture).await;
         other.set_role(&replica(), MirrorRole::Primary, false).await.expect("used");
         fixture.store.power_cut("node1").await.expect("a world in memory");
         fixture.store.power_cut("node2").await.expect("a world in memory");
         let fault =
-            node.failed(&message(2, DiskAwaitSync { disk: replica(), report_after: None })).await;
+            node.call_err(&message(2, DiskAwaitSync { disk: replica(), report_after: None })).await;
         assert_eq!(fault.code, FaultCode::WrongState);
         assert!(fault.one_line().contains("has received nothing for 60 s"), "{}", fault.one_line());
 
         other.set_role(&replica(), MirrorRole::Secondary, false).await.expect("follows");
         let follow = DiskSetRole { disk: replica(), role: MirrorRole::Secondary, force: false };
-        node.done(&message(3, follow)).await;
-        node.done(&message(4, DiskAwaitSync { disk: replica(), report_after: None })).await;
+        node.call_ok(&message(3, follow)).await;
+        node.call_ok(&message(4, DiskAwaitSync { disk: replica(), report_after: None })).await;
     });
 }
 
@@ -45,7 +45,7 @@ fn waiting_for_a_stalled_resync_fails() {
 #[test]
 fn an_incoming_migration_requires_shared_disks() {
     simulate(async {
-        let fixture = Bench::new();
+        let fixture = Fixture::new();
         let (node, other) = with_replicas(&fixture).await;
         other.set_role(&replica(), MirrorRole::Shared, false).await.expect("shared");
         let accept = InstanceAccept {
@@ -54,13 +54,13 @@ fn an_incoming_migration_requires_shared_disks() {
             with_disks: false,
         };
         // The local replica is not shared, as after a reboot of this node.
-        let fault = node.failed(&message(2, accept.clone())).await;
+        let fault = node.call_err(&message(2, accept.clone())).await;
         assert_eq!(fault.code, FaultCode::WrongState);
         fixture.assert_no_violation().await;
 
         let share = DiskSetRole { disk: replica(), role: MirrorRole::Shared, force: false };
-        node.done(&message(3, share)).await;
-        node.done(&message(4, accept)).await;
+        node.call_ok(&message(3, share)).await;
+        node.call_ok(&message(4, accept)).await;
         fixture.assert_no_violation().await;
     });
 }

@@ -10,16 +10,16 @@ use gantry_model::rpc::report::ReportEvent;
 use gantry_runtime::{SpawnOptions, simulate};
 use gantry_storage::conformance::new_disk;
 
-use crate::bench::{Bench, WEB1, disk, eventually, message, start};
+use crate::bench::{Fixture, WEB1, disk, eventually, message, start};
 
 #[test]
 fn a_new_leader_gets_a_full_report_without_asking() {
     simulate(async {
-        let fixture = Bench::new();
+        let fixture = Fixture::new();
         let node = fixture.boot().await;
-        node.done(&message(1, start(1))).await;
+        node.call_ok(&message(1, start(1))).await;
         eventually("the first knows", || fixture.leader.epoch(WEB1).is_some()).await;
-        fixture.leader.see(|observed| *observed = Default::default());
+        fixture.leader.with_state(|observed| *observed = Default::default());
         // The report arrives with the next measurement at the latest.
         tokio::time::sleep(Duration::from_secs(12)).await;
         assert_eq!(fixture.leader.epoch(WEB1), Some(RunEpoch(1)));
@@ -29,15 +29,15 @@ fn a_new_leader_gets_a_full_report_without_asking() {
 #[test]
 fn changes_without_a_leader_are_reported_later() {
     simulate(async {
-        let fixture = Bench::new();
+        let fixture = Fixture::new();
         let node = fixture.boot().await;
         eventually("the leader knows the node", || {
-            fixture.leader.see(|observed| observed.boot.is_some())
+            fixture.leader.with_state(|observed| observed.boot.is_some())
         })
         .await;
         let stopped = node.system.stop_and_wait(cluster_path(), Duration::from_secs(5)).await;
         assert!(stopped);
-        node.done(&message(1, start(1))).await;
+        node.call_ok(&message(1, start(1))).await;
         tokio::time::sleep(Duration::from_secs(60)).await;
         assert_eq!(fixture.leader.epoch(WEB1), None);
         let leader = fixture.leader.clone();
@@ -53,18 +53,18 @@ fn changes_without_a_leader_are_reported_later() {
 #[test]
 fn a_call_triggers_an_early_measurement() {
     simulate(async {
-        let fixture = Bench::new();
+        let fixture = Fixture::new();
         let node = fixture.boot().await;
         eventually("the leader knows the node", || {
-            fixture.leader.see(|observed| observed.boot.is_some())
+            fixture.leader.with_state(|observed| observed.boot.is_some())
         })
         .await;
         let n_infos = || {
             let is_info = |event: &&ReportEvent| matches!(event, ReportEvent::Info(_));
-            fixture.leader.see(|observed| observed.applied.iter().filter(is_info).count())
+            fixture.leader.with_state(|observed| observed.applied.iter().filter(is_info).count())
         };
         let before = n_infos();
-        node.done(&message(1, new_disk(&disk(&fixture)))).await;
+        node.call_ok(&message(1, new_disk(&disk(&fixture)))).await;
         tokio::time::sleep(Duration::from_secs(2)).await;
         assert_eq!(n_infos(), before + 1);
     });
@@ -73,31 +73,31 @@ fn a_call_triggers_an_early_measurement() {
 #[test]
 fn sequence_numbers_restart_with_the_agent() {
     simulate(async {
-        let fixture = Bench::new();
+        let fixture = Fixture::new();
         let node = fixture.boot().await;
         eventually("the leader knows the node", || {
-            fixture.leader.see(|observed| observed.boot.is_some())
+            fixture.leader.with_state(|observed| observed.boot.is_some())
         })
         .await;
-        let first = fixture.leader.see(|observed| observed.boot);
+        let first = fixture.leader.with_state(|observed| observed.boot);
         tokio::time::sleep(Duration::from_secs(100)).await;
-        assert!(fixture.leader.see(|observed| observed.next) > 5);
+        assert!(fixture.leader.with_state(|observed| observed.next) > 5);
         node.crash().await;
         let _node = fixture.boot().await;
         eventually("the new run is known", || {
-            fixture.leader.see(|observed| observed.boot != first)
+            fixture.leader.with_state(|observed| observed.boot != first)
         })
         .await;
-        assert!(fixture.leader.see(|observed| observed.next) <= 2);
+        assert!(fixture.leader.with_state(|observed| observed.next) <= 2);
     });
 }
 
 #[test]
 fn the_observed_state_stays_correct_when_the_node_actor_fails() {
     simulate(async {
-        let fixture = Bench::new();
+        let fixture = Fixture::new();
         let node = fixture.boot().await;
-        node.done(&message(1, start(1))).await;
+        node.call_ok(&message(1, start(1))).await;
         // Let the sequence numbers grow far beyond those of a new feed.
         tokio::time::sleep(Duration::from_secs(100)).await;
         assert_eq!(fixture.leader.epoch(WEB1), Some(RunEpoch(1)));
@@ -108,9 +108,9 @@ fn the_observed_state_stays_correct_when_the_node_actor_fails() {
         // Shorter than the measurement interval.
         tokio::time::sleep(Duration::from_secs(3)).await;
         assert_eq!(fixture.leader.epoch(WEB1), None);
-        node.done(&message(3, start(2))).await;
+        node.call_ok(&message(3, start(2))).await;
         eventually("it is reported", || fixture.leader.epoch(WEB1) == Some(RunEpoch(2))).await;
-        node.done(&message(2, NodeLeave {})).await;
+        node.call_ok(&message(2, NodeLeave {})).await;
         assert_eq!(fixture.membership.times_forgotten(), 1);
     });
 }

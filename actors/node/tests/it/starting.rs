@@ -18,13 +18,13 @@ use gantry_model::rpc::calls::{Recovery, node_path};
 use gantry_model::rpc::facts::{Fact, FactQuery};
 use gantry_model::rpc::report::GuestReport;
 use gantry_model::units::MiB;
-use gantry_node::{FixedMachine, NodeConfig, NodeSide, StartError};
+use gantry_node::{FixedMachine, NodeAgent, NodeConfig, StartError};
 use gantry_runtime::{Platform, System, SystemConfig, simulate};
 use gantry_storage::StorageRegistry;
 use gantry_wire::BootId;
 use tokio::sync::broadcast;
 
-use crate::bench::{Bench, FakeMembership, NODE, spec};
+use crate::bench::{FakeMembership, Fixture, NODE, spec};
 
 fn system() -> System {
     let config = SystemConfig { node: NODE.into(), boot: BootId(uuid::Uuid::from_u128(1)) };
@@ -44,10 +44,10 @@ fn config(dir: &std::path::Path, hypervisors: HypervisorRegistry) -> NodeConfig 
 #[test]
 fn a_damaged_journal_keeps_the_node_from_starting() {
     simulate(async {
-        let fixture = Bench::new();
+        let fixture = Fixture::new();
         std::fs::write(fixture.dir.path().join("agent.redb"), b"garbage").expect("written");
         let config = config(fixture.dir.path(), Default::default());
-        let opened = NodeSide::open_journal(&system(), &config).await;
+        let opened = NodeAgent::open_journal(&system(), &config).await;
         assert!(matches!(opened, Err(StartError::Journal(_))), "{opened:?}");
     });
 }
@@ -55,25 +55,28 @@ fn a_damaged_journal_keeps_the_node_from_starting() {
 #[test]
 fn two_agents_cannot_use_one_journal() {
     simulate(async {
-        let fixture = Bench::new();
+        let fixture = Fixture::new();
         let _first = fixture.boot().await;
         let config = config(fixture.dir.path(), Default::default());
-        let second = NodeSide::open_journal(&system(), &config).await;
+        let second = NodeAgent::open_journal(&system(), &config).await;
         assert!(matches!(second, Err(StartError::Journal(_))), "{second:?}");
     });
 }
 
 /// A hypervisor that implements only what is required, and has more resources than the kernel sees.
-struct Minimal {
+struct MinimalHypervisor {
     fake: FakeHypervisor,
     can_list: bool,
 }
 
-fn minimal(can_list: bool) -> Arc<dyn Hypervisor> {
-    Arc::new(Minimal { fake: FakeHypervisor::new(&FakeWorld::in_memory(), "node1"), can_list })
+fn minimal_hypervisor(can_list: bool) -> Arc<dyn Hypervisor> {
+    Arc::new(MinimalHypervisor {
+        fake: FakeHypervisor::new(&FakeWorld::in_memory(), "node1"),
+        can_list,
+    })
 }
 
-impl Hypervisor for Minimal {
+impl Hypervisor for MinimalHypervisor {
     fn kind(&self) -> HypervisorKind {
         self.fake.kind()
     }
@@ -125,12 +128,12 @@ impl Hypervisor for Minimal {
 #[test]
 fn a_node_that_cannot_list_its_guests_fails_to_start() {
     simulate(async {
-        let fixture = Bench::new();
-        let hypervisors = HypervisorRegistry::new().with(minimal(false));
+        let fixture = Fixture::new();
+        let hypervisors = HypervisorRegistry::new().with(minimal_hypervisor(false));
         let system = system();
         let config = config(fixture.dir.path(), hypervisors);
-        let journal = NodeSide::open_journal(&system, &config).await.expect("opens");
-        let started = NodeSide::start(&system, config, journal).await;
+        let journal = NodeAgent::open_journal(&system, &config).await.expect("opens");
+        let started = NodeAgent::start(&system, config, journal).await;
         assert!(matches!(started, Err(StartError::Adopt(_))), "{started:?}");
         assert!(!system.is_live(&node_path(NODE)));
     });
@@ -139,11 +142,12 @@ fn a_node_that_cannot_list_its_guests_fails_to_start() {
 #[test]
 fn a_node_reports_the_resources_of_its_hypervisor() {
     simulate(async {
-        let fixture = Bench::new();
+        let fixture = Fixture::new();
         let system = system();
-        let config = config(fixture.dir.path(), HypervisorRegistry::new().with(minimal(true)));
-        let journal = NodeSide::open_journal(&system, &config).await.expect("opens");
-        let _agent = NodeSide::start(&system, config, journal).await.expect("starts");
+        let config =
+            config(fixture.dir.path(), HypervisorRegistry::new().with(minimal_hypervisor(true)));
+        let journal = NodeAgent::open_journal(&system, &config).await.expect("opens");
+        let _agent = NodeAgent::start(&system, config, journal).await.expect("starts");
         let node = system.actor_ref::<GatherFacts>(node_path(NODE));
         let reply = node.ask(
             GatherFacts { queries: vec![FactQuery::Node] },
@@ -158,7 +162,7 @@ fn a_node_reports_the_resources_of_its_hypervisor() {
 #[test]
 fn a_hypervisor_that_cannot_pause_does_not_start_the_guest_instead() {
     simulate(async {
-        let hypervisor = minimal(true);
+        let hypervisor = minimal_hypervisor(true);
         let spec = spec(1);
         let error = hypervisor.start_paused(&spec, &[]).await.expect_err("unsupported");
         assert!(matches!(error, HvError::Unsupported { .. }), "{error}");

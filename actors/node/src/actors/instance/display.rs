@@ -20,16 +20,16 @@ use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 use super::InstanceActor;
-use super::guest_requests::ask;
+use super::guest_requests::with_running_guest;
 
 /// Maximum number of viewers per guest. The hypervisor encodes the screen separately for each.
-const LINES_MAX: usize = 8;
+const CONNECTIONS_MAX: usize = 8;
 
 /// A connection that is not read for this long has lost its viewer. Must exceed [`JOB_WAIT_MAX`].
-const IDLE_MAX: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Timeout for connecting or writing to the VNC server.
-const SERVER_TIME: Duration = Duration::from_secs(5);
+const SERVER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Maximum size of one reply. A smaller one needs more round trips per screen; a larger one delays
 /// other messages on the same link.
@@ -42,13 +42,13 @@ struct Socket {
 
 /// The open connections, each with the timer that closes it.
 #[derive(Default)]
-pub(crate) struct Lines(BTreeMap<u64, (Arc<Socket>, TimerHandle)>);
+pub(crate) struct Connections(BTreeMap<u64, (Arc<Socket>, TimerHandle)>);
 
-fn refused(text: impl Into<String>) -> Fault {
+fn wrong_state(text: impl Into<String>) -> Fault {
     Fault::new(FaultCode::WrongState, text)
 }
 
-fn broken(error: impl std::error::Error + 'static) -> Fault {
+fn vnc_fault(error: impl std::error::Error + 'static) -> Fault {
     Fault::from_error(FaultCode::EnvironmentError, "talk to the VNC server", &error)
 }
 
@@ -58,27 +58,34 @@ async fn connect(opened: &OpenedDisplay, name: &InstanceName) -> Result<Socket, 
         Socket { reader: Mutex::new(Box::new(reader)), writer: Mutex::new(Box::new(writer)) }
     }
     if let Some(path) = &opened.private_socket {
-        return UnixStream::connect(path).await.map(socket).map_err(broken);
+        return UnixStream::connect(path).await.map(socket).map_err(vnc_fault);
     }
     let bind = match opened.hvparams.get("vnc_bind_address") {
         Some(ParamRef::Text(bind)) if !bind.is_empty() => bind,
-        _ => return Err(refused("the guest has no VNC display; set vnc_bind_address, and reboot")),
+        _ => {
+            return Err(wrong_state(
+                "the guest has no VNC display; set vnc_bind_address, and reboot",
+            ));
+        }
     };
     if opened.hvparams.get("vnc_tls") == Some(ParamRef::Flag(true)) {
-        return Err(refused("the guest's display needs a viewer with TLS, because of vnc_tls"));
+        return Err(wrong_state("the guest's display needs a viewer with TLS, because of vnc_tls"));
     }
     if bind.starts_with('/') {
-        return UnixStream::connect(format!("{bind}/{name}.vnc")).await.map(socket).map_err(broken);
+        return UnixStream::connect(format!("{bind}/{name}.vnc"))
+            .await
+            .map(socket)
+            .map_err(vnc_fault);
     }
     let address = match bind.parse().ok().or_else(|| address_of_interface(bind)) {
         Some(IpAddr::V4(Ipv4Addr::UNSPECIFIED)) => Ipv4Addr::LOCALHOST.into(),
         Some(IpAddr::V6(Ipv6Addr::UNSPECIFIED)) => Ipv6Addr::LOCALHOST.into(),
         Some(address) => address,
-        None => return Err(refused(format!("interface {bind} has no address"))),
+        None => return Err(wrong_state(format!("interface {bind} has no address"))),
     };
-    let port = opened.port.ok_or_else(|| refused("the guest's display has no port"))?;
-    let stream = TcpStream::connect((address, port)).await.map_err(broken)?;
-    stream.set_nodelay(true).map_err(broken)?;
+    let port = opened.port.ok_or_else(|| wrong_state("the guest's display has no port"))?;
+    let stream = TcpStream::connect((address, port)).await.map_err(vnc_fault)?;
+    stream.set_nodelay(true).map_err(vnc_fault)?;
     Ok(socket(stream))
 }
 
@@ -93,14 +100,15 @@ fn address_of_interface(name: &str) -> Option<IpAddr> {
 }
 
 impl InstanceActor {
-    fn keep_line(&mut self, id: u64, socket: Arc<Socket>, ctx: &mut Context<Self>) {
-        let timer = ctx.after(IDLE_MAX, move |actor, _| drop(actor.lines.0.remove(&id)));
-        self.lines.0.insert(id, (socket, timer));
+    fn keep_connection_alive(&mut self, id: u64, socket: Arc<Socket>, ctx: &mut Context<Self>) {
+        let timer =
+            ctx.after(IDLE_TIMEOUT, move |actor, _| drop(actor.display_connections.0.remove(&id)));
+        self.display_connections.0.insert(id, (socket, timer));
     }
 
-    fn line(&self, id: u64) -> Result<Arc<Socket>, Fault> {
-        let socket = self.lines.0.get(&id).map(|(socket, _)| Arc::clone(socket));
-        socket.ok_or_else(|| refused("the connection to the display was closed"))
+    fn connection(&self, id: u64) -> Result<Arc<Socket>, Fault> {
+        let socket = self.display_connections.0.get(&id).map(|(socket, _)| Arc::clone(socket));
+        socket.ok_or_else(|| wrong_state("the connection to the display was closed"))
     }
 }
 
@@ -115,21 +123,24 @@ impl Handler<ConnectDisplay> for InstanceActor {
         let instance = self.instance;
         let connecting = async move {
             let guest = env.find_guest(instance).await?;
-            let name = guest.ok_or_else(|| refused("the guest is not running"))?.name;
+            let name = guest.ok_or_else(|| wrong_state("the guest is not running"))?.name;
             let request = async move |hypervisor: Arc<dyn Hypervisor>| {
                 hypervisor.display()?.open(instance).await
             };
-            let opened = ask(env, instance, "open the display", request).await?;
-            let socket = timeout(SERVER_TIME, connect(&opened, &name)).await.map_err(broken)??;
+            let opened = with_running_guest(env, instance, "open the display", request).await?;
+            let socket =
+                timeout(SERVER_TIMEOUT, connect(&opened, &name)).await.map_err(vnc_fault)??;
             Ok((socket, opened.ticket))
         };
         ctx.spawn_then(connecting, |actor, connected: Result<_, Fault>, ctx| {
             reply.send(connected.and_then(|(socket, ticket)| {
-                if actor.lines.0.len() >= LINES_MAX {
-                    return Err(refused(format!("the display already has {LINES_MAX} viewers")));
+                if actor.display_connections.0.len() >= CONNECTIONS_MAX {
+                    return Err(wrong_state(format!(
+                        "the display already has {CONNECTIONS_MAX} viewers"
+                    )));
                 }
                 let connection = ctx.system().platform().random_u64();
-                actor.keep_line(connection, Arc::new(socket), ctx);
+                actor.keep_connection_alive(connection, Arc::new(socket), ctx);
                 Ok(DisplayConnection { connection, ticket })
             }));
         });
@@ -143,16 +154,16 @@ impl Handler<ReadDisplay> for InstanceActor {
         reply: Reply<Result<ConsoleChunk, Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        let socket = match self.line(connection) {
+        let socket = match self.connection(connection) {
             Ok(socket) => socket,
             Err(fault) => return reply.send(Err(fault)),
         };
-        self.keep_line(connection, Arc::clone(&socket), ctx);
+        self.keep_connection_alive(connection, Arc::clone(&socket), ctx);
         let reading = async move {
             let mut bytes = Vec::with_capacity(CHUNK_BYTES);
             let read = async { socket.reader.lock().await.read_buf(&mut bytes).await };
             let n_read = timeout(JOB_WAIT_MAX.min(wait.into()), read).await.ok().transpose();
-            Ok(ConsoleChunk { offset: 0, closed: n_read.map_err(broken)? == Some(0), bytes })
+            Ok(ConsoleChunk { offset: 0, closed: n_read.map_err(vnc_fault)? == Some(0), bytes })
         };
         ctx.spawn_then(reading, |_, chunk, _| reply.send(chunk));
     }
@@ -165,18 +176,18 @@ impl Handler<WriteDisplay> for InstanceActor {
         reply: Reply<Result<(), Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        let socket = self.line(connection);
+        let socket = self.connection(connection);
         if bytes.is_empty() {
-            self.lines.0.remove(&connection);
+            self.display_connections.0.remove(&connection);
         }
         let writing = async move {
             let socket = socket?;
             let mut writer = socket.writer.lock().await;
             // A pending read keeps the socket open until the server closes it too.
             if bytes.is_empty() { writer.shutdown().await } else { writer.write_all(&bytes).await }
-                .map_err(broken)
+                .map_err(vnc_fault)
         };
-        let writing = async { timeout(SERVER_TIME, writing).await.map_err(broken)? };
+        let writing = async { timeout(SERVER_TIMEOUT, writing).await.map_err(vnc_fault)? };
         ctx.spawn_then(writing, |_, written, _| reply.send(written));
     }
 }

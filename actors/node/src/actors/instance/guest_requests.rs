@@ -13,7 +13,7 @@ use super::InstanceActor;
 use crate::env::NodeEnv;
 use crate::faults::guest_fault;
 
-pub(crate) async fn ask<T>(
+pub(crate) async fn with_running_guest<T>(
     env: Arc<NodeEnv>,
     instance: InstanceUuid,
     attempted: &str,
@@ -35,7 +35,8 @@ impl Handler<OpenDisplay> for InstanceActor {
         let instance = self.instance;
         let request =
             async move |hypervisor: Arc<dyn Hypervisor>| hypervisor.display()?.open(instance).await;
-        let pending = ask(Arc::clone(&self.env), instance, "open the display", request);
+        let pending =
+            with_running_guest(Arc::clone(&self.env), instance, "open the display", request);
         ctx.spawn_then(pending, |_, result, _| reply.send(result));
     }
 }
@@ -48,7 +49,7 @@ impl Handler<QueryGuestAddresses> for InstanceActor {
         ctx: &mut Context<Self>,
     ) {
         // The agent serves one client at a time, and a snapshot must not wait behind readers.
-        if std::mem::replace(&mut self.asks_agent, true) {
+        if std::mem::replace(&mut self.is_agent_busy, true) {
             let text = "the guest agent is busy with another client";
             return reply.send(Err(Fault::new(FaultCode::TempInsufficientResources, text)));
         }
@@ -56,9 +57,10 @@ impl Handler<QueryGuestAddresses> for InstanceActor {
         let request = async move |hypervisor: Arc<dyn Hypervisor>| {
             hypervisor.agent()?.addresses(instance).await
         };
-        let pending = ask(Arc::clone(&self.env), instance, "ask the guest agent", request);
+        let pending =
+            with_running_guest(Arc::clone(&self.env), instance, "ask the guest agent", request);
         ctx.spawn_then(pending, |actor, result, _| {
-            actor.asks_agent = false;
+            actor.is_agent_busy = false;
             reply.send(result);
         });
     }

@@ -12,7 +12,7 @@ use gantry_runtime::{Context, Handler, Reply};
 use tokio::time::Instant;
 
 use super::InstanceActor;
-use crate::calls::PastMaster;
+use crate::calls::LocalOverride;
 
 /// Maximum number of local stop requests that wait for the running stop of one guest. Each comes
 /// from an impatient operator on this machine, so a few are enough.
@@ -20,7 +20,7 @@ const LOCAL_STOPS_MAX: usize = 16;
 
 /// A local stop request that waits for the running stop to finish.
 pub(crate) struct LocalStop {
-    until: Instant,
+    deadline: Instant,
     forced: bool,
     reply: Reply<Result<Vec<String>, Fault>>,
 }
@@ -28,18 +28,18 @@ pub(crate) struct LocalStop {
 impl InstanceActor {
     /// Handles a local override while the guest is busy. If both are stops, the running one gets no
     /// more time than the new one allows, and the new one is queued. Anything else is rejected.
-    pub(crate) fn act_later(
+    pub(crate) fn queue_local_override(
         &mut self,
-        action: PastMaster,
+        action: LocalOverride,
         forced: bool,
         reply: Reply<Result<Vec<String>, Fault>>,
     ) {
-        if let PastMaster::Stop { timeout, .. } = action
+        if let LocalOverride::Stop { timeout, .. } = action
             && self.local_stops.len() < LOCAL_STOPS_MAX
-            && self.env.stops.hurry(self.instance, timeout.into())
+            && self.env.stops.shorten(self.instance, timeout.into())
         {
-            let until = Instant::now() + timeout.into();
-            self.local_stops.push(LocalStop { until, forced, reply });
+            let deadline = Instant::now() + timeout.into();
+            self.local_stops.push(LocalStop { deadline, forced, reply });
             return;
         }
         let text = format!("a job or another user is operating on instance {}", self.instance);
@@ -48,16 +48,16 @@ impl InstanceActor {
 
     /// Runs the next queued local stop, if there is one.
     pub(crate) fn next_local_stop(&mut self, ctx: &mut Context<Self>) {
-        let Some(LocalStop { until, forced, reply }) = self.local_stops.pop() else { return };
-        let remaining = until.saturating_duration_since(Instant::now());
+        let Some(LocalStop { deadline, forced, reply }) = self.local_stops.pop() else { return };
+        let remaining = deadline.saturating_duration_since(Instant::now());
         let timeout = Millis(u64::try_from(remaining.as_millis()).unwrap_or(u64::MAX));
-        let action = PastMaster::Stop { timeout, after_another: true };
-        self.act_past_master(action, forced, reply, ctx);
+        let action = LocalOverride::Stop { timeout, after_another: true };
+        self.start_local_override(action, forced, reply, ctx);
     }
 
     /// Cancels a job's call that is queued behind a local stop. Returns `false` if the call is not
     /// queued here, or if a crash has interrupted it, in which case it must still run.
-    fn withdraw(&mut self, step: StepId) -> bool {
+    fn cancel_queued_call(&mut self, step: StepId) -> bool {
         if self.env.journal_memory().may_have_begun(step) {
             return false;
         }
@@ -70,11 +70,11 @@ impl InstanceActor {
 
     /// If the call is a stop, applies its timeout to a stop that is already running, such as a
     /// local override.
-    pub(crate) fn hurry_for(&self, message: &CallNode) {
+    pub(crate) fn expedite_running_stop(&self, message: &CallNode) {
         if let NodeCall::InstanceStop(stop) = &message.call
             && stop.epoch.is_none()
         {
-            self.env.stops.hurry(self.instance, stop.timeout.into());
+            self.env.stops.shorten(self.instance, stop.timeout.into());
         }
     }
 }
@@ -83,11 +83,11 @@ impl Handler<ExpediteStop> for InstanceActor {
     fn handle(&mut self, message: ExpediteStop, reply: Reply<bool>, _: &mut Context<Self>) {
         let stops = &self.env.stops;
         reply.send(match message.expedite {
-            Expedite::KillWithin(timeout) => stops.hurry(self.instance, timeout.into()),
-            Expedite::Abort(step) if self.queue.is_at_work(step) => {
-                stops.give_up(self.instance) || self.env.departures.give_up(self.instance)
+            Expedite::KillWithin(timeout) => stops.shorten(self.instance, timeout.into()),
+            Expedite::Abort(step) if self.queue.is_running(step) => {
+                stops.cancel(self.instance) || self.env.outgoing_migrations.cancel(self.instance)
             }
-            Expedite::Abort(step) => self.withdraw(step),
+            Expedite::Abort(step) => self.cancel_queued_call(step),
         });
     }
 }

@@ -29,9 +29,9 @@ const RELIST_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The polls and listings that are in flight.
 #[derive(Debug, Default)]
-pub(crate) struct GuestLooks {
+pub(crate) struct GuestPolls {
     /// The guests that are being polled, and whether each needs another poll afterwards.
-    at_work: BTreeMap<InstanceUuid, bool>,
+    in_flight: BTreeMap<InstanceUuid, bool>,
     /// While a listing is in flight: the guests that have changed since it started.
     changed_since_list: Option<BTreeSet<InstanceUuid>>,
     list_again: bool,
@@ -48,7 +48,7 @@ pub(crate) struct AllGuests {
 
 /// Lists the guests of all hypervisors. An unreadable guest does not hide the others, but the whole
 /// listing fails if a hypervisor cannot enumerate its guests.
-pub(crate) async fn list_all(env: &NodeEnv) -> Result<AllGuests, Fault> {
+pub(crate) async fn list_all_guests(env: &NodeEnv) -> Result<AllGuests, Fault> {
     let mut all = AllGuests::default();
     for hypervisor in env.hypervisors.iter() {
         let kind = hypervisor.kind();
@@ -80,17 +80,17 @@ impl NodeActor {
         ctx: &mut Context<Self>,
     ) {
         if let GuestChange::Shutdown { guest: true, requested: false } = event.change {
-            self.note_shutdown(event, ctx);
+            self.record_user_shutdown(event, ctx);
         }
         if let GuestChange::Exited { signal: Some(signal), .. } = event.change {
-            self.looks.signals.insert(event.instance, signal);
+            self.polls.signals.insert(event.instance, signal);
         }
-        self.look_at(kind, event.instance, ctx);
+        self.poll_guest(kind, event.instance, ctx);
     }
 
     /// Records that a guest has shut itself down. The record is kept until the guest is restarted
     /// or a job stops it, because a shutdown by the user is not an error.
-    fn note_shutdown(&mut self, event: &HvEvent, ctx: &mut Context<Self>) {
+    fn record_user_shutdown(&mut self, event: &HvEvent, ctx: &mut Context<Self>) {
         let Some(known) = self.feed.as_ref().and_then(|feed| feed.guest(event.instance)) else {
             return;
         };
@@ -101,40 +101,42 @@ impl NodeActor {
     }
 
     /// Polls a guest now, or again after the poll that is in flight.
-    pub(crate) fn look_at(
+    pub(crate) fn poll_guest(
         &mut self,
         kind: HypervisorKind,
         instance: InstanceUuid,
         ctx: &mut Context<Self>,
     ) {
-        if let Some(changed) = &mut self.looks.changed_since_list {
+        if let Some(changed) = &mut self.polls.changed_since_list {
             changed.insert(instance);
         }
-        if let Some(again) = self.looks.at_work.get_mut(&instance) {
+        if let Some(again) = self.polls.in_flight.get_mut(&instance) {
             *again = true;
             return;
         }
-        self.looks.at_work.insert(instance, false);
+        self.polls.in_flight.insert(instance, false);
         let env = Arc::clone(&self.env);
         let query = async move {
             let hypervisor = env.hypervisors.get(kind)?;
             hypervisor.query(instance).await
         };
         ctx.spawn_then(query, move |actor, result, ctx| {
-            let again = actor.looks.at_work.remove(&instance).unwrap_or(false);
+            let again = actor.polls.in_flight.remove(&instance).unwrap_or(false);
             match result {
-                Ok(report) => actor.guest_seen(kind, instance, report, ctx),
+                Ok(report) => actor.apply_poll(kind, instance, report, ctx),
                 // The next event or the next listing polls the guest again.
-                Err(error) => actor.unreadable(unreadable_guest(instance, kind, &error), ctx),
+                Err(error) => {
+                    actor.report_unreadable(unreadable_guest(instance, kind, &error), ctx)
+                }
             }
             if again {
-                actor.look_at(kind, instance, ctx);
+                actor.poll_guest(kind, instance, ctx);
             }
         });
     }
 
     /// Reports an unreadable guest to the leader. Its last known state is kept.
-    fn unreadable(&mut self, guest: UnreadableGuest, ctx: &mut Context<Self>) {
+    fn report_unreadable(&mut self, guest: UnreadableGuest, ctx: &mut Context<Self>) {
         self.log_unreadable(std::slice::from_ref(&guest));
         self.feed(FeedEvent::Unreadable(guest), ctx);
     }
@@ -155,7 +157,7 @@ impl NodeActor {
         }
     }
 
-    fn guest_seen(
+    fn apply_poll(
         &mut self,
         kind: HypervisorKind,
         instance: InstanceUuid,
@@ -163,12 +165,14 @@ impl NodeActor {
         ctx: &mut Context<Self>,
     ) {
         let is_running = current.is_some();
-        let signal = self.looks.signals.remove(&instance);
+        let signal = self.polls.signals.remove(&instance);
         match current {
             Some(report) => {
                 let known = self.feed.as_ref().and_then(|feed| feed.guest(instance));
                 // A guest that has shut down lingers briefly. Do not overwrite the record of that.
-                if !known.is_some_and(|known| is_kept(known) && known.epoch == report.epoch) {
+                if !known
+                    .is_some_and(|known| is_user_shutdown(known) && known.epoch == report.epoch)
+                {
                     self.feed(FeedEvent::Guest(report), ctx);
                 }
             }
@@ -177,27 +181,27 @@ impl NodeActor {
                 let unreadable =
                     self.feed.as_ref().and_then(|feed| feed.unreadable().get(&instance));
                 // It may run under another hypervisor by now.
-                if known.is_some_and(|known| known.hypervisor == kind && !is_kept(known))
+                if known.is_some_and(|known| known.hypervisor == kind && !is_user_shutdown(known))
                     || unreadable.is_some_and(|unreadable| unreadable.hypervisor == kind)
                 {
                     self.feed(FeedEvent::Gone(instance, signal), ctx);
                 }
             }
         }
-        self.tell_instance(instance, is_running, ctx);
+        self.notify_instance(instance, is_running, ctx);
     }
 
     /// Drops the record of a user shutdown, because a job has now stopped the guest.
     pub(crate) fn guest_stopped(&mut self, instance: InstanceUuid, ctx: &mut Context<Self>) {
         let known = self.feed.as_ref().and_then(|feed| feed.guest(instance));
-        if known.is_some_and(is_kept) {
+        if known.is_some_and(is_user_shutdown) {
             self.feed(FeedEvent::Gone(instance, None), ctx);
         }
     }
 
     /// Schedules the periodic listing of all guests.
     pub(crate) fn relist_later(&mut self, ctx: &mut Context<Self>) {
-        self.relist = Some(ctx.after(RELIST_INTERVAL, |actor, ctx| {
+        self.relist_timer = Some(ctx.after(RELIST_INTERVAL, |actor, ctx| {
             actor.list_guests(ctx);
             actor.relist_later(ctx);
         }));
@@ -205,29 +209,29 @@ impl NodeActor {
 
     /// Lists all guests now, or again after the listing that is in flight.
     pub(crate) fn list_guests(&mut self, ctx: &mut Context<Self>) {
-        if self.looks.changed_since_list.is_some() {
-            self.looks.list_again = true;
+        if self.polls.changed_since_list.is_some() {
+            self.polls.list_again = true;
             return;
         }
-        self.looks.changed_since_list = Some(BTreeSet::new());
+        self.polls.changed_since_list = Some(BTreeSet::new());
         let env = Arc::clone(&self.env);
-        ctx.spawn_then(async move { list_all(&env).await }, |actor, listed, ctx| {
-            let changed = actor.looks.changed_since_list.take().unwrap_or_default();
+        ctx.spawn_then(async move { list_all_guests(&env).await }, |actor, listed, ctx| {
+            let changed = actor.polls.changed_since_list.take().unwrap_or_default();
             match listed {
-                Ok(listing) => actor.guests_listed(listing, &changed, ctx),
+                Ok(listing) => actor.apply_listing(listing, &changed, ctx),
                 Err(fault) => {
                     let reason = fault.one_line();
                     tracing::warn!(reason, "the guests could not be listed");
                 }
             }
-            if std::mem::take(&mut actor.looks.list_again) {
+            if std::mem::take(&mut actor.polls.list_again) {
                 actor.list_guests(ctx);
             }
         });
     }
 
     /// Applies a listing. It may be stale for the `changed` guests, so they keep their known state.
-    fn guests_listed(
+    fn apply_listing(
         &mut self,
         listed: AllGuests,
         changed: &BTreeSet<InstanceUuid>,
@@ -246,7 +250,7 @@ impl NodeActor {
         for guest in &unreadable {
             current.extend(known.get(&guest.instance).map(|known| (guest.instance, known.clone())));
         }
-        for shut_down in known.values().filter(|report| is_kept(report)) {
+        for shut_down in known.values().filter(|report| is_user_shutdown(report)) {
             let listed = current.get(&shut_down.instance);
             if listed.is_none_or(|listed| listed.epoch == shut_down.epoch) {
                 current.insert(shut_down.instance, shut_down.clone());
@@ -264,10 +268,11 @@ impl NodeActor {
             .filter(|instance| known.get(instance) != current.get(instance))
             .copied()
             .collect();
-        let is_running =
-            |instance: &InstanceUuid| current.get(instance).is_some_and(|report| !is_kept(report));
+        let is_running = |instance: &InstanceUuid| {
+            current.get(instance).is_some_and(|report| !is_user_shutdown(report))
+        };
         for instance in &differing {
-            self.tell_instance(*instance, is_running(instance), ctx);
+            self.notify_instance(*instance, is_running(instance), ctx);
         }
         let guests = current.into_values().collect();
         self.feed(FeedEvent::Listed { guests, unreadable }, ctx);
@@ -275,14 +280,14 @@ impl NodeActor {
 
     /// Tells an instance actor to poll its guest. Spawns the actor if the guest is running, so that
     /// its console is captured from the beginning.
-    pub(crate) fn tell_instance(
+    pub(crate) fn notify_instance(
         &self,
         instance: InstanceUuid,
         is_running: bool,
         ctx: &mut Context<Self>,
     ) {
         if let Some(actor) = self.refs.instance(instance) {
-            match actor.act(|actor, ctx| actor.look(ctx)) {
+            match actor.act(|actor, ctx| actor.poll_guest(ctx)) {
                 Ok(()) => return,
                 // The actor is passivated or restarting. Drop the ref, so that a new one is
                 // spawned.
@@ -299,6 +304,6 @@ impl NodeActor {
 }
 
 /// Whether the report records that the guest has shut itself down.
-fn is_kept(report: &GuestReport) -> bool {
+fn is_user_shutdown(report: &GuestReport) -> bool {
     report.state == GuestState::Shutdown
 }

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use crate::actors::NodeActor;
 
-fn in_us(time: Duration) -> u64 {
+fn to_micros(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
 
@@ -25,13 +25,13 @@ struct WallClock {
 }
 
 impl WallClock {
-    fn of(system: &System) -> Self {
+    fn new(system: &System) -> Self {
         let clock = system.platform().clock();
         Self { now: clock.now(), wall: clock.wall() }
     }
 
     fn at(&self, instant: Instant) -> Timestamp {
-        Timestamp(in_us(self.wall.saturating_sub(self.now.saturating_duration_since(instant))))
+        Timestamp(to_micros(self.wall.saturating_sub(self.now.saturating_duration_since(instant))))
     }
 }
 
@@ -42,11 +42,11 @@ impl Handler<QueryFlight> for NodeActor {
         reply: Reply<Result<Vec<FlightRow>, Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        reply.send(flight(ctx.system(), &message));
+        reply.send(flight_rows(ctx.system(), &message));
     }
 }
 
-fn flight(system: &System, query: &QueryFlight) -> Result<Vec<FlightRow>, Fault> {
+fn flight_rows(system: &System, query: &QueryFlight) -> Result<Vec<FlightRow>, Fault> {
     let reject = |code, text: String| Err(Fault::new(code, text));
     let paths = match &query.path {
         None => system.actors().into_iter().map(|info| info.path).collect(),
@@ -55,7 +55,7 @@ fn flight(system: &System, query: &QueryFlight) -> Result<Vec<FlightRow>, Fault>
             Err(error) => return reject(FaultCode::WrongInput, format!("path {text:?}: {error}")),
         },
     };
-    let clock = WallClock::of(system);
+    let clock = WallClock::new(system);
     let epoch = system.started_at();
     let mut rows = Vec::new();
     for path in paths {
@@ -88,15 +88,15 @@ impl Handler<QueryLinks> for NodeActor {
         reply: Reply<Result<LinkTable, Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        let clock = WallClock::of(ctx.system());
+        let clock = WallClock::new(ctx.system());
         let links = ctx.system().link().map(|link| link.traffic()).unwrap_or_default();
-        let mut rows: Vec<LinkRow> = links.iter().map(|link| row(link, &clock)).collect();
+        let mut rows: Vec<LinkRow> = links.iter().map(|link| link_row(link, &clock)).collect();
         rows.sort_by(|left, right| left.peer.cmp(&right.peer));
         reply.send(Ok(LinkTable { now: clock.at(clock.now), rows }));
     }
 }
 
-fn row(traffic: &PeerTraffic, clock: &WallClock) -> LinkRow {
+fn link_row(traffic: &PeerTraffic, clock: &WallClock) -> LinkRow {
     let PeerTraffic { peer, counts } = traffic;
     LinkRow {
         peer: peer.node.to_string(),
@@ -105,7 +105,7 @@ fn row(traffic: &PeerTraffic, clock: &WallClock) -> LinkRow {
         version: peer.version,
         counts: counts.map(|counts| LinkCounts {
             since: clock.at(counts.since),
-            rtt_us: in_us(counts.rtt),
+            rtt_us: to_micros(counts.rtt),
             sent_bytes: counts.sent_bytes,
             received_bytes: counts.received_bytes,
             lost_packets: counts.lost_packets,

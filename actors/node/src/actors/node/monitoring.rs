@@ -32,8 +32,8 @@ const VOLUME_FIELDS: &str = "lv_uuid,lv_name,lv_attr,lv_major,lv_minor,lv_kernel
 
 impl NodeActor {
     /// Takes a sample after `delay`, and then periodically for as long as this actor lives.
-    pub(crate) fn meter_later(&self, delay: Duration, ctx: &mut Context<Self>) {
-        if !self.env.machine.has_meters() {
+    pub(crate) fn schedule_usage_sample(&self, delay: Duration, ctx: &mut Context<Self>) {
+        if !self.env.machine.has_usage_counters() {
             return;
         }
         ctx.after(delay, move |actor, ctx| {
@@ -52,13 +52,13 @@ impl NodeActor {
                     });
                     (Meter::Machine.read(), guests.collect())
                 };
-                env.quick("measure the usage", read).await
+                env.run_quick("measure the usage", read).await
             };
             ctx.spawn_then(measuring, move |actor, measured, ctx| {
                 if let Ok((machine, guests)) = measured {
                     actor.usage.add(actor.env.now(), machine, guests);
                 }
-                actor.meter_later((delay * 2).min(INTERVAL), ctx);
+                actor.schedule_usage_sample((delay * 2).min(INTERVAL), ctx);
             });
         })
         .detach();
@@ -106,7 +106,7 @@ impl Handler<QueryVolumeDetails> for LocalActor {
         ctx: &mut Context<Self>,
     ) {
         // Readers must not keep LVM busy or flood this actor, which operators need in an outage.
-        if std::mem::replace(&mut self.lists_volumes, true) {
+        if std::mem::replace(&mut self.is_listing_volumes, true) {
             let code = gantry_model::errors::FaultCode::TempInsufficientResources;
             return reply.send(Err(Fault::new(code, "LVM is busy with another client")));
         }
@@ -119,7 +119,7 @@ impl Handler<QueryVolumeDetails> for LocalActor {
             }
         };
         ctx.spawn_then(listing, |actor, listed, _| {
-            actor.lists_volumes = false;
+            actor.is_listing_volumes = false;
             reply.send(listed.map_err(|error| disk_fault(&error, "list volumes")));
         });
     }

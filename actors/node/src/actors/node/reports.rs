@@ -13,7 +13,7 @@ use gantry_wire::Role;
 use tokio::sync::broadcast;
 
 use super::NodeActor;
-use crate::calls::ends_of_open;
+use crate::calls::resolve_open_actions;
 use crate::facts;
 use crate::feed::{FeedEffect, FeedEvent};
 use crate::journal::Journal;
@@ -39,7 +39,7 @@ impl NodeActor {
     /// Starts reporting. The feed's first effect is a full report.
     pub(crate) fn begin_reports(&mut self, ctx: &mut Context<Self>) {
         self.follow_peers(ctx.system().watch_nodes(), ctx);
-        self.follow_effects(ctx);
+        self.follow_resource_changes(ctx);
         self.measure_later(ctx);
         ctx.spawn_then(crate::storage::replicas::watch(Arc::clone(&self.env)), |_, (), _| {});
         self.feed(FeedEvent::Reconnected, ctx);
@@ -110,7 +110,7 @@ impl NodeActor {
         let cluster = ctx.system().actor_ref::<ReportLocal>(cluster_path());
         let send = async move {
             let read = env.journal("read the local records", |journal| {
-                Ok((journal.local_acts()?, journal.last_starts()?))
+                Ok((journal.local_actions()?, journal.last_starts()?))
             });
             let (actions, starts) =
                 read.await.map_err(|error| error.fault("read what was done without the master"))?;
@@ -142,19 +142,19 @@ impl NodeActor {
     /// Schedules the periodic [`Self::report_local`]. It is needed because a diskless instance can
     /// leave without any call to this node.
     pub(crate) fn report_local_later(&mut self, ctx: &mut Context<Self>) {
-        self.local_tick = Some(ctx.after(LOCAL_INTERVAL, |actor, ctx| {
+        self.local_report_timer = Some(ctx.after(LOCAL_INTERVAL, |actor, ctx| {
             actor.report_local(ctx);
             actor.report_local_later(ctx);
         }));
     }
 
     /// Resolves the outcome of local overrides that an earlier run of the daemon left open.
-    pub(crate) fn settle_local_acts(&self, guests: &[GuestReport], ctx: &mut Context<Self>) {
+    pub(crate) fn resolve_open_overrides(&self, guests: &[GuestReport], ctx: &mut Context<Self>) {
         let env = Arc::clone(&self.env);
         let guests = guests.to_vec();
         let resolve_all = async move {
             let resolve = move |journal: &Journal| {
-                for (number, end) in ends_of_open(&journal.local_acts()?, &guests) {
+                for (number, end) in resolve_open_actions(&journal.local_actions()?, &guests) {
                     journal.end_local(number, end)?;
                 }
                 Ok(())
@@ -190,7 +190,7 @@ impl NodeActor {
     }
 
     /// Measures the node whenever a call has changed its resources.
-    fn follow_effects(&self, ctx: &mut Context<Self>) {
+    fn follow_resource_changes(&self, ctx: &mut Context<Self>) {
         let env = Arc::clone(&self.env);
         let changed = async move {
             env.resources_changed.notified().await;
@@ -198,12 +198,12 @@ impl NodeActor {
         };
         ctx.spawn_then(changed, |actor, (), ctx| {
             actor.measure(ctx);
-            actor.follow_effects(ctx);
+            actor.follow_resource_changes(ctx);
         });
     }
 
     fn measure_later(&mut self, ctx: &mut Context<Self>) {
-        self.tick = Some(ctx.after(INFO_INTERVAL, |actor, ctx| {
+        self.measure_timer = Some(ctx.after(INFO_INTERVAL, |actor, ctx| {
             actor.measure(ctx);
             actor.measure_later(ctx);
         }));
@@ -215,7 +215,7 @@ impl NodeActor {
         }
         let env = Arc::clone(&self.env);
         let guests = self.guests();
-        let measure = async move { facts::node_info(&env, guests, facts::WHOLE_ANSWER).await };
+        let measure = async move { facts::node_info(&env, guests, facts::VERSION_TIMEOUT).await };
         ctx.spawn_then(measure, |actor, measured, ctx| {
             actor.measuring = false;
             match measured {

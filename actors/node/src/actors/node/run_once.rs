@@ -45,7 +45,7 @@ echo $? >"$3.new" && sync "$3.new" && mv "$3.new" "$3" && sync "${3%/*}""#;
 const OUTPUT_BYTES_MAX: u64 = 16 * 1024;
 
 /// How long run directories are kept. No maintenance stays unfinished for this long.
-const KEPT: Duration = Duration::from_secs(31 * 24 * 3600);
+const RETENTION: Duration = Duration::from_secs(31 * 24 * 3600);
 
 impl Handler<RunOnce> for NodeActor {
     fn handle(
@@ -61,7 +61,7 @@ impl Handler<RunOnce> for NodeActor {
 }
 
 async fn run_once(env: &NodeEnv, request: RunOnce) -> Result<RunProgress, Fault> {
-    let _guard = env.run_turn.lock().await;
+    let _guard = env.run_once_lock.lock().await;
     let dir = env.state_dir.join(RUNS).join(request.run.to_string());
     if let Some(spec) = request.shell
         && env.on_path(ATTEMPTED, &dir, begin).await?
@@ -85,7 +85,7 @@ async fn run_once(env: &NodeEnv, request: RunOnce) -> Result<RunProgress, Fault>
     env.on_path(ATTEMPTED, &dir, progress).await
 }
 
-fn this_boot() -> io::Result<String> {
+fn current_boot_id() -> io::Result<String> {
     let daemon = ProcessIdentity::from_pid(std::process::id()).map_err(io::Error::other)?;
     Ok(daemon.map(|daemon| daemon.boot_id).unwrap_or_default())
 }
@@ -104,11 +104,11 @@ fn begin(dir: &Path) -> io::Result<bool> {
             let text = format!("an earlier command is still running; see {}", other.display());
             return Err(io::Error::other(text));
         }
-        if now.duration_since(other.metadata()?.modified()?).is_ok_and(|age| age > KEPT) {
+        if now.duration_since(other.metadata()?.modified()?).is_ok_and(|age| age > RETENTION) {
             std::fs::remove_dir_all(other)?;
         }
     }
-    durable::write(&dir.join(BOOT), this_boot()?.as_bytes())?;
+    durable::write(&dir.join(BOOT), current_boot_id()?.as_bytes())?;
     Ok(true)
 }
 
@@ -121,13 +121,13 @@ fn progress(dir: &Path) -> io::Result<RunProgress> {
     let Some(boot) = durable::read(&dir.join(BOOT))? else {
         return Ok(RunProgress { state: RunState::NotStarted, has_rebooted: false });
     };
-    let has_rebooted = boot != this_boot()?.as_bytes();
+    let has_rebooted = boot != current_boot_id()?.as_bytes();
     // Check the process first, because the status is written before the process exits.
     let is_running = is_running(dir)?;
     let status = durable::read(&dir.join(STATUS))?;
     let state = match status.and_then(|bytes| str::from_utf8(&bytes).ok()?.trim().parse().ok()) {
         Some(status) => {
-            RunState::Ended(ProgramResult { status, output: end_of(&dir.join(OUTPUT))? })
+            RunState::Ended(ProgramResult { status, output: read_tail(&dir.join(OUTPUT))? })
         }
         None if is_running => RunState::Running,
         None => RunState::Interrupted,
@@ -135,7 +135,7 @@ fn progress(dir: &Path) -> io::Result<RunProgress> {
     Ok(RunProgress { state, has_rebooted })
 }
 
-fn end_of(path: &Path) -> io::Result<String> {
+fn read_tail(path: &Path) -> io::Result<String> {
     let mut file = File::open(path)?;
     let mut tail = Vec::new();
     let skipped = file.metadata()?.len().saturating_sub(OUTPUT_BYTES_MAX);

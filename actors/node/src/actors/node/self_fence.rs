@@ -9,8 +9,8 @@ use gantry_model::errors::Fault;
 use gantry_model::messages::SelfFence;
 use gantry_runtime::{Context, Handler, Reply};
 
-use super::guests::list_all;
-use super::obey;
+use super::accept_term;
+use super::guests::list_all_guests;
 use crate::actors::NodeActor;
 use crate::calls::kill_guest;
 use crate::env::NodeEnv;
@@ -25,8 +25,8 @@ impl Handler<SelfFence> for NodeActor {
         let env = Arc::clone(&self.env);
         let stopping = async move {
             // Do not wait for the lock: a delayed request could run when the node is online again.
-            let Ok(_guard) = env.stand_down_turn.try_lock() else { return Ok(Vec::new()) };
-            obey(&env, message.term).await?;
+            let Ok(_guard) = env.self_fence_lock.try_lock() else { return Ok(Vec::new()) };
+            accept_term(&env, message.term).await?;
             stop_all(&env).await
         };
         ctx.spawn_then(stopping, |_, stopped, _| reply.send(stopped));
@@ -37,7 +37,7 @@ impl Handler<SelfFence> for NodeActor {
 async fn stop_all(env: &NodeEnv) -> Result<Vec<String>, Fault> {
     let mut stopped = Vec::new();
     let mut failure = None;
-    for guest in list_all(env).await?.guests {
+    for guest in list_all_guests(env).await?.guests {
         tracing::warn!(instance = %guest.name, "killing a guest, because this node is offline");
         match kill_guest(env, &guest).await {
             Ok(()) => stopped.push(format!("instance {}", guest.name)),

@@ -118,7 +118,7 @@ mod tests {
 
     use super::*;
 
-    fn piece(path: &Path, transfer: u128, offset: u64, mode: Option<u32>) -> PutFile {
+    fn chunk(path: &Path, transfer: u128, offset: u64, mode: Option<u32>) -> PutFile {
         let path = path.display().to_string();
         let transfer = Uuid::from_u128(transfer);
         PutFile { path, transfer, offset, bytes: b"ab".to_vec(), mode }
@@ -132,9 +132,9 @@ mod tests {
         let link = dir.path().join("link");
         std::fs::write(&path, "old").expect("written");
         std::os::unix::fs::symlink(&path, &link).expect("made");
-        put(&piece(&link, 1, 0, None)).expect("stored");
+        put(&chunk(&link, 1, 0, None)).expect("stored");
         assert_eq!(std::fs::read(&path).expect("read"), b"old");
-        put(&piece(&link, 1, 2, Some(0o640))).expect("stored");
+        put(&chunk(&link, 1, 2, Some(0o640))).expect("stored");
         assert_eq!(std::fs::read(&path).expect("read"), b"abab");
         assert_eq!(path.metadata().expect("there").mode() & 0o777, 0o640);
         assert!(link.is_symlink());
@@ -144,9 +144,9 @@ mod tests {
     fn a_new_transfer_aborts_and_cleans_up_an_unfinished_one() {
         let dir = tempfile::tempdir().expect("made");
         let path = dir.path().join("hosts");
-        put(&piece(&path, 1, 0, None)).expect("stored");
-        put(&piece(&path, 2, 0, Some(0o644))).expect("stored");
-        put(&piece(&path, 1, 2, Some(0o644))).expect_err("its beginning is gone");
+        put(&chunk(&path, 1, 0, None)).expect("stored");
+        put(&chunk(&path, 2, 0, Some(0o644))).expect("stored");
+        put(&chunk(&path, 1, 2, Some(0o644))).expect_err("its beginning is gone");
         assert_eq!(std::fs::read(&path).expect("read"), b"ab");
         assert_eq!(std::fs::read_dir(dir.path()).expect("listed").count(), 1);
     }
@@ -155,7 +155,7 @@ mod tests {
     fn only_regular_files_are_replaced() {
         let dir = tempfile::tempdir().expect("made");
         for path in [dir.path(), Path::new("relative")] {
-            put(&piece(path, 1, 0, Some(0o644))).expect_err("refused");
+            put(&chunk(path, 1, 0, Some(0o644))).expect_err("refused");
         }
     }
 }

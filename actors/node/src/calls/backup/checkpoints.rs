@@ -21,11 +21,11 @@ fn prefix(series: u32) -> String {
     format!("{series:08x}-")
 }
 
-fn name(new: &NewBackup, id: BackupId) -> String {
+fn checkpoint_name(new: &NewBackup, id: BackupId) -> String {
     format!("{}{id}", prefix(new.series))
 }
 
-fn marks_of(storage: &dyn Storage) -> Result<&dyn Marks, Failure> {
+fn checkpoints_of(storage: &dyn Storage) -> Result<&dyn Marks, Failure> {
     Ok(storage.capabilities().marks.ok_or("this storage has no marks")?)
 }
 
@@ -50,13 +50,13 @@ async fn keep_only(
 }
 
 /// A disk, with the checkpoint of its previous backup and its length in bytes at that time.
-pub(crate) struct Marked<'a> {
+pub(crate) struct CheckpointedDisk<'a> {
     uuid: DiskUuid,
     disk: &'a Volume,
     since: Option<(String, u64)>,
 }
 
-impl<'a> Marked<'a> {
+impl<'a> CheckpointedDisk<'a> {
     /// Removes the checkpoints that are no longer needed.
     pub(crate) async fn prepare(
         env: &NodeEnv,
@@ -66,15 +66,20 @@ impl<'a> Marked<'a> {
         disk: &'a Volume,
     ) -> Result<Self, Failure> {
         let storage = env.storage.get(disk.template())?;
-        let since = base.incremental_base(uuid).map(|(id, bytes)| (name(new, id), bytes));
+        let since =
+            base.incremental_base(uuid).map(|(id, bytes)| (checkpoint_name(new, id), bytes));
         let kept = since.as_ref().map(|(checkpoint, _)| checkpoint.as_str());
-        let exists = keep_only(marks_of(&*storage)?, disk, new, kept).await?;
+        let exists = keep_only(checkpoints_of(&*storage)?, disk, new, kept).await?;
         Ok(Self { uuid, disk, since: since.filter(|_| exists) })
     }
 
-    pub(crate) async fn set(&self, env: &NodeEnv, new: &NewBackup) -> Result<(), Failure> {
+    pub(crate) async fn create_checkpoint(
+        &self,
+        env: &NodeEnv,
+        new: &NewBackup,
+    ) -> Result<(), Failure> {
         let storage = env.storage.get(self.disk.template())?;
-        Ok(marks_of(&*storage)?.mark(self.disk, &name(new, new.id)).await?)
+        Ok(checkpoints_of(&*storage)?.mark(self.disk, &checkpoint_name(new, new.id)).await?)
     }
 
     /// Opens the disk itself if the guest is stopped, and otherwise the new checkpoint.
@@ -85,9 +90,9 @@ impl<'a> Marked<'a> {
         warnings: &mut Vec<String>,
     ) -> Result<DiskSource, Failure> {
         let Self { uuid, disk, since } = self;
-        let checkpoint = name(new, new.id);
+        let checkpoint = checkpoint_name(new, new.id);
         let storage = env.storage.get(disk.template())?;
-        let checkpoints = marks_of(&*storage)?;
+        let checkpoints = checkpoints_of(&*storage)?;
         let mut file = if new.reads == BackupSource::Disks {
             open_disk(env, disk, false).await?
         } else {
@@ -120,7 +125,7 @@ pub(crate) async fn release(
     is_complete: bool,
 ) -> Result<(), Failure> {
     let storage = env.storage.get(disk.template())?;
-    let checkpoint = name(new, new.id);
+    let checkpoint = checkpoint_name(new, new.id);
     let Some(checkpoints) = storage.capabilities().marks else { return Ok(()) };
     if !is_complete {
         if checkpoints.marks(disk).await?.contains(&checkpoint) {

@@ -16,15 +16,15 @@ use tokio::time::Instant;
 use super::sources::{check_scratch, scratch_files};
 use crate::calls::backup;
 use crate::calls::disk::transfer::{Failure, on_thread};
-use crate::calls::exports::dump::{Canceled, DUMP_TIME};
+use crate::calls::exports::dump::{Canceled, DUMP_TIMEOUT};
 use crate::calls::instance::migration::as_progress;
 use crate::env::NodeEnv;
 
 /// How often the hypervisor is polled for the progress of a merge.
-const LOOK_PAUSE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Exports the backup over NBD, unless it is already exported. Fails if the guest is gone.
-pub(crate) async fn lend(
+pub(crate) async fn export_backup(
     env: &NodeEnv,
     repository: &Repository,
     live: &LiveRestore,
@@ -33,7 +33,7 @@ pub(crate) async fn lend(
     if hypervisor.query(live.instance).await?.is_none_or(|guest| guest.state.has_ended()) {
         return Err("the guest has ended before its restore, so what it wrote is lost".into());
     }
-    if env.loans.all().contains_key(&live.instance) {
+    if env.nbd_exports.lock().contains_key(&live.instance) {
         return Ok(());
     }
     let mut exports = Vec::new();
@@ -47,11 +47,11 @@ pub(crate) async fn lend(
             move || BackupNbdServer::start(Archive::open(&repository)?, &name, id, &from, listener);
         exports.push(backup::on_thread(env, start).await?);
     }
-    env.loans.all().insert(live.instance, exports);
+    env.nbd_exports.lock().insert(live.instance, exports);
     Ok(())
 }
 
-pub(crate) async fn cover(env: &NodeEnv, live: &LiveRestore) -> Result<(), Failure> {
+pub(crate) async fn add_overlays(env: &NodeEnv, live: &LiveRestore) -> Result<(), Failure> {
     let hypervisor = env.hypervisors.get(live.hypervisor)?;
     let files = scratch_files(env, live.instance.0);
     let scratch = files.path("scratch");
@@ -71,7 +71,7 @@ pub(crate) async fn merge(
 ) -> Result<Option<progress::Progress>, Failure> {
     let hypervisor = env.hypervisors.get(live.hypervisor)?;
     let started_at = Instant::now();
-    let mut deadline = env.stops.patience(live.instance, DUMP_TIME);
+    let mut deadline = env.stops.deadline(live.instance, DUMP_TIMEOUT);
     let mut last = Progress::default();
     for (_, disk) in &live.disks {
         while let Some(progress) = hypervisor.overlays()?.merge(live.instance, disk.uuid).await? {
@@ -83,7 +83,7 @@ pub(crate) async fn merge(
             } else if started_at.elapsed() >= time_slice {
                 return Ok(Some(as_progress(Activity::Restore, progress)));
             }
-            tokio::time::sleep(LOOK_PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
     Ok(None)

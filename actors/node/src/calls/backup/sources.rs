@@ -17,11 +17,11 @@ use gantry_model::rpc::calls::{BackupAction, BackupSource, NewBackup};
 use gantry_wire::ErrorChain;
 
 use super::checkpoints;
-use super::checkpoints::Marked;
+use super::checkpoints::CheckpointedDisk;
 use crate::calls::backup;
 use crate::calls::disk::transfer::{Failure, device_of, on_thread};
 use crate::calls::disk::{await_closed, used_by};
-use crate::calls::instance::live_copy::let_go;
+use crate::calls::instance::live_copy::release_guest;
 use crate::calls::instance::{detach_all, hypervisor};
 use crate::env::NodeEnv;
 use crate::storage::images::ImageFiles;
@@ -31,13 +31,13 @@ const ATTEMPTED: &str = "reach the guest";
 /// Limit for the firmware's disks, which are read into memory. They have only a few MiB.
 const FIRMWARE_BYTES_MAX: u64 = 64 << 20;
 
-fn plain(fault: Fault) -> Failure {
+fn to_failure(fault: Fault) -> Failure {
     fault.one_line().into()
 }
 
 /// Scratch files are stored next to the images, because the journal's file system must not fill up.
 pub(crate) fn scratch_files(env: &NodeEnv, id: uuid::Uuid) -> ImageFiles {
-    ImageFiles::of(&env.state_dir, ImageUuid(id))
+    ImageFiles::new(&env.state_dir, ImageUuid(id))
 }
 
 pub(crate) fn uses_scratch(action: &BackupAction) -> bool {
@@ -89,7 +89,7 @@ async fn capture(
     Ok((frozen, images, contents))
 }
 
-async fn of_guest(
+async fn open_fleecing_sources(
     env: &NodeEnv,
     hypervisor: &dyn Hypervisor,
     new: &NewBackup,
@@ -97,7 +97,7 @@ async fn of_guest(
     base: &BaseBackup,
 ) -> Result<(Freeze, Vec<DiskSource>), Failure> {
     // An earlier attempt may have left the guest paused, and stale fleecing images.
-    let_go(hypervisor, new.instance, &[]).await?;
+    release_guest(hypervisor, new.instance, &[]).await?;
     let mut fleeced = Vec::new();
     let mut firmware = Vec::new();
     let mut sources = Vec::new();
@@ -106,7 +106,7 @@ async fn of_guest(
     for (uuid, disk) in &new.disks {
         if disk.firmware.is_some() {
             firmware.push((*uuid, open_disk(env, disk, false).await?));
-        } else if used_by(env, disk, ATTEMPTED).await.map_err(plain)?.is_some() {
+        } else if used_by(env, disk, ATTEMPTED).await.map_err(to_failure)?.is_some() {
             let since = base.incremental_base(*uuid).map(|(id, bytes)| (id.to_string(), bytes));
             fleeced.push(FleecingDisk { disk: *uuid, since });
         } else {
@@ -137,19 +137,19 @@ async fn of_guest(
 }
 
 /// Checkpoints the disks of a running guest, atomically if the hypervisor can quiesce the guest.
-async fn of_marks(
+async fn open_checkpoint_sources(
     env: &NodeEnv,
     hypervisor: &dyn Hypervisor,
     new: &NewBackup,
     base: &BaseBackup,
     warnings: &mut Vec<String>,
 ) -> Result<(Freeze, Vec<DiskSource>), Failure> {
-    let_go(hypervisor, new.instance, &[]).await?;
+    release_guest(hypervisor, new.instance, &[]).await?;
     let mut disks = Vec::new();
     let mut sources = Vec::new();
     let mut frozen = Freeze::NotTried;
     for (uuid, disk) in &new.disks {
-        disks.push(Marked::prepare(env, new, base, *uuid, disk).await?);
+        disks.push(CheckpointedDisk::prepare(env, new, base, *uuid, disk).await?);
     }
     match hypervisor.quiescer() {
         Ok(quiesce) => frozen = quiesce.quiesce(new.instance, QuiesceReason::Snapshot).await?,
@@ -160,9 +160,9 @@ async fn of_marks(
         Err(_) => {}
     }
     for disk in &disks {
-        disk.set(env, new).await?;
+        disk.create_checkpoint(env, new).await?;
     }
-    let_go(hypervisor, new.instance, &[]).await?;
+    release_guest(hypervisor, new.instance, &[]).await?;
     for disk in disks {
         sources.push(disk.open(env, new, warnings).await?);
     }
@@ -171,7 +171,7 @@ async fn of_marks(
 
 /// Opens a disk that nothing writes to. A checkpoint is only an optimization here, so a full pool
 /// must not fail the backup.
-async fn of_disk(
+async fn open_idle_source(
     env: &NodeEnv,
     new: &NewBackup,
     base: &BaseBackup,
@@ -181,8 +181,8 @@ async fn of_disk(
 ) -> Result<DiskSource, Failure> {
     let has_checkpoints = env.storage.get(disk.template())?.capabilities().marks.is_some();
     if has_checkpoints && new.reads == BackupSource::Disks {
-        let checkpointed = Marked::prepare(env, new, base, uuid, disk).await?;
-        let Err(error) = checkpointed.set(env, new).await else {
+        let checkpointed = CheckpointedDisk::prepare(env, new, base, uuid, disk).await?;
+        let Err(error) = checkpointed.create_checkpoint(env, new).await else {
             return checkpointed.open(env, new, warnings).await;
         };
         warnings.push(format!("All of disk {} is read: {}", disk.index, ErrorChain(&*error)));
@@ -211,11 +211,16 @@ pub(crate) async fn begin(
     let mut capture = new.reads.capture();
     let mut sources = Vec::new();
     if let BackupSource::Guest(kind) | BackupSource::Marks(kind) = new.reads {
-        let hypervisor = hypervisor(env, kind, ATTEMPTED).map_err(plain)?;
+        let hypervisor = hypervisor(env, kind, ATTEMPTED).map_err(to_failure)?;
         let frozen;
         (frozen, sources) = match new.reads {
-            BackupSource::Marks(_) => of_marks(env, &*hypervisor, new, &base, warnings).await?,
-            _ => of_guest(env, &*hypervisor, new, &archive.id().to_string(), &base).await?,
+            BackupSource::Marks(_) => {
+                open_checkpoint_sources(env, &*hypervisor, new, &base, warnings).await?
+            }
+            _ => {
+                open_fleecing_sources(env, &*hypervisor, new, &archive.id().to_string(), &base)
+                    .await?
+            }
         };
         match frozen {
             Freeze::Frozen => capture = CaptureMode::Frozen,
@@ -226,7 +231,7 @@ pub(crate) async fn begin(
         }
     } else {
         for (uuid, disk) in &new.disks {
-            sources.push(of_disk(env, new, &base, *uuid, disk, warnings).await?);
+            sources.push(open_idle_source(env, new, &base, *uuid, disk, warnings).await?);
         }
     }
     let metadata = BackupMetadata { uuid: new.instance, instance: new.name.clone(), id, capture };
@@ -245,7 +250,7 @@ pub(crate) async fn release(env: &NodeEnv, action: &BackupAction, is_done: bool)
             if let BackupSource::Guest(kind) | BackupSource::Marks(kind) = new.reads {
                 let files = scratch_files(env, new.instance.0);
                 let close = async {
-                    let_go(&*env.hypervisors.get(kind)?, new.instance, &[]).await?;
+                    release_guest(&*env.hypervisors.get(kind)?, new.instance, &[]).await?;
                     on_thread(env, move || files.remove(true)).await
                 };
                 warnings.extend(close.await.err().map(|error| ErrorChain(&*error).to_string()));

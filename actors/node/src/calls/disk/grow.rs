@@ -10,19 +10,19 @@ use gantry_model::rpc::facts::{DiskCapacity, Fact};
 use gantry_model::units::MiB;
 use gantry_storage::{DiskIntent, Found, Storage, StorageError};
 
-use super::{name_of, storage_of};
+use super::{disk_label, storage_of};
 use crate::calls::{CallHandler, instance};
 use crate::env::NodeEnv;
 use crate::faults::{disk_fault, guest_fault};
 
 /// Looks up a disk, and fails if it does not exist.
-async fn existing(storage: &dyn Storage, disk: &Volume) -> Result<Found, StorageError> {
+async fn find_existing(storage: &dyn Storage, disk: &Volume) -> Result<Found, StorageError> {
     let missing = || StorageError::NotFound { disk: disk.uuid, place: disk.location.to_string() };
     storage.find(disk).await?.ok_or_else(missing)
 }
 
 /// How large a disk is on this node, and how much it could grow.
-pub(crate) async fn room(env: &NodeEnv, disk: &Volume) -> Result<Fact, Fault> {
+pub(crate) async fn disk_capacity(env: &NodeEnv, disk: &Volume) -> Result<Fact, Fault> {
     let attempted = format!("look at {}", disk.location);
     let to_fault = |error| disk_fault(&error, &attempted);
     let storage = storage_of(env, disk, &attempted)?;
@@ -43,9 +43,9 @@ pub(crate) async fn room(env: &NodeEnv, disk: &Volume) -> Result<Fact, Fault> {
 }
 
 impl CallHandler for DiskGrow {
-    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
-            let attempted = format!("grow {} to {}", name_of(&self.disk), self.disk.size);
+            let attempted = format!("grow {} to {}", disk_label(&self.disk), self.disk.size);
             let storage = storage_of(env, &self.disk, &attempted)?;
             let Some(grow) = storage.capabilities().grow else {
                 return Err(disk_fault(
@@ -78,10 +78,10 @@ impl CallHandler for DiskGrow {
 }
 
 impl CallHandler for InstanceResizeDisk {
-    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let disk = &self.disk;
-            let attempted = format!("tell the guest the new size of {}", name_of(disk));
+            let attempted = format!("tell the guest the new size of {}", disk_label(disk));
             let to_fault = |error| guest_fault(&error, &attempted);
             let hypervisor = instance::hypervisor(env, self.hypervisor, &attempted)?;
             if hypervisor.query(disk.instance).await.map_err(to_fault)?.is_none() {
@@ -92,7 +92,7 @@ impl CallHandler for InstanceResizeDisk {
                 return Err(to_fault(HvError::Unsupported { kind: self.hypervisor, what }));
             };
             let storage = storage_of(env, disk, &attempted)?;
-            let volume = existing(storage.as_ref(), disk).await;
+            let volume = find_existing(storage.as_ref(), disk).await;
             let volume = volume.map_err(|error| disk_fault(&error, &attempted))?;
             resize.resize_disk(disk, volume.size_bytes).await.map_err(to_fault)?;
             Ok(CallOutcome::default())

@@ -16,7 +16,7 @@ use gantry_model::units::MiB;
 use gantry_storage::StorageError;
 use tokio::time::Instant;
 
-use super::{again, name_of, storage_of};
+use super::{disk_label, recover_by_repeating, storage_of};
 use crate::calls::CallHandler;
 use crate::env::NodeEnv;
 use crate::faults::disk_fault;
@@ -24,11 +24,11 @@ use crate::storage::replicas;
 
 /// How often the sync state is polled. A shorter interval would poll faster than the state changes;
 /// a longer one would delay a migration after a quick sync.
-const SYNC_LOOK: Duration = Duration::from_millis(500);
+const SYNC_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long a sync may make no progress before waiting for it fails. A shorter timeout would give
 /// up while the peer's daemon restarts; a longer one would keep a stuck job's locks for longer.
-const SYNC_STILL_MAX: Duration = Duration::from_secs(60);
+const SYNC_STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The state of this node's replica of `disk`.
 pub(crate) async fn state(
@@ -44,9 +44,9 @@ pub(crate) async fn state(
 }
 
 impl CallHandler for DiskSetRole {
-    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
-            let attempted = format!("make {} {}", name_of(&self.disk), self.role.as_str());
+            let attempted = format!("make {} {}", disk_label(&self.disk), self.role.as_str());
             let storage = storage_of(env, &self.disk, &attempted)?;
             let Some(mirror) = storage.capabilities().mirror else {
                 return Err(disk_fault(
@@ -65,7 +65,7 @@ impl CallHandler for DiskSetRole {
     /// so a forced call is repeated, which is idempotent.
     fn recover<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
         async move {
-            let attempted = format!("find out the role of {}", name_of(&self.disk));
+            let attempted = format!("find out the role of {}", disk_label(&self.disk));
             match state(env, &self.disk, &attempted).await {
                 Ok(state) if state.role == Some(self.role) && !self.force => {
                     Recovery::Done(CallOutcome::default())
@@ -92,7 +92,7 @@ async fn change(
 }
 
 impl CallHandler for DiskChangeReplica {
-    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let verb = match self.change {
                 ReplicaChange::Connect => "connect",
@@ -106,7 +106,7 @@ impl CallHandler for DiskChangeReplica {
                 ReplicaChange::Adopt { .. } => "start replicating",
                 ReplicaChange::Release => "stop replicating",
             };
-            let attempted = format!("{verb} {}", name_of(&self.disk));
+            let attempted = format!("{verb} {}", disk_label(&self.disk));
             if self.change == ReplicaChange::Confirm {
                 // A replica whose storage has failed has written everything to its peer, so it
                 // passes.
@@ -144,7 +144,7 @@ impl CallHandler for DiskChangeReplica {
 
     /// Each change continues where it was interrupted.
     fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
-        again()
+        recover_by_repeating()
     }
 }
 
@@ -155,18 +155,18 @@ async fn report(env: &NodeEnv) -> Result<CallOutcome, Fault> {
 }
 
 impl CallHandler for NodeReportReplicas {
-    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         report(env).boxed()
     }
 
     fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
-        again()
+        recover_by_repeating()
     }
 }
 
 /// The outcome of a wait that returns before the sync is complete. The missing data has shrunk from
 /// `before` to `missing` within `took`.
-fn progress(disk: &Volume, before: MiB, missing: MiB, took: Duration) -> CallOutcome {
+fn progress_outcome(disk: &Volume, before: MiB, missing: MiB, took: Duration) -> CallOutcome {
     let done = MiB(disk.size.0.saturating_sub(missing.0));
     let copied = MiB(before.0.saturating_sub(missing.0).max(1));
     let progress =
@@ -176,11 +176,11 @@ fn progress(disk: &Volume, before: MiB, missing: MiB, took: Duration) -> CallOut
 }
 
 impl CallHandler for DiskAwaitSync {
-    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let disk = &self.disk;
             let started_at = Instant::now();
-            let attempted = format!("wait until {} is in sync", name_of(disk));
+            let attempted = format!("wait until {} is in sync", disk_label(disk));
             let mut missing_max = MiB(0);
             let mut last_missing = None;
             let mut changed_at = started_at;
@@ -206,7 +206,7 @@ impl CallHandler for DiskAwaitSync {
                     .report_after
                     .is_some_and(|delay| started_at.elapsed() >= Duration::from(delay));
                 if is_due && missing < missing_max && trouble.is_none() {
-                    return Ok(progress(disk, missing_max, missing, started_at.elapsed()));
+                    return Ok(progress_outcome(disk, missing_max, missing, started_at.elapsed()));
                 }
                 if last_missing.replace(missing) != Some(missing) {
                     changed_at = Instant::now();
@@ -214,16 +214,16 @@ impl CallHandler for DiskAwaitSync {
                 }
                 let is_fatal =
                     trouble.is_some_and(|trouble| trouble != ReplicaProblem::Disconnected);
-                if is_fatal || changed_at.elapsed() >= SYNC_STILL_MAX {
+                if is_fatal || changed_at.elapsed() >= SYNC_STALL_TIMEOUT {
                     let disk = disk.uuid;
-                    let waited_s = SYNC_STILL_MAX.as_secs();
+                    let waited_s = SYNC_STALL_TIMEOUT.as_secs();
                     let error = match trouble {
                         Some(trouble) => StorageError::ReplicaInTrouble { disk, trouble },
                         None => StorageError::NotSyncing { disk, missing, waited_s },
                     };
                     return Err(disk_fault(&error, &attempted));
                 }
-                tokio::time::sleep(SYNC_LOOK).await;
+                tokio::time::sleep(SYNC_POLL_INTERVAL).await;
             }
         }
         .boxed()

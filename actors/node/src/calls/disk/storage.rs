@@ -57,12 +57,12 @@ pub(crate) async fn volumes(env: &NodeEnv) -> Result<Fact, Fault> {
 }
 
 /// Both calls are idempotent and fast, so repeating them is simpler than checking their outcome.
-fn again() -> BoxFuture<'static, Recovery> {
+fn recover_by_repeating() -> BoxFuture<'static, Recovery> {
     async { Recovery::NotStarted }.boxed()
 }
 
 impl CallHandler for StorageModify {
-    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let attempted = format!("change device {}", self.name);
             let to_fault = |error| disk_fault(&error, &attempted);
@@ -76,12 +76,12 @@ impl CallHandler for StorageModify {
     }
 
     fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
-        again()
+        recover_by_repeating()
     }
 }
 
 impl CallHandler for StorageRepair {
-    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let attempted = format!("repair volume group {}", self.group);
             let to_fault = |error| disk_fault(&error, &attempted);
@@ -95,6 +95,6 @@ impl CallHandler for StorageRepair {
     }
 
     fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
-        again()
+        recover_by_repeating()
     }
 }

@@ -23,7 +23,7 @@ use gantry_storage::{PartReader, PartWriter, Storage, StorageError};
 use gantry_wire::{Access, ErrorChain};
 use serde::{Deserialize, Serialize};
 
-use super::{again, name_of, refuse_in_use, storage_of};
+use super::{disk_label, ensure_not_in_use, recover_by_repeating, storage_of};
 use crate::bulk::connect;
 use crate::calls::CallHandler;
 use crate::env::NodeEnv;
@@ -67,12 +67,12 @@ pub(crate) async fn on_thread<T: Send + 'static>(
 }
 
 impl CallHandler for DiskOffer {
-    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
-            let attempted = format!("offer {} to another node", name_of(&self.disk));
+            let attempted = format!("offer {} to another node", disk_label(&self.disk));
             env.offers.set(self.disk.uuid, None);
             if let Some(to) = self.to {
-                refuse_in_use(env, &self.disk, &attempted).await?;
+                ensure_not_in_use(env, &self.disk, &attempted).await?;
                 let storage = storage_of(env, &self.disk, &attempted)?;
                 let device = device_of(&*storage, &self.disk).await;
                 env.offers.set(
@@ -86,7 +86,7 @@ impl CallHandler for DiskOffer {
     }
 
     fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
-        again()
+        recover_by_repeating()
     }
 }
 
@@ -154,10 +154,10 @@ async fn fetch(env: &NodeEnv, call: &DiskFetch, device: PathBuf) -> Result<u64, 
 }
 
 impl CallHandler for DiskFetch {
-    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
-            let attempted = format!("copy {} from offset {}", name_of(&self.disk), self.offset);
-            refuse_in_use(env, &self.disk, &attempted).await?;
+            let attempted = format!("copy {} from offset {}", disk_label(&self.disk), self.offset);
+            ensure_not_in_use(env, &self.disk, &attempted).await?;
             let storage = storage_of(env, &self.disk, &attempted)?;
             let device = device_of(&*storage, &self.disk)
                 .await
@@ -179,6 +179,6 @@ impl CallHandler for DiskFetch {
     }
 
     fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
-        again()
+        recover_by_repeating()
     }
 }

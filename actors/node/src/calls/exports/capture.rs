@@ -8,9 +8,9 @@ use gantry_model::rpc::calls::{CallOutcome, InstanceCapture, Recovery};
 use gantry_storage::StorageError;
 
 use crate::calls::CallHandler;
-use crate::calls::disk::{again, await_closed, name_of, storage_of};
+use crate::calls::disk::{await_closed, disk_label, recover_by_repeating, storage_of};
 use crate::calls::instance::hypervisor;
-use crate::calls::instance::live_copy::let_go;
+use crate::calls::instance::live_copy::release_guest;
 use crate::env::NodeEnv;
 use crate::faults::{disk_fault, guest_fault};
 
@@ -44,7 +44,7 @@ async fn take(
         _ => None,
     };
     for (origin, snapshot) in &call.disks {
-        let attempted = format!("take a snapshot of {}", name_of(origin));
+        let attempted = format!("take a snapshot of {}", disk_label(origin));
         let storage = storage_of(env, origin, &attempted)?;
         let taken = match storage.capabilities().snapshot {
             Some(snapshots) => snapshots.snapshot(origin, snapshot.uuid).await,
@@ -58,14 +58,14 @@ async fn take(
 async fn act(env: &NodeEnv, call: &InstanceCapture) -> Result<CallOutcome, Fault> {
     let hypervisor = &*hypervisor(env, call.hypervisor, CAPTURE)?;
     let release = async || {
-        let_go(hypervisor, call.instance, &[])
+        release_guest(hypervisor, call.instance, &[])
             .await
             .map_err(|error| guest_fault(&error, "resume the guest"))
     };
     // An earlier attempt may have left the guest paused, and stale snapshots.
     release().await?;
     for (_, snapshot) in &call.disks {
-        let attempted = format!("remove the snapshot of {}", name_of(snapshot));
+        let attempted = format!("remove the snapshot of {}", disk_label(snapshot));
         let storage = storage_of(env, snapshot, &attempted)?;
         // If the snapshot stays open, removing it reports the error.
         let _open = await_closed(&*storage, snapshot).await;
@@ -81,11 +81,11 @@ async fn act(env: &NodeEnv, call: &InstanceCapture) -> Result<CallOutcome, Fault
 }
 
 impl CallHandler for InstanceCapture {
-    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         act(env, self).inspect(|_| env.resources_changed.notify_one()).boxed()
     }
 
     fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
-        again()
+        recover_by_repeating()
     }
 }

@@ -19,22 +19,22 @@ use gantry_storage::DumpReader;
 use gantry_wire::{Access, BootId, ErrorChain, NodeId};
 use serde::{Deserialize, Serialize};
 
-use super::dump::{Oversight, Sink, Source, carry, hear, say};
+use super::dump::{Sink, Source, TransferControl, copy_dump, read_status, send_status};
 use crate::calls::backup::sources::open_disk;
-use crate::calls::disk::refuse_in_use;
+use crate::calls::disk::ensure_not_in_use;
 use crate::calls::disk::transfer::{Failure, on_thread};
 use crate::env::NodeEnv;
 
 /// The header of a bulk stream, which selects what the source cluster sends.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Wanted {
+pub(crate) struct CrossClusterRequest {
     pub(crate) secret: String,
     /// The name of a dump; `None` requests the text of `config.ini`.
     file: Option<String>,
     compression: u8,
 }
 
-impl BulkKind for Wanted {
+impl BulkKind for CrossClusterRequest {
     const KIND: &'static str = "abroad";
     const ACCESS: Access = Access::Join;
     type Header = Self;
@@ -43,7 +43,7 @@ impl BulkKind for Wanted {
 /// Opens a disk and returns its actual length. The storage may have rounded the size up, and the
 /// guest may have used all of it.
 async fn open(env: &NodeEnv, disk: &Volume) -> Result<(File, u64), Failure> {
-    refuse_in_use(env, disk, "read a disk").await.map_err(|fault| fault.one_line())?;
+    ensure_not_in_use(env, disk, "read a disk").await.map_err(|fault| fault.one_line())?;
     let mut file = open_disk(env, disk, false).await?;
     on_thread(env, move || {
         let length = file.seek(SeekFrom::End(0))?;
@@ -57,8 +57,8 @@ enum Content {
     Disk(File),
 }
 
-async fn content(env: &NodeEnv, request: &Wanted) -> Result<Content, Failure> {
-    let offer = env.abroad.check(&request.secret)?;
+async fn content(env: &NodeEnv, request: &CrossClusterRequest) -> Result<Content, Failure> {
+    let offer = env.cross_cluster_offers.check(&request.secret)?;
     if let Some(file) = &request.file {
         let disk = offer.disks.iter().find(|disk| disk.uuid.to_string() == *file);
         return Ok(Content::Disk(open(env, disk.ok_or("there is no such disk")?).await?.0));
@@ -73,17 +73,22 @@ async fn content(env: &NodeEnv, request: &Wanted) -> Result<Content, Failure> {
 }
 
 /// Serves a request on the source cluster.
-pub(crate) async fn serve(env: Arc<NodeEnv>, request: Wanted, mut stream: BulkStream) {
+pub(crate) async fn serve(env: Arc<NodeEnv>, request: CrossClusterRequest, mut stream: BulkStream) {
     let env = &*env;
     let stream = &mut stream;
     let served = async {
         let result = content(env, &request).await;
-        say(stream, result.as_ref().err()).await?;
+        send_status(stream, result.as_ref().err()).await?;
         match result {
             Ok(Content::Disk(file)) => {
                 let reader = DumpReader::new(file, u64::MAX, request.compression.min(9));
-                return carry(env, Source::Here(reader), Sink::Stream(stream), Oversight::none())
-                    .await;
+                return copy_dump(
+                    env,
+                    Source::Local(reader),
+                    Sink::Stream(stream),
+                    TransferControl::without_call(),
+                )
+                .await;
             }
             Ok(Content::Config(text)) => stream.writer.write(text.into()).await?,
             Err(_) => {}
@@ -108,15 +113,16 @@ pub(crate) async fn connect(
     let identity = LinkIdentity::Joiner { authority: ca.parse()? };
     let link = QuicLink::client(identity, BootId(uuid::Uuid::new_v4()), Arc::new(RefuseInbound))?;
     link.add_peer(node, tokio::net::lookup_host(address).await?.collect());
-    let header = gantry_wire::encode(&Wanted { secret: secret.to_owned(), file, compression })?;
-    let open = BulkOpen { kind: Wanted::KIND.into(), header: header.into() };
+    let header =
+        gantry_wire::encode(&CrossClusterRequest { secret: secret.to_owned(), file, compression })?;
+    let open = BulkOpen { kind: CrossClusterRequest::KIND.into(), header: header.into() };
     let stream = link.open_bulk(node, open).await?;
     Ok((link, stream))
 }
 
 async fn describe(handshake: &PrivateParams) -> Result<FoundExport, Failure> {
     let (_link, mut stream) = connect(handshake, None, 0).await?;
-    let mut text = hear(&mut stream).await??.to_vec();
+    let mut text = read_status(&mut stream).await??.to_vec();
     while let Some(more) = stream.reader.read().await? {
         text.extend_from_slice(&more);
         if text.len() > CONFIG_BYTES_MAX {
@@ -140,7 +146,7 @@ async fn describe(handshake: &PrivateParams) -> Result<FoundExport, Failure> {
 }
 
 /// Fetches the description of the offered instance from the source cluster.
-pub(crate) async fn look(handshake: &PrivateParams) -> Fact {
+pub(crate) async fn query_offer(handshake: &PrivateParams) -> Fact {
     match describe(handshake).await {
         Ok(export) => Fact::Export(Some(Box::new(export))),
         Err(error) => Fact::No {

@@ -32,7 +32,9 @@ use super::open;
 use crate::bulk::connect;
 use crate::call_output::Reporter;
 use crate::calls::disk::transfer::{Failure, device_of, next_batch, on_thread};
-use crate::calls::disk::{again, await_closed, name_of, refuse_in_use, storage_of};
+use crate::calls::disk::{
+    await_closed, disk_label, ensure_not_in_use, recover_by_repeating, storage_of,
+};
 use crate::calls::instance::detach_all;
 use crate::calls::{CallHandler, os_script};
 use crate::env::NodeEnv;
@@ -40,24 +42,24 @@ use crate::faults::disk_fault;
 use crate::tables::grants::DumpFile;
 
 /// Longer than any dump takes. The call's timeout ends a dump that stalls.
-pub(crate) const DUMP_TIME: Duration = Duration::from_secs(30 * 24 * 60 * 60);
+pub(crate) const DUMP_TIMEOUT: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
 /// How long the other node may take to report why it stopped reading.
-const VERDICT_TIME: Duration = Duration::from_secs(10);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Longer than any error message.
-const VERDICT_BYTES_MAX: usize = 4096;
+const STATUS_BYTES_MAX: usize = 4096;
 
 /// Terminates the status message.
-const END: u8 = 0;
+const STATUS_END: u8 = 0;
 
 pub(crate) enum Source<'a> {
-    Here(DumpReader),
+    Local(DumpReader),
     Stream(&'a mut BulkStream, Option<Bytes>),
 }
 
 pub(crate) enum Sink<'a> {
-    Here(DumpWriter),
+    Local(DumpWriter),
     Stream(&'a mut BulkStream),
 }
 
@@ -76,33 +78,33 @@ fn progress(call: &InstanceDump, n_bytes: u64) -> Progress {
 }
 
 /// The deadline of a transfer, and the call for which it reports progress.
-pub(crate) struct Oversight<'a>(ShutdownDeadline, Option<&'a InstanceDump>);
+pub(crate) struct TransferControl<'a>(ShutdownDeadline, Option<&'a InstanceDump>);
 
-impl From<ShutdownDeadline> for Oversight<'_> {
+impl From<ShutdownDeadline> for TransferControl<'_> {
     fn from(deadline: ShutdownDeadline) -> Self {
         Self(deadline, None)
     }
 }
 
-impl<'a> Oversight<'a> {
+impl<'a> TransferControl<'a> {
     /// For the serving node, which has no call. The transfer ends with the stream.
-    pub(crate) fn none() -> Self {
-        Self(DUMP_TIME.into(), None)
+    pub(crate) fn without_call() -> Self {
+        Self(DUMP_TIMEOUT.into(), None)
     }
 
-    fn of(env: &NodeEnv, call: &'a InstanceDump) -> Self {
-        Self(env.stops.patience(call.disk.instance, DUMP_TIME), Some(call))
+    fn for_call(env: &NodeEnv, call: &'a InstanceDump) -> Self {
+        Self(env.stops.deadline(call.disk.instance, DUMP_TIMEOUT), Some(call))
     }
 }
 
 /// Copies a dump from `source` to `sink`, and finishes the sink.
-pub(crate) async fn carry(
+pub(crate) async fn copy_dump(
     env: &NodeEnv,
     mut source: Source<'_>,
     mut sink: Sink<'_>,
-    Oversight(mut deadline, call): Oversight<'_>,
+    TransferControl(mut deadline, call): TransferControl<'_>,
 ) -> Result<(), Failure> {
-    let mut reporter = call.map(|call| (call, Reporter::new(&env.remarks, call.disk.instance)));
+    let mut reporter = call.map(|call| (call, Reporter::new(&env.call_output, call.disk.instance)));
     let mut has_ended = false;
     while !has_ended {
         if deadline.state() == DeadlineState::Canceled {
@@ -110,12 +112,12 @@ pub(crate) async fn carry(
         }
         let mut batch = Vec::new();
         source = match source {
-            Source::Here(mut reader) => {
+            Source::Local(mut reader) => {
                 let read = move || reader.frame().map(|frame| (reader, frame));
                 let (reader, frame) = on_thread(env, read).await?;
                 has_ended = frame.is_none();
                 batch.extend(frame);
-                Source::Here(reader)
+                Source::Local(reader)
             }
             Source::Stream(stream, first) => {
                 batch.extend(first);
@@ -124,10 +126,10 @@ pub(crate) async fn carry(
             }
         };
         sink = match sink {
-            Sink::Here(mut writer) => {
+            Sink::Local(mut writer) => {
                 let write =
                     move || batch.iter().try_for_each(|bytes| writer.write(bytes)).map(|()| writer);
-                Sink::Here(on_thread(env, write).await?)
+                Sink::Local(on_thread(env, write).await?)
             }
             Sink::Stream(stream) => {
                 for bytes in batch {
@@ -137,8 +139,8 @@ pub(crate) async fn carry(
             }
         };
         let n_bytes = match (&source, &sink) {
-            (Source::Here(reader), _) => reader.n_bytes(),
-            (_, Sink::Here(writer)) => writer.n_bytes(),
+            (Source::Local(reader), _) => reader.n_bytes(),
+            (_, Sink::Local(writer)) => writer.n_bytes(),
             _ => 0,
         };
         if let Some((call, reporter)) = &mut reporter {
@@ -146,25 +148,34 @@ pub(crate) async fn carry(
         }
     }
     match sink {
-        Sink::Here(writer) => on_thread(env, move || writer.finish().map(drop)).await,
+        Sink::Local(writer) => on_thread(env, move || writer.finish().map(drop)).await,
         Sink::Stream(stream) => Ok(stream.writer.finish().await?),
     }
 }
 
 /// Sends the status message: the text of `failure`, or nothing for success.
-pub(crate) async fn say(stream: &mut BulkStream, failure: Option<&Failure>) -> Result<(), Failure> {
+pub(crate) async fn send_status(
+    stream: &mut BulkStream,
+    failure: Option<&Failure>,
+) -> Result<(), Failure> {
     let reason = failure.map(|error| ErrorChain(&**error).to_string()).unwrap_or_default();
-    let text = reason.bytes().filter(|byte| *byte != END).take(VERDICT_BYTES_MAX).chain([END]);
+    let text = reason
+        .bytes()
+        .filter(|byte| *byte != STATUS_END)
+        .take(STATUS_BYTES_MAX)
+        .chain([STATUS_END]);
     Ok(stream.writer.write(text.collect()).await?)
 }
 
 /// Reads the status message. The inner result has the bytes that followed it, or the failure that
 /// the other node reported.
-pub(crate) async fn hear(stream: &mut BulkStream) -> Result<Result<Bytes, Failure>, Failure> {
+pub(crate) async fn read_status(
+    stream: &mut BulkStream,
+) -> Result<Result<Bytes, Failure>, Failure> {
     let mut reason = Vec::new();
-    while reason.len() <= VERDICT_BYTES_MAX {
+    while reason.len() <= STATUS_BYTES_MAX {
         let Some(bytes) = stream.reader.read().await? else { break };
-        let end = bytes.iter().position(|byte| *byte == END);
+        let end = bytes.iter().position(|byte| *byte == STATUS_END);
         reason.extend_from_slice(&bytes[..end.unwrap_or(bytes.len())]);
         match end {
             Some(end) if reason.is_empty() => return Ok(Ok(bytes.slice(end + 1..))),
@@ -187,17 +198,24 @@ pub(crate) async fn serve(
     let served = async {
         let outcome = match open(env, peer, &dump).await {
             Ok(file) if dump.is_written => {
-                let sink = Sink::Here(DumpWriter::new(file, DumpTarget::File));
-                carry(env, Source::Stream(stream, None), sink, Oversight::none()).await
+                let sink = Sink::Local(DumpWriter::new(file, DumpTarget::File));
+                copy_dump(env, Source::Stream(stream, None), sink, TransferControl::without_call())
+                    .await
             }
             Ok(file) => {
-                say(stream, None).await?;
-                let source = Source::Here(DumpReader::new(file, u64::MAX, dump.compression));
-                return carry(env, source, Sink::Stream(stream), Oversight::none()).await;
+                send_status(stream, None).await?;
+                let source = Source::Local(DumpReader::new(file, u64::MAX, dump.compression));
+                return copy_dump(
+                    env,
+                    source,
+                    Sink::Stream(stream),
+                    TransferControl::without_call(),
+                )
+                .await;
             }
             Err(error) => Err(error),
         };
-        say(stream, outcome.as_ref().err()).await?;
+        send_status(stream, outcome.as_ref().err()).await?;
         Ok(stream.writer.finish().await?)
     };
     if let Err(error) = served.await {
@@ -205,7 +223,7 @@ pub(crate) async fn serve(
     }
 }
 
-fn file_of(call: &InstanceDump, is_written: bool) -> DumpFile {
+fn dump_file(call: &InstanceDump, is_written: bool) -> DumpFile {
     let instance = call.disk.instance;
     let file = call.file.clone();
     DumpFile { instance, file, is_written, compression: call.compression }
@@ -217,23 +235,25 @@ async fn export(
     from: File,
     bytes_max: u64,
 ) -> Result<(), Failure> {
-    let dump = file_of(call, true);
-    let control = Oversight::of(env, call);
+    let dump = dump_file(call, true);
+    let control = TransferControl::for_call(env, call);
     if call.keeper == env.node {
-        let sink = Sink::Here(DumpWriter::new(open(env, env.node, &dump).await?, DumpTarget::File));
-        return carry(env, Source::Here(DumpReader::new(from, bytes_max, 0)), sink, control).await;
+        let sink =
+            Sink::Local(DumpWriter::new(open(env, env.node, &dump).await?, DumpTarget::File));
+        return copy_dump(env, Source::Local(DumpReader::new(from, bytes_max, 0)), sink, control)
+            .await;
     }
     let mut stream =
         connect::<DumpFile>(env.link.get(), call.keeper, &call.keeper_address, &dump).await?;
-    let source = Source::Here(DumpReader::new(from, bytes_max, call.compression));
-    match carry(env, source, Sink::Stream(&mut stream), control).await {
+    let source = Source::Local(DumpReader::new(from, bytes_max, call.compression));
+    match copy_dump(env, source, Sink::Stream(&mut stream), control).await {
         Ok(()) => tokio::select! {
             biased;
-            status = hear(&mut stream) => status?.map(drop),
-            () = allow_read_back(call.size) => Err("the other node did not finish".into()),
+            status = read_status(&mut stream) => status?.map(drop),
+            () = wait_for_read_back(call.size) => Err("the other node did not finish".into()),
         },
         Err(error) if error.is::<Canceled>() || error.is::<io::Error>() => Err(error),
-        Err(error) => match tokio::time::timeout(VERDICT_TIME, hear(&mut stream)).await {
+        Err(error) => match tokio::time::timeout(STATUS_TIMEOUT, read_status(&mut stream)).await {
             Ok(Ok(Err(reported))) => Err(reported),
             _ => Err(error),
         },
@@ -242,7 +262,7 @@ async fn export(
 
 /// Waits while the other node reads the dump back, during which it sends nothing. Allows one second
 /// per MiB, plus ten minutes.
-async fn allow_read_back(size: MiB) {
+async fn wait_for_read_back(size: MiB) {
     for _ in 0..size.0.div_ceil(60) + 10 {
         gantry_host::stall::report_progress();
         tokio::time::sleep(Duration::from_secs(60)).await;
@@ -250,25 +270,26 @@ async fn allow_read_back(size: MiB) {
 }
 
 async fn import(env: &NodeEnv, call: &InstanceDump, to: DumpWriter) -> Result<(), Failure> {
-    let dump = file_of(call, false);
-    let control = Oversight::of(env, call);
+    let dump = dump_file(call, false);
+    let control = TransferControl::for_call(env, call);
     if let Some(handshake) = &call.foreign {
         let (_link, mut stream) =
             super::cross_cluster::connect(handshake, Some(dump.file), call.compression).await?;
-        let first = hear(&mut stream).await??;
-        return carry(env, Source::Stream(&mut stream, Some(first)), Sink::Here(to), control).await;
+        let first = read_status(&mut stream).await??;
+        return copy_dump(env, Source::Stream(&mut stream, Some(first)), Sink::Local(to), control)
+            .await;
     }
     if call.keeper == env.node {
-        let source = Source::Here(DumpReader::new(open(env, env.node, &dump).await?, u64::MAX, 0));
-        return carry(env, source, Sink::Here(to), control).await;
+        let source = Source::Local(DumpReader::new(open(env, env.node, &dump).await?, u64::MAX, 0));
+        return copy_dump(env, source, Sink::Local(to), control).await;
     }
     let mut stream =
         connect::<DumpFile>(env.link.get(), call.keeper, &call.keeper_address, &dump).await?;
-    let first = hear(&mut stream).await??;
-    carry(env, Source::Stream(&mut stream, Some(first)), Sink::Here(to), control).await
+    let first = read_status(&mut stream).await??;
+    copy_dump(env, Source::Stream(&mut stream, Some(first)), Sink::Local(to), control).await
 }
 
-pub(crate) fn failed(error: &Failure, attempted: &str) -> Fault {
+pub(crate) fn transfer_fault(error: &Failure, attempted: &str) -> Fault {
     let code =
         if error.is::<Canceled>() { FaultCode::Canceled } else { FaultCode::EnvironmentError };
     let fault = Fault::new(code, ErrorChain(&**error).to_string()).context(attempted);
@@ -278,7 +299,11 @@ pub(crate) fn failed(error: &Failure, attempted: &str) -> Fault {
     }
 }
 
-async fn raw(env: &NodeEnv, call: &InstanceDump, attempted: &str) -> Result<CallOutcome, Fault> {
+async fn dump_raw(
+    env: &NodeEnv,
+    call: &InstanceDump,
+    attempted: &str,
+) -> Result<CallOutcome, Fault> {
     let storage = storage_of(env, &call.disk, attempted)?;
     let bytes = call.size.bytes();
     let device =
@@ -298,17 +323,17 @@ async fn raw(env: &NodeEnv, call: &InstanceDump, attempted: &str) -> Result<Call
     // If the device stays open, detaching it produces a warning.
     let _open = await_closed(&*storage, &call.disk).await;
     let warnings = detach_all(env, std::slice::from_ref(&call.disk)).await;
-    transferred.map_err(|error| failed(&error, attempted))?;
+    transferred.map_err(|error| transfer_fault(&error, attempted))?;
     Ok(CallOutcome { warnings, ..CallOutcome::default() })
 }
 
-async fn scripted(
+async fn dump_with_script(
     env: &NodeEnv,
     call: &InstanceDump,
     script: &InstanceRunOsScript,
     attempted: &str,
 ) -> Result<CallOutcome, Fault> {
-    let (reader, writer) = io::pipe().map_err(|error| failed(&error.into(), attempted))?;
+    let (reader, writer) = io::pipe().map_err(|error| transfer_fault(&error.into(), attempted))?;
     let [reader, writer] = [OwnedFd::from(reader), writer.into()].map(File::from);
     let imports = matches!(call.direction, DumpDirection::Import { .. });
     let (ours, theirs) = if imports { (writer, reader) } else { (reader, writer) };
@@ -326,23 +351,23 @@ async fn scripted(
     // Whichever side fails first makes the other side fail too.
     match error.downcast_ref::<io::Error>().map(io::Error::kind) {
         Some(io::ErrorKind::BrokenPipe) => script_result
-            .and(Err(failed(&"the script did not read the whole dump".into(), attempted))),
-        _ => Err(failed(&error, attempted)),
+            .and(Err(transfer_fault(&"the script did not read the whole dump".into(), attempted))),
+        _ => Err(transfer_fault(&error, attempted)),
     }
 }
 
 impl CallHandler for InstanceDump {
-    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let imports = matches!(self.direction, DumpDirection::Import { .. });
             let verb = if imports { "import" } else { "export" };
-            let attempted = format!("{verb} {}", name_of(&self.disk));
+            let attempted = format!("{verb} {}", disk_label(&self.disk));
             if self.direction != DumpDirection::ExportSnapshot {
-                refuse_in_use(env, &self.disk, &attempted).await?;
+                ensure_not_in_use(env, &self.disk, &attempted).await?;
             }
             match &self.script {
-                Some(script) => scripted(env, self, script, &attempted).await,
-                None => raw(env, self, &attempted).await,
+                Some(script) => dump_with_script(env, self, script, &attempted).await,
+                None => dump_raw(env, self, &attempted).await,
             }
         }
         .boxed()
@@ -351,7 +376,7 @@ impl CallHandler for InstanceDump {
     fn recover<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
         match &self.script {
             Some(script) => script.recover(env),
-            None => again(),
+            None => recover_by_repeating(),
         }
     }
 }

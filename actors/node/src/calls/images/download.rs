@@ -19,10 +19,10 @@ use crate::storage::images::{ImageFiles, open_allowed};
 use crate::tables::downloads::{Download, DownloadError, explain_failure};
 
 /// Longer than any download takes. curl aborts a download that stalls.
-const DOWNLOAD_TIME: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
 /// Checking a large image's signature takes minutes. Must be below the call's stall timeout.
-const SIGNATURE_TIME: Duration = Duration::from_secs(9 * 60);
+const SIGNATURE_TIMEOUT: Duration = Duration::from_secs(9 * 60);
 
 /// Larger than any checksum list, signature or set of response headers.
 const TEXT_BYTES_MAX: u64 = 4 << 20;
@@ -42,7 +42,7 @@ fn curl(url: &str, files: &ImageFiles, part: &str) -> Command {
         .args(["--proto-redir", protocols, "--connect-timeout", "30", "--speed-time", "120"])
         .arg("--output")
         .arg(files.path(part))
-        .timeout(DOWNLOAD_TIME);
+        .timeout(DOWNLOAD_TIMEOUT);
     command = match part {
         IMAGE => command.arg("--dump-header").arg(files.path(HEADERS)),
         _ => command.args(["--max-filesize".to_owned(), TEXT_BYTES_MAX.to_string()]),
@@ -97,9 +97,9 @@ pub(crate) async fn wait(
     source: &ImageSource,
     timeout: Duration,
 ) -> Result<Option<Progress>, Failure> {
-    let files = ImageFiles::of(&env.state_dir, image);
+    let files = ImageFiles::new(&env.state_dir, image);
     let download =
-        env.downloads.all().entry(image).or_insert_with(|| begin(env, &files, source)).clone();
+        env.downloads.lock().entry(image).or_insert_with(|| begin(env, &files, source)).clone();
     match tokio::time::timeout(timeout, download).await {
         Ok(result) => {
             env.downloads.end(image);
@@ -147,7 +147,7 @@ pub(crate) async fn verify(
             find(source.keyring.as_ref(), "keyring").await?.ok_or("no keyring is given")?;
         let gpgv = Command::new("/usr/bin/gpgv").args(["--homedir", "/nonexistent", "--keyring"]);
         let gpgv = gpgv.args([&keyring, &signature, list.as_ref().unwrap_or(&image)]);
-        let checked = env.programs.run(gpgv.timeout(SIGNATURE_TIME)).await;
+        let checked = env.programs.run(gpgv.timeout(SIGNATURE_TIMEOUT)).await;
         checked.map_err(|error| {
             format!("the signature was not accepted: {}", explain_failure(&error, "gpgv"))
         })?;

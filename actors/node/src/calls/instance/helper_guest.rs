@@ -21,25 +21,25 @@ use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::time::Instant;
 
-use super::{attach_all, detach_all, hypervisor, refuse_second};
+use super::{attach_all, detach_all, hypervisor, refuse_second_guest};
 use crate::calls::disk::transfer::{Failure, on_thread};
-use crate::calls::exports::dump::{Canceled, DUMP_TIME, failed};
+use crate::calls::exports::dump::{Canceled, DUMP_TIMEOUT, transfer_fault};
 use crate::calls::{CallHandler, images, os_script};
 use crate::env::NodeEnv;
 use crate::metadata;
 use crate::storage::images::ImageFiles;
-use crate::tables::metadata::Answers;
+use crate::tables::metadata::GuestMetadata;
 
 const ATTEMPTED: &str = "run the helper guest";
 
 /// How often the guest is checked. Higher delays cancellation.
-const LOOK_PAUSE: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Packing is quick, because an OS definition has only a few files.
-const PACK_TIME: Duration = Duration::from_secs(5 * 60);
+const PACK_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
-fn files_of(env: &NodeEnv, spec: &GuestSpec) -> ImageFiles {
-    ImageFiles::of(&env.state_dir, ImageUuid(spec.instance.0))
+fn image_files(env: &NodeEnv, spec: &GuestSpec) -> ImageFiles {
+    ImageFiles::new(&env.state_dir, ImageUuid(spec.instance.0))
 }
 
 /// The directory in which the package is assembled. It contains private OS parameters.
@@ -79,10 +79,10 @@ async fn pack(
         std::fs::write(dir.join("environment"), text)
     };
     on_thread(env, fill).await?;
-    let package = files_of(env, spec).path("package");
+    let package = image_files(env, spec).path("package");
     let tar = Command::new("/bin/tar").args(["--dereference", "-czf"]).arg(&package);
     let tar = tar.args(["./environment", "./os"]).env("PATH", "/usr/bin:/bin").cwd(&staging_dir);
-    env.programs.run(tar.timeout(PACK_TIME)).await?;
+    env.programs.run(tar.timeout(PACK_TIMEOUT)).await?;
     Ok(package)
 }
 
@@ -102,18 +102,18 @@ fn with_boot_disk(spec: &GuestSpec, image: &Path) -> GuestSpec {
 }
 
 /// Returns when the guest has shut itself down.
-async fn await_end(
+async fn await_shutdown(
     env: &NodeEnv,
     call: &InstanceRunHelper,
     mut events: Receiver<HvEvent>,
-    answers: Option<&Answers>,
+    answers: Option<&GuestMetadata>,
 ) -> Result<(), Failure> {
     let started_at = Instant::now();
     let spec = &call.spec;
-    let mut deadline = env.stops.patience(spec.instance, DUMP_TIME);
-    let has_asked = || answers.is_none_or(Answers::was_asked);
+    let mut deadline = env.stops.deadline(spec.instance, DUMP_TIMEOUT);
+    let has_asked = || answers.is_none_or(GuestMetadata::was_asked);
     loop {
-        match tokio::time::timeout(LOOK_PAUSE, events.recv()).await {
+        match tokio::time::timeout(POLL_INTERVAL, events.recv()).await {
             Ok(Ok(event)) if (event.instance, event.epoch) == (spec.instance, spec.epoch) => {
                 match event.change {
                     GuestChange::Shutdown { guest: true, requested: false } if has_asked() => {
@@ -155,28 +155,28 @@ async fn boot(
     let mut answers = None;
     if let Some((script, _)) = &call.script {
         let package = pack(env, &spec, script).await?;
-        answers = Some(Arc::new(Answers::for_helper(&spec, &script.secret, package)));
+        answers = Some(Arc::new(GuestMetadata::for_helper(&spec, &script.secret, package)));
     }
     let disks = attach_all(env, &call.spec).await.map_err(|fault| fault.one_line())?;
     let disks: Vec<_> = [Device::Path(image)].into_iter().chain(disks).collect();
     let events = hypervisor.events();
     hypervisor.start(&spec, &disks).await?;
-    for warning in crate::calls::disk::note_clients(env, &call.spec.disks).await {
+    for warning in crate::calls::disk::record_clients(env, &call.spec.disks).await {
         tracing::warn!(instance = %spec.instance, warning, "a helper guest cannot be fenced");
     }
     if let Some(answers) = &answers {
         metadata::serve(env, &spec, Arc::clone(answers)).await?;
     }
-    await_end(env, call, events, answers.as_deref()).await
+    await_shutdown(env, call, events, answers.as_deref()).await
 }
 
 /// Returns the last lines of the guest's console, unless the guest was given private or secret
 /// parameters, which it could have printed.
-async fn last_words(hypervisor: &dyn Hypervisor, call: &InstanceRunHelper) -> Vec<String> {
+async fn console_tail(hypervisor: &dyn Hypervisor, call: &InstanceRunHelper) -> Vec<String> {
     let has_hidden = call
         .script
         .as_ref()
-        .is_some_and(|(script, _)| os_script::hidden(script).names().next().is_some());
+        .is_some_and(|(script, _)| os_script::hidden_params(script).names().next().is_some());
     let Some(console) = hypervisor.capabilities().console.filter(|_| !has_hidden) else {
         return Vec::new();
     };
@@ -186,35 +186,35 @@ async fn last_words(hypervisor: &dyn Hypervisor, call: &InstanceRunHelper) -> Ve
 }
 
 /// Kills the guest, removes its files and detaches its disks. Returns warnings.
-async fn end(env: &NodeEnv, spec: &GuestSpec) -> Result<Vec<String>, Failure> {
+async fn clean_up(env: &NodeEnv, spec: &GuestSpec) -> Result<Vec<String>, Failure> {
     let hypervisor = env.hypervisors.get(spec.hvparams.kind())?;
     if hypervisor.query(spec.instance).await?.is_some_and(|report| report.epoch == spec.epoch) {
         hypervisor.kill(spec.instance).await?;
     }
     env.resources_changed.notify_one();
-    let files = files_of(env, spec);
+    let files = image_files(env, spec);
     let dir = package_dir(env, spec);
     on_thread(env, move || remove_dir(&dir).and_then(|()| files.remove(true))).await?;
     Ok(detach_all(env, &spec.disks).await)
 }
 
-async fn act(env: &NodeEnv, call: &InstanceRunHelper) -> Result<CallOutcome, Fault> {
+async fn run_helper(env: &NodeEnv, call: &InstanceRunHelper) -> Result<CallOutcome, Fault> {
     let spec = &call.spec;
     let mut has_booted = false;
     let hypervisor = &*hypervisor(env, spec.hvparams.kind(), ATTEMPTED)?;
-    refuse_second(env, spec, ATTEMPTED).await?;
+    refuse_second_guest(env, spec, ATTEMPTED).await?;
     let run = async |image| {
         has_booted = true;
         boot(env, hypervisor, call, image).await
     };
     let image = ImageUuid(spec.instance.0);
-    let result = images::with_raw(env, image, call.image.as_str(), spec.instance, run).await;
-    let cleanup = end(env, spec).await;
-    let notes = if has_booted { last_words(hypervisor, call).await } else { Vec::new() };
+    let result = images::with_raw_image(env, image, call.image.as_str(), spec.instance, run).await;
+    let cleanup = clean_up(env, spec).await;
+    let notes = if has_booted { console_tail(hypervisor, call).await } else { Vec::new() };
     match result.and(cleanup) {
         Ok(warnings) => Ok(CallOutcome { warnings, ..CallOutcome::with_notes(notes) }),
         Err(error) => {
-            let code = failed(&error, ATTEMPTED).code;
+            let code = transfer_fault(&error, ATTEMPTED).code;
             let message = [vec![gantry_wire::ErrorChain(&*error).to_string()], notes].concat();
             Err(Fault::new(code, message.join("\n")).context(ATTEMPTED))
         }
@@ -222,16 +222,18 @@ async fn act(env: &NodeEnv, call: &InstanceRunHelper) -> Result<CallOutcome, Fau
 }
 
 impl CallHandler for InstanceRunHelper {
-    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
-        act(env, self).boxed()
+    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+        run_helper(env, self).boxed()
     }
 
     /// Kills the guest: the rollback must not start while it runs, and nothing else would stop it.
     fn recover<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
         async move {
-            Recovery::Unknown(match end(env, &self.spec).await {
+            Recovery::Unknown(match clean_up(env, &self.spec).await {
                 Ok(_) => "the helper guest was interrupted by a restart of the daemon".to_owned(),
-                Err(error) => failed(&error, "stop the interrupted helper guest").one_line(),
+                Err(error) => {
+                    transfer_fault(&error, "stop the interrupted helper guest").one_line()
+                }
             })
         }
         .boxed()

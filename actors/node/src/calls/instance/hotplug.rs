@@ -12,7 +12,7 @@ use crate::env::NodeEnv;
 use crate::faults::{disk_fault, guest_fault};
 
 impl CallHandler for InstanceHotplug {
-    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let instance = self.instance;
             let attempted = "change the running guest";
@@ -32,7 +32,7 @@ impl CallHandler for InstanceHotplug {
                     let device = device.map_err(|error| disk_fault(&error, attempted))?;
                     let plugged =
                         hotplug.plug(instance, NewDevice::Disk(volume.clone(), device)).await;
-                    notes = disk::note_clients(env, std::slice::from_ref(volume)).await;
+                    notes = disk::record_clients(env, std::slice::from_ref(volume)).await;
                     plugged
                 }
                 Hotplug::RemoveDisk(volume) => {

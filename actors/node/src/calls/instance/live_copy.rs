@@ -26,19 +26,19 @@ use crate::calls::exports::dump;
 use crate::calls::{CallHandler, disk};
 use crate::env::NodeEnv;
 use crate::faults::{disk_fault, guest_fault};
-use crate::tables::arrivals::Coming;
+use crate::tables::arrivals::IncomingGuest;
 use crate::transfer::incoming::GuestDisk;
 use crate::transfer::tunnel::{Failure, Tunnels, tunnel};
 
 /// How often the hypervisor is polled for progress. Higher delays the end of every copy.
-const LOOK_PAUSE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 const ATTEMPTED: &str = "copy the disks of the running guest";
 const VERIFY: &str = "read the disks and their copies";
 
 /// Connects a disk stream from the guest's source node to the hypervisor that accepted the guest.
 pub(crate) fn receive_disk(env: &NodeEnv, endpoint: Endpoint, stream: BulkStream) {
-    Tunnels::of(env).keep_open(async move { tunnel(endpoint.open().await?, stream).await });
+    Tunnels::new(env).keep_open(async move { tunnel(endpoint.open().await?, stream).await });
 }
 
 /// Opens connections to the disks on the target node.
@@ -47,9 +47,9 @@ struct Tunnel<'a>(&'a NodeEnv, InstanceUuid, &'a CopyDestination);
 impl MigrationChannel for Tunnel<'_> {
     fn open(&self) -> BoxFuture<'_, Result<UnixStream, HvError>> {
         let Self(env, instance, to) = *self;
-        let guest = Coming { instance, epoch: to.epoch };
+        let guest = IncomingGuest { instance, epoch: to.epoch };
         let open =
-            async move { Tunnels::of(env).open::<GuestDisk>(to.node, &to.address, guest).await };
+            async move { Tunnels::new(env).open::<GuestDisk>(to.node, &to.address, guest).await };
         let to_error =
             |error: Failure| HvError::NotCopied { reason: ErrorChain(&*error).to_string() };
         open.map(move |opened| opened.map_err(to_error)).boxed()
@@ -70,7 +70,7 @@ pub(crate) async fn await_copies(
             gantry_host::stall::report_progress();
         }
         match deadline.state() {
-            DeadlineState::Remaining(_) => tokio::time::sleep(LOOK_PAUSE).await,
+            DeadlineState::Remaining(_) => tokio::time::sleep(POLL_INTERVAL).await,
             DeadlineState::Expired => return Ok(Some(progress)),
             DeadlineState::Canceled => {
                 let text = "the copy was canceled; the guest keeps its disks";
@@ -106,7 +106,7 @@ async fn begin(
 }
 
 /// Cancels all block copies, closes all fleecing images, and resumes the guest if it is quiesced.
-pub(crate) async fn let_go(
+pub(crate) async fn release_guest(
     hypervisor: &dyn Hypervisor,
     instance: InstanceUuid,
     unwanted: &[uuid::Uuid],
@@ -129,7 +129,9 @@ async fn switch(
 ) -> Result<CallOutcome, HvError> {
     let error = match hypervisor.live_copy()?.switch(call.instance, &call.disks).await {
         Ok(()) => {
-            return let_go(hypervisor, call.instance, &[]).await.map(|()| CallOutcome::default());
+            return release_guest(hypervisor, call.instance, &[])
+                .await
+                .map(|()| CallOutcome::default());
         }
         Err(error) => error,
     };
@@ -155,7 +157,7 @@ async fn reserve(env: &NodeEnv, call: &InstanceCopyDisks) -> Vec<String> {
 }
 
 impl CallHandler for InstanceCopyDisks {
-    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let instance = self.instance;
             let to_fault = |error| guest_fault(&error, ATTEMPTED);
@@ -163,14 +165,14 @@ impl CallHandler for InstanceCopyDisks {
             match &self.stage {
                 CopyStage::Run { to, report_after } => {
                     begin(env, hypervisor, self, to.as_ref()).await?;
-                    let deadline = env.stops.patience(instance, (*report_after).into());
+                    let deadline = env.stops.deadline(instance, (*report_after).into());
                     if let Some(sent) = await_copies(hypervisor, instance, deadline).await? {
                         let progress = as_progress(Activity::LiveCopy, sent);
                         return Ok(Self::outcome(progress.done).with_progress(progress));
                     }
                     if to.is_none() {
                         let copies = Vec::from_iter(self.disks.iter().map(|(_, to)| to.clone()));
-                        let warnings = disk::note_clients(env, &copies).await;
+                        let warnings = disk::record_clients(env, &copies).await;
                         return Ok(CallOutcome { warnings, ..CallOutcome::default() });
                     }
                 }
@@ -178,9 +180,11 @@ impl CallHandler for InstanceCopyDisks {
                     let verifier = Verifier { env, hypervisor, instance, to: to.as_ref() };
                     let copies = self.disks.iter().map(|(_, copy)| copy);
                     let disks: Vec<_> = originals.iter().zip(copies).collect();
-                    let deadline = env.stops.patience(instance, (*report_after).into());
+                    let deadline = env.stops.deadline(instance, (*report_after).into());
                     let next = verifier.verify(&disks, *offset, deadline).await;
-                    if let Some(next) = next.map_err(|error| dump::failed(&error, VERIFY))? {
+                    if let Some(next) =
+                        next.map_err(|error| dump::transfer_fault(&error, VERIFY))?
+                    {
                         let total = self.disks.iter().map(|(_, copy)| copy.size.bytes()).sum();
                         let progress = progress::Progress::new(Activity::Compare, next, total);
                         return Ok(Self::outcome(next).with_progress(progress));
@@ -197,7 +201,7 @@ impl CallHandler for InstanceCopyDisks {
                 }
                 CopyStage::Abandon => {
                     let unwanted: Vec<_> = self.disks.iter().map(|(_, to)| to.uuid.0).collect();
-                    let_go(hypervisor, instance, &unwanted).await.map_err(to_fault)?;
+                    release_guest(hypervisor, instance, &unwanted).await.map_err(to_fault)?;
                 }
                 CopyStage::Arrive => {
                     let end_export = async { hypervisor.live_copy()?.end_export(instance).await };
@@ -212,7 +216,7 @@ impl CallHandler for InstanceCopyDisks {
     }
 
     fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
-        disk::again()
+        disk::recover_by_repeating()
     }
 }
 

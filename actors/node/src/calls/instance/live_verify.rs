@@ -28,7 +28,7 @@ use crate::bulk::connect;
 use crate::calls::disk::transfer::{Failure, on_thread};
 use crate::calls::exports::dump::Canceled;
 use crate::env::NodeEnv;
-use crate::tables::arrivals::Coming;
+use crate::tables::arrivals::IncomingGuest;
 
 /// How many bytes are read at once. Lower costs more round trips, higher more memory.
 const CHUNK_BYTES: u64 = 8 << 20;
@@ -62,7 +62,7 @@ enum VerifyError {
 /// a big-endian `u32` for each block.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct ChecksumRequest {
-    pub(crate) coming: Coming,
+    pub(crate) guest: IncomingGuest,
     pub(crate) disk: DiskUuid,
     bytes: Range<u64>,
 }
@@ -330,7 +330,7 @@ impl<'a> DiskPair<'a> {
                 CopyLocation::Local(path) => read_checksums(env, path.clone(), bytes.clone()).await,
                 CopyLocation::Remote(receiver) => {
                     let request = ChecksumRequest {
-                        coming: Coming { instance, epoch: receiver.epoch },
+                        guest: IncomingGuest { instance, epoch: receiver.epoch },
                         disk: self.copy.uuid,
                         bytes: bytes.clone(),
                     };

@@ -25,11 +25,11 @@ use crate::journal::LastStart;
 
 /// How long a start may take. Attaching disks and creating interfaces takes seconds. Lower fails on
 /// a busy machine; higher keeps the operator waiting during an emergency.
-pub(crate) const LOCAL_START_TIME_MAX: Duration = Duration::from_secs(120);
+pub(crate) const LOCAL_START_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The requested action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum PastMaster {
+pub(crate) enum LocalOverride {
     Start,
     Stop {
         timeout: Millis,
@@ -39,22 +39,22 @@ pub(crate) enum PastMaster {
 }
 
 /// Performs a local override, and journals it before and after. Returns notes for the operator.
-pub(crate) async fn act_past_master(
+pub(crate) async fn run_local_override(
     env: &NodeEnv,
     instance: InstanceUuid,
-    action: PastMaster,
+    action: LocalOverride,
     forced: bool,
 ) -> Result<Vec<String>, Fault> {
     let guest = env.find_guest(instance).await?;
     let last = env.journal("read a last start", move |journal| journal.last_start(instance)).await;
     let last = last.map_err(|error| error.fault("find out how the guest was started last"))?;
     match action {
-        PastMaster::Start => start(env, instance, guest, last, forced).await,
-        PastMaster::Stop { after_another: true, .. } if guest.is_none() => {
+        LocalOverride::Start => start(env, instance, guest, last, forced).await,
+        LocalOverride::Stop { after_another: true, .. } if guest.is_none() => {
             let note = "it was already being stopped; your timeout was applied as an upper limit";
             Ok(vec![note.to_owned()])
         }
-        PastMaster::Stop { timeout, .. } => stop(env, guest, last, timeout, forced).await,
+        LocalOverride::Stop { timeout, .. } => stop(env, guest, last, timeout, forced).await,
     }
 }
 
@@ -100,12 +100,12 @@ async fn start(
         );
         return refuse(FaultCode::WrongState, text);
     }
-    let action = act_of(env, LocalActionKind::Start, &spec.name, instance, spec.epoch, forced);
-    recorded(env, action, async {
+    let action = new_action(env, LocalActionKind::Start, &spec.name, instance, spec.epoch, forced);
+    run_journaled(env, action, async {
         let attempted = format!("start instance {}", spec.name);
         // The hypervisor still has the remains of the last run.
         if let Some(shut_down) = shut_down {
-            stop_call(shut_down, None, Millis(0)).act(env).await?;
+            stop_call(shut_down, None, Millis(0)).execute(env).await?;
         }
         let hypervisor = env.hypervisors.get(spec.hvparams.kind());
         let hypervisor = hypervisor.map_err(|error| guest_fault(&error, &attempted))?;
@@ -114,9 +114,9 @@ async fn start(
             allowed.map_err(|error| guest_fault(&error, &attempted))?;
         }
         let start = InstanceStart { spec: spec.clone(), paused: false };
-        let started = tokio::time::timeout(LOCAL_START_TIME_MAX, start.act(env)).await;
+        let started = tokio::time::timeout(LOCAL_START_TIMEOUT, start.execute(env)).await;
         started.unwrap_or_else(|_| {
-            let text = format!("{attempted} took longer than {LOCAL_START_TIME_MAX:?}");
+            let text = format!("{attempted} took longer than {LOCAL_START_TIMEOUT:?}");
             Err(Fault::new(FaultCode::OutcomeUnknown, text))
         })
     })
@@ -134,8 +134,8 @@ async fn stop(
         return Err(Fault::new(FaultCode::WrongState, "it does not run here"));
     };
     let action =
-        act_of(env, LocalActionKind::Stop, &guest.name, guest.instance, guest.epoch, forced);
-    recorded(env, action, stop_call(&guest, last, timeout).act(env)).await
+        new_action(env, LocalActionKind::Stop, &guest.name, guest.instance, guest.epoch, forced);
+    run_journaled(env, action, stop_call(&guest, last, timeout).execute(env)).await
 }
 
 /// Kills a guest and releases its disks, without a record that would keep the watcher from starting
@@ -144,7 +144,7 @@ pub(crate) async fn kill_guest(env: &NodeEnv, guest: &GuestReport) -> Result<(),
     let instance = guest.instance;
     let last = env.journal("read a last start", move |journal| journal.last_start(instance)).await;
     let last = last.map_err(|error| error.fault("find out how the guest was started last"))?;
-    stop_call(guest, last, Millis(0)).act(env).await.map(drop)
+    stop_call(guest, last, Millis(0)).execute(env).await.map(drop)
 }
 
 fn stop_call(guest: &GuestReport, last: Option<LastStart>, timeout: Millis) -> InstanceStop {
@@ -158,7 +158,7 @@ fn stop_call(guest: &GuestReport, last: Option<LastStart>, timeout: Millis) -> I
     }
 }
 
-fn act_of(
+fn new_action(
     env: &NodeEnv,
     kind: LocalActionKind,
     name: &InstanceName,
@@ -172,7 +172,7 @@ fn act_of(
 }
 
 /// Journals the action, runs `effect`, and journals the result.
-async fn recorded(
+async fn run_journaled(
     env: &NodeEnv,
     action: LocalAction,
     effect: impl Future<Output = Result<CallOutcome, Fault>>,
@@ -200,7 +200,7 @@ async fn recorded(
 }
 
 /// Derives the outcome of actions that an earlier daemon left unfinished from the guests' states.
-pub(crate) fn ends_of_open(
+pub(crate) fn resolve_open_actions(
     actions: &[LocalAction],
     guests: &[GuestReport],
 ) -> Vec<(u64, LocalActionOutcome)> {

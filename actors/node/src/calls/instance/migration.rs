@@ -15,12 +15,12 @@ use gantry_model::rpc::progress::{Activity, Progress};
 use gantry_model::rpc::report::GuestState;
 use gantry_storage::StorageError;
 
-use super::{attach_all, detach_all, hypervisor, refuse_second};
+use super::{attach_all, detach_all, hypervisor, refuse_second_guest};
 use crate::calls::CallHandler;
 use crate::calls::disk::mirror;
 use crate::env::NodeEnv;
-use crate::faults::{cannot_move, disk_fault, guest_fault};
-use crate::tables::arrivals::{Arrival, IncomingDisks};
+use crate::faults::{disk_fault, guest_fault, migration_unsupported};
+use crate::tables::arrivals::{IncomingDisks, IncomingMigration};
 use crate::transfer::outgoing;
 use crate::transfer::tunnel::post_copy;
 
@@ -62,15 +62,15 @@ async fn export(
 }
 
 impl CallHandler for InstanceAccept {
-    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let spec = &self.spec;
             let attempted = format!("accept instance {} from another node", spec.name);
             let hypervisor = hypervisor(env, spec.hvparams.kind(), &attempted)?;
             let Some(migration) = hypervisor.capabilities().live_migration else {
-                return Err(cannot_move(spec.hvparams.kind(), &attempted));
+                return Err(migration_unsupported(spec.hvparams.kind(), &attempted));
             };
-            refuse_second(env, spec, &attempted).await?;
+            refuse_second_guest(env, spec, &attempted).await?;
             check_shared(env, spec, &attempted).await?;
             let disks = attach_all(env, spec).await.map_err(|fault| fault.context(&*attempted))?;
             let accepted = migration.accept(spec, &disks).await;
@@ -87,10 +87,11 @@ impl CallHandler for InstanceAccept {
                     let epoch = spec.epoch;
                     let hypervisor = spec.hvparams.kind();
                     let endpoint = Some(endpoint);
-                    let incoming = Arrival { epoch, from: self.from, hypervisor, endpoint, disks };
-                    env.arrivals.expect(spec.instance, incoming);
+                    let incoming =
+                        IncomingMigration { epoch, from: self.from, hypervisor, endpoint, disks };
+                    env.incoming_migrations.expect(spec.instance, incoming);
                     let mut warnings = crate::metadata::offer(env, spec).await;
-                    warnings.extend(crate::calls::disk::note_clients(env, &spec.disks).await);
+                    warnings.extend(crate::calls::disk::record_clients(env, &spec.disks).await);
                     Ok(CallOutcome { warnings, ..CallOutcome::default() })
                 }
                 Err(error) => {
@@ -108,13 +109,13 @@ impl CallHandler for InstanceAccept {
 }
 
 impl CallHandler for InstanceMigrate {
-    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let attempted = format!("move instance {} to another node", self.instance);
             let hypervisor = hypervisor(env, self.hypervisor, &attempted)?;
             if self.stage == MigrationStage::Switch {
                 // Do this first: a transfer that waits between two calls may hold the guest's lock.
-                env.departures.end(self.instance);
+                env.outgoing_migrations.end(self.instance);
                 let switched = async { post_copy(&*hypervisor)?.switch(self.instance).await };
                 switched.await.map_err(|error| guest_fault(&error, &attempted))?;
                 return Ok(CallOutcome::default());
@@ -139,18 +140,19 @@ pub(crate) fn as_progress(activity: Activity, sent: gantry_hv::Progress) -> Prog
 }
 
 impl CallHandler for InstanceResume {
-    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let attempted = format!("resume instance {} after its migration", self.instance);
             let hypervisor = hypervisor(env, self.hypervisor, &attempted)?;
             let Some(migration) = hypervisor.capabilities().live_migration else {
-                return Err(cannot_move(self.hypervisor, &attempted));
+                return Err(migration_unsupported(self.hypervisor, &attempted));
             };
             if let Some(from) = self.rest_from {
                 let epoch = self.epoch;
                 let hypervisor = self.hypervisor;
-                let incoming = Arrival { epoch, from, hypervisor, endpoint: None, disks: None };
-                env.arrivals.expect(self.instance, incoming);
+                let incoming =
+                    IncomingMigration { epoch, from, hypervisor, endpoint: None, disks: None };
+                env.incoming_migrations.expect(self.instance, incoming);
             }
             let resumed = migration.resume(self.instance, self.epoch).await;
             env.resources_changed.notify_one();

@@ -17,47 +17,54 @@ use gantry_wire::ErrorChain;
 use uuid::Uuid;
 
 use super::hypervisor;
-use super::live_copy::{await_copies, let_go};
-use crate::calls::disk::{again, name_of, refuse_in_use, used_by};
+use super::live_copy::{await_copies, release_guest};
+use crate::calls::disk::{disk_label, ensure_not_in_use, recover_by_repeating, used_by};
 use crate::calls::{CallHandler, disk};
 use crate::env::NodeEnv;
 use crate::faults::{disk_fault, guest_fault};
 
 /// Longer than any copy takes. The call's timeout ends a copy that stalls.
-const COPY_TIME: Duration = Duration::from_secs(30 * 24 * 60 * 60);
+const COPY_TIMEOUT: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
 const TAKE: &str = "take the snapshot";
 
 /// A disk with its storage.
-struct Stored<'a> {
+struct DiskWithStorage<'a> {
     volume: &'a Volume,
     storage: Arc<dyn Storage>,
 }
 
-impl Stored<'_> {
-    fn kept(&self) -> Result<&dyn KeptSnapshots, Fault> {
+impl DiskWithStorage<'_> {
+    fn user_snapshots(&self) -> Result<&dyn KeptSnapshots, Fault> {
         let missing = StorageError::NoSnapshots(self.volume.template());
-        self.storage.capabilities().kept.ok_or(missing).map_err(self.failed("use a snapshot of"))
+        self.storage
+            .capabilities()
+            .kept
+            .ok_or(missing)
+            .map_err(self.fault_mapper("use a snapshot of"))
     }
 
-    fn failed(&self, verb: &str) -> impl Fn(StorageError) -> Fault + use<> {
-        let attempted = format!("{verb} {}", name_of(self.volume));
+    fn fault_mapper(&self, verb: &str) -> impl Fn(StorageError) -> Fault + use<> {
+        let attempted = format!("{verb} {}", disk_label(self.volume));
         move |error| disk_fault(&error, &attempted)
     }
 }
 
-async fn discard(call: &InstanceSnapshot, disks: &[Stored<'_>]) -> Result<(), Fault> {
+async fn discard(call: &InstanceSnapshot, disks: &[DiskWithStorage<'_>]) -> Result<(), Fault> {
     for disk in disks {
-        let discarded = disk.kept()?.discard(disk.volume, call.snapshot).await;
-        discarded.map_err(disk.failed("remove the snapshot of"))?;
+        let discarded = disk.user_snapshots()?.discard(disk.volume, call.snapshot).await;
+        discarded.map_err(disk.fault_mapper("remove the snapshot of"))?;
     }
     Ok(())
 }
 
-async fn take_at_rest(call: &InstanceSnapshot, disks: &[&Stored<'_>]) -> Result<(), Fault> {
+async fn take_at_rest(
+    call: &InstanceSnapshot,
+    disks: &[&DiskWithStorage<'_>],
+) -> Result<(), Fault> {
     for disk in disks {
-        let taken = disk.kept()?.take(disk.volume, call.snapshot).await;
-        taken.map_err(disk.failed("take a snapshot of"))?;
+        let taken = disk.user_snapshots()?.take(disk.volume, call.snapshot).await;
+        taken.map_err(disk.fault_mapper("take a snapshot of"))?;
     }
     Ok(())
 }
@@ -68,7 +75,7 @@ async fn take(
     env: &NodeEnv,
     guest: Option<&dyn Hypervisor>,
     call: &InstanceSnapshot,
-    disks: &[Stored<'_>],
+    disks: &[DiskWithStorage<'_>],
 ) -> Result<CallOutcome, Fault> {
     let instance = call.instance;
     let to_fault = |error| guest_fault(&error, TAKE);
@@ -77,8 +84,8 @@ async fn take(
     let mut others = Vec::new();
     for disk in disks {
         let volume = disk.volume;
-        let file = disk.kept()?.prepare(volume, call.snapshot).await;
-        let file = file.map_err(disk.failed("take a snapshot of"))?;
+        let file = disk.user_snapshots()?.prepare(volume, call.snapshot).await;
+        let file = file.map_err(disk.fault_mapper("take a snapshot of"))?;
         // A disk that was added without hotplug is not in use yet. Firmware disks are small, and
         // are copied while the guest is quiesced.
         let is_used = volume.firmware.is_none() && used_by(env, volume, TAKE).await?.is_some();
@@ -93,7 +100,7 @@ async fn take(
     let Some(hypervisor) = guest else {
         for disk in disks {
             let closed = disk::await_closed(&*disk.storage, disk.volume).await;
-            closed.map_err(disk.failed("take a snapshot of"))?;
+            closed.map_err(disk.fault_mapper("take a snapshot of"))?;
         }
         take_at_rest(call, &others).await?;
         return Ok(InstanceSnapshot::outcome(CaptureMode::Stopped));
@@ -104,7 +111,7 @@ async fn take(
     if let Some(copier) = copier {
         copier.begin(instance, &copies).await.map_err(to_fault)?;
         // A shutdown that waits for this job shortens the deadline, but does not end the copy.
-        while await_copies(hypervisor, instance, env.stops.patience(instance, COPY_TIME))
+        while await_copies(hypervisor, instance, env.stops.deadline(instance, COPY_TIMEOUT))
             .await?
             .is_some()
         {
@@ -124,21 +131,22 @@ async fn take(
     Ok(outcome)
 }
 
-async fn act(env: &NodeEnv, call: &InstanceSnapshot) -> Result<CallOutcome, Fault> {
+async fn execute(env: &NodeEnv, call: &InstanceSnapshot) -> Result<CallOutcome, Fault> {
     let instance = call.instance;
     let to_fault = |error| guest_fault(&error, "reach the guest");
     let hypervisor = &*hypervisor(env, call.hypervisor, TAKE)?;
-    let stored =
-        |volume| Ok(Stored { volume, storage: disk::storage_of(env, volume, "use a snapshot")? });
+    let stored = |volume| {
+        Ok(DiskWithStorage { volume, storage: disk::storage_of(env, volume, "use a snapshot")? })
+    };
     let disks = call.disks.iter().map(stored).collect::<Result<Vec<_>, Fault>>()?;
     // An earlier attempt may have left the guest paused.
-    let_go(hypervisor, instance, &[]).await.map_err(to_fault)?;
+    release_guest(hypervisor, instance, &[]).await.map_err(to_fault)?;
     match &call.action {
         SnapshotAction::Take => {
             let report = hypervisor.query(instance).await.map_err(to_fault)?;
             let guest = report.filter(|report| !report.state.has_ended()).map(|_| hypervisor);
             let taken = take(env, guest, call, &disks).await;
-            let released = let_go(hypervisor, instance, &[]).await;
+            let released = release_guest(hypervisor, instance, &[]).await;
             let mut outcome = taken?;
             outcome.warnings.extend(released.err().map(|error| ErrorChain(&error).to_string()));
             return Ok(outcome);
@@ -146,15 +154,18 @@ async fn act(env: &NodeEnv, call: &InstanceSnapshot) -> Result<CallOutcome, Faul
         SnapshotAction::Remove => discard(call, &disks).await?,
         SnapshotAction::Check => {
             for disk in &disks {
-                let checked = disk.kept()?.check(disk.volume, call.snapshot).await;
-                checked.map_err(disk.failed("revert"))?;
+                let checked = disk.user_snapshots()?.check(disk.volume, call.snapshot).await;
+                checked.map_err(disk.fault_mapper("revert"))?;
             }
         }
         SnapshotAction::Revert { owner } => {
             for disk in &disks {
-                refuse_in_use(env, disk.volume, "revert a disk").await?;
+                ensure_not_in_use(env, disk.volume, "revert a disk").await?;
                 let create = DiskCreate { disk: disk.volume.clone(), owner: owner.clone() };
-                disk.kept()?.revert(&create, call.snapshot).await.map_err(disk.failed("revert"))?;
+                disk.user_snapshots()?
+                    .revert(&create, call.snapshot)
+                    .await
+                    .map_err(disk.fault_mapper("revert"))?;
             }
         }
     }
@@ -162,12 +173,12 @@ async fn act(env: &NodeEnv, call: &InstanceSnapshot) -> Result<CallOutcome, Faul
 }
 
 impl CallHandler for InstanceSnapshot {
-    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
-        act(env, self).inspect(|_| env.resources_changed.notify_one()).boxed()
+    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+        execute(env, self).inspect(|_| env.resources_changed.notify_one()).boxed()
     }
 
     /// Starts over, because nothing shows whether all disks were captured at the same time.
     fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
-        again()
+        recover_by_repeating()
     }
 }

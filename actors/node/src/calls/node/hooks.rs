@@ -29,7 +29,7 @@ const HOOKS_PATH: &str = "/sbin:/bin:/usr/sbin:/usr/bin";
 const HOOKS_VERSION: &str = "2";
 
 /// Lists the pre and post scripts of a hook.
-pub(crate) async fn hooks_there(env: &NodeEnv, hook: &str) -> Result<HookScripts, Fault> {
+pub(crate) async fn list_hook_scripts(env: &NodeEnv, hook: &str) -> Result<HookScripts, Fault> {
     let names = |scripts: Vec<Script>| scripts.into_iter().map(|script| script.name).collect();
     Ok(HookScripts {
         pre: names(find(env, HookPhase::Pre.directory(hook)).await?),
@@ -40,7 +40,7 @@ pub(crate) async fn hooks_there(env: &NodeEnv, hook: &str) -> Result<HookScripts
 async fn find(env: &NodeEnv, directory: String) -> Result<Vec<Script>, Fault> {
     let attempted = format!("look for scripts in {directory}");
     let scripts = Arc::clone(&env.scripts);
-    let found = env.quick("look for scripts", move || scripts.find(&directory)).await;
+    let found = env.run_quick("look for scripts", move || scripts.find(&directory)).await;
     found.map_err(|error| pool_fault(&error, &attempted))
 }
 
@@ -64,7 +64,7 @@ pub(crate) async fn run_as_master(
     let hook = hook.as_str().to_owned();
     let hook_env = variables.collect();
     let call = NodeRunHooks { hook, phase, env: hook_env, time: HOOKS_TIMEOUT };
-    match call.act(env).await {
+    match call.execute(env).await {
         Ok(outcome) => {
             let denials = NodeRunHooks::answer(&outcome).cloned().unwrap_or_default();
             for warning in outcome.warnings {
@@ -80,7 +80,7 @@ pub(crate) async fn run_as_master(
 }
 
 impl CallHandler for NodeRunHooks {
-    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let directory = self.phase.directory(&self.hook);
             let scripts = find(env, directory.clone()).await?;
@@ -160,17 +160,20 @@ async fn run(
     match env.scripts.run(command).await {
         Ok(_) => Ok(()),
         Err(CommandError::Failed { stdout_tail, stderr_tail, .. }) => {
-            Err(ScriptError::Failed { output: said(&stdout_tail, &stderr_tail) })
+            Err(ScriptError::Failed { output: escape_output(&stdout_tail, &stderr_tail) })
         }
         Err(CommandError::TimedOut { timeout, stdout_tail, stderr_tail, .. }) => {
-            Err(ScriptError::TimedOut { timeout, output: said(&stdout_tail, &stderr_tail) })
+            Err(ScriptError::TimedOut {
+                timeout,
+                output: escape_output(&stdout_tail, &stderr_tail),
+            })
         }
         Err(error) => Err(ScriptError::Execution(error)),
     }
 }
 
 /// Joins stdout and stderr into one line of printable ASCII, escaped as in Ganeti.
-fn said(stdout: &str, stderr: &str) -> String {
+fn escape_output(stdout: &str, stderr: &str) -> String {
     let both = [stdout, stderr].map(str::trim).into_iter().filter(|text| !text.is_empty());
     let mut line = String::new();
     for character in both.collect::<Vec<_>>().join("\n").chars() {
@@ -199,7 +202,10 @@ mod tests {
 
     #[test]
     fn script_output_becomes_one_printable_line() {
-        assert_eq!(said("no owner\n", "a\tb\u{1b} é €\n"), r"no owner\na\tb\x1b \xe9 \u20ac");
-        assert_eq!(said(" \n", ""), "");
+        assert_eq!(
+            escape_output("no owner\n", "a\tb\u{1b} é €\n"),
+            r"no owner\na\tb\x1b \xe9 \u20ac"
+        );
+        assert_eq!(escape_output(" \n", ""), "");
     }
 }

@@ -19,14 +19,15 @@ use crate::shell;
 
 /// The delay between the answer and the reset, as in Ganeti. If it were lower, a master that resets
 /// itself might not have recorded the end of the job yet.
-const RESET_AFTER: Duration = Duration::from_secs(5);
+const RESET_DELAY: Duration = Duration::from_secs(5);
 
 impl CallHandler for NodeRunRestricted {
-    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let scripts = Arc::clone(&env.scripts);
             let name = self.command.clone();
-            let found = env.quick("look for a command", move || scripts.restricted(&name)).await;
+            let found =
+                env.run_quick("look for a command", move || scripts.restricted(&name)).await;
             let found = found.map_err(|error| pool_fault(&error, "look for the command"))?;
             let path =
                 found.map_err(|error| Fault::new(FaultCode::Forbidden, error.to_string()))?;
@@ -44,7 +45,7 @@ impl CallHandler for NodeRunRestricted {
 }
 
 impl CallHandler for NodePowerCycle {
-    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             if env.boot_id().await? != self.boot {
                 return Ok(CallOutcome::with_notes(vec!["the machine has booted since".into()]));
@@ -55,12 +56,12 @@ impl CallHandler for NodePowerCycle {
                     format!("only a daemon that uses {DEFAULT_STATE_DIR} resets its machine");
                 return Err(Fault::new(FaultCode::WrongState, text));
             }
-            let mut sysrq = env.machine.reset_switch().map_err(|error| {
+            let mut sysrq = env.machine.open_sysrq_trigger().map_err(|error| {
                 Fault::from_error(FaultCode::EnvironmentError, "open the kernel's SysRq", &error)
             })?;
-            tracing::warn!("resetting this machine in {} s", RESET_AFTER.as_secs());
+            tracing::warn!("resetting this machine in {} s", RESET_DELAY.as_secs());
             drop(tokio::spawn(async move {
-                tokio::time::sleep(RESET_AFTER).await;
+                tokio::time::sleep(RESET_DELAY).await;
                 if let Err(error) = sysrq.write_all(b"b") {
                     tracing::error!(%error, "could not reset this machine");
                 }

@@ -14,12 +14,12 @@ use crate::env::NodeEnv;
 
 /// How long the helper may take to report the power status during a recovery. Below the recovery's
 /// own timeout, so that the reported error is the helper's.
-const LOOK: Duration = Duration::from_secs(50);
+const POWER_STATUS_TIMEOUT: Duration = Duration::from_secs(50);
 
 impl CallHandler for NodeOob {
-    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
-            let response = ask(env, self, self.action, self.timeout.into()).await?;
+            let response = run_helper(env, self, self.action, self.timeout.into()).await?;
             let warnings = response.iter().flat_map(|answer| warnings(self, answer)).collect();
             Ok(CallOutcome { warnings, ..response.map(Self::outcome).unwrap_or_default() })
         }
@@ -40,8 +40,8 @@ impl CallHandler for NodeOob {
                 OobAction::PowerOff => false,
                 OobAction::PowerOn => true,
             };
-            let timeout = LOOK.min(self.timeout.into());
-            match ask(env, self, OobAction::PowerStatus, timeout).await {
+            let timeout = POWER_STATUS_TIMEOUT.min(self.timeout.into());
+            match run_helper(env, self, OobAction::PowerStatus, timeout).await {
                 Ok(Some(OobAnswer::Powered(powered))) if powered == should_be_on => {
                     Recovery::Done(CallOutcome::default())
                 }
@@ -53,7 +53,7 @@ impl CallHandler for NodeOob {
     }
 }
 
-async fn ask(
+async fn run_helper(
     env: &NodeEnv,
     call: &NodeOob,
     action: OobAction,
