@@ -19,11 +19,13 @@ use gantry_model::rpc::report::GuestState;
 use gantry_model::tags::TagOwner;
 use gantry_model::units::Millis;
 
-use super::rig::{NOW, Nodes, Rig, all_steps, done, journal, stages, web1};
+use super::rig::{
+    FakeNodes, Fixture, NOW, all_steps, completed_record, lock_stages, run_to_end, web1,
+};
 use super::samples::{self, Sample};
 
 fn plan_of(sample: &Sample) -> PlanRecord {
-    let plan = sample.rig.check(&sample.op);
+    let plan = sample.fixture.check(&sample.op);
     plan.unwrap_or_else(|fault| panic!("{} is refused: {fault}", sample.name))
 }
 
@@ -38,7 +40,7 @@ fn every_opcode_has_a_sample() {
 #[test]
 fn good_arguments_are_accepted() {
     for sample in samples::all() {
-        assert_eq!(crate::arguments(&sample.op), Ok(()), "{}", sample.name);
+        assert_eq!(crate::check_arguments(&sample.op), Ok(()), "{}", sample.name);
     }
 }
 
@@ -53,8 +55,8 @@ fn checks_are_deterministic() {
 fn steps_are_deterministic() {
     for sample in samples::all() {
         let plan = plan_of(&sample);
-        let (steps, answer) = journal(&sample.op, &plan);
-        assert_eq!(journal(&sample.op, &plan), (steps.clone(), answer), "{}", sample.name);
+        let (steps, answer) = run_to_end(&sample.op, &plan);
+        assert_eq!(run_to_end(&sample.op, &plan), (steps.clone(), answer), "{}", sample.name);
         for seq in 0..=steps.len() {
             let next = || crate::next(&sample.op, &plan, &steps[..seq]).expect("can be read");
             assert_eq!(next(), next(), "{}: step {seq}", sample.name);
@@ -70,18 +72,18 @@ fn planned_steps_match_the_steps_that_a_job_runs() {
         let mut journal = Vec::new();
         let one_by_one = loop {
             match crate::next(&sample.op, &plan, &journal) {
-                Ok(NextStep::Step(step)) => journal.push(succeeded(*step)),
+                Ok(NextStep::Step(step)) => journal.push(successful_record(*step)),
                 Ok(NextStep::Finish(_)) => {
                     break Ok(journal.into_iter().map(|done| done.step).collect());
                 }
                 Err(fault) => break Err(fault),
             }
         };
-        assert_eq!(crate::course(&sample.op, &plan), one_by_one, "{}", sample.name);
+        assert_eq!(crate::planned_steps(&sample.op, &plan), one_by_one, "{}", sample.name);
     }
 }
 
-fn succeeded(step: Step) -> StepRecord {
+fn successful_record(step: Step) -> StepRecord {
     let result = Some(StepResult::Done(CallOutcome::default()));
     StepRecord { step, result, undone: None }
 }
@@ -93,7 +95,7 @@ fn a_plan_survives_encoding_and_decoding() {
         let bytes = gantry_wire::encode(&plan).expect("can be encoded");
         let read: PlanRecord = gantry_wire::decode(&bytes).expect("can be decoded");
         assert_eq!(read, plan);
-        assert_eq!(journal(&sample.op, &read), journal(&sample.op, &plan), "{}", sample.name);
+        assert_eq!(run_to_end(&sample.op, &read), run_to_end(&sample.op, &plan), "{}", sample.name);
         // The opcode is read from the log too.
         let bytes = gantry_wire::encode(&sample.op).expect("can be encoded");
         let op: OpCode = gantry_wire::decode(&bytes).expect("can be decoded");
@@ -115,7 +117,7 @@ fn an_unreadable_plan_is_reported_as_diverged() {
 fn every_prefix_of_the_journal_can_be_replayed() {
     for sample in samples::all() {
         let plan = plan_of(&sample);
-        let (steps, _) = journal(&sample.op, &plan);
+        let (steps, _) = run_to_end(&sample.op, &plan);
         for n_steps in 0..=steps.len() {
             let mut journal = steps[..n_steps].to_vec();
             assert_eq!(crate::replay(&sample.op, &plan, &journal), Ok(()), "{}", sample.name);
@@ -137,7 +139,7 @@ fn a_journal_with_a_different_step_is_reported_as_diverged() {
     ];
     for sample in samples::all() {
         let plan = plan_of(&sample);
-        let (steps, _) = journal(&sample.op, &plan);
+        let (steps, _) = run_to_end(&sample.op, &plan);
         for seq in 0..steps.len() {
             for change in changes {
                 let mut journal = steps.clone();
@@ -149,7 +151,7 @@ fn a_journal_with_a_different_step_is_reported_as_diverged() {
         }
         let mut longer = steps;
         let action = StepAction::Wait { duration: Millis(1) };
-        longer.push(done(Step::new("one more", action)));
+        longer.push(completed_record(Step::new("one more", action)));
         let fault = crate::replay(&sample.op, &plan, &longer).expect_err("one step too many");
         assert!(fault.message.contains("'one more'"), "{}", fault.message);
     }
@@ -159,7 +161,7 @@ fn a_journal_with_a_different_step_is_reported_as_diverged() {
 #[test]
 fn locks_are_requested_in_the_global_order_across_stages() {
     for sample in samples::all() {
-        let stages = stages(&sample.op, &sample.rig.state).expect("locks can be named");
+        let stages = lock_stages(&sample.op, &sample.fixture.state).expect("locks can be named");
         let names: Vec<&LockName> =
             stages.iter().flat_map(|stage| &stage.changes).map(|(name, _)| name).collect();
         assert!(names.is_sorted_by(|a, b| a < b), "{}: {names:?}", sample.name);
@@ -185,14 +187,14 @@ fn locks_are_requested_in_the_global_order_across_stages() {
 #[test]
 fn locks_are_deterministic() {
     for sample in samples::all() {
-        let stages = || stages(&sample.op, &sample.rig.state);
+        let stages = || lock_stages(&sample.op, &sample.fixture.state);
         assert_eq!(stages(), stages(), "{}", sample.name);
     }
 }
 
 /// Whether the opcode holds `lock`, or the big lock, exclusively.
-fn holds_alone(sample: &Sample, lock: &LockName) -> bool {
-    let stages = stages(&sample.op, &sample.rig.state).expect("locks can be named");
+fn holds_exclusively(sample: &Sample, lock: &LockName) -> bool {
+    let stages = lock_stages(&sample.op, &sample.fixture.state).expect("locks can be named");
     let exclusive = LockChange::Hold(LockMode::Exclusive);
     stages
         .iter()
@@ -204,7 +206,7 @@ fn holds_alone(sample: &Sample, lock: &LockName) -> bool {
 #[test]
 fn steps_keep_only_held_locks_and_never_release_the_instance_lock() {
     for sample in samples::all() {
-        let stages = stages(&sample.op, &sample.rig.state).expect("locks can be named");
+        let stages = lock_stages(&sample.op, &sample.fixture.state).expect("locks can be named");
         let held =
             stages.into_iter().flat_map(|stage| stage.changes).filter_map(|(name, change)| {
                 match change {
@@ -251,7 +253,7 @@ fn an_instance_is_changed_only_under_its_exclusive_lock() {
             };
             let lock = LockName::instance(&web1());
             assert!(
-                !affects_instance || holds_alone(&sample, &lock),
+                !affects_instance || holds_exclusively(&sample, &lock),
                 "{}: {}",
                 sample.name,
                 step.name
@@ -260,7 +262,7 @@ fn an_instance_is_changed_only_under_its_exclusive_lock() {
     }
 }
 
-fn starts_anew(op: &OpCode, paused: bool) -> bool {
+fn starts_new_guest(op: &OpCode, paused: bool) -> bool {
     match op {
         // The guest ran before the export, and keeps running if that fails.
         OpCode::BackupExport(_) => false,
@@ -276,7 +278,7 @@ fn every_call_that_creates_something_has_an_undo() {
         for step in all_steps(&sample.op, &plan_of(&sample)) {
             let StepAction::Call { call, .. } = &step.act else { continue };
             let needs_undo = match call.as_ref() {
-                NodeCall::InstanceStart(call) => starts_anew(&sample.op, call.paused),
+                NodeCall::InstanceStart(call) => starts_new_guest(&sample.op, call.paused),
                 NodeCall::InstanceCapture(call) => call.take,
                 NodeCall::NodeBackup(_) => true,
                 NodeCall::NodeImage(call) => matches!(
@@ -345,13 +347,13 @@ fn every_call_that_creates_something_has_an_undo() {
 #[test]
 fn every_step_succeeds_and_calls_are_idempotent() {
     for sample in samples::all() {
-        let mut fixture = sample.rig.clone();
+        let mut fixture = sample.fixture.clone();
         for step in all_steps(&sample.op, &plan_of(&sample)) {
             let what = format!("{}: {}", sample.name, step.name);
-            fixture.act(&step.act).unwrap_or_else(|fault| panic!("{what}: {fault}"));
+            fixture.execute(&step.act).unwrap_or_else(|fault| panic!("{what}: {fault}"));
             if matches!(step.act, StepAction::Call { .. }) {
                 let once = fixture.nodes.clone();
-                assert_eq!(fixture.act(&step.act), Ok(()), "{what}");
+                assert_eq!(fixture.execute(&step.act), Ok(()), "{what}");
                 assert_eq!(fixture.nodes, once, "{what}");
             }
         }
@@ -361,21 +363,21 @@ fn every_step_succeeds_and_calls_are_idempotent() {
 #[test]
 fn an_undo_is_idempotent_and_harmless_before_its_step() {
     for sample in samples::all() {
-        let mut fixture = sample.rig.clone();
+        let mut fixture = sample.fixture.clone();
         for step in all_steps(&sample.op, &plan_of(&sample)) {
             let what = format!("{}: {}", sample.name, step.name);
             if let Some(undo @ StepAction::Call { .. }) = &step.undo {
                 let before = fixture.nodes.clone();
                 let mut scratch = fixture.clone();
-                assert_eq!(scratch.act(undo), Ok(()), "{what}: of nothing");
+                assert_eq!(scratch.execute(undo), Ok(()), "{what}: of nothing");
                 assert_eq!(scratch.nodes, before, "{what}: of nothing");
-                scratch.act(&step.act).unwrap_or_else(|fault| panic!("{what}: {fault}"));
+                scratch.execute(&step.act).unwrap_or_else(|fault| panic!("{what}: {fault}"));
                 for _ in 0..2 {
-                    assert_eq!(scratch.act(undo), Ok(()), "{what}");
+                    assert_eq!(scratch.execute(undo), Ok(()), "{what}");
                     assert_eq!(scratch.nodes, before, "{what}");
                 }
             }
-            fixture.act(&step.act).unwrap_or_else(|fault| panic!("{what}: {fault}"));
+            fixture.execute(&step.act).unwrap_or_else(|fault| panic!("{what}: {fault}"));
         }
     }
 }
@@ -383,7 +385,7 @@ fn an_undo_is_idempotent_and_harmless_before_its_step() {
 #[test]
 fn disks_and_guests_match_the_configuration_after_every_opcode() {
     for sample in samples::all() {
-        let mut fixture = sample.rig.clone();
+        let mut fixture = sample.fixture.clone();
         fixture.run(sample.op);
         let instances = || fixture.state.instances.values();
         let disks = instances().flat_map(|instance| {
@@ -392,7 +394,12 @@ fn disks_and_guests_match_the_configuration_after_every_opcode() {
         });
         let actual: BTreeSet<_> = fixture.nodes.disks.keys().copied().collect();
         assert_eq!(actual, disks.collect(), "{}", sample.name);
-        assert!(fixture.nodes.shells.is_empty(), "{}: {:?}", sample.name, fixture.nodes.shells);
+        assert!(
+            fixture.nodes.inactive_guests.is_empty(),
+            "{}: {:?}",
+            sample.name,
+            fixture.nodes.inactive_guests
+        );
         for guest in fixture.nodes.guests.values() {
             let instance = fixture.state.instances.get(&guest.instance);
             let epoch = instance.map(|instance| instance.run_epoch);
@@ -408,25 +415,25 @@ fn n_settled(steps: &[Step], failing: usize) -> usize {
 
 /// Runs the steps before `failing`, lets that step fail with or without its effect, and rolls back
 /// the steps that are not settled.
-fn fail_and_unwind(fixture: &mut Rig, steps: &[Step], failing: usize, with_effect: bool) {
+fn fail_and_roll_back(fixture: &mut Fixture, steps: &[Step], failing: usize, with_effect: bool) {
     for step in &steps[..failing] {
-        fixture.act(&step.act).unwrap_or_else(|fault| panic!("{}: {fault}", step.name));
+        fixture.execute(&step.act).unwrap_or_else(|fault| panic!("{}: {fault}", step.name));
     }
     // The log rejects a failing configuration change, so it has no effect and needs no undo.
     let is_call = matches!(steps[failing].act, StepAction::Call { .. });
     if is_call && with_effect {
-        fixture.act(&steps[failing].act).expect("it can be done");
+        fixture.execute(&steps[failing].act).expect("it can be done");
     }
     let first = n_settled(steps, failing);
     let to_undo = if is_call { &steps[first..=failing] } else { &steps[first..failing] };
     for undo in to_undo.iter().rev().filter_map(|step| step.undo.as_ref()) {
-        fixture.act(undo).expect("it can be rolled back");
+        fixture.execute(undo).expect("it can be rolled back");
     }
 }
 
 /// Returns the state of the nodes, the instances without their counters and modification times,
 /// and the number of nodes.
-fn world(fixture: &Rig) -> (Nodes, Vec<Instance>, usize) {
+fn comparable_state(fixture: &Fixture) -> (FakeNodes, Vec<Instance>, usize) {
     let instances = fixture.state.instances.values().map(|instance| {
         let mut instance = instance.as_ref().clone();
         (instance.mtime, instance.serial, instance.run_epoch) = Default::default();
@@ -440,8 +447,11 @@ fn world(fixture: &Rig) -> (Nodes, Vec<Instance>, usize) {
 // covers: I17 D87
 #[test]
 fn a_migration_that_fails_before_the_guest_has_moved_leaves_everything_as_it_was() {
-    let sample =
-        Sample { name: "migrate", op: samples::migrate().into(), rig: samples::with_mirrored() };
+    let sample = Sample {
+        name: "migrate",
+        op: samples::migrate().into(),
+        fixture: samples::with_mirrored(),
+    };
     let steps = all_steps(&sample.op, &plan_of(&sample));
     let resumes = |step: &Step| {
         matches!(&step.act, StepAction::Call { call, .. }
@@ -453,9 +463,14 @@ fn a_migration_that_fails_before_the_guest_has_moved_leaves_everything_as_it_was
             if failing == resume_index && with_effect {
                 continue;
             }
-            let mut fixture = sample.rig.clone();
-            fail_and_unwind(&mut fixture, &steps, failing, with_effect);
-            assert_eq!(world(&fixture), world(&sample.rig), "{}", steps[failing].name);
+            let mut fixture = sample.fixture.clone();
+            fail_and_roll_back(&mut fixture, &steps, failing, with_effect);
+            assert_eq!(
+                comparable_state(&fixture),
+                comparable_state(&sample.fixture),
+                "{}",
+                steps[failing].name
+            );
         }
     }
     assert_eq!(
@@ -474,19 +489,19 @@ fn a_creation_or_a_start_that_fails_anywhere_leaves_only_what_is_settled() {
         let steps = all_steps(&sample.op, &plan_of(&sample));
         for failing in 0..steps.len() {
             for with_effect in [false, true] {
-                let mut fixture = sample.rig.clone();
-                fail_and_unwind(&mut fixture, &steps, failing, with_effect);
-                let mut settled = sample.rig.clone();
+                let mut fixture = sample.fixture.clone();
+                fail_and_roll_back(&mut fixture, &steps, failing, with_effect);
+                let mut settled = sample.fixture.clone();
                 for step in &steps[..n_settled(&steps, failing)] {
-                    settled.act(&step.act).unwrap_or_else(|fault| panic!("{fault}"));
+                    settled.execute(&step.act).unwrap_or_else(|fault| panic!("{fault}"));
                 }
-                let mut expected = world(&settled);
+                let mut expected = comparable_state(&settled);
                 // The remains of a guest that had shut itself down need not be restored.
                 if fixture.nodes.guests.is_empty() {
                     expected.0.guests.retain(|_, guest| guest.state != GuestState::Shutdown);
                     expected
                         .0
-                        .places
+                        .guest_nodes
                         .retain(|instance, _| expected.0.guests.contains_key(instance));
                 }
                 // As in Ganeti, the instance stays marked up after a failed start.
@@ -495,7 +510,13 @@ fn a_creation_or_a_start_that_fails_anywhere_leaves_only_what_is_settled() {
                         before.admin_state = AdminState::Up;
                     }
                 }
-                assert_eq!(world(&fixture), expected, "{}: {}", sample.name, steps[failing].name);
+                assert_eq!(
+                    comparable_state(&fixture),
+                    expected,
+                    "{}: {}",
+                    sample.name,
+                    steps[failing].name
+                );
             }
         }
     }
@@ -514,14 +535,14 @@ fn every_sample_survives_encoding_and_decoding() {
 fn no_view_of_a_job_or_a_change_reveals_a_disk_secret() {
     let mut n_secrets = 0;
     for sample in samples::all() {
-        let mut fixture = sample.rig.clone();
+        let mut fixture = sample.fixture.clone();
         let steps = all_steps(&sample.op, &plan_of(&sample));
         fixture.run(sample.op.clone());
         let actions = steps.iter().flat_map(|step| step.undo.iter().chain([&step.act]));
-        let changes = sample.rig.state.differences(&fixture.state).expect("encodes");
+        let changes = sample.fixture.state.differences(&fixture.state).expect("encodes");
         let shown =
             serde_json::json!([actions.map(StepAction::redacted).collect::<Vec<_>>(), changes]);
-        let instances = [&sample.rig, &fixture]
+        let instances = [&sample.fixture, &fixture]
             .into_iter()
             .flat_map(|fixture| fixture.state.instances.values());
         for link in
@@ -538,7 +559,7 @@ fn no_view_of_a_job_or_a_change_reveals_a_disk_secret() {
 fn a_complete_journal_finishes_the_opcode() {
     for sample in samples::all() {
         let plan = plan_of(&sample);
-        let (steps, answer) = journal(&sample.op, &plan);
+        let (steps, answer) = run_to_end(&sample.op, &plan);
         let finished = crate::next(&sample.op, &plan, &steps).expect("can be read");
         assert_eq!(finished, NextStep::Finish(answer), "{}", sample.name);
     }
@@ -547,10 +568,10 @@ fn a_complete_journal_finishes_the_opcode() {
 #[test]
 fn only_new_ids_depend_on_the_seed() {
     for sample in samples::all() {
-        let mut facts = sample.rig.facts(&sample.op).expect("facts");
+        let mut facts = sample.fixture.facts(&sample.op).expect("facts");
         assert_eq!(facts.now, NOW);
         facts.seed[1] += 1;
-        let other = crate::check(&sample.op, &sample.rig.state, &facts).expect("not refused");
+        let other = crate::check(&sample.op, &sample.fixture.state, &facts).expect("not refused");
         let same = other == plan_of(&sample);
         // These opcodes generate IDs from the seed in the facts.
         let generates_ids = match &sample.op {

@@ -75,27 +75,31 @@ pub struct Hook {
 
 impl Hook {
     /// Creates a hook whose pre and post scripts run on the same nodes.
-    pub(super) fn on(name: &'static str, object: HookObject, nodes: Vec<NodeUuid>) -> Self {
+    pub(super) fn on_nodes(name: &'static str, object: HookObject, nodes: Vec<NodeUuid>) -> Self {
         Self { name, object, pre: nodes.clone(), post: nodes, leaving: None }
     }
 
     /// Creates a hook that runs only on the master.
     pub(super) fn on_master(name: &'static str, object: HookObject, state: &ClusterState) -> Self {
-        Self::on(name, object, state.master.into_iter().collect())
+        Self::on_nodes(name, object, state.master.into_iter().collect())
     }
 
     /// Creates a hook that runs on the master and on the instance's nodes. Returns `None` if the
     /// instance does not exist.
-    pub(super) fn of_instance(
+    pub(super) fn for_instance(
         name: &'static str,
         state: &ClusterState,
         instance: &InstanceName,
     ) -> Option<Self> {
         let nodes = state.instance_by_name(instance)?.nodes();
-        Some(Self::on(name, HookObject::Instance, state.master.into_iter().chain(nodes).collect()))
+        Some(Self::on_nodes(
+            name,
+            HookObject::Instance,
+            state.master.into_iter().chain(nodes).collect(),
+        ))
     }
 
-    fn moments(&self) -> impl Iterator<Item = (HookStage, NodeUuid)> {
+    fn schedule(&self) -> impl Iterator<Item = (HookStage, NodeUuid)> {
         let at = |when| move |node: &NodeUuid| (when, *node);
         let before = self.pre.iter().map(at(HookStage::Before));
         let leaving = self.leaving.iter().map(at(HookStage::Leaving));
@@ -103,7 +107,7 @@ impl Hook {
     }
 }
 
-fn query(hook: &str) -> FactQuery {
+fn scripts_query(hook: &str) -> FactQuery {
     TypedQuery::hooks(hook).into()
 }
 
@@ -113,15 +117,15 @@ fn is_online(state: &ClusterState, node: NodeUuid) -> bool {
 
 /// Appends the queries for hook scripts to a logical unit's own queries. An offline node is queried
 /// only if the logical unit queries it too, which means that the node is about to come back.
-pub(super) fn ask<U: LogicalUnit>(
+pub(super) fn add_queries<U: LogicalUnit>(
     unit: &U,
     state: &ClusterState,
     queries: &mut Vec<(NodeUuid, FactQuery)>,
 ) {
     let n_own = queries.len();
     if let Some(hook) = unit.hook(state, None) {
-        for (_, node) in hook.moments() {
-            let query = (node, query(hook.name));
+        for (_, node) in hook.schedule() {
+            let query = (node, scripts_query(hook.name));
             let may_query = is_online(state, node)
                 || queries[..n_own].iter().any(|(queried, _)| *queried == node);
             if may_query && !queries[n_own..].contains(&query) {
@@ -130,12 +134,12 @@ pub(super) fn ask<U: LogicalUnit>(
         }
     }
     if U::UPDATES_CONFIG {
-        queries.extend(state.master.map(|master| (master, query(CONFIG_UPDATE))));
+        queries.extend(state.master.map(|master| (master, scripts_query(CONFIG_UPDATE))));
     }
 }
 
 /// Plans the hook runs around a logical unit's steps. Returns `None` if no node has scripts for it.
-pub(super) fn decide<U: LogicalUnit>(
+pub(super) fn plan_hooks<U: LogicalUnit>(
     op: &OpCode,
     unit: &U,
     plan: &U::Plan,
@@ -143,10 +147,10 @@ pub(super) fn decide<U: LogicalUnit>(
     facts: &Facts,
 ) -> Option<Box<HookPlan>> {
     let hook = unit.hook(state, Some(plan));
-    let alone = holds_all(unit, state);
+    let alone = holds_big_lock(unit, state);
     let mut runs: Vec<HookRun> = Vec::new();
     let hook_runs =
-        hook.iter().flat_map(|hook| hook.moments().map(|(when, node)| (when, node, hook.name)));
+        hook.iter().flat_map(|hook| hook.schedule().map(|(when, node)| (when, node, hook.name)));
     let config_update = state.master.filter(|_| U::UPDATES_CONFIG);
     let config_update = config_update.map(|master| (HookStage::Changed, master, CONFIG_UPDATE));
     for (when, node, name) in hook_runs.chain(config_update) {
@@ -156,7 +160,8 @@ pub(super) fn decide<U: LogicalUnit>(
             let Some(node_name) = state.nodes.get(&node).map(|node| node.name.clone()) else {
                 continue;
             };
-            let timeout = if alone { time_alone(state, when, node) } else { HOOKS_TIMEOUT };
+            let timeout =
+                if alone { timeout_under_big_lock(state, when, node) } else { HOOKS_TIMEOUT };
             runs.push(HookRun { when, node, node_name, scripts, time: timeout });
         }
     }
@@ -165,14 +170,16 @@ pub(super) fn decide<U: LogicalUnit>(
     if runs.is_empty() {
         return None;
     }
-    let mut env = common(op, hook.as_ref(), state);
-    env.extend(unit.hook_env(&HookStates { before: state, now: state }, plan).named("GANETI_"));
+    let mut env = common_env(op, hook.as_ref(), state);
+    env.extend(
+        unit.hook_env(&HookStates { before: state, current: state }, plan).into_prefixed("GANETI_"),
+    );
     let mut env_after = BTreeMap::new();
     if runs.iter().any(|run| matches!(run.when, HookStage::Leaving | HookStage::After)) {
-        let projected = projection::after(state, &unit.steps(plan, &[]), facts.now);
+        let projected = projection::state_after(state, &unit.steps(plan, &[]), facts.now);
         runs.retain(|run| run.when != HookStage::After || is_online(&projected, run.node));
-        let states = HookStates { before: state, now: &projected };
-        env_after = unit.hook_env(&states, plan).named("GANETI_POST_");
+        let states = HookStates { before: state, current: &projected };
+        env_after = unit.hook_env(&states, plan).into_prefixed("GANETI_POST_");
     }
     let hook = hook.map(|hook| hook.name.to_owned()).unwrap_or_default();
     (!runs.is_empty()).then(|| Box::new(HookPlan { hook, env, env_after, runs, alone }))
@@ -180,7 +187,7 @@ pub(super) fn decide<U: LogicalUnit>(
 
 /// Plans the post scripts of `hook` for a logical unit that runs them as its own steps, because its
 /// result depends on them.
-pub(super) fn as_own_steps(
+pub(super) fn plan_post_scripts(
     op: &OpCode,
     hook: &Hook,
     env: HookEnv,
@@ -194,21 +201,21 @@ pub(super) fn as_own_steps(
         let run = HookRun { when, node: *node, node_name, scripts, time: HOOKS_TIMEOUT };
         (!run.scripts.is_empty()).then_some(run)
     };
-    let mut variables = common(op, Some(hook), state);
-    let env_after = env.clone().named("GANETI_POST_");
-    variables.extend(env.named("GANETI_"));
+    let mut variables = common_env(op, Some(hook), state);
+    let env_after = env.clone().into_prefixed("GANETI_POST_");
+    variables.extend(env.into_prefixed("GANETI_"));
     let runs = hook.post.iter().filter_map(run).collect();
     HookPlan { hook: hook.name.to_owned(), env: variables, env_after, runs, alone: false }
 }
 
 /// Whether the logical unit holds the big lock exclusively, so that no other job can run.
-fn holds_all<U: LogicalUnit>(unit: &U, state: &ClusterState) -> bool {
+fn holds_big_lock<U: LogicalUnit>(unit: &U, state: &ClusterState) -> bool {
     let big_lock = (LockName::bgl(), LockChange::Hold(LockMode::Exclusive));
     unit.locks(0, state).is_ok_and(|stage| stage.changes.contains(&big_lock))
 }
 
 /// Returns the script timeout for a logical unit that holds the big lock exclusively.
-fn time_alone(state: &ClusterState, when: HookStage, node: NodeUuid) -> Millis {
+fn timeout_under_big_lock(state: &ClusterState, when: HookStage, node: NodeUuid) -> Millis {
     let is_trusted = state.nodes.get(&node).is_some_and(|node| node.master_candidate);
     match when {
         HookStage::Before | HookStage::Leaving if !is_trusted => HOOKS_TIMEOUT_EXCLUSIVE,
@@ -225,7 +232,7 @@ fn scripts_of(facts: &Facts, node: NodeUuid, hook: &str, when: HookStage) -> Vec
 }
 
 /// Returns the environment variables that scripts get for every opcode.
-fn common(op: &OpCode, hook: Option<&Hook>, state: &ClusterState) -> BTreeMap<String, String> {
+fn common_env(op: &OpCode, hook: Option<&Hook>, state: &ClusterState) -> BTreeMap<String, String> {
     let cluster = state.cluster.as_ref().map(|cluster| cluster.name.to_string());
     let variables = [
         ("GANETI_OP_CODE", Some(op.op_id().to_owned())),
@@ -251,7 +258,7 @@ pub(super) fn next(
         return step(run);
     }
     let (pre_records, rest) = done.split_at(plan.runs_at(HookStage::Before).count());
-    let denials = denials(plan, pre_records);
+    let denials = collect_denials(plan, pre_records);
     if !denials.is_empty() {
         return Err(Fault::denied_by(denials));
     }
@@ -259,7 +266,7 @@ pub(super) fn next(
         return step(run);
     }
     let rest = &rest[plan.runs_at(HookStage::Leaving).count()..];
-    let is_after = |record: &&StepRecord| runs_after(plan, &record.step);
+    let is_after = |record: &&StepRecord| is_post_step(plan, &record.step);
     let n_after = rest.iter().rev().take_while(is_after).count();
     let unit_records = &rest[..rest.len() - n_after];
     let result = match next_of_unit(unit_records)? {
@@ -276,7 +283,7 @@ pub(super) fn next(
 }
 
 /// Returns the logical unit's steps with the hook steps around them, if no script denies.
-pub(super) fn around(plan: &HookPlan, unit_steps: Vec<Step>) -> Vec<Step> {
+pub(super) fn wrap_steps(plan: &HookPlan, unit_steps: Vec<Step>) -> Vec<Step> {
     let runs = |when| plan.runs_at(when).map(|run| plan.step(run));
     let changes = unit_steps.iter().any(|step| matches!(step.act, StepAction::Config(_)));
     let before = runs(HookStage::Before).chain(runs(HookStage::Leaving));
@@ -285,7 +292,7 @@ pub(super) fn around(plan: &HookPlan, unit_steps: Vec<Step>) -> Vec<Step> {
 }
 
 /// Whether `step` runs post scripts, which follow the logical unit's own steps.
-fn runs_after(plan: &HookPlan, step: &Step) -> bool {
+fn is_post_step(plan: &HookPlan, step: &Step) -> bool {
     let StepAction::Call { call, .. } = &step.act else { return false };
     matches!(call.as_ref(), NodeCall::NodeRunHooks(call)
         if call.phase == HookPhase::Post && (call.hook == plan.hook || call.hook == CONFIG_UPDATE))
@@ -293,7 +300,7 @@ fn runs_after(plan: &HookPlan, step: &Step) -> bool {
 
 /// Collects the denials of pre scripts. A run with an unknown outcome counts as a denial. As in
 /// Ganeti, an unreachable node does not.
-fn denials(plan: &HookPlan, pre_records: &[StepRecord]) -> Vec<HookFailure> {
+fn collect_denials(plan: &HookPlan, pre_records: &[StepRecord]) -> Vec<HookFailure> {
     let denials_of_run = |(run, record): (&HookRun, &StepRecord)| match &record.result {
         Some(StepResult::Done(outcome)) => {
             NodeRunHooks::answer(outcome).cloned().unwrap_or_default()

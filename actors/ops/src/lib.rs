@@ -52,10 +52,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-pub use self::cluster::renew_crypto::may_replace_authority;
+pub use self::cluster::renew_crypto::check_can_replace_ca;
 pub use self::hooks::{Hook, HookEnv, HookObject, HookStates};
 pub(crate) use self::node::check_addresses;
-pub use self::node::{check_readd, check_terms};
+pub use self::node::{check_join_options, check_readd};
 pub use self::steps::exports::untrusted::harmless_private;
 pub use self::steps::firmware::add_disk as add_firmware_disks;
 
@@ -75,7 +75,7 @@ pub trait LogicalUnit: Operation {
     ///
     /// # Errors
     /// Usually `WrongInput`, if the arguments are invalid in any cluster state.
-    fn arguments(&self) -> Result<(), Fault> {
+    fn check_arguments(&self) -> Result<(), Fault> {
         Ok(())
     }
 
@@ -145,12 +145,12 @@ pub trait LogicalUnit: Operation {
     }
 }
 
-/// Calls [`LogicalUnit::arguments`] for an opcode.
+/// Calls [`LogicalUnit::check_arguments`] for an opcode.
 ///
 /// # Errors
 /// The unit's fault, or `InternalError` if it panics.
-pub fn arguments(op: &OpCode) -> Result<(), Fault> {
-    guarded(op, "arguments", || on_opcode!(op, unit => unit.arguments()))
+pub fn check_arguments(op: &OpCode) -> Result<(), Fault> {
+    catch_unit_panic(op, "arguments", || on_opcode!(op, unit => unit.check_arguments()))
 }
 
 /// Calls [`LogicalUnit::locks`] for an opcode and sorts the locks into the global lock order.
@@ -158,7 +158,8 @@ pub fn arguments(op: &OpCode) -> Result<(), Fault> {
 /// # Errors
 /// The unit's fault, or `InternalError` if it panics.
 pub fn locks(op: &OpCode, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
-    let mut stage = guarded(op, "locks", || on_opcode!(op, unit => unit.locks(stage, state)))?;
+    let mut stage =
+        catch_unit_panic(op, "locks", || on_opcode!(op, unit => unit.locks(stage, state)))?;
     stage.changes.sort_by(|left, right| left.0.cmp(&right.0));
     stage.changes.dedup();
     Ok(stage)
@@ -177,18 +178,18 @@ pub fn facts(op: &OpCode, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQue
     let call = || {
         on_opcode!(op, unit => {
             let mut queries = unit.facts(state)?;
-            hooks::ask(unit, state, &mut queries);
+            hooks::add_queries(unit, state, &mut queries);
             Ok(queries)
         })
     };
-    guarded(op, "facts", call)
+    catch_unit_panic(op, "facts", call)
 }
 
 /// Calls [`LogicalUnit::more_facts`] for an opcode.
 pub fn more_facts(op: &OpCode, state: &ClusterState, facts: &Facts) -> Vec<(NodeUuid, FactQuery)> {
     let call = || Ok(on_opcode!(op, unit => unit.more_facts(state, facts)));
     // After a panic, the check reports the missing facts.
-    guarded(op, "more facts", call).unwrap_or_default()
+    catch_unit_panic(op, "more facts", call).unwrap_or_default()
 }
 
 /// Calls [`LogicalUnit::more_rounds`] for an opcode.
@@ -204,13 +205,13 @@ pub fn more_rounds(op: &OpCode) -> u32 {
 pub fn check(op: &OpCode, state: &ClusterState, facts: &Facts) -> Result<PlanRecord, Fault> {
     let decide = || {
         on_opcode!(op, unit => {
-            unit.arguments()?;
+            unit.check_arguments()?;
             let plan = unit.check(state, facts)?;
-            let hooks = hooks::decide(op, unit, &plan, state, facts);
-            Ok(PlanRecord { hooks, ..record(unit, &plan, state)? })
+            let hooks = hooks::plan_hooks(op, unit, &plan, state, facts);
+            Ok(PlanRecord { hooks, ..encode_plan(unit, &plan, state)? })
         })
     };
-    guarded(op, "check", decide)
+    catch_unit_panic(op, "check", decide)
 }
 
 /// Returns the next step of an opcode, or its result.
@@ -219,7 +220,7 @@ pub fn check(op: &OpCode, state: &ClusterState, facts: &Facts) -> Result<PlanRec
 /// `LuDiverged` if the plan cannot be decoded, the fault of [`LogicalUnit::result`], or
 /// `InternalError` if the unit panics.
 pub fn next(op: &OpCode, plan: &PlanRecord, done: &[StepRecord]) -> Result<NextStep, Fault> {
-    guarded(op, "next", || on_opcode!(op, unit => next_of(unit, plan, done)))
+    catch_unit_panic(op, "next", || on_opcode!(op, unit => unit_next(unit, plan, done)))
 }
 
 /// Returns all steps of an opcode, assuming that each succeeds. Use it to show a plan: calling
@@ -228,21 +229,22 @@ pub fn next(op: &OpCode, plan: &PlanRecord, done: &[StepRecord]) -> Result<NextS
 /// # Errors
 /// `LuDiverged` if the plan cannot be decoded, `InternalError` if there are more than `STEPS_MAX`
 /// steps, or the fault of [`LogicalUnit::result`].
-pub fn course(op: &OpCode, plan: &PlanRecord) -> Result<Vec<Step>, Fault> {
-    let steps = guarded(op, "course", || on_opcode!(op, unit => course_of(unit, plan)))?;
+pub fn planned_steps(op: &OpCode, plan: &PlanRecord) -> Result<Vec<Step>, Fault> {
+    let steps =
+        catch_unit_panic(op, "course", || on_opcode!(op, unit => unit_planned_steps(unit, plan)))?;
     let Some(steps) = steps else {
         let text = format!("{} has more than {STEPS_MAX} steps", op.summary());
         return Err(Fault::new(FaultCode::InternalError, text));
     };
     Ok(match &plan.hooks {
-        Some(hooks) => hooks::around(hooks, steps),
+        Some(hooks) => hooks::wrap_steps(hooks, steps),
         None => steps,
     })
 }
 
 /// Calls a logical unit and turns a panic into a fault, so that the job fails and is rolled back
 /// from the journal. The caller keeps running, because a restarted job actor would panic again.
-fn guarded<T>(
+fn catch_unit_panic<T>(
     op: &OpCode,
     stage: &str,
     call: impl FnOnce() -> Result<T, Fault>,
@@ -265,7 +267,7 @@ fn guarded<T>(
 pub fn replay(op: &OpCode, plan: &PlanRecord, steps: &[StepRecord]) -> Result<(), Fault> {
     for (seq, record) in steps.iter().enumerate() {
         match next(op, plan, &steps[..seq])? {
-            NextStep::Step(step) if is_same(&step, &record.step) => {}
+            NextStep::Step(step) if is_same_step(&step, &record.step) => {}
             _ => {
                 let text = format!(
                     "{}: the journal has '{}' as step {seq}, but this program expects a different \
@@ -282,12 +284,12 @@ pub fn replay(op: &OpCode, plan: &PlanRecord, steps: &[StepRecord]) -> Result<()
 
 /// Whether two steps do the same thing. Log messages are ignored, because another version of Gantry
 /// may word them differently.
-fn is_same(derived: &Step, journalled: &Step) -> bool {
+fn is_same_step(derived: &Step, journalled: &Step) -> bool {
     let without_message = |step: &Step| Step { says: None, ..step.clone() };
     without_message(derived) == without_message(journalled)
 }
 
-fn record<U: LogicalUnit>(
+fn encode_plan<U: LogicalUnit>(
     _unit: &U,
     plan: &U::Plan,
     state: &ClusterState,
@@ -299,8 +301,11 @@ fn record<U: LogicalUnit>(
 }
 
 /// Returns the unit's steps without hooks, or `None` if there are more than `STEPS_MAX`.
-fn course_of<U: LogicalUnit>(unit: &U, record: &PlanRecord) -> Result<Option<Vec<Step>>, Fault> {
-    let plan = plan_of(unit, record)?;
+fn unit_planned_steps<U: LogicalUnit>(
+    unit: &U,
+    record: &PlanRecord,
+) -> Result<Option<Vec<Step>>, Fault> {
+    let plan = decode_plan(unit, record)?;
     let succeeded = |step| {
         let result = Some(StepResult::Done(CallOutcome::default()));
         StepRecord { step, result, undone: None }
@@ -325,12 +330,12 @@ fn course_of<U: LogicalUnit>(unit: &U, record: &PlanRecord) -> Result<Option<Vec
     Ok(None)
 }
 
-fn next_of<U: LogicalUnit>(
+fn unit_next<U: LogicalUnit>(
     unit: &U,
     record: &PlanRecord,
     done: &[StepRecord],
 ) -> Result<NextStep, Fault> {
-    let plan = plan_of(unit, record)?;
+    let plan = decode_plan(unit, record)?;
     let next_unit_step =
         |done: &[StepRecord]| match unit.steps(&plan, done).into_iter().nth(done.len()) {
             Some(step) => Ok(NextStep::Step(Box::new(step))),
@@ -347,7 +352,7 @@ fn next_of<U: LogicalUnit>(
     }
 }
 
-fn plan_of<U: LogicalUnit>(_unit: &U, record: &PlanRecord) -> Result<U::Plan, Fault> {
+fn decode_plan<U: LogicalUnit>(_unit: &U, record: &PlanRecord) -> Result<U::Plan, Fault> {
     gantry_wire::decode(&record.plan)
         .map_err(|error| Fault::from_error(FaultCode::LuDiverged, "read the plan", &error))
 }
@@ -399,13 +404,13 @@ fn wrong_state(message: impl ToString) -> Fault {
 }
 
 /// Maximum number of names in a message. More would bury the advice that follows.
-const NAMED_MAX: usize = 20;
+const NAMES_MAX: usize = 20;
 
 /// Formats names as a sorted, truncated list for a message. Returns `None` if there are none.
-pub fn some_names(names: impl IntoIterator<Item = impl ToString>) -> Option<String> {
+pub fn format_names(names: impl IntoIterator<Item = impl ToString>) -> Option<String> {
     let mut names: Vec<String> = names.into_iter().map(|name| name.to_string()).collect();
     names.sort_unstable();
-    let n_more = names.len().saturating_sub(NAMED_MAX);
+    let n_more = names.len().saturating_sub(NAMES_MAX);
     let more = if n_more > 0 { format!(" and {n_more} more") } else { String::new() };
     (!names.is_empty()).then(|| names[..names.len() - n_more].join(", ") + &more)
 }
@@ -421,12 +426,12 @@ fn log_entry(lines: &[String]) -> Option<String> {
 }
 
 /// Returns a node's answer to a query, or a fault that explains why there is none.
-pub(crate) fn need<'a, T>(
+pub(crate) fn require_answer<'a, T>(
     facts: &'a Facts,
     node: &Node,
     query: &TypedQuery<T>,
 ) -> Result<&'a T, Fault> {
-    let fact = given(facts.get(node.uuid, query.query()), node)?;
+    let fact = require_fact(facts.get(node.uuid, query.query()), node)?;
     query.read(fact).ok_or_else(|| {
         let text = format!("node {} sent an unexpected answer: {fact:?}", node.name);
         Fault::new(FaultCode::InternalError, text)
@@ -435,7 +440,7 @@ pub(crate) fn need<'a, T>(
 
 /// Turns a negative or missing answer into a fault. The fault is retryable if the node was
 /// unreachable.
-pub(crate) fn given<'a>(fact: Option<&'a Fact>, node: &Node) -> Result<&'a Fact, Fault> {
+pub(crate) fn require_fact<'a>(fact: Option<&'a Fact>, node: &Node) -> Result<&'a Fact, Fault> {
     let name = &node.name;
     match fact {
         Some(Fact::No { reason }) => {

@@ -9,7 +9,11 @@ use gantry_model::units::Timestamp;
 ///
 /// # Errors
 /// The fault with which the state machine would reject the change.
-pub fn change(state: &mut ClusterState, act: &StepAction, at: Timestamp) -> Result<(), Fault> {
+pub fn apply_action(
+    state: &mut ClusterState,
+    act: &StepAction,
+    at: Timestamp,
+) -> Result<(), Fault> {
     let StepAction::Config(deltas) = act else { return Ok(()) };
     let command = Command::Config { reign: state.reign, deltas: deltas.clone() };
     match state.apply(state.revision.next(), &Entry { at, command }) {
@@ -20,10 +24,10 @@ pub fn change(state: &mut ClusterState, act: &StepAction, at: Timestamp) -> Resu
 
 /// Returns the state after `steps`. It stops at a change that would be rejected, because the opcode
 /// will fail there.
-pub(super) fn after(state: &ClusterState, steps: &[Step], at: Timestamp) -> ClusterState {
+pub(super) fn state_after(state: &ClusterState, steps: &[Step], at: Timestamp) -> ClusterState {
     let mut state = state.clone();
     for step in steps {
-        if change(&mut state, &step.act, at).is_err() {
+        if apply_action(&mut state, &step.act, at).is_err() {
             break;
         }
     }

@@ -11,16 +11,16 @@ use gantry_model::rpc::facts::{FactQuery, Facts};
 use super::{LogicalUnit, one_stage};
 
 /// An opcode that only computes a result. A blanket implementation makes it a logical unit.
-pub(super) trait Inquiry: Operation<Output: Clone> {
+pub(super) trait ReadOnlyOpcode: Operation<Output: Clone> {
     /// The queries to send to nodes.
-    fn questions(&self, _state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+    fn queries(&self, _state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         Ok(Vec::new())
     }
 
-    fn answer(&self, state: &ClusterState, facts: &Facts) -> Result<Self::Output, Fault>;
+    fn compute(&self, state: &ClusterState, facts: &Facts) -> Result<Self::Output, Fault>;
 }
 
-impl<T: Inquiry> LogicalUnit for T {
+impl<T: ReadOnlyOpcode> LogicalUnit for T {
     /// The result of the opcode.
     type Plan = T::Output;
 
@@ -31,11 +31,11 @@ impl<T: Inquiry> LogicalUnit for T {
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-        self.questions(state)
+        self.queries(state)
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Self::Output, Fault> {
-        self.answer(state, facts)
+        self.compute(state, facts)
     }
 
     fn steps(&self, _answer: &Self::Output, _done: &[StepRecord]) -> Vec<Step> {

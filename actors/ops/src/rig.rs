@@ -36,9 +36,9 @@ use uuid::Uuid;
 mod nodes;
 mod walk;
 
-pub(super) use nodes::Nodes;
-use nodes::guest_of;
-pub(super) use walk::{all_steps, done, journal, stages};
+pub(super) use nodes::FakeNodes;
+use nodes::guest_report;
+pub(super) use walk::{all_steps, completed_record, lock_stages, run_to_end};
 
 /// The timestamp of every log entry and of the facts.
 pub(crate) const NOW: Timestamp = Timestamp(5_000_000);
@@ -78,7 +78,7 @@ fn debian() -> OsDefinition {
     OsDefinition { name, api_versions, trusted: true, ..OsDefinition::default() }
 }
 
-fn movable(report: gantry_model::rpc::report::GuestReport) -> Box<MovableGuest> {
+fn movable_guest(report: gantry_model::rpc::report::GuestReport) -> Box<MovableGuest> {
     Box::new(MovableGuest {
         cpu_level: 0,
         non_live_reason: None,
@@ -132,7 +132,7 @@ pub(crate) fn instance() -> Instance {
 }
 
 /// A join token for node 9.
-pub(super) fn token() -> JoinTokenRecord {
+pub(super) fn join_token() -> JoinTokenRecord {
     JoinTokenRecord {
         secret_hash: "secret".into(),
         node_name: node_name(9),
@@ -147,7 +147,7 @@ pub(super) fn token() -> JoinTokenRecord {
     }
 }
 
-pub(super) fn authority(fingerprint: &str) -> CaRecord {
+pub(super) fn ca_record(fingerprint: &str) -> CaRecord {
     CaRecord {
         fingerprint: fingerprint.into(),
         certificate: format!("<{fingerprint}>"),
@@ -155,7 +155,7 @@ pub(super) fn authority(fingerprint: &str) -> CaRecord {
     }
 }
 
-fn sealed() -> SealedSecret {
+fn sealed_secret() -> SealedSecret {
     SealedSecret { generation: KeyGeneration(1), nonce: vec![0; 12], sealed: vec![1; 32] }
 }
 
@@ -181,20 +181,20 @@ fn cluster() -> Cluster {
 
 /// A cluster of three nodes with node 1 as the master, and the answers that the nodes give.
 #[derive(Clone, Debug)]
-pub(crate) struct Rig {
+pub(crate) struct Fixture {
     pub(crate) state: ClusterState,
-    pub(super) nodes: Nodes,
+    pub(super) nodes: FakeNodes,
     pub(super) info: NodeInfo,
     pub(super) storage_free: MiB,
     /// Whether the disks are reported as open.
-    pub(super) in_use: bool,
+    pub(super) disks_in_use: bool,
     pub(super) image_size: MiB,
     /// Per-node replacements for `info`.
-    pub(super) infos: BTreeMap<NodeUuid, NodeInfo>,
+    pub(super) info_overrides: BTreeMap<NodeUuid, NodeInfo>,
     /// If set, the answer to every query.
-    pub(super) instead: Option<Fact>,
+    pub(super) fact_override: Option<Fact>,
     /// Nodes that do not respond.
-    pub(super) silent: BTreeSet<NodeUuid>,
+    pub(super) unreachable: BTreeSet<NodeUuid>,
     /// The answer to `FactQuery::CanRun`.
     pub(super) can_run: Fact,
     /// Whether disk replicas are in sync.
@@ -202,18 +202,18 @@ pub(crate) struct Rig {
     /// The seed from which new ids are derived.
     pub(super) seed: u64,
     /// The problem that each node reports for its replicas.
-    pub(super) troubles: BTreeMap<NodeUuid, ReplicaProblem>,
+    pub(super) replica_troubles: BTreeMap<NodeUuid, ReplicaProblem>,
     /// Whether the hypervisor supports live migration.
-    pub(super) movable: bool,
+    pub(super) can_migrate: bool,
     /// The scripts that every node has for every hook.
-    pub(super) scripts: HookScripts,
+    pub(super) hook_scripts: HookScripts,
     /// The answer of external allocator programs.
-    pub(super) allocator: Fact,
+    pub(super) allocator_answer: Fact,
     /// A node on which all images are missing.
-    pub(super) no_image_at: Option<NodeUuid>,
+    pub(super) node_without_images: Option<NodeUuid>,
 }
 
-impl Rig {
+impl Fixture {
     pub(crate) fn new() -> Self {
         let info = NodeInfo {
             memory_total: MiB(4096),
@@ -231,31 +231,31 @@ impl Rig {
         };
         let mut fixture = Self {
             state: ClusterState::default(),
-            nodes: Nodes::default(),
+            nodes: FakeNodes::default(),
             info,
             storage_free: MiB(100_000),
-            in_use: false,
+            disks_in_use: false,
             image_size: MiB(10),
-            infos: BTreeMap::new(),
-            instead: None,
-            silent: BTreeSet::new(),
+            info_overrides: BTreeMap::new(),
+            fact_override: None,
+            unreachable: BTreeSet::new(),
             can_run: Fact::CanRun { warnings: Vec::new() },
             in_sync: true,
-            troubles: BTreeMap::new(),
+            replica_troubles: BTreeMap::new(),
             seed: 7,
-            movable: true,
-            scripts: HookScripts::default(),
-            allocator: Fact::No { reason: "there is no such program".into() },
-            no_image_at: None,
+            can_migrate: true,
+            hook_scripts: HookScripts::default(),
+            allocator_answer: Fact::No { reason: "there is no such program".into() },
+            node_without_images: None,
         };
         fixture.init(node(1));
         let additions = [2, 3].map(|number| ConfigDelta::NodeAdd(Box::new(node(number))));
-        fixture.config(&additions).expect("new nodes");
+        fixture.apply_config(&additions).expect("new nodes");
         fixture
     }
 
     /// A cluster that consists only of the master.
-    pub(super) fn alone() -> Self {
+    pub(super) fn single_node() -> Self {
         let mut fixture = Self::new();
         fixture.state = ClusterState::default();
         fixture.init(node(1));
@@ -263,18 +263,18 @@ impl Rig {
     }
 
     /// A cluster with the CA `old`, which every node trusts.
-    pub(super) fn with_authority() -> Self {
+    pub(super) fn with_ca() -> Self {
         let mut fixture = Self::new();
-        let old = authority("old");
+        let old = ca_record("old");
         let name = SecretName::ca_key(&old.fingerprint);
         let expected = KeyGeneration(0);
         let rotate =
-            TrustChange::KeyRotate { expected, secrets: BTreeMap::from([(name, sealed())]) };
+            TrustChange::KeyRotate { expected, secrets: BTreeMap::from([(name, sealed_secret())]) };
         for change in [rotate, TrustChange::AuthorityFound(old.clone())] {
-            fixture.config(&[ConfigDelta::Trust(Box::new(change))]).expect("a new authority");
+            fixture.apply_config(&[ConfigDelta::Trust(Box::new(change))]).expect("a new authority");
         }
         let trusted = fixture.state.nodes.keys().map(|node| (*node, old.certificate.clone()));
-        fixture.nodes.believed = trusted.collect();
+        fixture.nodes.trusted_cas = trusted.collect();
         fixture
     }
 
@@ -285,15 +285,17 @@ impl Rig {
         fixture.nodes.disks = disks.iter().map(|disk| ((node_id(2), disk.uuid), None)).collect();
         fixture.nodes.sizes =
             disks.iter().map(|disk| ((node_id(2), disk.uuid), disk.size)).collect();
-        fixture.config(&[ConfigDelta::InstanceAdd(Box::new(instance()))]).expect("a new instance");
+        fixture
+            .apply_config(&[ConfigDelta::InstanceAdd(Box::new(instance()))])
+            .expect("a new instance");
         fixture
     }
 
     /// A cluster in which `web1` is running.
     pub(super) fn with_running() -> Self {
         let mut fixture = Self::with_instance();
-        fixture.mark(AdminState::Up);
-        fixture.hold(GuestState::Running, instance().run_epoch);
+        fixture.set_admin_state(AdminState::Up);
+        fixture.set_guest(GuestState::Running, instance().run_epoch);
         fixture
     }
 
@@ -309,7 +311,7 @@ impl Rig {
         self.state.apply(self.state.revision.next(), &Entry { at: NOW, command })
     }
 
-    pub(crate) fn config(&mut self, deltas: &[ConfigDelta]) -> Result<(), Fault> {
+    pub(crate) fn apply_config(&mut self, deltas: &[ConfigDelta]) -> Result<(), Fault> {
         let command = Command::Config { reign: self.state.reign, deltas: deltas.to_vec() };
         match self.apply(command) {
             Applied::Refused(fault) => Err(fault),
@@ -337,48 +339,48 @@ impl Rig {
         self.state.nodes.insert(node.uuid, node.into());
     }
 
-    pub(super) fn mark(&mut self, admin_state: AdminState) {
+    pub(super) fn set_admin_state(&mut self, admin_state: AdminState) {
         let change = InstanceChange::AdminState(admin_state);
         let instance = self.instance().uuid;
         let delta = ConfigDelta::InstanceChange { instance, expected: None, change };
-        self.config(&[delta]).expect("there is an instance");
+        self.apply_config(&[delta]).expect("there is an instance");
     }
 
     /// Puts a guest of `web1` on the hypervisor of node 2.
-    pub(super) fn hold(&mut self, state: GuestState, epoch: RunEpoch) {
+    pub(super) fn set_guest(&mut self, state: GuestState, epoch: RunEpoch) {
         let spec =
             crate::steps::guest::spec(&self.state, &instance(), epoch).expect("there is a cluster");
-        self.nodes.guests.insert(instance_id(), guest_of(&spec, state));
-        self.nodes.places.insert(instance_id(), node_id(2));
+        self.nodes.guests.insert(instance_id(), guest_report(&spec, state));
+        self.nodes.guest_nodes.insert(instance_id(), node_id(2));
     }
 
     pub(super) fn instance(&self) -> &Instance {
         self.state.instance_by_name(&web1()).expect("there is one")
     }
 
-    fn mirror(&self, node: NodeUuid, disk: DiskUuid) -> MirrorState {
+    fn mirror_state(&self, node: NodeUuid, disk: DiskUuid) -> MirrorState {
         MirrorState {
             role: self.nodes.disks.get(&(node, disk)).copied().flatten(),
             in_sync: self.in_sync,
             is_inconsistent: false,
             missing: MiB(0),
-            trouble: self.troubles.get(&node).copied(),
+            trouble: self.replica_troubles.get(&node).copied(),
         }
     }
 
     fn answer(&self, node: NodeUuid, query: &FactQuery) -> Fact {
-        if let Some(fact) = &self.instead {
+        if let Some(fact) = &self.fact_override {
             return fact.clone();
         }
-        if self.silent.contains(&node) {
+        if self.unreachable.contains(&node) {
             return Fact::Unreachable { reason: "no route".into() };
         }
         match query {
             FactQuery::Node => {
-                let mut info = self.infos.get(&node).unwrap_or(&self.info).clone();
+                let mut info = self.info_overrides.get(&node).unwrap_or(&self.info).clone();
                 let on_node = self.nodes.guests.values();
-                let on_node =
-                    on_node.filter(|guest| self.nodes.places.get(&guest.instance) == Some(&node));
+                let on_node = on_node
+                    .filter(|guest| self.nodes.guest_nodes.get(&guest.instance) == Some(&node));
                 info.memory_guests.extend(on_node.map(|guest| (guest.instance, guest.memory)));
                 Fact::Node(info)
             }
@@ -387,29 +389,29 @@ impl Rig {
             }
             FactQuery::Host { .. } => Fact::Host([192, 0, 2, 99].into()),
             FactQuery::BootId => Fact::BootId(self.info.boot_id),
-            FactQuery::Movable { .. } if !self.movable => {
+            FactQuery::Movable { .. } if !self.can_migrate => {
                 Fact::No { reason: "kvm cannot move running guests".into() }
             }
             FactQuery::Guest { instance, .. } => {
                 Fact::Guest(self.nodes.guest(node, *instance).cloned())
             }
             FactQuery::Movable(spec) => {
-                Fact::Movable(self.nodes.guest(node, spec.instance).cloned().map(movable))
+                Fact::Movable(self.nodes.guest(node, spec.instance).cloned().map(movable_guest))
             }
             FactQuery::Guests => Fact::Guests(self.nodes.guests_on(node)),
-            FactQuery::Mirror(disk) => Fact::Mirror(self.mirror(node, disk.uuid)),
+            FactQuery::Mirror(disk) => Fact::Mirror(self.mirror_state(node, disk.uuid)),
             FactQuery::DiskCapacity(disk) => {
                 let size = self.nodes.size(node, disk);
                 let free = self.storage_free;
                 Fact::DiskCapacity(DiskCapacity {
                     size,
                     free,
-                    in_use: self.in_use,
+                    in_use: self.disks_in_use,
                     has_fraction: false,
                 })
             }
             FactQuery::CanRun(_) => self.can_run.clone(),
-            FactQuery::HealthCheck(checkup) => self.nodes.examine(node, checkup),
+            FactQuery::HealthCheck(checkup) => self.nodes.check_health(node, checkup),
             FactQuery::StorageUnits(_) => Fact::StorageUnits(Vec::new()),
             FactQuery::Providers => Fact::Providers(Vec::new()),
             FactQuery::OsDefinitions => Fact::OsDefinitions(vec![debian()]),
@@ -418,23 +420,25 @@ impl Rig {
             FactQuery::Catalog { .. } => Fact::Catalog(super::samples::backups::catalog()),
             FactQuery::PrunePreview { .. } => Fact::Backups(Vec::new()),
             FactQuery::Backup { .. } | FactQuery::CrossClusterOffer { .. } => {
-                Fact::Export(super::samples::backups::found())
+                Fact::Export(super::samples::backups::stored_backup())
             }
             FactQuery::CallOutput { .. } => Fact::CallOutput { lines: Vec::new(), progress: None },
             FactQuery::Volumes => Fact::Volumes(Vec::new()),
             FactQuery::FreeSpace { .. } => Fact::FreeSpace { free: self.storage_free },
-            FactQuery::Image { .. } if self.no_image_at == Some(node) => {
+            FactQuery::Image { .. } if self.node_without_images == Some(node) => {
                 Fact::No { reason: "there is no image".into() }
             }
             FactQuery::Image { .. } => Fact::Image { size: self.image_size },
-            FactQuery::Hooks { .. } => Fact::Hooks(self.scripts.clone()),
-            FactQuery::Allocator { .. } => self.allocator.clone(),
+            FactQuery::Hooks { .. } => Fact::Hooks(self.hook_scripts.clone()),
+            FactQuery::Allocator { .. } => self.allocator_answer.clone(),
             FactQuery::HasAllocator { program } if program == "missing" => {
                 Fact::No { reason: "iallocator module 'missing' not found".into() }
             }
             FactQuery::HasAllocator { .. } => Fact::HasAllocator,
             FactQuery::DelaySocket => Fact::DelaySocket { path: "/tmp/delay/sock".into() },
-            FactQuery::NewAuthority => Fact::NewAuthority(Box::new((authority("new"), sealed()))),
+            FactQuery::NewAuthority => {
+                Fact::NewAuthority(Box::new((ca_record("new"), sealed_secret())))
+            }
         }
     }
 
@@ -458,7 +462,7 @@ impl Rig {
     }
 
     /// Returns the error of an opcode that must fail while collecting facts or in its check.
-    pub(super) fn refusal(&self, op: impl Into<OpCode>) -> (FaultCode, String) {
+    pub(super) fn check_error(&self, op: impl Into<OpCode>) -> (FaultCode, String) {
         let fault = self.check(&op.into()).expect_err("it is not refused");
         (fault.code, fault.message)
     }
@@ -466,7 +470,7 @@ impl Rig {
     /// Returns all lock stages as text such as `node/node2 Hold(Exclusive)`, with names for UUIDs.
     pub(super) fn locks(&self, op: impl Into<OpCode>) -> Vec<Vec<String>> {
         let op = op.into();
-        let stages = stages(&op, &self.state).expect("locks can be named");
+        let stages = lock_stages(&op, &self.state).expect("locks can be named");
         let text = |stage: LockStage| {
             let changes = stage.changes.into_iter();
             let mut stage: Vec<String> =
@@ -490,13 +494,13 @@ impl Rig {
     }
 
     /// Executes an action. Waits return immediately.
-    pub(super) fn act(&mut self, act: &StepAction) -> Result<(), Fault> {
+    pub(super) fn execute(&mut self, act: &StepAction) -> Result<(), Fault> {
         match act {
             StepAction::Call { node, call } => {
                 let _path_is_valid = node_path(*node);
                 self.nodes.call(*node, call)
             }
-            StepAction::Config(deltas) => self.config(deltas),
+            StepAction::Config(deltas) => self.apply_config(deltas),
             StepAction::Wait { .. }
             | StepAction::AwaitHolder { .. }
             | StepAction::AwaitMasterIp => Ok(()),
@@ -508,8 +512,8 @@ impl Rig {
         let op = op.into();
         let plan = self.check(&op).expect("it is refused");
         for step in all_steps(&op, &plan) {
-            self.act(&step.act).unwrap_or_else(|fault| panic!("{}: {fault}", step.name));
+            self.execute(&step.act).unwrap_or_else(|fault| panic!("{}: {fault}", step.name));
         }
-        journal(&op, &plan).1
+        run_to_end(&op, &plan).1
     }
 }

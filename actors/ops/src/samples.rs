@@ -31,13 +31,13 @@ use gantry_model::storage_units::StorageKind;
 use gantry_model::tags::TagObject;
 use gantry_model::units::{MiB, Millis};
 
-use super::rig::{Rig, all_steps, instance, node_id, node_name, token, web1};
+use super::rig::{Fixture, all_steps, instance, join_token, node_id, node_name, web1};
 
 /// An opcode and the cluster to run it on.
 pub(super) struct Sample {
     pub(super) name: &'static str,
     pub(super) op: OpCode,
-    pub(super) rig: Rig,
+    pub(super) fixture: Fixture,
 }
 
 /// Creates and starts `web1` with two disks and an image.
@@ -73,8 +73,8 @@ pub(super) fn repair_storage() -> RepairNodeStorage {
 }
 
 /// A cluster with a volume group that has the volumes for [`adopt`] on node 2.
-pub(super) fn with_volumes() -> Rig {
-    let mut fixture = Rig::new();
+pub(super) fn with_volumes() -> Fixture {
+    let mut fixture = Fixture::new();
     fixture.change_cluster(|cluster| {
         cluster.enabled_disk_templates.push(DiskTemplate::Plain);
         cluster.settings.vg_name = Some("vg0".into());
@@ -95,47 +95,47 @@ pub(super) fn create_mirrored() -> InstanceCreate {
 }
 
 /// Removes the nodes from `op`, so that the allocator selects them.
-pub(super) fn somewhere(op: InstanceCreate) -> InstanceCreate {
+pub(super) fn without_nodes(op: InstanceCreate) -> InstanceCreate {
     InstanceCreate { pnode: None, snode: None, ..op }
 }
 
 /// `web1` runs on node 2 and has secondary replicas on node 3.
-pub(super) fn with_mirrored() -> Rig {
-    let mut fixture = Rig::new();
+pub(super) fn with_mirrored() -> Fixture {
+    let mut fixture = Fixture::new();
     fixture.run(create_mirrored());
     fixture
 }
 
 /// Like [`with_mirrored`], but node 2 has lost power and is marked offline.
-pub(super) fn with_dead_node() -> Rig {
+pub(super) fn with_dead_node() -> Fixture {
     let mut fixture = with_mirrored();
     fixture.nodes.lose_power(node_id(2));
-    fixture.silent.insert(node_id(2));
+    fixture.unreachable.insert(node_id(2));
     fixture.change_node(2, |node| node.offline = true);
     fixture
 }
 
 /// Like [`with_mirrored`], but `web1` was marked down and failed over to node 3 while node 2 was
 /// partitioned and marked offline. Node 2 is reachable again and still runs the old guest.
-pub(super) fn with_old_guest() -> Rig {
+pub(super) fn with_old_guest() -> Fixture {
     let mut fixture = with_mirrored();
     fixture.change_node(2, |node| node.offline = true);
-    fixture.mark(AdminState::Down);
-    fixture.silent.insert(node_id(2));
+    fixture.set_admin_state(AdminState::Down);
+    fixture.unreachable.insert(node_id(2));
     fixture.run(failover());
-    fixture.silent.clear();
+    fixture.unreachable.clear();
     fixture
 }
 
 /// The diskless `web1` was failed over to node 3 while node 2 was unreachable and kept running it.
-pub(super) fn with_former_node() -> Rig {
-    let mut fixture = Rig::new();
+pub(super) fn with_former_node() -> Fixture {
+    let mut fixture = Fixture::new();
     fixture.run(InstanceCreate { start: true, ..diskless() });
     fixture.change_node(2, |node| node.offline = true);
-    fixture.mark(AdminState::Down);
-    fixture.silent.insert(node_id(2));
+    fixture.set_admin_state(AdminState::Down);
+    fixture.unreachable.insert(node_id(2));
     fixture.run(InstanceFailover { target_node: Some(node_name(3)), ..failover() });
-    fixture.silent.clear();
+    fixture.unreachable.clear();
     fixture
 }
 
@@ -151,7 +151,7 @@ pub(super) fn diskless() -> InstanceCreate {
 }
 
 /// Like [`with_mirrored`], but `web1` is stopped.
-pub(super) fn with_mirrored_down() -> Rig {
+pub(super) fn with_mirrored_down() -> Fixture {
     let mut fixture = with_mirrored();
     fixture.run(shutdown());
     fixture
@@ -180,12 +180,12 @@ pub(super) fn migrate() -> InstanceMigrate {
 }
 
 /// The guest of `web1` has migrated from node 2 to node 3, but the configuration is not updated.
-pub(super) fn with_half_a_migration() -> Rig {
+pub(super) fn with_unfinished_migration() -> Fixture {
     let mut fixture = with_mirrored();
     let op = migrate().into();
     let plan = fixture.check(&op).expect("not refused");
     for step in all_steps(&op, &plan) {
-        fixture.act(&step.act).unwrap_or_else(|fault| panic!("{}: {fault}", step.name));
+        fixture.execute(&step.act).unwrap_or_else(|fault| panic!("{}: {fault}", step.name));
         if step.name.starts_with("resume instance") {
             return fixture;
         }
@@ -239,8 +239,8 @@ pub(super) fn grow() -> InstanceGrowDisk {
 }
 
 /// The node of `web1` is offline.
-pub(super) fn with_offline_node() -> Rig {
-    let mut fixture = Rig::with_instance();
+pub(super) fn with_offline_node() -> Fixture {
+    let mut fixture = Fixture::with_instance();
     fixture.change_node(2, |node| node.offline = true);
     fixture
 }
@@ -251,7 +251,7 @@ pub(super) fn add_node() -> NodeAdd {
         node_name: node_name(9),
         node_uuid: node_id(9),
         address: "192.0.2.9:1811".into(),
-        secret_hash: token().secret_hash,
+        secret_hash: join_token().secret_hash,
         key_hash: "key".into(),
         terms: JoinOptions::default(),
         readd: None,
@@ -269,12 +269,12 @@ pub(super) fn readd_node() -> NodeAdd {
 }
 
 /// Node 2 is a candidate and the primary node of `web1`, and there is a token to re-add it.
-pub(super) fn with_token_for_candidate() -> Rig {
-    let mut fixture = Rig::with_instance();
+pub(super) fn with_token_for_candidate() -> Fixture {
+    let mut fixture = Fixture::with_instance();
     fixture.change_node(2, |node| node.master_candidate = true);
     let NodeAdd { node_name, node_uuid, readd, .. } = readd_node();
-    let token = JoinTokenRecord { node_name, node: node_uuid, readd, ..token() };
-    fixture.config(&[ConfigDelta::TokenIssue(token)]).expect("a new token");
+    let token = JoinTokenRecord { node_name, node: node_uuid, readd, ..join_token() };
+    fixture.apply_config(&[ConfigDelta::TokenIssue(token)]).expect("a new token");
     fixture
 }
 
@@ -293,19 +293,22 @@ pub(super) fn oob(command: OobAction) -> OobCommand {
 }
 
 /// A confirmed power-off of node 2, which need not be marked offline.
-pub(super) fn prove_off() -> OobCommand {
+pub(super) fn confirmed_power_off() -> OobCommand {
     let op = OobCommand::new(OobAction::PowerOff, vec![node_name(2)]);
     OobCommand { ignore_status: true, prove: true, ..op }
 }
 
-/// Like [`with_helper`], but no node responds.
-pub(super) fn with_silence() -> Rig {
-    Rig { instead: Some(Fact::Unreachable { reason: "no route".into() }), ..with_helper() }
+/// Like [`with_oob_helper`], but no node responds.
+pub(super) fn with_unreachable_nodes() -> Fixture {
+    Fixture {
+        fact_override: Some(Fact::Unreachable { reason: "no route".into() }),
+        ..with_oob_helper()
+    }
 }
 
 /// Every node has an out-of-band helper.
-pub(super) fn with_helper() -> Rig {
-    let mut fixture = Rig::new();
+pub(super) fn with_oob_helper() -> Fixture {
+    let mut fixture = Fixture::new();
     fixture.change_cluster(|cluster| {
         cluster.settings.ndparams.oob_program = Some("/bin/oob".into());
     });
@@ -313,7 +316,7 @@ pub(super) fn with_helper() -> Rig {
 }
 
 /// Sets the size of the candidate pool.
-pub(super) fn pool_of(size: u32) -> ClusterSetParams {
+pub(super) fn set_pool_size(size: u32) -> ClusterSetParams {
     ClusterSetParams { candidate_pool_size: Some(size), ..ClusterSetParams::default() }
 }
 
@@ -323,14 +326,14 @@ pub(super) fn auto_failover(enabled: bool) -> ClusterSetParams {
 }
 
 /// Lets other master candidates execute jobs too.
-fn spread() -> ClusterSetParams {
+fn spread_jobs() -> ClusterSetParams {
     let job_placement = Some(JobPlacement::Spread);
     ClusterSetParams { job_placement, ..ClusterSetParams::default() }
 }
 
 /// The cluster has a master IP.
-pub(super) fn with_master_ip() -> Rig {
-    let mut fixture = Rig::new();
+pub(super) fn with_master_ip() -> Fixture {
+    let mut fixture = Fixture::new();
     let ip = "192.0.2.250".parse().map(MasterIpChoice::Ip).ok();
     fixture.run(ClusterSetParams { master_ip: ip, ..ClusterSetParams::default() });
     fixture
@@ -363,13 +366,13 @@ pub(super) fn del_tags() -> TagsDel {
 }
 
 /// `web1` has the tags of [`set_tags`].
-pub(super) fn with_tags() -> Rig {
-    let mut fixture = Rig::with_instance();
+pub(super) fn with_tags() -> Fixture {
+    let mut fixture = Fixture::with_instance();
     fixture.run(set_tags());
     fixture
 }
 
-pub(super) fn renew_authority() -> ClusterRenewCrypto {
+pub(super) fn renew_ca() -> ClusterRenewCrypto {
     ClusterRenewCrypto { cluster_certificate: true, ..ClusterRenewCrypto::default() }
 }
 
@@ -377,23 +380,23 @@ pub(super) fn renew_nodes() -> ClusterRenewCrypto {
     ClusterRenewCrypto { node_certificates: true, ..ClusterRenewCrypto::default() }
 }
 
-pub(super) fn with_token() -> Rig {
-    let mut fixture = Rig::new();
-    fixture.config(&[ConfigDelta::TokenIssue(token())]).expect("a new token");
+pub(super) fn with_token() -> Fixture {
+    let mut fixture = Fixture::new();
+    fixture.apply_config(&[ConfigDelta::TokenIssue(join_token())]).expect("a new token");
     fixture
 }
 
 /// `web1` should run and has shut itself down.
-pub(super) fn with_user_down() -> Rig {
-    let mut fixture = Rig::with_instance();
-    fixture.mark(AdminState::Up);
-    fixture.hold(GuestState::Shutdown, instance().run_epoch);
+pub(super) fn with_user_down() -> Fixture {
+    let mut fixture = Fixture::with_instance();
+    fixture.set_admin_state(AdminState::Up);
+    fixture.set_guest(GuestState::Shutdown, instance().run_epoch);
     fixture
 }
 
 /// Samples for mirrored disks, node storage and allocation.
-fn on_two_nodes() -> Vec<Sample> {
-    let sample = |name, op: OpCode, fixture| Sample { name, op, rig: fixture };
+fn mirrored_samples() -> Vec<Sample> {
+    let sample = |name, op: OpCode, fixture| Sample { name, op, fixture };
     let output_fields = vec!["name".to_owned()];
     let volumes = NodeQueryvols { output_fields: output_fields.clone(), nodes: Vec::new() };
     let storage =
@@ -405,14 +408,18 @@ fn on_two_nodes() -> Vec<Sample> {
         changes: BTreeMap::from([("allocatable".into(), false)]),
     };
     vec![
-        sample("create mirrored", create_mirrored().into(), Rig::new()),
+        sample("create mirrored", create_mirrored().into(), Fixture::new()),
         sample("adopt", adopt().into(), with_volumes()),
-        sample("repair storage", repair_storage().into(), Rig::new()),
-        sample("list volumes", volumes.into(), Rig::new()),
-        sample("list storage", storage.into(), Rig::new()),
-        sample("modify storage", device.into(), Rig::new()),
-        sample("create somewhere", somewhere(create()).into(), Rig::new()),
-        sample("create mirrored somewhere", somewhere(create_mirrored()).into(), Rig::new()),
+        sample("repair storage", repair_storage().into(), Fixture::new()),
+        sample("list volumes", volumes.into(), Fixture::new()),
+        sample("list storage", storage.into(), Fixture::new()),
+        sample("modify storage", device.into(), Fixture::new()),
+        sample("create somewhere", without_nodes(create()).into(), Fixture::new()),
+        sample(
+            "create mirrored somewhere",
+            without_nodes(create_mirrored()).into(),
+            Fixture::new(),
+        ),
         sample("remove what is mirrored", remove().into(), with_mirrored()),
         sample("start what is mirrored", startup().into(), with_mirrored_down()),
         sample("reinstall what is mirrored", reinstall().into(), with_mirrored_down()),
@@ -430,7 +437,7 @@ fn on_two_nodes() -> Vec<Sample> {
         sample(
             "clean up after a migration",
             InstanceMigrate { cleanup: true, ..migrate() }.into(),
-            with_half_a_migration(),
+            with_unfinished_migration(),
         ),
         sample(
             "bring a node back",
@@ -444,12 +451,12 @@ fn on_two_nodes() -> Vec<Sample> {
 pub(super) fn all() -> Vec<Sample> {
     let samples = || {
         [
-            on_no_instance(),
-            on_one_node(),
-            on_two_nodes(),
+            cluster_samples(),
+            local_disk_samples(),
+            mirrored_samples(),
             model::all(),
-            model::of_verify(),
-            model::of_queries(),
+            model::verify_samples(),
+            model::query_samples(),
             disks::all(),
             exports::all(),
             images::all(),
@@ -459,87 +466,87 @@ pub(super) fn all() -> Vec<Sample> {
         .flatten()
     };
     let with_scripts = samples().map(|mut sample| {
-        sample.rig.scripts = scripts();
+        sample.fixture.hook_scripts = hook_scripts();
         sample
     });
     samples().chain(with_scripts).collect()
 }
 
 /// The scripts to use for every hook.
-pub(super) fn scripts() -> HookScripts {
+pub(super) fn hook_scripts() -> HookScripts {
     HookScripts { pre: vec!["10-ask".into()], post: vec!["10-tell".into(), "20-log".into()] }
 }
 
 /// Samples that involve no instance.
-fn on_no_instance() -> Vec<Sample> {
-    let sample = |name, op: OpCode, fixture| Sample { name, op, rig: fixture };
+fn cluster_samples() -> Vec<Sample> {
+    let sample = |name, op: OpCode, fixture| Sample { name, op, fixture };
     let tags_of_cluster = TagsSet { object: TagObject::Cluster, ..set_tags() };
     let netdev = ClusterSetParams { master_netdev: Some("br1".into()), ..Default::default() };
-    let mut two_candidates = Rig::new();
-    two_candidates.run(pool_of(2));
+    let mut two_candidates = Fixture::new();
+    two_candidates.run(set_pool_size(2));
     let demote = NodeSetParams { drained: Some(true), auto_promote: true, ..modify_node(2) };
     vec![
-        sample("renew the authority", renew_authority().into(), Rig::with_authority()),
-        sample("renew certificates", renew_nodes().into(), Rig::with_authority()),
-        sample("destroy", ClusterDestroy {}.into(), Rig::alone()),
+        sample("renew the authority", renew_ca().into(), Fixture::with_ca()),
+        sample("renew certificates", renew_nodes().into(), Fixture::with_ca()),
+        sample("destroy", ClusterDestroy {}.into(), Fixture::single_node()),
         sample("add a node", add_node().into(), with_token()),
         sample("add a node again", readd_node().into(), with_token_for_candidate()),
-        sample("remove a node", remove_node(3).into(), Rig::new()),
+        sample("remove a node", remove_node(3).into(), Fixture::new()),
         sample("modify a node", demote.into(), two_candidates),
-        sample("modify the cluster", pool_of(3).into(), Rig::new()),
+        sample("modify the cluster", set_pool_size(3).into(), Fixture::new()),
         sample("activate the master IP", ClusterActivateMasterIp {}.into(), with_master_ip()),
         sample("deactivate the master IP", ClusterDeactivateMasterIp {}.into(), with_master_ip()),
         sample("move the master IP", netdev.into(), with_master_ip()),
-        sample("add tags to the cluster", tags_of_cluster.into(), Rig::new()),
-        sample("wait", delay().into(), Rig::new()),
-        sample("fail over by itself", auto_failover(true).into(), with_helper()),
-        sample("spread jobs", spread().into(), Rig::new()),
-        sample("switch on", oob(OobAction::PowerOn).into(), with_helper()),
-        sample("ask whether it is on", oob(OobAction::PowerStatus).into(), with_helper()),
-        sample("prove that it is off", prove_off().into(), with_silence()),
-        sample("rename a node group", rename_group().into(), Rig::new()),
+        sample("add tags to the cluster", tags_of_cluster.into(), Fixture::new()),
+        sample("wait", delay().into(), Fixture::new()),
+        sample("fail over by itself", auto_failover(true).into(), with_oob_helper()),
+        sample("spread jobs", spread_jobs().into(), Fixture::new()),
+        sample("switch on", oob(OobAction::PowerOn).into(), with_oob_helper()),
+        sample("ask whether it is on", oob(OobAction::PowerStatus).into(), with_oob_helper()),
+        sample("prove that it is off", confirmed_power_off().into(), with_unreachable_nodes()),
+        sample("rename a node group", rename_group().into(), Fixture::new()),
     ]
 }
 
-fn on_one_node() -> Vec<Sample> {
-    let sample = |name, op: OpCode, fixture| Sample { name, op, rig: fixture };
+fn local_disk_samples() -> Vec<Sample> {
+    let sample = |name, op: OpCode, fixture| Sample { name, op, fixture };
     let no_install = InstanceCreate { osparams: BTreeMap::new(), no_install: true, ..create() };
     let mark_up = InstanceStartup { ignore_offline_nodes: true, ..startup() };
     let mark_down = InstanceShutdown { ignore_offline_nodes: true, ..shutdown() };
-    let mut lost = Rig::with_running();
-    lost.hold(GuestState::Running, RunEpoch(2));
-    let mut down = Rig::with_running();
-    down.mark(AdminState::Down);
+    let mut lost = Fixture::with_running();
+    lost.set_guest(GuestState::Running, RunEpoch(2));
+    let mut down = Fixture::with_running();
+    down.set_admin_state(AdminState::Down);
     vec![
-        sample("create", create().into(), Rig::new()),
-        sample("create without disks", diskless().into(), Rig::new()),
-        sample("create without image", no_install.into(), Rig::new()),
-        sample("remove", remove().into(), Rig::with_running()),
-        sample("remove what is down", remove().into(), Rig::with_instance()),
+        sample("create", create().into(), Fixture::new()),
+        sample("create without disks", diskless().into(), Fixture::new()),
+        sample("create without image", no_install.into(), Fixture::new()),
+        sample("remove", remove().into(), Fixture::with_running()),
+        sample("remove what is down", remove().into(), Fixture::with_instance()),
         sample(
             "remove at any price",
             InstanceRemove { ignore_failures: true, ..remove() }.into(),
             lost,
         ),
-        sample("start", startup().into(), Rig::with_instance()),
+        sample("start", startup().into(), Fixture::with_instance()),
         sample("start after a shutdown by the user", startup().into(), with_user_down()),
         sample("start what runs", startup().into(), down),
-        sample("stop", shutdown().into(), Rig::with_running()),
-        sample("stop what is down", shutdown().into(), Rig::with_instance()),
-        sample("reset", reboot(RebootType::Hard).into(), Rig::with_running()),
-        sample("stop and start", reboot(RebootType::Full).into(), Rig::with_running()),
-        sample("reboot what is down", reboot(RebootType::Soft).into(), Rig::with_instance()),
+        sample("stop", shutdown().into(), Fixture::with_running()),
+        sample("stop what is down", shutdown().into(), Fixture::with_instance()),
+        sample("reset", reboot(RebootType::Hard).into(), Fixture::with_running()),
+        sample("stop and start", reboot(RebootType::Full).into(), Fixture::with_running()),
+        sample("reboot what is down", reboot(RebootType::Soft).into(), Fixture::with_instance()),
         sample(
             "reboot after a shutdown by the user",
             reboot(RebootType::Soft).into(),
             with_user_down(),
         ),
-        sample("reinstall", reinstall().into(), Rig::with_instance()),
-        sample("grow a disk", grow().into(), Rig::with_running()),
-        sample("grow a disk of what is down", grow().into(), Rig::with_instance()),
+        sample("reinstall", reinstall().into(), Fixture::with_instance()),
+        sample("grow a disk", grow().into(), Fixture::with_running()),
+        sample("grow a disk of what is down", grow().into(), Fixture::with_instance()),
         sample("start on a node that is offline", mark_up.into(), with_offline_node()),
         sample("stop on a node that is offline", mark_down.into(), with_offline_node()),
-        sample("add tags", set_tags().into(), Rig::with_instance()),
+        sample("add tags", set_tags().into(), Fixture::with_instance()),
         sample("remove tags", del_tags().into(), with_tags()),
     ]
 }

@@ -21,7 +21,7 @@ use gantry_model::verify::{
     Code, Finding, HealthCheck, ObjectType, VerifyReport, VerifyReportPart,
 };
 use gantry_ops::verify;
-use gantry_ops::verify::{Depth, Evidence, Examined, Work};
+use gantry_ops::verify::{ActiveChanges, CheckDepth, Evidence, HealthCheckRecord};
 use gantry_runtime::{BlockingClass, Context, Handler, LocalRef, Reply};
 use gantry_store::Snapshot;
 
@@ -58,7 +58,7 @@ const COMPUTE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The state that is kept between health checks.
 #[derive(Default)]
 pub(super) struct Health {
-    examined: Mutex<BTreeMap<NodeUuid, Arc<Examined>>>,
+    examined: Mutex<BTreeMap<NodeUuid, Arc<HealthCheckRecord>>>,
     /// The nodes that are being examined. Each node has at most one examination in flight.
     in_flight: tokio::sync::watch::Sender<BTreeSet<NodeUuid>>,
     /// Examination results from before this time are stale.
@@ -158,10 +158,19 @@ impl HealthCheckRun {
             drop(send.send((actor.context.state(), Arc::clone(&actor.observed))));
         });
         let gone = |_| Fault::new(FaultCode::NotStarted, "the master is busy or has changed");
-        let (state, picture) = receive.await.map_err(gone)?;
-        let examined = lock(&self.health.examined).clone();
-        let (overdue, work) = Default::default();
-        Ok((state, Evidence { picture, examined, overdue, work, depth: Depth::Routine }))
+        let (state, observed) = receive.await.map_err(gone)?;
+        let health_checks = lock(&self.health.examined).clone();
+        let (overdue, active_changes) = Default::default();
+        Ok((
+            state,
+            Evidence {
+                observed,
+                health_checks,
+                overdue,
+                active_changes,
+                depth: CheckDepth::Routine,
+            },
+        ))
     }
 
     /// Examines the nodes whose last result is old or belongs to another configuration. For nodes
@@ -174,16 +183,22 @@ impl HealthCheckRun {
         let suspects = lock(&health.suspects).clone();
         let stale_before = lock(&health.stale_before).filter(|at| *at <= now);
         let select_due = move || {
-            let reaches = |node| state.nodes.get(&node).is_some_and(|node| evidence.reaches(node));
-            let mut due = verify::checkups(&state, Depth::Routine, &reaches);
+            let reaches =
+                |node| state.nodes.get(&node).is_some_and(|node| evidence.is_reachable(node));
+            let mut due = verify::build_health_checks(&state, CheckDepth::Routine, &reaches);
             due.retain(|node, request| {
-                let last = evidence.examined.get(node).filter(|last| Some(last.at) >= stale_before);
+                let last = evidence
+                    .health_checks
+                    .get(node)
+                    .filter(|last| Some(last.received_at) >= stale_before);
                 let is_suspect = suspects.contains(node)
-                    || last.is_some_and(|last| last.has_missed_a_neighbor());
+                    || last.is_some_and(|last| last.has_unreachable_neighbor());
                 let age = if is_suspect { suspect_age } else { EXAMINED_AGE_MAX };
-                last.is_none_or(|last| last.at.has_passed(age, now) || !last.answers(request))
+                last.is_none_or(|last| {
+                    last.received_at.has_passed(age, now) || !last.is_complete_for(request)
+                })
             });
-            (due, Work::default().and(&state), state)
+            (due, ActiveChanges::default().with_running_jobs(&state), state)
         };
         let (due, work, before) = compute(context, select_due).await?;
         let mut pending = BTreeSet::new();
@@ -220,11 +235,15 @@ impl HealthCheckRun {
         let now = context.now();
         let checked = state.clone();
         let check = move || {
-            let evidence = Evidence { overdue, work: Work::default().and(&checked), ..evidence };
-            let mut parts = vec![verify::config(&checked, &evidence.work, now)?];
-            parts.extend(verify::groups(&checked, &evidence, None)?);
+            let evidence = Evidence {
+                overdue,
+                active_changes: ActiveChanges::default().with_running_jobs(&checked),
+                ..evidence
+            };
+            let mut parts = vec![verify::check_config(&checked, &evidence.active_changes, now)?];
+            parts.extend(verify::check_groups(&checked, &evidence, None)?);
             let suspects = suspect_nodes(&checked, &parts);
-            parts.iter_mut().for_each(verify::shorten);
+            parts.iter_mut().for_each(verify::truncate_findings);
             Ok::<_, Fault>((VerifyReport { now, parts }, suspects))
         };
         let (mut verdict, suspects) = compute(context, check).await??;
@@ -251,7 +270,7 @@ async fn examine_node(
     context: &MasterContext,
     health: &Health,
     before: &ClusterState,
-    work: &Work,
+    work: &ActiveChanges,
     node: NodeUuid,
     request: HealthCheck,
 ) {
@@ -259,11 +278,12 @@ async fn examine_node(
     let mut facts = gather_facts(context.clone(), vec![(node, query)]).await;
     health.in_flight.send_modify(|in_flight| in_flight.retain(|other| *other != node));
     let Some((_, FactQuery::HealthCheck(request), answer)) = facts.answers.pop() else { return };
-    let work = work.clone().and(&context.state());
-    let mut examined = Examined::new(&request, answer, facts.now, !work.nodes.contains(&node));
+    let work = work.clone().with_running_jobs(&context.state());
+    let mut examined =
+        HealthCheckRecord::new(&request, answer, facts.now, !work.nodes.contains(&node));
     let changing = work.instances.iter().filter_map(|name| before.instance_by_name(name));
     for disk in changing.flat_map(|instance| &instance.disks) {
-        examined.forget(disk.uuid);
+        examined.forget_disk(disk.uuid);
     }
     lock(&health.examined).insert(node, Arc::new(examined));
 }
@@ -334,7 +354,7 @@ impl FindingTracker {
             self.findings.insert(key, (since, cause));
         }
         // These were not checked, so their findings may still hold.
-        let changing = Work::default().and(state).instances;
+        let changing = ActiveChanges::default().with_running_jobs(state).instances;
         let is_changing = |object: &str| {
             object.parse().is_ok_and(|name| changing.contains::<InstanceName>(&name))
         };

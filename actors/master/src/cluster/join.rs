@@ -18,7 +18,7 @@ use gantry_model::opcodes::{
     JobStatus, NewJob, NodeAdd, OpCode, OpCommon, OpRequest, PRIORITIES_SUBMITTED,
 };
 use gantry_model::units::Timestamp;
-use gantry_ops::{check_readd, check_terms};
+use gantry_ops::{check_join_options, check_readd};
 use gantry_runtime::{Context, Handler, Reply};
 use gantry_wire::{RequestId, Role, hex};
 use sha2::{Digest, Sha256};
@@ -81,9 +81,8 @@ impl Handler<TokenIssue> for ClusterActor {
             Some(change) => {
                 check_readd(&state, &node_name, &join_options, change).map(|node| node.uuid)
             }
-            None => {
-                check_terms(&state, &join_options).map(|_group| NodeUuid(platform.random_uuid()))
-            }
+            None => check_join_options(&state, &join_options)
+                .map(|_group| NodeUuid(platform.random_uuid())),
         };
         let node = match checked {
             Ok(node) => node,
@@ -265,7 +264,7 @@ impl ClusterActor {
         request: JoinRequest,
         ctx: &mut Context<Self>,
     ) {
-        if let Err(fault) = gantry_ops::arguments(&op.clone().into()) {
+        if let Err(fault) = gantry_ops::check_arguments(&op.clone().into()) {
             return request.reply.send(Err(fault));
         }
         let secret_hash = op.secret_hash.clone();

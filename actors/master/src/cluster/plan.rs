@@ -151,7 +151,7 @@ fn build_op_plan(
     locks: Vec<Vec<PlannedLock>>,
 ) -> Result<(OpPlan, ClusterState), Fault> {
     let record = gantry_ops::check(op, before, facts).map_err(as_prerequisite)?;
-    let steps = gantry_ops::course(op, &record)?;
+    let steps = gantry_ops::planned_steps(op, &record)?;
     // Many nodes are asked for their hook scripts; those that have any appear in the steps.
     let is_relevant = |query: &FactQuery| !matches!(query, FactQuery::Hooks { .. });
     let queried = facts.answers.iter().filter(|(_, query, _)| is_relevant(query));
@@ -160,7 +160,7 @@ fn build_op_plan(
     let nodes: BTreeSet<NodeUuid> = queried.chain(changed).collect();
     let mut after = before.clone();
     for step in &steps {
-        projection::change(&mut after, &step.act, facts.now).map_err(as_prerequisite)?;
+        projection::apply_action(&mut after, &step.act, facts.now).map_err(as_prerequisite)?;
     }
     let mut changes = before.differences(&after).map_err(|error| {
         Fault::from_error(FaultCode::InternalError, "compare the configuration", &error)
@@ -234,7 +234,7 @@ fn user_supplied_input(query: &FactQuery, current: &ClusterState) -> Option<&'st
             let stored = current.cluster.as_ref().map(|cluster| {
                 match current.instances.get(&spec.instance) {
                     Some(instance) => cluster.hvparams_of(instance),
-                    None => no_overrides.over(&cluster.hvparams),
+                    None => no_overrides.apply_to(&cluster.hvparams),
                 }
             });
             (stored.as_ref() != Some(&spec.hvparams)).then_some("new hypervisor parameters")

@@ -287,7 +287,7 @@ pub(super) fn check_job(job: &NewJob, level: u32) -> Result<(), Fault> {
                 "nodes are added by presenting a join token, not by submitting a job".into(),
             );
         }
-        gantry_ops::arguments(&request.op)?;
+        gantry_ops::check_arguments(&request.op)?;
     }
     Ok(())
 }

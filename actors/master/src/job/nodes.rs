@@ -59,7 +59,8 @@ impl JobActor {
             let state = actor.context.state();
             let disconnected =
                 queried.iter().filter(|node| is_disconnected(&actor.context, **node));
-            let nodes = gantry_ops::some_names(disconnected.map(|node| state.name_of_node(*node)));
+            let nodes =
+                gantry_ops::format_names(disconnected.map(|node| state.name_of_node(*node)));
             actor.has_reported_node_wait.set(true);
             actor.notify_master(JobUpdate::WaitReason(Some(WaitReason::Answers { nodes })));
         })
@@ -228,7 +229,7 @@ pub(super) async fn rotate_key_for_authority(
         return Ok(());
     };
     let rotate = async {
-        gantry_ops::may_replace_authority(&context.state())?;
+        gantry_ops::check_can_replace_ca(&context.state())?;
         crate::keys::cluster_key::rotate(context).await
     };
     let Err(fault) = rotate.await else { return Ok(()) };

@@ -11,8 +11,8 @@ use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::opcodes::BackupCatalog;
 use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 
-use crate::repository::{find, none_of};
-use crate::{LogicalUnit, master, need, one_stage};
+use crate::repository::{find, no_backup_of_instance};
+use crate::{LogicalUnit, master, one_stage, require_answer};
 
 impl LogicalUnit for BackupCatalog {
     type Plan = Vec<BackupInfo>;
@@ -31,7 +31,7 @@ impl LogicalUnit for BackupCatalog {
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Self::Plan, Fault> {
         let repository = find(state, self.repository.as_ref())?;
         let query = TypedQuery::catalog(repository, self.instance_name.clone());
-        let mut rows = need(facts, master(state)?, &query)?.clone();
+        let mut rows = require_answer(facts, master(state)?, &query)?.clone();
         // Without an instance only the latest backups are listed, and those never expire.
         let Some(name) = &self.instance_name else { return Ok(rows) };
         let series: BTreeSet<_> = rows.iter().map(|row| row.series).collect();
@@ -50,7 +50,7 @@ impl LogicalUnit for BackupCatalog {
             row.is_expired = !kept.contains(&row.id) && !spared.contains(&row.series);
         }
         if rows.is_empty() {
-            return Err(none_of(name));
+            return Err(no_backup_of_instance(name));
         }
         Ok(rows)
     }

@@ -15,9 +15,9 @@ use gantry_model::rpc::facts::{FactQuery, Facts};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use super::export::{check_readable, outdated, snapshots};
-use crate::repository::{Task, find, locks_with_instance};
-use crate::steps::exports::config::{Contents, of_instance};
+use super::export::{check_readable, describe_stale_replicas, snapshot_pairs};
+use crate::repository::{RepositoryTask, find, locks_with_instance};
+use crate::steps::exports::config::{ExportOptions, build_config};
 use crate::steps::guest;
 use crate::steps::mirror::Replicas;
 use crate::{LogicalUnit, wrong_state};
@@ -27,12 +27,12 @@ use crate::{LogicalUnit, wrong_state};
 pub struct Plan {
     id: BackupId,
     instance: Instance,
-    reads: BackupSource,
-    task: Task,
+    source: BackupSource,
+    task: RepositoryTask,
 }
 
 /// Chooses how to read the disks of a running guest, and returns the volumes to read.
-fn of_running(
+fn choose_live_source(
     state: &ClusterState,
     facts: &Facts,
     instance: &Instance,
@@ -48,14 +48,14 @@ fn of_running(
     if instance.disk_template.features().tracks_changes {
         return Ok((BackupSource::Marks(kind), instance.volumes(node.uuid)));
     }
-    let Some(pairs) = snapshots(instance) else {
+    let Some(pairs) = snapshot_pairs(instance) else {
         let kind = if is_passthrough { "SCSI passthrough".to_owned() } else { kind.to_string() };
         return Err(wrong_state(format!(
             "instance {name} is running, and {kind} can only be backed up while it runs with the \
              templates plain, thin, drbd, rbd and ext; shut it down first"
         )));
     };
-    if let Some(reason) = outdated(facts, instance, node)?.into_iter().next() {
+    if let Some(reason) = describe_stale_replicas(facts, instance, node)?.into_iter().next() {
         return Err(wrong_state(reason));
     }
     Ok((BackupSource::Snapshots, pairs.into_iter().map(|(_, snapshot)| snapshot).collect()))
@@ -63,7 +63,7 @@ fn of_running(
 
 /// Hashes a repository name into an ID that fits into the name of a logical volume. Repositories
 /// with the same hash remove each other's checkpoints, which only makes backups slower.
-fn series(repository: &RepositoryName) -> u32 {
+fn series_id(repository: &RepositoryName) -> u32 {
     let hash = Sha256::digest(repository.as_str());
     u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]])
 }
@@ -79,7 +79,7 @@ impl LogicalUnit for BackupCreate {
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let instance = guest::find(state, &self.instance_name)?;
         let mut queries = guest::all_queries(state, instance)?;
-        queries.extend(Replicas::of(instance, instance.primary).queries());
+        queries.extend(Replicas::on_node(instance, instance.primary).queries());
         Ok(queries)
     }
 
@@ -92,46 +92,54 @@ impl LogicalUnit for BackupCreate {
         if let Some(disk) = instance.disks.iter().find(|disk| disk.size > DISK_SIZE_MAX) {
             return Err(wrong_state(format!("disk {} is larger than 16 TiB", disk.index)));
         }
-        guest::not_elsewhere(state, facts, instance, None)?;
-        let (reads, sources) = match guest::running(facts, instance, node)? {
-            Some(report) if !report.state.has_ended() => of_running(state, facts, instance, node)?,
+        guest::check_not_running_elsewhere(state, facts, instance, None)?;
+        let (source, sources) = match guest::reported_guest(facts, instance, node)? {
+            Some(report) if !report.state.has_ended() => {
+                choose_live_source(state, facts, instance, node)?
+            }
             _ => (BackupSource::Disks, instance.volumes(node.uuid)),
         };
-        let contents = Contents { raw: true, include_private: true };
+        let contents = ExportOptions { raw: true, include_private: true };
         let new = NewBackup {
             id,
             instance: instance.uuid,
             name: instance.name.clone(),
-            config: of_instance(contents, state, instance, facts.now)?,
+            config: build_config(contents, state, instance, facts.now)?,
             disks: instance.disks.iter().map(|disk| disk.uuid).zip(sources).collect(),
-            reads,
-            has_padding: reads == BackupSource::Snapshots
+            reads: source,
+            has_padding: source == BackupSource::Snapshots
                 && instance.disk_template.features().network_replication,
             full: self.full,
-            series: series(&repository.name),
-            other_series: (state.repositories.keys().map(series))
-                .filter(|other| *other != series(&repository.name))
+            series: series_id(&repository.name),
+            other_series: (state.repositories.keys().map(series_id))
+                .filter(|other| *other != series_id(&repository.name))
                 .collect(),
         };
         let message = format!("Backing up instance {} to repository {}", new.name, repository.name);
         let action = BackupAction::Create(Box::new(new));
-        let work_id = guest::derived(facts, "work", 0);
-        let task =
-            Task::new(node.uuid, work_id, repository, action, "back up the disks".into(), message);
-        Ok(Plan { id, instance: instance.clone(), reads, task })
+        let work_id = guest::derive_uuid(facts, "work", 0);
+        let task = RepositoryTask::new(
+            node.uuid,
+            work_id,
+            repository,
+            action,
+            "back up the disks".into(),
+            message,
+        );
+        Ok(Plan { id, instance: instance.clone(), source, task })
     }
 
-    fn steps(&self, Plan { instance, reads, task, .. }: &Plan, done: &[StepRecord]) -> Vec<Step> {
+    fn steps(&self, Plan { instance, source, task, .. }: &Plan, done: &[StepRecord]) -> Vec<Step> {
         let capture = |take| {
             let hypervisor = instance.hypervisor();
-            let disks = snapshots(instance).unwrap_or_default();
+            let disks = snapshot_pairs(instance).unwrap_or_default();
             let call = InstanceCapture { instance: instance.uuid, hypervisor, disks, take };
             StepAction::call(instance.primary, call)
         };
-        match reads {
+        match source {
             BackupSource::Guest(_) | BackupSource::Marks(_) => task.steps(done),
             BackupSource::Disks => {
-                Replicas::of(instance, instance.primary).written(task.steps(done))
+                Replicas::on_node(instance, instance.primary).while_primary(task.steps(done))
             }
             BackupSource::Snapshots => {
                 let take = Step::new("take snapshots", capture(true)).undone_by(capture(false));

@@ -22,17 +22,17 @@ use gantry_model::units::{MiB, Millis};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{Keeper, keepers, remove_from};
-use crate::node::asked::{Asked, usable};
-use crate::os::{Helper, Scripts, has_scripts};
+use super::{ExportLocation, find_exports, remove_export_step};
+use crate::node::asked::{QueriedNodes, find_online};
+use crate::os::{HelperGuest, OsScripts, has_scripts};
 use crate::steps::disk_damage::{check_intact, check_not_reverting};
-use crate::steps::exports::{compression, config};
+use crate::steps::exports::{compression_level, config};
 use crate::steps::growth::check_finished;
 use crate::steps::mirror::Replicas;
 use crate::steps::{disk_sizes, guest};
 use crate::{
-    Hook, HookEnv, HookObject, HookStates, LogicalUnit, log_entry, need, some_names, wrong_input,
-    wrong_state,
+    Hook, HookEnv, HookObject, HookStates, LogicalUnit, format_names, log_entry, require_answer,
+    wrong_input, wrong_state,
 };
 
 /// Everything that the steps of an export need.
@@ -45,22 +45,22 @@ pub struct Plan {
     /// The real size of each disk, rounded up.
     sizes: Vec<MiB>,
     /// The OS export scripts. Without them, whole disks are copied.
-    scripts: Option<Scripts>,
+    scripts: Option<OsScripts>,
     compression: u8,
     /// Whether the guest, or its remains, must be stopped first.
-    stops: bool,
+    stops_guest: bool,
     /// Whether the disks are read from snapshots.
-    captures: bool,
-    zeroing: Option<Helper>,
+    uses_snapshots: bool,
+    zeroing: Option<HelperGuest>,
     restart: Option<GuestSpec>,
     leftovers: Vec<Step>,
     /// The other nodes that have an export of the instance.
-    others: Vec<Keeper>,
+    old_exports: Vec<ExportLocation>,
     removal: Option<<InstanceRemove as LogicalUnit>::Plan>,
     warnings: Vec<String>,
 }
 
-fn removal(op: &BackupExport) -> InstanceRemove {
+fn remove_opcode(op: &BackupExport) -> InstanceRemove {
     InstanceRemove {
         instance_name: op.instance_name.clone(),
         shutdown_timeout: op.shutdown_timeout,
@@ -80,7 +80,7 @@ fn may_restart(op: &BackupExport, instance: &Instance) -> bool {
 /// Pairs each disk with its snapshot, or returns `None` if a disk does not support snapshots.
 ///
 /// Every export uses the same snapshot IDs, so it replaces the leftovers of a failed export.
-pub(super) fn snapshots(instance: &Instance) -> Option<Vec<(Volume, Volume)>> {
+pub(super) fn snapshot_pairs(instance: &Instance) -> Option<Vec<(Volume, Volume)>> {
     let pair = |disk: Volume| {
         let id = DiskUuid(Uuid::from_u128(disk.uuid.0.as_u128() ^ u128::from(u32::MAX)));
         disk.data_volume().zip(disk.snapshot(id))
@@ -90,14 +90,14 @@ pub(super) fn snapshots(instance: &Instance) -> Option<Vec<(Volume, Volume)>> {
 
 /// Returns a message for each disk whose replica on `node` is out of sync. A snapshot reads the
 /// volume below DRBD, so it would contain stale data.
-pub(super) fn outdated(
+pub(super) fn describe_stale_replicas(
     facts: &Facts,
     instance: &Instance,
     node: &Node,
 ) -> Result<Vec<String>, Fault> {
     let mut messages = Vec::new();
-    for disk in Replicas::of(instance, node.uuid).iter() {
-        if !need(facts, node, &TypedQuery::mirror(disk.clone()))?.in_sync {
+    for disk in Replicas::on_node(instance, node.uuid).iter() {
+        if !require_answer(facts, node, &TypedQuery::mirror(disk.clone()))?.in_sync {
             messages.push(format!("disk {} is not up to date on node {}", disk.index, node.name));
         }
     }
@@ -111,22 +111,23 @@ fn provider(disk: &Disk) -> Option<&str> {
 /// Decides whether to take snapshots of a guest that is meant to run during the export.
 ///
 /// If snapshots are impossible, returns `false` with `long_sleep` and `WrongState` without it.
-fn captures(
+fn should_use_snapshots(
     op: &BackupExport,
     facts: &Facts,
     instance: &Instance,
     node: &Node,
 ) -> Result<bool, Fault> {
-    let mut obstacle = (snapshots(instance).is_none())
+    let mut obstacle = (snapshot_pairs(instance).is_none())
         .then(|| format!("disks of template {} cannot be captured", instance.disk_template));
     for name in instance.disks.iter().filter_map(provider) {
-        let provider_info =
-            need(facts, node, &TypedQuery::providers())?.iter().find(|info| info.name == name);
+        let provider_info = require_answer(facts, node, &TypedQuery::providers())?
+            .iter()
+            .find(|info| info.name == name);
         if !provider_info.is_some_and(|info| info.has_snapshots) {
             obstacle = Some(format!("provider {name} has no snapshot script"));
         }
     }
-    match outdated(facts, instance, node)?.pop().or(obstacle) {
+    match describe_stale_replicas(facts, instance, node)?.pop().or(obstacle) {
         None => Ok(true),
         Some(_) if op.long_sleep => Ok(false),
         Some(reason) => Err(wrong_state(format!(
@@ -138,12 +139,12 @@ fn captures(
     }
 }
 
-fn zeroing(
+fn plan_zeroing(
     op: &BackupExport,
     state: &ClusterState,
     facts: &Facts,
     instance: &Instance,
-) -> Result<Option<Helper>, Fault> {
+) -> Result<Option<HelperGuest>, Fault> {
     if !op.zero_free_space {
         return Ok(None);
     }
@@ -151,11 +152,11 @@ fn zeroing(
     let fixed = op.zeroing_timeout_fixed.map_or(0, |timeout| timeout.0.0);
     let per_mib = op.zeroing_timeout_per_mib.map_or(0, |timeout| timeout.0.0);
     let timeout = Millis(per_mib.saturating_mul(size).saturating_add(fixed));
-    Helper::to_zero(state, facts, instance, timeout).map(Some)
+    HelperGuest::for_zeroing(state, facts, instance, timeout).map(Some)
 }
 
 fn private_warning(op: &BackupExport, instance: &Instance) -> Option<String> {
-    let names = some_names(instance.osparams_private.names())?;
+    let names = format_names(instance.osparams_private.names())?;
     Some(if op.include_private {
         format!(" - WARNING: The export has these private parameters in plain text: {names}")
     } else {
@@ -192,7 +193,7 @@ pub(super) fn check_writable(instance: &Instance) -> Result<(), Fault> {
 impl LogicalUnit for BackupExport {
     type Plan = Plan;
 
-    fn arguments(&self) -> Result<(), Fault> {
+    fn check_arguments(&self) -> Result<(), Fault> {
         if self.long_sleep && !self.shutdown {
             return Err(wrong_input("long_sleep needs shutdown: it keeps the instance down"));
         }
@@ -219,11 +220,11 @@ impl LogicalUnit for BackupExport {
         let instance = guest::find(state, &self.instance_name)?;
         let mut queries = guest::all_queries(state, instance)?;
         let node = instance.primary;
-        queries.extend(Asked::of(&[], state)?.queries(&FactQuery::Exports));
-        queries.extend(Replicas::of(instance, node).queries());
+        queries.extend(QueriedNodes::select(&[], state)?.queries(&FactQuery::Exports));
+        queries.extend(Replicas::on_node(instance, node).queries());
         queries.extend(disk_sizes::queries(instance));
         queries.extend(runs_script(self, instance).then_some((node, FactQuery::OsDefinitions)));
-        let image = Helper::zeroing_image(state).filter(|_| self.zero_free_space);
+        let image = HelperGuest::zeroing_image_query(state).filter(|_| self.zero_free_space);
         queries.extend(image.map(|query| (node, query.into())));
         let has_provider = instance.disks.iter().any(|disk| provider(disk).is_some());
         queries.extend(has_provider.then_some((node, FactQuery::Providers)));
@@ -237,54 +238,64 @@ impl LogicalUnit for BackupExport {
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
         let instance = guest::find(state, &self.instance_name)?.as_ref();
         let node = guest::primary(state, instance)?;
-        let target = usable(state, &self.target_node)?;
+        let target = find_online(state, &self.target_node)?;
         check_exportable(instance, target)?;
-        need(facts, target, &TypedQuery::exports())?;
-        guest::not_elsewhere(state, facts, instance, None)?;
-        let report = guest::running(facts, instance, node)?;
+        require_answer(facts, target, &TypedQuery::exports())?;
+        guest::check_not_running_elsewhere(state, facts, instance, None)?;
+        let report = guest::reported_guest(facts, instance, node)?;
         let runs = report.is_some_and(|report| !report.state.has_ended());
         if runs && self.remove_instance && !self.shutdown {
             return Err(wrong_state("Can not remove instance without shutting it down before"));
         }
         let mut restart = None;
-        let zeroing = zeroing(self, state, facts, instance)?;
+        let zeroing = plan_zeroing(self, state, facts, instance)?;
         if runs && may_restart(self, instance) {
             // The guest must not be stopped if it could not be started again.
             let spec = guest::spec(state, instance, state.next_epoch(instance))?;
             guest::check_parameters(guest::cluster(state)?, instance)?;
-            guest::not_newer(report, instance, node, spec.epoch)?;
-            let balloon =
-                guest::can_run(state, facts, node, &spec, memory::min_memory(state, instance))?;
-            let epoch = zeroing.as_ref().map_or(spec.epoch, Helper::next_epoch);
+            guest::check_not_newer(report, instance, node, spec.epoch)?;
+            let balloon = guest::check_can_run(
+                state,
+                facts,
+                node,
+                &spec,
+                memory::min_memory(state, instance),
+            )?;
+            let epoch = zeroing.as_ref().map_or(spec.epoch, HelperGuest::next_epoch);
             restart = Some(GuestSpec { balloon, epoch, ..spec });
         }
         let keeps_running = restart.is_some() || (runs && !self.shutdown);
-        let scripts = || match Scripts::of(state, facts, instance, node, &SecretParams::default()) {
-            Ok((scripts, _)) => Ok(scripts),
-            Err(fault) => {
-                Err(Fault { message: format!("{}; --raw needs no OS", fault.message), ..fault })
-            }
-        };
-        let (mut others, mut warnings) = keepers(state, facts, &instance.name)?;
-        others.retain(|(node, _)| *node != target.uuid);
+        let scripts =
+            || match OsScripts::load(state, facts, instance, node, &SecretParams::default()) {
+                Ok((scripts, _)) => Ok(scripts),
+                Err(fault) => {
+                    Err(Fault { message: format!("{}; --raw needs no OS", fault.message), ..fault })
+                }
+            };
+        let (mut old_exports, mut warnings) = find_exports(state, facts, &instance.name)?;
+        old_exports.retain(|(node, _)| *node != target.uuid);
         warnings.extend(private_warning(self, instance));
-        let contents = config::Contents { raw: self.raw, include_private: self.include_private };
-        let measured = disk_sizes::measured(facts, node, instance)?;
+        let contents =
+            config::ExportOptions { raw: self.raw, include_private: self.include_private };
+        let measured = disk_sizes::with_actual_sizes(facts, node, instance)?;
         Ok(Plan {
-            captures: keeps_running && captures(self, facts, instance, node)?,
+            uses_snapshots: keeps_running && should_use_snapshots(self, facts, instance, node)?,
             scripts: runs_script(self, instance).then(scripts).transpose()?,
-            config: config::of_instance(contents, state, &measured, facts.now)?,
+            config: config::build_config(contents, state, &measured, facts.now)?,
             sizes: measured.disks.iter().map(|disk| disk.size).collect(),
-            compression: compression(&self.compress, state)?,
-            stops: report.is_some() && (self.shutdown || !runs),
+            compression: compression_level(&self.compress, state)?,
+            stops_guest: report.is_some() && (self.shutdown || !runs),
             leftovers: guest::stop_leftovers(state, facts, instance),
-            removal: self.remove_instance.then(|| removal(self).check(state, facts)).transpose()?,
+            removal: self
+                .remove_instance
+                .then(|| remove_opcode(self).check(state, facts))
+                .transpose()?,
             instance: instance.clone(),
             node: node.as_ref().clone(),
             target: target.as_ref().clone(),
             zeroing,
             restart,
-            others,
+            old_exports,
             warnings,
         })
     }
@@ -293,15 +304,15 @@ impl LogicalUnit for BackupExport {
         let primary = state.instance_by_name(&self.instance_name)?.primary;
         let nodes = [primary, state.node_by_name(&self.target_node)?.uuid];
         let nodes = state.master.into_iter().chain(nodes).collect();
-        Some(Hook::on("instance-export", HookObject::Instance, nodes))
+        Some(Hook::on_nodes("instance-export", HookObject::Instance, nodes))
     }
 
     fn hook_env(&self, states: &HookStates<'_>, plan: &Plan) -> HookEnv {
         (states.instance(&self.instance_name))
             .set("EXPORT_MODE", "local")
             .set("EXPORT_NODE", &plan.target.name)
-            .flag("EXPORT_DO_SHUTDOWN", self.shutdown)
-            .flag("REMOVE_INSTANCE", self.remove_instance)
+            .set_flag("EXPORT_DO_SHUTDOWN", self.shutdown)
+            .set_flag("REMOVE_INSTANCE", self.remove_instance)
             .set("SHUTDOWN_TIMEOUT", self.shutdown_timeout.0.seconds())
     }
 
@@ -319,7 +330,7 @@ impl LogicalUnit for BackupExport {
                 .with_optional_message(log_entry(&plan.warnings)),
         ];
         steps.extend(plan.leftovers.iter().cloned());
-        if plan.stops {
+        if plan.stops_guest {
             let stop = guest::stop_step(instance, self.shutdown_timeout.0, false);
             steps.push(stop.with_message(format!("Shutting down instance {}", instance.name)));
         }
@@ -328,27 +339,32 @@ impl LogicalUnit for BackupExport {
         let config = Box::new(plan.config.clone());
         let finish = on_target(NodeExport::Finish { name: name(), instance: id, config });
         let finish = Step::new("finish the export", finish).settles();
-        match snapshots(instance).filter(|_| plan.captures) {
-            Some(pairs) => steps.extend(from_snapshots(plan, pairs, finish)),
+        match snapshot_pairs(instance).filter(|_| plan.uses_snapshots) {
+            Some(pairs) => steps.extend(snapshot_export_steps(plan, pairs, finish)),
             None => {
-                let dumps = dumps(plan, &instance.volumes(instance.primary), DumpDirection::Export);
-                steps.extend(Replicas::of(instance, instance.primary).written(dumps));
+                let dumps =
+                    dump_steps(plan, &instance.volumes(instance.primary), DumpDirection::Export);
+                steps.extend(Replicas::on_node(instance, instance.primary).while_primary(dumps));
                 steps.push(finish);
-                steps.extend(restart(plan));
+                steps.extend(restart_steps(plan));
             }
         }
         let export_id = plan.config.get("export", "id");
         steps.extend(
-            plan.others.iter().map(|node| remove_from(node, &instance.name, export_id).may_fail()),
+            plan.old_exports
+                .iter()
+                .map(|node| remove_export_step(node, &instance.name, export_id).may_fail()),
         );
         steps.extend(
-            plan.removal.iter().flat_map(|removal_plan| removal(self).steps(removal_plan, &[])),
+            plan.removal
+                .iter()
+                .flat_map(|removal_plan| remove_opcode(self).steps(removal_plan, &[])),
         );
         steps
     }
 
     fn result(&self, plan: &Plan, done: &[StepRecord]) -> Result<Self::Output, Fault> {
-        let action = plan.restart.as_ref().map(|spec| guest::continue_step(spec, &plan.node).act);
+        let action = plan.restart.as_ref().map(|spec| guest::resume_step(spec, &plan.node).act);
         let restart = done.iter().find(|record| Some(&record.step.act) == action.as_ref());
         match restart.and_then(|record| record.result.clone()) {
             Some(StepResult::Failed(fault)) => {
@@ -362,7 +378,7 @@ impl LogicalUnit for BackupExport {
     }
 }
 
-fn from_snapshots(plan: &Plan, pairs: Vec<(Volume, Volume)>, finish: Step) -> Vec<Step> {
+fn snapshot_export_steps(plan: &Plan, pairs: Vec<(Volume, Volume)>, finish: Step) -> Vec<Step> {
     let instance = plan.instance.uuid;
     let hypervisor = plan.instance.hypervisor();
     let capture = |take| {
@@ -372,20 +388,19 @@ fn from_snapshots(plan: &Plan, pairs: Vec<(Volume, Volume)>, finish: Step) -> Ve
         )
     };
     let mut steps = vec![Step::new("take snapshots", capture(true)).undone_by(capture(false))];
-    steps.extend(restart(plan));
+    steps.extend(restart_steps(plan));
     let snapshots: Vec<_> = pairs.iter().map(|(_, snapshot)| snapshot.clone()).collect();
-    steps.extend(dumps(plan, &snapshots, DumpDirection::ExportSnapshot));
+    steps.extend(dump_steps(plan, &snapshots, DumpDirection::ExportSnapshot));
     // Remove the snapshots first, because nothing is rolled back once the export is finished.
     steps.extend([Step::new("remove the snapshots", capture(false)).may_fail(), finish]);
     steps
 }
 
 /// Returns the steps that restart the guest. A failed restart does not abort the export.
-fn restart(Plan { instance, node, restart, zeroing, .. }: &Plan) -> Vec<Step> {
+fn restart_steps(Plan { instance, node, restart, zeroing, .. }: &Plan) -> Vec<Step> {
     let Some(spec) = restart else { return Vec::new() };
     let run = InstanceChange::Start { epoch: spec.epoch, remember: true };
-    let start =
-        Step { name: "restart the instance".to_owned(), ..guest::continue_step(spec, node) };
+    let start = Step { name: "restart the instance".to_owned(), ..guest::resume_step(spec, node) };
     let expected = zeroing.is_none().then_some(instance.serial);
     let run = ConfigDelta::InstanceChange { instance: instance.uuid, expected, change: run };
     vec![
@@ -394,14 +409,14 @@ fn restart(Plan { instance, node, restart, zeroing, .. }: &Plan) -> Vec<Step> {
     ]
 }
 
-fn dumps(plan: &Plan, sources: &[Volume], direction: DumpDirection) -> Vec<Step> {
+fn dump_steps(plan: &Plan, sources: &[Volume], direction: DumpDirection) -> Vec<Step> {
     let dump = |((source, disk), size): ((&Volume, &Disk), &MiB)| {
         let script = plan.scripts.as_ref();
         let call = InstanceDump {
             disk: source.clone(),
             direction,
             size: *size,
-            script: script.and_then(|scripts| scripts.for_dump(OsScript::Export, source, sources)),
+            script: script.and_then(|scripts| scripts.dump_call(OsScript::Export, source, sources)),
             keeper: plan.target.uuid,
             keeper_address: plan.target.address.clone(),
             foreign: None,

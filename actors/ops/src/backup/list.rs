@@ -9,7 +9,7 @@ use gantry_model::opcodes::{BackupQuery, ExportEntry};
 use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use serde::{Deserialize, Serialize};
 
-use crate::node::asked::{Asked, warnings};
+use crate::node::asked::{QueriedNodes, warning_steps};
 use crate::{LogicalUnit, one_stage};
 
 /// The exports that the nodes have reported.
@@ -17,7 +17,7 @@ use crate::{LogicalUnit, one_stage};
 pub struct Plan {
     rows: Vec<ExportEntry>,
     /// A message for each node that could not be queried.
-    silent: Vec<String>,
+    node_errors: Vec<String>,
 }
 
 impl LogicalUnit for BackupQuery {
@@ -29,20 +29,20 @@ impl LogicalUnit for BackupQuery {
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-        Asked::of(&self.nodes, state).map(|nodes| nodes.queries(&FactQuery::Exports))
+        QueriedNodes::select(&self.nodes, state).map(|nodes| nodes.queries(&FactQuery::Exports))
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
-        let (answers, silent) =
-            Asked::of(&self.nodes, state)?.answers(facts, &TypedQuery::exports());
+        let (answers, node_errors) =
+            QueriedNodes::select(&self.nodes, state)?.answers(facts, &TypedQuery::exports());
         let rows = answers.iter().flat_map(|(node, names)| {
             names.iter().map(|name| ExportEntry { node: node.name.clone(), name: name.clone() })
         });
-        Ok(Plan { rows: rows.collect(), silent })
+        Ok(Plan { rows: rows.collect(), node_errors })
     }
 
     fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
-        warnings(&plan.silent)
+        warning_steps(&plan.node_errors)
     }
 
     fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {

@@ -20,23 +20,28 @@ use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::rpc::calls::NodeExport;
 use gantry_model::rpc::facts::{Facts, TypedQuery};
 
-use super::node::asked::Asked;
+use super::node::asked::QueriedNodes;
 
-type Keeper = (NodeUuid, NodeName);
+type ExportLocation = (NodeUuid, NodeName);
 
 /// Returns the nodes that have an export with this name, and a warning for each node that did not
 /// answer.
-fn keepers(
+fn find_exports(
     state: &ClusterState,
     facts: &Facts,
     name: &InstanceName,
-) -> Result<(Vec<Keeper>, Vec<String>), Fault> {
-    let (mut answers, warnings) = Asked::of(&[], state)?.answers(facts, &TypedQuery::exports());
+) -> Result<(Vec<ExportLocation>, Vec<String>), Fault> {
+    let (mut answers, warnings) =
+        QueriedNodes::select(&[], state)?.answers(facts, &TypedQuery::exports());
     answers.retain(|(_, names)| names.iter().any(|export| export == name.as_str()));
     Ok((answers.iter().map(|(node, _)| (node.uuid, node.name.clone())).collect(), warnings))
 }
 
-fn remove_from(location: &Keeper, name: &InstanceName, except: Option<&str>) -> Step {
+fn remove_export_step(
+    location: &ExportLocation,
+    name: &InstanceName,
+    except: Option<&str>,
+) -> Step {
     let (node, node_name) = location;
     let call = NodeExport::Remove { name: name.clone(), except: except.map(str::to_owned) };
     Step::new(format!("remove the export on node {node_name}"), StepAction::call(*node, call))

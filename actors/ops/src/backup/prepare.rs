@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::export::check_readable;
 use crate::instance::check_serial;
-use crate::steps::exports::config::{Contents, of_instance};
+use crate::steps::exports::config::{ExportOptions, build_config};
 use crate::steps::guest;
 use crate::steps::mirror::Replicas;
 use crate::{LogicalUnit, wrong_input, wrong_state};
@@ -30,13 +30,13 @@ pub struct Plan {
     /// `None` withdraws the offer.
     config: Option<ExportConfig>,
     address: String,
-    authority: String,
+    ca_fingerprint: String,
 }
 
 impl LogicalUnit for BackupPrepare {
     type Plan = Plan;
 
-    fn arguments(&self) -> Result<(), Fault> {
+    fn check_arguments(&self) -> Result<(), Fault> {
         // A sealed secret was already checked when the job was submitted.
         let is_weak = !self.offer.contains(SECRET)
             || self.offer.reveal(SECRET).is_some_and(|secret| secret.len() < SECRET_CHARS_MIN);
@@ -76,8 +76,8 @@ impl LogicalUnit for BackupPrepare {
         }
         let describe = || {
             check_readable(instance)?;
-            let contents = Contents { raw: true, include_private: true };
-            let mut config = of_instance(contents, state, instance, facts.now)?;
+            let contents = ExportOptions { raw: true, include_private: true };
+            let mut config = build_config(contents, state, instance, facts.now)?;
             // The node corrects these sizes when it offers the disks.
             for (index, disk) in instance.disks.iter().enumerate() {
                 config.set("instance", format!("disk{index}_dump_bytes"), disk.size.bytes());
@@ -88,7 +88,9 @@ impl LogicalUnit for BackupPrepare {
         Ok(Plan {
             config: self.offer.contains(SECRET).then(describe).transpose()?,
             address: guest::primary(state, instance)?.address.clone(),
-            authority: signing.map(|authority| authority.fingerprint.clone()).unwrap_or_default(),
+            ca_fingerprint: signing
+                .map(|authority| authority.fingerprint.clone())
+                .unwrap_or_default(),
             instance: instance.clone(),
         })
     }
@@ -96,7 +98,7 @@ impl LogicalUnit for BackupPrepare {
     fn steps(&self, Plan { instance, config, .. }: &Plan, _done: &[StepRecord]) -> Vec<Step> {
         let node = instance.primary;
         let disks = if self.preview { Vec::new() } else { instance.volumes(node) };
-        let replicas = Replicas::among(disks.clone(), node);
+        let replicas = Replicas::from_volumes(disks.clone(), node);
         let withdraw = StepAction::call(node, NodeExport::Withdraw { instance: instance.uuid });
         let set = |state, expected| {
             let instance = instance.uuid;
@@ -107,7 +109,7 @@ impl LogicalUnit for BackupPrepare {
         let Some(config) = config.clone().map(Box::new) else {
             let online = Step::new("mark it online", set(AdminState::Down, Some(instance.serial)));
             let withdraw = Step::new("withdraw the offer", withdraw);
-            return [vec![withdraw], replicas.follow(), mark(online)].concat();
+            return [vec![withdraw], replicas.demote_steps(), mark(online)].concat();
         };
         let offline = Step::new("mark it offline", set(AdminState::Offline, Some(instance.serial)));
         let offline = mark(offline.undone_by(set(AdminState::Down, None)));
@@ -115,14 +117,14 @@ impl LogicalUnit for BackupPrepare {
         let offer = NodeExport::OfferAbroad { instance: instance.uuid, secret, config, disks };
         let offer =
             Step::new("offer the instance", StepAction::call(node, offer)).undone_by(withdraw);
-        [offline, replicas.use_alone(), vec![offer]].concat()
+        [offline, replicas.single_primary_steps(), vec![offer]].concat()
     }
 
     fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
         Ok(MoveOffer {
             node: plan.instance.primary.to_string(),
             address: plan.address.clone(),
-            authority: plan.authority.clone(),
+            authority: plan.ca_fingerprint.clone(),
             serial: plan.instance.serial.0 + u64::from(self.mark),
         })
     }

@@ -11,19 +11,21 @@ use gantry_model::opcodes::BackupPrune;
 use gantry_model::rpc::calls::BackupAction;
 use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 
-use crate::repository::{Task, backup_id, find, no_backup, none_of};
+use crate::repository::{
+    RepositoryTask, backup_not_found, find, no_backup_of_instance, parse_backup_id,
+};
 use crate::steps::guest;
-use crate::{LogicalUnit, master, need, one_stage, some_names, wrong_input};
+use crate::{LogicalUnit, format_names, master, one_stage, require_answer, wrong_input};
 
 /// The maximum number of backup IDs in one opcode. Every step stores a copy of them.
 const IDS_MAX: usize = 1_000;
 
-fn victims(op: &BackupPrune) -> Result<PruneSelection, Fault> {
+fn parse_selection(op: &BackupPrune) -> Result<PruneSelection, Fault> {
     match (&op.instance_name, op.backups.len()) {
         (None, 0) => Ok(PruneSelection::Expired),
         (Some(name), 0) => Ok(PruneSelection::Instance(name.clone())),
         (None, ..=IDS_MAX) => {
-            let ids = op.backups.iter().filter_map(|text| backup_id(Some(text)).transpose());
+            let ids = op.backups.iter().filter_map(|text| parse_backup_id(Some(text)).transpose());
             ids.collect::<Result<_, _>>().map(PruneSelection::Backups)
         }
         (None, _) => Err(wrong_input(format!("backups must be at most {IDS_MAX} ids"))),
@@ -32,11 +34,11 @@ fn victims(op: &BackupPrune) -> Result<PruneSelection, Fault> {
 }
 
 impl LogicalUnit for BackupPrune {
-    type Plan = Task;
+    type Plan = RepositoryTask;
     const UPDATES_CONFIG: bool = false;
 
-    fn arguments(&self) -> Result<(), Fault> {
-        victims(self).map(drop)
+    fn check_arguments(&self) -> Result<(), Fault> {
+        parse_selection(self).map(drop)
     }
 
     fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
@@ -45,35 +47,46 @@ impl LogicalUnit for BackupPrune {
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-        let query =
-            TypedQuery::prune_preview(find(state, self.repository.as_ref())?, victims(self)?);
+        let query = TypedQuery::prune_preview(
+            find(state, self.repository.as_ref())?,
+            parse_selection(self)?,
+        );
         Ok(vec![(master(state)?.uuid, query.into())])
     }
 
-    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Task, Fault> {
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<RepositoryTask, Fault> {
         let repository = find(state, self.repository.as_ref())?;
-        let selection = victims(self)?;
+        let selection = parse_selection(self)?;
         let query = TypedQuery::prune_preview(repository, selection.clone());
-        let found = need(facts, master(state)?, &query)?;
+        let found = require_answer(facts, master(state)?, &query)?;
         match &selection {
-            PruneSelection::Instance(name) if found.is_empty() => return Err(none_of(name)),
+            PruneSelection::Instance(name) if found.is_empty() => {
+                return Err(no_backup_of_instance(name));
+            }
             PruneSelection::Backups(ids) => {
-                if let Some(unknown) = some_names(ids.iter().filter(|id| !found.contains(id))) {
-                    return Err(no_backup(&unknown));
+                if let Some(unknown) = format_names(ids.iter().filter(|id| !found.contains(id))) {
+                    return Err(backup_not_found(&unknown));
                 }
             }
             PruneSelection::Instance(_) | PruneSelection::Expired => {}
         }
         let node = master(state)?.uuid;
-        let work_id = guest::derived(facts, "work", 0);
-        let name = some_names(found).map_or("free unused space".to_owned(), |ids| {
+        let work_id = guest::derive_uuid(facts, "work", 0);
+        let name = format_names(found).map_or("free unused space".to_owned(), |ids| {
             format!("remove {} backup(s): {ids}", found.len())
         });
         let message = format!("Pruning repository {}", repository.name);
-        Ok(Task::new(node, work_id, repository, BackupAction::Prune(selection), name, message))
+        Ok(RepositoryTask::new(
+            node,
+            work_id,
+            repository,
+            BackupAction::Prune(selection),
+            name,
+            message,
+        ))
     }
 
-    fn steps(&self, task: &Task, done: &[StepRecord]) -> Vec<Step> {
+    fn steps(&self, task: &RepositoryTask, done: &[StepRecord]) -> Vec<Step> {
         task.steps(done)
     }
 }

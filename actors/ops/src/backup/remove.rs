@@ -10,8 +10,8 @@ use gantry_model::opcodes::BackupRemove;
 use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::units::Millis;
 
-use super::{keepers, remove_from};
-use crate::node::asked::{Asked, warnings};
+use super::{find_exports, remove_export_step};
+use crate::node::asked::{QueriedNodes, warning_steps};
 use crate::{LogicalUnit, one_stage};
 
 impl LogicalUnit for BackupRemove {
@@ -24,19 +24,19 @@ impl LogicalUnit for BackupRemove {
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-        Asked::of(&[], state).map(|nodes| nodes.queries(&FactQuery::Exports))
+        QueriedNodes::select(&[], state).map(|nodes| nodes.queries(&FactQuery::Exports))
     }
 
     /// As in Ganeti, a missing export is not an error.
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Vec<Step>, Fault> {
         let name = &self.instance_name;
-        let (locations, node_errors) = keepers(state, facts, name)?;
-        let mut steps = warnings(&node_errors);
+        let (locations, node_errors) = find_exports(state, facts, name)?;
+        let mut steps = warning_steps(&node_errors);
         // Remove it from every node that answers: a node that was down when an export failed has a
         // partial export that it does not list.
-        let (answers, _) = Asked::of(&[], state)?.answers(facts, &TypedQuery::exports());
+        let (answers, _) = QueriedNodes::select(&[], state)?.answers(facts, &TypedQuery::exports());
         let nodes = answers.iter().map(|(node, _)| (node.uuid, node.name.clone()));
-        steps.extend(nodes.map(|node| remove_from(&node, name, None)));
+        steps.extend(nodes.map(|node| remove_export_step(&node, name, None)));
         if locations.is_empty() {
             let message = format!(
                 " - WARNING: No export is named {name}; `gnt-backup list` shows the full names"

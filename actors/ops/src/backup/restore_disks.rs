@@ -15,22 +15,22 @@ use gantry_model::rpc::calls::BackupAction;
 use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 
 use super::export::check_writable;
-use crate::repository::{Task, backup_id, find, locks_with_instance};
+use crate::repository::{RepositoryTask, find, locks_with_instance, parse_backup_id};
 use crate::steps::mirror::Replicas;
 use crate::steps::{disk_damage, guest};
-use crate::{LogicalUnit, need, wrong_input, wrong_state};
+use crate::{LogicalUnit, require_answer, wrong_input, wrong_state};
 
-fn question(
+fn backup_query(
     op: &BackupRestoreDisks,
     state: &ClusterState,
 ) -> Result<TypedQuery<FoundExport>, Fault> {
     let source = op.source.as_ref().unwrap_or(&op.instance_name).clone();
     let repository = find(state, op.repository.as_ref())?;
-    Ok(TypedQuery::backup(repository, source, backup_id(op.backup.as_ref())?))
+    Ok(TypedQuery::backup(repository, source, parse_backup_id(op.backup.as_ref())?))
 }
 
 /// Returns the disks to restore, each with the name of its dump in the backup.
-fn pairs(
+fn match_disks(
     op: &BackupRestoreDisks,
     instance: &Instance,
     backup: &FoundExport,
@@ -104,10 +104,10 @@ fn pairs(
 
 impl LogicalUnit for BackupRestoreDisks {
     /// The node, the verification, and the restore of each disk.
-    type Plan = (NodeUuid, Task, Vec<(Volume, Task)>);
+    type Plan = (NodeUuid, RepositoryTask, Vec<(Volume, RepositoryTask)>);
 
-    fn arguments(&self) -> Result<(), Fault> {
-        backup_id(self.backup.as_ref()).map(drop)
+    fn check_arguments(&self) -> Result<(), Fault> {
+        parse_backup_id(self.backup.as_ref()).map(drop)
     }
 
     fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
@@ -117,7 +117,7 @@ impl LogicalUnit for BackupRestoreDisks {
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let instance = guest::find(state, &self.instance_name)?;
         let mut queries = guest::all_queries(state, instance)?;
-        queries.push((instance.primary, question(self, state)?.into()));
+        queries.push((instance.primary, backup_query(self, state)?.into()));
         Ok(queries)
     }
 
@@ -128,24 +128,25 @@ impl LogicalUnit for BackupRestoreDisks {
         let name = &instance.name;
         // The watcher must not start a guest whose restore has failed halfway.
         if instance.admin_state == AdminState::Up
-            || guest::running(facts, instance, node)?.is_some()
+            || guest::reported_guest(facts, instance, node)?.is_some()
         {
             return Err(wrong_state(format!("instance {name} is not stopped; shut it down first")));
         }
         // Another cluster may be reading the disks, and the serial would not reveal the change.
-        guest::not_offline(instance)?;
+        guest::check_not_offline(instance)?;
         check_writable(instance)?;
-        guest::not_elsewhere(state, facts, instance, None)?;
-        let backup = need(facts, node, &question(self, state)?)?;
+        guest::check_not_running_elsewhere(state, facts, instance, None)?;
+        let backup = require_answer(facts, node, &backup_query(self, state)?)?;
         let id = BackupId(backup.stamp);
         let source = self.source.as_ref().unwrap_or(name);
-        let pairs = pairs(self, instance, backup)?;
+        let pairs = match_disks(self, instance, backup)?;
         let disks = pairs.iter().map(|(_, from)| from.clone()).collect();
         let verify = BackupAction::Verify { instance: Some(source.clone()), id: Some(id), disks };
-        let work_id = guest::derived(facts, "verify", 0);
+        let work_id = guest::derive_uuid(facts, "verify", 0);
         let step_name = "verify the backup".to_owned();
         let message = format!("Verifying backup {id}");
-        let verify = Task::new(node.uuid, work_id, repository, verify, step_name, message);
+        let verify =
+            RepositoryTask::new(node.uuid, work_id, repository, verify, step_name, message);
         let restore = |(disk, from): (Volume, String)| {
             let instance = source.clone();
             let index = disk.index;
@@ -154,23 +155,24 @@ impl LogicalUnit for BackupRestoreDisks {
                 BackupAction::Restore { instance, id, from, disk: target, is_blank: false };
             let step_name = format!("restore disk {index}");
             let message = format!("Restoring disk {index}");
-            let work = guest::derived(facts, "restore", index);
-            (disk, Task::new(node.uuid, work, repository, action, step_name, message))
+            let work = guest::derive_uuid(facts, "restore", index);
+            (disk, RepositoryTask::new(node.uuid, work, repository, action, step_name, message))
         };
         Ok((node.uuid, verify, pairs.into_iter().map(restore).collect()))
     }
 
     fn steps(&self, plan: &Self::Plan, done: &[StepRecord]) -> Vec<Step> {
         let (node, verify, disks) = plan;
-        let replicas = Replicas::among(disks.iter().map(|(disk, _)| disk.clone()).collect(), *node);
+        let replicas =
+            Replicas::from_volumes(disks.iter().map(|(disk, _)| disk.clone()).collect(), *node);
         let record = |damage| {
             let uuids = disks.iter().map(|(disk, _)| disk.uuid).collect();
-            disks.first().map(|(first, _)| disk_damage::record(first.instance, uuids, damage))
+            disks.first().map(|(first, _)| disk_damage::record_step(first.instance, uuids, damage))
         };
         let writes = disks.iter().flat_map(|(_, task)| task.steps(done)).collect();
         let mut steps = verify.steps(done);
         steps.extend(record(Some(DiskDamage::PartlyRestored)));
-        steps.extend(replicas.written(writes));
+        steps.extend(replicas.while_primary(writes));
         steps.extend(record(None));
         steps
     }

@@ -5,20 +5,20 @@ use gantry_model::jobs::steps::StepAction;
 use gantry_model::rpc::calls::{NodeCall, NodeExport};
 use serde_json::json;
 
-use crate::rig::{Rig, all_steps};
+use crate::rig::{Fixture, all_steps};
 use crate::samples::backups::with_repository;
 use crate::samples::disks::with_drbd;
 use crate::samples::exports::{
-    claim, export, import, prepare, preview, remote_import, with_export, with_helpers, with_kvm,
-    with_offline, with_running, zeroing_export,
+    export, import, mark_and_offer, prepare, preview, remote_import, with_export, with_kvm,
+    with_offline, with_running, with_zeroing_image, zeroing_export,
 };
 use crate::samples::model::op;
 
-fn steps(fixture: &Rig, op: &gantry_model::opcodes::OpCode) -> Vec<String> {
+fn step_names(fixture: &Fixture, op: &gantry_model::opcodes::OpCode) -> Vec<String> {
     all_steps(op, &fixture.check(op).expect("accepted")).into_iter().map(|step| step.name).collect()
 }
 
-fn place(steps: &[String], name: &str) -> usize {
+fn position_of(steps: &[String], name: &str) -> usize {
     steps
         .iter()
         .position(|step| step.starts_with(name))
@@ -28,20 +28,20 @@ fn place(steps: &[String], name: &str) -> usize {
 // covers: D122 S74
 #[test]
 fn a_guest_is_down_only_until_its_disks_are_captured() {
-    let names = steps(&with_drbd(), &export(json!({})));
+    let names = step_names(&with_drbd(), &export(json!({})));
     let order = ["stop", "take snapshots", "restart", "export disk 0", "remove the snap", "finish"];
-    assert!(order.map(|name| place(&names, name)).is_sorted(), "{names:?}");
-    let live = steps(&with_drbd(), &export(json!({ "shutdown": false })));
+    assert!(order.map(|name| position_of(&names, name)).is_sorted(), "{names:?}");
+    let live = step_names(&with_drbd(), &export(json!({ "shutdown": false })));
     assert!(!live.iter().any(|step| step.contains("instance")), "{live:?}");
 }
 
 #[test]
 fn a_replica_that_is_out_of_sync_is_not_captured() {
-    let fixture = Rig { in_sync: false, ..with_drbd() };
+    let fixture = Fixture { in_sync: false, ..with_drbd() };
     let error = fixture.check(&export(json!({}))).expect_err("its volume is old");
     assert!(error.message.contains("not up to date"), "{error}");
-    let names = steps(&fixture, &export(json!({ "long_sleep": true })));
-    assert!(place(&names, "finish") < place(&names, "restart"), "{names:?}");
+    let names = step_names(&fixture, &export(json!({ "long_sleep": true })));
+    assert!(position_of(&names, "finish") < position_of(&names, "restart"), "{names:?}");
 }
 
 #[test]
@@ -64,7 +64,7 @@ fn an_import_recreates_the_same_instance() {
     let before = with_running();
     let mut fixture = with_export();
     fixture.run(import(json!({ "identify_defaults": true })));
-    let summary = |fixture: &Rig| {
+    let summary = |fixture: &Fixture| {
         let instance = fixture.state.instances.values().next().expect("one").clone();
         let cluster = fixture.state.cluster.clone().expect("there");
         let disks: Vec<_> =
@@ -98,7 +98,7 @@ fn the_address_of_a_running_import_is_not_given_to_another_instance() {
     let op = import(json!({}));
     let planned = all_steps(&op, &fixture.check(&op).expect("accepted"));
     for step in planned.iter().take_while(|step| !step.name.starts_with("import disk")) {
-        fixture.act(&step.act).expect("done");
+        fixture.execute(&step.act).expect("done");
     }
     let other = json!({ "instance_name": "web2", "mode": "create", "no_install": true,
         "disk_template": "diskless", "nics": [{ "ip": "192.0.2.7" }] });
@@ -124,14 +124,14 @@ fn the_error_for_an_invalid_config_names_the_key() {
     }
 }
 
-fn refusal(fixture: &Rig, op: &gantry_model::opcodes::OpCode) -> String {
+fn error_message(fixture: &Fixture, op: &gantry_model::opcodes::OpCode) -> String {
     fixture.check(op).expect_err("refused").message
 }
 
 #[test]
 fn the_disks_of_an_instance_that_may_be_moving_are_not_restored() {
     let restore = op("BACKUP_RESTORE_DISKS", json!({ "instance_name": "web1", "disks": [0] }));
-    assert!(refusal(&with_repository(with_offline()), &restore).contains("marked offline"));
+    assert!(error_message(&with_repository(with_offline()), &restore).contains("marked offline"));
 }
 
 #[test]
@@ -148,14 +148,15 @@ fn the_preview_of_a_running_instance_offers_no_disk_and_changes_no_replica() {
 
 #[test]
 fn a_guest_is_not_stopped_for_a_zeroing_image_that_is_missing() {
-    let mut fixture = with_helpers();
-    fixture.no_image_at = fixture.state.instances.values().next().map(|instance| instance.primary);
-    assert!(refusal(&fixture, &zeroing_export()).contains("there is no image"));
+    let mut fixture = with_zeroing_image();
+    fixture.node_without_images =
+        fixture.state.instances.values().next().map(|instance| instance.primary);
+    assert!(error_message(&fixture, &zeroing_export()).contains("there is no image"));
 }
 
 /// Returns a fixture with a whole-disk export of OS `tiny`, whose only NIC is for the metadata
 /// service.
-fn with_talking_export() -> Rig {
+fn with_metadata_export() -> Fixture {
     let mut fixture = with_export();
     for config in fixture.nodes.exports.values_mut() {
         config.set("instance", "nic0_name", "ganeti:communication:web1");
@@ -166,7 +167,7 @@ fn with_talking_export() -> Rig {
 
 #[test]
 fn an_export_cannot_give_its_guest_the_metadata_service() {
-    let mut fixture = with_talking_export();
+    let mut fixture = with_metadata_export();
     fixture.run(import(json!({})));
     assert!(fixture.state.instances.values().all(|instance| instance.nics.is_empty()));
 }
@@ -174,7 +175,7 @@ fn an_export_cannot_give_its_guest_the_metadata_service() {
 #[test]
 fn the_first_start_after_an_import_of_whole_disks_knows_the_os() {
     let op = import(json!({ "instance_communication": true }));
-    let planned = all_steps(&op, &with_talking_export().check(&op).expect("accepted"));
+    let planned = all_steps(&op, &with_metadata_export().check(&op).expect("accepted"));
     let metadata = planned.iter().find_map(|step| match &step.act {
         StepAction::Call { call, .. } => match &**call {
             NodeCall::InstanceStart(start) => start.spec.metadata.clone(),
@@ -190,7 +191,7 @@ fn a_live_restore_needs_a_disk() {
     let live = json!({
         "mode": "restore", "live": true, "hypervisor": "kvm", "disk_template": "diskless",
     });
-    assert!(refusal(&with_repository(with_kvm()), &import(live)).contains("no disks"));
+    assert!(error_message(&with_repository(with_kvm()), &import(live)).contains("no disks"));
 }
 
 #[test]
@@ -205,21 +206,21 @@ fn kvm_refuses_a_read_only_disk_before_it_is_created() {
         .values_mut()
         .for_each(|config| config.set("instance", "disk1_mode", "ro"));
     let op = import(json!({ "hypervisor": "kvm", "start": false }));
-    assert!(refusal(&fixture, &op).contains("mode of disk 1"));
+    assert!(error_message(&fixture, &op).contains("mode of disk 1"));
 }
 
 #[test]
 fn a_move_is_refused_if_it_would_lose_a_disk() {
     let records = json!({ "disk_template": "fake-mirrored", "snode": "node2" });
     for fields in [json!({ "disk_template": "diskless" }), records] {
-        let text = refusal(&with_export(), &remote_import(fields));
+        let text = error_message(&with_export(), &remote_import(fields));
         assert!(text.contains("would lose disks"), "{text}");
     }
 }
 
 #[test]
 fn a_move_cannot_claim_an_instance_that_is_marked_offline() {
-    assert!(refusal(&with_offline(), &claim()).contains("marked offline, not down"));
+    assert!(error_message(&with_offline(), &mark_and_offer()).contains("marked offline, not down"));
 }
 
 #[test]
@@ -228,6 +229,6 @@ fn a_move_neither_releases_nor_removes_an_instance_that_has_changed() {
     let serial = fixture.state.instances.values().next().expect("one").serial.0 - 1;
     let remove = op("INSTANCE_REMOVE", json!({ "instance_name": "web1", "serial": serial }));
     for op in [prepare(json!({ "mark": true, "serial": serial })), remove] {
-        assert!(refusal(&fixture, &op).contains("has changed"));
+        assert!(error_message(&fixture, &op).contains("has changed"));
     }
 }

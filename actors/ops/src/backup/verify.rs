@@ -9,16 +9,16 @@ use gantry_model::opcodes::BackupVerify;
 use gantry_model::rpc::calls::BackupAction;
 use gantry_model::rpc::facts::Facts;
 
-use crate::repository::{Task, backup_id, find};
+use crate::repository::{RepositoryTask, find, parse_backup_id};
 use crate::steps::guest;
 use crate::{LogicalUnit, master, one_stage};
 
 impl LogicalUnit for BackupVerify {
-    type Plan = Task;
+    type Plan = RepositoryTask;
     const UPDATES_CONFIG: bool = false;
 
-    fn arguments(&self) -> Result<(), Fault> {
-        backup_id(self.backup.as_ref()).map(drop)
+    fn check_arguments(&self) -> Result<(), Fault> {
+        parse_backup_id(self.backup.as_ref()).map(drop)
     }
 
     fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
@@ -26,18 +26,25 @@ impl LogicalUnit for BackupVerify {
         Ok(one_stage([(LockName::repository(name), LockMode::Shared)]))
     }
 
-    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Task, Fault> {
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<RepositoryTask, Fault> {
         let repository = find(state, self.repository.as_ref())?;
-        let id = backup_id(self.backup.as_ref())?;
+        let id = parse_backup_id(self.backup.as_ref())?;
         let action =
             BackupAction::Verify { instance: self.instance_name.clone(), id, disks: vec![] };
         let node = master(state)?.uuid;
-        let work_id = guest::derived(facts, "work", 0);
+        let work_id = guest::derive_uuid(facts, "work", 0);
         let message = format!("Verifying backups in repository {}", repository.name);
-        Ok(Task::new(node, work_id, repository, action, "verify the backups".to_owned(), message))
+        Ok(RepositoryTask::new(
+            node,
+            work_id,
+            repository,
+            action,
+            "verify the backups".to_owned(),
+            message,
+        ))
     }
 
-    fn steps(&self, task: &Task, done: &[StepRecord]) -> Vec<Step> {
+    fn steps(&self, task: &RepositoryTask, done: &[StepRecord]) -> Vec<Step> {
         task.steps(done)
     }
 }

@@ -20,7 +20,7 @@ impl LogicalUnit for ClusterActivateMasterIp {
     }
 
     fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<Plan, Fault> {
-        master_ip::switch(state, None)
+        master_ip::plan_switch(state, None)
     }
 
     fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {

@@ -6,11 +6,11 @@ use gantry_model::opcodes::ClusterQuery;
 use gantry_model::rpc::facts::Facts;
 
 use crate::master;
-use crate::read_only::Inquiry;
+use crate::read_only::ReadOnlyOpcode;
 use crate::steps::guest;
 
-impl Inquiry for ClusterQuery {
-    fn answer(&self, state: &ClusterState, _facts: &Facts) -> Result<Self::Output, Fault> {
+impl ReadOnlyOpcode for ClusterQuery {
+    fn compute(&self, state: &ClusterState, _facts: &Facts) -> Result<Self::Output, Fault> {
         Ok(gantry_model::compat::cluster(guest::cluster(state)?, master(state)?))
     }
 }

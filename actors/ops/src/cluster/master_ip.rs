@@ -25,7 +25,7 @@ pub struct Plan {
 ///
 /// # Errors
 /// `WrongState` if there is no cluster or it has no master IP.
-pub(super) fn switch(state: &ClusterState, off_in: Option<MasterTerm>) -> Result<Plan, Fault> {
+pub(super) fn plan_switch(state: &ClusterState, off_in: Option<MasterTerm>) -> Result<Plan, Fault> {
     let cluster = cluster(state)?;
     let settings = MasterIpSettings { off_in, ..cluster.settings.master_ip_settings() };
     if settings.ip.is_none() {
@@ -53,7 +53,7 @@ pub(super) fn cluster(state: &ClusterState) -> Result<&Cluster, Fault> {
 
 /// Returns the master IP settings after OP_CLUSTER_SET_PARAMS, with lines for the job log, or
 /// `None` if the opcode does not change them.
-pub(super) fn modified(
+pub(super) fn plan_change(
     op: &ClusterSetParams,
     state: &ClusterState,
 ) -> Result<Option<(MasterIpSettings, Vec<String>)>, Fault> {
@@ -71,17 +71,17 @@ pub(super) fn modified(
     };
     let input_error = |text: String| Fault::new(FaultCode::WrongInput, text);
     settings.check(ip_version(state)).map_err(|error| input_error(error.to_string()))?;
-    if let Some((ip, node)) = settings.ip.and_then(|ip| Some((ip, owner(state, ip)?))) {
+    if let Some((ip, node)) = settings.ip.and_then(|ip| Some((ip, node_with_ip(state, ip)?))) {
         return Err(input_error(format!(
             "{ip} is the address of node {node} and cannot be the master IP"
         )));
     }
-    let lines = lines(&old, &settings);
+    let lines = describe_changes(&old, &settings);
     Ok(Some((settings, lines)))
 }
 
 /// Returns the name of the node whose primary or secondary address is `ip`.
-fn owner(state: &ClusterState, ip: IpAddr) -> Option<&str> {
+fn node_with_ip(state: &ClusterState, ip: IpAddr) -> Option<&str> {
     let has_ip = |address: &str| host_of(address).parse() == Ok(ip);
     let mut nodes = state.nodes.values();
     let node = nodes.find(|node| has_ip(&node.address) || node.secondary_ip == Some(ip))?;
@@ -100,7 +100,7 @@ fn ip_version(state: &ClusterState) -> u8 {
 }
 
 /// Describes the changes for the job log, in Ganeti's words where it has a message.
-fn lines(old: &MasterIpSettings, settings: &MasterIpSettings) -> Vec<String> {
+fn describe_changes(old: &MasterIpSettings, settings: &MasterIpSettings) -> Vec<String> {
     let or_none = |text: Option<String>| text.unwrap_or_else(|| "none".to_owned());
     let ip = |settings: &MasterIpSettings| or_none(settings.ip.map(|ip| ip.to_string()));
     let netdev = |settings: &MasterIpSettings| or_none(settings.netdev.clone());
@@ -121,7 +121,7 @@ fn lines(old: &MasterIpSettings, settings: &MasterIpSettings) -> Vec<String> {
 
 /// Returns a step that waits until the new settings are applied. As in Ganeti, a failure is only a
 /// warning, because the configuration has already changed.
-pub(super) fn follow() -> Step {
+pub(super) fn await_step() -> Step {
     Step::new("move the master IP", StepAction::AwaitMasterIp).may_fail()
 }
 

@@ -25,7 +25,7 @@ use gantry_model::rpc::facts::{FactQuery, Facts};
 use serde::{Deserialize, Serialize};
 
 use super::master_ip;
-use crate::node::Promoted;
+use crate::node::Promotions;
 use crate::steps::allocator::check_name;
 use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, one_stage};
 
@@ -34,12 +34,12 @@ use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, one_stage};
 pub struct Plan {
     /// The new configuration, still with the old serial.
     cluster: Box<Cluster>,
-    promoted: Promoted,
+    promoted: Promotions,
     changes_master_ip: bool,
     /// The nodes whose replicas get another fencing policy.
     replica_nodes: BTreeSet<NodeUuid>,
     /// Changes outside of the cluster's own settings.
-    others: Vec<ConfigDelta>,
+    other_deltas: Vec<ConfigDelta>,
     /// Lines for the job log.
     lines: Vec<String>,
 }
@@ -48,7 +48,7 @@ impl LogicalUnit for ClusterSetParams {
     type Plan = Plan;
     const ON_MASTER_ONLY: bool = true;
 
-    fn arguments(&self) -> Result<(), Fault> {
+    fn check_arguments(&self) -> Result<(), Fault> {
         let refuse = |text: &str| Err(Fault::new(FaultCode::WrongInput, text));
         if *self == Self::default() {
             return refuse("Please pass at least one modification");
@@ -86,28 +86,28 @@ impl LogicalUnit for ClusterSetParams {
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let cluster = master_ip::cluster(state)?;
         let mut queries = usable::queries(self, state);
-        queries.extend(storage::queries(state, cluster, &settings::changed(self, cluster)?));
+        queries.extend(storage::queries(state, cluster, &settings::apply(self, cluster)?));
         Ok(queries)
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
         let cluster = master_ip::cluster(state)?;
-        let mut new = settings::changed(self, cluster)?;
-        let (master_ip, lines) = master_ip::modified(self, state)?.unzip();
+        let mut new = settings::apply(self, cluster)?;
+        let (master_ip, lines) = master_ip::plan_change(self, state)?.unzip();
         let mut lines = lines.unwrap_or_default();
         if let Some(master_ip) = &master_ip {
             new.settings.set_master_ip(master_ip);
         }
         lines.extend(storage::check(state, facts, cluster, &new)?);
-        lines.extend(defaults::change(self, state, cluster, &mut new)?);
+        lines.extend(defaults::apply(self, state, cluster, &mut new)?);
         lines.extend(usable::check(self, state, facts)?);
         if self.auto_failover == Some(true) {
             lines.extend(automatic::check(state)?);
         }
-        let mut promoted = Promoted::default();
+        let mut promoted = Promotions::default();
         if let Some(size) = self.candidate_pool_size {
-            promoted = Promoted::to_size(state, size, &BTreeSet::new());
-            lines.extend(promoted.line());
+            promoted = Promotions::fill_pool_to(state, size, &BTreeSet::new());
+            lines.extend(promoted.log_line());
             let current = state.pool_without(&BTreeSet::new()).current;
             if promoted.is_empty() && current > size as usize {
                 lines.push(format!(
@@ -115,24 +115,27 @@ impl LogicalUnit for ClusterSetParams {
                 ));
             }
         }
-        let mut others = guests::private_defaults(self, state, &new)?;
-        others.extend(guests::communication(self, state, &mut new)?);
+        let mut other_deltas = guests::change_private_defaults(self, state, &new)?;
+        other_deltas.extend(guests::change_communication_network(self, state, &mut new)?);
         let changes_master_ip = master_ip.is_some();
-        let replica_nodes =
-            if self.auto_failover.is_some() { automatic::writers(state) } else { BTreeSet::new() };
+        let replica_nodes = if self.auto_failover.is_some() {
+            automatic::writer_nodes(state)
+        } else {
+            BTreeSet::new()
+        };
         Ok(Plan {
             cluster: Box::new(new),
             replica_nodes,
             promoted,
             changes_master_ip,
-            others,
+            other_deltas,
             lines,
         })
     }
 
     fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
         let master = state.master.into_iter().collect();
-        Some(Hook::on("cluster-modify", HookObject::Cluster, master))
+        Some(Hook::on_nodes("cluster-modify", HookObject::Cluster, master))
     }
 
     fn hook_env(&self, states: &HookStates<'_>, _plan: &Plan) -> HookEnv {
@@ -144,18 +147,19 @@ impl LogicalUnit for ClusterSetParams {
         let cluster = plan.cluster.clone();
         let mut deltas = vec![ConfigDelta::ClusterSet { expected, cluster }];
         deltas.extend(plan.promoted.deltas());
-        deltas.extend(plan.others.iter().cloned());
+        deltas.extend(plan.other_deltas.iter().cloned());
         let lines = (!plan.lines.is_empty()).then(|| plan.lines.join("\n"));
         let modify = Step::new("modify the cluster", StepAction::Config(deltas))
             .with_optional_message(lines)
             .settles();
-        let follow = plan.changes_master_ip.then(master_ip::follow);
+        let follow = plan.changes_master_ip.then(master_ip::await_step);
         let reports = plan.replica_nodes.iter().copied().map(crate::steps::mirror::report_step);
         std::iter::once(modify).chain(follow).chain(reports).chain(plan.promoted.steps()).collect()
     }
 
     fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
-        let submits = plan.others.iter().any(|delta| matches!(delta, ConfigDelta::JobsSubmit(_)));
+        let submits =
+            plan.other_deltas.iter().any(|delta| matches!(delta, ConfigDelta::JobsSubmit(_)));
         Ok(submits.then(SubmittedJobs::default))
     }
 }

@@ -7,12 +7,12 @@ use gantry_model::opcodes::Query;
 use gantry_model::query::Resource;
 use gantry_model::rpc::facts::Facts;
 
-use crate::read_only::Inquiry;
+use crate::read_only::ReadOnlyOpcode;
 use crate::steps::guest;
 use crate::{master, wrong_input};
 
-impl Inquiry for Query {
-    fn answer(&self, state: &ClusterState, _facts: &Facts) -> Result<Self::Output, Fault> {
+impl ReadOnlyOpcode for Query {
+    fn compute(&self, state: &ClusterState, _facts: &Facts) -> Result<Self::Output, Fault> {
         if self.what != "cluster" {
             return Err(wrong_input(
                 "what must be cluster; other tables have queries, or OP_OS_DIAGNOSE",

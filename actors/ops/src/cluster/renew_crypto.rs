@@ -32,9 +32,9 @@ use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::units::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::{LogicalUnit, need, one_stage};
+use crate::{LogicalUnit, one_stage, require_answer};
 
-const NEW_KEY: &str =
+const NEW_KEY_NOTICE: &str =
     "* cluster.key was replaced; save the new one with `gantry state export --cluster-key`";
 
 /// The nodes and certificate authorities that take part in a renewal.
@@ -66,7 +66,7 @@ impl LogicalUnit for ClusterRenewCrypto {
     type Plan = Plan;
     const ON_MASTER_ONLY: bool = true;
 
-    fn arguments(&self) -> Result<(), Fault> {
+    fn check_arguments(&self) -> Result<(), Fault> {
         let refuse = |text: &str| Err(Fault::new(FaultCode::WrongInput, text));
         if self.renew_ssh_keys || self.ssh_key_type.is_some() || self.ssh_key_bits.is_some() {
             return refuse(
@@ -97,8 +97,8 @@ impl LogicalUnit for ClusterRenewCrypto {
         };
         let mut successor = None;
         if self.cluster_certificate {
-            may_replace_authority(state)?;
-            successor = Some(need(facts, master, &TypedQuery::new_authority())?.clone());
+            check_can_replace_ca(state)?;
+            successor = Some(require_answer(facts, master, &TypedQuery::new_authority())?.clone());
         }
         let others = state.nodes.values().filter(|node| node.uuid != master.uuid);
         let (offline, online): (Vec<_>, Vec<_>) = others.partition(|node| node.offline);
@@ -116,30 +116,30 @@ impl LogicalUnit for ClusterRenewCrypto {
     /// The pending nodes are known only after all renewal steps have run.
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
         let Some((successor, secret)) = &plan.successor else {
-            return renewals(plan, &plan.signing);
+            return renewal_steps(plan, &plan.signing);
         };
-        let mut steps = vec![add_authority(plan, successor, secret)];
+        let mut steps = vec![add_ca_step(plan, successor, secret)];
         let both = format!("{}{}", plan.signing.certificate, successor.certificate);
         let online_nodes = std::iter::once(&plan.master).chain(&plan.nodes);
-        steps.extend(online_nodes.map(|node| believe(plan, node, &both, "both authorities")));
-        steps.push(switch(plan, successor));
-        steps.extend(renewals(plan, successor));
-        let pending = not_renewed(plan, done);
-        steps.push(retire(plan, &pending));
+        steps.extend(online_nodes.map(|node| trust_step(plan, node, &both, "both authorities")));
+        steps.push(switch_ca_step(plan, successor));
+        steps.extend(renewal_steps(plan, successor));
+        let pending = pending_nodes(plan, done);
+        steps.push(retire_ca_step(plan, &pending));
         let renewed = std::iter::once(&plan.master)
             .chain(&plan.nodes)
             .filter(|node| !pending.contains(&node.uuid));
         let new_only = &successor.certificate;
         steps.extend(renewed.map(|node| {
             // The old CA is retired, so nothing can be rolled back any more.
-            let step = believe(plan, node, new_only, "only the new authority");
+            let step = trust_step(plan, node, new_only, "only the new authority");
             step.may_fail().undone_by(None)
         }));
         steps
     }
 }
 
-fn believe(plan: &Plan, node: &Member, bundle: &str, what: &str) -> Step {
+fn trust_step(plan: &Plan, node: &Member, bundle: &str, what: &str) -> Step {
     let call = |bundle: &str| StepAction::call(node.uuid, NodeTrust { bundle: bundle.to_owned() });
     let name = format!("node {} believes {what}", node.name);
     let line = plan.verbose.then(|| format!("  {name}"));
@@ -158,7 +158,7 @@ fn member(node: &Arc<Node>) -> Member {
 ///
 /// # Errors
 /// `WrongState` if a rotation is running, or nodes still have certificates from the previous CA.
-pub fn may_replace_authority(state: &ClusterState) -> Result<(), Fault> {
+pub fn check_can_replace_ca(state: &ClusterState) -> Result<(), Fault> {
     if state.trust.other.is_some() {
         let text = "the authority is already being replaced";
         return Err(Fault::new(FaultCode::WrongState, text).retry_later());
@@ -173,11 +173,11 @@ pub fn may_replace_authority(state: &ClusterState) -> Result<(), Fault> {
     Err(Fault::new(FaultCode::WrongState, text))
 }
 
-fn trust(change: TrustChange) -> StepAction {
+fn trust_action(change: TrustChange) -> StepAction {
     StepAction::change(ConfigDelta::Trust(Box::new(change)))
 }
 
-fn add_authority(plan: &Plan, successor: &CaRecord, secret: &SealedSecret) -> Step {
+fn add_ca_step(plan: &Plan, successor: &CaRecord, secret: &SealedSecret) -> Step {
     let authority = successor.clone();
     let secret = secret.clone();
     let fingerprint = successor.fingerprint.clone();
@@ -186,21 +186,24 @@ fn add_authority(plan: &Plan, successor: &CaRecord, secret: &SealedSecret) -> St
         [] => String::new(),
         names => format!(" (offline, will renew when they are back: {})", names.join(", ")),
     };
-    Step::new("add the new authority", trust(TrustChange::AuthorityAdd { authority, secret }))
-        .undone_by(trust(TrustChange::AuthorityDrop { fingerprint }))
-        .with_message(format!("* replacing the cluster's authority{offline_note}\n{NEW_KEY}"))
+    Step::new(
+        "add the new authority",
+        trust_action(TrustChange::AuthorityAdd { authority, secret }),
+    )
+    .undone_by(trust_action(TrustChange::AuthorityDrop { fingerprint }))
+    .with_message(format!("* replacing the cluster's authority{offline_note}\n{NEW_KEY_NOTICE}"))
 }
 
-fn switch(plan: &Plan, successor: &CaRecord) -> Step {
+fn switch_ca_step(plan: &Plan, successor: &CaRecord) -> Step {
     let to = |authority: &CaRecord| {
-        trust(TrustChange::AuthoritySwitch { fingerprint: authority.fingerprint.clone() })
+        trust_action(TrustChange::AuthoritySwitch { fingerprint: authority.fingerprint.clone() })
     };
     Step::new("sign with the new authority", to(successor)).undone_by(to(&plan.signing))
 }
 
 /// The master renews last: while it has its old certificate, nodes that missed the new trust bundle
 /// can still reach it.
-fn renewals(plan: &Plan, authority: &CaRecord) -> Vec<Step> {
+fn renewal_steps(plan: &Plan, authority: &CaRecord) -> Vec<Step> {
     let order = plan.nodes.iter().chain(std::iter::once(&plan.master));
     // There is no undo: a newer certificate does a node no harm.
     let step = |node: &Member| {
@@ -217,7 +220,7 @@ fn renewals(plan: &Plan, authority: &CaRecord) -> Vec<Step> {
 }
 
 /// Returns the nodes that are not known to have a new certificate.
-fn not_renewed(plan: &Plan, done: &[StepRecord]) -> BTreeSet<NodeUuid> {
+fn pending_nodes(plan: &Plan, done: &[StepRecord]) -> BTreeSet<NodeUuid> {
     let has_renewed = |node: &&Member| {
         done.iter().any(|record| {
             let StepAction::Call { node: called, call } = &record.step.act else { return false };
@@ -230,7 +233,7 @@ fn not_renewed(plan: &Plan, done: &[StepRecord]) -> BTreeSet<NodeUuid> {
     unconfirmed.chain(&plan.offline).map(|node| node.uuid).collect()
 }
 
-fn retire(plan: &Plan, pending: &BTreeSet<NodeUuid>) -> Step {
+fn retire_ca_step(plan: &Plan, pending: &BTreeSet<NodeUuid>) -> Step {
     let fingerprint = plan.signing.fingerprint.clone();
     let names: Vec<&str> = plan
         .nodes
@@ -246,7 +249,8 @@ fn retire(plan: &Plan, pending: &BTreeSet<NodeUuid>) -> Step {
             names.join(", ")
         ),
     };
-    let action = trust(TrustChange::AuthorityRetire { fingerprint, pending: pending.clone() });
+    let action =
+        trust_action(TrustChange::AuthorityRetire { fingerprint, pending: pending.clone() });
     Step::new("retire the old authority", action).settles().with_message(line)
 }
 

@@ -19,7 +19,7 @@ use gantry_model::verify::{DiskDefect, HealthCheck};
 use serde::{Deserialize, Serialize};
 
 use crate::steps::guest;
-use crate::verify::{Depth, Evidence};
+use crate::verify::{CheckDepth, Evidence};
 use crate::{LogicalUnit, log_entry, one_stage, verify};
 
 /// The size corrections, and the lines that report them in the job log.
@@ -31,7 +31,7 @@ pub struct Plan {
     rows: Vec<ResizedDisk>,
 }
 
-fn instances<'a>(
+fn selected_instances<'a>(
     op: &ClusterRepairDiskSizes,
     state: &'a ClusterState,
 ) -> Result<Vec<&'a Arc<Instance>>, Fault> {
@@ -77,7 +77,7 @@ fn real_size(
     let mut sizes = Vec::new();
     for uuid in instance.nodes() {
         let node = state.name_of_node(uuid);
-        let Some(examined) = evidence.examined.get(&uuid) else {
+        let Some(examined) = evidence.health_checks.get(&uuid) else {
             return Err(SkipReason::NodeOffline { node });
         };
         if let Some(reason) = examined.failure() {
@@ -109,7 +109,7 @@ impl LogicalUnit for ClusterRepairDiskSizes {
     type Plan = Plan;
 
     fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
-        instances(self, state)?;
+        selected_instances(self, state)?;
         let all_instances = self.instances.is_empty().then(|| LockName::set(LockLevel::Instance));
         let names = self.instances.iter().map(LockName::instance).chain(all_instances);
         Ok(one_stage(names.map(|name| (name, LockMode::Exclusive))))
@@ -118,7 +118,7 @@ impl LogicalUnit for ClusterRepairDiskSizes {
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let mut checks = BTreeMap::<NodeUuid, HealthCheck>::new();
         let is_online = |node: &NodeUuid| state.nodes.get(node).is_some_and(|node| !node.offline);
-        for instance in instances(self, state)? {
+        for instance in selected_instances(self, state)? {
             for node in instance.nodes().filter(is_online) {
                 // Looking up a provider's disk attaches it, so do that only for named instances.
                 let should_examine = |disk: &Volume| {
@@ -136,9 +136,9 @@ impl LogicalUnit for ClusterRepairDiskSizes {
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
-        let evidence = Evidence::of_facts(state, facts, Depth::Live);
+        let evidence = Evidence::from_facts(state, facts, CheckDepth::Live);
         let mut plan = Plan::default();
-        for instance in instances(self, state)? {
+        for instance in selected_instances(self, state)? {
             for disk in &instance.disks {
                 let subject = || format!("Disk {} of instance {}", disk.index, instance.name);
                 let size = real_size(state, &evidence, instance, disk).and_then(|size| {
@@ -185,7 +185,7 @@ impl LogicalUnit for ClusterRepairDiskSizes {
     fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
         if plan.changes.is_empty() {
             return Vec::from_iter(
-                plan.lines.first().map(|_| verify::report("report", &plan.lines)),
+                plan.lines.first().map(|_| verify::report_step("report", &plan.lines)),
             );
         }
         let step = Step::new("record the sizes", StepAction::Config(plan.changes.clone()));

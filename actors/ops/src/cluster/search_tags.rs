@@ -5,11 +5,11 @@ use gantry_model::errors::Fault;
 use gantry_model::opcodes::{TagMatch, TagsSearch};
 use gantry_model::rpc::facts::Facts;
 
-use crate::read_only::Inquiry;
+use crate::read_only::ReadOnlyOpcode;
 use crate::wrong_input;
 
-impl Inquiry for TagsSearch {
-    fn answer(&self, state: &ClusterState, _facts: &Facts) -> Result<Self::Output, Fault> {
+impl ReadOnlyOpcode for TagsSearch {
+    fn compute(&self, state: &ClusterState, _facts: &Facts) -> Result<Self::Output, Fault> {
         let pattern = gantry_model::query::Pattern::new(&self.pattern).map_err(wrong_input)?;
         let hits = gantry_engine::query::search_tags(state, &pattern).into_iter();
         Ok(hits.map(|hit| TagMatch { path: hit.path, tag: hit.tag }).collect())

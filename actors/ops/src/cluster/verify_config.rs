@@ -10,7 +10,7 @@ use gantry_model::opcodes::ClusterVerifyConfig;
 use gantry_model::rpc::facts::Facts;
 use gantry_model::verify::ReportOptions;
 
-use crate::verify::Work;
+use crate::verify::ActiveChanges;
 use crate::{LogicalUnit, one_stage, verify};
 
 impl LogicalUnit for ClusterVerifyConfig {
@@ -30,14 +30,18 @@ impl LogicalUnit for ClusterVerifyConfig {
             verbose: self.verbose,
             simulate_errors: self.debug_simulate_errors,
         };
-        let mut part = verify::config(state, &Work::default().and(state), facts.now)?;
-        verify::shorten(&mut part);
+        let mut part = verify::check_config(
+            state,
+            &ActiveChanges::default().with_running_jobs(state),
+            facts.now,
+        )?;
+        verify::truncate_findings(&mut part);
         wording.apply(&mut part);
         Ok((wording.format_part(&part, facts.now), part.is_healthy()))
     }
 
     fn steps(&self, (lines, _): &Self::Plan, _done: &[StepRecord]) -> Vec<Step> {
-        vec![verify::report("report the findings", lines)]
+        vec![verify::report_step("report the findings", lines)]
     }
 
     fn result(

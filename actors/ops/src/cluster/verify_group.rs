@@ -13,7 +13,7 @@ use gantry_model::verify::{Code, Finding, Problem, ReportOptions, VerifyReportPa
 use serde::{Deserialize, Serialize};
 
 use crate::steps::guest;
-use crate::verify::{Depth, Evidence};
+use crate::verify::{CheckDepth, Evidence};
 use crate::{Hook, HookEnv, HookObject, LogicalUnit, hooks, verify};
 
 const HOOK: &str = "cluster-verify";
@@ -69,8 +69,8 @@ impl LogicalUnit for ClusterVerifyGroup {
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-        let nodes = verify::nodes_of(state, state.find_group(&self.group_name)?.uuid);
-        let mut queries = Evidence::queries(state, Depth::Live, &nodes);
+        let nodes = verify::involved_nodes(state, state.find_group(&self.group_name)?.uuid);
+        let mut queries = Evidence::queries(state, CheckDepth::Live, &nodes);
         let scripts = |node| (node, TypedQuery::hooks(HOOK).into());
         queries.extend(online_nodes(self, state)?.into_iter().map(scripts));
         Ok(queries)
@@ -79,29 +79,30 @@ impl LogicalUnit for ClusterVerifyGroup {
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
         let cluster = guest::cluster(state)?;
         let group = state.find_group(&self.group_name)?.uuid;
-        let evidence = Evidence::of_facts(state, facts, Depth::Live);
-        let mut part = verify::groups(state, &evidence, Some(group))?.pop().unwrap_or_default();
-        verify::shorten(&mut part);
+        let evidence = Evidence::from_facts(state, facts, CheckDepth::Live);
+        let mut part =
+            verify::check_groups(state, &evidence, Some(group))?.pop().unwrap_or_default();
+        verify::truncate_findings(&mut part);
         wording(self).apply(&mut part);
         let mut lines = wording(self).format_part(&part, facts.now);
         lines.extend((!part.nodes.is_empty()).then(|| "* Hooks Results".to_owned()));
-        let env = HookEnv::about(&cluster.name).set("CLUSTER_TAGS", cluster.tags.join(" "));
+        let env = HookEnv::for_target(&cluster.name).set("CLUSTER_TAGS", cluster.tags.join(" "));
         let env = state.nodes_in(group).fold(env, |env, node| {
             env.set(format!("NODE_TAGS_{}", node.name), node.tags.join(" "))
         });
-        let hook = Hook::on(HOOK, HookObject::Cluster, online_nodes(self, state)?);
-        let hooks = hooks::as_own_steps(&self.clone().into(), &hook, env, state, facts);
+        let hook = Hook::on_nodes(HOOK, HookObject::Cluster, online_nodes(self, state)?);
+        let hooks = hooks::plan_post_scripts(&self.clone().into(), &hook, env, state, facts);
         Ok(Plan { lines, is_good: part.is_healthy(), hooks })
     }
 
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
-        let mut steps = vec![verify::report("report the findings", &plan.lines)];
+        let mut steps = vec![verify::report_step("report the findings", &plan.lines)];
         steps.extend(plan.hooks.runs.iter().map(|run| plan.hooks.step(run)));
         let failed = failed_hooks(self, plan, done).findings;
         if !failed.is_empty() {
             let lines: Vec<_> =
                 failed.iter().map(|finding| wording(self).format_finding(finding)).collect();
-            steps.push(verify::report("report the failed scripts", &lines));
+            steps.push(verify::report_step("report the failed scripts", &lines));
         }
         steps
     }

@@ -17,7 +17,7 @@ impl LogicalUnit for GroupAdd {
     /// The new group.
     type Plan = NodeGroup;
 
-    fn arguments(&self) -> Result<(), Fault> {
+    fn check_arguments(&self) -> Result<(), Fault> {
         super::check_new_name("group_name", self.group_name.as_str())
     }
 
@@ -33,8 +33,9 @@ impl LogicalUnit for GroupAdd {
             return Err(Fault::new(FaultCode::AlreadyExists, text));
         }
         let cluster = guest::cluster(state)?;
-        let settings = super::changed(&self.clone().into(), cluster, GroupSettings::default())?;
-        let uuid = GroupUuid(guest::derived(facts, "group", 0));
+        let settings =
+            super::apply_changes(&self.clone().into(), cluster, GroupSettings::default())?;
+        let uuid = GroupUuid(guest::derive_uuid(facts, "group", 0));
         Ok(NodeGroup { settings, ..NodeGroup::new(uuid, name.clone(), facts.now) })
     }
 

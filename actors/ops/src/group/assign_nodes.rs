@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::steps::guest;
 use crate::steps::policy::check_networks;
-use crate::{LogicalUnit, node, one_stage, some_names, wrong_input, wrong_state};
+use crate::{LogicalUnit, format_names, node, one_stage, wrong_input, wrong_state};
 
 /// The nodes to move, and their new group.
 #[derive(Serialize, Deserialize)]
@@ -27,14 +27,14 @@ pub struct Plan {
     warning: Option<String>,
 }
 
-fn named(op: &GroupAssignNodes, state: &ClusterState) -> Result<BTreeSet<NodeUuid>, Fault> {
+fn find_nodes(op: &GroupAssignNodes, state: &ClusterState) -> Result<BTreeSet<NodeUuid>, Fault> {
     op.nodes.iter().map(|name| node::find(state, name).map(|node| node.uuid)).collect()
 }
 
 impl LogicalUnit for GroupAssignNodes {
     type Plan = Plan;
 
-    fn arguments(&self) -> Result<(), Fault> {
+    fn check_arguments(&self) -> Result<(), Fault> {
         if self.nodes.is_empty() {
             return Err(wrong_input("nodes: no node is given"));
         }
@@ -44,12 +44,12 @@ impl LogicalUnit for GroupAssignNodes {
     /// Locks all groups, because the nodes' current groups could change before the locks are held.
     fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
         let groups = (LockName::set(LockLevel::Nodegroup), LockMode::Exclusive);
-        Ok(one_stage(guest::node_locks(named(self, state)?.into_iter()).chain([groups])))
+        Ok(one_stage(guest::node_locks(find_nodes(self, state)?.into_iter()).chain([groups])))
     }
 
     fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<Plan, Fault> {
         let group = super::find(state, &self.group_name)?;
-        let mut nodes = named(self, state)?;
+        let mut nodes = find_nodes(self, state)?;
         nodes.retain(|node| state.group_of(*node) != Some(group.uuid));
         let defaults = Defaults { cluster: guest::cluster(state)?, group: Some(group) };
         for instance in state.instances.values() {
@@ -65,7 +65,7 @@ impl LogicalUnit for GroupAssignNodes {
                     && new_group_of(instance.primary) != new_group_of(secondary)
             })
         });
-        let warning = match some_names(split.map(|instance| &instance.name)) {
+        let warning = match format_names(split.map(|instance| &instance.name)) {
             Some(names) if !self.force => {
                 return Err(wrong_state(format!(
                     "The following instances get split by this change and --force was not given: \

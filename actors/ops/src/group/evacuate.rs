@@ -9,23 +9,26 @@ use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::opcodes::{Dependency, EvacuationMode, GroupEvacuate, SubmittedJobs};
 use gantry_model::rpc::facts::{FactQuery, Facts};
 
-use crate::steps::allocator::{Leaving, check_iallocator, node_queries};
+use crate::steps::allocator::{Evacuation, check_iallocator, node_queries};
 use crate::steps::evacuation;
 use crate::steps::follow_ups::FollowUps;
 use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, first_stage, last_stage};
 
-fn leaving<'a>(op: &GroupEvacuate, state: &'a ClusterState) -> Result<Leaving<'a>, Fault> {
+fn evacuation_request<'a>(
+    op: &GroupEvacuate,
+    state: &'a ClusterState,
+) -> Result<Evacuation<'a>, Fault> {
     let group = super::find(state, &op.group_name)?.uuid;
     let groups = Some(evacuation::target_groups(state, Some(group), &op.target_groups)?);
     let instances = state.instances_in(group).map(AsRef::as_ref).collect();
-    Ok(Leaving { instances, mode: EvacuationMode::All, groups, ignore_ratios: false })
+    Ok(Evacuation { instances, mode: EvacuationMode::All, groups, ignore_ratios: false })
 }
 
 impl LogicalUnit for GroupEvacuate {
     type Plan = FollowUps;
     const UPDATES_CONFIG: bool = false;
 
-    fn arguments(&self) -> Result<(), Fault> {
+    fn check_arguments(&self) -> Result<(), Fault> {
         check_iallocator(self.iallocator.as_ref(), &[])
     }
 
@@ -42,12 +45,17 @@ impl LogicalUnit for GroupEvacuate {
     }
 
     fn more_facts(&self, state: &ClusterState, facts: &Facts) -> Vec<(NodeUuid, FactQuery)> {
-        evacuation::more_facts(self.iallocator.as_ref(), state, facts, leaving(self, state))
+        evacuation::more_facts(
+            self.iallocator.as_ref(),
+            state,
+            facts,
+            evacuation_request(self, state),
+        )
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<FollowUps, Fault> {
         let iallocator = self.iallocator.as_ref();
-        let request = leaving(self, state)?;
+        let request = evacuation_request(self, state)?;
         let mut plan = evacuation::plan(iallocator, state, facts, request, self.force_failover)?;
         let later = plan.jobs.iter_mut().skip(1).filter(|_| self.sequential);
         for op in later.flat_map(|job| &mut job.ops) {
@@ -59,11 +67,11 @@ impl LogicalUnit for GroupEvacuate {
     fn hook(&self, state: &ClusterState, _plan: Option<&FollowUps>) -> Option<Hook> {
         let members = state.nodes_in(super::find(state, &self.group_name).ok()?.uuid);
         let nodes = state.master.into_iter().chain(members.map(|node| node.uuid));
-        Some(Hook::on("group-evacuate", HookObject::Group, nodes.collect()))
+        Some(Hook::on_nodes("group-evacuate", HookObject::Group, nodes.collect()))
     }
 
     fn hook_env(&self, states: &HookStates<'_>, _plan: &FollowUps) -> HookEnv {
-        let groups = evacuation::listed(leaving(self, states.before));
+        let groups = evacuation::format_target_groups(evacuation_request(self, states.before));
         super::hook_env(&self.group_name).set("TARGET_GROUPS", groups)
     }
 

@@ -37,7 +37,7 @@ fn lock(state: &ClusterState, name: &GroupName) -> Result<LockStage, Fault> {
 }
 
 fn hook_env(name: &GroupName) -> HookEnv {
-    HookEnv::about(name).set("GROUP_NAME", name)
+    HookEnv::for_target(name).set("GROUP_NAME", name)
 }
 
 /// Commands accept UUIDs as well as names, so a name must not look like a UUID.
@@ -49,7 +49,7 @@ pub(super) fn check_new_name(field: &str, name: &str) -> Result<(), Fault> {
 }
 
 /// Returns `settings` with the opcode's changes applied.
-fn changed(
+fn apply_changes(
     op: &GroupSetParams,
     cluster: &Cluster,
     mut settings: GroupSettings,
@@ -64,7 +64,7 @@ fn changed(
         op.disk_state.as_ref(),
     )?;
     if let Some(change) = op.ipolicy.clone() {
-        settings.policy = change.over(settings.policy);
+        settings.policy = change.apply_to(settings.policy);
         check_templates(cluster, settings.policy.disk_templates.as_deref().unwrap_or_default())?;
         match settings.policy.apply_limits_to(&cluster.policy).check() {
             // The standard instance spec belongs to the cluster and need not fit every group.

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::steps::guest;
-use crate::steps::policy::newly_violating;
+use crate::steps::policy::new_violations_warning;
 use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, wrong_input};
 
 /// The changed group, and a warning about instances that violate its new policy.
@@ -27,7 +27,7 @@ pub struct Plan {
 impl LogicalUnit for GroupSetParams {
     type Plan = Plan;
 
-    fn arguments(&self) -> Result<(), Fault> {
+    fn check_arguments(&self) -> Result<(), Fault> {
         if *self == Self::new(self.group_name.clone()) {
             Err(wrong_input("Please pass at least one modification"))
         } else {
@@ -42,12 +42,12 @@ impl LogicalUnit for GroupSetParams {
     fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<Plan, Fault> {
         let cluster = guest::cluster(state)?;
         let group = super::find(state, &self.group_name)?;
-        let settings = super::changed(self, cluster, group.settings.clone())?;
+        let settings = super::apply_changes(self, cluster, group.settings.clone())?;
         let old = group.settings.policy.apply_limits_to(&cluster.policy);
         let new = settings.policy.apply_limits_to(&cluster.policy);
         let instances =
             state.instances_in(group.uuid).map(|instance| (instance.as_ref(), &old, &new));
-        let warning = newly_violating(instances, cluster);
+        let warning = new_violations_warning(instances, cluster);
         Ok(Plan { group: NodeGroup { settings, ..group.clone() }, warning })
     }
 

@@ -9,7 +9,7 @@ use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::opcodes::GroupRemove;
 use gantry_model::rpc::facts::Facts;
 
-use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, some_names, wrong_state};
+use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, format_names, wrong_state};
 
 impl LogicalUnit for GroupRemove {
     type Plan = NodeGroup;
@@ -20,7 +20,7 @@ impl LogicalUnit for GroupRemove {
 
     fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<NodeGroup, Fault> {
         let group = super::find(state, &self.group_name)?;
-        match some_names(state.nodes_in(group.uuid).map(|node| &node.name)) {
+        match format_names(state.nodes_in(group.uuid).map(|node| &node.name)) {
             Some(nodes) => Err(wrong_state(format!(
                 "Group '{}' not empty, has the following nodes: {nodes}",
                 group.name

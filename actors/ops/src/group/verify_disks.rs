@@ -12,7 +12,7 @@ use gantry_model::opcodes::{DiskCheck, GroupVerifyDisks, MissingVolume};
 use gantry_model::rpc::facts::{FactQuery, Facts};
 use gantry_model::verify::DiskDefect;
 
-use crate::verify::{Depth, Evidence};
+use crate::verify::{CheckDepth, Evidence};
 use crate::{LogicalUnit, one_stage, verify};
 
 impl LogicalUnit for GroupVerifyDisks {
@@ -26,29 +26,29 @@ impl LogicalUnit for GroupVerifyDisks {
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-        let nodes = verify::nodes_of(state, state.find_group(&self.group_name)?.uuid);
-        Ok(Evidence::queries(state, Depth::Live, &nodes))
+        let nodes = verify::involved_nodes(state, state.find_group(&self.group_name)?.uuid);
+        Ok(Evidence::queries(state, CheckDepth::Live, &nodes))
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<DiskCheck, Fault> {
         let group = state.find_group(&self.group_name)?.uuid;
-        let evidence = Evidence::of_facts(state, facts, Depth::Live);
+        let evidence = Evidence::from_facts(state, facts, CheckDepth::Live);
         let mut node_errors = BTreeMap::new();
         let mut inactive = Vec::new();
         let mut missing = BTreeMap::new();
-        for (node, examined) in &evidence.examined {
+        for (node, examined) in &evidence.health_checks {
             if let Some(reason) = examined.failure() {
                 node_errors.insert(state.name_of_node(*node), reason.to_owned());
             }
         }
-        let cut_off = disconnected_instances(state, &evidence.picture);
+        let cut_off = disconnected_instances(state, &evidence.observed);
         for instance in state.instances_in(group) {
-            if evidence.work.instances.contains(&instance.name) {
+            if evidence.active_changes.instances.contains(&instance.name) {
                 continue;
             }
             let mut lost = Vec::new();
             for node in instance.nodes() {
-                let Some(examined) = evidence.examined.get(&node) else { continue };
+                let Some(examined) = evidence.health_checks.get(&node) else { continue };
                 for disk in &instance.disks {
                     match examined.disks.get(&disk.uuid) {
                         Some(DiskDefect::Missing) => {

@@ -14,22 +14,22 @@ pub struct HookStates<'a> {
     pub before: &'a ClusterState,
     /// The state to describe: `before` for the `GANETI_` variables, and the projected state after
     /// the opcode for the `GANETI_POST_` variables.
-    pub now: &'a ClusterState,
+    pub current: &'a ClusterState,
 }
 
 impl HookStates<'_> {
     /// Returns the variables of an instance, from the earlier state if it has been removed.
     pub(crate) fn instance(&self, name: &InstanceName) -> HookEnv {
-        let found = [self.now, self.before]
+        let found = [self.current, self.before]
             .into_iter()
             .find_map(|state| Some((state, state.instance_by_name(name)?)));
-        found.map(|(state, instance)| HookEnv::of_instance(state, instance)).unwrap_or_default()
+        found.map(|(state, instance)| HookEnv::for_instance(state, instance)).unwrap_or_default()
     }
 
     /// Returns the variables of the cluster, from the earlier state because it may be destroyed.
     pub(crate) fn cluster(&self) -> HookEnv {
         let name = self.before.cluster.as_ref().map(|cluster| cluster.name.to_string());
-        HookEnv::about(name.unwrap_or_default())
+        HookEnv::for_target(name.unwrap_or_default())
     }
 }
 
@@ -39,7 +39,7 @@ pub struct HookEnv(BTreeMap<String, String>);
 
 impl HookEnv {
     /// Creates an environment with `OP_TARGET`, the object of the opcode.
-    pub(crate) fn about(target: impl ToString) -> Self {
+    pub(crate) fn for_target(target: impl ToString) -> Self {
         Self::default().set("OP_TARGET", target)
     }
 
@@ -56,12 +56,12 @@ impl HookEnv {
     }
 
     /// Sets a variable to `True` or `False`.
-    pub(crate) fn flag(self, name: &str, flag: bool) -> Self {
-        self.choice(name, Some(flag))
+    pub(crate) fn set_flag(self, name: &str, flag: bool) -> Self {
+        self.set_optional_flag(name, Some(flag))
     }
 
     /// Sets a variable to `True`, `False` or `None`.
-    pub(crate) fn choice(self, name: &str, flag: Option<bool>) -> Self {
+    pub(crate) fn set_optional_flag(self, name: &str, flag: Option<bool>) -> Self {
         let word = match flag {
             Some(true) => "True",
             Some(false) => "False",
@@ -71,19 +71,19 @@ impl HookEnv {
     }
 
     /// Returns the variables with `prefix` before each name.
-    pub(super) fn named(self, prefix: &str) -> BTreeMap<String, String> {
+    pub(super) fn into_prefixed(self, prefix: &str) -> BTreeMap<String, String> {
         self.0.into_iter().map(|(name, value)| (format!("{prefix}{name}"), value)).collect()
     }
 
     /// Builds all variables of an instance, including the values that it inherits from the cluster.
-    pub(crate) fn of_instance(state: &ClusterState, instance: &Instance) -> Self {
+    pub(crate) fn for_instance(state: &ClusterState, instance: &Instance) -> Self {
         let Some(defaults) = state.defaults_on(instance.primary) else { return Self::default() };
         let cluster = defaults.cluster;
-        let beparams = instance.beparams.over(&cluster.beparams);
+        let beparams = instance.beparams.apply_to(&cluster.beparams);
         let hvparams = cluster.hvparams_of(instance);
         let secondary = instance.secondary.map(|node| state.name_of_node(node));
         let secondary = secondary.unwrap_or_default();
-        let mut env = Self::about(&instance.name)
+        let mut env = Self::for_target(&instance.name)
             .set("INSTANCE_NAME", &instance.name)
             .set("INSTANCE_PRIMARY", state.name_of_node(instance.primary))
             // Ganeti sets the first name, but its manual documents the second.

@@ -11,14 +11,14 @@ use gantry_model::rpc::facts::Fact;
 use serde_json::json;
 
 use super::*;
-use crate::rig::{Rig, journal, node_id, node_name};
+use crate::rig::{Fixture, node_id, node_name, run_to_end};
 use crate::samples;
 
 /// Summarizes steps as `DIRECTORY NODE` for each hook run, and one `-` for the opcode's own steps.
-fn course(steps: &[StepRecord]) -> Vec<String> {
+fn summarize(steps: &[StepRecord]) -> Vec<String> {
     let mut summary: Vec<String> = Vec::new();
     for record in steps {
-        let entry = match run_of(&record.step) {
+        let entry = match as_hook_call(&record.step) {
             Some((node, call)) => {
                 let number = (1..10).find(|number| node_id(*number) == node).expect("a node");
                 format!("{} {number}", call.phase.directory(&call.hook))
@@ -32,7 +32,7 @@ fn course(steps: &[StepRecord]) -> Vec<String> {
     summary
 }
 
-fn run_of(step: &Step) -> Option<(NodeUuid, &NodeRunHooks)> {
+fn as_hook_call(step: &Step) -> Option<(NodeUuid, &NodeRunHooks)> {
     let StepAction::Call { node, call } = &step.act else { return None };
     match call.as_ref() {
         NodeCall::NodeRunHooks(call) => Some((*node, call)),
@@ -40,26 +40,30 @@ fn run_of(step: &Step) -> Option<(NodeUuid, &NodeRunHooks)> {
     }
 }
 
-fn with_scripts(fixture: Rig) -> Rig {
-    Rig { scripts: samples::scripts(), ..fixture }
+fn with_scripts(fixture: Fixture) -> Fixture {
+    Fixture { hook_scripts: samples::hook_scripts(), ..fixture }
 }
 
-fn planned(fixture: &Rig, op: impl Into<OpCode>) -> (OpCode, PlanRecord) {
+fn plan_op(fixture: &Fixture, op: impl Into<OpCode>) -> (OpCode, PlanRecord) {
     let op = op.into();
     let plan = fixture.check(&op).expect("not refused");
     (op, plan)
 }
 
-fn course_of(fixture: Rig, op: impl Into<OpCode>) -> Vec<String> {
-    let (op, plan) = planned(&with_scripts(fixture), op);
-    course(&journal(&op, &plan).0)
+fn hook_order(fixture: Fixture, op: impl Into<OpCode>) -> Vec<String> {
+    let (op, plan) = plan_op(&with_scripts(fixture), op);
+    summarize(&run_to_end(&op, &plan).0)
 }
 
 /// Returns the environment of the scripts in `directory`.
-fn told(fixture: &Rig, op: impl Into<OpCode>, directory: &str) -> BTreeMap<String, String> {
-    let (op, plan) = planned(fixture, op);
-    let (steps, _) = journal(&op, &plan);
-    let calls = steps.iter().filter_map(|record| Some(run_of(&record.step)?.1));
+fn script_env(
+    fixture: &Fixture,
+    op: impl Into<OpCode>,
+    directory: &str,
+) -> BTreeMap<String, String> {
+    let (op, plan) = plan_op(fixture, op);
+    let (steps, _) = run_to_end(&op, &plan);
+    let calls = steps.iter().filter_map(|record| Some(as_hook_call(&record.step)?.1));
     let mut matching = calls.filter(|call| call.phase.directory(&call.hook) == directory);
     matching.next().expect("it runs").env.clone()
 }
@@ -75,7 +79,7 @@ fn scripts_run_around_the_steps_of_the_unit_where_ganeti_runs_them() {
         "instance-start-post.d 2",
         "config-update-post.d 1",
     ];
-    assert_eq!(course_of(Rig::with_instance(), samples::startup()), start);
+    assert_eq!(hook_order(Fixture::with_instance(), samples::startup()), start);
     let remove = [
         "instance-remove-pre.d 1",
         "-",
@@ -83,19 +87,20 @@ fn scripts_run_around_the_steps_of_the_unit_where_ganeti_runs_them() {
         "instance-remove-post.d 2",
         "config-update-post.d 1",
     ];
-    assert_eq!(course_of(Rig::with_running(), samples::remove()), remove);
+    assert_eq!(hook_order(Fixture::with_running(), samples::remove()), remove);
     let tags = ["-", "config-update-post.d 1"];
-    assert_eq!(course_of(Rig::with_instance(), samples::set_tags()), tags, "it has no hook");
-    assert_eq!(course_of(Rig::new(), samples::delay()), ["-"], "it changes nothing");
+    assert_eq!(hook_order(Fixture::with_instance(), samples::set_tags()), tags, "it has no hook");
+    assert_eq!(hook_order(Fixture::new(), samples::delay()), ["-"], "it changes nothing");
 }
 
 // covers: X108
 #[test]
 fn group_rename_scripts_get_the_old_and_the_new_name() {
-    let order = course_of(Rig::new(), samples::rename_group());
+    let order = hook_order(Fixture::new(), samples::rename_group());
     let nodes = [1, 2, 3].map(|node| format!("group-rename-pre.d {node}"));
     assert_eq!(order[..3], nodes);
-    let env = told(&with_scripts(Rig::new()), samples::rename_group(), "group-rename-post.d");
+    let env =
+        script_env(&with_scripts(Fixture::new()), samples::rename_group(), "group-rename-post.d");
     let names = ["OBJECT_TYPE", "OP_TARGET", "OLD_NAME", "NEW_NAME"];
     let values = names.map(|name| env[&format!("GANETI_{name}")].as_str());
     assert_eq!(values, ["GROUP", "default", "default", "rack1"]);
@@ -113,27 +118,27 @@ fn a_leaving_node_runs_its_post_scripts_before_it_leaves() {
         "node-remove-post.d 2",
         "config-update-post.d 1",
     ];
-    assert_eq!(course_of(Rig::new(), samples::remove_node(3)), remove);
+    assert_eq!(hook_order(Fixture::new(), samples::remove_node(3)), remove);
     let destroy = gantry_model::opcodes::ClusterDestroy {};
-    assert_eq!(course_of(Rig::alone(), destroy), ["cluster-destroy-post.d 1", "-"]);
+    assert_eq!(hook_order(Fixture::single_node(), destroy), ["cluster-destroy-post.d 1", "-"]);
 }
 
 // covers: X123 X124
 #[test]
 fn pre_and_post_scripts_of_a_migration_get_the_same_node_variables() {
     let fixture = with_scripts(samples::with_mirrored());
-    let failover = course_of(fixture.clone(), samples::failover());
+    let failover = hook_order(fixture.clone(), samples::failover());
     assert_eq!(failover[..3], ["instance-failover-pre.d 1", "instance-failover-pre.d 3", "-"]);
     assert_eq!(failover[4..6], ["instance-failover-post.d 2", "instance-failover-post.d 3"]);
     for phase in ["pre", "post"] {
-        let env = told(&fixture, samples::migrate(), &format!("instance-migrate-{phase}.d"));
+        let env = script_env(&fixture, samples::migrate(), &format!("instance-migrate-{phase}.d"));
         let names = ["OLD_PRIMARY", "NEW_PRIMARY", "OLD_SECONDARY", "NEW_SECONDARY"];
         let values = names.map(|name| env[&format!("GANETI_{name}")].as_str());
         assert_eq!(values, ["node2", "node3", "node3", "node2"]);
         assert_eq!(env["GANETI_INSTANCE_PRIMARY"], "node2");
         assert_eq!(env["GANETI_MIGRATE_LIVE"], "True");
     }
-    let after = told(&fixture, samples::migrate(), "instance-migrate-post.d");
+    let after = script_env(&fixture, samples::migrate(), "instance-migrate-post.d");
     assert_eq!(after["GANETI_POST_INSTANCE_PRIMARY"], "node3");
     assert_eq!(after["GANETI_POST_INSTANCE_SECONDARIES"], "node2");
 }
@@ -141,9 +146,9 @@ fn pre_and_post_scripts_of_a_migration_get_the_same_node_variables() {
 // covers: X98
 #[test]
 fn nodes_without_scripts_and_unreachable_nodes_get_no_hook_steps() {
-    let (_, plan) = planned(&Rig::with_instance(), samples::startup());
+    let (_, plan) = plan_op(&Fixture::with_instance(), samples::startup());
     assert_eq!(plan.hooks, None);
-    let fixture = with_scripts(Rig::with_instance());
+    let fixture = with_scripts(Fixture::with_instance());
     let op = samples::startup().into();
     let mut facts = fixture.facts(&op).expect("facts");
     for (node, query, fact) in &mut facts.answers {
@@ -152,7 +157,7 @@ fn nodes_without_scripts_and_unreachable_nodes_get_no_hook_steps() {
         }
     }
     let plan = crate::check(&op, &fixture.state, &facts).expect("not refused");
-    let order = course(&journal(&op, &plan).0);
+    let order = summarize(&run_to_end(&op, &plan).0);
     assert!(order.iter().all(|run| !run.ends_with(" 2")), "{order:?}");
 }
 
@@ -160,10 +165,10 @@ fn nodes_without_scripts_and_unreachable_nodes_get_no_hook_steps() {
 #[test]
 fn grow_scripts_get_the_disk_and_the_amount() {
     let fixture = with_scripts(samples::with_mirrored());
-    let order = course_of(samples::with_mirrored(), samples::grow());
+    let order = hook_order(samples::with_mirrored(), samples::grow());
     assert_eq!(order[..3], [1, 2, 3].map(|node| format!("disk-grow-pre.d {node}")));
-    let before = told(&fixture, samples::grow(), "disk-grow-pre.d");
-    let after = told(&fixture, samples::grow(), "disk-grow-post.d");
+    let before = script_env(&fixture, samples::grow(), "disk-grow-pre.d");
+    let after = script_env(&fixture, samples::grow(), "disk-grow-post.d");
     let variable =
         |env: &BTreeMap<String, String>, name: &str| env[&format!("GANETI_{name}")].clone();
     for env in [&before, &after] {
@@ -179,13 +184,13 @@ fn grow_scripts_get_the_disk_and_the_amount() {
 #[test]
 fn a_node_runs_scripts_only_while_it_is_online() {
     let mut op = NodeSetParams { offline: Some(true), ..samples::modify_node(3) };
-    let going_offline = course_of(Rig::new(), op.clone());
+    let going_offline = hook_order(Fixture::new(), op.clone());
     assert_eq!(going_offline[..3], ["node-modify-pre.d 1", "-", "node-modify-post.d 1"]);
     assert_eq!(going_offline[3], "config-update-post.d 1");
-    let mut with_offline_node = Rig::new();
+    let mut with_offline_node = Fixture::new();
     with_offline_node.change_node(3, |node| node.offline = true);
     op.offline = Some(false);
-    let coming_online = course_of(with_offline_node, op);
+    let coming_online = hook_order(with_offline_node, op);
     let expected = ["node-modify-pre.d 1", "-", "node-modify-post.d 1", "node-modify-post.d 3"];
     assert_eq!(coming_online[..4], expected);
 }
@@ -202,9 +207,9 @@ fn a_node_cannot_veto_its_own_demotion() {
         NodeSetParams { master_candidate: Some(false), ..modify() },
     ];
     let pre_runs = |op: NodeSetParams| {
-        let mut fixture = Rig::new();
+        let mut fixture = Fixture::new();
         fixture.change_node(3, |node| node.master_candidate = true);
-        let order = course_of(fixture, op);
+        let order = hook_order(fixture, op);
         order.into_iter().filter(|run| run.starts_with("node-modify-pre")).collect::<Vec<_>>()
     };
     for op in demotions {
@@ -213,16 +218,16 @@ fn a_node_cannot_veto_its_own_demotion() {
     let promotion = NodeSetParams { vm_capable: Some(true), ..modify() };
     assert_eq!(pre_runs(promotion), ["node-modify-pre.d 1", "node-modify-pre.d 3"]);
     let set_offline = NodeSetParams { offline: Some(true), force: true, ..modify() };
-    let facts = Rig::new().facts(&set_offline.into()).expect("facts").answers;
+    let facts = Fixture::new().facts(&set_offline.into()).expect("facts").answers;
     assert!(facts.iter().all(|(node, _, _)| *node != node_id(3)), "it may be down: {facts:?}");
 }
 
 /// No other job runs while a node is removed, so an ordinary node must not delay the removal.
 #[test]
 fn scripts_of_ordinary_nodes_get_a_short_timeout_and_post_scripts_share_the_big_lock() {
-    let (op, plan) = planned(&with_scripts(Rig::new()), samples::remove_node(3));
-    let steps = journal(&op, &plan).0;
-    let runs = steps.iter().filter_map(|record| Some((&record.step, run_of(&record.step)?)));
+    let (op, plan) = plan_op(&with_scripts(Fixture::new()), samples::remove_node(3));
+    let steps = run_to_end(&op, &plan).0;
+    let runs = steps.iter().filter_map(|record| Some((&record.step, as_hook_call(&record.step)?)));
     let shared = vec![(LockName::bgl(), LockMode::Shared)];
     for (step, (node, call)) in runs {
         let is_after = call.phase == HookPhase::Post && node != node_id(3);
@@ -230,7 +235,7 @@ fn scripts_of_ordinary_nodes_get_a_short_timeout_and_post_scripts_share_the_big_
         let is_short = !is_after && node != node_id(1);
         assert_eq!(call.time, if is_short { HOOKS_TIMEOUT_EXCLUSIVE } else { HOOKS_TIMEOUT });
     }
-    let start = planned(&with_scripts(Rig::with_instance()), samples::startup()).1;
+    let start = plan_op(&with_scripts(Fixture::with_instance()), samples::startup()).1;
     let runs = start.hooks.expect("scripts").runs;
     assert!(runs.iter().all(|run| run.time == HOOKS_TIMEOUT), "other jobs keep running");
 }
@@ -244,8 +249,8 @@ fn denial(node: u8) -> HookFailure {
 // covers: Q3 C213
 #[test]
 fn denials_are_reported_after_all_pre_scripts_and_before_any_change() {
-    let (op, plan) = planned(&with_scripts(Rig::with_instance()), samples::startup());
-    let mut journal: Vec<StepRecord> = journal(&op, &plan).0.into_iter().take(2).collect();
+    let (op, plan) = plan_op(&with_scripts(Fixture::with_instance()), samples::startup());
+    let mut journal: Vec<StepRecord> = run_to_end(&op, &plan).0.into_iter().take(2).collect();
     let outcome = |node| NodeRunHooks::outcome(vec![denial(node)]);
     journal[0].result = Some(StepResult::Done(outcome(1)));
     let next = crate::next(&op, &plan, &journal[..1]).expect("the other node is asked, too");
@@ -259,8 +264,8 @@ fn denials_are_reported_after_all_pre_scripts_and_before_any_change() {
 // covers: X98
 #[test]
 fn an_unknown_outcome_is_a_denial_but_an_unreachable_node_is_not() {
-    let (op, plan) = planned(&with_scripts(Rig::with_instance()), samples::startup());
-    let mut journal: Vec<StepRecord> = journal(&op, &plan).0.into_iter().take(2).collect();
+    let (op, plan) = plan_op(&with_scripts(Fixture::with_instance()), samples::startup());
+    let mut journal: Vec<StepRecord> = run_to_end(&op, &plan).0.into_iter().take(2).collect();
     let failed = |code| Some(StepResult::Failed(Fault::new(code, "what happened")));
     journal[1].result = failed(FaultCode::NotDelivered);
     assert!(matches!(crate::next(&op, &plan, &journal), Ok(NextStep::Step(_))));
@@ -276,21 +281,22 @@ fn an_unknown_outcome_is_a_denial_but_an_unreachable_node_is_not() {
 
 #[test]
 fn config_update_scripts_do_not_run_without_a_change() {
-    let (op, plan) = planned(&with_scripts(Rig::with_running()), samples::reboot(RebootType::Soft));
-    let order = course(&journal(&op, &plan).0);
+    let (op, plan) =
+        plan_op(&with_scripts(Fixture::with_running()), samples::reboot(RebootType::Soft));
+    let order = summarize(&run_to_end(&op, &plan).0);
     assert_eq!(order.last().map(String::as_str), Some("instance-reboot-post.d 2"));
 }
 
 // covers: X96 X97 X119 Z5
 #[test]
 fn the_environment_of_a_start_matches_ganeti() {
-    let mut fixture = with_scripts(Rig::with_instance());
+    let mut fixture = with_scripts(Fixture::with_instance());
     let mut instance = fixture.instance().clone();
     instance.os = "debootstrap+default".into();
     instance.tags = vec!["blue".into(), "web".into()];
     instance.nics = vec![nic()];
     fixture.state.instances.insert(instance.uuid, instance.into());
-    let env = told(&fixture, samples::startup(), "instance-start-post.d");
+    let env = script_env(&fixture, samples::startup(), "instance-start-post.d");
     let disk = |idx: u32| {
         let path = format!("/srv/disks/web1/{idx}");
         [("DEV_TYPE", "file".to_owned()), ("DRIVER", "loop".into()), ("ID", path)]
@@ -298,7 +304,7 @@ fn the_environment_of_a_start_matches_ganeti() {
             .chain([("MODE", "rw".into()), ("SIZE", "1024".into())])
             .map(move |(name, value)| (format!("INSTANCE_DISK{idx}_{name}"), value))
     };
-    let mut expected: BTreeMap<String, String> = START
+    let mut expected: BTreeMap<String, String> = START_ENV
         .lines()
         .filter_map(|line| line.trim().split_once('='))
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
@@ -333,7 +339,7 @@ fn nic() -> Nic {
 }
 
 /// The environment that Ganeti 3.1 builds, plus `INSTANCE_SECONDARY`.
-const START: &str = "
+const START_ENV: &str = "
     CLUSTER=cluster.example
     FORCE=False
     INSTANCE_BE_always_failover=False
@@ -393,16 +399,16 @@ fn a_denial_is_shown_as_in_ganeti() {
 #[test]
 fn opcodes_without_updates_config_do_not_change_the_configuration() {
     for sample in samples::all() {
-        let plan = sample.rig.check(&sample.op).expect("not refused");
-        let (steps, _) = journal(&sample.op, &plan);
+        let plan = sample.fixture.check(&sample.op).expect("not refused");
+        let (steps, _) = run_to_end(&sample.op, &plan);
         // Submitting jobs does not change the configuration; those jobs run the hook themselves.
         let is_change = |delta: &ConfigDelta| !matches!(delta, ConfigDelta::JobsSubmit(_));
         let changes = steps.iter().any(|record| match &record.step.act {
             StepAction::Config(deltas) => deltas.iter().any(is_change),
             _ => false,
         });
-        let answers = sample.rig.facts(&sample.op).expect("facts").answers;
-        let runs_hook = answers.iter().any(|(_, sent, _)| *sent == query(CONFIG_UPDATE));
+        let answers = sample.fixture.facts(&sample.op).expect("facts").answers;
+        let runs_hook = answers.iter().any(|(_, sent, _)| *sent == scripts_query(CONFIG_UPDATE));
         let destroys_cluster = matches!(sample.op, OpCode::ClusterDestroy(_));
         assert!(runs_hook || destroys_cluster || !changes, "{}", sample.name);
     }

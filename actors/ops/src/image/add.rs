@@ -14,10 +14,10 @@ use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::units::{MiB, Millis};
 
 use super::NewImage;
-use crate::node::asked::usable;
-use crate::{LogicalUnit, need, one_stage, wrong_input, wrong_state};
+use crate::node::asked::find_online;
+use crate::{LogicalUnit, one_stage, require_answer, wrong_input, wrong_state};
 
-fn check_place(field: &str, location: &str) -> Result<(), Fault> {
+fn check_source_field(field: &str, location: &str) -> Result<(), Fault> {
     gantry_model::config::images::check_image_location(location)
         .map_err(|accepted| wrong_input(format!("{field} must be {accepted}")))
 }
@@ -28,18 +28,18 @@ fn check_keyring(location: &str) -> Result<(), Fault> {
             "keyring must be a file on the node: a downloaded one would prove nothing",
         ));
     }
-    check_place("keyring", location)
+    check_source_field("keyring", location)
 }
 
-fn node_of<'a>(op: &ImageAdd, state: &'a ClusterState) -> Result<&'a Node, Fault> {
+fn target_node<'a>(op: &ImageAdd, state: &'a ClusterState) -> Result<&'a Node, Fault> {
     let master = state.master.and_then(|uuid| state.nodes.get(&uuid)).map(|node| &node.name);
     let name = op.node_name.as_ref().or(master).ok_or_else(|| wrong_state("there is no master"))?;
-    usable(state, name).map(AsRef::as_ref)
+    find_online(state, name).map(AsRef::as_ref)
 }
 
 /// Returns the query that checks whether the source file is an image, if that can be done up front.
 /// A file must not be parsed before it is verified, and a compressed one must be unpacked first.
-fn question(op: &ImageAdd) -> Option<TypedQuery<MiB>> {
+fn image_query(op: &ImageAdd) -> Option<TypedQuery<MiB>> {
     let has_proof = op.checksum.is_some() || op.checksums.is_some() || op.signature.is_some();
     let is_compressed = [".gz", ".xz", ".zst"].iter().any(|suffix| op.source.ends_with(suffix));
     (!has_proof && !is_compressed && !is_download(&op.source))
@@ -49,13 +49,13 @@ fn question(op: &ImageAdd) -> Option<TypedQuery<MiB>> {
 impl LogicalUnit for ImageAdd {
     type Plan = (NewImage, NodeName);
 
-    fn arguments(&self) -> Result<(), Fault> {
-        check_place("source", &self.source)?;
+    fn check_arguments(&self) -> Result<(), Fault> {
+        check_source_field("source", &self.source)?;
         if let Some(checksums) = &self.checksums {
-            check_place("checksums", checksums)?;
+            check_source_field("checksums", checksums)?;
         }
         if let Some(signature) = &self.signature {
-            check_place("signature", signature)?;
+            check_source_field("signature", signature)?;
         }
         if let Some(keyring) = &self.keyring {
             check_keyring(keyring)?;
@@ -81,18 +81,18 @@ impl LogicalUnit for ImageAdd {
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-        let node = node_of(self, state)?.uuid;
-        Ok(question(self).map(|query| (node, query.into())).into_iter().collect())
+        let node = target_node(self, state)?.uuid;
+        Ok(image_query(self).map(|query| (node, query.into())).into_iter().collect())
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Self::Plan, Fault> {
         state.check_new_image(&self.image_name)?;
-        let node = node_of(self, state)?;
-        if let Some(query) = question(self) {
-            need(facts, node, &query)?;
+        let node = target_node(self, state)?;
+        if let Some(query) = image_query(self) {
+            require_answer(facts, node, &query)?;
         }
         Ok((
-            NewImage::on(node.uuid, &self.image_name, without_query(&self.source), facts),
+            NewImage::new(node.uuid, &self.image_name, without_query(&self.source), facts),
             node.name.clone(),
         ))
     }
@@ -127,7 +127,7 @@ impl LogicalUnit for ImageAdd {
             (0..reports.count() + usize::from(downloads)).map(download).collect();
         let store = new_image.step("store the image", ImageAction::Store { source });
         steps.push(store.with_message(format!("Storing {} on node {node}", new_image.source)));
-        steps.push(new_image.add(done));
+        steps.push(new_image.add_step(done));
         steps
     }
 }

@@ -39,13 +39,13 @@ impl LogicalUnit for ImageCapture {
         else {
             return Err(wrong_state(format!("instance {name} has no disk with data")));
         };
-        if guest::running(facts, instance, node)?.is_some() {
+        if guest::reported_guest(facts, instance, node)?.is_some() {
             return Err(wrong_state(format!("instance {name} is running; shut it down first")));
         }
-        guest::not_elsewhere(state, facts, instance, None)?;
+        guest::check_not_running_elsewhere(state, facts, instance, None)?;
         check_finished(instance).and(check_intact(instance))?;
         let new_image =
-            NewImage::on(node.uuid, &self.image_name, &format!("instance {name}"), facts);
+            NewImage::new(node.uuid, &self.image_name, &format!("instance {name}"), facts);
         Ok((new_image, instance.volume(disk, node.uuid)))
     }
 
@@ -54,8 +54,9 @@ impl LogicalUnit for ImageCapture {
         let copy =
             new_image.step("copy disk 0", ImageAction::Capture { disk: Box::new(disk.clone()) });
         let copy = copy.with_message(format!("Copying disk 0 of {}", new_image.source));
-        let mut steps = Replicas::among(vec![disk.clone()], new_image.node).written(vec![copy]);
-        steps.push(new_image.add(done));
+        let mut steps =
+            Replicas::from_volumes(vec![disk.clone()], new_image.node).while_primary(vec![copy]);
+        steps.push(new_image.add_step(done));
         steps
     }
 }

@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 
 use super::wrong_input;
 use crate::steps::guest;
-use crate::steps::os_parameters::{OS_IMAGE, cloud_init, not_hidden};
+use crate::steps::os_parameters::{OS_IMAGE, cloud_init, private_parameter_error};
 
 /// Returns a warning if a change gives an existing instance its first cloud-init seed.
 pub(super) fn new_seed_warning(
@@ -43,7 +43,7 @@ pub(super) fn check_parameters(cluster: &Cluster, instance: &Instance) -> Result
     if let (Some(_), Some(name)) =
         (image_of(&instance.os), instance.osparams_private.names().next())
     {
-        return Err(not_hidden(name));
+        return Err(private_parameter_error(name));
     }
     if image_of(&instance.os).is_some() && instance.osparams.contains_key(OS_IMAGE) {
         let os = &instance.os;
@@ -70,8 +70,8 @@ pub struct NewImage {
 }
 
 impl NewImage {
-    fn on(node: NodeUuid, name: &ImageName, source: &str, facts: &Facts) -> Self {
-        let uuid = ImageUuid(guest::derived(facts, "image", 0));
+    fn new(node: NodeUuid, name: &ImageName, source: &str, facts: &Facts) -> Self {
+        let uuid = ImageUuid(guest::derive_uuid(facts, "image", 0));
         Self { uuid, name: name.clone(), source: source.to_owned(), ctime: facts.now, node }
     }
 
@@ -82,7 +82,7 @@ impl NewImage {
 
     /// Returns the last step, which adds the image to the configuration. The content is known only
     /// after the earlier steps have run, so a displayed plan shows no size.
-    fn add(&self, done: &[StepRecord]) -> Step {
+    fn add_step(&self, done: &[StepRecord]) -> Step {
         let content = done.iter().find_map(|record| match record.answer::<NodeImage>()? {
             ImageAnswer::Stored(content) => Some(content.clone()),
             ImageAnswer::Downloading => None,

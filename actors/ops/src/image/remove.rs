@@ -14,9 +14,9 @@ use gantry_model::opcodes::ImageRemove;
 use gantry_model::rpc::calls::{ImageAction, NodeImage};
 use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 
-use crate::node::asked::Asked;
+use crate::node::asked::QueriedNodes;
 use crate::steps::imaging::find_image;
-use crate::{LogicalUnit, one_stage, some_names};
+use crate::{LogicalUnit, format_names, one_stage};
 
 impl LogicalUnit for ImageRemove {
     type Plan = Vec<Step>;
@@ -27,7 +27,7 @@ impl LogicalUnit for ImageRemove {
 
     /// The queries only serve to find out which nodes are reachable.
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-        Asked::of(&[], state).map(|nodes| nodes.queries(&FactQuery::BootId))
+        QueriedNodes::select(&[], state).map(|nodes| nodes.queries(&FactQuery::BootId))
     }
 
     /// The configuration changes first, so that it never lists an image without copies. Then every
@@ -41,10 +41,11 @@ impl LogicalUnit for ImageRemove {
             state.nodes.values().partition(is_reachable);
         online.sort_by_key(|node| !image.nodes.contains(&node.uuid));
         unreachable.retain(|node| image.nodes.contains(&node.uuid));
-        let warning = some_names(unreachable.iter().map(|node| node.name.as_str())).map(|names| {
-            let file = format!("image-store/{}.raw", image.uuid);
-            format!(" - WARNING: Nodes that are down keep their copy; remove {file} on {names}")
-        });
+        let warning =
+            format_names(unreachable.iter().map(|node| node.name.as_str())).map(|names| {
+                let file = format!("image-store/{}.raw", image.uuid);
+                format!(" - WARNING: Nodes that are down keep their copy; remove {file} on {names}")
+            });
         let remove = StepAction::change(ConfigDelta::Image(ImageChange::Remove(image.uuid)));
         let mut steps = vec![
             Step::new(format!("remove image {}", image.name), remove)

@@ -3,17 +3,17 @@
 use gantry_model::opcodes::OpCode;
 use serde_json::json;
 
-use crate::rig::{Rig, all_steps, web1};
+use crate::rig::{Fixture, all_steps, web1};
 use crate::samples::images::{add, install, with_image};
 use crate::samples::model::op;
 use crate::steps::guest;
 
 /// Plans `first`, runs `second` before its steps, and returns the error with which `first` fails.
-fn overtaken(mut fixture: Rig, first: OpCode, second: OpCode) -> String {
+fn lose_race(mut fixture: Fixture, first: OpCode, second: OpCode) -> String {
     let steps = all_steps(&first, &fixture.check(&first).expect("accepted"));
     fixture.seed += 1;
     fixture.run(second);
-    steps.iter().find_map(|step| fixture.act(&step.act).err()).expect("it fails").message
+    steps.iter().find_map(|step| fixture.execute(&step.act).err()).expect("it fails").message
 }
 
 fn remove() -> OpCode {
@@ -22,30 +22,30 @@ fn remove() -> OpCode {
 
 #[test]
 fn concurrent_adds_of_the_same_name_add_only_one_image() {
-    assert!(overtaken(Rig::new(), add(), add()).contains("image debian already exists"));
+    assert!(lose_race(Fixture::new(), add(), add()).contains("image debian already exists"));
 }
 
 #[test]
 fn a_creation_fails_if_its_image_is_removed_meanwhile() {
-    let reason = overtaken(with_image(Rig::new()), install().into(), remove());
+    let reason = lose_race(with_image(Fixture::new()), install().into(), remove());
     assert_eq!(reason, "the image was removed meanwhile");
 }
 
 #[test]
 fn a_change_of_the_cluster_keeps_an_image_that_was_added_meanwhile() {
-    let mut fixture = Rig::new();
+    let mut fixture = Fixture::new();
     let change = op("CLUSTER_SET_PARAMS", json!({ "max_running_jobs": 3 }));
     let steps = all_steps(&change, &fixture.check(&change).expect("accepted"));
     fixture.run(add());
     for step in &steps {
-        fixture.act(&step.act).expect("done");
+        fixture.execute(&step.act).expect("done");
     }
     assert_eq!(fixture.state.images().len(), 1);
 }
 
 #[test]
 fn a_guest_keeps_its_seed_without_its_image_and_prefers_its_own_parameters() {
-    let mut fixture = with_image(Rig::new());
+    let mut fixture = with_image(Fixture::new());
     let mut create = install();
     let defaults = json!({ "image:": { "user": "all", "dns": "192.0.2.53" } });
     fixture.run(op("CLUSTER_SET_PARAMS", json!({ "osparams": defaults })));
@@ -61,7 +61,7 @@ fn a_guest_keeps_its_seed_without_its_image_and_prefers_its_own_parameters() {
 #[test]
 fn a_plain_image_has_a_seed_only_if_a_parameter_asks_for_one() {
     let seed_with = |parameters: serde_json::Value| {
-        let mut fixture = Rig::new();
+        let mut fixture = Fixture::new();
         let mut create = install();
         create.os_type = None;
         create.osparams = serde_json::from_value(parameters).expect("texts");

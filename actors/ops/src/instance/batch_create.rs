@@ -12,10 +12,12 @@ use gantry_model::opcodes::{BatchAllocation, InstanceCreate, InstanceMultiAlloc}
 use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use serde::{Deserialize, Serialize};
 
-use crate::steps::allocator::{Choice, Wanted, check_iallocator, node_queries, takers};
+use crate::steps::allocator::{
+    AllocationRequest, RequestKind, allocable_nodes, check_iallocator, node_queries,
+};
 use crate::steps::follow_ups::FollowUps;
 use crate::steps::{allocator, guest};
-use crate::{LogicalUnit, one_stage, some_names, wrong_input};
+use crate::{LogicalUnit, format_names, one_stage, wrong_input};
 
 /// The maximum size of a batch. A higher limit would allow log entries of several megabytes.
 const INSTANCES_MAX: usize = 1_000;
@@ -36,23 +38,30 @@ fn needs_nodes(op: &InstanceMultiAlloc) -> bool {
     op.instances.iter().any(|create| create.pnode.is_none())
 }
 
-fn choice<'a>(
+fn allocation_request<'a>(
     op: &'a InstanceMultiAlloc,
     state: &'a ClusterState,
     facts: &'a Facts,
-) -> Result<Choice<'a>, Fault> {
+) -> Result<AllocationRequest<'a>, Fault> {
     let cluster = guest::cluster(state)?;
     for create in &op.instances {
-        allocator::eligible(create, state)?;
+        allocator::eligible_nodes(create, state)?;
     }
-    let mut nodes = takers(state);
+    let mut nodes = allocable_nodes(state);
     nodes.retain(|node| facts.answer(node.uuid, &TypedQuery::node()).is_some());
-    let fit = nodes.iter().map(|node| node.name.to_string()).collect();
-    let allocator = allocator::allocator(op.iallocator.as_ref(), cluster);
-    Ok(Choice { allocator, state, cluster, facts, wanted: Wanted::Many(&op.instances), fit })
+    let candidates = nodes.iter().map(|node| node.name.to_string()).collect();
+    let allocator = allocator::effective_allocator(op.iallocator.as_ref(), cluster);
+    Ok(AllocationRequest {
+        allocator,
+        state,
+        cluster,
+        facts,
+        kind: RequestKind::MultiAllocate(&op.instances),
+        candidates,
+    })
 }
 
-fn check_one(op: &InstanceCreate, needs_placement: bool) -> Result<(), Fault> {
+fn check_entry(op: &InstanceCreate, needs_placement: bool) -> Result<(), Fault> {
     if op.iallocator.is_some() {
         return Err(wrong_input("iallocator can only be given for the whole batch"));
     }
@@ -65,14 +74,14 @@ fn check_one(op: &InstanceCreate, needs_placement: bool) -> Result<(), Fault> {
     if needs_placement && op.pnode.is_some() {
         return Err(wrong_input("either all instances name their nodes, or none does"));
     }
-    op.arguments()
+    op.check_arguments()
 }
 
 impl LogicalUnit for InstanceMultiAlloc {
     type Plan = Plan;
     const UPDATES_CONFIG: bool = false;
 
-    fn arguments(&self) -> Result<(), Fault> {
+    fn check_arguments(&self) -> Result<(), Fault> {
         let needs_placement = needs_nodes(self);
         let n_instances = self.instances.len();
         let limit = if needs_placement { PLACED_MAX } else { INSTANCES_MAX };
@@ -88,7 +97,7 @@ impl LogicalUnit for InstanceMultiAlloc {
             if !names.insert(name) {
                 return Err(wrong_input(format!("instances: {name} is given twice")));
             }
-            check_one(create, needs_placement).map_err(|fault| Fault {
+            check_entry(create, needs_placement).map_err(|fault| Fault {
                 message: format!("instance {name}: {}", fault.message),
                 ..fault
             })?;
@@ -113,23 +122,27 @@ impl LogicalUnit for InstanceMultiAlloc {
         if !needs_nodes(self) {
             return Vec::new();
         }
-        allocator::question(self.iallocator.as_ref(), state, || choice(self, state, facts))
+        allocator::external_query(self.iallocator.as_ref(), state, || {
+            allocation_request(self, state, facts)
+        })
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
         let names = self.instances.iter().map(|create| &create.instance_name);
-        if let Some(names) = some_names(names.filter(|name| state.instance_by_name(name).is_some()))
+        if let Some(names) =
+            format_names(names.filter(|name| state.instance_by_name(name).is_some()))
         {
             let text = format!("these instances are already in the cluster: {names}");
             return Err(Fault::new(FaultCode::AlreadyExists, text));
         }
-        let placements = needs_nodes(self).then(|| choice(self, state, facts)?.choose_all());
+        let placements =
+            needs_nodes(self).then(|| allocation_request(self, state, facts)?.select_for_all());
         let placements = placements.transpose()?;
         let mut plan = Plan::default();
         for create in &self.instances {
             let name = create.instance_name.clone();
             let mut create = create.clone();
-            match placements.as_ref().map(|placements| placements.of(&name)) {
+            match placements.as_ref().map(|placements| placements.get(&name)) {
                 Some(Err(reason)) => {
                     plan.jobs
                         .lines

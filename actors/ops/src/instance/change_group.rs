@@ -8,16 +8,19 @@ use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::opcodes::{EvacuationMode, InstanceChangeGroup, SubmittedJobs};
 use gantry_model::rpc::facts::{FactQuery, Facts};
 
-use crate::steps::allocator::{Leaving, check_iallocator, node_queries};
+use crate::steps::allocator::{Evacuation, check_iallocator, node_queries};
 use crate::steps::follow_ups::FollowUps;
 use crate::steps::{evacuation, guest};
 use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit};
 
-fn leaving<'a>(op: &InstanceChangeGroup, state: &'a ClusterState) -> Result<Leaving<'a>, Fault> {
+fn evacuation_request<'a>(
+    op: &InstanceChangeGroup,
+    state: &'a ClusterState,
+) -> Result<Evacuation<'a>, Fault> {
     let instance = guest::find(state, &op.instance_name)?;
     let from = state.group_of(instance.primary);
     let groups = Some(evacuation::target_groups(state, from, &op.target_groups)?);
-    Ok(Leaving {
+    Ok(Evacuation {
         instances: vec![instance],
         mode: EvacuationMode::All,
         groups,
@@ -29,7 +32,7 @@ impl LogicalUnit for InstanceChangeGroup {
     type Plan = FollowUps;
     const UPDATES_CONFIG: bool = false;
 
-    fn arguments(&self) -> Result<(), Fault> {
+    fn check_arguments(&self) -> Result<(), Fault> {
         check_iallocator(self.iallocator.as_ref(), &[])
     }
 
@@ -42,11 +45,22 @@ impl LogicalUnit for InstanceChangeGroup {
     }
 
     fn more_facts(&self, state: &ClusterState, facts: &Facts) -> Vec<(NodeUuid, FactQuery)> {
-        evacuation::more_facts(self.iallocator.as_ref(), state, facts, leaving(self, state))
+        evacuation::more_facts(
+            self.iallocator.as_ref(),
+            state,
+            facts,
+            evacuation_request(self, state),
+        )
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<FollowUps, Fault> {
-        evacuation::plan(self.iallocator.as_ref(), state, facts, leaving(self, state)?, false)
+        evacuation::plan(
+            self.iallocator.as_ref(),
+            state,
+            facts,
+            evacuation_request(self, state)?,
+            false,
+        )
     }
 
     fn hook(&self, state: &ClusterState, _plan: Option<&FollowUps>) -> Option<Hook> {
@@ -54,7 +68,7 @@ impl LogicalUnit for InstanceChangeGroup {
     }
 
     fn hook_env(&self, states: &HookStates<'_>, _plan: &FollowUps) -> HookEnv {
-        let groups = evacuation::listed(leaving(self, states.before));
+        let groups = evacuation::format_target_groups(evacuation_request(self, states.before));
         states.instance(&self.instance_name).set("TARGET_GROUPS", groups)
     }
 

@@ -6,20 +6,20 @@ use gantry_model::ids::NodeUuid;
 use gantry_model::opcodes::InstanceConsole;
 use gantry_model::rpc::facts::{FactQuery, Facts};
 
-use crate::read_only::Inquiry;
+use crate::read_only::ReadOnlyOpcode;
 use crate::steps::guest;
-use crate::{need, wrong_state};
+use crate::{require_answer, wrong_state};
 
-impl Inquiry for InstanceConsole {
-    fn questions(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+impl ReadOnlyOpcode for InstanceConsole {
+    fn queries(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let instance = state.find_instance(self.instance_name.as_str())?;
         Ok(vec![(instance.primary, guest::guest_query(instance))])
     }
 
-    fn answer(&self, state: &ClusterState, facts: &Facts) -> Result<Self::Output, Fault> {
+    fn compute(&self, state: &ClusterState, facts: &Facts) -> Result<Self::Output, Fault> {
         let instance = state.find_instance(self.instance_name.as_str())?;
         let node = guest::primary(state, instance)?;
-        match need(facts, node, &guest::guest_question(instance))? {
+        match require_answer(facts, node, &guest::typed_guest_query(instance))? {
             Some(report) if !report.state.has_ended() => {
                 Ok(gantry_engine::query::console_info(state, instance))
             }

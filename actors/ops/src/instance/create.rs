@@ -34,23 +34,24 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::disks::{check_disk, check_disk_size, create_disk};
 use self::import::{Import, is_import};
 pub(crate) use self::mirrored::create_replica;
-use self::mirrored::{check_secondary, find_secondary, other_replica};
+use self::mirrored::{check_secondary, checked_secondary, find_secondary};
 use self::nics::{check_arguments, network_port, new_nics, reserve_addresses};
 pub(crate) use self::sizes::check_sizes;
-use self::words::beginning;
+use self::words::opening_lines;
 use super::checks::communication;
 use super::checks::name::NameCheck;
-use super::checks::nics::{address_locks, keeping, network_locks};
-use crate::os::Scripts;
-use crate::steps::allocator::{check_iallocator, locks_of_chosen, takers};
+use super::checks::nics::{address_locks, keep_locks, network_locks};
+use crate::os::OsScripts;
+use crate::steps::allocator::{allocable_nodes, check_iallocator, locks_after_selection};
 use crate::steps::disk_sizes::reads_as_zeros;
-use crate::steps::imaging::Imaging;
+use crate::steps::imaging::InstallImage;
 use crate::steps::mirror::Replicas;
 use crate::steps::policy::check_policy;
 use crate::steps::wipe::wipe_disks;
 use crate::steps::{allocator, disk_sizes, guest, links, parameters};
 use crate::{
-    Hook, HookEnv, HookObject, HookStates, LogicalUnit, given, image, need, one_stage, os,
+    Hook, HookEnv, HookObject, HookStates, LogicalUnit, image, one_stage, os, require_answer,
+    require_fact,
 };
 
 /// The maximum number of disks of an instance.
@@ -69,9 +70,9 @@ pub struct Plan {
     /// The guest specification for the first start.
     spec: GuestSpec,
     /// The image to write to disk 0.
-    image: Option<Imaging>,
+    image: Option<InstallImage>,
     /// The OS scripts that install or import the instance.
-    scripts: Option<Scripts>,
+    scripts: Option<OsScripts>,
     /// The export or backup that fills the disks instead of an installation.
     import: Option<Import>,
     /// Whether the instance may be started. With `no_install` it is not, even if that is requested.
@@ -81,13 +82,13 @@ pub struct Plan {
     /// The most memory that may be promised to the node's other instances if this one is to start.
     memory_limit: Option<MiB>,
     /// Whether the new disks are wiped.
-    wipes: bool,
+    wipes_disks: bool,
     /// Whether a secondary node was named although the disk template is not mirrored.
     ignores_secondary: bool,
     /// The nodes that an allocator has selected; empty if the opcode names its nodes.
-    chosen: Vec<NodeName>,
+    selected_nodes: Vec<NodeName>,
     /// The job log message about the allocator's selection.
-    choice: Option<String>,
+    selection_message: Option<String>,
 }
 
 fn name_check(op: &InstanceCreate) -> NameCheck<'_> {
@@ -97,7 +98,7 @@ fn name_check(op: &InstanceCreate) -> NameCheck<'_> {
 impl LogicalUnit for InstanceCreate {
     type Plan = Plan;
 
-    fn arguments(&self) -> Result<(), Fault> {
+    fn check_arguments(&self) -> Result<(), Fault> {
         import::check_arguments(self).and_then(|()| check_values(self))
     }
 
@@ -138,7 +139,7 @@ impl LogicalUnit for InstanceCreate {
         if !is_import(self) {
             return last_queries(self, state, facts);
         }
-        let Ok((op, ..)) = import::fill(self, state, facts) else { return Vec::new() };
+        let Ok((op, ..)) = import::complete_opcode(self, state, facts) else { return Vec::new() };
         if facts.answers.iter().any(|(_, query, _)| *query == FactQuery::Node) {
             last_queries(&op, state, facts)
         } else {
@@ -149,16 +150,16 @@ impl LogicalUnit for InstanceCreate {
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
         NameCheck::check(state, facts)?;
         let plan = if is_import(self) {
-            let (op, os, import) = import::fill(self, state, facts)?;
+            let (op, os, import) = import::complete_opcode(self, state, facts)?;
             // If this fails, the nodes were never queried; report the same error.
             queries(&op, state)?;
-            let plan = decide(&op, state, facts)?;
+            let plan = build_plan(&op, state, facts)?;
             // The guest's metadata and its defaults depend on the OS.
             let instance = Instance { os, ..plan.instance };
             let spec = guest::spec(state, &instance, plan.spec.epoch)?;
             Plan { instance, spec, import: Some(import), ..plan }
         } else {
-            decide(self, state, facts)?
+            build_plan(self, state, facts)?
         };
         if self.live {
             live::check(&plan)?;
@@ -170,7 +171,7 @@ impl LogicalUnit for InstanceCreate {
             *node == plan.node.uuid && matches!(query, FactQuery::CanRun(_))
         });
         if let Some((_, _, answer)) = can_run_answer {
-            given(Some(answer), &plan.node)?;
+            require_fact(Some(answer), &plan.node)?;
         }
         Ok(plan)
     }
@@ -181,7 +182,7 @@ impl LogicalUnit for InstanceCreate {
         }
         let nodes: Vec<NodeUuid> = match self.pnode {
             // The allocator may select any of these nodes.
-            None => takers(state).iter().map(|node| node.uuid).collect(),
+            None => allocable_nodes(state).iter().map(|node| node.uuid).collect(),
             Some(_) => {
                 let secondary = find_secondary(self, state).ok()?.map(|node| node.uuid);
                 [find_node(self, state).ok()?.uuid].into_iter().chain(secondary).collect()
@@ -192,8 +193,8 @@ impl LogicalUnit for InstanceCreate {
 
     /// As in Ganeti, `INSTANCE_STATUS` says whether the instance is to be started, in both phases.
     fn hook_env(&self, states: &HookStates<'_>, plan: &Plan) -> HookEnv {
-        let env = HookEnv::of_instance(states.before, &plan.instance);
-        let env = env.flag("INSTANCE_STATUS", self.start);
+        let env = HookEnv::for_instance(states.before, &plan.instance);
+        let env = env.set_flag("INSTANCE_STATUS", self.start);
         match &plan.import {
             Some(import) => import.hook_env(env),
             None => env.set("ADD_MODE", "create"),
@@ -203,45 +204,45 @@ impl LogicalUnit for InstanceCreate {
     /// Disks that already read as zeros are not wiped.
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
         let instance = &plan.instance;
-        let mut steps = make_disks(plan);
+        let mut steps = disk_steps(plan);
         if !steps.is_empty() {
-            let ports = links::reserve(instance, instance.disks.iter(), None);
+            let ports = links::reserve_ports_step(instance, instance.disks.iter(), None);
             steps.splice(..0, reserve_addresses(plan).into_iter().chain(ports));
         }
         let has_networks = instance.nics.iter().any(|nic| nic.network.is_some());
-        let sized = disk_sizes::allocated(instance, done);
+        let sized = disk_sizes::with_allocated_sizes(instance, done);
         let mut add_step = add_to_config(plan, &sized);
         match steps.first_mut() {
             Some(first) => {
-                first.says = Some(beginning(self, plan));
-                first.keeps = (has_networks || !plan.chosen.is_empty() || is_import(self))
-                    .then(|| locks_of_chosen(&instance.name, instance.nodes()));
+                first.says = Some(opening_lines(self, plan));
+                first.keeps = (has_networks || !plan.selected_nodes.is_empty() || is_import(self))
+                    .then(|| locks_after_selection(&instance.name, instance.nodes()));
             }
             None => {
                 add_step.says =
-                    add_step.says.map(|message| format!("{}\n{message}", beginning(self, plan)))
+                    add_step.says.map(|message| format!("{}\n{message}", opening_lines(self, plan)))
             }
         }
-        if plan.wipes {
+        if plan.wipes_disks {
             let dirty = sized.disks.iter().filter(|disk| !reads_as_zeros(disk, done));
             let wipes =
                 wipe_disks(dirty.map(|disk| instance.volume(disk, plan.node.uuid)), &plan.node);
-            steps.extend(Replicas::of(instance, plan.node.uuid).written(wipes));
+            steps.extend(Replicas::on_node(instance, plan.node.uuid).while_primary(wipes));
         }
         if let (Some(image), Some(disk)) = (&plan.image, instance.disks.first()) {
             let keep = |step: Step| step.keep_locks(kept_locks(instance, true));
-            steps.extend(image.preparations().into_iter().map(keep));
+            steps.extend(image.preparation_steps().into_iter().map(keep));
             let write = vec![write_image(instance, &plan.node, disk, image)];
             steps.extend(
-                Replicas::among(vec![instance.volume(disk, plan.node.uuid)], plan.node.uuid)
-                    .written(write),
+                Replicas::from_volumes(vec![instance.volume(disk, plan.node.uuid)], plan.node.uuid)
+                    .while_primary(write),
             );
         }
-        steps.splice(..0, plan.scripts.as_ref().and_then(Scripts::verify));
+        steps.splice(..0, plan.scripts.as_ref().and_then(OsScripts::verify_step));
         if let Some(import) = &plan.import {
             steps.extend(import.steps(plan, done));
         } else if let Some(scripts) = &plan.scripts {
-            steps.extend(scripts.run(OsScript::Create, |step| {
+            steps.extend(scripts.run_steps(OsScript::Create, |step| {
                 let message = "* running the instance OS create scripts...";
                 step.keep_locks(kept_locks(instance, false)).with_message(message)
             }));
@@ -253,7 +254,7 @@ impl LogicalUnit for InstanceCreate {
         let networks =
             networks.into_iter().map(|network| (LockName::network(network), LockMode::Shared));
         let networks = networks.chain(plan.import.as_ref().and_then(Import::repository_lock));
-        keeping(steps, &Vec::from_iter(address_locks(self.nics.iter()).chain(networks)))
+        keep_locks(steps, &Vec::from_iter(address_locks(self.nics.iter()).chain(networks)))
     }
 
     fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
@@ -271,10 +272,11 @@ fn last_steps(
     let instance = &plan.instance;
     let mut steps = Vec::new();
     if let Some(secondary) = instance.secondary.filter(|_| op.wait_for_sync) {
-        steps = Replicas::of(instance, secondary).await_copy(instance, done);
+        steps = Replicas::on_node(instance, secondary).await_full_sync(instance, done);
         if !op.live {
-            add_step.says =
-                add_step.says.map(|message| format!("{}\n{message}", mirrored::in_sync(instance)));
+            add_step.says = add_step
+                .says
+                .map(|message| format!("{}\n{message}", mirrored::in_sync_message(instance)));
         }
     }
     if let Some(live) =
@@ -342,45 +344,49 @@ fn last_queries(
     facts: &Facts,
 ) -> Vec<(NodeUuid, FactQuery)> {
     if op.pnode.is_none() {
-        let choice = || placing::choice(op, state, facts);
-        let allocator_queries = allocator::question(op.iallocator.as_ref(), state, choice);
+        let choice = || placing::allocator_request(op, state, facts);
+        let allocator_queries = allocator::external_query(op.iallocator.as_ref(), state, choice);
         if !allocator_queries.is_empty() {
             return allocator_queries;
         }
     }
-    let plan = decide(op, state, facts).ok().filter(|plan| op.start && plan.may_start);
-    plan.map(|plan| (plan.node.uuid, can_run(&plan.spec))).into_iter().collect()
+    let plan = build_plan(op, state, facts).ok().filter(|plan| op.start && plan.may_start);
+    plan.map(|plan| (plan.node.uuid, can_run_query(&plan.spec))).into_iter().collect()
 }
 
 /// Returns the query whether a node can run the guest, without its disks, which do not exist yet.
-fn can_run(spec: &GuestSpec) -> FactQuery {
+fn can_run_query(spec: &GuestSpec) -> FactQuery {
     TypedQuery::can_run(GuestSpec { disks: Vec::new(), ..spec.clone() }).into()
 }
 
 /// Builds the plan and checks everything except whether the node can run the guest.
-fn decide(op: &InstanceCreate, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+fn build_plan(op: &InstanceCreate, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
     let cluster = guest::cluster(state)?;
     if state.instance_by_name(&op.instance_name).is_some() {
         let text = format!("Instance '{}' is already in the cluster", op.instance_name);
         return Err(Fault::new(FaultCode::AlreadyExists, text));
     }
     if op.pnode.is_none() {
-        let choice = placing::choice(op, state, facts)?;
-        let selected = choice.choose()?;
+        let choice = placing::allocator_request(op, state, facts)?;
+        let selected = choice.select_nodes()?;
         let pnode = selected.first().cloned();
         let snode = selected.get(1).cloned();
         let placed = InstanceCreate { pnode, snode, ..op.clone() };
-        let message = Some(choice.says(&op.instance_name, &selected));
-        return Ok(Plan { chosen: selected, choice: message, ..decide(&placed, state, facts)? });
+        let message = Some(choice.log_line(&op.instance_name, &selected));
+        return Ok(Plan {
+            selected_nodes: selected,
+            selection_message: message,
+            ..build_plan(&placed, state, facts)?
+        });
     }
     let node = find_node(op, state)?;
     check_node(node)?;
-    let secondary = other_replica(op, state, node, facts)?;
+    let secondary = checked_secondary(op, state, node, facts)?;
     let hvparams = choose_hypervisor(op, cluster)?;
     check_enabled(op.disk_template, cluster)?;
     let defaults = guest::defaults(state, node.uuid)?;
     let nics = new_nics(op, defaults, state, facts)?;
-    disks::check_room(op, cluster, node, facts)?;
+    disks::check_free_space(op, cluster, node, facts)?;
     let network_port = network_port(state, &parameters::hvparams(op, &hvparams, cluster), facts)?;
     let mut instance = Instance {
         nics,
@@ -388,11 +394,11 @@ fn decide(op: &InstanceCreate, state: &ClusterState, facts: &Facts) -> Result<Pl
         secondary,
         ..new_instance(op, defaults, node, hvparams, facts)
     };
-    let image = || Imaging::of(state, facts, &instance, node, &op.osparams_secret);
+    let image = || InstallImage::select(state, facts, &instance, node, &op.osparams_secret);
     let image = if content::installs(op) { image()? } else { None };
     let adopted = disks::find_adopted(op, state, cluster, node, facts, &mut instance.disks)?;
     crate::steps::exclusive::check(state, instance.nodes(), &instance.disks)?;
-    links::wire(state, facts, &mut instance)?;
+    links::assign_links(state, facts, &mut instance)?;
     let mut spec = guest::spec(state, &instance, RunEpoch(1))?;
     guest::check_parameters(cluster, &instance)?;
     if !op.ignore_ipolicy {
@@ -402,16 +408,16 @@ fn decide(op: &InstanceCreate, state: &ClusterState, facts: &Facts) -> Result<Pl
     let may_start = op.start && !op.no_install;
     let scripts = content::scripts(op, state, facts, &instance, node)?;
     let helper = scripts.as_ref().and_then(|scripts| scripts.helper.as_ref());
-    spec.epoch = helper.map_or(spec.epoch, os::Helper::next_epoch);
+    spec.epoch = helper.map_or(spec.epoch, os::HelperGuest::next_epoch);
     check_hypervisor(node, &spec, facts)?;
-    let spare = (op.start && may_start).then(|| guest::has_memory(state, facts, node, &spec));
+    let spare = (op.start && may_start).then(|| guest::check_memory(state, facts, node, &spec));
     let limit = |spare: MiB| MiB(gantry_engine::memory::reserved(state, node.uuid).0 + spare.0);
     // Other jobs can take the memory while the node lock is shared, or is released for a resync or
     // a script.
     let is_unlocked =
         op.disks.is_empty() || secondary.is_some() || scripts.is_some() || is_import(op);
     let memory_limit = spare.transpose()?.filter(|_| is_unlocked).map(limit);
-    let wipes = cluster.settings.prealloc_wipe_disks && adopted.is_empty();
+    let wipes_disks = cluster.settings.prealloc_wipe_disks && adopted.is_empty();
     let ignores_secondary = secondary.is_none() && op.snode.is_some();
     let node = node.as_ref().clone();
     Ok(Plan {
@@ -424,16 +430,16 @@ fn decide(op: &InstanceCreate, state: &ClusterState, facts: &Facts) -> Result<Pl
         may_start,
         adopted,
         memory_limit,
-        wipes,
+        wipes_disks,
         ignores_secondary,
-        chosen: Vec::new(),
-        choice: None,
+        selected_nodes: Vec::new(),
+        selection_message: None,
     })
 }
 
 fn hook(state: &ClusterState, nodes: impl IntoIterator<Item = NodeUuid>) -> Hook {
     let nodes = state.master.into_iter().chain(nodes).collect();
-    Hook::on("instance-add", HookObject::Instance, nodes)
+    Hook::on_nodes("instance-add", HookObject::Instance, nodes)
 }
 
 /// Checks each hypervisor parameter by itself. Conflicts between them depend on the cluster's
@@ -444,7 +450,7 @@ fn hvparams_of(op: &InstanceCreate, kind: HypervisorKind) -> Result<HvOverrides,
             let text = format!("parameter {name} can only be set for the whole cluster");
             Err(Fault::new(FaultCode::WrongInput, text))
         }
-        None => op.hvparams.to_overrides(kind).map_err(|error| guest::refused(&error)),
+        None => op.hvparams.to_overrides(kind).map_err(|error| guest::param_fault(&error)),
     }
 }
 
@@ -509,7 +515,7 @@ fn new_instance(
     hvparams: HvOverrides,
     facts: &Facts,
 ) -> Instance {
-    let uuid = InstanceUuid(guest::derived(facts, "instance", 0));
+    let uuid = InstanceUuid(guest::derive_uuid(facts, "instance", 0));
     let disks = disks::new_disks(op, defaults, uuid, facts);
     Instance {
         uuid,
@@ -539,7 +545,7 @@ fn new_instance(
 
 /// Checks that the node has the hypervisor, even if the guest is not started now.
 fn check_hypervisor(node: &Node, spec: &GuestSpec, facts: &Facts) -> Result<(), Fault> {
-    let info = need(facts, node, &TypedQuery::node())?;
+    let info = require_answer(facts, node, &TypedQuery::node())?;
     let kind = spec.hvparams.kind();
     if !info.hypervisors.iter().any(|(known, _)| *known == kind) {
         let text = format!("node {} has no usable hypervisor {kind}", node.name);
@@ -549,7 +555,7 @@ fn check_hypervisor(node: &Node, spec: &GuestSpec, facts: &Facts) -> Result<(), 
 }
 
 /// Returns the steps that create or adopt each disk on all its nodes.
-fn make_disks(plan: &Plan) -> Vec<Step> {
+fn disk_steps(plan: &Plan) -> Vec<Step> {
     let Plan { instance, node, adopted, .. } = plan;
     let mut steps = Vec::new();
     for (idx, disk) in instance.disks.iter().enumerate() {
@@ -578,13 +584,13 @@ fn kept_locks(instance: &Instance, node_res: bool) -> Vec<(LockName, LockMode)> 
     kept
 }
 
-fn write_image(instance: &Instance, node: &Node, disk: &Disk, image: &Imaging) -> Step {
+fn write_image(instance: &Instance, node: &Node, disk: &Disk, image: &InstallImage) -> Step {
     image
-        .write(node.uuid, instance.volume(disk, node.uuid))
+        .write_step(node.uuid, instance.volume(disk, node.uuid))
         .keep_locks(kept_locks(instance, true))
         .with_message(format!(
             "* imaging instance disks...\n{}",
-            guest::imaging(instance, node, disk)
+            guest::imaging_message(instance, node, disk)
         ))
 }
 
@@ -596,7 +602,7 @@ fn add_to_config(plan: &Plan, instance: &Instance) -> Step {
     let add = ConfigDelta::InstanceAdd(Box::new(instance.clone()));
     let reserved = import
         .iter()
-        .map(|import| import.outside.clone())
+        .map(|import| import.unmanaged_addresses.clone())
         .filter(|addresses| !addresses.is_empty());
     let release = reserved
         .map(|addresses| ConfigDelta::AddressesRelease { instance: instance.uuid, addresses });
@@ -612,7 +618,7 @@ fn add_to_config(plan: &Plan, instance: &Instance) -> Step {
 
 fn begin_first_run(plan: &Plan) -> Step {
     let start = InstanceChange::Start { epoch: plan.spec.epoch, remember: true };
-    let action = guest::change(plan.instance.uuid, plan.instance.serial, start);
+    let action = guest::change_action(plan.instance.uuid, plan.instance.serial, start);
     Step::new("begin the first run of the instance", action)
 }
 

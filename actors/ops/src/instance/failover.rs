@@ -11,15 +11,15 @@ use gantry_model::rpc::facts::{FactQuery, Facts};
 use gantry_model::units::Millis;
 
 use crate::steps::allocator::check_iallocator;
-use crate::steps::relocation::{Failover, Ignored, Moves, Words};
+use crate::steps::relocation::{FailoverPlan, MoveOpcode, Overrides, Wording};
 use crate::steps::replica_checks::Consent;
 use crate::steps::{guest, relocation, target_node};
 use crate::{Hook, HookEnv, HookStates, LogicalUnit};
 
-impl Moves for InstanceFailover {
-    const WORDS: Words = Words { what: "failovers", done: "failed over" };
+impl MoveOpcode for InstanceFailover {
+    const WORDING: Wording = Wording { noun: "failovers", participle: "failed over" };
 
-    fn name(&self) -> &InstanceName {
+    fn instance_name(&self) -> &InstanceName {
         &self.instance_name
     }
 
@@ -31,15 +31,15 @@ impl Moves for InstanceFailover {
         self.iallocator.as_ref()
     }
 
-    fn to(&self, node: NodeName) -> Self {
+    fn with_target(&self, node: NodeName) -> Self {
         Self { target_node: Some(node), ..self.clone() }
     }
 }
 
 impl LogicalUnit for InstanceFailover {
-    type Plan = Failover;
+    type Plan = FailoverPlan;
 
-    fn arguments(&self) -> Result<(), Fault> {
+    fn check_arguments(&self) -> Result<(), Fault> {
         check_iallocator(self.iallocator.as_ref(), &[&self.target_node])?;
         guest::check_timeout(self.shutdown_timeout.0)
     }
@@ -53,7 +53,7 @@ impl LogicalUnit for InstanceFailover {
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-        if let Some(instance) = target_node::open(self, state) {
+        if let Some(instance) = target_node::instance_needing_target(self, state) {
             return target_node::facts(self, state, instance);
         }
         let (instance, target) = relocation::find(self, state)?;
@@ -64,10 +64,10 @@ impl LogicalUnit for InstanceFailover {
         target_node::more_facts(self, state, facts)
     }
 
-    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Failover, Fault> {
-        if let Some(instance) = target_node::open(self, state) {
-            let (op, message) = target_node::chosen(self, state, instance, facts)?;
-            return Ok(op.check(state, facts)?.chosen(message));
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<FailoverPlan, Fault> {
+        if let Some(instance) = target_node::instance_needing_target(self, state) {
+            let (op, message) = target_node::select_target(self, state, instance, facts)?;
+            return Ok(op.check(state, facts)?.with_selected_target(message));
         }
         let (instance, target) = relocation::find(self, state)?;
         let consistency = match (self.ignore_consistency, self.unattended) {
@@ -75,15 +75,15 @@ impl LogicalUnit for InstanceFailover {
             (false, true) => Consent::Unattended,
             (false, false) => Consent::Operator,
         };
-        let ignored = Ignored { consistency, policy: self.ignore_ipolicy };
+        let ignored = Overrides { consistency, policy: self.ignore_ipolicy };
         relocation::check(state, facts, instance, target, ignored)
     }
 
     /// Pre-hooks do not run on the source node, whose failure may be the reason for the failover.
-    fn hook(&self, state: &ClusterState, plan: Option<&Failover>) -> Option<Hook> {
+    fn hook(&self, state: &ClusterState, plan: Option<&FailoverPlan>) -> Option<Hook> {
         let hook = match plan {
             Some(plan) => {
-                let resolved_op = self.to(plan.target().clone());
+                let resolved_op = self.with_target(plan.target().clone());
                 relocation::hook("instance-failover", &resolved_op, state)?
             }
             None => relocation::hook("instance-failover", self, state)?,
@@ -93,14 +93,14 @@ impl LogicalUnit for InstanceFailover {
         Some(Hook { pre: hook.pre.into_iter().filter(runs_pre_hook).collect(), ..hook })
     }
 
-    fn hook_env(&self, states: &HookStates<'_>, plan: &Failover) -> HookEnv {
-        relocation::hook_env(states, &self.to(plan.target().clone()))
-            .flag("IGNORE_CONSISTENCY", self.ignore_consistency)
+    fn hook_env(&self, states: &HookStates<'_>, plan: &FailoverPlan) -> HookEnv {
+        relocation::hook_env(states, &self.with_target(plan.target().clone()))
+            .set_flag("IGNORE_CONSISTENCY", self.ignore_consistency)
             .set("SHUTDOWN_TIMEOUT", self.shutdown_timeout.0.seconds())
-            .flag("FAILOVER_CLEANUP", false)
+            .set_flag("FAILOVER_CLEANUP", false)
     }
 
-    fn steps(&self, plan: &Failover, done: &[StepRecord]) -> Vec<Step> {
+    fn steps(&self, plan: &FailoverPlan, done: &[StepRecord]) -> Vec<Step> {
         relocation::steps(plan, self.shutdown_timeout.0, done)
     }
 }

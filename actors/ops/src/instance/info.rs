@@ -14,7 +14,7 @@ use gantry_model::query::Resource;
 use gantry_model::rpc::facts::{Fact, FactQuery, Facts};
 use serde_json::{Value, json};
 
-use crate::read_only::Inquiry;
+use crate::read_only::ReadOnlyOpcode;
 use crate::steps::guest;
 use crate::wrong_input;
 
@@ -52,7 +52,10 @@ const COLUMNS: [(&str, &str); 22] = [
 
 type Replicas = BTreeMap<(NodeUuid, DiskUuid), MirrorState>;
 
-fn chosen<'a>(op: &InstanceQueryData, state: &'a ClusterState) -> Result<Vec<&'a Instance>, Fault> {
+fn selected_instances<'a>(
+    op: &InstanceQueryData,
+    state: &'a ClusterState,
+) -> Result<Vec<&'a Instance>, Fault> {
     let named =
         op.instances.iter().map(|name| state.find_instance(name.as_str()).map(AsRef::as_ref));
     let instances: Vec<&Instance> = if op.instances.is_empty() {
@@ -68,10 +71,10 @@ fn chosen<'a>(op: &InstanceQueryData, state: &'a ClusterState) -> Result<Vec<&'a
     Ok(instances)
 }
 
-impl Inquiry for InstanceQueryData {
-    fn questions(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+impl ReadOnlyOpcode for InstanceQueryData {
+    fn queries(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let mut queries = Vec::new();
-        for instance in chosen(self, state)?.into_iter().filter(|_| !self.is_static) {
+        for instance in selected_instances(self, state)?.into_iter().filter(|_| !self.is_static) {
             queries.push((instance.primary, guest::guest_query(instance)));
             for disk in instance.disks.iter().filter(|disk| disk.template().is_mirrored()) {
                 let query = |node| (node, FactQuery::Mirror(Box::new(instance.volume(disk, node))));
@@ -82,7 +85,7 @@ impl Inquiry for InstanceQueryData {
         Ok(queries)
     }
 
-    fn answer(&self, state: &ClusterState, facts: &Facts) -> Result<Self::Output, Fault> {
+    fn compute(&self, state: &ClusterState, facts: &Facts) -> Result<Self::Output, Fault> {
         let mut running = BTreeMap::new();
         let mut replicas = Replicas::new();
         for (node, query, fact) in &facts.answers {
@@ -103,7 +106,7 @@ impl Inquiry for InstanceQueryData {
             let is_running = running.get(&instance.uuid).copied();
             Ok((instance.name.to_string(), details(state, instance, is_running, &replicas)?))
         };
-        chosen(self, state)?.into_iter().map(entry).collect()
+        selected_instances(self, state)?.into_iter().map(entry).collect()
     }
 }
 
@@ -144,12 +147,20 @@ fn details(
         (false, true) => "offline",
         (false, false) => "down",
     }));
-    info["disks"] =
-        instance.disks.iter().map(|config| disk(state, instance, config, replicas)).collect();
+    info["disks"] = instance
+        .disks
+        .iter()
+        .map(|config| disk_details(state, instance, config, replicas))
+        .collect();
     Ok(info)
 }
 
-fn disk(state: &ClusterState, instance: &Instance, disk: &Disk, replicas: &Replicas) -> Value {
+fn disk_details(
+    state: &ClusterState,
+    instance: &Instance,
+    disk: &Disk,
+    replicas: &Replicas,
+) -> Value {
     let id = Value::from_iter(disk.location.id().into_iter().map(|(_, part)| part));
     let mut info = json!({
         "iv_name": format!("disk/{}", disk.index), "dev_type": disk.template().ganeti_name(),
@@ -174,7 +185,7 @@ fn disk(state: &ClusterState, instance: &Instance, disk: &Disk, replicas: &Repli
     });
     for (key, node) in [("pstatus", primary), ("sstatus", secondary)] {
         let replica = replicas.get(&(node, disk.uuid)).filter(|mirror| mirror.role.is_some());
-        info[key] = json!(replica.map(|mirror| status(disk, minor, mirror)));
+        info[key] = json!(replica.map(|mirror| device_status(disk, minor, mirror)));
     }
     let child = |(group, name)| {
         json!({
@@ -190,7 +201,7 @@ fn disk(state: &ClusterState, instance: &Instance, disk: &Disk, replicas: &Repli
 
 /// Returns Ganeti's block device status: path, major, minor, percent synchronized, seconds left,
 /// whether the disk is degraded, and the state of the local storage (1 is OK, 3 is failed).
-fn status(disk: &Disk, minor: u16, replica: &MirrorState) -> Value {
+fn device_status(disk: &Disk, minor: u16, replica: &MirrorState) -> Value {
     let missing = replica.missing.0 as f64 / disk.size.0.max(1) as f64;
     let percent = (missing > 0.0).then(|| 100.0 * (1.0 - missing).max(0.0));
     let is_degraded = !replica.in_sync || replica.trouble.is_some();

@@ -6,11 +6,11 @@ use gantry_model::opcodes::QueryFields;
 use gantry_model::query::Resource;
 use gantry_model::rpc::facts::Facts;
 
-use crate::read_only::Inquiry;
+use crate::read_only::ReadOnlyOpcode;
 use crate::wrong_input;
 
-impl Inquiry for QueryFields {
-    fn answer(&self, _state: &ClusterState, _facts: &Facts) -> Result<Self::Output, Fault> {
+impl ReadOnlyOpcode for QueryFields {
+    fn compute(&self, _state: &ClusterState, _facts: &Facts) -> Result<Self::Output, Fault> {
         let unknown = || wrong_input(format!("what: there is no table {:?}", self.what));
         let resource = Resource::from_word(&self.what).ok_or_else(unknown)?;
         Ok(gantry_model::compat::fields(&gantry_engine::query::fields(resource, &self.fields)?))

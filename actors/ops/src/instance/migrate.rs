@@ -25,46 +25,46 @@ use serde::{Deserialize, Serialize};
 use self::cleanup::CleanUp;
 pub(crate) use self::live::{Migration, with_disks};
 use crate::steps::allocator::check_iallocator;
-use crate::steps::relocation::{Failover, Ignored, Moves, Words};
+use crate::steps::relocation::{FailoverPlan, MoveOpcode, Overrides, Wording};
 use crate::steps::replica_checks::Consent;
 use crate::steps::{guest, relocation, target_node};
-use crate::{Hook, HookEnv, HookStates, LogicalUnit, need};
+use crate::{Hook, HookEnv, HookStates, LogicalUnit, require_answer};
 
 #[derive(Serialize, Deserialize)]
 pub enum Plan {
     /// The guest moves while it is running.
     Live(Box<Migration>),
     /// The guest is not running, or must not be live-migrated.
-    Failover(Box<Failover>),
+    Failover(Box<FailoverPlan>),
     /// An interrupted migration is completed or rolled back.
     CleanUp(Box<CleanUp>),
 }
 
 impl Plan {
     /// Adds the log message about the automatically chosen target node.
-    fn chosen(self, message: String) -> Self {
+    fn with_allocator_message(self, message: String) -> Self {
         match self {
-            Self::Live(plan) => Self::Live(Box::new(plan.chosen(message))),
-            Self::Failover(plan) => Self::Failover(Box::new(plan.chosen(message))),
+            Self::Live(plan) => Self::Live(Box::new(plan.with_allocator_message(message))),
+            Self::Failover(plan) => Self::Failover(Box::new(plan.with_selected_target(message))),
             // A cleanup never uses an allocator.
             Self::CleanUp(plan) => Self::CleanUp(plan),
         }
     }
 
     /// Returns the opcode with the plan's target node filled in.
-    fn of(&self, op: &InstanceMigrate) -> InstanceMigrate {
+    fn resolve_opcode(&self, op: &InstanceMigrate) -> InstanceMigrate {
         match self {
-            Self::Live(plan) => op.to(plan.target().clone()),
-            Self::Failover(plan) => op.to(plan.target().clone()),
-            Self::CleanUp(plan) => op.to(plan.target().clone()),
+            Self::Live(plan) => op.with_target(plan.target().clone()),
+            Self::Failover(plan) => op.with_target(plan.target().clone()),
+            Self::CleanUp(plan) => op.with_target(plan.target().clone()),
         }
     }
 }
 
-impl Moves for InstanceMigrate {
-    const WORDS: Words = Words { what: "migrations", done: "migrated" };
+impl MoveOpcode for InstanceMigrate {
+    const WORDING: Wording = Wording { noun: "migrations", participle: "migrated" };
 
-    fn name(&self) -> &InstanceName {
+    fn instance_name(&self) -> &InstanceName {
         &self.instance_name
     }
 
@@ -76,7 +76,7 @@ impl Moves for InstanceMigrate {
         self.iallocator.as_ref()
     }
 
-    fn to(&self, node: NodeName) -> Self {
+    fn with_target(&self, node: NodeName) -> Self {
         Self { target_node: Some(node), ..self.clone() }
     }
 }
@@ -84,7 +84,7 @@ impl Moves for InstanceMigrate {
 impl LogicalUnit for InstanceMigrate {
     type Plan = Plan;
 
-    fn arguments(&self) -> Result<(), Fault> {
+    fn check_arguments(&self) -> Result<(), Fault> {
         if self.cleanup && self.iallocator.is_some() {
             let text = "iallocator: cannot be used with a cleanup, which only finds out where the \
                         instance is";
@@ -98,7 +98,7 @@ impl LogicalUnit for InstanceMigrate {
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-        if let Some(instance) = target_node::open(self, state) {
+        if let Some(instance) = target_node::instance_needing_target(self, state) {
             return if self.cleanup {
                 guest::all_queries(state, instance)
             } else {
@@ -112,7 +112,7 @@ impl LogicalUnit for InstanceMigrate {
         let mut queries = relocation::facts(state, instance, target)?;
         let source = guest::primary_even_if_offline(state, instance)?;
         if !source.offline {
-            queries.push((source.uuid, movable(state, instance)?.into()));
+            queries.push((source.uuid, movable_query(state, instance)?.into()));
             queries.push((source.uuid, FactQuery::Node));
         }
         Ok(queries)
@@ -123,21 +123,23 @@ impl LogicalUnit for InstanceMigrate {
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
-        if let Some(instance) = target_node::open(self, state) {
+        if let Some(instance) = target_node::instance_needing_target(self, state) {
             if self.cleanup {
-                return self.to(cleanup::other_node(state, facts, instance)?).check(state, facts);
+                return self
+                    .with_target(cleanup::guess_target(state, facts, instance)?)
+                    .check(state, facts);
             }
-            let (op, message) = target_node::chosen(self, state, instance, facts)?;
-            return Ok(op.check(state, facts)?.chosen(message));
+            let (op, message) = target_node::select_target(self, state, instance, facts)?;
+            return Ok(op.check(state, facts)?.with_allocator_message(message));
         }
         let (instance, target) = relocation::find(self, state)?;
         if self.cleanup {
             return Ok(Plan::CleanUp(Box::new(cleanup::check(state, facts, instance, target)?)));
         }
-        if let Some(reason) = fails_over(self, state, instance, facts)? {
-            let ignored = Ignored { consistency: Consent::Operator, policy: self.ignore_ipolicy };
+        if let Some(reason) = failover_reason(self, state, instance, facts)? {
+            let ignored = Overrides { consistency: Consent::Operator, policy: self.ignore_ipolicy };
             let mut plan = relocation::check(state, facts, instance, target, ignored)?;
-            plan.notes.insert(0, format!(" - INFO: {reason}"));
+            plan.log_lines.insert(0, format!(" - INFO: {reason}"));
             return Ok(Plan::Failover(Box::new(plan)));
         }
         Ok(Plan::Live(Box::new(live::check(self, state, facts, instance, target)?)))
@@ -145,7 +147,7 @@ impl LogicalUnit for InstanceMigrate {
 
     fn hook(&self, state: &ClusterState, plan: Option<&Plan>) -> Option<Hook> {
         match plan {
-            Some(plan) => relocation::hook("instance-migrate", &plan.of(self), state),
+            Some(plan) => relocation::hook("instance-migrate", &plan.resolve_opcode(self), state),
             None => relocation::hook("instance-migrate", self, state),
         }
     }
@@ -155,10 +157,10 @@ impl LogicalUnit for InstanceMigrate {
             Plan::Live(plan) => plan.is_live(),
             Plan::Failover(_) | Plan::CleanUp(_) => self.mode == Some(MigrationMode::Live),
         };
-        relocation::hook_env(states, &plan.of(self))
-            .flag("MIGRATE_LIVE", live)
-            .flag("MIGRATE_CLEANUP", self.cleanup)
-            .flag("ALLOW_RUNTIME_CHANGES", self.allow_runtime_changes)
+        relocation::hook_env(states, &plan.resolve_opcode(self))
+            .set_flag("MIGRATE_LIVE", live)
+            .set_flag("MIGRATE_CLEANUP", self.cleanup)
+            .set_flag("ALLOW_RUNTIME_CHANGES", self.allow_runtime_changes)
     }
 
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
@@ -172,7 +174,7 @@ impl LogicalUnit for InstanceMigrate {
 
 /// Builds the query that checks whether the guest is running and matches the spec that the target
 /// node would start.
-fn movable(
+fn movable_query(
     state: &ClusterState,
     instance: &Instance,
 ) -> Result<TypedQuery<Option<Box<MovableGuest>>>, Fault> {
@@ -182,7 +184,7 @@ fn movable(
 
 /// Returns Ganeti's message if the migration falls back to a failover. Fails with `WrongState` if
 /// the guest cannot migrate and the fallback is not allowed.
-fn fails_over(
+fn failover_reason(
     op: &InstanceMigrate,
     state: &ClusterState,
     instance: &Instance,
@@ -193,10 +195,10 @@ fn fails_over(
         let reason = "Instance is marked down or offline, fallback allowed, switching to failover";
         return Ok(Some(reason));
     }
-    if instance.beparams.over(&cluster.beparams).always_failover {
+    if instance.beparams.apply_to(&cluster.beparams).always_failover {
         return Ok(Some("Instance configured to always failover; fallback to failover"));
     }
-    match cannot_move(state, instance, facts)? {
+    match migration_blocker(state, instance, facts)? {
         None => Ok(None),
         Some(_) if op.allow_failover => {
             Ok(Some("Can't migrate, instance offline, fallback to failover"))
@@ -209,7 +211,7 @@ fn fails_over(
 }
 
 /// Returns the reason why the guest cannot be live-migrated, if there is one.
-fn cannot_move(
+fn migration_blocker(
     state: &ClusterState,
     instance: &Instance,
     facts: &Facts,
@@ -219,7 +221,7 @@ fn cannot_move(
     if source.offline {
         return Ok(Some(format!("node {} is marked offline", source.name)));
     }
-    Ok(match need(facts, source, &movable(state, instance)?) {
+    Ok(match require_answer(facts, source, &movable_query(state, instance)?) {
         Ok(Some(guest)) if guest.report.epoch != instance.run_epoch => Some(format!(
             "node {} runs it from another start (epoch {}, the last one is {})",
             source.name, guest.report.epoch, instance.run_epoch

@@ -27,18 +27,18 @@ use gantry_model::units::MiB;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::balloon::step as balloon_step;
-use super::checks::nics::{address_locks, keeping, network_locks};
+use super::checks::nics::{address_locks, keep_locks, network_locks};
 use super::checks::osparams::check_new_image;
 use super::create::{create_disk, create_replica};
-use crate::steps::disk_sizes::{allocated, allocated_disk, reads_as_zeros};
-use crate::steps::live_copy::Copies;
-use crate::steps::mirror::{Replicas, discard};
+use crate::steps::disk_sizes::{allocated_disk, reads_as_zeros, with_allocated_sizes};
+use crate::steps::live_copy::LiveCopy;
+use crate::steps::mirror::{Replicas, discard_step};
 use crate::steps::policy::check_change;
 use crate::steps::wipe::{wipe_disks, wipe_padding};
 use crate::steps::{guest, links};
 use crate::{
-    Hook, HookEnv, HookStates, LogicalUnit, first_stage, given, last_stage, log_entry, node, os,
-    wrong_input,
+    Hook, HookEnv, HookStates, LogicalUnit, first_stage, last_stage, log_entry, node, os,
+    require_fact, wrong_input,
 };
 
 #[derive(Serialize, Deserialize)]
@@ -60,36 +60,36 @@ pub struct Plan {
     /// The step in which the OS verifies its parameters.
     verify: Option<Step>,
     /// Steps on existing disks that run before new disks are created.
-    before: Vec<Step>,
+    steps_before: Vec<Step>,
     /// Steps that fill the new disks.
     copies: Vec<Step>,
     /// Whether the running guest switches to copies of its disks.
-    switches: bool,
+    switches_disks: bool,
     /// Steps on existing disks that run after the configuration change.
-    after: Vec<Step>,
+    steps_after: Vec<Step>,
     /// Lines for the job log.
-    lines: Vec<String>,
+    log_lines: Vec<String>,
     /// Whether the guest is running.
-    runs: bool,
+    is_running: bool,
     /// The running guest's vCPU count, which may lag behind the configuration.
     running_vcpus: u32,
     /// The memory that the running guest uses.
     running_memory: MiB,
     /// Whether device changes are hotplugged.
     hotplugs: bool,
-    plugs: Vec<hotplug::Plug>,
+    plugs: Vec<hotplug::HotplugChange>,
 }
 
 impl Plan {
     /// Adds a change to the opcode's result, under Ganeti's label.
-    fn show(&mut self, label: impl ToString, value: impl ToString) {
+    fn report_change(&mut self, label: impl ToString, value: impl ToString) {
         self.changes.push((label.to_string(), value.to_string()));
     }
 
     /// Adds a parameter change to the opcode's result and marks the parameter as touched.
-    fn note(&mut self, name: impl ToString, value: impl ToString) {
+    fn report_param(&mut self, name: impl ToString, value: impl ToString) {
         self.touched.push(name.to_string());
-        self.show(name, value);
+        self.report_change(name, value);
     }
 
     /// Whether the change affects the guest's hardware.
@@ -102,12 +102,12 @@ impl Plan {
         self.touched.iter().any(|touched| touched == name)
     }
 
-    fn created(&self) -> impl Iterator<Item = &Disk> {
+    fn created_disks(&self) -> impl Iterator<Item = &Disk> {
         only_in(&self.new, &self.old).filter(|disk| !self.attached.contains(&disk.uuid))
     }
 
     /// The disks that are created or converted.
-    fn changed(&self) -> impl Iterator<Item = &Disk> {
+    fn created_or_converted_disks(&self) -> impl Iterator<Item = &Disk> {
         let is_old = |disk: &Disk| {
             self.old
                 .disks
@@ -120,7 +120,7 @@ impl Plan {
             .filter(move |disk| !is_old(disk) && !self.attached.contains(&disk.uuid))
     }
 
-    fn deleted(&self) -> impl Iterator<Item = &Disk> {
+    fn deleted_disks(&self) -> impl Iterator<Item = &Disk> {
         let is_kept =
             |disk: &Disk| self.detached.iter().any(|detached| detached.disk.uuid == disk.uuid);
         only_in(&self.old, &self.new).filter(move |disk| !is_kept(disk))
@@ -128,7 +128,7 @@ impl Plan {
 }
 
 /// Turns a failed node check into a warning if the change is forced or the node is offline.
-fn unless_forced(
+fn warn_if_forced(
     op: &InstanceSetParams,
     node: &Node,
     checked: Result<(), Fault>,
@@ -160,7 +160,7 @@ fn only_in<'a>(instance: &'a Instance, other: &'a Instance) -> impl Iterator<Ite
 impl LogicalUnit for InstanceSetParams {
     type Plan = Plan;
 
-    fn arguments(&self) -> Result<(), Fault> {
+    fn check_arguments(&self) -> Result<(), Fault> {
         if self.changes_nothing() {
             return Err(wrong_input("No changes submitted"));
         }
@@ -202,7 +202,7 @@ impl LogicalUnit for InstanceSetParams {
         let mut queries = disks::queries(self, state, instance)?;
         queries.extend(convert::queries(self, state)?);
         if self.offline == Some(true) {
-            queries.extend(guest::elsewhere_queries(state, instance));
+            queries.extend(guest::other_node_queries(state, instance));
         }
         queries.extend(new_primary::queries(self, state, instance)?);
         if !guest::primary_even_if_offline(state, instance)?.offline {
@@ -216,7 +216,7 @@ impl LogicalUnit for InstanceSetParams {
     }
 
     fn more_facts(&self, state: &ClusterState, facts: &Facts) -> Vec<(NodeUuid, FactQuery)> {
-        let plan = changed(self, state, facts).ok();
+        let plan = build_plan(self, state, facts).ok();
         let plan = plan.filter(|plan| plan.changes_guest() && !plan.node.offline);
         let query = plan.and_then(|plan| {
             let spec = guest::spec(state, &plan.new, state.next_epoch(&plan.old)).ok()?;
@@ -230,36 +230,40 @@ impl LogicalUnit for InstanceSetParams {
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
-        let mut plan = changed(self, state, facts)?;
-        super::snapshots::check_none(&plan.old, only_in(&plan.old, &plan.new))?;
-        crate::steps::exclusive::check(state, plan.new.nodes(), plan.changed())?;
+        let mut plan = build_plan(self, state, facts)?;
+        super::snapshots::check_no_snapshots(&plan.old, only_in(&plan.old, &plan.new))?;
+        crate::steps::exclusive::check(state, plan.new.nodes(), plan.created_or_converted_disks())?;
         if sets_os(self) {
             // A variant that was forced earlier remains accepted.
             let force_variant = self.force_variant || self.os_name.is_none();
             let checked = os::check_change(state, facts, &plan.new, &plan.node, force_variant);
             let checked = checked.map(|verify| plan.verify = verify.filter(|_| !self.force));
-            plan.lines.extend(unless_forced(self, &plan.node, checked)?);
+            plan.log_lines.extend(warn_if_forced(self, &plan.node, checked)?);
         }
         if !plan.changes_guest() {
             return Ok(plan);
         }
         let defaults = guest::defaults(state, plan.old.primary)?;
-        plan.lines.extend(check_change(defaults, &plan.old, &plan.new, self.ignore_ipolicy)?);
-        plan.lines.extend(unless_forced(self, &plan.node, check_on_node(&plan, state, facts))?);
+        plan.log_lines.extend(check_change(defaults, &plan.old, &plan.new, self.ignore_ipolicy)?);
+        plan.log_lines.extend(warn_if_forced(
+            self,
+            &plan.node,
+            check_on_node(&plan, state, facts),
+        )?);
         if plan.hotplugs {
-            plan.plugs = hotplug::plugs(&plan, state)?;
+            plan.plugs = hotplug::plan_changes(&plan, state)?;
         }
-        plan.lines.extend(balloon::below_minimum(self, &plan, state));
+        plan.log_lines.extend(balloon::below_minmem_warning(self, &plan, state));
         Ok(plan)
     }
 
     fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
-        Hook::of_instance("instance-modify", state, &self.instance_name)
+        Hook::for_instance("instance-modify", state, &self.instance_name)
     }
 
     /// As in Ganeti, both pre-hooks and post-hooks see the new values.
     fn hook_env(&self, states: &HookStates<'_>, plan: &Plan) -> HookEnv {
-        let env = HookEnv::of_instance(states.before, &plan.new);
+        let env = HookEnv::for_instance(states.before, &plan.new);
         match self.disk_template {
             Some(template) => env.set("NEW_DISK_TEMPLATE", template),
             None => env,
@@ -269,27 +273,28 @@ impl LogicalUnit for InstanceSetParams {
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
         let Plan { old, new, node, .. } = plan;
         let mut steps = Vec::from_iter(plan.verify.clone());
-        steps.extend(links::reserve(new, plan.changed(), Some(old)));
-        steps.extend(plan.before.iter().cloned());
-        for disk in plan.created() {
+        steps.extend(links::reserve_ports_step(new, plan.created_or_converted_disks(), Some(old)));
+        steps.extend(plan.steps_before.iter().cloned());
+        for disk in plan.created_disks() {
             steps.push(create_disk(new, node, disk));
             steps.extend(new.secondary.map(|node| create_replica(new, node, disk)));
         }
         if plan.wipes && self.disk_template.is_none() {
-            let dirty = plan.created().filter(|disk| !reads_as_zeros(disk, done));
+            let dirty = plan.created_disks().filter(|disk| !reads_as_zeros(disk, done));
             let dirty: Vec<_> =
                 dirty.map(|disk| new.volume(&allocated_disk(disk, done), node.uuid)).collect();
             let wipes = wipe_disks(dirty.iter().cloned(), node);
-            steps.extend(Replicas::among(dirty, node.uuid).written(wipes));
-        } else if plan.wipes && plan.created().next().is_some() {
-            steps.extend(Replicas::of(new, node.uuid).written(wipe_padding(new, done)));
+            steps.extend(Replicas::from_volumes(dirty, node.uuid).while_primary(wipes));
+        } else if plan.wipes && plan.created_disks().next().is_some() {
+            steps.extend(Replicas::on_node(new, node.uuid).while_primary(wipe_padding(new, done)));
         }
         steps.extend(plan.copies.iter().cloned());
-        let live = plan.switches.then_some(Copies { old, new });
-        steps.extend(live.iter().flat_map(|copies| copies.run(None, done)));
+        let live = plan.switches_disks.then_some(LiveCopy { old, new });
+        steps.extend(live.iter().flat_map(|copies| copies.steps(None, done)));
         if let Some(secondary) = new.secondary.filter(|_| self.wait_for_sync) {
-            let replicas = plan.changed().map(|disk| new.volume(disk, secondary)).collect();
-            steps.extend(Replicas::among(replicas, secondary).await_copy(new, done));
+            let replicas =
+                plan.created_or_converted_disks().map(|disk| new.volume(disk, secondary)).collect();
+            steps.extend(Replicas::from_volumes(replicas, secondary).await_full_sync(new, done));
         }
         steps.extend(hotplug::steps_before(plan));
         steps.extend(live.map(|copies| Step::new("pause the guest", copies.call(CopyStage::Hold))));
@@ -297,43 +302,44 @@ impl LogicalUnit for InstanceSetParams {
             format!("modify instance {}", old.name),
             StepAction::Config(deltas(plan, done)),
         );
-        steps.push(record.with_optional_message(log_entry(&plan.lines)).settles());
+        steps.push(record.with_optional_message(log_entry(&plan.log_lines)).settles());
         steps.extend(
             live.map(|copies| Step::new("switch to the new disks", copies.call(CopyStage::Switch))),
         );
         steps.extend(hotplug::steps_after(plan, done));
-        steps.extend(plan.after.iter().cloned());
-        for disk in plan.deleted() {
-            steps.extend(old.nodes().map(|node| discard("disk", node, old.volume(disk, node))));
+        steps.extend(plan.steps_after.iter().cloned());
+        for disk in plan.deleted_disks() {
+            steps
+                .extend(old.nodes().map(|node| discard_step("disk", node, old.volume(disk, node))));
         }
         steps.extend(self.runtime_mem.map(|memory| balloon_step(old, memory)));
         let addresses = address_locks(self.nics.iter().map(|change| &change.values));
-        keeping(steps, &Vec::from_iter(addresses.chain(disks::lock(self))))
+        keep_locks(steps, &Vec::from_iter(addresses.chain(disks::lock(self))))
     }
 
     fn result(&self, plan: &Plan, done: &[StepRecord]) -> Result<Self::Output, Fault> {
         let pending =
-            Some(hotplug::pending(plan, done)).filter(|names| plan.runs && !names.is_empty());
+            Some(hotplug::pending(plan, done)).filter(|names| plan.is_running && !names.is_empty());
         let pending = pending.map(|names| ParameterChange::needing_restart(&names.join(",")));
         Ok(plan.changes.iter().cloned().map(ParameterChange::from).chain(pending).collect())
     }
 }
 
 /// Applies all requested changes to a copy of the instance and returns the resulting plan.
-fn changed(op: &InstanceSetParams, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+fn build_plan(op: &InstanceSetParams, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
     let cluster = guest::cluster(state)?;
     let old = guest::find(state, &op.instance_name)?.as_ref();
     let node = guest::primary_even_if_offline(state, old)?;
-    let report = guest::running(facts, old, node).ok().flatten();
-    let runs = report.is_some_and(|report| !report.state.has_ended());
+    let report = guest::reported_guest(facts, old, node).ok().flatten();
+    let is_running = report.is_some_and(|report| !report.state.has_ended());
     let mut plan = Plan {
         old: old.clone(),
         new: old.clone(),
         node: node.as_ref().clone(),
-        runs,
+        is_running,
         running_vcpus: report.map_or(0, |report| report.vcpus),
         running_memory: report.map_or(MiB(0), |report| report.memory),
-        hotplugs: runs && op.hotplug && old.hypervisor().has_hotplug(),
+        hotplugs: is_running && op.hotplug && old.hypervisor().has_hotplug(),
         plugs: Vec::new(),
         wipes: cluster.settings.prealloc_wipe_disks,
         changes: Vec::new(),
@@ -341,16 +347,16 @@ fn changed(op: &InstanceSetParams, state: &ClusterState, facts: &Facts) -> Resul
         detached: Vec::new(),
         attached: Vec::new(),
         verify: None,
-        before: Vec::new(),
+        steps_before: Vec::new(),
         copies: Vec::new(),
-        switches: false,
-        after: Vec::new(),
-        lines: Vec::new(),
+        switches_disks: false,
+        steps_after: Vec::new(),
+        log_lines: Vec::new(),
     };
     new_primary::change(op, state, facts, &mut plan)?;
     disks::change(op, state, facts, &mut plan)?;
     convert::change(op, state, facts, &mut plan)?;
-    links::wire(state, facts, &mut plan.new)?;
+    links::assign_links(state, facts, &mut plan.new)?;
     devices::change_nics(op, state, facts, &mut plan)?;
     values::change(op, cluster, &mut plan)?;
     // A guest can be running although its instance is not marked as up.
@@ -366,11 +372,11 @@ fn check_on_node(plan: &Plan, state: &ClusterState, facts: &Facts) -> Result<(),
     guest::primary(state, &plan.old)?;
     // New ids depend on the time, so the query's spec has different ids and cannot be the key.
     let can_run = facts.answers.iter().find(|(_, query, _)| matches!(query, FactQuery::CanRun(_)));
-    given(can_run.map(|(_, _, answer)| answer), &plan.node)?;
+    require_fact(can_run.map(|(_, _, answer)| answer), &plan.node)?;
     let old = guest::spec(state, &plan.old, plan.old.run_epoch)?;
     let new = guest::spec(state, &plan.new, plan.new.run_epoch)?;
     if plan.new.admin_state == AdminState::Up && new.memory > old.memory {
-        guest::has_memory(state, facts, &plan.node, &new)?;
+        guest::check_memory(state, facts, &plan.node, &new)?;
     }
     Ok(())
 }
@@ -387,7 +393,9 @@ fn deltas(plan: &Plan, done: &[StepRecord]) -> Vec<ConfigDelta> {
     let stopped = !plan.node.offline;
     let changes = [
         // Included even if nothing differs, so that the serial is always checked.
-        Some(InstanceChange::Hardware(Box::new(Hardware::from_instance(&allocated(new, done))))),
+        Some(InstanceChange::Hardware(Box::new(Hardware::from_instance(&with_allocated_sizes(
+            new, done,
+        ))))),
         Some(os(new)).filter(|change| *change != os(old)),
         (new.admin_state != old.admin_state).then_some(InstanceChange::AdminState(new.admin_state)),
         (primary != old.primary).then_some(InstanceChange::Move {

@@ -25,21 +25,21 @@ use super::migrate::{Migration, with_disks};
 use crate::steps::activation::steps_on;
 use crate::steps::disk_sizes::reads_as_zeros;
 use crate::steps::growth::check_finished;
-use crate::steps::links::Space;
-use crate::steps::live_copy::Copies;
-use crate::steps::mirror::{check_usable, discard};
+use crate::steps::links::RequiredSpace;
+use crate::steps::live_copy::LiveCopy;
+use crate::steps::mirror::{check_usable, discard_step};
 use crate::steps::policy::check_new_group;
-use crate::steps::wipe::{parts, wipe_padding};
+use crate::steps::wipe::{chunks, wipe_padding};
 use crate::steps::{disk_sizes, guest};
 use crate::{
     Hook, HookEnv, HookObject, HookStates, LogicalUnit, first_stage, last_stage, node, wrong_input,
     wrong_state,
 };
 
-/// Maximum number of retries per disk, each after [`RETRY_PAUSE`]. This covers a daemon restart or
+/// Maximum number of retries per disk, each after [`RETRY_DELAY`]. This covers a daemon restart or
 /// a short network outage. More retries would keep the guest down for an unreadable disk.
 const RETRIES_MAX: usize = 4;
-const RETRY_PAUSE: Millis = Millis(5_000);
+const RETRY_DELAY: Millis = Millis(5_000);
 
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
@@ -48,7 +48,7 @@ pub struct Plan {
     source: Node,
     target: Node,
     spec: GuestSpec,
-    lines: Vec<String>,
+    log_lines: Vec<String>,
     compression: u8,
     /// Whether the cluster wipes new disks.
     wipes: bool,
@@ -82,19 +82,23 @@ fn compression(op: &InstanceMove, state: &ClusterState) -> Result<u8, Fault> {
     if op.live && op.compress != "none" {
         Err(wrong_input("compress: a live move cannot be compressed"))
     } else {
-        crate::steps::exports::compression(&op.compress, state)
+        crate::steps::exports::compression_level(&op.compress, state)
     }
 }
 
 /// Returns the guest's spec on the target node, without the disks, which do not exist there yet.
-fn outline(state: &ClusterState, instance: &Instance, target: &Node) -> Result<GuestSpec, Fault> {
-    Ok(with_disks::as_asked(instance, &guest::spec_on(state, instance, target)?))
+fn target_spec(
+    state: &ClusterState,
+    instance: &Instance,
+    target: &Node,
+) -> Result<GuestSpec, Fault> {
+    Ok(with_disks::spec_for_query(instance, &guest::spec_on(state, instance, target)?))
 }
 
 impl LogicalUnit for InstanceMove {
     type Plan = Plan;
 
-    fn arguments(&self) -> Result<(), Fault> {
+    fn check_arguments(&self) -> Result<(), Fault> {
         guest::check_timeout(self.shutdown_timeout.0)
     }
 
@@ -113,16 +117,18 @@ impl LogicalUnit for InstanceMove {
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let (instance, target) = find(self, state)?;
         guest::primary(state, instance)?;
-        let mut queries: Vec<_> = guest::elsewhere_queries(state, instance).collect();
+        let mut queries: Vec<_> = guest::other_node_queries(state, instance).collect();
         queries.extend(disk_sizes::queries(instance));
-        queries.extend(Space::of(&instance.disks).queries(target.uuid));
+        queries.extend(RequiredSpace::for_disks(&instance.disks).queries(target.uuid));
         if self.live {
             queries.extend(with_disks::queries(state, instance, target)?);
         }
         if self.live || instance.admin_state == AdminState::Up {
             queries.push((target.uuid, FactQuery::Node));
-            queries
-                .push((target.uuid, TypedQuery::can_run(outline(state, instance, target)?).into()));
+            queries.push((
+                target.uuid,
+                TypedQuery::can_run(target_spec(state, instance, target)?).into(),
+            ));
         }
         Ok(queries)
     }
@@ -132,27 +138,39 @@ impl LogicalUnit for InstanceMove {
         let source = guest::primary(state, old)?.as_ref();
         let compression = compression(self, state)?;
         check_finished(old)?;
-        super::snapshots::check_none(old, &old.disks)?;
-        guest::not_elsewhere(state, facts, old, None)?;
-        let lines =
+        super::snapshots::check_no_snapshots(old, &old.disks)?;
+        guest::check_not_running_elsewhere(state, facts, old, None)?;
+        let log_lines =
             Vec::from_iter(check_new_group(state, source, target, old, self.ignore_ipolicy)?);
         let mut balloon = None;
         if old.admin_state == AdminState::Up {
             let minmem = memory::min_memory(state, old);
-            balloon = guest::can_run(state, facts, target, &outline(state, old, target)?, minmem)?;
+            balloon = guest::check_can_run(
+                state,
+                facts,
+                target,
+                &target_spec(state, old, target)?,
+                minmem,
+            )?;
         }
         let mut new =
-            Instance { primary: target.uuid, ..disk_sizes::measured(facts, source, old)? };
-        Space::of(&new.disks).check(facts, target)?;
+            Instance { primary: target.uuid, ..disk_sizes::with_actual_sizes(facts, source, old)? };
+        RequiredSpace::for_disks(&new.disks).check(facts, target)?;
         crate::steps::exclusive::check(state, [target.uuid], &new.disks)?;
         for disk in &mut new.disks {
             disk.origin = Some(disk.stable_id());
-            disk.uuid = DiskUuid(guest::derived(facts, "disk", disk.index));
+            disk.uuid = DiskUuid(guest::derive_uuid(facts, "disk", disk.index));
             disk.location = disk.location.for_copy(disk.uuid, disk.index);
         }
         let spec = GuestSpec { balloon, ..guest::spec_on(state, &new, target)? };
         let live = || {
-            with_disks::check(state, facts, Copies { old, new: &new }, target, self.ignore_ipolicy)
+            with_disks::check(
+                state,
+                facts,
+                LiveCopy { old, new: &new },
+                target,
+                self.ignore_ipolicy,
+            )
         };
         Ok(Plan {
             migration: self.live.then(live).transpose()?.map(Box::new),
@@ -161,7 +179,7 @@ impl LogicalUnit for InstanceMove {
             source: source.clone(),
             target: target.clone(),
             spec,
-            lines,
+            log_lines,
             compression,
             wipes: guest::cluster(state)?.settings.prealloc_wipe_disks,
         })
@@ -170,7 +188,7 @@ impl LogicalUnit for InstanceMove {
     fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
         let (instance, target) = find(self, state).ok()?;
         let nodes = state.master.into_iter().chain([instance.primary, target.uuid]);
-        Some(Hook::on("instance-move", HookObject::Instance, nodes.collect()))
+        Some(Hook::on_nodes("instance-move", HookObject::Instance, nodes.collect()))
     }
 
     fn hook_env(&self, states: &HookStates<'_>, plan: &Plan) -> HookEnv {
@@ -180,28 +198,29 @@ impl LogicalUnit for InstanceMove {
 
     /// If the job fails while the guest is down, the watcher restarts the guest on the source node.
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
-        let Plan { old, new, source, target, spec, lines, migration, .. } = plan;
+        let Plan { old, new, source, target, spec, log_lines, migration, .. } = plan;
         let mut steps: Vec<Step> =
             new.disks.iter().map(|disk| create_disk(new, target, disk)).collect();
         if plan.wipes {
             steps.extend(wipe_padding(new, done));
         }
         if let Some(migration) = migration {
-            steps.extend(with_disks::steps(migration, new, give(plan, done), done));
+            steps.extend(with_disks::steps(migration, new, assign_step(plan, done), done));
         } else {
             let stopping = format!("* shutting down the instance on node {}", source.name);
-            let message = lines.iter().chain([&stopping]).cloned().collect::<Vec<_>>().join("\n");
+            let message =
+                log_lines.iter().chain([&stopping]).cloned().collect::<Vec<_>>().join("\n");
             steps.push(guest::stop_step(old, self.shutdown_timeout.0, false).with_message(message));
             if old.disk_template.rules().kind != DiskKind::Record {
                 // This fails while a disk is mounted.
                 steps.extend(steps_on(old, source.uuid, false));
                 let pairs = old.disks.iter().zip(&new.disks);
-                steps.extend(pairs.flat_map(|(from, to)| copy(plan, from, to, done)));
+                steps.extend(pairs.flat_map(|(from, to)| copy_steps(plan, from, to, done)));
             }
-            steps.push(give(plan, done));
+            steps.push(assign_step(plan, done));
         }
         let originals = old.volumes(source.uuid).into_iter();
-        steps.extend(originals.map(|disk| discard("the original of disk", source.uuid, disk)));
+        steps.extend(originals.map(|disk| discard_step("the original of disk", source.uuid, disk)));
         if old.admin_state == AdminState::Up && migration.is_none() {
             let message = format!("* starting the instance on node {}", target.name);
             steps.push(guest::start_step(spec, target, false).with_message(message));
@@ -211,8 +230,8 @@ impl LogicalUnit for InstanceMove {
 }
 
 /// Returns the step that assigns the new node and the new disks to the instance atomically.
-fn give(Plan { old, new, target, spec, .. }: &Plan, done: &[StepRecord]) -> Step {
-    let new = &disk_sizes::allocated(new, done);
+fn assign_step(Plan { old, new, target, spec, .. }: &Plan, done: &[StepRecord]) -> Step {
+    let new = &disk_sizes::with_allocated_sizes(new, done);
     let primary = target.uuid;
     let epoch = spec.epoch;
     let changes = [
@@ -226,7 +245,7 @@ fn give(Plan { old, new, target, spec, .. }: &Plan, done: &[StepRecord]) -> Step
 }
 
 /// Returns the steps that copy one disk. A failed chunk is retried, and earlier chunks are kept.
-fn copy(plan: &Plan, from: &Disk, to: &Disk, done: &[StepRecord]) -> Vec<Step> {
+fn copy_steps(plan: &Plan, from: &Disk, to: &Disk, done: &[StepRecord]) -> Vec<Step> {
     let source = plan.source.uuid;
     let target = plan.target.uuid;
     let index = to.index;
@@ -252,7 +271,7 @@ fn copy(plan: &Plan, from: &Disk, to: &Disk, done: &[StepRecord]) -> Vec<Step> {
     let mut failures = done.iter().filter(is_for_disk).map(StepRecord::has_failed);
     let is_blank = reads_as_zeros(to, done);
     let mut n_retries = 0;
-    for (offset, size) in parts(MiB(0), to.size) {
+    for (offset, size) in chunks(MiB(0), to.size) {
         loop {
             let disk = plan.new.volume(to, target);
             let source_address = plan.source.address.clone();
@@ -279,7 +298,7 @@ fn copy(plan: &Plan, from: &Disk, to: &Disk, done: &[StepRecord]) -> Vec<Step> {
             n_retries += 1;
             steps.push(Step::new(
                 "wait before the next attempt",
-                StepAction::Wait { duration: RETRY_PAUSE },
+                StepAction::Wait { duration: RETRY_DELAY },
             ));
             steps.push(offer_step());
         }

@@ -23,15 +23,15 @@ use crate::{Hook, HookEnv, HookStates, LogicalUnit, last_stage};
 
 /// The state of the guest before the reboot.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-enum Before {
+enum PriorState {
     /// A guest that can be reset.
     Resettable,
     /// A running guest that would exit on a reset.
     Running,
     /// A guest that has exited on its own and has not been cleaned up.
-    Ended,
+    Exited,
     /// There is no guest.
-    Nothing,
+    Absent,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -41,30 +41,30 @@ pub struct Plan {
     node: Node,
     /// The guest with a new epoch, in case it has to be restarted.
     spec: GuestSpec,
-    before: Before,
+    prior_state: PriorState,
     /// Identifies the reset, if there is one.
-    mark: Uuid,
+    reset_id: Uuid,
     /// The secondary replicas, which are activated again unless the disks stay active.
     secondary: Option<Replicas>,
     leftovers: Vec<Step>,
 }
 
 /// Whether the guest is only reset instead of restarted.
-fn is_reset(op: &InstanceReboot, before: Before) -> bool {
-    op.reboot_type == RebootType::Soft && before == Before::Resettable
+fn is_reset(op: &InstanceReboot, before: PriorState) -> bool {
+    op.reboot_type == RebootType::Soft && before == PriorState::Resettable
 }
 
 impl LogicalUnit for InstanceReboot {
     type Plan = Plan;
 
-    fn arguments(&self) -> Result<(), Fault> {
+    fn check_arguments(&self) -> Result<(), Fault> {
         guest::check_timeout(self.shutdown_timeout.0)
     }
 
     /// Locks the instance. If it is not marked up, this also locks its node's resources, as a start
     /// does, so that the same memory is not reserved twice.
     fn locks(&self, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
-        if stage > 0 && !needs_promise(guest::find(state, &self.instance_name)?) {
+        if stage > 0 && !needs_reservation(guest::find(state, &self.instance_name)?) {
             return Ok(last_stage([]));
         }
         guest::instance_then_node_locks(stage, state, &self.instance_name, false)
@@ -84,52 +84,57 @@ impl LogicalUnit for InstanceReboot {
             (node.uuid, guest::guest_query(instance)),
             (node.uuid, TypedQuery::can_run(spec).into()),
         ];
-        queries.extend(guest::elsewhere_queries(state, instance));
+        queries.extend(guest::other_node_queries(state, instance));
         Ok(queries)
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
         let instance = guest::find(state, &self.instance_name)?;
-        guest::not_offline(instance)?;
+        guest::check_not_offline(instance)?;
         let node = guest::primary(state, instance)?;
         let cluster = guest::cluster(state)?;
-        let report = guest::running(facts, instance, node)?;
-        let before = match report {
-            None => Before::Nothing,
-            Some(report) if report.state.has_ended() => Before::Ended,
-            Some(report) if report.ends_on_reset => Before::Running,
-            Some(_) => Before::Resettable,
+        let report = guest::reported_guest(facts, instance, node)?;
+        let prior_state = match report {
+            None => PriorState::Absent,
+            Some(report) if report.state.has_ended() => PriorState::Exited,
+            Some(report) if report.ends_on_reset => PriorState::Running,
+            Some(_) => PriorState::Resettable,
         };
         let mut spec = guest::spec(state, instance, state.next_epoch(instance))?;
-        if !is_reset(self, before) {
+        if !is_reset(self, prior_state) {
             // The guest must not be stopped if it could not be started again.
             guest::check_parameters(cluster, instance)?;
             check_finished(instance)?;
-            guest::not_elsewhere(state, facts, instance, None)?;
-            guest::not_newer(report, instance, node, spec.epoch)?;
-            spec.balloon =
-                guest::can_run(state, facts, node, &spec, memory::min_memory(state, instance))?;
+            guest::check_not_running_elsewhere(state, facts, instance, None)?;
+            guest::check_not_newer(report, instance, node, spec.epoch)?;
+            spec.balloon = guest::check_can_run(
+                state,
+                facts,
+                node,
+                &spec,
+                memory::min_memory(state, instance),
+            )?;
         }
         Ok(Plan {
             spec,
-            before,
+            prior_state,
             leftovers: guest::stop_leftovers(state, facts, instance),
             instance: instance.as_ref().clone(),
             node: node.as_ref().clone(),
-            mark: guest::derived(facts, "reboot", 0),
+            reset_id: guest::derive_uuid(facts, "reboot", 0),
             secondary: guest::online_secondary(state, instance)
-                .map(|node| Replicas::of(instance, node.uuid)),
+                .map(|node| Replicas::on_node(instance, node.uuid)),
         })
     }
 
     fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
-        Hook::of_instance("instance-reboot", state, &self.instance_name)
+        Hook::for_instance("instance-reboot", state, &self.instance_name)
     }
 
     fn hook_env(&self, states: &HookStates<'_>, _plan: &Plan) -> HookEnv {
         states
             .instance(&self.instance_name)
-            .flag("IGNORE_SECONDARIES", self.ignore_secondaries)
+            .set_flag("IGNORE_SECONDARIES", self.ignore_secondaries)
             .set("REBOOT_TYPE", self.reboot_type.as_str())
             .set("SHUTDOWN_TIMEOUT", self.shutdown_timeout.0.seconds())
     }
@@ -138,25 +143,25 @@ impl LogicalUnit for InstanceReboot {
     /// would make it exit. `hard` shuts the guest down and starts it with the current parameters.
     /// `full` also reactivates its disks. An instance that is not running is started.
     fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
-        if is_reset(self, plan.before) {
-            return reset(plan);
+        if is_reset(self, plan.prior_state) {
+            return reset_steps(plan);
         }
-        let is_running = matches!(plan.before, Before::Resettable | Before::Running);
+        let is_running = matches!(plan.prior_state, PriorState::Resettable | PriorState::Running);
         let keeps_disks = is_running && self.reboot_type != RebootType::Full;
         let mut steps = plan.leftovers.clone();
         if is_running {
             let is_graceful = self.reboot_type != RebootType::Soft;
             let timeout = if is_graceful { self.shutdown_timeout.0 } else { Millis(0) };
             steps.push(if keeps_disks {
-                guest::stop_with_disks_step(&plan.instance, timeout)
+                guest::stop_keeping_disks_step(&plan.instance, timeout)
             } else {
                 guest::stop_step(&plan.instance, timeout, false)
             });
-        } else if plan.before == Before::Ended {
+        } else if plan.prior_state == PriorState::Exited {
             steps.extend(guest::clean_up_steps(&plan.spec, &plan.node));
         }
         let start = InstanceChange::Start { epoch: plan.spec.epoch, remember: true };
-        let action = guest::change(plan.instance.uuid, plan.instance.serial, start);
+        let action = guest::change_action(plan.instance.uuid, plan.instance.serial, start);
         let message = (!is_running).then(|| {
             let name = &plan.instance.name;
             format!(" - INFO: Instance {name} was already stopped, starting now")
@@ -165,7 +170,7 @@ impl LogicalUnit for InstanceReboot {
             Step::new("begin a new run of the instance", action).with_optional_message(message),
         );
         if let Some(secondary) = plan.secondary.as_ref().filter(|_| !keeps_disks) {
-            let follow = secondary.follow().into_iter();
+            let follow = secondary.demote_steps().into_iter();
             steps.extend(follow.map(|step| step.may_fail_if(self.ignore_secondaries)));
         }
         steps.push(guest::start_step(&plan.spec, &plan.node, false));
@@ -173,12 +178,12 @@ impl LogicalUnit for InstanceReboot {
     }
 }
 
-fn reset(plan: &Plan) -> Vec<Step> {
+fn reset_steps(plan: &Plan) -> Vec<Step> {
     let instance = &plan.instance;
     let call = calls::InstanceReboot {
         instance: instance.uuid,
         hypervisor: instance.hypervisor(),
-        mark: plan.mark,
+        mark: plan.reset_id,
     };
     let reset = Step::new(
         format!("reboot instance {}", instance.name),
@@ -186,13 +191,13 @@ fn reset(plan: &Plan) -> Vec<Step> {
     );
     let up = InstanceChange::AdminState(AdminState::Up);
     let mark_up = (instance.admin_state != AdminState::Up).then(|| {
-        Step::new("mark instance as up", guest::change(instance.uuid, instance.serial, up))
+        Step::new("mark instance as up", guest::change_action(instance.uuid, instance.serial, up))
     });
     [reset].into_iter().chain(mark_up).collect()
 }
 
 /// Whether the instance has no memory reserved yet, because it is not marked up.
-fn needs_promise(instance: &Instance) -> bool {
+fn needs_reservation(instance: &Instance) -> bool {
     instance.admin_state != AdminState::Up
 }
 

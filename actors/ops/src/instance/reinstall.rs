@@ -22,12 +22,12 @@ use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::units::MiB;
 use serde::{Deserialize, Serialize};
 
-use super::checks::osparams::{OsParams, changed_private, check_new_image};
-use crate::os::Scripts;
-use crate::steps::imaging::Imaging;
+use super::checks::osparams::{OsParams, apply_private_changes, check_new_image};
+use crate::os::OsScripts;
+use crate::steps::imaging::InstallImage;
 use crate::steps::mirror::Replicas;
 use crate::steps::os_parameters::OS_IMAGE;
-use crate::steps::wipe::{wipe_disks, wipe_parts};
+use crate::steps::wipe::{wipe_chunks, wipe_disks};
 use crate::steps::{disk_damage, guest};
 use crate::{Hook, HookEnv, HookStates, LogicalUnit, os, wrong_input};
 
@@ -38,9 +38,9 @@ pub struct Plan {
     /// The instance's first disk.
     disk: Disk,
     /// The image to copy onto that disk.
-    image: Option<Imaging>,
+    image: Option<InstallImage>,
     /// The OS scripts that run after the image is copied.
-    scripts: Option<Scripts>,
+    scripts: Option<OsScripts>,
     /// The new OS and its parameters, if anything about the OS changes.
     os: Option<(String, BTreeMap<String, String>)>,
     /// The new private OS parameters. They are recorded only if `os` is set.
@@ -51,7 +51,7 @@ pub struct Plan {
 
 impl Plan {
     /// Returns the disks whose content is replaced, plus those that match `is_included`.
-    fn replaced_and(&self, is_included: impl Fn(&Disk) -> bool) -> Vec<DiskUuid> {
+    fn replaced_disks_plus(&self, is_included: impl Fn(&Disk) -> bool) -> Vec<DiskUuid> {
         let is_replaced =
             |disk: &Disk| disk.uuid == self.disk.uuid || self.wiped.contains(&disk.uuid);
         let disks = self.instance.disks.iter();
@@ -60,23 +60,25 @@ impl Plan {
 
     /// Marks the affected disks as partly installed. An OS script may write to any disk.
     fn mark_unusable(&self) -> Step {
-        let disks = self.replaced_and(|disk| self.scripts.is_some() && disk.damage.is_none());
-        disk_damage::record(self.instance.uuid, disks, Some(DiskDamage::PartlyInstalled))
+        let disks =
+            self.replaced_disks_plus(|disk| self.scripts.is_some() && disk.damage.is_none());
+        disk_damage::record_step(self.instance.uuid, disks, Some(DiskDamage::PartlyInstalled))
     }
 
     /// Clears the marks, including those of an earlier attempt. The data on those disks may be
     /// intact, and starting the new system should not require wiping them.
     fn mark_usable(&self) -> Step {
-        let disks = self
-            .replaced_and(|disk| matches!(disk.damage, None | Some(DiskDamage::PartlyInstalled)));
-        disk_damage::record(self.instance.uuid, disks, None)
+        let disks = self.replaced_disks_plus(|disk| {
+            matches!(disk.damage, None | Some(DiskDamage::PartlyInstalled))
+        });
+        disk_damage::record_step(self.instance.uuid, disks, None)
     }
 }
 
 impl LogicalUnit for InstanceReinstall {
     type Plan = Plan;
 
-    fn arguments(&self) -> Result<(), Fault> {
+    fn check_arguments(&self) -> Result<(), Fault> {
         OsParams::new(&self.osparams, &self.osparams_private, &self.osparams_secret).check()?;
         check_new_image(&self.osparams)
     }
@@ -90,7 +92,7 @@ impl LogicalUnit for InstanceReinstall {
         let node = guest::primary(state, instance)?.uuid;
         let mut queries = guest::all_queries(state, instance)?;
         if let Some(path) =
-            osparams(self, instance).remove(OS_IMAGE).filter(|path| !is_download(path))
+            merged_osparams(self, instance).remove(OS_IMAGE).filter(|path| !is_download(path))
         {
             queries.push((node, TypedQuery::image(&path).into()));
         }
@@ -117,24 +119,24 @@ impl LogicalUnit for InstanceReinstall {
             let text = format!("Instance '{name}' is marked to be {state}, cannot reinstall");
             return Err(Fault::new(FaultCode::WrongState, text));
         }
-        if guest::running(facts, instance, node)?.is_some() {
+        if guest::reported_guest(facts, instance, node)?.is_some() {
             let text = format!("Instance {name} is running, cannot reinstall");
             return Err(Fault::new(FaultCode::WrongState, text));
         }
-        guest::not_elsewhere(state, facts, instance, None)?;
+        guest::check_not_running_elsewhere(state, facts, instance, None)?;
         crate::steps::growth::check_finished(instance)?;
-        let osparams = osparams(self, instance);
+        let osparams = merged_osparams(self, instance);
         if let Some(os) = &self.os_type {
             os::check_allowed(state, os)?;
         }
         let os = self.os_type.clone().unwrap_or_else(|| instance.os.clone());
-        let private = changed_private(
+        let private = apply_private_changes(
             &instance.osparams_private,
             self.osparams.iter(),
             &self.osparams_private,
         );
         let params = OsParams::new(&osparams, &private, &self.osparams_secret);
-        params.check().and_then(|()| params.check_owner(&os))?;
+        params.check().and_then(|()| params.check_allowed_for_os(&os))?;
         let differs = os != instance.os
             || osparams != instance.osparams
             || private != instance.osparams_private;
@@ -147,7 +149,7 @@ impl LogicalUnit for InstanceReinstall {
             ..instance.clone()
         };
         crate::image::check_parameters(guest::cluster(state)?, &new)?;
-        let image = Imaging::of(state, facts, &new, node, &self.osparams_secret)?;
+        let image = InstallImage::select(state, facts, &new, node, &self.osparams_secret)?;
         if image.is_none() && !runs_scripts(self, &instance) {
             return Err(wrong_input(format!(
                 "nothing to install on instance {name}: give -o OS or -O {OS_IMAGE}=PATH"
@@ -157,17 +159,17 @@ impl LogicalUnit for InstanceReinstall {
             // A variant that was forced earlier remains accepted.
             let force = self.force_variant || self.os_type.is_none();
             let timeouts = Some([HELPER_STARTUP_TIMEOUT.0, HELPER_SHUTDOWN_TIMEOUT.0]);
-            Scripts::to_install(state, facts, &new, node, &self.osparams_secret, force, timeouts)
+            OsScripts::for_install(state, facts, &new, node, &self.osparams_secret, force, timeouts)
         };
         let scripts = runs_scripts(self, &instance).then(scripts).transpose()?;
-        let scripts = scripts.map(|scripts| scripts.with("INSTANCE_REINSTALL", 1));
+        let scripts = scripts.map(|scripts| scripts.with_env("INSTANCE_REINSTALL", 1));
         let os = differs.then_some((os, osparams));
         let wiped = wiped_disks(self, guest::cluster(state)?, &instance);
         Ok(Plan { instance, disk, wiped, image, scripts, os, private, node: node.as_ref().clone() })
     }
 
     fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
-        Hook::of_instance("instance-reinstall", state, &self.instance_name)
+        Hook::for_instance("instance-reinstall", state, &self.instance_name)
     }
 
     fn hook_env(&self, states: &HookStates<'_>, _plan: &Plan) -> HookEnv {
@@ -177,31 +179,31 @@ impl LogicalUnit for InstanceReinstall {
     /// The disks are written first, so that the configuration describes their content. None of this
     /// can be rolled back.
     fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
-        let mut steps = Vec::from_iter(plan.scripts.as_ref().and_then(Scripts::verify));
+        let mut steps = Vec::from_iter(plan.scripts.as_ref().and_then(OsScripts::verify_step));
         let disk = plan.instance.volume(&plan.disk, plan.instance.primary);
         if let Some(image) = &plan.image {
-            steps.extend(image.preparations());
-            steps.extend(image.prefetch(plan.node.uuid, &disk));
+            steps.extend(image.preparation_steps());
+            steps.extend(image.prefetch_step(plan.node.uuid, &disk));
         }
         steps.push(plan.mark_unusable());
         if let Some(image) = &plan.image {
             let mut writes = Vec::new();
             if plan.wiped.contains(&disk.uuid) {
-                writes.extend(wipe_parts(&disk, MiB(0), plan.node.uuid));
+                writes.extend(wipe_chunks(&disk, MiB(0), plan.node.uuid));
             }
-            let write = image.write(plan.node.uuid, disk.clone());
-            writes.push(write.settles().with_message(beginning(self, plan)));
-            steps.extend(Replicas::among(vec![disk], plan.node.uuid).written(writes));
+            let write = image.write_step(plan.node.uuid, disk.clone());
+            writes.push(write.settles().with_message(imaging_message(self, plan)));
+            steps.extend(Replicas::from_volumes(vec![disk], plan.node.uuid).while_primary(writes));
         }
         let mut others = plan.instance.volumes(plan.node.uuid);
         others.retain(|disk| {
             plan.wiped.contains(&disk.uuid) && (disk.index > 0 || plan.image.is_none())
         });
         let wipes = wipe_disks(others.iter().cloned(), &plan.node);
-        steps.extend(Replicas::among(others, plan.node.uuid).written(wipes));
+        steps.extend(Replicas::from_volumes(others, plan.node.uuid).while_primary(wipes));
         if let Some(scripts) = &plan.scripts {
             let message = "Running the instance OS create scripts...";
-            steps.extend(scripts.run(OsScript::Create, |step| step.with_message(message)));
+            steps.extend(scripts.run_steps(OsScript::Create, |step| step.with_message(message)));
         }
         if let Some((os, osparams)) = plan.os.clone() {
             let message =
@@ -241,15 +243,15 @@ fn runs_scripts(op: &InstanceReinstall, instance: &Instance) -> bool {
 }
 
 /// Returns Ganeti's log lines for imaging: the image, if the opcode names one, and the target disk.
-fn beginning(op: &InstanceReinstall, plan: &Plan) -> String {
+fn imaging_message(op: &InstanceReinstall, plan: &Plan) -> String {
     let image_line = op.osparams.get(OS_IMAGE).map(|image| format!("Using OS image '{image}'"));
-    let imaging = guest::imaging(&plan.instance, &plan.node, &plan.disk);
+    let imaging = guest::imaging_message(&plan.instance, &plan.node, &plan.disk);
     image_line.into_iter().chain([imaging]).collect::<Vec<_>>().join("\n")
 }
 
 /// Returns the instance's OS parameters with the opcode's changes. Choosing one of the cluster's
 /// images as the OS removes an existing `os-image`.
-fn osparams(op: &InstanceReinstall, instance: &Instance) -> BTreeMap<String, String> {
+fn merged_osparams(op: &InstanceReinstall, instance: &Instance) -> BTreeMap<String, String> {
     let mut osparams = instance.osparams.clone();
     if op.os_type.as_deref().and_then(image_of).is_some() {
         osparams.remove(OS_IMAGE);

@@ -15,7 +15,7 @@ use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
 
 use crate::steps::guest;
-use crate::steps::guest::Stray;
+use crate::steps::guest::StrayGuest;
 use crate::{Hook, HookEnv, HookStates, LogicalUnit};
 
 #[derive(Serialize, Deserialize)]
@@ -23,13 +23,13 @@ pub struct Plan {
     /// The instance before the removal.
     instance: Instance,
     /// The instance's guests on nodes other than the primary.
-    strays: Vec<Stray>,
+    strays: Vec<StrayGuest>,
 }
 
 impl LogicalUnit for InstanceRemove {
     type Plan = Plan;
 
-    fn arguments(&self) -> Result<(), Fault> {
+    fn check_arguments(&self) -> Result<(), Fault> {
         guest::check_timeout(self.shutdown_timeout.0)
     }
 
@@ -43,7 +43,7 @@ impl LogicalUnit for InstanceRemove {
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let instance = guest::find(state, &self.instance_name)?;
-        Ok(guest::elsewhere_queries(state, instance).collect())
+        Ok(guest::other_node_queries(state, instance).collect())
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
@@ -53,12 +53,12 @@ impl LogicalUnit for InstanceRemove {
             guest::primary(state, instance)?;
             guest::secondary(state, instance)?;
         }
-        let strays = guest::strays(state, facts, instance);
+        let strays = guest::stray_guests(state, facts, instance);
         Ok(Plan { instance: instance.as_ref().clone(), strays })
     }
 
     fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
-        let hook = Hook::of_instance("instance-remove", state, &self.instance_name)?;
+        let hook = Hook::for_instance("instance-remove", state, &self.instance_name)?;
         Some(Hook { pre: state.master.into_iter().collect(), ..hook })
     }
 

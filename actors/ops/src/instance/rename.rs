@@ -20,7 +20,7 @@ use gantry_model::rpc::facts::{FactQuery, Facts};
 use serde::{Deserialize, Serialize};
 
 use super::checks::name::NameCheck;
-use crate::os::{Scripts, has_scripts};
+use crate::os::{OsScripts, has_scripts};
 use crate::steps::guest;
 use crate::{Hook, HookEnv, HookStates, LogicalUnit, one_stage};
 
@@ -30,7 +30,7 @@ fn name_check(op: &InstanceRename) -> NameCheck<'_> {
 
 /// Updates a disk's location for a new owner name. Returns the step that renames the disk on the
 /// node, if its storage records the owner's name.
-pub(crate) fn give_to(
+pub(crate) fn change_disk_owner(
     instance: &Instance,
     disk: &mut Disk,
     old_owner: &InstanceName,
@@ -54,7 +54,7 @@ pub(crate) fn give_to(
 pub struct Plan {
     /// The instance before the rename.
     instance: Instance,
-    scripts: Option<Scripts>,
+    scripts: Option<OsScripts>,
     /// The warning to log if the OS's `rename` script cannot run.
     warning: Option<String>,
 }
@@ -64,9 +64,10 @@ fn runs_script(instance: &Instance) -> bool {
 }
 
 /// Returns the instance with its new name, and the steps that rename its disks.
-fn renamed(old: &Instance, name: &InstanceName) -> (Instance, Vec<Step>) {
+fn plan_rename(old: &Instance, name: &InstanceName) -> (Instance, Vec<Step>) {
     let mut new = Instance { name: name.clone(), ..old.clone() };
-    let steps = new.disks.iter_mut().filter_map(|disk| give_to(old, disk, &old.name, name));
+    let steps =
+        new.disks.iter_mut().filter_map(|disk| change_disk_owner(old, disk, &old.name, name));
     let steps = steps.collect();
     (new, steps)
 }
@@ -74,7 +75,7 @@ fn renamed(old: &Instance, name: &InstanceName) -> (Instance, Vec<Step>) {
 impl LogicalUnit for InstanceRename {
     type Plan = Plan;
 
-    fn arguments(&self) -> Result<(), Fault> {
+    fn check_arguments(&self) -> Result<(), Fault> {
         name_check(self).arguments()
     }
 
@@ -103,10 +104,10 @@ impl LogicalUnit for InstanceRename {
         NameCheck::check(state, facts)?;
         guest::check_stopped(state, facts, instance, "rename")?;
         let scripts = || {
-            let new = renamed(instance, &self.new_name).0;
+            let new = plan_rename(instance, &self.new_name).0;
             let node = guest::primary(state, instance)?;
-            let (scripts, _) = Scripts::of(state, facts, &new, node, &SecretParams::default())?;
-            Ok::<_, Fault>(scripts.with("OLD_INSTANCE_NAME", &instance.name))
+            let (scripts, _) = OsScripts::load(state, facts, &new, node, &SecretParams::default())?;
+            Ok::<_, Fault>(scripts.with_env("OLD_INSTANCE_NAME", &instance.name))
         };
         let (scripts, warning) = match runs_script(instance).then(scripts).transpose() {
             Ok(scripts) => (scripts, None),
@@ -119,7 +120,7 @@ impl LogicalUnit for InstanceRename {
     }
 
     fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
-        Hook::of_instance("instance-rename", state, &self.instance_name)
+        Hook::for_instance("instance-rename", state, &self.instance_name)
     }
 
     fn hook_env(&self, states: &HookStates<'_>, _plan: &Plan) -> HookEnv {
@@ -129,12 +130,13 @@ impl LogicalUnit for InstanceRename {
     /// As in Ganeti, the instance keeps its new name if the script fails.
     fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
         let Plan { instance, scripts, warning } = plan;
-        let (new, mut steps) = renamed(instance, &self.new_name);
+        let (new, mut steps) = plan_rename(instance, &self.new_name);
         let name = format!("rename instance {} to {}", instance.name, new.name);
         let change = InstanceChange::Rename { name: new.name, disks: new.disks };
-        let change = guest::change(instance.uuid, instance.serial, change);
+        let change = guest::change_action(instance.uuid, instance.serial, change);
         steps.push(Step::new(name, change).with_optional_message(warning.clone()).settles());
-        let script = scripts.iter().flat_map(|scripts| scripts.run(OsScript::Rename, |step| step));
+        let script =
+            scripts.iter().flat_map(|scripts| scripts.run_steps(OsScript::Rename, |step| step));
         steps.extend(script.map(Step::may_fail));
         steps
     }

@@ -13,7 +13,7 @@ use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
 
 use crate::steps::guest;
-use crate::steps::guest::Stray;
+use crate::steps::guest::StrayGuest;
 use crate::{Hook, HookEnv, HookStates, LogicalUnit};
 
 #[derive(Serialize, Deserialize)]
@@ -23,13 +23,13 @@ pub struct Plan {
     /// Whether the primary node is offline, so that only the admin state is set.
     offline: bool,
     /// The instance's guests on nodes other than the primary.
-    strays: Vec<Stray>,
+    strays: Vec<StrayGuest>,
 }
 
 impl LogicalUnit for InstanceShutdown {
     type Plan = Plan;
 
-    fn arguments(&self) -> Result<(), Fault> {
+    fn check_arguments(&self) -> Result<(), Fault> {
         guest::check_timeout(self.timeout.0)
     }
 
@@ -43,25 +43,25 @@ impl LogicalUnit for InstanceShutdown {
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let instance = guest::find(state, &self.instance_name)?;
-        Ok(guest::elsewhere_queries(state, instance).collect())
+        Ok(guest::other_node_queries(state, instance).collect())
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
         let instance = guest::find(state, &self.instance_name)?;
         if !self.force {
-            guest::not_offline(instance)?;
+            guest::check_not_offline(instance)?;
         }
         let offline =
             self.ignore_offline_nodes && guest::primary_even_if_offline(state, instance)?.offline;
         if !offline {
             guest::primary(state, instance)?;
         }
-        let strays = guest::strays(state, facts, instance);
+        let strays = guest::stray_guests(state, facts, instance);
         Ok(Plan { instance: instance.as_ref().clone(), offline, strays })
     }
 
     fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
-        Hook::of_instance("instance-stop", state, &self.instance_name)
+        Hook::for_instance("instance-stop", state, &self.instance_name)
     }
 
     fn hook_env(&self, states: &HookStates<'_>, _plan: &Plan) -> HookEnv {
@@ -75,7 +75,7 @@ impl LogicalUnit for InstanceShutdown {
             steps.push(guest::mark_down_step(&plan.instance).with_optional_message(message));
         }
         steps.extend(
-            plan.strays.iter().filter_map(|stray| guest::note_stray(&plan.instance, stray)),
+            plan.strays.iter().filter_map(|stray| guest::record_stray_step(&plan.instance, stray)),
         );
         if !plan.offline {
             steps.push(guest::stop_step(&plan.instance, self.timeout.0, false));

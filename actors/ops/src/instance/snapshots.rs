@@ -10,20 +10,21 @@ use gantry_model::jobs::steps::{Step, StepAction};
 use gantry_model::rpc::calls::{InstanceSnapshot, SnapshotAction};
 use serde::{Deserialize, Serialize};
 
-use crate::{some_names, wrong_state};
+use crate::{format_names, wrong_state};
 
 /// The plan of a snapshot opcode: the instance before the change, and the snapshot concerned.
 #[derive(Serialize, Deserialize)]
-pub struct Subject {
+pub struct SnapshotPlan {
     pub(crate) instance: Instance,
     pub(crate) snapshot: Snapshot,
 }
 
-impl Subject {
+impl SnapshotPlan {
     pub(crate) fn find(instance: &Instance, name: &str) -> Result<Self, Fault> {
         let Some(snapshot) = instance.snapshots.iter().find(|snapshot| snapshot.name == name)
         else {
-            let known = some_names(instance.snapshots.iter().map(|snapshot| snapshot.name.clone()));
+            let known =
+                format_names(instance.snapshots.iter().map(|snapshot| snapshot.name.clone()));
             let known = known.unwrap_or_else(|| "none".to_owned());
             let text =
                 format!("instance {} has no snapshot {name}; it has: {known}", instance.name);
@@ -69,7 +70,7 @@ impl Subject {
 
 /// Fails with `WrongState` if any of `disks` has a snapshot, which removing or replacing the disk
 /// would destroy.
-pub(crate) fn check_none<'a>(
+pub(crate) fn check_no_snapshots<'a>(
     instance: &Instance,
     disks: impl IntoIterator<Item = &'a Disk>,
 ) -> Result<(), Fault> {
@@ -78,7 +79,7 @@ pub(crate) fn check_none<'a>(
         .snapshots
         .iter()
         .filter(|snapshot| snapshot.disks.iter().any(|id| ids.contains(id)));
-    let Some(names) = some_names(affected.map(|snapshot| snapshot.name.clone())) else {
+    let Some(names) = format_names(affected.map(|snapshot| snapshot.name.clone())) else {
         return Ok(());
     };
     Err(wrong_state(format!(

@@ -14,7 +14,7 @@ use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::rpc::report::GuestState;
 use serde::{Deserialize, Serialize};
 
-use crate::steps::growth::Unfinished;
+use crate::steps::growth::PendingGrowths;
 use crate::steps::mirror::Replicas;
 use crate::steps::{fence, guest};
 use crate::{Hook, HookEnv, HookStates, LogicalUnit};
@@ -27,11 +27,11 @@ pub struct Plan {
     /// The instance's serial at the time of the check.
     serial: Serial,
     /// Whether the guest is already running, so that at most the admin state has to be set.
-    runs: bool,
+    is_running: bool,
     /// Whether the guest is paused, either since its start or later.
     paused: bool,
     /// Whether the previous guest has exited on its own and has not been cleaned up.
-    ended: bool,
+    has_exited: bool,
     /// Whether the admin state was already `up`.
     is_up: bool,
     /// Whether the primary node is offline, so that only the admin state is set.
@@ -41,25 +41,25 @@ pub struct Plan {
     /// Steps that remove what a migration left on other nodes.
     leftovers: Vec<Step>,
     fences: Vec<Step>,
-    growths: Unfinished,
+    growths: PendingGrowths,
 }
 
 impl Plan {
     /// Returns a plan that does nothing on any node.
-    fn only_in_the_log(spec: GuestSpec, instance: &Instance, node: &Node) -> Self {
+    fn config_only(spec: GuestSpec, instance: &Instance, node: &Node) -> Self {
         Self {
             spec,
             node: node.clone(),
             serial: instance.serial,
-            runs: false,
+            is_running: false,
             paused: false,
-            ended: false,
+            has_exited: false,
             is_up: instance.admin_state == AdminState::Up,
             offline: false,
             secondary: None,
             leftovers: Vec::new(),
             fences: Vec::new(),
-            growths: Unfinished::default(),
+            growths: PendingGrowths::default(),
         }
     }
 }
@@ -67,7 +67,7 @@ impl Plan {
 impl LogicalUnit for InstanceStartup {
     type Plan = Plan;
 
-    fn arguments(&self) -> Result<(), Fault> {
+    fn check_arguments(&self) -> Result<(), Fault> {
         check_sizes(&self.beparams)
     }
 
@@ -77,102 +77,107 @@ impl LogicalUnit for InstanceStartup {
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let instance = guest::find(state, &self.instance_name)?;
-        if only_marks(self, state, instance)? || is_unwanted(self, instance) {
+        if only_sets_admin_state(self, state, instance)? || is_unwanted(self, instance) {
             return Ok(Vec::new());
         }
         let node = guest::primary(state, instance)?;
-        let effective = for_this_run(self, instance)?;
+        let effective = with_temporary_params(self, instance)?;
         let spec = guest::spec(state, &effective, state.next_epoch(instance))?;
         let mut queries = vec![
             (node.uuid, FactQuery::Node),
             (node.uuid, guest::guest_query(instance)),
             (node.uuid, TypedQuery::can_run(spec).into()),
         ];
-        queries.extend(guest::elsewhere_queries(state, instance));
+        queries.extend(guest::other_node_queries(state, instance));
         Ok(queries)
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
         let instance = guest::find(state, &self.instance_name)?;
         if !is_unwanted(self, instance) {
-            guest::not_offline(instance)?;
+            guest::check_not_offline(instance)?;
         }
         let cluster = guest::cluster(state)?;
-        let effective = for_this_run(self, instance)?;
+        let effective = with_temporary_params(self, instance)?;
         let mut spec = guest::spec(state, &effective, state.next_epoch(instance))?;
         let primary = guest::primary_even_if_offline(state, instance)?;
         if is_unwanted(self, instance) {
             return Ok(Plan {
-                runs: true,
+                is_running: true,
                 is_up: true,
-                ..Plan::only_in_the_log(spec, instance, primary)
+                ..Plan::config_only(spec, instance, primary)
             });
         }
-        if only_marks(self, state, instance)? {
-            return Ok(Plan { offline: true, ..Plan::only_in_the_log(spec, instance, primary) });
+        if only_sets_admin_state(self, state, instance)? {
+            return Ok(Plan { offline: true, ..Plan::config_only(spec, instance, primary) });
         }
         guest::check_parameters(cluster, &effective)?;
         let node = guest::primary(state, instance)?;
-        guest::not_elsewhere(state, facts, instance, None)?;
-        let report = guest::running(facts, instance, node)?;
-        let ended = report.is_some_and(|report| report.state.has_ended());
-        let runs = match report {
+        guest::check_not_running_elsewhere(state, facts, instance, None)?;
+        let report = guest::reported_guest(facts, instance, node)?;
+        let has_exited = report.is_some_and(|report| report.state.has_ended());
+        let is_running = match report {
             Some(report) if report.state.has_ended() => false,
             Some(report) if report.epoch == instance.run_epoch => true,
-            Some(report) => return Err(guest::other_start(report, instance, node)),
+            Some(report) => return Err(guest::epoch_mismatch(report, instance, node)),
             None => false,
         };
-        if runs {
+        if is_running {
             spec.epoch = instance.run_epoch;
         } else {
-            spec.balloon =
-                guest::can_run(state, facts, node, &spec, memory::min_memory(state, &effective))?;
+            spec.balloon = guest::check_can_run(
+                state,
+                facts,
+                node,
+                &spec,
+                memory::min_memory(state, &effective),
+            )?;
         }
         Ok(Plan {
-            paused: runs && report.is_some_and(|report| report.state == GuestState::Paused),
-            runs,
-            ended,
+            paused: is_running && report.is_some_and(|report| report.state == GuestState::Paused),
+            is_running,
+            has_exited,
             secondary: guest::online_secondary(state, instance)
-                .map(|node| Replicas::of(instance, node.uuid)),
+                .map(|node| Replicas::on_node(instance, node.uuid)),
             leftovers: guest::stop_leftovers(state, facts, instance),
             fences: if fence::has_lost_target(state, instance) {
                 fence::steps(instance, node.uuid)
             } else {
                 Vec::new()
             },
-            growths: Unfinished::of(state, instance, node.uuid),
-            ..Plan::only_in_the_log(spec, instance, node)
+            growths: PendingGrowths::new(state, instance, node.uuid),
+            ..Plan::config_only(spec, instance, node)
         })
     }
 
     fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
-        Hook::of_instance("instance-start", state, &self.instance_name)
+        Hook::for_instance("instance-start", state, &self.instance_name)
     }
 
     fn hook_env(&self, states: &HookStates<'_>, _plan: &Plan) -> HookEnv {
-        states.instance(&self.instance_name).flag("FORCE", self.force)
+        states.instance(&self.instance_name).set_flag("FORCE", self.force)
     }
 
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
         let remember = !self.no_remember;
         let change = |change, name: &str| {
-            Step::new(name, guest::change(plan.spec.instance, plan.serial, change))
+            Step::new(name, guest::change_action(plan.spec.instance, plan.serial, change))
         };
         if plan.offline {
             let up = InstanceChange::AdminState(AdminState::Up);
             let step = change(up, "mark instance as up").with_message(NODE_OFFLINE);
             return if remember { vec![step] } else { Vec::new() };
         }
-        if plan.runs {
+        if plan.is_running {
             let up = InstanceChange::AdminState(AdminState::Up);
             let mark = (remember && !plan.is_up).then(|| change(up, "mark instance as up"));
             let should_resume = plan.paused && !self.startup_paused;
-            let resume = should_resume.then(|| guest::continue_step(&plan.spec, &plan.node));
+            let resume = should_resume.then(|| guest::resume_step(&plan.spec, &plan.node));
             return mark.into_iter().chain(resume).collect();
         }
         let start = InstanceChange::Start { epoch: plan.spec.epoch, remember };
         let mut steps = plan.leftovers.clone();
-        if plan.ended {
+        if plan.has_exited {
             steps.extend(guest::clean_up_steps(&plan.spec, &plan.node));
         }
         steps.extend(plan.fences.iter().cloned());
@@ -186,7 +191,7 @@ impl LogicalUnit for InstanceStartup {
         steps.extend(growths);
         steps.push(Step::new("begin a new run of the instance", StepAction::change(begin)));
         if let Some(secondary) = plan.secondary.as_ref() {
-            let follow = secondary.follow().into_iter();
+            let follow = secondary.demote_steps().into_iter();
             steps.extend(follow.map(|step| step.may_fail_if(self.force)));
         }
         steps.push(guest::start_step(&plan.spec, &plan.node, self.startup_paused));
@@ -203,7 +208,7 @@ fn is_unwanted(op: &InstanceStartup, instance: &Instance) -> bool {
 }
 
 /// Whether the primary node is offline and the opcode ignores offline nodes.
-fn only_marks(
+fn only_sets_admin_state(
     op: &InstanceStartup,
     state: &ClusterState,
     instance: &Instance,
@@ -227,11 +232,11 @@ fn check_sizes(beparams: &BackendOverrides) -> Result<(), Fault> {
 }
 
 /// Returns the instance with the opcode's temporary parameters applied.
-fn for_this_run(op: &InstanceStartup, instance: &Instance) -> Result<Instance, Fault> {
+fn with_temporary_params(op: &InstanceStartup, instance: &Instance) -> Result<Instance, Fault> {
     let mut effective = instance.clone();
-    op.hvparams.merge_into(&mut effective.hvparams).map_err(|error| guest::refused(&error))?;
+    op.hvparams.merge_into(&mut effective.hvparams).map_err(|error| guest::param_fault(&error))?;
     for (name, text) in op.beparams.rows() {
-        effective.beparams.set(name, &text).map_err(|error| guest::refused(&error))?;
+        effective.beparams.set(name, &text).map_err(|error| guest::param_fault(&error))?;
     }
     Ok(effective)
 }

@@ -48,8 +48,8 @@ pub fn holdings(state: &ClusterState) -> Result<ClusterInventory, Fault> {
 }
 
 /// A merge that is being planned.
-struct Draft<'a> {
-    asked: &'a Merge,
+struct MergePlanner<'a> {
+    request: &'a Merge,
     /// The cluster state with the changes so far applied.
     state: ClusterState,
     deltas: Vec<ConfigDelta>,
@@ -84,10 +84,10 @@ pub fn plan(
         _ => {}
     }
     let report = MergeReport::default();
-    let mut draft = Draft { asked: request, state: state.clone(), deltas: Vec::new(), report, at };
-    draft.readiness(ours);
-    draft.settings(ours);
-    draft.objects();
+    let mut draft = MergePlanner { request, state: state.clone(), deltas: Vec::new(), report, at };
+    draft.check_readiness(ours);
+    draft.merge_settings(ours);
+    draft.merge_objects();
     let MergeTags { pending, added, .. } = MergeTags::for_cluster(theirs.uuid);
     let tags =
         ConfigDelta::Tags { object: TagOwner::Cluster, add: vec![added], remove: vec![pending] };
@@ -103,13 +103,13 @@ pub fn plan(
     Ok((draft.report, draft.deltas))
 }
 
-impl Draft<'_> {
+impl MergePlanner<'_> {
     fn conflict(&mut self, text: String) {
         self.report.conflicts.push(text);
     }
 
-    fn readiness(&mut self, ours: &Cluster) {
-        let holdings = &self.asked.inventory;
+    fn check_readiness(&mut self, ours: &Cluster) {
+        let holdings = &self.request.inventory;
         let level = self.state.level;
         let obstacles = [
             (holdings.level != level, "it has another state level; upgrade both to one version"),
@@ -123,8 +123,8 @@ impl Draft<'_> {
 
     /// Reports a default that differs between the clusters: as a conflict in strict mode, otherwise
     /// as a warning.
-    fn differs(&mut self, text: String) {
-        if self.asked.is_strict {
+    fn report_difference(&mut self, text: String) {
+        if self.request.is_strict {
             self.conflict(format!("{text}; change one, or give --parameter-conflicts warn"));
         } else {
             self.report
@@ -135,7 +135,8 @@ impl Draft<'_> {
 
     /// Adds a change. If the state machine would reject it, reports a conflict with `advice`.
     fn add(&mut self, delta: ConfigDelta, advice: &str) {
-        match projection::change(&mut self.state, &StepAction::change(delta.clone()), self.at) {
+        match projection::apply_action(&mut self.state, &StepAction::change(delta.clone()), self.at)
+        {
             Ok(()) => self.deltas.push(delta),
             Err(fault) => self.conflict(format!("{}; {advice}", fault.message)),
         }

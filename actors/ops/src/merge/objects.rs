@@ -17,27 +17,30 @@ use gantry_model::names::GroupName;
 use gantry_model::tags::sorted_tags;
 use serde_json::json;
 
-use super::Draft;
+use super::MergePlanner;
 use super::settings::differences;
 use crate::check_addresses;
 
 /// Maps an object's id in the other cluster to its id after the merge.
-type Ids<T> = BTreeMap<T, T>;
+type IdMap<T> = BTreeMap<T, T>;
 
-impl Draft<'_> {
-    pub(super) fn objects(&mut self) {
-        let holdings = &self.asked.inventory;
+impl MergePlanner<'_> {
+    pub(super) fn merge_objects(&mut self) {
+        let holdings = &self.request.inventory;
         let tags = MergeTags::for_cluster(holdings.cluster.uuid);
         let n_conflicts = self.report.conflicts.len();
-        let networks: Ids<_> =
-            holdings.networks.iter().map(|network| (network.uuid, self.network(network))).collect();
-        let groups: Ids<_> = holdings
+        let networks: IdMap<_> = holdings
+            .networks
+            .iter()
+            .map(|network| (network.uuid, self.merge_network(network)))
+            .collect();
+        let groups: IdMap<_> = holdings
             .groups
             .iter()
-            .map(|group| (group.uuid, self.group(group, &networks)))
+            .map(|group| (group.uuid, self.merge_group(group, &networks)))
             .collect();
         for node in &holdings.nodes {
-            self.node(node, groups.get(&node.group).copied().unwrap_or(node.group), &tags);
+            self.merge_node(node, groups.get(&node.group).copied().unwrap_or(node.group), &tags);
         }
         // If a node or network was rejected, everything on it would be too, and hide the cause.
         let has_no_conflicts = self.report.conflicts.len() == n_conflicts;
@@ -45,10 +48,10 @@ impl Draft<'_> {
             let delta = ConfigDelta::Image(ImageChange::Add(Box::new(image.clone())));
             self.add(delta, "`gnt-image remove` does that");
         }
-        let mut ports = Ports::new(self);
+        let mut ports = PortAllocator::new(self);
         for instance in &holdings.instances {
             if self.check_instance(instance) && has_no_conflicts {
-                self.instance(instance.clone(), &networks, &mut ports, &tags);
+                self.merge_instance(instance.clone(), &networks, &mut ports, &tags);
             }
         }
         for mut detached in holdings.detached.iter().filter(|_| has_no_conflicts).cloned() {
@@ -65,7 +68,7 @@ impl Draft<'_> {
 
     /// Adds a network. Networks with the same name and addresses are combined, so that no address
     /// is assigned twice.
-    fn network(&mut self, theirs: &Network) -> NetworkUuid {
+    fn merge_network(&mut self, theirs: &Network) -> NetworkUuid {
         let mut networks = self.state.networks.values();
         let addresses = |network: &Network| {
             (network.subnet, network.gateway, network.subnet6, network.gateway6)
@@ -97,20 +100,20 @@ impl Draft<'_> {
         uuid
     }
 
-    fn group(&mut self, theirs: &NodeGroup, networks: &Ids<NetworkUuid>) -> GroupUuid {
+    fn merge_group(&mut self, theirs: &NodeGroup, networks: &IdMap<NetworkUuid>) -> GroupUuid {
         let mut group = theirs.clone();
         let connections = std::mem::take(&mut group.networks).into_iter();
         group.networks = connections
             .map(|(id, params)| (networks.get(&id).copied().unwrap_or(id), params))
             .collect();
         let ours = self.state.groups.values().find(|ours| ours.name == group.name).cloned();
-        match (ours, self.asked.groups) {
+        match (ours, self.request.groups) {
             (Some(ours), Some(GroupConflictPolicy::Merge)) => {
                 self.join_groups(&ours, group);
                 return ours.uuid;
             }
             (Some(_), Some(GroupConflictPolicy::Rename)) => {
-                let name = format!("{}-{}", group.name, self.asked.inventory.cluster.name);
+                let name = format!("{}-{}", group.name, self.request.inventory.cluster.name);
                 group.name = GroupName::new(&name).unwrap_or(group.name);
             }
             _ => {}
@@ -141,7 +144,7 @@ impl Draft<'_> {
             })
         });
         for difference in differences(&format!("group {name}"), &own, &other) {
-            self.differs(difference);
+            self.report_difference(difference);
         }
         for (network, params) in theirs.networks {
             match ours.networks.get(&network) {
@@ -163,7 +166,7 @@ impl Draft<'_> {
         }
     }
 
-    fn node(&mut self, theirs: &Node, group: GroupUuid, tags: &MergeTags) {
+    fn merge_node(&mut self, theirs: &Node, group: GroupUuid, tags: &MergeTags) {
         let name = &theirs.name;
         let states = [
             (theirs.offline, "offline"),
@@ -179,7 +182,11 @@ impl Draft<'_> {
             offline: true,
             master_candidate: false,
             witness: false,
-            tags: tagged(&theirs.tags, &tags.pending, is_candidate.then_some(&tags.candidate)),
+            tags: with_merge_tags(
+                &theirs.tags,
+                &tags.pending,
+                is_candidate.then_some(&tags.candidate),
+            ),
             ..theirs.clone()
         };
         if theirs.witness {
@@ -207,15 +214,16 @@ impl Draft<'_> {
 
     /// Adds an instance, marked down so that the watcher does not start it before its secondary
     /// node has joined.
-    fn instance(
+    fn merge_instance(
         &mut self,
         mut instance: Instance,
-        networks: &Ids<NetworkUuid>,
-        ports: &mut Ports,
+        networks: &IdMap<NetworkUuid>,
+        ports: &mut PortAllocator,
         tags: &MergeTags,
     ) {
         let was_up = instance.admin_state == AdminState::Up;
-        instance.tags = tagged(&instance.tags, &tags.pending, was_up.then_some(&tags.was_up));
+        instance.tags =
+            with_merge_tags(&instance.tags, &tags.pending, was_up.then_some(&tags.was_up));
         if was_up {
             instance.admin_state = AdminState::Down;
         }
@@ -234,20 +242,20 @@ impl Draft<'_> {
     }
 }
 
-fn tagged(tags: &[String], pending: &String, extra: Option<&String>) -> Vec<String> {
+fn with_merge_tags(tags: &[String], pending: &String, extra: Option<&String>) -> Vec<String> {
     sorted_tags(&Vec::from_iter(tags.iter().chain([pending]).chain(extra).cloned()))
 }
 
 /// Reassigns ports that collide, since both clusters allocate from the same range. If no port is
 /// free, the old one is kept and the state machine's own check reports the collision.
-struct Ports {
+struct PortAllocator {
     ours: BTreeSet<u16>,
     free: BTreeSet<u16>,
 }
 
-impl Ports {
-    fn new(draft: &Draft<'_>) -> Self {
-        let holdings = &draft.asked.inventory;
+impl PortAllocator {
+    fn new(draft: &MergePlanner<'_>) -> Self {
+        let holdings = &draft.request.inventory;
         let ours: BTreeSet<u16> = draft.state.network_ports.keys().copied().collect();
         let mut theirs = BTreeSet::from_iter(holdings.instances.iter().flat_map(Instance::ports));
         theirs.extend(holdings.detached.iter().flat_map(|detached| detached.disk.location.ports()));

@@ -7,15 +7,15 @@ use gantry_model::config::{Cluster, DiskTemplate, Instance};
 use gantry_model::deltas::ConfigDelta;
 use serde_json::{Value, json};
 
-use super::Draft;
+use super::MergePlanner;
 
-impl Draft<'_> {
-    pub(super) fn settings(&mut self, ours: &Cluster) {
-        let holdings = &self.asked.inventory;
+impl MergePlanner<'_> {
+    pub(super) fn merge_settings(&mut self, ours: &Cluster) {
+        let holdings = &self.request.inventory;
         let theirs = &holdings.cluster;
-        self.needs(ours);
+        self.check_requirements(ours);
         for difference in differences("", &defaults(ours, theirs), &defaults(theirs, ours)) {
-            self.differs(difference);
+            self.report_difference(difference);
         }
         let mut cluster = ours.clone();
         let own = &mut cluster.settings;
@@ -25,7 +25,7 @@ impl Draft<'_> {
         match (&own.communication_network, &other.communication_network) {
             (None, network) => own.communication_network.clone_from(network),
             (Some(ours), Some(theirs)) if ours != theirs => {
-                self.differs(format!(
+                self.report_difference(format!(
                     "the communication network is {ours} here and {theirs} there"
                 ));
             }
@@ -43,7 +43,9 @@ impl Draft<'_> {
         for (os, parameters) in &holdings.os_private {
             match self.state.os_private.get(os) {
                 Some(own) if own == parameters => {}
-                Some(_) => self.differs(format!("the private parameters of OS {os} differ")),
+                Some(_) => {
+                    self.report_difference(format!("the private parameters of OS {os} differ"))
+                }
                 None => {
                     self.report.warnings.push(format!("OS {os} will get its private parameters"));
                     let os = os.clone();
@@ -52,7 +54,7 @@ impl Draft<'_> {
                 }
             }
         }
-        self.repositories();
+        self.merge_repositories();
         let is_lost = |tag: &&String| !ours.tags.contains(tag) && !tag.starts_with("gantry:");
         for tag in theirs.tags.iter().filter(is_lost) {
             self.report.warnings.push(format!("its cluster tag {tag} is not taken over"));
@@ -63,8 +65,8 @@ impl Draft<'_> {
     }
 
     /// Checks that this cluster supports the hypervisors and storage that the other one uses.
-    fn needs(&mut self, ours: &Cluster) {
-        let holdings = &self.asked.inventory;
+    fn check_requirements(&mut self, ours: &Cluster) {
+        let holdings = &self.request.inventory;
         let instances = holdings.instances.iter();
         let theirs = &holdings.cluster;
         for kind in instances.clone().map(Instance::hypervisor).collect::<BTreeSet<_>>() {
@@ -99,11 +101,11 @@ impl Draft<'_> {
         }
     }
 
-    fn repositories(&mut self) {
-        for repository in &self.asked.inventory.repositories {
+    fn merge_repositories(&mut self) {
+        for repository in &self.request.inventory.repositories {
             let name = &repository.name;
             match self.state.repositories.get(name) {
-                Some(own) if content(own) == content(repository) => {
+                Some(own) if storage_settings(own) == storage_settings(repository) => {
                     if own.schedule != repository.schedule || own.tag != repository.tag {
                         let text =
                             format!("repository {name} keeps this cluster's schedule and tag");
@@ -129,7 +131,7 @@ impl Draft<'_> {
 }
 
 /// Returns the settings that determine which backups a repository can read and retains.
-fn content(repository: &Repository) -> impl PartialEq {
+fn storage_settings(repository: &Repository) -> impl PartialEq {
     (&repository.place, &repository.key, &repository.credentials, &repository.keep)
 }
 

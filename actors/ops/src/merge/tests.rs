@@ -11,17 +11,17 @@ use gantry_model::params::{HvOverrides, HypervisorKind};
 use uuid::Uuid;
 
 use super::*;
-use crate::rig::{NOW, Rig, instance, node, node_id};
+use crate::rig::{Fixture, NOW, instance, node, node_id};
 
 const DB1: InstanceUuid = InstanceUuid(Uuid::from_u128(0xdb1));
 
-fn successor(fixture: &Rig) -> Successor {
+fn successor(fixture: &Fixture) -> Successor {
     let cluster = guest::cluster(&fixture.state).expect("it has one");
     Successor { uuid: cluster.uuid, name: cluster.name.clone() }
 }
 
-fn merge(fixture: &Rig) -> Merge {
-    let mut other = holdings(&Rig::new().state).expect("a cluster");
+fn merge_request(fixture: &Fixture) -> Merge {
+    let mut other = holdings(&Fixture::new().state).expect("a cluster");
     other.cluster.uuid = ClusterUuid(Uuid::from_u128(0xea57));
     other.cluster.name = ClusterName::new("east").expect("valid");
     other.successor = Some(successor(fixture));
@@ -37,26 +37,26 @@ fn merge(fixture: &Rig) -> Merge {
     Merge { inventory: Box::new(other), groups, is_strict: true, dry_run: false }
 }
 
-fn merged(mut fixture: Rig, request: &Merge) -> ClusterState {
+fn apply_merge(mut fixture: Fixture, request: &Merge) -> ClusterState {
     let (report, deltas) = plan(&fixture.state, request, NOW).expect("planned");
     assert_eq!(report.conflicts, [""; 0]);
-    fixture.config(&deltas).expect("the log accepts it");
+    fixture.apply_config(&deltas).expect("the log accepts it");
     fixture.state
 }
 
-fn with_web1(web1: Instance) -> Rig {
-    let mut fixture = Rig::new();
-    fixture.config(&[ConfigDelta::InstanceAdd(Box::new(web1))]).expect("new");
+fn with_web1(web1: Instance) -> Fixture {
+    let mut fixture = Fixture::new();
+    fixture.apply_config(&[ConfigDelta::InstanceAdd(Box::new(web1))]).expect("new");
     fixture
 }
 
 // covers: C258
 #[test]
 fn nodes_arrive_offline_and_instances_stopped() {
-    let fixture = Rig::new();
+    let fixture = Fixture::new();
     let tags = MergeTags::for_cluster(ClusterUuid(Uuid::from_u128(0xea57)));
-    let request = merge(&fixture);
-    let state = merged(fixture, &request);
+    let request = merge_request(&fixture);
+    let state = apply_merge(fixture, &request);
     let node4 = &state.nodes[&node_id(4)];
     let db1 = &state.instances[&DB1];
     assert!(node4.offline && !node4.master_candidate);
@@ -70,18 +70,18 @@ fn nodes_arrive_offline_and_instances_stopped() {
 
 #[test]
 fn groups_with_the_same_name_can_be_merged() {
-    let fixture = Rig::new();
-    let mut request = Merge { groups: Some(GroupConflictPolicy::Merge), ..merge(&fixture) };
+    let fixture = Fixture::new();
+    let mut request = Merge { groups: Some(GroupConflictPolicy::Merge), ..merge_request(&fixture) };
     // This equals the default, so it is not a conflict.
     request.inventory.groups[0].settings.ndparams.exclusive_storage = Some(false);
-    let state = merged(fixture, &request);
+    let state = apply_merge(fixture, &request);
     assert_eq!((state.groups.len(), state.group_of(node_id(4))), (1, state.group_of(node_id(1))));
 }
 
 #[test]
 fn only_ports_that_collide_change() {
     let fixture = with_web1(Instance { network_port: Some(11_007), ..instance() });
-    let mut request = merge(&fixture);
+    let mut request = merge_request(&fixture);
     let db1 = &mut request.inventory.instances[0];
     db1.secondary = Some(node_id(5));
     for (disk, minor) in db1.disks.iter_mut().zip([7, 0]) {
@@ -89,7 +89,7 @@ fn only_ports_that_collide_change() {
         let [group, name, meta_group, meta_name] = ["vg", "a", "vg", "b"].map(str::to_owned);
         disk.location = DiskLocation::Drbd { group, name, meta_group, meta_name, link };
     }
-    let state = merged(fixture, &request);
+    let state = apply_merge(fixture, &request);
     let links = state.instances[&DB1].disks.iter().filter_map(|disk| disk.location.link());
     assert_eq!(
         Vec::from_iter(links.map(|link| (link.minor, link.port))),
@@ -135,7 +135,7 @@ fn each_obstacle_is_one_conflict() {
     ];
     let fixture = with_web1(instance());
     for (change, expected) in cases {
-        let mut request = merge(&fixture);
+        let mut request = merge_request(&fixture);
         change(&mut request);
         let conflicts = plan(&fixture.state, &request, NOW).expect("planned").0.conflicts;
         assert!(
@@ -147,8 +147,8 @@ fn each_obstacle_is_one_conflict() {
 
 #[test]
 fn a_cluster_that_is_in_service_is_not_added() {
-    let fixture = Rig::new();
-    let mut request = merge(&fixture);
+    let fixture = Fixture::new();
+    let mut request = merge_request(&fixture);
     request.inventory.successor = None;
     let fault = plan(&fixture.state, &request, NOW).expect_err("its guests may run");
     assert_eq!(fault.message, "cluster east is still in service");
@@ -160,24 +160,29 @@ fn a_repository_with_another_key_is_a_conflict() {
         let secrets = [("key".to_owned(), key.to_owned())].into_iter().collect();
         Repository::new(RepositoryName::new("nfs").expect("valid"), "/backup".into(), secrets)
     };
-    let mut fixture = Rig::new();
+    let mut fixture = Fixture::new();
     let set = RepositoryChange::Set(Box::new(repository("ours")));
-    fixture.config(&[ConfigDelta::Repository(set)]).expect("new");
-    let mut request = merge(&fixture);
+    fixture.apply_config(&[ConfigDelta::Repository(set)]).expect("new");
+    let mut request = merge_request(&fixture);
     request.inventory.repositories = vec![repository("theirs")];
     assert_eq!(plan(&fixture.state, &request, NOW).expect("planned").0.conflicts.len(), 1);
 }
 
 /// Applies `change`, then tries to hand over the cluster with `web1`. Returns the error, if any.
-fn refusal_after(change: ConfigDelta, is_checked_again: bool) -> Option<String> {
+fn handover_error_after(change: ConfigDelta, is_checked_again: bool) -> Option<String> {
     let mut fixture = with_web1(instance());
     let before = fixture.state.revision;
-    fixture.config(&[change]).expect("accepted");
+    fixture.apply_config(&[change]).expect("accepted");
     let expected = if is_checked_again { fixture.state.revision } else { before };
     let successor = successor(&fixture);
     let epochs = vec![(instance().uuid, instance().run_epoch)];
-    let ended = fixture.config(&[ConfigDelta::ClusterHandOver { successor, expected, epochs }]);
-    assert_eq!(fixture.config(&[tag("later")]).is_err(), ended.is_ok(), "nothing follows its end");
+    let ended =
+        fixture.apply_config(&[ConfigDelta::ClusterHandOver { successor, expected, epochs }]);
+    assert_eq!(
+        fixture.apply_config(&[tag("later")]).is_err(),
+        ended.is_ok(),
+        "nothing follows its end"
+    );
     ended.err().map(|fault| fault.message)
 }
 
@@ -190,10 +195,10 @@ fn handover_requires_an_unchanged_cluster_with_stopped_guests() {
     let change = InstanceChange::Start { epoch: RunEpoch(9), remember: false };
     let start = ConfigDelta::InstanceChange { instance: instance().uuid, expected: None, change };
     let errors = [
-        refusal_after(start, true),
-        refusal_after(tag("gantry:merge:other"), true),
-        refusal_after(tag("any"), false),
-        refusal_after(tag("any"), true),
+        handover_error_after(start, true),
+        handover_error_after(tag("gantry:merge:other"), true),
+        handover_error_after(tag("any"), false),
+        handover_error_after(tag("any"), true),
     ];
     let expected = [
         Some("instance web1 was created or started meanwhile"),

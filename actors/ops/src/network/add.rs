@@ -14,7 +14,7 @@ use gantry_model::units::Timestamp;
 use crate::steps::guest;
 use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, one_stage, wrong_input};
 
-fn network(op: &NetworkAdd, uuid: NetworkUuid, now: Timestamp) -> Network {
+fn build_network(op: &NetworkAdd, uuid: NetworkUuid, now: Timestamp) -> Network {
     let mut pools = AddressSet::default();
     let mut reserved = AddressSet::default();
     pools.extend(op.add_pools.iter().copied());
@@ -42,10 +42,12 @@ impl LogicalUnit for NetworkAdd {
     /// The new network.
     type Plan = Network;
 
-    fn arguments(&self) -> Result<(), Fault> {
+    fn check_arguments(&self) -> Result<(), Fault> {
         check_tags(&self.tags)
             .map_err(|error| Fault::new(FaultCode::InvalidTag, error.to_string()))?;
-        network(self, NetworkUuid(uuid::Uuid::nil()), Timestamp(0)).check().map_err(wrong_input)
+        build_network(self, NetworkUuid(uuid::Uuid::nil()), Timestamp(0))
+            .check()
+            .map_err(wrong_input)
     }
 
     /// No object lock is needed, because the state machine rejects a duplicate network name.
@@ -55,7 +57,8 @@ impl LogicalUnit for NetworkAdd {
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Network, Fault> {
         super::check_new_name(state, "network_name", &self.network_name)?;
-        let mut new = network(self, NetworkUuid(guest::derived(facts, "network", 0)), facts.now);
+        let mut new =
+            build_network(self, NetworkUuid(guest::derive_uuid(facts, "network", 0)), facts.now);
         let cluster_ips =
             state.cluster_addresses().filter(|ip| self.conflicts_check && new.covers(*ip));
         let cluster_ips: Vec<Address> = cluster_ips.collect();

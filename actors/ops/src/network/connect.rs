@@ -11,7 +11,7 @@ use gantry_model::rpc::facts::Facts;
 
 use super::Connection;
 use crate::{
-    Hook, HookEnv, HookStates, LogicalUnit, one_stage, some_names, wrong_input, wrong_state,
+    Hook, HookEnv, HookStates, LogicalUnit, format_names, one_stage, wrong_input, wrong_state,
 };
 
 fn params(op: &NetworkConnect) -> NicParams {
@@ -25,7 +25,7 @@ fn params(op: &NetworkConnect) -> NicParams {
 impl LogicalUnit for NetworkConnect {
     type Plan = Connection;
 
-    fn arguments(&self) -> Result<(), Fault> {
+    fn check_arguments(&self) -> Result<(), Fault> {
         params(self).check(None, false).map_err(wrong_input)
     }
 
@@ -42,7 +42,7 @@ impl LogicalUnit for NetworkConnect {
         let network = &plan.network;
         let group = &plan.group.name;
         if let Some(NicParams { mode, link, .. }) = &plan.params {
-            plan.lines.push(format!(
+            plan.log_lines.push(format!(
                 " - WARNING: Network '{}' is already mapped to group '{group}' ({mode} on {link}); \
                  nothing was changed",
                 network.name
@@ -55,8 +55,8 @@ impl LogicalUnit for NetworkConnect {
         let conflicting = state
             .instances_in(plan.group.uuid)
             .filter(|instance| instance.nics.iter().any(conflicts));
-        if let Some(names) =
-            some_names(conflicting.map(|instance| &instance.name)).filter(|_| self.conflicts_check)
+        if let Some(names) = format_names(conflicting.map(|instance| &instance.name))
+            .filter(|_| self.conflicts_check)
         {
             return Err(wrong_state(format!(
                 "these instances of group {group} have addresses of network {} without belonging \

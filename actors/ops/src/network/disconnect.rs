@@ -11,7 +11,7 @@ use gantry_model::rpc::facts::Facts;
 use super::Connection;
 use crate::steps::evacuation;
 use crate::{
-    Hook, HookEnv, HookStates, LogicalUnit, first_stage, last_stage, some_names, wrong_state,
+    Hook, HookEnv, HookStates, LogicalUnit, first_stage, format_names, last_stage, wrong_state,
 };
 
 impl LogicalUnit for NetworkDisconnect {
@@ -36,12 +36,12 @@ impl LogicalUnit for NetworkDisconnect {
             .filter(|instance| instance.nics.iter().any(|nic| nic.network == Some(network.uuid)));
         let network = &network.name;
         let group = &group.name;
-        if let Some(names) = some_names(users.map(|instance| &instance.name)) {
+        if let Some(names) = format_names(users.map(|instance| &instance.name)) {
             let text = format!("these instances of group {group} use network {network}: {names}");
             return Err(wrong_state(text));
         }
         if plan.params.take().is_none() {
-            plan.lines
+            plan.log_lines
                 .push(format!(" - WARNING: Network '{network}' is not mapped to group '{group}'"));
         }
         Ok(plan)

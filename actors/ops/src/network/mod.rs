@@ -37,7 +37,7 @@ fn check_new_name(state: &ClusterState, field: &str, name: &NetworkName) -> Resu
 }
 
 fn hook_env(network: &Network) -> HookEnv {
-    HookEnv::about(&network.name).with_network("", network)
+    HookEnv::for_target(&network.name).with_network("", network)
 }
 
 /// Returns the step that stores a network. `expected` is its old serial, or `None` if it is new.
@@ -54,7 +54,7 @@ pub struct Connection {
     /// The new connection parameters, or `None` for no connection.
     params: Option<NicParams>,
     /// Lines for the job log.
-    lines: Vec<String>,
+    log_lines: Vec<String>,
 }
 
 impl Connection {
@@ -63,13 +63,13 @@ impl Connection {
         let network = state.find_network(network)?.as_ref().clone();
         let group = group::find(state, group)?.clone();
         let params = group.networks.get(&network.uuid).cloned();
-        Ok(Self { network, group, params, lines: Vec::new() })
+        Ok(Self { network, group, params, log_lines: Vec::new() })
     }
 
     /// Returns a hook that runs on the group's nodes.
     fn hook(name: &'static str, state: &ClusterState, group: &GroupName) -> Option<Hook> {
         let nodes = state.nodes_in(group::find(state, group).ok()?.uuid).map(|node| node.uuid);
-        Some(Hook::on(name, HookObject::Network, nodes.collect()))
+        Some(Hook::on_nodes(name, HookObject::Network, nodes.collect()))
     }
 
     fn hook_env(&self) -> HookEnv {
@@ -88,7 +88,7 @@ impl Connection {
         let group = self.group.uuid;
         let params = self.params.clone();
         let action = StepAction::change(ConfigDelta::NetworkConnect { network, group, params });
-        Step::new(name, action).with_optional_message(log_entry(&self.lines))
+        Step::new(name, action).with_optional_message(log_entry(&self.log_lines))
     }
 }
 

@@ -14,7 +14,7 @@ impl LogicalUnit for NetworkSetParams {
     /// The modified network, with its old serial.
     type Plan = Network;
 
-    fn arguments(&self) -> Result<(), Fault> {
+    fn check_arguments(&self) -> Result<(), Fault> {
         if *self == Self::new(self.network_name.clone()) {
             Err(wrong_input("Please pass at least one modification"))
         } else {

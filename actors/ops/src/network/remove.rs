@@ -9,7 +9,7 @@ use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::opcodes::NetworkRemove;
 use gantry_model::rpc::facts::Facts;
 
-use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, some_names, wrong_state};
+use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, format_names, wrong_state};
 
 impl LogicalUnit for NetworkRemove {
     type Plan = Network;
@@ -20,7 +20,7 @@ impl LogicalUnit for NetworkRemove {
 
     fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<Network, Fault> {
         let network = state.find_network(&self.network_name)?;
-        match some_names(state.groups_on(network.uuid).map(|group| &group.name)) {
+        match format_names(state.groups_on(network.uuid).map(|group| &group.name)) {
             Some(groups) => Err(wrong_state(format!(
                 "Network still connected to node groups {groups}; run `gnt-network disconnect {}`",
                 network.name

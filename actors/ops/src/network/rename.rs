@@ -28,11 +28,11 @@ impl LogicalUnit for NetworkRename {
         let groups = state.groups_on(state.find_network(&self.network_name).ok()?.uuid);
         let nodes = groups.flat_map(|group| state.nodes_in(group.uuid)).map(|node| node.uuid);
         let nodes = state.master.into_iter().chain(nodes).collect();
-        Some(Hook::on("network-rename", HookObject::Network, nodes))
+        Some(Hook::on_nodes("network-rename", HookObject::Network, nodes))
     }
 
     fn hook_env(&self, _states: &HookStates<'_>, old: &Network) -> HookEnv {
-        HookEnv::about(&old.name).set("OLD_NAME", &old.name).set("NEW_NAME", &self.new_name)
+        HookEnv::for_target(&old.name).set("OLD_NAME", &old.name).set("NEW_NAME", &self.new_name)
     }
 
     fn steps(&self, old: &Network, _done: &[StepRecord]) -> Vec<Step> {

@@ -4,27 +4,27 @@ use gantry_model::errors::FaultCode;
 use gantry_model::opcodes::{InstanceCreate, InstanceFailover, OpCode};
 use serde_json::{Value, json};
 
-use crate::rig::{Rig, all_steps, node_name};
+use crate::rig::{Fixture, all_steps, node_name};
 use crate::samples::model::{assign, connect, op, with_network, with_nics, with_rack};
 use crate::samples::{create, diskless, failover, remove};
 use crate::steps::guest;
 
-fn pool() -> Value {
+fn pool_nic() -> Value {
     json!({ "network": "net1", "ip": "pool" })
 }
 
-fn with_user() -> Rig {
-    let mut fixture = with_network(Rig::new());
-    fixture.run(with_nics(diskless(), json!([pool()])));
+fn with_instance_on_network() -> Fixture {
+    let mut fixture = with_network(Fixture::new());
+    fixture.run(with_nics(diskless(), json!([pool_nic()])));
     fixture
 }
 
-fn second(nic: Value) -> InstanceCreate {
+fn create_second(nic: Value) -> InstanceCreate {
     let instance_name = "web2".parse().expect("valid");
     with_nics(InstanceCreate { instance_name, ..diskless() }, json!([nic]))
 }
 
-fn addresses(fixture: &Rig) -> Vec<String> {
+fn addresses(fixture: &Fixture) -> Vec<String> {
     fixture.instance().addresses().map(|(_, address)| address.to_string()).collect()
 }
 
@@ -36,36 +36,36 @@ fn modify(mut fields: Value) -> OpCode {
 // covers: O71 P72
 #[test]
 fn a_pool_hands_out_the_lowest_free_addresses_until_it_is_empty() {
-    let mut fixture = with_network(Rig::new());
+    let mut fixture = with_network(Fixture::new());
     fixture.run(modify(json!({ "add_reserved_ips": ["10.0.0.3-10.0.0.5"] })));
-    fixture.run(with_nics(diskless(), json!([pool(), pool()])));
+    fixture.run(with_nics(diskless(), json!([pool_nic(), pool_nic()])));
     assert_eq!(addresses(&fixture), ["10.0.0.2", "10.0.0.6"]);
-    assert_eq!(fixture.refusal(second(pool())).0, FaultCode::InsufficientResources);
+    assert_eq!(fixture.check_error(create_second(pool_nic())).0, FaultCode::InsufficientResources);
     fixture.run(remove());
     assert!(fixture.state.addresses.is_empty());
 }
 
 #[test]
 fn an_ipv6_only_network_hands_out_addresses_from_its_pools() {
-    let mut fixture = Rig::new();
+    let mut fixture = Fixture::new();
     let pools = ["2001:db8::100-2001:db8::100", "2001:db8::200-2001:db8::2ff"];
     let fields = json!({ "network_name": "net1", "network6": "2001:db8::/64", "add_pools": pools });
     fixture.run(op("NETWORK_ADD", fields));
     fixture.run(connect("net1", "default", "br1"));
-    fixture.run(with_nics(diskless(), json!([pool(), pool()])));
+    fixture.run(with_nics(diskless(), json!([pool_nic(), pool_nic()])));
     assert_eq!(addresses(&fixture), ["2001:db8::100", "2001:db8::200"]);
 }
 
 // covers: P72
 #[test]
 fn address_is_reserved_during_disk_creation_and_released_on_failure() {
-    let mut fixture = with_network(Rig::new());
-    let op = OpCode::from(with_nics(create(), json!([pool()])));
+    let mut fixture = with_network(Fixture::new());
+    let op = OpCode::from(with_nics(create(), json!([pool_nic()])));
     let first = all_steps(&op, &fixture.check(&op).expect("not refused")).remove(0);
-    fixture.act(&first.act).expect("reserved");
-    let text = fixture.refusal(second(json!({ "network": "net1", "ip": "10.0.0.2" }))).1;
+    fixture.execute(&first.act).expect("reserved");
+    let text = fixture.check_error(create_second(json!({ "network": "net1", "ip": "10.0.0.2" }))).1;
     assert!(text.ends_with("is in use by a new instance"), "{text}");
-    fixture.act(&first.undo.expect("it can be undone")).expect("released");
+    fixture.execute(&first.undo.expect("it can be undone")).expect("released");
     assert!(fixture.state.addresses.is_empty());
 }
 
@@ -80,7 +80,7 @@ fn an_interface_that_conflicts_with_a_network_is_refused() {
         (json!({ "ip": "10.0.0.4" }), "add network=net1"),
         (json!({ "ip": "pool" }), "needs a network"),
     ] {
-        let text = with_user().refusal(second(nic)).1;
+        let text = with_instance_on_network().check_error(create_second(nic)).1;
         assert!(text.starts_with("interface 0: ") && text.contains(reason), "{text}");
     }
 }
@@ -95,7 +95,7 @@ fn networks_and_addresses_in_use_cannot_be_removed() {
         (modify(json!({ "gateway": "10.0.0.2" })), "in use by web1"),
         (modify(json!({ "add_reserved_ips": ["10.0.0.2"] })), "in use by web1"),
     ] {
-        let text = with_user().refusal(op).1;
+        let text = with_instance_on_network().check_error(op).1;
         assert!(text.contains(reason), "{text}");
     }
 }
@@ -103,11 +103,11 @@ fn networks_and_addresses_in_use_cannot_be_removed() {
 // covers: O75 P78
 #[test]
 fn an_instance_enters_only_groups_with_its_networks_and_uses_their_link() {
-    let mut fixture = with_rack(with_user());
+    let mut fixture = with_rack(with_instance_on_network());
     let failover_to_node3 =
         || OpCode::from(InstanceFailover { target_node: Some(node_name(3)), ..failover() });
     for op in [failover_to_node3(), assign("rack2", &["node2"])] {
-        assert!(fixture.refusal(op).1.contains("not connected to node group rack2"));
+        assert!(fixture.check_error(op).1.contains("not connected to node group rack2"));
     }
     fixture.run(connect("net1", "rack2", "br2"));
     fixture.run(failover_to_node3());

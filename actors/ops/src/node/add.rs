@@ -19,21 +19,21 @@ use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, big_lock};
 
 mod again;
 
-use self::again::Again;
+use self::again::ReaddPlan;
 
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
     /// The new node. `None` if it has already joined with this key, or is being re-added.
     node: Option<Node>,
     /// The plan for re-adding an existing node.
-    again: Option<Again>,
+    readd: Option<ReaddPlan>,
 }
 
 impl LogicalUnit for NodeAdd {
     type Plan = Plan;
     const ON_MASTER_ONLY: bool = true;
 
-    fn arguments(&self) -> Result<(), Fault> {
+    fn check_arguments(&self) -> Result<(), Fault> {
         check_address(&self.address)
     }
 
@@ -60,16 +60,16 @@ impl LogicalUnit for NodeAdd {
                 return refuse("the join token has already been used");
             }
             Some(_) if state.nodes.contains_key(&self.node_uuid) => {
-                return Ok(Plan { node: None, again: None });
+                return Ok(Plan { node: None, readd: None });
             }
             _ => {}
         }
         if let Some(change) = &self.readd {
-            let again = Again::decide(self, state, change)?;
-            return Ok(Plan { node: None, again: Some(again) });
+            let again = ReaddPlan::check(self, state, change)?;
+            return Ok(Plan { node: None, readd: Some(again) });
         }
         let options = &self.terms;
-        let group = check_terms(state, options)?;
+        let group = check_join_options(state, options)?;
         let uuid = self.node_uuid;
         let name = self.node_name.clone();
         let node = Node {
@@ -85,13 +85,13 @@ impl LogicalUnit for NodeAdd {
             ..Node::new(uuid, name, self.address.clone(), group, facts.now)
         };
         check_addresses(state, &node)?;
-        Ok(Plan { node: Some(node), again: None })
+        Ok(Plan { node: Some(node), readd: None })
     }
 
     /// The hook does not run on the new node, which cannot be reached until it is a member.
     fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
         let others = state.nodes.keys().copied().filter(|node| *node != self.node_uuid);
-        Some(Hook::on("node-add", HookObject::Node, others.collect()))
+        Some(Hook::on_nodes("node-add", HookObject::Node, others.collect()))
     }
 
     fn hook_env(&self, _states: &HookStates<'_>, _plan: &Plan) -> HookEnv {
@@ -99,12 +99,12 @@ impl LogicalUnit for NodeAdd {
         let options = &self.terms;
         let secondary =
             options.secondary_ip.map_or_else(|| primary.to_owned(), |ip| ip.to_string());
-        HookEnv::about(&self.node_name)
+        HookEnv::for_target(&self.node_name)
             .set("NODE_NAME", &self.node_name)
             .set("NODE_PIP", primary)
             .set("NODE_SIP", secondary)
-            .flag("MASTER_CAPABLE", options.master_capable)
-            .flag("VM_CAPABLE", options.vm_capable)
+            .set_flag("MASTER_CAPABLE", options.master_capable)
+            .set_flag("VM_CAPABLE", options.vm_capable)
     }
 
     fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
@@ -112,7 +112,7 @@ impl LogicalUnit for NodeAdd {
             secret_hash: self.secret_hash.clone(),
             key_hash: self.key_hash.clone(),
         };
-        if let Some(again) = &plan.again {
+        if let Some(again) = &plan.readd {
             return again.steps(&self.node_name, redeem);
         }
         let Some(node) = &plan.node else { return Vec::new() };
@@ -127,10 +127,10 @@ impl LogicalUnit for NodeAdd {
 ///
 /// It is called when the token is issued, so that the operator sees errors immediately, and again
 /// when the node joins, because the cluster may have changed in the meantime.
-pub fn check_terms(state: &ClusterState, options: &JoinOptions) -> Result<GroupUuid, Fault> {
+pub fn check_join_options(state: &ClusterState, options: &JoinOptions) -> Result<GroupUuid, Fault> {
     let refuse = |code, text: String| Err(Fault::new(code, text));
     options.check().map_err(|error| Fault::new(FaultCode::WrongInput, error.to_string()))?;
-    let group = group_of(state, options)?;
+    let group = target_group(state, options)?;
     let Some(secondary) = options.secondary_ip else {
         let version =
             state.cluster.as_ref().and_then(|cluster| cluster.settings.primary_ip_version);
@@ -144,7 +144,7 @@ pub fn check_terms(state: &ClusterState, options: &JoinOptions) -> Result<GroupU
         }
         return Ok(group);
     };
-    match state.nodes.values().find(|node| uses(node, secondary)) {
+    match state.nodes.values().find(|node| uses_address(node, secondary)) {
         Some(node) => Err(conflict(node)),
         None => Ok(group),
     }
@@ -153,7 +153,7 @@ pub fn check_terms(state: &ClusterState, options: &JoinOptions) -> Result<GroupU
 /// Ganeti's message. Either all nodes have a secondary IP or none does.
 const NO_SECONDARY: &str = "The master has a secondary ip but the new node doesn't have one";
 
-fn group_of(state: &ClusterState, options: &JoinOptions) -> Result<GroupUuid, Fault> {
+fn target_group(state: &ClusterState, options: &JoinOptions) -> Result<GroupUuid, Fault> {
     match (options.group, state.groups.len()) {
         (Some(group), _) if state.groups.contains_key(&group) => Ok(group),
         (Some(group), _) => {
@@ -177,7 +177,7 @@ fn master_has_secondary(state: &ClusterState) -> bool {
     master.is_some_and(|master| master.own_secondary_ip().is_some())
 }
 
-fn uses(node: &Node, address: IpAddr) -> bool {
+fn uses_address(node: &Node, address: IpAddr) -> bool {
     node.secondary_ip == Some(address) || node.host().parse() == Ok(address)
 }
 

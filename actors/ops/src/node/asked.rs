@@ -17,11 +17,11 @@ use gantry_model::units::Millis;
 use crate::one_stage;
 
 /// The nodes to query, sorted by name.
-pub(crate) struct Asked<'a>(Vec<&'a Arc<Node>>);
+pub(crate) struct QueriedNodes<'a>(Vec<&'a Arc<Node>>);
 
-impl<'a> Asked<'a> {
+impl<'a> QueriedNodes<'a> {
     /// Selects the named nodes, or all nodes if `names` is empty. Offline nodes are skipped.
-    pub(crate) fn of(names: &[NodeName], state: &'a ClusterState) -> Result<Self, Fault> {
+    pub(crate) fn select(names: &[NodeName], state: &'a ClusterState) -> Result<Self, Fault> {
         let find_node = |name: &NodeName| {
             state.node_by_name(name).ok_or_else(|| not_known("Node", name.as_str()))
         };
@@ -76,7 +76,7 @@ impl<'a> Asked<'a> {
 }
 
 /// Returns a step that only logs `lines`, or no step if there are none.
-pub(crate) fn warnings(lines: &[String]) -> Vec<Step> {
+pub(crate) fn warning_steps(lines: &[String]) -> Vec<Step> {
     if lines.is_empty() {
         return Vec::new();
     }
@@ -96,7 +96,10 @@ pub(crate) fn check_fields(requested: &[String], known: &[&str]) -> Result<(), F
 }
 
 /// Looks up a node. Fails with `UnknownEntity` if there is none, or `WrongState` if it is offline.
-pub(crate) fn usable<'a>(state: &'a ClusterState, name: &NodeName) -> Result<&'a Arc<Node>, Fault> {
+pub(crate) fn find_online<'a>(
+    state: &'a ClusterState,
+    name: &NodeName,
+) -> Result<&'a Arc<Node>, Fault> {
     let node = state.node_by_name(name).ok_or_else(|| not_known("Node", name.as_str()))?;
     if node.offline {
         Err(Fault::new(FaultCode::WrongState, format!("node {name} is offline")))

@@ -16,13 +16,16 @@ use gantry_model::opcodes::{
 use gantry_model::rpc::facts::{FactQuery, Facts};
 
 use super::find;
-use crate::steps::allocator::{Leaving, check_iallocator, node_queries};
+use crate::steps::allocator::{Evacuation, check_iallocator, node_queries};
 use crate::steps::follow_ups::FollowUps;
 use crate::steps::mirror::check_usable;
 use crate::steps::{evacuation, guest};
-use crate::{LogicalUnit, one_stage, some_names, wrong_input};
+use crate::{LogicalUnit, format_names, one_stage, wrong_input};
 
-fn leaving<'a>(op: &NodeEvacuate, state: &'a ClusterState) -> Result<Leaving<'a>, Fault> {
+fn evacuation_request<'a>(
+    op: &NodeEvacuate,
+    state: &'a ClusterState,
+) -> Result<Evacuation<'a>, Fault> {
     let node = find(state, &op.node_name)?.uuid;
     let (mode, node_of): (_, fn(&Instance) -> Option<NodeUuid>) = match op.mode {
         EvacuationMode::SecondaryOnly => (op.mode, |instance| instance.secondary),
@@ -30,13 +33,13 @@ fn leaving<'a>(op: &NodeEvacuate, state: &'a ClusterState) -> Result<Leaving<'a>
     };
     let all_instances = state.instances.values().map(AsRef::as_ref);
     let instances = all_instances.filter(|instance| node_of(instance) == Some(node)).collect();
-    Ok(Leaving { instances, mode, groups: None, ignore_ratios: op.ignore_soft_errors })
+    Ok(Evacuation { instances, mode, groups: None, ignore_ratios: op.ignore_soft_errors })
 }
 
 /// Plans moving all secondary replicas to the node `target`.
-fn to_one_node(
+fn plan_to_node(
     state: &ClusterState,
-    leaving: Leaving<'_>,
+    leaving: Evacuation<'_>,
     target: &NodeName,
 ) -> Result<FollowUps, Fault> {
     let node = find(state, target)?;
@@ -44,7 +47,7 @@ fn to_one_node(
     check_usable(node)?;
     let primary_on_target =
         leaving.instances.iter().filter(|instance| instance.primary == node.uuid);
-    if let Some(names) = some_names(primary_on_target.map(|instance| &instance.name)) {
+    if let Some(names) = format_names(primary_on_target.map(|instance| &instance.name)) {
         return Err(wrong_input(format!("remote_node: {target} is the primary node of {names}")));
     }
     for instance in leaving.instances {
@@ -55,7 +58,7 @@ fn to_one_node(
 }
 
 /// Adds the second phase of a full evacuation, if the node has or will have secondary replicas.
-fn add_replicas(
+fn add_secondary_evacuation(
     op: &NodeEvacuate,
     state: &ClusterState,
     plan: &mut FollowUps,
@@ -81,7 +84,7 @@ impl LogicalUnit for NodeEvacuate {
     type Plan = FollowUps;
     const UPDATES_CONFIG: bool = false;
 
-    fn arguments(&self) -> Result<(), Fault> {
+    fn check_arguments(&self) -> Result<(), Fault> {
         if self.remote_node.is_some() && self.mode != EvacuationMode::SecondaryOnly {
             return Err(wrong_input("remote_node: only secondary replicas can go to one node"));
         }
@@ -104,17 +107,22 @@ impl LogicalUnit for NodeEvacuate {
         if self.remote_node.is_some() {
             return Vec::new();
         }
-        evacuation::more_facts(self.iallocator.as_ref(), state, facts, leaving(self, state))
+        evacuation::more_facts(
+            self.iallocator.as_ref(),
+            state,
+            facts,
+            evacuation_request(self, state),
+        )
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<FollowUps, Fault> {
-        let leaving = leaving(self, state)?;
+        let leaving = evacuation_request(self, state)?;
         let mut plan = match &self.remote_node {
-            Some(target) => to_one_node(state, leaving, target)?,
+            Some(target) => plan_to_node(state, leaving, target)?,
             None => evacuation::plan(self.iallocator.as_ref(), state, facts, leaving, false)?,
         };
         if self.mode == EvacuationMode::All {
-            add_replicas(self, state, &mut plan)?;
+            add_secondary_evacuation(self, state, &mut plan)?;
         }
         let ops = plan.jobs.iter_mut().flat_map(|job| &mut job.ops);
         for request in ops {

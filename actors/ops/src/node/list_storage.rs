@@ -13,7 +13,7 @@ use gantry_model::storage_units::{StorageKind, StorageUnit};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::asked::{Asked, check_fields, warnings};
+use super::asked::{QueriedNodes, check_fields, warning_steps};
 use crate::LogicalUnit;
 use crate::steps::guest;
 
@@ -23,11 +23,11 @@ pub struct Plan {
     kind: StorageKind,
     units: Vec<(NodeName, StorageUnit)>,
     /// A warning for each node that failed to answer.
-    silent: Vec<String>,
+    node_errors: Vec<String>,
 }
 
 /// Returns the requested storage type, or the type of the cluster's default disk template.
-fn kind(op: &NodeQueryStorage, state: &ClusterState) -> Result<StorageKind, Fault> {
+fn storage_kind(op: &NodeQueryStorage, state: &ClusterState) -> Result<StorageKind, Fault> {
     let cluster = guest::cluster(state)?;
     let default = || cluster.enabled_disk_templates.first().copied();
     let kind = op.storage_type.or_else(|| default().and_then(StorageKind::for_template));
@@ -45,24 +45,24 @@ impl LogicalUnit for NodeQueryStorage {
     type Plan = Plan;
     const UPDATES_CONFIG: bool = false;
 
-    fn arguments(&self) -> Result<(), Fault> {
+    fn check_arguments(&self) -> Result<(), Fault> {
         let known = ["node", "type", "name", "size", "used", "free", "allocatable"];
         check_fields(&self.output_fields, &known)
     }
 
     fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
-        Asked::of(&self.nodes, state).map(|nodes| nodes.locks())
+        QueriedNodes::select(&self.nodes, state).map(|nodes| nodes.locks())
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-        let query = FactQuery::StorageUnits(kind(self, state)?);
-        Asked::of(&self.nodes, state).map(|nodes| nodes.queries(&query))
+        let query = FactQuery::StorageUnits(storage_kind(self, state)?);
+        QueriedNodes::select(&self.nodes, state).map(|nodes| nodes.queries(&query))
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
-        let kind = kind(self, state)?;
-        let nodes = Asked::of(&self.nodes, state)?;
-        let (answers, silent) = nodes.answers(facts, &TypedQuery::storage_units(kind));
+        let kind = storage_kind(self, state)?;
+        let nodes = QueriedNodes::select(&self.nodes, state)?;
+        let (answers, node_errors) = nodes.answers(facts, &TypedQuery::storage_units(kind));
         let mut units = Vec::new();
         for (node, node_units) in answers {
             let is_selected =
@@ -71,11 +71,11 @@ impl LogicalUnit for NodeQueryStorage {
             node_units.sort_by_cached_key(|unit| nice_key(&unit.name));
             units.extend(node_units.into_iter().map(|unit| (node.name.clone(), unit.clone())));
         }
-        Ok(Plan { kind, units, silent })
+        Ok(Plan { kind, units, node_errors })
     }
 
     fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
-        warnings(&plan.silent)
+        warning_steps(&plan.node_errors)
     }
 
     fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {

@@ -20,7 +20,7 @@ impl LogicalUnit for NodeMigrate {
     type Plan = FollowUps;
     const UPDATES_CONFIG: bool = false;
 
-    fn arguments(&self) -> Result<(), Fault> {
+    fn check_arguments(&self) -> Result<(), Fault> {
         check_iallocator(self.iallocator.as_ref(), &[&self.target_node])
     }
 
@@ -58,7 +58,7 @@ impl LogicalUnit for NodeMigrate {
     }
 
     fn hook_env(&self, _states: &HookStates<'_>, _plan: &FollowUps) -> HookEnv {
-        HookEnv::about(&self.node_name).set("NODE_NAME", &self.node_name)
+        HookEnv::for_target(&self.node_name).set("NODE_NAME", &self.node_name)
     }
 
     fn steps(&self, plan: &FollowUps, _done: &[StepRecord]) -> Vec<Step> {

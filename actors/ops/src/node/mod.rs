@@ -16,12 +16,12 @@ mod restricted_command;
 mod volumes;
 
 pub(crate) use add::check_addresses;
-pub use add::{check_readd, check_terms};
+pub use add::{check_join_options, check_readd};
 use gantry_engine::state::{ClusterState, not_known};
 use gantry_model::config::Node;
 use gantry_model::errors::Fault;
 use gantry_model::names::NodeName;
-pub(crate) use promoted::Promoted;
+pub(crate) use promoted::Promotions;
 
 /// Looks up a node by name. Fails with `UnknownEntity` if there is none.
 pub(super) fn find<'a>(state: &'a ClusterState, name: &NodeName) -> Result<&'a Node, Fault> {

@@ -26,38 +26,38 @@ use gantry_model::opcodes::{NodeSetParams, ParameterChange};
 use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use serde::{Deserialize, Serialize};
 
-use self::returned::OldGuest;
-use self::role::{Case, might_demote};
+use self::returned::StaleGuest;
+use self::role::{ChangeRequest, might_demote};
 use super::add::{check_address, check_not_taken};
-use super::promoted::{self, Promoted};
+use super::promoted::{self, Promotions};
 use crate::steps::parameters::merged_states;
-use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, need, one_stage};
+use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, one_stage, require_answer};
 
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
     node: NodeUuid,
     serial: Serial,
     change: NodeChange,
-    promoted: Promoted,
+    promoted: Promotions,
     /// Whether the node joins or leaves the Raft membership.
-    awaits: bool,
+    changes_membership: bool,
     /// Whether the node is a Raft member afterwards.
-    holds: bool,
+    is_raft_member: bool,
     /// Whether the node comes back online. It may then still be acting in its earlier role.
-    returns: bool,
+    comes_online: bool,
     /// Lines for the job log.
-    lines: Vec<String>,
+    log_lines: Vec<String>,
     /// The names and new values of the changed items, as the command prints them.
     result: Vec<(String, String)>,
     /// Stale guests that are stopped before the node is used again.
-    old_guests: Vec<OldGuest>,
+    stale_guests: Vec<StaleGuest>,
 }
 
 impl LogicalUnit for NodeSetParams {
     type Plan = Plan;
     const ON_MASTER_ONLY: bool = true;
 
-    fn arguments(&self) -> Result<(), Fault> {
+    fn check_arguments(&self) -> Result<(), Fault> {
         let refuse = |text: String| Err(Fault::new(FaultCode::WrongInput, text));
         if self.changes_nothing() {
             return refuse("Please pass at least one modification".into());
@@ -92,7 +92,7 @@ impl LogicalUnit for NodeSetParams {
             [LockName::node(node.uuid), LockName::node_res(node.uuid)]
         };
         let nodes = levels.map(|name| (name, LockMode::Exclusive)).into_iter();
-        let comes_back = Case { op: self, state, node }.brings_back();
+        let comes_back = ChangeRequest { op: self, state, node }.brings_online();
         let instance_locks = returned::locks(state, node).filter(|_| comes_back);
         Ok(one_stage(instance_locks.chain(nodes)))
     }
@@ -100,10 +100,10 @@ impl LogicalUnit for NodeSetParams {
     /// A node that comes back online must answer, and one that goes offline should run no guests.
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let node = find(self, state)?;
-        let case = Case { op: self, state, node };
-        let queries = if case.brings_back() {
+        let case = ChangeRequest { op: self, state, node };
+        let queries = if case.brings_online() {
             vec![FactQuery::Node, FactQuery::Guests]
-        } else if case.leaves_guests() {
+        } else if case.must_be_idle() {
             vec![FactQuery::Guests]
         } else {
             Vec::new()
@@ -113,7 +113,7 @@ impl LogicalUnit for NodeSetParams {
 
     fn more_facts(&self, state: &ClusterState, facts: &Facts) -> Vec<(NodeUuid, FactQuery)> {
         let Ok(node) = find(self, state) else { return Vec::new() };
-        if (Case { op: self, state, node }).brings_back() {
+        if (ChangeRequest { op: self, state, node }).brings_online() {
             returned::more_facts(state, facts, node)
         } else {
             Vec::new()
@@ -122,56 +122,56 @@ impl LogicalUnit for NodeSetParams {
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
         let node = find(self, state)?;
-        let case = Case { op: self, state, node };
+        let case = ChangeRequest { op: self, state, node };
         case.check_flags()?;
         let old = node.role();
-        let (new, mut lines) = case.new_role();
-        let mut old_guests = Vec::new();
-        if case.leaves_guests() {
+        let (new, mut log_lines) = case.new_role();
+        let mut stale_guests = Vec::new();
+        if case.must_be_idle() {
             returned::check_idle(state, facts, node)?;
         }
-        if case.brings_back() {
-            need(facts, node, &TypedQuery::node()).map_err(|fault| {
+        if case.brings_online() {
+            require_answer(facts, node, &TypedQuery::node()).map_err(|fault| {
                 let text = format!(
                     "Node {} is being de-offlined but fails to report its version: {}",
                     node.name, fault.message
                 );
                 Fault::new(FaultCode::WrongState, text)
             })?;
-            old_guests = returned::old_guests(state, facts, node)?;
+            stale_guests = returned::stale_guests(state, facts, node)?;
         }
-        lines.extend(secondary::check(self, state, node)?);
+        log_lines.extend(secondary::check(self, state, node)?);
         let promoted = if self.auto_promote && might_demote(self) {
-            Promoted::without(state, &BTreeSet::from([node.uuid]))
+            Promotions::fill_pool(state, &BTreeSet::from([node.uuid]))
         } else {
-            Promoted::default()
+            Promotions::default()
         };
-        lines.extend(promoted.line());
+        log_lines.extend(promoted.log_line());
         let change = requested_change(&case, new)?;
         let mut changed = node.clone();
         change.apply_to(&mut changed);
         if self.address.is_some() {
             check_not_taken(state, &changed)?;
-            lines.push(format!(
+            log_lines.push(format!(
                 " - WARNING: The address is not checked. Restart the daemon of node {}, and make \
                  sure that `gnt-node list` shows it",
                 node.name
             ));
         }
-        lines.extend(promoted.warning(state, node.uuid, Some(&changed)));
-        let awaits = node.should_be_raft_member() != changed.should_be_raft_member();
-        let result = shown(self, old, new);
+        log_lines.extend(promoted.single_voter_warning(state, node.uuid, Some(&changed)));
+        let changes_membership = node.should_be_raft_member() != changed.should_be_raft_member();
+        let result = result_changes(self, old, new);
         Ok(Plan {
             node: node.uuid,
             serial: node.serial,
             change,
             promoted,
-            awaits,
-            holds: changed.should_be_raft_member(),
-            returns: case.brings_back(),
-            lines,
+            changes_membership,
+            is_raft_member: changed.should_be_raft_member(),
+            comes_online: case.brings_online(),
+            log_lines,
             result,
-            old_guests,
+            stale_guests,
         })
     }
 
@@ -184,16 +184,16 @@ impl LogicalUnit for NodeSetParams {
         let master_and = |node: Option<NodeUuid>| state.master.into_iter().chain(node).collect();
         let pre = master_and(runs_pre_hook.then_some(node));
         let post = master_and(runs_post_hook.then_some(node));
-        Some(Hook { pre, ..Hook::on("node-modify", HookObject::Node, post) })
+        Some(Hook { pre, ..Hook::on_nodes("node-modify", HookObject::Node, post) })
     }
 
     fn hook_env(&self, _states: &HookStates<'_>, _plan: &Plan) -> HookEnv {
-        HookEnv::about(&self.node_name)
-            .choice("MASTER_CANDIDATE", self.master_candidate)
-            .choice("OFFLINE", self.offline)
-            .choice("DRAINED", self.drained)
-            .choice("MASTER_CAPABLE", self.master_capable)
-            .choice("VM_CAPABLE", self.vm_capable)
+        HookEnv::for_target(&self.node_name)
+            .set_optional_flag("MASTER_CANDIDATE", self.master_candidate)
+            .set_optional_flag("OFFLINE", self.offline)
+            .set_optional_flag("DRAINED", self.drained)
+            .set_optional_flag("MASTER_CAPABLE", self.master_capable)
+            .set_optional_flag("VM_CAPABLE", self.vm_capable)
     }
 
     fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
@@ -203,14 +203,14 @@ impl LogicalUnit for NodeSetParams {
         let change = Box::new(plan.change.clone());
         let mut deltas = vec![ConfigDelta::NodeChange { node, expected, change }];
         deltas.extend(plan.promoted.deltas());
-        let lines = (!plan.lines.is_empty()).then(|| plan.lines.join("\n"));
+        let lines = (!plan.log_lines.is_empty()).then(|| plan.log_lines.join("\n"));
         let modify = Step::new(format!("modify node {name}"), StepAction::Config(deltas));
-        let mut steps = returned::steps(node, name, &plan.old_guests);
+        let mut steps = returned::steps(node, name, &plan.stale_guests);
         steps.push(modify.with_optional_message(lines).settles());
-        if plan.awaits {
-            let is_member = plan.holds || plan.change.role == Some(NodeRole::Candidate);
-            steps.push(promoted::await_holder(node, name.as_str(), is_member));
-        } else if plan.returns {
+        if plan.changes_membership {
+            let is_member = plan.is_raft_member || plan.change.role == Some(NodeRole::Candidate);
+            steps.push(promoted::await_membership_step(node, name.as_str(), is_member));
+        } else if plan.comes_online {
             let name = format!("wait for node {name} to take its role");
             steps.push(
                 Step::new(name, StepAction::AwaitHolder { node, in_service: true }).may_fail(),
@@ -225,8 +225,8 @@ impl LogicalUnit for NodeSetParams {
     }
 }
 
-fn requested_change(case: &Case<'_>, role: NodeRole) -> Result<NodeChange, Fault> {
-    let Case { op, node, .. } = case;
+fn requested_change(case: &ChangeRequest<'_>, role: NodeRole) -> Result<NodeChange, Fault> {
+    let ChangeRequest { op, node, .. } = case;
     let ndparams =
         op.ndparams.as_ref().map(|changes| change_own_parameters(&node.ndparams, changes));
     Ok(NodeChange {
@@ -239,7 +239,7 @@ fn requested_change(case: &Case<'_>, role: NodeRole) -> Result<NodeChange, Fault
         ndparams: ndparams.transpose().map_err(crate::wrong_input)?,
         hv_state: op.hv_state.as_ref().map(|change| merged_states(&node.hv_state, change)),
         // A node that comes back online has answered, so it is powered on.
-        powered: op.powered.or((case.brings_back() && !node.powered).then_some(true)),
+        powered: op.powered.or((case.brings_online() && !node.powered).then_some(true)),
         disk_state: op.disk_state.as_ref().map(|change| merged_states(&node.disk_state, change)),
         witness: op.witness,
     })
@@ -251,7 +251,7 @@ fn find<'a>(op: &NodeSetParams, state: &'a ClusterState) -> Result<&'a Node, Fau
 }
 
 /// Returns Ganeti's result: the flags and addresses that were set, and the role flags that changed.
-fn shown(op: &NodeSetParams, old: NodeRole, new: NodeRole) -> Vec<(String, String)> {
+fn result_changes(op: &NodeSetParams, old: NodeRole, new: NodeRole) -> Vec<(String, String)> {
     let python_bool = |flag| if flag { "True" } else { "False" };
     let mut changes = Vec::new();
     let flags = [

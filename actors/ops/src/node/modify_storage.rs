@@ -13,7 +13,7 @@ use gantry_model::rpc::facts::Facts;
 use gantry_model::storage_units::StorageKind;
 use serde::{Deserialize, Serialize};
 
-use super::asked::usable;
+use super::asked::find_online;
 use crate::{LogicalUnit, one_stage};
 
 /// The only field that can be changed.
@@ -29,7 +29,7 @@ impl LogicalUnit for NodeModifyStorage {
     type Plan = Plan;
     const UPDATES_CONFIG: bool = false;
 
-    fn arguments(&self) -> Result<(), Fault> {
+    fn check_arguments(&self) -> Result<(), Fault> {
         let refuse = |text: String| Err(Fault::new(FaultCode::WrongInput, text));
         if self.storage_type != StorageKind::LvmPv {
             return refuse(format!(
@@ -51,12 +51,12 @@ impl LogicalUnit for NodeModifyStorage {
     }
 
     fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
-        let node = usable(state, &self.node_name)?.uuid;
+        let node = find_online(state, &self.node_name)?.uuid;
         Ok(one_stage([(LockName::node(node), LockMode::Exclusive)]))
     }
 
     fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<Plan, Fault> {
-        Ok(Plan { node: usable(state, &self.node_name)?.uuid })
+        Ok(Plan { node: find_online(state, &self.node_name)?.uuid })
     }
 
     fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {

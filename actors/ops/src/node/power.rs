@@ -30,10 +30,10 @@ use crate::{LogicalUnit, one_stage};
 /// How many times the power status is polled to confirm a power-off. With the interval this gives
 /// about half a minute, which is longer than the grace period of the power button. A machine that
 /// is still on by then was not powered off, so a higher limit would only delay the error.
-const LOOKS_MAX: u32 = 10;
+const POLLS_MAX: u32 = 10;
 
 /// Time between two polls. A BMC answers in about a second; a shorter interval would keep it busy.
-const LOOK_PAUSE: Millis = Millis(3_000);
+const POLL_INTERVAL: Millis = Millis(3_000);
 
 /// The machines to operate on, in order.
 #[derive(Serialize, Deserialize)]
@@ -55,7 +55,7 @@ impl LogicalUnit for OobCommand {
     type Plan = Plan;
     const ON_MASTER_ONLY: bool = true;
 
-    fn arguments(&self) -> Result<(), Fault> {
+    fn check_arguments(&self) -> Result<(), Fault> {
         let refuse = |text: String| Err(Fault::new(FaultCode::WrongInput, text));
         let seconds_max = OOB_TIMEOUT_MAX.0 / 1000;
         if self.timeout.0.0 == 0 || self.timeout.0 > OOB_TIMEOUT_MAX {
@@ -77,14 +77,17 @@ impl LogicalUnit for OobCommand {
         let names = if self.node_names.is_empty() {
             vec![LockName::set(LockLevel::Node)]
         } else {
-            named(self, state)?.into_iter().map(|node| LockName::node(node.uuid)).collect()
+            find_named_nodes(self, state)?
+                .into_iter()
+                .map(|node| LockName::node(node.uuid))
+                .collect()
         };
         Ok(one_stage(names.into_iter().map(|name| (name, LockMode::Exclusive))))
     }
 
     /// Checks that the nodes are still unreachable, because the job may have waited in the queue.
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-        let nodes = if self.prove { named(self, state)? } else { Vec::new() };
+        let nodes = if self.prove { find_named_nodes(self, state)? } else { Vec::new() };
         Ok(nodes.into_iter().map(|node| (node.uuid, FactQuery::Node)).collect())
     }
 
@@ -95,12 +98,12 @@ impl LogicalUnit for OobCommand {
         let mut nodes = if self.node_names.is_empty() {
             state.nodes.values().map(AsRef::as_ref).collect()
         } else {
-            named(self, state)?
+            find_named_nodes(self, state)?
         };
         if self.command.kills_guests() {
             match nodes.iter().find(|node| node.uuid == master) {
                 Some(node) if !self.node_names.is_empty() => {
-                    return refuse_master(self, state, node);
+                    return reject_master(self, state, node);
                 }
                 _ => nodes.retain(|node| node.uuid != master),
             }
@@ -120,10 +123,10 @@ impl LogicalUnit for OobCommand {
         let machines: Vec<Machine> = nodes.into_iter().map(machine).collect();
         if self.prove {
             for machine in &machines {
-                check_provable(facts, machine)?;
+                check_confirmable(facts, machine)?;
             }
         }
-        let steps_max = machines.len() * steps_of_one(self);
+        let steps_max = machines.len() * max_steps_per_machine(self);
         if steps_max > STEPS_MAX as usize {
             let text = format!("{} machines are too many for one opcode", machines.len());
             return Err(Fault::new(FaultCode::WrongInput, text));
@@ -132,11 +135,11 @@ impl LogicalUnit for OobCommand {
     }
 
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
-        Walk::over(self, plan, done).steps
+        Progress::replay(self, plan, done).steps
     }
 
     fn result(&self, plan: &Plan, done: &[StepRecord]) -> Result<Self::Output, Fault> {
-        let outcomes = Walk::over(self, plan, done).told;
+        let outcomes = Progress::replay(self, plan, done).outcomes;
         let answers = plan.machines.iter().zip(&outcomes);
         let unproven =
             |(_, outcome): &(&Machine, &OobOutcome)| !matches!(outcome, OobOutcome::Done(_));
@@ -157,7 +160,7 @@ impl LogicalUnit for OobCommand {
 }
 
 /// Looks up the nodes that the opcode names, without duplicates.
-fn named<'a>(op: &OobCommand, state: &'a ClusterState) -> Result<Vec<&'a Node>, Fault> {
+fn find_named_nodes<'a>(op: &OobCommand, state: &'a ClusterState) -> Result<Vec<&'a Node>, Fault> {
     let mut seen = BTreeSet::new();
     let mut nodes = Vec::new();
     for name in &op.node_names {
@@ -170,7 +173,7 @@ fn named<'a>(op: &OobCommand, state: &'a ClusterState) -> Result<Vec<&'a Node>, 
 }
 
 /// Rejects the command for the master, which runs the helper and could not report the outcome.
-fn refuse_master(op: &OobCommand, state: &ClusterState, master: &Node) -> Result<Plan, Fault> {
+fn reject_master(op: &OobCommand, state: &ClusterState, master: &Node) -> Result<Plan, Fault> {
     let name = &master.name;
     let command = op.command;
     let hint = match state.oob_program(master) {
@@ -184,7 +187,7 @@ fn refuse_master(op: &OobCommand, state: &ClusterState, master: &Node) -> Result
 }
 
 /// Checks that a power-off can be confirmed: the node is unreachable and has an out-of-band helper.
-fn check_provable(facts: &Facts, machine: &Machine) -> Result<(), Fault> {
+fn check_confirmable(facts: &Facts, machine: &Machine) -> Result<(), Fault> {
     let name = &machine.name;
     let text = match facts.get(machine.node, &FactQuery::Node) {
         Some(Fact::Unreachable { .. }) if machine.program.is_some() => return Ok(()),
@@ -197,38 +200,39 @@ fn check_provable(facts: &Facts, machine: &Machine) -> Result<(), Fault> {
 }
 
 /// The maximum number of steps for one machine.
-fn steps_of_one(op: &OobCommand) -> usize {
+fn max_steps_per_machine(op: &OobCommand) -> usize {
     // The call, the record of the power state and a delay. Each poll also has a delay.
-    if op.prove { 2 + 2 * LOOKS_MAX as usize } else { 3 }
+    if op.prove { 2 + 2 * POLLS_MAX as usize } else { 3 }
 }
 
 /// Derives the steps from the journal, up to the first step that has no result yet.
-struct Walk<'a> {
+struct Progress<'a> {
     op: &'a OobCommand,
     master: NodeUuid,
     done: &'a [StepRecord],
     /// The finished steps, followed by the next one.
     steps: Vec<Step>,
     /// The outcome for each machine whose steps have all finished.
-    told: Vec<OobOutcome>,
+    outcomes: Vec<OobOutcome>,
 }
 
-impl<'a> Walk<'a> {
-    fn over(op: &'a OobCommand, plan: &'a Plan, done: &'a [StepRecord]) -> Self {
-        let mut walk = Self { op, master: plan.master, done, steps: Vec::new(), told: Vec::new() };
+impl<'a> Progress<'a> {
+    fn replay(op: &'a OobCommand, plan: &'a Plan, done: &'a [StepRecord]) -> Self {
+        let mut walk =
+            Self { op, master: plan.master, done, steps: Vec::new(), outcomes: Vec::new() };
         for (idx, machine) in plan.machines.iter().enumerate() {
             let is_last = idx + 1 == plan.machines.len();
-            let Some(outcome) = walk.machine(machine, is_last) else { break };
-            walk.told.push(outcome);
+            let Some(outcome) = walk.add_machine(machine, is_last) else { break };
+            walk.outcomes.push(outcome);
         }
         walk
     }
 
     /// Adds the steps for one machine. Returns `None` if one of them has not finished yet.
-    fn machine(&mut self, machine: &Machine, is_last: bool) -> Option<OobOutcome> {
+    fn add_machine(&mut self, machine: &Machine, is_last: bool) -> Option<OobOutcome> {
         let Some(program) = &machine.program else { return Some(OobOutcome::Unavailable) };
-        let outcome = self.ask(machine, program, self.op.command)?;
-        let outcome = if self.op.prove { self.look_until_off(machine, program)? } else { outcome };
+        let outcome = self.call_helper(machine, program, self.op.command)?;
+        let outcome = if self.op.prove { self.poll_until_off(machine, program)? } else { outcome };
         let (OobOutcome::Done(_), Some(powered)) = (&outcome, self.op.command.target_power_state())
         else {
             return Some(outcome);
@@ -246,26 +250,26 @@ impl<'a> Walk<'a> {
             (false, false) => "off",
             (false, true) => "off and out of use",
         };
-        self.step(Step::new(format!("record that node {} is {power}", machine.name), record))?;
+        self.add_step(Step::new(format!("record that node {} is {power}", machine.name), record))?;
         if powered && !is_last && self.op.power_delay.0.0 > 0 {
             let wait = StepAction::Wait { duration: self.op.power_delay.0 };
-            self.step(Step::new(format!("wait after node {}", machine.name), wait))?;
+            self.add_step(Step::new(format!("wait after node {}", machine.name), wait))?;
         }
         Some(outcome)
     }
 
     /// Polls the power status until it is off. Only the status counts, not the result of the
     /// power-off: many BMCs fail to power off a machine that is already off.
-    fn look_until_off(&mut self, machine: &Machine, program: &str) -> Option<OobOutcome> {
-        for poll in 0..LOOKS_MAX {
+    fn poll_until_off(&mut self, machine: &Machine, program: &str) -> Option<OobOutcome> {
+        for poll in 0..POLLS_MAX {
             if poll > 0 {
-                let wait = StepAction::Wait { duration: LOOK_PAUSE };
-                self.step(Step::new(
+                let wait = StepAction::Wait { duration: POLL_INTERVAL };
+                self.add_step(Step::new(
                     format!("give node {} time to power off", machine.name),
                     wait,
                 ))?;
             }
-            match self.ask(machine, program, OobAction::PowerStatus)? {
+            match self.call_helper(machine, program, OobAction::PowerStatus)? {
                 OobOutcome::Done(Some(OobAnswer::Powered(false))) => {
                     return Some(OobOutcome::Done(None));
                 }
@@ -276,20 +280,25 @@ impl<'a> Walk<'a> {
         Some(OobOutcome::Failed)
     }
 
-    fn ask(&mut self, machine: &Machine, program: &str, action: OobAction) -> Option<OobOutcome> {
+    fn call_helper(
+        &mut self,
+        machine: &Machine,
+        program: &str,
+        action: OobAction,
+    ) -> Option<OobOutcome> {
         let program = program.to_owned();
         let about = machine.name.clone();
         let call = NodeOob { program, action, about, timeout: self.op.timeout.0 };
         let name = format!("{action} of node {} out of band", machine.name);
         let step = Step::new(name, StepAction::call(self.master, call)).may_fail();
-        Some(match self.step(step)? {
+        Some(match self.add_step(step)? {
             StepResult::Done(outcome) => OobOutcome::Done(NodeOob::answer(outcome).cloned()),
             StepResult::Failed(_) => OobOutcome::Failed,
         })
     }
 
     /// Adds a step and returns its result, if it has finished.
-    fn step(&mut self, step: Step) -> Option<&'a StepResult> {
+    fn add_step(&mut self, step: Step) -> Option<&'a StepResult> {
         let record = self.done.get(self.steps.len());
         self.steps.push(step);
         record?.result.as_ref()

@@ -13,7 +13,7 @@ use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use uuid::Uuid;
 
 use super::find;
-use crate::{LogicalUnit, need, one_stage, wrong_input};
+use crate::{LogicalUnit, one_stage, require_answer, wrong_input};
 
 impl LogicalUnit for NodePowercycle {
     /// The node and its current boot id.
@@ -34,7 +34,7 @@ impl LogicalUnit for NodePowercycle {
             let text = format!("node {} is the master; --force resets it anyway", node.name);
             return Err(wrong_input(text));
         }
-        Ok((node.uuid, *need(facts, node, &TypedQuery::boot_id())?))
+        Ok((node.uuid, *require_answer(facts, node, &TypedQuery::boot_id())?))
     }
 
     fn steps(&self, &(node, boot): &Self::Plan, _done: &[StepRecord]) -> Vec<Step> {
@@ -50,14 +50,14 @@ impl LogicalUnit for NodePowercycle {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rig::{Rig, node_name};
+    use crate::rig::{Fixture, node_name};
 
     // covers: O28
     #[test]
     fn the_master_is_only_reset_by_force() {
         let op = |force| NodePowercycle { node_name: node_name(1), force };
-        assert!(Rig::new().refusal(op(false)).1.contains("is the master"));
-        assert_eq!(Rig::new().locks(op(true)), [["cluster/BGL Hold(Shared)"]]);
-        assert_eq!(Rig::new().step_names(op(true)), ["reset the machine of node node1"]);
+        assert!(Fixture::new().check_error(op(false)).1.contains("is the master"));
+        assert_eq!(Fixture::new().locks(op(true)), [["cluster/BGL Hold(Shared)"]]);
+        assert_eq!(Fixture::new().step_names(op(true)), ["reset the machine of node node1"]);
     }
 }

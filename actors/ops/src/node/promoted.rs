@@ -14,17 +14,21 @@ use serde::{Deserialize, Serialize};
 
 /// The nodes to promote, as stored in plans.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Promoted(Vec<(NodeUuid, NodeName)>);
+pub(crate) struct Promotions(Vec<(NodeUuid, NodeName)>);
 
-impl Promoted {
+impl Promotions {
     /// Selects the nodes that fill the candidate pool if the nodes in `except` do not count.
-    pub(crate) fn without(state: &ClusterState, except: &BTreeSet<NodeUuid>) -> Self {
+    pub(crate) fn fill_pool(state: &ClusterState, except: &BTreeSet<NodeUuid>) -> Self {
         let size = state.cluster.as_ref().map_or(0, |cluster| cluster.candidate_pool_size);
-        Self::to_size(state, size, except)
+        Self::fill_pool_to(state, size, except)
     }
 
     /// Selects the nodes that bring the pool to `size` if the nodes in `except` do not count.
-    pub(crate) fn to_size(state: &ClusterState, size: u32, except: &BTreeSet<NodeUuid>) -> Self {
+    pub(crate) fn fill_pool_to(
+        state: &ClusterState,
+        size: u32,
+        except: &BTreeSet<NodeUuid>,
+    ) -> Self {
         let promoted = state.promotions(size, except);
         Self(promoted.iter().map(|node| (node.uuid, node.name.clone())).collect())
     }
@@ -34,7 +38,7 @@ impl Promoted {
     }
 
     /// The line for the job log, if any node is promoted.
-    pub(crate) fn line(&self) -> Option<String> {
+    pub(crate) fn log_line(&self) -> Option<String> {
         let names: Vec<&str> = self.0.iter().map(|(_, name)| name.as_str()).collect();
         let text =
             || format!(" - INFO: Promoted nodes to master candidate role: {}", names.join(", "));
@@ -43,7 +47,7 @@ impl Promoted {
 
     /// A warning for the job log if the change makes the master the only voter. `node` is replaced
     /// by `changed`, or removed if that is `None`.
-    pub(crate) fn warning(
+    pub(crate) fn single_voter_warning(
         &self,
         state: &ClusterState,
         node: NodeUuid,
@@ -53,7 +57,8 @@ impl Promoted {
         let others = current().filter(|other| other.uuid != node);
         let text = " - WARNING: Only the master votes now: if it fails, no other node takes over \
                     automatically. This lasts until three master candidates are online";
-        let is_new = !votes_alone(current(), 0) && votes_alone(others.chain(changed), self.0.len());
+        let is_new = !has_single_voter(current(), 0)
+            && has_single_voter(others.chain(changed), self.0.len());
         is_new.then(|| text.to_owned())
     }
 
@@ -68,12 +73,12 @@ impl Promoted {
 
     /// The steps that wait until the nodes are Raft members.
     pub(crate) fn steps(&self) -> impl Iterator<Item = Step> + '_ {
-        self.0.iter().map(|(node, name)| await_holder(*node, name.as_str(), true))
+        self.0.iter().map(|(node, name)| await_membership_step(*node, name.as_str(), true))
     }
 }
 
 /// Whether only one node votes. Of several witnesses, only one can.
-fn votes_alone<'a>(nodes: impl Iterator<Item = &'a Node>, n_promoted: usize) -> bool {
+fn has_single_voter<'a>(nodes: impl Iterator<Item = &'a Node>, n_promoted: usize) -> bool {
     let mut candidates = n_promoted;
     let mut has_witness = false;
     for node in nodes {
@@ -85,7 +90,7 @@ fn votes_alone<'a>(nodes: impl Iterator<Item = &'a Node>, n_promoted: usize) -> 
 
 /// The step that waits until a node has become a Raft member, or has stopped being one. A timeout
 /// only causes a warning, because the leader keeps working on the membership change.
-pub(crate) fn await_holder(node: NodeUuid, name: &str, is_member: bool) -> Step {
+pub(crate) fn await_membership_step(node: NodeUuid, name: &str, is_member: bool) -> Step {
     let name = if is_member {
         format!("replicate the log to node {name}")
     } else {

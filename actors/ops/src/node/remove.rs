@@ -13,7 +13,7 @@ use gantry_model::rpc::calls::NodeLeave;
 use gantry_model::rpc::facts::Facts;
 use serde::{Deserialize, Serialize};
 
-use super::promoted::Promoted;
+use super::promoted::Promotions;
 use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, big_lock};
 
 /// The node to remove, and the effects of its removal.
@@ -21,11 +21,11 @@ use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, big_lock};
 pub struct Plan {
     node: NodeUuid,
     /// The nodes that become candidates in its place.
-    promoted: Promoted,
+    promotions: Promotions,
     /// A warning for the job log.
     warning: Option<String>,
     /// Detached disks that are dropped because they exist only on the node and it is offline.
-    lost: Vec<DiskUuid>,
+    lost_disks: Vec<DiskUuid>,
 }
 
 impl LogicalUnit for NodeRemove {
@@ -62,26 +62,26 @@ impl LogicalUnit for NodeRemove {
             .detached
             .values()
             .filter(|detached| node.offline && detached.nodes == [node.uuid]);
-        let lost: Vec<DiskUuid> = only_on_node.map(|detached| detached.disk.uuid).collect();
+        let lost_disks: Vec<DiskUuid> = only_on_node.map(|detached| detached.disk.uuid).collect();
         let mut remaining = state.clone();
-        for disk in &lost {
+        for disk in &lost_disks {
             remaining.detached.remove(disk);
         }
         remaining.check_no_detached_disks(Some(node.uuid))?;
-        let promoted = Promoted::without(state, &BTreeSet::from([node.uuid]));
-        let warning = promoted.warning(state, node.uuid, None);
-        Ok(Plan { node: node.uuid, promoted, warning, lost })
+        let promotions = Promotions::fill_pool(state, &BTreeSet::from([node.uuid]));
+        let warning = promotions.single_voter_warning(state, node.uuid, None);
+        Ok(Plan { node: node.uuid, promotions, warning, lost_disks })
     }
 
     fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
         let leaving = state.node_by_name(&self.node_name)?.uuid;
         let others = state.nodes.keys().copied().filter(|node| *node != leaving);
-        let hook = Hook::on("node-remove", HookObject::Node, others.collect());
+        let hook = Hook::on_nodes("node-remove", HookObject::Node, others.collect());
         Some(Hook { leaving: Some(leaving), ..hook })
     }
 
     fn hook_env(&self, _states: &HookStates<'_>, _plan: &Plan) -> HookEnv {
-        HookEnv::about(&self.node_name).set("NODE_NAME", &self.node_name)
+        HookEnv::for_target(&self.node_name).set("NODE_NAME", &self.node_name)
     }
 
     /// Notifies the node first, while the configuration still has its address. A dead node is
@@ -89,22 +89,24 @@ impl LogicalUnit for NodeRemove {
     fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
         let name = &self.node_name;
         let leave = StepAction::call(plan.node, NodeLeave {});
-        let forget = plan.lost.iter().map(|disk| ConfigDelta::DiskAttach { disk: *disk });
+        let forget = plan.lost_disks.iter().map(|disk| ConfigDelta::DiskAttach { disk: *disk });
         let remove = forget.chain([ConfigDelta::NodeRemove { node: plan.node }]);
-        let remove = StepAction::Config(remove.chain(plan.promoted.deltas()).collect());
+        let remove = StepAction::Config(remove.chain(plan.promotions.deltas()).collect());
         let lines = [
             Some(format!("* removing node {name} from the cluster")),
-            plan.promoted.line(),
+            plan.promotions.log_line(),
             plan.warning.clone(),
         ];
-        let lost =
-            plan.lost.iter().map(|disk| format!(" - WARNING: Detached disk {disk} is given up"));
+        let lost = plan
+            .lost_disks
+            .iter()
+            .map(|disk| format!(" - WARNING: Detached disk {disk} is given up"));
         let lines: Vec<String> = lines.into_iter().flatten().chain(lost).collect();
         let mut steps = vec![
             Step::new(format!("tell node {name} to leave"), leave).may_fail(),
             Step::new(format!("remove node {name}"), remove).with_message(lines.join("\n")),
         ];
-        steps.extend(plan.promoted.steps());
+        steps.extend(plan.promotions.steps());
         steps
     }
 }

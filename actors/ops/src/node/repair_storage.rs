@@ -20,18 +20,18 @@ use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::storage_units::StorageKind;
 use serde::{Deserialize, Serialize};
 
-use super::asked::usable;
-use super::volumes::owner;
+use super::asked::find_online;
+use super::volumes::owning_instance;
 use crate::steps::disk_damage;
 use crate::steps::mirror::Replicas;
-use crate::{LogicalUnit, need, one_stage};
+use crate::{LogicalUnit, one_stage, require_answer};
 
 /// The node to repair, and the data that the repair removes.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
     node: NodeUuid,
     /// The display names of the logical volumes that are removed.
-    lost: Vec<String>,
+    lost_volumes: Vec<String>,
     /// The disks that they belong to.
     disks: Vec<Volume>,
 }
@@ -39,7 +39,7 @@ pub struct Plan {
 impl LogicalUnit for RepairNodeStorage {
     type Plan = Plan;
 
-    fn arguments(&self) -> Result<(), Fault> {
+    fn check_arguments(&self) -> Result<(), Fault> {
         let refuse = |text: String| Err(Fault::new(FaultCode::WrongInput, text));
         if self.storage_type != StorageKind::LvmVg {
             return refuse(format!(
@@ -52,21 +52,21 @@ impl LogicalUnit for RepairNodeStorage {
     }
 
     fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
-        let node = usable(state, &self.node_name)?.uuid;
+        let node = find_online(state, &self.node_name)?.uuid;
         Ok(one_stage([(LockName::node(node), LockMode::Exclusive)]))
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-        Ok(vec![(usable(state, &self.node_name)?.uuid, FactQuery::Volumes)])
+        Ok(vec![(find_online(state, &self.node_name)?.uuid, FactQuery::Volumes)])
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
-        let node = usable(state, &self.node_name)?;
-        let volumes = need(facts, node, &TypedQuery::volumes())?;
+        let node = find_online(state, &self.node_name)?;
+        let volumes = require_answer(facts, node, &TypedQuery::volumes())?;
         let lost = volumes.iter().filter(|volume| volume.partial && volume.group == self.name);
         let lost: BTreeMap<&str, String> = lost
             .map(|volume| {
-                let owner = owner(state, node.uuid, volume);
+                let owner = owning_instance(state, node.uuid, volume);
                 let owner = owner.map_or(String::new(), |name| format!(" (instance {name})"));
                 (volume.name.as_str(), format!("{}/{}{owner}", volume.group, volume.name))
             })
@@ -74,35 +74,35 @@ impl LogicalUnit for RepairNodeStorage {
         let disks = disks_on(state, node.uuid, |(group, name)| {
             group == self.name && lost.contains_key(name)
         });
-        let lost: Vec<String> = lost.into_values().collect();
-        if !lost.is_empty() && !self.ignore_consistency {
+        let lost_volumes: Vec<String> = lost.into_values().collect();
+        if !lost_volumes.is_empty() && !self.ignore_consistency {
             let text = format!(
                 "these volumes have data on a missing device and would be removed: {}. Bring the \
                  device back, or repeat the command with --ignore-consistency{}",
-                lost.join(", "),
-                only_copies(state, node.uuid, &disks)
+                lost_volumes.join(", "),
+                describe_data_loss(state, node.uuid, &disks)
             );
             return Err(Fault::new(FaultCode::WrongState, text));
         }
-        Ok(Plan { node: node.uuid, lost, disks })
+        Ok(Plan { node: node.uuid, lost_volumes, disks })
     }
 
     fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
-        let remove_volumes = !plan.lost.is_empty();
+        let remove_volumes = !plan.lost_volumes.is_empty();
         let call = StorageRepair { group: self.name.clone(), remove_volumes };
         let name = format!("remove missing devices from volume group {}", self.name);
         let step = Step::new(name, StepAction::call(plan.node, call));
-        let warning =
-            remove_volumes.then(|| format!(" - WARNING: Removing {}", plan.lost.join(", ")));
+        let warning = remove_volumes
+            .then(|| format!(" - WARNING: Removing {}", plan.lost_volumes.join(", ")));
 
         // An idle replica has not noticed the loss, and keeps its volumes open.
-        let replicas = Replicas::among(plan.disks.clone(), plan.node);
-        let mut steps = replicas.change(&ReplicaChange::DetachStorage);
+        let replicas = Replicas::from_volumes(plan.disks.clone(), plan.node);
+        let mut steps = replicas.change_steps(&ReplicaChange::DetachStorage);
         steps.push(step.with_optional_message(warning));
-        steps.extend(replicas.report());
+        steps.extend(replicas.report_step());
         for disk in plan.disks.iter().filter(|disk| disk.replica.is_none()) {
             steps.push(
-                disk_damage::record(disk.instance, vec![disk.uuid], Some(DiskDamage::Lost))
+                disk_damage::record_step(disk.instance, vec![disk.uuid], Some(DiskDamage::Lost))
                     .may_fail(),
             );
         }
@@ -123,7 +123,7 @@ fn disks_on(
 }
 
 /// Returns one sentence for each disk whose peer replica is stale and so cannot replace this one.
-fn only_copies(state: &ClusterState, node: NodeUuid, disks: &[Volume]) -> String {
+fn describe_data_loss(state: &ClusterState, node: NodeUuid, disks: &[Volume]) -> String {
     let describe = |disk: &Volume| {
         let stale = state.replicas.get(&disk.uuid)?.stale.filter(|stale| stale.node != node)?;
         let name = &state.instances.get(&disk.instance)?.name;

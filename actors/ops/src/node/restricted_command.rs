@@ -17,12 +17,12 @@ use super::find;
 use crate::{LogicalUnit, one_stage, wrong_input};
 
 /// How long the program may run on each node, as in Ganeti. Other node-level calls wait meanwhile.
-const TIME_MAX: Millis = Millis(3_600_000);
+const COMMAND_TIMEOUT: Millis = Millis(3_600_000);
 
 /// The maximum number of nodes per opcode. Their outputs must fit into one Raft log entry.
 const NODES_MAX: usize = 128;
 
-fn nodes<'a>(op: &RestrictedCommand, state: &'a ClusterState) -> Result<Vec<&'a Node>, Fault> {
+fn find_nodes<'a>(op: &RestrictedCommand, state: &'a ClusterState) -> Result<Vec<&'a Node>, Fault> {
     op.nodes.iter().map(|name| find(state, name)).collect()
 }
 
@@ -30,7 +30,7 @@ impl LogicalUnit for RestrictedCommand {
     type Plan = Vec<Node>;
     const UPDATES_CONFIG: bool = false;
 
-    fn arguments(&self) -> Result<(), Fault> {
+    fn check_arguments(&self) -> Result<(), Fault> {
         if !is_program_name(&self.command) {
             return Err(wrong_input("command: a name may only have letters, digits, - and _"));
         }
@@ -42,16 +42,17 @@ impl LogicalUnit for RestrictedCommand {
 
     fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
         let mode = if self.use_locking { LockMode::Exclusive } else { LockMode::Shared };
-        Ok(one_stage(nodes(self, state)?.iter().map(|node| (LockName::node(node.uuid), mode))))
+        Ok(one_stage(find_nodes(self, state)?.iter().map(|node| (LockName::node(node.uuid), mode))))
     }
 
     fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<Vec<Node>, Fault> {
-        Ok(nodes(self, state)?.into_iter().cloned().collect())
+        Ok(find_nodes(self, state)?.into_iter().cloned().collect())
     }
 
     fn steps(&self, nodes: &Vec<Node>, _done: &[StepRecord]) -> Vec<Step> {
         let step = |node: &Node| {
-            let call = NodeRunRestricted { command: self.command.clone(), timeout: TIME_MAX };
+            let call =
+                NodeRunRestricted { command: self.command.clone(), timeout: COMMAND_TIMEOUT };
             let name = format!("run {} on node {}", self.command, node.name);
             Step::new(name, StepAction::call(node.uuid, call)).may_fail()
         };

@@ -14,7 +14,7 @@ use gantry_model::storage_units::VolumeReport;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::asked::{Asked, check_fields};
+use super::asked::{QueriedNodes, check_fields};
 use crate::LogicalUnit;
 
 /// The result of the query.
@@ -22,11 +22,15 @@ use crate::LogicalUnit;
 pub struct Plan {
     rows: Vec<Vec<String>>,
     /// The errors of the nodes that could not be queried.
-    silent: Vec<String>,
+    node_errors: Vec<String>,
 }
 
 /// The name of the instance that a volume belongs to, if there is one.
-pub(super) fn owner(state: &ClusterState, node: NodeUuid, volume: &VolumeReport) -> Option<String> {
+pub(super) fn owning_instance(
+    state: &ClusterState,
+    node: NodeUuid,
+    volume: &VolumeReport,
+) -> Option<String> {
     let id = (volume.group.as_str(), volume.name.trim_end_matches("_replaced"));
     let mut on_node =
         state.instances.values().filter(|instance| instance.nodes().any(|used| used == node));
@@ -40,21 +44,21 @@ impl LogicalUnit for NodeQueryvols {
     type Plan = Plan;
     const UPDATES_CONFIG: bool = false;
 
-    fn arguments(&self) -> Result<(), Fault> {
+    fn check_arguments(&self) -> Result<(), Fault> {
         check_fields(&self.output_fields, &["node", "phys", "vg", "name", "size", "instance"])
     }
 
     fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
-        Asked::of(&self.nodes, state).map(|nodes| nodes.locks())
+        QueriedNodes::select(&self.nodes, state).map(|nodes| nodes.locks())
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-        Asked::of(&self.nodes, state).map(|nodes| nodes.queries(&FactQuery::Volumes))
+        QueriedNodes::select(&self.nodes, state).map(|nodes| nodes.queries(&FactQuery::Volumes))
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
-        let nodes = Asked::of(&self.nodes, state)?;
-        let (answers, silent) = nodes.answers(facts, &TypedQuery::volumes());
+        let nodes = QueriedNodes::select(&self.nodes, state)?;
+        let (answers, node_errors) = nodes.answers(facts, &TypedQuery::volumes());
         let mut rows = Vec::new();
         for (node, answer) in answers {
             let mut volumes: Vec<&VolumeReport> = answer.iter().collect();
@@ -66,16 +70,18 @@ impl LogicalUnit for NodeQueryvols {
                     "vg" => volume.group.clone(),
                     "name" => volume.name.clone(),
                     "size" => volume.size.0.to_string(),
-                    _ => owner(state, node.uuid, volume).unwrap_or_else(|| "-".to_owned()),
+                    _ => {
+                        owning_instance(state, node.uuid, volume).unwrap_or_else(|| "-".to_owned())
+                    }
                 };
                 rows.push(self.output_fields.iter().map(cell).collect());
             }
         }
-        Ok(Plan { rows, silent })
+        Ok(Plan { rows, node_errors })
     }
 
     fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
-        super::asked::warnings(&plan.silent)
+        super::asked::warning_steps(&plan.node_errors)
     }
 
     fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {

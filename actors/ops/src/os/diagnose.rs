@@ -15,7 +15,7 @@ use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::node::asked::{Asked, check_fields, warnings};
+use crate::node::asked::{QueriedNodes, check_fields, warning_steps};
 use crate::steps::guest;
 use crate::{LogicalUnit, one_stage};
 
@@ -38,13 +38,13 @@ const FIELDS: [&str; 11] = [
 pub struct Plan {
     rows: Vec<Vec<Value>>,
     /// The errors of the nodes that could not be queried.
-    silent: Vec<String>,
+    node_errors: Vec<String>,
 }
 
 type Answers<'a> = [(&'a Node, &'a Vec<OsDefinition>)];
 
 /// The entries of `list` that all definitions have in common.
-fn shared<T: Serialize + PartialEq>(
+fn common_entries<T: Serialize + PartialEq>(
     definitions: &[&OsDefinition],
     list: fn(&OsDefinition) -> &Vec<T>,
 ) -> Value {
@@ -80,9 +80,9 @@ fn cell(settings: &OsSettings, answers: &Answers<'_>, name: &str, field: &str) -
         "valid" => json!(working.len() == answers.len()),
         "hidden" => json!(settings.hidden.iter().any(|hidden| hidden == name)),
         "blacklisted" => json!(settings.is_blacklisted(name)),
-        "variants" => shared(&working, |definition| &definition.variants),
-        "api_versions" => shared(&working, |definition| &definition.api_versions),
-        "parameters" => shared(&working, |definition| &definition.parameters),
+        "variants" => common_entries(&working, |definition| &definition.variants),
+        "api_versions" => common_entries(&working, |definition| &definition.api_versions),
+        "parameters" => common_entries(&working, |definition| &definition.parameters),
         "node_status" => node_status(answers, name),
         "os_hvp" => {
             let mut overrides = settings.hvparams_tree();
@@ -102,7 +102,7 @@ impl LogicalUnit for OsDiagnose {
     type Plan = Plan;
     const UPDATES_CONFIG: bool = false;
 
-    fn arguments(&self) -> Result<(), Fault> {
+    fn check_arguments(&self) -> Result<(), Fault> {
         check_fields(&self.output_fields, &FIELDS)
     }
 
@@ -111,7 +111,7 @@ impl LogicalUnit for OsDiagnose {
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-        Asked::of(&[], state).map(|asked| asked.queries(&FactQuery::OsDefinitions))
+        QueriedNodes::select(&[], state).map(|asked| asked.queries(&FactQuery::OsDefinitions))
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
@@ -121,8 +121,8 @@ impl LogicalUnit for OsDiagnose {
             settings.parameters.entry(os.clone()).or_default().extend(names);
         }
         let settings = &settings;
-        let (mut answers, silent) =
-            Asked::of(&[], state)?.answers(facts, &TypedQuery::os_definitions());
+        let (mut answers, node_errors) =
+            QueriedNodes::select(&[], state)?.answers(facts, &TypedQuery::os_definitions());
         answers.retain(|(node, _)| node.vm_capable);
         let mut names: BTreeSet<_> = answers
             .iter()
@@ -138,11 +138,11 @@ impl LogicalUnit for OsDiagnose {
         let row = |name: &String| {
             self.output_fields.iter().map(|field| cell(settings, &answers, name, field)).collect()
         };
-        Ok(Plan { rows: names.into_iter().map(row).collect(), silent })
+        Ok(Plan { rows: names.into_iter().map(row).collect(), node_errors })
     }
 
     fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
-        warnings(&plan.silent)
+        warning_steps(&plan.node_errors)
     }
 
     fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {

@@ -23,16 +23,16 @@ impl Env {
     }
 
     /// Leaves the variable unset for `None`, because scripts test whether it is set.
-    fn set_some(&mut self, name: String, value: Option<impl ToString>) {
+    fn set_optional(&mut self, name: String, value: Option<impl ToString>) {
         self.0.extend(value.map(|value| (name, value.to_string())));
     }
 }
 
-fn seconds(time: Timestamp) -> String {
+fn format_seconds(time: Timestamp) -> String {
     format!("{}.{:06}", time.0 / 1_000_000, time.0 % 1_000_000)
 }
 
-pub(super) fn of_instance(
+pub(super) fn for_instance(
     state: &ClusterState,
     instance: &Instance,
 ) -> Result<BTreeMap<String, String>, Fault> {
@@ -47,8 +47,8 @@ pub(super) fn of_instance(
     env.set("INSTANCE_NAME", &instance.name);
     env.set("INSTANCE_OS", &instance.os);
     env.set("INSTANCE_UUID", instance.uuid);
-    env.set("INSTANCE_CTIME", seconds(instance.ctime));
-    env.set("INSTANCE_MTIME", seconds(instance.mtime));
+    env.set("INSTANCE_CTIME", format_seconds(instance.ctime));
+    env.set("INSTANCE_MTIME", format_seconds(instance.mtime));
     env.set("INSTANCE_PRIMARY_NODE", instance.primary);
     env.set(
         "INSTANCE_SECONDARY_NODES",
@@ -66,9 +66,9 @@ pub(super) fn of_instance(
             name("BACKEND_TYPE"),
             if disk.template().is_file_based() { "file:loop" } else { "block" },
         );
-        env.set_some(name("NAME"), disk.name.as_ref());
-        env.set_some(name("URI"), disk.location.userspace_uri());
-        env.set_some(name("FRONTEND_TYPE"), frontend("disk_type"));
+        env.set_optional(name("NAME"), disk.name.as_ref());
+        env.set_optional(name("URI"), disk.location.userspace_uri());
+        env.set_optional(name("FRONTEND_TYPE"), frontend("disk_type"));
     }
     env.set("NIC_COUNT", instance.nics.len());
     for (index, nic) in instance.nics.iter().enumerate() {
@@ -78,17 +78,17 @@ pub(super) fn of_instance(
         env.set(name("MAC"), &nic.mac);
         env.set(name("UUID"), nic.uuid);
         env.set(name("MODE"), params.mode);
-        env.set_some(name("NAME"), nic.name.as_ref());
-        env.set_some(name("IP"), nic.ip);
-        env.set_some(name("LINK"), link);
-        env.set_some(name("BRIDGE"), link.filter(|_| params.mode == NicMode::Bridged));
-        env.set_some(name("FRONTEND_TYPE"), frontend("nic_type"));
+        env.set_optional(name("NAME"), nic.name.as_ref());
+        env.set_optional(name("IP"), nic.ip);
+        env.set_optional(name("LINK"), link);
+        env.set_optional(name("BRIDGE"), link.filter(|_| params.mode == NicMode::Bridged));
+        env.set_optional(name("FRONTEND_TYPE"), frontend("nic_type"));
         let network = nic.network.and_then(|network| state.networks.get(&network));
         for (part, value) in network.into_iter().flat_map(|network| network.variables()) {
             env.set(name(&part), value);
         }
     }
-    for (name, value) in instance.beparams.over(&cluster.beparams).rows() {
+    for (name, value) in instance.beparams.apply_to(&cluster.beparams).rows() {
         env.set(format!("INSTANCE_BE_{name}"), value);
     }
     for (name, value) in hvparams.rows() {

@@ -16,18 +16,18 @@ use serde::{Deserialize, Serialize};
 
 use crate::steps::guest;
 use crate::steps::mirror::Replicas;
-use crate::{need, wrong_input, wrong_state};
+use crate::{require_answer, wrong_input, wrong_state};
 
 /// One run of a helper guest. It has its own epoch.
 #[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct Helper {
+pub(crate) struct HelperGuest {
     node: NodeUuid,
     call: InstanceRunHelper,
     /// Whether the instance is already in the configuration, which must then record the epoch.
-    is_known: bool,
+    is_in_config: bool,
 }
 
-impl Helper {
+impl HelperGuest {
     /// `option` is the option of `gnt-cluster modify` that sets `image`.
     fn new(
         state: &ClusterState,
@@ -46,15 +46,15 @@ impl Helper {
                  --{option}`"
             )));
         }
-        let is_known = state.instances.contains_key(&instance.uuid);
-        let epoch = if is_known { state.next_epoch(instance) } else { RunEpoch(1) };
+        let is_in_config = state.instances.contains_key(&instance.uuid);
+        let epoch = if is_in_config { state.next_epoch(instance) } else { RunEpoch(1) };
         let spec = GuestSpec { cloud_init: None, ..guest::spec(state, instance, epoch)? };
         let call = InstanceRunHelper { spec, image: image.to_owned(), timeout, script: None };
-        Ok(Self { node: instance.primary, call, is_known })
+        Ok(Self { node: instance.primary, call, is_in_config })
     }
 
     /// Plans a run that installs the OS. `startup` limits the boot, and `timeout` the whole run.
-    pub(super) fn to_install(
+    pub(super) fn for_install(
         state: &ClusterState,
         facts: &Facts,
         instance: &Instance,
@@ -72,20 +72,20 @@ impl Helper {
             )));
         }
         let node = guest::primary(state, instance)?;
-        guest::has_memory(state, facts, node, &helper.call.spec)?;
+        guest::check_memory(state, facts, node, &helper.call.spec)?;
         helper.call.script = Some((Box::new(script.clone()), startup));
         Ok(helper)
     }
 
     /// The query that checks the zeroing image before the guest is stopped. `None` for a URL.
-    pub(crate) fn zeroing_image(state: &ClusterState) -> Option<TypedQuery<MiB>> {
+    pub(crate) fn zeroing_image_query(state: &ClusterState) -> Option<TypedQuery<MiB>> {
         let location = &state.cluster.as_ref()?.settings.zeroing_image;
         location.starts_with('/').then(|| TypedQuery::image(location))
     }
 
     /// Plans a run that zeroes free space. The helper guest gets no NICs, so that it does not
     /// appear under the instance's addresses.
-    pub(crate) fn to_zero(
+    pub(crate) fn for_zeroing(
         state: &ClusterState,
         facts: &Facts,
         instance: &Instance,
@@ -95,14 +95,14 @@ impl Helper {
         let mut helper = Self::new(state, instance, "zeroing-image", image, timeout)?;
         let spec = &mut helper.call.spec;
         let node = guest::primary(state, instance)?;
-        guest::not_offline(instance)?;
-        if let Some(query) = Self::zeroing_image(state) {
-            need(facts, node, &query)?;
+        guest::check_not_offline(instance)?;
+        if let Some(query) = Self::zeroing_image_query(state) {
+            require_answer(facts, node, &query)?;
         }
         let instance_spec = guest::spec(state, instance, spec.epoch)?;
         let min_memory = memory::min_memory(state, instance);
         // Disk damage is not checked here: an installation may be what repairs the disks.
-        spec.balloon = guest::fits_on_node(state, facts, node, &instance_spec, min_memory)?;
+        spec.balloon = guest::check_fits_on_node(state, facts, node, &instance_spec, min_memory)?;
         spec.nics = Vec::new();
         spec.metadata = None;
         Ok(helper)
@@ -128,12 +128,14 @@ impl Helper {
         let change = InstanceChange::Start { epoch, remember: false };
         let begin =
             StepAction::change(ConfigDelta::InstanceChange { instance, expected: None, change });
-        let begin = self.is_known.then(|| Step::new("begin the run of the helper guest", begin));
+        let begin =
+            self.is_in_config.then(|| Step::new("begin the run of the helper guest", begin));
         let run = finish(Step::new(
             "run the helper guest",
             StepAction::call(self.node, self.call.clone()),
         ));
-        let run = Replicas::among(self.call.spec.disks.clone(), self.node).written(vec![run]);
+        let run = Replicas::from_volumes(self.call.spec.disks.clone(), self.node)
+            .while_primary(vec![run]);
         begin.into_iter().chain(run).collect()
     }
 }

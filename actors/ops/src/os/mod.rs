@@ -23,11 +23,11 @@ use gantry_model::rpc::facts::{Facts, TypedQuery};
 use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
 
-pub(super) use self::helper_guest::Helper;
-use super::{need, wrong_input};
+pub(super) use self::helper_guest::HelperGuest;
+use super::{require_answer, wrong_input};
 use crate::steps::guest;
 use crate::steps::mirror::Replicas;
-use crate::steps::os_parameters::{OS_IMAGE, private};
+use crate::steps::os_parameters::{OS_IMAGE, private_parameters};
 
 /// Whether there are scripts to run: the OS is a definition, and the instance has real disks.
 pub(super) fn has_scripts(os: &str, template: DiskTemplate, n_disks: usize) -> bool {
@@ -58,7 +58,8 @@ pub(super) fn check_change(
         return Ok(None);
     }
     let secret = SecretParams::default();
-    Ok(Scripts::to_install(state, facts, instance, node, &secret, force_variant, None)?.verify())
+    Ok(OsScripts::for_install(state, facts, instance, node, &secret, force_variant, None)?
+        .verify_step())
 }
 
 /// Checks that the master's OS definitions support the default parameters that `op` sets. Defaults
@@ -87,25 +88,25 @@ pub(super) fn check_defaults(
 
 /// The scripts of an instance's OS, ready to run on its primary node.
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct Scripts {
+pub(super) struct OsScripts {
     node: NodeUuid,
     /// The call that runs the `create` script.
     call: InstanceRunOsScript,
     has_verify: bool,
     /// The helper guest that runs `create_untrusted` instead of `create`.
-    pub(super) helper: Option<Helper>,
+    pub(super) helper: Option<HelperGuest>,
 }
 
-impl Scripts {
+impl OsScripts {
     /// Fails unless the node has a usable definition. `instance` is what the scripts will see.
-    pub(super) fn of(
+    pub(super) fn load(
         state: &ClusterState,
         facts: &Facts,
         instance: &Instance,
         node: &Node,
         secret: &SecretParams,
     ) -> Result<(Self, OsDefinition), Fault> {
-        let definitions = need(facts, node, &TypedQuery::os_definitions())?;
+        let definitions = require_answer(facts, node, &TypedQuery::os_definitions())?;
         let definition = find_usable(definitions, &instance.os)
             .map_err(|reason| wrong_input(format!("node {}: {reason}", node.name)))?;
         let disks = instance.disks.iter().filter(|disk| !disk.is_firmware());
@@ -114,8 +115,8 @@ impl Scripts {
             os: instance.os.clone(),
             script: OsScript::Create,
             disks: disks.map(|disk| instance.volume(disk, node.uuid)).collect(),
-            env: env::of_instance(state, instance)?,
-            private: private(state, instance),
+            env: env::for_instance(state, instance)?,
+            private: private_parameters(state, instance),
             secret: secret.clone(),
         };
         let has_verify = definition.api_version() >= API_WITH_PARAMETERS;
@@ -124,7 +125,7 @@ impl Scripts {
 
     /// Prepares an installation, and checks the variant and the parameters against the definition.
     /// `timeouts` limit the boot and the whole run of a helper guest; an import passes `None`.
-    pub(super) fn to_install(
+    pub(super) fn for_install(
         state: &ClusterState,
         facts: &Facts,
         instance: &Instance,
@@ -133,10 +134,10 @@ impl Scripts {
         force_variant: bool,
         timeouts: Option<[Millis; 2]>,
     ) -> Result<Self, Fault> {
-        let (mut scripts, definition) = Self::of(state, facts, instance, node, secret)?;
+        let (mut scripts, definition) = Self::load(state, facts, instance, node, secret)?;
         if let Some([startup, timeout]) = timeouts.filter(|_| !definition.trusted) {
             let helper =
-                Helper::to_install(state, facts, instance, &scripts.call, startup, timeout)?;
+                HelperGuest::for_install(state, facts, instance, &scripts.call, startup, timeout)?;
             scripts.helper = Some(helper);
         }
         if !force_variant {
@@ -159,15 +160,17 @@ impl Scripts {
     }
 
     /// Adds a variable to the environment of the scripts.
-    pub(super) fn with(mut self, name: &str, value: impl ToString) -> Self {
-        for call in self.helper.iter_mut().filter_map(Helper::script_mut).chain([&mut self.call]) {
+    pub(super) fn with_env(mut self, name: &str, value: impl ToString) -> Self {
+        for call in
+            self.helper.iter_mut().filter_map(HelperGuest::script_mut).chain([&mut self.call])
+        {
             call.env.insert(name.to_owned(), value.to_string());
         }
         self
     }
 
     /// The step that runs the `verify` script, if the OS has one. It needs no disks.
-    pub(super) fn verify(&self) -> Option<Step> {
+    pub(super) fn verify_step(&self) -> Option<Step> {
         let is_parameter = |(name, _): &(String, String)| name.starts_with("OSP_");
         let env: BTreeMap<_, _> = self.call.env.clone().into_iter().filter(is_parameter).collect();
         let script = OsScript::Verify;
@@ -178,7 +181,7 @@ impl Scripts {
     }
 
     /// The call that dumps or restores `disk`, one of `volumes`. `None` for a firmware disk.
-    pub(super) fn for_dump(
+    pub(super) fn dump_call(
         &self,
         script: OsScript,
         disk: &Volume,
@@ -190,14 +193,18 @@ impl Scripts {
     }
 
     /// The steps that run a script on the disks. `finish` can modify the step that calls it.
-    pub(super) fn run(&self, script: OsScript, finish: impl FnOnce(Step) -> Step) -> Vec<Step> {
+    pub(super) fn run_steps(
+        &self,
+        script: OsScript,
+        finish: impl FnOnce(Step) -> Step,
+    ) -> Vec<Step> {
         if let Some(helper) = self.helper.as_ref().filter(|_| script == OsScript::Create) {
             return helper.steps_with(finish);
         }
         let call = InstanceRunOsScript { script, ..self.call.clone() };
         let name = format!("run the {} script of OS {}", script.as_str(), self.call.os);
         let step = finish(Step::new(name, StepAction::call(self.node, call)));
-        Replicas::among(self.call.disks.clone(), self.node).written(vec![step])
+        Replicas::from_volumes(self.call.disks.clone(), self.node).while_primary(vec![step])
     }
 }
 

@@ -18,12 +18,12 @@ use gantry_model::rpc::calls::BackupAction;
 use gantry_model::rpc::facts::Facts;
 use gantry_model::tags::check_tag;
 
-use super::{Task, find};
+use super::{RepositoryTask, find};
 use crate::steps::guest;
 use crate::{LogicalUnit, master, one_stage, wrong_input};
 
 /// Parses `HH:MM,...` or `none` into minutes since midnight UTC.
-fn schedule(text: &str) -> Result<BTreeSet<u16>, Fault> {
+fn parse_schedule(text: &str) -> Result<BTreeSet<u16>, Fault> {
     let minute = |time: &str| {
         let (hour, minute) = time.split_once(':')?;
         let hour: u16 = hour.parse().ok()?;
@@ -35,7 +35,7 @@ fn schedule(text: &str) -> Result<BTreeSet<u16>, Fault> {
 }
 
 /// Secret values can only be checked at submission, because they are sealed afterwards.
-fn check_values(secrets: &SecretParams) -> Result<(), Fault> {
+fn check_secret_values(secrets: &SecretParams) -> Result<(), Fault> {
     if let Some(Err(error)) = secrets.reveal(KEY).map(str::parse::<RepositoryKey>) {
         return Err(wrong_input(error.to_string()));
     }
@@ -68,12 +68,12 @@ fn check_secrets(repository: &Repository) -> Result<(), Fault> {
 
 impl LogicalUnit for RepositorySet {
     /// The new settings, and a task if the key, the region or the credentials are set.
-    type Plan = (Repository, Option<Task>);
+    type Plan = (Repository, Option<RepositoryTask>);
 
-    fn arguments(&self) -> Result<(), Fault> {
+    fn check_arguments(&self) -> Result<(), Fault> {
         self.place.as_deref().map(RepositoryLocation::parse).transpose().map_err(wrong_input)?;
-        self.schedule.as_deref().map(schedule).transpose()?;
-        check_values(&self.secrets)?;
+        self.schedule.as_deref().map(parse_schedule).transpose()?;
+        check_secret_values(&self.secrets)?;
         let is_region = |region: &String| {
             (1..64).contains(&region.len())
                 && region.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
@@ -123,24 +123,25 @@ impl LogicalUnit for RepositorySet {
         new.keep.monthly = self.keep_monthly.unwrap_or(new.keep.monthly);
         new.tag = self.tag.clone().or(new.tag).filter(|tag| !tag.is_empty());
         if let Some(text) = &self.schedule {
-            new.schedule = schedule(text)?;
+            new.schedule = parse_schedule(text)?;
             new.done_until = facts.now;
         }
         let node = master(state)?.uuid;
-        let work_id = guest::derived(facts, "work", 0);
+        let work_id = guest::derive_uuid(facts, "work", 0);
         if has_key && self.place.is_none() {
             let name = "change the key".to_owned();
             let message = format!("Changing the key of {}", new.place);
             let old = Repository { key: old_key, ..new.clone() };
             let action = BackupAction::ChangeKey(new.key.clone());
-            let task = Task::new(node, work_id, &old, action, name, message);
+            let task = RepositoryTask::new(node, work_id, &old, action, name, message);
             return Ok((new, Some(task)));
         }
         let name = "open the repository".to_owned();
         let message = format!("Opening {}", new.place);
         let access_changes = self.region.is_some() || self.secrets.names().next().is_some();
-        let task = access_changes
-            .then(|| Task::new(node, work_id, &new, BackupAction::Prepare, name, message));
+        let task = access_changes.then(|| {
+            RepositoryTask::new(node, work_id, &new, BackupAction::Prepare, name, message)
+        });
         Ok((new, task))
     }
 

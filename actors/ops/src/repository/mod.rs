@@ -20,7 +20,7 @@ use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{one_stage, some_names, wrong_input};
+use super::{format_names, one_stage, wrong_input};
 use crate::steps::guest;
 
 /// Looks up a repository by name. Without a name, the cluster must have exactly one.
@@ -33,7 +33,7 @@ pub(super) fn find<'a>(
     if let Some(found) = name.map_or_else(only, |name| repositories.get(name)) {
         return Ok(found);
     }
-    let text = match (name, some_names(repositories.keys())) {
+    let text = match (name, format_names(repositories.keys())) {
         (_, None) => "the cluster has no repository; `gantry repository add` adds one".to_owned(),
         (Some(name), Some(known)) => format!("repository {name} does not exist; there are {known}"),
         (None, Some(known)) => format!("choose one of the repositories with --repository: {known}"),
@@ -41,18 +41,18 @@ pub(super) fn find<'a>(
     Err(Fault::new(FaultCode::UnknownEntity, text))
 }
 
-pub(super) fn backup_id(text: Option<&String>) -> Result<Option<BackupId>, Fault> {
+pub(super) fn parse_backup_id(text: Option<&String>) -> Result<Option<BackupId>, Fault> {
     text.map(|text| text.parse().map_err(|reason| wrong_input(format!("backup: {reason}"))))
         .transpose()
 }
 
 /// The error for a missing backup. `what` follows the word "backup" in the message.
-pub(super) fn no_backup(what: &str) -> Fault {
+pub(super) fn backup_not_found(what: &str) -> Fault {
     wrong_input(format!("the repository has no backup {what}; `gantry backup catalog` lists them"))
 }
 
-pub(super) fn none_of(instance: &InstanceName) -> Fault {
-    no_backup(&format!("of an instance with the full name {instance}"))
+pub(super) fn no_backup_of_instance(instance: &InstanceName) -> Fault {
+    backup_not_found(&format!("of an instance with the full name {instance}"))
 }
 
 pub(super) fn locks_with_instance(
@@ -67,14 +67,14 @@ pub(super) fn locks_with_instance(
 
 /// A long-running repository operation on a node. Each progress report starts another step.
 #[derive(Serialize, Deserialize)]
-pub struct Task {
+pub struct RepositoryTask {
     node: NodeUuid,
     name: String,
-    says: String,
+    message: String,
     call: NodeBackup,
 }
 
-impl Task {
+impl RepositoryTask {
     /// `work_id` must be unique across jobs, or this task would resume another job's operation.
     /// `name` names the steps, and `message` is written to the job log.
     pub(super) fn new(
@@ -87,7 +87,7 @@ impl Task {
     ) -> Self {
         let repository = Box::new(repository.clone());
         let call = NodeBackup { work: work_id, repository, action, report_after: None };
-        Self { node, name, says: message, call }
+        Self { node, name, message, call }
     }
 
     pub(super) fn steps(&self, done: &[StepRecord]) -> Vec<Step> {
@@ -107,7 +107,7 @@ impl Task {
         };
         let reports = done.iter().filter(is_own).filter_map(StepRecord::answer::<NodeBackup>);
         let first = step(0)
-            .with_message(&self.says)
+            .with_message(&self.message)
             .undone_by(StepAction::call(self.node, self.call.clone()));
         std::iter::once(first).chain((1..=reports.count()).map(step)).collect()
     }

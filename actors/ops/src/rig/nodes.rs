@@ -19,7 +19,7 @@ use gantry_model::verify::{DiskDefect, HealthCheck, HealthReport};
 
 /// The state of all fake nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Nodes {
+pub(crate) struct FakeNodes {
     /// The existing disks, with the replica's role for a mirrored disk.
     pub(crate) disks: BTreeMap<(NodeUuid, DiskUuid), Option<MirrorRole>>,
     /// The actual size of each disk on each node.
@@ -29,43 +29,43 @@ pub(crate) struct Nodes {
     /// The repaired volume groups, and whether the repair was allowed to remove volumes.
     pub(crate) repaired: BTreeMap<String, bool>,
     /// The disk sizes that running guests were notified of.
-    pub(crate) seen_sizes: BTreeMap<DiskUuid, MiB>,
+    pub(crate) guest_disk_sizes: BTreeMap<DiskUuid, MiB>,
     /// Disks that an image was copied onto.
-    pub(crate) images: BTreeSet<DiskUuid>,
+    pub(crate) imaged_disks: BTreeSet<DiskUuid>,
     pub(crate) guests: BTreeMap<InstanceUuid, GuestReport>,
     /// The node of each entry in `guests`.
-    pub(crate) places: BTreeMap<InstanceUuid, NodeUuid>,
+    pub(crate) guest_nodes: BTreeMap<InstanceUuid, NodeUuid>,
     /// Guests that exist on a node but do not execute: migration targets and migrated sources.
-    pub(crate) shells: BTreeMap<(NodeUuid, InstanceUuid), GuestReport>,
+    pub(crate) inactive_guests: BTreeMap<(NodeUuid, InstanceUuid), GuestReport>,
     /// Nodes that were told to leave the cluster.
-    pub(crate) left: BTreeSet<NodeUuid>,
+    pub(crate) departed: BTreeSet<NodeUuid>,
     /// The CA bundle that each node was told to trust.
-    pub(crate) believed: BTreeMap<NodeUuid, String>,
+    pub(crate) trusted_cas: BTreeMap<NodeUuid, String>,
     /// The wiped chunks of disks, by offset.
     pub(crate) wiped: BTreeSet<(DiskUuid, MiB)>,
     /// The CA that signed each renewed node certificate.
-    pub(crate) certified: BTreeMap<NodeUuid, String>,
+    pub(crate) certificate_issuers: BTreeMap<NodeUuid, String>,
     /// Machines that were switched off.
-    pub(crate) off: BTreeSet<NodeName>,
+    pub(crate) powered_off: BTreeSet<NodeName>,
     /// Finished exports, by name.
     pub(crate) exports: BTreeMap<(NodeUuid, String), Box<ExportConfig>>,
     /// Per-node replacements for the default health check result, apart from the disks.
-    pub(crate) examinations: BTreeMap<NodeUuid, HealthReport>,
+    pub(crate) health_reports: BTreeMap<NodeUuid, HealthReport>,
 }
 
-impl Nodes {
-    pub(crate) fn healthy() -> HealthReport {
+impl FakeNodes {
+    pub(crate) fn healthy_report() -> HealthReport {
         let version = env!("CARGO_PKG_VERSION").to_owned();
         HealthReport { time: super::NOW, version, ..HealthReport::default() }
     }
 
-    pub(super) fn examine(&self, node: NodeUuid, health_check: &HealthCheck) -> Fact {
+    pub(super) fn check_health(&self, node: NodeUuid, health_check: &HealthCheck) -> Fact {
         let defect = |disk: &Volume| match self.size(node, disk) {
             None => Some((disk.uuid, DiskDefect::Missing)),
             Some(size) => (size != disk.size).then_some((disk.uuid, DiskDefect::Size(size))),
         };
         let disks = health_check.disks.iter().filter_map(defect).collect();
-        let rest = self.examinations.get(&node).cloned().unwrap_or_else(Self::healthy);
+        let rest = self.health_reports.get(&node).cloned().unwrap_or_else(Self::healthy_report);
         Fact::HealthReport(Box::new(HealthReport { disks, ..rest }))
     }
 
@@ -91,7 +91,7 @@ impl Nodes {
     }
 
     pub(super) fn guests_on(&self, node: NodeUuid) -> Vec<GuestReport> {
-        let on_node = self.guests.iter().filter(|(id, _)| self.places.get(id) == Some(&node));
+        let on_node = self.guests.iter().filter(|(id, _)| self.guest_nodes.get(id) == Some(&node));
         on_node.map(|(_, guest)| guest.clone()).collect()
     }
 
@@ -108,16 +108,16 @@ impl Nodes {
                 self.disks.remove(&(node, call.disk.uuid));
                 self.sizes.remove(&(node, call.disk.uuid));
                 if self.disks.keys().all(|(_, disk)| *disk != call.disk.uuid) {
-                    self.images.remove(&call.disk.uuid);
+                    self.imaged_disks.remove(&call.disk.uuid);
                 }
             }
             NodeCall::DiskWriteImage(call) => {
-                self.writable(node, &call.disk)?;
-                self.images.insert(call.disk.uuid);
+                self.check_writable(node, &call.disk)?;
+                self.imaged_disks.insert(call.disk.uuid);
             }
             NodeCall::DiskWipe(call) => {
-                self.writable(node, &call.disk)?;
-                self.images.remove(&call.disk.uuid);
+                self.check_writable(node, &call.disk)?;
+                self.imaged_disks.remove(&call.disk.uuid);
                 self.wiped.insert((call.disk.uuid, call.offset));
             }
             NodeCall::DiskGrow(call) => match self.sizes.get_mut(&(node, call.disk.uuid)) {
@@ -143,7 +143,7 @@ impl Nodes {
                 }
             }
             NodeCall::InstanceResizeDisk(call) => {
-                self.seen_sizes.insert(call.disk.uuid, call.disk.size);
+                self.guest_disk_sizes.insert(call.disk.uuid, call.disk.size);
             }
             NodeCall::DiskSetRole(call) => match self.disks.get_mut(&(node, call.disk.uuid)) {
                 Some(role) => *role = Some(call.role),
@@ -165,8 +165,8 @@ impl Nodes {
             NodeCall::InstanceStart(call) => return self.start(node, &call.spec, call.paused),
             NodeCall::InstanceStop(call) => self.stop(node, call),
             NodeCall::InstanceAccept(call) => {
-                let shell = guest_of(&call.spec, GuestState::Arriving);
-                self.shells.insert((node, call.spec.instance), shell);
+                let shell = guest_report(&call.spec, GuestState::Arriving);
+                self.inactive_guests.insert((node, call.spec.instance), shell);
             }
             NodeCall::InstanceMigrate(call) => return self.migrate(node, call),
             NodeCall::InstanceResume(call) => return self.resume(node, call),
@@ -181,7 +181,7 @@ impl Nodes {
             NodeCall::InstanceSnapshot(_) | NodeCall::InstanceCopyDisks(_) => {}
             NodeCall::InstanceRunHelper(call) => {
                 for disk in &call.spec.disks {
-                    self.writable(node, disk)?;
+                    self.check_writable(node, disk)?;
                 }
                 if self.guests.contains_key(&call.spec.instance) {
                     return fail("a guest runs".into());
@@ -198,17 +198,17 @@ impl Nodes {
             }
             NodeCall::NodeImage(call) => match &call.action {
                 ImageAction::Write { disk } => {
-                    self.writable(node, disk)?;
-                    self.images.insert(disk.uuid);
+                    self.check_writable(node, disk)?;
+                    self.imaged_disks.insert(disk.uuid);
                 }
-                ImageAction::Capture { disk } => self.writable(node, disk)?,
+                ImageAction::Capture { disk } => self.check_writable(node, disk)?,
                 _ => {}
             },
             NodeCall::NodeBackup(call) => {
                 if let (BackupAction::Restore { disk, .. }, Some(_)) =
                     (&call.action, call.report_after)
                 {
-                    self.writable(node, disk)?;
+                    self.check_writable(node, disk)?;
                 }
             }
             NodeCall::NodeExport(_) | NodeCall::InstanceCapture(_) | NodeCall::InstanceDump(_) => {}
@@ -216,17 +216,17 @@ impl Nodes {
                 self.repaired.insert(call.group.clone(), call.remove_volumes);
             }
             NodeCall::NodeLeave(_) => {
-                self.left.insert(node);
+                self.departed.insert(node);
             }
             NodeCall::NodeTrust(call) => {
-                self.believed.insert(node, call.bundle.clone());
+                self.trusted_cas.insert(node, call.bundle.clone());
             }
             NodeCall::NodeRenewCertificate(call) => {
-                self.certified.insert(node, call.authority.clone());
+                self.certificate_issuers.insert(node, call.authority.clone());
             }
             NodeCall::NodeOob(call) => match call.action {
-                OobAction::PowerOff => drop(self.off.insert(call.about.clone())),
-                OobAction::PowerOn => drop(self.off.remove(&call.about)),
+                OobAction::PowerOff => drop(self.powered_off.insert(call.about.clone())),
+                OobAction::PowerOn => drop(self.powered_off.remove(&call.about)),
                 OobAction::Health | OobAction::PowerCycle | OobAction::PowerStatus => {}
             },
         }
@@ -237,31 +237,32 @@ impl Nodes {
     fn stop(&mut self, node: NodeUuid, call: &InstanceStop) {
         let instance = call.instance;
         let has_epoch = |report: &GuestReport| call.epoch.is_none_or(|epoch| epoch == report.epoch);
-        let is_here = self.places.get(&instance) == Some(&node);
+        let is_here = self.guest_nodes.get(&instance) == Some(&node);
         if is_here && self.guests.get(&instance).is_some_and(has_epoch) {
             self.guests.remove(&instance);
-            self.places.remove(&instance);
+            self.guest_nodes.remove(&instance);
         }
-        if self.shells.get(&(node, instance)).is_some_and(has_epoch) {
-            self.shells.remove(&(node, instance));
+        if self.inactive_guests.get(&(node, instance)).is_some_and(has_epoch) {
+            self.inactive_guests.remove(&(node, instance));
         }
-        self.use_disks(node, &call.disks, MirrorRole::Secondary);
+        self.set_roles(node, &call.disks, MirrorRole::Secondary);
     }
 
     /// Stops the guest on the source node; the target node then has its memory.
     fn migrate(&mut self, node: NodeUuid, call: &InstanceMigrate) -> Result<(), Fault> {
         let instance = call.instance;
         let fail = |text: &str| Err(Fault::new(FaultCode::EnvironmentError, text));
-        let accepted = self.shells.get(&(call.target, instance));
+        let accepted = self.inactive_guests.get(&(call.target, instance));
         if accepted.is_none_or(|report| report.epoch != call.epoch) {
             return fail("nobody accepted it");
         }
-        if self.shells.contains_key(&(node, instance)) {
+        if self.inactive_guests.contains_key(&(node, instance)) {
             return Ok(());
         }
         let Some(old) = self.guests.remove(&instance) else { return fail("it does not run") };
-        self.places.remove(&instance);
-        self.shells.insert((node, instance), GuestReport { state: GuestState::Moved, ..old });
+        self.guest_nodes.remove(&instance);
+        self.inactive_guests
+            .insert((node, instance), GuestReport { state: GuestState::Moved, ..old });
         Ok(())
     }
 
@@ -271,28 +272,29 @@ impl Nodes {
         if self.guests.get(&instance).is_some_and(|report| report.epoch == call.epoch) {
             return Ok(());
         }
-        let found = self.shells.get(&(node, instance)).filter(|report| report.epoch == call.epoch);
+        let found =
+            self.inactive_guests.get(&(node, instance)).filter(|report| report.epoch == call.epoch);
         let Some(found) = found.cloned() else {
             return Err(Fault::new(FaultCode::EnvironmentError, "it is not here"));
         };
-        self.shells.remove(&(node, instance));
+        self.inactive_guests.remove(&(node, instance));
         self.guests.insert(instance, GuestReport { state: GuestState::Running, ..found });
-        self.places.insert(instance, node);
+        self.guest_nodes.insert(instance, node);
         Ok(())
     }
 
     /// The report that a node gives about a guest.
     pub(super) fn guest(&self, node: NodeUuid, instance: InstanceUuid) -> Option<&GuestReport> {
-        let is_here = self.places.get(&instance) == Some(&node);
+        let is_here = self.guest_nodes.get(&instance) == Some(&node);
         let guest = self.guests.get(&instance).filter(|_| is_here);
-        guest.or_else(|| self.shells.get(&(node, instance)))
+        guest.or_else(|| self.inactive_guests.get(&(node, instance)))
     }
 
     /// Kills the node's guests and makes all its replicas secondary.
     pub(crate) fn lose_power(&mut self, node: NodeUuid) {
-        self.guests.retain(|id, _| self.places.get(id) != Some(&node));
-        self.places.retain(|_, location| *location != node);
-        self.shells.retain(|(location, _), _| *location != node);
+        self.guests.retain(|id, _| self.guest_nodes.get(id) != Some(&node));
+        self.guest_nodes.retain(|_, location| *location != node);
+        self.inactive_guests.retain(|(location, _), _| *location != node);
         for ((_, _), role) in self.disks.iter_mut().filter(|((location, _), _)| *location == node) {
             *role = role.map(|_| MirrorRole::Secondary);
         }
@@ -305,7 +307,7 @@ impl Nodes {
     }
 
     /// Checks that a disk exists and is not a secondary replica.
-    fn writable(&self, node: NodeUuid, disk: &Volume) -> Result<(), Fault> {
+    fn check_writable(&self, node: NodeUuid, disk: &Volume) -> Result<(), Fault> {
         let fail = |text: String| Err(Fault::new(FaultCode::EnvironmentError, text));
         match self.disks.get(&(node, disk.uuid)) {
             None => fail(format!("disk {} is not there", disk.index)),
@@ -315,7 +317,7 @@ impl Nodes {
     }
 
     /// Sets the role of the replicas of a guest that starts or stops.
-    fn use_disks(&mut self, node: NodeUuid, disks: &[Volume], role: MirrorRole) {
+    fn set_roles(&mut self, node: NodeUuid, disks: &[Volume], role: MirrorRole) {
         for disk in disks {
             if let Some(Some(known)) = self.disks.get_mut(&(node, disk.uuid)) {
                 *known = role;
@@ -348,15 +350,15 @@ impl Nodes {
         if let Some(disk) = spec.disks.iter().find(is_missing) {
             return fail(format!("disk {} is not there", disk.index));
         }
-        self.use_disks(node, &spec.disks, MirrorRole::Primary);
-        self.places.insert(spec.instance, node);
+        self.set_roles(node, &spec.disks, MirrorRole::Primary);
+        self.guest_nodes.insert(spec.instance, node);
         let state = if paused { GuestState::Paused } else { GuestState::Running };
-        self.guests.insert(spec.instance, guest_of(spec, state));
+        self.guests.insert(spec.instance, guest_report(spec, state));
         Ok(())
     }
 }
 
-pub(super) fn guest_of(spec: &GuestSpec, state: GuestState) -> GuestReport {
+pub(super) fn guest_report(spec: &GuestSpec, state: GuestState) -> GuestReport {
     GuestReport {
         instance: spec.instance,
         name: spec.name.clone(),

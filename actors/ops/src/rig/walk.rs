@@ -9,7 +9,7 @@ use gantry_model::opcodes::OpCode;
 use gantry_model::rpc::calls::{CallAnswer, CallOutcome, NodeCall};
 
 /// The out-of-band helper's answer for a machine that is off and has a broken disk.
-fn helper_says(call: &NodeCall) -> Option<OobAnswer> {
+fn oob_answer(call: &NodeCall) -> Option<OobAnswer> {
     let NodeCall::NodeOob(call) = call else { return None };
     match call.action {
         OobAction::PowerStatus => Some(OobAnswer::Powered(false)),
@@ -21,7 +21,7 @@ fn helper_says(call: &NodeCall) -> Option<OobAnswer> {
 }
 
 /// Returns all lock stages of an opcode.
-pub(crate) fn stages(op: &OpCode, state: &ClusterState) -> Result<Vec<LockStage>, Fault> {
+pub(crate) fn lock_stages(op: &OpCode, state: &ClusterState) -> Result<Vec<LockStage>, Fault> {
     let mut stages = Vec::new();
     loop {
         let stage = crate::locks(op, u32::try_from(stages.len()).expect("few"), state)?;
@@ -34,10 +34,10 @@ pub(crate) fn stages(op: &OpCode, state: &ClusterState) -> Result<Vec<LockStage>
     }
 }
 
-pub(crate) fn done(step: Step) -> StepRecord {
+pub(crate) fn completed_record(step: Step) -> StepRecord {
     let answer = match &step.act {
         StepAction::Call { call, .. } => {
-            helper_says(call).map(CallAnswer::Oob).or(crate::samples::images::answer(call))
+            oob_answer(call).map(CallAnswer::Oob).or(crate::samples::images::answer(call))
         }
         StepAction::Config(_)
         | StepAction::Wait { .. }
@@ -49,16 +49,16 @@ pub(crate) fn done(step: Step) -> StepRecord {
 }
 
 /// Requests one step at a time like a job, and returns the journal and the opcode's result.
-pub(crate) fn journal(op: &OpCode, plan: &PlanRecord) -> (Vec<StepRecord>, serde_json::Value) {
+pub(crate) fn run_to_end(op: &OpCode, plan: &PlanRecord) -> (Vec<StepRecord>, serde_json::Value) {
     let mut journal = Vec::new();
     loop {
         match crate::next(op, plan, &journal).expect("the plan can be read") {
-            NextStep::Step(step) => journal.push(done(*step)),
+            NextStep::Step(step) => journal.push(completed_record(*step)),
             NextStep::Finish(answer) => return (journal, answer),
         }
     }
 }
 
 pub(crate) fn all_steps(op: &OpCode, plan: &PlanRecord) -> Vec<Step> {
-    journal(op, plan).0.into_iter().map(|record| record.step).collect()
+    run_to_end(op, plan).0.into_iter().map(|record| record.step).collect()
 }

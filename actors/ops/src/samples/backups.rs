@@ -10,9 +10,9 @@ use super::Sample;
 use super::disks::{with_drbd, with_stopped};
 use super::exports::{import, with_export, with_kvm};
 use super::model::op;
-use crate::rig::Rig;
+use crate::rig::Fixture;
 
-fn add(overrides: Value) -> OpCode {
+fn add_repository(overrides: Value) -> OpCode {
     let mut fields =
         json!({ "name": "main", "place": "/srv/b", "secrets": { "key": "5e".repeat(32) } });
     for (key, value) in overrides.as_object().into_iter().flatten() {
@@ -21,13 +21,13 @@ fn add(overrides: Value) -> OpCode {
     op("REPOSITORY_SET", fields)
 }
 
-pub(crate) fn with_repository(mut fixture: Rig) -> Rig {
-    fixture.run(add(json!({})));
+pub(crate) fn with_repository(mut fixture: Fixture) -> Fixture {
+    fixture.run(add_repository(json!({})));
     fixture
 }
 
 /// The only backup in every repository. Its instance has two file-based disks.
-pub(crate) fn found() -> Option<Box<FoundExport>> {
+pub(crate) fn stored_backup() -> Option<Box<FoundExport>> {
     let fixture = with_export();
     fixture.state.nodes.keys().find_map(|node| fixture.nodes.export(*node, "web1"))
 }
@@ -37,21 +37,25 @@ pub(crate) fn catalog() -> Vec<BackupInfo> {
 }
 
 pub(super) fn all() -> Vec<Sample> {
-    let named = |name, op, fixture| Sample { name, op, rig: with_repository(fixture) };
+    let named = |name, op, fixture| Sample { name, op, fixture: with_repository(fixture) };
     let web1 = || json!({ "instance_name": "web1" });
     let stopped = || with_stopped(DiskTemplate::Drbd);
     let first_disk = json!({ "instance_name": "web1", "disks": [0] });
     let live = json!({ "mode": "restore", "live": true, "hypervisor": "kvm" });
     vec![
-        Sample { name: "add repository", op: add(json!({})), rig: Rig::new() },
-        named("remove repository", op("REPOSITORY_REMOVE", json!({ "name": "main" })), Rig::new()),
-        named("list repositories", op("REPOSITORY_QUERY", json!({})), Rig::new()),
+        Sample { name: "add repository", op: add_repository(json!({})), fixture: Fixture::new() },
+        named(
+            "remove repository",
+            op("REPOSITORY_REMOVE", json!({ "name": "main" })),
+            Fixture::new(),
+        ),
+        named("list repositories", op("REPOSITORY_QUERY", json!({})), Fixture::new()),
         named("back up running", op("BACKUP_CREATE", web1()), with_drbd()),
         named("back up stopped", op("BACKUP_CREATE", web1()), stopped()),
-        named("catalog", op("BACKUP_CATALOG", web1()), Rig::new()),
-        named("verify backups", op("BACKUP_VERIFY", web1()), Rig::new()),
-        named("prune", op("BACKUP_PRUNE", json!({})), Rig::new()),
-        named("restore", import(json!({ "mode": "restore" })), Rig::new()),
+        named("catalog", op("BACKUP_CATALOG", web1()), Fixture::new()),
+        named("verify backups", op("BACKUP_VERIFY", web1()), Fixture::new()),
+        named("prune", op("BACKUP_PRUNE", json!({})), Fixture::new()),
+        named("restore", import(json!({ "mode": "restore" })), Fixture::new()),
         named("restore live", import(live), with_kvm()),
         named("restore a disk", op("BACKUP_RESTORE_DISKS", first_disk), stopped()),
     ]

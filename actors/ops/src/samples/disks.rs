@@ -7,15 +7,15 @@ use serde_json::{Value, json};
 
 use super::model::{modify, op};
 use super::{Sample, create, create_mirrored, shutdown, with_mirrored_down};
-use crate::rig::{Rig, node_id};
+use crate::rig::{Fixture, node_id};
 
 pub(crate) fn replace(mut fields: Value) -> OpCode {
     fields["instance_name"] = json!("web1");
     op("INSTANCE_REPLACE_DISKS", fields)
 }
 
-pub(crate) fn with_lvm() -> Rig {
-    let mut fixture = Rig::new();
+pub(crate) fn with_lvm() -> Fixture {
+    let mut fixture = Fixture::new();
     fixture.change_cluster(|cluster| {
         cluster.enabled_disk_templates.extend([DiskTemplate::Plain, DiskTemplate::Drbd]);
         cluster.policy.disk_templates.clone_from(&cluster.enabled_disk_templates);
@@ -30,19 +30,19 @@ fn one_disk(disk_template: DiskTemplate, mut op: InstanceCreate) -> InstanceCrea
 }
 
 /// `web1` runs on node 2, with one DRBD disk and its replica on node 3.
-pub(crate) fn with_drbd() -> Rig {
+pub(crate) fn with_drbd() -> Fixture {
     let mut fixture = with_lvm();
     fixture.run(one_disk(DiskTemplate::Drbd, create_mirrored()));
-    Rig { seed: 8, ..fixture }
+    Fixture { seed: 8, ..fixture }
 }
 
 /// `web1` is stopped on node 2, and has one disk.
-pub(crate) fn with_stopped(template: DiskTemplate) -> Rig {
+pub(crate) fn with_stopped(template: DiskTemplate) -> Fixture {
     let mut fixture = with_lvm();
     fixture
         .run(one_disk(template, if template.is_mirrored() { create_mirrored() } else { create() }));
     fixture.run(shutdown());
-    Rig { seed: 8, ..fixture }
+    Fixture { seed: 8, ..fixture }
 }
 
 pub(crate) fn convert(template: DiskTemplate) -> OpCode {
@@ -51,7 +51,7 @@ pub(crate) fn convert(template: DiskTemplate) -> OpCode {
 }
 
 /// `web1` runs under KVM on node 2, and has one disk.
-pub(crate) fn with_kvm(template: DiskTemplate) -> Rig {
+pub(crate) fn with_kvm(template: DiskTemplate) -> Fixture {
     let mut fixture = with_lvm();
     fixture.info.hypervisors.push((HypervisorKind::Kvm, "7.2".into()));
     fixture.change_cluster(|cluster| cluster.enabled_hypervisors.push(HypervisorKind::Kvm));
@@ -59,19 +59,19 @@ pub(crate) fn with_kvm(template: DiskTemplate) -> Rig {
         template,
         InstanceCreate { hypervisor: Some(HypervisorKind::Kvm), ..create() },
     ));
-    Rig { seed: 8, ..fixture }
+    Fixture { seed: 8, ..fixture }
 }
 
-pub(crate) fn on_snapshot(verb: &str, name: &str) -> OpCode {
+pub(crate) fn snapshot_op(verb: &str, name: &str) -> OpCode {
     let fields = json!({ "instance_name": "web1", "snapshot_name": name });
     op(&format!("INSTANCE_{verb}_SNAPSHOT"), fields)
 }
 
 /// `web1` is stopped, and has the snapshot `old`.
-pub(crate) fn with_snapshot() -> Rig {
+pub(crate) fn with_snapshot() -> Fixture {
     let mut fixture = with_stopped(DiskTemplate::File);
-    fixture.run(on_snapshot("TAKE", "old"));
-    Rig { seed: 9, ..fixture }
+    fixture.run(snapshot_op("TAKE", "old"));
+    Fixture { seed: 9, ..fixture }
 }
 
 pub(crate) fn move_live() -> OpCode {
@@ -80,15 +80,15 @@ pub(crate) fn move_live() -> OpCode {
 
 pub(super) fn all() -> Vec<Sample> {
     use DiskTemplate::{Drbd, File, Plain};
-    let named = |name, op, fixture| Sample { name, op, rig: fixture };
+    let named = |name, op, fixture| Sample { name, op, fixture };
     let web1 = json!({ "instance_name": "web1" });
     let to_node3 = json!({ "instance_name": "web1", "target_node": "node3" });
     let mut lost = with_stopped(Drbd);
     lost.nodes.disks.clear();
     lost.nodes.sizes.clear();
-    lost.nodes.images.clear();
+    lost.nodes.imaged_disks.clear();
     let mut split = with_drbd();
-    split.troubles.insert(node_id(3), ReplicaProblem::StandAlone);
+    split.replica_troubles.insert(node_id(3), ReplicaProblem::StandAlone);
     let keep = json!({ "instance_name": "web1", "keep_node": "node2" });
     let new_node = json!({ "mode": "replace_new_secondary" });
     let anywhere = json!({ "instance_name": "web1", "iallocator": "hail" });
@@ -114,13 +114,17 @@ pub(super) fn all() -> Vec<Sample> {
         named("relocate", op("INSTANCE_RELOCATE", elsewhere), with_drbd()),
         named("move live", move_live(), with_kvm(Plain)),
         named("convert live", convert(File), with_kvm(Plain)),
-        named("take a snapshot", on_snapshot("TAKE", "new"), with_snapshot()),
-        named("revert to a snapshot", on_snapshot("REVERT", "old"), with_snapshot()),
-        named("remove a snapshot", on_snapshot("REMOVE", "old"), with_snapshot()),
+        named("take a snapshot", snapshot_op("TAKE", "new"), with_snapshot()),
+        named("revert to a snapshot", snapshot_op("REVERT", "old"), with_snapshot()),
+        named("remove a snapshot", snapshot_op("REMOVE", "old"), with_snapshot()),
         named("create on DRBD", one_disk(Drbd, create_mirrored()).into(), with_lvm()),
         named("renew replicas", replace(json!({ "mode": "replace_on_secondary" })), with_drbd()),
         named("move replicas", replace(new_node), with_drbd()),
-        named("move", op("INSTANCE_MOVE", to_node3), Rig { seed: 8, ..Rig::with_running() }),
+        named(
+            "move",
+            op("INSTANCE_MOVE", to_node3),
+            Fixture { seed: 8, ..Fixture::with_running() },
+        ),
         named("recreate", op("INSTANCE_RECREATE_DISKS", web1.clone()), lost),
         named("activate", op("INSTANCE_ACTIVATE_DISKS", web1.clone()), with_mirrored_down()),
         named("deactivate", op("INSTANCE_DEACTIVATE_DISKS", web1), with_mirrored_down()),

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::disks::{with_drbd, with_stopped};
 use super::model::op;
 use super::{Sample, create};
-use crate::rig::Rig;
+use crate::rig::Fixture;
 
 fn with_fields(name: &str, mut fields: Value, overrides: Value) -> OpCode {
     fields["instance_name"] = json!("web1");
@@ -28,28 +28,28 @@ pub(crate) fn import(overrides: Value) -> OpCode {
 }
 
 /// `web1` runs on node 2, with two file-based disks and a NIC.
-pub(crate) fn with_running() -> Rig {
-    let mut fixture = Rig::new();
+pub(crate) fn with_running() -> Fixture {
+    let mut fixture = Fixture::new();
     let mut op = create();
     op.nics.push(NicRequest { ip: "192.0.2.7".parse().ok(), ..NicRequest::default() });
     op.tags = vec!["a".into(), "none".into()];
     op.beparams.vcpus = Some(2);
     fixture.run(op);
-    Rig { seed: 8, ..fixture }
+    Fixture { seed: 8, ..fixture }
 }
 
 /// Only the export of `web1` is left, on node 3.
-pub(crate) fn with_export() -> Rig {
+pub(crate) fn with_export() -> Fixture {
     let mut fixture = with_running();
     fixture.run(export(json!({ "remove_instance": true })));
-    Rig { seed: 9, ..fixture }
+    Fixture { seed: 9, ..fixture }
 }
 
 pub(crate) fn prepare(overrides: Value) -> OpCode {
     with_fields("BACKUP_PREPARE", json!({}), overrides)
 }
 
-pub(crate) fn claim() -> OpCode {
+pub(crate) fn mark_and_offer() -> OpCode {
     prepare(json!({ "offer": { "secret": "5e".repeat(16) }, "mark": true }))
 }
 
@@ -58,7 +58,7 @@ pub(crate) fn preview() -> OpCode {
 }
 
 /// `web1` has mirrored disks, and is marked offline.
-pub(crate) fn with_offline() -> Rig {
+pub(crate) fn with_offline() -> Fixture {
     let mut fixture = with_stopped(DiskTemplate::Drbd);
     fixture.run(with_fields("INSTANCE_SET_PARAMS", json!({}), json!({ "offline": true })));
     fixture
@@ -80,15 +80,15 @@ pub(crate) fn zeroing_export() -> OpCode {
     }))
 }
 
-pub(crate) fn with_kvm() -> Rig {
-    let mut fixture = Rig::new();
+pub(crate) fn with_kvm() -> Fixture {
+    let mut fixture = Fixture::new();
     fixture.info.hypervisors.push((HypervisorKind::Kvm, "7.2".into()));
     fixture.change_cluster(|cluster| cluster.enabled_hypervisors.push(HypervisorKind::Kvm));
     fixture
 }
 
 /// `web1` runs under kvm, in a cluster that has a zeroing image.
-pub(crate) fn with_helpers() -> Rig {
+pub(crate) fn with_zeroing_image() -> Fixture {
     let mut fixture = with_kvm();
     fixture.run(InstanceCreate { hypervisor: Some(HypervisorKind::Kvm), ..create() });
     fixture.run(op("CLUSTER_SET_PARAMS", json!({ "zeroing_image": "/srv/zero.raw" })));
@@ -96,20 +96,20 @@ pub(crate) fn with_helpers() -> Rig {
 }
 
 pub(super) fn all() -> Vec<Sample> {
-    let named = |name, op, fixture| Sample { name, op, rig: fixture };
+    let named = |name, op, fixture| Sample { name, op, fixture };
     let long_sleep = export(json!({ "long_sleep": true }));
     vec![
         named("export from snapshots", export(json!({})), with_drbd()),
         named("export stopped", export(json!({})), with_stopped(DiskTemplate::Drbd)),
         named("export without snapshots", long_sleep, with_running()),
         named("export and remove", export(json!({ "remove_instance": true })), with_running()),
-        named("export after zeroing", zeroing_export(), with_helpers()),
+        named("export after zeroing", zeroing_export(), with_zeroing_image()),
         named("offer", prepare(json!({ "offer": { "secret": "5e".repeat(16) } })), with_offline()),
-        named("mark and offer", claim(), with_stopped(DiskTemplate::Drbd)),
+        named("mark and offer", mark_and_offer(), with_stopped(DiskTemplate::Drbd)),
         named("withdraw and unmark", prepare(json!({ "mark": true })), with_offline()),
         named("offer a preview", preview(), with_drbd()),
         named("withdraw an offer", prepare(json!({})), with_offline()),
-        named("import from another cluster", remote_import(json!({})), Rig::new()),
+        named("import from another cluster", remote_import(json!({})), Fixture::new()),
         named("import", import(json!({})), with_export()),
         named("import anywhere", import(json!({ "pnode": null })), with_export()),
         named("list exports", op("BACKUP_QUERY", json!({})), with_export()),

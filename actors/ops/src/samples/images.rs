@@ -10,7 +10,7 @@ use serde_json::json;
 use super::disks::with_stopped;
 use super::model::op;
 use super::{Sample, create};
-use crate::rig::Rig;
+use crate::rig::Fixture;
 
 /// A node's answer to a call that stores or captures an image.
 pub(crate) fn answer(call: &NodeCall) -> Option<CallAnswer> {
@@ -30,9 +30,9 @@ pub(crate) fn add() -> OpCode {
 }
 
 /// Node 3 has the image `debian`.
-pub(crate) fn with_image(mut fixture: Rig) -> Rig {
+pub(crate) fn with_image(mut fixture: Fixture) -> Fixture {
     fixture.run(add());
-    Rig { seed: 11, ..fixture }
+    Fixture { seed: 11, ..fixture }
 }
 
 pub(crate) fn install() -> InstanceCreate {
@@ -40,20 +40,20 @@ pub(crate) fn install() -> InstanceCreate {
 }
 
 pub(super) fn all() -> Vec<Sample> {
-    let named = |name, op, fixture| Sample { name, op, rig: fixture };
+    let named = |name, op, fixture| Sample { name, op, fixture };
     let stopped = || with_stopped(DiskTemplate::Drbd);
     let capture = op("IMAGE_CAPTURE", json!({ "image_name": "base", "instance_name": "web1" }));
     let reinstall =
         op("INSTANCE_REINSTALL", json!({ "instance_name": "web1", "os_type": "image:debian" }));
     vec![
-        named("add image", add(), Rig::new()),
+        named("add image", add(), Fixture::new()),
         named("capture", capture, stopped()),
-        named("install an image", install().into(), with_image(Rig::new())),
+        named("install an image", install().into(), with_image(Fixture::new())),
         named("reinstall an image", reinstall, with_image(stopped())),
         named(
             "remove image",
             op("IMAGE_REMOVE", json!({ "image_name": "debian" })),
-            with_image(Rig::new()),
+            with_image(Fixture::new()),
         ),
     ]
 }

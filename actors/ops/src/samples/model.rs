@@ -5,7 +5,7 @@ use gantry_model::opcodes::{InstanceCreate, OpCode, OpRequest};
 use serde_json::{Value, json};
 
 use super::{Sample, create, diskless, with_mirrored, with_mirrored_down};
-use crate::rig::Rig;
+use crate::rig::Fixture;
 
 /// The opcode `OP_<name>` with these fields.
 pub(crate) fn op(name: &str, mut fields: Value) -> OpCode {
@@ -24,7 +24,7 @@ pub(crate) fn assign(group: &str, nodes: &[&str]) -> OpCode {
 }
 
 /// Node 3 is in the group `rack2`.
-pub(crate) fn with_rack(mut fixture: Rig) -> Rig {
+pub(crate) fn with_rack(mut fixture: Fixture) -> Fixture {
     fixture.run(op("GROUP_ADD", json!({ "group_name": "rack2" })));
     fixture.run(assign("rack2", &["node3"]));
     fixture
@@ -44,7 +44,7 @@ pub(crate) fn connect(network: &str, group: &str, link: &str) -> OpCode {
 }
 
 /// `net1` is connected to the default group.
-pub(crate) fn with_network(mut fixture: Rig) -> Rig {
+pub(crate) fn with_network(mut fixture: Fixture) -> Fixture {
     fixture.run(add_network());
     fixture.run(connect("net1", "default", "br1"));
     fixture
@@ -56,15 +56,15 @@ pub(crate) fn with_nics(base: InstanceCreate, nics: Value) -> InstanceCreate {
 }
 
 /// `web1` has no disks, and runs on node 2.
-pub(crate) fn with_movable() -> Rig {
-    let mut fixture = Rig::new();
+pub(crate) fn with_movable() -> Fixture {
+    let mut fixture = Fixture::new();
     fixture.run(InstanceCreate { start: true, ..diskless() });
     fixture
 }
 
 /// The second disk of `web1` is detached, and named `data`.
-pub(crate) fn with_detached() -> Rig {
-    let mut fixture = Rig::with_instance();
+pub(crate) fn with_detached() -> Fixture {
+    let mut fixture = Fixture::with_instance();
     fixture.run(modify(json!({ "disks": [[1, { "name": "data" }], ["detach", "data", {}]] })));
     fixture
 }
@@ -83,8 +83,9 @@ pub(crate) fn batch(names: &[&str], memory: u32) -> OpCode {
     )
 }
 
-pub(super) fn of_verify() -> Vec<Sample> {
-    let sample = |name, fields| Sample { name, op: op(name, fields), rig: super::with_mirrored() };
+pub(super) fn verify_samples() -> Vec<Sample> {
+    let sample =
+        |name, fields| Sample { name, op: op(name, fields), fixture: super::with_mirrored() };
     vec![
         sample("CLUSTER_VERIFY", json!({})),
         sample("CLUSTER_VERIFY_CONFIG", json!({})),
@@ -97,8 +98,9 @@ pub(super) fn of_verify() -> Vec<Sample> {
 
 /// OP_CLUSTER_QUERY, OP_QUERY, OP_QUERY_FIELDS, OP_INSTANCE_CONSOLE, OP_INSTANCE_QUERY_DATA,
 /// OP_TAGS_GET and OP_TAGS_SEARCH.
-pub(super) fn of_queries() -> Vec<Sample> {
-    let sample = |name, fields| Sample { name, op: op(name, fields), rig: super::with_mirrored() };
+pub(super) fn query_samples() -> Vec<Sample> {
+    let sample =
+        |name, fields| Sample { name, op: op(name, fields), fixture: super::with_mirrored() };
     vec![
         sample("CLUSTER_QUERY", json!({})),
         sample("QUERY", json!({ "what": "cluster", "fields": ["name"] })),
@@ -112,13 +114,13 @@ pub(super) fn of_queries() -> Vec<Sample> {
 
 pub(super) fn all() -> Vec<Sample> {
     let sample =
-        |name: &'static str, fields, fixture| Sample { name, op: op(name, fields), rig: fixture };
-    let named = |name, op, fixture| Sample { name, op, rig: fixture };
-    let network = || with_network(Rig::new());
+        |name: &'static str, fields, fixture| Sample { name, op: op(name, fields), fixture };
+    let named = |name, op, fixture| Sample { name, op, fixture };
+    let network = || with_network(Fixture::new());
     let rack = || with_rack(with_movable());
-    let mut unconnected = Rig::new();
-    let mut empty = Rig::new();
-    let mut stopped = Rig::new();
+    let mut unconnected = Fixture::new();
+    let mut empty = Fixture::new();
+    let mut stopped = Fixture::new();
     unconnected.run(add_network());
     empty.run(op("GROUP_ADD", json!({ "group_name": "rack2" })));
     stopped.run(diskless());
@@ -131,14 +133,14 @@ pub(super) fn all() -> Vec<Sample> {
     let attach = json!({ "disks": [["attach", by_id], ["add", { "size": 64 }]] });
     let with_ovs = json!({ "group_name": "rack2", "ndparams": { "ovs": true } });
     vec![
-        sample("CLUSTER_RENAME", json!({ "name": "new.example" }), Rig::new()),
-        sample("CLUSTER_REDIST_CONF", json!({}), Rig::new()),
-        sample("GROUP_ADD", json!({ "group_name": "rack2" }), Rig::new()),
+        sample("CLUSTER_RENAME", json!({ "name": "new.example" }), Fixture::new()),
+        sample("CLUSTER_REDIST_CONF", json!({}), Fixture::new()),
+        sample("GROUP_ADD", json!({ "group_name": "rack2" }), Fixture::new()),
         sample("GROUP_SET_PARAMS", with_ovs, rack()),
         named("assign nodes", assign("rack2", &["node2"]), rack()),
         sample("GROUP_REMOVE", json!({ "group_name": "rack2" }), empty),
         sample("GROUP_EVACUATE", json!({ "group_name": "default", "sequential": true }), rack()),
-        named("add a network", add_network(), Rig::new()),
+        named("add a network", add_network(), Fixture::new()),
         named("connect a network", connect("net1", "default", "br1"), unconnected.clone()),
         sample("NETWORK_REMOVE", net1, unconnected),
         sample("NETWORK_RENAME", json!({ "network_name": "net1", "new_name": "dmz" }), network()),
@@ -155,23 +157,31 @@ pub(super) fn all() -> Vec<Sample> {
         named("create in a network", with_nics(create(), json!([pool])).into(), network()),
         sample("NODE_MIGRATE", json!({ "node_name": "node2" }), with_mirrored()),
         sample("NODE_EVACUATE", json!({ "node_name": "node2", "mode": "all" }), with_movable()),
-        sample("NODE_POWERCYCLE", json!({ "node_name": "node2" }), Rig::new()),
-        sample("RESTRICTED_COMMAND", json!({ "nodes": ["node2"], "command": "df" }), Rig::new()),
-        named("replace a disk of a running guest", modify(disks.clone()), Rig::with_running()),
+        sample("NODE_POWERCYCLE", json!({ "node_name": "node2" }), Fixture::new()),
+        sample(
+            "RESTRICTED_COMMAND",
+            json!({ "nodes": ["node2"], "command": "df" }),
+            Fixture::new(),
+        ),
+        named("replace a disk of a running guest", modify(disks.clone()), Fixture::with_running()),
         sample("INSTANCE_CHANGE_GROUP", web1, rack()),
         sample(
             "INSTANCE_RENAME",
             json!({ "instance_name": "web1", "new_name": "web0" }),
-            Rig::with_instance(),
+            Fixture::with_instance(),
         ),
-        named("create a batch", batch(&["a", "b"], 128), Rig::new()),
-        named("add memory", modify(json!({ "beparams": { "maxmem": 256 } })), Rig::with_running()),
+        named("create a batch", batch(&["a", "b"], 128), Fixture::new()),
+        named(
+            "add memory",
+            modify(json!({ "beparams": { "maxmem": 256 } })),
+            Fixture::with_running(),
+        ),
         named(
             "add an interface",
             modify(json!({ "nics": [["add", pool]] })),
             with_network(with_movable()),
         ),
-        named("replace a disk", modify(disks.clone()), Rig::with_instance()),
+        named("replace a disk", modify(disks.clone()), Fixture::with_instance()),
         named("replace a mirrored disk", modify(disks), with_mirrored_down()),
         named("attach a disk", modify(attach), detached),
         sample(
@@ -179,8 +189,8 @@ pub(super) fn all() -> Vec<Sample> {
             json!({ "direction": "out", "mode": "relocate", "name": "web1" }),
             with_movable(),
         ),
-        sample("TEST_JQUEUE", json!({ "log_messages": ["a", "b"] }), Rig::new()),
-        sample("TEST_OS_PARAMS", json!({ "osparams_secret": { "a": "b" } }), Rig::new()),
+        sample("TEST_JQUEUE", json!({ "log_messages": ["a", "b"] }), Fixture::new()),
+        sample("TEST_OS_PARAMS", json!({ "osparams_secret": { "a": "b" } }), Fixture::new()),
         named("record another node", modify(json!({ "pnode": "node3" })), stopped),
     ]
 }

@@ -36,7 +36,7 @@ pub(crate) fn check_not_reverting(instance: &Instance) -> Result<(), Fault> {
 }
 
 /// The step that marks disks as damaged, or as usable for `None`. It is never rolled back.
-pub(crate) fn record(
+pub(crate) fn record_step(
     instance: InstanceUuid,
     disks: Vec<DiskUuid>,
     damage: Option<DiskDamage>,
@@ -51,8 +51,8 @@ pub(crate) fn record(
 }
 
 /// The step that marks completely rewritten disks as usable. `None` if none of them was damaged.
-pub(crate) fn clear(instance: &Instance, disks: &[DiskUuid]) -> Option<Step> {
+pub(crate) fn clear_step(instance: &Instance, disks: &[DiskUuid]) -> Option<Step> {
     let is_needed =
         instance.disks.iter().any(|disk| disk.damage.is_some() && disks.contains(&disk.uuid));
-    is_needed.then(|| record(instance.uuid, disks.to_vec(), None))
+    is_needed.then(|| record_step(instance.uuid, disks.to_vec(), None))
 }

@@ -11,7 +11,7 @@ use gantry_model::rpc::calls::{Allocation, DiskCreate, DiskGrow};
 use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::units::MiB;
 
-use crate::{need, wrong_state};
+use crate::{require_answer, wrong_state};
 
 /// The queries for the size of each disk on the primary node.
 pub(crate) fn queries(instance: &Instance) -> Vec<(NodeUuid, FactQuery)> {
@@ -22,11 +22,15 @@ pub(crate) fn queries(instance: &Instance) -> Vec<(NodeUuid, FactQuery)> {
 /// The size that a copy of a volume needs.
 pub(crate) fn size_of_copy(facts: &Facts, node: &Node, volume: Volume) -> Result<MiB, Fault> {
     let missing = wrong_state(format!("disk {} does not exist on its node", volume.index));
-    need(facts, node, &TypedQuery::disk_capacity(volume))?.rounded_up().ok_or(missing)
+    require_answer(facts, node, &TypedQuery::disk_capacity(volume))?.rounded_up().ok_or(missing)
 }
 
 /// The instance with the sizes that copies of its disks need.
-pub(crate) fn measured(facts: &Facts, node: &Node, instance: &Instance) -> Result<Instance, Fault> {
+pub(crate) fn with_actual_sizes(
+    facts: &Facts,
+    node: &Node,
+    instance: &Instance,
+) -> Result<Instance, Fault> {
     let mut measured = instance.clone();
     for (disk, volume) in measured.disks.iter_mut().zip(instance.volumes(node.uuid)) {
         disk.size = size_of_copy(facts, node, volume)?;
@@ -60,7 +64,7 @@ pub(crate) fn allocated_disk(disk: &Disk, done: &[StepRecord]) -> Disk {
 }
 
 /// The instance with the allocated sizes of all disks. Only steps after the allocation may use it.
-pub(crate) fn allocated(instance: &Instance, done: &[StepRecord]) -> Instance {
+pub(crate) fn with_allocated_sizes(instance: &Instance, done: &[StepRecord]) -> Instance {
     let disks = instance.disks.iter().map(|disk| allocated_disk(disk, done)).collect();
     Instance { disks, ..instance.clone() }
 }

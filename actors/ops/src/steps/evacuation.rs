@@ -19,8 +19,8 @@ use gantry_model::rpc::facts::{FactQuery, Facts};
 use super::follow_ups::FollowUps;
 use super::guest;
 use crate::steps::allocator;
-use crate::steps::allocator::{Choice, Leaving, Wanted, takers};
-use crate::{some_names, wrong_input};
+use crate::steps::allocator::{AllocationRequest, Evacuation, RequestKind, allocable_nodes};
+use crate::{format_names, wrong_input};
 
 /// Shared node locks, which wait until no instance is moving to or from these nodes.
 pub(crate) fn node_locks(
@@ -51,31 +51,31 @@ pub(crate) fn target_groups(
 }
 
 /// The UUIDs of the target groups, separated by spaces, for hooks.
-pub(crate) fn listed(evacuation: Result<Leaving<'_>, Fault>) -> String {
+pub(crate) fn format_target_groups(evacuation: Result<Evacuation<'_>, Fault>) -> String {
     let groups = evacuation.ok().and_then(|evacuation| evacuation.groups).unwrap_or_default();
     groups.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
 }
 
-fn choice<'a>(
+fn build_request<'a>(
     iallocator: Option<&'a String>,
     state: &'a ClusterState,
     facts: &'a Facts,
-    evacuation: Leaving<'a>,
-) -> Result<Choice<'a>, Fault> {
+    evacuation: Evacuation<'a>,
+) -> Result<AllocationRequest<'a>, Fault> {
     let cluster = guest::cluster(state)?;
-    let mut nodes = takers(state);
+    let mut nodes = allocable_nodes(state);
     nodes.retain(|node| {
         evacuation.groups.as_ref().is_none_or(|groups| groups.contains(&node.group))
     });
     let candidates = nodes.iter().map(|node| node.name.to_string()).collect();
-    let allocator = allocator::allocator(iallocator, cluster);
-    Ok(Choice {
+    let allocator = allocator::effective_allocator(iallocator, cluster);
+    Ok(AllocationRequest {
         allocator,
         state,
         cluster,
         facts,
-        wanted: Wanted::Away(evacuation),
-        fit: candidates,
+        kind: RequestKind::Evacuate(evacuation),
+        candidates,
     })
 }
 
@@ -84,9 +84,11 @@ pub(crate) fn more_facts<'a>(
     iallocator: Option<&'a String>,
     state: &'a ClusterState,
     facts: &'a Facts,
-    evacuation: Result<Leaving<'a>, Fault>,
+    evacuation: Result<Evacuation<'a>, Fault>,
 ) -> Vec<(NodeUuid, FactQuery)> {
-    allocator::question(iallocator, state, || choice(iallocator, state, facts, evacuation?))
+    allocator::external_query(iallocator, state, || {
+        build_request(iallocator, state, facts, evacuation?)
+    })
 }
 
 /// Plans one job for each instance. With `restarts`, running guests fail over instead of migrating.
@@ -94,7 +96,7 @@ pub(crate) fn plan<'a>(
     iallocator: Option<&'a String>,
     state: &'a ClusterState,
     facts: &'a Facts,
-    evacuation: Leaving<'a>,
+    evacuation: Evacuation<'a>,
     restarts: bool,
 ) -> Result<FollowUps, Fault> {
     let mut instances = evacuation.instances.clone();
@@ -106,20 +108,20 @@ pub(crate) fn plan<'a>(
     }
     let has_local_disks =
         |instance: &&&Instance| instance.disk_template.rules().reach == Reach::Node;
-    refuse(
+    reject_stuck(
         instances
             .iter()
             .filter(has_local_disks)
             .map(|instance| (*instance, "its disks exist only on its node")),
     )?;
-    let placements = choice(iallocator, state, facts, evacuation)?.choose_all()?;
-    refuse(
+    let placements = build_request(iallocator, state, facts, evacuation)?.select_for_all()?;
+    reject_stuck(
         instances
             .iter()
-            .filter_map(|instance| Some((*instance, placements.of(&instance.name).err()?))),
+            .filter_map(|instance| Some((*instance, placements.get(&instance.name).err()?))),
     )?;
     for instance in instances {
-        let nodes = placements.of(&instance.name).unwrap_or_default();
+        let nodes = placements.get(&instance.name).unwrap_or_default();
         add_job(&mut plan, state, instance, nodes, restarts);
     }
     Ok(plan)
@@ -154,7 +156,7 @@ pub(crate) fn add_job(
         if secondary.is_some_and(|secondary| secondary != next) {
             add(copy(next), next);
         }
-        add(way_to(instance, next, restarts || is_offline), next);
+        add(move_opcode(instance, next, restarts || is_offline), next);
         secondary = secondary.and(primary);
         primary = Some(next);
         is_offline = false;
@@ -171,16 +173,17 @@ pub(crate) fn add_job(
 }
 
 /// Fails if there is any instance in `stuck`, and names the instances with their reasons.
-fn refuse<'a, Reason: std::fmt::Display>(
+fn reject_stuck<'a, Reason: std::fmt::Display>(
     stuck: impl Iterator<Item = (&'a Instance, Reason)>,
 ) -> Result<(), Fault> {
-    let names = some_names(stuck.map(|(instance, reason)| format!("{} ({reason})", instance.name)));
+    let names =
+        format_names(stuck.map(|(instance, reason)| format!("{} ({reason})", instance.name)));
     let Some(names) = names else { return Ok(()) };
     let text = format!("Unable to evacuate instances {names}; nothing was moved");
     Err(Fault::new(FaultCode::InsufficientResources, text))
 }
 
-fn way_to(instance: &Instance, target: &NodeName, restarts: bool) -> (OpCode, &'static str) {
+fn move_opcode(instance: &Instance, target: &NodeName, restarts: bool) -> (OpCode, &'static str) {
     let name = instance.name.clone();
     let target_node = Some(target.clone());
     let is_up = instance.admin_state == AdminState::Up;

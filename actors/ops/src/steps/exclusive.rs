@@ -61,7 +61,7 @@ mod tests {
             let op = if disk_template == Drbd { create_mirrored() } else { create() };
             let disks = vec![DiskRequest { spindles, ..op.disks[0].clone() }];
             let op = InstanceCreate { disk_template, disks, ..op }.into();
-            let error = crate::arguments(&op).and_then(|()| fixture.check(&op)).err();
+            let error = crate::check_arguments(&op).and_then(|()| fixture.check(&op)).err();
             assert_eq!(error.is_some(), expected.is_some(), "{error:?}");
             assert!(error.zip(expected).is_none_or(|(error, part)| error.message.contains(part)));
         }

@@ -9,7 +9,7 @@ use gantry_model::rpc::calls::DiskFence;
 
 use crate::steps::activation::steps_on;
 
-const WAITS_FOR_LEASE: &str = "* waiting until the old node's locks on the disks have ended; \
+const LEASE_WAIT_MESSAGE: &str = "* waiting until the old node's locks on the disks have ended; \
     on NFS that takes its lease, usually 90 s";
 
 /// The steps to run just before `node` takes over the disks. Empty unless the disks are shared.
@@ -19,7 +19,7 @@ pub(crate) fn steps(instance: &Instance, node: NodeUuid) -> Vec<Step> {
         instance.volumes(node).into_iter().filter(|disk| disk.template().is_reachable_everywhere())
     {
         let message = (disk.index == 0 && disk.template().features().fencing == Fencing::LockLease)
-            .then(|| WAITS_FOR_LEASE.to_owned());
+            .then(|| LEASE_WAIT_MESSAGE.to_owned());
         let name = format!("keep other nodes from writing to disk {}", disk.index);
         steps.push(
             Step::new(name, StepAction::call(node, DiskFence { disk }))

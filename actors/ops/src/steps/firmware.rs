@@ -11,24 +11,24 @@ use gantry_model::params::{Firmware, HvParams};
 
 use crate::wrong_input;
 
-fn uses(hvparams: &HvParams, kind: FirmwareDisk) -> bool {
+fn needs_disk(hvparams: &HvParams, kind: FirmwareDisk) -> bool {
     matches!(hvparams, HvParams::Kvm(params) if params.uses(kind))
 }
 
 /// Checks that an instance has the firmware disks that it needs, and that they are valid.
 pub(crate) fn check(instance: &Instance, hvparams: &HvParams) -> Result<(), Fault> {
     for kind in FirmwareDisk::ALL {
-        check_one(instance, hvparams, kind)?;
+        check_disk(instance, hvparams, kind)?;
     }
     Ok(())
 }
 
-fn check_one(instance: &Instance, hvparams: &HvParams, kind: FirmwareDisk) -> Result<(), Fault> {
+fn check_disk(instance: &Instance, hvparams: &HvParams, kind: FirmwareDisk) -> Result<(), Fault> {
     let name = &instance.name;
     let disk_name = kind.name();
     let content = kind.content();
     let Some(disk) = instance.disks.iter().find(|disk| disk.firmware() == Some(kind)) else {
-        if !uses(hvparams, kind) {
+        if !needs_disk(hvparams, kind) {
             return Ok(());
         }
         return Err(wrong_input(format!(
@@ -54,7 +54,7 @@ fn check_one(instance: &Instance, hvparams: &HvParams, kind: FirmwareDisk) -> Re
 
 /// Returns a warning if an instance switches to secure boot but keeps its UEFI variables, because
 /// only a new variable store gets keys.
-pub(crate) fn lacks_keys(
+pub(crate) fn missing_keys_warning(
     old: &Instance,
     before: &HvParams,
     new: &Instance,
@@ -101,7 +101,7 @@ pub(crate) fn add_to(op: &mut InstanceCreate, cluster: &Cluster) {
     let Some(overrides) = kind.and_then(|kind| op.hvparams.to_overrides(kind).ok()) else { return };
     let Some(first) = op.disks.first().filter(|disk| disk.adopt.is_none()).cloned() else { return };
     let hvparams = super::parameters::hvparams(op, &overrides, cluster);
-    for kind in FirmwareDisk::ALL.into_iter().filter(|kind| uses(&hvparams, *kind)) {
+    for kind in FirmwareDisk::ALL.into_iter().filter(|kind| needs_disk(&hvparams, *kind)) {
         let size = FIRMWARE_DISK_SIZE;
         let name = Some(kind.name().to_owned());
         if op.disks.iter().any(|disk| disk.name == name) {
@@ -122,13 +122,13 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::rig::Rig;
+    use crate::rig::Fixture;
     use crate::samples::create;
     use crate::samples::model::{modify, op};
 
     #[test]
     fn a_new_instance_gets_each_disk_once_and_only_if_it_needs_it() {
-        let mut fixture = Rig::new();
+        let mut fixture = Fixture::new();
         fixture.change_cluster(|cluster| cluster.hvparams.kvm.firmware = Firmware::Uefi);
         let kvm = HypervisorKind::Kvm;
         let fake = HypervisorKind::Fake;
@@ -144,18 +144,18 @@ mod tests {
 
     #[test]
     fn firmware_disk_name_requires_a_small_new_disk_that_is_not_the_first() {
-        let mut fixture = Rig::with_instance();
+        let mut fixture = Fixture::with_instance();
         let add = |index, size| {
             modify(json!({ "disks": [["add", index, { "size": size, "name": "efivars" }]] }))
         };
-        assert!(fixture.refusal(add(-1, 65)).1.ends_with("larger than 64 MiB"));
-        assert!(fixture.refusal(add(0, 4)).1.contains("first disk"));
+        assert!(fixture.check_error(add(-1, 65)).1.ends_with("larger than 64 MiB"));
+        assert!(fixture.check_error(add(0, 4)).1.contains("first disk"));
         fixture.run(modify(json!({ "disks": [["add", -1, { "size": 4 }]] })));
         let rename = modify(json!({ "disks": [["modify", 2, { "name": "efivars" }]] }));
-        assert!(fixture.refusal(rename).1.contains("only a new disk"));
+        assert!(fixture.check_error(rename).1.contains("only a new disk"));
         fixture.run(modify(json!({ "disks": [["remove", 2, {}]] })));
         fixture.run(add(-1, 4));
         let grow = json!({ "instance_name": "web1", "disk": 2, "amount": 100 });
-        assert!(fixture.refusal(op("INSTANCE_GROW_DISK", grow)).1.contains("UEFI"));
+        assert!(fixture.check_error(op("INSTANCE_GROW_DISK", grow)).1.contains("UEFI"));
     }
 }

@@ -15,15 +15,15 @@ use gantry_model::units::MiB;
 use serde::{Deserialize, Serialize};
 
 use crate::steps::disk_sizes::{allocated_disk, reads_as_zeros};
-use crate::steps::wipe::wipe_parts;
+use crate::steps::wipe::wipe_chunks;
 use crate::wrong_state;
 
 /// The unfinished growths of an instance.
 #[derive(Default, Serialize, Deserialize)]
-pub(crate) struct Unfinished(Vec<Open>);
+pub(crate) struct PendingGrowths(Vec<PendingGrowth>);
 
 #[derive(Serialize, Deserialize)]
-struct Open {
+struct PendingGrowth {
     disk: Disk,
     node: NodeUuid,
     /// With the new size.
@@ -31,15 +31,15 @@ struct Open {
     wipe_from: Option<MiB>,
 }
 
-impl Unfinished {
+impl PendingGrowths {
     /// Collects the growths to finish before a start on `node`.
-    pub(crate) fn of(state: &ClusterState, instance: &Instance, node: NodeUuid) -> Self {
+    pub(crate) fn new(state: &ClusterState, instance: &Instance, node: NodeUuid) -> Self {
         let wipes =
             state.cluster.as_ref().is_some_and(|cluster| cluster.settings.prealloc_wipe_disks);
-        let pending = |disk: &Disk| Open {
+        let pending = |disk: &Disk| PendingGrowth {
             disk: disk.clone(),
             node,
-            volume: grown(instance, disk, node),
+            volume: grown_volume(instance, disk, node),
             wipe_from: unused_from(instance, disk).filter(|_| wipes),
         };
         let disks = instance.disks.iter().filter(|disk| !disk.template().is_mirrored());
@@ -49,7 +49,7 @@ impl Unfinished {
     /// The steps to run just before the guest starts.
     pub(crate) fn steps(&self, done: &[StepRecord]) -> Vec<Step> {
         let mut steps = Vec::new();
-        for Open { disk, node, volume, wipe_from } in &self.0 {
+        for PendingGrowth { disk, node, volume, wipe_from } in &self.0 {
             let grow = StepAction::call(*node, DiskGrow { disk: volume.clone() });
             let has_failed =
                 done.iter().any(|record| record.step.act == grow && had_no_effect(record));
@@ -66,9 +66,9 @@ impl Unfinished {
             let disk = &allocated_disk(disk, done);
             let volume = &Volume { size: disk.size, ..volume.clone() };
             if let Some(start) = wipe_from.filter(|_| !reads_as_zeros(disk, done)) {
-                steps.extend(wipe_parts(volume, start, *node));
+                steps.extend(wipe_chunks(volume, start, *node));
             }
-            steps.push(finished(disk));
+            steps.push(finish_step(disk));
         }
         steps
     }
@@ -80,7 +80,7 @@ fn had_no_effect(record: &StepRecord) -> bool {
 }
 
 /// The volume of a disk with its target size.
-pub(crate) fn grown(instance: &Instance, disk: &Disk, node: NodeUuid) -> Volume {
+pub(crate) fn grown_volume(instance: &Instance, disk: &Disk, node: NodeUuid) -> Volume {
     Volume { size: disk.size, ..instance.volume(disk, node) }
 }
 
@@ -92,7 +92,7 @@ pub(crate) fn unused_from(instance: &Instance, disk: &Disk) -> Option<MiB> {
 }
 
 /// The step that records the end of a growth.
-pub(crate) fn finished(disk: &Disk) -> Step {
+pub(crate) fn finish_step(disk: &Disk) -> Step {
     let change = InstanceChange::DiskSize { disk: disk.uuid, size: disk.size, growth: None };
     let delta = ConfigDelta::InstanceChange { instance: disk.instance, expected: None, change };
     Step::new(format!("record that disk {} has grown", disk.index), StepAction::change(delta))

@@ -27,10 +27,10 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use uuid::Uuid;
 
-pub(crate) use self::admission::{can_run, fits_on_node, has_memory};
+pub(crate) use self::admission::{check_can_run, check_fits_on_node, check_memory};
 use super::firmware;
 use crate::steps::mirror::Replicas;
-use crate::{first_stage, last_stage, need, one_stage};
+use crate::{first_stage, last_stage, one_stage, require_answer};
 
 /// Returns the cluster object, which exists once the cluster is initialized.
 pub(crate) fn cluster(state: &ClusterState) -> Result<&Arc<Cluster>, Fault> {
@@ -53,10 +53,10 @@ pub(crate) fn check_stopped(
     let name = &instance.name;
     let text = if instance.admin_state == AdminState::Up {
         format!("Instance '{name}' is marked to be up, cannot {purpose}; shut it down first")
-    } else if running(facts, instance, primary(state, instance)?)?.is_some() {
+    } else if reported_guest(facts, instance, primary(state, instance)?)?.is_some() {
         format!("Instance {name} is running, cannot {purpose}; shut it down first")
     } else {
-        return not_elsewhere(state, facts, instance, None);
+        return check_not_running_elsewhere(state, facts, instance, None);
     };
     Err(Fault::new(FaultCode::WrongState, text))
 }
@@ -168,7 +168,7 @@ fn spec_at(
     let defaults = defaults(state, node)?;
     let cluster = defaults.cluster;
     let networks = instance.nics.iter().filter_map(|nic| state.networks.get(&nic.network?));
-    let beparams = instance.beparams.over(&cluster.beparams);
+    let beparams = instance.beparams.apply_to(&cluster.beparams);
     let hvparams = cluster.hvparams_of(instance);
     let from_pool =
         matches!(&hvparams, HvParams::Kvm(kvm) if kvm.security_model == SecurityModel::Pool);
@@ -204,40 +204,40 @@ pub(crate) fn spec_on(
 }
 
 /// The typed query for the state of the instance's guest.
-pub(crate) fn guest_question(instance: &Instance) -> TypedQuery<Option<GuestReport>> {
+pub(crate) fn typed_guest_query(instance: &Instance) -> TypedQuery<Option<GuestReport>> {
     TypedQuery::guest(instance.uuid, instance.hypervisor())
 }
 
 /// The same query as a [`FactQuery`].
 pub(crate) fn guest_query(instance: &Instance) -> FactQuery {
-    guest_question(instance).into()
+    typed_guest_query(instance).into()
 }
 
 /// Returns the guest that `node` reported for the instance, if any.
-pub(crate) fn running<'a>(
+pub(crate) fn reported_guest<'a>(
     facts: &'a Facts,
     instance: &Instance,
     node: &Node,
 ) -> Result<Option<&'a GuestReport>, Fault> {
-    need(facts, node, &guest_question(instance)).map(Option::as_ref)
+    require_answer(facts, node, &typed_guest_query(instance)).map(Option::as_ref)
 }
 
 /// Checks that the reported guest is older than epoch `next`; otherwise the node would reject the
 /// start.
-pub(crate) fn not_newer(
+pub(crate) fn check_not_newer(
     report: Option<&GuestReport>,
     instance: &Instance,
     node: &Node,
     next: RunEpoch,
 ) -> Result<(), Fault> {
     match report {
-        Some(report) if report.epoch >= next => Err(other_start(report, instance, node)),
+        Some(report) if report.epoch >= next => Err(epoch_mismatch(report, instance, node)),
         _ => Ok(()),
     }
 }
 
 /// The error for a guest whose epoch differs from the last recorded start.
-pub(crate) fn other_start(report: &GuestReport, instance: &Instance, node: &Node) -> Fault {
+pub(crate) fn epoch_mismatch(report: &GuestReport, instance: &Instance, node: &Node) -> Fault {
     let text = format!(
         "node {} runs a guest of instance {} from another start (epoch {}, the last one is {}); \
          stop it first",
@@ -252,12 +252,12 @@ pub(crate) fn all_queries(
     instance: &Instance,
 ) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
     let on_primary = (primary(state, instance)?.uuid, guest_query(instance));
-    Ok(elsewhere_queries(state, instance).chain([on_primary]).collect())
+    Ok(other_node_queries(state, instance).chain([on_primary]).collect())
 }
 
 /// Queries the other nodes that may have a guest of the instance: the secondary node, a migration
 /// target, former nodes that could not stop their guest, and all nodes that share its disks.
-pub(crate) fn elsewhere_queries(
+pub(crate) fn other_node_queries(
     state: &ClusterState,
     instance: &Instance,
 ) -> impl Iterator<Item = (NodeUuid, FactQuery)> + use<> {
@@ -275,34 +275,45 @@ pub(crate) fn elsewhere_queries(
 
 /// A guest of the instance on a node other than its primary node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Stray {
+pub(crate) struct StrayGuest {
     node: NodeUuid,
-    name: NodeName,
+    node_name: NodeName,
     epoch: RunEpoch,
     /// Whether it is running, and not just a remnant of a migration.
-    executes: bool,
+    is_running: bool,
     /// Whether it is the source of a post-copy migration, from which the guest still fetches
     /// memory.
-    pub(crate) is_leaving: bool,
+    pub(crate) is_postcopy_source: bool,
     /// Whether it is what a finished migration left behind. It can never run again.
     is_leftover: bool,
 }
 
 /// Returns the guests that other nodes reported. Nodes that did not respond are skipped.
-pub(crate) fn strays(state: &ClusterState, facts: &Facts, instance: &Instance) -> Vec<Stray> {
-    let query = guest_question(instance);
+pub(crate) fn stray_guests(
+    state: &ClusterState,
+    facts: &Facts,
+    instance: &Instance,
+) -> Vec<StrayGuest> {
+    let query = typed_guest_query(instance);
     let stray = |(node, _)| {
         let report = facts.answer(node, &query)?.as_ref()?;
-        let name = state.nodes.get(&node)?.name.clone();
-        let executes = report.state == GuestState::Running;
-        let is_leaving = report.state == GuestState::Leaving;
-        let is_lost = is_leaving && facts.answer(instance.primary, &query) == Some(&None);
+        let node_name = state.nodes.get(&node)?.name.clone();
+        let is_running = report.state == GuestState::Running;
+        let is_postcopy_source = report.state == GuestState::Leaving;
+        let is_lost = is_postcopy_source && facts.answer(instance.primary, &query) == Some(&None);
         let is_leftover =
             (report.state == GuestState::Moved || is_lost) && report.epoch < instance.run_epoch;
-        Some(Stray { node, name, epoch: report.epoch, executes, is_leaving, is_leftover })
-            .filter(|_| report.state != GuestState::Shutdown)
+        Some(StrayGuest {
+            node,
+            node_name,
+            epoch: report.epoch,
+            is_running,
+            is_postcopy_source,
+            is_leftover,
+        })
+        .filter(|_| report.state != GuestState::Shutdown)
     };
-    elsewhere_queries(state, instance).filter_map(stray).collect()
+    other_node_queries(state, instance).filter_map(stray).collect()
 }
 
 /// The target node of an unfinished migration, if the guest may be running there. With local disks,
@@ -315,13 +326,13 @@ fn migration_target<'a>(state: &'a ClusterState, instance: &Instance) -> Option<
 
 /// Checks that the target of an unfinished migration responds, because it may be running the guest.
 /// Only marking the node offline confirms that it runs nothing.
-fn migration_target_answers(
+fn check_migration_target_responds(
     state: &ClusterState,
     facts: &Facts,
     instance: &Instance,
 ) -> Result<(), Fault> {
     let Some(target) = migration_target(state, instance) else { return Ok(()) };
-    if facts.answer(target.uuid, &guest_question(instance)).is_some() {
+    if facts.answer(target.uuid, &typed_guest_query(instance)).is_some() {
         return Ok(());
     }
     let name = &instance.name;
@@ -336,21 +347,22 @@ fn migration_target_answers(
 }
 
 /// Checks that the guest does not run on another node, except on `target`.
-pub(crate) fn not_elsewhere(
+pub(crate) fn check_not_running_elsewhere(
     state: &ClusterState,
     facts: &Facts,
     instance: &Instance,
     target: Option<NodeUuid>,
 ) -> Result<(), Fault> {
-    migration_target_answers(state, facts, instance)?;
-    let mut strays = strays(state, facts, instance).into_iter().filter(|stray| !stray.is_leftover);
-    let Some(Stray { node, name: node_name, is_leaving, .. }) =
+    check_migration_target_responds(state, facts, instance)?;
+    let mut strays =
+        stray_guests(state, facts, instance).into_iter().filter(|stray| !stray.is_leftover);
+    let Some(StrayGuest { node, node_name, is_postcopy_source, .. }) =
         strays.find(|stray| Some(stray.node) != target)
     else {
         return Ok(());
     };
     let name = &instance.name;
-    let text = if is_leaving {
+    let text = if is_postcopy_source {
         format!(
             "a part of the memory of instance {name} is still on node {node_name}; `gnt-instance \
              migrate --cleanup {name}` fetches it, `gnt-instance shutdown {name}` discards it"
@@ -378,12 +390,12 @@ pub(crate) fn not_elsewhere(
 
 /// The step that records a stray guest's epoch if it is newer than the recorded one, so that no
 /// other start reuses it.
-pub(crate) fn note_stray(instance: &Instance, stray: &Stray) -> Option<Step> {
+pub(crate) fn record_stray_step(instance: &Instance, stray: &StrayGuest) -> Option<Step> {
     let change = InstanceChange::Start { epoch: stray.epoch, remember: false };
     // The instance may just have been marked as down.
     let delta = ConfigDelta::InstanceChange { instance: instance.uuid, expected: None, change };
     (stray.epoch > instance.run_epoch).then(|| {
-        Step::new(format!("record the run on node {}", stray.name), StepAction::change(delta))
+        Step::new(format!("record the run on node {}", stray.node_name), StepAction::change(delta))
     })
 }
 
@@ -394,35 +406,36 @@ pub(crate) fn stop_leftovers(
     facts: &Facts,
     instance: &Instance,
 ) -> Vec<Step> {
-    let leftovers = strays(state, facts, instance).into_iter().filter(|stray| stray.is_leftover);
+    let leftovers =
+        stray_guests(state, facts, instance).into_iter().filter(|stray| stray.is_leftover);
     leftovers.map(|stray| stop_stray(instance, &stray, Millis(0))).collect()
 }
 
 /// The step that stops a guest on another node.
-pub(crate) fn stop_stray(instance: &Instance, stray: &Stray, timeout: Millis) -> Step {
+pub(crate) fn stop_stray(instance: &Instance, stray: &StrayGuest, timeout: Millis) -> Step {
     let stop = InstanceStop {
         instance: instance.uuid,
         hypervisor: instance.hypervisor(),
         // A guest that is not running cannot react to a shutdown request.
-        timeout: if stray.executes { timeout } else { Millis(0) },
+        timeout: if stray.is_running { timeout } else { Millis(0) },
         epoch: Some(stray.epoch),
         disks: instance.volumes(stray.node),
     };
-    let name = format!("stop instance {} on node {}", instance.name, stray.name);
+    let name = format!("stop instance {} on node {}", instance.name, stray.node_name);
     Step::new(name, StepAction::call(stray.node, stop))
 }
 
 /// Converts a parameter error into a `WrongInput` fault.
-pub(crate) fn refused(error: &ParamError) -> Fault {
+pub(crate) fn param_fault(error: &ParamError) -> Fault {
     Fault::new(FaultCode::WrongInput, error.to_string())
 }
 
 /// Checks that an instance's effective parameters are consistent.
 pub(crate) fn check_parameters(cluster: &Cluster, instance: &Instance) -> Result<(), Fault> {
-    let beparams = instance.beparams.over(&cluster.beparams);
+    let beparams = instance.beparams.apply_to(&cluster.beparams);
     let hvparams = cluster.hvparams_of(instance);
-    hvparams.check(beparams.vcpus).map_err(|error| refused(&error))?;
-    hvparams.kind().check_disks(instance.disks.len()).map_err(|error| refused(&error))?;
+    hvparams.check(beparams.vcpus).map_err(|error| param_fault(&error))?;
+    hvparams.kind().check_disks(instance.disks.len()).map_err(|error| param_fault(&error))?;
     firmware::check(instance, &hvparams)?;
     super::parameters::check_modes(instance)?;
     beparams.check_memory_range().map_err(|MemoryRangeError { minmem, maxmem }| {
@@ -435,7 +448,7 @@ pub(crate) fn check_parameters(cluster: &Cluster, instance: &Instance) -> Result
 }
 
 /// Checks that the instance is not marked offline.
-pub(crate) fn not_offline(instance: &Instance) -> Result<(), Fault> {
+pub(crate) fn check_not_offline(instance: &Instance) -> Result<(), Fault> {
     if instance.admin_state == AdminState::Offline {
         let text = format!("instance {} is marked offline", instance.name);
         return Err(Fault::new(FaultCode::WrongState, text));
@@ -444,7 +457,11 @@ pub(crate) fn not_offline(instance: &Instance) -> Result<(), Fault> {
 }
 
 /// The action that changes an instance, provided that it still has this serial number.
-pub(crate) fn change(instance: InstanceUuid, serial: Serial, change: InstanceChange) -> StepAction {
+pub(crate) fn change_action(
+    instance: InstanceUuid,
+    serial: Serial,
+    change: InstanceChange,
+) -> StepAction {
     StepAction::change(ConfigDelta::InstanceChange { instance, expected: Some(serial), change })
 }
 
@@ -464,7 +481,7 @@ pub(crate) fn start_step(spec: &GuestSpec, node: &Node, paused: bool) -> Step {
 
 /// The step that resumes an existing guest. A failure leaves the guest unchanged, so the step has
 /// no rollback.
-pub(crate) fn continue_step(spec: &GuestSpec, node: &Node) -> Step {
+pub(crate) fn resume_step(spec: &GuestSpec, node: &Node) -> Step {
     let start = InstanceStart { spec: spec.clone(), paused: false };
     Step::new(format!("resume instance {}", spec.name), StepAction::call(node.uuid, start))
 }
@@ -483,7 +500,9 @@ pub(crate) fn clean_up_steps(spec: &GuestSpec, node: &Node) -> Vec<Step> {
         format!("clean up after instance {}", spec.name),
         StepAction::call(node.uuid, stop),
     );
-    iter::once(stop).chain(Replicas::among(spec.disks.clone(), node.uuid).use_alone()).collect()
+    iter::once(stop)
+        .chain(Replicas::from_volumes(spec.disks.clone(), node.uuid).single_primary_steps())
+        .collect()
 }
 
 /// The step that stops a guest.
@@ -492,7 +511,7 @@ pub(crate) fn stop_step(instance: &Instance, timeout: Millis, may_fail: bool) ->
 }
 
 /// The step that stops a guest but keeps its disks active, for a restart on the same node.
-pub(crate) fn stop_with_disks_step(instance: &Instance, timeout: Millis) -> Step {
+pub(crate) fn stop_keeping_disks_step(instance: &Instance, timeout: Millis) -> Step {
     stop(instance, timeout, Vec::new())
 }
 
@@ -513,12 +532,12 @@ pub(crate) fn mark_down_step(instance: &Instance) -> Step {
         expected: None,
         change: InstanceChange::AdminState(AdminState::Up),
     };
-    Step::new("mark instance as down", change(instance.uuid, instance.serial, down))
+    Step::new("mark instance as down", change_action(instance.uuid, instance.serial, down))
         .undone_if_canceled(StepAction::change(up))
 }
 
 /// The job log line for copying an image, in Ganeti's wording.
-pub(crate) fn imaging(instance: &Instance, node: &Node, disk: &Disk) -> String {
+pub(crate) fn imaging_message(instance: &Instance, node: &Node, disk: &Disk) -> String {
     format!(
         " - INFO: Imaging disk '{}' for instance '{}' on node '{}'",
         disk.index, instance.name, node.name
@@ -543,7 +562,7 @@ pub(crate) fn check_timeout(timeout: Millis) -> Result<(), Fault> {
 }
 
 /// Derives a UUID from the facts, so that repeating a check gives the same plan.
-pub(crate) fn derived(facts: &Facts, purpose: &str, index: u32) -> Uuid {
+pub(crate) fn derive_uuid(facts: &Facts, purpose: &str, index: u32) -> Uuid {
     let mut hasher = Sha256::new();
     hasher.update(facts.seed.map(u64::to_be_bytes).as_flattened());
     hasher.update(facts.now.0.to_be_bytes());

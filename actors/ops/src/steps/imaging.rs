@@ -14,22 +14,22 @@ use gantry_model::rpc::facts::{Facts, TypedQuery};
 use serde::{Deserialize, Serialize};
 
 use crate::steps::guest;
-use crate::steps::os_parameters::{OS_IMAGE, cloud_init, not_hidden};
-use crate::{need, some_names, wrong_input, wrong_state};
+use crate::steps::os_parameters::{OS_IMAGE, cloud_init, private_parameter_error};
+use crate::{format_names, require_answer, wrong_input, wrong_state};
 
 /// The maximum number of nodes to try for a copy. Each node that is down costs five seconds.
 const SOURCES_MAX: usize = 8;
 
 #[derive(Serialize, Deserialize)]
-pub(crate) enum Imaging {
+pub(crate) enum InstallImage {
     File(String),
     /// A cluster image, with the steps that fetch it to the node.
     Stored(ImageUuid, Vec<Step>),
 }
 
-impl Imaging {
+impl InstallImage {
     /// Selects the image, if any. `instance` has the OS and the parameters of the installation.
-    pub(crate) fn of(
+    pub(crate) fn select(
         state: &ClusterState,
         facts: &Facts,
         instance: &Instance,
@@ -44,18 +44,18 @@ impl Imaging {
             (None, Some(url)) if is_download(url) => return Ok(Some(Self::File(url.clone()))),
             (None, Some(path)) => (
                 path.as_str(),
-                *need(facts, node, &TypedQuery::image(path))?,
+                *require_answer(facts, node, &TypedQuery::image(path))?,
                 Self::File(path.clone()),
             ),
             (Some(name), _) => {
                 if let Some(parameter) = secret.names().next() {
-                    return Err(not_hidden(parameter));
+                    return Err(private_parameter_error(parameter));
                 }
                 let image = find_image(guest::cluster(state)?, name)?;
                 (
                     name,
                     image.content.size,
-                    Self::Stored(image.uuid, fetch(state, image, instance, node)?),
+                    Self::Stored(image.uuid, fetch_steps(state, image, instance, node)?),
                 )
             }
         };
@@ -68,7 +68,7 @@ impl Imaging {
     }
 
     /// The steps to run before the image is written.
-    pub(crate) fn preparations(&self) -> Vec<Step> {
+    pub(crate) fn preparation_steps(&self) -> Vec<Step> {
         match self {
             Self::File(_) => Vec::new(),
             Self::Stored(_, steps) => steps.clone(),
@@ -77,7 +77,7 @@ impl Imaging {
 
     /// The step that downloads an image given by URL, so that a failed download leaves the disk
     /// untouched.
-    pub(crate) fn prefetch(&self, node: NodeUuid, disk: &Volume) -> Option<Step> {
+    pub(crate) fn prefetch_step(&self, node: NodeUuid, disk: &Volume) -> Option<Step> {
         let Self::File(url) = self else { return None };
         let action = ImageAction::Prefetch {
             url: url.clone(),
@@ -88,7 +88,7 @@ impl Imaging {
         is_download(url).then(|| Step::new("download the image", StepAction::call(node, call)))
     }
 
-    pub(crate) fn write(&self, node: NodeUuid, disk: Volume) -> Step {
+    pub(crate) fn write_step(&self, node: NodeUuid, disk: Volume) -> Step {
         let act = match self {
             Self::File(path) => {
                 StepAction::call(node, DiskWriteImage { disk, image: path.clone() })
@@ -104,7 +104,7 @@ impl Imaging {
 
 /// The steps that fetch an image to the node. They also run if the node should have a copy, because
 /// it may have lost it. The copy stays if the job fails.
-fn fetch(
+fn fetch_steps(
     state: &ClusterState,
     image: &Image,
     instance: &Instance,
@@ -120,7 +120,7 @@ fn fetch(
     let (offline, mut online): (Vec<_>, Vec<_>) = others.partition(|other| other.offline);
     if online.is_empty() && !has_copy {
         return Err(wrong_state(
-            match some_names(offline.iter().map(|other| other.name.as_str())) {
+            match format_names(offline.iter().map(|other| other.name.as_str())) {
                 Some(names) => format!("all nodes that have image {name} are offline: {names}"),
                 None => format!("no node has image {name} any more; remove it and add it again"),
             },
@@ -157,7 +157,7 @@ fn fetch(
 pub(crate) fn find_image<'a>(cluster: &'a Cluster, name: &str) -> Result<&'a Image, Fault> {
     let found = cluster.images.iter().find(|image| image.name.as_str() == name);
     found.ok_or_else(|| {
-        let known = some_names(cluster.images.iter().map(|image| image.name.as_str()));
+        let known = format_names(cluster.images.iter().map(|image| image.name.as_str()));
         let hint =
             known.map_or("`gnt-image add` adds one".into(), |names| format!("there are {names}"));
         Fault::new(FaultCode::UnknownEntity, format!("image {name:?} does not exist; {hint}"))

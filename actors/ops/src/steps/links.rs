@@ -16,7 +16,7 @@ use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::units::MiB;
 
 use super::guest;
-use crate::need;
+use crate::require_answer;
 
 /// The free ports in Ganeti's range. The starting point is derived from the facts, so that
 /// concurrent jobs rarely select the same port.
@@ -25,7 +25,7 @@ pub(crate) fn free_ports<'a>(
     facts: &Facts,
 ) -> impl Iterator<Item = u16> + use<'a> {
     let n_ports = PORT_LAST - PORT_FIRST + 1;
-    let bytes = guest::derived(facts, "network port", 0).into_bytes();
+    let bytes = guest::derive_uuid(facts, "network port", 0).into_bytes();
     let begin = u16::from_be_bytes([bytes[0], bytes[1]]) % n_ports;
     let ports = (0..n_ports).map(move |step| PORT_FIRST + (begin + step) % n_ports);
     ports.filter(|port| !state.network_ports.contains_key(port))
@@ -33,7 +33,7 @@ pub(crate) fn free_ports<'a>(
 
 /// Assigns a port and a new secret to each link without a port, and updates the addresses of all
 /// links. A link that had a port before keeps its minor.
-pub(crate) fn wire(
+pub(crate) fn assign_links(
     state: &ClusterState,
     facts: &Facts,
     instance: &mut Instance,
@@ -51,7 +51,8 @@ pub(crate) fn wire(
         if link.salt.0.is_empty() {
             link.minor = link.port - PORT_FIRST;
         }
-        link.salt = SharedSecret(guest::derived(facts, "secret", disk.index).simple().to_string());
+        link.salt =
+            SharedSecret(guest::derive_uuid(facts, "secret", disk.index).simple().to_string());
     }
     state.refresh_links(instance);
     Ok(())
@@ -59,7 +60,7 @@ pub(crate) fn wire(
 
 /// The step that reserves the ports of `disks` that `old` does not use yet. The nodes use the ports
 /// long before the disks are in the configuration.
-pub(crate) fn reserve<'a>(
+pub(crate) fn reserve_ports_step<'a>(
     instance: &Instance,
     disks: impl Iterator<Item = &'a Disk>,
     old: Option<&Instance>,
@@ -78,7 +79,7 @@ pub(crate) fn reserve<'a>(
 }
 
 /// The error for disks that do not fit into a node's storage pool.
-pub(crate) fn no_room(
+pub(crate) fn no_space_error(
     template: DiskTemplate,
     pool: &str,
     node: &NodeName,
@@ -94,10 +95,10 @@ pub(crate) fn no_room(
 }
 
 /// The space that disks need in each storage pool of one node.
-pub(crate) struct Space(BTreeMap<(DiskTemplate, String), MiB>);
+pub(crate) struct RequiredSpace(BTreeMap<(DiskTemplate, String), MiB>);
 
-impl Space {
-    pub(crate) fn of<'a>(disks: impl IntoIterator<Item = &'a Disk>) -> Self {
+impl RequiredSpace {
+    pub(crate) fn for_disks<'a>(disks: impl IntoIterator<Item = &'a Disk>) -> Self {
         let mut space = BTreeMap::new();
         for disk in
             disks.into_iter().filter(|disk| disk.template().rules().kind != DiskKind::Record)
@@ -118,9 +119,9 @@ impl Space {
 
     pub(crate) fn check(&self, facts: &Facts, node: &Node) -> Result<(), Fault> {
         for ((template, pool), needed) in &self.0 {
-            let free = need(facts, node, &TypedQuery::free_space(*template, pool))?;
+            let free = require_answer(facts, node, &TypedQuery::free_space(*template, pool))?;
             if free < needed {
-                return Err(no_room(*template, pool, &node.name, *needed, *free));
+                return Err(no_space_error(*template, pool, &node.name, *needed, *free));
             }
         }
         Ok(())

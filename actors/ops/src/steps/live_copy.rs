@@ -7,7 +7,7 @@ use gantry_model::units::Millis;
 
 /// An instance with the disks that its guest uses (`old`) and with their copies (`new`).
 #[derive(Clone, Copy)]
-pub(crate) struct Copies<'a> {
+pub(crate) struct LiveCopy<'a> {
     pub(crate) old: &'a Instance,
     pub(crate) new: &'a Instance,
 }
@@ -23,7 +23,7 @@ pub(crate) fn report_after(n_reports: usize) -> Millis {
     }
 }
 
-impl Copies<'_> {
+impl LiveCopy<'_> {
     pub(crate) fn call(self, stage: CopyStage) -> StepAction {
         let Self { old, new } = self;
         let node = if stage == CopyStage::Arrive { new.primary } else { old.primary };
@@ -35,7 +35,7 @@ impl Copies<'_> {
     }
 
     /// The steps that copy the disks until they are in sync, and then verify the copies.
-    pub(crate) fn run(self, to: Option<&CopyDestination>, done: &[StepRecord]) -> Vec<Step> {
+    pub(crate) fn steps(self, to: Option<&CopyDestination>, done: &[StepRecord]) -> Vec<Step> {
         let copy = |n_reports| {
             let stage = CopyStage::Run { to: to.cloned(), report_after: report_after(n_reports) };
             Step::new("copy the disks of the running guest", self.call(stage))

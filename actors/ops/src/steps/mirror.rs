@@ -39,12 +39,12 @@ pub(crate) struct Replicas {
 }
 
 impl Replicas {
-    pub(crate) fn of(instance: &Instance, node: NodeUuid) -> Self {
-        Self::among(instance.volumes(node), node)
+    pub(crate) fn on_node(instance: &Instance, node: NodeUuid) -> Self {
+        Self::from_volumes(instance.volumes(node), node)
     }
 
     /// Leaves out the volumes that are not replicated.
-    pub(crate) fn among(mut volumes: Vec<Volume>, node: NodeUuid) -> Self {
+    pub(crate) fn from_volumes(mut volumes: Vec<Volume>, node: NodeUuid) -> Self {
         volumes.retain(|volume| volume.replica.is_some());
         Self { node, volumes }
     }
@@ -80,7 +80,7 @@ impl Replicas {
 
     /// Checks that these replicas may replace lost ones. An inactive replica may not: it would
     /// report itself as up to date once activated, however many writes it has missed.
-    pub(crate) fn check_can_succeed(self, facts: &Facts, instance: &Instance) -> Result<(), Fault> {
+    pub(crate) fn check_can_replace(self, facts: &Facts, instance: &Instance) -> Result<(), Fault> {
         let Some(index) = self.inactive(facts).indexes().first().copied() else { return Ok(()) };
         let text = format!(
             "disk {index} is lost on the primary node, and its replica is not running, so it may \
@@ -92,7 +92,7 @@ impl Replicas {
     }
 
     /// The steps that make the replicas secondary. Nothing else does that after a node reboot.
-    pub(crate) fn follow(&self) -> Vec<Step> {
+    pub(crate) fn demote_steps(&self) -> Vec<Step> {
         let step = |disk: &Volume| {
             let name = format!("make the replica of disk {} secondary", disk.index);
             Step::new(name, set_role(self.node, disk, MirrorRole::Secondary))
@@ -101,7 +101,7 @@ impl Replicas {
     }
 
     /// The steps that end the dual-primary mode of a migration.
-    pub(crate) fn use_alone(&self) -> Vec<Step> {
+    pub(crate) fn single_primary_steps(&self) -> Vec<Step> {
         let step = |disk: &Volume| {
             let name = format!("use disk {} on one node only", disk.index);
             Step::new(name, set_role(self.node, disk, MirrorRole::Primary))
@@ -121,7 +121,7 @@ impl Replicas {
     /// The steps that wait for a full resync, which can take hours. They log the progress and
     /// release the node locks. Each report uses one of
     /// [`STEPS_MAX`](gantry_model::jobs::steps::STEPS_MAX) steps, so the interval grows.
-    pub(crate) fn await_copy(&self, instance: &Instance, done: &[StepRecord]) -> Vec<Step> {
+    pub(crate) fn await_full_sync(&self, instance: &Instance, done: &[StepRecord]) -> Vec<Step> {
         let mut steps = Vec::new();
         for disk in self.iter() {
             let is_report = |record: &&StepRecord| {
@@ -152,7 +152,7 @@ impl Replicas {
     }
 
     /// The steps that apply `change` to each replica.
-    pub(crate) fn change(&self, change: &ReplicaChange) -> Vec<Step> {
+    pub(crate) fn change_steps(&self, change: &ReplicaChange) -> Vec<Step> {
         let verb = match change {
             ReplicaChange::Connect => "connect",
             ReplicaChange::Verify => "check",
@@ -188,7 +188,7 @@ impl Replicas {
     }
 
     /// Keeps the replicas whose peers report that they are primary and write without them.
-    pub(crate) fn left_behind(mut self, peers: &Self, facts: &Facts) -> Self {
+    pub(crate) fn behind_peers(mut self, peers: &Self, facts: &Facts) -> Self {
         let writes_alone = |peer: &Volume| {
             let state = facts.answer(peers.node, &TypedQuery::mirror(peer.clone()));
             let in_use =
@@ -202,7 +202,7 @@ impl Replicas {
     }
 
     /// The deltas that apply `update` to the recorded state of each replica.
-    pub(crate) fn record(&self, update: &ReplicaUpdate) -> Vec<ConfigDelta> {
+    pub(crate) fn update_deltas(&self, update: &ReplicaUpdate) -> Vec<ConfigDelta> {
         self.iter()
             .map(|disk| ConfigDelta::Replicas { disk: disk.uuid, update: update.clone() })
             .collect()
@@ -210,22 +210,22 @@ impl Replicas {
 
     /// The deltas that allow the replicas to write without their peers. The state machine rejects
     /// them for stale replicas.
-    pub(crate) fn take_over(&self, handover: Handover) -> Vec<ConfigDelta> {
-        self.record(&ReplicaUpdate::HandOver { node: self.node, handover })
+    pub(crate) fn handover_deltas(&self, handover: Handover) -> Vec<ConfigDelta> {
+        self.update_deltas(&ReplicaUpdate::HandOver { node: self.node, handover })
     }
 
-    /// The step that applies [`Self::take_over`], if there are any replicas.
-    pub(crate) fn take_over_step(&self, handover: Handover) -> Option<Step> {
+    /// The step that applies [`Self::handover_deltas`], if there are any replicas.
+    pub(crate) fn handover_step(&self, handover: Handover) -> Option<Step> {
         let step = Step::new(
             "record which replicas are written",
-            StepAction::Config(self.take_over(handover)),
+            StepAction::Config(self.handover_deltas(handover)),
         );
         (!self.volumes.is_empty()).then_some(step)
     }
 
     /// The steps that make the replicas primary even if they are outdated. The node rejects an
     /// inconsistent replica.
-    pub(crate) fn force(&self) -> Vec<Step> {
+    pub(crate) fn force_primary_steps(&self) -> Vec<Step> {
         let step = |disk: &Volume| {
             let call = DiskSetRole { disk: disk.clone(), role: MirrorRole::Primary, force: true };
             Step::new(
@@ -239,12 +239,12 @@ impl Replicas {
 
     /// The step to run after a resync from these replicas: only their node can report that the
     /// peers have caught up.
-    pub(crate) fn report(&self) -> Option<Step> {
+    pub(crate) fn report_step(&self) -> Option<Step> {
         (!self.volumes.is_empty()).then(|| report_step(self.node))
     }
 
     /// Wraps `writes` in steps that make the replicas primary before and secondary afterwards.
-    pub(crate) fn written(&self, writes: Vec<Step>) -> Vec<Step> {
+    pub(crate) fn while_primary(&self, writes: Vec<Step>) -> Vec<Step> {
         if writes.is_empty() {
             return writes;
         }
@@ -261,7 +261,7 @@ impl Replicas {
 
 /// The step that removes a volume that is no longer in the configuration. If it fails, the warning
 /// shows the disk's UUID, which is part of the volume's name in every storage backend.
-pub(crate) fn discard(what: &str, node: NodeUuid, disk: Volume) -> Step {
+pub(crate) fn discard_step(what: &str, node: NodeUuid, disk: Volume) -> Step {
     let name = format!("remove {what} {} ({})", disk.index, disk.uuid);
     Step::new(name, StepAction::call(node, DiskRemove { disk })).may_fail()
 }

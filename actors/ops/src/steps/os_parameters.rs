@@ -40,7 +40,7 @@ pub(crate) fn cloud_init(
     Ok(seed.map(Box::new))
 }
 
-pub(crate) fn not_hidden(name: &str) -> Fault {
+pub(crate) fn private_parameter_error(name: &str) -> Fault {
     wrong_input(format!(
         "OS parameter {name}: the parameters of an image cannot be private or secret"
     ))
@@ -48,7 +48,7 @@ pub(crate) fn not_hidden(name: &str) -> Fault {
 
 /// The instance's private OS parameters, merged over the cluster's private defaults. A public
 /// parameter of the instance also overrides a private default.
-pub(crate) fn private(state: &ClusterState, instance: &Instance) -> PrivateParams {
+pub(crate) fn private_parameters(state: &ClusterState, instance: &Instance) -> PrivateParams {
     let levels = [base_os_name(&instance.os), &instance.os].map(|os| state.os_private.get(os));
     let defaults = levels
         .into_iter()
@@ -68,7 +68,7 @@ pub(crate) fn metadata(
         return Ok(None);
     }
     let os = instance.os.clone();
-    let private = private(state, instance);
+    let private = private_parameters(state, instance);
     let public = guest::cluster(state)?.settings.os.effective_parameters(&os, &instance.osparams);
     Ok(Some(Box::new(Metadata { os, public, private })))
 }

@@ -15,9 +15,9 @@ use gantry_model::params::{
     ParamError,
 };
 
-use crate::{some_names, wrong_input};
+use crate::{format_names, wrong_input};
 
-type Plain = BTreeMap<String, String>;
+type RawParams = BTreeMap<String, String>;
 
 /// The effective hypervisor parameters of a new instance with these overrides.
 pub(crate) fn hvparams(
@@ -25,7 +25,7 @@ pub(crate) fn hvparams(
     overrides: &HvOverrides,
     cluster: &Cluster,
 ) -> HvParams {
-    overrides.over(&cluster.hypervisor_defaults(op.os_type.as_deref().unwrap_or_default()))
+    overrides.apply_to(&cluster.hypervisor_defaults(op.os_type.as_deref().unwrap_or_default()))
 }
 
 /// Checks that the hypervisor supports the access mode of each disk.
@@ -63,10 +63,10 @@ pub(crate) fn change_hvparam(
 }
 
 /// Applies changes to one parameter set. `overrides` is `None` for a template without parameters.
-fn change(
+fn apply_changes(
     field: &str,
     overrides: Option<&mut dyn InheritedOverrides>,
-    changes: &Plain,
+    changes: &RawParams,
 ) -> Result<(), Fault> {
     let specs = overrides.as_ref().map_or(&[][..], |overrides| overrides.specs());
     let changed = match (overrides, changes.keys().next()) {
@@ -77,7 +77,7 @@ fn change(
     changed.map_err(|error| match error {
         InheritedError::Invalid { .. } => wrong_input(format!("{field}: {error}")),
         InheritedError::Unknown { .. } => {
-            let known = some_names(specs.iter().map(|spec| spec.name));
+            let known = format_names(specs.iter().map(|spec| spec.name));
             let known = known.as_deref().unwrap_or("none");
             wrong_input(format!("{field}: {error}; there are {known}"))
         }
@@ -86,24 +86,24 @@ fn change(
 
 pub(crate) fn change_ndparams(
     overrides: &mut NodeOverrides,
-    changes: Option<&Plain>,
+    changes: Option<&RawParams>,
 ) -> Result<(), Fault> {
     let Some(changes) = changes else { return Ok(()) };
-    change("ndparams", Some(overrides), changes)
+    apply_changes("ndparams", Some(overrides), changes)
 }
 
 pub(crate) fn change_diskparams(
     overrides: &mut DiskOverrides,
-    changes: Option<&BTreeMap<String, Plain>>,
+    changes: Option<&BTreeMap<String, RawParams>>,
 ) -> Result<(), Fault> {
     for (template, changes) in changes.into_iter().flatten() {
         if disk_parameters_of(template).is_none() {
             let known =
-                some_names(DISK_PARAMETERS.iter().map(|(name, _)| name)).unwrap_or_default();
+                format_names(DISK_PARAMETERS.iter().map(|(name, _)| name)).unwrap_or_default();
             let text = format!("diskparams: unknown disk template {template:?}; there are {known}");
             return Err(wrong_input(text));
         }
-        change(&format!("diskparams of {template}"), overrides.get_mut(template), changes)?;
+        apply_changes(&format!("diskparams of {template}"), overrides.get_mut(template), changes)?;
     }
     Ok(())
 }
@@ -138,7 +138,7 @@ pub(crate) fn change_states(
 pub(crate) fn check_templates(cluster: &Cluster, allowed: &[DiskTemplate]) -> Result<(), Fault> {
     let disabled =
         allowed.iter().filter(|template| !cluster.enabled_disk_templates.contains(template));
-    let Some(disabled) = some_names(disabled) else { return Ok(()) };
+    let Some(disabled) = format_names(disabled) else { return Ok(()) };
     Err(wrong_input(format!(
         "The following disk templates are allowed by the ipolicy, but not enabled on the cluster: \
          {disabled}"

@@ -5,7 +5,7 @@ use gantry_model::config::{Cluster, Defaults, Instance, InstancePolicy, Instance
 use gantry_model::errors::{Fault, FaultCode};
 
 use crate::steps::guest;
-use crate::{some_names, wrong_state};
+use crate::{format_names, wrong_state};
 
 /// Checks an instance against the policy of the group in `defaults`.
 pub(crate) fn check_policy(defaults: Defaults<'_>, instance: &Instance) -> Result<(), Fault> {
@@ -38,13 +38,10 @@ pub(crate) fn check_change(
     if found.is_empty() {
         return Ok(None);
     }
-    refuse_or_warn(
-        format!("the instance policy does not allow this: {}", found.join(", ")),
-        ignored,
-    )
+    fail_or_warn(format!("the instance policy does not allow this: {}", found.join(", ")), ignored)
 }
 
-fn refuse_or_warn(text: String, ignored: bool) -> Result<Option<String>, Fault> {
+fn fail_or_warn(text: String, ignored: bool) -> Result<Option<String>, Fault> {
     if ignored {
         Ok(Some(format!(" - WARNING: {text}")))
     } else {
@@ -71,7 +68,7 @@ pub(crate) fn check_networks(
 }
 
 /// A warning that names the instances that only the new policy forbids. They are not changed.
-pub(crate) fn newly_violating<'a>(
+pub(crate) fn new_violations_warning<'a>(
     instances: impl Iterator<Item = (&'a Instance, &'a InstancePolicy, &'a InstancePolicy)>,
     cluster: &Cluster,
 ) -> Option<String> {
@@ -79,7 +76,7 @@ pub(crate) fn newly_violating<'a>(
     let found = instances.filter(|(instance, old, new)| {
         old != new && violates(new, instance) && !violates(old, instance)
     });
-    let names = some_names(found.map(|(instance, ..)| &instance.name))?;
+    let names = format_names(found.map(|(instance, ..)| &instance.name))?;
     Some(format!(
         " - WARNING: After the ipolicy change the following instances violate them: {names}"
     ))
@@ -109,7 +106,7 @@ pub(crate) fn check_new_group(
         group_name(defaults),
         found.join(", ")
     );
-    refuse_or_warn(text, ignored)
+    fail_or_warn(text, ignored)
 }
 
 /// Lists the ways in which an instance violates a policy.
@@ -146,27 +143,27 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::rig::Rig;
+    use crate::rig::Fixture;
     use crate::samples::{create, failover, migrate, with_mirrored};
 
     // covers: P2 P6 P7
     #[test]
     fn policy_violation_is_rejected_unless_ignored() {
-        let mut fixture = Rig::new();
+        let mut fixture = Fixture::new();
         let cluster = Arc::make_mut(fixture.state.cluster.as_mut().expect("there is one"));
         cluster.policy = InstancePolicy::new(vec![DiskTemplate::Diskless]);
         let text = "Instance allocation to group default violates policy: Disk template file is \
                     not allowed (allowed templates: diskless), nic-count value 0 is not in range \
                     [1, 8], disk-size/1 value 512 is not in range [1024, 1048576]"
             .to_owned();
-        assert_eq!(fixture.refusal(create()), (FaultCode::PolicyViolation, text));
+        assert_eq!(fixture.check_error(create()), (FaultCode::PolicyViolation, text));
         fixture.run(InstanceCreate { ignore_ipolicy: true, ..create() });
     }
 
     // covers: D103
     #[test]
     fn the_spindles_of_all_disks_count_instead_of_the_estimate() {
-        let mut fixture = Rig::new();
+        let mut fixture = Fixture::new();
         fixture.run(create());
         let mut instance =
             Instance::clone(fixture.state.instances.values().next().expect("created"));
@@ -199,7 +196,7 @@ mod tests {
         }
         fixture.change_node(3, |node| node.group = GroupUuid(Uuid::from_u128(7)));
         for op in [OpCode::from(failover()), migrate().into()] {
-            let text = fixture.refusal(op).1;
+            let text = fixture.check_error(op).1;
             assert!(text.starts_with("Instance does not meet target node group's"), "{text}");
         }
         fixture.run(InstanceFailover { ignore_ipolicy: true, ..failover() });

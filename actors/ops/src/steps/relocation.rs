@@ -24,9 +24,9 @@ use gantry_model::rpc::facts::{Fact, FactQuery, Facts, TypedQuery};
 use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
 
-use super::growth::Unfinished;
+use super::growth::PendingGrowths;
 use super::{fence, target_node};
-use crate::steps::allocator::locks_of_chosen;
+use crate::steps::allocator::locks_after_selection;
 use crate::steps::mirror::Replicas;
 use crate::steps::policy::check_new_group;
 use crate::steps::replica_checks::{Consent, check_usable_alone};
@@ -35,56 +35,56 @@ use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, first_stage, las
 
 /// The words for an operation in Ganeti's error messages.
 #[derive(Clone, Copy)]
-pub(crate) struct Words {
+pub(crate) struct Wording {
     /// Completes `does not allow …`.
-    pub(crate) what: &'static str,
+    pub(crate) noun: &'static str,
     /// Completes `cannot be … to arbitrary nodes`.
-    pub(crate) done: &'static str,
+    pub(crate) participle: &'static str,
 }
 
 /// An opcode that moves an instance to another node.
-pub(crate) trait Moves: LogicalUnit + Clone {
+pub(crate) trait MoveOpcode: LogicalUnit + Clone {
     /// The words for this operation in error messages.
-    const WORDS: Words;
+    const WORDING: Wording;
 
-    fn name(&self) -> &InstanceName;
+    fn instance_name(&self) -> &InstanceName;
     /// The requested target node, if any.
     fn target_node(&self) -> Option<&NodeName>;
     /// The allocator that selects the target if none is requested.
     fn iallocator(&self) -> Option<&String>;
     /// Returns a copy of the opcode with this target node.
-    fn to(&self, node: NodeName) -> Self;
+    fn with_target(&self, node: NodeName) -> Self;
 }
 
 /// Looks up the instance of an opcode and its target node.
-pub(crate) fn find<'a, M: Moves>(
+pub(crate) fn find<'a, M: MoveOpcode>(
     op: &M,
     state: &'a ClusterState,
 ) -> Result<(&'a Instance, &'a Arc<Node>), Fault> {
-    let instance = guest::find(state, op.name())?;
+    let instance = guest::find(state, op.instance_name())?;
     let template = instance.disk_template;
     if template.is_mirrored() && op.iallocator().is_some() {
-        return Err(nothing_to_choose(template, M::WORDS));
+        return Err(fixed_target_error(template, M::WORDING));
     }
-    Ok((instance, target(state, instance, op.target_node(), M::WORDS)?))
+    Ok((instance, find_target(state, instance, op.target_node(), M::WORDING)?))
 }
 
-fn nothing_to_choose(template: DiskTemplate, wording: Words) -> Fault {
+fn fixed_target_error(template: DiskTemplate, wording: Wording) -> Fault {
     let text = format!(
         "Instances with disk types {template} cannot be {} to arbitrary nodes (neither an \
          iallocator nor a target node can be passed)",
-        wording.done
+        wording.participle
     );
     Fault::new(FaultCode::WrongInput, text)
 }
 
 /// Determines the target node: the secondary node for mirrored disks, or the requested node for
 /// shared disks.
-fn target<'a>(
+fn find_target<'a>(
     state: &'a ClusterState,
     instance: &Instance,
     requested: Option<&NodeName>,
-    wording: Words,
+    wording: Wording,
 ) -> Result<&'a Arc<Node>, Fault> {
     let refuse = |code, text: String| Err(Fault::new(code, text));
     let template = instance.disk_template;
@@ -97,12 +97,12 @@ fn target<'a>(
             return refuse(FaultCode::InternalError, text);
         };
         if requested.is_some_and(|requested| requested.uuid != secondary.uuid) {
-            return Err(nothing_to_choose(template, wording));
+            return Err(fixed_target_error(template, wording));
         }
         return Ok(secondary);
     }
     if !template.is_reachable_everywhere() {
-        let text = format!("Instance's disk layout '{template}' does not allow {}", wording.what);
+        let text = format!("Instance's disk layout '{template}' does not allow {}", wording.noun);
         return refuse(FaultCode::WrongState, text);
     }
     match requested {
@@ -117,13 +117,17 @@ fn target<'a>(
 }
 
 /// Locks the instance, then its nodes and all possible targets.
-pub(crate) fn locks(op: &impl Moves, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
-    guest::find(state, op.name())?;
+pub(crate) fn locks(
+    op: &impl MoveOpcode,
+    stage: u32,
+    state: &ClusterState,
+) -> Result<LockStage, Fault> {
+    guest::find(state, op.instance_name())?;
     if stage == 0 {
-        return Ok(first_stage([(LockName::instance(op.name()), LockMode::Exclusive)]));
+        return Ok(first_stage([(LockName::instance(op.instance_name()), LockMode::Exclusive)]));
     }
-    if target_node::open(op, state).is_some() {
-        return Ok(allocator::all_nodes(state));
+    if target_node::instance_needing_target(op, state).is_some() {
+        return Ok(allocator::lock_all_nodes(state));
     }
     let (instance, target) = find(op, state)?;
     let nodes: BTreeSet<NodeUuid> = instance.nodes().chain([target.uuid]).collect();
@@ -132,20 +136,20 @@ pub(crate) fn locks(op: &impl Moves, stage: u32, state: &ClusterState) -> Result
 
 /// The hook of an opcode that moves an instance. It runs on the master, the instance's nodes and
 /// the target node, or on all possible targets while none is selected.
-pub(crate) fn hook(hook: &'static str, op: &impl Moves, state: &ClusterState) -> Option<Hook> {
-    let (instance, targets) = match target_node::open(op, state) {
-        Some(instance) => (instance, target_node::targets(state, instance)),
+pub(crate) fn hook(hook: &'static str, op: &impl MoveOpcode, state: &ClusterState) -> Option<Hook> {
+    let (instance, targets) = match target_node::instance_needing_target(op, state) {
+        Some(instance) => (instance, target_node::possible_targets(state, instance)),
         None => find(op, state).ok().map(|(instance, target)| (instance, vec![target.uuid]))?,
     };
     let nodes = state.master.into_iter().chain(instance.nodes()).chain(targets);
-    Some(Hook::on(hook, HookObject::Instance, nodes.collect()))
+    Some(Hook::on_nodes(hook, HookObject::Instance, nodes.collect()))
 }
 
 /// The hook environment with the old and new nodes, which is the same for pre and post hooks.
-pub(crate) fn hook_env(states: &HookStates<'_>, op: &impl Moves) -> HookEnv {
-    let env = states.instance(op.name());
+pub(crate) fn hook_env(states: &HookStates<'_>, op: &impl MoveOpcode) -> HookEnv {
+    let env = states.instance(op.instance_name());
     let before = states.before;
-    let Some(instance) = before.instance_by_name(op.name()) else { return env };
+    let Some(instance) = before.instance_by_name(op.instance_name()) else { return env };
     let target = find(op, before).map(|(_, node)| node.name.to_string());
     let source = before.name_of_node(instance.primary);
     let secondaries = instance.secondary.map(|node| (before.name_of_node(node), source.clone()));
@@ -158,41 +162,41 @@ pub(crate) fn hook_env(states: &HookStates<'_>, op: &impl Moves) -> HookEnv {
 
 /// The plan of a failover.
 #[derive(Serialize, Deserialize)]
-pub struct Failover {
+pub struct FailoverPlan {
     /// The instance before the failover.
     instance: Instance,
     source: Node,
     /// Whether the source node can stop the guest. If not, it is marked offline.
-    source_answers: bool,
+    source_reachable: bool,
     target: Node,
     /// The guest's spec with its new epoch.
     spec: GuestSpec,
     /// Whether the disks in `lost` are used although they may have missed writes.
     forced: bool,
     /// The epoch of an outdated guest that remains on the target node.
-    left: Option<RunEpoch>,
+    outdated_epoch: Option<RunEpoch>,
     /// The steps that stop the remnants of migrations on any node.
-    leftovers: Vec<Step>,
+    cleanup_steps: Vec<Step>,
     /// The replicas on the source node that are inactive, for example after a reboot, and so cannot
     /// sync to the target. `None` if the source node is unreachable.
-    asleep: Option<Replicas>,
+    inactive_on_source: Option<Replicas>,
     /// The inactive replicas on the target node.
-    inactive: Replicas,
+    inactive_on_target: Replicas,
     /// The steps that keep unreachable nodes from writing to shared disks.
-    fences: Vec<Step>,
+    fence_steps: Vec<Step>,
     /// The indexes of the disks whose source replica cannot be compared with the target replica.
-    lost: Vec<u32>,
-    growths: Unfinished,
+    lost_disks: Vec<u32>,
+    growths: PendingGrowths,
     /// The first lines for the job log.
-    pub(crate) notes: Vec<String>,
+    pub(crate) log_lines: Vec<String>,
     /// Whether an allocator selected the target, in which case all nodes are locked.
     is_target_selected: bool,
 }
 
-impl Failover {
+impl FailoverPlan {
     /// Records that an allocator selected the target. `message` becomes the first log line.
-    pub(crate) fn chosen(mut self, message: String) -> Self {
-        self.notes.insert(0, message);
+    pub(crate) fn with_selected_target(mut self, message: String) -> Self {
+        self.log_lines.insert(0, message);
         self.is_target_selected = true;
         self
     }
@@ -204,7 +208,7 @@ impl Failover {
 
 /// The checks that the opcode overrides.
 #[derive(Clone, Copy)]
-pub(crate) struct Ignored {
+pub(crate) struct Overrides {
     /// Whether the target's replicas may be used if they have, or may have, missed writes.
     pub(crate) consistency: Consent,
     /// Whether policy violations only cause a warning.
@@ -226,11 +230,12 @@ pub(crate) fn facts(
         queries.push((target.uuid, FactQuery::Node));
         queries.push((target.uuid, TypedQuery::can_run(spec).into()));
     }
-    queries.extend(Replicas::of(instance, target.uuid).queries());
+    queries.extend(Replicas::on_node(instance, target.uuid).queries());
     queries.push((source.uuid, guest::guest_query(instance)));
-    queries.extend(Replicas::of(instance, source.uuid).queries());
-    queries
-        .extend(guest::elsewhere_queries(state, instance).filter(|(node, _)| *node != target.uuid));
+    queries.extend(Replicas::on_node(instance, source.uuid).queries());
+    queries.extend(
+        guest::other_node_queries(state, instance).filter(|(node, _)| *node != target.uuid),
+    );
     Ok(queries)
 }
 
@@ -240,74 +245,74 @@ pub(crate) fn check(
     facts: &Facts,
     instance: &Instance,
     target: &Node,
-    ignored: Ignored,
-) -> Result<Failover, Fault> {
+    ignored: Overrides,
+) -> Result<FailoverPlan, Fault> {
     let source = guest::primary_even_if_offline(state, instance)?;
     mirror::check_usable(target)?;
-    guest::not_elsewhere(state, facts, instance, Some(target.uuid))?;
-    let mut notes = Vec::new();
-    notes.extend(check_new_group(state, source, target, instance, ignored.policy)?);
+    guest::check_not_running_elsewhere(state, facts, instance, Some(target.uuid))?;
+    let mut log_lines = Vec::new();
+    log_lines.extend(check_new_group(state, source, target, instance, ignored.policy)?);
     let mut spec = guest::spec_on(state, instance, target)?;
     if instance.admin_state == AdminState::Up {
         spec.balloon =
-            guest::can_run(state, facts, target, &spec, memory::min_memory(state, instance))?;
+            guest::check_can_run(state, facts, target, &spec, memory::min_memory(state, instance))?;
     } else {
-        notes.push(NO_MEMORY.to_owned());
+        log_lines.push(MEMORY_NOT_CHECKED.to_owned());
     }
-    let source_answers = source_answers(facts, instance, source)?;
-    let on_source = Replicas::of(instance, source.uuid);
-    let asleep = source_answers.then(|| on_source.clone().inactive(facts));
+    let source_reachable = check_source(facts, instance, source)?;
+    let on_source = Replicas::on_node(instance, source.uuid);
+    let inactive_on_source = source_reachable.then(|| on_source.clone().inactive(facts));
     let consent = ignored.consistency;
     let forced = consent == Consent::Forced;
-    let lost = match &asleep {
+    let lost_disks = match &inactive_on_source {
         None => on_source.indexes(),
         // The other replica will never catch up with storage that has failed.
         Some(_) if forced => on_source.failed(facts).indexes(),
         Some(asleep) => lost_while_inactive(facts, instance, asleep, target)?,
     };
-    for disk in instance.disks.iter().filter(|disk| lost.contains(&disk.index)) {
+    for disk in instance.disks.iter().filter(|disk| lost_disks.contains(&disk.index)) {
         let warning = check_usable_alone(state, facts, instance, disk, target, consent)?;
-        notes.extend(warning);
+        log_lines.extend(warning);
     }
-    notes.extend(force_warning(facts, instance, target).filter(|_| forced));
-    let left = left_over(facts, instance, target)?;
-    let inactive = Replicas::of(instance, target.uuid).inactive(facts);
-    let is_unconfirmed = !source_answers || fence::has_lost_target(state, instance);
+    log_lines.extend(force_warning(facts, instance, target).filter(|_| forced));
+    let outdated_epoch = find_outdated_guest(facts, instance, target)?;
+    let inactive_on_target = Replicas::on_node(instance, target.uuid).inactive(facts);
+    let is_unconfirmed = !source_reachable || fence::has_lost_target(state, instance);
     // Forcing overrides a lease that never expires. It does not skip the blocklist, because scripts
     // often force.
     let skips_lease = forced && instance.disk_template.features().fencing == Fencing::LockLease;
-    let fences = if is_unconfirmed && !skips_lease {
+    let fence_steps = if is_unconfirmed && !skips_lease {
         fence::steps(instance, target.uuid)
     } else {
         Vec::new()
     };
-    let leftovers = guest::stop_leftovers(state, facts, instance);
-    let growths = Unfinished::of(state, instance, target.uuid);
+    let cleanup_steps = guest::stop_leftovers(state, facts, instance);
+    let growths = PendingGrowths::new(state, instance, target.uuid);
     let source = source.as_ref().clone();
     let target = target.clone();
     let instance = instance.clone();
     let is_target_selected = false;
-    Ok(Failover {
+    Ok(FailoverPlan {
         instance,
         source,
-        source_answers,
+        source_reachable,
         target,
         spec,
         forced,
-        left,
-        leftovers,
-        asleep,
-        inactive,
-        fences,
-        lost,
+        outdated_epoch,
+        cleanup_steps,
+        inactive_on_source,
+        inactive_on_target,
+        fence_steps,
+        lost_disks,
         growths,
-        notes,
+        log_lines,
         is_target_selected,
     })
 }
 
 /// Ganeti's job log line for a stopped instance.
-const NO_MEMORY: &str = " - INFO: Not checking memory on the secondary node as instance will not \
+const MEMORY_NOT_CHECKED: &str = " - INFO: Not checking memory on the secondary node as instance will not \
                          be started";
 
 /// The disks whose inactive primary replica has lost its storage, if the target can replace them.
@@ -318,15 +323,15 @@ fn lost_while_inactive(
     target: &Node,
 ) -> Result<Vec<u32>, Fault> {
     let lost = inactive.clone().failed(facts).indexes();
-    let [replacements, _] = Replicas::of(instance, target.uuid).split(&lost);
-    replacements.check_can_succeed(facts, instance)?;
+    let [replacements, _] = Replicas::on_node(instance, target.uuid).split(&lost);
+    replacements.check_can_replace(facts, instance)?;
     Ok(lost)
 }
 
 /// Explains why a forced failover waits, if the primary node is writing alone.
 fn force_warning(facts: &Facts, instance: &Instance, target: &Node) -> Option<String> {
-    let primary = Replicas::of(instance, instance.primary);
-    let behind = Replicas::of(instance, target.uuid).left_behind(&primary, facts);
+    let primary = Replicas::on_node(instance, instance.primary);
+    let behind = Replicas::on_node(instance, target.uuid).behind_peers(&primary, facts);
     let index = behind.iter().next()?.index;
     Some(format!(
         " - WARNING: The primary node answers and has the current data of disk {index}, so \
@@ -336,7 +341,7 @@ fn force_warning(facts: &Facts, instance: &Instance, target: &Node) -> Option<St
 
 /// Whether the source node can stop the guest. An unreachable node may still be running it, so that
 /// is an error unless the node is marked offline.
-fn source_answers(facts: &Facts, instance: &Instance, source: &Node) -> Result<bool, Fault> {
+fn check_source(facts: &Facts, instance: &Instance, source: &Node) -> Result<bool, Fault> {
     if let Some(Fact::Unreachable { reason }) =
         facts.get(source.uuid, &guest::guest_query(instance))
     {
@@ -352,16 +357,16 @@ fn source_answers(facts: &Facts, instance: &Instance, source: &Node) -> Result<b
         );
         return Err(Fault::new(FaultCode::EnvironmentError, text));
     }
-    guest::running(facts, instance, source).map(|_| true)
+    guest::reported_guest(facts, instance, source).map(|_| true)
 }
 
 /// Returns the epoch of an outdated guest on the target node. Fails if the guest there is current.
-pub(crate) fn left_over(
+pub(crate) fn find_outdated_guest(
     facts: &Facts,
     instance: &Instance,
     target: &Node,
 ) -> Result<Option<RunEpoch>, Fault> {
-    match guest::running(facts, instance, target)? {
+    match guest::reported_guest(facts, instance, target)? {
         Some(report) if report.epoch >= instance.run_epoch => {
             let text = format!(
                 "node {} already runs instance {}; `gnt-instance migrate --cleanup {}` finds out \
@@ -375,18 +380,18 @@ pub(crate) fn left_over(
 }
 
 /// Collects steps, and attaches pending job log lines to the next step that is added.
-pub(crate) struct Script {
+pub(crate) struct StepBuilder {
     pub(crate) steps: Vec<Step>,
     lines: Vec<String>,
 }
 
-impl Script {
+impl StepBuilder {
     /// Creates a builder without steps and with these pending lines.
-    pub(crate) fn saying(lines: Vec<String>) -> Self {
+    pub(crate) fn with_lines(lines: Vec<String>) -> Self {
         Self { steps: Vec::new(), lines }
     }
 
-    pub(crate) fn say(&mut self, line: impl Into<String>) {
+    pub(crate) fn log(&mut self, line: impl Into<String>) {
         self.lines.push(line.into());
     }
 
@@ -400,7 +405,7 @@ impl Script {
     }
 
     /// Adds a no-op step for the pending lines, if there are any.
-    pub(crate) fn end(&mut self) {
+    pub(crate) fn flush(&mut self) {
         if !self.lines.is_empty() {
             self.add(Step::new("end".to_owned(), StepAction::Wait { duration: Millis(0) }));
         }
@@ -414,7 +419,7 @@ impl Script {
 
     /// Returns the steps. If an allocator selected the target, the first step releases the locks on
     /// the other nodes.
-    pub(crate) fn steps_of(
+    pub(crate) fn build(
         mut self,
         instance: &Instance,
         target: &Node,
@@ -422,7 +427,7 @@ impl Script {
     ) -> Vec<Step> {
         if let Some(first) = self.steps.first_mut().filter(|_| is_selected) {
             let nodes = instance.nodes().chain([target.uuid]);
-            first.keeps = Some(locks_of_chosen(&instance.name, nodes));
+            first.keeps = Some(locks_after_selection(&instance.name, nodes));
         }
         self.steps
     }
@@ -438,60 +443,66 @@ fn offline_warning(instance: &Instance, source: &Node) -> String {
 
 /// Returns the steps of a failover. Once the instance is assigned to the target node it stays
 /// there, even if its start fails.
-pub(crate) fn steps(plan: &Failover, shutdown_timeout: Millis, done: &[StepRecord]) -> Vec<Step> {
-    let Failover { instance, source, source_answers, target, spec, .. } = plan;
+pub(crate) fn steps(
+    plan: &FailoverPlan,
+    shutdown_timeout: Millis,
+    done: &[StepRecord],
+) -> Vec<Step> {
+    let FailoverPlan { instance, source, source_reachable, target, spec, .. } = plan;
     let is_up = instance.admin_state == AdminState::Up;
-    let mut builder = Script::saying(plan.notes.clone());
-    builder.add_all(plan.leftovers.iter().cloned());
-    let [_, on_source] = Replicas::of(instance, source.uuid).split(&plan.lost);
-    let [replacements, on_target] = Replicas::of(instance, target.uuid).split(&plan.lost);
+    let mut builder = StepBuilder::with_lines(plan.log_lines.clone());
+    builder.add_all(plan.cleanup_steps.iter().cloned());
+    let [_, on_source] = Replicas::on_node(instance, source.uuid).split(&plan.lost_disks);
+    let [replacements, on_target] =
+        Replicas::on_node(instance, target.uuid).split(&plan.lost_disks);
     // Also checked for a stopped instance, because the source node may be gone at its next start.
-    builder.say(if is_up || instance.secondary.is_some() {
+    builder.log(if is_up || instance.secondary.is_some() {
         "* checking disk consistency between source and target"
     } else {
         "* not checking disk consistency as instance is not running"
     });
-    for inactive in plan.asleep.iter().cloned() {
-        let [_, intact] = inactive.split(&plan.lost);
-        builder.add_all(intact.follow());
+    for inactive in plan.inactive_on_source.iter().cloned() {
+        let [_, intact] = inactive.split(&plan.lost_disks);
+        builder.add_all(intact.demote_steps());
     }
-    builder.add_all(on_target.follow());
+    builder.add_all(on_target.demote_steps());
     builder.add_all(on_target.await_sync());
     if !plan.forced {
         // An inactive replica only reports whether it is consistent after it has been activated.
-        let unchecked = if *source_answers { &replacements } else { &plan.inactive };
-        builder.add_all(unchecked.change(&ReplicaChange::Verify));
+        let unchecked = if *source_reachable { &replacements } else { &plan.inactive_on_target };
+        builder.add_all(unchecked.change_steps(&ReplicaChange::Verify));
     }
     // The primary node notices a failed link first, and then the guest should keep running.
-    builder.add_all(on_source.change(&ReplicaChange::Confirm).into_iter().filter(|_| is_up));
-    builder.say("* shutting down instance on source node");
-    if *source_answers {
+    builder.add_all(on_source.change_steps(&ReplicaChange::Confirm).into_iter().filter(|_| is_up));
+    builder.log("* shutting down instance on source node");
+    if *source_reachable {
         builder.add(guest::stop_step(instance, shutdown_timeout, false));
     } else {
-        builder.say(offline_warning(instance, source));
+        builder.log(offline_warning(instance, source));
     }
     // The stop succeeds once the guest has exited, even if a disk stayed open.
-    builder.add_all(on_source.follow());
+    builder.add_all(on_source.demote_steps());
     // The link may have failed while the guest wrote its last blocks.
     builder.add_all(on_target.await_sync().into_iter().filter(|_| is_up));
-    builder.add_all(on_source.change(&ReplicaChange::Confirm));
-    builder.add_all(plan.left.map(|epoch| stop_old(instance, target.uuid, epoch)));
-    builder.add_all(plan.fences.iter().cloned());
-    if *source_answers {
+    builder.add_all(on_source.change_steps(&ReplicaChange::Confirm));
+    builder
+        .add_all(plan.outdated_epoch.map(|epoch| stop_outdated_step(instance, target.uuid, epoch)));
+    builder.add_all(plan.fence_steps.iter().cloned());
+    if *source_reachable {
         builder.add_all(fence::release_or_fence(instance, target.uuid, plan.forced, done));
     }
     // This must precede the configuration change, after which no command could repeat it.
     if plan.forced {
-        builder.add_all(replacements.force());
+        builder.add_all(replacements.force_primary_steps());
     }
-    builder.say("* deactivating the instance's disks on source node");
-    let mut handovers = on_target.take_over(Handover::InSync);
-    handovers.extend(replacements.take_over(if plan.forced {
+    builder.log("* deactivating the instance's disks on source node");
+    let mut handovers = on_target.handover_deltas(Handover::InSync);
+    handovers.extend(replacements.handover_deltas(if plan.forced {
         Handover::Forced
     } else {
         Handover::WithoutPeer
     }));
-    let mut assign = give(instance, source, target, spec.epoch, *source_answers);
+    let mut assign = assign_step(instance, source, target, spec.epoch, *source_reachable);
     // Use the same log entry: the source may have reported unreplicated writes since the check.
     if let StepAction::Config(deltas) = &mut assign.act {
         deltas.extend(handovers);
@@ -500,16 +511,16 @@ pub(crate) fn steps(plan: &Failover, shutdown_timeout: Millis, done: &[StepRecor
     builder.add_all(plan.growths.steps(done));
     if is_up {
         let node = &target.name;
-        builder.say(format!("* activating the instance's disks on target node {node}"));
-        builder.say(format!("* starting the instance on the target node {node}"));
+        builder.log(format!("* activating the instance's disks on target node {node}"));
+        builder.log(format!("* starting the instance on the target node {node}"));
         builder.add(guest::start_step(spec, target, false));
     }
-    builder.steps_of(instance, target, plan.is_target_selected)
+    builder.build(instance, target, plan.is_target_selected)
 }
 
 /// The step that makes `target` the primary node in `epoch`, and swaps the roles of the replicas.
 /// `stopped` means that the source node no longer runs the guest.
-pub(crate) fn give(
+pub(crate) fn assign_step(
     instance: &Instance,
     source: &Node,
     target: &Node,
@@ -522,12 +533,12 @@ pub(crate) fn give(
         epoch,
         stopped,
     };
-    let act = guest::change(instance.uuid, instance.serial, change);
+    let act = guest::change_action(instance.uuid, instance.serial, change);
     Step::new(format!("assign the instance to node {}", target.name), act).settles()
 }
 
 /// The step that stops the guest with this epoch, and no other.
-pub(crate) fn stop_old(instance: &Instance, node: NodeUuid, epoch: RunEpoch) -> Step {
+pub(crate) fn stop_outdated_step(instance: &Instance, node: NodeUuid, epoch: RunEpoch) -> Step {
     let stop = InstanceStop {
         instance: instance.uuid,
         hypervisor: instance.hypervisor(),

@@ -12,7 +12,7 @@ use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 
 use super::guest;
 use super::mirror::Replicas;
-use crate::{need, wrong_state};
+use crate::{require_answer, wrong_state};
 
 /// Who authorizes the use of a replica whose peer is unreachable.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -27,9 +27,9 @@ pub(crate) enum Consent {
 
 /// The queries for the replicas on the primary node and on an online secondary node.
 pub(crate) fn queries(state: &ClusterState, instance: &Instance) -> Vec<(NodeUuid, FactQuery)> {
-    let mut queries: Vec<_> = Replicas::of(instance, instance.primary).queries().collect();
+    let mut queries: Vec<_> = Replicas::on_node(instance, instance.primary).queries().collect();
     if let Some(secondary) = guest::online_secondary(state, instance) {
-        queries.extend(Replicas::of(instance, secondary.uuid).queries());
+        queries.extend(Replicas::on_node(instance, secondary.uuid).queries());
     }
     queries
 }
@@ -54,7 +54,8 @@ pub(crate) fn check_usable_alone(
     consent: Consent,
 ) -> Result<Option<String>, Fault> {
     let Some(set) = state.replicas.get(&disk.uuid) else { return Ok(None) };
-    let replica = need(facts, node, &TypedQuery::mirror(instance.volume(disk, node.uuid)))?;
+    let replica =
+        require_answer(facts, node, &TypedQuery::mirror(instance.volume(disk, node.uuid)))?;
     let peer = state.name_of_node(set.peer_of(node.uuid).unwrap_or(set.writer));
     let index = disk.index;
     if replica.is_inconsistent || replica.trouble == Some(ReplicaProblem::StorageFailed) {
@@ -105,7 +106,7 @@ pub(crate) fn check_usable_alone(
 }
 
 /// Whether a replica of the disk is `StandAlone`, which indicates a split brain.
-pub(crate) fn is_split(facts: &Facts, instance: &Instance, disk: &Disk) -> bool {
+pub(crate) fn is_split_brain(facts: &Facts, instance: &Instance, disk: &Disk) -> bool {
     let mut states = instance.nodes().filter_map(|node| state_on(facts, instance, disk, node));
     states.any(|replica| replica.trouble == Some(ReplicaProblem::StandAlone))
 }
@@ -124,7 +125,7 @@ pub(crate) fn check_expendable(
     });
     let is_recorded =
         state.replicas.get(&disk.uuid).and_then(|set| set.own_writes_on(node)).is_some();
-    if has_no_data || !(is_recorded || is_split(facts, instance, disk)) {
+    if has_no_data || !(is_recorded || is_split_brain(facts, instance, disk)) {
         return Ok(());
     }
     let name = &instance.name;
@@ -143,7 +144,7 @@ pub(crate) fn old_copy_queries(
     instance: &Instance,
     node: NodeUuid,
 ) -> Vec<(NodeUuid, FactQuery)> {
-    let disks = with_old_copy(state, instance, node);
+    let disks = disks_with_old_copy(state, instance, node);
     disks
         .map(|disk| (node, TypedQuery::disk_capacity(instance.volume(disk, node)).into()))
         .collect()
@@ -157,10 +158,14 @@ pub(crate) fn check_no_old_copy(
     instance: &Instance,
     node: &Node,
 ) -> Result<(), Fault> {
-    for disk in with_old_copy(state, instance, node.uuid) {
-        if need(facts, node, &TypedQuery::disk_capacity(instance.volume(disk, node.uuid)))?
-            .size
-            .is_some()
+    for disk in disks_with_old_copy(state, instance, node.uuid) {
+        if require_answer(
+            facts,
+            node,
+            &TypedQuery::disk_capacity(instance.volume(disk, node.uuid)),
+        )?
+        .size
+        .is_some()
         {
             return Err(wrong_state(format!(
                 "node {} has an old copy of disk {} that may have writes of its own; choose \
@@ -172,7 +177,7 @@ pub(crate) fn check_no_old_copy(
     Ok(())
 }
 
-fn with_old_copy<'a>(
+fn disks_with_old_copy<'a>(
     state: &'a ClusterState,
     instance: &'a Instance,
     node: NodeUuid,

@@ -11,23 +11,23 @@ use gantry_model::units::MiB;
 use crate::steps::disk_sizes::{allocated_disk, reads_as_zeros};
 
 /// A chunk is a tenth of its disk, as in Ganeti.
-const PARTS: u64 = 10;
+const CHUNKS_PER_DISK: u64 = 10;
 
 /// The largest chunk, as in Ganeti. Smaller chunks add log entries that show little progress;
 /// larger ones make a crash repeat minutes of work.
-const PART_MAX: MiB = MiB(1024);
+const CHUNK_SIZE_MAX: MiB = MiB(1024);
 
 /// Up to this size a wipe is one step, because attaching the disk for each chunk would take longer.
-const WHOLE_MAX: MiB = MiB(256);
+const SINGLE_STEP_SIZE_MAX: MiB = MiB(256);
 
 /// The maximum number of chunks per disk, which keeps 16 disks below an opcode's step limit. Larger
 /// disks get larger chunks.
-const PARTS_MAX: u64 = 50;
+const CHUNKS_MAX: u64 = 50;
 
 /// One step for each chunk of each disk.
 pub(crate) fn wipe_disks(disks: impl Iterator<Item = Volume>, node: &Node) -> Vec<Step> {
     let mut steps: Vec<Step> =
-        disks.flat_map(|disk| wipe_parts(&disk, MiB(0), node.uuid)).collect();
+        disks.flat_map(|disk| wipe_chunks(&disk, MiB(0), node.uuid)).collect();
     if let Some(first) = steps.first_mut() {
         first.says = Some("* wiping instance disks...".into());
     }
@@ -39,28 +39,29 @@ pub(crate) fn wipe_disks(disks: impl Iterator<Item = Volume>, node: &Node) -> Ve
 pub(crate) fn wipe_padding(instance: &Instance, done: &[StepRecord]) -> Vec<Step> {
     let wipe = |disk: &Disk| {
         let volume = instance.volume(&allocated_disk(disk, done), instance.primary);
-        wipe_parts(&volume, MiB(disk.size.0.saturating_sub(1)), instance.primary)
+        wipe_chunks(&volume, MiB(disk.size.0.saturating_sub(1)), instance.primary)
     };
     instance.disks.iter().filter(|disk| !reads_as_zeros(disk, done)).flat_map(wipe).collect()
 }
 
 /// One step for each chunk of a disk, beginning at `start`.
-pub(crate) fn wipe_parts(disk: &Volume, start: MiB, node: NodeUuid) -> Vec<Step> {
+pub(crate) fn wipe_chunks(disk: &Volume, start: MiB, node: NodeUuid) -> Vec<Step> {
     let wipe = |(offset, size)| {
         let name = format!("wipe disk {} from offset {offset}", disk.index);
         Step::new(name, StepAction::call(node, DiskWipe { disk: disk.clone(), offset, size }))
     };
     match MiB(disk.size.0.saturating_sub(start.0)) {
         MiB(0) => Vec::new(),
-        size if size <= WHOLE_MAX => vec![wipe((start, size))],
-        _ => parts(start, disk.size).map(wipe).collect(),
+        size if size <= SINGLE_STEP_SIZE_MAX => vec![wipe((start, size))],
+        _ => chunks(start, disk.size).map(wipe).collect(),
     }
 }
 
 /// The offset and size of each chunk.
-pub(crate) fn parts(start: MiB, end: MiB) -> impl Iterator<Item = (MiB, MiB)> {
+pub(crate) fn chunks(start: MiB, end: MiB) -> impl Iterator<Item = (MiB, MiB)> {
     let total = end.0.saturating_sub(start.0);
-    let chunk = (total / PARTS).clamp(1, PART_MAX.0).max(total.div_ceil(PARTS_MAX));
+    let chunk =
+        (total / CHUNKS_PER_DISK).clamp(1, CHUNK_SIZE_MAX.0).max(total.div_ceil(CHUNKS_MAX));
     (0..total.div_ceil(chunk)).map(move |idx| {
         let done = idx * chunk;
         (MiB(start.0 + done), MiB(chunk.min(total - done)))
@@ -74,7 +75,7 @@ mod tests {
     use gantry_model::jobs::steps::STEPS_MAX;
 
     use super::*;
-    use crate::rig::{Rig, all_steps};
+    use crate::rig::{Fixture, all_steps};
     use crate::samples::create;
 
     // covers: D59
@@ -83,23 +84,23 @@ mod tests {
         for size in [1, 5, 10, 64, 1024, 1029, 10_240, 65_536, 64 * 1024 * 1024] {
             let mut end = 0;
             let mut n_chunks = 0;
-            for (offset, chunk) in parts(MiB(0), MiB(size)) {
+            for (offset, chunk) in chunks(MiB(0), MiB(size)) {
                 assert_eq!(offset.0, end, "{size}");
                 end += chunk.0;
                 n_chunks += 1;
             }
             assert_eq!(end, size);
-            assert!(n_chunks <= PARTS_MAX, "{size}: {n_chunks}");
+            assert!(n_chunks <= CHUNKS_MAX, "{size}: {n_chunks}");
         }
-        assert_eq!(parts(MiB(0), MiB(1024)).next(), Some((MiB(0), MiB(102))));
-        assert_eq!(parts(MiB(0), MiB(65_536)).next(), Some((MiB(0), MiB(1311))));
-        assert!(PARTS_MAX * 16 + 100 < u64::from(STEPS_MAX));
+        assert_eq!(chunks(MiB(0), MiB(1024)).next(), Some((MiB(0), MiB(102))));
+        assert_eq!(chunks(MiB(0), MiB(65_536)).next(), Some((MiB(0), MiB(1311))));
+        assert!(CHUNKS_MAX * 16 + 100 < u64::from(STEPS_MAX));
     }
 
     // covers: D59 P53
     #[test]
     fn prealloc_wipe_disks_wipes_before_anything_is_written() {
-        let mut fixture = Rig::new();
+        let mut fixture = Fixture::new();
         let plan = fixture.check(&create().into()).expect("not refused");
         let names = |plan: &_| -> Vec<String> {
             all_steps(&create().into(), plan).into_iter().map(|step| step.name).collect()

@@ -14,7 +14,7 @@ use gantry_model::storage_units::ProviderReport;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use crate::node::asked::{Asked, check_fields, warnings};
+use crate::node::asked::{QueriedNodes, check_fields, warning_steps};
 use crate::{LogicalUnit, one_stage};
 
 /// The result of the query.
@@ -22,7 +22,7 @@ use crate::{LogicalUnit, one_stage};
 pub struct Plan {
     rows: Vec<Vec<Value>>,
     /// The errors of the nodes that could not be queried.
-    silent: Vec<String>,
+    node_errors: Vec<String>,
 }
 
 type Answers<'a> = [(&'a Node, &'a Vec<ProviderReport>)];
@@ -79,7 +79,7 @@ impl LogicalUnit for ExtStorageDiagnose {
     type Plan = Plan;
     const UPDATES_CONFIG: bool = false;
 
-    fn arguments(&self) -> Result<(), Fault> {
+    fn check_arguments(&self) -> Result<(), Fault> {
         check_fields(
             &self.output_fields,
             &["name", "node_status", "nodegroup_status", "parameters"],
@@ -91,11 +91,12 @@ impl LogicalUnit for ExtStorageDiagnose {
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-        Asked::of(&[], state).map(|nodes| nodes.queries(&FactQuery::Providers))
+        QueriedNodes::select(&[], state).map(|nodes| nodes.queries(&FactQuery::Providers))
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
-        let (mut answers, silent) = Asked::of(&[], state)?.answers(facts, &TypedQuery::providers());
+        let (mut answers, node_errors) =
+            QueriedNodes::select(&[], state)?.answers(facts, &TypedQuery::providers());
         answers.retain(|(node, _)| node.vm_capable);
         let mut names: BTreeSet<_> = answers
             .iter()
@@ -106,11 +107,11 @@ impl LogicalUnit for ExtStorageDiagnose {
         let row = |name: &String| {
             self.output_fields.iter().map(|field| cell(state, &answers, name, field)).collect()
         };
-        Ok(Plan { rows: names.into_iter().map(row).collect(), silent })
+        Ok(Plan { rows: names.into_iter().map(row).collect(), node_errors })
     }
 
     fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
-        warnings(&plan.silent)
+        warning_steps(&plan.node_errors)
     }
 
     fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
@@ -121,12 +122,12 @@ impl LogicalUnit for ExtStorageDiagnose {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rig::{Rig, node_id};
+    use crate::rig::{Fixture, node_id};
 
     // covers: O58 X60
     #[test]
     fn a_provider_works_in_a_group_if_the_first_one_of_its_name_does_on_every_node() {
-        let state = Rig::new().state;
+        let state = Fixture::new().state;
         let report = |problem: Option<&str>| ProviderReport {
             name: "zfs".into(),
             path: "/srv/zfs".into(),

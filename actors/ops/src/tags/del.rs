@@ -9,13 +9,13 @@ use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::opcodes::TagsDel;
 use gantry_model::rpc::facts::Facts;
 
-use super::{Plan, change, check_arguments, locks, resolve, tags_of};
+use super::{Plan, change_steps, check_arguments, locks, resolve, tags_of};
 use crate::LogicalUnit;
 
 impl LogicalUnit for TagsDel {
     type Plan = Plan;
 
-    fn arguments(&self) -> Result<(), Fault> {
+    fn check_arguments(&self) -> Result<(), Fault> {
         check_arguments(&self.tags)
     }
 
@@ -37,7 +37,7 @@ impl LogicalUnit for TagsDel {
     }
 
     fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
-        change(format!("remove tags from {}", self.object), plan.object, &[], &self.tags)
+        change_steps(format!("remove tags from {}", self.object), plan.object, &[], &self.tags)
     }
 }
 

@@ -22,7 +22,7 @@ pub struct Plan {
     object: TagOwner,
 }
 
-fn invalid(error: &TagError) -> Fault {
+fn tag_fault(error: &TagError) -> Fault {
     Fault::new(FaultCode::InvalidTag, error.to_string())
 }
 
@@ -30,7 +30,7 @@ fn check_arguments(tags: &[String]) -> Result<(), Fault> {
     if tags.is_empty() {
         return Err(Fault::new(FaultCode::WrongInput, "no tags are given"));
     }
-    check_tags(tags).map_err(|error| invalid(&error))
+    check_tags(tags).map_err(|error| tag_fault(&error))
 }
 
 /// Locks only the tagged object. Cluster tags need no lock: the Raft log serializes their changes.
@@ -79,7 +79,7 @@ fn tags_of(object: TagOwner, state: &ClusterState) -> &[String] {
     tags.map_or(&[], Vec::as_slice)
 }
 
-fn change(name: String, object: TagOwner, add: &[String], remove: &[String]) -> Vec<Step> {
+fn change_steps(name: String, object: TagOwner, add: &[String], remove: &[String]) -> Vec<Step> {
     let add = add.to_vec();
     let remove = remove.to_vec();
     vec![Step::new(name, StepAction::change(ConfigDelta::Tags { object, add, remove }))]

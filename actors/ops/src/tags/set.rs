@@ -8,13 +8,13 @@ use gantry_model::opcodes::TagsSet;
 use gantry_model::rpc::facts::Facts;
 use gantry_model::tags::changed_tags;
 
-use super::{Plan, change, check_arguments, invalid, locks, resolve, tags_of};
+use super::{Plan, change_steps, check_arguments, locks, resolve, tag_fault, tags_of};
 use crate::LogicalUnit;
 
 impl LogicalUnit for TagsSet {
     type Plan = Plan;
 
-    fn arguments(&self) -> Result<(), Fault> {
+    fn check_arguments(&self) -> Result<(), Fault> {
         check_arguments(&self.tags)
     }
 
@@ -24,12 +24,12 @@ impl LogicalUnit for TagsSet {
 
     fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<Plan, Fault> {
         let object = resolve(&self.object, state)?;
-        changed_tags(tags_of(object, state), &self.tags, &[]).map_err(|error| invalid(&error))?;
+        changed_tags(tags_of(object, state), &self.tags, &[]).map_err(|error| tag_fault(&error))?;
         Ok(Plan { object })
     }
 
     fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
-        change(format!("add tags to {}", self.object), plan.object, &self.tags, &[])
+        change_steps(format!("add tags to {}", self.object), plan.object, &self.tags, &[])
     }
 }
 

@@ -12,7 +12,9 @@ use gantry_model::opcodes::{AllocatorDirection, AllocatorMode, InstanceCreate, T
 use gantry_model::rpc::facts::{FactQuery, Facts};
 use serde_json::json;
 
-use crate::steps::allocator::{Choice, Leaving, Wanted, check_iallocator, takers};
+use crate::steps::allocator::{
+    AllocationRequest, Evacuation, RequestKind, allocable_nodes, check_iallocator,
+};
 use crate::steps::{allocator, evacuation, guest};
 use crate::{LogicalUnit, one_stage, wrong_input, wrong_state};
 
@@ -47,7 +49,10 @@ fn new_instances(op: &TestAllocator, state: &ClusterState) -> Result<Vec<Instanc
     }
 }
 
-fn leaving<'a>(op: &TestAllocator, state: &'a ClusterState) -> Result<Leaving<'a>, Fault> {
+fn build_evacuation<'a>(
+    op: &TestAllocator,
+    state: &'a ClusterState,
+) -> Result<Evacuation<'a>, Fault> {
     let names =
         if op.instances.is_empty() { std::slice::from_ref(&op.name) } else { &op.instances };
     let instances = names.iter().map(|name| guest::find(state, name).map(AsRef::as_ref));
@@ -56,27 +61,34 @@ fn leaving<'a>(op: &TestAllocator, state: &'a ClusterState) -> Result<Leaving<'a
     let from = first_primary.map(|node| node.group);
     let groups = (op.mode == AllocatorMode::ChangeGroup)
         .then(|| evacuation::target_groups(state, from, &op.target_groups));
-    Ok(Leaving { instances, mode: op.evac_mode, groups: groups.transpose()?, ignore_ratios: false })
+    Ok(Evacuation {
+        instances,
+        mode: op.evac_mode,
+        groups: groups.transpose()?,
+        ignore_ratios: false,
+    })
 }
 
-fn choice<'a>(
+fn allocation_request<'a>(
     op: &'a TestAllocator,
     state: &'a ClusterState,
     facts: &'a Facts,
     new: &'a [InstanceCreate],
-) -> Result<Choice<'a>, Fault> {
+) -> Result<AllocationRequest<'a>, Fault> {
     let kind = match (op.mode, new) {
-        (AllocatorMode::Allocate, [instance]) => Wanted::New(instance),
-        (AllocatorMode::Allocate | AllocatorMode::MultiAllocate, _) => Wanted::Many(new),
-        (AllocatorMode::Relocate, _) => Wanted::Other(guest::find(state, &op.name)?),
+        (AllocatorMode::Allocate, [instance]) => RequestKind::Allocate(instance),
+        (AllocatorMode::Allocate | AllocatorMode::MultiAllocate, _) => {
+            RequestKind::MultiAllocate(new)
+        }
+        (AllocatorMode::Relocate, _) => RequestKind::Relocate(guest::find(state, &op.name)?),
         (AllocatorMode::NodeEvacuate | AllocatorMode::ChangeGroup, _) => {
-            Wanted::Away(leaving(op, state)?)
+            RequestKind::Evacuate(build_evacuation(op, state)?)
         }
     };
     let cluster = guest::cluster(state)?;
-    let allocator = allocator::allocator(op.iallocator.as_ref(), cluster);
-    let candidates = takers(state).iter().map(|node| node.name.to_string()).collect();
-    Ok(Choice { allocator, state, cluster, facts, wanted: kind, fit: candidates })
+    let allocator = allocator::effective_allocator(op.iallocator.as_ref(), cluster);
+    let candidates = allocable_nodes(state).iter().map(|node| node.name.to_string()).collect();
+    Ok(AllocationRequest { allocator, state, cluster, facts, kind, candidates })
 }
 
 impl LogicalUnit for TestAllocator {
@@ -84,7 +96,7 @@ impl LogicalUnit for TestAllocator {
     type Plan = String;
     const UPDATES_CONFIG: bool = false;
 
-    fn arguments(&self) -> Result<(), Fault> {
+    fn check_arguments(&self) -> Result<(), Fault> {
         if !(1..=COUNT_MAX).contains(&self.count) {
             return Err(wrong_input(format!("count: {} is not from 1 to {COUNT_MAX}", self.count)));
         }
@@ -106,8 +118,8 @@ impl LogicalUnit for TestAllocator {
     fn more_facts(&self, state: &ClusterState, facts: &Facts) -> Vec<(NodeUuid, FactQuery)> {
         match (self.direction, new_instances(self, state)) {
             (AllocatorDirection::Out, Ok(new)) => {
-                let build_request = || choice(self, state, facts, &new);
-                allocator::question(self.iallocator.as_ref(), state, build_request)
+                let build_request = || allocation_request(self, state, facts, &new);
+                allocator::external_query(self.iallocator.as_ref(), state, build_request)
             }
             _ => Vec::new(),
         }
@@ -115,7 +127,7 @@ impl LogicalUnit for TestAllocator {
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<String, Fault> {
         let new = new_instances(self, state)?;
-        let request = choice(self, state, facts, &new)?;
+        let request = allocation_request(self, state, facts, &new)?;
         let text = match self.direction {
             AllocatorDirection::In => request.input(),
             AllocatorDirection::Out => request.output()?,
@@ -145,8 +157,8 @@ mod tests {
     use crate::samples::model::{op, with_movable, with_rack};
     use crate::samples::with_mirrored;
 
-    fn ask(
-        mut fixture: crate::rig::Rig,
+    fn run_allocator(
+        mut fixture: crate::rig::Fixture,
         direction: &str,
         mode: &str,
         name: &str,
@@ -170,8 +182,8 @@ mod tests {
             ("change-group", "web1"),
         ] {
             let fixture = || with_rack(with_movable());
-            assert_eq!(ask(fixture(), "in", mode, name)["request"]["type"], mode);
-            let answer = ask(fixture(), "out", mode, name);
+            assert_eq!(run_allocator(fixture(), "in", mode, name)["request"]["type"], mode);
+            let answer = run_allocator(fixture(), "out", mode, name);
             assert_eq!(answer["success"], true, "{mode}: {answer}");
         }
     }
@@ -179,8 +191,11 @@ mod tests {
     // covers: X158
     #[test]
     fn a_mirrored_instance_is_relocated_from_its_secondary_node() {
-        let input = ask(with_mirrored(), "in", "relocate", "web1");
+        let input = run_allocator(with_mirrored(), "in", "relocate", "web1");
         assert_eq!(input["request"]["relocate_from"], json!(["node3"]));
-        assert_eq!(ask(with_mirrored(), "out", "relocate", "web1")["result"], json!(["node1"]));
+        assert_eq!(
+            run_allocator(with_mirrored(), "out", "relocate", "web1")["result"],
+            json!(["node1"])
+        );
     }
 }

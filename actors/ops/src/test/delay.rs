@@ -12,7 +12,7 @@ use gantry_model::rpc::calls::{DelaySocket, NodeDelay};
 use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use serde::{Deserialize, Serialize};
 
-use crate::{LogicalUnit, need, one_stage};
+use crate::{LogicalUnit, one_stage, require_answer};
 
 /// Where to wait.
 #[derive(Serialize, Deserialize)]
@@ -28,7 +28,7 @@ impl LogicalUnit for TestDelay {
 
     const UPDATES_CONFIG: bool = false;
 
-    fn arguments(&self) -> Result<(), Fault> {
+    fn check_arguments(&self) -> Result<(), Fault> {
         let refuse = |text: String| Err(Fault::new(FaultCode::WrongInput, text));
         if self.duration.0.0 == 0 {
             return refuse("the duration must be greater than zero".into());
@@ -58,7 +58,7 @@ impl LogicalUnit for TestDelay {
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-        let master = self.interruptible.then(|| master_of(state)).transpose()?;
+        let master = self.interruptible.then(|| find_master(state)).transpose()?;
         Ok(master.map(|master| (master.uuid, FactQuery::DelaySocket)).into_iter().collect())
     }
 
@@ -67,8 +67,8 @@ impl LogicalUnit for TestDelay {
         if !self.interruptible {
             return Ok(Plan { nodes, socket: None });
         }
-        let master = master_of(state)?;
-        let path = need(facts, master, &TypedQuery::delay_socket())?.clone();
+        let master = find_master(state)?;
+        let path = require_answer(facts, master, &TypedQuery::delay_socket())?.clone();
         Ok(Plan { nodes, socket: Some((master.uuid, path)) })
     }
 
@@ -76,7 +76,7 @@ impl LogicalUnit for TestDelay {
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
         let rounds = 0..self.repeat.max(1);
         let mut steps: Vec<Step> = match &plan.socket {
-            None => rounds.flat_map(|round| one_round(self, round, plan)).collect(),
+            None => rounds.flat_map(|round| round_steps(self, round, plan)).collect(),
             Some((node, path)) => {
                 rounds.map(|round| wait_at_socket(self, round, *node, path)).collect()
             }
@@ -89,13 +89,13 @@ impl LogicalUnit for TestDelay {
     }
 }
 
-fn master_of(state: &ClusterState) -> Result<&Node, Fault> {
+fn find_master(state: &ClusterState) -> Result<&Node, Fault> {
     let master = state.master.and_then(|master| state.nodes.get(&master));
     let none = || Fault::new(FaultCode::WrongState, "the cluster has no master");
     master.map(AsRef::as_ref).ok_or_else(none)
 }
 
-fn iteration(op: &TestDelay, round: u32) -> Option<String> {
+fn iteration_message(op: &TestDelay, round: u32) -> Option<String> {
     (op.repeat > 0).then(|| format!("Test delay iteration {round}/{}", op.repeat - 1))
 }
 
@@ -104,12 +104,12 @@ fn wait_at_socket(op: &TestDelay, round: u32, node: NodeUuid, path: &str) -> Ste
     let socket = Some(DelaySocket { path: path.to_owned(), keep });
     let wait = StepAction::call(node, NodeDelay { duration: op.duration.0, socket });
     Step::new(format!("wait at a socket, round {round}"), wait)
-        .with_optional_message(iteration(op, round))
+        .with_optional_message(iteration_message(op, round))
         .with_wait_socket((round == 0).then(|| path.to_owned()))
 }
 
-fn one_round(op: &TestDelay, round: u32, plan: &Plan) -> Vec<Step> {
-    let mut message = iteration(op, round);
+fn round_steps(op: &TestDelay, round: u32, plan: &Plan) -> Vec<Step> {
+    let mut message = iteration_message(op, round);
     let mut steps = Vec::new();
     if op.on_master {
         let wait = StepAction::Wait { duration: op.duration.0 };

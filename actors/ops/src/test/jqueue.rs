@@ -19,7 +19,7 @@ impl LogicalUnit for TestJqueue {
 
     const UPDATES_CONFIG: bool = false;
 
-    fn arguments(&self) -> Result<(), Fault> {
+    fn check_arguments(&self) -> Result<(), Fault> {
         if self.log_messages.len() > LINES_MAX {
             let text = format!("log_messages must have at most {LINES_MAX} lines");
             return Err(Fault::new(FaultCode::WrongInput, text));

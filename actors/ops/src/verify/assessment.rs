@@ -9,7 +9,7 @@ use gantry_model::params::{DiskType, HypervisorKind, NicType, SecurityModel};
 /// Ganeti's default migration bandwidth in MiB/s, a quarter of a gigabit link.
 const GANETI_BANDWIDTH: u32 = 32;
 
-pub(super) fn of(cluster: &Cluster) -> Vec<String> {
+pub(super) fn assess(cluster: &Cluster) -> Vec<String> {
     if !cluster.enabled_hypervisors.contains(&HypervisorKind::Kvm) {
         return Vec::new();
     }

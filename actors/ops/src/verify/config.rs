@@ -8,7 +8,7 @@ use gantry_model::errors::Fault;
 use gantry_model::units::Timestamp;
 use gantry_model::verify::{Code, Problem, VerifyReportPart};
 
-use super::{Findings, Work};
+use super::{ActiveChanges, Findings};
 use crate::steps::guest;
 
 const DAY_S: u64 = 24 * 3600;
@@ -18,7 +18,7 @@ const EXPIRY_WARNING_DAYS: u64 = 30;
 const EXPIRY_ERROR_DAYS: u64 = 7;
 
 /// Returns a problem if the certificate has expired or expires soon. `subject` names it.
-pub(super) fn expiry(code: Code, subject: &str, left_s: u64, fix: String) -> Option<Problem> {
+pub(super) fn check_expiry(code: Code, subject: &str, left_s: u64, fix: String) -> Option<Problem> {
     let limits = [EXPIRY_ERROR_DAYS, EXPIRY_WARNING_DAYS];
     let days = limits.into_iter().find(|days| left_s < days * DAY_S)?;
     let text = match left_s {
@@ -29,9 +29,9 @@ pub(super) fn expiry(code: Code, subject: &str, left_s: u64, fix: String) -> Opt
 }
 
 /// Runs the cluster-wide checks, whose findings belong to no node group.
-pub fn config(
+pub fn check_config(
     state: &ClusterState,
-    active_changes: &Work,
+    active_changes: &ActiveChanges,
     now: Timestamp,
 ) -> Result<VerifyReportPart, Fault> {
     let cluster = guest::cluster(state)?;
@@ -75,7 +75,8 @@ pub fn config(
     if let Some(until) = signing.and_then(|authority| valid_until(&authority.certificate)) {
         let fix = "run `gnt-cluster renew-crypto --new-cluster-certificate`".to_owned();
         let left_s = until.saturating_sub(now.seconds());
-        let problem = expiry(Code::ClusterCert, "the cluster's certificate authority", left_s, fix);
+        let problem =
+            check_expiry(Code::ClusterCert, "the cluster's certificate authority", left_s, fix);
         if let Some(problem) = problem {
             findings.add("", problem);
         }

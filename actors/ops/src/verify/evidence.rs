@@ -21,14 +21,14 @@ use gantry_model::verify::{Code, DiskDefect, HealthCheck, HealthReport};
 
 /// Selects the disks whose existence is checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Depth {
+pub enum CheckDepth {
     /// Only disks that can be checked without running a program for each.
     Routine,
     /// Also disks in Ceph and Gluster.
     Live,
 }
 
-impl Depth {
+impl CheckDepth {
     pub(super) fn includes(self, disk: &Disk) -> bool {
         match disk.template().features().lookup {
             Lookup::Local => true,
@@ -40,14 +40,14 @@ impl Depth {
 
 /// The instances and nodes that running jobs have started to change.
 #[derive(Clone, Debug, Default)]
-pub struct Work {
+pub struct ActiveChanges {
     pub instances: BTreeSet<InstanceName>,
     pub nodes: BTreeSet<NodeUuid>,
 }
 
-impl Work {
+impl ActiveChanges {
     /// Adds the instances and nodes that the unfinished jobs in `state` are changing.
-    pub fn and(mut self, state: &ClusterState) -> Self {
+    pub fn with_running_jobs(mut self, state: &ClusterState) -> Self {
         let ops =
             state.unfinished.iter().filter_map(|job| state.jobs.get(job)).flat_map(|job| &job.ops);
         for op in ops.filter(|op| !op.status.is_final() && !op.steps.is_empty()) {
@@ -70,9 +70,9 @@ impl Work {
 }
 
 /// Builds the health check for each online node that `is_selected` accepts.
-pub fn checkups(
+pub fn build_health_checks(
     state: &ClusterState,
-    depth: Depth,
+    depth: CheckDepth,
     is_selected: &dyn Fn(NodeUuid) -> bool,
 ) -> BTreeMap<NodeUuid, HealthCheck> {
     let mut checks = BTreeMap::new();
@@ -83,7 +83,7 @@ pub fn checkups(
     oob_programs.sort_unstable();
     oob_programs.dedup();
     for node in state.nodes.values().filter(|node| !node.offline && is_selected(node.uuid)) {
-        checks.insert(node.uuid, without_guests(state, cluster, node, &oob_programs));
+        checks.insert(node.uuid, base_health_check(state, cluster, node, &oob_programs));
     }
     for instance in state.instances.values() {
         for node in instance.nodes() {
@@ -115,7 +115,7 @@ pub fn checkups(
         let group_bridges = state.group_of(*node).and_then(|group| bridges.get(&group));
         check.bridges.extend(group_bridges.into_iter().flatten().cloned());
     }
-    introduce(state, depth, &mut checks);
+    assign_neighbors(state, depth, &mut checks);
     checks
 }
 
@@ -127,8 +127,13 @@ const ROUTINE_NEIGHBORS: usize = 2;
 const LIVE_NEIGHBORS: usize = 32;
 
 /// Assigns each node that can run guests the neighbors that it must connect to.
-fn introduce(state: &ClusterState, depth: Depth, checks: &mut BTreeMap<NodeUuid, HealthCheck>) {
-    let n_neighbors = if matches!(depth, Depth::Live) { LIVE_NEIGHBORS } else { ROUTINE_NEIGHBORS };
+fn assign_neighbors(
+    state: &ClusterState,
+    depth: CheckDepth,
+    checks: &mut BTreeMap<NodeUuid, HealthCheck>,
+) {
+    let n_neighbors =
+        if matches!(depth, CheckDepth::Live) { LIVE_NEIGHBORS } else { ROUTINE_NEIGHBORS };
     let mut rings = BTreeMap::<GroupUuid, Vec<&Node>>::new();
     let hosts = checks.iter().filter(|(_, check)| !check.hypervisors.is_empty());
     for node in hosts.filter_map(|(node, _)| state.nodes.get(node)) {
@@ -143,7 +148,7 @@ fn introduce(state: &ClusterState, depth: Depth, checks: &mut BTreeMap<NodeUuid,
     }
 }
 
-fn without_guests(
+fn base_health_check(
     state: &ClusterState,
     cluster: &Cluster,
     node: &Node,
@@ -185,14 +190,14 @@ pub(super) struct ExaminationFailure {
 
 /// A node's answer to a health check.
 #[derive(Debug)]
-pub struct Examined {
+pub struct HealthCheckRecord {
     /// The master's time when the answer arrived.
-    pub at: Timestamp,
+    pub received_at: Timestamp,
     /// A hash of the request. `None` if a job was changing the node, which makes part of the answer
     /// unreliable.
-    asked: Option<u64>,
+    request_digest: Option<u64>,
     /// The node's report, with its `disks` moved to the field below, or the reason for the failure.
-    pub(super) found: Result<HealthReport, ExaminationFailure>,
+    pub(super) result: Result<HealthReport, ExaminationFailure>,
     pub disks: BTreeMap<DiskUuid, DiskDefect>,
 }
 
@@ -202,7 +207,7 @@ fn digest(check: &HealthCheck) -> u64 {
     hasher.finish()
 }
 
-impl Examined {
+impl HealthCheckRecord {
     /// Records an answer. `is_stable` is false if a job may have changed the node during the check.
     pub fn new(check: &HealthCheck, answer: Fact, received_at: Timestamp, is_stable: bool) -> Self {
         let mut result = match answer {
@@ -222,48 +227,48 @@ impl Examined {
                 (report.unknown_volumes, report.unknown_replicas) = Default::default();
             }
         }
-        Self { at: received_at, asked: is_stable.then(|| digest(check)), found: result, disks }
+        Self { received_at, request_digest: is_stable.then(|| digest(check)), result, disks }
     }
 
     /// Whether this is a complete answer to `check`.
-    pub fn answers(&self, check: &HealthCheck) -> bool {
-        self.asked == Some(digest(check))
+    pub fn is_complete_for(&self, check: &HealthCheck) -> bool {
+        self.request_digest == Some(digest(check))
     }
 
     /// Whether the node could not reach a neighbor. The neighbor may just have been restarting.
-    pub fn has_missed_a_neighbor(&self) -> bool {
-        self.found.as_ref().is_ok_and(|report| !report.unreached.is_empty())
+    pub fn has_unreachable_neighbor(&self) -> bool {
+        self.result.as_ref().is_ok_and(|report| !report.unreached.is_empty())
     }
 
     /// Drops the result for a disk that a job was changing.
-    pub fn forget(&mut self, disk: DiskUuid) {
+    pub fn forget_disk(&mut self, disk: DiskUuid) {
         self.disks.remove(&disk);
     }
 
     /// Why the health check failed, if it did.
     pub fn failure(&self) -> Option<&str> {
-        self.found.as_ref().err().map(|failure| failure.reason.as_str())
+        self.result.as_ref().err().map(|failure| failure.reason.as_str())
     }
 }
 
 /// The observed state and health check results that the checks evaluate.
 pub struct Evidence {
-    pub picture: Arc<ObservedState>,
-    pub examined: BTreeMap<NodeUuid, Arc<Examined>>,
+    pub observed: Arc<ObservedState>,
+    pub health_checks: BTreeMap<NodeUuid, Arc<HealthCheckRecord>>,
     /// Nodes whose new health check did not finish in time.
     pub overdue: BTreeSet<NodeUuid>,
-    pub work: Work,
-    pub depth: Depth,
+    pub active_changes: ActiveChanges,
+    pub depth: CheckDepth,
 }
 
 impl Evidence {
-    /// The queries that a job sends to `nodes`. Pass the answers to [`Evidence::of_facts`].
+    /// The queries that a job sends to `nodes`. Pass the answers to [`Evidence::from_facts`].
     pub fn queries(
         state: &ClusterState,
-        depth: Depth,
+        depth: CheckDepth,
         nodes: &[NodeUuid],
     ) -> Vec<(NodeUuid, FactQuery)> {
-        let checks = checkups(state, depth, &|node| nodes.contains(&node)).into_iter();
+        let checks = build_health_checks(state, depth, &|node| nodes.contains(&node)).into_iter();
         checks
             .flat_map(|(node, check)| {
                 let check = FactQuery::HealthCheck(Box::new(check));
@@ -272,16 +277,16 @@ impl Evidence {
             .collect()
     }
 
-    pub fn of_facts(state: &ClusterState, facts: &Facts, depth: Depth) -> Self {
-        let active_changes = Work::default().and(state);
+    pub fn from_facts(state: &ClusterState, facts: &Facts, depth: CheckDepth) -> Self {
+        let active_changes = ActiveChanges::default().with_running_jobs(state);
         let mut observed = ObservedState::default();
-        let current_checks = checkups(state, depth, &|_| true);
+        let current_checks = build_health_checks(state, depth, &|_| true);
         let mut health_checks = BTreeMap::new();
         for (node, query, fact) in &facts.answers {
             let FactQuery::HealthCheck(check) = query else { continue };
             let is_stable =
                 !active_changes.nodes.contains(node) && current_checks.get(node) == Some(check);
-            let mut answer = Examined::new(check, fact.clone(), facts.now, is_stable);
+            let mut answer = HealthCheckRecord::new(check, fact.clone(), facts.now, is_stable);
             match (facts.get(*node, &FactQuery::Node), facts.get(*node, &FactQuery::Guests)) {
                 (Some(Fact::Node(info)), Some(Fact::Guests(guests))) => {
                     let info = info.clone();
@@ -291,11 +296,11 @@ impl Evidence {
                     observed.apply_report(Report { node: *node, boot, first: 0, events });
                 }
                 (Some(Fact::No { reason }), _) => {
-                    answer.found =
+                    answer.result =
                         Err(ExaminationFailure { code: Code::NodeSetup, reason: reason.clone() });
                 }
                 (_, Some(Fact::No { reason })) => {
-                    answer.found =
+                    answer.result =
                         Err(ExaminationFailure { code: Code::NodeHv, reason: reason.clone() });
                 }
                 _ => {}
@@ -303,23 +308,23 @@ impl Evidence {
             health_checks.insert(*node, Arc::new(answer));
         }
         Self {
-            picture: Arc::new(observed),
-            examined: health_checks,
+            observed: Arc::new(observed),
+            health_checks,
             overdue: BTreeSet::new(),
-            work: active_changes,
+            active_changes,
             depth,
         }
     }
 
     /// A node's successful health check, unless the node is now offline or unreachable.
-    pub(super) fn found(&self, node: &Node) -> Option<(&Examined, &HealthReport)> {
-        let record = self.examined.get(&node.uuid).filter(|_| self.reaches(node))?;
-        Some((record, record.found.as_ref().ok()?))
+    pub(super) fn health_report(&self, node: &Node) -> Option<(&HealthCheckRecord, &HealthReport)> {
+        let record = self.health_checks.get(&node.uuid).filter(|_| self.is_reachable(node))?;
+        Some((record, record.result.as_ref().ok()?))
     }
 
     /// Whether the node is online, and not known to be disconnected.
-    pub fn reaches(&self, node: &Node) -> bool {
-        let is_connected = self.picture.node(node.uuid).is_some_and(|observed| observed.connected);
+    pub fn is_reachable(&self, node: &Node) -> bool {
+        let is_connected = self.observed.node(node.uuid).is_some_and(|observed| observed.connected);
         !node.offline && (is_connected || node.witness)
     }
 }

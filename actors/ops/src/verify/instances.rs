@@ -16,20 +16,22 @@ pub(super) fn check(scope: &Scope<'_>, findings: &mut Findings) {
     let policy = Defaults { cluster, group: Some(group) }.policy();
     // An instance that is being merged has offline nodes, and only the merge may repair that.
     let is_stable = |instance: &Instance| {
-        !evidence.work.instances.contains(&instance.name) && !instance.tags.iter().any(is_merge_tag)
+        !evidence.active_changes.instances.contains(&instance.name)
+            && !instance.tags.iter().any(is_merge_tag)
     };
     let cluster_ips: BTreeSet<_> = state.cluster_addresses().map(|address| address.0).collect();
     for instance in scope.instances.iter().filter(|instance| is_stable(instance)) {
         let name = instance.name.as_str();
-        let condition = instance_problems(state, &evidence.picture, instance);
-        guest(scope, instance, &condition, findings);
-        troubles(instance, &condition, findings);
+        let condition = instance_problems(state, &evidence.observed, instance);
+        check_guest(scope, instance, &condition, findings);
+        check_disk_troubles(instance, &condition, findings);
         for node in instance.nodes().filter_map(|node| state.nodes.get(&node)) {
-            on_node(scope, instance, node, findings);
-            let Some((record, _)) = evidence.found(node) else { continue };
+            check_on_node(scope, instance, node, findings);
+            let Some((record, _)) = evidence.health_report(node) else { continue };
             for disk in &instance.disks {
                 let defect = record.disks.get(&disk.uuid);
-                let problem = defect.and_then(|defect| of_defect(instance, disk, node, defect));
+                let problem =
+                    defect.and_then(|defect| defect_problem(instance, disk, node, defect));
                 if let Some(problem) = problem {
                     findings.add(name, problem);
                 }
@@ -52,14 +54,16 @@ pub(super) fn check(scope: &Scope<'_>, findings: &mut Findings) {
             findings.warning(Code::InstancePolicy, name, policy_violations.join(", "), fix);
         }
     }
-    detached(scope, findings);
+    check_detached_disks(scope, findings);
 }
 
-fn detached(scope: &Scope<'_>, findings: &mut Findings) {
+fn check_detached_disks(scope: &Scope<'_>, findings: &mut Findings) {
     for DetachedDisk { disk, owner, nodes } in scope.state.detached.values().map(AsRef::as_ref) {
         for node in scope.nodes.iter().filter(|node| nodes.contains(&node.uuid)) {
-            let defect =
-                scope.evidence.found(node).and_then(|(record, _)| record.disks.get(&disk.uuid));
+            let defect = scope
+                .evidence
+                .health_report(node)
+                .and_then(|(record, _)| record.disks.get(&disk.uuid));
             if defect == Some(&DiskDefect::Missing) {
                 let text = format!("its detached disk {} is missing on {}", disk.uuid, node.name);
                 let fix = format!("restore {} before you attach it", disk.location);
@@ -69,7 +73,7 @@ fn detached(scope: &Scope<'_>, findings: &mut Findings) {
     }
 }
 
-fn guest(
+fn check_guest(
     scope: &Scope<'_>,
     instance: &Instance,
     condition: &InstanceProblems<'_>,
@@ -102,7 +106,11 @@ fn guest(
     }
 }
 
-fn troubles(instance: &Instance, condition: &InstanceProblems<'_>, findings: &mut Findings) {
+fn check_disk_troubles(
+    instance: &Instance,
+    condition: &InstanceProblems<'_>,
+    findings: &mut Findings,
+) {
     let name = instance.name.as_str();
     for &(disk, trouble) in &condition.disk_problems {
         let (is_error, text) = match trouble {
@@ -129,7 +137,7 @@ fn troubles(instance: &Instance, condition: &InstanceProblems<'_>, findings: &mu
     }
 }
 
-fn on_node(scope: &Scope<'_>, instance: &Instance, node: &Node, findings: &mut Findings) {
+fn check_on_node(scope: &Scope<'_>, instance: &Instance, node: &Node, findings: &mut Findings) {
     let name = instance.name.as_str();
     let node_name = &node.name;
     let replace = || format!("run `gnt-instance replace-disks -I hail {name}`");
@@ -177,7 +185,7 @@ fn on_node(scope: &Scope<'_>, instance: &Instance, node: &Node, findings: &mut F
     }
 }
 
-fn of_defect(
+fn defect_problem(
     instance: &Instance,
     disk: &Disk,
     node: &Node,

@@ -26,17 +26,19 @@ use gantry_model::query::{Pattern, PatternError};
 use gantry_model::units::Millis;
 use gantry_model::verify::{Code, Finding, Problem, VerifyReportPart};
 
-pub use self::config::config;
-pub use self::evidence::{Depth, Evidence, Examined, Work, checkups};
+pub use self::config::check_config;
+pub use self::evidence::{
+    ActiveChanges, CheckDepth, Evidence, HealthCheckRecord, build_health_checks,
+};
 use super::one_stage;
 use crate::steps::{allocator, guest};
 
 /// The maximum number of findings per code in one part. More would bury the other findings and
 /// might not fit in a message.
-const OF_CODE_MAX: usize = 100;
+const FINDINGS_PER_CODE_MAX: usize = 100;
 
 /// Compiles an entry of the cluster's `reserved_lvs`. It must match the whole `group/name`.
-pub fn reserved(text: &str) -> Result<Pattern, PatternError> {
+pub fn reserved_lv_pattern(text: &str) -> Result<Pattern, PatternError> {
     Pattern::new(text).and_then(|_| Pattern::new(&format!("^(?:{text})$")))
 }
 
@@ -68,7 +70,7 @@ impl Findings {
 }
 
 /// Verifies the node group `only`, or all groups if it is `None`.
-pub fn groups(
+pub fn check_groups(
     state: &ClusterState,
     evidence: &Evidence,
     only: Option<GroupUuid>,
@@ -76,8 +78,8 @@ pub fn groups(
     let cluster = guest::cluster(state)?;
     let is_selected = |group: &NodeGroup| only.is_none_or(|only| only == group.uuid);
     let info_of =
-        |node| Some(&evidence.picture.node(node).filter(|observed| observed.connected)?.info);
-    let risks = allocator::risks::risks(cluster, state, &info_of, &is_selected);
+        |node| Some(&evidence.observed.node(node).filter(|observed| observed.connected)?.info);
+    let risks = allocator::risks::find_risks(cluster, state, &info_of, &is_selected);
     let mut instances: BTreeMap<Option<GroupUuid>, Vec<&Instance>> = BTreeMap::new();
     for instance in state.instance_names.values().filter_map(|id| state.instances.get(id)) {
         instances.entry(state.group_of(instance.primary)).or_default().push(instance);
@@ -94,14 +96,15 @@ pub fn groups(
         instances::check(&scope, &mut findings);
         nodes::check_placement(&scope, &risks, &mut findings);
         let checked_at = |node: &&Node| {
-            let record = evidence.examined.get(&node.uuid).filter(|record| record.found.is_ok());
-            (node.name.clone(), record.filter(|_| !node.offline).map(|record| record.at))
+            let record =
+                evidence.health_checks.get(&node.uuid).filter(|record| record.result.is_ok());
+            (node.name.clone(), record.filter(|_| !node.offline).map(|record| record.received_at))
         };
         let part = VerifyReportPart {
             group: Some(group.name.clone()),
             nodes: scope.nodes.iter().map(checked_at).collect(),
             findings: findings.0,
-            assessment: assessment::of(cluster),
+            assessment: assessment::assess(cluster),
             notes: notes(&scope),
         };
         parts.insert(group.name.as_str(), part);
@@ -117,8 +120,9 @@ fn notes(scope: &Scope<'_>) -> Vec<String> {
     };
     let count_nodes =
         |matches: &dyn Fn(&Node) -> bool| scope.nodes.iter().filter(|node| matches(node)).count();
-    let has_unchecked_disk =
-        |depth: Depth, instance: &Instance| instance.disks.iter().any(|disk| !depth.includes(disk));
+    let has_unchecked_disk = |depth: CheckDepth, instance: &Instance| {
+        instance.disks.iter().any(|disk| !depth.includes(disk))
+    };
     let counts = [
         (
             count_instances(&|instance| {
@@ -128,7 +132,9 @@ fn notes(scope: &Scope<'_>) -> Vec<String> {
             "non-redundant instance(s) found.",
         ),
         (
-            count_instances(&|instance| !instance.beparams.over(&cluster.beparams).auto_balance),
+            count_instances(&|instance| {
+                !instance.beparams.apply_to(&cluster.beparams).auto_balance
+            }),
             "non-auto-balanced instance(s) found.",
         ),
         (
@@ -144,42 +150,46 @@ fn notes(scope: &Scope<'_>) -> Vec<String> {
             "node(s) in maintenance; `gnt-cluster maintain --abort` ends it.",
         ),
         (
-            count_instances(&|instance| evidence.work.instances.contains(&instance.name)),
+            count_instances(&|instance| evidence.active_changes.instances.contains(&instance.name)),
             "instance(s) not checked, because jobs are changing them.",
         ),
         (
             count_instances(&|instance| {
                 has_unchecked_disk(evidence.depth, instance)
-                    && !has_unchecked_disk(Depth::Live, instance)
+                    && !has_unchecked_disk(CheckDepth::Live, instance)
             }),
             "instance(s) on Ceph or Gluster; only --live looks for their disks.",
         ),
         (
-            count_instances(&|instance| has_unchecked_disk(Depth::Live, instance)),
+            count_instances(&|instance| has_unchecked_disk(CheckDepth::Live, instance)),
             "instance(s) on external storage, whose disks are not checked.",
         ),
     ];
     counts.into_iter().filter(|(n, _)| *n > 0).map(|(n, text)| format!("{n} {text}")).collect()
 }
 
-/// Keeps at most [`OF_CODE_MAX`] errors and as many warnings per code, and counts the rest in a
+/// Keeps at most [`FINDINGS_PER_CODE_MAX`] errors and as many warnings per code, and counts the rest in a
 /// note.
-pub fn shorten(part: &mut VerifyReportPart) {
+pub fn truncate_findings(part: &mut VerifyReportPart) {
     let mut counts = BTreeMap::<(Code, bool), usize>::new();
     part.findings.retain(|Finding { problem, .. }| {
         let count = counts.entry((problem.code, problem.is_error)).or_default();
         *count += 1;
-        *count <= OF_CODE_MAX
+        *count <= FINDINGS_PER_CODE_MAX
     });
-    for ((code, _), count) in counts.into_iter().filter(|(_, count)| *count > OF_CODE_MAX) {
-        let n_more = count - OF_CODE_MAX;
+    for ((code, _), count) in counts.into_iter().filter(|(_, count)| *count > FINDINGS_PER_CODE_MAX)
+    {
+        let n_more = count - FINDINGS_PER_CODE_MAX;
         let code = code.as_str();
         part.notes.push(format!("{n_more} more finding(s) of {code} are not shown."));
     }
 }
 
 /// The nodes of a group, plus the secondary nodes that its instances have in other groups.
-pub(super) fn nodes_of(state: &ClusterState, group: GroupUuid) -> Vec<gantry_model::ids::NodeUuid> {
+pub(super) fn involved_nodes(
+    state: &ClusterState,
+    group: GroupUuid,
+) -> Vec<gantry_model::ids::NodeUuid> {
     let others = state.instances_in(group).filter_map(|instance| instance.secondary);
     let mut nodes: Vec<_> = state.nodes_in(group).map(|node| node.uuid).chain(others).collect();
     nodes.sort_unstable();
@@ -190,13 +200,13 @@ pub(super) fn nodes_of(state: &ClusterState, group: GroupUuid) -> Vec<gantry_mod
 /// Shared locks on a group, its instances and its nodes.
 pub(super) fn locks(state: &ClusterState, group: GroupUuid) -> LockStage {
     let instances = state.instances_in(group).map(|instance| LockName::instance(&instance.name));
-    let nodes = nodes_of(state, group).into_iter().map(LockName::node);
+    let nodes = involved_nodes(state, group).into_iter().map(LockName::node);
     let names = instances.chain([LockName::nodegroup(group)]).chain(nodes);
     one_stage(names.map(|name| (name, LockMode::Shared)))
 }
 
 /// Builds a step that only writes `lines` to the job log.
-pub(super) fn report(name: &str, lines: &[String]) -> Step {
+pub(super) fn report_step(name: &str, lines: &[String]) -> Step {
     Step::new(name, StepAction::Wait { duration: Millis(0) })
         .with_optional_message(super::log_entry(lines))
 }

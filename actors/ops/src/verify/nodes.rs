@@ -9,9 +9,9 @@ use gantry_model::names::NodeName;
 use gantry_model::verify::{Code, HealthReport, LockTest};
 use gantry_placement::cluster::PrepareError;
 
-use super::config::expiry;
+use super::config::check_expiry;
 use super::evidence::ExaminationFailure;
-use super::{Examined, Findings, Scope, reserved};
+use super::{Findings, HealthCheckRecord, Scope, reserved_lv_pattern};
 use crate::steps::allocator::risks::Risk;
 
 /// Ganeti's limit for the difference between a node's clock and the master's.
@@ -21,30 +21,31 @@ pub(super) fn check(scope: &Scope<'_>, findings: &mut Findings) {
     let evidence = scope.evidence;
     let mut hosts = Vec::new();
     for node in scope.nodes.iter().filter(|node| !node.offline) {
-        connection(scope, node, findings);
-        guests(scope, node, findings);
-        let Some((record, examination)) = evidence.found(node) else { continue };
+        check_connection(scope, node, findings);
+        check_guests(scope, node, findings);
+        let Some((record, examination)) = evidence.health_report(node) else { continue };
         for problem in &examination.problems {
             findings.add(node.name.as_str(), problem.clone());
         }
-        machine(scope, node, record, examination, findings);
-        leftovers(scope, node, examination, findings);
-        neighbors(scope, node, examination, findings);
+        check_host(scope, node, record, examination, findings);
+        check_orphans(scope, node, examination, findings);
+        check_neighbors(scope, node, examination, findings);
         if node.vm_capable && !node.witness {
             hosts.push((*node, examination));
         }
     }
-    definitions(&hosts, findings);
-    shared_locks(&hosts, findings);
-    storage(scope, &hosts, findings);
+    check_os_definitions(&hosts, findings);
+    check_shared_locks(&hosts, findings);
+    check_storage(scope, &hosts, findings);
 }
 
-fn connection(scope: &Scope<'_>, node: &Node, findings: &mut Findings) {
+fn check_connection(scope: &Scope<'_>, node: &Node, findings: &mut Findings) {
     let evidence = scope.evidence;
     let name = node.name.as_str();
-    let failure = evidence.examined.get(&node.uuid).and_then(|record| record.found.as_ref().err());
+    let failure =
+        evidence.health_checks.get(&node.uuid).and_then(|record| record.result.as_ref().err());
     // A connected node may be running guests, so do not advise marking it offline.
-    let fix = if evidence.picture.node(node.uuid).is_some_and(|observed| observed.connected) {
+    let fix = if evidence.observed.node(node.uuid).is_some_and(|observed| observed.connected) {
         "run `gantry doctor` there".to_owned()
     } else {
         format!("run `gantry doctor` there; if it is off, `gnt-node modify --offline yes {name}`")
@@ -56,8 +57,9 @@ fn connection(scope: &Scope<'_>, node: &Node, findings: &mut Findings) {
         Some(ExaminationFailure { code, reason }) => {
             findings.error(*code, name, reason.clone(), "run `gantry doctor` there".into());
         }
-        None if evidence.found(node).is_some() && !evidence.overdue.contains(&node.uuid) => {}
-        None if evidence.reaches(node) || evidence.picture.awaits_first_report(node.uuid) => {
+        None if evidence.health_report(node).is_some()
+            && !evidence.overdue.contains(&node.uuid) => {}
+        None if evidence.is_reachable(node) || evidence.observed.awaits_first_report(node.uuid) => {
             let fix = "`gnt-cluster verify --live` waits for it".to_owned();
             findings.warning(Code::NodeRpc, name, "it has not answered yet".to_owned(), fix);
         }
@@ -67,9 +69,9 @@ fn connection(scope: &Scope<'_>, node: &Node, findings: &mut Findings) {
     }
 }
 
-fn guests(scope: &Scope<'_>, node: &Node, findings: &mut Findings) {
+fn check_guests(scope: &Scope<'_>, node: &Node, findings: &mut Findings) {
     let Scope { state, evidence, .. } = scope;
-    let Some(reported) = evidence.picture.node(node.uuid).filter(|observed| observed.connected)
+    let Some(reported) = evidence.observed.node(node.uuid).filter(|observed| observed.connected)
     else {
         return;
     };
@@ -80,7 +82,7 @@ fn guests(scope: &Scope<'_>, node: &Node, findings: &mut Findings) {
         findings.error(Code::NodeHv, name, text, guest.reason.clone());
     }
     // A helper guest and a live restore run before their instance exists.
-    if evidence.work.nodes.contains(&node.uuid) {
+    if evidence.active_changes.nodes.contains(&node.uuid) {
         return;
     }
     let running = reported.guests.values().filter(|guest| !guest.state.has_ended());
@@ -91,15 +93,15 @@ fn guests(scope: &Scope<'_>, node: &Node, findings: &mut Findings) {
     }
 }
 
-fn machine(
+fn check_host(
     scope: &Scope<'_>,
     node: &Node,
-    record: &Examined,
+    record: &HealthCheckRecord,
     examination: &HealthReport,
     findings: &mut Findings,
 ) {
     let name = node.name.as_str();
-    let now_s = record.at.seconds();
+    let now_s = record.received_at.seconds();
     if examination.time.seconds().abs_diff(now_s) > CLOCK_SKEW_MAX_S {
         let text = format!("its clock is more than {CLOCK_SKEW_MAX_S} s from the master's");
         let fix = "run `timedatectl set-ntp true` on both; it needs systemd-timesyncd or chrony";
@@ -119,7 +121,7 @@ fn machine(
     let left_s = examination.certificate_expiry.map(|end| end.seconds().saturating_sub(now_s));
     let subject = format!("a certificate of node {name}");
     let problem =
-        left_s.and_then(|left_s| expiry(Code::ClusterClientCert, &subject, left_s, renew()));
+        left_s.and_then(|left_s| check_expiry(Code::ClusterClientCert, &subject, left_s, renew()));
     if let Some(problem) = problem {
         findings.add("", problem);
     }
@@ -133,10 +135,15 @@ fn machine(
     }
 }
 
-fn neighbors(scope: &Scope<'_>, node: &Node, examination: &HealthReport, findings: &mut Findings) {
+fn check_neighbors(
+    scope: &Scope<'_>,
+    node: &Node,
+    examination: &HealthReport,
+    findings: &mut Findings,
+) {
     let unreached = examination.unreached.iter().filter_map(|other| scope.state.nodes.get(other));
     // A neighbor that the master cannot reach either gets its own finding.
-    for other in unreached.filter(|other| scope.evidence.reaches(other)) {
+    for other in unreached.filter(|other| scope.evidence.is_reachable(other)) {
         let name = &other.name;
         let address = &other.address;
         let fix = "allow UDP between them; `nft list ruleset` shows each firewall".to_owned();
@@ -145,7 +152,12 @@ fn neighbors(scope: &Scope<'_>, node: &Node, examination: &HealthReport, finding
     }
 }
 
-fn leftovers(scope: &Scope<'_>, node: &Node, examination: &HealthReport, findings: &mut Findings) {
+fn check_orphans(
+    scope: &Scope<'_>,
+    node: &Node,
+    examination: &HealthReport,
+    findings: &mut Findings,
+) {
     let name = node.name.as_str();
     for replica in &examination.unknown_replicas {
         let text = format!("DRBD resource {replica} belongs to no disk of this node");
@@ -155,12 +167,12 @@ fn leftovers(scope: &Scope<'_>, node: &Node, examination: &HealthReport, finding
         return;
     }
     let patterns = scope.cluster.settings.reserved_lvs.iter();
-    let patterns: Vec<_> = patterns.filter_map(|text| reserved(text).ok()).collect();
+    let patterns: Vec<_> = patterns.filter_map(|text| reserved_lv_pattern(text).ok()).collect();
     for volume in &examination.unknown_volumes {
         if patterns.iter().any(|pattern| pattern.is_match(volume)) {
             continue;
         }
-        if let Some(text) = needed_copy(scope, node, volume) {
+        if let Some(text) = describe_old_replica(scope, node, volume) {
             let fix = "keep it for now, and see \"Old copies\" in docs/drbd.md".to_owned();
             findings.warning(Code::NodeOrphanLv, name, text, fix);
         } else {
@@ -174,7 +186,7 @@ fn leftovers(scope: &Scope<'_>, node: &Node, examination: &HealthReport, finding
 }
 
 /// Describes a volume that is an old replica of a disk, unless it is certainly redundant.
-fn needed_copy(scope: &Scope<'_>, node: &Node, volume: &str) -> Option<String> {
+fn describe_old_replica(scope: &Scope<'_>, node: &Node, volume: &str) -> Option<String> {
     let has_volume = |disk: &&Disk| {
         let mut volumes = disk.location.logical_volumes().into_iter();
         volume.contains(&format!("/{}.disk", disk.uuid))
@@ -202,7 +214,7 @@ fn needed_copy(scope: &Scope<'_>, node: &Node, volume: &str) -> Option<String> {
 
 /// Checks that nodes see each other's file locks. QEMU's image lock is the last protection against
 /// two guests using the same file.
-fn shared_locks(hosts: &[(&Node, &HealthReport)], findings: &mut Findings) {
+fn check_shared_locks(hosts: &[(&Node, &HealthReport)], findings: &mut Findings) {
     let tests: Vec<_> = hosts
         .iter()
         .filter_map(|(node, examination)| Some((*node, examination.lock_test.as_ref()?)))
@@ -231,7 +243,7 @@ fn shared_locks(hosts: &[(&Node, &HealthReport)], findings: &mut Findings) {
 
 /// Checks that all nodes have the same OS definitions. An instance can only be installed, renamed
 /// or exported on a node that has its definition.
-fn definitions(hosts: &[(&Node, &HealthReport)], findings: &mut Findings) {
+fn check_os_definitions(hosts: &[(&Node, &HealthReport)], findings: &mut Findings) {
     let mut references: BTreeMap<&str, (&Node, &OsDefinition)> = BTreeMap::new();
     for (node, examination) in hosts {
         for OsDefinition { name, .. } in &examination.definitions {
@@ -254,12 +266,14 @@ fn definitions(hosts: &[(&Node, &HealthReport)], findings: &mut Findings) {
             );
         }
         for (name, (other, reference)) in &references {
-            let difference =
-                match node_definitions.iter().find(|definition| definition.name == *name) {
-                    None => "is missing",
-                    Some(own) if own.problem.is_none() && !is_alike(own, reference) => "differs",
-                    Some(_) => continue,
-                };
+            let difference = match node_definitions
+                .iter()
+                .find(|definition| definition.name == *name)
+            {
+                None => "is missing",
+                Some(own) if own.problem.is_none() && !is_equivalent(own, reference) => "differs",
+                Some(_) => continue,
+            };
             let path = &reference.path;
             let other = &other.name;
             let fix = format!(
@@ -271,7 +285,7 @@ fn definitions(hosts: &[(&Node, &HealthReport)], findings: &mut Findings) {
     }
 }
 
-fn is_alike(left: &OsDefinition, right: &OsDefinition) -> bool {
+fn is_equivalent(left: &OsDefinition, right: &OsDefinition) -> bool {
     let same = |left: &[String], right: &[String]| {
         left.len() == right.len() && left.iter().all(|item| right.contains(item))
     };
@@ -283,7 +297,7 @@ fn is_alike(left: &OsDefinition, right: &OsDefinition) -> bool {
         && same(&names(left), &names(right))
 }
 
-fn storage(scope: &Scope<'_>, hosts: &[(&Node, &HealthReport)], findings: &mut Findings) {
+fn check_storage(scope: &Scope<'_>, hosts: &[(&Node, &HealthReport)], findings: &mut Findings) {
     let mut versions = hosts
         .iter()
         .filter_map(|(node, examination)| Some((node, examination.drbd_version.as_ref()?)));
@@ -316,7 +330,7 @@ fn storage(scope: &Scope<'_>, hosts: &[(&Node, &HealthReport)], findings: &mut F
 }
 
 /// Finds a node that cannot take instances but is the secondary of an instance on `node`.
-fn lost_secondary<'a>(scope: &Scope<'a>, node: &Node) -> Option<&'a NodeName> {
+fn unavailable_secondary<'a>(scope: &Scope<'a>, node: &Node) -> Option<&'a NodeName> {
     let state = scope.state;
     let is_unavailable = |other: &&Arc<Node>| other.offline || other.is_unallocatable();
     let is_needed = |other: &&Arc<Node>| {
@@ -339,8 +353,8 @@ pub(super) fn check_placement(
     let is_known = !scope
         .nodes
         .iter()
-        .any(|node| !node.offline && evidence.picture.awaits_first_report(node.uuid));
-    for node in scope.nodes.iter().filter(|node| evidence.reaches(node)) {
+        .any(|node| !node.offline && evidence.observed.awaits_first_report(node.uuid));
+    for node in scope.nodes.iter().filter(|node| evidence.is_reachable(node)) {
         let name = node.name.as_str();
         let risk = match risks {
             Ok(risks) => risks.get(name),
@@ -349,9 +363,9 @@ pub(super) fn check_placement(
                 return findings.error(Code::NodeN1, name, text, "run `hcheck -L`".to_owned());
             }
         };
-        let Some(Risk { is_indispensable, shared_tags }) = risk else { continue };
-        if *is_indispensable && is_known {
-            let (text, fix) = match lost_secondary(scope, node) {
+        let Some(Risk { fails_n_plus_one, shared_tags }) = risk else { continue };
+        if *fails_n_plus_one && is_known {
+            let (text, fix) = match unavailable_secondary(scope, node) {
                 Some(other) => (
                     format!("if it fails, its instances cannot fail over to {other}"),
                     format!(

@@ -12,12 +12,12 @@ use gantry_model::units::{MiB, Timestamp};
 use gantry_model::verify::HealthReport;
 use serde_json::{Value, json};
 
-use crate::rig::{NOW, Nodes, Rig, all_steps, node_id};
+use crate::rig::{FakeNodes, Fixture, NOW, all_steps, node_id};
 use crate::samples::disks::{with_drbd, with_stopped};
 use crate::samples::model::op;
-use crate::samples::with_half_a_migration;
+use crate::samples::with_unfinished_migration;
 
-fn of_group(name: &str) -> OpCode {
+fn group_opcode(name: &str) -> OpCode {
     let error_codes =
         (name == "CLUSTER_VERIFY_GROUP").then_some(("error_codes".into(), true.into()));
     let fields = [("group_name".to_owned(), json!("default"))].into_iter().chain(error_codes);
@@ -25,7 +25,7 @@ fn of_group(name: &str) -> OpCode {
 }
 
 /// Runs `op` and returns the severity, code and object of each finding.
-fn found_by(fixture: &Rig, op: &OpCode) -> Vec<String> {
+fn findings_of(fixture: &Fixture, op: &OpCode) -> Vec<String> {
     let steps = all_steps(op, &fixture.check(op).expect("it is never refused"));
     let text = steps[0].says.clone().expect("it reports");
     let findings = text.lines().filter_map(|line| line.strip_prefix("  - "));
@@ -38,62 +38,71 @@ fn found_by(fixture: &Rig, op: &OpCode) -> Vec<String> {
 }
 
 /// The findings after a change to a healthy cluster in which `web1` uses nodes 2 and 3.
-fn found_after(change: impl FnOnce(&mut Rig)) -> Vec<String> {
+fn findings_after(change: impl FnOnce(&mut Fixture)) -> Vec<String> {
     let mut fixture = with_drbd();
     change(&mut fixture);
-    found_by(&fixture, &of_group("CLUSTER_VERIFY_GROUP"))
+    findings_of(&fixture, &group_opcode("CLUSTER_VERIFY_GROUP"))
 }
 
-fn says(fixture: &mut Rig, node: u8, change: impl FnOnce(&mut HealthReport)) {
-    change(fixture.nodes.examinations.entry(node_id(node)).or_insert_with(Nodes::healthy));
+fn edit_health_report(fixture: &mut Fixture, node: u8, change: impl FnOnce(&mut HealthReport)) {
+    change(
+        fixture.nodes.health_reports.entry(node_id(node)).or_insert_with(FakeNodes::healthy_report),
+    );
 }
 
-fn resize(fixture: &mut Rig, node: u8, size: u64) {
+fn resize(fixture: &mut Fixture, node: u8, size: u64) {
     let disk = fixture.instance().disks[0].uuid;
     fixture.nodes.sizes.insert((node_id(node), disk), MiB(size));
 }
 
-fn lose_disk(fixture: &mut Rig, node: u8) {
+fn lose_disk(fixture: &mut Fixture, node: u8) {
     let key = (node_id(node), fixture.instance().disks[0].uuid);
     fixture.nodes.disks.remove(&key);
     fixture.nodes.sizes.remove(&key);
 }
 
-fn has_trouble(fixture: &mut Rig, trouble: DiskProblem) {
+fn set_trouble(fixture: &mut Fixture, trouble: DiskProblem) {
     let mut info = fixture.info.clone();
     info.troubles.insert(fixture.instance().disks[0].uuid, trouble);
-    fixture.infos.insert(node_id(2), info);
+    fixture.info_overrides.insert(node_id(2), info);
 }
 
 // covers: S166 O6
 #[test]
 fn a_healthy_cluster_has_no_findings() {
-    assert_eq!(found_after(|_| {}), [""; 0]);
-    assert_eq!(with_drbd().run(of_group("CLUSTER_VERIFY_GROUP")), true);
+    assert_eq!(findings_after(|_| {}), [""; 0]);
+    assert_eq!(with_drbd().run(group_opcode("CLUSTER_VERIFY_GROUP")), true);
 }
 
 // covers: V8 V12 V27
 #[test]
 fn guests_that_contradict_the_configuration_are_reported() {
-    assert_eq!(found_after(|fixture| fixture.nodes.guests.clear()), ["ERROR EINSTANCEDOWN web1"]);
     assert_eq!(
-        found_after(|fixture| fixture.mark(AdminState::Down)),
+        findings_after(|fixture| fixture.nodes.guests.clear()),
+        ["ERROR EINSTANCEDOWN web1"]
+    );
+    assert_eq!(
+        findings_after(|fixture| fixture.set_admin_state(AdminState::Down)),
         ["ERROR EINSTANCEWRONGNODE web1"]
     );
-    let elsewhere =
-        |fixture: &mut Rig| fixture.nodes.places.values_mut().for_each(|node| *node = node_id(1));
-    assert_eq!(found_after(elsewhere), ["ERROR EINSTANCEWRONGNODE web1"]);
-    let forgotten = |fixture: &mut Rig| fixture.state.instances.clear();
-    assert_eq!(found_after(forgotten), ["ERROR ENODEORPHANINSTANCE node2"]);
+    let elsewhere = |fixture: &mut Fixture| {
+        fixture.nodes.guest_nodes.values_mut().for_each(|node| *node = node_id(1))
+    };
+    assert_eq!(findings_after(elsewhere), ["ERROR EINSTANCEWRONGNODE web1"]);
+    let forgotten = |fixture: &mut Fixture| fixture.state.instances.clear();
+    assert_eq!(findings_after(forgotten), ["ERROR ENODEORPHANINSTANCE node2"]);
 }
 
 // covers: V10 V11
 #[test]
 fn missing_small_and_disconnected_replicas_are_reported() {
-    assert_eq!(found_after(|fixture| lose_disk(fixture, 3)), ["ERROR EINSTANCEMISSINGDISK web1"]);
-    assert_eq!(found_after(|fixture| resize(fixture, 3, 4)), ["ERROR EINSTANCEFAULTYDISK web1"]);
-    assert_eq!(found_after(|fixture| resize(fixture, 3, 1 << 20)), [""; 0]);
-    let with = |trouble| found_after(|fixture| has_trouble(fixture, trouble));
+    assert_eq!(
+        findings_after(|fixture| lose_disk(fixture, 3)),
+        ["ERROR EINSTANCEMISSINGDISK web1"]
+    );
+    assert_eq!(findings_after(|fixture| resize(fixture, 3, 4)), ["ERROR EINSTANCEFAULTYDISK web1"]);
+    assert_eq!(findings_after(|fixture| resize(fixture, 3, 1 << 20)), [""; 0]);
+    let with = |trouble| findings_after(|fixture| set_trouble(fixture, trouble));
     assert_eq!(with(DiskProblem::StandAlone), ["ERROR EINSTANCEFAULTYDISK web1"]);
     assert_eq!(
         with(DiskProblem::Syncing { missing: MiB(1) }),
@@ -104,26 +113,28 @@ fn missing_small_and_disconnected_replicas_are_reported() {
 // covers: V7 S9 V29
 #[test]
 fn a_dead_node_is_one_error_and_its_guests_are_not_reported_down() {
-    let silent = |fixture: &mut Rig| fixture.silent.extend([node_id(2)]);
-    assert_eq!(found_after(silent), ["ERROR ENODERPC node2"]);
-    let offline = |fixture: &mut Rig| fixture.change_node(2, |node| node.offline = true);
-    assert_eq!(found_after(offline), ["ERROR EINSTANCEBADNODE web1"]);
+    let silent = |fixture: &mut Fixture| fixture.unreachable.extend([node_id(2)]);
+    assert_eq!(findings_after(silent), ["ERROR ENODERPC node2"]);
+    let offline = |fixture: &mut Fixture| fixture.change_node(2, |node| node.offline = true);
+    assert_eq!(findings_after(offline), ["ERROR EINSTANCEBADNODE web1"]);
 }
 
 // covers: V13 V14 V15
 #[test]
 fn an_instance_that_does_not_fit_its_group_is_reported() {
-    let moved = |fixture: &mut Rig| {
+    let moved = |fixture: &mut Fixture| {
         fixture.change_node(3, |node| node.group = GroupUuid(uuid::Uuid::max()))
     };
-    assert!(found_after(moved).contains(&"WARNING EINSTANCESPLITGROUPS web1".to_owned()));
+    assert!(findings_after(moved).contains(&"WARNING EINSTANCESPLITGROUPS web1".to_owned()));
     let policy = InstancePolicy::without_bounds(vec![DiskTemplate::Diskless]);
-    let strict = |fixture: &mut Rig| fixture.change_cluster(|cluster| cluster.policy = policy);
-    assert_eq!(found_after(strict), ["WARNING EINSTANCEPOLICY web1"]);
-    assert!(found_after(make_exclusive).contains(&"ERROR EINSTANCEUNSUITABLENODE web1".to_owned()));
+    let strict = |fixture: &mut Fixture| fixture.change_cluster(|cluster| cluster.policy = policy);
+    assert_eq!(findings_after(strict), ["WARNING EINSTANCEPOLICY web1"]);
+    assert!(
+        findings_after(make_exclusive).contains(&"ERROR EINSTANCEUNSUITABLENODE web1".to_owned())
+    );
 }
 
-fn make_exclusive(fixture: &mut Rig) {
+fn make_exclusive(fixture: &mut Fixture) {
     fixture.change_cluster(|cluster| cluster.settings.ndparams.exclusive_storage = Some(true));
 }
 
@@ -132,7 +143,7 @@ fn make_exclusive(fixture: &mut Rig) {
 fn exclusive_storage_needs_spindles() {
     let mut fixture = with_stopped(DiskTemplate::Plain);
     make_exclusive(&mut fixture);
-    let findings = found_by(&fixture, &of_group("CLUSTER_VERIFY_GROUP"));
+    let findings = findings_of(&fixture, &group_opcode("CLUSTER_VERIFY_GROUP"));
     assert!(
         findings.contains(&"ERROR EINSTANCEMISSINGCFGPARAMETER web1".to_owned()),
         "{findings:?}"
@@ -142,18 +153,18 @@ fn exclusive_storage_needs_spindles() {
 // covers: V24
 #[test]
 fn a_node_fails_n1_if_its_secondary_has_no_memory() {
-    let full = |fixture: &mut Rig| {
+    let full = |fixture: &mut Fixture| {
         let mut info = fixture.info.clone();
         (info.memory_free, info.memory_node) = (MiB(1), MiB(info.memory_total.0 - 1));
-        fixture.infos.insert(node_id(3), info);
+        fixture.info_overrides.insert(node_id(3), info);
     };
-    assert_eq!(found_after(full), ["ERROR ENODEN1 node2"]);
+    assert_eq!(findings_after(full), ["ERROR ENODEN1 node2"]);
 }
 
 // covers: V41
 #[test]
 fn an_exclusion_tag_conflict_is_reported() {
-    let add_twin = |fixture: &mut Rig| {
+    let add_twin = |fixture: &mut Fixture| {
         fixture.change_cluster(|cluster| cluster.tags.push("htools:iextags:service".into()));
         let name = "web2".parse().expect("valid");
         fixture.run(gantry_model::opcodes::InstanceCreate {
@@ -165,13 +176,15 @@ fn an_exclusion_tag_conflict_is_reported() {
             Arc::make_mut(instance).tags.push("service:web".into());
         }
     };
-    assert_eq!(found_after(add_twin), ["WARNING EEXTAGS node2"]);
+    assert_eq!(findings_after(add_twin), ["WARNING EEXTAGS node2"]);
 }
 
 // covers: V3 V17 V31 V33
 #[test]
 fn a_wrong_clock_version_certificate_or_replica_is_reported() {
-    let with = |change: fn(&mut HealthReport)| found_after(|fixture| says(fixture, 3, change));
+    let with = |change: fn(&mut HealthReport)| {
+        findings_after(|fixture| edit_health_report(fixture, 3, change))
+    };
     assert_eq!(
         with(|report| report.time = Timestamp(NOW.0 + 151_000_000)),
         ["ERROR ENODETIME node3"]
@@ -190,12 +203,12 @@ fn a_wrong_clock_version_certificate_or_replica_is_reported() {
 // covers: V18 V26 V40
 #[test]
 fn differences_between_the_nodes_of_a_group_are_reported() {
-    let differ = |fixture: &mut Rig| {
+    let differ = |fixture: &mut Fixture| {
         for (node, variant, drbd, size) in [(1, "a", "8.4.11", 100), (2, "b", "9.2.1", 103)] {
             let name = "debian".into();
             let variants = vec![variant.into()];
             let definition = OsDefinition { name, variants, ..OsDefinition::default() };
-            says(fixture, node, |report| {
+            edit_health_report(fixture, node, |report| {
                 report.definitions = vec![definition];
                 report.drbd_version = Some(drbd.into());
                 report.device_sizes = Some((MiB(size), MiB(size)));
@@ -208,15 +221,17 @@ fn differences_between_the_nodes_of_a_group_are_reported() {
         "WARNING ENODEDRBDVERSION node2",
         "ERROR EGROUPDIFFERENTPVSIZE default",
     ];
-    assert_eq!(found_after(differ), expected);
+    assert_eq!(findings_after(differ), expected);
 }
 
 // covers: V28
 #[test]
 fn a_reserved_pattern_must_match_the_whole_name_of_a_volume() {
     let with = |pattern: &str| {
-        found_after(|fixture| {
-            says(fixture, 1, |report| report.unknown_volumes.push("vg0/swap1".into()));
+        findings_after(|fixture| {
+            edit_health_report(fixture, 1, |report| {
+                report.unknown_volumes.push("vg0/swap1".into())
+            });
             fixture.run(op("CLUSTER_SET_PARAMS", json!({ "reserved_lvs": [pattern] })));
         })
     };
@@ -227,38 +242,39 @@ fn a_reserved_pattern_must_match_the_whole_name_of_a_volume() {
 // covers: V22
 #[test]
 fn a_node_that_rejects_the_health_check_is_reported() {
-    let refuses =
-        |fixture: &mut Rig| fixture.instead = Some(Fact::No { reason: "no /proc".into() });
-    assert_eq!(found_after(refuses).len(), 3);
+    let refuses = |fixture: &mut Fixture| {
+        fixture.fact_override = Some(Fact::No { reason: "no /proc".into() })
+    };
+    assert_eq!(findings_after(refuses).len(), 3);
 }
 
 // covers: V1 O5
 #[test]
 fn missing_candidates_and_an_unfinished_migration_are_reported() {
     let config = op("CLUSTER_VERIFY_CONFIG", json!({ "error_codes": true }));
-    let mut fixture = with_half_a_migration();
-    assert_eq!(found_by(&fixture, &config), ["ERROR ECLUSTERCFG"; 2]);
+    let mut fixture = with_unfinished_migration();
+    assert_eq!(findings_of(&fixture, &config), ["ERROR ECLUSTERCFG"; 2]);
     fixture.change_cluster(|cluster| cluster.candidate_pool_size = 1);
-    assert_eq!(found_by(&fixture, &config), ["ERROR ECLUSTERCFG"]);
+    assert_eq!(findings_of(&fixture, &config), ["ERROR ECLUSTERCFG"]);
 }
 
 // covers: O8 S167
 #[test]
 fn verify_disks_lists_unreachable_nodes_disconnected_replicas_and_missing_disks() {
     let mut fixture = with_drbd();
-    assert_eq!(fixture.run(of_group("GROUP_VERIFY_DISKS")), json!([{}, [], {}]));
-    has_trouble(&mut fixture, DiskProblem::Disconnected);
+    assert_eq!(fixture.run(group_opcode("GROUP_VERIFY_DISKS")), json!([{}, [], {}]));
+    set_trouble(&mut fixture, DiskProblem::Disconnected);
     lose_disk(&mut fixture, 3);
-    fixture.silent.insert(node_id(1));
+    fixture.unreachable.insert(node_id(1));
     let disk = fixture.instance().disks[0].location.to_string();
     let expected = json!([{ "node1": "no route" }, ["web1"], { "web1": [["node3", disk]] }]);
-    assert_eq!(fixture.run(of_group("GROUP_VERIFY_DISKS")), expected);
+    assert_eq!(fixture.run(group_opcode("GROUP_VERIFY_DISKS")), expected);
 }
 
 // covers: O9 S168
 #[test]
 fn the_real_size_is_recorded_but_a_replicated_disk_never_grows() {
-    let repaired = |mut fixture: Rig, sizes: &[(u8, u64)]| {
+    let repaired = |mut fixture: Fixture, sizes: &[(u8, u64)]| {
         let before = fixture.instance().disks[0].size;
         sizes.iter().for_each(|(node, size)| resize(&mut fixture, *node, *size));
         fixture.run(op("CLUSTER_REPAIR_DISK_SIZES", json!({ "instances": ["web1"] })));
@@ -269,7 +285,7 @@ fn the_real_size_is_recorded_but_a_replicated_disk_never_grows() {
     assert_eq!(repaired(with_drbd(), &[(2, 9000), (3, 9000)]), None);
     assert_eq!(repaired(with_drbd(), &[(2, 8), (3, 8)]), Some(8));
     assert_eq!(repaired(with_drbd(), &[(3, 8)]), None);
-    let silent = Rig { silent: [node_id(3)].into(), ..with_drbd() };
+    let silent = Fixture { unreachable: [node_id(3)].into(), ..with_drbd() };
     assert_eq!(repaired(silent, &[(2, 12)]), None);
 }
 
@@ -286,15 +302,15 @@ fn a_detached_disk_that_is_gone_is_reported() {
     let disk = *fixture.state.detached.keys().next().expect("there is one");
     fixture.nodes.disks.retain(|(_, uuid), _| *uuid != disk);
     fixture.nodes.sizes.retain(|(_, uuid), _| *uuid != disk);
-    let findings = found_by(&fixture, &of_group("CLUSTER_VERIFY_GROUP"));
+    let findings = findings_of(&fixture, &group_opcode("CLUSTER_VERIFY_GROUP"));
     assert!(findings.contains(&"WARNING EINSTANCEMISSINGDISK web1".to_owned()), "{findings:?}");
 }
 
 #[test]
 fn an_unfinished_migration_gets_the_advice_to_clean_up_not_to_stop() {
-    let mut fixture = with_half_a_migration();
-    let op = of_group("CLUSTER_VERIFY_GROUP");
-    fixture.nodes.places.values_mut().for_each(|node| *node = node_id(3));
+    let mut fixture = with_unfinished_migration();
+    let op = group_opcode("CLUSTER_VERIFY_GROUP");
+    fixture.nodes.guest_nodes.values_mut().for_each(|node| *node = node_id(3));
     let output =
         all_steps(&op, &fixture.check(&op).expect("checked")).remove(0).says.expect("it reports");
     assert!(output.contains("migrate --cleanup") && !output.contains("local stop"), "{output}");

@@ -5,30 +5,30 @@ use gantry_model::errors::FaultCode;
 use gantry_model::opcodes::ClusterDestroy;
 use serde_json::json;
 
-use crate::rig::{Rig, instance, node_id};
+use crate::rig::{Fixture, instance, node_id};
 
 // covers: O2 L1
 #[test]
 fn destroy_takes_the_big_lock_exclusively() {
-    assert_eq!(Rig::alone().locks(ClusterDestroy {}), [["cluster/BGL Hold(Exclusive)"]]);
+    assert_eq!(Fixture::single_node().locks(ClusterDestroy {}), [["cluster/BGL Hold(Exclusive)"]]);
 }
 
 // covers: O2
 #[test]
 fn a_cluster_with_other_nodes_or_instances_is_refused() {
     assert_eq!(
-        Rig::new().refusal(ClusterDestroy {}),
+        Fixture::new().check_error(ClusterDestroy {}),
         (
             FaultCode::WrongState,
             "the cluster still has 2 other nodes, remove them first: node2, node3".into()
         )
     );
-    let mut fixture = Rig::alone();
+    let mut fixture = Fixture::single_node();
     let mut instance = instance();
     instance.primary = node_id(1);
-    fixture.config(&[ConfigDelta::InstanceAdd(Box::new(instance))]).expect("a new instance");
+    fixture.apply_config(&[ConfigDelta::InstanceAdd(Box::new(instance))]).expect("a new instance");
     assert_eq!(
-        fixture.refusal(ClusterDestroy {}),
+        fixture.check_error(ClusterDestroy {}),
         (FaultCode::WrongState, "the cluster still has 1 instances, remove them first".into())
     );
 }
@@ -36,7 +36,7 @@ fn a_cluster_with_other_nodes_or_instances_is_refused() {
 // covers: O2
 #[test]
 fn destroy_marks_the_cluster_destroyed_and_returns_the_master() {
-    let mut fixture = Rig::alone();
+    let mut fixture = Fixture::single_node();
     assert_eq!(fixture.run(ClusterDestroy {}), json!("node1"));
     assert!(fixture.state.destroyed);
 }

@@ -4,15 +4,15 @@ use gantry_model::config::{MasterIp, MasterIpChoice};
 use gantry_model::errors::FaultCode;
 use gantry_model::opcodes::{ClusterActivateMasterIp, ClusterDeactivateMasterIp, ClusterSetParams};
 
-use crate::rig::{Rig, all_steps, node_id};
+use crate::rig::{Fixture, all_steps, node_id};
 use crate::samples::with_master_ip;
 
-fn wanted(fixture: &Rig) -> Option<MasterIp> {
+fn desired_master_ip(fixture: &Fixture) -> Option<MasterIp> {
     let cluster = fixture.state.cluster.as_ref().expect("there is one");
     cluster.settings.desired_master_ip(fixture.state.reign)
 }
 
-fn of_ip(text: &str) -> ClusterSetParams {
+fn set_ip_opcode(text: &str) -> ClusterSetParams {
     let master_ip = Some(text.parse::<MasterIpChoice>().expect("an address, or none"));
     ClusterSetParams { master_ip, ..ClusterSetParams::default() }
 }
@@ -21,20 +21,20 @@ fn of_ip(text: &str) -> ClusterSetParams {
 #[test]
 fn a_deactivated_master_ip_comes_back_on_request_or_with_a_new_master() {
     let mut fixture = with_master_ip();
-    assert!(wanted(&fixture).is_some());
+    assert!(desired_master_ip(&fixture).is_some());
     fixture.run(ClusterDeactivateMasterIp {});
-    assert_eq!(wanted(&fixture), None);
+    assert_eq!(desired_master_ip(&fixture), None);
     fixture.run(ClusterActivateMasterIp {});
-    assert!(wanted(&fixture).is_some());
+    assert!(desired_master_ip(&fixture).is_some());
     fixture.run(ClusterDeactivateMasterIp {});
     fixture.take_over(2);
-    assert!(wanted(&fixture).is_some());
+    assert!(desired_master_ip(&fixture).is_some());
 }
 
 // covers: O14 O15
 #[test]
 fn the_error_without_a_master_ip_explains_how_to_set_one() {
-    let fixture = Rig::new();
+    let fixture = Fixture::new();
     for op in [ClusterActivateMasterIp {}.into(), ClusterDeactivateMasterIp {}.into()] {
         let fault = fixture.check(&op).expect_err("there is none");
         assert_eq!(fault.code, FaultCode::WrongState);
@@ -50,7 +50,7 @@ fn changing_the_settings_moves_the_master_ip() {
         master_netdev: Some("br1".into()),
         master_netmask: Some(24),
         use_external_mip_script: Some(true),
-        ..of_ip("192.0.2.251")
+        ..set_ip_opcode("192.0.2.251")
     };
     let locks = ["cluster/BGL Hold(Shared)", "cluster/settings Hold(Exclusive)"];
     assert_eq!(fixture.locks(op.clone()), [locks]);
@@ -67,9 +67,9 @@ fn changing_the_settings_moves_the_master_ip() {
         netdev: Some("br1".into()),
         use_external_script: true,
     };
-    assert_eq!(wanted(&fixture), Some(expected));
-    fixture.run(of_ip("none"));
-    assert_eq!(wanted(&fixture), None);
+    assert_eq!(desired_master_ip(&fixture), Some(expected));
+    fixture.run(set_ip_opcode("none"));
+    assert_eq!(desired_master_ip(&fixture), None);
 }
 
 // covers: O12 P63
@@ -80,7 +80,10 @@ fn an_invalid_master_ip_is_refused_by_the_check() {
         |op: ClusterSetParams| fixture.check(&op.into()).expect_err("refused").message;
     let node_address = fixture.state.nodes[&node_id(2)].address.clone();
     let (host, _) = node_address.rsplit_once(':').expect("host:port");
-    assert!(error_message(of_ip(host)).contains("is the address of node node2"), "{node_address}");
+    assert!(
+        error_message(set_ip_opcode(host)).contains("is the address of node node2"),
+        "{node_address}"
+    );
     let netmask = |bits| ClusterSetParams { master_netmask: Some(bits), ..Default::default() };
     assert_eq!(error_message(netmask(33)), "CIDR netmask (33) not valid");
 }

@@ -9,7 +9,7 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
 
 /// The maximum number of instances that get their own warning. The rest are only counted.
-const NAMED_MAX: usize = 20;
+const WARNINGS_MAX: usize = 20;
 
 /// Returns a warning for each instance that would not fail over.
 ///
@@ -36,8 +36,8 @@ pub(super) fn check(state: &ClusterState) -> Result<Vec<String>, Fault> {
     let line = |(name, reason)| {
         format!(" - WARNING: instance {name} will not fail over if its node dies: {reason}")
     };
-    let n_more = unprotected.len().saturating_sub(NAMED_MAX);
-    let mut lines: Vec<String> = unprotected.into_iter().take(NAMED_MAX).map(line).collect();
+    let n_more = unprotected.len().saturating_sub(WARNINGS_MAX);
+    let mut lines: Vec<String> = unprotected.into_iter().take(WARNINGS_MAX).map(line).collect();
     if n_more > 0 {
         lines.push(format!(" - WARNING: {n_more} more instances will not fail over"));
     }
@@ -45,7 +45,7 @@ pub(super) fn check(state: &ClusterState) -> Result<Vec<String>, Fault> {
 }
 
 /// Returns the online nodes that may write to a mirrored disk.
-pub(super) fn writers(state: &ClusterState) -> BTreeSet<NodeUuid> {
+pub(super) fn writer_nodes(state: &ClusterState) -> BTreeSet<NodeUuid> {
     let is_online = |node: &NodeUuid| state.nodes.get(node).is_some_and(|node| !node.offline);
     state.replicas.values().map(|set| set.writer).filter(is_online).collect()
 }

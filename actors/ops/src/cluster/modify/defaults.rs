@@ -8,23 +8,23 @@ use gantry_model::errors::Fault;
 use gantry_model::opcodes::ClusterSetParams;
 
 use crate::steps::parameters::check_templates;
-use crate::steps::policy::newly_violating;
+use crate::steps::policy::new_violations_warning;
 use crate::steps::{firmware, guest};
-use crate::{some_names, wrong_input};
+use crate::{format_names, wrong_input};
 
 /// Applies the requested defaults and policy to `new`. Returns lines for the job log.
 ///
 /// # Errors
 /// `WrongInput` if a value is invalid, and the fault of the failed check if a value does not suit
 /// an existing instance.
-pub(super) fn change(
+pub(super) fn apply(
     op: &ClusterSetParams,
     state: &ClusterState,
     old: &Cluster,
     new: &mut Cluster,
 ) -> Result<Vec<String>, Fault> {
     if let Some(change) = &op.hvparams {
-        new.hvparams = change.over(&old.hvparams);
+        new.hvparams = change.apply_to(&old.hvparams);
         new.hvparams.check().map_err(wrong_input)?;
         if new.hvparams.kvm.firmware != old.hvparams.kvm.firmware
             || new.hvparams.kvm.tpm != old.hvparams.kvm.tpm
@@ -35,10 +35,10 @@ pub(super) fn change(
         }
     }
     if op.os_hvp.is_some() || (op.hvparams.is_some() && !new.settings.os.hvparams.is_empty()) {
-        check_for_systems(state, old, new)?;
+        check_os_hvparams(state, old, new)?;
     }
     if let Some(change) = &op.beparams {
-        new.beparams = change.over(&old.beparams);
+        new.beparams = change.apply_to(&old.beparams);
         if let Some(name) = new.beparams.first_zero_resource() {
             return Err(wrong_input(format!("backend parameter {name} must not be 0")));
         }
@@ -47,13 +47,13 @@ pub(super) fn change(
     if let Some(change) = &op.nicparams {
         new.nicparams = change.apply_to(&old.nicparams);
         new.nicparams.check(None, false).map_err(wrong_input)?;
-        check_interfaces(state, &new.nicparams)?;
+        check_nics(state, &new.nicparams)?;
     }
     change_policy(op, state, old, new)
 }
 
 /// Checks that each OS's hypervisor defaults are consistent and keep no instance from starting.
-fn check_for_systems(state: &ClusterState, old: &Cluster, new: &Cluster) -> Result<(), Fault> {
+fn check_os_hvparams(state: &ClusterState, old: &Cluster, new: &Cluster) -> Result<(), Fault> {
     for os in new.settings.os.hvparams.keys() {
         new.hypervisor_defaults(os)
             .check()
@@ -70,7 +70,7 @@ fn check_for_systems(state: &ClusterState, old: &Cluster, new: &Cluster) -> Resu
 }
 
 /// Checks the NICs without a network, which inherit the new mode and link unless they set them.
-fn check_interfaces(state: &ClusterState, defaults: &NicParams) -> Result<(), Fault> {
+fn check_nics(state: &ClusterState, defaults: &NicParams) -> Result<(), Fault> {
     for instance in state.instances.values() {
         for (number, nic) in
             instance.nics.iter().enumerate().filter(|(_, nic)| nic.network.is_none())
@@ -105,7 +105,7 @@ fn change_policy(
         };
         let allowed: Vec<_> =
             enabled.iter().filter(|template| is_allowed(*template)).copied().collect();
-        let names = some_names(&allowed).filter(|_| allowed != old.policy.disk_templates);
+        let names = format_names(&allowed).filter(|_| allowed != old.policy.disk_templates);
         lines.extend(names.map(|names| format!(" - INFO: The instance policy now allows {names}")));
         change.disk_templates = Some(allowed);
     } else if op.ipolicy.is_none() {
@@ -125,6 +125,6 @@ fn change_policy(
         let [before, after] = policies.get(&state.group_of(instance.primary)?)?;
         Some((instance.as_ref(), before, after))
     });
-    lines.extend(newly_violating(instances, old));
+    lines.extend(new_violations_warning(instances, old));
     Ok(lines)
 }

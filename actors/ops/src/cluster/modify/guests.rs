@@ -12,10 +12,10 @@ use gantry_model::opcodes::{
     ClusterSetParams, NetworkAdd, NetworkConnect, NewJob, OpRequest, PARAMETER_DEFAULT,
 };
 
-use crate::steps::os_parameters::{OS_IMAGE, not_hidden};
+use crate::steps::os_parameters::{OS_IMAGE, private_parameter_error};
 use crate::wrong_input;
 
-pub(super) fn private_defaults(
+pub(super) fn change_private_defaults(
     op: &ClusterSetParams,
     state: &ClusterState,
     new: &Cluster,
@@ -26,7 +26,7 @@ pub(super) fn private_defaults(
         super::settings::check_os_name("osparams_private_cluster", os)?;
         if let Some(name) = changes.names().find(|name| image_of(os).is_some() || *name == OS_IMAGE)
         {
-            return Err(not_hidden(name));
+            return Err(private_parameter_error(name));
         }
         let old = state.os_private.get(os).cloned().unwrap_or_default();
         let parameters = old.merged_with(changes).without_value(PARAMETER_DEFAULT);
@@ -68,7 +68,7 @@ fn network_add(network_name: NetworkName) -> NetworkAdd {
 
 /// Sets the instance communication network in `new`. If necessary, returns a delta that submits a
 /// job to create the network and connect it to all groups.
-pub(super) fn communication(
+pub(super) fn change_communication_network(
     op: &ClusterSetParams,
     state: &ClusterState,
     new: &mut Cluster,

@@ -46,9 +46,9 @@ fn set_or_remove(field: &mut Option<String>, value: &Option<String>) {
 }
 
 /// Returns a copy of `old` with the opcode's settings applied.
-pub(super) fn changed(op: &ClusterSetParams, old: &Cluster) -> Result<Cluster, Fault> {
+pub(super) fn apply(op: &ClusterSetParams, old: &Cluster) -> Result<Cluster, Fault> {
     check_lists(op)?;
-    check_texts(op)?;
+    check_names_and_paths(op)?;
     let mut new = old.clone();
     set(&mut new.candidate_pool_size, &op.candidate_pool_size);
     set(&mut new.max_running_jobs, &op.max_running_jobs);
@@ -217,7 +217,7 @@ fn check_lists(op: &ClusterSetParams) -> Result<(), Fault> {
     Ok(())
 }
 
-fn check_texts(op: &ClusterSetParams) -> Result<(), Fault> {
+fn check_names_and_paths(op: &ClusterSetParams) -> Result<(), Fault> {
     if let Some(name) = op.vg_name.as_ref().filter(|name| !name.is_empty()) {
         check_group_name(name)
             .map_err(|reason| wrong_input(format!("vg_name: {name:?} {reason}")))?;
@@ -233,7 +233,7 @@ fn check_texts(op: &ClusterSetParams) -> Result<(), Fault> {
         }
     }
     for text in op.reserved_lvs.iter().flatten() {
-        crate::verify::reserved(text)
+        crate::verify::reserved_lv_pattern(text)
             .map_err(|reason| wrong_input(format!("reserved_lvs: {text:?}: {reason}")))?;
     }
     let paths =

@@ -8,8 +8,8 @@ use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
 use gantry_model::rpc::facts::{Fact, FactQuery, Facts, TypedQuery};
 
-use super::usable::hosts;
-use crate::{need, some_names, wrong_input, wrong_state};
+use super::usable::online_hosts;
+use crate::{format_names, require_answer, wrong_input, wrong_state};
 
 /// Returns the templates that are newly enabled or get another pool, each with its pool.
 fn new_pools<'a>(
@@ -33,7 +33,7 @@ pub(super) fn queries(
     let pools = new_pools(old, new).filter(|(_, pool)| !pool.is_empty());
     let node_queries = pools.flat_map(|(template, pool)| {
         let queries = [TypedQuery::free_space(template, pool).into(), FactQuery::Node];
-        hosts(state).flat_map(move |node| queries.clone().map(|query| (node.uuid, query)))
+        online_hosts(state).flat_map(move |node| queries.clone().map(|query| (node.uuid, query)))
     });
     node_queries.collect()
 }
@@ -41,7 +41,11 @@ pub(super) fn queries(
 /// Checks that `node` lists `directory`. A node reports free space only for the directories that
 /// it lists, not for their subdirectories.
 fn check_listed(facts: &Facts, node: &Node, directory: &str) -> Result<(), Fault> {
-    if need(facts, node, &TypedQuery::node())?.pools.iter().any(|pool| pool.name == directory) {
+    if require_answer(facts, node, &TypedQuery::node())?
+        .pools
+        .iter()
+        .any(|pool| pool.name == directory)
+    {
         return Ok(());
     }
     Err(wrong_state(format!(
@@ -61,7 +65,7 @@ pub(super) fn check(
 ) -> Result<Vec<String>, Fault> {
     let check_unused = |field: &str, uses: &dyn Fn(&Instance) -> bool| {
         let users = state.instances.values().filter(|instance| uses(instance));
-        match some_names(users.map(|instance| &instance.name)) {
+        match format_names(users.map(|instance| &instance.name)) {
             Some(names) => Err(wrong_state(format!(
                 "{field}: these instances use what would be disabled: {names}"
             ))),
@@ -87,8 +91,8 @@ pub(super) fn check(
             return Err(wrong_input(format!("disk template {template} needs a {what}")));
         }
         let query = TypedQuery::free_space(template, pool);
-        for node in hosts(state) {
-            match (need(facts, node, &query), facts.get(node.uuid, query.query())) {
+        for node in online_hosts(state) {
+            match (require_answer(facts, node, &query), facts.get(node.uuid, query.query())) {
                 (Ok(_), _) if template.is_file_based() && pool != (template.rules().pool)(old) => {
                     check_listed(facts, node, pool)?;
                 }

@@ -8,34 +8,36 @@ use gantry_model::opcodes::{ClusterSetParams, InstanceCreate, NicRequest};
 use gantry_model::params::{BackendOverrides, DefaultsChange, HypervisorKind, KvmOverrides};
 use gantry_model::rpc::facts::Fact;
 
-use crate::rig::{Rig, all_steps, node_id, node_name};
-use crate::samples::{auto_failover, create, create_mirrored, failover, pool_of, with_helper};
+use crate::rig::{Fixture, all_steps, node_id, node_name};
+use crate::samples::{
+    auto_failover, create, create_mirrored, failover, set_pool_size, with_oob_helper,
+};
 
 // covers: O12 P31
 #[test]
 fn a_pool_has_at_least_one_candidate() {
     let error_message =
-        |op: ClusterSetParams| crate::arguments(&op.into()).expect_err("refused").message;
+        |op: ClusterSetParams| crate::check_arguments(&op.into()).expect_err("refused").message;
     assert_eq!(error_message(ClusterSetParams::default()), "Please pass at least one modification");
-    assert!(error_message(pool_of(0)).starts_with("candidate_pool_size is 0"));
-    assert_eq!(crate::arguments(&pool_of(1).into()), Ok(()));
+    assert!(error_message(set_pool_size(0)).starts_with("candidate_pool_size is 0"));
+    assert_eq!(crate::check_arguments(&set_pool_size(1).into()), Ok(()));
 }
 
 // covers: O12 P31 P32
 #[test]
 fn a_larger_pool_is_filled_at_once() {
-    let mut fixture = Rig::new();
+    let mut fixture = Fixture::new();
     let locks = [
         "cluster/BGL Hold(Shared)",
         "cluster/settings Hold(Exclusive)",
         "node/[lockset] Hold(Exclusive)",
     ];
-    assert_eq!(fixture.locks(pool_of(2)), [locks]);
-    let op = pool_of(2).into();
+    assert_eq!(fixture.locks(set_pool_size(2)), [locks]);
+    let op = set_pool_size(2).into();
     let steps = all_steps(&op, &fixture.check(&op).expect("not refused"));
     let message = " - INFO: Promoted nodes to master candidate role: node2";
     assert_eq!(steps[0].says.as_deref(), Some(message));
-    fixture.run(pool_of(2));
+    fixture.run(set_pool_size(2));
     let candidates = fixture.state.nodes.values().filter(|node| node.master_candidate);
     let names: Vec<&str> = candidates.map(|node| node.name.as_str()).collect();
     assert_eq!(names, ["node1", "node2"]);
@@ -45,27 +47,27 @@ fn a_larger_pool_is_filled_at_once() {
 // covers: O12 P31
 #[test]
 fn shrinking_the_pool_demotes_no_node() {
-    let mut fixture = Rig::new();
-    fixture.run(pool_of(3));
-    let op = pool_of(1).into();
+    let mut fixture = Fixture::new();
+    fixture.run(set_pool_size(3));
+    let op = set_pool_size(1).into();
     let steps = all_steps(&op, &fixture.check(&op).expect("not refused"));
     let message = " - INFO: Note: more nodes are candidates (3) than desired (1)";
     assert_eq!((steps.len(), steps[0].says.as_deref()), (1, Some(message)));
-    fixture.run(pool_of(1));
+    fixture.run(set_pool_size(1));
     assert!(fixture.state.nodes.values().all(|node| node.master_candidate));
 }
 
 // covers: O12 X150
 #[test]
 fn the_default_allocator_is_stored_with_its_parameters() {
-    let mut fixture = Rig::new();
+    let mut fixture = Fixture::new();
     let params = BTreeMap::from([("rack".to_owned(), "7".to_owned())]);
     let op = |name: &str| ClusterSetParams {
         default_iallocator: Some(name.to_owned()),
         default_iallocator_params: Some(params.clone()),
         ..ClusterSetParams::default()
     };
-    let fault = crate::arguments(&op("/bin/ours").into()).expect_err("a path");
+    let fault = crate::check_arguments(&op("/bin/ours").into()).expect_err("a path");
     assert!(fault.message.starts_with("default_iallocator \"/bin/ours\""), "{fault:?}");
     for name in ["ours", ""] {
         fixture.run(op(name));
@@ -83,11 +85,11 @@ fn job_limits_change_independently_and_are_at_least_1() {
     for (op, field) in
         [(running(Some(0)), "max_running_jobs"), (tracked(Some(0)), "max_tracked_jobs")]
     {
-        let fault = crate::arguments(&op.into()).expect_err("refused");
+        let fault = crate::check_arguments(&op.into()).expect_err("refused");
         assert_eq!(fault.message, format!("{field} is 0, it must be at least 1"));
     }
-    let mut fixture = Rig::new();
-    let jobs = |fixture: &Rig| {
+    let mut fixture = Fixture::new();
+    let jobs = |fixture: &Fixture| {
         let cluster = fixture.state.cluster.as_ref().expect("there is one");
         (cluster.max_running_jobs, cluster.max_tracked_jobs)
     };
@@ -101,26 +103,26 @@ fn job_limits_change_independently_and_are_at_least_1() {
 // covers: O12
 #[test]
 fn a_concurrent_change_is_not_overwritten() {
-    let mut fixture = Rig::new();
-    let op = pool_of(2).into();
+    let mut fixture = Fixture::new();
+    let op = set_pool_size(2).into();
     let steps = all_steps(&op, &fixture.check(&op).expect("not refused"));
-    fixture.run(pool_of(3));
-    let fault = fixture.act(&steps[0].act).expect_err("another serial");
+    fixture.run(set_pool_size(3));
+    let fault = fixture.execute(&steps[0].act).expect_err("another serial");
     assert_eq!((fault.code, fault.retryable), (FaultCode::WrongState, true));
     assert!(fixture.state.nodes[&node_id(3)].master_candidate, "{}", node_name(3));
 }
 
 #[test]
 fn auto_failover_needs_three_nodes_and_an_oob_program() {
-    let error_message = |fixture: &Rig| fixture.refusal(auto_failover(true)).1;
-    assert!(error_message(&Rig::alone()).contains("needs three nodes in use"));
-    assert!(error_message(&Rig::new()).contains("no node has an oob_program"));
-    let mut fixture = with_helper();
+    let error_message = |fixture: &Fixture| fixture.check_error(auto_failover(true)).1;
+    assert!(error_message(&Fixture::single_node()).contains("needs three nodes in use"));
+    assert!(error_message(&Fixture::new()).contains("no node has an oob_program"));
+    let mut fixture = with_oob_helper();
     fixture.run(create_mirrored());
     fixture.change_node(3, |node| {
         node.ndparams.oob_program = Some("!".into());
     });
-    let lines = |fixture: &Rig| {
+    let lines = |fixture: &Fixture| {
         let op = auto_failover(true).into();
         let steps = all_steps(&op, &fixture.check(&op).expect("not refused"));
         steps[0].says.clone()
@@ -143,7 +145,7 @@ fn auto_failover_needs_three_nodes_and_an_oob_program() {
 // covers: O12
 #[test]
 fn only_the_specified_defaults_and_policy_values_change() {
-    let mut fixture = Rig::new();
+    let mut fixture = Fixture::new();
     fixture.run(create());
     let before = fixture.state.cluster.as_ref().expect("there is one").clone();
     let kvm = KvmOverrides::default();
@@ -173,7 +175,7 @@ fn only_the_specified_defaults_and_policy_values_change() {
 // covers: O12
 #[test]
 fn defaults_that_would_make_an_instance_invalid_are_refused() {
-    let mut fixture = Rig::new();
+    let mut fixture = Fixture::new();
     fixture.run(InstanceCreate { nics: vec![NicRequest::default()], ..create() });
     let error_message =
         |op: ClusterSetParams| fixture.check(&op.into()).expect_err("refused").message;
@@ -188,7 +190,7 @@ fn defaults_that_would_make_an_instance_invalid_are_refused() {
 // covers: O12 P4
 #[test]
 fn instances_that_violate_a_new_policy_cause_a_warning() {
-    let mut fixture = Rig::new();
+    let mut fixture = Fixture::new();
     fixture.run(create());
     let std = ["cpu-count", "disk-count", "disk-size", "memory-size", "nic-count", "spindle-use"];
     let bounds = SpecBounds { min: SpecBounds::default().max, max: SpecBounds::default().max };
@@ -206,7 +208,7 @@ fn instances_that_violate_a_new_policy_cause_a_warning() {
 fn an_allocator_that_the_master_does_not_have_is_refused() {
     let op = ClusterSetParams { default_iallocator: Some("missing".into()), ..Default::default() };
     let text = "node node1: iallocator module 'missing' not found";
-    assert_eq!(Rig::new().refusal(op).1, text);
+    assert_eq!(Fixture::new().check_error(op).1, text);
 }
 
 // covers: O12 C26
@@ -215,14 +217,14 @@ fn unusable_defaults_are_refused_only_if_every_node_rejects_them() {
     let kvm = KvmOverrides::default();
     let hvparams = Some(DefaultsChange { kvm: Some(kvm), ..Default::default() });
     let op = ClusterSetParams { hvparams, ..Default::default() };
-    let mut fixture = Rig::new();
+    let mut fixture = Fixture::new();
     fixture.change_cluster(|cluster| cluster.enabled_hypervisors.push(HypervisorKind::Kvm));
     fixture.can_run = Fact::No { reason: "there is no kernel /boot/none".into() };
-    let (code, text) = fixture.refusal(op.clone());
+    let (code, text) = fixture.check_error(op.clone());
     assert_eq!(code, FaultCode::WrongInput);
     let prefix = "hvparams: no node can use these values: node node1: there is no kernel";
     assert!(text.starts_with(prefix), "{text}");
-    fixture.silent.insert(node_id(3));
+    fixture.unreachable.insert(node_id(3));
     let op = op.into();
     let message = all_steps(&op, &fixture.check(&op).expect("one may have it"))[0].says.clone();
     let message = message.expect("warnings");

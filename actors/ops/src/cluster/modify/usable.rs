@@ -15,19 +15,19 @@ use gantry_model::rpc::facts::{Fact, FactQuery, Facts, TypedQuery};
 use gantry_model::units::MiB;
 use uuid::Uuid;
 
-use crate::{need, os};
+use crate::{os, require_answer};
 
 /// The memory of the probe guest, which is only validated and never started. It is enough for any
 /// number of NUMA nodes.
-const MEMORY: MiB = MiB(64);
+const PROBE_MEMORY: MiB = MiB(64);
 
 /// Returns the queries that the nodes must answer for [`check`].
 pub(super) fn queries(op: &ClusterSetParams, state: &ClusterState) -> Vec<(NodeUuid, FactQuery)> {
-    let guest = state.cluster.as_ref().and_then(|cluster| guest_with(op, cluster));
+    let guest = state.cluster.as_ref().and_then(|cluster| probe_spec(op, cluster));
     let node_queries = guest.into_iter().flat_map(|guest| {
-        hosts(state).map(move |node| (node.uuid, TypedQuery::can_run(guest.clone()).into()))
+        online_hosts(state).map(move |node| (node.uuid, TypedQuery::can_run(guest.clone()).into()))
     });
-    let allocator = allocator_question(op).and_then(|query| Some((state.master?, query.into())));
+    let allocator = allocator_query(op).and_then(|query| Some((state.master?, query.into())));
     let definitions = state.master.filter(|_| sets_os_defaults(op));
     node_queries
         .chain(allocator)
@@ -47,22 +47,22 @@ pub(super) fn check(
     facts: &Facts,
 ) -> Result<Vec<String>, Fault> {
     let master = state.master.and_then(|master| state.nodes.get(&master));
-    if let (Some(query), Some(master)) = (allocator_question(op), master) {
-        need(facts, master, &query)?;
+    if let (Some(query), Some(master)) = (allocator_query(op), master) {
+        require_answer(facts, master, &query)?;
     }
     if let Some(master) = master.filter(|_| sets_os_defaults(op)) {
-        os::check_defaults(op, need(facts, master, &TypedQuery::os_definitions())?)?;
+        os::check_defaults(op, require_answer(facts, master, &TypedQuery::os_definitions())?)?;
     }
-    let Some(guest) = state.cluster.as_ref().and_then(|cluster| guest_with(op, cluster)) else {
+    let Some(guest) = state.cluster.as_ref().and_then(|cluster| probe_spec(op, cluster)) else {
         return Ok(Vec::new());
     };
     let query = TypedQuery::can_run(guest);
     let mut reasons = Vec::new();
     let mut n_hosts = 0;
     let mut n_rejections = 0;
-    for node in hosts(state) {
+    for node in online_hosts(state) {
         n_hosts += 1;
-        if let Err(fault) = need(facts, node, &query) {
+        if let Err(fault) = require_answer(facts, node, &query) {
             let answer = facts.get(node.uuid, query.query());
             n_rejections += usize::from(matches!(answer, Some(Fact::No { .. })));
             reasons.push(fault.message);
@@ -78,13 +78,13 @@ pub(super) fn check(
 }
 
 /// Returns the nodes that are online and VM-capable.
-pub(super) fn hosts(state: &ClusterState) -> impl Iterator<Item = &Node> {
+pub(super) fn online_hosts(state: &ClusterState) -> impl Iterator<Item = &Node> {
     state.nodes.values().map(AsRef::as_ref).filter(|node| node.vm_capable && !node.offline)
 }
 
 /// Builds a probe guest that uses only the new KVM and NIC defaults. Returns `None` if there is
 /// nothing to probe.
-fn guest_with(op: &ClusterSetParams, cluster: &Cluster) -> Option<GuestSpec> {
+fn probe_spec(op: &ClusterSetParams, cluster: &Cluster) -> Option<GuestSpec> {
     let change = op.hvparams.as_ref().filter(|change| change.kvm.is_some());
     let nic = op.nicparams.clone().map(|nicparams| {
         let uuid = NicUuid(Uuid::nil());
@@ -112,12 +112,12 @@ fn guest_with(op: &ClusterSetParams, cluster: &Cluster) -> Option<GuestSpec> {
     if nic.is_none() && kvm.boot_order == BootDevice::Network {
         kvm.boot_order = BootDevice::Disk;
     }
-    let vcpus = fitting_vcpus(&kvm);
+    let vcpus = min_vcpus(&kvm);
     Some(GuestSpec {
         instance: InstanceUuid(Uuid::nil()),
         name: InstanceName::new("defaults").ok()?,
         hvparams: HvParams::from(kvm),
-        memory: MEMORY,
+        memory: PROBE_MEMORY,
         vcpus,
         disks: Vec::new(),
         nics: nic.into_iter().collect(),
@@ -131,16 +131,16 @@ fn guest_with(op: &ClusterSetParams, cluster: &Cluster) -> Option<GuestSpec> {
         cpu_level: 0,
         cloud_init: None,
         metadata: None,
-        uid_pool: super::settings::changed(op, cluster).ok()?.settings.uid_pool,
+        uid_pool: super::settings::apply(op, cluster).ok()?.settings.uid_pool,
     })
 }
 
 /// Returns the fewest vCPUs that fit the topology and the CPU mask. Instances set their own count.
-fn fitting_vcpus(kvm: &KvmParams) -> u32 {
+fn min_vcpus(kvm: &KvmParams) -> u32 {
     (1..=KVM_VCPUS_MAX).find(|vcpus| kvm.check(Some(*vcpus)).is_ok()).unwrap_or(1)
 }
 
-fn allocator_question(op: &ClusterSetParams) -> Option<TypedQuery<()>> {
+fn allocator_query(op: &ClusterSetParams) -> Option<TypedQuery<()>> {
     let program = op.default_iallocator.as_ref().filter(|name| !name.is_empty())?;
     Some(TypedQuery::has_allocator(program))
 }

@@ -16,7 +16,7 @@ use crate::{wrong_input, wrong_state};
 ///
 /// # Errors
 /// `WrongState` if the cluster has no communication network.
-pub(crate) fn request(state: &ClusterState, name: &InstanceName) -> Result<NicRequest, Fault> {
+pub(crate) fn nic_request(state: &ClusterState, name: &InstanceName) -> Result<NicRequest, Fault> {
     let Some(network) = guest::cluster(state)?.settings.communication_network.clone() else {
         return Err(wrong_state(
             "the cluster has no network for communication; `gnt-cluster modify \
@@ -44,7 +44,7 @@ pub(crate) fn check_hypervisor(kind: HypervisorKind) -> Result<(), Fault> {
 
 /// Returns the change that adds or removes the instance's communication NIC, or `None` if the
 /// instance is already in the requested state.
-pub(crate) fn change(
+pub(crate) fn nic_change(
     state: &ClusterState,
     instance: &Instance,
     enable: bool,
@@ -53,7 +53,7 @@ pub(crate) fn change(
     {
         None if enable => {
             check_hypervisor(instance.hypervisor())?;
-            (DeviceAction::Add, DeviceRef::Index(-1), request(state, &instance.name)?)
+            (DeviceAction::Add, DeviceRef::Index(-1), nic_request(state, &instance.name)?)
         }
         Some(nic) if !enable => {
             (DeviceAction::Remove, DeviceRef::Name(nic.uuid.to_string()), NicRequest::default())

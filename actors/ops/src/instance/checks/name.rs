@@ -11,7 +11,7 @@ use gantry_model::ids::NodeUuid;
 use gantry_model::names::InstanceName;
 use gantry_model::rpc::facts::{Fact, FactQuery, Facts};
 
-use crate::{given, wrong_input};
+use crate::{require_fact, wrong_input};
 
 pub(crate) struct NameCheck<'a> {
     pub(crate) name: &'a InstanceName,
@@ -41,14 +41,14 @@ impl NameCheck<'_> {
         if let Some((node, _, fact)) = answer
             && let Some(node) = state.nodes.get(node)
         {
-            given(Some(fact), node)?;
+            require_fact(Some(fact), node)?;
         }
         Ok(())
     }
 }
 
 /// Returns the address that the name check resolved, for `ip=auto`.
-pub(crate) fn resolved(facts: &Facts) -> Result<IpAddr, Fault> {
+pub(crate) fn resolved_address(facts: &Facts) -> Result<IpAddr, Fault> {
     let address = facts.answers.iter().find_map(|(_, _, fact)| match fact {
         Fact::Host(address) => Some(*address),
         _ => None,
@@ -61,7 +61,7 @@ mod tests {
     use gantry_model::opcodes::InstanceCreate;
     use serde_json::json;
 
-    use crate::rig::Rig;
+    use crate::rig::Fixture;
     use crate::samples::create;
     use crate::samples::model::{op, with_nics};
 
@@ -74,16 +74,18 @@ mod tests {
                 json!({ "instance_name": names.0, "new_name": names.1, "name_check": name_check });
             op("INSTANCE_RENAME", fields)
         };
-        assert!(Rig::with_instance().refusal(rename(true)).1.contains("does not resolve"));
-        Rig::with_instance().run(rename(false));
+        assert!(Fixture::with_instance().check_error(rename(true)).1.contains("does not resolve"));
+        Fixture::with_instance().run(rename(false));
     }
 
     // covers: C221
     #[test]
     fn an_interface_can_get_the_address_of_the_name() {
-        let mut fixture = Rig::new();
+        let mut fixture = Fixture::new();
         let op = with_nics(create(), json!([{ "ip": "auto" }]));
-        assert!(fixture.refusal(op.clone()).1.contains("needs a new instance with a name check"));
+        assert!(
+            fixture.check_error(op.clone()).1.contains("needs a new instance with a name check")
+        );
         fixture.run(InstanceCreate { name_check: true, ..op });
         let instance = fixture.state.instances.values().next().expect("created");
         assert_eq!(instance.nics[0].ip, Some([192, 0, 2, 99].into()));

@@ -29,7 +29,7 @@ pub(crate) fn device_name(requested: Option<&String>, old: Option<&String>) -> O
 }
 
 /// Prefixes a fault's message with the NIC that it concerns.
-pub(crate) fn of_nic(nic: impl std::fmt::Display, fault: Fault) -> Fault {
+pub(crate) fn with_nic_context(nic: impl std::fmt::Display, fault: Fault) -> Fault {
     Fault { message: format!("interface {nic}: {}", fault.message), ..fault }
 }
 
@@ -63,18 +63,18 @@ pub(crate) fn address_locks<'a>(
         (Some(IpChoice::Address(ip)), None) => Some((LockName::address(ip), LockMode::Exclusive)),
         _ => None,
     });
-    let mut locks = locks.filter(|(name, _)| *name != any_address()).peekable();
-    locks.peek().map(|_| (any_address(), LockMode::Shared)).into_iter().chain(locks)
+    let mut locks = locks.filter(|(name, _)| *name != all_addresses_lock()).peekable();
+    locks.peek().map(|_| (all_addresses_lock(), LockMode::Shared)).into_iter().chain(locks)
 }
 
 /// Returns the lock that stands for all addresses. An import holds it exclusively until it has read
 /// and reserved its own addresses.
-pub(crate) fn any_address() -> LockName {
+pub(crate) fn all_addresses_lock() -> LockName {
     LockName::address(std::net::Ipv4Addr::UNSPECIFIED.into())
 }
 
 /// Adds `locks` to the locks that are kept by each step that releases locks.
-pub(crate) fn keeping(mut steps: Vec<Step>, locks: &[(LockName, LockMode)]) -> Vec<Step> {
+pub(crate) fn keep_locks(mut steps: Vec<Step>, locks: &[(LockName, LockMode)]) -> Vec<Step> {
     for kept in steps.iter_mut().filter_map(|step| step.keeps.as_mut()) {
         kept.extend_from_slice(locks);
     }
@@ -82,7 +82,7 @@ pub(crate) fn keeping(mut steps: Vec<Step>, locks: &[(LockName, LockMode)]) -> V
 }
 
 /// The context for building the NICs of one instance.
-pub(crate) struct Wiring<'a> {
+pub(crate) struct NicBuilder<'a> {
     pub(crate) state: &'a ClusterState,
     pub(crate) facts: &'a Facts,
     /// The defaults on the primary node.
@@ -92,10 +92,10 @@ pub(crate) struct Wiring<'a> {
     pub(crate) conflicts_check: bool,
 }
 
-impl Wiring<'_> {
+impl NicBuilder<'_> {
     /// Applies `request` to `old`, or builds a new NIC. `others` are the instance's other NICs.
     /// `number` must differ for each request of an opcode, because new IDs are derived from it.
-    pub(crate) fn nic(
+    pub(crate) fn build(
         &self,
         number: usize,
         request: &NicRequest,
@@ -112,7 +112,7 @@ impl Wiring<'_> {
             None => old.and_then(|old| old.ip),
             Some(IpChoice::None) => None,
             Some(IpChoice::Address(ip)) => Some(ip),
-            Some(IpChoice::Auto) => Some(super::name::resolved(self.facts)?),
+            Some(IpChoice::Auto) => Some(super::name::resolved_address(self.facts)?),
             Some(IpChoice::Pool) => Some(self.free_address(network, others)?),
         };
         let mac = match old.filter(|_| request.mac.is_none()) {
@@ -123,7 +123,7 @@ impl Wiring<'_> {
         if name.is_some() && others.iter().any(|other| other.name == name) {
             return Err(wrong_input("another interface of the instance has this name"));
         }
-        let new_id = || NicUuid(guest::derived(self.facts, &format!("nic {number}"), 0));
+        let new_id = || NicUuid(guest::derive_uuid(self.facts, &format!("nic {number}"), 0));
         let uuid = old.map_or_else(new_id, |old| old.uuid);
         let network_id = network.map(|network| network.uuid);
         let nic = Nic { uuid, mac, ip, name, network: network_id, nicparams };
@@ -132,8 +132,8 @@ impl Wiring<'_> {
             (old.ip, old.network, &old.nicparams.link) != (ip, network_id, &nic.nicparams.link)
         });
         match (ip.filter(|_| is_new), network) {
-            (Some(ip), Some(network)) => self.check_in(network, Address(ip), others)?,
-            (Some(ip), None) if self.conflicts_check => self.check_outside(&nic, ip)?,
+            (Some(ip), Some(network)) => self.check_in_network(network, Address(ip), others)?,
+            (Some(ip), None) if self.conflicts_check => self.check_without_network(&nic, ip)?,
             _ => {}
         }
         Ok(nic)
@@ -178,7 +178,12 @@ impl Wiring<'_> {
         })
     }
 
-    fn check_in(&self, network: &Network, ip: Address, others: &[Nic]) -> Result<(), Fault> {
+    fn check_in_network(
+        &self,
+        network: &Network,
+        ip: Address,
+        others: &[Nic],
+    ) -> Result<(), Fault> {
         let name = &network.name;
         if !network.covers(ip) {
             return Err(wrong_input(format!("IP address {ip} is not in network {name}")));
@@ -206,7 +211,7 @@ impl Wiring<'_> {
 
     /// Checks an address without a network. No network's pool may be able to assign it, and it must
     /// be unique on its link.
-    fn check_outside(&self, nic: &Nic, ip: IpAddr) -> Result<(), Fault> {
+    fn check_without_network(&self, nic: &Nic, ip: IpAddr) -> Result<(), Fault> {
         let Self { state, defaults, .. } = self;
         let link = defaults.nic_parameters(nic).link;
         let mut connected =
@@ -256,7 +261,8 @@ impl Wiring<'_> {
         let prefix = network_prefix
             .map_or_else(|| self.defaults.cluster.mac_prefix.clone(), |prefix| prefix.to_string());
         let mut candidates = (0..MAC_ATTEMPTS).map(|attempt| {
-            let bytes = guest::derived(self.facts, &format!("mac {number}"), attempt).into_bytes();
+            let bytes =
+                guest::derive_uuid(self.facts, &format!("mac {number}"), attempt).into_bytes();
             format!("{prefix}:{:02x}:{:02x}:{:02x}", bytes[0], bytes[1], bytes[2])
         });
         candidates.find(is_free).ok_or_else(|| {

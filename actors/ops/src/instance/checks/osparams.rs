@@ -31,7 +31,7 @@ pub(crate) fn check_new_image(changes: &BTreeMap<String, String>) -> Result<(), 
 
 /// Returns the private parameters after a change. A removal also counts if it is given among the
 /// public parameters.
-pub(crate) fn changed_private<'a>(
+pub(crate) fn apply_private_changes<'a>(
     old: &PrivateParams,
     public: impl Iterator<Item = (&'a String, &'a String)>,
     private: &PrivateParams,
@@ -82,7 +82,7 @@ impl<'a> OsParams<'a> {
     }
 
     /// Checks that an instance without an OS has only the parameters that an image accepts.
-    pub(crate) fn check_owner(&self, os: &str) -> Result<(), Fault> {
+    pub(crate) fn check_allowed_for_os(&self, os: &str) -> Result<(), Fault> {
         let has_image = self.public.contains_key(OS_IMAGE);
         let is_for_cloud_init = |name: &&str| has_image && cloud_init::PARAMETERS.contains(name);
         let public = self.public.keys().map(String::as_str).filter(|name| !is_for_cloud_init(name));

@@ -10,7 +10,7 @@ use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use super::disks;
 use super::import::is_import;
 use crate::instance::checks::osparams::{OsParams, check_image};
-use crate::os::Scripts;
+use crate::os::OsScripts;
 use crate::steps::os_parameters::OS_IMAGE;
 use crate::{os, wrong_input};
 
@@ -30,7 +30,7 @@ pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
              --no-install for empty disks"
         ));
     }
-    params.check().and_then(|()| params.check_owner(os))?;
+    params.check().and_then(|()| params.check_allowed_for_os(os))?;
     if image_of(os).is_some() && installs(op) && op.disks.is_empty() {
         return refuse(format!("{os} needs a disk to copy it to"));
     }
@@ -70,13 +70,13 @@ pub(super) fn scripts(
     facts: &Facts,
     instance: &Instance,
     node: &Node,
-) -> Result<Option<Scripts>, Fault> {
+) -> Result<Option<OsScripts>, Fault> {
     if !runs_scripts(op) {
         return Ok(None);
     }
     let timeouts =
         (!is_import(op)).then_some([op.helper_startup_timeout.0, op.helper_shutdown_timeout.0]);
-    Scripts::to_install(
+    OsScripts::for_install(
         state,
         facts,
         instance,

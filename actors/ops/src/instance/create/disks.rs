@@ -21,7 +21,7 @@ use uuid::Uuid;
 
 use super::{DISK_SIZE_MAX, DISKS_MAX};
 use crate::steps::{guest, links};
-use crate::{need, wrong_input};
+use crate::{require_answer, wrong_input};
 
 /// Checks the opcode's disk arguments without looking at the cluster state.
 pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
@@ -113,7 +113,7 @@ fn pool<'a>(op: &InstanceCreate, cluster: &'a Cluster, disk: &'a DiskRequest) ->
 
 /// Returns the space that the disks need in each pool. Adopted disks and disks that exist only as
 /// records need none.
-fn needed<'a>(op: &'a InstanceCreate, cluster: &'a Cluster) -> BTreeMap<&'a str, MiB> {
+fn needed_space<'a>(op: &'a InstanceCreate, cluster: &'a Cluster) -> BTreeMap<&'a str, MiB> {
     let mut needed = BTreeMap::new();
     if op.disk_template.rules().kind == DiskKind::Record || adopts(op) {
         return needed;
@@ -124,12 +124,12 @@ fn needed<'a>(op: &'a InstanceCreate, cluster: &'a Cluster) -> BTreeMap<&'a str,
     needed
 }
 
-fn room_question(op: &InstanceCreate, pool: &str, size: MiB) -> TypedQuery<MiB> {
+fn free_space_query(op: &InstanceCreate, pool: &str, size: MiB) -> TypedQuery<MiB> {
     TypedQuery::free_space_for(op.disk_template, pool, size)
 }
 
 /// Describes the volume that `disk` adopts, with placeholder IDs and size, for a query to the node.
-fn adopted(
+fn volume_to_adopt(
     op: &InstanceCreate,
     cluster: &Cluster,
     index: u32,
@@ -148,21 +148,22 @@ fn adopted(
     })
 }
 
-fn all_adopted(op: &InstanceCreate, cluster: &Cluster) -> Vec<Volume> {
+fn volumes_to_adopt(op: &InstanceCreate, cluster: &Cluster) -> Vec<Volume> {
     let disks = (0..).zip(&op.disks);
-    disks.filter_map(|(index, disk)| adopted(op, cluster, index, disk)).collect()
+    disks.filter_map(|(index, disk)| volume_to_adopt(op, cluster, index, disk)).collect()
 }
 
 /// Returns the queries about free space and about the volumes to adopt.
 pub(super) fn queries(op: &InstanceCreate, cluster: &Cluster) -> Vec<FactQuery> {
-    let space_queries =
-        needed(op, cluster).into_iter().map(|(pool, size)| room_question(op, pool, size).into());
-    let adopted = all_adopted(op, cluster).into_iter();
+    let space_queries = needed_space(op, cluster)
+        .into_iter()
+        .map(|(pool, size)| free_space_query(op, pool, size).into());
+    let adopted = volumes_to_adopt(op, cluster).into_iter();
     space_queries.chain(adopted.map(|disk| TypedQuery::disk_capacity(disk).into())).collect()
 }
 
 /// Describes the shortage if `answer` reports too little free space for the disks.
-pub(super) fn lacks(
+pub(super) fn describe_shortage(
     op: &InstanceCreate,
     cluster: &Cluster,
     query: &FactQuery,
@@ -171,30 +172,30 @@ pub(super) fn lacks(
     let (FactQuery::FreeSpace { pool, .. }, Fact::FreeSpace { free }) = (query, answer) else {
         return None;
     };
-    let needed = needed(op, cluster).get(pool.as_str()).copied().unwrap_or_default();
+    let needed = needed_space(op, cluster).get(pool.as_str()).copied().unwrap_or_default();
     (*free < needed).then(|| format!("{free} free for disks"))
 }
 
-fn no_pool(template: DiskTemplate) -> Fault {
+fn no_pool_error(template: DiskTemplate) -> Fault {
     let what = if template.is_file_based() { "directory" } else { "volume group" };
     let text = format!("the cluster has no {what} for template {template}");
     Fault::new(FaultCode::WrongState, text)
 }
 
 /// Checks that the node's pools have enough free space for the disks.
-pub(super) fn check_room(
+pub(super) fn check_free_space(
     op: &InstanceCreate,
     cluster: &Cluster,
     node: &Node,
     facts: &Facts,
 ) -> Result<(), Fault> {
-    for (pool, needed) in needed(op, cluster) {
+    for (pool, needed) in needed_space(op, cluster) {
         if pool.is_empty() {
-            return Err(no_pool(op.disk_template));
+            return Err(no_pool_error(op.disk_template));
         }
-        let free = need(facts, node, &room_question(op, pool, needed))?;
+        let free = require_answer(facts, node, &free_space_query(op, pool, needed))?;
         if *free < needed {
-            return Err(links::no_room(op.disk_template, pool, &node.name, needed, *free));
+            return Err(links::no_space_error(op.disk_template, pool, &node.name, needed, *free));
         }
     }
     Ok(())
@@ -208,7 +209,7 @@ pub(super) fn new_disks(
     facts: &Facts,
 ) -> Vec<Disk> {
     let disk = |(index, request): (u32, &DiskRequest)| {
-        let uuid = DiskUuid(guest::derived(facts, "disk", index));
+        let uuid = DiskUuid(guest::derive_uuid(facts, "disk", index));
         let location = (op.disk_template.rules().locate)(&NewDisk {
             uuid,
             index,
@@ -247,10 +248,10 @@ pub(super) fn find_adopted(
     facts: &Facts,
     disks: &mut [Disk],
 ) -> Result<Vec<DiskLocation>, Fault> {
-    let adopted = all_adopted(op, cluster);
+    let adopted = volumes_to_adopt(op, cluster);
     for (disk, volume) in disks.iter_mut().zip(&adopted) {
         if volume.location.pool().is_empty() {
-            return Err(no_pool(op.disk_template));
+            return Err(no_pool_error(op.disk_template));
         }
         let is_shared = op.disk_template.is_reachable_everywhere();
         let is_here =
@@ -277,7 +278,7 @@ pub(super) fn find_adopted(
             );
             return Err(Fault::new(FaultCode::AlreadyExists, text));
         }
-        let status = need(facts, node, &TypedQuery::disk_capacity(volume.clone()))?;
+        let status = require_answer(facts, node, &TypedQuery::disk_capacity(volume.clone()))?;
         if status.in_use {
             let text = format!(
                 "{} on node {} is in use; unmount it or stop what uses it",

@@ -20,14 +20,14 @@ use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use serde::{Deserialize, Serialize};
 
 use super::{Plan, disks, kept_locks, live};
-use crate::instance::checks::nics::any_address;
-use crate::node::asked::{Asked, usable};
-use crate::repository::{Task, backup_id};
+use crate::instance::checks::nics::all_addresses_lock;
+use crate::node::asked::{QueriedNodes, find_online};
+use crate::repository::{RepositoryTask, parse_backup_id};
 use crate::steps::disk_sizes::reads_as_zeros;
-use crate::steps::exports::{compression, config};
+use crate::steps::exports::{compression_level, config};
 use crate::steps::guest;
 use crate::steps::mirror::Replicas;
-use crate::{HookEnv, need, repository, some_names, wrong_input};
+use crate::{HookEnv, format_names, repository, require_answer, wrong_input};
 
 /// The source of an imported instance's disks.
 #[derive(Serialize, Deserialize)]
@@ -38,7 +38,7 @@ pub(super) struct Import {
     /// Whether the guest starts while that backup is still being restored.
     is_live: bool,
     /// The handshake, if the disks come from another cluster.
-    foreign: Option<PrivateParams>,
+    handshake: Option<PrivateParams>,
     path: String,
     stamp: u64,
     old_name: String,
@@ -47,7 +47,7 @@ pub(super) struct Import {
     compression: u8,
     /// The instance's addresses outside of networks. The job has no locks for them, so it reserves
     /// them.
-    pub(super) outside: Vec<(NetworkUuid, Address)>,
+    pub(super) unmanaged_addresses: Vec<(NetworkUuid, Address)>,
     pub(super) warnings: Vec<String>,
 }
 
@@ -56,7 +56,7 @@ pub(super) fn is_import(op: &InstanceCreate) -> bool {
 }
 
 /// Returns the repository and the name of the backed-up instance, if `op` restores a backup.
-fn backup_of(
+fn backup_source(
     op: &InstanceCreate,
     state: &ClusterState,
 ) -> Result<Option<(Repository, InstanceName)>, Fault> {
@@ -69,26 +69,26 @@ fn backup_of(
 
 /// Returns the query for the master node that finds a backup or another cluster's offer, or `None`
 /// for a local export.
-fn backup_question(
+fn master_query(
     op: &InstanceCreate,
     state: &ClusterState,
 ) -> Result<Option<TypedQuery<FoundExport>>, Fault> {
     if op.mode == CreateMode::RemoteImport {
         return Ok(Some(TypedQuery::cross_cluster_offer(&op.source_handshake)));
     }
-    let id = backup_id(op.backup.as_ref())?;
-    Ok(backup_of(op, state)?
+    let id = parse_backup_id(op.backup.as_ref())?;
+    Ok(backup_source(op, state)?
         .map(|(repository, instance)| TypedQuery::backup(&repository, instance, id)))
 }
 
-fn takes_nics(op: &InstanceCreate) -> bool {
+fn imports_nics(op: &InstanceCreate) -> bool {
     is_import(op) && !op.no_nics
 }
 
 impl Plan {
     /// Whether a new disk reads as zeros by the time its content is written.
     pub(super) fn is_blank(&self, disk: &Disk, done: &[StepRecord]) -> bool {
-        self.wipes || reads_as_zeros(disk, done)
+        self.wipes_disks || reads_as_zeros(disk, done)
     }
 }
 
@@ -96,7 +96,7 @@ pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
     let is_absolute = op.src_path.as_ref().is_some_and(|path| path.starts_with('/'));
     let has_options = op.src_node.is_some() || op.src_path.is_some() || op.compress != "none";
     let is_restore = op.mode == CreateMode::Restore;
-    backup_id(op.backup.as_ref())?;
+    parse_backup_id(op.backup.as_ref())?;
     let is_remote = op.mode == CreateMode::RemoteImport;
     let has_handshake = HANDSHAKE_KEYS.map(|key| op.source_handshake.contains(key));
     let imports = is_import(op);
@@ -130,7 +130,7 @@ pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
 /// Locks all networks and addresses, because it is not yet known which ones the export uses.
 pub(super) fn locks(op: &InstanceCreate, state: &ClusterState) -> Vec<(LockName, LockMode)> {
     let names = state.networks.keys().map(|network| LockName::network(*network));
-    let names = names.chain([any_address()]).filter(|_| takes_nics(op));
+    let names = names.chain([all_addresses_lock()]).filter(|_| imports_nics(op));
     names.map(|name| (name, LockMode::Exclusive)).collect()
 }
 
@@ -139,7 +139,7 @@ pub(super) fn repository_lock(
     op: &InstanceCreate,
     state: &ClusterState,
 ) -> Option<(LockName, LockMode)> {
-    let (repository, _) = backup_of(op, state).ok()??;
+    let (repository, _) = backup_source(op, state).ok()??;
     Some((LockName::repository(&repository.name), LockMode::Shared))
 }
 
@@ -151,27 +151,29 @@ pub(super) fn queries(
     op: &InstanceCreate,
     state: &ClusterState,
 ) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-    if let Some(query) = backup_question(op, state)? {
+    if let Some(query) = master_query(op, state)? {
         return Ok(vec![(crate::master(state)?.uuid, query.into())]);
     }
-    Ok(Asked::of(op.src_node.as_slice(), state)?.queries(TypedQuery::export(path(op)).query()))
+    Ok(QueriedNodes::select(op.src_node.as_slice(), state)?
+        .queries(TypedQuery::export(path(op)).query()))
 }
 
-fn find<'a>(
+fn find_export<'a>(
     op: &InstanceCreate,
     state: &'a ClusterState,
     facts: &'a Facts,
 ) -> Result<(&'a Node, &'a FoundExport), Fault> {
-    if let Some(query) = backup_question(op, state)? {
+    if let Some(query) = master_query(op, state)? {
         let master = crate::master(state)?;
-        return need(facts, master, &query).map(|found| (master.as_ref(), found));
+        return require_answer(facts, master, &query).map(|found| (master.as_ref(), found));
     }
     let path = path(op);
     let query = TypedQuery::export(path);
     if let Some(name) = &op.src_node {
-        need(facts, usable(state, name)?, &query)?;
+        require_answer(facts, find_online(state, name)?, &query)?;
     }
-    let (answers, node_errors) = Asked::of(op.src_node.as_slice(), state)?.answers(facts, &query);
+    let (answers, node_errors) =
+        QueriedNodes::select(op.src_node.as_slice(), state)?.answers(facts, &query);
     let found: Vec<_> =
         answers.into_iter().filter_map(|(node, export)| Some((node, export.as_deref()?))).collect();
     match found[..] {
@@ -186,12 +188,12 @@ fn find<'a>(
         }
         _ => Err(wrong_input(format!(
             "several nodes have an export {path}: {}; choose one with --src-node",
-            some_names(found.iter().map(|(node, _)| &node.name)).unwrap_or_default()
+            format_names(found.iter().map(|(node, _)| &node.name)).unwrap_or_default()
         ))),
     }
 }
 
-fn outside(nic: &NicRequest) -> Option<(NetworkUuid, Address)> {
+fn unmanaged_address(nic: &NicRequest) -> Option<(NetworkUuid, Address)> {
     match (nic.ip, nic.requested_network()) {
         (Some(IpChoice::Address(ip)), None) => Some((NO_NETWORK, Address(ip))),
         _ => None,
@@ -246,7 +248,7 @@ fn replace_used_addresses(
 
 /// Completes the opcode from the export. Returns that opcode, the instance's OS and the source of
 /// its disks.
-pub(super) fn fill(
+pub(super) fn complete_opcode(
     op: &InstanceCreate,
     state: &ClusterState,
     facts: &Facts,
@@ -258,8 +260,8 @@ pub(super) fn fill(
         );
         return Err(Fault::new(FaultCode::AlreadyExists, text));
     }
-    let (source, found) = find(op, state, facts)?;
-    let mut filled = config::fill(op, found, guest::cluster(state)?)?;
+    let (source, found) = find_export(op, state, facts)?;
+    let mut filled = config::complete_import(op, found, guest::cluster(state)?)?;
     super::check_values(&filled.op)?;
     filled.warnings.extend(replace_used_addresses(op, &mut filled.op.nics, state)?);
     let has_original = state.instance_names.keys().any(|name| name.as_str() == filled.old_name);
@@ -278,15 +280,21 @@ pub(super) fn fill(
     }
     let import = Import {
         source: source.clone(),
-        backup: backup_of(op, state)?,
+        backup: backup_source(op, state)?,
         is_live: op.live,
-        foreign: (op.mode == CreateMode::RemoteImport).then(|| op.source_handshake.clone()),
+        handshake: (op.mode == CreateMode::RemoteImport).then(|| op.source_handshake.clone()),
         path: found.path.clone(),
         stamp: found.stamp,
         old_name: filled.old_name,
         dumps: filled.dumps,
-        compression: compression(&op.compress, state)?,
-        outside: filled.op.nics.iter().filter(|_| takes_nics(op)).filter_map(outside).collect(),
+        compression: compression_level(&op.compress, state)?,
+        unmanaged_addresses: filled
+            .op
+            .nics
+            .iter()
+            .filter(|_| imports_nics(op))
+            .filter_map(unmanaged_address)
+            .collect(),
         warnings: filled.warnings,
     };
     Ok((filled.op, filled.os, import))
@@ -294,7 +302,7 @@ pub(super) fn fill(
 
 impl Import {
     pub(super) fn hook_env(&self, env: HookEnv) -> HookEnv {
-        if self.foreign.is_some() {
+        if self.handshake.is_some() {
             return env.set("ADD_MODE", "remote-import");
         }
         let files = self.dumps.iter().flatten().map(|file| format!("'{}/{file}'", self.path));
@@ -323,13 +331,13 @@ impl Import {
             .map(|(repository, _)| (LockName::repository(&repository.name), LockMode::Shared))
     }
 
-    fn restores(&self, plan: &Plan, done: &[StepRecord]) -> Option<Vec<Step>> {
+    fn restore_steps(&self, plan: &Plan, done: &[StepRecord]) -> Option<Vec<Step>> {
         let (repository, name) = self.backup.as_ref()?;
         let id = BackupId(self.stamp);
         let volumes = plan.instance.volumes(plan.node.uuid);
         let mut steps = Vec::new();
         for ((disk, volume), from) in plan.instance.disks.iter().zip(&volumes).zip(&self.dumps) {
-            let from = from.clone().filter(|_| !(self.is_live && live::is_lent(disk)));
+            let from = from.clone().filter(|_| !(self.is_live && live::is_restored_live(disk)));
             let Some(from) = from else { continue };
             let index = disk.index;
             let is_blank = plan.is_blank(disk, done);
@@ -338,11 +346,17 @@ impl Import {
             let action = BackupAction::Restore { instance, id, from, disk: target, is_blank };
             let step_name = format!("restore disk {index}");
             let message = format!("Restoring disk {index} from backup {id}");
-            let task =
-                Task::new(plan.node.uuid, disk.uuid.0, repository, action, step_name, message);
+            let task = RepositoryTask::new(
+                plan.node.uuid,
+                disk.uuid.0,
+                repository,
+                action,
+                step_name,
+                message,
+            );
             steps.extend(task.steps(done));
         }
-        let mut steps = Replicas::among(volumes, plan.node.uuid).written(steps);
+        let mut steps = Replicas::from_volumes(volumes, plan.node.uuid).while_primary(steps);
         if let Some(first) = steps.first_mut() {
             first.keeps = Some(kept_locks(&plan.instance, false));
         }
@@ -352,7 +366,7 @@ impl Import {
     /// Returns the steps that fill the disks. As in Ganeti, a failure of the `rename` script is
     /// only a warning.
     pub(super) fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
-        if let Some(steps) = self.restores(plan, done) {
+        if let Some(steps) = self.restore_steps(plan, done) {
             return steps;
         }
         let instance = plan.instance.uuid;
@@ -368,21 +382,22 @@ impl Import {
                 size: disk.size,
                 direction: DumpDirection::Import { is_blank: plan.is_blank(disk, done) },
                 script: script
-                    .and_then(|scripts| scripts.for_dump(OsScript::Import, volume, &volumes)),
+                    .and_then(|scripts| scripts.dump_call(OsScript::Import, volume, &volumes)),
                 keeper: source_node,
                 keeper_address: self.source.address.clone(),
-                foreign: self.foreign.clone(),
+                foreign: self.handshake.clone(),
                 file,
                 compression: self.compression,
             };
             let step =
                 Step::new(format!("import disk {}", disk.index), StepAction::call(node, call));
-            let from = if self.foreign.is_some() { &self.path } else { self.source.name.as_str() };
+            let from =
+                if self.handshake.is_some() { &self.path } else { self.source.name.as_str() };
             dumps.push(step.with_message(format!("Importing disk/{} from {from}", disk.index)));
         }
-        if let (Some(first), Some(_)) = (dumps.first_mut(), &self.foreign) {
+        if let (Some(first), Some(_)) = (dumps.first_mut(), &self.handshake) {
             first.keeps = Some(kept_locks(&plan.instance, false));
-            return Replicas::among(volumes, node).written(dumps);
+            return Replicas::from_volumes(volumes, node).while_primary(dumps);
         }
         if dumps.is_empty() {
             return dumps;
@@ -394,12 +409,14 @@ impl Import {
         let withdraw = StepAction::call(source_node, NodeExport::Withdraw { instance });
         let offer = Step::new("offer the export", offer).undone_by(withdraw.clone());
         let mut steps = vec![offer.keep_locks(kept_locks(&plan.instance, false))];
-        steps.extend(Replicas::among(volumes, node).written(dumps));
+        steps.extend(Replicas::from_volumes(volumes, node).while_primary(dumps));
         steps.push(Step::new("withdraw the export", withdraw).may_fail());
-        let scripts =
-            plan.scripts.clone().map(|scripts| scripts.with("OLD_INSTANCE_NAME", &self.old_name));
+        let scripts = plan
+            .scripts
+            .clone()
+            .map(|scripts| scripts.with_env("OLD_INSTANCE_NAME", &self.old_name));
         steps.extend(
-            scripts.iter().flat_map(|scripts| scripts.run(OsScript::Rename, Step::may_fail)),
+            scripts.iter().flat_map(|scripts| scripts.run_steps(OsScript::Rename, Step::may_fail)),
         );
         steps
     }

@@ -14,13 +14,13 @@ use gantry_model::rpc::calls::{BackupAction, LiveRestore, LiveStage};
 use uuid::Uuid;
 
 use super::{Plan, begin_first_run};
-use crate::repository::Task;
+use crate::repository::RepositoryTask;
 use crate::steps::guest;
 use crate::wrong_input;
 
 /// Whether the disk is restored while the guest runs. Firmware disks are restored before it starts,
 /// because they are not attached to a disk device.
-pub(super) fn is_lent(disk: &Disk) -> bool {
+pub(super) fn is_restored_live(disk: &Disk) -> bool {
     !disk.is_firmware()
 }
 
@@ -29,7 +29,7 @@ pub(super) fn is_lent(disk: &Disk) -> bool {
 pub(super) fn check(plan: &Plan) -> Result<(), Fault> {
     let is_in_userspace = |disk: &Disk| disk.location.is_userspace();
     let problem = match &plan.spec.hvparams {
-        _ if !plan.instance.disks.iter().any(is_lent) => "no disks",
+        _ if !plan.instance.disks.iter().any(is_restored_live) => "no disks",
         HvParams::Kvm(kvm) if kvm.disk_type.is_passthrough() => "SCSI passthrough",
         HvParams::Kvm(kvm) if kvm.security_model == SecurityModel::User && !kvm.use_chroot => {
             "security_model=user without use_chroot"
@@ -54,7 +54,7 @@ pub(super) fn steps(
 ) -> Vec<Step> {
     let instance = &plan.instance;
     let node = plan.node.uuid;
-    let live_disks = instance.disks.iter().zip(dumps).filter(|(disk, _)| is_lent(disk));
+    let live_disks = instance.disks.iter().zip(dumps).filter(|(disk, _)| is_restored_live(disk));
     let live_disks: Vec<_> =
         live_disks.filter_map(|(disk, from)| Some((from.clone()?, disk))).collect();
     let task = |number: u128, stage, words: [&str; 2]| {
@@ -71,7 +71,7 @@ pub(super) fn steps(
         let work = Uuid::from_u128(instance.uuid.0.as_u128() ^ number);
         let action = BackupAction::Live(Box::new(live));
         let [step_name, message] = words.map(str::to_owned);
-        Task::new(node, work, repository, action, step_name, message).steps(done)
+        RepositoryTask::new(node, work, repository, action, step_name, message).steps(done)
     };
     let remove = StepAction::change(ConfigDelta::InstanceRemove { instance: instance.uuid });
     let mut steps = vec![
@@ -81,7 +81,7 @@ pub(super) fn steps(
     ];
     let message = format!("* starting instance from backup {id}...");
     steps.extend(task(1, LiveStage::Cover, ["connect the guest to its backup", &message]));
-    steps.push(guest::continue_step(&plan.spec, &plan.node));
+    steps.push(guest::resume_step(&plan.spec, &plan.node));
     for (index, (_, disk)) in live_disks.iter().enumerate() {
         let is_blank = plan.is_blank(disk, done);
         let name = format!("restore disk {}", disk.index);

@@ -11,11 +11,11 @@ use gantry_model::opcodes::InstanceCreate;
 use gantry_model::rpc::calls::{DiskCreate, DiskRemove};
 use gantry_model::rpc::facts::{Facts, TypedQuery};
 
-use crate::need;
+use crate::require_answer;
 use crate::steps::mirror;
 
 /// Ganeti's message, with the prefix that Ganeti gives its warnings.
-pub(super) const IGNORED: &str =
+pub(super) const SECONDARY_IGNORED: &str =
     " - WARNING: Secondary node will be ignored on non-mirrored disk template";
 
 pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
@@ -52,7 +52,7 @@ pub(super) fn check_secondary(node: &Node, primary: NodeUuid) -> Result<(), Faul
 }
 
 /// Returns the secondary node, after checking that it is usable, answers and has enough free space.
-pub(super) fn other_replica(
+pub(super) fn checked_secondary(
     op: &InstanceCreate,
     state: &ClusterState,
     primary: &Node,
@@ -60,8 +60,8 @@ pub(super) fn other_replica(
 ) -> Result<Option<NodeUuid>, Fault> {
     let Some(node) = find_secondary(op, state)? else { return Ok(None) };
     check_secondary(node, primary.uuid)?;
-    need(facts, node, &TypedQuery::node())?;
-    super::disks::check_room(op, crate::steps::guest::cluster(state)?, node, facts)?;
+    require_answer(facts, node, &TypedQuery::node())?;
+    super::disks::check_free_space(op, crate::steps::guest::cluster(state)?, node, facts)?;
     Ok(Some(node.uuid))
 }
 
@@ -74,7 +74,7 @@ pub(crate) fn create_replica(instance: &Instance, node: NodeUuid, disk: &Disk) -
 }
 
 /// Returns the job log line which reports that the replicas are in sync.
-pub(super) fn in_sync(instance: &Instance) -> String {
+pub(super) fn in_sync_message(instance: &Instance) -> String {
     format!(" - INFO: Instance {}'s disks are in sync", instance.name)
 }
 
@@ -83,13 +83,13 @@ mod tests {
     use gantry_model::config::{DiskTemplate, MirrorRole};
 
     use super::*;
-    use crate::rig::{Rig, node_id, node_name};
+    use crate::rig::{Fixture, node_id, node_name};
     use crate::samples::{create, create_mirrored};
 
     // covers: C205 I1 O31
     #[test]
     fn both_replicas_are_created_and_in_sync_before_the_instance_is_added() {
-        let mut fixture = Rig::new();
+        let mut fixture = Fixture::new();
         assert_eq!(
             fixture.step_names(create_mirrored()),
             [
@@ -118,7 +118,7 @@ mod tests {
     // covers: L40 L41 L42 O31
     #[test]
     fn both_nodes_are_locked() {
-        let locks = Rig::new().locks(create_mirrored()).concat();
+        let locks = Fixture::new().locks(create_mirrored()).concat();
         for lock in ["node/node2", "node/node3", "node-res/node2", "node-res/node3"] {
             assert!(locks.contains(&format!("{lock} Hold(Exclusive)")), "{locks:?}");
         }
@@ -128,9 +128,9 @@ mod tests {
     #[test]
     fn a_secondary_node_must_be_named_and_usable() {
         let error_of = |op: InstanceCreate, change: fn(&mut Node)| {
-            let mut fixture = Rig::new();
+            let mut fixture = Fixture::new();
             fixture.change_node(3, change);
-            fixture.refusal(op)
+            fixture.check_error(op)
         };
         let no_secondary = InstanceCreate { snode: None, ..create_mirrored() };
         let fault = check_arguments(&no_secondary).expect_err("it needs one");
@@ -152,10 +152,10 @@ mod tests {
     #[test]
     fn an_unneeded_secondary_node_is_ignored_with_a_warning() {
         let op = InstanceCreate { snode: Some(node_name(3)), ..create() };
-        let mut fixture = Rig::new();
+        let mut fixture = Fixture::new();
         let plan = fixture.check(&op.clone().into()).expect("not refused");
         let first = crate::rig::all_steps(&op.clone().into(), &plan).remove(0);
-        assert!(first.says.expect("it says so").starts_with(IGNORED));
+        assert!(first.says.expect("it says so").starts_with(SECONDARY_IGNORED));
         fixture.run(op);
         assert_eq!(fixture.instance().secondary, None);
         assert_eq!(fixture.instance().disk_template, DiskTemplate::File);

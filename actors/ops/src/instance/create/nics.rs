@@ -11,7 +11,7 @@ use gantry_model::params::HvParams;
 use gantry_model::rpc::facts::Facts;
 
 use crate::instance::checks::communication;
-use crate::instance::checks::nics::{Wiring, check_request, of_nic};
+use crate::instance::checks::nics::{NicBuilder, check_request, with_nic_context};
 use crate::steps::links::free_ports;
 
 /// Checks the NIC requests without looking at the cluster state.
@@ -21,7 +21,7 @@ pub(super) fn check_arguments(nics: &[NicRequest]) -> Result<(), Fault> {
         return Err(Fault::new(FaultCode::WrongInput, text));
     }
     for (idx, nic) in nics.iter().enumerate() {
-        check_request(nic).map_err(|fault| of_nic(idx, fault))?;
+        check_request(nic).map_err(|fault| with_nic_context(idx, fault))?;
     }
     Ok(())
 }
@@ -34,12 +34,12 @@ pub(super) fn new_nics(
     facts: &Facts,
 ) -> Result<Vec<Nic>, Fault> {
     let conflicts_check = op.conflicts_check;
-    let builder = Wiring { state, facts, defaults, instance: None, conflicts_check };
+    let builder = NicBuilder { state, facts, defaults, instance: None, conflicts_check };
     let mut nics = Vec::new();
     // An import may already have a communication NIC.
     let has_communication_nic = op.nics.iter().any(NicRequest::is_for_communication);
     let extra = if op.instance_communication && !has_communication_nic {
-        Some(communication::request(state, &op.instance_name)?)
+        Some(communication::nic_request(state, &op.instance_name)?)
     } else {
         None
     };
@@ -48,7 +48,11 @@ pub(super) fn new_nics(
         return Err(Fault::new(FaultCode::WrongInput, text));
     }
     for (idx, request) in op.nics.iter().chain(&extra).enumerate() {
-        nics.push(builder.nic(idx, request, None, &nics).map_err(|fault| of_nic(idx, fault))?);
+        nics.push(
+            builder
+                .build(idx, request, None, &nics)
+                .map_err(|fault| with_nic_context(idx, fault))?,
+        );
     }
     Ok(nics)
 }
@@ -56,7 +60,7 @@ pub(super) fn new_nics(
 /// Returns a step that reserves the instance's IP addresses, if it has any, so that the networks
 /// need not stay locked while the disks are created.
 pub(super) fn reserve_addresses(plan: &super::Plan) -> Option<Step> {
-    let outside = plan.import.iter().flat_map(|import| import.outside.clone());
+    let outside = plan.import.iter().flat_map(|import| import.unmanaged_addresses.clone());
     let addresses: Vec<_> = plan.instance.addresses().chain(outside).collect();
     if addresses.is_empty() {
         return None;

@@ -18,7 +18,9 @@ use gantry_model::rpc::facts::{Fact, FactQuery, Facts};
 
 use super::{content, disks};
 use crate::first_stage;
-use crate::steps::allocator::{Choice, Wanted, allocator, takers};
+use crate::steps::allocator::{
+    AllocationRequest, RequestKind, allocable_nodes, effective_allocator,
+};
 use crate::steps::{allocator, guest};
 
 /// Locks the instance, then all nodes.
@@ -30,7 +32,7 @@ pub(super) fn locks(op: &InstanceCreate, stage: u32, state: &ClusterState) -> Lo
                 super::import::repository_lock(op, state).into_iter().chain([instance_lock]),
             )
         }
-        _ => allocator::all_nodes(state),
+        _ => allocator::lock_all_nodes(state),
     }
 }
 
@@ -49,27 +51,39 @@ pub(super) fn facts(
     let queries = queries(op, cluster);
     let queries_for =
         |node: &Arc<Node>| queries.iter().map(|query| (node.uuid, query.clone())).collect();
-    let mut node_queries: Vec<(NodeUuid, FactQuery)> =
-        takers(state).into_iter().flat_map(|node| -> Vec<_> { queries_for(node) }).collect();
-    node_queries.extend(allocator::also_told(allocator(op.iallocator.as_ref(), cluster), state));
+    let mut node_queries: Vec<(NodeUuid, FactQuery)> = allocable_nodes(state)
+        .into_iter()
+        .flat_map(|node| -> Vec<_> { queries_for(node) })
+        .collect();
+    node_queries.extend(allocator::closed_node_queries(
+        effective_allocator(op.iallocator.as_ref(), cluster),
+        state,
+    ));
     Ok(node_queries)
 }
 
 /// Builds the allocator's input from the nodes' answers.
-pub(super) fn choice<'a>(
+pub(super) fn allocator_request<'a>(
     op: &'a InstanceCreate,
     state: &'a ClusterState,
     facts: &'a Facts,
-) -> Result<Choice<'a>, Fault> {
+) -> Result<AllocationRequest<'a>, Fault> {
     let cluster = guest::cluster(state)?;
-    let fit = fit_nodes(op, cluster, state, facts)?;
-    let allocator = allocator(op.iallocator.as_ref(), cluster);
-    Ok(Choice { allocator, state, cluster, facts, wanted: Wanted::New(op), fit })
+    let candidates = suitable_nodes(op, cluster, state, facts)?;
+    let allocator = effective_allocator(op.iallocator.as_ref(), cluster);
+    Ok(AllocationRequest {
+        allocator,
+        state,
+        cluster,
+        facts,
+        kind: RequestKind::Allocate(op),
+        candidates,
+    })
 }
 
 /// Returns the names of the nodes that answered and have enough free space, the image and the OS.
 /// If there are none, fails with `InsufficientResources` and lists the reasons.
-fn fit_nodes(
+fn suitable_nodes(
     op: &InstanceCreate,
     cluster: &Cluster,
     state: &ClusterState,
@@ -78,7 +92,7 @@ fn fit_nodes(
     let queries = queries(op, cluster);
     let mut fit = Vec::new();
     let mut reasons = Vec::new();
-    for node in allocator::eligible(op, state)? {
+    for node in allocator::eligible_nodes(op, state)? {
         let problem = queries.iter().find_map(|query| match facts.get(node.uuid, query) {
             Some(Fact::No { reason } | Fact::Unreachable { reason }) => Some(reason.clone()),
             Some(Fact::OsDefinitions(definitions)) => {
@@ -86,7 +100,7 @@ fn fit_nodes(
                     .err()
                     .map(|error| error.to_string())
             }
-            Some(answer) => disks::lacks(op, cluster, query, answer),
+            Some(answer) => disks::describe_shortage(op, cluster, query, answer),
             None => Some("it was not asked".to_owned()),
         });
         match problem {
@@ -99,7 +113,7 @@ fn fit_nodes(
     }
     let reasons = if !reasons.is_empty() {
         reasons.join("; ")
-    } else if takers(state).is_empty() {
+    } else if allocable_nodes(state).is_empty() {
         "all are offline, drained or cannot run instances".to_owned()
     } else {
         "no usable node is in the wanted group and connected to its networks".to_owned()

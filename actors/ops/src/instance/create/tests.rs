@@ -16,13 +16,13 @@ use serde_json::json;
 
 use super::sizes::{MEMORY_MAX, VCPUS_MAX};
 use super::{DISK_SIZE_MAX, DISKS_MAX};
-use crate::rig::{Rig, all_steps, node_id, node_name};
+use crate::rig::{Fixture, all_steps, node_id, node_name};
 use crate::samples::create;
 
-fn refused_arguments(change: impl FnOnce(&mut InstanceCreate)) -> String {
+fn argument_error(change: impl FnOnce(&mut InstanceCreate)) -> String {
     let mut op = create();
     change(&mut op);
-    let fault = crate::arguments(&op.into()).expect_err("accepted");
+    let fault = crate::check_arguments(&op.into()).expect_err("accepted");
     assert_eq!(fault.code, FaultCode::WrongInput);
     fault.message
 }
@@ -36,7 +36,7 @@ fn no_image(op: &mut InstanceCreate) {
 #[test]
 fn locks_are_the_new_name_and_the_node_with_its_resources() {
     assert_eq!(
-        Rig::new().locks(create()),
+        Fixture::new().locks(create()),
         [[
             "cluster/BGL Hold(Shared)",
             "instance/web1 Hold(Exclusive)",
@@ -49,39 +49,39 @@ fn locks_are_the_new_name_and_the_node_with_its_resources() {
 #[test]
 fn invalid_disk_nic_and_size_arguments_are_rejected() {
     assert_eq!(
-        refused_arguments(|op| op.disk_template = DiskTemplate::Diskless),
+        argument_error(|op| op.disk_template = DiskTemplate::Diskless),
         "a diskless instance takes no disks"
     );
-    assert_eq!(refused_arguments(|op| op.disks.clear()), "template file needs a disk");
+    assert_eq!(argument_error(|op| op.disks.clear()), "template file needs a disk");
     assert_eq!(
-        refused_arguments(|op| op.disks = vec![op.disks[0].clone(); DISKS_MAX + 1]),
+        argument_error(|op| op.disks = vec![op.disks[0].clone(); DISKS_MAX + 1]),
         "17 disks, at most 16"
     );
     for size in [0, DISK_SIZE_MAX.0 + 1] {
-        let text = refused_arguments(|op| op.disks[1].size = MiB(size));
+        let text = argument_error(|op| op.disks[1].size = MiB(size));
         assert_eq!(text, format!("disk 1: size {size} MiB is not between 1 and 67108864 MiB"));
     }
     for name in ["", "a\nb", &"a".repeat(256)] {
-        let text = refused_arguments(|op| op.disks[1].name = Some(name.into()));
+        let text = argument_error(|op| op.disks[1].name = Some(name.into()));
         assert_eq!(
             text,
             "disk 1: its name is not a name of at most 255 bytes other than a number, or none"
         );
         let nic = NicRequest { name: Some(name.into()), ..NicRequest::default() };
-        let text = refused_arguments(|op| op.nics = vec![nic]);
+        let text = argument_error(|op| op.nics = vec![nic]);
         assert_eq!(
             text,
             "interface 0: its name is not a name of at most 255 bytes other than a number, or none"
         );
     }
     for memory in [0, MEMORY_MAX + 1] {
-        let text = refused_arguments(|op| op.beparams.maxmem = Some(memory));
+        let text = argument_error(|op| op.beparams.maxmem = Some(memory));
         assert_eq!(text, format!("memory must be between 1 and 16777216 MiB, not {memory} MiB"));
     }
-    let text = refused_arguments(|op| op.beparams.minmem = Some(0));
+    let text = argument_error(|op| op.beparams.minmem = Some(0));
     assert_eq!(text, "memory must be between 1 and 16777216 MiB, not 0 MiB");
     for vcpus in [0, VCPUS_MAX + 1] {
-        let text = refused_arguments(|op| op.beparams.vcpus = Some(vcpus));
+        let text = argument_error(|op| op.beparams.vcpus = Some(vcpus));
         assert_eq!(
             text,
             format!("the number of virtual CPUs must be between 1 and 1024, not {vcpus}")
@@ -94,21 +94,21 @@ fn invalid_os_arguments_are_rejected() {
     let set = |op: &mut InstanceCreate, name: &str, value: &str| {
         op.osparams.insert(name.into(), value.into());
     };
-    let nameless = refused_arguments(|op| {
+    let nameless = argument_error(|op| {
         op.os_type = None;
         set(op, "dhcp", "yes");
     });
     assert!(nameless.starts_with("unknown OS parameter \"dhcp\""), "{nameless}");
     assert_eq!(
-        refused_arguments(|op| set(op, "os-image", "debian.raw")),
+        argument_error(|op| set(op, "os-image", "debian.raw")),
         "os-image must be an absolute path, or an http, https or ftp URL"
     );
     assert_eq!(
-        refused_arguments(|op| op.no_install = true),
+        argument_error(|op| op.no_install = true),
         "os-image and no-install cannot be used together"
     );
     assert_eq!(
-        refused_arguments(|op| {
+        argument_error(|op| {
             op.disks.clear();
             op.disk_template = DiskTemplate::Diskless;
         }),
@@ -123,7 +123,7 @@ fn with_os() -> InstanceCreate {
 // covers: L42
 #[test]
 fn os_is_installed_after_the_image_without_node_locks() {
-    let fixture = Rig::new();
+    let fixture = Fixture::new();
     let op = with_os().into();
     let steps = crate::rig::all_steps(&op, &fixture.check(&op).expect("accepted"));
     let index = steps.iter().position(|step| step.name.contains("create script")).expect("runs");
@@ -131,17 +131,17 @@ fn os_is_installed_after_the_image_without_node_locks() {
     assert_eq!(steps[index].keeps.as_ref().map(Vec::len), Some(2), "the cluster and the instance");
 }
 
-fn private(name: &str, value: &str) -> PrivateParams {
+fn private_params(name: &str, value: &str) -> PrivateParams {
     [(name.to_owned(), value.to_owned())].into_iter().collect()
 }
 
 // covers: O31 C60 P14
 #[test]
 fn public_and_private_os_params_are_stored() {
-    let mut fixture = Rig::new();
-    let mut op = InstanceCreate { osparams_private: private("key", "hunter2"), ..with_os() };
+    let mut fixture = Fixture::new();
+    let mut op = InstanceCreate { osparams_private: private_params("key", "hunter2"), ..with_os() };
     op.osparams.insert("dhcp".into(), "yes".into());
-    crate::arguments(&op.clone().into()).expect("accepted");
+    crate::check_arguments(&op.clone().into()).expect("accepted");
     fixture.run(op);
     let added = fixture.instance();
     assert_eq!(added.osparams_private.reveal("key"), Some("hunter2"));
@@ -151,18 +151,18 @@ fn public_and_private_os_params_are_stored() {
 // covers: P14
 #[test]
 fn a_parameter_is_public_or_private_and_the_image_is_public() {
-    let twice = refused_arguments(|op| {
+    let twice = argument_error(|op| {
         op.osparams.insert("key".into(), "x".into());
-        op.osparams_private = private("key", "hunter2");
+        op.osparams_private = private_params("key", "hunter2");
     });
     assert!(
         twice.starts_with("Cannot assign multiple values to OS parameters: \"key\""),
         "{twice}"
     );
-    let image = refused_arguments(|op| {
+    let image = argument_error(|op| {
         op.os_type = with_os().os_type;
         op.osparams.clear();
-        op.osparams_private = private("os-image", "/a");
+        op.osparams_private = private_params("os-image", "/a");
     });
     assert!(image.contains("os-image cannot be private"), "{image}");
     assert!(!twice.contains("hunter2"));
@@ -171,15 +171,15 @@ fn a_parameter_is_public_or_private_and_the_image_is_public() {
 // covers: O31 C60
 #[test]
 fn an_os_or_an_image_must_be_named_unless_nothing_is_installed() {
-    let text = refused_arguments(|op| {
+    let text = argument_error(|op| {
         op.os_type = None;
         op.osparams = [("osimage".into(), "/srv/a".into())].into();
     });
     assert!(text.contains("-O os-image=PATH (not osimage), or --no-install"), "{text}");
     let empty = InstanceCreate { os_type: None, osparams: [].into(), no_install: true, ..create() };
-    assert!(crate::arguments(&empty.into()).is_ok());
+    assert!(crate::check_arguments(&empty.into()).is_ok());
     let only_image = InstanceCreate { os_type: None, ..create() };
-    assert!(crate::arguments(&only_image.into()).is_ok());
+    assert!(crate::check_arguments(&only_image.into()).is_ok());
 }
 
 #[test]
@@ -187,13 +187,13 @@ fn fake_disks_accept_any_os() {
     let mut op = with_os();
     op.osparams.clear();
     op.disk_template = DiskTemplate::Fake;
-    assert!(crate::arguments(&op.into()).is_ok());
+    assert!(crate::check_arguments(&op.into()).is_ok());
 }
 
 #[test]
 fn arguments_are_checked_again_with_the_state() {
     let op = InstanceCreate { no_install: true, ..create() };
-    let (code, text) = Rig::new().refusal(op);
+    let (code, text) = Fixture::new().check_error(op);
     assert_eq!(code, FaultCode::WrongInput);
     assert_eq!(text, "os-image and no-install cannot be used together");
 }
@@ -201,7 +201,7 @@ fn arguments_are_checked_again_with_the_state() {
 // covers: I1
 #[test]
 fn a_name_that_is_taken_is_refused() {
-    let (code, text) = Rig::with_instance().refusal(create());
+    let (code, text) = Fixture::with_instance().check_error(create());
     assert_eq!(code, FaultCode::AlreadyExists);
     assert_eq!(text, "Instance 'web1' is already in the cluster");
 }
@@ -209,10 +209,10 @@ fn a_name_that_is_taken_is_refused() {
 // covers: I1
 #[test]
 fn primary_node_must_exist_and_be_usable() {
-    let fixture = Rig::new();
+    let fixture = Fixture::new();
     let create_on = |pnode| InstanceCreate { pnode, ..create() };
     assert_eq!(
-        fixture.refusal(create_on(Some(node_name(8)))),
+        fixture.check_error(create_on(Some(node_name(8)))),
         (FaultCode::UnknownEntity, "Node 'node8' not known".into())
     );
     for (change, text) in [
@@ -220,10 +220,10 @@ fn primary_node_must_exist_and_be_usable() {
         (|node| node.drained = true, "drained"),
         (|node| node.vm_capable = false, "non-vm_capable"),
     ] {
-        let mut fixture = Rig::new();
+        let mut fixture = Fixture::new();
         fixture.change_node(2, change);
         let text = format!("Cannot use {text} primary node 'node2'");
-        assert_eq!(fixture.refusal(create()), (FaultCode::WrongState, text));
+        assert_eq!(fixture.check_error(create()), (FaultCode::WrongState, text));
     }
 }
 
@@ -232,7 +232,7 @@ fn primary_node_must_exist_and_be_usable() {
 fn hypervisor_and_template_must_be_enabled() {
     let kvm = Some(HypervisorKind::Kvm);
     assert_eq!(
-        Rig::new().refusal(InstanceCreate { hypervisor: kvm, ..create() }),
+        Fixture::new().check_error(InstanceCreate { hypervisor: kvm, ..create() }),
         (
             FaultCode::WrongState,
             "Selected hypervisor (kvm) not enabled in the cluster (fake)".into()
@@ -240,7 +240,7 @@ fn hypervisor_and_template_must_be_enabled() {
     );
     let fake = InstanceCreate { disk_template: DiskTemplate::Fake, ..create() };
     assert_eq!(
-        Rig::new().refusal(fake),
+        Fixture::new().check_error(fake),
         (
             FaultCode::WrongState,
             "Disk template 'fake' is not enabled in cluster. Enabled disk templates are: \
@@ -248,18 +248,18 @@ fn hypervisor_and_template_must_be_enabled() {
                 .into()
         )
     );
-    let mut fixture = Rig::new();
+    let mut fixture = Fixture::new();
     fixture.change_cluster(|cluster| cluster.enabled_hypervisors.clear());
-    assert_eq!(fixture.refusal(create()).1, "no hypervisor is enabled");
+    assert_eq!(fixture.check_error(create()).1, "no hypervisor is enabled");
 }
 
 // covers: I1
 #[test]
 fn disks_must_fit() {
-    let mut fixture = Rig::new();
+    let mut fixture = Fixture::new();
     fixture.storage_free = MiB(1535);
     assert_eq!(
-        fixture.refusal(create()),
+        fixture.check_error(create()),
         (
             FaultCode::InsufficientResources,
             "not enough space in /srv/disks on node node2: needed 1536 MiB, free 1535 MiB".into()
@@ -271,9 +271,9 @@ fn disks_must_fit() {
 
 #[test]
 fn an_image_must_fit_onto_the_first_disk() {
-    let mut fixture = Rig::new();
+    let mut fixture = Fixture::new();
     fixture.image_size = MiB(1025);
-    let (code, text) = fixture.refusal(create());
+    let (code, text) = fixture.check_error(create());
     assert_eq!(code, FaultCode::WrongInput);
     assert_eq!(text, "image /images/debian.raw needs a disk of 1025 MiB; disk 0 has 1024 MiB");
     fixture.image_size = MiB(1024);
@@ -283,10 +283,10 @@ fn an_image_must_fit_onto_the_first_disk() {
 // covers: I1
 #[test]
 fn memory_is_checked_only_when_starting_but_the_hypervisor_always() {
-    let mut fixture = Rig::new();
+    let mut fixture = Fixture::new();
     fixture.info.memory_free = MiB(127);
     assert_eq!(
-        fixture.refusal(create()),
+        fixture.check_error(create()),
         (
             FaultCode::InsufficientResources,
             "not enough memory on node node2 for instance web1: needed 128 MiB, free 127 MiB; \
@@ -299,19 +299,19 @@ fn memory_is_checked_only_when_starting_but_the_hypervisor_always() {
     fixture.info.hypervisors.clear();
     for op in [create(), stopped()] {
         let text = "node node2 has no usable hypervisor fake".into();
-        assert_eq!(fixture.refusal(op), (FaultCode::EnvironmentError, text));
+        assert_eq!(fixture.check_error(op), (FaultCode::EnvironmentError, text));
     }
 }
 
 // covers: I1
 #[test]
 fn minmem_must_not_exceed_maxmem() {
-    let fixture = Rig::new();
+    let fixture = Fixture::new();
     let mut op = create();
     op.beparams.minmem = Some(513);
     op.beparams.maxmem = Some(512);
     assert_eq!(
-        fixture.refusal(op.clone()),
+        fixture.check_error(op.clone()),
         (
             FaultCode::WrongInput,
             "beparams: minmem of 513 MiB exceeds maxmem of 512 MiB; -B memory=SIZE sets both"
@@ -324,29 +324,29 @@ fn minmem_must_not_exceed_maxmem() {
     op.beparams.maxmem = None;
     let default = fixture.state.cluster.as_ref().expect("there is one").beparams.maxmem;
     op.beparams.minmem = Some(default + 1);
-    assert_eq!(fixture.refusal(op).0, FaultCode::WrongInput);
+    assert_eq!(fixture.check_error(op).0, FaultCode::WrongInput);
 }
 
 #[test]
 fn failed_or_missing_node_answer_rejects_the_opcode() {
-    let mut fixture = Rig::new();
-    fixture.instead = Some(Fact::No { reason: "no such directory".into() });
+    let mut fixture = Fixture::new();
+    fixture.fact_override = Some(Fact::No { reason: "no such directory".into() });
     assert_eq!(
-        fixture.refusal(create()),
+        fixture.check_error(create()),
         (FaultCode::EnvironmentError, "node node2: no such directory".into())
     );
-    fixture.instead = Some(Fact::Unreachable { reason: "not connected".into() });
+    fixture.fact_override = Some(Fact::Unreachable { reason: "not connected".into() });
     let fault = fixture.check(&create().into()).expect_err("silent");
     assert_eq!(fault.message, "node node2 does not answer: not connected");
     assert!(fault.retryable);
-    fixture.instead = Some(Fact::Guest(None));
-    assert_eq!(fixture.refusal(create()).0, FaultCode::InternalError);
+    fixture.fact_override = Some(Fact::Guest(None));
+    assert_eq!(fixture.check_error(create()).0, FaultCode::InternalError);
 }
 
 // covers: O31 I1
 #[test]
 fn step_order_is_disks_image_config_start() {
-    let fixture = Rig::new();
+    let fixture = Fixture::new();
     assert_eq!(
         fixture.step_names(create()),
         [
@@ -369,7 +369,7 @@ fn step_order_is_disks_image_config_start() {
 // covers: O31
 #[test]
 fn created_instance_matches_the_request() {
-    let mut fixture = Rig::new();
+    let mut fixture = Fixture::new();
     let mut op = create();
     op.beparams.maxmem = Some(512);
     assert_eq!(fixture.run(op), json!(["node2"]));
@@ -378,7 +378,7 @@ fn created_instance_matches_the_request() {
     assert_eq!(instance.admin_state, AdminState::Up);
     assert_eq!(instance.hypervisor(), HypervisorKind::Fake);
     assert_eq!(instance.disks.iter().map(|disk| disk.size.0).collect::<Vec<_>>(), [1024, 512]);
-    assert_eq!(fixture.nodes.images, [instance.disks[0].uuid].into());
+    assert_eq!(fixture.nodes.imaged_disks, [instance.disks[0].uuid].into());
     let guest = &fixture.nodes.guests[&instance.uuid];
     assert_eq!((guest.state, guest.memory), (GuestState::Running, MiB(512)));
     assert_eq!(guest.epoch, instance.run_epoch);
@@ -386,7 +386,7 @@ fn created_instance_matches_the_request() {
 
 #[test]
 fn unstarted_instance_is_marked_down() {
-    let mut fixture = Rig::new();
+    let mut fixture = Fixture::new();
     fixture.run(InstanceCreate { start: false, ..create() });
     assert_eq!(fixture.instance().admin_state, AdminState::Down);
     assert!(fixture.nodes.guests.is_empty());
@@ -395,7 +395,7 @@ fn unstarted_instance_is_marked_down() {
 // covers: O31 C60
 #[test]
 fn no_install_overrides_start() {
-    let mut fixture = Rig::new();
+    let mut fixture = Fixture::new();
     // The lack of memory does not matter, because the instance is not started.
     fixture.info.memory_free = MiB(1);
     let mut op = create();
@@ -406,7 +406,7 @@ fn no_install_overrides_start() {
     assert!(fixture.nodes.guests.is_empty());
 }
 
-fn said(fixture: &Rig, op: InstanceCreate) -> Vec<String> {
+fn log_lines(fixture: &Fixture, op: InstanceCreate) -> Vec<String> {
     let op = op.into();
     let plan = fixture.check(&op).expect("not refused");
     let steps = all_steps(&op, &plan).into_iter();
@@ -417,7 +417,7 @@ fn said(fixture: &Rig, op: InstanceCreate) -> Vec<String> {
 // covers: C215
 #[test]
 fn job_log_matches_ganeti() {
-    let fixture = Rig::new();
+    let fixture = Fixture::new();
     let expected = [
         "* disk 0, size 1024M",
         "* disk 1, size 512M",
@@ -428,7 +428,7 @@ fn job_log_matches_ganeti() {
         "adding disks to cluster config",
         "* starting instance...",
     ];
-    assert_eq!(said(&fixture, create()), expected);
+    assert_eq!(log_lines(&fixture, create()), expected);
     let mut op = create();
     no_image(&mut op);
     op.disk_template = DiskTemplate::Diskless;
@@ -439,14 +439,14 @@ fn job_log_matches_ganeti() {
         "adding instance web1 to cluster config",
         "adding disks to cluster config",
     ];
-    assert_eq!(said(&fixture, op.clone()), expected);
+    assert_eq!(log_lines(&fixture, op.clone()), expected);
     op.start = false;
-    assert_eq!(said(&fixture, op), expected[1..]);
+    assert_eq!(log_lines(&fixture, op), expected[1..]);
 }
 
 #[test]
 fn each_disk_gets_its_own_file() {
-    let fixture = Rig::new();
+    let fixture = Fixture::new();
     let paths = |op: InstanceCreate| {
         let op = op.into();
         let plan = fixture.check(&op).expect("not refused");
@@ -470,15 +470,15 @@ fn each_disk_gets_its_own_file() {
 // covers: D5 S26
 #[test]
 fn sharedfile_disks_use_the_shared_file_storage_dir() {
-    let mut fixture = Rig::new();
+    let mut fixture = Fixture::new();
     let op = InstanceCreate { disk_template: DiskTemplate::SharedFile, ..create() };
-    let (code, text) = fixture.refusal(op.clone());
+    let (code, text) = fixture.check_error(op.clone());
     assert_eq!(code, FaultCode::WrongState);
     assert!(text.starts_with("Disk template 'sharedfile' is not enabled in cluster."), "{text}");
     let cluster = Arc::make_mut(fixture.state.cluster.as_mut().expect("there is one"));
     cluster.enabled_disk_templates.push(DiskTemplate::SharedFile);
     let text = "the cluster has no directory for template sharedfile".to_owned();
-    assert_eq!(fixture.refusal(op.clone()), (FaultCode::WrongState, text));
+    assert_eq!(fixture.check_error(op.clone()), (FaultCode::WrongState, text));
     let cluster = Arc::make_mut(fixture.state.cluster.as_mut().expect("there is one"));
     cluster.shared_file_storage_dir = "/srv/shared".into();
     let op = op.into();
@@ -498,7 +498,7 @@ fn sharedfile_disks_use_the_shared_file_storage_dir() {
 // covers: L40 L41 L42
 #[test]
 fn node_locks_are_released_early() {
-    let fixture = Rig::new();
+    let fixture = Fixture::new();
     let kept = |op: InstanceCreate| {
         let op = op.into();
         let plan = fixture.check(&op).expect("not refused");
@@ -519,16 +519,16 @@ fn node_locks_are_released_early() {
 
 #[test]
 fn a_guest_that_its_node_cannot_run_gets_no_disks() {
-    let mut fixture = Rig::new();
+    let mut fixture = Fixture::new();
     fixture.can_run = Fact::No { reason: "there is no bridge br7".to_owned() };
-    let text = fixture.refusal(create()).1;
+    let text = fixture.check_error(create()).1;
     assert!(text.contains("node node2: there is no bridge br7"), "{text}");
     fixture.run(InstanceCreate { start: false, ..create() });
 }
 
 #[test]
 fn concurrent_diskless_creations_cannot_overcommit_memory() {
-    let mut fixture = Rig::new();
+    let mut fixture = Fixture::new();
     let large = |name: &str| -> gantry_model::opcodes::OpCode {
         let mut op = InstanceCreate { start: true, ..crate::samples::diskless() };
         op.instance_name = name.parse().expect("valid");
@@ -538,6 +538,6 @@ fn concurrent_diskless_creations_cannot_overcommit_memory() {
     assert!(fixture.locks(large("a")).concat().contains(&"node-res/node2 Hold(Shared)".to_owned()));
     let late = crate::rig::all_steps(&large("b"), &fixture.check(&large("b")).expect("fits"));
     fixture.run(large("a"));
-    let fault = fixture.act(&late[0].act).expect_err("the memory is taken");
+    let fault = fixture.execute(&late[0].act).expect_err("the memory is taken");
     assert_eq!(fault.code, FaultCode::InsufficientResources, "{fault}");
 }

@@ -5,12 +5,12 @@ use gantry_model::opcodes::InstanceCreate;
 use super::{Plan, mirrored};
 
 /// Returns the lines that Ganeti logs before it creates the disks, even if there are none.
-pub(super) fn beginning(op: &InstanceCreate, plan: &Plan) -> String {
+pub(super) fn opening_lines(op: &InstanceCreate, plan: &Plan) -> String {
     let disks = plan.instance.disks.iter();
     let sizes = disks.map(|disk| format!("* disk {}, size {}M", disk.index, disk.size.0));
-    let ignored = plan.ignores_secondary.then(|| mirrored::IGNORED.to_owned());
+    let ignored = plan.ignores_secondary.then(|| mirrored::SECONDARY_IGNORED.to_owned());
     let stays_down = (op.start && !plan.may_start).then(|| NOT_STARTED.to_owned());
-    let notices = plan.choice.clone().into_iter().chain(ignored).chain(stays_down);
+    let notices = plan.selection_message.clone().into_iter().chain(ignored).chain(stays_down);
     let notices = notices.chain(plan.import.iter().flat_map(|import| import.warnings.clone()));
     let lines = notices.chain(sizes).chain(["* creating instance disks...".into()]);
     lines.collect::<Vec<String>>().join("\n")

@@ -31,7 +31,7 @@ pub struct Plan {
     /// The secondary node, unless it is offline.
     secondary: Option<NodeUuid>,
     /// The secondary replicas that are missing the guest's writes.
-    behind: Option<Replicas>,
+    lagging: Option<Replicas>,
     /// The disks whose primary replica is used although it has missed writes.
     forced: Vec<u32>,
     /// Warnings about the writes that the forced disks lose.
@@ -48,31 +48,31 @@ impl LogicalUnit for InstanceActivateDisks {
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let instance = guest::find(state, &self.instance_name)?;
-        let primary_replicas = Replicas::of(instance, guest::primary(state, instance)?.uuid);
+        let primary_replicas = Replicas::on_node(instance, guest::primary(state, instance)?.uuid);
         let replicas = if self.ignore_consistency {
             replica_checks::queries(state, instance)
         } else {
             primary_replicas.queries().collect()
         };
-        Ok(guest::elsewhere_queries(state, instance).chain(replicas).collect())
+        Ok(guest::other_node_queries(state, instance).chain(replicas).collect())
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
         let instance = guest::find(state, &self.instance_name)?;
         let primary = guest::primary(state, instance)?.name.clone();
-        guest::not_elsewhere(state, facts, instance, None)?;
+        guest::check_not_running_elsewhere(state, facts, instance, None)?;
         let secondary = guest::online_secondary(state, instance).map(|node| node.uuid);
         if self.wait_for_sync && secondary != instance.secondary {
             return Err(wrong_state("wait_for_sync: the secondary node is offline"));
         }
-        let primary_replicas = Replicas::of(instance, instance.primary);
-        let behind = secondary
-            .map(|node| Replicas::of(instance, node).left_behind(&primary_replicas, facts));
+        let primary_replicas = Replicas::on_node(instance, instance.primary);
+        let lagging = secondary
+            .map(|node| Replicas::on_node(instance, node).behind_peers(&primary_replicas, facts));
         let mut plan = Plan {
             instance: Instance::clone(instance),
             primary,
             secondary,
-            behind,
+            lagging,
             forced: Vec::new(),
             warnings: Vec::new(),
         };
@@ -84,26 +84,28 @@ impl LogicalUnit for InstanceActivateDisks {
 
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
         let instance = &plan.instance;
-        let secondary = plan.secondary.map(|node| Replicas::of(instance, node));
+        let secondary = plan.secondary.map(|node| Replicas::on_node(instance, node));
         // This comes first: if the primary node dies now, a failover must know what it would lose.
         let outdate_steps =
-            plan.behind.iter().flat_map(|behind| behind.change(&ReplicaChange::Outdate));
+            plan.lagging.iter().flat_map(|behind| behind.change_steps(&ReplicaChange::Outdate));
         let mut steps: Vec<Step> = outdate_steps.map(Step::may_fail).collect();
         if let Some(first) = steps.first_mut().filter(|_| !self.wait_for_sync) {
             first.says = Some(NOT_CONNECTED.to_owned());
         }
-        steps.extend(Replicas::of(instance, instance.primary).change(&ReplicaChange::Connect));
+        steps.extend(
+            Replicas::on_node(instance, instance.primary).change_steps(&ReplicaChange::Connect),
+        );
         let connects =
-            secondary.iter().flat_map(|secondary| secondary.change(&ReplicaChange::Connect));
+            secondary.iter().flat_map(|secondary| secondary.change_steps(&ReplicaChange::Connect));
         steps.extend(connects.map(|step| step.may_fail_if(!self.wait_for_sync)));
-        let [forced, _] = Replicas::of(instance, instance.primary).split(&plan.forced);
-        steps.extend(forced.force());
-        let record = forced.take_over_step(Handover::Forced);
+        let [forced, _] = Replicas::on_node(instance, instance.primary).split(&plan.forced);
+        steps.extend(forced.force_primary_steps());
+        let record = forced.handover_step(Handover::Forced);
         steps.extend(record.map(|step| step.with_message(plan.warnings.join("\n")).settles()));
         steps.extend(steps_on(instance, instance.primary, true));
         if let Some(secondary) = secondary.filter(|_| self.wait_for_sync) {
-            steps.extend(secondary.await_copy(instance, done));
-            steps.extend(Replicas::of(instance, instance.primary).report());
+            steps.extend(secondary.await_full_sync(instance, done));
+            steps.extend(Replicas::on_node(instance, instance.primary).report_step());
         }
         steps
     }
@@ -177,7 +179,7 @@ mod tests {
             ignore_consistency: false,
         };
         assert!(fixture.step_names(op.clone()).iter().all(|step| !step.contains("outdated")));
-        fixture.troubles.insert(node_id(2), ReplicaProblem::Disconnected);
+        fixture.replica_troubles.insert(node_id(2), ReplicaProblem::Disconnected);
         assert_eq!(
             fixture.step_names(op.clone())[0],
             "mark as outdated the secondary replica of disk 0"

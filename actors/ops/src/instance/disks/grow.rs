@@ -27,9 +27,9 @@ use crate::instance::create::DISK_SIZE_MAX;
 use crate::steps::disk_sizes::{allocated_disk, reads_as_zeros};
 use crate::steps::mirror::Replicas;
 use crate::steps::policy::check_change;
-use crate::steps::wipe::wipe_parts;
+use crate::steps::wipe::wipe_chunks;
 use crate::steps::{growth, guest};
-use crate::{Hook, HookEnv, HookStates, LogicalUnit, need};
+use crate::{Hook, HookEnv, HookStates, LogicalUnit, require_answer};
 
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
@@ -38,21 +38,21 @@ pub struct Plan {
     /// The disk with its new size, and with a `Growth` unless there is nothing to add.
     disk: Disk,
     /// The disk as currently configured.
-    recorded: Disk,
+    old_disk: Disk,
     /// The nodes that store the disk, primary first.
     nodes: Vec<(NodeUuid, NodeName)>,
     /// The offset from which no guest has used the disk.
-    present: MiB,
+    unused_from: MiB,
     /// Whether the cluster wipes new disks.
     wipes: bool,
     /// Whether the guest is running and must be notified.
-    runs: bool,
+    is_running: bool,
     /// The instance policy violation, if the policy is ignored.
     warning: Option<String>,
 }
 
 /// The disk's size and the free storage space on one node.
-struct Part<'a> {
+struct VolumeSpace<'a> {
     node: &'a NodeName,
     size: MiB,
     free: MiB,
@@ -61,7 +61,7 @@ struct Part<'a> {
 impl LogicalUnit for InstanceGrowDisk {
     type Plan = Plan;
 
-    fn arguments(&self) -> Result<(), Fault> {
+    fn check_arguments(&self) -> Result<(), Fault> {
         let refuse = |text| Err(Fault::new(FaultCode::WrongInput, text));
         if self.disk >= DISKS_MAX {
             return refuse(format!("disk {} must be 0 to {}", self.disk, DISKS_MAX - 1));
@@ -103,8 +103,11 @@ impl LogicalUnit for InstanceGrowDisk {
         let secondary = guest::secondary(state, instance)?;
         let mut volumes = Vec::new();
         for node in [primary].into_iter().chain(secondary) {
-            let space =
-                need(facts, node, &TypedQuery::disk_capacity(instance.volume(disk, node.uuid)))?;
+            let space = require_answer(
+                facts,
+                node,
+                &TypedQuery::disk_capacity(instance.volume(disk, node.uuid)),
+            )?;
             let Some(size) = space.rounded_up() else {
                 let text = format!(
                     "disk {} does not exist: there is no {} on node {}",
@@ -112,10 +115,10 @@ impl LogicalUnit for InstanceGrowDisk {
                 );
                 return Err(Fault::new(FaultCode::WrongState, text));
             };
-            volumes.push(Part { node: &node.name, size, free: space.free });
+            volumes.push(VolumeSpace { node: &node.name, size, free: space.free });
         }
         let size = new_size(self, disk, &volumes)?;
-        check_room(disk, size, &volumes)?;
+        check_free_space(disk, size, &volumes)?;
         let cluster = guest::cluster(state)?;
         let warning =
             check_policy(self, guest::defaults(state, instance.primary)?, instance, size)?;
@@ -131,17 +134,17 @@ impl LogicalUnit for InstanceGrowDisk {
         Ok(Plan {
             instance: instance.as_ref().clone(),
             disk: Disk { size, growth, ..disk.clone() },
-            recorded: disk.clone(),
+            old_disk: disk.clone(),
             nodes: nodes.map(|node| (node.uuid, node.name.clone())).collect(),
-            present,
+            unused_from: present,
             wipes: cluster.settings.prealloc_wipe_disks,
-            runs: guest::running(facts, instance, primary)?.is_some(),
+            is_running: guest::reported_guest(facts, instance, primary)?.is_some(),
             warning,
         })
     }
 
     fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
-        Hook::of_instance("disk-grow", state, &self.instance_name)
+        Hook::for_instance("disk-grow", state, &self.instance_name)
     }
 
     fn hook_env(&self, states: &HookStates<'_>, _plan: &Plan) -> HookEnv {
@@ -149,41 +152,43 @@ impl LogicalUnit for InstanceGrowDisk {
             .instance(&self.instance_name)
             .set("DISK", self.disk)
             .set("AMOUNT", self.amount.0)
-            .flag("ABSOLUTE", self.absolute)
+            .set_flag("ABSOLUTE", self.absolute)
     }
 
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
         let Plan { disk, instance, .. } = plan;
-        let mut steps: Vec<Step> = record(plan).into_iter().collect();
+        let mut steps: Vec<Step> = record_size_step(plan).into_iter().collect();
         // The primary replica comes last, because it announces the new size to the replication.
         steps.extend(plan.nodes.iter().rev().map(|(node, name)| {
-            let grow =
-                StepAction::call(*node, DiskGrow { disk: growth::grown(instance, disk, *node) });
+            let grow = StepAction::call(
+                *node,
+                DiskGrow { disk: growth::grown_volume(instance, disk, *node) },
+            );
             Step::new(format!("grow disk {} on node {name}", disk.index), grow).settles()
         }));
         let disk = &allocated_disk(disk, done);
-        let on_primary = growth::grown(instance, disk, instance.primary);
+        let on_primary = growth::grown_volume(instance, disk, instance.primary);
         if plan.wipes && !reads_as_zeros(disk, done) {
-            steps.extend(wipe_parts(&on_primary, plan.present, instance.primary));
+            steps.extend(wipe_chunks(&on_primary, plan.unused_from, instance.primary));
         }
-        steps.extend(disk.growth.map(|_| growth::finished(disk)));
+        steps.extend(disk.growth.map(|_| growth::finish_step(disk)));
         // From here on the disk has grown, so a failure is only a warning. If the job failed and
         // the user repeated the command, it would add the amount again.
         // This step also tells the node that starting without the master is safe again.
-        if plan.runs || !disk.template().is_file_based() {
+        if plan.is_running || !disk.template().is_file_based() {
             let notify = InstanceResizeDisk { hypervisor: instance.hypervisor(), disk: on_primary };
             let name = format!("notify the guest of the new size of disk {}", disk.index);
             steps.push(Step::new(name, StepAction::call(instance.primary, notify)).may_fail());
         }
         if let Some(secondary) = instance.secondary.filter(|_| self.wait_for_sync) {
-            let replica = growth::grown(instance, disk, secondary);
-            let sync = Replicas::among(vec![replica], secondary).await_sync();
+            let replica = growth::grown_volume(instance, disk, secondary);
+            let sync = Replicas::from_volumes(vec![replica], secondary).await_sync();
             steps.extend(
                 sync.into_iter().map(|step| step.may_fail().keep_locks(kept_locks(instance))),
             );
         }
         if let Some(first) = steps.first_mut() {
-            first.says = Some(beginning(plan));
+            first.says = Some(opening_lines(plan));
         }
         steps
     }
@@ -201,7 +206,7 @@ fn find_disk<'a>(op: &InstanceGrowDisk, instance: &'a Instance) -> Result<&'a Di
 /// Computes the target size. If an earlier growth is unfinished, a relative amount counts from the
 /// size before that growth, so repeating the command gives the same size. The result is never
 /// smaller than any replica or the configured size.
-fn new_size(op: &InstanceGrowDisk, disk: &Disk, volumes: &[Part<'_>]) -> Result<MiB, Fault> {
+fn new_size(op: &InstanceGrowDisk, disk: &Disk, volumes: &[VolumeSpace<'_>]) -> Result<MiB, Fault> {
     let sizes = || volumes.iter().map(|volume| volume.size);
     let smallest =
         disk.growth.map(|growth| growth.unused_from).or(sizes().min()).unwrap_or(disk.size);
@@ -220,8 +225,8 @@ fn new_size(op: &InstanceGrowDisk, disk: &Disk, volumes: &[Part<'_>]) -> Result<
     Ok(requested.max(largest))
 }
 
-fn check_room(disk: &Disk, size: MiB, volumes: &[Part<'_>]) -> Result<(), Fault> {
-    for Part { node, size: current, free } in volumes {
+fn check_free_space(disk: &Disk, size: MiB, volumes: &[VolumeSpace<'_>]) -> Result<(), Fault> {
+    for VolumeSpace { node, size: current, free } in volumes {
         let needed = MiB(size.0.saturating_sub(current.0));
         if needed > *free {
             let text = format!(
@@ -248,8 +253,8 @@ fn check_policy(
 }
 
 /// Returns the step that records the new size, unless an earlier growth already recorded it.
-fn record(plan: &Plan) -> Option<Step> {
-    let Plan { instance, disk, recorded, .. } = plan;
+fn record_size_step(plan: &Plan) -> Option<Step> {
+    let Plan { instance, disk, old_disk, .. } = plan;
     let size_change = |disk: &Disk| InstanceChange::DiskSize {
         disk: disk.uuid,
         size: disk.size,
@@ -259,10 +264,10 @@ fn record(plan: &Plan) -> Option<Step> {
     let undo = ConfigDelta::InstanceChange {
         instance: uuid,
         expected: None,
-        change: size_change(recorded),
+        change: size_change(old_disk),
     };
-    (disk != recorded).then(|| {
-        let action = guest::change(uuid, instance.serial, size_change(disk));
+    (disk != old_disk).then(|| {
+        let action = guest::change_action(uuid, instance.serial, size_change(disk));
         let name = format!("record the new size of disk {}", disk.index);
         Step::new(name, action).undone_by(StepAction::change(undo))
     })
@@ -278,7 +283,7 @@ fn kept_locks(instance: &Instance) -> Vec<(LockName, LockMode)> {
     kept
 }
 
-fn beginning(plan: &Plan) -> String {
+fn opening_lines(plan: &Plan) -> String {
     let Plan { instance, disk, warning, .. } = plan;
     let message =
         format!("growing disk {} of instance {} to {}", disk.index, instance.name, disk.size);

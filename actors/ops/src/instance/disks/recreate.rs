@@ -19,15 +19,15 @@ use gantry_model::rpc::facts::{DiskCapacity, FactQuery, Facts, TypedQuery};
 use serde::{Deserialize, Serialize};
 
 use crate::instance::create::{check_disk, check_disk_size, create_disk, create_replica};
-use crate::steps::allocator::{Choice, Wanted, check_iallocator, takers};
-use crate::steps::disk_sizes::{allocated, reads_as_zeros};
-use crate::steps::links::Space;
-use crate::steps::mirror::{Replicas, check_usable, discard};
+use crate::steps::allocator::{AllocationRequest, RequestKind, allocable_nodes, check_iallocator};
+use crate::steps::disk_sizes::{reads_as_zeros, with_allocated_sizes};
+use crate::steps::links::RequiredSpace;
+use crate::steps::mirror::{Replicas, check_usable, discard_step};
 use crate::steps::wipe::wipe_disks;
 use crate::steps::{allocator, firmware, guest, links};
 use crate::{
-    Hook, HookEnv, HookStates, LogicalUnit, first_stage, last_stage, need, node, wrong_input,
-    wrong_state,
+    Hook, HookEnv, HookStates, LogicalUnit, first_stage, last_stage, node, require_answer,
+    wrong_input, wrong_state,
 };
 
 #[derive(Serialize, Deserialize)]
@@ -36,15 +36,15 @@ pub struct Plan {
     new: Instance,
     primary: Node,
     /// If the primary node changes: the next epoch, and whether the old node is known to be idle.
-    leaves: Option<(RunEpoch, bool)>,
+    primary_change: Option<(RunEpoch, bool)>,
     wipes: bool,
     /// The job log line about the allocator's choice, if an allocator chose the nodes.
-    chosen: Option<String>,
+    allocator_message: Option<String>,
     /// The nodes that the instance leaves, and whether each is offline.
-    left: Vec<(NodeUuid, NodeName, bool)>,
+    vacated_nodes: Vec<(NodeUuid, NodeName, bool)>,
 }
 
-fn chosen<'a>(
+fn selected_disks<'a>(
     op: &'a InstanceRecreateDisks,
     instance: &'a Instance,
 ) -> impl Iterator<Item = &'a Disk> {
@@ -54,7 +54,7 @@ fn chosen<'a>(
 }
 
 /// Returns the current instance, and a copy with the requested nodes, disk sizes and modes.
-fn outline<'a>(
+fn old_and_new_instance<'a>(
     op: &InstanceRecreateDisks,
     state: &'a ClusterState,
 ) -> Result<(&'a Instance, Instance), Fault> {
@@ -103,7 +103,7 @@ fn outline<'a>(
         let required = if template.is_mirrored() { "two different nodes" } else { "one node" };
         return Err(wrong_input(format!("nodes: template {template} needs {required}")));
     }
-    if chosen(op, old).count() < old.disks.len() {
+    if selected_disks(op, old).count() < old.disks.len() {
         return Err(wrong_input("nodes: can only change if all disks are created again"));
     }
     Ok((old, new))
@@ -111,14 +111,14 @@ fn outline<'a>(
 
 /// Builds the query for a disk's size. For a replica, only the data volume counts, because the
 /// data is worth saving even without the metadata.
-fn size_of_data(instance: &Instance, disk: &Disk, node: NodeUuid) -> TypedQuery<DiskCapacity> {
+fn data_size_query(instance: &Instance, disk: &Disk, node: NodeUuid) -> TypedQuery<DiskCapacity> {
     let volume = instance.volume(disk, node);
     let data = volume.data_volume().filter(|_| disk.template().features().network_replication);
     TypedQuery::disk_capacity(data.unwrap_or(volume))
 }
 
 /// Returns the old and new nodes that are online, which is where the disks might still exist.
-fn places<'a>(state: &'a ClusterState, old: &Instance, new: &[NodeUuid]) -> Vec<&'a Node> {
+fn nodes_to_check<'a>(state: &'a ClusterState, old: &Instance, new: &[NodeUuid]) -> Vec<&'a Node> {
     let uuids: std::collections::BTreeSet<NodeUuid> =
         old.nodes().chain(new.iter().copied()).collect();
     uuids
@@ -131,13 +131,13 @@ fn places<'a>(state: &'a ClusterState, old: &Instance, new: &[NodeUuid]) -> Vec<
 
 /// Calls `use_choice` with an allocator request that places the instance in its own group as
 /// if it were new.
-fn with_choice<T>(
+fn with_allocator_request<T>(
     op: &InstanceRecreateDisks,
     state: &ClusterState,
     facts: &Facts,
-    use_choice: impl FnOnce(Choice<'_>) -> T,
+    use_choice: impl FnOnce(AllocationRequest<'_>) -> T,
 ) -> Result<T, Fault> {
-    let (old, new) = outline(op, state)?;
+    let (old, new) = old_and_new_instance(op, state)?;
     let cluster = guest::cluster(state)?;
     let request = |disk: &Disk| DiskRequest {
         size: disk.size,
@@ -151,32 +151,32 @@ fn with_choice<T>(
         tags: old.tags.clone(),
         ..InstanceCreate::new(old.name.clone(), old.disk_template)
     };
-    let space = Space::of(&new.disks);
+    let space = RequiredSpace::for_disks(&new.disks);
     let group = state.group_of(old.primary);
-    let fit = takers(state)
+    let fit = allocable_nodes(state)
         .into_iter()
         .filter(|node| Some(node.group) == group && space.check(facts, node).is_ok());
-    let fit: Vec<_> = fit.map(|node| node.name.to_string()).collect();
-    if fit.is_empty() {
+    let candidates: Vec<_> = fit.map(|node| node.name.to_string()).collect();
+    if candidates.is_empty() {
         return Err(wrong_state(format!("no node in the group of {} has room for it", old.name)));
     }
     let mut state_without_instance = state.clone();
     state_without_instance.instances.remove(&old.uuid);
-    let allocator = allocator::allocator(op.iallocator.as_ref(), cluster);
-    Ok(use_choice(Choice {
+    let allocator = allocator::effective_allocator(op.iallocator.as_ref(), cluster);
+    Ok(use_choice(AllocationRequest {
         allocator,
         state: &state_without_instance,
         cluster,
         facts,
-        wanted: Wanted::New(&create),
-        fit,
+        kind: RequestKind::Allocate(&create),
+        candidates,
     }))
 }
 
 /// Returns the nodes that may receive the disks.
 fn candidates(op: &InstanceRecreateDisks, state: &ClusterState, new: &Instance) -> Vec<NodeUuid> {
     match op.iallocator {
-        Some(_) => takers(state).iter().map(|node| node.uuid).collect(),
+        Some(_) => allocable_nodes(state).iter().map(|node| node.uuid).collect(),
         None => new.nodes().collect(),
     }
 }
@@ -184,7 +184,7 @@ fn candidates(op: &InstanceRecreateDisks, state: &ClusterState, new: &Instance) 
 impl LogicalUnit for InstanceRecreateDisks {
     type Plan = Plan;
 
-    fn arguments(&self) -> Result<(), Fault> {
+    fn check_arguments(&self) -> Result<(), Fault> {
         check_iallocator(self.iallocator.as_ref(), &[&self.nodes.first().cloned()])
     }
 
@@ -192,67 +192,68 @@ impl LogicalUnit for InstanceRecreateDisks {
         if self.iallocator.is_none() {
             return Vec::new();
         }
-        let build_queries = |choice: Choice<'_>| {
-            allocator::question(self.iallocator.as_ref(), state, || Ok(choice))
+        let build_queries = |choice: AllocationRequest<'_>| {
+            allocator::external_query(self.iallocator.as_ref(), state, || Ok(choice))
         };
-        with_choice(self, state, facts, build_queries).unwrap_or_default()
+        with_allocator_request(self, state, facts, build_queries).unwrap_or_default()
     }
 
     fn locks(&self, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
-        let (old, new) = outline(self, state)?;
+        let (old, new) = old_and_new_instance(self, state)?;
         Ok(match stage {
             0 => first_stage([(LockName::instance(&old.name), LockMode::Exclusive)]),
-            _ if self.iallocator.is_some() => allocator::all_nodes(state),
+            _ if self.iallocator.is_some() => allocator::lock_all_nodes(state),
             _ => last_stage(guest::node_locks(old.nodes().chain(new.nodes()))),
         })
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-        let (old, new) = outline(self, state)?;
+        let (old, new) = old_and_new_instance(self, state)?;
         if self.nodes.is_empty() && self.iallocator.is_none() {
             guest::primary(state, old).map_err(|fault| Fault {
                 message: format!("{}; choose other nodes with -n or -I", fault.message),
                 ..fault
             })?;
         }
-        let mut queries: Vec<_> = guest::elsewhere_queries(state, old).collect();
+        let mut queries: Vec<_> = guest::other_node_queries(state, old).collect();
         let candidates = candidates(self, state, &new);
         if self.iallocator.is_some() {
             queries.extend(allocator::node_queries(self.iallocator.as_ref(), state)?);
         }
-        for node in places(state, old, &candidates).into_iter().map(|node| node.uuid) {
-            let size_query = |disk| (node, size_of_data(old, disk, node).into());
-            queries.extend(chosen(self, old).map(size_query));
+        for node in nodes_to_check(state, old, &candidates).into_iter().map(|node| node.uuid) {
+            let size_query = |disk| (node, data_size_query(old, disk, node).into());
+            queries.extend(selected_disks(self, old).map(size_query));
             if node == old.primary {
                 queries.push((node, guest::guest_query(old)));
             }
         }
-        let space = Space::of(chosen(self, &new));
+        let space = RequiredSpace::for_disks(selected_disks(self, &new));
         queries.extend(candidates.into_iter().flat_map(|node| space.queries(node)));
         Ok(queries)
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
         if self.iallocator.is_some() {
-            let (nodes, message) = with_choice(self, state, facts, |choice| {
+            let (nodes, message) = with_allocator_request(self, state, facts, |choice| {
                 choice
-                    .choose()
-                    .map(|nodes| (nodes.clone(), choice.says(&self.instance_name, &nodes)))
+                    .select_nodes()
+                    .map(|nodes| (nodes.clone(), choice.log_line(&self.instance_name, &nodes)))
             })??;
             let plan = Self { nodes, iallocator: None, ..self.clone() }.check(state, facts)?;
-            return Ok(Plan { chosen: Some(message), ..plan });
+            return Ok(Plan { allocator_message: Some(message), ..plan });
         }
-        let (old, mut new) = outline(self, state)?;
-        crate::steps::exclusive::check(state, new.nodes(), chosen(self, &new))?;
-        crate::instance::snapshots::check_none(old, chosen(self, old))?;
+        let (old, mut new) = old_and_new_instance(self, state)?;
+        crate::steps::exclusive::check(state, new.nodes(), selected_disks(self, &new))?;
+        crate::instance::snapshots::check_no_snapshots(old, selected_disks(self, old))?;
         let is_primary_offline = guest::primary_even_if_offline(state, old)?.offline;
         if !is_primary_offline || old.admin_state == AdminState::Up {
             guest::check_stopped(state, facts, old, "create its disks again")?;
         }
-        guest::not_elsewhere(state, facts, old, None)?;
-        for node in places(state, old, &Vec::from_iter(new.nodes())) {
-            for disk in chosen(self, old) {
-                let volume_space = need(facts, node, &size_of_data(old, disk, node.uuid))?;
+        guest::check_not_running_elsewhere(state, facts, old, None)?;
+        for node in nodes_to_check(state, old, &Vec::from_iter(new.nodes())) {
+            for disk in selected_disks(self, old) {
+                let volume_space =
+                    require_answer(facts, node, &data_size_query(old, disk, node.uuid))?;
                 if volume_space.size.is_some() {
                     return Err(wrong_state(format!(
                         "disk {} still exists on node {} ({}); only lost disks are created again",
@@ -261,16 +262,16 @@ impl LogicalUnit for InstanceRecreateDisks {
                 }
             }
         }
-        let space = Space::of(chosen(self, &new));
+        let space = RequiredSpace::for_disks(selected_disks(self, &new));
         for node in new.nodes().filter_map(|uuid| state.nodes.get(&uuid)) {
             space.check(facts, node)?;
         }
-        let indexes: Vec<u32> = chosen(self, old).map(|disk| disk.index).collect();
+        let indexes: Vec<u32> = selected_disks(self, old).map(|disk| disk.index).collect();
         for disk in new.disks.iter_mut().filter(|disk| indexes.contains(&disk.index)) {
             disk.growth = None;
             // A provider cannot prove that a volume is gone, and a rollback removes the new one.
             if disk.template().features().lookup == Lookup::Attach {
-                let name = DiskUuid(guest::derived(facts, "disk", disk.index));
+                let name = DiskUuid(guest::derive_uuid(facts, "disk", disk.index));
                 disk.location = disk.location.for_copy(name, disk.index);
             }
             // A new port and secret lock out the old replica if its node comes back.
@@ -278,20 +279,28 @@ impl LogicalUnit for InstanceRecreateDisks {
                 link.port = 0;
             }
         }
-        links::wire(state, facts, &mut new)?;
+        links::assign_links(state, facts, &mut new)?;
         let primary = Node::clone(guest::primary(state, &new)?);
-        let leaves =
+        let primary_change =
             (new.primary != old.primary).then(|| (state.next_epoch(old), !is_primary_offline));
         let wipes = guest::cluster(state)?.settings.prealloc_wipe_disks;
         let left = old.nodes().filter(|node| new.nodes().all(|new_node| new_node != *node));
         let left = left.filter(|_| !old.disk_template.is_reachable_everywhere());
         let left = left.filter_map(|node| state.nodes.get(&node));
-        let left = left.map(|node| (node.uuid, node.name.clone(), node.offline)).collect();
-        Ok(Plan { old: old.clone(), new, primary, leaves, wipes, chosen: None, left })
+        let vacated_nodes = left.map(|node| (node.uuid, node.name.clone(), node.offline)).collect();
+        Ok(Plan {
+            old: old.clone(),
+            new,
+            primary,
+            primary_change,
+            wipes,
+            allocator_message: None,
+            vacated_nodes,
+        })
     }
 
     fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
-        Hook::of_instance("instance-recreate-disks", state, &self.instance_name)
+        Hook::for_instance("instance-recreate-disks", state, &self.instance_name)
     }
 
     fn hook_env(&self, states: &HookStates<'_>, _plan: &Plan) -> HookEnv {
@@ -300,20 +309,22 @@ impl LogicalUnit for InstanceRecreateDisks {
 
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
         let Plan { old, new, primary, .. } = plan;
-        let mut steps = Vec::from_iter(links::reserve(new, chosen(self, new), Some(old)));
-        for disk in chosen(self, new) {
-            let message = plan.chosen.clone().filter(|_| disk.index == 0);
+        let mut steps =
+            Vec::from_iter(links::reserve_ports_step(new, selected_disks(self, new), Some(old)));
+        for disk in selected_disks(self, new) {
+            let message = plan.allocator_message.clone().filter(|_| disk.index == 0);
             steps.push(create_disk(new, primary, disk).with_optional_message(message));
             steps.extend(new.secondary.map(|node| create_replica(new, node, disk)));
         }
-        let new = &allocated(new, done);
-        let dirty = chosen(self, new).filter(|disk| plan.wipes && !reads_as_zeros(disk, done));
+        let new = &with_allocated_sizes(new, done);
+        let dirty =
+            selected_disks(self, new).filter(|disk| plan.wipes && !reads_as_zeros(disk, done));
         let dirty: Vec<_> = dirty.map(|disk| new.volume(disk, primary.uuid)).collect();
         let wipes = wipe_disks(dirty.iter().cloned(), primary);
-        steps.extend(Replicas::among(dirty, primary.uuid).written(wipes));
+        steps.extend(Replicas::from_volumes(dirty, primary.uuid).while_primary(wipes));
         let primary = new.primary;
         let secondary = new.secondary;
-        let moved = plan.leaves.map(|(epoch, stopped)| InstanceChange::Move {
+        let moved = plan.primary_change.map(|(epoch, stopped)| InstanceChange::Move {
             primary,
             secondary,
             epoch,
@@ -328,12 +339,12 @@ impl LogicalUnit for InstanceRecreateDisks {
             change,
         };
         let mut deltas: Vec<_> = changes.zip([Some(old.serial), None]).map(delta).collect();
-        let fresh = Replicas::among(
-            chosen(self, new).map(|disk| new.volume(disk, primary)).collect(),
+        let fresh = Replicas::from_volumes(
+            selected_disks(self, new).map(|disk| new.volume(disk, primary)).collect(),
             primary,
         );
-        deltas.extend(fresh.record(&ReplicaUpdate::Resolve { keep: primary }));
-        let offline = plan.left.iter().filter(|(.., is_offline)| *is_offline);
+        deltas.extend(fresh.update_deltas(&ReplicaUpdate::Resolve { keep: primary }));
+        let offline = plan.vacated_nodes.iter().filter(|(.., is_offline)| *is_offline);
         let warnings = offline.map(|(_, name, _)| {
             format!(
                 " - WARNING: Node {name} is offline and keeps the old disks; if it returns, \
@@ -346,17 +357,21 @@ impl LogicalUnit for InstanceRecreateDisks {
                 .with_optional_message(warnings)
                 .settles(),
         );
-        let fresh: Vec<_> = chosen(self, new).map(|disk| disk.uuid).collect();
-        steps.extend(crate::steps::disk_damage::clear(new, &fresh));
+        let fresh: Vec<_> = selected_disks(self, new).map(|disk| disk.uuid).collect();
+        steps.extend(crate::steps::disk_damage::clear_step(new, &fresh));
         // DRBD's metadata may have survived the data.
-        for (node, ..) in
-            plan.left.iter().filter(|(.., is_offline)| old.secondary.is_some() && !*is_offline)
+        for (node, ..) in plan
+            .vacated_nodes
+            .iter()
+            .filter(|(.., is_offline)| old.secondary.is_some() && !*is_offline)
         {
             let remains = old.volumes(*node).into_iter();
-            steps.extend(remains.map(|disk| discard("the remains of disk", *node, disk)));
+            steps.extend(remains.map(|disk| discard_step("the remains of disk", *node, disk)));
         }
         steps.extend(
-            secondary.iter().flat_map(|node| Replicas::of(new, *node).await_copy(new, done)),
+            secondary
+                .iter()
+                .flat_map(|node| Replicas::on_node(new, *node).await_full_sync(new, done)),
         );
         steps
     }

@@ -19,31 +19,31 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::instance::create::create_replica;
-use crate::steps::allocator::{Choice, Wanted, check_iallocator, takers};
-use crate::steps::links::Space;
-use crate::steps::mirror::{Replicas, check_usable, discard};
+use crate::steps::allocator::{AllocationRequest, RequestKind, allocable_nodes, check_iallocator};
+use crate::steps::links::RequiredSpace;
+use crate::steps::mirror::{Replicas, check_usable, discard_step};
 use crate::steps::policy::check_new_group;
-use crate::steps::relocation::Script;
+use crate::steps::relocation::StepBuilder;
 use crate::steps::replica_checks::{
-    check_expendable, check_no_old_copy, is_split, old_copy_queries,
+    check_expendable, check_no_old_copy, is_split_brain, old_copy_queries,
 };
 use crate::steps::{allocator, guest, links};
 use crate::{
-    Hook, HookEnv, HookObject, HookStates, LogicalUnit, first_stage, last_stage, need, node,
-    wrong_input, wrong_state,
+    Hook, HookEnv, HookObject, HookStates, LogicalUnit, first_stage, last_stage, node,
+    require_answer, wrong_input, wrong_state,
 };
 
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
     /// The instance before the change, with the real sizes of its disks.
     instance: Instance,
-    work: Work,
+    replacement: Replacement,
     /// The first lines of the job log.
-    lines: Vec<String>,
+    log_lines: Vec<String>,
 }
 
 #[derive(Serialize, Deserialize)]
-enum Work {
+enum Replacement {
     Nothing,
     /// These replicas get new storage on their node.
     Renew {
@@ -65,7 +65,7 @@ enum Work {
     },
 }
 
-fn chooses(op: &InstanceReplaceDisks) -> bool {
+fn uses_allocator(op: &InstanceReplaceDisks) -> bool {
     op.mode == ReplaceMode::NewSecondary && op.remote_node.is_none()
 }
 
@@ -85,13 +85,13 @@ fn find<'a>(
 }
 
 /// Returns the queries for the real size of a disk whose growth was interrupted.
-fn size_questions<'a>(
+fn size_queries<'a>(
     instance: &'a Instance,
     disk: &'a Disk,
 ) -> impl Iterator<Item = (NodeUuid, TypedQuery<DiskCapacity>)> {
     let nodes = instance.nodes().filter(|_| disk.growth.is_some());
     nodes.map(|node| {
-        (node, TypedQuery::disk_capacity(crate::steps::growth::grown(instance, disk, node)))
+        (node, TypedQuery::disk_capacity(crate::steps::growth::grown_volume(instance, disk, node)))
     })
 }
 
@@ -100,7 +100,7 @@ fn size_questions<'a>(
 fn with_real_sizes(instance: &Instance, facts: &Facts) -> Instance {
     let mut real = instance.clone();
     for (disk, planned) in real.disks.iter_mut().zip(&instance.disks) {
-        let sizes = size_questions(instance, planned)
+        let sizes = size_queries(instance, planned)
             .filter_map(|(node, query)| facts.answer(node, &query)?.size);
         disk.size = sizes.fold(planned.size, Ord::min);
     }
@@ -120,20 +120,20 @@ fn targets<'a>(op: &InstanceReplaceDisks, state: &'a ClusterState) -> Result<Vec
             let fits = |node: &&Node| {
                 node.group == primary.group && instance.nodes().all(|current| current != node.uuid)
             };
-            takers(state).into_iter().map(AsRef::as_ref).filter(fits).collect()
+            allocable_nodes(state).into_iter().map(AsRef::as_ref).filter(fits).collect()
         }
         _ => guest::secondary(state, instance).map(|_| vec![primary, secondary])?,
     })
 }
 
-fn choice<'a>(
+fn allocator_request<'a>(
     op: &'a InstanceReplaceDisks,
     state: &'a ClusterState,
     facts: &'a Facts,
-) -> Result<Choice<'a>, Fault> {
+) -> Result<AllocationRequest<'a>, Fault> {
     let cluster = guest::cluster(state)?;
     let (instance, _) = find(op, state)?;
-    let space = Space::of(&instance.disks);
+    let space = RequiredSpace::for_disks(&instance.disks);
     let mut nodes = targets(op, state)?;
     nodes.retain(|node| facts.answer(node.uuid, &TypedQuery::node()).is_some());
     nodes.retain(|node| space.check(facts, node).is_ok());
@@ -142,15 +142,22 @@ fn choice<'a>(
         let text = "no other node of the group is usable and has room for the disks";
         return Err(Fault::new(FaultCode::InsufficientResources, text));
     }
-    let fit = nodes.iter().map(|node| node.name.to_string()).collect();
-    let allocator = allocator::allocator(op.iallocator.as_ref(), cluster);
-    Ok(Choice { allocator, state, cluster, facts, wanted: Wanted::Other(instance), fit })
+    let candidates = nodes.iter().map(|node| node.name.to_string()).collect();
+    let allocator = allocator::effective_allocator(op.iallocator.as_ref(), cluster);
+    Ok(AllocationRequest {
+        allocator,
+        state,
+        cluster,
+        facts,
+        kind: RequestKind::Relocate(instance),
+        candidates,
+    })
 }
 
 impl LogicalUnit for InstanceReplaceDisks {
     type Plan = Plan;
 
-    fn arguments(&self) -> Result<(), Fault> {
+    fn check_arguments(&self) -> Result<(), Fault> {
         let has_new_node = self.remote_node.is_some() || self.iallocator.is_some();
         if has_new_node && self.mode != ReplaceMode::NewSecondary {
             let text = "remote_node and iallocator can only be given for a new secondary node";
@@ -177,47 +184,49 @@ impl LogicalUnit for InstanceReplaceDisks {
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let (instance, secondary) = find(self, state)?;
-        let mut queries: Vec<_> = guest::elsewhere_queries(state, instance).collect();
+        let mut queries: Vec<_> = guest::other_node_queries(state, instance).collect();
         for node in instance.nodes().filter(|node| *node != secondary.uuid || !secondary.offline) {
-            queries.extend(Replicas::of(instance, node).queries());
+            queries.extend(Replicas::on_node(instance, node).queries());
         }
-        let sizes = instance.disks.iter().flat_map(|disk| size_questions(instance, disk));
+        let sizes = instance.disks.iter().flat_map(|disk| size_queries(instance, disk));
         let sizes = sizes.filter(|(node, _)| *node != secondary.uuid || !secondary.offline);
         queries.extend(sizes.map(|(node, query)| (node, query.into())));
-        let space = Space::of(&instance.disks);
+        let space = RequiredSpace::for_disks(&instance.disks);
         let usable = targets(self, state)?.into_iter().filter(|node| !node.offline);
         for node in usable {
             queries.extend(space.queries(node.uuid));
             queries.extend(old_copy_queries(state, instance, node.uuid));
         }
-        if chooses(self) {
+        if uses_allocator(self) {
             queries.extend(allocator::node_queries(self.iallocator.as_ref(), state)?);
         }
         Ok(queries)
     }
 
     fn more_facts(&self, state: &ClusterState, facts: &Facts) -> Vec<(NodeUuid, FactQuery)> {
-        if !chooses(self) {
+        if !uses_allocator(self) {
             return Vec::new();
         }
-        allocator::question(self.iallocator.as_ref(), state, || choice(self, state, facts))
+        allocator::external_query(self.iallocator.as_ref(), state, || {
+            allocator_request(self, state, facts)
+        })
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
         let (instance, _) = find(self, state)?;
 
-        guest::not_elsewhere(state, facts, instance, None)?;
-        let mut lines = Vec::new();
-        let work = match self.mode {
-            ReplaceMode::NewSecondary => new_secondary(self, state, facts, &mut lines)?,
-            _ => renewal(self, state, facts, &mut lines)?,
+        guest::check_not_running_elsewhere(state, facts, instance, None)?;
+        let mut log_lines = Vec::new();
+        let replacement = match self.mode {
+            ReplaceMode::NewSecondary => plan_new_secondary(self, state, facts, &mut log_lines)?,
+            _ => plan_renewal(self, state, facts, &mut log_lines)?,
         };
-        Ok(Plan { instance: with_real_sizes(instance, facts), work, lines })
+        Ok(Plan { instance: with_real_sizes(instance, facts), replacement, log_lines })
     }
 
     fn hook(&self, state: &ClusterState, plan: Option<&Plan>) -> Option<Hook> {
-        let new: Vec<NodeUuid> = match plan.map(|plan| &plan.work) {
-            Some(Work::Move { new, .. }) => Vec::from_iter(new.secondary),
+        let new: Vec<NodeUuid> = match plan.map(|plan| &plan.replacement) {
+            Some(Replacement::Move { new, .. }) => Vec::from_iter(new.secondary),
             None if self.mode == ReplaceMode::NewSecondary => {
                 targets(self, state).ok()?.iter().map(|node| node.uuid).collect()
             }
@@ -225,12 +234,16 @@ impl LogicalUnit for InstanceReplaceDisks {
         };
         let primary = state.instance_by_name(&self.instance_name)?.primary;
         let nodes = state.master.into_iter().chain([primary]).chain(new);
-        Some(Hook::on("mirrors-replace", HookObject::Instance, nodes.collect()))
+        Some(Hook::on_nodes("mirrors-replace", HookObject::Instance, nodes.collect()))
     }
 
     fn hook_env(&self, states: &HookStates<'_>, plan: &Plan) -> HookEnv {
         let name = |node: Option<NodeUuid>| node.map(|node| states.before.name_of_node(node));
-        let new = if let Work::Move { new, .. } = &plan.work { new.secondary } else { None };
+        let new = if let Replacement::Move { new, .. } = &plan.replacement {
+            new.secondary
+        } else {
+            None
+        };
         states
             .instance(&self.instance_name)
             .set("MODE", self.mode.as_str())
@@ -241,22 +254,22 @@ impl LogicalUnit for InstanceReplaceDisks {
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
         let old = &plan.instance;
         let keeps_old = !self.early_release;
-        let mut script = Script::saying(plan.lines.clone());
-        script.add_all(match &plan.work {
-            Work::Nothing => Vec::new(),
-            Work::Renew { node, disks, failed, mark } => {
+        let mut script = StepBuilder::with_lines(plan.log_lines.clone());
+        script.add_all(match &plan.replacement {
+            Replacement::Nothing => Vec::new(),
+            Replacement::Renew { node, disks, failed, mark } => {
                 let change =
                     ReplicaChange::Renew { mark: *mark, owner: old.name.clone(), keeps_old };
                 renewal_steps(old, *node, disks, failed, &change, done)
             }
-            Work::Move { new, record, removes_old } => {
+            Replacement::Move { new, record, removes_old } => {
                 move_steps(old, new, record, *removes_old, keeps_old, done)
             }
         });
-        if !matches!(plan.work, Work::Nothing) && !has_copy_failed(done) {
-            script.say(format!(" - INFO: Instance {}'s disks are in sync", old.name));
+        if !matches!(plan.replacement, Replacement::Nothing) && !has_copy_failed(done) {
+            script.log(format!(" - INFO: Instance {}'s disks are in sync", old.name));
         }
-        script.end();
+        script.flush();
         script.steps
     }
 
@@ -265,8 +278,8 @@ impl LogicalUnit for InstanceReplaceDisks {
             return Ok(());
         }
         let instance = &plan.instance;
-        let old = match plan.work {
-            Work::Move { .. } => format!("The old node {KEEPS_REPLICAS}"),
+        let old = match plan.replacement {
+            Replacement::Move { .. } => format!("The old node {KEEPS_REPLICAS}"),
             _ => "The node keeps its old volumes, whose names end in _replaced".to_owned(),
         };
         let text = format!(
@@ -279,18 +292,18 @@ impl LogicalUnit for InstanceReplaceDisks {
     }
 }
 
-fn renewal(
+fn plan_renewal(
     op: &InstanceReplaceDisks,
     state: &ClusterState,
     facts: &Facts,
     lines: &mut Vec<String>,
-) -> Result<Work, Fault> {
+) -> Result<Replacement, Fault> {
     let (instance, secondary) = find(op, state)?;
     let primary = guest::primary(state, instance)?.as_ref();
     let failed_on = |node: &Node| -> Result<Vec<u32>, Fault> {
-        let replicas = Replicas::of(instance, node.uuid);
+        let replicas = Replicas::on_node(instance, node.uuid);
         for replica in replicas.iter() {
-            need(facts, node, &TypedQuery::mirror(replica.clone()))?;
+            require_answer(facts, node, &TypedQuery::mirror(replica.clone()))?;
         }
         Ok(replicas.failed(facts).iter().map(|disk| disk.index).collect())
     };
@@ -306,7 +319,7 @@ fn renewal(
         match (op.mode, primary_failed.is_empty(), secondary_failed.is_empty()) {
             (ReplaceMode::Auto, true, true) => {
                 lines.push(format!("No disks need replacement for instance '{}'", instance.name));
-                return Ok(Work::Nothing);
+                return Ok(Replacement::Nothing);
             }
             (ReplaceMode::Auto, false, _) => {
                 (primary, primary_failed.clone(), primary_failed, secondary_failed)
@@ -325,22 +338,27 @@ fn renewal(
         )));
     }
     if node.uuid == primary.uuid {
-        let [sources, _] = Replicas::of(instance, secondary.uuid).split(&failed);
-        sources.check_can_succeed(facts, instance)?;
+        let [sources, _] = Replicas::on_node(instance, secondary.uuid).split(&failed);
+        sources.check_can_replace(facts, instance)?;
     }
     for disk in instance.disks.iter().filter(|disk| disks.contains(&disk.index)) {
         check_expendable(state, facts, instance, disk, node.uuid)?;
     }
     if !op.early_release {
         let replaced = instance.disks.iter().filter(|disk| disks.contains(&disk.index));
-        Space::of(replaced).check(facts, node).map_err(|fault| Fault {
+        RequiredSpace::for_disks(replaced).check(facts, node).map_err(|fault| Fault {
             message: format!("{}; --early-release frees the old storage first", fault.message),
             ..fault
         })?;
     }
     let numbers: Vec<String> = disks.iter().map(u32::to_string).collect();
     lines.push(format!("Replacing disk(s) {} on node {}", numbers.join(", "), node.name));
-    Ok(Work::Renew { node: node.uuid, disks, failed, mark: guest::derived(facts, "renewal", 0) })
+    Ok(Replacement::Renew {
+        node: node.uuid,
+        disks,
+        failed,
+        mark: guest::derive_uuid(facts, "renewal", 0),
+    })
 }
 
 fn renewal_steps(
@@ -354,7 +372,7 @@ fn renewal_steps(
     let replicas_on = |node, disks: &[u32]| {
         let selected =
             instance.volumes(node).into_iter().filter(|volume| disks.contains(&volume.index));
-        Replicas::among(selected.collect(), node)
+        Replicas::from_volumes(selected.collect(), node)
     };
     let other = instance.nodes().find(|other| *other != node).unwrap_or(node);
     let target = replicas_on(node, disks);
@@ -362,46 +380,46 @@ fn renewal_steps(
     let (lost, intact): (Vec<u32>, Vec<u32>) =
         disks.iter().partition(|index| failed.contains(index));
     // Once connected, the source finds out whether it is the outdated side.
-    let connects = replicas_on(node, &intact).change(&ReplicaChange::Connect);
+    let connects = replicas_on(node, &intact).change_steps(&ReplicaChange::Connect);
     let mut steps: Vec<Step> = connects.into_iter().map(Step::may_fail).collect();
     if node == instance.primary {
         // A disconnected secondary replica considers itself current, whatever the guest wrote.
-        steps.extend(replicas_on(other, &intact).change(&ReplicaChange::Connect));
+        steps.extend(replicas_on(other, &intact).change_steps(&ReplicaChange::Connect));
         steps.extend(replicas_on(other, &intact).await_sync());
-        steps.extend(replicas_on(node, &intact).change(&ReplicaChange::Confirm));
+        steps.extend(replicas_on(node, &intact).change_steps(&ReplicaChange::Confirm));
         // If the link has only just come back, the secondary now knows which blocks it lacks.
         steps.extend(replicas_on(other, &intact).await_sync());
-        steps.extend(replicas_on(other, &lost).change(&ReplicaChange::Verify));
+        steps.extend(replicas_on(other, &lost).change_steps(&ReplicaChange::Verify));
     } else {
-        steps.extend(source.change(&ReplicaChange::Verify));
+        steps.extend(source.change_steps(&ReplicaChange::Verify));
     }
-    steps.extend(target.change(renew));
-    steps.extend(source.change(&ReplicaChange::Connect));
+    steps.extend(target.change_steps(renew));
+    steps.extend(source.change_steps(&ReplicaChange::Connect));
     // If the copy fails, `result` tells the user which old storage was kept.
     let keeps_old = matches!(renew, ReplicaChange::Renew { keeps_old: true, .. });
     steps.extend(
-        target.await_copy(instance, done).into_iter().map(|step| step.may_fail_if(keeps_old)),
+        target.await_full_sync(instance, done).into_iter().map(|step| step.may_fail_if(keeps_old)),
     );
     if !has_copy_failed(done) {
-        steps.extend(source.report());
-        steps.extend(target.change(&ReplicaChange::DropOld).into_iter().map(Step::may_fail));
+        steps.extend(source.report_step());
+        steps.extend(target.change_steps(&ReplicaChange::DropOld).into_iter().map(Step::may_fail));
     }
     steps
 }
 
-fn new_secondary(
+fn plan_new_secondary(
     op: &InstanceReplaceDisks,
     state: &ClusterState,
     facts: &Facts,
     lines: &mut Vec<String>,
-) -> Result<Work, Fault> {
+) -> Result<Replacement, Fault> {
     let (instance, old) = find(op, state)?;
     let name = match &op.remote_node {
         Some(name) => name.clone(),
         None => {
-            let choice = choice(op, state, facts)?;
-            let selected = choice.choose()?;
-            lines.push(choice.says(&instance.name, &selected));
+            let choice = allocator_request(op, state, facts)?;
+            let selected = choice.select_nodes()?;
+            lines.push(choice.log_line(&instance.name, &selected));
             selected.into_iter().next().unwrap_or_else(|| old.name.clone())
         }
     };
@@ -413,7 +431,7 @@ fn new_secondary(
     }
     check_usable(target)?;
     check_no_old_copy(state, facts, instance, target)?;
-    Space::of(&instance.disks).check(facts, target)?;
+    RequiredSpace::for_disks(&instance.disks).check(facts, target)?;
     crate::steps::exclusive::check(state, [target.uuid], &instance.disks)?;
     lines.extend(check_new_group(state, primary, target, instance, op.ignore_ipolicy)?);
     lines.push(format!("Moving the secondary replicas from node {} to node {name}", old.name));
@@ -421,14 +439,14 @@ fn new_secondary(
     for link in new.disks.iter_mut().filter_map(|disk| disk.location.link_mut()) {
         link.port = 0;
     }
-    links::wire(state, facts, &mut new)?;
+    links::assign_links(state, facts, &mut new)?;
     let removes_old = may_remove_old(state, facts, instance, old, lines)?;
     let record = Box::new(Hardware::from_instance(&new));
     let sizes = with_real_sizes(instance, facts).disks.into_iter().map(|disk| disk.size);
     for (disk, size) in new.disks.iter_mut().zip(sizes) {
         disk.size = size;
     }
-    Ok(Work::Move { new: Box::new(new), record, removes_old })
+    Ok(Replacement::Move { new: Box::new(new), record, removes_old })
 }
 
 /// Whether the replicas on the old secondary node can be removed after the copy.
@@ -442,10 +460,10 @@ fn may_remove_old(
     let has_answered =
         |(node, query)| !matches!(facts.get(node, &query), None | Some(Fact::Unreachable { .. }));
     let mut obstacle = None;
-    if Replicas::of(instance, old.uuid).queries().all(has_answered) {
+    if Replicas::on_node(instance, old.uuid).queries().all(has_answered) {
         for disk in &instance.disks {
             match check_expendable(state, facts, instance, disk, old.uuid) {
-                Err(fault) if is_split(facts, instance, disk) => return Err(fault),
+                Err(fault) if is_split_brain(facts, instance, disk) => return Err(fault),
                 Err(_) => obstacle = Some("may have writes that the primary node lacks"),
                 Ok(()) => {}
             }
@@ -478,19 +496,20 @@ fn move_steps(
     done: &[StepRecord],
 ) -> Vec<Step> {
     let (Some(from), Some(to)) = (old.secondary, new.secondary) else { return Vec::new() };
-    let mut steps = Vec::from_iter(links::reserve(new, new.disks.iter(), Some(old)));
-    let leaving = Replicas::among(if removes_old { old.volumes(from) } else { Vec::new() }, from);
-    steps.extend(leaving.change(&ReplicaChange::Connect).into_iter().map(Step::may_fail));
-    steps.extend(Replicas::of(old, old.primary).change(&ReplicaChange::Verify));
+    let mut steps = Vec::from_iter(links::reserve_ports_step(new, new.disks.iter(), Some(old)));
+    let leaving =
+        Replicas::from_volumes(if removes_old { old.volumes(from) } else { Vec::new() }, from);
+    steps.extend(leaving.change_steps(&ReplicaChange::Connect).into_iter().map(Step::may_fail));
+    steps.extend(Replicas::on_node(old, old.primary).change_steps(&ReplicaChange::Verify));
     steps.extend(new.disks.iter().map(|disk| create_replica(new, to, disk)));
     let change = InstanceChange::Hardware(Box::new(record.clone()));
-    let record = guest::change(old.uuid, old.serial, change);
+    let record = guest::change_action(old.uuid, old.serial, change);
     steps.push(Step::new("record the new secondary node", record).settles());
-    let connects = Replicas::of(new, new.primary).change(&ReplicaChange::Connect);
+    let connects = Replicas::on_node(new, new.primary).change_steps(&ReplicaChange::Connect);
     steps.extend(connects.into_iter().map(Step::may_fail));
     let removals =
-        leaving.iter().map(|disk| discard("the old replica of disk", from, disk.clone()));
-    let copy = Replicas::of(new, to).await_copy(new, done);
+        leaving.iter().map(|disk| discard_step("the old replica of disk", from, disk.clone()));
+    let copy = Replicas::on_node(new, to).await_full_sync(new, done);
     if keeps_old {
         // If the copy fails, `result` mentions the old replicas, which are no longer configured.
         steps.extend(copy.into_iter().map(Step::may_fail));
@@ -498,7 +517,7 @@ fn move_steps(
     } else {
         steps.extend(removals.chain(copy));
     }
-    steps.extend(Replicas::of(new, new.primary).report());
+    steps.extend(Replicas::on_node(new, new.primary).report_step());
     steps
 }
 

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::steps::mirror::Replicas;
 use crate::steps::{guest, replica_checks};
-use crate::{LogicalUnit, need, node, wrong_input, wrong_state};
+use crate::{LogicalUnit, node, require_answer, wrong_input, wrong_state};
 
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
@@ -30,7 +30,7 @@ pub struct Plan {
 }
 
 /// Returns the survivor and the victim, in DRBD's split brain terms.
-fn sides<'a>(
+fn survivor_and_victim<'a>(
     op: &InstanceResolveSplitBrain,
     state: &'a ClusterState,
     instance: &Instance,
@@ -59,7 +59,7 @@ impl LogicalUnit for InstanceResolveSplitBrain {
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let instance = guest::find(state, &self.instance_name)?;
-        sides(self, state, instance)?;
+        survivor_and_victim(self, state, instance)?;
         Ok([guest::all_queries(state, instance)?, replica_checks::queries(state, instance)]
             .concat())
     }
@@ -67,15 +67,15 @@ impl LogicalUnit for InstanceResolveSplitBrain {
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
         let instance = guest::find(state, &self.instance_name)?;
         let name = &instance.name;
-        let [survivor, victim] = sides(self, state, instance)?;
+        let [survivor, victim] = survivor_and_victim(self, state, instance)?;
         let mut disks = Vec::new();
         for disk in &instance.disks {
             let replica_on = |node: &Node| {
-                need(facts, node, &TypedQuery::mirror(instance.volume(disk, node.uuid)))
+                require_answer(facts, node, &TypedQuery::mirror(instance.volume(disk, node.uuid)))
             };
             replica_on(victim)?;
             let kept = replica_on(survivor)?;
-            if !replica_checks::is_split(facts, instance, disk) {
+            if !replica_checks::is_split_brain(facts, instance, disk) {
                 continue;
             }
             if kept.is_inconsistent || kept.trouble == Some(ReplicaProblem::StorageFailed) {
@@ -95,7 +95,7 @@ impl LogicalUnit for InstanceResolveSplitBrain {
         if victim.uuid == instance.primary {
             guest::check_stopped(state, facts, instance, "discard the data of its primary node")?;
         }
-        guest::not_elsewhere(state, facts, instance, None)?;
+        guest::check_not_running_elsewhere(state, facts, instance, None)?;
 
         let records =
             instance.disks.iter().filter_map(|disk| state.replicas.get(&disk.uuid)?.stale);
@@ -115,22 +115,23 @@ impl LogicalUnit for InstanceResolveSplitBrain {
     }
 
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
-        let [survivors, _] = Replicas::of(&plan.instance, plan.survivor).split(&plan.disks);
-        let [victims, _] = Replicas::of(&plan.instance, plan.victim).split(&plan.disks);
-        let record =
-            StepAction::Config(survivors.record(&ReplicaUpdate::Resolve { keep: plan.survivor }));
+        let [survivors, _] = Replicas::on_node(&plan.instance, plan.survivor).split(&plan.disks);
+        let [victims, _] = Replicas::on_node(&plan.instance, plan.victim).split(&plan.disks);
+        let record = StepAction::Config(
+            survivors.update_deltas(&ReplicaUpdate::Resolve { keep: plan.survivor }),
+        );
 
         // This fails while a disk is mounted.
-        let mut steps = victims.follow();
+        let mut steps = victims.demote_steps();
         steps.push(
             Step::new("record which replicas are kept", record)
                 .with_message(&plan.warning)
                 .settles(),
         );
-        steps.extend(victims.change(&ReplicaChange::Discard));
-        steps.extend(survivors.change(&ReplicaChange::Connect));
-        steps.extend(victims.await_copy(&plan.instance, done));
-        steps.extend(survivors.report());
+        steps.extend(victims.change_steps(&ReplicaChange::Discard));
+        steps.extend(survivors.change_steps(&ReplicaChange::Connect));
+        steps.extend(victims.await_full_sync(&plan.instance, done));
+        steps.extend(survivors.report_step());
         steps
     }
 }

@@ -6,10 +6,10 @@ use gantry_model::opcodes::OpCode;
 use gantry_model::rpc::facts::Fact;
 
 use super::*;
-use crate::rig::{Rig, all_steps, node_id, node_name};
+use crate::rig::{Fixture, all_steps, node_id, node_name};
 use crate::samples::{failover, with_dead_node, with_mirrored, with_mirrored_down};
 
-fn said(fixture: &Rig, op: InstanceFailover) -> String {
+fn job_log(fixture: &Fixture, op: InstanceFailover) -> String {
     let op = OpCode::from(op);
     let plan = fixture.check(&op).expect("not refused");
     let lines: Vec<String> =
@@ -18,9 +18,9 @@ fn said(fixture: &Rig, op: InstanceFailover) -> String {
 }
 
 /// Returns the primary and secondary nodes of `web1`, and the node on which its guest runs.
-fn places(fixture: &Rig) -> (NodeUuid, Option<NodeUuid>, Option<NodeUuid>) {
+fn placement(fixture: &Fixture) -> (NodeUuid, Option<NodeUuid>, Option<NodeUuid>) {
     let instance = fixture.instance();
-    (instance.primary, instance.secondary, fixture.nodes.places.get(&instance.uuid).copied())
+    (instance.primary, instance.secondary, fixture.nodes.guest_nodes.get(&instance.uuid).copied())
 }
 
 // covers: O40 I19 S88 D88
@@ -28,7 +28,7 @@ fn places(fixture: &Rig) -> (NodeUuid, Option<NodeUuid>, Option<NodeUuid>) {
 fn nodes_swap_roles_and_the_guest_runs_on_the_new_primary() {
     let mut fixture = with_mirrored();
     assert_eq!(
-        said(&fixture, failover()),
+        job_log(&fixture, failover()),
         "* checking disk consistency between source and target\n\
          * shutting down instance on source node\n\
          * deactivating the instance's disks on source node\n\
@@ -36,21 +36,21 @@ fn nodes_swap_roles_and_the_guest_runs_on_the_new_primary() {
          * starting the instance on the target node node3"
     );
     fixture.run(failover());
-    assert_eq!(places(&fixture), (node_id(3), Some(node_id(2)), Some(node_id(3))));
+    assert_eq!(placement(&fixture), (node_id(3), Some(node_id(2)), Some(node_id(3))));
     let disk = fixture.instance().disks[0].uuid;
     assert_eq!(fixture.nodes.disks[&(node_id(2), disk)], Some(MirrorRole::Secondary));
     fixture.run(failover());
-    assert_eq!(places(&fixture), (node_id(2), Some(node_id(3)), Some(node_id(2))), "and back");
+    assert_eq!(placement(&fixture), (node_id(2), Some(node_id(3)), Some(node_id(2))), "and back");
 }
 
 // covers: I19
 #[test]
 fn stopped_instance_stays_stopped() {
     let mut fixture = with_mirrored_down();
-    let lines = said(&fixture, failover());
+    let lines = job_log(&fixture, failover());
     assert!(lines.contains("* checking disk consistency between source and target"));
     fixture.run(failover());
-    assert_eq!(places(&fixture), (node_id(3), Some(node_id(2)), None));
+    assert_eq!(placement(&fixture), (node_id(3), Some(node_id(2)), None));
     assert_eq!(fixture.instance().admin_state, AdminState::Down);
 }
 
@@ -58,12 +58,12 @@ fn stopped_instance_stays_stopped() {
 #[test]
 fn a_node_that_is_offline_and_does_not_answer_counts_as_dead() {
     let mut fixture = with_dead_node();
-    let lines = said(&fixture, failover());
+    let lines = job_log(&fixture, failover());
     let warning = " - WARNING: Could not shutdown instance web1 on node node2, proceeding anyway; \
                    please make sure node node2 is down; error details: Node is marked offline";
     assert!(lines.contains(warning), "{lines}");
     fixture.run(failover());
-    assert_eq!(places(&fixture), (node_id(3), Some(node_id(2)), Some(node_id(3))));
+    assert_eq!(placement(&fixture), (node_id(3), Some(node_id(2)), Some(node_id(3))));
 }
 
 // covers: I19 S87
@@ -76,7 +76,7 @@ fn a_node_that_is_marked_offline_and_answers_stops_the_guest_first() {
     let stop = position("stop instance web1").expect("it is stopped");
     assert!(position("start instance web1").is_some_and(|start| stop < start), "{names:?}");
     fixture.run(failover());
-    assert_eq!(places(&fixture), (node_id(3), Some(node_id(2)), Some(node_id(3))));
+    assert_eq!(placement(&fixture), (node_id(3), Some(node_id(2)), Some(node_id(3))));
 }
 
 // covers: I19 S87
@@ -95,7 +95,7 @@ fn unreachable_source_must_be_marked_offline_first() {
     assert!(fault.message.contains("gnt-node modify --offline yes node2"), "{}", fault.message);
     fixture.change_node(3, |node| node.offline = true);
     let text = "Can't use offline node: node3".to_owned();
-    assert_eq!(fixture.refusal(failover()), (FaultCode::WrongState, text));
+    assert_eq!(fixture.check_error(failover()), (FaultCode::WrongState, text));
 }
 
 // covers: I19 D88
@@ -103,7 +103,7 @@ fn unreachable_source_must_be_marked_offline_first() {
 fn degraded_disks_require_ignore_consistency() {
     let mut fixture = with_dead_node();
     fixture.in_sync = false;
-    let (code, text) = fixture.refusal(failover());
+    let (code, text) = fixture.check_error(failover());
     assert_eq!(code, FaultCode::WrongState);
     assert!(text.starts_with("Disk 0 is degraded on target node, aborting failover"), "{text}");
     let op = InstanceFailover { ignore_consistency: true, ..failover() };
@@ -117,24 +117,24 @@ fn degraded_disks_require_ignore_consistency() {
 // covers: I19 S86
 #[test]
 fn allowed_targets_depend_on_the_disk_template() {
-    let file = Rig::with_running();
+    let file = Fixture::with_running();
     let text = "Instance's disk layout 'file' does not allow failovers".to_owned();
-    assert_eq!(file.refusal(failover()), (FaultCode::WrongState, text));
+    assert_eq!(file.check_error(failover()), (FaultCode::WrongState, text));
     let failover_to =
         |number| InstanceFailover { target_node: Some(node_name(number)), ..failover() };
-    let (code, text) = with_mirrored().refusal(failover_to(1));
+    let (code, text) = with_mirrored().check_error(failover_to(1));
     assert_eq!(code, FaultCode::WrongInput);
     assert!(text.contains("cannot be failed over to arbitrary nodes"), "{text}");
-    let mut shared = Rig::with_instance();
+    let mut shared = Fixture::with_instance();
     let mut instance = shared.instance().clone();
     instance.disk_template = DiskTemplate::Diskless;
     instance.disks.clear();
     shared.nodes.disks.clear();
     shared.state.instances.insert(instance.uuid, instance.into());
     shared.run(failover_to(3));
-    assert_eq!(places(&shared), (node_id(3), None, None));
+    assert_eq!(placement(&shared), (node_id(3), None, None));
     let text = "Cannot migrate instance web1 to its primary (node3)";
-    assert_eq!(shared.refusal(failover_to(3)).1, text);
+    assert_eq!(shared.check_error(failover_to(3)).1, text);
 }
 
 // covers: L13 O40
@@ -159,25 +159,27 @@ fn replicas_inactive_since_a_source_reboot_are_activated_first() {
     assert_eq!(fixture.step_names(failover()).len(), n_steps_when_active + n_disks);
     let plan = fixture.check(&failover().into()).expect("not refused");
     for step in &all_steps(&failover().into(), &plan)[..n_disks] {
-        fixture.act(&step.act).expect("it can be done");
+        fixture.execute(&step.act).expect("it can be done");
     }
     let source_replicas = fixture.nodes.disks.iter().filter(|((node, _), _)| *node == node_id(2));
     assert!(source_replicas.into_iter().all(|(_, role)| *role == Some(MirrorRole::Secondary)));
     fixture.run(failover());
-    assert_eq!(places(&fixture), (node_id(3), Some(node_id(2)), Some(node_id(3))));
+    assert_eq!(placement(&fixture), (node_id(3), Some(node_id(2)), Some(node_id(3))));
 }
 
 #[test]
 fn an_outdated_replica_can_be_accepted_if_the_storage_of_the_old_node_has_failed() {
     let mut fixture = with_mirrored_down();
-    fixture.troubles.insert(node_id(2), gantry_model::config::ReplicaProblem::StorageFailed);
+    fixture
+        .replica_troubles
+        .insert(node_id(2), gantry_model::config::ReplicaProblem::StorageFailed);
     let steps = fixture.step_names(InstanceFailover { ignore_consistency: true, ..failover() });
     assert!(steps.iter().any(|step| step == "use disk 0 even if outdated"), "{steps:?}");
     assert!(steps.iter().all(|step| !step.contains("in sync")), "{steps:?}");
 }
 
 /// Sets up a source node that has rebooted and lost the storage of disk 0.
-fn with_one_disk_lost() -> (Rig, Facts) {
+fn with_one_disk_lost() -> (Fixture, Facts) {
     let mut fixture = with_mirrored_down();
     for ((node, _), role) in &mut fixture.nodes.disks {
         if *node == node_id(2) {

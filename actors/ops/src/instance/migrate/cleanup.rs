@@ -17,9 +17,9 @@ use gantry_model::rpc::report::{GuestReport, GuestState};
 use serde::{Deserialize, Serialize};
 
 use super::live::resume;
-use super::post_copy::Split;
+use super::post_copy::PostCopy;
 use crate::steps::mirror::Replicas;
-use crate::steps::relocation::{Script, stop_old};
+use crate::steps::relocation::{StepBuilder, stop_outdated_step};
 use crate::steps::{guest, mirror};
 
 /// The plan of `gnt-instance migrate --cleanup`.
@@ -28,38 +28,38 @@ pub struct CleanUp {
     /// The instance as currently configured.
     instance: Instance,
     /// The node on which the guest runs.
-    home: Node,
+    host: Node,
     other: Node,
     /// The epoch of the guest that is kept.
     epoch: RunEpoch,
     /// Whether that guest was paused for the migration and must be resumed.
-    is_stopped: bool,
+    is_paused: bool,
     /// The epoch of the leftover guest on the other node.
-    left: Option<RunEpoch>,
+    leftover_epoch: Option<RunEpoch>,
     /// The migration limits, if the leftover guest still has memory that the new guest needs.
     post_copy: Option<MigrationLimits>,
     /// Whether the migration switched to post-copy but the new guest has not been resumed yet.
-    has_to_begin: bool,
+    awaits_resume: bool,
 }
 
 impl CleanUp {
     /// Returns the target node of the interrupted migration.
     pub(super) fn target(&self) -> &NodeName {
-        if self.home.uuid == self.instance.primary { &self.other.name } else { &self.home.name }
+        if self.host.uuid == self.instance.primary { &self.other.name } else { &self.host.name }
     }
 }
 
 /// Returns the other node with the newest guest of the instance. If no node reports a newer guest,
 /// it prefers a node that did not answer, because the guest may be there.
-pub(super) fn other_node(
+pub(super) fn guess_target(
     state: &ClusterState,
     facts: &Facts,
     instance: &Instance,
 ) -> Result<NodeName, Fault> {
     let nodes =
-        guest::elsewhere_queries(state, instance).filter_map(|(id, _)| state.nodes.get(&id));
+        guest::other_node_queries(state, instance).filter_map(|(id, _)| state.nodes.get(&id));
     let likeliest = nodes.filter(|node| !node.offline).max_by_key(|node| {
-        let answer = facts.answer(node.uuid, &guest::guest_question(instance));
+        let answer = facts.answer(node.uuid, &guest::typed_guest_query(instance));
         let epoch = answer.and_then(Option::as_ref).map(|guest| guest.epoch);
         (epoch.filter(|epoch| *epoch > instance.run_epoch), answer.is_none(), epoch)
     });
@@ -91,8 +91,9 @@ pub(super) fn check(
     target: &Node,
 ) -> Result<CleanUp, Fault> {
     let source = guest::primary(state, instance)?;
-    let on_source = guest::running(facts, instance, source)?;
-    let on_target = if target.offline { None } else { guest::running(facts, instance, target)? };
+    let on_source = guest::reported_guest(facts, instance, source)?;
+    let on_target =
+        if target.offline { None } else { guest::reported_guest(facts, instance, target)? };
     let is_running = |report: &&GuestReport| report.state == GuestState::Running;
     let newer = on_target.filter(|report| report.epoch > instance.run_epoch);
     // A paused guest has already run on the target, for example until its disk was full.
@@ -104,8 +105,8 @@ pub(super) fn check(
     let target_is_waiting = newer.is_some_and(|report| report.state == GuestState::Arriving);
     let is_leaving = |report: &GuestReport| report.state == GuestState::Leaving;
     // After the switch to post-copy there is no way back.
-    let has_to_begin = target_is_waiting && current.is_some_and(is_leaving);
-    let moved = if has_to_begin { newer } else { moved };
+    let awaits_resume = target_is_waiting && current.is_some_and(is_leaving);
+    let moved = if awaits_resume { newer } else { moved };
     let (home, other, epoch, leftover) = match (moved, current) {
         (Some(_), Some(current)) if is_running(&current) => {
             return refuse(
@@ -141,59 +142,62 @@ pub(super) fn check(
         leftover.is_some_and(|leftover| is_leaving(leftover) || may_be_needed(leftover));
     Ok(CleanUp {
         post_copy: is_needed.then_some(MigrationLimits { post_copy: true, ..limits }),
-        has_to_begin,
+        awaits_resume,
         instance: instance.clone(),
-        home: home.clone(),
+        host: home.clone(),
         other: other.clone(),
         epoch,
-        is_stopped: moved.is_none() && current.is_some_and(|current| !is_running(&current)),
-        left: leftover.map(|report| report.epoch),
+        is_paused: moved.is_none() && current.is_some_and(|current| !is_running(&current)),
+        leftover_epoch: leftover.map(|report| report.epoch),
     })
 }
 
 pub(super) fn steps(plan: &CleanUp, done: &[StepRecord]) -> Vec<Step> {
-    let CleanUp { instance, home, other, .. } = plan;
-    let mut script = Script::saying(vec![format!("* instance running on: {}", home.name)]);
-    if plan.has_to_begin {
-        script.add_all(Replicas::of(instance, other.uuid).change(&ReplicaChange::Confirm));
-    }
-    script.add_all(Replicas::of(instance, home.uuid).take_over_step(Handover::Found));
-    if home.uuid == instance.primary {
+    let CleanUp { instance, host, other, .. } = plan;
+    let mut script = StepBuilder::with_lines(vec![format!("* instance running on: {}", host.name)]);
+    if plan.awaits_resume {
         script
-            .say(format!("* instance confirmed to be running on its primary node ({})", home.name));
+            .add_all(Replicas::on_node(instance, other.uuid).change_steps(&ReplicaChange::Confirm));
+    }
+    script.add_all(Replicas::on_node(instance, host.uuid).handover_step(Handover::Found));
+    if host.uuid == instance.primary {
+        script
+            .log(format!("* instance confirmed to be running on its primary node ({})", host.name));
     } else {
         script
-            .say(format!("* instance running on secondary node ({}), updating config", home.name));
+            .log(format!("* instance running on secondary node ({}), updating config", host.name));
         let change = InstanceChange::Move {
-            primary: home.uuid,
+            primary: host.uuid,
             secondary: instance.disk_template.is_mirrored().then_some(other.uuid),
             epoch: plan.epoch,
             stopped: true,
         };
-        let action = guest::change(instance.uuid, instance.serial, change);
-        let name = format!("assign the instance to node {}", home.name);
+        let action = guest::change_action(instance.uuid, instance.serial, change);
+        let name = format!("assign the instance to node {}", host.name);
         script.add(Step::new(name, action).settles());
     }
     if let Some(limits) = plan.post_copy {
-        let split = Split { instance, source: other.uuid, target: home, epoch: plan.epoch, limits };
-        script.say(format!("* fetching the rest of the memory from node {}", other.name));
+        let split =
+            PostCopy { instance, source: other.uuid, target: host, epoch: plan.epoch, limits };
+        script.log(format!("* fetching the rest of the memory from node {}", other.name));
         script.add(split.resume());
         split.send_rest(&mut script, done);
     }
-    script.say(format!("* closing instance disks on node {}", other.name));
-    script.add_all(plan.left.map(|epoch| stop_old(instance, other.uuid, epoch)));
-    if plan.is_stopped {
-        let action = StepAction::call(home.uuid, resume(instance, plan.epoch));
-        let name = format!("resume instance {} on node {}", instance.name, home.name);
+    script.log(format!("* closing instance disks on node {}", other.name));
+    script
+        .add_all(plan.leftover_epoch.map(|epoch| stop_outdated_step(instance, other.uuid, epoch)));
+    if plan.is_paused {
+        let action = StepAction::call(host.uuid, resume(instance, plan.epoch));
+        let name = format!("resume instance {} on node {}", instance.name, host.name);
         script.add(Step::new(name, action));
     }
-    script.add_all(Replicas::of(instance, other.uuid).follow());
-    script.add_all(Replicas::of(instance, home.uuid).use_alone());
+    script.add_all(Replicas::on_node(instance, other.uuid).demote_steps());
+    script.add_all(Replicas::on_node(instance, host.uuid).single_primary_steps());
     if instance.disk_template.is_mirrored() {
-        script.say("* wait until resync is done");
+        script.log("* wait until resync is done");
     }
-    script.add_all(Replicas::of(instance, other.uuid).await_sync());
-    script.say("* done");
-    script.end();
+    script.add_all(Replicas::on_node(instance, other.uuid).await_sync());
+    script.log("* done");
+    script.flush();
     script.steps
 }

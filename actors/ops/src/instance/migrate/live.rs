@@ -22,12 +22,12 @@ use gantry_model::units::{MiB, Millis};
 use serde::{Deserialize, Serialize};
 
 use super::super::modify::balloon_step;
-use super::post_copy::{Split, reports};
-use crate::need;
+use super::post_copy::{PostCopy, reports};
+use crate::require_answer;
 use crate::steps::live_copy::report_after;
 use crate::steps::mirror::Replicas;
 use crate::steps::policy::check_new_group;
-use crate::steps::relocation::{Script, give, left_over, stop_old};
+use crate::steps::relocation::{StepBuilder, assign_step, find_outdated_guest, stop_outdated_step};
 use crate::steps::{guest, mirror};
 
 /// The plan of a migration.
@@ -44,17 +44,17 @@ pub struct Migration {
     /// The size to balloon the guest down to first, because the target node has no more memory.
     shrinks_to: Option<MiB>,
     /// The epoch of a stale guest on the target node.
-    left: Option<RunEpoch>,
+    leftover_epoch: Option<RunEpoch>,
     /// The first lines of the job log.
-    notes: Vec<String>,
+    log_lines: Vec<String>,
     /// Whether an allocator chose the target node.
     uses_allocator: bool,
 }
 
 impl Migration {
     /// Adds the log message about the automatically chosen target node.
-    pub(super) fn chosen(mut self, message: String) -> Self {
-        self.notes.insert(0, message);
+    pub(super) fn with_allocator_message(mut self, message: String) -> Self {
+        self.log_lines.insert(0, message);
         self.uses_allocator = true;
         self
     }
@@ -67,10 +67,10 @@ impl Migration {
         self.live
     }
 
-    fn split(&self) -> Split<'_> {
+    fn post_copy(&self) -> PostCopy<'_> {
         let Self { instance, source, target, spec, .. } = self;
         let limits = MigrationLimits::from_hvparams(&spec.hvparams);
-        Split { instance, source: source.uuid, target, epoch: spec.epoch, limits }
+        PostCopy { instance, source: source.uuid, target, epoch: spec.epoch, limits }
     }
 }
 
@@ -84,14 +84,14 @@ pub(super) fn check(
 ) -> Result<Migration, Fault> {
     let source = guest::primary_even_if_offline(state, instance)?;
     mirror::check_usable(target)?;
-    if guest::strays(state, facts, instance).iter().any(|stray| stray.is_leaving) {
-        guest::not_elsewhere(state, facts, instance, None)?;
+    if guest::stray_guests(state, facts, instance).iter().any(|stray| stray.is_postcopy_source) {
+        guest::check_not_running_elsewhere(state, facts, instance, None)?;
     }
     crate::steps::growth::check_finished(instance)?;
-    let mut notes = Vec::new();
-    notes.extend(check_new_group(state, source, target, instance, op.ignore_ipolicy)?);
+    let mut log_lines = Vec::new();
+    log_lines.extend(check_new_group(state, source, target, instance, op.ignore_ipolicy)?);
     let spec = guest::spec_on(state, instance, target)?;
-    let movable = need(facts, source, &super::movable(state, instance)?)?.as_ref();
+    let movable = require_answer(facts, source, &super::movable_query(state, instance)?)?.as_ref();
     let movable = movable.ok_or_else(|| {
         let text = format!("Instance {} is not running", instance.name);
         Fault::new(FaultCode::WrongState, text)
@@ -99,13 +99,18 @@ pub(super) fn check(
     let used = movable.report.memory;
     let required =
         if op.allow_runtime_changes { memory::min_memory(state, instance).min(used) } else { used };
-    let free =
-        guest::can_run(state, facts, target, &with_disks::as_asked(instance, &spec), required)?;
+    let free = guest::check_can_run(
+        state,
+        facts,
+        target,
+        &with_disks::spec_for_query(instance, &spec),
+        required,
+    )?;
     let shrinks_to = free.filter(|free| *free < used);
     let balloon = Some(shrinks_to.unwrap_or(used)).filter(|memory| *memory < spec.memory);
     let places = movable.places.clone();
     let dimms = movable.dimms.clone();
-    notes.extend(check_versions(op, facts, movable, source, target)?);
+    log_lines.extend(check_versions(op, facts, movable, source, target)?);
     let mode = op.requested_mode().unwrap_or_else(|| spec.hvparams.migration_mode());
     if let Some(reason) = movable.non_live_reason.as_ref().filter(|_| mode == MigrationMode::Live) {
         let name = &instance.name;
@@ -130,10 +135,10 @@ pub(super) fn check(
         source: source.as_ref().clone(),
         target: target.clone(),
         live: mode == MigrationMode::Live,
-        left: left_over(facts, instance, target)?,
+        leftover_epoch: find_outdated_guest(facts, instance, target)?,
         spec: GuestSpec { hvparams, places, dimms, balloon, cpu_level, ..spec },
         shrinks_to,
-        notes,
+        log_lines,
         uses_allocator: false,
     })
 }
@@ -149,7 +154,7 @@ fn check_versions(
 ) -> Result<Vec<String>, Fault> {
     let kind = guest.report.hypervisor;
     let version = |node: &Node| -> Result<String, Fault> {
-        let info = need(facts, node, &TypedQuery::node())?;
+        let info = require_answer(facts, node, &TypedQuery::node())?;
         let known = info.hypervisors.iter().find(|(known, _)| *known == kind);
         Ok(known.map(|(_, version)| version.clone()).unwrap_or_default())
     };
@@ -192,92 +197,94 @@ fn first_number(version: &str) -> Option<u32> {
 /// only then does the source node resume the original one.
 pub(super) fn steps(plan: &Migration, done: &[StepRecord]) -> Vec<Step> {
     let Migration { instance, source, target, spec, .. } = plan;
-    let mut script = Script::saying(plan.notes.clone());
-    script.say(format!("Migrating instance {}", instance.name));
-    script.add_all(plan.left.map(|epoch| stop_old(instance, target.uuid, epoch)));
-    open_both(plan, &mut script);
+    let mut script = StepBuilder::with_lines(plan.log_lines.clone());
+    script.log(format!("Migrating instance {}", instance.name));
+    script
+        .add_all(plan.leftover_epoch.map(|epoch| stop_outdated_step(instance, target.uuid, epoch)));
+    open_disks_shared(plan, &mut script);
     prepare(plan, &mut script);
     let split = send_memory(plan, &mut script, done);
     // If the link failed in the meantime, the guest has written only to the source replica.
-    script.add_all(Replicas::of(instance, source.uuid).change(&ReplicaChange::Confirm));
+    script.add_all(Replicas::on_node(instance, source.uuid).change_steps(&ReplicaChange::Confirm));
     script.add_all(hand_over_replicas(plan).filter(|_| split.is_none()));
     let name = format!("resume instance {} on node {}", instance.name, target.name);
     let resume_action = StepAction::call(target.uuid, resume(instance, spec.epoch));
     script.add(
         split.map_or_else(|| Step::new(name, resume_action), |split| split.resume()).settles(),
     );
-    script.add(give(instance, source, target, spec.epoch, true));
+    script.add(assign_step(instance, source, target, spec.epoch, true));
     if let Some(split) = split {
         split.send_rest(&mut script, done);
     }
-    script.say(format!("* closing instance disks on node {}", source.name));
-    script.add(stop_old(instance, source.uuid, instance.run_epoch));
+    script.log(format!("* closing instance disks on node {}", source.name));
+    script.add(stop_outdated_step(instance, source.uuid, instance.run_epoch));
     // The stop succeeds once the guest has exited, even if a disk stayed open.
-    script.add_all(Replicas::of(instance, source.uuid).follow());
-    script.say(format!("* opening instance disks on node {} in exclusive mode", target.name));
-    script.add_all(Replicas::of(instance, target.uuid).use_alone());
-    script.steps_of(instance, target, plan.uses_allocator)
+    script.add_all(Replicas::on_node(instance, source.uuid).demote_steps());
+    script.log(format!("* opening instance disks on node {} in exclusive mode", target.name));
+    script.add_all(Replicas::on_node(instance, target.uuid).single_primary_steps());
+    script.build(instance, target, plan.uses_allocator)
 }
 
 /// Records that the target's replicas take over. Both sides are primary at this point, so both
 /// would ask to write alone if the link failed now.
 fn hand_over_replicas(plan: &Migration) -> Option<Step> {
-    let undo = Replicas::of(&plan.instance, plan.source.uuid).take_over(Handover::Found);
-    let step = Replicas::of(&plan.instance, plan.target.uuid).take_over_step(Handover::InSync)?;
+    let undo = Replicas::on_node(&plan.instance, plan.source.uuid).handover_deltas(Handover::Found);
+    let step =
+        Replicas::on_node(&plan.instance, plan.target.uuid).handover_step(Handover::InSync)?;
     Some(step.undone_by(StepAction::Config(undo)))
 }
 
 /// Adds the steps that start a guest on the target node, which then waits for the memory.
-fn prepare(plan: &Migration, script: &mut Script) {
+fn prepare(plan: &Migration, script: &mut StepBuilder) {
     let Migration { instance, source, target, spec, .. } = plan;
     if let Some(memory) = plan.shrinks_to {
-        script.say(format!("* setting the instance memory to {}", memory.0));
+        script.log(format!("* setting the instance memory to {}", memory.0));
         script.add(balloon_step(instance, memory));
     }
-    script.say(format!("* preparing {} to accept the instance", target.name));
+    script.log(format!("* preparing {} to accept the instance", target.name));
     let resume_source = StepAction::call(source.uuid, resume(instance, instance.run_epoch));
     script.add(reserve_epoch(plan).undone_by(resume_source));
     let with_disks = with_disks::is_needed(instance);
     let accept = InstanceAccept { spec: spec.clone(), from: source.uuid, with_disks };
     let name = format!("accept instance {} on node {}", instance.name, target.name);
     let accept = Step::new(name, StepAction::call(target.uuid, accept));
-    script.add(accept.undone_by(StepAction::call(target.uuid, take_back(plan))));
+    script.add(accept.undone_by(StepAction::call(target.uuid, stop_incoming(plan))));
 }
 
 /// Adds the steps of the memory transfer. Returns `Some` if the migration switched to post-copy.
 fn send_memory<'a>(
     plan: &'a Migration,
-    script: &mut Script,
+    script: &mut StepBuilder,
     done: &[StepRecord],
-) -> Option<Split<'a>> {
-    script.say(format!("* migrating instance to {}", plan.target.name));
-    script.say("* starting memory transfer");
-    script.add(transfer(plan, 0));
+) -> Option<PostCopy<'a>> {
+    script.log(format!("* migrating instance to {}", plan.target.name));
+    script.log("* starting memory transfer");
+    script.add(transfer_step(plan, 0));
     for (n_reports, report) in (1..).zip(reports(done, MigrationStage::Send)) {
         if report.is_behind {
-            script.say(
+            script.log(
                 "* the instance writes faster than its memory is sent: switching to post-copy",
             );
             // Last chance to keep the guest on the source if a replica has fallen behind.
-            let replicas = Replicas::of(&plan.instance, plan.source.uuid);
-            script.add_all(replicas.change(&ReplicaChange::Confirm));
+            let replicas = Replicas::on_node(&plan.instance, plan.source.uuid);
+            script.add_all(replicas.change_steps(&ReplicaChange::Confirm));
             script.add_all(hand_over_replicas(plan));
-            script.add(plan.split().switch());
-            return Some(plan.split());
+            script.add(plan.post_copy().switch());
+            return Some(plan.post_copy());
         }
-        script.add(transfer(plan, n_reports));
+        script.add(transfer_step(plan, n_reports));
     }
-    script.say("* memory transfer complete");
+    script.log("* memory transfer complete");
     None
 }
 
 /// Returns the step that starts the memory transfer, or keeps waiting for it.
-fn transfer(plan: &Migration, n_reports: usize) -> Step {
+fn transfer_step(plan: &Migration, n_reports: usize) -> Step {
     let Migration { instance, source, target, .. } = plan;
     let migrate = calls::InstanceMigrate {
         live: plan.live,
         with_disks: with_disks::is_needed(instance),
-        ..plan.split().call(MigrationStage::Send, report_after(n_reports))
+        ..plan.post_copy().call(MigrationStage::Send, report_after(n_reports))
     };
     let name = format!("move instance {} to node {}", instance.name, target.name);
     Step::new(name, StepAction::call(source.uuid, migrate))
@@ -294,17 +301,17 @@ pub(super) fn resume(instance: &Instance, epoch: RunEpoch) -> InstanceResume {
 }
 
 /// Adds the steps that synchronize both replicas of each disk and open them in shared mode.
-fn open_both(plan: &Migration, script: &mut Script) {
+fn open_disks_shared(plan: &Migration, script: &mut StepBuilder) {
     let Migration { instance, source, target, .. } = plan;
-    script.say("* checking disk consistency between source and target");
-    script.add_all(Replicas::of(instance, target.uuid).follow());
+    script.log("* checking disk consistency between source and target");
+    script.add_all(Replicas::on_node(instance, target.uuid).demote_steps());
     if instance.disk_template.is_mirrored() {
-        script.say("* wait until resync is done");
+        script.log("* wait until resync is done");
     }
-    script.add_all(Replicas::of(instance, target.uuid).await_sync());
+    script.add_all(Replicas::on_node(instance, target.uuid).await_sync());
     for (node, before) in [(source, MirrorRole::Primary), (target, MirrorRole::Secondary)] {
-        script.say(format!("* opening instance disks on node {} in shared mode", node.name));
-        script.add_all(Replicas::of(instance, node.uuid).iter().map(|disk| {
+        script.log(format!("* opening instance disks on node {} in shared mode", node.name));
+        script.add_all(Replicas::on_node(instance, node.uuid).iter().map(|disk| {
             let name = format!("share disk {} on node {}", disk.index, node.name);
             Step::new(name, mirror::set_role(node.uuid, disk, MirrorRole::Shared))
                 .undone_by(mirror::set_role(node.uuid, disk, before))
@@ -318,12 +325,12 @@ fn open_both(plan: &Migration, script: &mut Script) {
 fn reserve_epoch(plan: &Migration) -> Step {
     let open = OpenMigration { epoch: plan.spec.epoch, target: plan.target.uuid };
     let change = InstanceChange::BeginMigration(open);
-    let action = guest::change(plan.instance.uuid, plan.instance.serial, change);
+    let action = guest::change_action(plan.instance.uuid, plan.instance.serial, change);
     Step::new("reserve an epoch for the migrated guest", action)
 }
 
 /// Returns the call that stops the incoming guest. Replicas are released by their own undo steps.
-fn take_back(plan: &Migration) -> InstanceStop {
+fn stop_incoming(plan: &Migration) -> InstanceStop {
     let is_unreplicated = |disk: &&Volume| disk.replica.is_none();
     InstanceStop {
         instance: plan.instance.uuid,

@@ -11,7 +11,7 @@ use gantry_model::units::Millis;
 
 use super::live::resume;
 use crate::steps::live_copy::report_after;
-use crate::steps::relocation::Script;
+use crate::steps::relocation::StepBuilder;
 
 /// Returns how long the next call waits before it reports. If the target node's daemon restarts, it
 /// learns which node to expect only between two calls, and the source gives up after two minutes.
@@ -21,7 +21,7 @@ fn rest_report_after(n_reports: usize) -> Millis {
 
 /// A guest whose memory is split between two nodes.
 #[derive(Clone, Copy)]
-pub(super) struct Split<'a> {
+pub(super) struct PostCopy<'a> {
     pub(super) instance: &'a Instance,
     pub(super) source: NodeUuid,
     pub(super) target: &'a Node,
@@ -41,7 +41,7 @@ pub(super) fn reports(
     done.iter().filter(is_of_stage).filter_map(StepRecord::answer::<InstanceMigrate>).copied()
 }
 
-impl Split<'_> {
+impl PostCopy<'_> {
     /// Returns the call for one stage of a live migration without disks.
     pub(super) fn call(&self, stage: MigrationStage, report_after: Millis) -> InstanceMigrate {
         InstanceMigrate {
@@ -72,8 +72,8 @@ impl Split<'_> {
         Step::new(name, StepAction::call(target.uuid, call))
     }
 
-    /// Adds the steps that follow [`Split::resume`], until the source guest can be stopped.
-    pub(super) fn send_rest(&self, script: &mut Script, done: &[StepRecord]) {
+    /// Adds the steps that follow [`PostCopy::resume`], until the source guest can be stopped.
+    pub(super) fn send_rest(&self, script: &mut StepBuilder, done: &[StepRecord]) {
         let send = |n_reports: usize| {
             let call = self.call(MigrationStage::Rest, rest_report_after(n_reports));
             Step::new("send the rest of the memory", StepAction::call(self.source, call))
@@ -91,6 +91,6 @@ impl Split<'_> {
             }
             script.add(self.resume().may_fail());
         }
-        script.say("* memory transfer complete");
+        script.log("* memory transfer complete");
     }
 }

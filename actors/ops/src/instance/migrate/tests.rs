@@ -9,10 +9,12 @@ use gantry_model::rpc::facts::{CompatibleVersions, Fact};
 use gantry_model::rpc::report::{GuestReport, GuestState};
 
 use super::*;
-use crate::rig::{Rig, all_steps, node_id};
-use crate::samples::{migrate, startup, with_half_a_migration, with_mirrored, with_mirrored_down};
+use crate::rig::{Fixture, all_steps, node_id};
+use crate::samples::{
+    migrate, startup, with_mirrored, with_mirrored_down, with_unfinished_migration,
+};
 
-fn said(fixture: &Rig, op: InstanceMigrate) -> String {
+fn job_log(fixture: &Fixture, op: InstanceMigrate) -> String {
     let op = OpCode::from(op);
     let plan = fixture.check(&op).expect("not refused");
     let lines: Vec<String> =
@@ -26,10 +28,10 @@ fn cleanup() -> InstanceMigrate {
 
 /// Asserts that `web1` runs on its new primary node 3 with the latest epoch, and that its disks are
 /// no longer in shared mode.
-fn assert_moved(fixture: &Rig) {
+fn assert_moved(fixture: &Fixture) {
     let instance = fixture.instance();
     assert_eq!((instance.primary, instance.secondary), (node_id(3), Some(node_id(2))));
-    assert_eq!(fixture.nodes.places[&instance.uuid], node_id(3));
+    assert_eq!(fixture.nodes.guest_nodes[&instance.uuid], node_id(3));
     assert_eq!(fixture.nodes.guests[&instance.uuid].epoch, instance.run_epoch);
     let role = |node| fixture.nodes.disks[&(node_id(node), instance.disks[0].uuid)];
     let expected = (Some(MirrorRole::Secondary), Some(MirrorRole::Primary));
@@ -41,7 +43,7 @@ fn assert_moved(fixture: &Rig) {
 fn guest_migrates_live_and_gets_the_next_epoch() {
     let mut fixture = with_mirrored();
     assert_eq!(
-        said(&fixture, migrate()),
+        job_log(&fixture, migrate()),
         "Migrating instance web1\n\
          * checking disk consistency between source and target\n\
          * wait until resync is done\n\
@@ -62,7 +64,7 @@ fn guest_migrates_live_and_gets_the_next_epoch() {
 // covers: I17 I18
 #[test]
 fn epoch_of_a_guest_lost_during_migration_is_not_reused() {
-    let mut fixture = with_half_a_migration();
+    let mut fixture = with_unfinished_migration();
     let moved = fixture.nodes.guests.values().next().expect("it runs").epoch;
     // Both nodes lose power before the migration is recorded in the log.
     fixture.nodes.lose_power(node_id(3));
@@ -77,8 +79,8 @@ fn falls_back_to_failover_only_if_allowed() {
     let allowed = || InstanceMigrate { allow_failover: true, ..migrate() };
     let text = "Can't migrate, please use failover: Instance web1 is not running".to_owned();
     let mut down = with_mirrored_down();
-    assert_eq!(down.refusal(migrate()), (FaultCode::WrongState, text));
-    let lines = said(&down, allowed());
+    assert_eq!(down.check_error(migrate()), (FaultCode::WrongState, text));
+    let lines = job_log(&down, allowed());
     let first =
         " - INFO: Instance is marked down or offline, fallback allowed, switching to failover";
     assert!(lines.starts_with(first), "{lines}");
@@ -86,9 +88,9 @@ fn falls_back_to_failover_only_if_allowed() {
     assert_eq!(down.instance().primary, node_id(3));
 
     let mut kvm = with_mirrored();
-    kvm.movable = false;
+    kvm.can_migrate = false;
     let text = "Can't migrate, please use failover: node node2: kvm cannot move running guests";
-    assert_eq!(kvm.refusal(migrate()).1, text);
+    assert_eq!(kvm.check_error(migrate()).1, text);
     kvm.run(allowed());
     assert_eq!(kvm.instance().admin_state, AdminState::Up);
     assert_moved(&kvm);
@@ -117,8 +119,8 @@ fn other_versions_of_the_hypervisor_are_refused_unless_ignored() {
 // covers: I18
 #[test]
 fn cleanup_finds_out_where_the_guest_runs() {
-    let mut moved = with_half_a_migration();
-    let lines = said(&moved, cleanup());
+    let mut moved = with_unfinished_migration();
+    let lines = job_log(&moved, cleanup());
     let text = "* instance running on secondary node (node3), updating config";
     assert!(lines.contains(text), "{lines}");
     moved.run(cleanup());
@@ -126,12 +128,12 @@ fn cleanup_finds_out_where_the_guest_runs() {
 
     let mut stayed = with_mirrored();
     let text = "* instance confirmed to be running on its primary node (node2)";
-    assert!(said(&stayed, cleanup()).contains(text));
+    assert!(job_log(&stayed, cleanup()).contains(text));
     stayed.run(cleanup());
-    assert_eq!(stayed.nodes.places[&stayed.instance().uuid], node_id(2));
+    assert_eq!(stayed.nodes.guest_nodes[&stayed.instance().uuid], node_id(2));
 
     let text = "Instance does not seem to be running at all";
-    assert!(with_mirrored_down().refusal(cleanup()).1.starts_with(text));
+    assert!(with_mirrored_down().check_error(cleanup()).1.starts_with(text));
 }
 
 // covers: I17
@@ -200,14 +202,14 @@ fn cleanup_resumes_a_guest_that_was_paused_for_migration() {
     let steps = all_steps(&op, &plan);
     let n_done = steps.iter().position(|step| step.name.starts_with("resume instance"));
     for step in &steps[..n_done.expect("it continues there")] {
-        fixture.act(&step.act).expect("done");
+        fixture.execute(&step.act).expect("done");
     }
     assert!(fixture.nodes.guests.is_empty(), "it executes nowhere");
     fixture.run(cleanup());
     let instance = fixture.instance().clone();
-    assert_eq!(fixture.nodes.places[&instance.uuid], instance.primary);
+    assert_eq!(fixture.nodes.guest_nodes[&instance.uuid], instance.primary);
     assert_eq!(fixture.nodes.guests[&instance.uuid].epoch, instance.run_epoch);
-    assert!(fixture.nodes.shells.is_empty());
+    assert!(fixture.nodes.inactive_guests.is_empty());
 }
 
 /// The target node may have run the guest and then lost all trace of it.
@@ -217,9 +219,9 @@ fn guest_whose_memory_has_moved_is_restarted_and_never_resumed() {
     let instance = fixture.instance().clone();
     let old = fixture.nodes.guests.remove(&instance.uuid).expect("it runs");
     let moved = GuestReport { state: GuestState::Moved, ..old };
-    fixture.nodes.shells.insert((instance.primary, instance.uuid), moved);
-    assert!(fixture.refusal(cleanup()).1.contains("'gnt-instance startup' starts it"));
-    assert!(fixture.refusal(migrate()).1.contains("is not running"));
+    fixture.nodes.inactive_guests.insert((instance.primary, instance.uuid), moved);
+    assert!(fixture.check_error(cleanup()).1.contains("'gnt-instance startup' starts it"));
+    assert!(fixture.check_error(migrate()).1.contains("is not running"));
     fixture.run(startup());
     assert_eq!(fixture.nodes.guests[&instance.uuid].state, GuestState::Running);
     assert!(fixture.nodes.guests[&instance.uuid].epoch > instance.run_epoch);
@@ -230,9 +232,9 @@ fn guest_whose_memory_has_moved_is_restarted_and_never_resumed() {
 fn stale_guest_on_the_other_node_is_never_adopted() {
     let mut fixture = with_mirrored_down();
     let old = with_mirrored().nodes.guests.into_values().next().expect("it runs");
-    fixture.nodes.shells.insert((node_id(3), old.instance), old);
+    fixture.nodes.inactive_guests.insert((node_id(3), old.instance), old);
     let text = "Instance does not seem to be running at all";
-    assert!(fixture.refusal(cleanup()).1.starts_with(text));
+    assert!(fixture.check_error(cleanup()).1.starts_with(text));
 }
 
 #[test]
@@ -244,21 +246,25 @@ fn source_guest_is_not_resumed_once_the_target_guest_has_run() {
         let new = GuestReport { state, epoch: old.epoch.next(), ..old.clone() };
         fixture
             .nodes
-            .shells
+            .inactive_guests
             .insert((node_id(2), instance.uuid), GuestReport { state: GuestState::Moved, ..old });
-        fixture.nodes.shells.insert((node_id(3), instance.uuid), new);
+        fixture.nodes.inactive_guests.insert((node_id(3), instance.uuid), new);
         match state {
-            GuestState::Paused => assert!(said(&fixture, cleanup()).contains("running on: node3")),
-            _ => assert!(fixture.refusal(cleanup()).1.contains("'gnt-instance startup' starts it")),
+            GuestState::Paused => {
+                assert!(job_log(&fixture, cleanup()).contains("running on: node3"))
+            }
+            _ => assert!(
+                fixture.check_error(cleanup()).1.contains("'gnt-instance startup' starts it")
+            ),
         }
     }
 }
 
 #[test]
 fn nothing_is_started_while_the_target_of_an_unfinished_migration_is_silent() {
-    let mut fixture = with_half_a_migration();
-    fixture.silent.insert(node_id(3));
-    let text = fixture.refusal(startup()).1;
+    let mut fixture = with_unfinished_migration();
+    fixture.unreachable.insert(node_id(3));
+    let text = fixture.check_error(startup()).1;
     assert!(text.contains("may be running on node node3, which does not answer"), "{text}");
     fixture.change_node(3, |node| node.offline = true);
     fixture.check(&startup().into()).expect("an offline node is assumed to run nothing");
@@ -271,9 +277,9 @@ fn a_start_removes_what_a_finished_migration_left_on_the_old_node() {
     fixture.run(migrate());
     fixture.nodes.lose_power(node_id(3));
     let leftover = GuestReport { state: GuestState::Moved, ..old };
-    fixture.nodes.shells.insert((node_id(2), leftover.instance), leftover);
+    fixture.nodes.inactive_guests.insert((node_id(2), leftover.instance), leftover);
     fixture.run(startup());
-    assert!(fixture.nodes.shells.is_empty());
+    assert!(fixture.nodes.inactive_guests.is_empty());
     assert_eq!(fixture.nodes.guests.len(), 1);
 }
 
@@ -312,9 +318,9 @@ fn post_copy_keeps_the_source_guest_until_all_memory_has_arrived() {
 // covers: I18
 #[test]
 fn cleanup_fetches_remaining_memory_before_stopping_the_source_guest() {
-    let mut fixture = with_half_a_migration();
-    fixture.nodes.shells.values_mut().for_each(|old| old.state = GuestState::Leaving);
-    let log = said(&fixture, cleanup());
+    let mut fixture = with_unfinished_migration();
+    fixture.nodes.inactive_guests.values_mut().for_each(|old| old.state = GuestState::Leaving);
+    let log = job_log(&fixture, cleanup());
     let position = |text| log.find(text).unwrap_or_else(|| panic!("no {text} in {log}"));
     assert!(position("fetching the rest of the memory") < position("closing instance disks"));
 }

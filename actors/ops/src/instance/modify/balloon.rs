@@ -12,7 +12,7 @@ use gantry_model::units::MiB;
 
 use super::Plan;
 use crate::steps::guest;
-use crate::{need, wrong_input, wrong_state};
+use crate::{require_answer, wrong_input, wrong_state};
 
 pub(super) fn change(
     op: &InstanceSetParams,
@@ -22,7 +22,7 @@ pub(super) fn change(
 ) -> Result<(), Fault> {
     let Some(requested) = op.runtime_mem else { return Ok(()) };
     let node = guest::primary(state, &plan.old)?;
-    let report = guest::running(facts, &plan.old, node)?.filter(|_| plan.runs);
+    let report = guest::reported_guest(facts, &plan.old, node)?.filter(|_| plan.is_running);
     let used = report.map(|report| report.memory).ok_or_else(|| {
         let name = &plan.old.name;
         wrong_state(format!(
@@ -42,7 +42,7 @@ pub(super) fn change(
     if requested > used && !op.force {
         // Ask for more than any reservation, so that the instance's own reservation is ignored
         // while those of other instances still count.
-        let info = need(facts, node, &TypedQuery::node())?;
+        let info = require_answer(facts, node, &TypedQuery::node())?;
         let available = memory::free_for(state, node.uuid, info, plan.old.uuid, MiB(u64::MAX));
         if requested > available {
             let text =
@@ -50,12 +50,12 @@ pub(super) fn change(
             return Err(Fault::new(FaultCode::InsufficientResources, text));
         }
     }
-    plan.show("runtime_memory", requested.0);
+    plan.report_change("runtime_memory", requested.0);
     Ok(())
 }
 
 /// Returns a warning if a ballooned guest stays below its new `minmem`.
-pub(super) fn below_minimum(
+pub(super) fn below_minmem_warning(
     op: &InstanceSetParams,
     plan: &Plan,
     state: &ClusterState,
@@ -65,7 +65,7 @@ pub(super) fn below_minimum(
     let ballooned = old.memory.0.saturating_sub(plan.running_memory.0);
     let remaining = new.memory.0.saturating_sub(ballooned);
     let minmem = memory::min_memory(state, &plan.new);
-    let matters = plan.runs && plan.touches("be/minmem") && op.runtime_mem.is_none();
+    let matters = plan.is_running && plan.touches("be/minmem") && op.runtime_mem.is_none();
     (matters && ballooned > 0 && remaining < minmem.0).then(|| {
         format!(" - WARNING: The guest uses less than minmem; `-m {}` gives it more", minmem.0)
     })

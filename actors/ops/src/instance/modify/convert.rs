@@ -21,9 +21,9 @@ use crate::instance::disks::replace::KEEPS_REPLICAS;
 use crate::steps::activation::steps_on;
 use crate::steps::disk_sizes::size_of_copy;
 use crate::steps::growth::check_finished;
-use crate::steps::links::Space;
-use crate::steps::mirror::{Replicas, check_usable, discard};
-use crate::steps::wipe::wipe_parts;
+use crate::steps::links::RequiredSpace;
+use crate::steps::mirror::{Replicas, check_usable, discard_step};
+use crate::steps::wipe::wipe_chunks;
 use crate::steps::{disk_sizes, guest, links, replica_checks};
 use crate::{node, wrong_input};
 
@@ -54,11 +54,14 @@ fn is_live(plan: &Plan, new: DiskTemplate) -> bool {
     let keeps_device =
         plan.old.disk_template.features().live_conversion && new.features().live_conversion;
     let can_copy = plan.old.hypervisor() == HypervisorKind::Kvm && keeps_device;
-    plan.runs && plan.old.admin_state == AdminState::Up && can_copy
+    plan.is_running && plan.old.admin_state == AdminState::Up && can_copy
 }
 
 /// Returns the instance with disks of the new template, which still have their old ids and sizes.
-fn outline(op: &InstanceSetParams, state: &ClusterState) -> Result<Option<Instance>, Fault> {
+fn converted_instance(
+    op: &InstanceSetParams,
+    state: &ClusterState,
+) -> Result<Option<Instance>, Fault> {
     let Some(template) = op.disk_template else { return Ok(None) };
     let old = guest::find(state, &op.instance_name)?;
     let defaults = guest::defaults(state, old.primary)?;
@@ -129,7 +132,7 @@ fn sources(old: &Instance, new: DiskTemplate) -> Vec<Volume> {
 }
 
 /// Returns the nodes on which new volumes are created.
-fn creating(old: &Instance, new: &Instance) -> impl Iterator<Item = NodeUuid> + use<> {
+fn allocation_nodes(old: &Instance, new: &Instance) -> impl Iterator<Item = NodeUuid> + use<> {
     new.nodes().skip(usize::from(is_in_place(old, new.disk_template)))
 }
 
@@ -137,7 +140,7 @@ pub(super) fn queries(
     op: &InstanceSetParams,
     state: &ClusterState,
 ) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-    let Some(new) = outline(op, state)? else { return Ok(Vec::new()) };
+    let Some(new) = converted_instance(op, state)? else { return Ok(Vec::new()) };
     let old = guest::find(state, &op.instance_name)?;
     let primary = guest::primary(state, old)?.uuid;
     let sizes = sources(old, new.disk_template)
@@ -145,9 +148,9 @@ pub(super) fn queries(
         .map(|volume| (primary, TypedQuery::disk_capacity(volume).into()));
     let sizes =
         sizes.chain(disk_sizes::queries(old).into_iter().filter(|_| old.secondary.is_some()));
-    let space = Space::of(&new.disks);
-    let space_queries = creating(old, &new).flat_map(|node| space.queries(node));
-    Ok(guest::elsewhere_queries(state, old)
+    let space = RequiredSpace::for_disks(&new.disks);
+    let space_queries = allocation_nodes(old, &new).flat_map(|node| space.queries(node));
+    Ok(guest::other_node_queries(state, old)
         .chain(sizes)
         .chain(space_queries)
         .chain(replica_checks::queries(state, old))
@@ -160,10 +163,10 @@ pub(super) fn change(
     facts: &Facts,
     plan: &mut Plan,
 ) -> Result<(), Fault> {
-    let Some(mut new) = outline(op, state)? else { return Ok(()) };
-    plan.switches = is_live(plan, new.disk_template);
-    if plan.switches {
-        guest::not_elsewhere(state, facts, &plan.old, None)?
+    let Some(mut new) = converted_instance(op, state)? else { return Ok(()) };
+    plan.switches_disks = is_live(plan, new.disk_template);
+    if plan.switches_disks {
+        guest::check_not_running_elsewhere(state, facts, &plan.old, None)?
     } else {
         guest::check_stopped(state, facts, &plan.old, "change its disk template")?
     }
@@ -177,24 +180,29 @@ pub(super) fn change(
     for (disk, volume) in new.disks.iter_mut().zip(sources(&plan.old, new.disk_template)) {
         disk.size = size_of_copy(facts, &plan.node, volume)?;
     }
-    let space = Space::of(&new.disks);
-    for node in creating(&plan.old, &new).filter_map(|node| state.nodes.get(&node)) {
+    let space = RequiredSpace::for_disks(&new.disks);
+    for node in allocation_nodes(&plan.old, &new).filter_map(|node| state.nodes.get(&node)) {
         space.check(facts, node)?;
     }
     if is_in_place(&plan.old, new.disk_template) {
-        links::wire(state, facts, &mut new)?;
-        in_place(state, &disk_sizes::measured(facts, &plan.node, &plan.old)?, &new, plan);
+        links::assign_links(state, facts, &mut new)?;
+        plan_in_place(
+            state,
+            &disk_sizes::with_actual_sizes(facts, &plan.node, &plan.old)?,
+            &new,
+            plan,
+        );
     } else {
         guest::secondary(state, &plan.old)?;
         for disk in &mut new.disks {
             disk.origin = Some(disk.stable_id());
-            disk.uuid = DiskUuid(guest::derived(facts, "disk", disk.index));
+            disk.uuid = DiskUuid(guest::derive_uuid(facts, "disk", disk.index));
             disk.location = locate(op, state, &plan.old, disk, new.disk_template)?;
         }
-        links::wire(state, facts, &mut new)?;
-        by_copy(&new, plan);
+        links::assign_links(state, facts, &mut new)?;
+        plan_copy(&new, plan);
     }
-    plan.show("disk_template", new.disk_template);
+    plan.report_change("disk_template", new.disk_template);
     plan.new = Instance { disks: new.disks, ..plan.new.clone() };
     plan.new.disk_template = new.disk_template;
     plan.new.secondary = new.secondary;
@@ -203,49 +211,54 @@ pub(super) fn change(
 
 /// Returns the steps that verify that the primary replicas are current. The secondary replicas are
 /// connected first, because a primary replica cannot tell on its own.
-fn check_source(old: &Instance, secondary: Option<NodeUuid>) -> Vec<Step> {
-    let connects = secondary.map(|node| Replicas::of(old, node).change(&ReplicaChange::Connect));
-    let checks = Replicas::of(old, old.primary).change(&ReplicaChange::Verify);
+fn verify_source_steps(old: &Instance, secondary: Option<NodeUuid>) -> Vec<Step> {
+    let connects =
+        secondary.map(|node| Replicas::on_node(old, node).change_steps(&ReplicaChange::Connect));
+    let checks = Replicas::on_node(old, old.primary).change_steps(&ReplicaChange::Verify);
     connects.into_iter().flatten().map(Step::may_fail).chain(checks).collect()
 }
 
 /// Plans an in-place conversion. `measured` has the disk sizes that the guest has seen.
-fn in_place(state: &ClusterState, measured: &Instance, new: &Instance, plan: &mut Plan) {
+fn plan_in_place(state: &ClusterState, measured: &Instance, new: &Instance, plan: &mut Plan) {
     let old = &plan.old;
     let old_secondary = guest::online_secondary(state, old).map(|node| node.uuid);
-    plan.before.extend(check_source(old, old_secondary));
+    plan.steps_before.extend(verify_source_steps(old, old_secondary));
     // This fails while a disk is mounted.
-    plan.before.extend(steps_on(old, old.primary, false));
+    plan.steps_before.extend(steps_on(old, old.primary, false));
     if let Some(secondary) = new.secondary {
         let adopt = ReplicaChange::Adopt { owner: old.name.clone() };
-        plan.before.extend(Replicas::of(new, new.primary).change(&adopt));
-        plan.before.extend(new.disks.iter().map(|disk| create_replica(new, secondary, disk)));
+        plan.steps_before.extend(Replicas::on_node(new, new.primary).change_steps(&adopt));
+        plan.steps_before.extend(new.disks.iter().map(|disk| create_replica(new, secondary, disk)));
         return;
     }
     // The guest can now read the padding that DRBD hid from it.
     for (disk, volume) in measured.disks.iter().zip(new.volumes(new.primary)).filter(|_| plan.wipes)
     {
-        plan.before.extend(wipe_parts(&volume, disk.size, new.primary));
+        plan.steps_before.extend(wipe_chunks(&volume, disk.size, new.primary));
     }
     if let Some(old_secondary) = old_secondary {
         let replicas = old.volumes(old_secondary).into_iter();
-        plan.after.extend(replicas.map(|disk| discard("the replica of disk", old_secondary, disk)));
+        plan.steps_after
+            .extend(replicas.map(|disk| discard_step("the replica of disk", old_secondary, disk)));
     } else {
-        plan.lines.push(format!(" - WARNING: The secondary node is offline, and {KEEPS_REPLICAS}"));
+        plan.log_lines
+            .push(format!(" - WARNING: The secondary node is offline, and {KEEPS_REPLICAS}"));
     }
     // This comes last, because its failure ends the job.
-    plan.after.extend(Replicas::of(old, old.primary).change(&ReplicaChange::Release));
+    plan.steps_after
+        .extend(Replicas::on_node(old, old.primary).change_steps(&ReplicaChange::Release));
 }
 
-fn by_copy(new: &Instance, plan: &mut Plan) {
+fn plan_copy(new: &Instance, plan: &mut Plan) {
     let old = &plan.old;
     let node = plan.old.primary;
 
-    if plan.switches {
+    if plan.switches_disks {
         return;
     }
-    plan.before.extend(check_source(old, old.secondary));
-    plan.before.extend(steps_on(old, node, false).into_iter().filter(|_| old.secondary.is_none()));
+    plan.steps_before.extend(verify_source_steps(old, old.secondary));
+    plan.steps_before
+        .extend(steps_on(old, node, false).into_iter().filter(|_| old.secondary.is_none()));
     if new.disk_template.rules().kind == DiskKind::Record {
         return;
     }

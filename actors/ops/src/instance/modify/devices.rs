@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use super::Plan;
 use crate::instance::checks::communication;
-use crate::instance::checks::nics::{Wiring, check_request, of_nic};
+use crate::instance::checks::nics::{NicBuilder, check_request, with_nic_context};
 use crate::steps::guest;
 use crate::wrong_input;
 
@@ -23,7 +23,7 @@ pub(super) fn check_arguments(op: &InstanceSetParams) -> Result<(), Fault> {
         if matches!(change.action, DeviceAction::Attach | DeviceAction::Detach) {
             return Err(wrong_input("nics: only disks can be attached and detached"));
         }
-        check_request(&change.values).map_err(|fault| of_nic(&change.device, fault))?;
+        check_request(&change.values).map_err(|fault| with_nic_context(&change.device, fault))?;
     }
     Ok(())
 }
@@ -82,14 +82,16 @@ pub(super) fn change_nics(
     let defaults = guest::defaults(state, plan.old.primary)?;
     let instance = Some(plan.old.uuid);
     let conflicts_check = op.conflicts_check;
-    let wiring = Wiring { state, facts, defaults, instance, conflicts_check };
-    let communication_change =
-        op.instance_communication.map(|enabled| communication::change(state, &plan.old, enabled));
+    let wiring = NicBuilder { state, facts, defaults, instance, conflicts_check };
+    let communication_change = op
+        .instance_communication
+        .map(|enabled| communication::nic_change(state, &plan.old, enabled));
     let communication_change = communication_change.transpose()?.flatten();
-    if plan.runs
+    if plan.is_running
         && communication_change.as_ref().is_some_and(|change| change.action == DeviceAction::Add)
     {
-        plan.lines.push(" - INFO: The metadata service answers after the next start".to_owned());
+        plan.log_lines
+            .push(" - INFO: The metadata service answers after the next start".to_owned());
     }
     for (number, change) in op.nics.iter().chain(&communication_change).enumerate() {
         let nics = &mut plan.new.nics;
@@ -98,11 +100,11 @@ pub(super) fn change_nics(
         let old = (change.action != DeviceAction::Add).then(|| nics.remove(index));
         plan.touched.push(format!("nic/{index}"));
         if change.action == DeviceAction::Remove {
-            plan.show(format!("NIC/{index}"), "remove");
+            plan.report_change(format!("NIC/{index}"), "remove");
             continue;
         }
-        let nic = wiring.nic(number, &change.values, old.as_ref(), &plan.new.nics);
-        let nic = nic.map_err(|fault| of_nic(index, fault))?;
+        let nic = wiring.build(number, &change.values, old.as_ref(), &plan.new.nics);
+        let nic = nic.map_err(|fault| with_nic_context(index, fault))?;
         let params = defaults.nic_parameters(&nic);
         let network = nic.network.and_then(|id| state.name_of(id.0));
         let values = [
@@ -114,11 +116,11 @@ pub(super) fn change_nics(
         ];
         if old.is_none() {
             let values = values.map(|(key, value)| format!("{key}={value}"));
-            plan.show(format!("nic.{index}"), format!("add:{}", values.join(",")));
+            plan.report_change(format!("nic.{index}"), format!("add:{}", values.join(",")));
         } else {
             let shown = values.into_iter().chain(other_values(&nic, params.vlan));
             for (key, value) in shown.filter(|(key, _)| is_given(&change.values, key)) {
-                plan.show(format!("nic.{key}/{index}"), value);
+                plan.report_change(format!("nic.{key}/{index}"), value);
             }
         }
         plan.new.nics.insert(index, nic);

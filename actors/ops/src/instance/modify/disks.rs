@@ -24,9 +24,9 @@ use super::devices::{or_none, position};
 use super::{Plan, only_in};
 use crate::instance::checks::nics::device_name;
 use crate::instance::create::{check_disk, check_enabled};
-use crate::instance::rename::give_to;
+use crate::instance::rename::change_disk_owner;
 use crate::steps::guest;
-use crate::{need, some_names, wrong_input, wrong_state};
+use crate::{format_names, require_answer, wrong_input, wrong_state};
 
 pub(super) fn check_arguments(op: &InstanceSetParams) -> Result<(), Fault> {
     let has = |action| op.disks.iter().any(|change| change.action == action);
@@ -84,7 +84,7 @@ fn pool<'a>(values: &'a DiskValues, template: DiskTemplate, cluster: &'a Cluster
 
 /// Returns the space that the new disks need in each pool, with the query for the pool's free
 /// space. Disks of kind `Record` need none.
-fn needed<'a>(
+fn required_space<'a>(
     op: &'a InstanceSetParams,
     instance: &Instance,
     cluster: &'a Cluster,
@@ -110,8 +110,8 @@ pub(super) fn queries(
     }
     guest::primary(state, instance)?;
     guest::secondary(state, instance)?;
-    let mut queries: Vec<_> = guest::elsewhere_queries(state, instance).collect();
-    for (_, _, query) in needed(op, instance, guest::cluster(state)?) {
+    let mut queries: Vec<_> = guest::other_node_queries(state, instance).collect();
+    for (_, _, query) in required_space(op, instance, guest::cluster(state)?) {
         queries.extend(instance.nodes().map(|node| (node, query.clone().into())));
     }
     Ok(queries)
@@ -133,7 +133,7 @@ pub(super) fn change(
         plan.touched.push(format!("disk/{list_index}"));
         let (verb, disk) = match change.action {
             DeviceAction::Add => {
-                let uuid = DiskUuid(guest::derived(facts, "disk", number));
+                let uuid = DiskUuid(guest::derive_uuid(facts, "disk", number));
                 ("add", new_disk(op, values, uuid, list_index, template, &plan.old, defaults)?)
             }
             DeviceAction::Attach => ("attach", attach(values, list_index, state, plan)?),
@@ -142,35 +142,35 @@ pub(super) fn change(
                 continue;
             }
             DeviceAction::Remove | DeviceAction::Detach => {
-                take_out(list_index, change.action == DeviceAction::Detach, plan)?;
+                remove_or_detach(list_index, change.action == DeviceAction::Detach, plan)?;
                 continue;
             }
         };
         let size = disk.size.0;
         let mode = disk.mode.as_str();
-        plan.show(format!("disk/{list_index}"), format!("{verb}:size={size},mode={mode}"));
+        plan.report_change(format!("disk/{list_index}"), format!("{verb}:size={size},mode={mode}"));
         plan.new.disks.insert(list_index, disk);
     }
     for (index, disk) in (0..).zip(&mut plan.new.disks) {
         disk.index = index;
     }
-    follow_template(defaults.cluster, plan)?;
+    update_template(defaults.cluster, plan)?;
     check_disks(op, state, facts, plan)
 }
 
 fn modify(values: &DiskValues, list_index: usize, plan: &mut Plan) {
     if let Some(mode) = values.mode {
         plan.new.disks[list_index].mode = mode;
-        plan.show(format!("disk.mode/{list_index}"), mode.as_str());
+        plan.report_change(format!("disk.mode/{list_index}"), mode.as_str());
     }
     if values.name.is_some() {
         let name = device_name(values.name.as_ref(), None);
-        plan.show(format!("disk.name/{list_index}"), or_none(name.as_ref()));
+        plan.report_change(format!("disk.name/{list_index}"), or_none(name.as_ref()));
         plan.new.disks[list_index].name = name;
     }
 }
 
-fn take_out(list_index: usize, keeps_data: bool, plan: &mut Plan) -> Result<(), Fault> {
+fn remove_or_detach(list_index: usize, keeps_data: bool, plan: &mut Plan) -> Result<(), Fault> {
     let disk = plan.new.disks.remove(list_index);
     let old = &plan.old;
     if keeps_data {
@@ -179,11 +179,11 @@ fn take_out(list_index: usize, keeps_data: bool, plan: &mut Plan) -> Result<(), 
                 format!("disk {list_index} cannot be detached while it is being created or grown");
             return Err(wrong_state(text));
         }
-        plan.lines.push(format!(" - INFO: The detached disk has the UUID {}", disk.uuid));
+        plan.log_lines.push(format!(" - INFO: The detached disk has the UUID {}", disk.uuid));
         let nodes = old.nodes().filter(|_| !disk.template().is_reachable_everywhere()).collect();
         plan.detached.push(DetachedDisk { disk, owner: old.name.clone(), nodes });
     }
-    plan.show(format!("disk/{list_index}"), if keeps_data { "detach" } else { "remove" });
+    plan.report_change(format!("disk/{list_index}"), if keeps_data { "detach" } else { "remove" });
     Ok(())
 }
 
@@ -210,7 +210,7 @@ fn attach(
     let has_other_secondary = plan.new.secondary.is_some_and(|secondary| Some(secondary) != other);
     if !nodes.is_empty() && (!nodes.contains(&old.primary) || has_other_secondary) {
         let names =
-            some_names(nodes.iter().map(|node| state.name_of_node(*node))).unwrap_or_default();
+            format_names(nodes.iter().map(|node| state.name_of_node(*node))).unwrap_or_default();
         let text = format!("the disk is on {names}, so only an instance there can attach it");
         return Err(wrong_state(text));
     }
@@ -218,7 +218,7 @@ fn attach(
     let mut disk = Disk { instance: old.uuid, index, ..disk.clone() };
     // Files are not moved: if the node died after the move, the configuration would lose them.
     if !disk.template().is_file_based() {
-        plan.before.extend(give_to(old, &mut disk, owner, &old.name));
+        plan.steps_before.extend(change_disk_owner(old, &mut disk, owner, &old.name));
     }
     plan.attached.push(disk.uuid);
     plan.new.secondary = plan.new.secondary.or(other);
@@ -298,7 +298,7 @@ fn new_disk(
 }
 
 /// Sets the instance's disk template to match its disks.
-fn follow_template(cluster: &Cluster, plan: &mut Plan) -> Result<(), Fault> {
+fn update_template(cluster: &Cluster, plan: &mut Plan) -> Result<(), Fault> {
     let template = plan.new.disks.first().map_or(DiskTemplate::Diskless, Disk::template);
     if let Some(other) = plan.new.disks.iter().map(Disk::template).find(|other| *other != template)
     {
@@ -310,7 +310,7 @@ fn follow_template(cluster: &Cluster, plan: &mut Plan) -> Result<(), Fault> {
     if template != plan.old.disk_template {
         check_enabled(template, cluster)?;
         plan.new.disk_template = template;
-        plan.show("disk_template", template);
+        plan.report_change("disk_template", template);
     }
     Ok(())
 }
@@ -344,16 +344,16 @@ fn check_disks(
         )));
     }
     match only_in(old, new).next() {
-        Some(_) if plan.hotplugs => guest::not_elsewhere(state, facts, old, None)?,
+        Some(_) if plan.hotplugs => guest::check_not_running_elsewhere(state, facts, old, None)?,
         Some(_) => guest::check_stopped(state, facts, old, "remove a disk")?,
         None => {}
     }
-    for (pool, needed, query) in needed(op, old, guest::cluster(state)?) {
+    for (pool, needed, query) in required_space(op, old, guest::cluster(state)?) {
         for node in old.nodes().filter_map(|node| state.nodes.get(&node)) {
-            let free = need(facts, node, &query)?;
+            let free = require_answer(facts, node, &query)?;
             let node = &node.name;
             if *free < needed {
-                return Err(crate::steps::links::no_room(
+                return Err(crate::steps::links::no_space_error(
                     old.disk_template,
                     pool,
                     node,

@@ -18,14 +18,14 @@ use crate::steps::guest;
 
 /// One change to the running guest.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Plug {
+pub(super) struct HotplugChange {
     /// A name such as `disk/1`, with the device's index after the change or before its removal.
     device: String,
     change: Hotplug,
 }
 
 /// Returns all hotplug changes. Removals come first, so that their slots are free again.
-pub(super) fn plugs(plan: &Plan, state: &ClusterState) -> Result<Vec<Plug>, Fault> {
+pub(super) fn plan_changes(plan: &Plan, state: &ClusterState) -> Result<Vec<HotplugChange>, Fault> {
     let old = guest::spec(state, &plan.old, plan.old.run_epoch)?;
     let new = guest::spec(state, &plan.new, plan.new.run_epoch)?;
     let is_in = |nic: &Nic, nics: &[Nic]| {
@@ -33,17 +33,19 @@ pub(super) fn plugs(plan: &Plan, state: &ClusterState) -> Result<Vec<Plug>, Faul
     };
     let mut plugs = Vec::new();
     let mut add = |kind: &str, index: usize, change| {
-        plugs.push(Plug { device: format!("{kind}/{index}"), change });
+        plugs.push(HotplugChange { device: format!("{kind}/{index}"), change });
     };
     let node = plan.node.uuid;
-    for disk in only_in(&plan.old, &plan.new).filter(|_| !plan.switches) {
+    for disk in only_in(&plan.old, &plan.new).filter(|_| !plan.switches_disks) {
         add("disk", disk.index as usize, Hotplug::RemoveDisk(plan.old.volume(disk, node)));
     }
     for (index, nic) in old.nics.iter().enumerate().filter(|(_, nic)| !is_in(nic, &new.nics)) {
         add("nic", index, Hotplug::RemoveNic(nic.uuid));
     }
     // A guest that is about to get UEFI or a TPM would see the firmware disk as an ordinary disk.
-    for disk in only_in(&plan.new, &plan.old).filter(|disk| !plan.switches && !disk.is_firmware()) {
+    for disk in
+        only_in(&plan.new, &plan.old).filter(|disk| !plan.switches_disks && !disk.is_firmware())
+    {
         add("disk", disk.index as usize, Hotplug::AddDisk(plan.new.volume(disk, node)));
     }
     for (index, nic) in new.nics.iter().enumerate().filter(|(_, nic)| !is_in(nic, &old.nics)) {
@@ -53,7 +55,8 @@ pub(super) fn plugs(plan: &Plan, state: &ClusterState) -> Result<Vec<Plug>, Faul
         add("nic", index, Hotplug::AddNic { nic, index, variables });
     }
     if let HvParams::Kvm(params) = &old.hvparams {
-        let mut add = |name: &str, change| plugs.push(Plug { device: name.to_owned(), change });
+        let mut add =
+            |name: &str, change| plugs.push(HotplugChange { device: name.to_owned(), change });
         // Only the node knows the limits that the guest was started with, so it reports violations.
         if plan.touches("be/vcpus") && params.max_vcpus > 0 && plan.running_vcpus < new.vcpus {
             add("be/vcpus", Hotplug::Vcpus(new.vcpus));
@@ -65,7 +68,7 @@ pub(super) fn plugs(plan: &Plan, state: &ClusterState) -> Result<Vec<Plug>, Faul
     Ok(plugs)
 }
 
-fn step(plan: &Plan, Plug { device, change }: &Plug) -> Step {
+fn step(plan: &Plan, HotplugChange { device, change }: &HotplugChange) -> Step {
     let name = match change {
         Hotplug::AddDisk(_) | Hotplug::AddNic { .. } => format!("add {device} to the guest"),
         Hotplug::RemoveDisk(_) | Hotplug::RemoveNic(_) => format!("take {device} from the guest"),
@@ -91,7 +94,7 @@ fn has_failed(change: &Hotplug, done: &[StepRecord]) -> bool {
     })
 }
 
-fn removes_disk(plug: &&Plug) -> bool {
+fn removes_disk(plug: &&HotplugChange) -> bool {
     matches!(plug.change, Hotplug::RemoveDisk(_))
 }
 
@@ -103,7 +106,7 @@ pub(super) fn steps_before(plan: &Plan) -> impl Iterator<Item = Step> {
 /// Returns the steps that run after the configuration change. A NIC that the guest did not release
 /// is not plugged in again with its new values.
 pub(super) fn steps_after(plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
-    let is_possible = |plug: &&Plug| match &plug.change {
+    let is_possible = |plug: &&HotplugChange| match &plug.change {
         Hotplug::AddNic { nic, .. } => !has_failed(&Hotplug::RemoveNic(nic.uuid), done),
         _ => true,
     };

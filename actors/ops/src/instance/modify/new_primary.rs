@@ -10,7 +10,7 @@ use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use super::Plan;
 use crate::steps::policy::check_new_group;
 use crate::steps::{fence, guest, mirror};
-use crate::{need, node, wrong_input, wrong_state};
+use crate::{node, require_answer, wrong_input, wrong_state};
 
 pub(super) fn queries(
     op: &InstanceSetParams,
@@ -21,7 +21,7 @@ pub(super) fn queries(
     let target = node::find(state, name)?;
     mirror::check_usable(target)?;
     let can_run = TypedQuery::can_run(guest::spec_on(state, instance, target)?);
-    Ok(guest::elsewhere_queries(state, instance).chain([(target.uuid, can_run.into())]).collect())
+    Ok(guest::other_node_queries(state, instance).chain([(target.uuid, can_run.into())]).collect())
 }
 
 pub(super) fn change(
@@ -46,18 +46,18 @@ pub(super) fn change(
         )));
     }
     let warning = check_new_group(state, &plan.node, target, old, op.ignore_ipolicy)?;
-    plan.lines.extend(warning);
-    match need(facts, target, &TypedQuery::can_run(guest::spec_on(state, old, target)?)) {
-        Err(fault) if op.force => plan.lines.push(format!(" - WARNING: {}", fault.one_line())),
+    plan.log_lines.extend(warning);
+    match require_answer(facts, target, &TypedQuery::can_run(guest::spec_on(state, old, target)?)) {
+        Err(fault) if op.force => plan.log_lines.push(format!(" - WARNING: {}", fault.one_line())),
         checked => checked.map(drop)?,
     }
     plan.new.primary = target.uuid;
     plan.new.run_epoch = state.next_epoch(old);
     if plan.node.offline {
-        plan.before.extend(fence::steps(old, target.uuid));
+        plan.steps_before.extend(fence::steps(old, target.uuid));
     } else {
-        plan.before.extend(fence::release_steps(old));
+        plan.steps_before.extend(fence::release_steps(old));
     }
-    plan.note("pnode", name);
+    plan.report_param("pnode", name);
     Ok(())
 }

@@ -7,7 +7,7 @@ use gantry_model::jobs::steps::{StepRecord, StepResult};
 use gantry_model::rpc::facts::Fact;
 use serde_json::json;
 
-use crate::rig::{Rig, all_steps, node_id};
+use crate::rig::{Fixture, all_steps, node_id};
 use crate::samples::model::{modify, op, with_detached, with_movable, with_network};
 use crate::samples::{remove, remove_node, startup, with_mirrored_down};
 use crate::wrong_state;
@@ -15,7 +15,7 @@ use crate::wrong_state;
 // covers: O48 P18
 #[test]
 fn a_parameter_is_set_and_restored_to_the_default() {
-    let mut fixture = Rig::with_running();
+    let mut fixture = Fixture::with_running();
     let result = fixture.run(modify(json!({ "beparams": { "memory": 512 } })));
     let changes = [["be/memory", "512"], ["needs_restart", "be/maxmem"]];
     assert_eq!(result, json!(changes));
@@ -27,11 +27,11 @@ fn a_parameter_is_set_and_restored_to_the_default() {
 // covers: O48
 #[test]
 fn change_that_the_node_cannot_run_needs_force() {
-    let mut refusing = Rig::with_running();
+    let mut refusing = Fixture::with_running();
     refusing.can_run = Fact::No { reason: "no such bridge".into() };
-    for (fixture, maxmem) in [(Rig::with_running(), 100_000), (refusing, 256)] {
+    for (fixture, maxmem) in [(Fixture::with_running(), 100_000), (refusing, 256)] {
         let change = |force| modify(json!({ "beparams": { "maxmem": maxmem }, "force": force }));
-        assert!(fixture.refusal(change(false)).1.ends_with("--force makes the change anyway"));
+        assert!(fixture.check_error(change(false)).1.ends_with("--force makes the change anyway"));
         fixture.check(&change(true)).expect("forced");
     }
 }
@@ -39,7 +39,7 @@ fn change_that_the_node_cannot_run_needs_force() {
 // covers: O117
 #[test]
 fn disk_changes_are_applied_in_order() {
-    let mut fixture = Rig::with_instance();
+    let mut fixture = Fixture::with_instance();
     let kept = fixture.instance().disks[1].uuid;
     let add = json!({ "size": 64, "name": "data" });
     let disks = json!([["remove", 0, {}], ["add", -1, add], ["modify", "data", { "mode": "ro" }]]);
@@ -72,10 +72,10 @@ fn a_detached_disk_is_attached_only_once_and_only_on_its_node() {
     let steps = all_steps(&attach(), &fixture.check(&attach()).expect("planned"));
     let mut late = fixture.clone();
     late.state.detached.clear();
-    let fault = late.act(&steps.last().expect("the change").act).expect_err("another has it");
+    let fault = late.execute(&steps.last().expect("the change").act).expect_err("another has it");
     assert!(fault.message.contains("no longer detached"), "{fault}");
     fixture.run(modify(json!({ "pnode": "node3" })));
-    assert!(fixture.refusal(attach()).1.starts_with("the disk is on node2"));
+    assert!(fixture.check_error(attach()).1.starts_with("the disk is on node2"));
 }
 
 #[test]
@@ -99,7 +99,7 @@ fn removing_an_offline_node_drops_its_detached_disks() {
 fn a_detached_disk_keeps_its_node_in_the_cluster() {
     let mut fixture = with_detached();
     fixture.run(remove());
-    assert!(fixture.refusal(remove_node(2)).1.contains("detached from instance web1"));
+    assert!(fixture.check_error(remove_node(2)).1.contains("detached from instance web1"));
 }
 
 #[test]
@@ -107,22 +107,23 @@ fn an_instance_is_diskless_without_its_last_disk_and_can_get_one_again() {
     let mut fixture = with_mirrored_down();
     fixture
         .run(modify(json!({ "disks": [["remove", {}], ["remove", {}]], "ignore_ipolicy": true })));
-    let layout = |fixture: &Rig| (fixture.instance().disk_template, fixture.instance().secondary);
+    let layout =
+        |fixture: &Fixture| (fixture.instance().disk_template, fixture.instance().secondary);
     assert_eq!(layout(&fixture), (DiskTemplate::Diskless, None));
     assert!(fixture.nodes.disks.is_empty());
     fixture.run(modify(json!({ "disks": [["add", { "size": 1024 }]] })));
     assert_eq!(layout(&fixture), (DiskTemplate::File, None));
     let other = modify(json!({ "disks": [["add", { "size": 1024, "dev_type": "fake" }]] }));
-    assert!(fixture.refusal(other).1.contains("two templates"));
+    assert!(fixture.check_error(other).1.contains("two templates"));
 }
 
 #[test]
 fn a_disk_is_not_removed_while_a_guest_may_use_it() {
     let remove = || modify(json!({ "disks": [["remove", {}]], "hotplug": false }));
-    let mut fixture = Rig::with_running();
-    assert_eq!(fixture.refusal(remove()).0, FaultCode::WrongState);
-    fixture.mark(AdminState::Down);
-    assert!(fixture.refusal(remove()).1.contains("is running, cannot remove a disk"));
+    let mut fixture = Fixture::with_running();
+    assert_eq!(fixture.check_error(remove()).0, FaultCode::WrongState);
+    fixture.set_admin_state(AdminState::Down);
+    assert!(fixture.check_error(remove()).1.contains("is running, cannot remove a disk"));
 }
 
 #[test]
@@ -141,12 +142,12 @@ fn changing_or_removing_a_nic_frees_its_addresses() {
 #[test]
 fn an_offline_instance_cannot_be_started() {
     assert_eq!(
-        Rig::with_running().refusal(modify(json!({ "offline": true }))).0,
+        Fixture::with_running().check_error(modify(json!({ "offline": true }))).0,
         FaultCode::WrongState
     );
-    let mut fixture = Rig::with_instance();
+    let mut fixture = Fixture::with_instance();
     fixture.run(modify(json!({ "offline": true })));
-    assert!(fixture.refusal(startup()).1.ends_with("is marked offline"));
+    assert!(fixture.check_error(startup()).1.ends_with("is marked offline"));
     fixture.run(modify(json!({ "offline": false })));
     fixture.run(startup());
 }
@@ -155,8 +156,8 @@ fn an_offline_instance_cannot_be_started() {
 #[test]
 fn renaming_a_stopped_instance_moves_its_files() {
     let rename = || op("INSTANCE_RENAME", json!({ "instance_name": "web1", "new_name": "db1" }));
-    assert_eq!(Rig::with_running().refusal(rename()).0, FaultCode::WrongState);
-    let mut fixture = Rig::with_instance();
+    assert_eq!(Fixture::with_running().check_error(rename()).0, FaultCode::WrongState);
+    let mut fixture = Fixture::with_instance();
     fixture.run(rename());
     let renamed = fixture.state.find_instance("db1").expect("it has its new name");
     assert_eq!(renamed.disks[1].location.pool(), "/srv/disks/db1/1");
@@ -174,14 +175,14 @@ fn disks_are_unplugged_before_the_config_change_and_plugged_after_it() {
         "add disk/1 to the guest",
         "remove disk 1 (00000000-0000-0000-0000-000000006001)",
     ];
-    assert_eq!(Rig::with_running().step_names(change()), expected);
-    let steps = all_steps(&change(), &Rig::with_running().check(&change()).expect("planned"));
+    assert_eq!(Fixture::with_running().step_names(change()), expected);
+    let steps = all_steps(&change(), &Fixture::with_running().check(&change()).expect("planned"));
     assert!(!steps[1].may_fail, "a disk that the guest keeps is not deleted");
 }
 
 #[test]
 fn an_interface_is_plugged_again_only_if_the_guest_has_released_it() {
-    let mut fixture = Rig::with_running();
+    let mut fixture = Fixture::with_running();
     fixture.run(modify(json!({ "nics": [["add", {}]] })));
     let renamed = modify(json!({ "nics": [["modify", 0, { "name": "front" }]] }));
     assert_eq!(fixture.step_names(renamed), ["modify instance web1"]);
@@ -203,7 +204,7 @@ fn an_interface_is_plugged_again_only_if_the_guest_has_released_it() {
 fn a_volume_stays_in_place_when_it_gains_or_loses_its_replica() {
     use crate::samples::disks::{convert, with_stopped};
     let mut fixture = with_stopped(DiskTemplate::Plain);
-    let data = |fixture: &Rig| fixture.instance().disks[0].location.to_string();
+    let data = |fixture: &Fixture| fixture.instance().disks[0].location.to_string();
     let volume = data(&fixture);
     let disk = fixture.instance().disks[0].uuid;
     // LVM has rounded it up, and the guest may have written to the end.
@@ -229,14 +230,15 @@ fn other_conversions_copy_before_they_remove_and_need_a_stopped_instance() {
         "remove disk 0 (3f6c21a0-b057-491a-90a2-5ffc71d8014a)",
     ];
     assert_eq!(steps, expected);
-    assert_eq!(with_drbd().refusal(convert(DiskTemplate::Plain)).0, FaultCode::WrongState);
+    assert_eq!(with_drbd().check_error(convert(DiskTemplate::Plain)).0, FaultCode::WrongState);
 }
 
 // covers: D41 D56
 #[test]
 fn drbd_link_follows_node_addresses_and_cluster_params() {
     let mut fixture = crate::samples::disks::with_drbd();
-    let link = |fixture: &Rig| fixture.instance().disks[0].location.link().cloned().expect("DRBD");
+    let link =
+        |fixture: &Fixture| fixture.instance().disks[0].location.link().cloned().expect("DRBD");
     for (node, ip) in [("node1", "10.0.0.1"), ("node3", "10.0.0.3")] {
         fixture.run(op(
             "NODE_SET_PARAMS",
@@ -254,7 +256,7 @@ fn drbd_link_follows_node_addresses_and_cluster_params() {
 
 #[test]
 fn a_restart_is_needed_as_long_as_the_guest_differs_from_its_configuration() {
-    let mut fixture = Rig::with_running();
+    let mut fixture = Fixture::with_running();
     let mut set = |vcpus| fixture.run(modify(json!({ "beparams": { "vcpus": vcpus } })))[1].clone();
     let restart = json!(["needs_restart", "be/vcpus"]);
     assert_eq!([set(2), set(2), set(1)], [restart.clone(), restart, json!(null)]);

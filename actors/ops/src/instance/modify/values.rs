@@ -6,7 +6,7 @@ use gantry_model::opcodes::{InstanceSetParams, PARAMETER_DEFAULT};
 use gantry_model::params::SecretParams;
 
 use super::Plan;
-use crate::instance::checks::osparams::{OsParams, changed_private};
+use crate::instance::checks::osparams::{OsParams, apply_private_changes};
 use crate::instance::create::check_sizes;
 use crate::steps::parameters::change_hvparam;
 use crate::steps::{firmware, guest};
@@ -19,7 +19,7 @@ pub(super) fn change(
 ) -> Result<(), Fault> {
     for (name, value) in op.hvparams.iter().flatten() {
         change_hvparam(&mut plan.new.hvparams, name, value).map_err(wrong_input)?;
-        plan.note(format!("hv/{name}"), value);
+        plan.report_param(format!("hv/{name}"), value);
     }
     for (name, value) in op.beparams.iter().flatten() {
         let names = if name == "memory" { vec!["maxmem", "minmem"] } else { vec![name.as_str()] };
@@ -30,10 +30,10 @@ pub(super) fn change(
             } else {
                 beparams.set(name, value)
             };
-            result.map_err(|error| guest::refused(&error))?;
+            result.map_err(|error| guest::param_fault(&error))?;
             plan.touched.push(format!("be/{name}"));
         }
-        plan.show(format!("be/{name}"), value);
+        plan.report_change(format!("be/{name}"), value);
     }
     if plan.old.disks != plan.new.disks {
         firmware::check(&plan.new, &cluster.hvparams_of(&plan.new))?;
@@ -46,19 +46,19 @@ pub(super) fn change(
     }
     let old = cluster.hvparams_of(&plan.old);
     let new = cluster.hvparams_of(&plan.new);
-    plan.lines.extend(firmware::lacks_keys(&plan.old, &old, &plan.new, &new));
+    plan.log_lines.extend(firmware::missing_keys_warning(&plan.old, &old, &plan.new, &new));
     if let Some(name) = op.os_name.as_deref().and_then(gantry_model::config::images::image_of) {
         crate::steps::imaging::find_image(cluster, name)?;
     }
     crate::image::check_parameters(cluster, &plan.new)?;
-    plan.lines.extend(crate::image::new_seed_warning(cluster, &plan.old, &plan.new));
+    plan.log_lines.extend(crate::image::new_seed_warning(cluster, &plan.old, &plan.new));
     change_offline(op, plan)
 }
 
 fn change_os(op: &InstanceSetParams, plan: &mut Plan) -> Result<(), Fault> {
     if let Some(os) = &op.os_name {
         plan.new.os.clone_from(os);
-        plan.note("os", os);
+        plan.report_param("os", os);
     }
     for (name, value) in op.osparams.iter().flatten() {
         if value == PARAMETER_DEFAULT {
@@ -66,22 +66,22 @@ fn change_os(op: &InstanceSetParams, plan: &mut Plan) -> Result<(), Fault> {
         } else {
             plan.new.osparams.insert(name.clone(), value.clone());
         }
-        plan.note(format!("os/{name}"), value);
+        plan.report_param(format!("os/{name}"), value);
     }
     for name in op.osparams_private.names() {
         let is_removed = op.osparams_private.reveal(name) == Some(PARAMETER_DEFAULT);
-        plan.note(
+        plan.report_param(
             format!("os_private/{name}"),
             if is_removed { PARAMETER_DEFAULT } else { "<redacted>" },
         );
     }
     let public = op.osparams.iter().flatten();
     plan.new.osparams_private =
-        changed_private(&plan.new.osparams_private, public, &op.osparams_private);
+        apply_private_changes(&plan.new.osparams_private, public, &op.osparams_private);
     let new = &plan.new;
     let secret = SecretParams::default();
     let params = OsParams::new(&new.osparams, &new.osparams_private, &secret);
-    params.check().and_then(|()| params.check_owner(&new.os))
+    params.check().and_then(|()| params.check_allowed_for_os(&new.os))
 }
 
 fn change_offline(op: &InstanceSetParams, plan: &mut Plan) -> Result<(), Fault> {
@@ -97,6 +97,6 @@ fn change_offline(op: &InstanceSetParams, plan: &mut Plan) -> Result<(), Fault> 
         (Some(false), AdminState::Offline) => AdminState::Down,
         (Some(false), current) => current,
     };
-    plan.note("admin_state", plan.new.admin_state.as_str());
+    plan.report_param("admin_state", plan.new.admin_state.as_str());
     Ok(())
 }

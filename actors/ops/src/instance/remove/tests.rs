@@ -5,14 +5,14 @@ use gantry_model::errors::FaultCode;
 use gantry_model::opcodes::InstanceRemove;
 use gantry_model::units::Millis;
 
-use crate::rig::{Rig, all_steps, node_id};
-use crate::samples::{remove, with_half_a_migration};
+use crate::rig::{Fixture, all_steps, node_id};
+use crate::samples::{remove, with_unfinished_migration};
 use crate::steps::guest::SHUTDOWN_TIMEOUT_MAX;
 
 // covers: O34 L28
 #[test]
 fn locks_are_the_instance_and_then_its_node() {
-    let fixture = Rig::with_instance();
+    let fixture = Fixture::with_instance();
     assert_eq!(
         fixture.locks(remove()),
         [
@@ -24,9 +24,9 @@ fn locks_are_the_instance_and_then_its_node() {
 
 #[test]
 fn unknown_instance_is_rejected() {
-    let fault = crate::locks(&remove().into(), 0, &Rig::new().state).expect_err("no instance");
+    let fault = crate::locks(&remove().into(), 0, &Fixture::new().state).expect_err("no instance");
     assert_eq!(fault.message, "Instance 'web1' not known");
-    let (code, text) = Rig::new().refusal(remove());
+    let (code, text) = Fixture::new().check_error(remove());
     assert_eq!(code, FaultCode::UnknownEntity);
     assert_eq!(text, "Instance 'web1' not known");
 }
@@ -35,19 +35,19 @@ fn unknown_instance_is_rejected() {
 fn shutdown_timeout_above_the_limit_is_rejected() {
     let too_long = Millis(SHUTDOWN_TIMEOUT_MAX.0 + 1000);
     let op = InstanceRemove { shutdown_timeout: too_long.into(), ..remove() };
-    let fault = crate::arguments(&op.into()).expect_err("too long");
+    let fault = crate::check_arguments(&op.into()).expect_err("too long");
     assert_eq!(fault.message, "shutdown timeout of 86401 s exceeds the limit of 86400 s");
     let op = InstanceRemove { shutdown_timeout: SHUTDOWN_TIMEOUT_MAX.into(), ..remove() };
-    assert_eq!(crate::arguments(&op.into()), Ok(()));
+    assert_eq!(crate::check_arguments(&op.into()), Ok(()));
 }
 
 // covers: I10
 #[test]
 fn offline_node_is_rejected_unless_failures_are_ignored() {
-    let mut fixture = Rig::with_instance();
+    let mut fixture = Fixture::with_instance();
     fixture.change_node(2, |node| node.offline = true);
     assert_eq!(
-        fixture.refusal(remove()),
+        fixture.check_error(remove()),
         (FaultCode::WrongState, "node node2 of instance web1 is offline".into())
     );
     assert!(fixture.check(&InstanceRemove { ignore_failures: true, ..remove() }.into()).is_ok());
@@ -57,8 +57,8 @@ fn offline_node_is_rejected_unless_failures_are_ignored() {
 #[test]
 fn step_order_is_guest_disks_config() {
     let steps = ["stop instance web1", "remove disk 0", "remove disk 1", "remove instance web1"];
-    assert_eq!(Rig::with_instance().step_names(remove()), steps);
-    let running = Rig::with_running().step_names(remove());
+    assert_eq!(Fixture::with_instance().step_names(remove()), steps);
+    let running = Fixture::with_running().step_names(remove());
     assert_eq!(running[0], "mark instance as down");
     assert_eq!(running[1..], steps);
 }
@@ -66,7 +66,7 @@ fn step_order_is_guest_disks_config() {
 // covers: I10
 #[test]
 fn ignore_failures_applies_only_to_node_calls() {
-    let fixture = Rig::with_running();
+    let fixture = Fixture::with_running();
     for ignore_failures in [false, true] {
         let op = InstanceRemove { ignore_failures, ..remove() }.into();
         let plan = fixture.check(&op).expect("not refused");
@@ -80,14 +80,14 @@ fn ignore_failures_applies_only_to_node_calls() {
 // covers: C215 C70
 #[test]
 fn successful_removal_logs_nothing() {
-    let fixture = Rig::with_running();
+    let fixture = Fixture::with_running();
     let plan = fixture.check(&remove().into()).expect("not refused");
     assert!(all_steps(&remove().into(), &plan).iter().all(|step| step.says.is_none()));
 }
 
 #[test]
 fn removal_leaves_nothing_behind() {
-    let mut fixture = Rig::with_running();
+    let mut fixture = Fixture::with_running();
     assert_eq!(fixture.run(remove()), serde_json::Value::Null);
     assert_eq!(fixture.nodes, Default::default());
     assert!(fixture.state.instances.is_empty());
@@ -95,11 +95,11 @@ fn removal_leaves_nothing_behind() {
 
 #[test]
 fn a_removal_that_stopped_half_way_can_be_repeated() {
-    let mut fixture = Rig::with_running();
+    let mut fixture = Fixture::with_running();
     let op = remove().into();
     let plan = fixture.check(&op).expect("not refused");
     for step in &all_steps(&op, &plan)[..3] {
-        fixture.act(&step.act).expect("it can be done");
+        fixture.execute(&step.act).expect("it can be done");
     }
     assert_eq!(fixture.instance().admin_state, AdminState::Down);
     assert_eq!(fixture.instance().primary, node_id(2));
@@ -110,7 +110,7 @@ fn a_removal_that_stopped_half_way_can_be_repeated() {
 // covers: I10 I18
 #[test]
 fn guest_on_the_secondary_node_is_removed_too() {
-    let mut fixture = with_half_a_migration();
+    let mut fixture = with_unfinished_migration();
     fixture.run(remove());
     assert_eq!(fixture.nodes, Default::default());
 }

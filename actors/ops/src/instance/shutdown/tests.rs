@@ -5,14 +5,14 @@ use gantry_model::errors::FaultCode;
 use gantry_model::opcodes::InstanceShutdown;
 use gantry_model::units::Millis;
 
-use crate::rig::{Rig, node_id};
-use crate::samples::{shutdown, with_former_node, with_half_a_migration, with_offline_node};
+use crate::rig::{Fixture, node_id};
+use crate::samples::{shutdown, with_former_node, with_offline_node, with_unfinished_migration};
 
 // covers: O37
 #[test]
 fn locks_only_the_instance() {
     assert_eq!(
-        Rig::with_running().locks(shutdown()),
+        Fixture::with_running().locks(shutdown()),
         [["cluster/BGL Hold(Shared)", "instance/web1 Hold(Exclusive)"]]
     );
 }
@@ -20,10 +20,10 @@ fn locks_only_the_instance() {
 // covers: I6
 #[test]
 fn offline_instance_is_rejected_unless_forced() {
-    let mut fixture = Rig::with_running();
-    fixture.mark(AdminState::Offline);
+    let mut fixture = Fixture::with_running();
+    fixture.set_admin_state(AdminState::Offline);
     assert_eq!(
-        fixture.refusal(shutdown()),
+        fixture.check_error(shutdown()),
         (FaultCode::WrongState, "instance web1 is marked offline".into())
     );
     let forced = InstanceShutdown { force: true, ..shutdown() };
@@ -36,18 +36,18 @@ fn offline_instance_is_rejected_unless_forced() {
 // covers: I6
 #[test]
 fn an_offline_node_or_an_unknown_instance_is_refused() {
-    assert_eq!(Rig::new().refusal(shutdown()).1, "Instance 'web1' not known");
-    let mut fixture = Rig::with_running();
+    assert_eq!(Fixture::new().check_error(shutdown()).1, "Instance 'web1' not known");
+    let mut fixture = Fixture::with_running();
     fixture.change_node(2, |node| node.offline = true);
-    assert_eq!(fixture.refusal(shutdown()).1, "node node2 of instance web1 is offline");
+    assert_eq!(fixture.check_error(shutdown()).1, "node node2 of instance web1 is offline");
     let op = InstanceShutdown { timeout: Millis(u64::MAX).into(), ..shutdown() };
-    assert!(crate::arguments(&op.into()).is_err());
+    assert!(crate::check_arguments(&op.into()).is_err());
 }
 
 // covers: O37 I6
 #[test]
 fn instance_is_marked_down_and_stopped() {
-    let mut fixture = Rig::with_running();
+    let mut fixture = Fixture::with_running();
     assert_eq!(fixture.step_names(shutdown()), ["mark instance as down", "stop instance web1"]);
     fixture.run(shutdown());
     assert_eq!(fixture.instance().admin_state, AdminState::Down);
@@ -58,7 +58,7 @@ fn instance_is_marked_down_and_stopped() {
 // covers: O37
 #[test]
 fn no_remember_keeps_the_admin_state() {
-    let mut fixture = Rig::with_running();
+    let mut fixture = Fixture::with_running();
     fixture.run(InstanceShutdown { no_remember: true, ..shutdown() });
     assert_eq!(fixture.instance().admin_state, AdminState::Up);
     assert!(fixture.nodes.guests.is_empty());
@@ -68,8 +68,8 @@ fn no_remember_keeps_the_admin_state() {
 #[test]
 fn only_the_admin_state_is_set_on_an_offline_node() {
     let mut fixture = with_offline_node();
-    fixture.mark(AdminState::Up);
-    assert_eq!(fixture.refusal(shutdown()).1, "node node2 of instance web1 is offline");
+    fixture.set_admin_state(AdminState::Up);
+    assert_eq!(fixture.check_error(shutdown()).1, "node node2 of instance web1 is offline");
     let op = InstanceShutdown { ignore_offline_nodes: true, ..shutdown() };
     assert_eq!(fixture.step_names(op.clone()), ["mark instance as down"]);
     fixture.run(op);
@@ -79,11 +79,11 @@ fn only_the_admin_state_is_set_on_an_offline_node() {
 // covers: I6 I18
 #[test]
 fn guest_on_the_secondary_node_is_stopped_too() {
-    let mut fixture = with_half_a_migration();
+    let mut fixture = with_unfinished_migration();
     let steps = fixture.step_names(shutdown());
     assert_eq!(steps.last().expect("some"), "stop instance web1 on node node3");
     fixture.run(shutdown());
-    assert!(fixture.nodes.guests.is_empty() && fixture.nodes.shells.is_empty());
+    assert!(fixture.nodes.guests.is_empty() && fixture.nodes.inactive_guests.is_empty());
 }
 
 // covers: I6 I19
@@ -101,6 +101,6 @@ fn guest_on_a_former_node_is_stopped_too() {
 #[test]
 fn unreachable_former_node_does_not_delay_the_shutdown() {
     let mut fixture = with_former_node();
-    fixture.silent.insert(node_id(2));
+    fixture.unreachable.insert(node_id(2));
     assert_eq!(fixture.step_names(shutdown()), ["stop instance web1"]);
 }

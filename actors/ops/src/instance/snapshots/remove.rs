@@ -9,21 +9,21 @@ use gantry_model::opcodes::InstanceRemoveSnapshot;
 use gantry_model::rpc::calls::SnapshotAction;
 use gantry_model::rpc::facts::Facts;
 
-use super::Subject;
+use super::SnapshotPlan;
 use crate::LogicalUnit;
 use crate::steps::disk_damage::check_not_reverting;
 use crate::steps::guest;
 
 impl LogicalUnit for InstanceRemoveSnapshot {
-    type Plan = Subject;
+    type Plan = SnapshotPlan;
 
     fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
         guest::instance_lock(state, &self.instance_name)
     }
 
-    fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<Subject, Fault> {
+    fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<SnapshotPlan, Fault> {
         let instance = guest::find(state, &self.instance_name)?;
-        let plan = Subject::find(instance, &self.snapshot_name)?;
+        let plan = SnapshotPlan::find(instance, &self.snapshot_name)?;
         if !self.ignore_failures {
             guest::primary(state, instance)?;
             if plan.snapshot.state == SnapshotState::Reverting {
@@ -33,7 +33,7 @@ impl LogicalUnit for InstanceRemoveSnapshot {
         Ok(plan)
     }
 
-    fn steps(&self, plan: &Subject, _done: &[StepRecord]) -> Vec<Step> {
+    fn steps(&self, plan: &SnapshotPlan, _done: &[StepRecord]) -> Vec<Step> {
         let name = format!("remove snapshot {}", plan.snapshot.name);
         let remove = Step::new(name, plan.call(SnapshotAction::Remove));
         let mark = plan.mark(SnapshotState::Incomplete);

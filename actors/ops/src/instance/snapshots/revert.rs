@@ -10,14 +10,14 @@ use gantry_model::opcodes::InstanceRevertSnapshot;
 use gantry_model::rpc::calls::SnapshotAction;
 use gantry_model::rpc::facts::{FactQuery, Facts};
 
-use super::Subject;
+use super::SnapshotPlan;
 use crate::steps::disk_damage::check_not_reverting;
 use crate::steps::growth::check_finished;
 use crate::steps::guest;
 use crate::{Hook, HookEnv, HookStates, LogicalUnit, log_entry, wrong_state};
 
 impl LogicalUnit for InstanceRevertSnapshot {
-    type Plan = Subject;
+    type Plan = SnapshotPlan;
 
     fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
         guest::instance_lock(state, &self.instance_name)
@@ -27,9 +27,9 @@ impl LogicalUnit for InstanceRevertSnapshot {
         guest::all_queries(state, guest::find(state, &self.instance_name)?)
     }
 
-    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Subject, Fault> {
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<SnapshotPlan, Fault> {
         let instance = guest::find(state, &self.instance_name)?;
-        let mut plan = Subject::find(instance, &self.snapshot_name)?;
+        let mut plan = SnapshotPlan::find(instance, &self.snapshot_name)?;
         if plan.snapshot.state == Incomplete {
             let text = format!("snapshot {} is incomplete; remove it", plan.snapshot.name);
             return Err(wrong_state(text));
@@ -49,17 +49,17 @@ impl LogicalUnit for InstanceRevertSnapshot {
         Ok(plan)
     }
 
-    fn hook(&self, state: &ClusterState, _plan: Option<&Subject>) -> Option<Hook> {
-        Hook::of_instance("instance-revert-snapshot", state, &self.instance_name)
+    fn hook(&self, state: &ClusterState, _plan: Option<&SnapshotPlan>) -> Option<Hook> {
+        Hook::for_instance("instance-revert-snapshot", state, &self.instance_name)
     }
 
-    fn hook_env(&self, states: &HookStates<'_>, plan: &Subject) -> HookEnv {
+    fn hook_env(&self, states: &HookStates<'_>, plan: &SnapshotPlan) -> HookEnv {
         states.instance(&self.instance_name).set("SNAPSHOT_NAME", &plan.snapshot.name)
     }
 
     /// Nothing is rolled back, because the old content is lost once the first disk is reverted.
-    fn steps(&self, plan: &Subject, _done: &[StepRecord]) -> Vec<Step> {
-        let Subject { instance, snapshot } = plan;
+    fn steps(&self, plan: &SnapshotPlan, _done: &[StepRecord]) -> Vec<Step> {
+        let SnapshotPlan { instance, snapshot } = plan;
         let newer = instance.disks.iter().filter(|disk| !snapshot.disks.contains(&disk.uuid));
         let note =
             |index| format!(" - INFO: Disk {index} is newer than the snapshot, and stays as it is");
@@ -74,7 +74,7 @@ impl LogicalUnit for InstanceRevertSnapshot {
             Step::new(format!("revert to snapshot {}", snapshot.name), revert),
             plan.mark(Ready),
         ];
-        steps.extend(crate::steps::disk_damage::clear(instance, &snapshot.disks));
+        steps.extend(crate::steps::disk_damage::clear_step(instance, &snapshot.disks));
         steps
     }
 }

@@ -12,7 +12,7 @@ use gantry_model::opcodes::InstanceTakeSnapshot;
 use gantry_model::rpc::calls::{InstanceSnapshot, SnapshotAction};
 use gantry_model::rpc::facts::{FactQuery, Facts};
 
-use super::Subject;
+use super::SnapshotPlan;
 use crate::steps::disk_damage::check_intact;
 use crate::steps::growth::check_finished;
 use crate::steps::guest;
@@ -28,14 +28,14 @@ fn next_name(instance: &Instance) -> String {
     )
 }
 
-fn taking(done: &[StepRecord]) -> Option<&StepRecord> {
+fn take_record(done: &[StepRecord]) -> Option<&StepRecord> {
     done.iter().find(|record| record.call::<InstanceSnapshot>().is_some())
 }
 
 impl LogicalUnit for InstanceTakeSnapshot {
-    type Plan = Subject;
+    type Plan = SnapshotPlan;
 
-    fn arguments(&self) -> Result<(), Fault> {
+    fn check_arguments(&self) -> Result<(), Fault> {
         let Some(name) = self.snapshot_name.as_deref() else { return Ok(()) };
         check_snapshot_name(name)
             .map_err(|problem| wrong_input(format!("snapshot_name: {problem}")))
@@ -49,7 +49,7 @@ impl LogicalUnit for InstanceTakeSnapshot {
         guest::all_queries(state, guest::find(state, &self.instance_name)?)
     }
 
-    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Subject, Fault> {
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<SnapshotPlan, Fault> {
         let instance = guest::find(state, &self.instance_name)?.as_ref();
         let template = instance.disk_template;
         let owner = &instance.name;
@@ -71,30 +71,30 @@ impl LogicalUnit for InstanceTakeSnapshot {
         }
         check_finished(instance)?;
         check_intact(instance)?;
-        guest::running(facts, instance, guest::primary(state, instance)?)?;
-        guest::not_elsewhere(state, facts, instance, None)?;
+        guest::reported_guest(facts, instance, guest::primary(state, instance)?)?;
+        guest::check_not_running_elsewhere(state, facts, instance, None)?;
         let snapshot = Snapshot {
-            uuid: SnapshotUuid(guest::derived(facts, "snapshot", 0)),
+            uuid: SnapshotUuid(guest::derive_uuid(facts, "snapshot", 0)),
             name,
             ctime: facts.now,
             disks: instance.disks.iter().map(|disk| disk.uuid).collect(),
             state: SnapshotState::Incomplete,
             capture: None,
         };
-        Ok(Subject { instance: instance.clone(), snapshot })
+        Ok(SnapshotPlan { instance: instance.clone(), snapshot })
     }
 
-    fn hook(&self, state: &ClusterState, _plan: Option<&Subject>) -> Option<Hook> {
-        Hook::of_instance("instance-snapshot", state, &self.instance_name)
+    fn hook(&self, state: &ClusterState, _plan: Option<&SnapshotPlan>) -> Option<Hook> {
+        Hook::for_instance("instance-snapshot", state, &self.instance_name)
     }
 
-    fn hook_env(&self, states: &HookStates<'_>, plan: &Subject) -> HookEnv {
+    fn hook_env(&self, states: &HookStates<'_>, plan: &SnapshotPlan) -> HookEnv {
         states.instance(&self.instance_name).set("SNAPSHOT_NAME", &plan.snapshot.name)
     }
 
     /// A failure is cleaned up by forward steps instead of undos, because the snapshot must stay
     /// listed if the cleanup fails too. A canceled job runs no more steps, so it does use undos.
-    fn steps(&self, plan: &Subject, done: &[StepRecord]) -> Vec<Step> {
+    fn steps(&self, plan: &SnapshotPlan, done: &[StepRecord]) -> Vec<Step> {
         let name = &plan.snapshot.name;
         let take = Step::new(format!("take snapshot {name}"), plan.call(SnapshotAction::Take));
         let remove = plan.call(SnapshotAction::Remove);
@@ -102,21 +102,22 @@ impl LogicalUnit for InstanceTakeSnapshot {
             plan.mark(SnapshotState::Incomplete).undone_if_canceled(plan.record(None).act),
             take.may_fail().undone_if_canceled(remove.clone()),
         ];
-        if taking(done).is_some_and(StepRecord::has_failed) {
+        if take_record(done).is_some_and(StepRecord::has_failed) {
             steps.extend([
                 Step::new(format!("clean up snapshot {name}"), remove),
                 plan.record(None),
             ]);
         } else {
-            let capture = taking(done).and_then(StepRecord::answer::<InstanceSnapshot>).copied();
+            let capture =
+                take_record(done).and_then(StepRecord::answer::<InstanceSnapshot>).copied();
             let ready = Snapshot { state: SnapshotState::Ready, capture, ..plan.snapshot.clone() };
             steps.push(plan.record(Some(ready)));
         }
         steps
     }
 
-    fn result(&self, plan: &Subject, done: &[StepRecord]) -> Result<Self::Output, Fault> {
-        match taking(done).and_then(|record| record.result.as_ref()) {
+    fn result(&self, plan: &SnapshotPlan, done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        match take_record(done).and_then(|record| record.result.as_ref()) {
             Some(StepResult::Failed(fault)) => Err(fault.clone()),
             _ => Ok(plan.snapshot.name.clone()),
         }

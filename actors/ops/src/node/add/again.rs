@@ -20,7 +20,7 @@ use super::check_addresses;
 
 /// The plan for re-adding a node.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Again {
+pub(super) struct ReaddPlan {
     node: NodeUuid,
     /// The node's previous role.
     role: NodeRole,
@@ -29,8 +29,8 @@ pub(super) struct Again {
     change: NodeChange,
 }
 
-impl Again {
-    pub(super) fn decide(
+impl ReaddPlan {
+    pub(super) fn check(
         op: &NodeAdd,
         state: &ClusterState,
         change: &NodeChange,
@@ -148,15 +148,16 @@ mod tests {
     use gantry_model::config::JoinTokenRecord;
 
     use super::*;
-    use crate::rig::{Rig, node_id, node_name, token};
+    use crate::rig::{Fixture, join_token, node_id, node_name};
     use crate::samples::{readd_node, with_token_for_candidate};
 
-    fn with_change(change: NodeChange) -> (Rig, NodeAdd) {
-        let mut fixture = Rig::with_instance();
+    fn with_change(change: NodeChange) -> (Fixture, NodeAdd) {
+        let mut fixture = Fixture::with_instance();
         let op = NodeAdd { readd: Some(Box::new(change)), ..readd_node() };
         let readd = op.readd.clone();
-        let token = JoinTokenRecord { node_name: node_name(2), node: node_id(2), readd, ..token() };
-        fixture.config(&[ConfigDelta::TokenIssue(token)]).expect("a new token");
+        let token =
+            JoinTokenRecord { node_name: node_name(2), node: node_id(2), readd, ..join_token() };
+        fixture.apply_config(&[ConfigDelta::TokenIssue(token)]).expect("a new token");
         (fixture, op)
     }
 
@@ -199,6 +200,6 @@ mod tests {
             with_change(NodeChange { vm_capable: Some(false), ..NodeChange::default() });
         let text = "Node node2 being re-added with vm_capable flag set to false, but it already \
                     holds instances";
-        assert_eq!(fixture.refusal(op), (FaultCode::WrongState, text.into()));
+        assert_eq!(fixture.check_error(op), (FaultCode::WrongState, text.into()));
     }
 }

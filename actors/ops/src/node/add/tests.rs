@@ -9,15 +9,15 @@ use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::FaultCode;
 use gantry_model::opcodes::NodeAdd;
 
-use super::check_terms;
-use crate::rig::{NOW, Rig, node, node_id, node_name, token};
+use super::check_join_options;
+use crate::rig::{Fixture, NOW, join_token, node, node_id, node_name};
 use crate::samples::{add_node, with_token};
 
-fn with_changed_token(change: impl FnOnce(&mut JoinTokenRecord)) -> Rig {
-    let mut fixture = Rig::new();
-    let mut token = token();
+fn with_changed_token(change: impl FnOnce(&mut JoinTokenRecord)) -> Fixture {
+    let mut fixture = Fixture::new();
+    let mut token = join_token();
     change(&mut token);
-    fixture.config(&[ConfigDelta::TokenIssue(token)]).expect("a new token");
+    fixture.apply_config(&[ConfigDelta::TokenIssue(token)]).expect("a new token");
     fixture
 }
 
@@ -31,22 +31,22 @@ fn takes_the_big_lock_exclusively() {
 fn an_address_has_a_host_and_a_port() {
     for address in ["", "192.0.2.9", ":1811", "node9:", "node9:0", "node9:65536", "node9:x"] {
         let op = NodeAdd { address: address.into(), ..add_node() };
-        let fault = crate::arguments(&op.into()).expect_err(address);
+        let fault = crate::check_arguments(&op.into()).expect_err(address);
         assert_eq!(fault.message, format!("address {address:?} is not of the form host:port"));
     }
     for address in ["node9:1811", "[2001:db8::9]:1811"] {
         let op = NodeAdd { address: address.into(), ..add_node() };
-        assert_eq!(crate::arguments(&op.into()), Ok(()), "{address}");
+        assert_eq!(crate::check_arguments(&op.into()), Ok(()), "{address}");
     }
 }
 
 // covers: O22
 #[test]
 fn token_must_be_known_valid_and_for_this_node() {
-    let assert_rejected = |fixture: Rig, text: &str| {
-        assert_eq!(fixture.refusal(add_node()), (FaultCode::Forbidden, text.into()));
+    let assert_rejected = |fixture: Fixture, text: &str| {
+        assert_eq!(fixture.check_error(add_node()), (FaultCode::Forbidden, text.into()));
     };
-    assert_rejected(Rig::new(), "the join token is not known to this cluster");
+    assert_rejected(Fixture::new(), "the join token is not known to this cluster");
     let wrong_node = "the join token is for another node";
     assert_rejected(with_changed_token(|token| token.node_name = node_name(8)), wrong_node);
     assert_rejected(with_changed_token(|token| token.node = node_id(8)), wrong_node);
@@ -62,7 +62,7 @@ fn missing_node_group_is_an_internal_error() {
     let mut fixture = with_token();
     fixture.state.groups = Default::default();
     assert_eq!(
-        fixture.refusal(add_node()),
+        fixture.check_error(add_node()),
         (FaultCode::InternalError, "there is no node group".into())
     );
 }
@@ -84,7 +84,7 @@ fn the_node_is_a_member_and_the_token_is_used() {
 // covers: P31 P32
 #[test]
 fn a_node_is_a_candidate_if_it_may_be_one_and_the_pool_has_room() {
-    let is_candidate = |mut fixture: Rig| {
+    let is_candidate = |mut fixture: Fixture| {
         let terms = fixture.state.tokens["secret"].terms.clone();
         fixture.run(NodeAdd { terms, ..add_node() });
         fixture.state.node_by_name(&node_name(9)).expect("a member").master_candidate
@@ -102,7 +102,7 @@ fn repeated_join_with_the_same_key_changes_nothing() {
     fixture.run(add_node());
     assert_eq!(fixture.step_names(add_node()), [""; 0]);
     let other = NodeAdd { key_hash: "another key".into(), ..add_node() };
-    assert_eq!(fixture.refusal(other).1, "the join token has already been used");
+    assert_eq!(fixture.check_error(other).1, "the join token has already been used");
 }
 
 fn address(text: &str) -> Option<IpAddr> {
@@ -114,7 +114,7 @@ fn pair<V>(name: &str, value: V) -> BTreeMap<String, V> {
 }
 
 /// Gives the master a secondary IP for replication.
-fn two_homed(mut fixture: Rig) -> Rig {
+fn multi_homed(mut fixture: Fixture) -> Fixture {
     fixture.change_node(1, |node| node.secondary_ip = address("198.51.100.1"));
     fixture.state.master = Some(node_id(1));
     fixture
@@ -133,7 +133,7 @@ fn added_node_has_the_requested_options() {
         disk_state: pair("plain/xenvg", pair("disk_reserved", 10)),
         witness: true,
     };
-    let mut fixture = two_homed(with_changed_token(|token| token.terms = terms.clone()));
+    let mut fixture = multi_homed(with_changed_token(|token| token.terms = terms.clone()));
     fixture.run(NodeAdd { terms: terms.clone(), ..add_node() });
     let added = fixture.state.node_by_name(&node_name(9)).expect("a member").as_ref().clone();
     let actual = JoinOptions {
@@ -186,10 +186,10 @@ fn invalid_options_are_rejected_at_token_issue_and_at_join() {
             "\"exclusive_storage\" is not a node parameter",
         ),
     ] {
-        let fixture = two_homed(with_changed_token(|token| token.terms = terms.clone()));
-        let early = check_terms(&fixture.state, &terms).expect_err(text);
+        let fixture = multi_homed(with_changed_token(|token| token.terms = terms.clone()));
+        let early = check_join_options(&fixture.state, &terms).expect_err(text);
         assert_eq!((early.code, early.message.as_str()), (code, text));
-        assert_eq!(fixture.refusal(NodeAdd { terms, ..add_node() }), (code, text.into()));
+        assert_eq!(fixture.check_error(NodeAdd { terms, ..add_node() }), (code, text.into()));
     }
 }
 
@@ -198,7 +198,7 @@ fn invalid_options_are_rejected_at_token_issue_and_at_join() {
 fn join_options_must_match_the_token() {
     let terms = JoinOptions { vm_capable: false, ..JoinOptions::default() };
     let text = "the join token was issued with different node options";
-    let error = with_token().refusal(NodeAdd { terms, ..add_node() });
+    let error = with_token().check_error(NodeAdd { terms, ..add_node() });
     assert_eq!(error, (FaultCode::Forbidden, text.into()));
 }
 
@@ -212,12 +212,12 @@ fn node_addresses_are_checked_at_join() {
         let terms = JoinOptions { secondary_ip: address(secondary), ..JoinOptions::default() };
         NodeAdd { terms, ..add_node() }
     };
-    let error = single_homed("198.51.100.9").refusal(join("198.51.100.9"));
+    let error = single_homed("198.51.100.9").check_error(join("198.51.100.9"));
     assert_eq!(error, (FaultCode::WrongInput, text.into()));
     single_homed("192.0.2.9").run(join("192.0.2.9"));
     let taken = NodeAdd { address: node(1).address, ..add_node() };
     let text = "New node ip address(es) conflict with existing node node1";
-    assert_eq!(with_token().refusal(taken), (FaultCode::ResourceNotUnique, text.into()));
+    assert_eq!(with_token().check_error(taken), (FaultCode::ResourceNotUnique, text.into()));
 }
 
 // covers: C106
@@ -231,5 +231,5 @@ fn group_is_required_if_there_are_several() {
     );
     fixture.state.groups.insert(other.uuid, std::sync::Arc::new(other));
     let text = "More than one node group exists. Target group must be specified explicitly.";
-    assert_eq!(fixture.refusal(add_node()), (FaultCode::WrongInput, text.into()));
+    assert_eq!(fixture.check_error(add_node()), (FaultCode::WrongInput, text.into()));
 }

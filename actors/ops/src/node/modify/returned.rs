@@ -20,15 +20,15 @@ use gantry_model::rpc::report::{GuestReport, GuestState};
 use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
 
-use crate::need;
+use crate::require_answer;
 use crate::steps::guest;
 
 /// Maximum number of instance names in an error message. More would bury the advice that follows.
-const NAMED_MAX: usize = 5;
+const NAMES_MAX: usize = 5;
 
 /// A stale guest, whose instance has moved to another node or was removed.
 #[derive(Serialize, Deserialize)]
-pub(super) struct OldGuest {
+pub(super) struct StaleGuest {
     /// The instance's name.
     name: String,
     /// The call that stops only this guest.
@@ -61,8 +61,8 @@ pub(super) fn check_idle(state: &ClusterState, facts: &Facts, node: &Node) -> Re
     names.sort_unstable();
     let name = &node.name;
     let n_guests = names.len();
-    let more = names.len().saturating_sub(NAMED_MAX);
-    names.truncate(NAMED_MAX);
+    let more = names.len().saturating_sub(NAMES_MAX);
+    names.truncate(NAMES_MAX);
     let more = if more > 0 { format!(" and {more} more") } else { String::new() };
     let text = format!(
         "Node {name} is up and runs {n_guests} instance(s): {}{more}; move them with \
@@ -74,7 +74,7 @@ pub(super) fn check_idle(state: &ClusterState, facts: &Facts, node: &Node) -> Re
 }
 
 /// Returns the node's guests whose instances have moved to another node or were removed.
-fn gone<'a>(
+fn displaced_guests<'a>(
     state: &'a ClusterState,
     facts: &'a Facts,
     node: &'a Node,
@@ -91,12 +91,12 @@ pub(super) fn more_facts(
     facts: &Facts,
     node: &Node,
 ) -> Vec<(NodeUuid, FactQuery)> {
-    let elsewhere = gone(state, facts, node).filter_map(|(_, instance)| instance);
+    let elsewhere = displaced_guests(state, facts, node).filter_map(|(_, instance)| instance);
     elsewhere.map(|instance| (instance.primary, guest::guest_query(instance))).collect()
 }
 
 /// Fails with `WrongState` if the instance should be running and only `node` runs it.
-fn check_copy(
+fn check_not_only_guest(
     state: &ClusterState,
     facts: &Facts,
     node: &Node,
@@ -106,7 +106,7 @@ fn check_copy(
         return Ok(());
     }
     let primary = guest::primary_even_if_offline(state, instance)?;
-    let report = guest::running(facts, instance, primary)?;
+    let report = guest::reported_guest(facts, instance, primary)?;
     if report.is_some_and(|report| report.state != GuestState::Shutdown) {
         return Ok(());
     }
@@ -122,21 +122,22 @@ fn check_copy(
 }
 
 /// Returns the stale guests that the node must stop.
-pub(super) fn old_guests(
+pub(super) fn stale_guests(
     state: &ClusterState,
     facts: &Facts,
     node: &Node,
-) -> Result<Vec<OldGuest>, Fault> {
-    need(facts, node, &TypedQuery::guests())?;
-    let alive = gone(state, facts, node).filter(|(report, _)| report.state != GuestState::Shutdown);
+) -> Result<Vec<StaleGuest>, Fault> {
+    require_answer(facts, node, &TypedQuery::guests())?;
+    let alive = displaced_guests(state, facts, node)
+        .filter(|(report, _)| report.state != GuestState::Shutdown);
     for (_, instance) in alive {
         if let Some(instance) = instance {
-            check_copy(state, facts, node, instance)?;
+            check_not_only_guest(state, facts, node, instance)?;
         }
     }
     // Keep the source guest of a post-copy migration: `migrate --cleanup` fetches its memory.
-    let outdated =
-        gone(state, facts, node).filter(|(report, _)| report.state != GuestState::Leaving);
+    let outdated = displaced_guests(state, facts, node)
+        .filter(|(report, _)| report.state != GuestState::Leaving);
     let old = outdated.map(|(report, _)| {
         let instance = state.instances.get(&report.instance);
         let stop = InstanceStop {
@@ -146,7 +147,7 @@ pub(super) fn old_guests(
             epoch: Some(report.epoch),
             disks: instance.map(|instance| instance.volumes(node.uuid)).unwrap_or_default(),
         };
-        OldGuest { name: report.name.to_string(), stop }
+        StaleGuest { name: report.name.to_string(), stop }
     });
     let mut old: Vec<_> = old.collect();
     // Even if the guest has exited, a mapping that Ceph has blocklisted must not be used again.
@@ -164,15 +165,15 @@ pub(super) fn old_guests(
                 epoch: None,
                 disks: instance.volumes(node.uuid),
             };
-            old.push(OldGuest { name: instance.name.to_string(), stop });
+            old.push(StaleGuest { name: instance.name.to_string(), stop });
         }
     }
     Ok(old)
 }
 
 /// Returns the steps that stop the stale guests, each with a warning that names the instance.
-pub(super) fn steps(node: NodeUuid, node_name: &NodeName, old: &[OldGuest]) -> Vec<Step> {
-    let step = |guest: &OldGuest| {
+pub(super) fn steps(node: NodeUuid, node_name: &NodeName, old: &[StaleGuest]) -> Vec<Step> {
+    let step = |guest: &StaleGuest| {
         let name = &guest.name;
         let action = StepAction::call(node, guest.stop.clone());
         if guest.stop.epoch.is_none() {
@@ -227,8 +228,8 @@ mod tests {
     #[test]
     fn the_only_running_copy_of_an_instance_is_not_ended() {
         let mut fixture = with_old_guest();
-        fixture.mark(AdminState::Up);
-        let (code, text) = fixture.refusal(bring_back());
+        fixture.set_admin_state(AdminState::Up);
+        let (code, text) = fixture.check_error(bring_back());
         assert_eq!(code, FaultCode::WrongState);
         assert!(text.contains("should run on node node3, but runs only on node node2"), "{text}");
         assert!(text.contains("`gnt-instance shutdown web1`"), "{text}");
@@ -237,7 +238,7 @@ mod tests {
     #[test]
     fn a_guest_that_has_shut_down_does_not_keep_its_node_offline() {
         let mut fixture = with_old_guest();
-        fixture.mark(AdminState::Up);
+        fixture.set_admin_state(AdminState::Up);
         for guest in fixture.nodes.guests.values_mut() {
             guest.state = super::GuestState::Shutdown;
         }
@@ -249,12 +250,12 @@ mod tests {
     fn node_with_running_guests_goes_offline_only_if_forced_or_unreachable() {
         let mut fixture = with_mirrored();
         let set_offline = || NodeSetParams { offline: Some(true), ..modify_node(2) };
-        let (code, text) = fixture.refusal(set_offline());
+        let (code, text) = fixture.check_error(set_offline());
         assert_eq!(code, FaultCode::WrongState);
         assert!(text.starts_with("Node node2 is up and runs 1 instance(s): web1;"), "{text}");
         let forced = NodeSetParams { force: true, ..set_offline() };
         assert_eq!(fixture.step_names(forced)[0], "modify node node2");
-        fixture.silent.insert(node_id(2));
+        fixture.unreachable.insert(node_id(2));
         fixture.run(set_offline());
         assert!(fixture.state.nodes[&node_id(2)].offline);
     }

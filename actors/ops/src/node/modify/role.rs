@@ -16,13 +16,13 @@ pub(super) fn might_demote(op: &NodeSetParams) -> bool {
 }
 
 /// A requested node change, together with the current state.
-pub(super) struct Case<'a> {
+pub(super) struct ChangeRequest<'a> {
     pub(super) op: &'a NodeSetParams,
     pub(super) state: &'a ClusterState,
     pub(super) node: &'a Node,
 }
 
-impl Case<'_> {
+impl ChangeRequest<'_> {
     /// Rejects invalid flag changes. The checks are in Ganeti's order, so that the same error is
     /// reported when several apply.
     pub(super) fn check_flags(&self) -> Result<(), Fault> {
@@ -137,12 +137,12 @@ impl Case<'_> {
     }
 
     /// Whether the change brings an offline node back online.
-    pub(super) fn brings_back(&self) -> bool {
+    pub(super) fn brings_online(&self) -> bool {
         self.node.role() == NodeRole::Offline && self.new_role().0 != NodeRole::Offline
     }
 
     /// Whether the node goes offline without `--force`, so that it must not be running guests.
-    pub(super) fn leaves_guests(&self) -> bool {
+    pub(super) fn must_be_idle(&self) -> bool {
         self.op.offline == Some(true) && !self.node.offline && !self.op.force
     }
 }

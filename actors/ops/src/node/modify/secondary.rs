@@ -32,7 +32,9 @@ pub(super) fn check(
             "Transitioning from multi-homed to single-homed cluster; secondary IP addresses will \
              have to be removed",
         ),
-        (true, false) | (false, true) => return conflict(secondary, state, node).map(|()| None),
+        (true, false) | (false, true) => {
+            return check_unique(secondary, state, node).map(|()| None);
+        }
     };
     if forced {
         Ok(Some(format!(" - WARNING: {warning}")))
@@ -41,7 +43,11 @@ pub(super) fn check(
     }
 }
 
-fn conflict(secondary: std::net::IpAddr, state: &ClusterState, node: &Node) -> Result<(), Fault> {
+fn check_unique(
+    secondary: std::net::IpAddr,
+    state: &ClusterState,
+    node: &Node,
+) -> Result<(), Fault> {
     let others = state.nodes.values().filter(|other| other.uuid != node.uuid);
     match others.into_iter().find(|other| other.secondary_ip == Some(secondary)) {
         Some(other) => {

@@ -9,28 +9,28 @@ use gantry_model::params::InheritedOverrides;
 use gantry_model::rpc::facts::Fact;
 use serde_json::json;
 
-use crate::rig::{Rig, all_steps, node_id};
-use crate::samples::{modify_node, pool_of};
+use crate::rig::{Fixture, all_steps, node_id};
+use crate::samples::{modify_node, set_pool_size};
 
-fn role(fixture: &Rig, number: u8) -> NodeRole {
+fn role(fixture: &Fixture, number: u8) -> NodeRole {
     fixture.state.nodes[&node_id(number)].role()
 }
 
 /// A cluster in which all three nodes are master candidates.
-fn full() -> Rig {
-    let mut fixture = Rig::new();
-    fixture.run(pool_of(3));
+fn with_full_pool() -> Fixture {
+    let mut fixture = Fixture::new();
+    fixture.run(set_pool_size(3));
     fixture
 }
 
 /// A cluster with two master candidates and one regular node that is master capable.
-fn with_a_spare() -> Rig {
-    let mut fixture = Rig::new();
-    fixture.run(pool_of(2));
+fn with_spare_candidate() -> Fixture {
+    let mut fixture = Fixture::new();
+    fixture.run(set_pool_size(2));
     fixture
 }
 
-fn says(fixture: &Rig, op: NodeSetParams) -> Option<String> {
+fn first_log_message(fixture: &Fixture, op: NodeSetParams) -> Option<String> {
     let op = op.into();
     all_steps(&op, &fixture.check(&op).expect("not refused"))[0].says.clone()
 }
@@ -47,7 +47,7 @@ fn drained(number: u8) -> NodeSetParams {
 #[test]
 fn at_least_one_change_and_at_most_one_role_is_required() {
     let error_message =
-        |op: NodeSetParams| crate::arguments(&op.into()).expect_err("refused").message;
+        |op: NodeSetParams| crate::check_arguments(&op.into()).expect_err("refused").message;
     assert_eq!(error_message(modify_node(2)), "Please pass at least one modification");
     let powered = NodeSetParams { powered: Some(true), ..modify_node(2) };
     assert_eq!(error_message(powered), "Please pass at least one modification");
@@ -67,26 +67,26 @@ fn locks_the_node_or_all_nodes_if_another_may_be_promoted() {
     let all_nodes = ["cluster/BGL Hold(Shared)", "node/[lockset] Hold(Exclusive)"];
     let all_nodes = [&all_nodes[..], &["node-res/[lockset] Hold(Exclusive)"]].concat();
     let promoting = NodeSetParams { auto_promote: true, ..offline(2) };
-    assert_eq!(Rig::new().locks(promoting), [all_nodes]);
+    assert_eq!(Fixture::new().locks(promoting), [all_nodes]);
     let one_node = ["cluster/BGL Hold(Shared)", "node/node2 Hold(Exclusive)"];
     let one_node = [&one_node[..], &["node-res/node2 Hold(Exclusive)"]].concat();
-    assert_eq!(Rig::new().locks(offline(2)), [&one_node[..]]);
+    assert_eq!(Fixture::new().locks(offline(2)), [&one_node[..]]);
     let no_demotion =
         NodeSetParams { auto_promote: true, vm_capable: Some(true), ..modify_node(2) };
-    assert_eq!(Rig::new().locks(no_demotion), [one_node], "nobody is demoted by it");
+    assert_eq!(Fixture::new().locks(no_demotion), [one_node], "nobody is demoted by it");
 }
 
 // covers: O27 P34
 #[test]
 fn the_master_keeps_its_role() {
-    let check_error = |op| Rig::new().refusal(op);
+    let check_error = |op| Fixture::new().check_error(op);
     let text = "The master role can be changed only via master-failover";
     for op in [offline(1), drained(1)] {
         assert_eq!(check_error(op), (FaultCode::WrongInput, text.into()));
     }
     let demoted = NodeSetParams { master_candidate: Some(false), ..modify_node(1) };
     assert_eq!(check_error(demoted), (FaultCode::WrongInput, text.into()));
-    Rig::new().run(NodeSetParams { offline: Some(false), ..modify_node(1) });
+    Fixture::new().run(NodeSetParams { offline: Some(false), ..modify_node(1) });
     let incapable =
         NodeSetParams { master_capable: Some(false), auto_promote: true, ..modify_node(1) };
     let text = "Master must remain master capable";
@@ -96,12 +96,12 @@ fn the_master_keeps_its_role() {
 // covers: O27 P34
 #[test]
 fn node_that_became_master_after_the_check_is_not_demoted() {
-    let mut fixture = with_a_spare();
+    let mut fixture = with_spare_candidate();
     let op = drained(2);
     let op = NodeSetParams { auto_promote: true, ..op }.into();
     let steps = all_steps(&op, &fixture.check(&op).expect("not refused"));
     fixture.take_over(2);
-    let fault = fixture.act(&steps[0].act).expect_err("it is the master");
+    let fault = fixture.execute(&steps[0].act).expect_err("it is the master");
     assert_eq!(fault.message, "node node2 is the master and must remain a candidate");
     assert_eq!((role(&fixture, 2), role(&fixture, 3)), (NodeRole::Candidate, NodeRole::Regular));
 }
@@ -112,10 +112,10 @@ fn shrinking_the_candidate_pool_requires_auto_promote() {
     let text = "Not enough master candidates, please pass auto promote option to allow promotion \
                 (--auto-promote or RAPI auto_promote=True)";
     for op in [offline(2), drained(2)] {
-        assert_eq!(with_a_spare().refusal(op), (FaultCode::WrongState, text.into()));
+        assert_eq!(with_spare_candidate().check_error(op), (FaultCode::WrongState, text.into()));
     }
     // If no other node could be promoted, the change is accepted without the option.
-    let mut fixture = full();
+    let mut fixture = with_full_pool();
     fixture.run(offline(2));
     assert_eq!(role(&fixture, 2), NodeRole::Offline);
 }
@@ -123,19 +123,21 @@ fn shrinking_the_candidate_pool_requires_auto_promote() {
 #[test]
 fn warns_when_the_master_becomes_the_only_voter() {
     let warning = " - WARNING: Only the master votes now";
-    let warns = |fixture: &Rig, op| says(fixture, op).is_some_and(|lines| lines.contains(warning));
-    assert!(warns(&full(), offline(2)));
-    assert!(!warns(&with_a_spare(), NodeSetParams { auto_promote: true, ..offline(2) }));
-    assert!(!warns(&full(), NodeSetParams { vm_capable: Some(false), ..modify_node(2) }));
+    let warns = |fixture: &Fixture, op| {
+        first_log_message(fixture, op).is_some_and(|lines| lines.contains(warning))
+    };
+    assert!(warns(&with_full_pool(), offline(2)));
+    assert!(!warns(&with_spare_candidate(), NodeSetParams { auto_promote: true, ..offline(2) }));
+    assert!(!warns(&with_full_pool(), NodeSetParams { vm_capable: Some(false), ..modify_node(2) }));
 }
 
 // covers: O27 P32
 #[test]
 fn auto_promote_promotes_another_node() {
-    let mut fixture = with_a_spare();
+    let mut fixture = with_spare_candidate();
     let op = NodeSetParams { auto_promote: true, ..offline(2) };
     let line = " - INFO: Promoted nodes to master candidate role: node3";
-    assert_eq!(says(&fixture, op.clone()).as_deref(), Some(line));
+    assert_eq!(first_log_message(&fixture, op.clone()).as_deref(), Some(line));
     let steps =
         ["modify node node2", "remove the log from node node2", "replicate the log to node node3"];
     assert_eq!(fixture.step_names(op.clone()), steps);
@@ -147,7 +149,7 @@ fn auto_promote_promotes_another_node() {
 // covers: O27 P30
 #[test]
 fn flags_exclude_each_other() {
-    let mut fixture = Rig::new();
+    let mut fixture = Fixture::new();
     fixture.run(drained(2));
     assert_eq!(role(&fixture, 2), NodeRole::Drained);
     let result = fixture.run(offline(2));
@@ -158,10 +160,10 @@ fn flags_exclude_each_other() {
 // covers: O27
 #[test]
 fn unsetting_an_unset_flag_is_ignored() {
-    let mut fixture = Rig::new();
+    let mut fixture = Fixture::new();
     let op = NodeSetParams { drained: Some(false), vm_capable: Some(true), ..modify_node(2) };
     let line = " - INFO: Ignoring request to unset flag drained, already unset";
-    assert_eq!(says(&fixture, op.clone()).as_deref(), Some(line));
+    assert_eq!(first_log_message(&fixture, op.clone()).as_deref(), Some(line));
     assert_eq!(fixture.run(op), json!([["vm_capable", "True"]]));
     assert_eq!(role(&fixture, 2), NodeRole::Regular);
 }
@@ -169,20 +171,20 @@ fn unsetting_an_unset_flag_is_ignored() {
 // covers: O27 P32 P35
 #[test]
 fn node_set_online_must_respond_and_is_promoted_if_the_pool_needs_it() {
-    let mut fixture = Rig::new();
+    let mut fixture = Fixture::new();
     fixture.run(offline(2));
     let set_online = NodeSetParams { offline: Some(false), ..modify_node(2) };
     let mut unreachable = fixture.clone();
-    unreachable.instead = Some(Fact::Unreachable { reason: "no route".into() });
+    unreachable.fact_override = Some(Fact::Unreachable { reason: "no route".into() });
     let text = "Node node2 is being de-offlined but fails to report its version: node node2 does \
                 not answer: no route";
-    assert_eq!(unreachable.refusal(set_online.clone()), (FaultCode::WrongState, text.into()));
-    let lines = says(&fixture, set_online.clone()).expect("it says something");
+    assert_eq!(unreachable.check_error(set_online.clone()), (FaultCode::WrongState, text.into()));
+    let lines = first_log_message(&fixture, set_online.clone()).expect("it says something");
     assert!(lines.contains(" - INFO: Auto-promoting node to master candidate"), "{lines}");
     assert!(!lines.contains("WARNING"), "{lines}");
     let result = fixture.run(set_online.clone());
     assert_eq!(result, json!([["master_candidate", "True"], ["offline", "False"]]));
-    let mut pool_is_full = with_a_spare();
+    let mut pool_is_full = with_spare_candidate();
     pool_is_full.run(offline(3));
     pool_is_full.run(NodeSetParams { offline: Some(false), ..modify_node(3) });
     assert_eq!(role(&pool_is_full, 3), NodeRole::Regular);
@@ -191,15 +193,15 @@ fn node_set_online_must_respond_and_is_promoted_if_the_pool_needs_it() {
 // covers: O27 P39
 #[test]
 fn node_that_is_not_master_capable_cannot_be_a_candidate() {
-    let mut fixture = full();
+    let mut fixture = with_full_pool();
     let incapable = NodeSetParams { master_capable: Some(false), ..modify_node(2) };
-    let lines = says(&fixture, incapable.clone()).expect("it says something");
+    let lines = first_log_message(&fixture, incapable.clone()).expect("it says something");
     assert!(lines.starts_with(" - INFO: Demoting from master candidate"), "{lines}");
     let result = fixture.run(incapable);
     assert_eq!(result, json!([["master_capable", "False"], ["master_candidate", "False"]]));
     let promote = NodeSetParams { master_candidate: Some(true), ..modify_node(2) };
     let text = "Node node2 is not master capable, cannot make it a master candidate";
-    assert_eq!(fixture.refusal(promote), (FaultCode::WrongState, text.into()));
+    assert_eq!(fixture.check_error(promote), (FaultCode::WrongState, text.into()));
     let capable = NodeSetParams { master_capable: Some(true), ..modify_node(2) };
     let result = fixture.run(capable);
     assert_eq!(result, json!([["master_capable", "True"], ["master_candidate", "True"]]));
@@ -210,8 +212,11 @@ fn node_that_is_not_master_capable_cannot_be_a_candidate() {
 fn node_with_instances_stays_vm_capable() {
     let op = NodeSetParams { vm_capable: Some(false), ..modify_node(2) };
     let text = "Node node2 hosts instances, cannot unset the vm_capable flag";
-    assert_eq!(Rig::with_instance().refusal(op.clone()), (FaultCode::WrongState, text.into()));
-    let mut fixture = Rig::new();
+    assert_eq!(
+        Fixture::with_instance().check_error(op.clone()),
+        (FaultCode::WrongState, text.into())
+    );
+    let mut fixture = Fixture::new();
     fixture.run(op);
     assert!(!fixture.state.nodes[&node_id(2)].vm_capable);
 }
@@ -222,7 +227,7 @@ fn powered_flag_requires_out_of_band_support() {
     let op = NodeSetParams { powered: Some(true), ..offline(2) };
     let text = "Unable to change powered state for node node2 as it does not support out-of-band \
                 handling";
-    assert_eq!(Rig::new().refusal(op), (FaultCode::WrongState, text.into()));
+    assert_eq!(Fixture::new().check_error(op), (FaultCode::WrongState, text.into()));
 }
 
 // covers: O27 P12 P16
@@ -232,10 +237,10 @@ fn parameters_are_merged_with_existing_values() {
         pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
     };
     let set = |pairs| NodeSetParams { ndparams: Some(to_map(pairs)), ..modify_node(2) };
-    let mut fixture = Rig::new();
+    let mut fixture = Fixture::new();
     fixture.run(set(&[("ssh_port", "23"), ("ovs", "True")]));
     fixture.run(set(&[("ssh_port", "default"), ("ovs_name", "br0")]));
-    let node2 = |fixture: &Rig| -> Node { fixture.state.nodes[&node_id(2)].as_ref().clone() };
+    let node2 = |fixture: &Fixture| -> Node { fixture.state.nodes[&node_id(2)].as_ref().clone() };
     assert_eq!(
         node2(&fixture).ndparams.to_texts(),
         to_map(&[("ovs", "True"), ("ovs_name", "br0")])
@@ -258,19 +263,19 @@ fn secondary_ip_is_set_on_all_nodes_or_none() {
         force,
         ..modify_node(number)
     };
-    let mut fixture = Rig::new();
-    let message = fixture.refusal(secondary(2, "198.51.100.2", true)).1;
+    let mut fixture = Fixture::new();
+    let message = fixture.check_error(secondary(2, "198.51.100.2", true)).1;
     assert!(message.starts_with("Changing the secondary ip on a single-homed"), "{message}");
-    let message = fixture.refusal(secondary(1, "198.51.100.1", false)).1;
+    let message = fixture.check_error(secondary(1, "198.51.100.1", false)).1;
     assert!(message.starts_with("Changing the secondary ip on a single-homed"), "{message}");
-    let lines = says(&fixture, secondary(1, "198.51.100.1", true)).expect("a warning");
+    let lines = first_log_message(&fixture, secondary(1, "198.51.100.1", true)).expect("a warning");
     assert!(lines.contains("from single-homed to multi-homed"), "{lines}");
     fixture.run(secondary(1, "198.51.100.1", true));
     let result = fixture.run(secondary(2, "198.51.100.2", false));
     assert_eq!(result, json!([["secondary_ip", "198.51.100.2"]]));
-    let message = fixture.refusal(secondary(3, "198.51.100.2", false)).1;
+    let message = fixture.check_error(secondary(3, "198.51.100.2", false)).1;
     assert_eq!(message, "198.51.100.2 is the secondary ip of node node2");
-    let message = fixture.refusal(secondary(2, "192.0.2.2", false)).1;
+    let message = fixture.check_error(secondary(2, "192.0.2.2", false)).1;
     assert!(message.starts_with("Cannot set the secondary IP to be the same"), "{message}");
     fixture.run(secondary(1, "192.0.2.1", true));
     assert_eq!(fixture.state.nodes[&node_id(1)].own_secondary_ip(), None);
@@ -280,7 +285,7 @@ fn secondary_ip_is_set_on_all_nodes_or_none() {
 fn a_witness_is_not_master_capable() {
     let witness =
         |capable| NodeSetParams { master_capable: capable, witness: Some(true), ..modify_node(3) };
-    let mut fixture = Rig::new();
+    let mut fixture = Fixture::new();
     let fault = fixture.check(&witness(None).into()).expect_err("it is master capable");
     assert!(fault.message.contains("--master-capable=no"), "{fault}");
     fixture.run(witness(Some(false)));

@@ -9,35 +9,41 @@ use gantry_model::rpc::calls::{CallWithAnswer, NodeOob};
 use gantry_model::units::Millis;
 use serde_json::{Value, json};
 
-use crate::rig::{Rig, done, node_id, node_name};
-use crate::samples::{modify_node, oob, prove_off, with_helper, with_silence};
+use crate::rig::{Fixture, completed_record, node_id, node_name};
+use crate::samples::{
+    confirmed_power_off, modify_node, oob, with_oob_helper, with_unreachable_nodes,
+};
 
 /// A cluster in which nodes 2 and 3 are marked offline.
-fn offline() -> Rig {
-    let mut fixture = with_helper();
+fn with_offline_nodes() -> Fixture {
+    let mut fixture = with_oob_helper();
     for number in [2, 3] {
         fixture.change_node(number, |node| node.offline = true);
     }
     fixture
 }
 
-fn fails() -> StepResult {
+fn helper_failure() -> StepResult {
     StepResult::Failed(Fault::new(FaultCode::EnvironmentError, "no route to the management"))
 }
 
-fn says(powered: bool) -> StepResult {
+fn power_status(powered: bool) -> StepResult {
     StepResult::Done(NodeOob::outcome(OobAnswer::Powered(powered)))
 }
 
 /// Plans all steps. The helper gives `answers` first, and the fixture's default answers after them.
-fn goes(fixture: &Rig, op: &OpCode, answers: &[StepResult]) -> (Vec<String>, Result<Value, Fault>) {
+fn run_with_answers(
+    fixture: &Fixture,
+    op: &OpCode,
+    answers: &[StepResult],
+) -> (Vec<String>, Result<Value, Fault>) {
     let plan = fixture.check(op).expect("not refused");
     let mut journal: Vec<StepRecord> = Vec::new();
     let mut answers = answers.iter();
     let result = loop {
         match crate::next(op, &plan, &journal) {
             Ok(NextStep::Step(step)) => {
-                let mut record = done(*step);
+                let mut record = completed_record(*step);
                 if matches!(record.step.act, StepAction::Call { .. })
                     && let Some(answer) = answers.next()
                 {
@@ -55,7 +61,7 @@ fn goes(fixture: &Rig, op: &OpCode, answers: &[StepResult]) -> (Vec<String>, Res
 // covers: O19 C115 P38
 #[test]
 fn machines_are_switched_in_order_and_their_power_is_recorded() {
-    let mut fixture = offline();
+    let mut fixture = with_offline_nodes();
     fixture.run(oob(OobAction::PowerOff));
     assert!([2, 3].iter().all(|number| !fixture.state.nodes[&node_id(*number)].powered));
     let steps = [
@@ -76,10 +82,13 @@ fn machines_are_switched_in_order_and_their_power_is_recorded() {
 fn locks_the_named_nodes_or_all_nodes() {
     let names = ["cluster/BGL Hold(Shared)", "node/node2 Hold(Exclusive)"];
     let names = [&names[..], &["node/node3 Hold(Exclusive)"]].concat();
-    assert_eq!(with_helper().locks(oob(OobAction::Health)), [names]);
+    assert_eq!(with_oob_helper().locks(oob(OobAction::Health)), [names]);
     let all_nodes = ["cluster/BGL Hold(Shared)", "node/[lockset] Hold(Exclusive)"];
-    assert_eq!(with_helper().locks(OobCommand::new(OobAction::Health, Vec::new())), [all_nodes]);
-    assert_eq!(with_helper().locks(prove_off()), [["cluster/BGL Hold(Shared)"]]);
+    assert_eq!(
+        with_oob_helper().locks(OobCommand::new(OobAction::Health, Vec::new())),
+        [all_nodes]
+    );
+    assert_eq!(with_oob_helper().locks(confirmed_power_off()), [["cluster/BGL Hold(Shared)"]]);
 }
 
 // covers: O19 C115 T69
@@ -91,12 +100,12 @@ fn the_master_is_not_switched_off() {
     };
     let text = "Operating on the master node node1 is not allowed for power-off; run '/bin/oob \
                 power-off node1' if you want to operate on the master regardless";
-    let error = with_helper().refusal(on_master(OobAction::PowerOff));
+    let error = with_oob_helper().check_error(on_master(OobAction::PowerOff));
     assert_eq!(error, (FaultCode::WrongInput, text.into()));
-    let (_, text) = Rig::new().refusal(on_master(OobAction::PowerCycle));
+    let (_, text) = Fixture::new().check_error(on_master(OobAction::PowerCycle));
     assert!(text.ends_with("it does not support out-of-band operations"), "{text}");
     let on_all_nodes = OobCommand::new(OobAction::PowerOff, Vec::new());
-    let answer = offline().run(on_all_nodes);
+    let answer = with_offline_nodes().run(on_all_nodes);
     assert_eq!(answer.as_array().map(Vec::len), Some(2), "all but the master");
 }
 
@@ -104,48 +113,54 @@ fn the_master_is_not_switched_off() {
 #[test]
 fn online_node_is_not_powered_off() {
     let text = "Cannot power off node node2 because it is not marked offline";
-    let error = with_helper().refusal(oob(OobAction::PowerOff));
+    let error = with_oob_helper().check_error(oob(OobAction::PowerOff));
     assert_eq!(error, (FaultCode::WrongState, text.into()));
-    let mut fixture = with_helper();
+    let mut fixture = with_oob_helper();
     fixture.run(OobCommand { ignore_status: true, ..oob(OobAction::PowerOff) });
-    assert_eq!(fixture.nodes.off.len(), 2);
+    assert_eq!(fixture.nodes.powered_off.len(), 2);
 }
 
 // covers: O19 T69 P12
 #[test]
 fn helper_failure_is_reported_and_does_not_stop_other_nodes() {
-    let mut fixture = offline();
+    let mut fixture = with_offline_nodes();
     fixture.change_node(3, |node| {
         node.offline = true;
         node.ndparams.oob_program = Some("!".into());
     });
     let op = oob(OobAction::PowerOff).into();
-    let (steps, answer) = goes(&fixture, &op, &[fails()]);
+    let (steps, answer) = run_with_answers(&fixture, &op, &[helper_failure()]);
     assert_eq!(steps, ["power-off of node node2 out of band"], "its power is not noted");
     assert_eq!(answer, Ok(json!([[[0, "node2"], [2, null]], [[0, "node3"], [3, null]]])));
-    let answer = offline().run(oob(OobAction::Health));
+    let answer = with_offline_nodes().run(oob(OobAction::Health));
     assert_eq!(answer[0], json!([[0, "node2"], [0, [["disk0", "CRITICAL"]]]]));
-    let status = offline().run(oob(OobAction::PowerStatus));
+    let status = with_offline_nodes().run(oob(OobAction::PowerStatus));
     assert_eq!(status[1], json!([[0, "node3"], [0, {"powered": false}]]));
 }
 
 #[test]
 fn power_off_is_confirmed_only_by_the_power_status() {
-    let fixture = with_silence();
-    let op = prove_off().into();
+    let fixture = with_unreachable_nodes();
+    let op = confirmed_power_off().into();
     // Many BMCs fail to power off a machine that is already off.
-    let (steps, answer) = goes(&fixture, &op, &[fails(), says(true), says(false)]);
+    let (steps, answer) = run_with_answers(
+        &fixture,
+        &op,
+        &[helper_failure(), power_status(true), power_status(false)],
+    );
     assert_eq!(answer, Ok(json!([[[0, "node2"], [0, null]]])));
     assert_eq!(steps[1], "power-status of node node2 out of band");
     assert_eq!(
         steps.last().map(String::as_str),
         Some("record that node node2 is off and out of use")
     );
-    let on = vec![says(true); 11];
-    for answers in
-        [&on[..], &[says(false), fails()], &[fails(), StepResult::Done(Default::default())]]
-    {
-        let (steps, answer) = goes(&fixture, &op, answers);
+    let on = vec![power_status(true); 11];
+    for answers in [
+        &on[..],
+        &[power_status(false), helper_failure()],
+        &[helper_failure(), StepResult::Done(Default::default())],
+    ] {
+        let (steps, answer) = run_with_answers(&fixture, &op, answers);
         let fault = answer.expect_err("nothing is proven");
         assert!(fault.message.starts_with("node node2 is not confirmed to be off"), "{fault}");
         assert!(!steps.iter().any(|name| name.starts_with("record")), "{steps:?}");
@@ -155,15 +170,18 @@ fn power_off_is_confirmed_only_by_the_power_status() {
 #[test]
 fn confirmed_power_off_requires_a_helper_and_an_unreachable_node() {
     let text = "Gantry cannot confirm that node node2 is off: it has no oob_program";
-    let mut no_helper = with_silence();
+    let mut no_helper = with_unreachable_nodes();
     no_helper.change_cluster(|cluster| cluster.settings.ndparams.oob_program = None);
-    assert_eq!(no_helper.refusal(prove_off()), (FaultCode::WrongState, text.into()));
+    assert_eq!(no_helper.check_error(confirmed_power_off()), (FaultCode::WrongState, text.into()));
     let text = "node node2 answers: it is not switched off";
-    assert_eq!(with_helper().refusal(prove_off()), (FaultCode::WrongState, text.into()));
-    let error_code = |op: OobCommand| crate::arguments(&op.into()).expect_err("refused").code;
-    let on = OobCommand { command: OobAction::PowerOn, ..prove_off() };
-    let slow = OobCommand { timeout: Millis(4_000_000).into(), ..prove_off() };
-    let on_all_nodes = OobCommand { node_names: Vec::new(), ..prove_off() };
+    assert_eq!(
+        with_oob_helper().check_error(confirmed_power_off()),
+        (FaultCode::WrongState, text.into())
+    );
+    let error_code = |op: OobCommand| crate::check_arguments(&op.into()).expect_err("refused").code;
+    let on = OobCommand { command: OobAction::PowerOn, ..confirmed_power_off() };
+    let slow = OobCommand { timeout: Millis(4_000_000).into(), ..confirmed_power_off() };
+    let on_all_nodes = OobCommand { node_names: Vec::new(), ..confirmed_power_off() };
     for op in [on, slow, on_all_nodes] {
         assert_eq!(error_code(op), FaultCode::WrongInput);
     }
@@ -172,12 +190,12 @@ fn confirmed_power_off_requires_a_helper_and_an_unreachable_node() {
 // covers: O27 P35 P38 T69
 #[test]
 fn powered_off_node_must_be_powered_on_before_it_is_set_online() {
-    let mut fixture = offline();
+    let mut fixture = with_offline_nodes();
     fixture.run(oob(OobAction::PowerOff));
     let set_online = NodeSetParams { offline: Some(false), ..modify_node(2) };
     let text = "Node node2 needs to be turned on before its offline status can be reset; if it is \
                 on, add --node-powered yes";
-    assert_eq!(fixture.refusal(set_online.clone()), (FaultCode::WrongState, text.into()));
+    assert_eq!(fixture.check_error(set_online.clone()), (FaultCode::WrongState, text.into()));
     fixture.run(NodeSetParams { powered: Some(true), ..set_online });
     let node = &fixture.state.nodes[&node_id(2)];
     assert!(node.powered && !node.offline);

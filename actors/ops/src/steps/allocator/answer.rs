@@ -5,7 +5,7 @@ use gantry_placement::FailMode;
 use serde_json::Value;
 
 /// Returns the `result` field of a response that reports success.
-pub(super) fn result(allocator: &str, answer: &str) -> Result<Value, Fault> {
+pub(super) fn parse_result(allocator: &str, answer: &str) -> Result<Value, Fault> {
     let unreadable = |reason: &str| {
         let text = format!("Can't parse iallocator results: {reason} (iallocator '{allocator}')");
         Fault::new(FaultCode::EnvironmentError, text)
@@ -22,14 +22,18 @@ pub(super) fn result(allocator: &str, answer: &str) -> Result<Value, Fault> {
     // Old allocators call this field `nodes`.
     let result = field("result").or_else(|| field("nodes")).ok_or_else(|| missing("result"))?;
     if success != &Value::Bool(true) {
-        return Err(refusal(allocator, info.as_str().unwrap_or(&info.to_string())));
+        return Err(allocation_error(allocator, info.as_str().unwrap_or(&info.to_string())));
     }
     Ok(result.clone())
 }
 
 /// Returns the selected node names, and checks that there are `n_nodes` of them.
-pub(super) fn read(allocator: &str, answer: &str, n_nodes: usize) -> Result<Vec<String>, Fault> {
-    let result = result(allocator, answer)?;
+pub(super) fn parse_nodes(
+    allocator: &str,
+    answer: &str,
+    n_nodes: usize,
+) -> Result<Vec<String>, Fault> {
+    let result = parse_result(allocator, answer)?;
     let name = |node: &Value| node.as_str().map(str::to_owned);
     let names: Option<Vec<String>> =
         result.as_array().and_then(|nodes| nodes.iter().map(name).collect());
@@ -54,7 +58,7 @@ pub(super) fn read(allocator: &str, answer: &str, n_nodes: usize) -> Result<Vec<
 }
 
 /// The error for an allocator that found no suitable nodes.
-pub(super) fn refusal(allocator: &str, info: &str) -> Fault {
+pub(super) fn allocation_error(allocator: &str, info: &str) -> Fault {
     let named = FailMode::ALL.iter().filter(|reason| info.contains(&format!("{reason}:")));
     let meanings: String =
         named.map(|reason| format!("; {reason} means: {}", reason.meaning())).collect();
@@ -74,14 +78,14 @@ mod tests {
     fn names_are_read_from_new_and_old_answers() {
         for key in ["result", "nodes"] {
             let answer = format!(r#"{{"success": true, "info": "ok", "{key}": ["a", "b"]}}"#);
-            assert_eq!(read("ours", &answer, 2), Ok(vec!["a".to_owned(), "b".to_owned()]));
+            assert_eq!(parse_nodes("ours", &answer, 2), Ok(vec!["a".to_owned(), "b".to_owned()]));
         }
     }
 
     #[test]
     fn allocation_failure_quotes_the_allocator() {
         let answer = r#"{"success": false, "info": "all full", "result": []}"#;
-        let fault = read("ours", answer, 1).expect_err("no place");
+        let fault = parse_nodes("ours", answer, 1).expect_err("no place");
         assert_eq!(fault.code, FaultCode::InsufficientResources);
         let start = "Can't compute nodes using iallocator 'ours': all full";
         assert!(fault.message.starts_with(start), "{fault:?}");
@@ -101,7 +105,7 @@ mod tests {
             (r#"{"success": true, "info": "", "result": "a"}"#, "got \"a\""),
             (r#"{"success": true, "info": "", "result": [1]}"#, "got [1]"),
         ] {
-            let fault = read("ours", answer, 1).expect_err(answer);
+            let fault = parse_nodes("ours", answer, 1).expect_err(answer);
             assert_eq!(fault.code, FaultCode::EnvironmentError);
             assert!(fault.message.contains(reason), "{answer}: {fault:?}");
             assert!(fault.message.contains("'ours'"), "{fault:?}");

@@ -16,7 +16,7 @@ use gantry_model::units::MiB;
 use gantry_placement::description as described;
 use gantry_placement::index::{GroupIdx, NodeIdx};
 
-use super::takes_instances;
+use super::is_allocable;
 
 /// Describes the cluster under `policy`. Nodes that did not respond are treated as offline.
 pub(super) fn describe<'a>(
@@ -33,21 +33,21 @@ pub(super) fn describe<'a>(
     let group_of = |node: &Node| {
         GroupIdx::of(groups.iter().position(|group| group.uuid == node.group).unwrap_or_default())
     };
-    let group = |group: &&Arc<NodeGroup>| described_group(group, &policy(Some(group)));
+    let group = |group: &&Arc<NodeGroup>| describe_group(group, &policy(Some(group)));
     let mut instances: Vec<&Arc<Instance>> = state.instances.values().collect();
     instances.sort_by(|a, b| a.name.cmp(&b.name));
     let promises = MemoryReservations::new(state);
     let node = |node: &&Arc<Node>| match info_of(node.uuid) {
-        Some(info) if takes_instances(node) => {
+        Some(info) if is_allocable(node) => {
             let pool = info.disk_pool(cluster);
             let defaults = state.defaults_in(node.group);
             let speed = defaults.map(|defaults| defaults.node_parameters(&node.ndparams).cpu_speed);
             let spindles =
                 pool.filter(|_| state.has_exclusive_storage(node)).map(|pool| pool.spindles);
-            let node = described_node(node, group_of(node), info, promises.free(node.uuid, info));
+            let node = describe_node(node, group_of(node), info, promises.free(node.uuid, info));
             described::Node {
                 total_disk_mib: pool.map_or(0.0, |pool| pool.total.0 as f64),
-                free_disk_mib: pool.map_or(0, |pool| whole(pool.free.0)),
+                free_disk_mib: pool.map_or(0, |pool| saturating_i64(pool.free.0)),
                 exclusive_storage: spindles.is_some(),
                 n_spindles: spindles.map_or(node.n_spindles, |spindles| spindles.total.into()),
                 n_free_spindles: spindles
@@ -79,7 +79,7 @@ pub(super) fn describe<'a>(
                 .collect(),
             primary: position(instance.primary)?,
             secondary: instance.secondary.and_then(position),
-            ..new_instance(cluster, name, beparams, sizes, *disk_template, tags)
+            ..describe_new_instance(cluster, name, beparams, sizes, *disk_template, tags)
         })
     };
     described::Description {
@@ -87,7 +87,7 @@ pub(super) fn describe<'a>(
         nodes: order.iter().map(node).collect(),
         instances: instances.iter().filter_map(instance).collect(),
         tags: cluster.tags.clone(),
-        policy: ratios(&policy(None)),
+        policy: ratios_only(&policy(None)),
     }
 }
 
@@ -96,16 +96,16 @@ pub(super) fn is_up(instance: &Instance) -> bool {
     instance.admin_state == AdminState::Up
 }
 
-fn whole(value: u64) -> i64 {
+fn saturating_i64(value: u64) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)
 }
 
-fn described_group(group: &NodeGroup, policy: &InstancePolicy) -> described::Group {
+fn describe_group(group: &NodeGroup, policy: &InstancePolicy) -> described::Group {
     described::Group {
         name: group.name.to_string(),
         uuid: group.uuid.to_string(),
         tags: group.tags.clone(),
-        policy: ratios(policy),
+        policy: ratios_only(policy),
         networks: group.networks.keys().map(ToString::to_string).collect(),
         alloc_policy: match group.settings.alloc_policy {
             AllocPolicy::Preferred => described::AllocPolicy::Preferred,
@@ -115,7 +115,7 @@ fn described_group(group: &NodeGroup, policy: &InstancePolicy) -> described::Gro
     }
 }
 
-fn described_node(
+fn describe_node(
     node: &Node,
     group: GroupIdx,
     info: &NodeInfo,
@@ -123,8 +123,8 @@ fn described_node(
 ) -> described::Node {
     described::Node {
         total_memory_mib: info.memory_total.0 as f64,
-        own_memory_mib: whole(info.memory_node.0),
-        free_memory_mib: whole(memory_free.0),
+        own_memory_mib: saturating_i64(info.memory_node.0),
+        free_memory_mib: saturating_i64(memory_free.0),
         n_cpus: f64::from(info.cpus),
         // No CPUs are reserved for the node's own system, which may use all of them. The policy's
         // vCPU ratio applies only to instances.
@@ -137,7 +137,7 @@ fn described_node(
 }
 
 /// Describes a running instance that is not placed on a node yet.
-pub(super) fn new_instance(
+pub(super) fn describe_new_instance(
     cluster: &Cluster,
     name: &InstanceName,
     beparams: &BackendOverrides,
@@ -147,7 +147,7 @@ pub(super) fn new_instance(
 ) -> described::Instance {
     let beparams = beparams.over(&cluster.beparams);
     let disk = |(size, spindles): (MiB, Option<u32>)| described::Disk {
-        size_mib: whole(size.0),
+        size_mib: saturating_i64(size.0),
         n_spindles: spindles.map(i64::from),
     };
     let disks: Vec<described::Disk> = sizes.map(disk).collect();
@@ -162,7 +162,7 @@ pub(super) fn new_instance(
         is_pinned: false,
         primary: NodeIdx(0),
         secondary: None,
-        template: template(disk_template),
+        template: placement_template(disk_template),
         tags: tags.to_vec(),
         spindle_use: i64::from(beparams.spindle_use),
         networks: Vec::new(),
@@ -171,14 +171,14 @@ pub(super) fn new_instance(
 }
 
 /// Converts a disk template to its equivalent for placement.
-fn template(template: DiskTemplate) -> described::DiskTemplate {
+fn placement_template(template: DiskTemplate) -> described::DiskTemplate {
     let known = described::DiskTemplate::of_name(template.ganeti_name());
     known.expect("the placement tools know all templates of Ganeti")
 }
 
 /// Keeps only the ratios of a policy. The instance specs are checked later, with a better error
 /// message, just as for an instance whose node was given explicitly.
-fn ratios(source: &InstancePolicy) -> described::Policy {
+fn ratios_only(source: &InstancePolicy) -> described::Policy {
     let mut policy = described::Policy::default();
     for bounds in &mut policy.bounds {
         let uniform = |value| described::Spec {

@@ -15,19 +15,19 @@ use gantry_placement::request::{Answered, Request};
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{BUILT_IN, Choice, Leaving, Wanted, answer, position};
+use super::{AllocationRequest, BUILT_IN, Evacuation, RequestKind, answer, instance_index};
 
-type Named<T> = BTreeMap<String, T>;
+type ByName<T> = BTreeMap<String, T>;
 
 /// The nodes for each instance, primary first, or the reason why it has none.
-pub(crate) struct Places {
-    placed: Named<Vec<NodeName>>,
-    failed: Named<String>,
+pub(crate) struct Placements {
+    placed: ByName<Vec<NodeName>>,
+    failed: ByName<String>,
 }
 
 /// Why an instance has no nodes.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum NotPlaced {
+pub(crate) enum PlacementError {
     /// The allocator gave this reason.
     #[error("{reason}")]
     RefusedByAllocator { reason: String },
@@ -35,21 +35,22 @@ pub(crate) enum NotPlaced {
     NoReasonGiven,
 }
 
-impl Places {
-    pub(crate) fn of(&self, instance: &InstanceName) -> Result<&[NodeName], NotPlaced> {
+impl Placements {
+    pub(crate) fn get(&self, instance: &InstanceName) -> Result<&[NodeName], PlacementError> {
         let nodes = self.placed.get(instance.as_str()).filter(|nodes| !nodes.is_empty());
         nodes.map(Vec::as_slice).ok_or_else(|| match self.failed.get(instance.as_str()) {
-            Some(reason) => NotPlaced::RefusedByAllocator { reason: reason.clone() },
-            None => NotPlaced::NoReasonGiven,
+            Some(reason) => PlacementError::RefusedByAllocator { reason: reason.clone() },
+            None => PlacementError::NoReasonGiven,
         })
     }
 }
 
-pub(super) fn request(
-    evacuation: &Leaving<'_>,
+pub(super) fn evacuation_request(
+    evacuation: &Evacuation<'_>,
     description: &Description,
 ) -> Result<Request, Fault> {
-    let instances = evacuation.instances.iter().map(|instance| position(description, instance));
+    let instances =
+        evacuation.instances.iter().map(|instance| instance_index(description, instance));
     let instances = instances.collect::<Result<_, _>>()?;
     let Some(groups) = &evacuation.groups else {
         let mode = match evacuation.mode {
@@ -68,19 +69,22 @@ pub(super) fn request(
     })
 }
 
-impl Choice<'_> {
-    /// Runs a request of kind [`Wanted::Many`] or [`Wanted::Away`].
-    pub(crate) fn choose_all(&self) -> Result<Places, Fault> {
+impl AllocationRequest<'_> {
+    /// Runs a request of kind [`RequestKind::MultiAllocate`] or [`RequestKind::Evacuate`].
+    pub(crate) fn select_for_all(&self) -> Result<Placements, Fault> {
         let result = match self.allocator {
             BUILT_IN => {
-                let answer = self.run_here()?;
-                let error = answer::refusal(BUILT_IN, &answer.info);
+                let answer = self.run_built_in()?;
+                let error = answer::allocation_error(BUILT_IN, &answer.info);
                 answer.success.then_some(answer.result).ok_or(error)?
             }
-            program => self.read(&answer::result(program, self.answer()?)?).map_err(|error| {
-                let text = format!("iallocator '{program}' returned an invalid result: {error}");
-                Fault::new(FaultCode::EnvironmentError, text)
-            })?,
+            program => self
+                .parse_batch_result(&answer::parse_result(program, self.external_response()?)?)
+                .map_err(|error| {
+                    let text =
+                        format!("iallocator '{program}' returned an invalid result: {error}");
+                    Fault::new(FaultCode::EnvironmentError, text)
+                })?,
         };
         let (selected, failed) = match result {
             Answered::Many(placed, failed) => (placed, failed),
@@ -89,18 +93,22 @@ impl Choice<'_> {
             }
             Answered::Nodes(_) | Answered::Node(_) => Default::default(),
         };
-        let mut placed = Named::new();
+        let mut placed = ByName::new();
         for (name, nodes) in selected {
-            placed
-                .insert(name, nodes.iter().map(|node| self.known(node)).collect::<Result<_, _>>()?);
+            placed.insert(
+                name,
+                nodes.iter().map(|node| self.resolve_node(node)).collect::<Result<_, _>>()?,
+            );
         }
-        Ok(Places { placed, failed: failed.into_iter().collect() })
+        Ok(Placements { placed, failed: failed.into_iter().collect() })
     }
 
-    fn read(&self, result: &Value) -> Result<Answered, serde_json::Error> {
-        Ok(match self.wanted {
+    fn parse_batch_result(&self, result: &Value) -> Result<Answered, serde_json::Error> {
+        Ok(match self.kind {
             // The response has no reasons for failed instances, only their names.
-            Wanted::Many(_) => Answered::Many(Vec::deserialize(&result[0])?, Vec::new()),
+            RequestKind::MultiAllocate(_) => {
+                Answered::Many(Vec::deserialize(&result[0])?, Vec::new())
+            }
             _ => {
                 let moved = Vec::deserialize(&result[0])?;
                 let failed = Vec::deserialize(&result[1])?;

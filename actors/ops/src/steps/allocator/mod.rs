@@ -34,7 +34,7 @@ use gantry_placement::description::Description;
 use gantry_placement::index::{GroupIdx, InstanceIdx, NodeIdx};
 use gantry_placement::request::{Answer, Answered, NewInstance, Request, run};
 
-use self::description::{describe, new_instance};
+use self::description::{describe, describe_new_instance};
 use crate::last_stage;
 use crate::steps::guest;
 
@@ -50,25 +50,25 @@ const ON: &str = "True";
 const OFF: &str = "False";
 
 /// Whether a node accepts new instances.
-pub(crate) fn takes_instances(node: &Node) -> bool {
+pub(crate) fn is_allocable(node: &Node) -> bool {
     !node.offline && !node.is_unallocatable() && node.vm_capable
 }
 
 /// The nodes that accept new instances, sorted by name.
-pub(crate) fn takers(state: &ClusterState) -> Vec<&Arc<Node>> {
+pub(crate) fn allocable_nodes(state: &ClusterState) -> Vec<&Arc<Node>> {
     let mut nodes: Vec<&Arc<Node>> =
-        state.nodes.values().filter(|node| takes_instances(node)).collect();
+        state.nodes.values().filter(|node| is_allocable(node)).collect();
     nodes.sort_by(|a, b| a.name.cmp(&b.name));
     nodes
 }
 
 /// The allocable nodes that are in a new instance's group and connected to its networks.
-pub(crate) fn eligible<'a>(
+pub(crate) fn eligible_nodes<'a>(
     op: &InstanceCreate,
     state: &'a ClusterState,
 ) -> Result<Vec<&'a Arc<Node>>, Fault> {
     let requested_group = op.group_name.as_ref().map(|name| state.find_group(name)).transpose()?;
-    let mut nodes = takers(state);
+    let mut nodes = allocable_nodes(state);
     nodes.retain(|node| requested_group.is_none_or(|group| group.uuid == node.group));
     for name in op.nics.iter().filter_map(|nic| nic.requested_network()) {
         let network = state.find_network(name)?.uuid;
@@ -82,12 +82,16 @@ pub(crate) fn node_queries(
     named: Option<&String>,
     state: &ClusterState,
 ) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-    let closed = also_told(allocator(named, guest::cluster(state)?), state);
-    Ok(takers(state).iter().map(|node| (node.uuid, FactQuery::Node)).chain(closed).collect())
+    let closed = closed_node_queries(effective_allocator(named, guest::cluster(state)?), state);
+    Ok(allocable_nodes(state)
+        .iter()
+        .map(|node| (node.uuid, FactQuery::Node))
+        .chain(closed)
+        .collect())
 }
 
 /// The queries for nodes that are drained or in maintenance. Only external allocators need them.
-pub(crate) fn also_told(
+pub(crate) fn closed_node_queries(
     allocator: &str,
     state: &ClusterState,
 ) -> impl Iterator<Item = (NodeUuid, FactQuery)> {
@@ -99,12 +103,12 @@ pub(crate) fn also_told(
 
 /// Locks all nodes, because the selection is not known yet. Adding or removing a node needs the big
 /// lock, so the set of nodes is stable after the first lock stage.
-pub(crate) fn all_nodes(state: &ClusterState) -> LockStage {
+pub(crate) fn lock_all_nodes(state: &ClusterState) -> LockStage {
     last_stage(guest::node_locks(state.nodes.keys().copied()))
 }
 
 /// The locks to keep once nodes are selected for an instance. All other nodes are released.
-pub(crate) fn locks_of_chosen(
+pub(crate) fn locks_after_selection(
     instance: &InstanceName,
     nodes: impl Iterator<Item = NodeUuid>,
 ) -> Vec<(LockName, LockMode)> {
@@ -140,7 +144,7 @@ pub(crate) fn check_name(field: &str, name: Option<&String>) -> Result<(), Fault
 }
 
 /// The allocator that an opcode names, or else the cluster's default.
-pub(crate) fn allocator<'a>(named: Option<&'a String>, cluster: &'a Cluster) -> &'a str {
+pub(crate) fn effective_allocator<'a>(named: Option<&'a String>, cluster: &'a Cluster) -> &'a str {
     let named = named.filter(|name| *name != DEFAULT);
     match named.unwrap_or(&cluster.settings.default_iallocator).as_str() {
         "" => BUILT_IN,
@@ -150,31 +154,32 @@ pub(crate) fn allocator<'a>(named: Option<&'a String>, cluster: &'a Cluster) -> 
 
 /// The query that runs an external allocator. `build_request` is only called if the allocator is
 /// external. If it fails there is no query, and the opcode's check reports the error.
-pub(crate) fn question<'a>(
+pub(crate) fn external_query<'a>(
     named: Option<&String>,
     state: &ClusterState,
-    build_request: impl FnOnce() -> Result<Choice<'a>, Fault>,
+    build_request: impl FnOnce() -> Result<AllocationRequest<'a>, Fault>,
 ) -> Vec<(NodeUuid, FactQuery)> {
     let cluster = state.cluster.as_ref();
-    let is_external = cluster.is_some_and(|cluster| allocator(named, cluster) != BUILT_IN);
+    let is_external =
+        cluster.is_some_and(|cluster| effective_allocator(named, cluster) != BUILT_IN);
     let request = is_external.then(build_request).and_then(Result::ok);
-    request.and_then(|request| request.question()).into_iter().collect()
+    request.and_then(|request| request.query()).into_iter().collect()
 }
 
 /// What the allocator selects nodes for.
-pub(crate) enum Wanted<'a> {
+pub(crate) enum RequestKind<'a> {
     /// A new instance.
-    New(&'a InstanceCreate),
+    Allocate(&'a InstanceCreate),
     /// An instance that leaves its secondary node, or its primary node if it has no secondary.
-    Other(&'a Instance),
+    Relocate(&'a Instance),
     /// Several new instances.
-    Many(&'a [InstanceCreate]),
+    MultiAllocate(&'a [InstanceCreate]),
     /// Instances that are evacuated from their nodes or their group.
-    Away(Leaving<'a>),
+    Evacuate(Evacuation<'a>),
 }
 
 /// Instances that are evacuated together.
-pub(crate) struct Leaving<'a> {
+pub(crate) struct Evacuation<'a> {
     pub(crate) instances: Vec<&'a Instance>,
     /// Which of their nodes they leave, if they stay in their group.
     pub(crate) mode: EvacuationMode,
@@ -189,27 +194,27 @@ fn n_nodes(op: &InstanceCreate) -> usize {
 }
 
 /// A request to an allocator.
-pub(crate) struct Choice<'a> {
+pub(crate) struct AllocationRequest<'a> {
     pub(crate) allocator: &'a str,
     pub(crate) state: &'a ClusterState,
     pub(crate) cluster: &'a Cluster,
     /// Includes the resources of all allocable nodes.
     pub(crate) facts: &'a Facts,
-    pub(crate) wanted: Wanted<'a>,
+    pub(crate) kind: RequestKind<'a>,
     /// The names of the nodes that may be selected; at least one.
-    pub(crate) fit: Vec<String>,
+    pub(crate) candidates: Vec<String>,
 }
 
-impl Choice<'_> {
+impl AllocationRequest<'_> {
     /// The policy that the allocator must respect. An ignored policy is replaced by one without
     /// limits, because the protocol cannot express that otherwise. A relocation always ignores the
     /// policy: a ratio must not keep an instance from leaving a dead node.
     fn policy(&self, group: Option<&NodeGroup>) -> InstancePolicy {
-        let applies = match &self.wanted {
-            Wanted::New(op) => !op.ignore_ipolicy,
-            Wanted::Many(ops) => ops.iter().any(|op| !op.ignore_ipolicy),
-            Wanted::Away(evacuation) => !evacuation.ignore_ratios,
-            Wanted::Other(_) => false,
+        let applies = match &self.kind {
+            RequestKind::Allocate(op) => !op.ignore_ipolicy,
+            RequestKind::MultiAllocate(ops) => ops.iter().any(|op| !op.ignore_ipolicy),
+            RequestKind::Evacuate(evacuation) => !evacuation.ignore_ratios,
+            RequestKind::Relocate(_) => false,
         };
         if applies {
             Defaults { cluster: self.cluster, group }.policy()
@@ -228,18 +233,18 @@ impl Choice<'_> {
     }
 
     /// The candidate nodes for one of several new instances.
-    fn fit_for(&self, op: &InstanceCreate) -> Vec<String> {
-        let candidates: BTreeSet<&str> = self.fit.iter().map(String::as_str).collect();
-        let nodes = eligible(op, self.state).unwrap_or_default();
+    fn candidates_for(&self, op: &InstanceCreate) -> Vec<String> {
+        let candidates: BTreeSet<&str> = self.candidates.iter().map(String::as_str).collect();
+        let nodes = eligible_nodes(op, self.state).unwrap_or_default();
         let names = nodes.into_iter().map(|node| node.name.as_str());
         names.filter(|name| candidates.contains(name)).map(str::to_owned).collect()
     }
 
     /// The groups with only one allocable node. No other node could take over its instances, so
     /// N+1 checks are pointless there.
-    fn lone_groups(&self) -> Vec<GroupIdx> {
+    fn single_node_groups(&self) -> Vec<GroupIdx> {
         let mut sizes = BTreeMap::<GroupUuid, usize>::new();
-        for node in takers(self.state) {
+        for node in allocable_nodes(self.state) {
             *sizes.entry(node.group).or_default() += 1;
         }
         let has_one_node = |group: &GroupUuid| sizes.get(group) == Some(&1);
@@ -252,19 +257,19 @@ impl Choice<'_> {
 
     /// The JSON input for an external allocator.
     pub(crate) fn input(&self) -> String {
-        request::document(self).to_string()
+        request::build_input(self).to_string()
     }
 
     /// The allocator's raw response, even if it reports a failure.
     pub(crate) fn output(&self) -> Result<String, Fault> {
         match self.allocator {
-            BUILT_IN => Ok(serde_json::json!(self.run_here()?).to_string()),
-            _ => self.answer().map(str::to_owned),
+            BUILT_IN => Ok(serde_json::json!(self.run_built_in()?).to_string()),
+            _ => self.external_response().map(str::to_owned),
         }
     }
 
     /// The query that runs the external allocator on the master.
-    fn question(&self) -> Option<(NodeUuid, FactQuery)> {
+    fn query(&self) -> Option<(NodeUuid, FactQuery)> {
         let query = FactQuery::Allocator {
             program: self.allocator.to_owned(),
             options: program_options(self.cluster),
@@ -274,16 +279,16 @@ impl Choice<'_> {
     }
 
     /// Returns the selected nodes, primary first.
-    pub(crate) fn choose(&self) -> Result<Vec<NodeName>, Fault> {
-        let n_required = if let Wanted::New(op) = self.wanted { n_nodes(op) } else { 1 };
+    pub(crate) fn select_nodes(&self) -> Result<Vec<NodeName>, Fault> {
+        let n_required = if let RequestKind::Allocate(op) = self.kind { n_nodes(op) } else { 1 };
         let selected = match self.allocator {
-            BUILT_IN => self.choose_here()?,
-            _ => answer::read(self.allocator, self.answer()?, n_required)?,
+            BUILT_IN => self.select_built_in()?,
+            _ => answer::parse_nodes(self.allocator, self.external_response()?, n_required)?,
         };
-        selected.iter().map(|name| self.known(name)).collect()
+        selected.iter().map(|name| self.resolve_node(name)).collect()
     }
 
-    fn known(&self, name: &str) -> Result<NodeName, Fault> {
+    fn resolve_node(&self, name: &str) -> Result<NodeName, Fault> {
         let node = NodeName::new(name).ok().and_then(|name| self.state.node_by_name(&name));
         node.map(|node| node.name.clone()).ok_or_else(|| {
             let text = format!(
@@ -295,7 +300,7 @@ impl Choice<'_> {
     }
 
     /// The job log line that reports the selection, in Ganeti's wording.
-    pub(crate) fn says(&self, instance: &InstanceName, selected: &[NodeName]) -> String {
+    pub(crate) fn log_line(&self, instance: &InstanceName, selected: &[NodeName]) -> String {
         let nodes: Vec<&str> = selected.iter().map(NodeName::as_str).collect();
         format!(
             " - INFO: Selected nodes for instance {instance} via iallocator {}: {}",
@@ -304,7 +309,7 @@ impl Choice<'_> {
         )
     }
 
-    fn answer(&self) -> Result<&str, Fault> {
+    fn external_response(&self) -> Result<&str, Fault> {
         let mut answers = self.facts.answers.iter();
         let found = answers.find(|(_, query, _)| matches!(query, FactQuery::Allocator { .. }));
         let reason = match found.map(|(_, _, fact)| fact) {
@@ -317,22 +322,22 @@ impl Choice<'_> {
         Err(Fault::new(FaultCode::EnvironmentError, text))
     }
 
-    fn choose_here(&self) -> Result<Vec<String>, Fault> {
-        let answer = self.run_here()?;
+    fn select_built_in(&self) -> Result<Vec<String>, Fault> {
+        let answer = self.run_built_in()?;
         match answer.result {
             Answered::Nodes(names) if answer.success => Ok(names),
-            _ => Err(answer::refusal(BUILT_IN, &answer.info)),
+            _ => Err(answer::allocation_error(BUILT_IN, &answer.info)),
         }
     }
 
-    fn run_here(&self) -> Result<Answer, Fault> {
+    fn run_built_in(&self) -> Result<Answer, Fault> {
         let policy = |group: Option<&NodeGroup>| self.policy(group);
         let info_of = |node| self.facts.answer(node, &TypedQuery::node());
         let mut description = describe(self.cluster, self.state, &info_of, &policy);
-        let request = self.request(&mut description)?;
+        let request = self.built_in_request(&mut description)?;
         let n_online = description.nodes.iter().filter(|node| !node.is_offline).count();
-        let options = options(self.cluster, n_online > 1)?;
-        let options = AllocateOptions { unchecked_groups: self.lone_groups(), ..options };
+        let options = built_in_options(self.cluster, n_online > 1)?;
+        let options = AllocateOptions { unchecked_groups: self.single_node_groups(), ..options };
         let mut prepared =
             Prepared::new(description, &Preparation::default()).map_err(|error| {
                 Fault::from_error(FaultCode::InternalError, "describe the cluster", &error)
@@ -341,12 +346,12 @@ impl Choice<'_> {
         Ok(run(&mut prepared, &mut layout, &request, &options))
     }
 
-    fn described(&self, op: &InstanceCreate, candidates: Vec<String>) -> NewInstance {
+    fn describe_instance(&self, op: &InstanceCreate, candidates: Vec<String>) -> NewInstance {
         let InstanceCreate { instance_name, beparams, disk_template, tags, .. } = op;
         let disks = op.disks.iter().filter(|disk| !disk.is_firmware());
         let sizes = disks.map(|disk| (disk.size, disk.spindles));
         NewInstance {
-            instance: new_instance(
+            instance: describe_new_instance(
                 self.cluster,
                 instance_name,
                 beparams,
@@ -360,25 +365,26 @@ impl Choice<'_> {
         }
     }
 
-    fn request(&self, description: &mut Description) -> Result<Request, Fault> {
-        match &self.wanted {
-            Wanted::New(op) => {
-                Ok(Request::Allocate(Box::new(self.described(op, self.fit.clone()))))
+    fn built_in_request(&self, description: &mut Description) -> Result<Request, Fault> {
+        match &self.kind {
+            RequestKind::Allocate(op) => {
+                Ok(Request::Allocate(Box::new(self.describe_instance(op, self.candidates.clone()))))
             }
-            Wanted::Many(ops) => {
-                let instances = ops.iter().map(|op| self.described(op, self.fit_for(op)));
+            RequestKind::MultiAllocate(ops) => {
+                let instances =
+                    ops.iter().map(|op| self.describe_instance(op, self.candidates_for(op)));
                 Ok(Request::MultiAllocate(instances.collect()))
             }
-            Wanted::Away(evacuation) => many::request(evacuation, description),
-            Wanted::Other(instance) => {
-                let idx = position(description, instance)?;
+            RequestKind::Evacuate(evacuation) => many::evacuation_request(evacuation, description),
+            RequestKind::Relocate(instance) => {
+                let idx = instance_index(description, instance)?;
                 let described = description.instance(idx);
                 let primary = described.primary;
                 let from = described.secondary.unwrap_or(described.primary);
                 // A relocation request can exclude nodes only by marking them offline.
                 for (index, node) in description.nodes.iter_mut().enumerate() {
                     let is_current = [primary, from].contains(&NodeIdx::of(index));
-                    node.is_offline |= !is_current && !self.fit.contains(&node.name);
+                    node.is_offline |= !is_current && !self.candidates.contains(&node.name);
                 }
                 Ok(Request::Relocate { instance: idx, n_nodes: 1, from: vec![from] })
             }
@@ -387,7 +393,7 @@ impl Choice<'_> {
 }
 
 /// Finds an instance in a description, whose instances are sorted by name.
-fn position(description: &Description, instance: &Instance) -> Result<InstanceIdx, Fault> {
+fn instance_index(description: &Description, instance: &Instance) -> Result<InstanceIdx, Fault> {
     let name = instance.name.as_str();
     let found = description.instances.binary_search_by(|entry| entry.name.as_str().cmp(name));
     found.map(InstanceIdx::of).map_err(|_| {
@@ -407,9 +413,9 @@ fn program_options(cluster: &Cluster) -> Vec<String> {
 }
 
 /// The built-in allocator's options. The cluster's parameters apply only if it is the default.
-fn options(cluster: &Cluster, capacity_checks: bool) -> Result<AllocateOptions, Fault> {
+fn built_in_options(cluster: &Cluster, capacity_checks: bool) -> Result<AllocateOptions, Fault> {
     let mut options = AllocateOptions { capacity_checks, ..AllocateOptions::default() };
-    let is_default = allocator(None, cluster) == BUILT_IN;
+    let is_default = effective_allocator(None, cluster) == BUILT_IN;
     let set = cluster.settings.default_iallocator_params.iter().filter(|_| is_default);
     for (name, value) in set {
         let is_on = value != OFF;

@@ -14,14 +14,14 @@ use gantry_model::units::MiB;
 use serde_json::{Map, Value, json};
 
 use super::description::is_up;
-use super::{Choice, Leaving, Wanted, n_nodes, takes_instances};
+use super::{AllocationRequest, Evacuation, RequestKind, is_allocable, n_nodes};
 
 /// The version of the protocol.
 const VERSION: u32 = 2;
 
 /// Builds the whole input: the cluster description and the request.
-pub(super) fn document(request: &Choice<'_>) -> Value {
-    let Choice { cluster, state, .. } = request;
+pub(super) fn build_input(request: &AllocationRequest<'_>) -> Value {
+    let AllocationRequest { cluster, state, .. } = request;
     let groups = state.groups.values().map(|group| {
         let described = json!({
             "name": group.name,
@@ -32,10 +32,10 @@ pub(super) fn document(request: &Choice<'_>) -> Value {
         });
         (group.uuid.to_string(), described)
     });
-    let describer = Promised::new(request);
-    let nodes = state.nodes.values().map(|node| (node.name.to_string(), describer.node(node)));
+    let describer = NodeDescriber::new(request);
+    let nodes = state.nodes.values().map(|node| (node.name.to_string(), describer.describe(node)));
     let instances = state.instances.values();
-    let instances = instances.map(|entry| (entry.name.to_string(), instance(request, entry)));
+    let instances = instances.map(|entry| (entry.name.to_string(), instance_json(request, entry)));
     let kinds = cluster.enabled_hypervisors.iter().map(|kind| kind.as_str());
     json!({
         "version": VERSION,
@@ -46,37 +46,40 @@ pub(super) fn document(request: &Choice<'_>) -> Value {
         "nodegroups": groups.collect::<Map<_, _>>(),
         "nodes": nodes.collect::<Map<_, _>>(),
         "instances": instances.collect::<Map<_, _>>(),
-        "request": wanted(request),
+        "request": request_json(request),
     })
 }
 
 /// Describes nodes, including the memory that is committed to their instances.
-struct Promised<'a> {
-    choice: &'a Choice<'a>,
+struct NodeDescriber<'a> {
+    request: &'a AllocationRequest<'a>,
     /// The memory committed to instances whose admin state is up.
-    up: MemoryReservations,
+    committed: MemoryReservations,
     /// The total `maxmem` of each node's primary instances.
-    all_mib: BTreeMap<NodeUuid, u64>,
+    maxmem_mib: BTreeMap<NodeUuid, u64>,
 }
 
-impl<'a> Promised<'a> {
-    fn new(choice: &'a Choice<'a>) -> Self {
-        let Choice { cluster, state, .. } = choice;
-        let mut all_mib = BTreeMap::new();
+impl<'a> NodeDescriber<'a> {
+    fn new(request: &'a AllocationRequest<'a>) -> Self {
+        let AllocationRequest { cluster, state, .. } = request;
+        let mut maxmem_mib = BTreeMap::new();
         for instance in state.instances.values() {
-            let memory = instance.beparams.over(&cluster.beparams).maxmem;
-            *all_mib.entry(instance.primary).or_default() += u64::from(memory);
+            let memory = instance.beparams.apply_to(&cluster.beparams).maxmem;
+            *maxmem_mib.entry(instance.primary).or_default() += u64::from(memory);
         }
-        Self { choice, up: MemoryReservations::new(state), all_mib }
+        Self { request, committed: MemoryReservations::new(state), maxmem_mib }
     }
 
-    fn node(&self, node: &Node) -> Value {
-        let Choice { cluster, facts, state, .. } = self.choice;
+    fn describe(&self, node: &Node) -> Value {
+        let AllocationRequest { cluster, facts, state, .. } = self.request;
         // A relocation request can exclude a node only by marking it offline.
-        let is_excluded = match self.choice.wanted {
-            Wanted::New(_) | Wanted::Many(_) | Wanted::Away(_) => false,
-            Wanted::Other(instance) => {
-                let is_candidate = self.choice.fit.iter().any(|name| name == node.name.as_str());
+        let is_excluded = match self.request.kind {
+            RequestKind::Allocate(_) | RequestKind::MultiAllocate(_) | RequestKind::Evacuate(_) => {
+                false
+            }
+            RequestKind::Relocate(instance) => {
+                let is_candidate =
+                    self.request.candidates.iter().any(|name| name == node.name.as_str());
                 instance.nodes().all(|current| current != node.uuid) && !is_candidate
             }
         };
@@ -105,7 +108,7 @@ impl<'a> Promised<'a> {
             let measured = [
                 ("total_memory", json!(info.memory_total.0)),
                 ("reserved_memory", json!(info.memory_node.0)),
-                ("free_memory", json!(self.up.free(node.uuid, info))),
+                ("free_memory", json!(self.committed.free(node.uuid, info))),
                 ("total_disk", json!(pool.map_or(0, |pool| pool.total.0))),
                 ("free_disk", json!(pool.map_or(0, |pool| pool.free.0))),
                 ("total_spindles", json!(spindles.unwrap_or_default().total)),
@@ -113,8 +116,8 @@ impl<'a> Promised<'a> {
                 ("total_cpus", json!(info.cpus)),
                 // Unlike Ganeti, whose allocators count all of them as used by the node itself.
                 ("reserved_cpus", json!(0)),
-                ("i_pri_memory", json!(self.all_mib.get(&node.uuid).unwrap_or(&0))),
-                ("i_pri_up_memory", json!(self.up.total(node.uuid))),
+                ("i_pri_memory", json!(self.maxmem_mib.get(&node.uuid).unwrap_or(&0))),
+                ("i_pri_up_memory", json!(self.committed.total(node.uuid))),
             ];
             described.extend(measured.map(|(key, value)| (key.to_owned(), value)));
         }
@@ -122,13 +125,13 @@ impl<'a> Promised<'a> {
     }
 }
 
-fn instance(request: &Choice<'_>, instance: &Instance) -> Value {
-    let Choice { cluster, state, .. } = request;
-    let beparams = instance.beparams.over(&cluster.beparams);
+fn instance_json(request: &AllocationRequest<'_>, instance: &Instance) -> Value {
+    let AllocationRequest { cluster, state, .. } = request;
+    let beparams = instance.beparams.apply_to(&cluster.beparams);
     let defaults = state.defaults_on(instance.primary).unwrap_or(Defaults::for_cluster(cluster));
     let nics = instance.nics.iter().map(|interface| {
         let ip = interface.ip.map(|ip| ip.to_string());
-        nic(Some(&interface.mac), ip, interface.network, &defaults.nic_parameters(interface))
+        nic_json(Some(&interface.mac), ip, interface.network, &defaults.nic_parameters(interface))
     });
     let disks = instance.disks.iter().map(|disk| (disk.size, disk.mode, disk.location.spindles()));
     json!({
@@ -140,7 +143,7 @@ fn instance(request: &Choice<'_>, instance: &Instance) -> Value {
         "os": instance.os,
         "nodes": instance.nodes().map(|node| state.name_of_node(node)).collect::<Vec<_>>(),
         "nics": nics.collect::<Vec<_>>(),
-        "disks": sized(disks.clone(), instance.disk_template),
+        "disks": disks_json(disks.clone(), instance.disk_template),
         "disk_space_total": disks.map(|(size, ..)| size.0).sum::<u64>(),
         "disk_template": instance.disk_template.ganeti_name(),
         "disks_active": is_up(instance),
@@ -148,7 +151,7 @@ fn instance(request: &Choice<'_>, instance: &Instance) -> Value {
     })
 }
 
-fn sized(
+fn disks_json(
     disks: impl Iterator<Item = (MiB, DiskMode, Option<u32>)>,
     template: DiskTemplate,
 ) -> Vec<Value> {
@@ -163,7 +166,7 @@ fn sized(
     disks.map(disk).collect()
 }
 
-fn nic(
+fn nic_json(
     mac: Option<&str>,
     ip: Option<String>,
     network: Option<NetworkUuid>,
@@ -184,15 +187,17 @@ fn nic(
     nic
 }
 
-fn wanted(request: &Choice<'_>) -> Value {
-    match &request.wanted {
-        Wanted::New(op) => new(request, op, &request.fit),
-        Wanted::Many(ops) => {
-            let instances: Vec<Value> =
-                ops.iter().map(|op| new(request, op, &request.fit_for(op))).collect();
+fn request_json(request: &AllocationRequest<'_>) -> Value {
+    match &request.kind {
+        RequestKind::Allocate(op) => allocate_json(request, op, &request.candidates),
+        RequestKind::MultiAllocate(ops) => {
+            let instances: Vec<Value> = ops
+                .iter()
+                .map(|op| allocate_json(request, op, &request.candidates_for(op)))
+                .collect();
             json!({ "type": "multi-allocate", "instances": instances })
         }
-        Wanted::Away(Leaving { instances, mode, groups, .. }) => {
+        RequestKind::Evacuate(Evacuation { instances, mode, groups, .. }) => {
             let names: Vec<_> = instances.iter().map(|instance| &instance.name).collect();
             match groups {
                 Some(groups) => {
@@ -203,7 +208,7 @@ fn wanted(request: &Choice<'_>) -> Value {
                 }),
             }
         }
-        Wanted::Other(instance) => json!({
+        RequestKind::Relocate(instance) => json!({
             "type": "relocate",
             "name": instance.name,
             "disk_space_total": instance.disks.iter().map(|disk| disk.size.0).sum::<u64>(),
@@ -215,13 +220,17 @@ fn wanted(request: &Choice<'_>) -> Value {
     }
 }
 
-fn new(request: &Choice<'_>, op: &InstanceCreate, candidates: &[String]) -> Value {
-    let Choice { cluster, state, .. } = request;
-    let beparams = op.beparams.over(&cluster.beparams);
+fn allocate_json(
+    request: &AllocationRequest<'_>,
+    op: &InstanceCreate,
+    candidates: &[String],
+) -> Value {
+    let AllocationRequest { cluster, state, .. } = request;
+    let beparams = op.beparams.apply_to(&cluster.beparams);
     let nics = op.nics.iter().map(|interface| {
         let ip = interface.ip.filter(|ip| *ip != IpChoice::None).map(|ip| ip.to_string());
         let network = interface.requested_network().and_then(|name| state.find_network(name).ok());
-        nic(
+        nic_json(
             interface.requested_mac(),
             ip,
             network.map(|network| network.uuid),
@@ -241,13 +250,13 @@ fn new(request: &Choice<'_>, op: &InstanceCreate, candidates: &[String]) -> Valu
         "vcpus": beparams.vcpus,
         "memory": beparams.maxmem,
         "spindle_use": beparams.spindle_use,
-        "disks": sized(disks.clone(), op.disk_template),
+        "disks": disks_json(disks.clone(), op.disk_template),
         "disk_space_total": disks.map(|(size, ..)| size.0).sum::<u64>(),
         "nics": nics.collect::<Vec<_>>(),
         "required_nodes": n_nodes(op),
         "hypervisor": hypervisor.map(HypervisorKind::as_str),
     });
-    let n_allocable = state.nodes.values().filter(|node| takes_instances(node)).count();
+    let n_allocable = state.nodes.values().filter(|node| is_allocable(node)).count();
     if candidates.len() < n_allocable {
         fields["restrict-to-nodes"] = json!(candidates);
     }

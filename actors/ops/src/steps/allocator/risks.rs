@@ -15,14 +15,14 @@ use super::description::describe;
 /// The placement problems of the instances on one node.
 pub(crate) struct Risk {
     /// Whether its instances would not all fit elsewhere in the group if the node failed (N+1).
-    pub(crate) is_indispensable: bool,
+    pub(crate) fails_n_plus_one: bool,
     /// Exclusion tags that several of its instances share.
     pub(crate) shared_tags: Vec<String>,
 }
 
 /// Returns the risks by node name, for the groups that `is_selected` accepts. As in the allocator,
 /// N+1 is not checked in a group with only one allocable node.
-pub(crate) fn risks<'a>(
+pub(crate) fn find_risks<'a>(
     cluster: &Cluster,
     state: &ClusterState,
     info_of: &dyn Fn(NodeUuid) -> Option<&'a NodeInfo>,
@@ -35,13 +35,13 @@ pub(crate) fn risks<'a>(
     let mut by_node = BTreeMap::new();
     for (index, group) in state.groups.values().enumerate().filter(|(_, group)| is_selected(group))
     {
-        let allocable = state.nodes_in(group.uuid).filter(|node| super::takes_instances(node));
+        let allocable = state.nodes_in(group.uuid).filter(|node| super::is_allocable(node));
         let is_single_node = allocable.count() < 2;
         let scope = prepared.nodes_of(GroupIdx::of(index));
         for &node in &scope {
             let tags = prepared.exclusion_tags(&layout, node).into_iter();
             let risk = Risk {
-                is_indispensable: !is_single_node && !can_lose(&prepared, &layout, &scope, node),
+                fails_n_plus_one: !is_single_node && !can_lose(&prepared, &layout, &scope, node),
                 shared_tags: tags.filter(|(_, count)| *count > 1).map(|(tag, _)| tag).collect(),
             };
             by_node.insert(prepared.description.node(node).name.clone(), risk);

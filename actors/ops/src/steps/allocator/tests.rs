@@ -11,27 +11,27 @@ use gantry_placement::request::Asked;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::rig::{Rig, node_id};
-use crate::samples::{create, create_mirrored, failover, somewhere};
+use crate::rig::{Fixture, node_id};
+use crate::samples::{create, create_mirrored, failover, without_nodes};
 
 /// Node 3 has the most free memory and node 1 the least; `web1` is on node 2.
-fn uneven() -> Rig {
-    let mut fixture = Rig::with_running();
+fn with_uneven_memory() -> Fixture {
+    let mut fixture = Fixture::with_running();
     for (number, free) in [(1, 2000), (2, 4000), (3, 5000)] {
         let info =
             NodeInfo { memory_total: MiB(8192), memory_free: MiB(free), ..fixture.info.clone() };
-        fixture.infos.insert(node_id(number), info);
+        fixture.info_overrides.insert(node_id(number), info);
     }
     fixture
 }
 
-fn second(op: InstanceCreate) -> InstanceCreate {
+fn second_instance(op: InstanceCreate) -> InstanceCreate {
     let instance_name = InstanceName::new("web2").expect("valid");
-    InstanceCreate { instance_name, iallocator: Some("ours".into()), ..somewhere(op) }
+    InstanceCreate { instance_name, iallocator: Some("ours".into()), ..without_nodes(op) }
 }
 
 /// The input that the external allocator gets for an opcode.
-fn request(fixture: &Rig, op: impl Into<OpCode>) -> String {
+fn external_input(fixture: &Fixture, op: impl Into<OpCode>) -> String {
     let facts = fixture.facts(&op.into()).expect("they can be named");
     let allocator_input = |(_, query, _): (NodeUuid, FactQuery, Fact)| match query {
         FactQuery::Allocator { request, .. } => Some(request),
@@ -40,7 +40,7 @@ fn request(fixture: &Rig, op: impl Into<OpCode>) -> String {
     facts.answers.into_iter().find_map(allocator_input).expect("a program is asked")
 }
 
-fn document(text: &str) -> Value {
+fn parse_json(text: &str) -> Value {
     serde_json::from_str(text).expect("a document")
 }
 
@@ -48,16 +48,17 @@ fn document(text: &str) -> Value {
 #[test]
 fn hail_compatible_allocator_selects_the_same_nodes_as_the_built_in_one() {
     for op in [create(), create_mirrored()] {
-        let mut fixture = uneven();
-        let Asked { description, request } =
-            gantry_placement::request::read(request(&fixture, second(op.clone())).as_bytes())
-                .expect("it is of the protocol");
+        let mut fixture = with_uneven_memory();
+        let Asked { description, request } = gantry_placement::request::read(
+            external_input(&fixture, second_instance(op.clone())).as_bytes(),
+        )
+        .expect("it is of the protocol");
         let mut prepared =
             Prepared::new(description, &Preparation::default()).expect("it makes sense");
         let mut layout = Layout::reported(&prepared, Rules::default());
         let answer = run(&mut prepared, &mut layout, &request, &AllocateOptions::default());
         let Answered::Nodes(theirs) = answer.result else { panic!("{answer:?}") };
-        let ours = InstanceCreate { iallocator: None, ..second(op) };
+        let ours = InstanceCreate { iallocator: None, ..second_instance(op) };
         let name = ours.instance_name.clone();
         fixture.run(ours);
         let placed = fixture.state.instance_by_name(&name).expect("it was made");
@@ -70,8 +71,8 @@ fn hail_compatible_allocator_selects_the_same_nodes_as_the_built_in_one() {
 // covers: X152 X153
 #[test]
 fn node_is_described_with_its_resources_and_committed_memory() {
-    let mut fixture = uneven();
-    let document = document(&request(&fixture, second(create())));
+    let mut fixture = with_uneven_memory();
+    let document = parse_json(&external_input(&fixture, second_instance(create())));
     let instance = fixture.instance().clone();
     let cluster = fixture.state.cluster.clone().expect("there is one");
     let memory = instance.beparams.over(&cluster.beparams).maxmem;
@@ -89,21 +90,21 @@ fn node_is_described_with_its_resources_and_committed_memory() {
     let group = node["group"].as_str().expect("an id");
     assert_eq!(document["nodegroups"][group]["name"], "default");
     assert_eq!(node["ndparams"]["spindle_count"], 1);
-    fixture.mark(AdminState::Down);
-    let down = self::document(&request(&fixture, second(create())));
+    fixture.set_admin_state(AdminState::Down);
+    let down = self::parse_json(&external_input(&fixture, second_instance(create())));
     assert_eq!(down["nodes"]["node2"]["i_pri_memory"], memory);
     assert_eq!(down["nodes"]["node2"]["i_pri_up_memory"], 0);
 }
 
 #[test]
 fn node_without_resource_data_is_described_as_offline() {
-    let mut fixture = uneven();
+    let mut fixture = with_uneven_memory();
     fixture.change_node(3, |node| node.offline = true);
-    let offline = document(&request(&fixture, second(create())));
+    let offline = parse_json(&external_input(&fixture, second_instance(create())));
     assert_eq!(offline["nodes"]["node3"]["offline"], true);
     assert_eq!(offline["nodes"]["node3"]["total_memory"], Value::Null);
     fixture.change_node(3, |node| node.drained = true);
-    let drained = document(&request(&fixture, second(create())));
+    let drained = parse_json(&external_input(&fixture, second_instance(create())));
     assert_eq!(drained["nodes"]["node3"]["drained"], true);
     assert_eq!(drained["nodes"]["node3"]["free_memory"], 5000);
 }
@@ -111,8 +112,8 @@ fn node_without_resource_data_is_described_as_offline() {
 // covers: X154 X163
 #[test]
 fn an_instance_is_described_with_its_disks_and_nodes() {
-    let fixture = uneven();
-    let document = document(&request(&fixture, second(create())));
+    let fixture = with_uneven_memory();
+    let document = parse_json(&external_input(&fixture, second_instance(create())));
     let web1 = &document["instances"]["web1"];
     let sizes: Vec<u64> = fixture.instance().disks.iter().map(|disk| disk.size.0).collect();
     assert_eq!(web1["nodes"], json!(["node2"]));
@@ -126,20 +127,20 @@ fn an_instance_is_described_with_its_disks_and_nodes() {
 // covers: X155
 #[test]
 fn request_is_restricted_to_candidate_nodes() {
-    let mut fixture = uneven();
-    let unrestricted = document(&request(&fixture, second(create())));
+    let mut fixture = with_uneven_memory();
+    let unrestricted = parse_json(&external_input(&fixture, second_instance(create())));
     assert_eq!(unrestricted["request"]["restrict-to-nodes"], Value::Null);
     assert_eq!(unrestricted["request"]["required_nodes"], 1);
     assert_eq!(unrestricted["request"]["disk_space_total"], 1024 + 512);
-    fixture.no_image_at = Some(node_id(1));
-    let restricted = document(&request(&fixture, second(create())));
+    fixture.node_without_images = Some(node_id(1));
+    let restricted = parse_json(&external_input(&fixture, second_instance(create())));
     assert_eq!(restricted["request"]["restrict-to-nodes"], json!(["node2", "node3"]));
 }
 
 // covers: X158
 #[test]
 fn relocation_request_names_the_node_to_leave() {
-    let mut fixture = Rig::new();
+    let mut fixture = Fixture::new();
     let diskless = InstanceCreate {
         disk_template: DiskTemplate::Diskless,
         disks: Vec::new(),
@@ -150,7 +151,7 @@ fn relocation_request_names_the_node_to_leave() {
     fixture.run(diskless);
     let op =
         gantry_model::opcodes::InstanceFailover { iallocator: Some("ours".into()), ..failover() };
-    let request = &document(&request(&fixture, op))["request"];
+    let request = &parse_json(&external_input(&fixture, op))["request"];
     let expected = json!({
         "type": "relocate",
         "name": "web1",

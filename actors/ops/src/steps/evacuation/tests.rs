@@ -4,7 +4,7 @@ use gantry_model::errors::FaultCode;
 use gantry_model::opcodes::OpCode;
 use serde_json::json;
 
-use crate::rig::{Rig, node_id};
+use crate::rig::{Fixture, node_id};
 use crate::samples::model::{batch, op, with_movable, with_rack};
 use crate::samples::{shutdown, with_mirrored};
 
@@ -13,7 +13,7 @@ fn evacuate(mode: &str) -> OpCode {
 }
 
 /// Runs an opcode and the jobs that it submits, and returns their kinds.
-fn run_all(fixture: &mut Rig, op: OpCode) -> Vec<&'static str> {
+fn run_all(fixture: &mut Fixture, op: OpCode) -> Vec<&'static str> {
     fixture.run(op);
     let jobs: Vec<OpCode> =
         fixture.state.jobs.values().map(|job| job.ops[0].input.op.clone()).collect();
@@ -31,7 +31,7 @@ fn a_guest_is_migrated_unless_it_is_stopped_or_its_node_is_offline() {
     let mut dead = with_movable();
     stopped.run(shutdown());
     dead.nodes.lose_power(node_id(2));
-    dead.silent.insert(node_id(2));
+    dead.unreachable.insert(node_id(2));
     dead.change_node(2, |node| node.offline = true);
     let cases = [
         (with_movable(), "MIGRATE"),
@@ -51,7 +51,7 @@ fn a_guest_is_migrated_unless_it_is_stopped_or_its_node_is_offline() {
 // covers: O30
 #[test]
 fn nothing_moves_if_one_instance_cannot_be_evacuated() {
-    let text = Rig::with_running().refusal(evacuate("all")).1;
+    let text = Fixture::with_running().check_error(evacuate("all")).1;
     assert!(text.contains("web1 (its disks exist only on its node)"), "{text}");
 }
 
@@ -73,7 +73,7 @@ fn secondary_replicas_leave_a_node_too() {
 #[test]
 fn an_instance_leaves_its_group() {
     let change = op("INSTANCE_CHANGE_GROUP", json!({ "instance_name": "web1" }));
-    assert_eq!(with_movable().refusal(change.clone()).1, "There are no possible target groups");
+    assert_eq!(with_movable().check_error(change.clone()).1, "There are no possible target groups");
     for op in [change, op("GROUP_EVACUATE", json!({ "group_name": "default" }))] {
         let mut fixture = with_rack(with_movable());
         run_all(&mut fixture, op);
@@ -84,6 +84,6 @@ fn an_instance_leaves_its_group() {
 // covers: O32
 #[test]
 fn a_batch_that_does_not_fit_is_refused_as_a_whole() {
-    let (code, text) = Rig::new().refusal(batch(&["a", "b", "c", "d"], 1_500));
+    let (code, text) = Fixture::new().check_error(batch(&["a", "b", "c", "d"], 1_500));
     assert_eq!(code, FaultCode::InsufficientResources, "{text}");
 }

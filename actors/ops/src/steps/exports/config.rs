@@ -26,7 +26,7 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use crate::steps::{firmware, guest};
-use crate::{some_names, wrong_input};
+use crate::{format_names, wrong_input};
 
 fn or_none(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "None".to_owned(), |value| value.to_string())
@@ -34,13 +34,13 @@ fn or_none(value: Option<impl ToString>) -> String {
 
 /// What to export. The fields mean the same as in `OP_BACKUP_EXPORT`.
 #[derive(Clone, Copy)]
-pub(crate) struct Contents {
+pub(crate) struct ExportOptions {
     pub(crate) raw: bool,
     pub(crate) include_private: bool,
 }
 
-pub(crate) fn of_instance(
-    contents: Contents,
+pub(crate) fn build_config(
+    contents: ExportOptions,
     state: &ClusterState,
     instance: &Instance,
     now: Timestamp,
@@ -55,7 +55,7 @@ pub(crate) fn of_instance(
     config.set(EXPORT, OS, RAW_OS);
     let is_raw = contents.raw || instance.os.is_empty() || image_of(&instance.os).is_some();
     config.set(EXPORT, if is_raw { OS_LABEL_KEY } else { OS }, &instance.os);
-    let beparams = instance.beparams.over(&cluster.beparams);
+    let beparams = instance.beparams.apply_to(&cluster.beparams);
     config.set(INSTANCE, "name", &instance.name);
     config.set(INSTANCE, "disk_template", instance.disk_template.rules().ganeti_name);
     config.set(INSTANCE, "hypervisor", instance.hypervisor());
@@ -137,7 +137,7 @@ fn add_devices(
 }
 
 /// An import opcode that was completed with the values of an export.
-pub(crate) struct Filled {
+pub(crate) struct CompletedImport {
     /// `os_type` is only set if the OS is an image or its scripts restore the disks.
     pub(crate) op: InstanceCreate,
     pub(crate) os: String,
@@ -147,33 +147,34 @@ pub(crate) struct Filled {
     pub(crate) warnings: Vec<String>,
 }
 
-fn invalid(key: &str, value: &str) -> Fault {
+fn invalid_value(key: &str, value: &str) -> Fault {
     let problem =
         if value.is_empty() { "is missing".to_owned() } else { format!("cannot be {value:?}") };
     wrong_input(format!("config.ini of the export: {key} {problem}"))
 }
 
 /// Parses a value of the `instance` section like a string field of an opcode.
-pub(super) fn read<T: DeserializeOwned>(
+pub(super) fn read_value<T: DeserializeOwned>(
     config: &ExportConfig,
     key: &str,
 ) -> Result<Option<T>, Fault> {
-    let read = |text| T::deserialize(json!(text)).map_err(|_| invalid(key, text));
+    let read = |text| T::deserialize(json!(text)).map_err(|_| invalid_value(key, text));
     config.get(INSTANCE, key).map(read).transpose()
 }
 
 /// Completes an import opcode with the values of an export. Values in the opcode take precedence.
-pub(crate) fn fill(
+pub(crate) fn complete_import(
     requested: &InstanceCreate,
     export: &FoundExport,
     cluster: &Cluster,
-) -> Result<Filled, Fault> {
+) -> Result<CompletedImport, Fault> {
     let config = &export.config;
     let version = config.get(EXPORT, "version").unwrap_or_default();
     if version != "0" {
-        return Err(invalid("version", version));
+        return Err(invalid_value("version", version));
     }
-    let old_name: InstanceName = read(config, "name")?.ok_or_else(|| invalid("name", ""))?;
+    let old_name: InstanceName =
+        read_value(config, "name")?.ok_or_else(|| invalid_value("name", ""))?;
     let mut op = requested.clone();
     let mut warnings = Vec::new();
     let is_raw = config.section(EXPORT).any(|(key, _)| key == OS_LABEL_KEY);
@@ -220,7 +221,7 @@ pub(crate) fn fill(
     let mut dumps = fill_disks(&mut op, export, &mut warnings)?;
     firmware::add_to(&mut op, cluster);
     dumps.resize(op.disks.len(), None);
-    Ok(Filled { op, os, old_name: old_name.to_string(), dumps, warnings })
+    Ok(CompletedImport { op, os, old_name: old_name.to_string(), dumps, warnings })
 }
 
 fn fill_hypervisor(
@@ -229,12 +230,12 @@ fn fill_hypervisor(
     inherited: &gantry_model::params::HypervisorDefaults,
     warnings: &mut Vec<String>,
 ) -> Result<(), Fault> {
-    let exported: Option<HypervisorKind> = read(config, HYPERVISOR)?;
+    let exported: Option<HypervisorKind> = read_value(config, HYPERVISOR)?;
     op.hypervisor = op.hypervisor.or(exported);
     let Some(kind) = exported.filter(|_| exported == op.hypervisor) else { return Ok(()) };
     let mut overrides = HvOverrides::none(kind);
     let mut unknown = Vec::new();
-    let defaults = overrides.over(inherited);
+    let defaults = overrides.apply_to(inherited);
     for section in [HYPERVISOR_DEFAULTS, HYPERVISOR] {
         for (name, text) in config.section(section) {
             if CLUSTER_ONLY.contains(&name.as_str())
@@ -256,9 +257,9 @@ fn fill_hypervisor(
             }
         }
     }
-    op.hvparams.merge_into(&mut overrides).map_err(|error| guest::refused(&error))?;
+    op.hvparams.merge_into(&mut overrides).map_err(|error| guest::param_fault(&error))?;
     op.hvparams = RawHvParams::from(&overrides);
-    warnings.extend(some_names(unknown).map(|names| {
+    warnings.extend(format_names(unknown).map(|names| {
         format!(" - WARNING: Hypervisor {kind} lacks these parameters of the export: {names}")
     }));
     Ok(())
@@ -277,7 +278,7 @@ fn fill_backend(
         let is_default =
             |text: &&str| defaults.iter().any(|default| (default.0, &*default.1) == (name, *text));
         if let Some(text) = exported.filter(|text| !(op.identify_defaults && is_default(text))) {
-            op.beparams.set(name, text).map_err(|_| invalid(name, text))?;
+            op.beparams.set(name, text).map_err(|_| invalid_value(name, text))?;
         }
     }
     Ok(())
@@ -316,11 +317,11 @@ fn fill_nics(
     }
     for index in 0..NICS_MAX {
         let key = |name: &str| format!("nic{index}_{name}");
-        let Some(mac) = read::<String>(config, &key("mac"))? else { break };
+        let Some(mac) = read_value::<String>(config, &key("mac"))? else { break };
 
-        let ip = read(config, &key("ip"))?;
-        let name = read(config, &key("name"))?;
-        let network = read(config, &key("network"))?.map(|name| OrNone(Some(name)));
+        let ip = read_value(config, &key("ip"))?;
+        let name = read_value(config, &key("name"))?;
+        let network = read_value(config, &key("network"))?.map(|name| OrNone(Some(name)));
         let mut nic = NicRequest { mac: Some(mac), ip, name, network, ..NicRequest::default() };
         // Nothing depends on this NIC's address, and the target cluster uses the same range.
         if nic.network.is_some() && nic.is_for_communication() {
@@ -331,25 +332,25 @@ fn fill_nics(
         if nic.network.is_none() {
             let defaults = &cluster.nicparams;
             let keep_defaults = !op.identify_defaults;
-            let mode = read(config, &key("mode"))?;
+            let mode = read_value(config, &key("mode"))?;
             nic.mode =
                 mode.filter(|mode| keep_defaults || *mode != defaults.mode).map(OrDefault::Own);
-            nic.link =
-                read(config, &key("link"))?.filter(|link| keep_defaults || *link != defaults.link);
+            nic.link = read_value(config, &key("link"))?
+                .filter(|link| keep_defaults || *link != defaults.link);
             // An empty VLAN must be kept if the cluster's default is not empty.
-            let vlan: String = read(config, &key("vlan"))?.unwrap_or_default();
+            let vlan: String = read_value(config, &key("vlan"))?.unwrap_or_default();
             nic.vlan = Some(vlan)
                 .filter(|vlan| (keep_defaults && !vlan.is_empty()) || *vlan != defaults.vlan);
         }
         match op.nics.get_mut(index) {
-            Some(requested) => *requested = changed_nic(nic, requested.clone(), is_same_name),
+            Some(requested) => *requested = merge_nic(nic, requested.clone(), is_same_name),
             None => op.nics.push(nic),
         }
     }
     Ok(())
 }
 
-fn changed_nic(mut exported: NicRequest, requested: NicRequest, is_same_name: bool) -> NicRequest {
+fn merge_nic(mut exported: NicRequest, requested: NicRequest, is_same_name: bool) -> NicRequest {
     let is_other_network = requested.network != exported.network;
     let leaves_network = exported.network.is_some() && is_other_network;
     if requested.requested_network().is_some() && is_other_network {
@@ -375,32 +376,36 @@ fn changed_nic(mut exported: NicRequest, requested: NicRequest, is_same_name: bo
 }
 
 /// A disk of an export.
-struct Exported {
+struct ExportedDisk {
     disk: DiskRequest,
     file: String,
     /// The length of the file when it was written. Ganeti does not record it.
     bytes: Option<u64>,
 }
 
-fn number(config: &ExportConfig, key: &str) -> Result<Option<u64>, Fault> {
-    config.get(INSTANCE, key).map(|text| text.parse().map_err(|_| invalid(key, text))).transpose()
+fn read_number(config: &ExportConfig, key: &str) -> Result<Option<u64>, Fault> {
+    config
+        .get(INSTANCE, key)
+        .map(|text| text.parse().map_err(|_| invalid_value(key, text)))
+        .transpose()
 }
 
-fn exported_disks(config: &ExportConfig) -> Result<Vec<Exported>, Fault> {
-    let required = |key: &str| number(config, key)?.ok_or_else(|| invalid(key, ""));
+fn exported_disks(config: &ExportConfig) -> Result<Vec<ExportedDisk>, Fault> {
+    let required = |key: &str| read_number(config, key)?.ok_or_else(|| invalid_value(key, ""));
     let exported = |index| {
         let key = |name: &str| format!("disk{index}_{name}");
         let size = MiB(required(&key("size"))?);
-        let name = read(config, &key("name"))?;
-        let mode = read::<DiskMode>(config, &key("mode"))?.unwrap_or_default();
-        Ok(Exported {
+        let name = read_value(config, &key("name"))?;
+        let mode = read_value::<DiskMode>(config, &key("mode"))?.unwrap_or_default();
+        Ok(ExportedDisk {
             disk: DiskRequest { size, mode, name, ..DiskRequest::default() },
-            file: read(config, &key("dump"))?.ok_or_else(|| invalid(&key("dump"), ""))?,
-            bytes: number(config, &key("dump_bytes"))?,
+            file: read_value(config, &key("dump"))?
+                .ok_or_else(|| invalid_value(&key("dump"), ""))?,
+            bytes: read_number(config, &key("dump_bytes"))?,
         })
     };
     match required("disk_count")? {
-        count if count > DISKS_MAX.into() => Err(invalid("disk_count", &count.to_string())),
+        count if count > DISKS_MAX.into() => Err(invalid_value("disk_count", &count.to_string())),
         count => (0..count).map(exported).collect(),
     }
 }
@@ -419,7 +424,7 @@ enum DumpError {
 /// Checks that a dump is complete and fits the disk. For a file-level dump, only the OS script
 /// knows whether it fits.
 fn check_dump(
-    old: &Exported,
+    old: &ExportedDisk,
     new: &DiskRequest,
     is_raw: bool,
     export: &FoundExport,
@@ -464,7 +469,7 @@ fn fill_disks(
     }
     let mut dumps = Vec::new();
     for (index, disk) in op.disks.iter().enumerate() {
-        let fits = |old: &Exported| {
+        let fits = |old: &ExportedDisk| {
             if disk.is_firmware() { old.disk.name == disk.name } else { !old.disk.is_firmware() }
         };
         let old = exported.iter().position(fits).map(|position| exported.remove(position));

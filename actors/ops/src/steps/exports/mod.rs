@@ -10,7 +10,7 @@ use crate::steps::guest;
 use crate::wrong_input;
 
 /// The deflate level that Ganeti's compression tool of this name uses.
-pub(crate) fn compression(tool: &String, state: &ClusterState) -> Result<u8, Fault> {
+pub(crate) fn compression_level(tool: &String, state: &ClusterState) -> Result<u8, Fault> {
     let allowed = &guest::cluster(state)?.settings.compression_tools;
     let problem = match tool.as_str() {
         "none" => return Ok(0),

@@ -12,7 +12,7 @@ use gantry_model::errors::Fault;
 use gantry_model::opcodes::{InstanceCreate, IpChoice, NicRequest};
 use gantry_model::params::{CLUSTER_ONLY, DiskType, HvOverrides, HypervisorKind};
 
-use super::config::read;
+use super::config::read_value;
 use crate::steps::os_parameters::OS_IMAGE;
 use crate::wrong_input;
 
@@ -66,7 +66,7 @@ pub fn harmless_private(config: &ExportConfig) -> Vec<String> {
     config.private.names().filter(is_harmless).map(str::to_owned).collect()
 }
 
-fn stays_in_guest(name: &str, value: &str) -> bool {
+fn affects_only_guest(name: &str, value: &str) -> bool {
     // A passthrough disk lets the guest send commands to a device of the node.
     let is_passthrough = DiskType::from_name(value).is_some_and(DiskType::is_passthrough);
     GUEST_TEXTS.contains(&name)
@@ -87,7 +87,7 @@ pub(super) fn confine(
 ) -> Result<ExportConfig, Fault> {
     let mut config = export.config.clone();
     let mut options = Vec::new();
-    let kind: Option<HypervisorKind> = read(&config, HYPERVISOR)?;
+    let kind: Option<HypervisorKind> = read_value(&config, HYPERVISOR)?;
     if let Some(kind) = kind.filter(|kind| op.hypervisor.is_none_or(|requested| requested == *kind))
     {
         let values = confine_hypervisor(&mut config, op, cluster, kind, os);
@@ -142,7 +142,7 @@ fn confine_hypervisor(
     kind: HypervisorKind,
     os: &str,
 ) -> Vec<String> {
-    let inherited = HvOverrides::none(kind).over(&cluster.hypervisor_defaults(os));
+    let inherited = HvOverrides::none(kind).apply_to(&cluster.hypervisor_defaults(os));
     let mut to_confirm = Vec::new();
     for section in [HYPERVISOR_DEFAULTS, HYPERVISOR] {
         let Some(values) = config.sections.get_mut(section) else { continue };
@@ -151,7 +151,7 @@ fn confine_hypervisor(
             let Some(spec) = kind.specs().iter().find(|spec| spec.name == name) else {
                 return true;
             };
-            if stays_in_guest(name, value)
+            if affects_only_guest(name, value)
                 || inherited.get(name).is_some_and(|default| default.to_text() == *value)
             {
                 return true;
@@ -162,7 +162,7 @@ fn confine_hypervisor(
                 || GANETI_DEFAULTS.contains(&(name, value))
                 || CLUSTER_ONLY.contains(&spec.name);
             if !is_default && !op.hvparams.names().any(|overridden| overridden == name) {
-                to_confirm.push(format!("{name}={}", quoted(value)));
+                to_confirm.push(format!("{name}={}", shell_quote(value)));
             }
             false
         });
@@ -197,13 +197,14 @@ fn confine_os(
             && inherited.get(name).is_none_or(|default| default != value)
     };
     let public = config.section(OS).filter(|(name, value)| needs_operator(name, value));
-    let public: Vec<_> =
-        public.map(|(name, value)| format!("{}={}", quoted(name), quoted(value))).collect();
+    let public: Vec<_> = public
+        .map(|(name, value)| format!("{}={}", shell_quote(name), shell_quote(value)))
+        .collect();
     let private = config
         .private
         .names()
         .filter(|name| !is_overridden(name) && !harmless_private.iter().any(|known| known == name));
-    let private: Vec<_> = private.map(|name| format!("{}=...", quoted(name))).collect();
+    let private: Vec<_> = private.map(|name| format!("{}=...", shell_quote(name))).collect();
     let options = [("-O", public), ("--os-parameters-private", private)].into_iter();
     options
         .filter(|(_, values)| !values.is_empty())
@@ -212,7 +213,7 @@ fn confine_os(
 }
 
 /// Quotes a value so that the operator can paste it into a shell, inside a parameter list.
-fn quoted(text: &str) -> String {
+fn shell_quote(text: &str) -> String {
     let visible = text.replace(char::is_control, "?").replace(',', "\\,");
     shlex::try_quote(&visible).map(String::from).unwrap_or_default()
 }

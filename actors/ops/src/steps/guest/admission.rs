@@ -8,11 +8,11 @@ use gantry_model::params::HvParams;
 use gantry_model::rpc::facts::{Facts, TypedQuery};
 use gantry_model::units::MiB;
 
-use crate::need;
+use crate::require_answer;
 use crate::steps::{disk_damage, firmware};
 
 /// Checks that the node has the guest's full memory free, and returns how much would remain.
-pub(crate) fn has_memory(
+pub(crate) fn check_memory(
     state: &ClusterState,
     facts: &Facts,
     node: &Node,
@@ -29,7 +29,7 @@ fn free_memory(
     spec: &GuestSpec,
     min_memory: MiB,
 ) -> Result<MiB, Fault> {
-    let info = need(facts, node, &TypedQuery::node())?;
+    let info = require_answer(facts, node, &TypedQuery::node())?;
     let free = memory::free_for(state, node.uuid, info, spec.instance, spec.memory);
     // `mem_path` may be a hugetlbfs or a tmpfs, so either kind of memory will do.
     let free = match &spec.hvparams {
@@ -49,7 +49,7 @@ fn free_memory(
 
 /// Checks that the node can run the guest with at least `min_memory`. Returns the balloon size: the
 /// free memory, if that is less than the guest's maximum.
-pub(crate) fn can_run(
+pub(crate) fn check_can_run(
     state: &ClusterState,
     facts: &Facts,
     node: &Node,
@@ -59,11 +59,11 @@ pub(crate) fn can_run(
     if let Some(instance) = state.instances.get(&spec.instance) {
         disk_damage::check_intact(instance)?;
     }
-    fits_on_node(state, facts, node, spec, min_memory)
+    check_fits_on_node(state, facts, node, spec, min_memory)
 }
 
-/// Like [`can_run`], but does not check the disks for damage.
-pub(crate) fn fits_on_node(
+/// Like [`check_can_run`], but does not check the disks for damage.
+pub(crate) fn check_fits_on_node(
     state: &ClusterState,
     facts: &Facts,
     node: &Node,
@@ -74,6 +74,6 @@ pub(crate) fn fits_on_node(
         firmware::check(instance, &spec.hvparams)?;
     }
     let free = free_memory(state, facts, node, spec, min_memory.min(spec.memory))?;
-    need(facts, node, &TypedQuery::can_run(spec.clone()))?;
+    require_answer(facts, node, &TypedQuery::can_run(spec.clone()))?;
     Ok(Some(free).filter(|free| *free < spec.memory))
 }

@@ -9,15 +9,15 @@ use gantry_model::rpc::report::NodeInfo;
 use gantry_model::units::MiB;
 
 use super::*;
-use crate::rig::{Rig, all_steps, node_id};
+use crate::rig::{Fixture, all_steps, node_id};
 use crate::samples::{create, failover, migrate, startup, with_mirrored};
 
 /// `web1` runs on node 2 with shared disks. Node 3 has more free memory than node 1.
-fn shared() -> Rig {
-    let mut fixture = Rig::new();
+fn with_shared_disks() -> Fixture {
+    let mut fixture = Fixture::new();
     for (number, free) in [(1, 3000), (2, 3000), (3, 4000)] {
         let info = NodeInfo { memory_free: MiB(free), ..fixture.info.clone() };
-        fixture.infos.insert(node_id(number), info);
+        fixture.info_overrides.insert(node_id(number), info);
     }
     fixture.change_cluster(|cluster| {
         cluster.enabled_disk_templates.push(DiskTemplate::SharedFile);
@@ -27,7 +27,7 @@ fn shared() -> Rig {
     fixture
 }
 
-fn first_line(fixture: &Rig, op: &OpCode) -> String {
+fn first_line(fixture: &Fixture, op: &OpCode) -> String {
     let plan = fixture.check(op).expect("it can go somewhere");
     let message = all_steps(op, &plan).into_iter().find_map(|step| step.says).expect("it speaks");
     message.lines().next().unwrap_or_default().to_owned()
@@ -37,7 +37,7 @@ fn first_line(fixture: &Rig, op: &OpCode) -> String {
 #[test]
 fn emptiest_other_node_is_selected_and_logged() {
     for op in [OpCode::from(failover()), migrate().into()] {
-        let mut fixture = shared();
+        let mut fixture = with_shared_disks();
         let text = " - INFO: Selected nodes for instance web1 via iallocator hail: node3";
         assert_eq!(first_line(&fixture, &op), text);
         fixture.run(op);
@@ -47,12 +47,12 @@ fn emptiest_other_node_is_selected_and_logged() {
 
 #[test]
 fn unusable_nodes_are_not_selected() {
-    let mut fixture = shared();
+    let mut fixture = with_shared_disks();
     fixture.change_node(3, |node| node.drained = true);
     fixture.run(failover());
     assert_eq!(fixture.instance().primary, node_id(1));
     fixture.change_node(2, |node| node.offline = true);
-    let (code, text) = fixture.refusal(failover());
+    let (code, text) = fixture.check_error(failover());
     assert_eq!(code, FaultCode::InsufficientResources);
     assert_eq!(
         text,
@@ -63,7 +63,7 @@ fn unusable_nodes_are_not_selected() {
 
 #[test]
 fn instance_fails_over_from_a_dead_node() {
-    let mut fixture = shared();
+    let mut fixture = with_shared_disks();
     fixture.nodes.lose_power(node_id(2));
     fixture.change_node(2, |node| node.offline = true);
     fixture.run(failover());
@@ -72,10 +72,10 @@ fn instance_fails_over_from_a_dead_node() {
 
 #[test]
 fn guest_on_any_other_node_prevents_a_start() {
-    let mut fixture = shared();
+    let mut fixture = with_shared_disks();
     let instance = fixture.instance().uuid;
-    fixture.nodes.places.insert(instance, node_id(1));
-    let (code, text) = fixture.refusal(startup());
+    fixture.nodes.guest_nodes.insert(instance, node_id(1));
+    let (code, text) = fixture.check_error(startup());
     assert_eq!(code, FaultCode::WrongState);
     assert!(text.starts_with("instance web1 still runs on its former node node1"), "{text}");
 }
@@ -83,9 +83,9 @@ fn guest_on_any_other_node_prevents_a_start() {
 // covers: X158
 #[test]
 fn external_allocator_gets_a_relocate_request() {
-    let mut fixture = shared();
+    let mut fixture = with_shared_disks();
     let answer = r#"{"success": true, "info": "", "result": ["node1"]}"#;
-    fixture.allocator = Fact::Allocator { answer: answer.into() };
+    fixture.allocator_answer = Fact::Allocator { answer: answer.into() };
     let op = InstanceFailover { iallocator: Some("ours".into()), ..failover() };
     let facts = fixture.facts(&op.clone().into()).expect("they can be named");
     let (_, query, _) = facts.answers.last().expect("asked");
@@ -99,9 +99,9 @@ fn external_allocator_gets_a_relocate_request() {
 
 #[test]
 fn external_allocator_sees_unusable_nodes_as_offline() {
-    let mut fixture = shared();
+    let mut fixture = with_shared_disks();
     let small = NodeInfo { memory_free: MiB(10), ..fixture.info.clone() };
-    fixture.infos.insert(node_id(3), small);
+    fixture.info_overrides.insert(node_id(3), small);
     let op = InstanceFailover { iallocator: Some("ours".into()), ..failover() };
     let facts = fixture.facts(&op.into()).expect("they can be named");
     let (_, query, _) = facts.answers.last().expect("asked");
@@ -113,9 +113,9 @@ fn external_allocator_sees_unusable_nodes_as_offline() {
 
 #[test]
 fn error_that_is_the_same_for_all_nodes_is_reported_once() {
-    let mut fixture = shared();
-    fixture.movable = false;
-    let (code, text) = fixture.refusal(migrate());
+    let mut fixture = with_shared_disks();
+    fixture.can_migrate = false;
+    let (code, text) = fixture.check_error(migrate());
     assert_eq!(code, FaultCode::WrongState);
     assert!(text.starts_with("Can't migrate, please use failover: "), "{text}");
 }
@@ -125,18 +125,18 @@ fn error_that_is_the_same_for_all_nodes_is_reported_once() {
 fn an_allocator_is_refused_where_there_is_nothing_to_choose() {
     let ours = || Some("ours".to_owned());
     let (code, text) =
-        with_mirrored().refusal(InstanceFailover { iallocator: ours(), ..failover() });
+        with_mirrored().check_error(InstanceFailover { iallocator: ours(), ..failover() });
     assert_eq!(code, FaultCode::WrongInput);
     assert!(text.contains("neither an iallocator nor a target node"), "{text}");
     let op = InstanceMigrate { iallocator: ours(), cleanup: true, ..migrate() };
-    let fault = crate::arguments(&op.into()).expect_err("nothing goes anywhere");
+    let fault = crate::check_arguments(&op.into()).expect_err("nothing goes anywhere");
     assert!(fault.message.starts_with("iallocator: "), "{fault:?}");
 }
 
 // covers: L41
 #[test]
 fn all_nodes_are_locked_until_one_is_chosen() {
-    let fixture = shared();
+    let fixture = with_shared_disks();
     for op in [OpCode::from(failover()), migrate().into()] {
         assert_eq!(fixture.locks(op.clone())[1].len(), 6);
         let plan = fixture.check(&op).expect("it can go somewhere");
@@ -152,10 +152,10 @@ fn all_nodes_are_locked_until_one_is_chosen() {
 #[test]
 fn a_clean_up_finds_the_guest_on_any_node() {
     for node in [1, 2, 3].map(node_id) {
-        let mut fixture = shared();
+        let mut fixture = with_shared_disks();
         let id = fixture.instance().uuid;
         let epoch = fixture.instance().run_epoch;
-        if fixture.nodes.places.insert(id, node) != Some(node) {
+        if fixture.nodes.guest_nodes.insert(id, node) != Some(node) {
             fixture.nodes.guests.get_mut(&id).expect("it runs").epoch = epoch.next();
         }
         fixture.run(InstanceMigrate { cleanup: true, ..migrate() });
@@ -165,7 +165,7 @@ fn a_clean_up_finds_the_guest_on_any_node() {
 
 #[test]
 fn nothing_is_chosen_for_an_unknown_instance() {
-    let fixture = shared();
+    let fixture = with_shared_disks();
     let unknown = InstanceName::new("nobody").expect("valid");
-    assert!(open(&InstanceMigrate::new(unknown), &fixture.state).is_none());
+    assert!(instance_needing_target(&InstanceMigrate::new(unknown), &fixture.state).is_none());
 }

@@ -30,7 +30,7 @@ fn missing_tag_is_an_error_and_nothing_is_removed() {
     let fixture = with_tags();
     let mut tags = del_tags().tags;
     tags.extend(["y".to_owned(), "x".to_owned()]);
-    let error = fixture.refusal(TagsDel { tags, ..del_tags() });
+    let error = fixture.check_error(TagsDel { tags, ..del_tags() });
     let text = "Tag(s) 'x', 'y' not found on instance web1";
     assert_eq!(error, (FaultCode::UnknownEntity, text.into()));
 }

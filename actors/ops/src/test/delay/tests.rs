@@ -6,11 +6,11 @@ use gantry_model::opcodes::{DELAY_MAX, OpCode, TestDelay};
 use gantry_model::rpc::calls::{CallAnswer, NodeCall};
 use gantry_model::units::Millis;
 
-use crate::rig::{Rig, all_steps, journal, node_id, node_name};
+use crate::rig::{Fixture, all_steps, node_id, node_name, run_to_end};
 use crate::samples::delay;
 
-fn refused(op: TestDelay) -> String {
-    let fault = crate::arguments(&op.into()).expect_err("accepted");
+fn argument_error(op: TestDelay) -> String {
+    let fault = crate::check_arguments(&op.into()).expect_err("accepted");
     assert_eq!(fault.code, FaultCode::WrongInput);
     fault.message
 }
@@ -18,7 +18,7 @@ fn refused(op: TestDelay) -> String {
 // covers: O66
 #[test]
 fn locks_the_waiting_nodes_unless_no_locks_is_set() {
-    let fixture = Rig::new();
+    let fixture = Fixture::new();
     assert_eq!(
         fixture.locks(delay()),
         [[
@@ -38,23 +38,23 @@ fn locks_the_waiting_nodes_unless_no_locks_is_set() {
 #[test]
 fn wrong_arguments_are_refused() {
     let zero = TestDelay { duration: Millis(0).into(), ..delay() };
-    assert_eq!(refused(zero), "the duration must be greater than zero");
+    assert_eq!(argument_error(zero), "the duration must be greater than zero");
     let long = TestDelay { duration: Millis(DELAY_MAX.0 + 1).into(), ..delay() };
-    assert_eq!(refused(long), "the duration exceeds 86400 seconds");
+    assert_eq!(argument_error(long), "the duration exceeds 86400 seconds");
     let nowhere = TestDelay { on_master: false, on_nodes: Vec::new(), ..delay() };
-    assert_eq!(refused(nowhere), "neither the master nor a node is to wait");
+    assert_eq!(argument_error(nowhere), "neither the master nor a node is to wait");
     let often = TestDelay { repeat: 334, ..delay() };
-    assert_eq!(refused(often), "more than 1000 waits in one opcode");
+    assert_eq!(argument_error(often), "more than 1000 waits in one opcode");
     let most = TestDelay { repeat: 333, ..delay() };
-    assert_eq!(crate::arguments(&most.into()), Ok(()));
+    assert_eq!(crate::check_arguments(&most.into()), Ok(()));
 }
 
 #[test]
 fn an_unknown_node_is_refused() {
-    let fixture = Rig::new();
+    let fixture = Fixture::new();
     let op = TestDelay { on_nodes: vec![node_name(8)], ..delay() };
     assert_eq!(
-        fixture.refusal(op.clone()),
+        fixture.check_error(op.clone()),
         (FaultCode::UnknownEntity, "Node 'node8' not known".into())
     );
     assert!(crate::locks(&op.into(), 0, &fixture.state).is_err());
@@ -64,7 +64,7 @@ fn an_unknown_node_is_refused() {
 #[test]
 fn every_round_waits_on_the_master_and_then_on_each_node() {
     let op = delay().into();
-    let steps = all_steps(&op, &Rig::new().check(&op).expect("not refused"));
+    let steps = all_steps(&op, &Fixture::new().check(&op).expect("not refused"));
     assert_eq!(steps.len(), 9);
     let kinds: Vec<bool> =
         steps.iter().map(|step| matches!(step.act, StepAction::Wait { .. })).collect();
@@ -79,18 +79,18 @@ fn every_round_waits_on_the_master_and_then_on_each_node() {
 #[test]
 fn single_round_logs_no_iteration_number() {
     let op = TestDelay { repeat: 0, ..delay() }.into();
-    let steps = all_steps(&op, &Rig::new().check(&op).expect("not refused"));
+    let steps = all_steps(&op, &Fixture::new().check(&op).expect("not refused"));
     assert_eq!(steps.len(), 3);
     assert!(steps.iter().all(|step| step.says.is_none()));
     let op = TestDelay { on_master: false, ..delay() }.into();
-    let steps = all_steps(&op, &Rig::new().check(&op).expect("not refused"));
+    let steps = all_steps(&op, &Fixture::new().check(&op).expect("not refused"));
     assert_eq!(steps.len(), 6);
     assert!(steps[0].says.is_some(), "the first node says it");
 }
 
 /// A cluster with a master, and an interruptible delay.
-fn interruptible() -> (Rig, OpCode) {
-    let mut fixture = Rig::new();
+fn interruptible_delay() -> (Fixture, OpCode) {
+    let mut fixture = Fixture::new();
     fixture.state.master = Some(node_id(1));
     (fixture, TestDelay { interruptible: true, ..delay() }.into())
 }
@@ -98,7 +98,7 @@ fn interruptible() -> (Rig, OpCode) {
 // covers: C33 O66 Q38
 #[test]
 fn interruptible_delay_waits_on_the_master_and_announces_its_socket_once() {
-    let (fixture, op) = interruptible();
+    let (fixture, op) = interruptible_delay();
     let steps = all_steps(&op, &fixture.check(&op).expect("not refused"));
     let sockets: Vec<Option<&str>> = steps.iter().map(|step| step.waits_at.as_deref()).collect();
     assert_eq!(sockets, [Some("/tmp/delay/sock"), None, None]);
@@ -118,9 +118,9 @@ fn interruptible_delay_waits_on_the_master_and_announces_its_socket_once() {
 // covers: C33
 #[test]
 fn interrupted_wait_is_the_last_step() {
-    let (fixture, op) = interruptible();
+    let (fixture, op) = interruptible_delay();
     let plan = fixture.check(&op).expect("not refused");
-    let (mut steps, answer) = journal(&op, &plan);
+    let (mut steps, answer) = run_to_end(&op, &plan);
     steps.truncate(2);
     let Some(StepResult::Done(outcome)) = &mut steps[1].result else { panic!("it is done") };
     outcome.answer = Some(CallAnswer::Interrupted(true));
@@ -134,8 +134,9 @@ fn interrupted_wait_is_the_last_step() {
 // covers: C33
 #[test]
 fn failure_to_create_the_socket_is_reported() {
-    let (mut fixture, op) = interruptible();
-    fixture.instead = Some(gantry_model::rpc::facts::Fact::No { reason: "no space left".into() });
+    let (mut fixture, op) = interruptible_delay();
+    fixture.fact_override =
+        Some(gantry_model::rpc::facts::Fact::No { reason: "no space left".into() });
     let fault: Fault = fixture.check(&op).expect_err("there is no socket");
     assert_eq!(fault.code, FaultCode::EnvironmentError);
     assert_eq!(fault.message, "node node1: no space left");

@@ -7,15 +7,15 @@ use gantry_model::opcodes::{DiskRequest, InstanceCreate};
 use gantry_model::rpc::calls::{Allocation, CallWithAnswer, DiskCreate, NodeCall};
 use gantry_model::units::MiB;
 
-use crate::rig::{Rig, done, node_id};
+use crate::rig::{Fixture, completed_record, node_id};
 use crate::samples::{adopt, create, with_volumes};
 
 fn plain() -> InstanceCreate {
     InstanceCreate { disk_template: DiskTemplate::Plain, ..create() }
 }
 
-fn refused_arguments(op: InstanceCreate) -> String {
-    crate::arguments(&op.into()).expect_err("accepted").message
+fn argument_error(op: InstanceCreate) -> String {
+    crate::check_arguments(&op.into()).expect_err("accepted").message
 }
 
 // covers: D2 D35 D50 S27
@@ -43,7 +43,7 @@ fn plain_disks_are_refused_without_a_volume_group() {
     fixture.change_cluster(|cluster| cluster.settings.vg_name = None);
     for op in [plain(), adopt()] {
         let text = "the cluster has no volume group for template plain".to_owned();
-        assert_eq!(fixture.refusal(op), (FaultCode::WrongState, text));
+        assert_eq!(fixture.check_error(op), (FaultCode::WrongState, text));
     }
 }
 
@@ -58,9 +58,9 @@ fn adopted_volumes_keep_their_size_and_are_neither_wiped_nor_lost() {
     let op = adopt().into();
     let plan = fixture.check(&op).expect("not refused");
     let first = crate::rig::all_steps(&op, &plan).swap_remove(0);
-    fixture.act(&first.act).expect("adopted");
+    fixture.execute(&first.act).expect("adopted");
     assert!(fixture.nodes.volumes.len() < before.len());
-    fixture.act(first.undo.as_ref().expect("can be rolled back")).expect("released");
+    fixture.execute(first.undo.as_ref().expect("can be rolled back")).expect("released");
     assert_eq!(fixture.nodes.volumes, before);
     fixture.run(adopt());
     let sizes: Vec<MiB> = fixture.instance().disks.iter().map(|disk| disk.size).collect();
@@ -71,21 +71,21 @@ fn adopted_volumes_keep_their_size_and_are_neither_wiped_nor_lost() {
 #[test]
 fn a_volume_that_is_in_use_or_missing_is_not_adopted() {
     let mut fixture = with_volumes();
-    fixture.in_use = true;
+    fixture.disks_in_use = true;
     let text = "volume vg0/old on node node2 is in use; unmount it or stop what uses it".to_owned();
-    assert_eq!(fixture.refusal(adopt()), (FaultCode::WrongState, text));
-    fixture.in_use = false;
+    assert_eq!(fixture.check_error(adopt()), (FaultCode::WrongState, text));
+    fixture.disks_in_use = false;
     let mut missing = adopt();
     missing.disks[1].adopt = Some("oldest".into());
     let text = "there is no volume vg0/oldest on node node2".to_owned();
-    assert_eq!(fixture.refusal(missing), (FaultCode::WrongInput, text));
+    assert_eq!(fixture.check_error(missing), (FaultCode::WrongInput, text));
     fixture.run(plain());
     let [disk, _] = &fixture.instance().disks[..] else { panic!("two disks") };
     let DiskLocation::Plain { name, .. } = disk.location.clone() else { panic!("{disk:?}") };
     let mut op = InstanceCreate { instance_name: "web2".parse().expect("valid"), ..adopt() };
     op.disks.truncate(1);
     op.disks[0].adopt = Some(name);
-    let (code, text) = fixture.refusal(op);
+    let (code, text) = fixture.check_error(op);
     assert_eq!(code, FaultCode::AlreadyExists);
     assert!(text.ends_with("is a disk of instance web1"), "{text}");
 }
@@ -96,15 +96,15 @@ fn disk_options_must_suit_the_template() {
     let error_with = |change: fn(&mut InstanceCreate)| {
         let mut op = adopt();
         change(&mut op);
-        refused_arguments(op)
+        argument_error(op)
     };
     let file = |request| InstanceCreate { disks: vec![request], ..create() };
     let size = MiB(1);
     let group = DiskRequest { size, vg: Some("vg0".into()), ..DiskRequest::default() };
-    assert_eq!(refused_arguments(file(group)), "disk 0: template file has no volume groups");
+    assert_eq!(argument_error(file(group)), "disk 0: template file has no volume groups");
     let old = DiskRequest { adopt: Some("old".into()), ..DiskRequest::default() };
     let text = "disk 0: template file cannot adopt an existing disk";
-    assert_eq!(refused_arguments(file(old)), text);
+    assert_eq!(argument_error(file(old)), text);
     let some =
         error_with(|op| op.disks[1] = DiskRequest { size: MiB(1), ..DiskRequest::default() });
     assert_eq!(some, "either all disks are adopted or none");
@@ -121,7 +121,7 @@ fn disk_options_must_suit_the_template() {
 // covers: D59
 #[test]
 fn disks_that_read_as_zeros_are_not_wiped() {
-    let mut fixture = Rig::new();
+    let mut fixture = Fixture::new();
     fixture.change_cluster(|cluster| cluster.settings.prealloc_wipe_disks = true);
     let op = create().into();
     let plan = fixture.check(&op).expect("not refused");
@@ -130,7 +130,7 @@ fn disks_that_read_as_zeros_are_not_wiped() {
     while let crate::NextStep::Step(step) =
         crate::next(&op, &plan, &journal).expect("the plan can be read")
     {
-        let mut record = done(*step);
+        let mut record = completed_record(*step);
         if let StepAction::Call { call, .. } = &record.step.act {
             match call.as_ref() {
                 // Only the first disk reads as zeros.

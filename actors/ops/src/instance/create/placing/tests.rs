@@ -8,15 +8,15 @@ use gantry_model::rpc::report::NodeInfo;
 use gantry_model::units::MiB;
 
 use super::*;
-use crate::rig::{Rig, all_steps, instance, node_id, node_name};
-use crate::samples::{create, create_mirrored, somewhere};
+use crate::rig::{Fixture, all_steps, instance, node_id, node_name};
+use crate::samples::{create, create_mirrored, without_nodes};
 
 /// Returns a cluster in which node 2 has the least free memory and node 3 the most.
-fn uneven() -> Rig {
-    let mut fixture = Rig::new();
+fn with_uneven_memory() -> Fixture {
+    let mut fixture = Fixture::new();
     for (number, free) in [(1, 3000), (2, 2500), (3, 4000)] {
         let info = NodeInfo { memory_free: MiB(free), ..fixture.info.clone() };
-        fixture.infos.insert(node_id(number), info);
+        fixture.info_overrides.insert(node_id(number), info);
     }
     fixture
 }
@@ -24,8 +24,8 @@ fn uneven() -> Rig {
 // covers: S48 C60
 #[test]
 fn emptiest_node_is_chosen_and_logged() {
-    let mut fixture = uneven();
-    let op = somewhere(create()).into();
+    let mut fixture = with_uneven_memory();
+    let op = without_nodes(create()).into();
     let plan = fixture.check(&op).expect("there is room");
     let message = all_steps(&op, &plan).remove(0).says.expect("the choice is logged");
     let text = " - INFO: Selected nodes for instance web1 via iallocator hail: node3";
@@ -37,9 +37,9 @@ fn emptiest_node_is_chosen_and_logged() {
 // covers: S48 P2
 #[test]
 fn resources_of_other_instances_count_even_if_unused() {
-    let mut fixture = Rig::with_running();
+    let mut fixture = Fixture::with_running();
     let instance_name = InstanceName::new("web2").expect("valid");
-    fixture.run(InstanceCreate { instance_name: instance_name.clone(), ..somewhere(create()) });
+    fixture.run(InstanceCreate { instance_name: instance_name.clone(), ..without_nodes(create()) });
     let placed = fixture.state.instance_by_name(&instance_name).expect("it was made");
     assert_ne!(placed.primary, fixture.instance().primary);
 }
@@ -59,25 +59,27 @@ fn diskless(number: u32) -> Instance {
 // covers: P2 P5
 #[test]
 fn vcpu_ratio_limits_placement_unless_the_policy_is_ignored() {
-    let mut fixture = Rig::alone();
+    let mut fixture = Fixture::single_node();
     fixture.info.cpus = 2;
     let stopped = |ignore_ipolicy| {
-        let op = InstanceCreate { start: false, ignore_ipolicy, ..somewhere(create()) };
+        let op = InstanceCreate { start: false, ignore_ipolicy, ..without_nodes(create()) };
         op.into()
     };
     for number in 0..8 {
         assert!(fixture.check(&stopped(false)).is_ok(), "there are {number}");
-        fixture.config(&[ConfigDelta::InstanceAdd(Box::new(diskless(number)))]).expect("a new one");
+        fixture
+            .apply_config(&[ConfigDelta::InstanceAdd(Box::new(diskless(number)))])
+            .expect("a new one");
     }
-    assert_eq!(fixture.refusal(stopped(false)).0, FaultCode::InsufficientResources);
+    assert_eq!(fixture.check_error(stopped(false)).0, FaultCode::InsufficientResources);
     assert!(fixture.check(&stopped(true)).is_ok());
 }
 
 // covers: S48 C205
 #[test]
 fn a_mirrored_instance_gets_two_nodes() {
-    let mut fixture = uneven();
-    fixture.run(somewhere(create_mirrored()));
+    let mut fixture = with_uneven_memory();
+    fixture.run(without_nodes(create_mirrored()));
     let instance = fixture.instance();
     assert_eq!((instance.primary, instance.secondary), (node_id(3), Some(node_id(2))));
 }
@@ -86,9 +88,9 @@ fn a_mirrored_instance_gets_two_nodes() {
 #[test]
 fn offline_drained_and_non_vm_capable_nodes_are_skipped() {
     let primary_after = |change: fn(&mut Node)| {
-        let mut fixture = uneven();
+        let mut fixture = with_uneven_memory();
         fixture.change_node(3, change);
-        fixture.run(somewhere(create()));
+        fixture.run(without_nodes(create()));
         fixture.instance().primary
     };
     assert_eq!(primary_after(|node| node.offline = true), node_id(1));
@@ -98,33 +100,33 @@ fn offline_drained_and_non_vm_capable_nodes_are_skipped() {
 
 #[test]
 fn single_node_is_chosen_despite_lack_of_redundancy() {
-    let mut fixture = Rig::alone();
-    fixture.run(somewhere(create()));
+    let mut fixture = Fixture::single_node();
+    fixture.run(without_nodes(create()));
     assert_eq!(fixture.instance().primary, node_id(1));
 }
 
 #[test]
 fn error_lists_the_reasons_when_no_node_fits() {
-    let mut fixture = Rig::new();
+    let mut fixture = Fixture::new();
     fixture.storage_free = MiB(100);
-    let (code, text) = fixture.refusal(somewhere(create()));
+    let (code, text) = fixture.check_error(without_nodes(create()));
     assert_eq!(code, FaultCode::InsufficientResources);
     let start = "no node can take instance web1: node1: 100 MiB free for disks; node2: ";
     assert!(text.starts_with(start), "{text}");
-    let mut fixture = Rig::new();
+    let mut fixture = Fixture::new();
     fixture.info.memory_free = MiB(10);
-    let (code, text) = fixture.refusal(somewhere(create()));
+    let (code, text) = fixture.check_error(without_nodes(create()));
     assert_eq!(code, FaultCode::InsufficientResources);
     assert!(text.starts_with("Can't compute nodes using iallocator 'hail': "), "{text}");
     assert!(text.contains("name the node with -n"), "{text}");
 }
 
-fn answer(nodes: &str) -> Fact {
+fn allocator_response(nodes: &str) -> Fact {
     Fact::Allocator { answer: format!(r#"{{"success": true, "info": "", "result": {nodes}}}"#) }
 }
 
 /// Returns the query that runs the external allocator, and the node that receives it.
-fn asked(fixture: &Rig, op: InstanceCreate) -> (NodeUuid, FactQuery) {
+fn allocator_query(fixture: &Fixture, op: InstanceCreate) -> (NodeUuid, FactQuery) {
     let facts = fixture.facts(&op.into()).expect("the queries can be built");
     let is_program = |query: &FactQuery| matches!(query, FactQuery::Allocator { .. });
     let mut answers = facts.answers.into_iter();
@@ -136,14 +138,14 @@ fn asked(fixture: &Rig, op: InstanceCreate) -> (NodeUuid, FactQuery) {
 // covers: S36 S48 X150
 #[test]
 fn external_allocator_is_used_when_named_or_default() {
-    let mut fixture = uneven();
-    fixture.allocator = answer(r#"["node2"]"#);
-    let named = InstanceCreate { iallocator: Some("ours".into()), ..somewhere(create()) };
-    let (node, query) = asked(&fixture, named.clone());
+    let mut fixture = with_uneven_memory();
+    fixture.allocator_answer = allocator_response(r#"["node2"]"#);
+    let named = InstanceCreate { iallocator: Some("ours".into()), ..without_nodes(create()) };
+    let (node, query) = allocator_query(&fixture, named.clone());
     assert_eq!(Some(node), fixture.state.master);
     assert!(matches!(query, FactQuery::Allocator { program, .. } if program == "ours"));
     fixture.change_cluster(|cluster| cluster.settings.default_iallocator = "theirs".into());
-    let (_, query) = asked(&fixture, somewhere(create()));
+    let (_, query) = allocator_query(&fixture, without_nodes(create()));
     assert!(matches!(query, FactQuery::Allocator { program, .. } if program == "theirs"));
     let op = named.into();
     let plan = fixture.check(&op).expect("there is room");
@@ -156,25 +158,25 @@ fn external_allocator_is_used_when_named_or_default() {
 
 #[test]
 fn built_in_allocator_can_override_the_default() {
-    let mut fixture = uneven();
+    let mut fixture = with_uneven_memory();
     fixture.change_cluster(|cluster| cluster.settings.default_iallocator = "ours".into());
-    fixture.run(InstanceCreate { iallocator: Some("hail".into()), ..somewhere(create()) });
+    fixture.run(InstanceCreate { iallocator: Some("hail".into()), ..without_nodes(create()) });
     assert_eq!(fixture.instance().primary, node_id(3));
 }
 
 #[test]
 fn external_allocator_result_is_validated() {
-    let mut fixture = uneven();
+    let mut fixture = with_uneven_memory();
     fixture.change_node(2, |node| node.drained = true);
     fixture.change_cluster(|cluster| cluster.settings.default_iallocator = "ours".into());
     for (response, reason) in [
-        (answer(r#"["node2"]"#), "drained"),
-        (answer(r#"["node9"]"#), "chosen node 'node9', which is not in the cluster"),
-        (answer(r#"["node1", "node3"]"#), "number of nodes (2), required 1"),
+        (allocator_response(r#"["node2"]"#), "drained"),
+        (allocator_response(r#"["node9"]"#), "chosen node 'node9', which is not in the cluster"),
+        (allocator_response(r#"["node1", "node3"]"#), "number of nodes (2), required 1"),
         (Fact::No { reason: "it failed".into() }, "running the iallocator script: it failed"),
     ] {
-        fixture.allocator = response;
-        let (_, text) = fixture.refusal(somewhere(create()));
+        fixture.allocator_answer = response;
+        let (_, text) = fixture.check_error(without_nodes(create()));
         assert!(text.contains(reason), "{text}");
     }
 }
@@ -182,36 +184,36 @@ fn external_allocator_result_is_validated() {
 // covers: X150
 #[test]
 fn allocator_params_reach_external_and_built_in_allocators() {
-    let mut fixture = uneven();
-    let set = |fixture: &mut Rig, name: &str, value: &str| {
+    let mut fixture = with_uneven_memory();
+    let set = |fixture: &mut Fixture, name: &str, value: &str| {
         let params = [(name.to_owned(), value.to_owned())].into();
         fixture.change_cluster(|cluster| cluster.settings.default_iallocator_params = params);
     };
     for (value, expected) in [("True", ["--rack"].as_slice()), ("False", &[]), ("7", &["--rack=7"])]
     {
         set(&mut fixture, "rack", value);
-        let named = InstanceCreate { iallocator: Some("ours".into()), ..somewhere(create()) };
-        let (_, query) = asked(&fixture, named);
+        let named = InstanceCreate { iallocator: Some("ours".into()), ..without_nodes(create()) };
+        let (_, query) = allocator_query(&fixture, named);
         assert!(matches!(query, FactQuery::Allocator { options, .. } if options == expected));
     }
-    let (_, text) = fixture.refusal(somewhere(create()));
+    let (_, text) = fixture.check_error(without_nodes(create()));
     assert!(text.contains("'hail' has no parameter 'rack'"), "{text}");
     set(&mut fixture, "no-capacity-checks", "True");
-    fixture.run(somewhere(create()));
+    fixture.run(without_nodes(create()));
 }
 
 #[test]
 fn a_secondary_node_alone_is_refused() {
-    let op = InstanceCreate { snode: Some(node_name(3)), ..somewhere(create_mirrored()) };
-    let fault = crate::arguments(&op.into()).expect_err("no primary node");
+    let op = InstanceCreate { snode: Some(node_name(3)), ..without_nodes(create_mirrored()) };
+    let fault = crate::check_arguments(&op.into()).expect_err("no primary node");
     assert_eq!(fault.code, FaultCode::WrongInput);
 }
 
 // covers: L40 L41
 #[test]
 fn all_nodes_are_locked_until_one_is_chosen() {
-    let fixture = uneven();
-    let op = somewhere(create());
+    let fixture = with_uneven_memory();
+    let op = without_nodes(create());
     let locks = fixture.locks(op.clone());
     assert_eq!(locks.len(), 2, "the big lock first, then the nodes");
     assert_eq!(locks[1].len(), 6, "{locks:?}");

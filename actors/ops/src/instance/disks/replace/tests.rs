@@ -6,7 +6,7 @@ use gantry_model::opcodes::OpCode;
 use gantry_model::rpc::calls::ReplicaChange;
 use serde_json::{Value, json};
 
-use crate::rig::{Rig, all_steps, node_id};
+use crate::rig::{Fixture, all_steps, node_id};
 use crate::samples::disks::{replace, with_drbd};
 
 fn mode(mode: &str) -> OpCode {
@@ -43,22 +43,23 @@ fn the_primary_replica_is_discarded_only_after_the_connected_secondary_has_every
 fn auto_replaces_the_side_that_has_failed_and_never_the_last_good_one() {
     let mut fixture = with_drbd();
     assert_eq!(fixture.step_names(mode("replace_auto")), ["end"]);
-    fixture.troubles.insert(node_id(3), ReplicaProblem::StorageFailed);
+    fixture.replica_troubles.insert(node_id(3), ReplicaProblem::StorageFailed);
     let first = [
         "check the primary replica of disk 0",
         "give new storage to the secondary replica of disk 0",
     ];
     assert_eq!(fixture.step_names(mode("replace_auto"))[..2], first);
-    assert!(fixture.refusal(mode("replace_on_primary")).1.contains("nothing to copy"));
-    fixture.troubles.insert(node_id(2), ReplicaProblem::StorageFailed);
-    assert_eq!(fixture.refusal(mode("replace_auto")).0, FaultCode::WrongState);
+    assert!(fixture.check_error(mode("replace_on_primary")).1.contains("nothing to copy"));
+    fixture.replica_troubles.insert(node_id(2), ReplicaProblem::StorageFailed);
+    assert_eq!(fixture.check_error(mode("replace_auto")).0, FaultCode::WrongState);
 }
 
 // covers: S102 D53 D55 D56 D90
 #[test]
 fn a_new_secondary_node_comes_with_a_new_port_and_secret_but_the_same_device() {
     let mut fixture = with_drbd();
-    let link = |fixture: &Rig| fixture.instance().disks[0].location.link().cloned().expect("DRBD");
+    let link =
+        |fixture: &Fixture| fixture.instance().disks[0].location.link().cloned().expect("DRBD");
     let old = link(&fixture);
     fixture.run(to_node1(json!({})));
     let new = link(&fixture);
@@ -86,7 +87,7 @@ fn the_old_replica_stays_until_the_copy_is_complete_unless_it_is_released_early(
 #[test]
 fn dead_secondary_node_is_replaced_without_contacting_it() {
     let mut fixture = with_drbd();
-    fixture.silent.insert(node_id(3));
+    fixture.unreachable.insert(node_id(3));
     fixture.change_node(3, |node| node.offline = true);
     let op = mode("replace_new_secondary");
     let steps = all_steps(&op, &fixture.check(&op).expect("planned"));
@@ -118,8 +119,8 @@ fn a_secondary_node_that_died_during_a_growth_is_replaced_and_the_growth_stays_o
     let fields = json!({ "instance_name": "web1", "disk": 0, "amount": 1024 });
     let grow = crate::samples::model::op("INSTANCE_GROW_DISK", fields);
     let steps = all_steps(&grow, &fixture.check(&grow).expect("planned"));
-    fixture.act(&steps[0].act).expect("recorded");
-    fixture.silent.insert(node_id(3));
+    fixture.execute(&steps[0].act).expect("recorded");
+    fixture.unreachable.insert(node_id(3));
     fixture.change_node(3, |node| node.offline = true);
     fixture.run(to_node1(json!({})));
     let disk = &fixture.instance().disks[0];
@@ -129,17 +130,17 @@ fn a_secondary_node_that_died_during_a_growth_is_replaced_and_the_growth_stays_o
 
 #[test]
 fn only_mirrored_disks_move_and_only_to_a_third_node() {
-    assert!(Rig::with_instance().refusal(mode("replace_auto")).1.contains("only mirrored"));
+    assert!(Fixture::with_instance().check_error(mode("replace_auto")).1.contains("only mirrored"));
     for node in ["node2", "node3"] {
         let op = replace(json!({ "mode": "replace_new_secondary", "remote_node": node }));
-        assert_eq!(with_drbd().refusal(op).0, FaultCode::WrongInput);
+        assert_eq!(with_drbd().check_error(op).0, FaultCode::WrongInput);
     }
 }
 
 #[test]
 fn a_lost_primary_replica_is_not_rebuilt_from_one_that_was_not_running() {
     let mut fixture = with_drbd();
-    fixture.troubles.insert(node_id(2), ReplicaProblem::StorageFailed);
+    fixture.replica_troubles.insert(node_id(2), ReplicaProblem::StorageFailed);
     fixture.nodes.disks.values_mut().for_each(|role| *role = None);
-    assert!(fixture.refusal(mode("replace_auto")).1.contains("may have missed writes"));
+    assert!(fixture.check_error(mode("replace_auto")).1.contains("may have missed writes"));
 }

@@ -15,11 +15,11 @@ use gantry_model::params::MigrationMode;
 use gantry_model::rpc::calls::{CopyDestination, CopyStage};
 use gantry_model::rpc::facts::{FactQuery, Facts};
 
-use super::super::{cannot_move, movable};
+use super::super::{migration_blocker, movable_query};
 use super::{Migration, prepare, resume, send_memory};
 use crate::steps::guest;
-use crate::steps::live_copy::Copies;
-use crate::steps::relocation::{Script, stop_old};
+use crate::steps::live_copy::LiveCopy;
+use crate::steps::relocation::{StepBuilder, stop_outdated_step};
 use crate::wrong_state;
 
 /// Whether the instance's disks hold data that only its primary node has.
@@ -30,7 +30,7 @@ pub(super) fn is_needed(instance: &Instance) -> bool {
 
 /// Returns the spec for asking the target node whether it can run the guest. Local disks are left
 /// out, because they do not exist there yet.
-pub(crate) fn as_asked(instance: &Instance, spec: &GuestSpec) -> GuestSpec {
+pub(crate) fn spec_for_query(instance: &Instance, spec: &GuestSpec) -> GuestSpec {
     let is_local = instance.disk_template.rules().reach == Reach::Node;
     GuestSpec { disks: if is_local { Vec::new() } else { spec.disks.clone() }, ..spec.clone() }
 }
@@ -42,7 +42,7 @@ pub(crate) fn queries(
     target: &Node,
 ) -> Result<[(NodeUuid, FactQuery); 3], Fault> {
     Ok([
-        (instance.primary, movable(state, instance)?.into()),
+        (instance.primary, movable_query(state, instance)?.into()),
         (instance.primary, FactQuery::Node),
         (target.uuid, guest::guest_query(instance)),
     ])
@@ -52,11 +52,11 @@ pub(crate) fn queries(
 pub(crate) fn check(
     state: &ClusterState,
     facts: &Facts,
-    Copies { old, new }: Copies<'_>,
+    LiveCopy { old, new }: LiveCopy<'_>,
     target: &Node,
     ignore_ipolicy: bool,
 ) -> Result<Migration, Fault> {
-    if let Some(reason) = cannot_move(state, old, facts)? {
+    if let Some(reason) = migration_blocker(state, old, facts)? {
         return Err(wrong_state(format!(
             "Can't move it live, please move it without --live: {reason}"
         )));
@@ -81,13 +81,14 @@ pub(crate) fn steps(
     done: &[StepRecord],
 ) -> Vec<Step> {
     let Migration { instance, source, target, spec, .. } = plan;
-    let copies = Copies { old: instance, new };
-    let mut script = Script::saying(plan.notes.clone());
-    script.add_all(plan.left.map(|epoch| stop_old(instance, target.uuid, epoch)));
+    let copies = LiveCopy { old: instance, new };
+    let mut script = StepBuilder::with_lines(plan.log_lines.clone());
+    script
+        .add_all(plan.leftover_epoch.map(|epoch| stop_outdated_step(instance, target.uuid, epoch)));
     prepare(plan, &mut script);
     let receiver =
         CopyDestination { node: target.uuid, address: target.address.clone(), epoch: spec.epoch };
-    script.add_all(copies.run(Some(&receiver), done).into_iter().filter(|_| is_needed(instance)));
+    script.add_all(copies.steps(Some(&receiver), done).into_iter().filter(|_| is_needed(instance)));
     send_memory(plan, &mut script, done);
     if is_needed(instance) {
         script.add(Step::new("check that the guest has arrived", copies.call(CopyStage::Arrive)));
@@ -98,12 +99,12 @@ pub(crate) fn steps(
     let has_failed =
         done.iter().any(|record| record.step.act == resume_action && record.has_failed());
     script.add(Step::new(name, resume_action.clone()).may_fail());
-    script.add(stop_old(instance, source.uuid, instance.run_epoch));
+    script.add(stop_outdated_step(instance, source.uuid, instance.run_epoch));
     if has_failed {
         // A second failure ends the job here, so the original disks are kept.
         let originals: Vec<_> =
             instance.disks.iter().map(|disk| disk.location.to_string()).collect();
-        script.say(format!(
+        script.log(format!(
             " - WARNING: The instance is on node {} now, with all its data. If its guest does not \
              continue, start it there, and remove the originals from node {}: {}",
             target.name,
