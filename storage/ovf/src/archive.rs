@@ -21,12 +21,12 @@ const MEMBERS_MAX: usize = 256;
 const HEADER_BYTES_MAX: u64 = 1 << 20;
 
 /// Fails when more than `left` bytes are read.
-struct Limited<'a> {
+struct LimitedReader<'a> {
     inner: &'a mut dyn Read,
     left: &'a Cell<u64>,
 }
 
-impl Read for Limited<'_> {
+impl Read for LimitedReader<'_> {
     fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
         let n_bytes = self.inner.read(bytes)?;
         let left = self.left.get().checked_sub(n_bytes as u64);
@@ -66,7 +66,7 @@ pub(crate) fn unpack(path: &Path, dir: &Path) -> Result<String, OvfError> {
         Box::new(file)
     };
     let left = Cell::new(HEADER_BYTES_MAX);
-    let mut archive = tar::Archive::new(Limited { inner: &mut content, left: &left });
+    let mut archive = tar::Archive::new(LimitedReader { inner: &mut content, left: &left });
     let mut descriptors = Vec::new();
     for (index, member) in archive.entries().map_err(damaged)?.enumerate() {
         let mut member = member.map_err(damaged)?;

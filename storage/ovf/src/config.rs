@@ -8,7 +8,7 @@ use gantry_model::config::{DISKS_MAX, NICS_MAX};
 use gantry_model::params::BackendOverrides;
 use gantry_model::units::MiB;
 
-use crate::machine::{Disk, Image, Machine, NIC_FIELDS, given};
+use crate::machine::{Disk, Image, Machine, NIC_FIELDS, explicit_value};
 
 pub(crate) const FILE: &str = "config.ini";
 
@@ -82,21 +82,21 @@ pub(crate) fn read(config: &ExportConfig) -> Result<Machine, ConfigError> {
     if config.get(EXPORT, "version") != Some("0") {
         return Err(ConfigError::Version);
     }
-    let text = |key: &str| config.get(INSTANCE, key).and_then(given);
+    let text = |key: &str| config.get(INSTANCE, key).and_then(explicit_value);
     let section = |name: &str| config.sections.get(name).cloned().unwrap_or_default();
     let mut os_params = section(OS);
     os_params.retain(|name, _| config.private.reveal(name).is_none());
     let backend = BackendOverrides::names().filter_map(|name| {
         let keys = [name, if name.ends_with("mem") { "memory" } else { name }];
         let find = |key| config.get(BACKEND, key).or(config.get(INSTANCE, key));
-        Some((name.to_owned(), given(keys.into_iter().find_map(find)?)?))
+        Some((name.to_owned(), explicit_value(keys.into_iter().find_map(find)?)?))
     });
     let nic = |index| -> Option<Section> {
         config.get(INSTANCE, &format!("nic{index}_mac"))?;
         let field = |(key, _): (&str, _)| Some((key.into(), text(&format!("nic{index}_{key}"))?));
         Some(NIC_FIELDS.into_iter().filter_map(field).collect())
     };
-    let n_disks = number(config, "disk_count")?.unwrap_or(0);
+    let n_disks = read_number(config, "disk_count")?.unwrap_or(0);
     if n_disks > DISKS_MAX.into() {
         return Err(ConfigError::TooManyDisks);
     }
@@ -112,11 +112,11 @@ pub(crate) fn read(config: &ExportConfig) -> Result<Machine, ConfigError> {
         template: text("disk_template"),
         tags: text("tags").unwrap_or_default().split_whitespace().map(str::to_owned).collect(),
         nics: (0..NICS_MAX).map_while(nic).collect(),
-        disks: (0..n_disks).map(|index| disk(config, index)).collect::<Result<_, _>>()?,
+        disks: (0..n_disks).map(|index| read_disk(config, index)).collect::<Result<_, _>>()?,
     })
 }
 
-fn number(config: &ExportConfig, key: &str) -> Result<Option<u64>, ConfigError> {
+fn read_number(config: &ExportConfig, key: &str) -> Result<Option<u64>, ConfigError> {
     let Some(text) = config.get(INSTANCE, key) else { return Ok(None) };
     match text.parse() {
         Ok(number) => Ok(Some(number)),
@@ -124,14 +124,14 @@ fn number(config: &ExportConfig, key: &str) -> Result<Option<u64>, ConfigError> 
     }
 }
 
-fn disk(config: &ExportConfig, index: u64) -> Result<Disk, ConfigError> {
+fn read_disk(config: &ExportConfig, index: u64) -> Result<Disk, ConfigError> {
     let key = |name: &str| format!("disk{index}_{name}");
     let text = |name: &str| config.get(INSTANCE, &key(name)).map(str::to_owned);
     let missing = |name: &str| ConfigError::Missing { key: key(name) };
-    let size = number(config, &key("size"))?.ok_or_else(|| missing("size"))?;
+    let size = read_number(config, &key("size"))?.ok_or_else(|| missing("size"))?;
     let image = Image {
         file: text("dump").ok_or_else(|| missing("dump"))?,
-        file_bytes: number(config, &key("dump_bytes"))?,
+        file_bytes: read_number(config, &key("dump_bytes"))?,
         ..Image::default()
     };
     let capacity_bytes = MiB(size).bytes();

@@ -36,7 +36,7 @@ pub(crate) fn to_dump(dir: &Path, disk: &Disk, path: &Path) -> Result<u64, OvfEr
     if let Some(image) = &disk.image {
         let file = open_image(dir, image, path.parent().unwrap_or(path))?;
         // Only its length reveals that a raw image is truncated. Capacities are rounded up to MiB.
-        let is_raw = fill(image, &file, &dump, path)?;
+        let is_raw = write_raw(image, &file, &dump, path)?;
         let length = dump.metadata().map_err(&failed)?.len();
         let capacity = disk.capacity_bytes;
         if is_raw && image.file_bytes.is_none() && length + MiB(1).bytes() <= capacity {
@@ -69,7 +69,7 @@ fn open_image(dir: &Path, image: &Image, scratch: &Path) -> Result<File, OvfErro
 }
 
 /// Writes the image's content to `dump`. Returns whether the image is raw.
-fn fill(image: &Image, file: &File, dump: &File, path: &Path) -> Result<bool, OvfError> {
+fn write_raw(image: &Image, file: &File, dump: &File, path: &Path) -> Result<bool, OvfError> {
     // A guest can write the header of any format to its disk, so a raw image is never probed.
     if image.format == DiskFormat::Raw.uri() {
         return copy(file, dump, path).map(|()| true);

@@ -69,7 +69,7 @@ pub(crate) fn run(args: &ExportArgs, report: Report<'_>) -> Result<PathBuf, OvfE
     files::write_text(&work_dir.join(&ovf), &descriptor::write(&machine, args.external))?;
     report(Event::Progress("Computing the checksums".to_owned()));
     let listed = [std::slice::from_ref(&ovf), &images].concat();
-    files::write_text(&work_dir.join(&mf), &manifest::of(work_dir, &listed)?)?;
+    files::write_text(&work_dir.join(&mf), &manifest::generate(work_dir, &listed)?)?;
     if args.ova {
         report(Event::Progress(format!("Packing {ova}")));
         // The standard prescribes this order.

@@ -11,7 +11,7 @@ use rustix::fs::{Mode, OFlags};
 use crate::error::OvfError;
 
 /// The copy buffer's size. A lower value takes more system calls; a higher one finds fewer holes.
-pub(crate) const PIECE_BYTES: usize = 64 * 1024;
+pub(crate) const CHUNK_BYTES: usize = 64 * 1024;
 
 /// Why a file of a package or export is not read.
 #[derive(Debug, thiserror::Error)]
@@ -76,12 +76,12 @@ pub(crate) fn write_text(path: &Path, text: &str) -> Result<(), OvfError> {
 /// is full.
 pub(crate) fn write_sparse(from: &mut dyn Read, to: &File) -> io::Result<u64> {
     let writer = BulkWriter::sparse(to);
-    let zeros = vec![0; PIECE_BYTES];
+    let zeros = vec![0; CHUNK_BYTES];
     let mut offset = 0;
-    let mut chunk = Vec::with_capacity(PIECE_BYTES);
+    let mut chunk = Vec::with_capacity(CHUNK_BYTES);
     loop {
         chunk.clear();
-        let n_bytes = from.take(PIECE_BYTES as u64).read_to_end(&mut chunk)?;
+        let n_bytes = from.take(CHUNK_BYTES as u64).read_to_end(&mut chunk)?;
         if n_bytes == 0 {
             return to.set_len(offset).map(|()| offset);
         }

@@ -9,7 +9,7 @@ use gantry_host::{Command, SandboxedChild};
 
 /// How long gzip may produce no output. A lower value fails on busy disks; a higher one detects
 /// hangs later.
-const SILENCE_MAX: Duration = Duration::from_secs(300);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Reads the output of gzip. If gzip fails, the read that reaches the end returns the error.
 pub(crate) struct Gzip {
@@ -34,7 +34,7 @@ impl Gzip {
     fn start(flags: &str, mut file: File) -> io::Result<Self> {
         file.rewind()?;
         let (output, pipe) = io::pipe()?;
-        let command = Command::new("/usr/bin/gzip").arg(flags).timeout(SILENCE_MAX);
+        let command = Command::new("/usr/bin/gzip").arg(flags).timeout(IDLE_TIMEOUT);
         let program = SandboxedChild::start(command, file.into(), pipe.into());
         Ok(Self { program: Some(program.map_err(io::Error::other)?), output })
     }

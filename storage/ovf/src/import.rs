@@ -44,7 +44,7 @@ pub(crate) fn run(
     let text = files::read_text(text, Path::new(&ovf), descriptor::BYTES_MAX)?;
     let mut machine = descriptor::read(&text).map_err(|error| OvfError::invalid(&ovf, error))?;
     let had_disks = !machine.disks.is_empty();
-    let changed = changed_parameters(&machine);
+    let changed = risky_parameters(&machine);
     options::apply(args, &mut machine)?;
     let name = args.name.clone().map_or_else(|| InstanceName::new(&machine.name), Ok);
     let name = name.map_err(|error| OvfError::invalid(&ovf, MachineError::Name(error)))?;
@@ -158,7 +158,7 @@ fn config_text(machine: &Machine) -> Result<String, ImportError> {
 }
 
 /// The hypervisor parameters that differ from their defaults and may name files or programs.
-fn changed_parameters(machine: &Machine) -> Vec<String> {
+fn risky_parameters(machine: &Machine) -> Vec<String> {
     let kind = machine.hypervisor.as_deref().and_then(HypervisorKind::from_name);
     let specs = kind.map_or(&[][..], HypervisorKind::specs);
     let is_risky = |(name, value): &(&String, &String)| {

@@ -111,7 +111,7 @@ pub(crate) enum NicError {
 }
 
 /// Returns `text`, or `None` if it is one of Ganeti's words for an unset value.
-pub(crate) fn given(text: &str) -> Option<String> {
+pub(crate) fn explicit_value(text: &str) -> Option<String> {
     let is_unset = ["", "auto", "none"].iter().any(|word| text.eq_ignore_ascii_case(word));
     (!is_unset).then(|| text.to_owned())
 }

@@ -7,7 +7,7 @@ use std::path::Path;
 use ring::digest::{self, Algorithm};
 
 use crate::error::OvfError;
-use crate::files::{self, PIECE_BYTES};
+use crate::files::{self, CHUNK_BYTES};
 use crate::{Event, Report};
 
 /// The maximum size of a manifest. It is enough for hundreds of files and limits memory use.
@@ -21,7 +21,7 @@ struct MalformedLine {
 }
 
 /// Builds the manifest for these files in `dir`.
-pub(crate) fn of(dir: &Path, names: &[String]) -> Result<String, OvfError> {
+pub(crate) fn generate(dir: &Path, names: &[String]) -> Result<String, OvfError> {
     let line = |name: &String| {
         checksum(dir, name, &digest::SHA256).map(|sum| format!("SHA256({name})= {sum}\n"))
     };
@@ -39,7 +39,7 @@ pub(crate) fn verify(
     let text = files::read_text(file, Path::new(manifest), MANIFEST_BYTES_MAX)?;
     let mut listed = BTreeMap::new();
     for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty()) {
-        let Some((algorithm, name, sum)) = entry(line) else {
+        let Some((algorithm, name, sum)) = parse_line(line) else {
             return Err(OvfError::invalid(manifest, MalformedLine { number }));
         };
         listed.insert(name, (algorithm, sum));
@@ -56,7 +56,7 @@ pub(crate) fn verify(
     Ok(())
 }
 
-fn entry(line: &str) -> Option<(&'static Algorithm, &str, &str)> {
+fn parse_line(line: &str) -> Option<(&'static Algorithm, &str, &str)> {
     let (algorithm, rest) = line.split_once('(')?;
     let (name, sum) = rest.rsplit_once(')')?;
     let algorithm = match algorithm.trim() {
@@ -72,7 +72,7 @@ fn entry(line: &str) -> Option<(&'static Algorithm, &str, &str)> {
 fn checksum(dir: &Path, name: &str, algorithm: &'static Algorithm) -> Result<String, OvfError> {
     let mut file = files::open_in(dir, name)?;
     let mut sum = digest::Context::new(algorithm);
-    let mut chunk = vec![0; PIECE_BYTES];
+    let mut chunk = vec![0; CHUNK_BYTES];
     loop {
         match file.read(&mut chunk).map_err(OvfError::io("read", Path::new(name)))? {
             0 => {

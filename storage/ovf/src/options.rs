@@ -8,7 +8,7 @@ use gantry_model::units::MiB;
 
 use crate::args::ImportArgs;
 use crate::error::OvfError;
-use crate::machine::{Disk, DiskError, Machine, NIC_FIELDS, NicError, check_nic, given};
+use crate::machine::{Disk, DiskError, Machine, NIC_FIELDS, NicError, check_nic, explicit_value};
 
 /// The reason why the value of an option is rejected.
 #[derive(Debug, thiserror::Error)]
@@ -49,36 +49,36 @@ pub(crate) fn apply(args: &ImportArgs, machine: &mut Machine) -> Result<(), OvfE
         machine.os_params.clear();
     }
     if let Some(text) = &args.os_parameters {
-        machine.os_params.extend(key_values(text).map_err(usage("--os-parameters"))?);
+        machine.os_params.extend(parse_key_values(text).map_err(usage("--os-parameters"))?);
     }
     if let Some(text) = &args.backend_parameters {
-        backend(text, &mut machine.backend).map_err(usage("--backend-parameters"))?;
+        apply_backend(text, &mut machine.backend).map_err(usage("--backend-parameters"))?;
     }
     if let Some(text) = &args.hypervisor_parameters {
-        hypervisor(text, machine).map_err(usage("--hypervisor-parameters"))?;
+        apply_hypervisor(text, machine).map_err(usage("--hypervisor-parameters"))?;
     }
     if !args.tags.is_empty() {
         check_tags(&args.tags).map_err(|error| OvfError::usage("--tags", error))?;
         machine.tags.clone_from(&args.tags);
     }
     if args.no_nics || !args.net.is_empty() {
-        machine.nics = nics(&args.net).map_err(usage("--net"))?;
+        machine.nics = parse_nics(&args.net).map_err(usage("--net"))?;
     }
     if let Some(name) = &args.disk_template {
-        machine.template = Some(template(name).map_err(usage("--disk-template"))?);
+        machine.template = Some(parse_template(name).map_err(usage("--disk-template"))?);
     }
     let is_diskless = machine.template.as_deref() == Some("diskless");
     if is_diskless && !args.disk.is_empty() {
         return Err(OvfError::usage("--disk", OptionError::Diskless));
     }
     if is_diskless || !args.disk.is_empty() {
-        machine.disks = disks(&args.disk).map_err(usage("--disk"))?;
+        machine.disks = parse_disks(&args.disk).map_err(usage("--disk"))?;
     }
     Ok(())
 }
 
 /// Parses `a=1,b,no_c`. A backslash escapes a comma.
-fn key_values(text: &str) -> Result<Section, OptionError> {
+fn parse_key_values(text: &str) -> Result<Section, OptionError> {
     let mut pairs = Section::new();
     // NUL is a safe placeholder, because command-line arguments cannot contain it.
     for item in text.replace("\\,", "\0").split(',').filter(|item| !item.is_empty()) {
@@ -91,7 +91,7 @@ fn key_values(text: &str) -> Result<Section, OptionError> {
     Ok(pairs)
 }
 
-fn size(text: &str) -> Result<MiB, OptionError> {
+fn parse_size(text: &str) -> Result<MiB, OptionError> {
     let lower = text.to_ascii_lowercase();
     let (number, unit) = lower.split_at(lower.find(char::is_alphabetic).unwrap_or(lower.len()));
     let factor = match unit {
@@ -107,8 +107,8 @@ fn size(text: &str) -> Result<MiB, OptionError> {
     }
 }
 
-fn backend(text: &str, backend: &mut Section) -> Result<(), OptionError> {
-    let mut pairs = key_values(text)?;
+fn apply_backend(text: &str, backend: &mut Section) -> Result<(), OptionError> {
+    let mut pairs = parse_key_values(text)?;
     if let Some(memory) = pairs.remove("memory") {
         for name in ["minmem", "maxmem"] {
             pairs.entry(name.to_owned()).or_insert_with(|| memory.clone());
@@ -116,11 +116,11 @@ fn backend(text: &str, backend: &mut Section) -> Result<(), OptionError> {
     }
     let has_minimum = pairs.contains_key("minmem");
     for (name, value) in pairs {
-        if given(&value).is_none() {
+        if explicit_value(&value).is_none() {
             backend.remove(&name);
             continue;
         }
-        let value = if name.ends_with("mem") { size(&value)?.0.to_string() } else { value };
+        let value = if name.ends_with("mem") { parse_size(&value)?.0.to_string() } else { value };
         BackendOverrides::default().set(&name, &value)?;
         backend.insert(name, value);
     }
@@ -134,7 +134,7 @@ fn backend(text: &str, backend: &mut Section) -> Result<(), OptionError> {
     Ok(())
 }
 
-fn hypervisor(text: &str, machine: &mut Machine) -> Result<(), OptionError> {
+fn apply_hypervisor(text: &str, machine: &mut Machine) -> Result<(), OptionError> {
     let (name, pairs) = text.split_once(':').unwrap_or((text, ""));
     let Some(kind) = HypervisorKind::from_name(name) else {
         return Err(OptionError::UnknownHypervisor { name: name.to_owned() });
@@ -143,7 +143,7 @@ fn hypervisor(text: &str, machine: &mut Machine) -> Result<(), OptionError> {
         machine.hv_params.clear();
         machine.hv_defaults.clear();
     }
-    for (name, value) in key_values(pairs)? {
+    for (name, value) in parse_key_values(pairs)? {
         HvOverrides::none(kind).set(&name, &value)?;
         machine.hv_defaults.remove(&name);
         machine.hv_params.insert(name, value);
@@ -151,7 +151,7 @@ fn hypervisor(text: &str, machine: &mut Machine) -> Result<(), OptionError> {
     Ok(())
 }
 
-fn template(name: &str) -> Result<String, OptionError> {
+fn parse_template(name: &str) -> Result<String, OptionError> {
     match DiskTemplate::from_name(name) {
         Some(template) => Ok(template.rules().ganeti_name.to_owned()),
         None => Err(OptionError::UnknownTemplate(name.to_owned())),
@@ -159,7 +159,7 @@ fn template(name: &str) -> Result<String, OptionError> {
 }
 
 /// Parses options of the form `N:KEY=VALUE,...` and sorts them by N.
-fn devices(options: &[String], keys: &[&'static str]) -> Result<Vec<Section>, OptionError> {
+fn parse_devices(options: &[String], keys: &[&'static str]) -> Result<Vec<Section>, OptionError> {
     let mut devices = vec![None; options.len()];
     for text in options {
         let (index, pairs) = text.split_once(':').unwrap_or((text, ""));
@@ -167,7 +167,7 @@ fn devices(options: &[String], keys: &[&'static str]) -> Result<Vec<Section>, Op
         let Some(slot @ None) = slot else {
             return Err(OptionError::DeviceIndex(text.clone()));
         };
-        let pairs = key_values(pairs)?;
+        let pairs = parse_key_values(pairs)?;
         if let Some(key) = pairs.keys().find(|key| !keys.contains(&key.as_str())) {
             return Err(OptionError::UnknownKey { key: key.clone(), known: keys.to_vec() });
         }
@@ -176,23 +176,23 @@ fn devices(options: &[String], keys: &[&'static str]) -> Result<Vec<Section>, Op
     Ok(devices.into_iter().flatten().collect())
 }
 
-fn nics(options: &[String]) -> Result<Vec<Section>, OptionError> {
-    let mut nics = devices(options, &NIC_FIELDS.map(|(key, _)| key))?;
+fn parse_nics(options: &[String]) -> Result<Vec<Section>, OptionError> {
+    let mut nics = parse_devices(options, &NIC_FIELDS.map(|(key, _)| key))?;
     for nic in &mut nics {
-        nic.retain(|key, value| key == "ip" || given(value).is_some());
+        nic.retain(|key, value| key == "ip" || explicit_value(value).is_some());
         check_nic(nic)?;
     }
     Ok(nics)
 }
 
-fn disks(options: &[String]) -> Result<Vec<Disk>, OptionError> {
+fn parse_disks(options: &[String]) -> Result<Vec<Disk>, OptionError> {
     let disk = |mut pairs: Section| -> Result<Disk, OptionError> {
-        let capacity_bytes = size(pairs.get("size").ok_or(OptionError::NoDiskSize)?)?.bytes();
+        let capacity_bytes = parse_size(pairs.get("size").ok_or(OptionError::NoDiskSize)?)?.bytes();
         let name = pairs.remove("name");
         let mode = pairs.remove("mode");
         let disk = Disk { name, mode, capacity_bytes, image: None };
         disk.check()?;
         Ok(disk)
     };
-    devices(options, &["size", "name", "mode"])?.into_iter().map(disk).collect()
+    parse_devices(options, &["size", "name", "mode"])?.into_iter().map(disk).collect()
 }

@@ -15,13 +15,13 @@ pub(crate) struct Staging {
     hidden: TempDir,
     output: PathBuf,
     // Declared after `hidden`, which must be dropped first.
-    _created: Created,
+    _created: CreatedDirs,
 }
 
 /// Directories that did not exist before, innermost first.
-struct Created(Vec<PathBuf>);
+struct CreatedDirs(Vec<PathBuf>);
 
-impl Drop for Created {
+impl Drop for CreatedDirs {
     fn drop(&mut self) {
         // This fails, as intended, if the directories contain a published result.
         let _in_use = self.0.iter().try_for_each(fs::remove_dir);
@@ -33,7 +33,7 @@ impl Staging {
         let failed = OvfError::io("create a directory in", output);
         let output = std::path::absolute(output).map_err(&failed)?;
         let missing = output.ancestors().take_while(|dir| !dir.exists());
-        let created = Created(missing.map(Path::to_owned).collect());
+        let created = CreatedDirs(missing.map(Path::to_owned).collect());
         durable::create_dir(&output).map_err(&failed)?;
         let mut builder = tempfile::Builder::new();
         let hidden = builder.prefix(".ovf-").permissions(Permissions::from_mode(0o700));
@@ -58,7 +58,7 @@ impl Staging {
         let mut path = PathBuf::new();
         for (n_moved, name) in names.iter().enumerate() {
             path = self.output.join(name);
-            if let Err(error) = move_new(&self.dir().join(name), &path) {
+            if let Err(error) = rename_no_replace(&self.dir().join(name), &path) {
                 for name in &names[..n_moved] {
                     let _best_effort = fs::rename(self.output.join(name), self.dir().join(name));
                 }
@@ -74,7 +74,7 @@ impl Staging {
 }
 
 /// Renames without replacing. It creates `to` first, because NFS lacks `RENAME_NOREPLACE`.
-fn move_new(from: &Path, to: &Path) -> io::Result<()> {
+fn rename_no_replace(from: &Path, to: &Path) -> io::Result<()> {
     File::open(from)?.sync_all()?;
     let is_dir = from.is_dir();
     if is_dir { fs::create_dir(to) } else { File::create_new(to).map(drop) }?;

@@ -7,7 +7,7 @@ use gantry_model::units::MiB;
 use roxmltree::{Document, Node, ParsingOptions};
 
 use super::{ETHERNET, MEMORY, PROCESSOR};
-use crate::machine::{Disk, Image, Machine, NIC_FIELDS, given};
+use crate::machine::{Disk, Image, Machine, NIC_FIELDS, explicit_value};
 
 /// The maximum size of a descriptor. One with licenses in many languages has about 1 MiB.
 pub(crate) const BYTES_MAX: usize = 4 << 20;
@@ -70,12 +70,12 @@ impl<'a> Element<'a> {
         self.0.map_or("", |node| node.tag_name().name())
     }
 
-    fn all(self, name: &'static str) -> impl Iterator<Item = Self> {
+    fn children_named(self, name: &'static str) -> impl Iterator<Item = Self> {
         self.children().filter(move |child| child.name() == name)
     }
 
     fn child(self, name: &'static str) -> Self {
-        self.all(name).next().unwrap_or(Self(None))
+        self.children_named(name).next().unwrap_or(Self(None))
     }
 
     fn attribute(self, name: &str) -> Option<&'a str> {
@@ -87,23 +87,24 @@ impl<'a> Element<'a> {
 
     /// The child `name` whose attribute `key` has this value.
     fn find(self, name: &'static str, key: &str, value: Option<&str>) -> Self {
-        let matching =
-            self.all(name).find(|child| value.is_some() && child.attribute(key) == value);
+        let matching = self
+            .children_named(name)
+            .find(|child| value.is_some() && child.attribute(key) == value);
         matching.unwrap_or(Self(None))
     }
 
-    fn verbatim(self) -> &'a str {
+    fn raw_text(self) -> &'a str {
         self.0.and_then(|node| node.text()).unwrap_or_default()
     }
 
     /// The trimmed text of a child.
     fn text(self, name: &'static str) -> &'a str {
-        self.child(name).verbatim().trim()
+        self.child(name).raw_text().trim()
     }
 
     fn parameters(self) -> Section {
         self.children()
-            .map(|child| (child.name().to_owned(), child.verbatim().to_owned()))
+            .map(|child| (child.name().to_owned(), child.raw_text().to_owned()))
             .collect()
     }
 }
@@ -121,17 +122,17 @@ pub(crate) fn read(text: &str) -> Result<Machine, DescriptorError> {
         return Err(DescriptorError::NoMachine);
     }
     let section = envelope.child("GanetiSection");
-    let mut machine = ganeti(section)?;
+    let mut machine = read_ganeti_section(section)?;
     let name = Some(system.text("Name")).filter(|name| !name.is_empty());
     machine.name = name.or(system.attribute("id")).unwrap_or_default().to_owned();
-    hardware(envelope, &mut machine)?;
+    read_hardware(envelope, &mut machine)?;
     if machine.hypervisor.is_none() && has_uefi(system) {
         machine.hypervisor = Some("kvm".to_owned());
         machine.hv_params.insert("firmware".to_owned(), "uefi".to_owned());
     }
-    for element in envelope.child("DiskSection").all("Disk") {
+    for element in envelope.child("DiskSection").children_named("Disk") {
         let id = element.attribute("diskId");
-        let disk = disk(element, envelope.child("References"));
+        let disk = read_disk(element, envelope.child("References"));
         let disk = disk.map_err(|problem| DescriptorError::Disk {
             id: id.unwrap_or_default().to_owned(),
             problem,
@@ -143,7 +144,7 @@ pub(crate) fn read(text: &str) -> Result<Machine, DescriptorError> {
     Ok(machine)
 }
 
-fn ganeti(section: Element<'_>) -> Result<Machine, DescriptorError> {
+fn read_ganeti_section(section: Element<'_>) -> Result<Machine, DescriptorError> {
     let version = section.text("Version");
     if !["", "0"].contains(&version) {
         return Err(DescriptorError::GanetiVersion(version.to_owned()));
@@ -151,10 +152,12 @@ fn ganeti(section: Element<'_>) -> Result<Machine, DescriptorError> {
     let os = section.child("OperatingSystem");
     let hypervisor = section.child("Hypervisor");
     let mut backend = section.child("Backend").parameters();
-    backend
-        .extend(given(section.text("AutoBalance")).map(|value| ("auto_balance".to_owned(), value)));
+    backend.extend(
+        explicit_value(section.text("AutoBalance")).map(|value| ("auto_balance".to_owned(), value)),
+    );
     let nic = |nic: Element<'_>| {
-        let field = |(key, name): (&str, _)| Some((key.to_owned(), given(nic.text(name))?));
+        let field =
+            |(key, name): (&str, _)| Some((key.to_owned(), explicit_value(nic.text(name))?));
         NIC_FIELDS.into_iter().filter_map(field).collect()
     };
     let tags =
@@ -162,19 +165,19 @@ fn ganeti(section: Element<'_>) -> Result<Machine, DescriptorError> {
     Ok(Machine {
         os: os.text(if os.child("Label").0.is_some() { "Label" } else { "Name" }).to_owned(),
         os_params: os.child("Parameters").parameters(),
-        hypervisor: given(hypervisor.text("Name")),
+        hypervisor: explicit_value(hypervisor.text("Name")),
         hv_params: hypervisor.child("Parameters").parameters(),
         hv_defaults: hypervisor.child("Defaults").parameters(),
         backend,
-        template: given(section.text("DiskTemplate")),
+        template: explicit_value(section.text("DiskTemplate")),
         tags: tags.filter(|tag| !tag.is_empty()).map(str::to_owned).collect(),
-        nics: section.child("Network").all("Nic").map(nic).collect(),
+        nics: section.child("Network").children_named("Nic").map(nic).collect(),
         ..Machine::default()
     })
 }
 
 /// Adds the processors, the memory and, unless Ganeti's section has them, the interfaces.
-fn hardware(envelope: Element<'_>, machine: &mut Machine) -> Result<(), DescriptorError> {
+fn read_hardware(envelope: Element<'_>, machine: &mut Machine) -> Result<(), DescriptorError> {
     // An appliance may come in several sizes.
     let sizes = envelope.child("DeploymentOptionSection");
     let default = sizes.find("Configuration", "default", Some("true")).attribute("id");
@@ -191,28 +194,30 @@ fn hardware(envelope: Element<'_>, machine: &mut Machine) -> Result<(), Descript
     for item in items.filter(applies) {
         let quantity = item.text("VirtualQuantity");
         match item.text("ResourceType") {
-            PROCESSOR => backend.extend(given(quantity).map(|value| ("vcpus".to_owned(), value))),
+            PROCESSOR => {
+                backend.extend(explicit_value(quantity).map(|value| ("vcpus".to_owned(), value)))
+            }
             MEMORY => {
                 let units = Some(item.text("AllocationUnits")).filter(|value| !value.is_empty());
-                let memory = bytes(quantity, units.unwrap_or("MB"));
+                let memory = parse_size(quantity, units.unwrap_or("MB"));
                 let mib = MiB::from_bytes_floor(memory.map_err(DescriptorError::Memory)?).0;
                 backend.insert("maxmem".to_owned(), mib.to_string());
                 backend.insert("minmem".to_owned(), minmem.unwrap_or(mib).min(mib).to_string());
             }
-            ETHERNET if lacks_nics => machine.nics.push(nic(item)),
+            ETHERNET if lacks_nics => machine.nics.push(read_nic(item)),
             _ => {}
         }
     }
     Ok(())
 }
 
-fn nic(item: Element<'_>) -> Section {
+fn read_nic(item: Element<'_>) -> Section {
     let network = item.text("Connection").to_ascii_lowercase();
     let mode = ["bridged", "routed"].into_iter().find(|mode| network.contains(mode));
     // Vendors separate the bytes with colons, hyphens or nothing.
     let digits = item.text("Address").replace([':', '-'], "").to_ascii_lowercase();
     let pairs: Vec<_> = digits.as_bytes().chunks(2).map(String::from_utf8_lossy).collect();
-    let mac = given(&digits).map(|_| pairs.join(":"));
+    let mac = explicit_value(&digits).map(|_| pairs.join(":"));
     let fields = [("mode", mode.map(str::to_owned)), ("mac", mac)];
     fields.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect()
 }
@@ -225,12 +230,12 @@ fn has_uefi(system: Element<'_>) -> bool {
         || virtualbox.attribute("type").is_some_and(|value| value.starts_with("EFI"))
 }
 
-fn disk(disk: Element<'_>, references: Element<'_>) -> Result<Disk, DiskElementError> {
+fn read_disk(disk: Element<'_>, references: Element<'_>) -> Result<Disk, DiskElementError> {
     if disk.attribute("parentRef").is_some() {
         return Err(DiskElementError::HasParent);
     }
     let units = disk.attribute("capacityAllocationUnits").unwrap_or("byte");
-    let capacity = bytes(disk.attribute("capacity").unwrap_or("0"), units);
+    let capacity = parse_size(disk.attribute("capacity").unwrap_or("0"), units);
     let Some(id) = disk.attribute("fileRef") else {
         return Ok(Disk { capacity_bytes: capacity?, ..Disk::default() });
     };
@@ -257,7 +262,7 @@ fn disk(disk: Element<'_>, references: Element<'_>) -> Result<Disk, DiskElementE
 }
 
 /// Converts an amount in units such as `byte * 2^20` or `MegaBytes` to bytes.
-fn bytes(amount: &str, units: &str) -> Result<u64, InvalidSize> {
+fn parse_size(amount: &str, units: &str) -> Result<u64, InvalidSize> {
     let power = |text: &str| {
         let (base, exponent) = text.strip_prefix("byte*")?.split_once('^')?;
         base.parse::<u64>().ok()?.checked_pow(exponent.parse().ok()?)

@@ -2,7 +2,7 @@
 
 use gantry_model::config::exports::Section;
 
-use super::xml::Xml;
+use super::xml::XmlWriter;
 use super::{DISK_DRIVE, ETHERNET, MEMORY, PROCESSOR, SCSI_CONTROLLER};
 use crate::machine::{Machine, NIC_FIELDS};
 
@@ -17,7 +17,7 @@ const CONTROLLER_UNIT: usize = 7;
 
 /// Renders the descriptor. With `is_external`, Ganeti's section is omitted.
 pub(crate) fn write(machine: &Machine, is_external: bool) -> String {
-    let mut xml = Xml::new();
+    let mut xml = XmlWriter::new();
     let namespaces = [
         ("xmlns", OVF),
         ("xmlns:ovf", OVF),
@@ -26,7 +26,7 @@ pub(crate) fn write(machine: &Machine, is_external: bool) -> String {
         ("xmlns:vmw", "http://www.vmware.com/schema/ovf"),
     ];
     xml.open("Envelope", &namespaces);
-    disks(&mut xml, machine);
+    write_disks(&mut xml, machine);
     xml.open("NetworkSection", &[]);
     xml.leaf("Info", "One network for each interface");
     for (index, nic) in machine.nics.iter().enumerate() {
@@ -34,7 +34,7 @@ pub(crate) fn write(machine: &Machine, is_external: bool) -> String {
     }
     xml.close();
     if !is_external {
-        ganeti(&mut xml, machine);
+        write_ganeti_section(&mut xml, machine);
     }
     xml.open("VirtualSystem", &[("ovf:id", &machine.name)]);
     xml.leaf("Info", "An exported instance");
@@ -51,7 +51,7 @@ pub(crate) fn write(machine: &Machine, is_external: bool) -> String {
     xml.leaf("vssd:VirtualSystemIdentifier", &machine.name);
     xml.leaf("vssd:VirtualSystemType", if is_external { "vmx-10" } else { "ganeti-ovf" });
     xml.close();
-    hardware(&mut xml, machine);
+    write_hardware(&mut xml, machine);
     xml.finish()
 }
 
@@ -60,7 +60,7 @@ fn network_name(index: usize, nic: &Section) -> String {
     format!("{}{index}", nic.get("mode").map_or("network", String::as_str))
 }
 
-fn disks(xml: &mut Xml, machine: &Machine) {
+fn write_disks(xml: &mut XmlWriter, machine: &Machine) {
     let images = machine.disks.iter().enumerate();
     let images = images.filter_map(|(index, disk)| Some((index, disk, disk.image.as_ref()?)));
     xml.open("References", &[]);
@@ -86,7 +86,7 @@ fn disks(xml: &mut Xml, machine: &Machine) {
     xml.close();
 }
 
-fn hardware(xml: &mut Xml, machine: &Machine) {
+fn write_hardware(xml: &mut XmlWriter, machine: &Machine) {
     let mut n_items = 0;
     let mut item = |kind: &str, name: &str, fields: &[(&str, &str)]| {
         n_items += 1;
@@ -141,23 +141,23 @@ fn hardware(xml: &mut Xml, machine: &Machine) {
     }
 }
 
-fn ganeti(xml: &mut Xml, machine: &Machine) {
+fn write_ganeti_section(xml: &mut XmlWriter, machine: &Machine) {
     xml.open("gnt:GanetiSection", &[("xmlns:gnt", "http://ganeti"), OPTIONAL]);
     xml.leaf("gnt:Version", "0");
-    optional(xml, "DiskTemplate", machine.template.as_ref());
-    optional(xml, "AutoBalance", machine.backend.get("auto_balance"));
+    write_optional(xml, "DiskTemplate", machine.template.as_ref());
+    write_optional(xml, "AutoBalance", machine.backend.get("auto_balance"));
     xml.leaf("gnt:Tags", &machine.tags.join(" "));
-    parameters(xml, "gnt:Backend", &machine.backend);
+    write_parameters(xml, "gnt:Backend", &machine.backend);
     xml.open("gnt:OperatingSystem", &[]);
     // Ganeti passes the disks to the import script of this OS.
     xml.leaf("gnt:Name", gantry_model::config::exports::RAW_OS);
     xml.leaf("gnt:Label", &machine.os);
-    parameters(xml, "gnt:Parameters", &machine.os_params);
+    write_parameters(xml, "gnt:Parameters", &machine.os_params);
     xml.close();
     xml.open("gnt:Hypervisor", &[]);
-    optional(xml, "Name", machine.hypervisor.as_ref());
-    parameters(xml, "gnt:Parameters", &machine.hv_params);
-    parameters(xml, "gnt:Defaults", &machine.hv_defaults);
+    write_optional(xml, "Name", machine.hypervisor.as_ref());
+    write_parameters(xml, "gnt:Parameters", &machine.hv_params);
+    write_parameters(xml, "gnt:Defaults", &machine.hv_defaults);
     xml.close();
     xml.open("gnt:Network", &[]);
     for (index, nic) in machine.nics.iter().enumerate() {
@@ -165,7 +165,7 @@ fn ganeti(xml: &mut Xml, machine: &Machine) {
         for (key, element) in NIC_FIELDS {
             // Ganeti would turn these into `auto` if they were missing.
             let none = ["ip", "network"].contains(&key).then(|| "None".to_owned());
-            optional(xml, element, nic.get(key).or(none.as_ref()));
+            write_optional(xml, element, nic.get(key).or(none.as_ref()));
         }
         xml.close();
     }
@@ -173,24 +173,24 @@ fn ganeti(xml: &mut Xml, machine: &Machine) {
     xml.open("gnt:Disks", &[]);
     for (index, disk) in machine.disks.iter().enumerate() {
         xml.open("gnt:Disk", &[("ovf:diskId", &format!("disk{index}"))]);
-        optional(xml, "Name", disk.name.as_ref());
-        optional(xml, "Mode", disk.mode.as_ref());
+        write_optional(xml, "Name", disk.name.as_ref());
+        write_optional(xml, "Mode", disk.mode.as_ref());
         xml.close();
     }
     xml.close();
     xml.close();
 }
 
-fn optional(xml: &mut Xml, name: &str, text: Option<&String>) {
+fn write_optional(xml: &mut XmlWriter, name: &str, text: Option<&String>) {
     if let Some(text) = text {
         xml.leaf(&format!("gnt:{name}"), text);
     }
 }
 
-fn parameters(xml: &mut Xml, element: &'static str, parameters: &Section) {
+fn write_parameters(xml: &mut XmlWriter, element: &'static str, parameters: &Section) {
     xml.open(element, &[]);
     for (name, value) in parameters {
-        optional(xml, name, Some(value));
+        write_optional(xml, name, Some(value));
     }
     xml.close();
 }

@@ -3,12 +3,12 @@
 pub(super) type Attributes<'a> = &'a [(&'a str, &'a str)];
 
 /// An XML writer. Names are written unchanged; text and attribute values are escaped.
-pub(super) struct Xml {
+pub(super) struct XmlWriter {
     text: String,
     open: Vec<&'static str>,
 }
 
-impl Xml {
+impl XmlWriter {
     pub(super) fn new() -> Self {
         Self { text: "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n".to_owned(), open: Vec::new() }
     }
@@ -30,7 +30,7 @@ impl Xml {
     }
 
     pub(super) fn leaf(&mut self, name: &str, text: &str) {
-        self.tag(name, &[], &format!(">{}</{name}>\n", escaped(text)));
+        self.tag(name, &[], &format!(">{}</{name}>\n", escape(text)));
     }
 
     /// Closes all open elements.
@@ -44,13 +44,13 @@ impl Xml {
     fn tag(&mut self, name: &str, attributes: Attributes<'_>, end: &str) {
         self.text += &format!("{}<{name}", "  ".repeat(self.open.len()));
         for (name, value) in attributes {
-            self.text += &format!(" {name}=\"{}\"", escaped(value));
+            self.text += &format!(" {name}=\"{}\"", escape(value));
         }
         self.text += end;
     }
 }
 
-fn escaped(text: &str) -> String {
+fn escape(text: &str) -> String {
     let escape_char = |character: char| match character {
         '&' | '<' | '>' | '"' | '\t' | '\n' => format!("&#{};", u32::from(character)),
         _ => character.to_string(),

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::rig::{Rig, config_in, content, names_in};
+use crate::rig::{Fixture, config_in, content, names_in};
 
 const CONFIG: &str = "\
 [export]\nversion = 0\nos = noop\nos_label = debian+stable
@@ -22,8 +22,8 @@ disk2_dump = three\ndisk2_size = 1\ndisk2_name = efivars
 ";
 
 /// An export whose guest has written a qcow2 header with a backing file to its second disk.
-fn fixture() -> Rig {
-    let fixture = Rig::new();
+fn fixture() -> Fixture {
+    let fixture = Fixture::new();
     fixture.write("in/config.ini", CONFIG);
     fixture.write("in/one", content());
     fixture.shell("qemu-img create -f qcow2 -F raw -b one two; truncate -s 1M two three");
@@ -66,7 +66,7 @@ fn other_programs_can_read_the_package_and_find_no_secret() {
     fixture.shell("cd ../out; sha256sum -c vm.mf; qemu-img compare vm-disk0.vmdk ../in/one");
     let text = fs::read_to_string(package).unwrap();
     assert!(text.contains("gnt:") && !text.contains("hunter2") && !text.contains("word"));
-    fixture.refuses("export @in -f vmdk -n vm --output-dir @out", "already exists");
+    fixture.assert_fails("export @in -f vmdk -n vm --output-dir @out", "already exists");
 
     fixture.run("export @in -f vmdk -n vm --ova --external --output-dir @far").unwrap();
     assert_eq!(names_in(&fixture.path("far")), ["vm.ova"]);
@@ -82,13 +82,13 @@ fn other_programs_can_read_the_package_and_find_no_secret() {
 #[ignore = "needs qemu-img"]
 fn only_complete_whole_disks_are_exported() {
     let mut fixture = fixture();
-    fixture.refuses("export @in -f cow", "use qcow2");
+    fixture.assert_fails("export @in -f cow", "use qcow2");
     fixture.edit("in/config.ini", "os = noop\nos_label", "os");
     fixture.run("export @in -f raw --output-dir @out").unwrap();
     fixture.shell("truncate -s 10K one");
-    fixture.refuses("export @in -f raw", "gnt-backup export --raw");
+    fixture.assert_fails("export @in -f raw", "gnt-backup export --raw");
     fixture.write("in/config.ini", CONFIG);
-    fixture.refuses("export @in -f raw", "10240 bytes instead of 2097152");
+    fixture.assert_fails("export @in -f raw", "10240 bytes instead of 2097152");
     fixture.edit("in/config.ini", "= one", "= ../in/one");
-    fixture.refuses("export @in -f raw", "plain file name");
+    fixture.assert_fails("export @in -f raw", "plain file name");
 }

@@ -1,14 +1,14 @@
 //! Tests that damaged packages, and packages that refer to outside files, are rejected without
 //! leaving anything behind.
 
-use crate::rig::{Rig, descriptor};
+use crate::rig::{Fixture, descriptor};
 
 const IMPORT: &str = "import @in/vm.ovf";
 
 #[test]
 #[ignore = "needs qemu-img"]
 fn references_stay_in_the_package() {
-    let mut fixture = Rig::with_package();
+    let mut fixture = Fixture::with_package();
     fixture.shell("ln -s ../plain link; mkfifo pipe");
     let absolute = fixture.path("plain").display().to_string();
     for (href, message) in [
@@ -20,17 +20,17 @@ fn references_stay_in_the_package() {
         ("missing", "cannot open \"missing\""),
     ] {
         fixture.write("in/vm.ovf", descriptor(href));
-        fixture.refuses(IMPORT, message);
+        fixture.assert_fails(IMPORT, message);
     }
     fixture.write("in/vm.ovf", descriptor("a.vmdk"));
     fixture.shell("sha1sum --tag ../plain > vm.mf");
-    fixture.refuses(IMPORT, "plain file name");
+    fixture.assert_fails(IMPORT, "plain file name");
 }
 
 #[test]
 #[ignore = "needs qemu-img"]
 fn images_that_name_other_files_or_are_cut_short_are_refused() {
-    let mut fixture = Rig::with_package();
+    let mut fixture = Fixture::with_package();
     for (script, message) in [
         ("qemu-img create -f qcow2 -F raw -b ../plain x", "it has a backing file"),
         ("qemu-img create -f qcow2 -o data_file=y x 1M", "its data is in another file"),
@@ -40,17 +40,17 @@ fn images_that_name_other_files_or_are_cut_short_are_refused() {
     ] {
         fixture.shell(script);
         fixture.write("in/vm.ovf", descriptor("x"));
-        fixture.refuses(IMPORT, message);
+        fixture.assert_fails(IMPORT, message);
     }
     fixture.shell("gzip -c a.vmdk | head -c -4 > x");
     fixture.edit("in/vm.ovf", "o:href", "o:compression='gzip' o:href");
-    fixture.refuses(IMPORT, "cannot decompress \"x\"");
+    fixture.assert_fails(IMPORT, "cannot decompress \"x\"");
 }
 
 #[test]
 #[ignore = "needs qemu-img"]
 fn members_stay_in_the_archive() {
-    let mut fixture = Rig::with_package();
+    let mut fixture = Fixture::with_package();
     fixture.shell("ln -s ../plain soft; ln a.vmdk hard; cp vm.ovf other.ovf");
     for (members, message) in [
         ("../plain", "must be a regular file"),
@@ -63,20 +63,20 @@ fn members_stay_in_the_archive() {
         ("; yes | head -c 2000 > ../vm.ova", "not a tar archive"),
     ] {
         fixture.shell(&format!("tar -Pcf ../vm.ova vm.ovf {members}"));
-        fixture.refuses("import @vm.ova", message);
+        fixture.assert_fails("import @vm.ova", message);
     }
     let mut archive = tar::Builder::new(Vec::new());
     let mut header = tar::Header::new_gnu();
     header.set_size(0);
     archive.append_data(&mut header, "n".repeat(2 << 20), std::io::empty()).unwrap();
     fixture.write("vm.ova", archive.into_inner().unwrap());
-    fixture.refuses("import @vm.ova", "it is damaged");
+    fixture.assert_fails("import @vm.ova", "it is damaged");
 }
 
 #[test]
 #[ignore = "needs qemu-img"]
 fn descriptors_are_limited() {
-    let mut fixture = Rig::with_package();
+    let mut fixture = Fixture::with_package();
     let good = descriptor("a.vmdk");
     let with_os = |parameters: &str| {
         let os =
@@ -94,15 +94,15 @@ fn descriptors_are_limited() {
         (with_os(&format!("<a>{}</a>", "b".repeat(300_000))), "parameters must not exceed"),
     ] {
         fixture.write("in/vm.ovf", text);
-        fixture.refuses(IMPORT, message);
+        fixture.assert_fails(IMPORT, message);
     }
 }
 
 #[test]
 #[ignore = "needs qemu-img"]
 fn a_raw_image_that_is_shorter_than_its_disk_is_refused() {
-    let mut fixture = Rig::with_package();
+    let mut fixture = Fixture::with_package();
     fixture.shell("head -c 600000 ../plain > x.raw");
     fixture.write("in/vm.ovf", descriptor("x.raw").replace("${size}", "2097152"));
-    fixture.refuses(IMPORT, "shorter than its disk of 2097152 bytes");
+    fixture.assert_fails(IMPORT, "shorter than its disk of 2097152 bytes");
 }

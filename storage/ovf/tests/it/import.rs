@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt;
 
 use gantry_model::config::exports::ExportConfig;
 
-use crate::rig::{Rig, config_in, content, names_in};
+use crate::rig::{Fixture, config_in, content, names_in};
 
 #[track_caller]
 fn check(config: &ExportConfig, section: &str, pairs: &str) {
@@ -18,7 +18,7 @@ fn check(config: &ExportConfig, section: &str, pairs: &str) {
 #[test]
 #[ignore = "needs qemu-img"]
 fn a_foreign_package_becomes_an_export_of_whole_sparse_disks() {
-    let mut fixture = Rig::with_package();
+    let mut fixture = Fixture::with_package();
     let export = fixture.run("import @in/vm.ovf").unwrap();
     assert_eq!(names_in(&fixture.path("exports")), ["shop"]);
     assert_eq!(names_in(&export), ["config.ini", "disk0.raw", "disk1.raw"]);
@@ -34,13 +34,13 @@ fn a_foreign_package_becomes_an_export_of_whole_sparse_disks() {
     check(&config, "instance", "nic0_mac=00:50:56:01:ab:02 nic0_mode=bridged nic0_ip=");
     check(&config, "instance", "nic_count=2 nic1_mac=auto nic1_mode=");
     assert_eq!(fixture.warnings, [""; 0]);
-    fixture.refuses("import @in/vm.ovf", "already exists");
+    fixture.assert_fails("import @in/vm.ovf", "already exists");
 }
 
 #[test]
 #[ignore = "needs qemu-img"]
 fn options_override_the_package() {
-    let mut fixture = Rig::with_package();
+    let mut fixture = Fixture::with_package();
     let line = "import @in/vm.ovf -n web -o debian -O a=1\\,2 -B maxmem=0.5G,no_auto_balance \
                 -H kvm:disk_type=ide -t plain --tags x,y --net 0:link=br7,ip=192.0.2.1 \
                 --disk 1:size=8,name=logs --disk 0:size=4M --output-dir @else/where";
@@ -62,7 +62,7 @@ fn options_override_the_package() {
 #[test]
 #[ignore = "needs qemu-img"]
 fn wrong_options_are_named() {
-    let mut fixture = Rig::with_package();
+    let mut fixture = Fixture::with_package();
     for (options, message) in [
         ("--net 1", "--net: \"1\": number the devices"),
         ("--net 0:mac=zz", "--net: mac \"zz\""),
@@ -73,22 +73,22 @@ fn wrong_options_are_named() {
         ("-t paper", "--disk-template"),
         ("-O [a]=b", "parameter name"),
     ] {
-        fixture.refuses(&format!("import @in/vm.ovf {options}"), message);
+        fixture.assert_fails(&format!("import @in/vm.ovf {options}"), message);
     }
 }
 
 #[test]
 #[ignore = "needs qemu-img"]
 fn each_kind_of_checksum_is_verified() {
-    let mut fixture = Rig::with_package();
+    let mut fixture = Fixture::with_package();
     for bits in [1, 256, 512] {
         fixture.shell(&format!("sha{bits}sum --tag vm.ovf a.vmdk > vm.mf"));
         fixture.run(&format!("import @in/vm.ovf -n sha{bits}")).unwrap();
         fixture.shell("echo >> vm.ovf");
-        fixture.refuses("import @in/vm.ovf", "\"vm.ovf\" does not have the checksum");
+        fixture.assert_fails("import @in/vm.ovf", "\"vm.ovf\" does not have the checksum");
     }
     fixture.shell("md5sum --tag a.vmdk > vm.mf");
-    fixture.refuses("import @in/vm.ovf", "line 1 must be SHA1");
+    fixture.assert_fails("import @in/vm.ovf", "line 1 must be SHA1");
     fixture.shell("sha1sum --tag vm.ovf > vm.mf");
     fixture.run("import @in/vm.ovf").unwrap();
     assert_eq!(fixture.warnings, ["The manifest has no checksum for \"a.vmdk\""]);
@@ -97,7 +97,7 @@ fn each_kind_of_checksum_is_verified() {
 #[test]
 #[ignore = "needs qemu-img"]
 fn archives_of_tar_are_read() {
-    let mut fixture = Rig::with_package();
+    let mut fixture = Fixture::with_package();
     for (name, flags) in [("gnu", "-H gnu"), ("pax", "-H pax"), ("gzip", "-z")] {
         fixture.shell(&format!("tar {flags} -cf ../vm.ova ."));
         let export = fixture.run(&format!("import @vm.ova -n {name}")).unwrap();

@@ -8,12 +8,12 @@ use gantry_model::config::exports::ExportConfig;
 use gantry_ovf::{Event, OvfCommand, OvfError};
 
 #[derive(Parser)]
-struct Line {
+struct CommandLine {
     #[command(subcommand)]
     command: OvfCommand,
 }
 
-pub(crate) struct Rig {
+pub(crate) struct Fixture {
     root: tempfile::TempDir,
     pub(crate) warnings: Vec<String>,
 }
@@ -66,7 +66,7 @@ pub(crate) fn names_in(dir: &Path) -> Vec<String> {
     names
 }
 
-impl Rig {
+impl Fixture {
     pub(crate) fn new() -> Self {
         let fixture = Self { root: tempfile::tempdir().unwrap(), warnings: Vec::new() };
         fs::create_dir(fixture.path("in")).unwrap();
@@ -109,7 +109,7 @@ impl Rig {
     pub(crate) fn run(&mut self, line: &str) -> Result<PathBuf, OvfError> {
         let expand = |arg: &str| arg.strip_prefix('@').map_or(arg.into(), |name| self.path(name));
         let args = ["ovf"].into_iter().chain(line.split_whitespace()).map(expand);
-        let command = Line::try_parse_from(args).unwrap().command;
+        let command = CommandLine::try_parse_from(args).unwrap().command;
         gantry_ovf::run(&command, &self.path("exports"), &mut |event| {
             if let Event::Warning(text) = event {
                 self.warnings.push(text);
@@ -119,7 +119,7 @@ impl Rig {
 
     /// Asserts that the command fails with `message` and leaves all files unchanged.
     #[track_caller]
-    pub(crate) fn refuses(&mut self, line: &str, message: &str) {
+    pub(crate) fn assert_fails(&mut self, line: &str, message: &str) {
         let list = "find .. -type d -print -o -printf '%p %s %T@\n' | sort";
         let before = self.shell(list);
         let error = self.run(line).expect_err(message).to_string();
