@@ -7,12 +7,12 @@ use std::fmt::Write as _;
 
 use fastrand::Rng;
 
-use crate::cluster::{Cluster, Layout, Move, Preparation, Rules};
+use crate::cluster::{Cluster, Layout, Move, N1Rules, PrepareOptions};
 use crate::index::{InstanceIdx, NodeIdx};
-use crate::text::{SameNames, read};
+use crate::text::{DuplicateNames, read};
 
 /// A cluster of one group.
-pub(crate) struct Made {
+pub(crate) struct TestCluster {
     pub(crate) cluster: Cluster,
     pub(crate) layout: Layout,
     pub(crate) nodes: Vec<NodeIdx>,
@@ -26,7 +26,7 @@ struct Node {
     is_offline: bool,
 }
 
-pub(crate) fn made(seed: u64) -> Made {
+pub(crate) fn random_cluster(seed: u64) -> TestCluster {
     let mut rng = Rng::with_seed(seed);
     let mut nodes: Vec<Node> = (0..rng.usize(3..9))
         .map(|index| Node {
@@ -88,23 +88,23 @@ pub(crate) fn made(seed: u64) -> Made {
     let migration = if rng.u32(0..4) == 0 { "htools:migration:release\n" } else { "" };
     let _infallible =
         write!(text, "\n{instances}\nhtools:iextags:service\n{migration}{locations}\n");
-    let description = read(&text, SameNames::Refused).expect("the generated text is valid");
-    let cluster = Cluster::new(description, &Preparation::default()).expect("nothing unknown");
-    let layout = Layout::reported(&cluster, Rules::default());
-    Made { nodes: cluster.nodes().collect(), layout, cluster }
+    let description = read(&text, DuplicateNames::Reject).expect("the generated text is valid");
+    let cluster = Cluster::new(description, &PrepareOptions::default()).expect("nothing unknown");
+    let layout = Layout::from_description(&cluster, N1Rules::default());
+    TestCluster { nodes: cluster.nodes().collect(), layout, cluster }
 }
 
 /// Picks a random instance and a random move for it. The move may be infeasible.
-pub(crate) fn any_move(rng: &mut Rng, sample: &Made) -> Option<(InstanceIdx, Move)> {
+pub(crate) fn random_move(rng: &mut Rng, sample: &TestCluster) -> Option<(InstanceIdx, Move)> {
     let instance = rng.choice(sample.cluster.instances())?;
     let mut random_node = || rng.choice(sample.nodes.iter().copied());
     let node = random_node()?;
     let other = random_node()?;
-    let is_taken = |node| sample.layout.place(instance).nodes().any(|used| used == node);
+    let is_taken = |node| sample.layout.placement(instance).nodes().any(|used| used == node);
     if is_taken(node) || is_taken(other) || node == other {
         return None;
     }
-    if sample.layout.place(instance).secondary.is_none() {
+    if sample.layout.placement(instance).secondary.is_none() {
         let is_movable = sample.cluster.demand(instance).is_movable;
         return is_movable.then_some((instance, Move::FailoverToAny(node)));
     }

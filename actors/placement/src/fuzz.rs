@@ -1,11 +1,11 @@
 //! Fuzz tests: every input is either rejected or can be processed without a panic.
 
 use crate::allocate::AllocateOptions;
-use crate::balance::{BalanceOptions, Steepest};
-use crate::cluster::{Cluster, Layout, Preparation, Rules};
+use crate::balance::{BalanceOptions, SteepestDescent};
+use crate::cluster::{Cluster, Layout, N1Rules, PrepareOptions};
 use crate::description::Description;
 use crate::index::GroupIdx;
-use crate::text::{SameNames, read, write};
+use crate::text::{DuplicateNames, read, write};
 use crate::{rapi, redundancy, request, utilisation};
 
 /// Larger clusters take longer and exercise no other code.
@@ -16,15 +16,15 @@ fn compute(description: Description) {
     if description.instances.len() > INSTANCES_MAX || description.nodes.len() > INSTANCES_MAX {
         return;
     }
-    let cluster = Cluster::new(description, &Preparation::default()).expect("nothing was named");
-    let layout = Layout::reported(&cluster, Rules::default());
-    for group in (0..cluster.description.groups.len()).map(GroupIdx::of) {
+    let cluster = Cluster::new(description, &PrepareOptions::default()).expect("nothing was named");
+    let layout = Layout::from_description(&cluster, N1Rules::default());
+    for group in (0..cluster.description.groups.len()).map(GroupIdx::new) {
         let nodes = cluster.nodes_of(group);
         for &node in &nodes {
-            let _either = redundancy::can_lose(&cluster, &layout, &nodes, node);
+            let _either = redundancy::tolerates_failure(&cluster, &layout, &nodes, node);
         }
         let options = BalanceOptions { n_moves_max: Some(4), ..BalanceOptions::default() };
-        let mut steepest = Steepest::new(&cluster, layout.clone(), &nodes, &options);
+        let mut steepest = SteepestDescent::new(&cluster, layout.clone(), &nodes, &options);
         while steepest.step().is_some() {}
     }
 }
@@ -33,9 +33,9 @@ fn compute(description: Description) {
 fn any_text_is_a_cluster_that_comes_back_or_refused() {
     bolero::check!().for_each(|bytes: &[u8]| {
         let text = String::from_utf8_lossy(bytes);
-        if let Ok(description) = read(&text, SameNames::Refused) {
+        if let Ok(description) = read(&text, DuplicateNames::Reject) {
             let written = write(&description);
-            let again = read(&written, SameNames::Refused).expect("what was written");
+            let again = read(&written, DuplicateNames::Reject).expect("what was written");
             assert_eq!(write(&again), written);
             compute(description);
         }
@@ -50,9 +50,9 @@ fn any_document_is_a_request_that_can_be_answered_or_refused() {
         if input.description.instances.len() > INSTANCES_MAX {
             return;
         }
-        let cluster = Cluster::new(input.description, &Preparation::default());
+        let cluster = Cluster::new(input.description, &PrepareOptions::default());
         let mut cluster = cluster.expect("nothing was named");
-        let mut layout = Layout::reported(&cluster, Rules::default());
+        let mut layout = Layout::from_description(&cluster, N1Rules::default());
         request::run(&mut cluster, &mut layout, &input.request, &AllocateOptions::default());
     });
 }

@@ -84,10 +84,10 @@ impl Collector {
             let report = report.as_ref().filter(|report| report.name == self.name());
             let data = &report.ok_or_else(incomplete)?.data;
             match self {
-                Self::Nodes => nodes.push(load(&data["cpu_total"]).ok_or_else(incomplete)?),
+                Self::Nodes => nodes.push(parse_load(&data["cpu_total"]).ok_or_else(incomplete)?),
                 Self::XenInstances => {
                     for (name, value) in data.as_object().ok_or_else(incomplete)? {
-                        instances.insert(name.clone(), load(value).ok_or_else(incomplete)?);
+                        instances.insert(name.clone(), parse_load(value).ok_or_else(incomplete)?);
                     }
                 }
             }
@@ -105,7 +105,7 @@ impl Collector {
     }
 }
 
-fn load(value: &Value) -> Option<f64> {
+fn parse_load(value: &Value) -> Option<f64> {
     value.as_f64().filter(|load| load.is_finite() && *load >= 0.0)
 }
 

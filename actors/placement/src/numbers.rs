@@ -7,7 +7,7 @@
 const PLAIN_DIGITS_MAX: i32 = 7;
 
 /// The digits `d` and the exponent `e` of `0.ddd… * 10^e`.
-fn digits_of(value: f64) -> (Vec<u8>, i32) {
+fn decimal_digits(value: f64) -> (Vec<u8>, i32) {
     let text = format!("{value:e}");
     let (mantissa, exponent) = text.split_once('e').unwrap_or((&text, "0"));
     let digits: Vec<u8> = mantissa.bytes().filter(u8::is_ascii_digit).map(|b| b - b'0').collect();
@@ -38,12 +38,12 @@ fn round(mut digits: Vec<u8>, n: usize) -> (bool, Vec<u8>) {
     (true, digits)
 }
 
-fn text_of(digits: &[u8]) -> String {
+fn digits_to_string(digits: &[u8]) -> String {
     digits.iter().map(|&digit| char::from(b'0' + digit)).collect()
 }
 
 /// The text for NaN or an infinity, or `None` for a finite value.
-fn word_for(value: f64) -> Option<&'static str> {
+fn non_finite_name(value: f64) -> Option<&'static str> {
     if value.is_nan() {
         Some("NaN")
     } else if value.is_finite() {
@@ -61,61 +61,61 @@ fn sign_of(value: f64) -> &'static str {
 
 /// Formats with `n_decimals` decimals, like C's `%.Nf` except for the rounding.
 #[must_use]
-pub fn fixed(value: f64, n_decimals: usize) -> String {
-    if let Some(word) = word_for(value) {
+pub fn format_fixed(value: f64, n_decimals: usize) -> String {
+    if let Some(word) = non_finite_name(value) {
         return word.to_owned();
     }
     let sign = sign_of(value);
-    let (mut digits, exponent) = digits_of(value.abs());
+    let (mut digits, exponent) = decimal_digits(value.abs());
     let n_whole = usize::try_from(exponent.max(0)).unwrap_or_default();
     let n_zeros = usize::try_from((-exponent).max(0)).unwrap_or_default();
     digits.splice(0..0, std::iter::repeat_n(0, n_zeros));
     let (carried, digits) = round(digits, n_whole + n_decimals);
     let (whole, decimals) = digits.split_at(n_whole + usize::from(carried));
-    let whole = if whole.is_empty() { "0".to_owned() } else { text_of(whole) };
+    let whole = if whole.is_empty() { "0".to_owned() } else { digits_to_string(whole) };
     match decimals {
         [] => format!("{sign}{whole}"),
-        _ => format!("{sign}{whole}.{}", text_of(decimals)),
+        _ => format!("{sign}{whole}.{}", digits_to_string(decimals)),
     }
 }
 
 /// Formats with six decimals, and with an exponent for very small or large values, as in
 /// `1.000000e-9`. This differs from C's `%.6g`.
 #[must_use]
-pub fn general(value: f64) -> String {
+pub fn format_general(value: f64) -> String {
     const N_DECIMALS: usize = 6;
-    if let Some(word) = word_for(value) {
+    if let Some(word) = non_finite_name(value) {
         return word.to_owned();
     }
     let sign = sign_of(value);
-    let (digits, exponent) = digits_of(value.abs());
+    let (digits, exponent) = decimal_digits(value.abs());
     if (0..=PLAIN_DIGITS_MAX).contains(&exponent) {
-        return fixed(value, N_DECIMALS);
+        return format_fixed(value, N_DECIMALS);
     }
     let (carried, digits) = round(digits, N_DECIMALS + 1);
     let exponent = exponent - 1 + i32::from(carried);
-    format!("{sign}{}.{}e{exponent}", digits[0], text_of(&digits[1..=N_DECIMALS]))
+    format!("{sign}{}.{}e{exponent}", digits[0], digits_to_string(&digits[1..=N_DECIMALS]))
 }
 
 /// Formats with all significant digits, like Haskell's `show`: `4.0`, `0.1`, `5.0e-2`.
 #[must_use]
-pub fn shown(value: f64) -> String {
-    if let Some(word) = word_for(value) {
+pub fn format_shortest(value: f64) -> String {
+    if let Some(word) = non_finite_name(value) {
         return word.to_owned();
     }
     let sign = sign_of(value);
-    let (digits, exponent) = digits_of(value.abs());
+    let (digits, exponent) = decimal_digits(value.abs());
     if (0..=PLAIN_DIGITS_MAX).contains(&exponent) {
-        return plain(value);
+        return format_plain(value);
     }
-    let rest = if digits.len() > 1 { text_of(&digits[1..]) } else { "0".to_owned() };
+    let rest = if digits.len() > 1 { digits_to_string(&digits[1..]) } else { "0".to_owned() };
     format!("{sign}{}.{rest}e{}", digits[0], exponent - 1)
 }
 
 /// Formats with all significant digits and never with an exponent.
 #[must_use]
-pub fn plain(value: f64) -> String {
-    if let Some(word) = word_for(value) {
+pub fn format_plain(value: f64) -> String {
+    if let Some(word) = non_finite_name(value) {
         return word.to_owned();
     }
     let text = format!("{value}");
@@ -125,7 +125,7 @@ pub fn plain(value: f64) -> String {
 /// Divides `part` by `whole` in floating point.
 #[must_use]
 pub fn ratio(part: i64, whole: i64) -> f64 {
-    crate::cluster::fraction(part) / crate::cluster::fraction(whole)
+    crate::cluster::to_f64(part) / crate::cluster::to_f64(whole)
 }
 
 #[cfg(test)]
@@ -135,33 +135,33 @@ mod tests {
     // The expected values were printed by Ganeti's htools.
     #[test]
     fn digits_are_rounded_half_to_even() {
-        assert_eq!(fixed(0.001_953_125, 8), "0.00195312");
-        assert_eq!(fixed(0.001_953_135, 8), "0.00195314");
-        assert_eq!(fixed(46.945_392_534, 8), "46.94539253");
-        assert_eq!(fixed(0.999_999_999, 8), "1.00000000");
-        assert_eq!(fixed(9.999, 2), "10.00");
-        assert_eq!(fixed(4000.0, 0), "4000");
-        assert_eq!(fixed(0.0, 8), "0.00000000");
-        assert_eq!(fixed(0.004, 2), "0.00");
-        assert_eq!(fixed(0.5, 0), "0");
-        assert_eq!(fixed(1.5, 0), "2");
-        assert_eq!(fixed(-1.25, 1), "-1.2");
-        assert_eq!(fixed(f64::NAN, 8), "NaN");
-        assert_eq!(fixed(f64::INFINITY, 8), "Infinity");
+        assert_eq!(format_fixed(0.001_953_125, 8), "0.00195312");
+        assert_eq!(format_fixed(0.001_953_135, 8), "0.00195314");
+        assert_eq!(format_fixed(46.945_392_534, 8), "46.94539253");
+        assert_eq!(format_fixed(0.999_999_999, 8), "1.00000000");
+        assert_eq!(format_fixed(9.999, 2), "10.00");
+        assert_eq!(format_fixed(4000.0, 0), "4000");
+        assert_eq!(format_fixed(0.0, 8), "0.00000000");
+        assert_eq!(format_fixed(0.004, 2), "0.00");
+        assert_eq!(format_fixed(0.5, 0), "0");
+        assert_eq!(format_fixed(1.5, 0), "2");
+        assert_eq!(format_fixed(-1.25, 1), "-1.2");
+        assert_eq!(format_fixed(f64::NAN, 8), "NaN");
+        assert_eq!(format_fixed(f64::INFINITY, 8), "Infinity");
     }
 
     #[test]
     fn small_and_large_numbers_have_an_exponent() {
-        assert_eq!(general(0.0), "0.000000");
-        assert_eq!(general(1e-9), "1.000000e-9");
-        assert_eq!(general(0.1), "0.100000");
-        assert_eq!(general(0.05), "5.000000e-2");
-        assert_eq!(general(12_345_678.9), "1.234568e7");
-        assert_eq!(shown(4.0), "4.0");
-        assert_eq!(shown(0.05), "5.0e-2");
-        assert_eq!(shown(1.25e-7), "1.25e-7");
-        assert_eq!(shown(53.0), "53.0");
-        assert_eq!(shown(1e8), "1.0e8");
-        assert_eq!(plain(0.05), "0.05");
+        assert_eq!(format_general(0.0), "0.000000");
+        assert_eq!(format_general(1e-9), "1.000000e-9");
+        assert_eq!(format_general(0.1), "0.100000");
+        assert_eq!(format_general(0.05), "5.000000e-2");
+        assert_eq!(format_general(12_345_678.9), "1.234568e7");
+        assert_eq!(format_shortest(4.0), "4.0");
+        assert_eq!(format_shortest(0.05), "5.0e-2");
+        assert_eq!(format_shortest(1.25e-7), "1.25e-7");
+        assert_eq!(format_shortest(53.0), "53.0");
+        assert_eq!(format_shortest(1e8), "1.0e8");
+        assert_eq!(format_plain(0.05), "0.05");
     }
 }

@@ -8,14 +8,14 @@
 //! full cluster this can fail even though another order would succeed.
 
 use crate::allocate::AllocateOptions;
-use crate::cluster::{Change, Cluster, Layout, Move, Place};
+use crate::cluster::{Change, Cluster, Layout, Move, Placement};
 use crate::description::Mirroring;
 use crate::evacuate::relocate;
 use crate::index::{GroupIdx, InstanceIdx, NodeIdx};
 use crate::score::Balance;
 
 /// The primary instances of a failed node, grouped by how they recover.
-struct Leaving {
+struct AffectedInstances {
     mirrored: Vec<InstanceIdx>,
     shared: Vec<InstanceIdx>,
     fixed: Vec<InstanceIdx>,
@@ -23,7 +23,7 @@ struct Leaving {
 
 /// Checks N+1 redundancy for one candidate placement after another.
 #[derive(Clone, Debug)]
-pub(crate) struct Redundancy<'a> {
+pub(crate) struct RedundancyCheck<'a> {
     cluster: &'a Cluster,
     before: &'a Layout,
     layout: Layout,
@@ -32,16 +32,21 @@ pub(crate) struct Redundancy<'a> {
     checked: Vec<NodeIdx>,
     /// The node that failed the check most recently. It is checked first, as it usually fails
     /// again.
-    suspect: Option<NodeIdx>,
+    last_failing: Option<NodeIdx>,
 }
 
 /// Whether the other nodes in `scope` could take over the instances of `node`.
 #[must_use]
-pub fn can_lose(cluster: &Cluster, layout: &Layout, scope: &[NodeIdx], node: NodeIdx) -> bool {
-    let affected = Leaving::new(cluster, layout, node);
+pub fn tolerates_failure(
+    cluster: &Cluster,
+    layout: &Layout,
+    scope: &[NodeIdx],
+    node: NodeIdx,
+) -> bool {
+    let affected = AffectedInstances::new(cluster, layout, node);
     let Some(taken) = affected.fail_over(cluster, layout, node) else { return false };
-    affected.has_room(cluster, layout, scope, node, &taken)
-        || affected.place(cluster, layout, scope, node)
+    affected.fit_on_one_node(cluster, layout, scope, node, &taken)
+        || affected.place_one_by_one(cluster, layout, scope, node)
 }
 
 /// The groups that are not N+1 redundant. Each group is checked on its own.
@@ -51,12 +56,12 @@ pub fn groups_at_risk(
     layout: &Layout,
     options: &AllocateOptions,
 ) -> Vec<GroupIdx> {
-    let groups = (0..cluster.description.groups.len()).map(GroupIdx::of);
+    let groups = (0..cluster.description.groups.len()).map(GroupIdx::new);
     groups
         .filter(|&group| {
             let nodes = cluster.nodes_of(group);
             let checked = nodes_to_check(cluster, &nodes, options);
-            !checked.iter().all(|&node| can_lose(cluster, layout, &nodes, node))
+            !checked.iter().all(|&node| tolerates_failure(cluster, layout, &nodes, node))
         })
         .collect()
 }
@@ -70,7 +75,7 @@ pub fn is_redundant(
     options: &AllocateOptions,
 ) -> bool {
     let checked = nodes_to_check(cluster, scope, options);
-    checked.iter().all(|&node| can_lose(cluster, layout, scope, node))
+    checked.iter().all(|&node| tolerates_failure(cluster, layout, scope, node))
 }
 
 fn nodes_to_check(cluster: &Cluster, scope: &[NodeIdx], options: &AllocateOptions) -> Vec<NodeIdx> {
@@ -82,7 +87,7 @@ fn nodes_to_check(cluster: &Cluster, scope: &[NodeIdx], options: &AllocateOption
     scope.iter().copied().filter(is_checked).collect()
 }
 
-impl<'a> Redundancy<'a> {
+impl<'a> RedundancyCheck<'a> {
     pub(crate) fn new(
         cluster: &'a Cluster,
         layout: &'a Layout,
@@ -91,26 +96,26 @@ impl<'a> Redundancy<'a> {
     ) -> Self {
         let checked = nodes_to_check(cluster, scope, options);
         let copy = layout.clone();
-        Self { cluster, before: layout, layout: copy, scope, checked, suspect: None }
+        Self { cluster, before: layout, layout: copy, scope, checked, last_failing: None }
     }
 
     /// Whether the cluster would still be redundant after `change`, which adds a new instance.
     pub(crate) fn holds_after(&mut self, change: &Change) -> bool {
-        self.layout.make(self.cluster, change);
-        let Self { cluster, layout, scope, checked, suspect, .. } = &*self;
-        let fails = |node: &NodeIdx| !can_lose(cluster, layout, scope, *node);
+        self.layout.apply(self.cluster, change);
+        let Self { cluster, layout, scope, checked, last_failing, .. } = &*self;
+        let fails = |node: &NodeIdx| !tolerates_failure(cluster, layout, scope, *node);
         let failing =
-            suspect.filter(|node| fails(node)).or_else(|| checked.iter().copied().find(fails));
-        self.layout.dismiss(self.cluster, change, self.before);
-        self.suspect = failing.or(self.suspect);
+            last_failing.filter(|node| fails(node)).or_else(|| checked.iter().copied().find(fails));
+        self.layout.undo_admit(self.cluster, change, self.before);
+        self.last_failing = failing.or(self.last_failing);
         failing.is_none()
     }
 }
 
 /// The memory in MiB that failed-over instances take on each node.
-type Taken = Vec<(NodeIdx, i64)>;
+type FailoverMemory = Vec<(NodeIdx, i64)>;
 
-impl Leaving {
+impl AffectedInstances {
     fn new(cluster: &Cluster, layout: &Layout, node: NodeIdx) -> Self {
         let mut affected = Self { mirrored: Vec::new(), shared: Vec::new(), fixed: Vec::new() };
         for instance in layout.primaries(node) {
@@ -125,12 +130,17 @@ impl Leaving {
     }
 
     /// Checks that the DRBD instances can fail over, and returns the memory that they would take.
-    fn fail_over(&self, cluster: &Cluster, layout: &Layout, node: NodeIdx) -> Option<Taken> {
-        let mut taken = Taken::new();
+    fn fail_over(
+        &self,
+        cluster: &Cluster,
+        layout: &Layout,
+        node: NodeIdx,
+    ) -> Option<FailoverMemory> {
+        let mut taken = FailoverMemory::new();
         let failed_capacity = cluster.capacity(node);
         for &instance in &self.mirrored {
             let demand = cluster.demand(instance);
-            let placement = layout.place(instance);
+            let placement = layout.placement(instance);
             let other = placement.secondary?;
             let capacity = cluster.capacity(other);
             // The disks stay in place, so only the hard limits apply.
@@ -160,13 +170,13 @@ impl Leaving {
 
     /// Whether a single node can take all remaining instances. This is the usual case, and then no
     /// placement order can fail.
-    fn has_room(
+    fn fit_on_one_node(
         &self,
         cluster: &Cluster,
         layout: &Layout,
         scope: &[NodeIdx],
         node: NodeIdx,
-        taken: &Taken,
+        taken: &FailoverMemory,
     ) -> bool {
         if self.shared.is_empty() && self.fixed.is_empty() {
             return true;
@@ -200,11 +210,17 @@ impl Leaving {
     }
 
     /// Whether greedy placement finds a node for every instance.
-    fn place(&self, cluster: &Cluster, layout: &Layout, scope: &[NodeIdx], node: NodeIdx) -> bool {
+    fn place_one_by_one(
+        &self,
+        cluster: &Cluster,
+        layout: &Layout,
+        scope: &[NodeIdx],
+        node: NodeIdx,
+    ) -> bool {
         let mut layout = layout.clone();
         for &instance in &self.mirrored {
-            match layout.attempt(cluster, instance, Move::Failover, true) {
-                Ok(change) => layout.make(cluster, &change),
+            match layout.try_move(cluster, instance, Move::Failover, true) {
+                Ok(change) => layout.apply(cluster, &change),
                 Err(_) => return false,
             }
         }
@@ -217,25 +233,25 @@ impl Leaving {
             let result =
                 relocate(cluster, &layout, instance, &members, &targets, Move::FailoverToAny, true);
             match result {
-                Ok((_, change)) => layout.make(cluster, &change),
+                Ok((_, change)) => layout.apply(cluster, &change),
                 Err(_) => return false,
             }
         }
         let mut fixed = self.fixed.clone();
         fixed.sort_by_key(|&instance| std::cmp::Reverse(cluster.demand(instance).memory_mib));
         for instance in fixed {
-            let Some((target, change)) = make_anew(cluster, &layout, scope, instance, &targets)
+            let Some((target, change)) = recreate(cluster, &layout, scope, instance, &targets)
             else {
                 return false;
             };
-            layout.add_copy(cluster, instance, target, &change);
+            layout.add_duplicate(cluster, instance, target, &change);
         }
         true
     }
 }
 
 /// Finds the best node on which to recreate an instance that cannot move.
-fn make_anew(
+fn recreate(
     cluster: &Cluster,
     layout: &Layout,
     scope: &[NodeIdx],
@@ -245,7 +261,7 @@ fn make_anew(
     let mut balance = Balance::new(cluster, layout, scope);
     let mut best: Option<(f64, NodeIdx, Change)> = None;
     for &node in targets {
-        let placement = Place { primary: node, secondary: None };
+        let placement = Placement { primary: node, secondary: None };
         let Ok(()) = cluster.check_policy(instance, node) else { continue };
         let Ok(change) = layout.admit(cluster, instance, placement, true) else { continue };
         let score = balance.score_after(cluster, layout, &change);

@@ -3,11 +3,11 @@
 use crate::description::{AllocPolicy, Description, Group, Node};
 use crate::index::GroupIdx;
 use crate::limits::{NODES_MAX, SIZE_MAX};
-use crate::sizes::size_mib;
+use crate::sizes::parse_size_mib;
 
 /// The specification of a simulated group is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum SimulatedError {
+pub enum SimulationSpecError {
     /// The specification has too few or too many fields.
     #[error(
         "Invalid cluster specification, expected 5 to 7 comma-separated sections (allocation \
@@ -21,10 +21,10 @@ pub enum SimulatedError {
         text: String,
     },
     /// One field is invalid.
-    #[error("{what}: cannot read '{text}'")]
+    #[error("{name}: cannot read '{text}'")]
     Part {
         /// The name of the field.
-        what: &'static str,
+        name: &'static str,
         /// The invalid value.
         text: String,
     },
@@ -39,34 +39,34 @@ pub enum SimulatedError {
 /// followed by the spindle count and `True` for exclusive storage.
 ///
 /// # Errors
-/// [`SimulatedError::Parts`] or [`SimulatedError::Part`] if a specification is malformed, and
-/// [`SimulatedError::TooMany`] if there are too many nodes.
-pub fn simulated(groups: &[String]) -> Result<Description, SimulatedError> {
+/// [`SimulationSpecError::Parts`] or [`SimulationSpecError::Part`] if a specification is malformed, and
+/// [`SimulationSpecError::TooMany`] if there are too many nodes.
+pub fn simulate_cluster(groups: &[String]) -> Result<Description, SimulationSpecError> {
     let mut description = Description::default();
     for (index, text) in groups.iter().enumerate() {
         let parts: Vec<&str> = text.split(',').collect();
         let &[policy, n_nodes, disk, memory, n_cpus, ref rest @ ..] = parts.as_slice() else {
-            return Err(SimulatedError::Parts { n: parts.len(), text: text.clone() });
+            return Err(SimulationSpecError::Parts { n: parts.len(), text: text.clone() });
         };
         if rest.len() > 2 {
-            return Err(SimulatedError::Parts { n: parts.len(), text: text.clone() });
+            return Err(SimulationSpecError::Parts { n: parts.len(), text: text.clone() });
         }
         let policy = match policy {
             "p" => Some(AllocPolicy::Preferred),
             "a" => Some(AllocPolicy::LastResort),
             "u" => Some(AllocPolicy::Unallocable),
-            name => AllocPolicy::of_name(name),
+            name => AllocPolicy::from_name(name),
         };
-        let invalid = |name, text: &str| SimulatedError::Part { what: name, text: text.to_owned() };
+        let invalid = |name, text: &str| SimulationSpecError::Part { name, text: text.to_owned() };
         let count = |name, text: &str| {
             let number = text.parse::<i64>().ok().filter(|number| (0..=SIZE_MAX).contains(number));
             number.ok_or_else(|| invalid(name, text))
         };
-        let size = |name, text: &str| size_mib(text).map_err(|_| invalid(name, text));
+        let size = |name, text: &str| parse_size_mib(text).map_err(|_| invalid(name, text));
         let alloc_policy = policy.ok_or_else(|| invalid("allocation policy", parts[0]))?;
         let n_nodes = usize::try_from(count("node count", n_nodes)?).unwrap_or(usize::MAX);
         if n_nodes > NODES_MAX.saturating_sub(description.nodes.len()) {
-            return Err(SimulatedError::TooMany);
+            return Err(SimulationSpecError::TooMany);
         }
         let exclusive_storage = match rest.get(1) {
             None | Some(&"False") => false,
@@ -76,16 +76,16 @@ pub fn simulated(groups: &[String]) -> Result<Description, SimulatedError> {
         let disk = size("disk size", disk)?;
         let memory = size("memory size", memory)?;
         let node = Node {
-            total_memory_mib: crate::cluster::fraction(memory),
+            total_memory_mib: crate::cluster::to_f64(memory),
             free_memory_mib: memory,
-            total_disk_mib: crate::cluster::fraction(disk),
+            total_disk_mib: crate::cluster::to_f64(disk),
             free_disk_mib: disk,
-            n_cpus: crate::cluster::fraction(count("cpu count", n_cpus)?),
+            n_cpus: crate::cluster::to_f64(count("cpu count", n_cpus)?),
             n_own_cpus: 1,
             is_offline: false,
             n_spindles: rest.first().map_or(Ok(1), |text| count("spindles", text))?,
             exclusive_storage,
-            ..Node::unknown("", GroupIdx::of(index))
+            ..Node::unknown("", GroupIdx::new(index))
         };
         description.groups.push(Group {
             name: format!("group-{:02}", index + 1),

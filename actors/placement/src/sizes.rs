@@ -21,7 +21,7 @@ pub enum SizeError {
 ///
 /// # Errors
 /// [`SizeError::Number`], [`SizeError::Unit`] or [`SizeError::TooLarge`].
-pub fn size_mib(text: &str) -> Result<i64, SizeError> {
+pub fn parse_size_mib(text: &str) -> Result<i64, SizeError> {
     const MIB: i128 = 1 << 20;
     let n_digits = text.bytes().take_while(u8::is_ascii_digit).count();
     let (number, unit) = text.split_at(n_digits);
@@ -56,10 +56,10 @@ mod tests {
             ("1GiB", 1024),
             ("0", 0),
         ] {
-            assert_eq!(size_mib(text), Ok(size), "{text}");
+            assert_eq!(parse_size_mib(text), Ok(size), "{text}");
         }
         for text in ["", "g", "-1g", "1x", "99999999999999999999t"] {
-            assert!(size_mib(text).is_err(), "{text}");
+            assert!(parse_size_mib(text).is_err(), "{text}");
         }
     }
 }

@@ -1,14 +1,14 @@
 //! Power saving: which nodes can be powered off or must be powered on (`hsqueeze`).
 
-use crate::balance::{BalanceOptions, Steepest, Step};
-use crate::cluster::{Cluster, Demand, Layout, Place, fraction, whole};
+use crate::balance::{BalanceOptions, SteepestDescent, Step};
+use crate::cluster::{Cluster, Demand, Layout, Placement, floor_to_i64, to_f64};
 use crate::description::{DiskTemplate, Instance, InstanceStatus, Spec};
 use crate::index::NodeIdx;
 use crate::tags::{TagRules, is_standby};
 
 /// The result of powering nodes on or off and then balancing.
 #[derive(Clone, Debug)]
-pub struct Squeezed {
+pub struct SqueezeResult {
     /// The nodes whose state changes.
     pub nodes: Vec<NodeIdx>,
     /// The cluster, with these nodes in their new state.
@@ -22,7 +22,7 @@ pub struct Squeezed {
 /// The resources that must stay free on every node: `spec` times `factor`, rounded down.
 #[must_use]
 pub fn reserve(spec: &Spec, factor: f64) -> Demand {
-    let scaled = |amount: i64| whole(factor * fraction(amount));
+    let scaled = |amount: i64| floor_to_i64(factor * to_f64(amount));
     let instance = Instance {
         name: String::new(),
         memory_mib: scaled(spec.memory_mib),
@@ -81,7 +81,12 @@ pub fn online_candidates(cluster: &Cluster) -> Vec<NodeIdx> {
 
 /// Marks `nodes` offline or online, and balances the cluster.
 #[must_use]
-pub fn switch(cluster: &Cluster, layout: &Layout, nodes: &[NodeIdx], offline: bool) -> Squeezed {
+pub fn switch(
+    cluster: &Cluster,
+    layout: &Layout,
+    nodes: &[NodeIdx],
+    offline: bool,
+) -> SqueezeResult {
     let options = BalanceOptions {
         gain_min: 0.0,
         gain_min_below: 0.0,
@@ -93,10 +98,10 @@ pub fn switch(cluster: &Cluster, layout: &Layout, nodes: &[NodeIdx], offline: bo
         switched.set_offline(node, offline);
     }
     let all_nodes: Vec<NodeIdx> = switched.nodes().collect();
-    let mut steepest = Steepest::new(&switched, layout.clone(), &all_nodes, &options);
+    let mut steepest = SteepestDescent::new(&switched, layout.clone(), &all_nodes, &options);
     let steps = std::iter::from_fn(|| steepest.step()).collect();
     let layout = steepest.layout;
-    Squeezed { nodes: nodes.to_vec(), cluster: switched, layout, steps }
+    SqueezeResult { nodes: nodes.to_vec(), cluster: switched, layout, steps }
 }
 
 /// Greedily selects nodes to power off, trying the emptiest first. All instances must still run on
@@ -135,11 +140,11 @@ fn leaves_reserve(
     offline: bool,
     reserve: &Demand,
 ) -> bool {
-    let Squeezed { cluster, layout, .. } = switch(cluster, layout, nodes, offline);
-    runs_all(&cluster, &layout) && has_reserve(&cluster, &layout, reserve)
+    let SqueezeResult { cluster, layout, .. } = switch(cluster, layout, nodes, offline);
+    all_primaries_online(&cluster, &layout) && has_reserve(&cluster, &layout, reserve)
 }
 
-fn runs_all(cluster: &Cluster, layout: &Layout) -> bool {
-    let is_online = |placement: Place| !cluster.capacity(placement.primary).is_offline;
-    cluster.instances().all(|instance| is_online(layout.place(instance)))
+fn all_primaries_online(cluster: &Cluster, layout: &Layout) -> bool {
+    let is_online = |placement: Placement| !cluster.capacity(placement.primary).is_offline;
+    cluster.instances().all(|instance| is_online(layout.placement(instance)))
 }

@@ -32,10 +32,10 @@ pub fn is_standby(node: &Node) -> bool {
 
 /// Maps each distinct string to a number.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Interned(BTreeMap<String, u32>);
+pub(crate) struct Interner(BTreeMap<String, u32>);
 
-impl Interned {
-    fn number(&mut self, text: &str) -> u32 {
+impl Interner {
+    fn intern(&mut self, text: &str) -> u32 {
         if let Some(&number) = self.0.get(text) {
             return number;
         }
@@ -45,8 +45,8 @@ impl Interned {
     }
 
     /// Interns `texts` and returns the numbers sorted and without duplicates.
-    fn numbers<'a>(&mut self, texts: impl Iterator<Item = &'a String>) -> Box<[u32]> {
-        let mut numbers: Vec<u32> = texts.map(|text| self.number(text)).collect();
+    fn intern_all<'a>(&mut self, texts: impl Iterator<Item = &'a String>) -> Box<[u32]> {
+        let mut numbers: Vec<u32> = texts.map(|text| self.intern(text)).collect();
         numbers.sort_unstable();
         numbers.dedup();
         numbers.into()
@@ -61,7 +61,7 @@ pub(crate) struct TagRules {
     desired_locations: Vec<String>,
     migration: Vec<String>,
     allowed_migrations: Vec<(String, String)>,
-    tags: Interned,
+    tags: Interner,
 }
 
 impl TagRules {
@@ -89,7 +89,7 @@ impl TagRules {
             desired_locations: values_of(DESIRED_LOCATION),
             migration: node_prefixes(MIGRATION),
             allowed_migrations: allowed.iter().filter_map(pair).collect(),
-            tags: Interned::default(),
+            tags: Interner::default(),
         }
     }
 
@@ -99,32 +99,35 @@ impl TagRules {
     }
 
     pub(crate) fn exclusion_tags(&mut self, instance: &Instance) -> Box<[u32]> {
-        self.tags.numbers(beginning(&instance.tags, &self.exclusion))
+        self.tags.intern_all(with_any_prefix(&instance.tags, &self.exclusion))
     }
 
     pub(crate) fn desired_locations(&mut self, instance: &Instance) -> Box<[u32]> {
-        self.tags.numbers(beginning(&instance.tags, &self.desired_locations))
+        self.tags.intern_all(with_any_prefix(&instance.tags, &self.desired_locations))
     }
 
     pub(crate) fn locations(&mut self, node: &Node) -> Box<[u32]> {
-        self.tags.numbers(beginning(&node.tags, &self.locations))
+        self.tags.intern_all(with_any_prefix(&node.tags, &self.locations))
     }
 
     /// The tags that a migration target must accept to take guests from this node.
-    pub(crate) fn migration_sent(&mut self, node: &Node) -> Box<[u32]> {
-        self.tags.numbers(beginning(&node.tags, &self.migration))
+    pub(crate) fn migration_tags(&mut self, node: &Node) -> Box<[u32]> {
+        self.tags.intern_all(with_any_prefix(&node.tags, &self.migration))
     }
 
     /// The migration tags that this node accepts: its own, and those that `allowmigration` adds.
-    pub(crate) fn migration_taken(&mut self, node: &Node) -> Box<[u32]> {
-        let own: Vec<&String> = beginning(&node.tags, &self.migration).collect();
+    pub(crate) fn accepted_migration_tags(&mut self, node: &Node) -> Box<[u32]> {
+        let own: Vec<&String> = with_any_prefix(&node.tags, &self.migration).collect();
         let allowed = self.allowed_migrations.iter();
         let extra = allowed.filter(|(_, to)| own.contains(&to)).map(|(from, _)| from);
-        self.tags.numbers(own.iter().copied().chain(extra))
+        self.tags.intern_all(own.iter().copied().chain(extra))
     }
 }
 
-fn beginning<'a>(tags: &'a [String], prefixes: &[String]) -> impl Iterator<Item = &'a String> {
+fn with_any_prefix<'a>(
+    tags: &'a [String],
+    prefixes: &[String],
+) -> impl Iterator<Item = &'a String> {
     tags.iter().filter(|tag| prefixes.iter().any(|prefix| tag.starts_with(prefix)))
 }
 

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::ValueHint;
 use gantry_framework::error::CommandError;
 use gantry_placement::balance::BalanceOptions;
-use gantry_placement::cluster::{Preparation, Rules};
+use gantry_placement::cluster::{N1Rules, PrepareOptions};
 
 use super::outcome::error;
 
@@ -139,7 +139,7 @@ impl StopArgs {
 }
 
 impl LimitArgs {
-    pub(super) fn prepare(&self, preparation: &mut Preparation) {
+    pub(super) fn prepare(&self, preparation: &mut PrepareOptions) {
         preparation.offline = self.offline.clone();
         preparation.vcpu_ratio = self.max_cpu;
         preparation.disk_reserve_ratio = self.min_disk;
@@ -147,7 +147,7 @@ impl LimitArgs {
 }
 
 impl MoveArgs {
-    pub(super) fn prepare(&self, preparation: &mut Preparation) {
+    pub(super) fn prepare(&self, preparation: &mut PrepareOptions) {
         preparation.selected = self.select_instances.clone();
         preparation.excluded = self.exclude_instances.clone();
         preparation.exclusion_tags = self.exclusion_tags.clone();
@@ -169,7 +169,7 @@ impl MoveArgs {
 }
 
 impl UtilisationArgs {
-    pub(super) fn prepare(&self, preparation: &mut Preparation) -> Result<(), CommandError> {
+    pub(super) fn prepare(&self, preparation: &mut PrepareOptions) -> Result<(), CommandError> {
         preparation.ignore_utilisation = self.ignore_dynu;
         if let Some(path) = &self.dynu_file {
             let text = super::source::read_text(path)?;
@@ -194,7 +194,7 @@ pub(super) enum RulesArg {
     V31,
 }
 
-impl From<RulesArg> for Rules {
+impl From<RulesArg> for N1Rules {
     fn from(rules: RulesArg) -> Self {
         match rules {
             RulesArg::V30 => Self::V30,

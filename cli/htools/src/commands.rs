@@ -44,7 +44,7 @@ pub(super) fn format_move(
     let verb = if is_running { "migrate" } else { "failover" };
     let migrate = || format!("{verb} -f {instance}");
     let replace = |to: &str| format!("replace-disks -n {to} {instance}");
-    match step.how {
+    match step.action {
         Move::Failover => ("f".to_owned(), vec![migrate()]),
         Move::FailoverToAny(to) => {
             let to = node(to);

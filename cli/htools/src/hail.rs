@@ -6,11 +6,11 @@ use clap::ValueHint;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_placement::allocate::AllocateOptions;
-use gantry_placement::cluster::{Layout, Preparation};
+use gantry_placement::cluster::{Layout, PrepareOptions};
 use gantry_placement::description::InstanceStatus;
 use gantry_placement::index::NodeIdx;
-use gantry_placement::request::{Asked, read, run as answer};
-use gantry_placement::text::SameNames;
+use gantry_placement::request::{AllocatorInput, read, run as answer};
+use gantry_placement::text::DuplicateNames;
 use tokio::io::AsyncReadExt as _;
 
 use super::arguments::{RulesArg, VerbosityArgs};
@@ -83,24 +83,24 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         [path] => read_bytes(path)?,
         _ => return Err(error("Only one argument is accepted (the input file)")),
     };
-    let Asked { mut description, request } = read(&request).map_err(error)?;
+    let AllocatorInput { mut description, request } = read(&request).map_err(error)?;
     let verbosity = args.verbosity.level();
     if let Some(path) = &args.text_data {
         let text = read_text(path)?;
-        description = gantry_placement::text::read(&text, SameNames::Refused)
+        description = gantry_placement::text::read(&text, DuplicateNames::Reject)
             .map_err(|reason| error(format_args!("{}: {reason}", path.display())))?;
     } else if !args.simulate.is_empty() {
         let groups: Vec<String> = args.simulate.iter().rev().cloned().collect();
-        description = gantry_placement::simulated::simulated(&groups).map_err(error)?;
+        description = gantry_placement::simulated::simulate_cluster(&groups).map_err(error)?;
     }
-    let mut preparation = Preparation {
+    let mut preparation = PrepareOptions {
         ignore_utilisation: args.ignore_dynu,
         kvm_node_memory_mib: args.static_kvm_node_memory,
-        ..Preparation::default()
+        ..PrepareOptions::default()
     };
     args.monitoring.prepare(ctx, &description, &mut preparation).await?;
     let mut cluster = prepare(ctx, description, &preparation, verbosity)?;
-    let mut layout = Layout::reported(&cluster, args.rules.into());
+    let mut layout = Layout::from_description(&cluster, args.rules.into());
     if verbosity > 1 {
         ctx.warn(&format!("Received request: {request:?}"))?;
     }

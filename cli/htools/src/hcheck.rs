@@ -2,13 +2,13 @@
 
 use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
-use gantry_placement::balance::{BalanceOptions, Steepest};
-use gantry_placement::cluster::{Cluster, Layout, Preparation};
+use gantry_placement::balance::{BalanceOptions, SteepestDescent};
+use gantry_placement::cluster::{Cluster, Layout, PrepareOptions};
 use gantry_placement::index::{GroupIdx, NodeIdx};
-use gantry_placement::numbers::fixed;
-use gantry_placement::redundancy::can_lose;
+use gantry_placement::numbers::format_fixed;
+use gantry_placement::redundancy::tolerates_failure;
 use gantry_placement::score::Balance;
-use gantry_placement::text::SameNames;
+use gantry_placement::text::DuplicateNames;
 use serde_json::{Map, Value, json};
 
 use super::arguments::{LimitArgs, MoveArgs, StopArgs, UtilisationArgs, VerbosityArgs};
@@ -80,10 +80,10 @@ struct Phase {
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     reject_arguments(&args.arguments)?;
     let verbosity = args.verbosity.level();
-    let description = args.source.describe(ctx, &[], SameNames::Refused).await?;
-    let mut preparation = Preparation {
+    let description = args.source.describe(ctx, &[], DuplicateNames::Reject).await?;
+    let mut preparation = PrepareOptions {
         kvm_node_memory_mib: args.source.kvm_node_memory_mib(),
-        ..Preparation::default()
+        ..PrepareOptions::default()
     };
     args.moves.prepare(&mut preparation);
     args.uses.prepare(&mut preparation)?;
@@ -156,7 +156,7 @@ fn stats_to_json(cluster: &Cluster, groups: &[GroupStats]) -> Value {
 fn rebalance(cluster: &Cluster, mut layout: Layout, options: &BalanceOptions) -> Layout {
     for index in 0..cluster.description.groups.len() {
         let nodes = cluster.nodes_of(GroupIdx::of(index));
-        let mut steepest = Steepest::new(cluster, layout, &nodes, options);
+        let mut steepest = SteepestDescent::new(cluster, layout, &nodes, options);
         while steepest.step().is_some() {}
         layout = steepest.layout;
     }
@@ -198,7 +198,7 @@ impl Report {
             count(&is_offline),
         ];
         if self.n_counts > counts.len() {
-            counts.push(count(&|node| !can_lose(cluster, layout, nodes, node)));
+            counts.push(count(&|node| !tolerates_failure(cluster, layout, nodes, node)));
         }
         GroupStats { group, counts, score: Balance::new(cluster, layout, nodes).score() }
     }
@@ -213,7 +213,7 @@ impl Report {
     ) -> Result<(), CommandError> {
         for GroupStats { group, counts, score } in groups {
             let name = &cluster.description.groups[group.at()].name;
-            let last = (("SCORE", "Group score"), fixed(*score, 8));
+            let last = (("SCORE", "Group score"), format_fixed(*score, 8));
             let key = format!("GROUP_{}", group.0);
             let title = format!("Statistics for group {name}");
             self.print_section(ctx, phase, &key, &title, counts, last)?;

@@ -2,11 +2,11 @@
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
-use gantry_placement::cluster::{Cluster, Layout, Preparation};
+use gantry_placement::cluster::{Cluster, Layout, PrepareOptions};
 use gantry_placement::index::{GroupIdx, NodeIdx};
-use gantry_placement::numbers::fixed;
+use gantry_placement::numbers::format_fixed;
 use gantry_placement::score::{Balance, METRICS};
-use gantry_placement::text::SameNames;
+use gantry_placement::text::DuplicateNames;
 use serde_json::{Map, Value, json};
 
 use super::arguments::VerbosityArgs;
@@ -50,12 +50,12 @@ pub struct Args {
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     reject_arguments(&args.arguments)?;
     let verbosity = args.verbosity.level();
-    let description = args.source.describe(ctx, &[], SameNames::Taken).await?;
-    let mut preparation = Preparation {
+    let description = args.source.describe(ctx, &[], DuplicateNames::Allow).await?;
+    let mut preparation = PrepareOptions {
         offline: args.offline.clone(),
         ignore_utilisation: args.ignore_dynu,
         kvm_node_memory_mib: args.source.kvm_node_memory_mib(),
-        ..Preparation::default()
+        ..PrepareOptions::default()
     };
     args.monitoring.prepare(ctx, &description, &mut preparation).await?;
     let cluster = prepare(ctx, description, &preparation, verbosity)?;
@@ -69,7 +69,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     show_nodes(ctx, args.print_nodes.as_deref(), "Cluster", &cluster, &layout, &nodes)?;
     let balance = Balance::new(&cluster, &layout, &nodes);
     ctx.set_document(to_json(&cluster, &layout, &balance));
-    let score = fixed(balance.score(), 8);
+    let score = format_fixed(balance.score(), 8);
     print_text(
         ctx,
         &format!("Cluster coefficients:\n{}Cluster score: {score}\n", metrics(&balance)),
@@ -183,7 +183,7 @@ fn print_groups(
             bad_nodes.len().to_string(),
             bad_instances.len().to_string(),
             if is_happy { "True" } else { "False" }.to_owned(),
-            fixed(Balance::new(cluster, layout, &nodes).score(), 8),
+            format_fixed(Balance::new(cluster, layout, &nodes).score(), 8),
         ]);
     }
     if verbosity > 1 {

@@ -5,12 +5,13 @@ use std::path::PathBuf;
 use clap::ValueHint;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
-use gantry_placement::cluster::{Cluster, Layout, Preparation};
+use gantry_placement::cluster::{Cluster, Layout, PrepareOptions};
 use gantry_placement::index::{GroupIdx, NodeIdx};
 use gantry_placement::reboot::{
-    Colouring, Leave, RebootGroups, Singles, Stuck, reboot_graph, reboot_groups,
+    Colouring, EvacuationScope, NonRedundantMoves, RebootGroups, RebootGroupsError, reboot_graph,
+    reboot_groups,
 };
-use gantry_placement::text::SameNames;
+use gantry_placement::text::DuplicateNames;
 use serde_json::json;
 
 use super::arguments::VerbosityArgs;
@@ -73,11 +74,11 @@ pub struct Args {
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     reject_arguments(&args.arguments)?;
     let verbosity = args.verbosity.level();
-    let description = args.source.describe(ctx, &[], SameNames::Taken).await?;
-    let preparation = Preparation {
+    let description = args.source.describe(ctx, &[], DuplicateNames::Allow).await?;
+    let preparation = PrepareOptions {
         offline: args.offline.clone(),
         kvm_node_memory_mib: args.source.kvm_node_memory_mib(),
-        ..Preparation::default()
+        ..PrepareOptions::default()
     };
     let cluster = prepare(ctx, description, &preparation, verbosity)?;
     check_master(ctx, &cluster, args.force)?;
@@ -86,12 +87,12 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let nodes = choose_nodes(&args, &cluster, &layout)?;
     let graph = reboot_graph(&cluster, &layout, &nodes, args.offline_maintenance)
         .ok_or_else(|| error("Cannot create node graph"))?;
-    let singles = match (args.ignore_non_redundant, args.offline_maintenance) {
-        (false, _) => Singles::All,
-        (true, false) => Singles::Shared,
-        (true, true) => Singles::None,
+    let non_redundant = match (args.ignore_non_redundant, args.offline_maintenance) {
+        (false, _) => NonRedundantMoves::All,
+        (true, false) => NonRedundantMoves::Shared,
+        (true, true) => NonRedundantMoves::None,
     };
-    let leave = Leave { singles, copies: args.full_evacuation };
+    let leave = EvacuationScope { non_redundant, secondaries: args.full_evacuation };
     let groups = reboot_groups(&cluster, &layout, &graph, leave).map_err(planning_error)?;
     if verbosity > 1 {
         print_line(ctx, &format_colourings(&groups.colourings))?;
@@ -121,13 +122,15 @@ fn quorum_warning<'a>(group: impl Iterator<Item = &'a str>, voters: &[String]) -
     })
 }
 
-fn planning_error(reason: Stuck) -> CommandError {
+fn planning_error(reason: RebootGroupsError) -> CommandError {
     match reason {
-        Stuck::NonRedundant => error(reason).hint(
+        RebootGroupsError::NonRedundant => error(reason).hint(
             "--ignore-non-redundant lets such instances stay, --skip-non-redundant leaves out \
              their nodes",
         ),
-        Stuck::Shared | Stuck::Migration | Stuck::Copies => error(reason),
+        RebootGroupsError::Shared
+        | RebootGroupsError::Migration
+        | RebootGroupsError::Secondaries => error(reason),
     }
 }
 
@@ -151,13 +154,14 @@ fn choose_nodes(
     let group: Option<GroupIdx> = match &args.group {
         None => None,
         Some(name) => {
-            let group = cluster.description.group_named(name);
+            let group = cluster.description.find_group(name);
             Some(group.ok_or_else(|| error("Cannot find target group."))?)
         }
     };
     let is_selected = |&node: &NodeIdx| {
-        let is_redundant =
-            |instance| cluster.demand(instance).has_secondary || cluster.is_everywhere(instance);
+        let is_redundant = |instance| {
+            cluster.demand(instance).has_secondary || cluster.is_externally_mirrored(instance)
+        };
         let tags = &cluster.description.node(node).tags;
         !cluster.capacity(node).is_offline
             && (!args.skip_non_redundant || layout.primaries(node).all(is_redundant))

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use clap::ValueHint;
 use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
-use gantry_placement::cluster::{Cluster, Layout, Preparation, Rules};
+use gantry_placement::cluster::{Cluster, Layout, N1Rules, PrepareOptions};
 use gantry_placement::description::Description;
 use gantry_placement::index::NodeIdx;
-use gantry_placement::numbers::fixed;
+use gantry_placement::numbers::format_fixed;
 use gantry_placement::score::Balance;
 use gantry_placement::text;
 use gantry_wire::ErrorChain;
@@ -132,9 +132,9 @@ fn save_cluster(
     kvm_node_memory_mib: i64,
 ) -> Result<Value, CommandError> {
     let kvm_node_memory_mib = args.static_kvm_node_memory.unwrap_or(kvm_node_memory_mib);
-    let preparation = Preparation { kvm_node_memory_mib, ..Preparation::default() };
+    let preparation = PrepareOptions { kvm_node_memory_mib, ..PrepareOptions::default() };
     let cluster = Cluster::new(description, &preparation).map_err(error)?;
-    let layout = Layout::reported(&cluster, Rules::default());
+    let layout = Layout::from_description(&cluster, N1Rules::default());
     let nodes: Vec<NodeIdx> = cluster.nodes().collect();
     let (bad_nodes, bad_instances) = cluster.failing_n1(&layout, &nodes);
     let described = &cluster.description.nodes;
@@ -151,11 +151,11 @@ fn save_cluster(
             cluster.instances().len(),
             bad_nodes.len(),
             bad_instances.len(),
-            fixed(total(|node| node.total_memory_mib), 0),
+            format_fixed(total(|node| node.total_memory_mib), 0),
             described.iter().map(|node| node.free_memory_mib).sum::<i64>(),
-            fixed(total(|node| node.total_disk_mib) / 1024.0, 0),
+            format_fixed(total(|node| node.total_disk_mib) / 1024.0, 0),
             free_disk.div_euclid(1024),
-            fixed(score, 8),
+            format_fixed(score, 8),
         ),
     )?;
     if let Some(fields) = &args.print_nodes {

@@ -6,15 +6,15 @@ use clap::ValueHint;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_placement::allocate::{AllocateOptions, Targets};
-use gantry_placement::cluster::{Cluster, Layout, Preparation};
+use gantry_placement::cluster::{Cluster, Layout, PrepareOptions};
 use gantry_placement::description::{
     AllocPolicy, Disk, DiskTemplate, Instance, InstanceStatus, Spec,
 };
-use gantry_placement::fill::{Filled, Filler, fill_in_tiers};
+use gantry_placement::fill::{FillResult, Filler, fill_in_tiers};
 use gantry_placement::index::{GroupIdx, NodeIdx};
 use gantry_placement::redundancy::groups_at_risk;
-use gantry_placement::sizes::{SizeError, size_mib};
-use gantry_placement::text::SameNames;
+use gantry_placement::sizes::{SizeError, parse_size_mib};
+use gantry_placement::text::DuplicateNames;
 
 use super::arguments::{LimitArgs, VerbosityArgs};
 use super::keys::YesNo;
@@ -103,7 +103,7 @@ enum SpecError {
 }
 
 fn parse_template(text: &str) -> Result<DiskTemplate, SpecError> {
-    DiskTemplate::of_name(text).ok_or_else(|| SpecError::UnknownTemplate(text.to_owned()))
+    DiskTemplate::from_name(text).ok_or_else(|| SpecError::UnknownTemplate(text.to_owned()))
 }
 
 /// The size of instances that are placed.
@@ -123,8 +123,8 @@ fn parse_size(text: &str) -> Result<Size, SpecError> {
     };
     match parts.as_slice() {
         &[disk, memory, cpus, ref spindles @ ..] if spindles.len() < 2 => Ok(Size {
-            disk_mib: size_mib(disk)?,
-            memory_mib: size_mib(memory)?,
+            disk_mib: parse_size_mib(disk)?,
+            memory_mib: parse_size_mib(memory)?,
             n_vcpus: count(cpus)?,
             n_spindles: spindles.first().map_or(Ok(1), |text| count(text))?,
         }),
@@ -168,10 +168,10 @@ impl Size {
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     reject_arguments(&args.arguments)?;
     let verbosity = args.verbosity.level();
-    let description = args.source.describe(ctx, &args.simulate, SameNames::Refused).await?;
-    let mut preparation = Preparation {
+    let description = args.source.describe(ctx, &args.simulate, DuplicateNames::Reject).await?;
+    let mut preparation = PrepareOptions {
         kvm_node_memory_mib: args.source.kvm_node_memory_mib(),
-        ..Preparation::default()
+        ..PrepareOptions::default()
     };
     args.limits.prepare(&mut preparation);
     let mut cluster = prepare(ctx, description, &preparation, verbosity)?;
@@ -195,7 +195,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
 
     let allocation = Allocation::new(ctx, &args, &mut cluster, &layout, template)?;
     let n_max = args.max_length.and_then(|n| usize::try_from(n).ok());
-    let start = Filled::start(layout);
+    let start = FillResult::new(layout);
     let initial = start.clone();
 
     let largest: Vec<Size> = match args.tiered_alloc {
@@ -225,7 +225,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         standard = filler.fill(standard, &instance, n_max);
         filler.finish(&standard);
     } else {
-        Filler::forget(&mut cluster, &standard);
+        Filler::reset(&mut cluster, &standard);
     }
     allocation.mark_if_skipped(&mut standard);
     print_and_save(ctx, &args, &cluster, AllocationMode::Standard, &standard)?;
@@ -238,7 +238,7 @@ fn draw(
     ctx: &mut Context<'_>,
     args: &Args,
     cluster: &Cluster,
-    [initial, tiered, standard]: [&Filled; 3],
+    [initial, tiered, standard]: [&FillResult; 3],
 ) -> Result<(), CommandError> {
     let n_tiered = tiered.placed.len();
     let n_standard = standard.placed.len();
@@ -300,17 +300,17 @@ impl Allocation {
         let may_allocate = args.accept_existing_errors
             || (args.independent_groups && some_open)
             || bad_nodes.is_empty();
-        let targets = Targets::among(cluster, &nodes, &options, template.n_nodes(), true);
-        if may_allocate && let Some(shortage) = targets.lack(cluster) {
+        let targets = Targets::select(cluster, &nodes, &options, template.n_nodes(), true);
+        if may_allocate && let Some(shortage) = targets.shortage(cluster) {
             return Err(error(format_args!("failure during allocation: {shortage}")));
         }
         Ok(Self { options, targets: may_allocate.then_some(targets) })
     }
 
     /// Records the failure reason if allocation was not even attempted.
-    fn mark_if_skipped(&self, filled: &mut Filled) {
+    fn mark_if_skipped(&self, filled: &mut FillResult) {
         if self.targets.is_none() {
-            filled.refuse();
+            filled.mark_not_redundant();
         }
     }
 }
@@ -327,7 +327,7 @@ fn print_and_save(
     args: &Args,
     cluster: &Cluster,
     kind: AllocationMode,
-    filled: &Filled,
+    filled: &FillResult,
 ) -> Result<(), CommandError> {
     let name = kind.name();
     let nodes: Vec<NodeIdx> = cluster.nodes().collect();

@@ -5,14 +5,14 @@ use std::path::PathBuf;
 use clap::ValueHint;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
-use gantry_placement::cluster::{Cluster, Preparation};
+use gantry_placement::cluster::{Cluster, PrepareOptions};
 use gantry_placement::index::NodeIdx;
 use gantry_placement::squeeze::{
-    Squeezed, has_reserve, nodes_to_offline, nodes_to_online, offline_candidates,
+    SqueezeResult, has_reserve, nodes_to_offline, nodes_to_online, offline_candidates,
     online_candidates, reserve, switch,
 };
 use gantry_placement::tags::STANDBY_AUTO;
-use gantry_placement::text::SameNames;
+use gantry_placement::text::DuplicateNames;
 use serde_json::json;
 
 use super::arguments::VerbosityArgs;
@@ -60,10 +60,10 @@ pub struct Args {
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     reject_arguments(&args.arguments)?;
     let verbosity = args.verbosity.level();
-    let description = args.source.describe(ctx, &[], SameNames::Refused).await?;
-    let preparation = Preparation {
+    let description = args.source.describe(ctx, &[], DuplicateNames::Reject).await?;
+    let preparation = PrepareOptions {
         kvm_node_memory_mib: args.source.kvm_node_memory_mib(),
-        ..Preparation::default()
+        ..PrepareOptions::default()
     };
     let cluster = prepare(ctx, description, &preparation, verbosity)?;
     let layout = args.source.layout(&cluster);
@@ -135,13 +135,13 @@ impl Outcome {
         ctx: &mut Context<'_>,
         args: &Args,
         commands: &str,
-        squeezed: Option<&Squeezed>,
+        squeezed: Option<&SqueezeResult>,
     ) -> Result<(), CommandError> {
         write_commands(ctx, args.print_commands.as_deref(), "Commands to run:", commands)?;
         if args.exec {
             return Err(error("hsqueeze: Execution of commands possible only on LUXI"));
         }
-        if let Some(Squeezed { cluster, layout, .. }) = squeezed
+        if let Some(SqueezeResult { cluster, layout, .. }) = squeezed
             && args.save.is_some()
         {
             let after = cluster.describe(layout, None);
@@ -161,7 +161,7 @@ fn short_names(cluster: &Cluster, nodes: &[NodeIdx]) -> Vec<String> {
     nodes.iter().map(short).collect()
 }
 
-fn moves_script(cluster: &Cluster, squeezed: &Squeezed) -> String {
+fn moves_script(cluster: &Cluster, squeezed: &SqueezeResult) -> String {
     let suffix = cluster.common_suffix();
     let job = |step: &gantry_placement::balance::Step| {
         let name = &cluster.description.instance(step.instance).name;
@@ -170,7 +170,7 @@ fn moves_script(cluster: &Cluster, squeezed: &Squeezed) -> String {
     format_script(&job_sets(squeezed.steps.iter().map(job).collect()))
 }
 
-fn power_off_script(cluster: &Cluster, squeezed: &Squeezed) -> String {
+fn power_off_script(cluster: &Cluster, squeezed: &SqueezeResult) -> String {
     let mut text = format!("{}\necho Tagging Commands\n", moves_script(cluster, squeezed));
     let names = short_names(cluster, &squeezed.nodes);
     for name in &names {
@@ -183,7 +183,7 @@ fn power_off_script(cluster: &Cluster, squeezed: &Squeezed) -> String {
     text
 }
 
-fn power_on_script(cluster: &Cluster, squeezed: &Squeezed) -> String {
+fn power_on_script(cluster: &Cluster, squeezed: &SqueezeResult) -> String {
     let mut text = "echo Power Commands\n".to_owned();
     for name in short_names(cluster, &squeezed.nodes) {
         text.push_str(&format!("  gnt-node power -f on {name}\n"));

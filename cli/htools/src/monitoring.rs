@@ -6,7 +6,7 @@ use clap::ValueHint;
 use futures_util::{StreamExt as _, stream};
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
-use gantry_placement::cluster::Preparation;
+use gantry_placement::cluster::PrepareOptions;
 use gantry_placement::description::Description;
 use gantry_placement::monitoring::{Collector, Report, read, read_file};
 
@@ -46,7 +46,7 @@ impl MonitoringArgs {
         &self,
         ctx: &mut Context<'_>,
         description: &Description,
-        preparation: &mut Preparation,
+        preparation: &mut PrepareOptions,
     ) -> Result<(), CommandError> {
         if self.mond != Some(YesNo::Yes) || preparation.ignore_utilisation {
             return Ok(());

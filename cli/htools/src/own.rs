@@ -146,7 +146,7 @@ fn build_description(
     for (instance, is_pinned) in description.instances.iter_mut().zip(is_pinned) {
         instance.is_pinned = is_pinned;
     }
-    description.explain_amounts();
+    description.reconcile_totals();
     Ok(description)
 }
 

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use clap::ValueHint;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
-use gantry_placement::cluster::{Cluster, Layout, Preparation};
+use gantry_placement::cluster::{Cluster, Layout, PrepareOptions};
 use gantry_placement::description::Description;
-use gantry_placement::text::SameNames;
+use gantry_placement::text::DuplicateNames;
 use gantry_placement::{JsonError, rapi, request, simulated, text};
 use gantry_wire::ErrorChain;
 
@@ -106,7 +106,7 @@ impl SourceArgs {
 
     /// The current placement of the instances.
     pub(super) fn layout(&self, cluster: &Cluster) -> Layout {
-        Layout::reported(cluster, self.rules.into())
+        Layout::from_description(cluster, self.rules.into())
     }
 
     /// Loads the cluster from the selected source.
@@ -114,7 +114,7 @@ impl SourceArgs {
         &self,
         ctx: &mut Context<'_>,
         simulate: &[String],
-        same_names: SameNames,
+        same_names: DuplicateNames,
     ) -> Result<Description, CommandError> {
         let sources = [self.master.is_some(), self.luxi.is_some(), self.text_data.is_some()];
         if sources.into_iter().filter(|is_selected| *is_selected).count() > 1 {
@@ -135,7 +135,7 @@ impl SourceArgs {
         if !simulate.is_empty() {
             // The last `--simulate` option describes the first group.
             let groups: Vec<String> = simulate.iter().rev().cloned().collect();
-            return simulated::simulated(&groups).map_err(|reason| failed(&reason));
+            return simulated::simulate_cluster(&groups).map_err(|reason| failed(&reason));
         }
         if let Some(path) = &self.text_data {
             let text = read_text(path)?;
@@ -156,7 +156,7 @@ impl SourceArgs {
 pub(super) fn prepare(
     ctx: &mut Context<'_>,
     description: Description,
-    preparation: &Preparation,
+    preparation: &PrepareOptions,
     verbosity: i32,
 ) -> Result<Cluster, CommandError> {
     let cluster = Cluster::new(description, preparation)

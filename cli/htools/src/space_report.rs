@@ -5,9 +5,9 @@ use gantry_framework::error::CommandError;
 use gantry_placement::FailMode;
 use gantry_placement::cluster::{Cluster, Layout, Totals};
 use gantry_placement::description::DiskTemplate;
-use gantry_placement::fill::Filled;
+use gantry_placement::fill::FillResult;
 use gantry_placement::index::NodeIdx;
-use gantry_placement::numbers::{fixed, shown};
+use gantry_placement::numbers::{format_fixed, format_shortest};
 use serde_json::{Value, json};
 
 use super::hspace::Size;
@@ -49,7 +49,7 @@ pub(super) struct SpaceReport {
 
 fn totals(cluster: &Cluster, layout: &Layout) -> Totals {
     let nodes: Vec<NodeIdx> = cluster.nodes().collect();
-    Totals::of(cluster, layout, &nodes)
+    Totals::new(cluster, layout, &nodes)
 }
 
 fn to_keys(keys: &[(&str, String)]) -> Keys {
@@ -92,11 +92,11 @@ impl SpaceReport {
     pub(super) fn print_cluster(&mut self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
         let start = self.start.clone();
         let mut resources = vec![
-            ("MEM", fixed(start.memory_mib, 0)),
-            ("DSK", fixed(start.disk_mib, 0)),
-            ("CPU", fixed(start.n_cpus, 0)),
+            ("MEM", format_fixed(start.memory_mib, 0)),
+            ("DSK", format_fixed(start.disk_mib, 0)),
+            ("CPU", format_fixed(start.n_cpus, 0)),
             ("VCPU", start.n_vcpus_policy.to_string()),
-            ("SPN", fixed(start.n_spindles, 0)),
+            ("SPN", format_fixed(start.n_spindles, 0)),
         ];
         let prefixed =
             resources.iter().map(|(key, value)| (format!("CLUSTER_{key}"), value.clone()));
@@ -157,7 +157,7 @@ impl SpaceReport {
         ctx: &mut Context<'_>,
         cluster: &Cluster,
         size: Size,
-        filled: &Filled,
+        filled: &FillResult,
     ) -> Result<(), CommandError> {
         self.print_spec(ctx, AllocationMode::Tiered, size)?;
         let end = totals(cluster, &filled.layout);
@@ -206,7 +206,7 @@ impl SpaceReport {
         ctx: &mut Context<'_>,
         cluster: &Cluster,
         size: Size,
-        filled: &Filled,
+        filled: &FillResult,
     ) -> Result<(), CommandError> {
         self.print_spec(ctx, AllocationMode::Standard, size)?;
         let end = totals(cluster, &filled.layout);
@@ -220,7 +220,7 @@ impl SpaceReport {
         self.emit_keys(
             ctx,
             to_keys(&[
-                ("ALLOC_USAGE", fixed(usage, 8)),
+                ("ALLOC_USAGE", format_fixed(usage, 8)),
                 ("ALLOC_INSTANCES", n_placed.to_string()),
                 ("ALLOC_FAIL_REASON", main_reason.to_uppercase()),
             ]),
@@ -240,14 +240,14 @@ impl SpaceReport {
         Ok(())
     }
 
-    fn format_summary(&self, end: &Totals, filled: &Filled) -> String {
+    fn format_summary(&self, end: &Totals, filled: &FillResult) -> String {
         let reasons = sorted_reasons(filled);
         let main_reason = reasons.first().map_or(String::new(), |(reason, _)| reason.to_string());
         let mut text = format!(
             "  - most likely failure reason: {main_reason}\n  - initial cluster score: {}\n  \
              -   final cluster score: {}\n",
-            fixed(self.start.score, 8),
-            fixed(end.score, 8)
+            format_fixed(self.start.score, 8),
+            format_fixed(end.score, 8)
         );
         let mut used =
             vec![("memory", end.memory_use()), ("disk", end.disk_use()), ("vcpu", end.vcpu_use())];
@@ -256,7 +256,7 @@ impl SpaceReport {
         }
         let width = used.iter().map(|(name, _)| name.len()).max().unwrap_or_default();
         for (name, fraction) in used {
-            let percent = fixed(fraction * 100.0, 2);
+            let percent = format_fixed(fraction * 100.0, 2);
             text.push_str(&format!("  - {name:>width$} usage efficiency: {percent:>5}%\n"));
         }
         text
@@ -273,7 +273,7 @@ fn size_resources(size: Size) -> Vec<(&'static str, String)> {
 }
 
 /// Why no more instances fit, the most frequent reason first.
-fn sorted_reasons(filled: &Filled) -> Vec<(FailMode, usize)> {
+fn sorted_reasons(filled: &FillResult) -> Vec<(FailMode, usize)> {
     let mut reasons = filled.reasons();
     reasons.sort_by_key(|(_, n)| std::cmp::Reverse(*n));
     reasons
@@ -281,24 +281,24 @@ fn sorted_reasons(filled: &Filled) -> Vec<(FailMode, usize)> {
 
 fn phase_keys(name: &str, totals: &Totals) -> Keys {
     let entries = [
-        ("SCORE", fixed(totals.score, 8)),
+        ("SCORE", format_fixed(totals.score, 8)),
         ("INST_CNT", totals.n_instances.to_string()),
         ("MEM_FREE", totals.free_memory_mib.to_string()),
         ("MEM_AVAIL", totals.available_memory_mib.to_string()),
         ("MEM_RESVD", (totals.free_memory_mib - totals.available_memory_mib).to_string()),
         ("MEM_INST", totals.instance_memory_mib.to_string()),
         ("MEM_OVERHEAD", totals.other_memory_mib.to_string()),
-        ("MEM_EFF", fixed(totals.memory_use(), 8)),
+        ("MEM_EFF", format_fixed(totals.memory_use(), 8)),
         ("DSK_FREE", totals.free_disk_mib.to_string()),
         ("DSK_AVAIL", totals.available_disk_mib.to_string()),
         ("DSK_RESVD", (totals.free_disk_mib - totals.available_disk_mib).to_string()),
         ("DSK_INST", totals.used_disk_mib.to_string()),
-        ("DSK_EFF", fixed(totals.disk_use(), 8)),
+        ("DSK_EFF", format_fixed(totals.disk_use(), 8)),
         ("SPN_FREE", totals.n_free_spindles.to_string()),
         ("SPN_INST", totals.n_used_spindles.to_string()),
-        ("SPN_EFF", fixed(totals.spindle_use(), 8)),
+        ("SPN_EFF", format_fixed(totals.spindle_use(), 8)),
         ("CPU_INST", totals.n_vcpus.to_string()),
-        ("CPU_EFF", fixed(totals.vcpu_use(), 8)),
+        ("CPU_EFF", format_fixed(totals.vcpu_use(), 8)),
         ("MNODE_MEM_AVAIL", totals.available_memory_max_mib.to_string()),
         ("MNODE_DSK_AVAIL", totals.available_disk_max_mib.to_string()),
     ];
@@ -307,12 +307,12 @@ fn phase_keys(name: &str, totals: &Totals) -> Keys {
 
 /// Ganeti's key metrics: resources used at the start, used by new instances, and left unusable.
 fn key_metrics(start: &Totals, end: &Totals) -> Keys {
-    let usage = gantry_placement::cluster::Used::between(start, end);
+    let usage = gantry_placement::cluster::ResourceAmounts::between(start, end);
     let mut keys = Keys::new();
     for (name, used) in ["USED", "POOL", "UNAV"].into_iter().zip(usage) {
         for (key, value) in [
             ("CPU", used.n_vcpus.to_string()),
-            ("NPU", shown(used.n_cpus)),
+            ("NPU", format_shortest(used.n_cpus)),
             ("MEM", used.memory_mib.to_string()),
             ("DSK", used.disk_mib.to_string()),
             ("SPN", used.n_spindles.to_string()),

@@ -4,7 +4,7 @@ use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_placement::cluster::{Cluster, Layout};
 use gantry_placement::index::{InstanceIdx, NodeIdx};
-use gantry_placement::numbers::{fixed, shown};
+use gantry_placement::numbers::{format_fixed, format_shortest};
 use gantry_placement::score::{Balance, METRICS};
 
 /// The default node fields.
@@ -46,8 +46,8 @@ pub(super) fn metrics(balance: &Balance) -> String {
         .iter()
         .zip(balance.metrics())
         .map(|(metric, value)| {
-            let weight = format!("x{}", fixed(metric.weight, 2));
-            vec![metric.name.to_owned(), fixed(value, 8), weight]
+            let weight = format!("x{}", format_fixed(metric.weight, 2));
+            vec![metric.name.to_owned(), format_fixed(value, 8), weight]
         })
         .collect();
     table("  ", &[("Field", false), ("Value", true), ("Weight", true)], &rows)
@@ -146,7 +146,7 @@ fn cell(cluster: &Cluster, layout: &Layout, node: NodeIdx, field: &str, suffix: 
         "fqdn" => described.name.clone(),
         "status" if capacity.is_offline => "-".to_owned(),
         "status" => if load.fails_n1 { "*" } else { " " }.to_owned(),
-        "tmem" => format!("{:>5}", fixed(capacity.total_memory_mib, 0)),
+        "tmem" => format!("{:>5}", format_fixed(capacity.total_memory_mib, 0)),
         "nmem" => format!("{:>5}", described.own_memory_mib),
         "xmem" => format!("{:>5}", capacity.missing_memory_mib),
         "fmem" => format!("{:>5}", described.free_memory_mib),
@@ -154,21 +154,21 @@ fn cell(cluster: &Cluster, layout: &Layout, node: NodeIdx, field: &str, suffix: 
         "imem" => format!("{:>5}", load.instance_memory_mib),
         "rmem" => format!("{:>5}", load.reserved_memory_mib),
         "amem" => format!("{:>5}", load.available_memory_mib(capacity)),
-        "tdsk" => format!("{:>5}", fixed(capacity.total_disk_mib / 1024.0, 0)),
+        "tdsk" => format!("{:>5}", format_fixed(capacity.total_disk_mib / 1024.0, 0)),
         "fdsk" => format!("{:>5}", load.real.free_disk_mib.div_euclid(1024)),
-        "tcpu" => format!("{:>4}", fixed(capacity.n_cpus, 0)),
+        "tcpu" => format!("{:>4}", format_fixed(capacity.n_cpus, 0)),
         "ucpu" => format!("{:>4}", load.real.n_vcpus),
         "pcnt" => format!("{:>3}", load.n_primaries),
         "scnt" => format!("{:>3}", load.n_secondaries),
         "plist" => list(layout.primaries(node)),
         "slist" => list(layout.secondaries(node)),
-        "pfmem" => format!("{:>6}", fixed(ratios.free_memory, 4)),
-        "pfdsk" => format!("{:>6}", fixed(ratios.free_disk, 4)),
-        "rcpu" => format!("{:>5}", fixed(ratios.vcpus, 2)),
-        "cload" => format!("{:>5}", fixed(cpu, 3)),
-        "mload" => format!("{:>5}", fixed(memory, 3)),
-        "dload" => format!("{:>5}", fixed(disk, 3)),
-        "nload" => format!("{:>5}", fixed(network, 3)),
+        "pfmem" => format!("{:>6}", format_fixed(ratios.free_memory, 4)),
+        "pfdsk" => format!("{:>6}", format_fixed(ratios.free_disk, 4)),
+        "rcpu" => format!("{:>5}", format_fixed(ratios.vcpus, 2)),
+        "cload" => format!("{:>5}", format_fixed(cpu, 3)),
+        "mload" => format!("{:>5}", format_fixed(memory, 3)),
+        "dload" => format!("{:>5}", format_fixed(disk, 3)),
+        "nload" => format!("{:>5}", format_fixed(network, 3)),
         "ptags" => {
             let tags = cluster.exclusion_tags(layout, node);
             tags.iter().map(|(tag, n)| format!("{tag}={n}")).collect::<Vec<_>>().join(",")
@@ -178,7 +178,7 @@ fn cell(cluster: &Cluster, layout: &Layout, node: NodeIdx, field: &str, suffix: 
             format!("[{}]", peers.collect::<Vec<_>>().join(","))
         }
         "spindle_count" => capacity.n_spindles.to_string(),
-        "hi_spindles" => shown(capacity.spindle_use_policy),
+        "hi_spindles" => format_shortest(capacity.spindle_use_policy),
         "inst_spindles" => format!("{}.0", load.real.spindle_use),
         _ => UNKNOWN.to_owned(),
     }
@@ -199,7 +199,7 @@ pub(super) fn show_instances(
     let name = |node: NodeIdx| cluster.description.node(node).name.clone();
     let row = |&idx: &InstanceIdx| {
         let instance = cluster.description.instance(idx);
-        let location = layout.place(idx);
+        let location = layout.placement(idx);
         let mut row = vec![
             if instance.status.is_running() { "R" } else { " " }.to_owned(),
             instance.name.clone(),
@@ -210,7 +210,9 @@ pub(super) fn show_instances(
             format!("{:>5}", instance.memory_mib),
             format!("{:>5}", instance.disk_mib.div_euclid(1024)),
         ];
-        row.extend(cluster.demand(idx).utilisation.map(|used| format!("{:>5}", fixed(used, 3))));
+        row.extend(
+            cluster.demand(idx).utilisation.map(|used| format!("{:>5}", format_fixed(used, 3))),
+        );
         row
     };
     let columns = [

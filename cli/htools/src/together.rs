@@ -2,9 +2,9 @@
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
-use gantry_placement::cluster::{Cluster, Layout, Preparation, Rules};
+use gantry_placement::cluster::{Cluster, Layout, N1Rules, PrepareOptions};
 use gantry_placement::index::NodeIdx;
-use gantry_placement::reboot::{Leave, Singles, reboot_graph, reboot_groups};
+use gantry_placement::reboot::{EvacuationScope, NonRedundantMoves, reboot_graph, reboot_groups};
 
 use super::source::prepare;
 
@@ -17,8 +17,8 @@ pub struct RebootPlanner {
 impl RebootPlanner {
     pub async fn load(ctx: &mut Context<'_>) -> Result<Self, CommandError> {
         let description = super::own::describe(ctx).await?;
-        let cluster = prepare(ctx, description, &Preparation::default(), 0)?;
-        Ok(Self { layout: Layout::reported(&cluster, Rules::default()), cluster })
+        let cluster = prepare(ctx, description, &PrepareOptions::default(), 0)?;
+        Ok(Self { layout: Layout::from_description(&cluster, N1Rules::default()), cluster })
     }
 
     /// The largest reboot group among these nodes. Empty if their guests fit nowhere else, or if
@@ -29,7 +29,8 @@ impl RebootPlanner {
         let is_selected =
             |&node: &NodeIdx| !cluster.capacity(node).is_offline && names.contains(&name(node));
         let nodes: Vec<NodeIdx> = cluster.nodes().filter(is_selected).collect();
-        let leave = Leave { singles: Singles::Shared, copies: false };
+        let leave =
+            EvacuationScope { non_redundant: NonRedundantMoves::Shared, secondaries: false };
         let graph = reboot_graph(cluster, layout, &nodes, false);
         let result = graph.and_then(|graph| reboot_groups(cluster, layout, &graph, leave).ok());
         let first = result.and_then(|result| result.groups.into_iter().next());

@@ -4,7 +4,7 @@ use std::fmt;
 
 use crate::cluster::{Change, Cluster};
 use crate::failure::FailMode;
-use crate::numbers::fixed;
+use crate::numbers::format_fixed;
 
 /// The number of failed placements per [`FailMode`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -15,7 +15,7 @@ impl FailCounts {
         self.0[reason as usize] += n;
     }
 
-    fn join(&mut self, other: Self) {
+    fn merge(&mut self, other: Self) {
         for (sum, count) in self.0.iter_mut().zip(other.0) {
             *sum += count;
         }
@@ -28,7 +28,7 @@ impl FailCounts {
 
     /// The number of failures with this reason.
     #[must_use]
-    pub fn of(&self, reason: FailMode) -> usize {
+    pub fn count(&self, reason: FailMode) -> usize {
         self.0[reason as usize]
     }
 
@@ -58,13 +58,13 @@ pub trait Metric: PartialOrd + Clone {
 
 impl Metric for f64 {
     fn text(&self) -> String {
-        fixed(*self, 8)
+        format_fixed(*self, 8)
     }
 }
 
 /// A feasible placement and its metric.
 #[derive(Clone, Debug)]
-pub struct Found<M> {
+pub struct Solution<M> {
     /// The placement and the resulting node loads.
     pub change: Change,
     /// The rating of the placement. Lower is better.
@@ -77,22 +77,22 @@ pub struct Attempts<M> {
     /// The infeasible placements, counted by reason.
     pub failures: FailCounts,
     /// The number of feasible placements.
-    pub n_found: usize,
+    pub n_solutions: usize,
     /// The best feasible placement.
-    pub best: Option<Found<M>>,
+    pub best: Option<Solution<M>>,
 }
 
 impl<M> Default for Attempts<M> {
     fn default() -> Self {
-        Self { failures: FailCounts::default(), n_found: 0, best: None }
+        Self { failures: FailCounts::default(), n_solutions: 0, best: None }
     }
 }
 
 impl<M: Metric> Attempts<M> {
     /// Merges the results of later attempts. On a tie, the later solution wins.
-    pub(crate) fn join(&mut self, later: Self) {
-        self.failures.join(later.failures);
-        self.n_found += later.n_found;
+    pub(crate) fn merge(&mut self, later: Self) {
+        self.failures.merge(later.failures);
+        self.n_solutions += later.n_solutions;
         let is_better = match (&self.best, &later.best) {
             (_, None) => false,
             (None, Some(_)) => true,
@@ -108,15 +108,15 @@ impl<M: Metric> Attempts<M> {
     /// Summarizes the result in `hail`'s wording, which scripts parse.
     #[must_use]
     pub fn describe(&self, cluster: &Cluster) -> String {
-        let Self { failures, n_found, best } = self;
+        let Self { failures, n_solutions: n_found, best } = self;
         let n_failed = failures.total();
-        let Some(Found { change, metric }) = best else {
+        let Some(Solution { change, metric }) = best else {
             let reasons =
                 if n_failed == 0 { "unknown reasons".to_owned() } else { failures.to_string() };
             return format!("No valid allocation solutions, failure reasons: {reasons}");
         };
         let name = |node| cluster.description.node(node).name.as_str();
-        let nodes: Vec<&str> = change.place.nodes().map(name).collect();
+        let nodes: Vec<&str> = change.placement.nodes().map(name).collect();
         format!(
             "score: {}, successes {n_found}, failures {n_failed} ({failures}) for node(s) {}",
             metric.text(),
@@ -129,9 +129,9 @@ impl<M: Metric> Attempts<M> {
 ///
 /// `candidates` holds estimated scores, in the order in which the candidates were tried. On a tie,
 /// the later candidate wins.
-pub(super) fn choose<T: Copy>(
+pub(super) fn choose_best<T: Copy>(
     candidates: &[(f64, T)],
-    score_exactly: impl Fn(T) -> Found<f64>,
+    score_exactly: impl Fn(T) -> Solution<f64>,
     mut is_acceptable: impl FnMut(&Change) -> bool,
 ) -> Attempts<f64> {
     let n_candidates = candidates.len();
@@ -142,14 +142,14 @@ pub(super) fn choose<T: Copy>(
     // Usually one of the best candidates is acceptable, so the rest need no exact score.
     for is_near in [true, false] {
         let group = candidates.iter().filter(|(score, _)| (*score <= margin) == is_near);
-        let mut group: Vec<Found<f64>> =
+        let mut group: Vec<Solution<f64>> =
             group.map(|(_, candidate)| score_exactly(*candidate)).collect();
         group.reverse();
         group.sort_by(|a, b| a.metric.total_cmp(&b.metric));
         for solution in group {
             if is_acceptable(&solution.change) {
                 attempts.best = Some(solution);
-                attempts.n_found = n_candidates - n_rejected;
+                attempts.n_solutions = n_candidates - n_rejected;
                 attempts.failures.add(FailMode::N1, n_rejected);
                 return attempts;
             }

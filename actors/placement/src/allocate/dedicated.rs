@@ -4,10 +4,10 @@
 //! minimum size in the instance policy, largest first, the metric counts how many fewer instances
 //! of that size fit after the placement.
 
-use super::attempts::{Attempts, Found, Metric};
-use super::groups::{Tried, best_group, check_networks, describe, named_group};
-use super::{AllocateError, AllocateOptions, Allocated, Targets, Wanted};
-use crate::cluster::{Cluster, Demand, Layout, Load, Place};
+use super::attempts::{Attempts, Metric, Solution};
+use super::groups::{GroupAttempts, best_group, check_networks, describe, lookup_group};
+use super::{AllocateError, AllocateOptions, Allocation, AllocationRequest, Targets};
+use crate::cluster::{Cluster, Demand, Layout, Load, Placement};
 use crate::description::{AllocPolicy, DiskTemplate, Instance, InstanceStatus, Policy, Spec};
 use crate::failure::FailMode;
 use crate::index::{GroupIdx, InstanceIdx, NodeIdx};
@@ -33,7 +33,7 @@ impl Metric for LostAllocations {
 #[must_use]
 pub fn is_dedicated(cluster: &Cluster, group: Option<&str>) -> bool {
     let is_relevant = |node: NodeIdx| {
-        let node_group = &cluster.description.groups[cluster.capacity(node).group.at()];
+        let node_group = &cluster.description.groups[cluster.capacity(node).group.index()];
         match group {
             Some(name) => node_group.name == name,
             None => node_group.alloc_policy != AllocPolicy::Unallocable,
@@ -43,7 +43,7 @@ pub fn is_dedicated(cluster: &Cluster, group: Option<&str>) -> bool {
 }
 
 /// The minimum instance size of each policy range, largest disk first.
-fn smallest(policy: &Policy) -> Vec<Demand> {
+fn minimum_sizes(policy: &Policy) -> Vec<Demand> {
     let mut specs: Vec<Spec> = policy.bounds.iter().map(|bounds| bounds.min).collect();
     specs.sort_by_key(|spec| std::cmp::Reverse(spec.disk_mib));
     let demand = |spec: &Spec| {
@@ -83,11 +83,11 @@ fn n_fitting(cluster: &Cluster, node: NodeIdx, load: &Load, sizes: &[Demand]) ->
     sizes.iter().map(n_fitting).collect()
 }
 
-impl Wanted {
+impl AllocationRequest {
     /// Finds a placement for the instance in a cluster with exclusive storage.
     ///
     /// # Errors
-    /// Without a requested group, [`AllocateError::NoPlace`] if the instance fits in no group.
+    /// Without a requested group, [`AllocateError::NoPlacement`] if the instance fits in no group.
     /// With one, [`AllocateError::UnknownGroup`], [`AllocateError::NotConnected`],
     /// [`AllocateError::NoOnlineNodes`] or [`AllocateError::TooFewOnlineNodes`].
     pub fn allocate_dedicated(
@@ -95,22 +95,23 @@ impl Wanted {
         cluster: &Cluster,
         layout: &Layout,
         options: &AllocateOptions,
-    ) -> Result<Allocated, AllocateError> {
+    ) -> Result<Allocation, AllocateError> {
         let attempt = |group| {
             check_networks(cluster, group, self.instance)?;
             self.attempt_dedicated(cluster, layout, options, group)
         };
         if let Some(name) = &self.group {
-            let group = named_group(cluster, name)?;
+            let group = lookup_group(cluster, name)?;
             let attempts = attempt(group)?;
             let log = vec![describe(cluster, group, &Ok(attempts.clone()))];
-            return Ok(Allocated { change: attempts.best.map(|solution| solution.change), log });
+            return Ok(Allocation { change: attempts.best.map(|solution| solution.change), log });
         }
-        let groups = (0..cluster.description.groups.len()).map(GroupIdx::of);
+        let groups = (0..cluster.description.groups.len()).map(GroupIdx::new);
         let groups = groups.filter(|&group| !cluster.nodes_of(group).is_empty());
-        let tried: Tried<LostAllocations> = groups.map(|group| (group, attempt(group))).collect();
+        let tried: GroupAttempts<LostAllocations> =
+            groups.map(|group| (group, attempt(group))).collect();
         let (group, solution, log) = best_group(cluster, tried, Vec::new())?;
-        Ok(Allocated::in_group(cluster, group, solution.change, log))
+        Ok(Allocation::in_group(cluster, group, solution.change, log))
     }
 
     fn attempt_dedicated(
@@ -121,34 +122,34 @@ impl Wanted {
         group: GroupIdx,
     ) -> Result<Attempts<LostAllocations>, AllocateError> {
         let nodes = cluster.nodes_of(group);
-        let targets = Targets::among(cluster, &nodes, options, self.n_nodes, false);
-        if let Some(error) = targets.lack(cluster) {
+        let targets = Targets::select(cluster, &nodes, options, self.n_nodes, false);
+        if let Some(error) = targets.shortage(cluster) {
             return Err(error);
         }
-        let sizes = smallest(&cluster.description.groups[group.at()].policy);
+        let sizes = minimum_sizes(&cluster.description.groups[group.index()].policy);
         let mut attempts = Attempts::default();
-        let mut attempt = |placement: Place| {
-            let result = lose(cluster, layout, options, self.instance, placement, &sizes);
+        let mut attempt = |placement: Placement| {
+            let result = rate_placement(cluster, layout, options, self.instance, placement, &sizes);
             let mut single = Attempts::default();
             match result {
                 Ok(solution) => {
-                    single.n_found = 1;
+                    single.n_solutions = 1;
                     single.best = Some(solution);
                 }
                 Err(reason) => single.failures.add(reason, 1),
             }
-            attempts.join(single);
+            attempts.merge(single);
         };
         match targets {
             Targets::Nodes(nodes) => {
                 for primary in nodes {
-                    attempt(Place { primary, secondary: None });
+                    attempt(Placement { primary, secondary: None });
                 }
             }
             Targets::Pairs(primaries, secondaries) => {
                 for &primary in &primaries {
                     for &other in secondaries.iter().filter(|&&other| other != primary) {
-                        attempt(Place { primary, secondary: Some(other) });
+                        attempt(Placement { primary, secondary: Some(other) });
                     }
                 }
             }
@@ -157,14 +158,14 @@ impl Wanted {
     }
 }
 
-fn lose(
+fn rate_placement(
     cluster: &Cluster,
     layout: &Layout,
     options: &AllocateOptions,
     instance: InstanceIdx,
-    placement: Place,
+    placement: Placement,
     sizes: &[Demand],
-) -> Result<Found<LostAllocations>, FailMode> {
+) -> Result<Solution<LostAllocations>, FailMode> {
     cluster.check_policy(instance, placement.primary)?;
     let change = layout.admit(cluster, instance, placement, options.ignore_soft_errors)?;
     let mut metric = LostAllocations { lost: vec![0; sizes.len()], free_disk_mib: 0 };
@@ -176,5 +177,5 @@ fn lose(
         }
         metric.free_disk_mib += load.real.free_disk_mib;
     }
-    Ok(Found { change, metric })
+    Ok(Solution { change, metric })
 }

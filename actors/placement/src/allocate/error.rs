@@ -32,7 +32,7 @@ pub enum AllocateError {
     },
     /// The instance fits on none of the nodes that were tried.
     #[error("{}", log.join(", "))]
-    NoPlace {
+    NoPlacement {
         /// A human-readable summary for each group.
         log: Vec<String>,
     },

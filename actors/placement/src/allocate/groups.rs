@@ -1,6 +1,6 @@
 //! Selection of the node group for a new instance.
 
-use super::attempts::{Attempts, Found, Metric};
+use super::attempts::{Attempts, Metric, Solution};
 use super::{AllocateError, AllocateOptions, Allocator, MissingNetwork, Targets};
 use crate::cluster::{Change, Cluster, Layout};
 use crate::description::AllocPolicy;
@@ -8,7 +8,7 @@ use crate::index::{GroupIdx, InstanceIdx, NodeIdx};
 
 /// A request to allocate an instance that has no placement yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Wanted {
+pub struct AllocationRequest {
     /// The instance, which must already have been added to the [`Cluster`].
     pub instance: InstanceIdx,
     /// The number of nodes that the instance needs: 1, or 2 for DRBD.
@@ -19,7 +19,7 @@ pub struct Wanted {
 
 /// The result of allocating one instance.
 #[derive(Clone, Debug)]
-pub struct Allocated {
+pub struct Allocation {
     /// The chosen placement and the resulting node loads. `None` if the instance does not fit.
     pub change: Option<Change>,
     /// A human-readable summary for each group that was tried.
@@ -27,13 +27,13 @@ pub struct Allocated {
 }
 
 /// The allocation result for each group.
-pub(super) type Tried<M> = Vec<(GroupIdx, Result<Attempts<M>, AllocateError>)>;
+pub(super) type GroupAttempts<M> = Vec<(GroupIdx, Result<Attempts<M>, AllocateError>)>;
 
-impl Wanted {
+impl AllocationRequest {
     /// Finds a placement for the instance.
     ///
     /// # Errors
-    /// Without a requested group, [`AllocateError::NoPlace`] if the instance fits in no group, or
+    /// Without a requested group, [`AllocateError::NoPlacement`] if the instance fits in no group, or
     /// [`AllocateError::NoAllowedGroup`] if no group has nodes. With one,
     /// [`AllocateError::UnknownGroup`], [`AllocateError::NotConnected`],
     /// [`AllocateError::NoOnlineNodes`] or [`AllocateError::TooFewOnlineNodes`].
@@ -42,17 +42,17 @@ impl Wanted {
         cluster: &Cluster,
         layout: &Layout,
         options: &AllocateOptions,
-    ) -> Result<Allocated, AllocateError> {
+    ) -> Result<Allocation, AllocateError> {
         let Some(name) = &self.group else {
             let (group, solution, log) = self.find_group(cluster, layout, options, None)?;
-            return Ok(Allocated::in_group(cluster, group, solution.change, log));
+            return Ok(Allocation::in_group(cluster, group, solution.change, log));
         };
-        let group = named_group(cluster, name)?;
+        let group = lookup_group(cluster, name)?;
         let nodes = cluster.nodes_of(group);
         check_networks(cluster, group, self.instance)?;
         let attempts = self.attempt(cluster, layout, options, &nodes, &nodes)?;
         let log = vec![describe(cluster, group, &Ok(attempts.clone()))];
-        Ok(Allocated { change: attempts.best.map(|solution| solution.change), log })
+        Ok(Allocation { change: attempts.best.map(|solution| solution.change), log })
     }
 
     fn attempt(
@@ -63,8 +63,8 @@ impl Wanted {
         scope: &[NodeIdx],
         nodes: &[NodeIdx],
     ) -> Result<Attempts<f64>, AllocateError> {
-        let targets = Targets::among(cluster, nodes, options, self.n_nodes, false);
-        if let Some(error) = targets.lack(cluster) {
+        let targets = Targets::select(cluster, nodes, options, self.n_nodes, false);
+        if let Some(error) = targets.shortage(cluster) {
             return Err(error);
         }
         Ok(Allocator { cluster, layout, options, scope }.attempt(self.instance, &targets))
@@ -77,12 +77,12 @@ impl Wanted {
         layout: &Layout,
         options: &AllocateOptions,
         allowed: Option<&[GroupIdx]>,
-    ) -> Result<(GroupIdx, Found<f64>, Vec<String>), AllocateError> {
+    ) -> Result<(GroupIdx, Solution<f64>, Vec<String>), AllocateError> {
         let scope: Vec<NodeIdx> = cluster.nodes().collect();
-        let mut tried = Tried::new();
+        let mut tried = GroupAttempts::new();
         let mut log = Vec::new();
         let all_groups: Vec<GroupIdx> =
-            (0..cluster.description.groups.len()).map(GroupIdx::of).collect();
+            (0..cluster.description.groups.len()).map(GroupIdx::new).collect();
         for &group in &all_groups {
             let nodes = cluster.nodes_of(group);
             if nodes.is_empty() || allowed.is_some_and(|allowed| !allowed.contains(&group)) {
@@ -97,7 +97,8 @@ impl Wanted {
         }
         if tried.is_empty() && log.is_empty() {
             let names = |groups: &[GroupIdx]| {
-                let name = |group: &GroupIdx| cluster.description.groups[group.at()].name.clone();
+                let name =
+                    |group: &GroupIdx| cluster.description.groups[group.index()].name.clone();
                 groups.iter().map(name).collect::<Vec<_>>()
             };
             return Err(AllocateError::NoAllowedGroup {
@@ -109,23 +110,23 @@ impl Wanted {
     }
 }
 
-impl Allocated {
+impl Allocation {
     pub(super) fn in_group(
         cluster: &Cluster,
         group: GroupIdx,
         change: Change,
         log: Vec<String>,
     ) -> Self {
-        let name = &cluster.description.groups[group.at()].name;
+        let name = &cluster.description.groups[group.index()].name;
         let selected = std::iter::once(format!("Selected group: {name}"));
         Self { change: Some(change), log: selected.chain(log).collect() }
     }
 }
 
 /// Looks up a group by name or UUID.
-pub(super) fn named_group(cluster: &Cluster, name: &str) -> Result<GroupIdx, AllocateError> {
+pub(super) fn lookup_group(cluster: &Cluster, name: &str) -> Result<GroupIdx, AllocateError> {
     let unknown = || AllocateError::UnknownGroup { name: name.to_owned() };
-    cluster.description.group_named(name).ok_or_else(unknown)
+    cluster.description.find_group(name).ok_or_else(unknown)
 }
 
 /// Checks whether the instance needs a network that the group is not connected to.
@@ -135,7 +136,7 @@ fn missing_network(
     instance: InstanceIdx,
 ) -> Option<MissingNetwork> {
     let instance = cluster.description.instance(instance);
-    let group = &cluster.description.groups[group.at()];
+    let group = &cluster.description.groups[group.index()];
     let is_missing = instance.networks.iter().any(|network| !group.networks.contains(network));
     is_missing
         .then(|| MissingNetwork { group: group.name.clone(), instance: instance.name.clone() })
@@ -157,7 +158,7 @@ pub(super) fn describe<M: Metric>(
     group: GroupIdx,
     result: &Result<Attempts<M>, AllocateError>,
 ) -> String {
-    let group = &cluster.description.groups[group.at()];
+    let group = &cluster.description.groups[group.index()];
     match result {
         Ok(attempts) => {
             let policy = group.alloc_policy.as_str();
@@ -171,12 +172,12 @@ pub(super) fn describe<M: Metric>(
 /// last group wins.
 pub(super) fn best_group<M: Metric>(
     cluster: &Cluster,
-    tried: Tried<M>,
+    tried: GroupAttempts<M>,
     mut log: Vec<String>,
-) -> Result<(GroupIdx, Found<M>, Vec<String>), AllocateError> {
+) -> Result<(GroupIdx, Solution<M>, Vec<String>), AllocateError> {
     log.extend(tried.iter().map(|(group, result)| describe(cluster, *group, result)));
-    let policy = |group: GroupIdx| cluster.description.groups[group.at()].alloc_policy;
-    let mut best: Option<(GroupIdx, Found<M>)> = None;
+    let policy = |group: GroupIdx| cluster.description.groups[group.index()].alloc_policy;
+    let mut best: Option<(GroupIdx, Solution<M>)> = None;
     for (group, result) in tried {
         let Ok(Attempts { best: Some(solution), .. }) = result else { continue };
         let is_better = best.as_ref().is_none_or(|(other, old)| {
@@ -188,6 +189,6 @@ pub(super) fn best_group<M: Metric>(
     }
     match best {
         Some((group, solution)) => Ok((group, solution, log)),
-        None => Err(AllocateError::NoPlace { log }),
+        None => Err(AllocateError::NoPlacement { log }),
     }
 }

@@ -11,16 +11,16 @@ mod pairs;
 mod secondary;
 mod singles;
 
-pub use attempts::{Attempts, FailCounts, Found, Metric};
+pub use attempts::{Attempts, FailCounts, Metric, Solution};
 pub use dedicated::{LostAllocations, is_dedicated};
 pub use error::{AllocateError, MissingNetwork};
-pub use groups::{Allocated, Wanted};
+pub use groups::{Allocation, AllocationRequest};
 pub use secondary::allocate_secondary;
 
 use crate::cluster::{Cluster, Layout};
 use crate::description::AllocPolicy;
 use crate::index::{GroupIdx, InstanceIdx, NodeIdx};
-use crate::redundancy::Redundancy;
+use crate::redundancy::RedundancyCheck;
 use crate::score::Balance;
 
 /// Allocation options. The defaults are those of Ganeti's htools.
@@ -63,7 +63,7 @@ impl Targets {
     /// Selects the `nodes` that are online and allowed by `options`. `allocable_only` also excludes
     /// the nodes of unallocable groups.
     #[must_use]
-    pub fn among(
+    pub fn select(
         cluster: &Cluster,
         nodes: &[NodeIdx],
         options: &AllocateOptions,
@@ -74,7 +74,7 @@ impl Targets {
             let description = &cluster.description;
             let capacity = cluster.capacity(node);
             let name = &description.node(node).name;
-            let group = &description.groups[capacity.group.at()];
+            let group = &description.groups[capacity.group.index()];
             !capacity.is_offline
                 && (!allocable_only || group.alloc_policy != AllocPolicy::Unallocable)
                 && options.restrict_to.as_ref().is_none_or(|names| names.contains(name))
@@ -88,7 +88,7 @@ impl Targets {
 
     /// Returns the error to report if there is no node or pair to try.
     #[must_use]
-    pub fn lack(&self, cluster: &Cluster) -> Option<AllocateError> {
+    pub fn shortage(&self, cluster: &Cluster) -> Option<AllocateError> {
         let group = |node: NodeIdx| cluster.capacity(node).group;
         match self {
             Self::Nodes(nodes) => nodes.is_empty().then_some(AllocateError::NoOnlineNodes),
@@ -119,17 +119,17 @@ impl Allocator<'_> {
     pub(crate) fn attempt(&self, instance: InstanceIdx, targets: &Targets) -> Attempts<f64> {
         let balance = Balance::new(self.cluster, self.layout, self.scope);
         match targets {
-            Targets::Nodes(nodes) => self.singles(&balance, instance, nodes),
+            Targets::Nodes(nodes) => self.attempt_single_nodes(&balance, instance, nodes),
             Targets::Pairs(primaries, secondaries) => {
-                self.pairs(&balance, instance, primaries, secondaries)
+                self.attempt_pairs(&balance, instance, primaries, secondaries)
             }
         }
     }
 
-    fn redundancy(&self) -> Option<Redundancy<'_>> {
+    fn redundancy(&self) -> Option<RedundancyCheck<'_>> {
         self.options.capacity_checks.then(|| {
             let Self { cluster, layout, options, scope } = *self;
-            Redundancy::new(cluster, layout, scope, options)
+            RedundancyCheck::new(cluster, layout, scope, options)
         })
     }
 }

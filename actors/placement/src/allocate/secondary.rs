@@ -19,7 +19,7 @@ pub fn allocate_secondary(
     instance: InstanceIdx,
     options: &AllocateOptions,
 ) -> Result<Attempts<f64>, AllocateError> {
-    if layout.place(instance).secondary.is_some() {
+    if layout.placement(instance).secondary.is_some() {
         return Err(AllocateError::HasSecondary);
     }
     let mut mirrored = cluster.description.instance(instance).clone();

@@ -1,25 +1,25 @@
 //! Allocation of instances that need one node.
 
 use super::Allocator;
-use super::attempts::{Attempts, Found, choose};
-use crate::cluster::Place;
+use super::attempts::{Attempts, Solution, choose_best};
+use crate::cluster::Placement;
 use crate::index::{InstanceIdx, NodeIdx};
-use crate::score::{Balance, Moments, Outlook};
+use crate::score::{Balance, Moments, ScoreEstimator};
 
 impl Allocator<'_> {
-    pub(super) fn singles(
+    pub(super) fn attempt_single_nodes(
         &self,
         balance: &Balance,
         instance: InstanceIdx,
         nodes: &[NodeIdx],
     ) -> Attempts<f64> {
         let Self { cluster, layout, options, .. } = *self;
-        let moments = Moments::of(balance);
-        let estimator = Outlook::new(balance, &moments);
+        let moments = Moments::new(balance);
+        let estimator = ScoreEstimator::new(balance, &moments);
         let mut attempts = Attempts::default();
         let mut candidates = Vec::new();
         for &node in nodes {
-            let placement = Place { primary: node, secondary: None };
+            let placement = Placement { primary: node, secondary: None };
             let change = cluster.check_policy(instance, node).and_then(|()| {
                 layout.admit(cluster, instance, placement, options.ignore_soft_errors)
             });
@@ -32,10 +32,10 @@ impl Allocator<'_> {
         }
         let score_exactly = |change| {
             let metric = balance.clone().score_after(cluster, layout, &change);
-            Found { change, metric }
+            Solution { change, metric }
         };
         let mut redundancy = self.redundancy();
-        attempts.join(choose(&candidates, score_exactly, |change| {
+        attempts.merge(choose_best(&candidates, score_exactly, |change| {
             redundancy.as_mut().is_none_or(|redundancy| redundancy.holds_after(change))
         }));
         attempts

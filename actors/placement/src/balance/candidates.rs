@@ -1,54 +1,56 @@
 //! Enumeration of an instance's moves, with an estimated score for each.
 //!
 //! Shared work is done once: the source node is the same for all targets, and two kinds of moves
-//! affect a target in the same way. The feasibility rules duplicate those of [`Layout::attempt`],
+//! affect a target in the same way. The feasibility rules duplicate those of [`Layout::try_move`],
 //! which is authoritative.
 
 use super::BalanceOptions;
-use super::copies::Copies;
-use crate::cluster::{Cluster, Demand, Layout, Load, Move, Place};
+use super::copies::MirroredMoves;
+use crate::cluster::{Cluster, Demand, Layout, Load, Move, Placement};
 use crate::index::{InstanceIdx, NodeIdx};
-use crate::score::{ALL, Finalists, Footprint, NodeRef, Outlook, PLAIN, Part};
+use crate::score::{
+    ALL_LANES, Finalists, Footprint, HalfDelta, NodeRef, PLAIN_LANES, ScoreEstimator,
+};
 
 /// An instance and one of its moves.
 pub(crate) type Candidate = (InstanceIdx, Move);
 
 /// Receives the moves that a search finds.
-pub(crate) trait Offers {
+pub(crate) trait MoveSink {
     /// Receives a move, its estimated score, and the resulting placement.
-    fn offer(&mut self, score: f64, candidate: Candidate, placement: Place);
+    fn offer(&mut self, score: f64, candidate: Candidate, placement: Placement);
 }
 
-impl Offers for Finalists<Candidate> {
+impl MoveSink for Finalists<Candidate> {
     #[inline]
-    fn offer(&mut self, score: f64, candidate: Candidate, _: Place) {
+    fn offer(&mut self, score: f64, candidate: Candidate, _: Placement) {
         self.offer(score, || candidate);
     }
 }
 
 /// The state that the searches for all instances share during one balancing step.
 #[derive(Clone, Copy)]
-pub(crate) struct Search<'a> {
+pub(crate) struct MoveSearch<'a> {
     pub(crate) cluster: &'a Cluster,
     pub(crate) layout: &'a Layout,
-    pub(crate) outlook: &'a Outlook<'a>,
+    pub(crate) estimator: &'a ScoreEstimator<'a>,
     /// Online nodes of the group.
     pub(crate) targets: &'a [NodeIdx],
     pub(crate) options: &'a BalanceOptions,
 }
 
-impl<'a> Search<'a> {
+impl<'a> MoveSearch<'a> {
     /// Offers all moves of an instance.
-    pub(crate) fn offer_all(&'a self, instance: InstanceIdx, sink: &mut impl Offers) {
-        if self.outlook.balance().is_plain() {
-            self.offer_moves::<PLAIN>(instance, sink)
+    pub(crate) fn offer_all(&'a self, instance: InstanceIdx, sink: &mut impl MoveSink) {
+        if self.estimator.balance().is_plain() {
+            self.offer_moves::<PLAIN_LANES>(instance, sink)
         } else {
-            self.offer_moves::<ALL>(instance, sink)
+            self.offer_moves::<ALL_LANES>(instance, sink)
         }
     }
 
-    fn offer_moves<const N: usize>(&'a self, instance: InstanceIdx, sink: &mut impl Offers) {
-        let guest = Guest::<N>::new(self, instance);
+    fn offer_moves<const N: usize>(&'a self, instance: InstanceIdx, sink: &mut impl MoveSink) {
+        let guest = MovingInstance::<N>::new(self, instance);
         match guest.old.secondary {
             Some(secondary) if guest.demand.has_secondary => {
                 guest.offer_mirrored(secondary, sink);
@@ -60,19 +62,19 @@ impl<'a> Search<'a> {
 
     /// Pairs a node with its capacity.
     #[inline]
-    pub(super) fn at(&self, node: NodeIdx) -> NodeRef<'a> {
+    pub(super) fn node_ref(&self, node: NodeIdx) -> NodeRef<'a> {
         NodeRef { idx: node, capacity: self.cluster.capacity(node) }
     }
 }
 
 /// An instance whose moves are being enumerated. `N` is the number of lanes in use in each half of
 /// the score.
-pub(super) struct Guest<'a, const N: usize> {
-    pub(super) search: &'a Search<'a>,
+pub(super) struct MovingInstance<'a, const N: usize> {
+    pub(super) search: &'a MoveSearch<'a>,
     pub(super) instance: InstanceIdx,
     pub(super) demand: &'a Demand,
     pub(super) footprint: Footprint,
-    pub(super) old: Place,
+    pub(super) old: Placement,
     /// The location penalty of the current placement.
     misplacement: i64,
     /// Whether soft limits are ignored because of the options. The next two flags are also set if
@@ -81,23 +83,23 @@ pub(super) struct Guest<'a, const N: usize> {
     pub(super) force_primary: bool,
     pub(super) force_secondary: bool,
     /// The load of the primary node without the instance.
-    pub(super) left: Load,
+    pub(super) primary_load_after: Load,
     /// The change in the guest half of the score when the guest leaves the primary node.
-    pub(super) leaves: Part<N>,
+    pub(super) removal_delta: HalfDelta<N>,
 }
 
-impl<'a, const N: usize> Guest<'a, N> {
-    fn new(search: &'a Search<'a>, instance: InstanceIdx) -> Self {
-        let Search { cluster, layout, outlook: estimator, options, .. } = *search;
+impl<'a, const N: usize> MovingInstance<'a, N> {
+    fn new(search: &'a MoveSearch<'a>, instance: InstanceIdx) -> Self {
+        let MoveSearch { cluster, layout, estimator, options, .. } = *search;
         let demand = cluster.demand(instance);
-        let old = layout.place(instance);
+        let old = layout.placement(instance);
         let is_offline = |node: NodeIdx| cluster.capacity(node).is_offline;
         let force = options.ignore_soft_errors;
         let node = old.primary;
         let capacity = cluster.capacity(node);
-        let mut left = *layout.load(node);
-        let n_conflicts = layout.residents[node.at()].n_conflicts(demand, 1);
-        left.remove_primary(capacity, demand, n_conflicts, 0);
+        let mut primary_load_after = *layout.load(node);
+        let n_conflicts = layout.node_instances[node.at()].n_conflicts(demand, 1);
+        primary_load_after.remove_primary(capacity, demand, n_conflicts, 0);
         let footprint = Footprint::new(demand);
         Self {
             search,
@@ -108,85 +110,86 @@ impl<'a, const N: usize> Guest<'a, N> {
             force,
             force_primary: force || is_offline(node),
             force_secondary: force || old.secondary.is_some_and(is_offline),
-            left,
-            leaves: footprint.guest(estimator, NodeRef { idx: node, capacity }, false),
+            primary_load_after,
+            removal_delta: footprint.guest_delta(estimator, NodeRef { idx: node, capacity }, false),
             footprint,
         }
     }
 
     /// The change in penalties if `node` had this load.
-    pub(super) fn new_faults(&self, node: NodeIdx, load: &Load) -> i64 {
-        let Search { cluster, layout, outlook: estimator, .. } = self.search;
-        estimator.new_faults(cluster.capacity(node), node, layout.load(node), load)
+    pub(super) fn penalty_delta(&self, node: NodeIdx, load: &Load) -> i64 {
+        let MoveSearch { cluster, layout, estimator, .. } = self.search;
+        estimator.penalty_delta(cluster.capacity(node), node, layout.load(node), load)
     }
 
     #[inline]
     pub(super) fn n_conflicts(&self, node: NodeIdx) -> i64 {
         let n_own = u32::from(node == self.old.primary);
-        self.search.layout.residents[node.at()].n_conflicts(self.demand, n_own)
+        self.search.layout.node_instances[node.at()].n_conflicts(self.demand, n_own)
     }
 
     /// Checks whether the instance fits on a node that it does not use yet. If so, returns the
     /// change in penalties.
     #[inline]
-    pub(super) fn comes(&self, node: NodeIdx, force: bool) -> Option<i64> {
-        let Search { cluster, layout, .. } = self.search;
+    pub(super) fn check_new_primary(&self, node: NodeIdx, force: bool) -> Option<i64> {
+        let MoveSearch { cluster, layout, .. } = self.search;
         let capacity = cluster.capacity(node);
         let load = layout.load(node);
         let demand = self.demand;
         let n_conflicts = self.n_conflicts(node);
         load.check_primary(capacity, demand, n_conflicts, force).ok()?;
-        Some(load.new_faults_with(capacity, demand, n_conflicts))
+        Some(load.penalty_delta_with(capacity, demand, n_conflicts))
     }
 
     /// The change in the penalties for failure domains, which do not depend on node loads.
     #[inline]
-    fn place_faults(&self, placement: Place) -> i64 {
-        let Search { cluster, outlook: estimator, .. } = self.search;
+    fn location_penalty_delta(&self, placement: Placement) -> i64 {
+        let MoveSearch { cluster, estimator, .. } = self.search;
         let penalty = misplacement(cluster, self.demand, placement) - self.misplacement;
         if self.demand.exclusion_tags.is_empty() {
             return penalty;
         }
         let from = Some(self.old.primary);
-        penalty + estimator.balance().new_pairs(cluster, from, placement.primary, self.demand)
+        penalty + estimator.balance().exclusion_delta(cluster, from, placement.primary, self.demand)
     }
 
     /// Offers a move. `disks` and `guest_score` are the two halves of its score.
     #[inline]
     pub(super) fn offer(
         &self,
-        sink: &mut impl Offers,
+        sink: &mut impl MoveSink,
         action: Move,
-        placement: Place,
-        disks: &Part<N>,
+        placement: Placement,
+        disks: &HalfDelta<N>,
         penalty: i64,
         guest_score: f64,
     ) {
-        let penalty = penalty + self.place_faults(placement);
-        let score = self.search.outlook.with_copies(disks, penalty) + guest_score;
+        let penalty = penalty + self.location_penalty_delta(placement);
+        let score = self.search.estimator.disk_score(disks, penalty) + guest_score;
         sink.offer(score, (self.instance, action), placement);
     }
 
     /// The guest half of the score if the guest ran on `node`.
     #[inline]
-    pub(super) fn score_on(&self, node: NodeIdx) -> f64 {
-        let estimator = self.search.outlook;
-        let addition = self.footprint.guest(estimator, self.search.at(node), true);
-        estimator.with_guests(&self.leaves.plus(&addition))
+    pub(super) fn guest_score_on(&self, node: NodeIdx) -> f64 {
+        let estimator = self.search.estimator;
+        let addition = self.footprint.guest_delta(estimator, self.search.node_ref(node), true);
+        estimator.guest_score(&self.removal_delta.plus(&addition))
     }
 
-    fn offer_shared(&self, sink: &mut impl Offers) {
-        let Search { cluster, outlook: estimator, targets, .. } = *self.search;
+    fn offer_shared(&self, sink: &mut impl MoveSink) {
+        let MoveSearch { cluster, estimator, targets, .. } = *self.search;
         let old = self.old.primary;
-        let source_penalty = self.new_faults(old, &self.left);
-        let removal: Part<N> = self.footprint.copy(estimator, self.search.at(old), false);
+        let source_penalty = self.penalty_delta(old, &self.primary_load_after);
+        let removal: HalfDelta<N> =
+            self.footprint.disk_delta(estimator, self.search.node_ref(old), false);
         for &node in targets.iter().filter(|&&node| node != old) {
             if !cluster.can_migrate(old, node) {
                 continue;
             }
-            let Some(penalty) = self.comes(node, self.force_primary) else { continue };
-            let addition = self.footprint.copy(estimator, self.search.at(node), true);
-            let placement = Place { primary: node, ..self.old };
+            let Some(penalty) = self.check_new_primary(node, self.force_primary) else { continue };
+            let addition = self.footprint.disk_delta(estimator, self.search.node_ref(node), true);
+            let placement = Placement { primary: node, ..self.old };
             let disks = removal.plus(&addition);
             let penalty = source_penalty + penalty;
             self.offer(
@@ -195,15 +198,15 @@ impl<'a, const N: usize> Guest<'a, N> {
                 placement,
                 &disks,
                 penalty,
-                self.score_on(node),
+                self.guest_score_on(node),
             );
         }
     }
 
-    fn offer_mirrored(&self, secondary: NodeIdx, sink: &mut impl Offers) {
-        let Search { cluster, targets, options, .. } = *self.search;
+    fn offer_mirrored(&self, secondary: NodeIdx, sink: &mut impl MoveSink) {
+        let MoveSearch { cluster, targets, options, .. } = *self.search;
         let old = self.old.primary;
-        let moves = Copies::new(self, secondary);
+        let moves = MirroredMoves::new(self, secondary);
         if options.instance_moves && !cluster.capacity(secondary).is_offline {
             moves.offer_failover(sink);
         }
@@ -216,7 +219,7 @@ impl<'a, const N: usize> Guest<'a, N> {
     }
 }
 
-fn misplacement(cluster: &Cluster, demand: &Demand, placement: Place) -> i64 {
+fn misplacement(cluster: &Cluster, demand: &Demand, placement: Placement) -> i64 {
     if cluster.capacity(placement.primary).is_offline || demand.is_forthcoming {
         0
     } else {

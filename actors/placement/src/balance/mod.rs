@@ -7,10 +7,10 @@ mod steepest;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use candidates::{Candidate, Offers, Search};
-pub use steepest::{Steepest, Step};
+pub(crate) use candidates::{Candidate, MoveSearch, MoveSink};
+pub use steepest::{SteepestDescent, Step};
 
-use crate::cluster::{Cluster, Move, Place};
+use crate::cluster::{Cluster, Move, Placement};
 use crate::index::{InstanceIdx, NodeIdx};
 
 /// The allowed moves and the stop criteria. The defaults are those of hbal(1).
@@ -38,14 +38,19 @@ pub struct BalanceOptions {
 
 impl BalanceOptions {
     /// Whether `evacuate_only` allows an instance with this placement to move.
-    pub(crate) fn wants(&self, cluster: &Cluster, instance: InstanceIdx, placement: Place) -> bool {
+    pub(crate) fn may_move(
+        &self,
+        cluster: &Cluster,
+        instance: InstanceIdx,
+        placement: Placement,
+    ) -> bool {
         let n_nodes = if cluster.demand(instance).has_secondary { 2 } else { 1 };
         let is_offline = |node: NodeIdx| cluster.capacity(node).is_offline;
         !self.evacuate_only || placement.nodes().take(n_nodes).any(is_offline)
     }
 
     /// Whether the options allow this move from the placement `from`.
-    pub(crate) fn allows(&self, cluster: &Cluster, from: Place, action: Move) -> bool {
+    pub(crate) fn allows(&self, cluster: &Cluster, from: Placement, action: Move) -> bool {
         let is_offline = |node: NodeIdx| cluster.capacity(node).is_offline;
         let may_leave_primary =
             self.instance_moves && (!self.restricted_migration || is_offline(from.primary));
@@ -70,7 +75,7 @@ impl BalanceOptions {
     }
 
     /// The score that a move must beat to be worthwhile.
-    pub(crate) fn to_beat(&self, score: f64) -> f64 {
+    pub(crate) fn score_to_beat(&self, score: f64) -> f64 {
         if score > self.gain_min_below { score } else { score - self.gain_min }
     }
 }

@@ -1,10 +1,10 @@
 //! Steepest descent, as in `hbal`: each step makes the move with the lowest resulting score.
 
 use super::BalanceOptions;
-use super::candidates::{Candidate, Search};
-use crate::cluster::{Change, Cluster, Layout, Move, Place};
+use super::candidates::{Candidate, MoveSearch};
+use crate::cluster::{Change, Cluster, Layout, Move, Placement};
 use crate::index::{InstanceIdx, NodeIdx};
-use crate::score::{Balance, Finalists, Moments, Outlook, n1_optimum};
+use crate::score::{Balance, Finalists, Moments, ScoreEstimator, n1_optimum};
 
 /// One move of a balancing solution.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -12,18 +12,18 @@ pub struct Step {
     /// The instance that moves.
     pub instance: InstanceIdx,
     /// The kind of move and its target nodes.
-    pub how: Move,
+    pub action: Move,
     /// The placement before the move.
-    pub from: Place,
+    pub from: Placement,
     /// The placement after the move.
-    pub to: Place,
+    pub to: Placement,
     /// The score after the move.
     pub score: f64,
 }
 
 /// Balances a node group one move at a time.
 #[derive(Debug)]
-pub struct Steepest<'a> {
+pub struct SteepestDescent<'a> {
     cluster: &'a Cluster,
     /// The layout after the moves so far.
     pub layout: Layout,
@@ -33,11 +33,11 @@ pub struct Steepest<'a> {
     targets: Vec<NodeIdx>,
     movable: Vec<InstanceIdx>,
     score: f64,
-    enough: f64,
+    target_score: f64,
     n_moves: usize,
 }
 
-impl<'a> Steepest<'a> {
+impl<'a> SteepestDescent<'a> {
     /// Prepares to balance `nodes` and the instances whose primary node is among them.
     #[must_use]
     pub fn new(
@@ -50,10 +50,11 @@ impl<'a> Steepest<'a> {
         let is_offline = |node: NodeIdx| cluster.capacity(node).is_offline;
         let mut is_in_scope = vec![false; layout.loads.len()];
         for node in nodes {
-            is_in_scope[node.at()] = true;
+            is_in_scope[node.index()] = true;
         }
         let may_move = |&instance: &InstanceIdx| {
-            cluster.demand(instance).is_movable && is_in_scope[layout.place(instance).primary.at()]
+            cluster.demand(instance).is_movable
+                && is_in_scope[layout.placement(instance).primary.index()]
         };
         Self {
             cluster,
@@ -62,7 +63,7 @@ impl<'a> Steepest<'a> {
             options,
             targets: nodes.iter().copied().filter(|&node| !is_offline(node)).collect(),
             movable: cluster.instances().filter(may_move).collect(),
-            enough: n1_optimum(cluster, &layout, nodes) + options.excess_min,
+            target_score: n1_optimum(cluster, &layout, nodes) + options.excess_min,
             layout,
             n_moves: 0,
         }
@@ -78,31 +79,33 @@ impl<'a> Steepest<'a> {
     pub fn step(&mut self) -> Option<Step> {
         let is_over = self.options.n_moves_max.is_some_and(|max| self.n_moves >= max);
         // A NaN score also ends the search, because no move can improve it.
-        if is_over || self.score.partial_cmp(&self.enough) != Some(std::cmp::Ordering::Greater) {
+        if is_over
+            || self.score.partial_cmp(&self.target_score) != Some(std::cmp::Ordering::Greater)
+        {
             return None;
         }
-        let (action, change, score) = self.best()?;
+        let (action, change, score) = self.best_move()?;
         let is_worthwhile =
             self.score > self.options.gain_min_below || self.score - score >= self.options.gain_min;
         if !is_worthwhile {
             return None;
         }
         let instance = change.instance;
-        let from = self.layout.place(change.instance);
-        self.balance.follow(self.cluster, &self.layout, &change);
-        self.layout.make(self.cluster, &change);
+        let from = self.layout.placement(change.instance);
+        self.balance.apply(self.cluster, &self.layout, &change);
+        self.layout.apply(self.cluster, &change);
         self.score = score;
         self.n_moves += 1;
-        Some(Step { instance, how: action, from, to: change.place, score })
+        Some(Step { instance, action, from, to: change.placement, score })
     }
 
-    fn best(&mut self) -> Option<(Move, Change, f64)> {
+    fn best_move(&mut self) -> Option<(Move, Change, f64)> {
         let finalists = self.finalists();
         let mut best = None;
         let mut lowest = self.score;
         let force = self.options.ignore_soft_errors;
         for (instance, action) in finalists.into_candidates() {
-            let Ok(change) = self.layout.attempt(self.cluster, instance, action, force) else {
+            let Ok(change) = self.layout.try_move(self.cluster, instance, action, force) else {
                 debug_assert!(false, "the search offered an infeasible move: {action:?}");
                 continue;
             };
@@ -116,16 +119,17 @@ impl<'a> Steepest<'a> {
     }
 
     fn finalists(&self) -> Finalists<Candidate> {
-        let moments = Moments::of(&self.balance);
-        let search = Search {
+        let moments = Moments::new(&self.balance);
+        let search = MoveSearch {
             cluster: self.cluster,
             layout: &self.layout,
-            outlook: &Outlook::new(&self.balance, &moments),
+            estimator: &ScoreEstimator::new(&self.balance, &moments),
             targets: &self.targets,
             options: self.options,
         };
-        let may_move =
-            |instance| self.options.wants(self.cluster, instance, self.layout.place(instance));
+        let may_move = |instance| {
+            self.options.may_move(self.cluster, instance, self.layout.placement(instance))
+        };
         let mut finalists = Finalists::new(self.score);
         for &instance in self.movable.iter().filter(|&&instance| may_move(instance)) {
             search.offer_all(instance, &mut finalists);

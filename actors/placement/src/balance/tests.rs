@@ -1,43 +1,47 @@
-//! Compares the fast move search with `Layout::attempt` on random clusters.
+//! Compares the fast move search with `Layout::try_move` on random clusters.
 
 use std::collections::BTreeMap;
 
-use super::{BalanceOptions, Candidate, Offers, Search};
-use crate::cluster::{Move, Place};
-use crate::dice::{Made, made};
+use super::{BalanceOptions, Candidate, MoveSearch, MoveSink};
+use crate::cluster::{Move, Placement};
+use crate::dice::{TestCluster, random_cluster};
 use crate::index::{InstanceIdx, NodeIdx};
-use crate::score::{Balance, Moments, Outlook};
+use crate::score::{Balance, Moments, ScoreEstimator};
 
 /// Every offered move, with its estimated score and resulting placement.
 #[derive(Default)]
-struct Heard(BTreeMap<String, (f64, Candidate, Place)>);
+struct RecordedMoves(BTreeMap<String, (f64, Candidate, Placement)>);
 
-impl Offers for Heard {
-    fn offer(&mut self, score: f64, candidate: Candidate, placement: Place) {
+impl MoveSink for RecordedMoves {
+    fn offer(&mut self, score: f64, candidate: Candidate, placement: Placement) {
         let before = self.0.insert(format!("{candidate:?}"), (score, candidate, placement));
         assert!(before.is_none(), "{candidate:?} was offered twice");
     }
 }
 
-fn offered(sample: &Made, options: &BalanceOptions, instance: InstanceIdx) -> Heard {
+fn record_moves(
+    sample: &TestCluster,
+    options: &BalanceOptions,
+    instance: InstanceIdx,
+) -> RecordedMoves {
     let balance = Balance::new(&sample.cluster, &sample.layout, &sample.nodes);
-    let moments = Moments::of(&balance);
+    let moments = Moments::new(&balance);
     let is_online = |node: &NodeIdx| !sample.cluster.capacity(*node).is_offline;
     let targets: Vec<NodeIdx> = sample.nodes.iter().copied().filter(is_online).collect();
-    let search = Search {
+    let search = MoveSearch {
         cluster: &sample.cluster,
         layout: &sample.layout,
-        outlook: &Outlook::new(&balance, &moments),
+        estimator: &ScoreEstimator::new(&balance, &moments),
         targets: &targets,
         options,
     };
-    let mut recorded = Heard::default();
+    let mut recorded = RecordedMoves::default();
     search.offer_all(instance, &mut recorded);
     recorded
 }
 
-fn all_moves(sample: &Made, instance: InstanceIdx) -> Vec<Move> {
-    let placement = sample.layout.place(instance);
+fn all_moves(sample: &TestCluster, instance: InstanceIdx) -> Vec<Move> {
+    let placement = sample.layout.placement(instance);
     let is_target = |node: &NodeIdx| {
         !sample.cluster.capacity(*node).is_offline && placement.nodes().all(|used| used != *node)
     };
@@ -57,19 +61,24 @@ fn all_moves(sample: &Made, instance: InstanceIdx) -> Vec<Move> {
 }
 
 #[track_caller]
-fn assert_same(sample: &Made, options: &BalanceOptions, instance: InstanceIdx, seed: u64) -> usize {
-    let mut offered = offered(sample, options, instance).0;
+fn assert_search_matches_moves(
+    sample: &TestCluster,
+    options: &BalanceOptions,
+    instance: InstanceIdx,
+    seed: u64,
+) -> usize {
+    let mut offered = record_moves(sample, options, instance).0;
     let mut balance = Balance::new(&sample.cluster, &sample.layout, &sample.nodes);
-    let from = sample.layout.place(instance);
+    let from = sample.layout.placement(instance);
     for action in all_moves(sample, instance) {
         let change =
-            sample.layout.attempt(&sample.cluster, instance, action, options.ignore_soft_errors);
+            sample.layout.try_move(&sample.cluster, instance, action, options.ignore_soft_errors);
         let is_allowed = options.allows(&sample.cluster, from, action);
         let recorded = offered.remove(&format!("{:?}", (instance, action)));
         let context = format!("seed {seed}, {action:?} from {from:?}, {options:?}");
         match (change, recorded) {
             (Ok(change), Some((score, _, placement))) if is_allowed => {
-                assert_eq!(placement, change.place, "{context}");
+                assert_eq!(placement, change.placement, "{context}");
                 let exact = balance.score_after(&sample.cluster, &sample.layout, &change);
                 assert!((exact - score).abs() < 1e-6, "{exact}, not {score}: {context}");
             }
@@ -95,11 +104,11 @@ fn exactly_the_possible_moves_are_offered_with_their_scores() {
     ];
     let mut n_checked = 0;
     for seed in 0..60 {
-        let sample = made(seed);
+        let sample = random_cluster(seed);
         let options = &choices[seed as usize % choices.len()];
         for instance in sample.cluster.instances() {
             if sample.cluster.demand(instance).is_movable {
-                n_checked += assert_same(&sample, options, instance, seed);
+                n_checked += assert_search_matches_moves(&sample, options, instance, seed);
             }
         }
     }

@@ -1,6 +1,6 @@
 //! Adding instances to a layout and removing them.
 
-use super::{Change, Cluster, Layout, Place};
+use super::{Change, Cluster, Layout, Placement};
 use crate::failure::FailMode;
 use crate::index::{InstanceIdx, NodeIdx};
 
@@ -14,37 +14,37 @@ impl Layout {
         &self,
         cluster: &Cluster,
         instance: InstanceIdx,
-        placement: Place,
+        placement: Placement,
         force: bool,
     ) -> Result<Change, FailMode> {
         let demand = cluster.demand(instance);
         let node = placement.primary;
-        let n_conflicts = self.residents[node.at()].n_conflicts(demand, 0);
+        let n_conflicts = self.node_instances[node.index()].n_conflicts(demand, 0);
         // Most calls fail, so check before copying the load.
         self.load(node).check_primary(cluster.capacity(node), demand, n_conflicts, force)?;
         let mut load = *self.load(node);
         let misplacement = cluster.misplacement(demand, placement);
-        load.put_primary(cluster.capacity(node), demand, n_conflicts, misplacement);
+        load.add_primary_unchecked(cluster.capacity(node), demand, n_conflicts, misplacement);
         let Some(node) = placement.secondary else {
             return Ok(Change::new(instance, placement, &[(placement.primary, load)]));
         };
         let mut secondary_load = *self.load(node);
-        let peer_memory =
-            self.residents[node.at()].peers.of(placement.primary) + demand.kept_memory_mib;
+        let peer_memory = self.node_instances[node.index()].peers.get(placement.primary)
+            + demand.failover_memory_mib;
         secondary_load.add_secondary(cluster.capacity(node), demand, peer_memory, false, false)?;
         Ok(Change::new(instance, placement, &[(placement.primary, load), (node, secondary_load)]))
     }
 
     /// Removes an instance that has no secondary from its primary node, and returns that node.
     pub(crate) fn withdraw(&mut self, cluster: &Cluster, instance: InstanceIdx) -> NodeIdx {
-        let placement = self.place(instance);
-        self.loads[placement.primary.at()] = self.without_primary(cluster, instance);
-        self.leave(instance, cluster.demand(instance), placement);
+        let placement = self.placement(instance);
+        self.loads[placement.primary.index()] = self.without_primary(cluster, instance);
+        self.unregister(instance, cluster.demand(instance), placement);
         placement.primary
     }
 
     /// Also counts an instance on `node`, as if it had been recreated there.
-    pub(crate) fn add_copy(
+    pub(crate) fn add_duplicate(
         &mut self,
         cluster: &Cluster,
         instance: InstanceIdx,
@@ -52,17 +52,17 @@ impl Layout {
         change: &Change,
     ) {
         for (node, load) in change.loads() {
-            self.loads[node.at()] = load;
+            self.loads[node.index()] = load;
         }
-        self.residents[node.at()].add_tags(cluster.demand(instance));
+        self.node_instances[node.index()].add_tags(cluster.demand(instance));
     }
 
     /// Rolls back the last change, which must have added a new instance.
-    pub(crate) fn dismiss(&mut self, cluster: &Cluster, change: &Change, before: &Self) {
+    pub(crate) fn undo_admit(&mut self, cluster: &Cluster, change: &Change, before: &Self) {
         for (node, _) in change.loads() {
-            self.loads[node.at()] = before.loads[node.at()];
+            self.loads[node.index()] = before.loads[node.index()];
         }
-        self.places.truncate(change.instance.at());
-        self.leave(change.instance, cluster.demand(change.instance), change.place);
+        self.placements.truncate(change.instance.index());
+        self.unregister(change.instance, cluster.demand(change.instance), change.placement);
     }
 }

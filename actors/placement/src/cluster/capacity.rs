@@ -43,21 +43,21 @@ pub struct Capacity {
     pub exclusive_storage: bool,
     /// The node's failure domains, as sorted interned tags.
     pub(crate) locations: Box<[u32]>,
-    pub(crate) migration_sent: Box<[u32]>,
-    pub(crate) migration_taken: Box<[u32]>,
+    pub(crate) migration_tags: Box<[u32]>,
+    pub(crate) accepted_migration_tags: Box<[u32]>,
     /// The factors that convert an instance's demand into the lanes of the score.
     pub(crate) units: Lanes,
 }
 
 /// Rounds down. Values outside the range of `i64` saturate.
 #[expect(clippy::cast_possible_truncation, reason = "a float-to-integer cast saturates")]
-pub(crate) fn whole(value: f64) -> i64 {
+pub(crate) fn floor_to_i64(value: f64) -> i64 {
     value.floor() as i64
 }
 
 /// Converts a count or size. These are far below 2^53, so the result is exact.
 #[expect(clippy::cast_precision_loss, reason = "the parsers limit all numbers")]
-pub(crate) fn fraction(value: i64) -> f64 {
+pub(crate) fn to_f64(value: i64) -> f64 {
     value as f64
 }
 
@@ -68,7 +68,7 @@ impl Capacity {
         tags: &mut TagRules,
         disk_reserve_ratio: f64,
     ) -> Self {
-        let spindle_use_policy = policy.spindle_ratio * fraction(node.n_spindles);
+        let spindle_use_policy = policy.spindle_ratio * to_f64(node.n_spindles);
         let mut capacity = Self {
             group: node.group,
             is_offline: node.is_offline,
@@ -76,19 +76,19 @@ impl Capacity {
             memory_mib: 0,
             missing_memory_mib: 0,
             total_disk_mib: node.total_disk_mib,
-            disk_reserve_mib: whole(disk_reserve_ratio * node.total_disk_mib),
+            disk_reserve_mib: floor_to_i64(disk_reserve_ratio * node.total_disk_mib),
             n_cpus: node.n_cpus,
             cpu_speed: node.cpu_speed,
             vcpu_ratio: policy.vcpu_ratio,
-            n_vcpus_policy: whole(policy.vcpu_ratio * node.n_cpus),
+            n_vcpus_policy: floor_to_i64(policy.vcpu_ratio * node.n_cpus),
             n_vcpus_max: n_vcpus_max(policy.vcpu_ratio, node.n_cpus),
             n_spindles: node.n_spindles,
             spindle_use_policy,
-            spindle_use_max: whole(spindle_use_policy),
+            spindle_use_max: floor_to_i64(spindle_use_policy),
             exclusive_storage: node.exclusive_storage,
             locations: tags.locations(node),
-            migration_sent: tags.migration_sent(node),
-            migration_taken: tags.migration_taken(node),
+            migration_tags: tags.migration_tags(node),
+            accepted_migration_tags: tags.accepted_migration_tags(node),
             units: Lanes::default(),
         };
         capacity.units = units(&capacity);
@@ -102,8 +102,8 @@ fn n_vcpus_max(ratio: f64, n_cpus: f64) -> i64 {
     if n_cpus <= 0.0 {
         return 0;
     }
-    let mut n = whole(ratio * n_cpus).saturating_add(1);
-    while n > 0 && ratio < fraction(n) / n_cpus {
+    let mut n = floor_to_i64(ratio * n_cpus).saturating_add(1);
+    while n > 0 && ratio < to_f64(n) / n_cpus {
         n -= 1;
     }
     n

@@ -5,37 +5,37 @@ use crate::index::NodeIdx;
 
 /// Reserved memory in MiB, indexed by node. Most entries are zero.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Column {
+pub(crate) struct PeerMemoryColumn {
     values: Vec<i64>,
-    set: Vec<NodeIdx>,
+    nonzero: Vec<NodeIdx>,
 }
 
-impl Column {
+impl PeerMemoryColumn {
     pub(crate) fn new(n_nodes: usize) -> Self {
-        Self { values: vec![0; n_nodes], set: Vec::new() }
+        Self { values: vec![0; n_nodes], nonzero: Vec::new() }
     }
 
-    pub(crate) fn of(&self, node: NodeIdx) -> i64 {
-        self.values[node.at()]
+    pub(crate) fn get(&self, node: NodeIdx) -> i64 {
+        self.values[node.index()]
     }
 
     fn clear(&mut self) {
-        for node in self.set.drain(..) {
-            self.values[node.at()] = 0;
+        for node in self.nonzero.drain(..) {
+            self.values[node.index()] = 0;
         }
     }
 
     fn add(&mut self, node: NodeIdx, memory: i64) {
-        self.values[node.at()] += memory;
-        self.set.push(node);
+        self.values[node.index()] += memory;
+        self.nonzero.push(node);
     }
 
     /// Fills in the memory that each node reserves for the instances of `node`.
-    pub(crate) fn fill_kept_for(&mut self, cluster: &Cluster, layout: &Layout, node: NodeIdx) {
+    pub(crate) fn fill_for(&mut self, cluster: &Cluster, layout: &Layout, node: NodeIdx) {
         self.clear();
         for instance in layout.primaries(node) {
-            if let Some(secondary) = layout.place(instance).secondary {
-                self.add(secondary, cluster.demand(instance).kept_memory_mib);
+            if let Some(secondary) = layout.placement(instance).secondary {
+                self.add(secondary, cluster.demand(instance).failover_memory_mib);
             }
         }
     }

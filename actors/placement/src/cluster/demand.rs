@@ -19,7 +19,7 @@ pub struct Demand {
     /// Whether the instance currently occupies memory on its primary node.
     pub uses_memory: bool,
     /// The memory that the secondary node reserves for a failover.
-    pub kept_memory_mib: i64,
+    pub failover_memory_mib: i64,
     /// Whether the disks use the disk space that nodes report.
     pub is_local: bool,
     /// Whether the disks are replicated to a secondary node.
@@ -45,7 +45,7 @@ impl Demand {
             spindle_use: instance.spindle_use,
             n_spindles: instance.spindles(),
             uses_memory: instance.uses_memory(),
-            kept_memory_mib: if needs_reserve { instance.memory_mib } else { 0 },
+            failover_memory_mib: if needs_reserve { instance.memory_mib } else { 0 },
             is_local: instance.template.is_local(),
             has_secondary: instance.template.has_secondary(),
             is_forthcoming: instance.is_forthcoming,
@@ -59,7 +59,7 @@ impl Demand {
     }
 
     /// Whether the instance makes score lanes differ that are otherwise equal.
-    pub(crate) fn is_special(&self) -> bool {
+    pub(crate) fn needs_all_lanes(&self) -> bool {
         let [cpu, memory, _, network] = self.utilisation;
         self.is_forthcoming || cpu != memory || cpu != network
     }

@@ -44,7 +44,7 @@ impl Resources {
     }
 
     /// Releases the disks of an instance.
-    fn give_disks(&mut self, capacity: &Capacity, demand: &Demand) {
+    fn release_disks(&mut self, capacity: &Capacity, demand: &Demand) {
         if demand.is_local {
             self.free_disk_mib += demand.disk_mib;
         }
@@ -124,7 +124,7 @@ impl Load {
         (self.unallocated_memory_mib(capacity) - self.reserved_memory_mib).max(0)
     }
 
-    fn judge_n1(&mut self, capacity: &Capacity) {
+    fn update_n1(&mut self, capacity: &Capacity) {
         self.fails_n1 = self.unallocated_memory_mib(capacity) <= self.reserved_memory_mib;
     }
 
@@ -141,8 +141,8 @@ impl Load {
             if demand.uses_memory {
                 self.instance_memory_mib -= demand.memory_mib;
             }
-            self.judge_n1(capacity);
-            self.real.give_disks(capacity, demand);
+            self.update_n1(capacity);
+            self.real.release_disks(capacity, demand);
             self.real.n_vcpus -= demand.n_vcpus;
             for (sum, value) in self.utilisation.iter_mut().zip(demand.utilisation) {
                 *sum -= value;
@@ -150,7 +150,7 @@ impl Load {
             self.n_primaries -= 1;
             self.misplacement -= misplacement;
         }
-        self.planned.give_disks(capacity, demand);
+        self.planned.release_disks(capacity, demand);
         self.planned.n_vcpus -= demand.n_vcpus;
         self.planned_free_memory_mib += demand.memory_mib;
         self.n_conflicts -= n_conflicts;
@@ -159,13 +159,13 @@ impl Load {
     /// Removes a secondary instance. `reserved` is the node's N+1 reserve without it, in MiB.
     pub(crate) fn remove_secondary(&mut self, capacity: &Capacity, demand: &Demand, reserved: i64) {
         if !demand.is_forthcoming {
-            self.real.give_disks(capacity, demand);
+            self.real.release_disks(capacity, demand);
             self.reserved_memory_mib = reserved;
-            self.judge_n1(capacity);
+            self.update_n1(capacity);
             self.utilisation[DISK] -= demand.utilisation[DISK];
             self.n_secondaries -= 1;
         }
-        self.planned.give_disks(capacity, demand);
+        self.planned.release_disks(capacity, demand);
     }
 
     /// Checks whether a primary instance fits. `n_conflicts` counts its exclusion tags that are
@@ -219,7 +219,7 @@ impl Load {
 
     /// The change in an online node's penalties if it gets this primary instance.
     #[inline]
-    pub(crate) fn new_faults_with(
+    pub(crate) fn penalty_delta_with(
         &self,
         capacity: &Capacity,
         demand: &Demand,
@@ -237,7 +237,7 @@ impl Load {
     }
 
     /// Adds a primary instance without checking that it fits.
-    pub(crate) fn put_primary(
+    pub(crate) fn add_primary_unchecked(
         &mut self,
         capacity: &Capacity,
         demand: &Demand,
@@ -248,7 +248,7 @@ impl Load {
             if demand.uses_memory {
                 self.instance_memory_mib += demand.memory_mib;
             }
-            self.judge_n1(capacity);
+            self.update_n1(capacity);
             self.real.take_disks(capacity, demand);
             self.real.n_vcpus += demand.n_vcpus;
             for (sum, value) in self.utilisation.iter_mut().zip(demand.utilisation) {
@@ -276,7 +276,7 @@ impl Load {
         force: bool,
     ) -> Result<(), FailMode> {
         self.check_primary(capacity, demand, n_conflicts, force)?;
-        self.put_primary(capacity, demand, n_conflicts, misplacement);
+        self.add_primary_unchecked(capacity, demand, n_conflicts, misplacement);
         Ok(())
     }
 
@@ -295,7 +295,7 @@ impl Load {
         if !demand.has_secondary && (!demand.is_forthcoming || !force) {
             return Err(FailMode::Disk);
         }
-        let failover_memory = demand.kept_memory_mib;
+        let failover_memory = demand.failover_memory_mib;
         if !demand.is_forthcoming {
             let real = self.real.with_disks(capacity, demand);
             real.check_disks(capacity, !force, has_disks)?;
@@ -313,12 +313,17 @@ impl Load {
     }
 
     /// Adds a secondary instance without checking that it fits.
-    pub(crate) fn put_secondary(&mut self, capacity: &Capacity, demand: &Demand, peer_memory: i64) {
+    pub(crate) fn add_secondary_unchecked(
+        &mut self,
+        capacity: &Capacity,
+        demand: &Demand,
+        peer_memory: i64,
+    ) {
         self.planned.take_disks(capacity, demand);
         if !demand.is_forthcoming {
             self.real.take_disks(capacity, demand);
             self.reserved_memory_mib = self.reserved_memory_mib.max(peer_memory);
-            self.judge_n1(capacity);
+            self.update_n1(capacity);
             self.utilisation[DISK] += demand.utilisation[DISK];
             self.n_secondaries += 1;
         }
@@ -337,7 +342,7 @@ impl Load {
         force: bool,
     ) -> Result<(), FailMode> {
         self.check_secondary(capacity, demand, peer_memory, has_disks, force)?;
-        self.put_secondary(capacity, demand, peer_memory);
+        self.add_secondary_unchecked(capacity, demand, peer_memory);
         Ok(())
     }
 }

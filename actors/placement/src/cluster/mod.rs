@@ -17,14 +17,14 @@ mod totals;
 mod view;
 
 pub use capacity::Capacity;
-pub(crate) use capacity::{fraction, whole};
-pub(crate) use columns::Column;
+pub(crate) use capacity::{floor_to_i64, to_f64};
+pub(crate) use columns::PeerMemoryColumn;
 pub use demand::Demand;
-pub use layout::{Layout, Place};
+pub use layout::{Layout, Placement};
 pub use load::{Load, Resources};
 pub use moves::{Change, Move};
-pub use prepare::{Preparation, PrepareError, Utilisation};
-pub use totals::{Totals, Used};
+pub use prepare::{PrepareError, PrepareOptions, Utilisation};
+pub use totals::{ResourceAmounts, Totals};
 pub use view::Ratios;
 
 use crate::description::{Description, Instance, Mirroring};
@@ -34,7 +34,7 @@ use crate::tags::{TagRules, n_common};
 
 /// The rule that decides whether a node passes N+1 in the initial layout.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Rules {
+pub enum N1Rules {
     /// As in Ganeti 3.0: use the free memory that the node reports, although its guests may still
     /// claim some of it. The result stands until a move touches the node.
     V30,
@@ -53,7 +53,7 @@ pub struct Cluster {
     /// The measured CPU load of each node, which is also distributed among its instances.
     cpu_loads: Option<Vec<f64>>,
     /// The number of instances that are forthcoming or whose CPU, memory and network loads differ.
-    n_special: usize,
+    n_needing_all_lanes: usize,
     tags: TagRules,
 }
 
@@ -92,7 +92,7 @@ impl Cluster {
     pub fn add_instance(&mut self, instance: Instance) -> InstanceIdx {
         let idx = InstanceIdx::of(self.demands.len());
         let demand = Demand::new(&instance, &mut self.tags);
-        self.n_special += usize::from(demand.is_special());
+        self.n_needing_all_lanes += usize::from(demand.needs_all_lanes());
         self.demands.push(demand);
         self.description.instances.push(instance);
         idx
@@ -112,13 +112,14 @@ impl Cluster {
     /// Removes the most recently added instance.
     pub(crate) fn remove_last_instance(&mut self) {
         let last = self.demands.pop();
-        self.n_special -= usize::from(last.is_some_and(|demand| demand.is_special()));
+        self.n_needing_all_lanes -=
+            usize::from(last.is_some_and(|demand| demand.needs_all_lanes()));
         self.description.instances.pop();
     }
 
     /// Whether any node can run the instance, because all nodes can access its disks.
     #[must_use]
-    pub fn is_everywhere(&self, instance: InstanceIdx) -> bool {
+    pub fn is_externally_mirrored(&self, instance: InstanceIdx) -> bool {
         self.description.instance(instance).template.mirroring() == Mirroring::External
     }
 
@@ -135,7 +136,7 @@ impl Cluster {
     /// Whether the score needs only the first lanes of each half: no instance is forthcoming, and
     /// each has equal CPU, memory and network loads.
     pub(crate) fn is_plain(&self) -> bool {
-        self.n_special == 0
+        self.n_needing_all_lanes == 0
     }
 
     /// Whether CPU loads were measured per node, so that they are not just the sum over instances.
@@ -151,7 +152,7 @@ impl Cluster {
     /// The location penalty of a placement: the failure domains that both nodes share, plus the
     /// desired locations that the primary node lacks.
     #[inline]
-    pub(crate) fn misplacement(&self, demand: &Demand, placement: Place) -> i64 {
+    pub(crate) fn misplacement(&self, demand: &Demand, placement: Placement) -> i64 {
         let capacity = self.capacity(placement.primary);
         // Most clusters define no failure domains.
         if capacity.locations.is_empty() && demand.desired_locations.is_empty() {
@@ -165,8 +166,9 @@ impl Cluster {
 
     /// Whether guests can migrate from one node to another.
     pub(crate) fn can_migrate(&self, from: NodeIdx, to: NodeIdx) -> bool {
-        let required = &self.capacity(from).migration_sent;
+        let required = &self.capacity(from).migration_tags;
         required.is_empty()
-            || n_common(required, &self.capacity(to).migration_taken) == required.len() as i64
+            || n_common(required, &self.capacity(to).accepted_migration_tags)
+                == required.len() as i64
     }
 }

@@ -3,7 +3,7 @@
 //! A move is a sequence of Ganeti operations: failover to the secondary node, replacement of the
 //! secondary node, or migration to any node. The intermediate states are checked too.
 
-use super::{Cluster, Demand, Layout, Load, Place};
+use super::{Cluster, Demand, Layout, Load, Placement};
 use crate::failure::FailMode;
 use crate::index::{InstanceIdx, NodeIdx};
 
@@ -32,16 +32,20 @@ pub struct Change {
     /// The instance that is moved or added.
     pub instance: InstanceIdx,
     /// The instance's nodes after the change.
-    pub place: Place,
+    pub placement: Placement,
     loads: [(NodeIdx, Load); 4],
     n_loads: usize,
 }
 
 impl Change {
-    pub(crate) fn new(instance: InstanceIdx, placement: Place, loads: &[(NodeIdx, Load)]) -> Self {
+    pub(crate) fn new(
+        instance: InstanceIdx,
+        placement: Placement,
+        loads: &[(NodeIdx, Load)],
+    ) -> Self {
         let mut padded = [(NodeIdx(0), Load::default()); 4];
         padded[..loads.len()].copy_from_slice(loads);
-        Self { instance, place: placement, loads: padded, n_loads: loads.len() }
+        Self { instance, placement, loads: padded, n_loads: loads.len() }
     }
 
     /// The affected nodes and their loads after the change.
@@ -56,7 +60,7 @@ struct Mover<'a> {
     layout: &'a Layout,
     instance: InstanceIdx,
     demand: &'a Demand,
-    old: Place,
+    old: Placement,
     force: bool,
 }
 
@@ -64,10 +68,10 @@ impl Layout {
     /// The load of an instance's primary node without that instance.
     pub(super) fn without_primary(&self, cluster: &Cluster, instance: InstanceIdx) -> Load {
         let demand = cluster.demand(instance);
-        let placement = self.place(instance);
+        let placement = self.placement(instance);
         let node = placement.primary;
         let mut load = *self.load(node);
-        let n_conflicts = self.residents[node.at()].n_conflicts(demand, 1);
+        let n_conflicts = self.node_instances[node.index()].n_conflicts(demand, 1);
         let misplacement = cluster.misplacement(demand, placement);
         load.remove_primary(cluster.capacity(node), demand, n_conflicts, misplacement);
         load
@@ -81,9 +85,9 @@ impl Layout {
         node: NodeIdx,
     ) -> Load {
         let demand = cluster.demand(instance);
-        let primary = self.place(instance).primary;
-        let peers = &self.residents[node.at()].peers;
-        let peer_memory = peers.of(primary) - demand.kept_memory_mib;
+        let primary = self.placement(instance).primary;
+        let peers = &self.node_instances[node.index()].peers;
+        let peer_memory = peers.get(primary) - demand.failover_memory_mib;
         let mut load = *self.load(node);
         load.remove_secondary(
             cluster.capacity(node),
@@ -99,7 +103,7 @@ impl Layout {
     /// # Errors
     /// The [`FailMode`] of the first check that fails, or [`FailMode::Internal`] if the move needs
     /// a secondary node and the instance has none.
-    pub fn attempt(
+    pub fn try_move(
         &self,
         cluster: &Cluster,
         instance: InstanceIdx,
@@ -107,7 +111,7 @@ impl Layout {
         force: bool,
     ) -> Result<Change, FailMode> {
         let demand = cluster.demand(instance);
-        let old = self.place(instance);
+        let old = self.placement(instance);
         let mover = Mover { cluster, layout: self, instance, demand, old, force };
         if let Move::FailoverToAny(node) = action {
             return mover.failover_to_any(node);
@@ -136,16 +140,16 @@ impl Mover<'_> {
     }
 
     fn misplacement(&self, primary: NodeIdx, secondary: Option<NodeIdx>) -> i64 {
-        self.cluster.misplacement(self.demand, Place { primary, secondary })
+        self.cluster.misplacement(self.demand, Placement { primary, secondary })
     }
 
     /// The load of the old primary node without the instance.
-    fn left_primary(&self) -> Load {
+    fn primary_without_instance(&self) -> Load {
         self.layout.without_primary(self.cluster, self.instance)
     }
 
     /// The load of the old secondary node without the instance.
-    fn left_secondary(&self, node: NodeIdx) -> Load {
+    fn secondary_without_instance(&self, node: NodeIdx) -> Load {
         self.layout.without_secondary(self.cluster, self.instance, node)
     }
 
@@ -159,7 +163,7 @@ impl Mover<'_> {
     ) -> Result<Load, FailMode> {
         // On its old node, the instance must not conflict with its own tags.
         let n_own = u32::from(node == self.old.primary);
-        let n_conflicts = self.layout.residents[node.at()].n_conflicts(self.demand, n_own);
+        let n_conflicts = self.layout.node_instances[node.index()].n_conflicts(self.demand, n_own);
         let misplacement = self.misplacement(node, secondary);
         load.add_primary(
             self.cluster.capacity(node),
@@ -180,8 +184,8 @@ impl Mover<'_> {
         has_disks: bool,
         force: bool,
     ) -> Result<Load, FailMode> {
-        let peer_memory = self.layout.residents[node.at()].peers.of(primary);
-        let peer_memory = peer_memory + self.demand.kept_memory_mib;
+        let peer_memory = self.layout.node_instances[node.index()].peers.get(primary);
+        let peer_memory = peer_memory + self.demand.failover_memory_mib;
         load.add_secondary(
             self.cluster.capacity(node),
             self.demand,
@@ -193,17 +197,17 @@ impl Mover<'_> {
     }
 
     fn change(&self, primary: NodeIdx, secondary: NodeIdx, loads: &[(NodeIdx, Load)]) -> Change {
-        Change::new(self.instance, Place { primary, secondary: Some(secondary) }, loads)
+        Change::new(self.instance, Placement { primary, secondary: Some(secondary) }, loads)
     }
 
     fn failover(&self, secondary: NodeIdx) -> Result<Change, FailMode> {
         let old = self.old.primary;
-        let vacated = self.left_secondary(secondary);
+        let vacated = self.secondary_without_instance(secondary);
         let is_offline = self.is_offline(old);
         let force = is_offline || self.force;
         self.check_migration(old, secondary)?;
         let primary_load = self.as_primary(secondary, vacated, Some(old), force)?;
-        let vacated = self.left_primary();
+        let vacated = self.primary_without_instance();
         let secondary_load = self.as_secondary(old, vacated, secondary, is_offline, force)?;
         Ok(self.change(secondary, old, &[(secondary, primary_load), (old, secondary_load)]))
     }
@@ -214,11 +218,11 @@ impl Mover<'_> {
         self.check_migration(old, node)?;
         let primary_load =
             self.as_primary(node, *self.layout.load(node), self.old.secondary, force)?;
-        let placement = Place { primary: node, ..self.old };
+        let placement = Placement { primary: node, ..self.old };
         Ok(Change::new(
             self.instance,
             placement,
-            &[(node, primary_load), (old, self.left_primary())],
+            &[(node, primary_load), (old, self.primary_without_instance())],
         ))
     }
 
@@ -228,16 +232,16 @@ impl Mover<'_> {
         self.check_migration(old, secondary)?;
         self.check_migration(secondary, node)?;
         // The guest runs on the secondary node while its disks are copied to the new node.
-        let vacated = self.left_secondary(secondary);
+        let vacated = self.secondary_without_instance(secondary);
         let mut interim_load = self.as_primary(secondary, vacated, Some(node), force)?;
-        let n_conflicts = self.layout.residents[secondary.at()].n_conflicts(self.demand, 0);
+        let n_conflicts = self.layout.node_instances[secondary.index()].n_conflicts(self.demand, 0);
         let misplacement = self.misplacement(secondary, Some(node));
         let capacity = self.cluster.capacity(secondary);
         interim_load.remove_primary(capacity, self.demand, n_conflicts, misplacement);
         let target_load = *self.layout.load(node);
         let primary_load = self.as_primary(node, target_load, Some(secondary), force)?;
         let secondary_load = self.as_secondary(secondary, interim_load, node, false, force)?;
-        let vacated = (old, self.left_primary());
+        let vacated = (old, self.primary_without_instance());
         Ok(self.change(
             node,
             secondary,
@@ -250,8 +254,9 @@ impl Mover<'_> {
         let force = self.is_offline(secondary) || self.force;
         let target_load = *self.layout.load(node);
         let secondary_load = self.as_secondary(node, target_load, old, false, force)?;
-        let primary_load = self.as_primary(old, self.left_primary(), Some(node), true)?;
-        let vacated = (secondary, self.left_secondary(secondary));
+        let primary_load =
+            self.as_primary(old, self.primary_without_instance(), Some(node), true)?;
+        let vacated = (secondary, self.secondary_without_instance(secondary));
         Ok(self.change(old, node, &[(old, primary_load), (node, secondary_load), vacated]))
     }
 
@@ -261,8 +266,9 @@ impl Mover<'_> {
         let target_load = *self.layout.load(node);
         let primary_load = self.as_primary(node, target_load, Some(old), self.force)?;
         let force = self.is_offline(secondary) || self.force;
-        let secondary_load = self.as_secondary(old, self.left_primary(), node, false, force)?;
-        let vacated = (secondary, self.left_secondary(secondary));
+        let secondary_load =
+            self.as_secondary(old, self.primary_without_instance(), node, false, force)?;
+        let vacated = (secondary, self.secondary_without_instance(secondary));
         Ok(self.change(node, old, &[(node, primary_load), (old, secondary_load), vacated]))
     }
 
@@ -270,11 +276,11 @@ impl Mover<'_> {
         let old = self.old.primary;
         let force = self.is_offline(old) || self.force;
         self.check_migration(old, secondary)?;
-        let vacated = self.left_secondary(secondary);
+        let vacated = self.secondary_without_instance(secondary);
         let primary_load = self.as_primary(secondary, vacated, Some(node), force)?;
         let target_load = *self.layout.load(node);
         let secondary_load = self.as_secondary(node, target_load, secondary, false, force)?;
-        let vacated = (old, self.left_primary());
+        let vacated = (old, self.primary_without_instance());
         Ok(self.change(
             secondary,
             node,
@@ -296,10 +302,13 @@ impl Mover<'_> {
         let target_load = *self.layout.load(node);
         self.as_secondary(node, target_load, old, false, force)?;
         let primary_load = self.as_primary(node, target_load, Some(new_secondary), force)?;
-        self.as_secondary(old, self.left_primary(), node, self.is_offline(old), force)?;
+        self.as_secondary(old, self.primary_without_instance(), node, self.is_offline(old), force)?;
         let target_load = *self.layout.load(new_secondary);
         let secondary_load = self.as_secondary(new_secondary, target_load, node, false, force)?;
-        let vacated = [(old, self.left_primary()), (secondary, self.left_secondary(secondary))];
+        let vacated = [
+            (old, self.primary_without_instance()),
+            (secondary, self.secondary_without_instance(secondary)),
+        ];
         Ok(self.change(
             node,
             new_secondary,

@@ -5,11 +5,11 @@ use crate::index::NodeIdx;
 /// The memory in MiB of a node's secondary instances, summed per primary node, largest first. A
 /// list is enough for the few entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Peers(Vec<(NodeIdx, i64)>);
+pub(crate) struct PeerMemory(Vec<(NodeIdx, i64)>);
 
-impl Peers {
+impl PeerMemory {
     /// The memory reserved for one peer.
-    pub(crate) fn of(&self, node: NodeIdx) -> i64 {
+    pub(crate) fn get(&self, node: NodeIdx) -> i64 {
         self.0.iter().find(|(peer, _)| *peer == node).map_or(0, |(_, memory)| *memory)
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::capacity::{fraction, whole};
+use super::capacity::{floor_to_i64, to_f64};
 use super::{Capacity, Cluster, Demand};
 use crate::description::{Description, NameError, find_name};
 use crate::monitoring::CpuLoads;
@@ -13,7 +13,7 @@ pub type Utilisation = BTreeMap<String, [f64; 4]>;
 
 /// Options that adjust the reported cluster. The default changes nothing.
 #[derive(Clone, Debug, Default)]
-pub struct Preparation {
+pub struct PrepareOptions {
     /// Additional prefixes of exclusion tags, without the colon.
     pub exclusion_tags: Vec<String>,
     /// If not empty, only these instances may move.
@@ -53,7 +53,10 @@ impl Cluster {
     /// # Errors
     /// [`PrepareError::Instances`] or [`PrepareError::Nodes`] if a name in the options is unknown
     /// or ambiguous.
-    pub fn new(mut description: Description, options: &Preparation) -> Result<Self, PrepareError> {
+    pub fn new(
+        mut description: Description,
+        options: &PrepareOptions,
+    ) -> Result<Self, PrepareError> {
         let mut tags = TagRules::new(&description.tags, &options.exclusion_tags);
         let mut demands: Vec<Demand> =
             description.instances.iter().map(|instance| Demand::new(instance, &mut tags)).collect();
@@ -65,37 +68,38 @@ impl Cluster {
                 demand.utilisation = used;
             }
         }
-        switch_off(&mut description, &options.offline)?;
+        mark_offline(&mut description, &options.offline)?;
         let mut capacities = Vec::with_capacity(description.nodes.len());
         for node in &mut description.nodes {
             if node.is_kvm && options.kvm_node_memory_mib > 0 {
                 node.own_memory_mib = options.kvm_node_memory_mib;
             }
-            let mut policy = description.groups[node.group.at()].policy.clone();
+            let mut policy = description.groups[node.group.index()].policy.clone();
             policy.vcpu_ratio = options.vcpu_ratio.unwrap_or(policy.vcpu_ratio);
             let reserve = options.disk_reserve_ratio;
             capacities.push(Capacity::new(node, &policy, &mut tags, reserve));
         }
-        let cpu_loads = share_cpu_loads(&description, &options.cpu_loads, &mut demands);
-        let n_special = demands.iter().filter(|demand| demand.is_special()).count();
-        let mut cluster = Self { description, capacities, demands, cpu_loads, n_special, tags };
-        cluster.explain_memory();
+        let cpu_loads = distribute_cpu_loads(&description, &options.cpu_loads, &mut demands);
+        let n_needing_all_lanes = demands.iter().filter(|demand| demand.needs_all_lanes()).count();
+        let mut cluster =
+            Self { description, capacities, demands, cpu_loads, n_needing_all_lanes, tags };
+        cluster.compute_missing_memory();
         Ok(cluster)
     }
 
     /// Compares each node's reported free memory with the memory of its instances. Memory that is
     /// missing is not available to instances.
-    fn explain_memory(&mut self) {
+    fn compute_missing_memory(&mut self) {
         let mut used = vec![0; self.capacities.len()];
         for instance in &self.description.instances {
             if instance.uses_memory() {
-                used[instance.primary.at()] += instance.memory_mib;
+                used[instance.primary.index()] += instance.memory_mib;
             }
         }
         for ((node, capacity), used) in
             self.description.nodes.iter().zip(&mut self.capacities).zip(used)
         {
-            let for_instances = whole(node.total_memory_mib) - node.own_memory_mib;
+            let for_instances = floor_to_i64(node.total_memory_mib) - node.own_memory_mib;
             capacity.missing_memory_mib = for_instances - used - node.free_memory_mib;
             capacity.memory_mib = for_instances - capacity.missing_memory_mib.max(0);
         }
@@ -112,14 +116,14 @@ impl Cluster {
             self.description.instances.iter().filter(|instance| !instance.is_forthcoming)
         {
             for node in std::iter::once(instance.primary).chain(instance.secondary) {
-                used[node.at()] += instance.disk_mib;
+                used[node.index()] += instance.disk_mib;
             }
         }
         let nodes = self.description.nodes.iter().zip(&self.capacities).zip(used).rev();
         nodes
             .filter_map(|((node, capacity), used)| {
                 let memory = capacity.missing_memory_mib;
-                let disk = whole(node.total_disk_mib) - node.free_disk_mib - used;
+                let disk = floor_to_i64(node.total_disk_mib) - node.free_disk_mib - used;
                 let is_inconsistent = memory > MEMORY_MIB || disk > DISK_MIB;
                 is_inconsistent.then(|| {
                     let name = &node.name;
@@ -133,7 +137,7 @@ impl Cluster {
 
 fn choose_movable(
     description: &Description,
-    options: &Preparation,
+    options: &PrepareOptions,
     demands: &mut [Demand],
 ) -> Result<(), PrepareError> {
     let names = || description.instances.iter().map(|instance| instance.name.as_str());
@@ -163,7 +167,7 @@ fn choose_movable(
     Ok(())
 }
 
-fn switch_off(description: &mut Description, offline: &[String]) -> Result<(), PrepareError> {
+fn mark_offline(description: &mut Description, offline: &[String]) -> Result<(), PrepareError> {
     let mut unknown = Vec::new();
     for name in offline {
         match find_name(description.nodes.iter().map(|node| node.name.as_str()), name) {
@@ -176,7 +180,7 @@ fn switch_off(description: &mut Description, offline: &[String]) -> Result<(), P
 
 /// Sets each instance's CPU load to its measured load, or to its share of its node's measured load.
 /// Returns the node loads if they were measured.
-fn share_cpu_loads(
+fn distribute_cpu_loads(
     description: &Description,
     measured: &CpuLoads,
     demands: &mut [Demand],
@@ -197,11 +201,11 @@ fn share_cpu_loads(
                 description.nodes.iter().map(|node| node.n_own_cpus).collect();
             for (instance, demand) in instances().zip(&*demands) {
                 let exists = !demand.is_forthcoming;
-                n_vcpus[instance.primary.at()] += if exists { demand.n_vcpus } else { 0 };
+                n_vcpus[instance.primary.index()] += if exists { demand.n_vcpus } else { 0 };
             }
             for (instance, demand) in instances().zip(demands) {
-                let node = instance.primary.at();
-                let load = loads[node] / fraction(n_vcpus[node]) * fraction(demand.n_vcpus);
+                let node = instance.primary.index();
+                let load = loads[node] / to_f64(n_vcpus[node]) * to_f64(demand.n_vcpus);
                 demand.utilisation[CPU] = if load.is_finite() { load } else { 0.0 };
             }
             Some(loads.clone())

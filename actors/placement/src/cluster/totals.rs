@@ -1,6 +1,6 @@
 //! Resource totals over a set of nodes.
 
-use super::{Cluster, Layout, fraction, whole};
+use super::{Cluster, Layout, floor_to_i64, to_f64};
 use crate::index::NodeIdx;
 use crate::score::Balance;
 
@@ -52,7 +52,7 @@ pub struct Totals {
 impl Totals {
     /// Computes the totals for `nodes`.
     #[must_use]
-    pub fn of(cluster: &Cluster, layout: &Layout, nodes: &[NodeIdx]) -> Self {
+    pub fn new(cluster: &Cluster, layout: &Layout, nodes: &[NodeIdx]) -> Self {
         let mut totals =
             Self { score: Balance::new(cluster, layout, nodes).score(), ..Self::default() };
         for &node in nodes {
@@ -64,7 +64,7 @@ impl Totals {
             totals.memory_mib += capacity.total_memory_mib;
             totals.disk_mib += capacity.total_disk_mib;
             totals.n_cpus += capacity.n_cpus;
-            totals.n_spindles += fraction(capacity.n_spindles);
+            totals.n_spindles += to_f64(capacity.n_spindles);
             totals.n_vcpus_policy += capacity.n_vcpus_policy;
             totals.free_memory_mib += load.unallocated_memory_mib(capacity);
             totals.available_memory_mib += memory;
@@ -74,11 +74,11 @@ impl Totals {
             totals.free_disk_mib += load.real.free_disk_mib;
             totals.available_disk_mib += disk;
             totals.available_disk_max_mib = totals.available_disk_max_mib.max(disk);
-            totals.used_disk_mib += whole(capacity.total_disk_mib) - load.real.free_disk_mib;
+            totals.used_disk_mib += floor_to_i64(capacity.total_disk_mib) - load.real.free_disk_mib;
             totals.n_free_spindles += load.real.n_free_spindles;
             totals.n_used_spindles += capacity.n_spindles - load.real.n_free_spindles;
             totals.n_vcpus += load.real.n_vcpus;
-            totals.n_cpus_used += fraction(load.real.n_vcpus) / capacity.vcpu_ratio;
+            totals.n_cpus_used += to_f64(load.real.n_vcpus) / capacity.vcpu_ratio;
             totals.n_instances += load.n_primaries;
         }
         totals
@@ -87,31 +87,31 @@ impl Totals {
     /// The fraction of memory that instances use.
     #[must_use]
     pub fn memory_use(&self) -> f64 {
-        fraction(self.instance_memory_mib) / self.memory_mib
+        to_f64(self.instance_memory_mib) / self.memory_mib
     }
 
     /// The fraction of disk space in use.
     #[must_use]
     pub fn disk_use(&self) -> f64 {
-        fraction(self.used_disk_mib) / self.disk_mib
+        to_f64(self.used_disk_mib) / self.disk_mib
     }
 
     /// The fraction of the allowed vCPUs in use.
     #[must_use]
     pub fn vcpu_use(&self) -> f64 {
-        fraction(self.n_vcpus) / fraction(self.n_vcpus_policy)
+        to_f64(self.n_vcpus) / to_f64(self.n_vcpus_policy)
     }
 
     /// The fraction of spindles in use.
     #[must_use]
     pub fn spindle_use(&self) -> f64 {
-        fraction(self.n_used_spindles) / self.n_spindles
+        to_f64(self.n_used_spindles) / self.n_spindles
     }
 }
 
 /// An amount of each resource, for the capacity report of `hspace`.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Used {
+pub struct ResourceAmounts {
     /// The number of vCPUs.
     pub n_vcpus: i64,
     /// The vCPUs converted to physical CPUs.
@@ -124,7 +124,7 @@ pub struct Used {
     pub n_spindles: i64,
 }
 
-impl Used {
+impl ResourceAmounts {
     /// Returns the resources in use at `start`, those allocated between `start` and `end`, and the
     /// unusable remainder.
     #[must_use]
@@ -141,9 +141,9 @@ impl Used {
         let total = Self {
             n_vcpus: end.n_vcpus_policy,
             n_cpus: end.n_cpus,
-            memory_mib: whole(end.memory_mib),
-            disk_mib: whole(end.disk_mib),
-            n_spindles: whole(end.n_spindles),
+            memory_mib: floor_to_i64(end.memory_mib),
+            disk_mib: floor_to_i64(end.disk_mib),
+            n_spindles: floor_to_i64(end.n_spindles),
         };
         let allocated = after.minus(&before);
         let unusable = total.minus(&after);

@@ -23,7 +23,7 @@ impl Load {
         Ratios {
             free_memory: free_memory(capacity, self),
             free_disk: free_disk(capacity, &self.real),
-            vcpus: super::fraction(self.real.n_vcpus) / capacity.n_cpus,
+            vcpus: super::to_f64(self.real.n_vcpus) / capacity.n_cpus,
         }
     }
 }
@@ -64,7 +64,7 @@ impl Cluster {
 
     /// Whether a node exceeds the spindle ratio or the vCPU ratio of its policy.
     #[must_use]
-    pub fn violates(&self, layout: &Layout, node: NodeIdx) -> bool {
+    pub fn exceeds_policy(&self, layout: &Layout, node: NodeIdx) -> bool {
         let capacity = self.capacity(node);
         let load = layout.load(node);
         load.real.spindle_use > capacity.spindle_use_max || load.real.n_vcpus > capacity.n_vcpus_max
@@ -74,7 +74,7 @@ impl Cluster {
     #[must_use]
     pub fn exclusion_tags(&self, layout: &Layout, node: NodeIdx) -> Vec<(String, u32)> {
         let mut tags = Vec::new();
-        for (number, n) in layout.residents[node.at()].tags() {
+        for (number, n) in layout.node_instances[node.index()].tags() {
             tags.extend(self.tags.text(number).map(|text| (text.to_owned(), n)));
         }
         tags.sort();
@@ -90,30 +90,30 @@ impl Cluster {
             node.free_disk_mib = load.real.free_disk_mib;
             node.n_free_spindles = load.real.n_free_spindles;
         }
-        for (instance, placement) in description.instances.iter_mut().zip(&layout.places) {
+        for (instance, placement) in description.instances.iter_mut().zip(&layout.placements) {
             instance.primary = placement.primary;
             instance.secondary = placement.secondary;
         }
         let Some(selected) = selected else { return description };
         let mut is_kept = vec![false; description.nodes.len()];
         for node in selected {
-            is_kept[node.at()] = true;
+            is_kept[node.index()] = true;
         }
         let is_selected = is_kept.clone();
-        description.instances.retain(|instance| is_selected[instance.primary.at()]);
+        description.instances.retain(|instance| is_selected[instance.primary.index()]);
         for node in description.instances.iter().filter_map(|instance| instance.secondary) {
-            is_kept[node.at()] = true;
+            is_kept[node.index()] = true;
         }
         // Renumber the nodes that remain.
         let mut n_before = 0;
         let position = |kept: &bool| {
             n_before += usize::from(*kept);
-            NodeIdx::of(n_before.saturating_sub(1))
+            NodeIdx::new(n_before.saturating_sub(1))
         };
         let positions: Vec<NodeIdx> = is_kept.iter().map(position).collect();
         for instance in &mut description.instances {
-            instance.primary = positions[instance.primary.at()];
-            instance.secondary = instance.secondary.map(|node| positions[node.at()]);
+            instance.primary = positions[instance.primary.index()];
+            instance.secondary = instance.secondary.map(|node| positions[node.index()]);
         }
         let mut kept = is_kept.iter();
         description.nodes.retain(|_| kept.next().copied().unwrap_or_default());

@@ -58,7 +58,7 @@ impl InstanceStatus {
 
     /// Parses Ganeti's name for a status.
     #[must_use]
-    pub fn of_name(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|status| status.as_str() == name)
     }
 

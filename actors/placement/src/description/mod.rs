@@ -15,7 +15,7 @@ pub use node::{Group, Node};
 pub use policy::{AllocPolicy, Bounds, Policy, Spec};
 pub use template::{DiskTemplate, Mirroring};
 
-use crate::cluster::{fraction, whole};
+use crate::cluster::{floor_to_i64, to_f64};
 use crate::index::{GroupIdx, InstanceIdx, NodeIdx};
 
 /// A cluster as it was reported.
@@ -36,10 +36,10 @@ pub struct Description {
 impl Description {
     /// Finds the group with this name or UUID. Returns `None` unless exactly one matches.
     #[must_use]
-    pub fn group_named(&self, name: &str) -> Option<GroupIdx> {
+    pub fn find_group(&self, name: &str) -> Option<GroupIdx> {
         let is_match = |group: &Group| group.name == name || group.uuid == name;
         let mut matches = (0..self.groups.len()).filter(|&index| is_match(&self.groups[index]));
-        matches.next().filter(|_| matches.next().is_none()).map(GroupIdx::of)
+        matches.next().filter(|_| matches.next().is_none()).map(GroupIdx::new)
     }
 
     /// Adjusts each node so that its memory and disk space add up. Use this if the description is
@@ -48,22 +48,22 @@ impl Description {
     /// Memory that is neither free nor used by a running instance counts as the node's own. That
     /// includes memory reserved for instances that should be running but are not. Disk space that
     /// other files use on the same file system is removed from the total.
-    pub fn explain_amounts(&mut self) {
+    pub fn reconcile_totals(&mut self) {
         let mut memory_mib = vec![0; self.nodes.len()];
         let mut disk_mib = vec![0; self.nodes.len()];
         for instance in &self.instances {
             if instance.uses_memory() {
-                memory_mib[instance.primary.at()] += instance.memory_mib;
+                memory_mib[instance.primary.index()] += instance.memory_mib;
             }
             for node in std::iter::once(instance.primary).chain(instance.secondary) {
-                disk_mib[node.at()] += instance.disk_mib;
+                disk_mib[node.index()] += instance.disk_mib;
             }
         }
         let used = memory_mib.into_iter().zip(disk_mib);
         for (node, (memory_mib, disk_mib)) in self.nodes.iter_mut().zip(used) {
-            let rest = whole(node.total_memory_mib) - node.free_memory_mib - memory_mib;
+            let rest = floor_to_i64(node.total_memory_mib) - node.free_memory_mib - memory_mib;
             node.own_memory_mib = node.own_memory_mib.max(rest);
-            let for_instances = fraction(node.free_disk_mib + disk_mib);
+            let for_instances = to_f64(node.free_disk_mib + disk_mib);
             node.total_disk_mib = node.total_disk_mib.min(for_instances);
         }
     }
@@ -71,12 +71,12 @@ impl Description {
     /// The node with this index.
     #[must_use]
     pub fn node(&self, node: NodeIdx) -> &Node {
-        &self.nodes[node.at()]
+        &self.nodes[node.index()]
     }
 
     /// The instance with this index.
     #[must_use]
     pub fn instance(&self, instance: InstanceIdx) -> &Instance {
-        &self.instances[instance.at()]
+        &self.instances[instance.index()]
     }
 }

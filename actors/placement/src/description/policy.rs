@@ -31,7 +31,7 @@ impl AllocPolicy {
 
     /// Parses Ganeti's name for a policy.
     #[must_use]
-    pub fn of_name(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|policy| policy.as_str() == name)
     }
 }
@@ -128,14 +128,14 @@ impl Policy {
 
 impl Bounds {
     fn check(&self, instance: &Instance, exclusive_storage: bool) -> Result<(), FailMode> {
-        beyond(instance, exclusive_storage, |value, field: fn(&Spec) -> i64| {
+        check_limits(instance, exclusive_storage, |value, field: fn(&Spec) -> i64| {
             value < field(&self.min)
         })?;
-        beyond(instance, exclusive_storage, |value, field| value > field(&self.max))
+        check_limits(instance, exclusive_storage, |value, field| value > field(&self.max))
     }
 }
 
-fn beyond(
+fn check_limits(
     instance: &Instance,
     exclusive_storage: bool,
     is_out_of_range: impl Fn(i64, fn(&Spec) -> i64) -> bool,

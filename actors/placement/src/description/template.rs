@@ -71,7 +71,7 @@ impl DiskTemplate {
 
     /// Parses Ganeti's name for a template.
     #[must_use]
-    pub fn of_name(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|template| template.as_str() == name)
     }
 

@@ -1,8 +1,8 @@
 //! Moving instances to another node group.
 
-use super::instance::leave;
+use super::instance::evacuate_instance;
 use super::{EvacuateError, EvacuateMode, Evacuation};
-use crate::allocate::{AllocateOptions, Wanted};
+use crate::allocate::{AllocateOptions, AllocationRequest};
 use crate::cluster::{Cluster, Layout};
 use crate::index::{GroupIdx, InstanceIdx, NodeIdx};
 
@@ -21,7 +21,7 @@ pub fn change_group(
     let source_groups: Vec<GroupIdx> =
         instances.iter().map(|&instance| group_of(cluster, instance)).collect();
     let all_groups: Vec<GroupIdx> =
-        (0..cluster.description.groups.len()).map(GroupIdx::of).collect();
+        (0..cluster.description.groups.len()).map(GroupIdx::new).collect();
     let requested = if groups.is_empty() { &all_groups } else { groups };
     let target_groups: Vec<GroupIdx> =
         requested.iter().copied().filter(|group| !source_groups.contains(group)).collect();
@@ -31,16 +31,24 @@ pub fn change_group(
         let copy = cluster.description.instance(instance).clone();
         let n_nodes = copy.template.n_nodes();
         let probe = cluster.add_instance(copy);
-        let request = Wanted { instance: probe, n_nodes, group: None };
+        let request = AllocationRequest { instance: probe, n_nodes, group: None };
         let result = request.find_group(cluster, layout, options, Some(&target_groups));
         cluster.remove_last_instance();
         let moves = result.map_err(EvacuateError::NoGroup).and_then(|(group, ..)| {
             let members = cluster.nodes_of(group);
             let is_online = |node: &NodeIdx| !cluster.capacity(*node).is_offline;
             let targets: Vec<NodeIdx> = members.iter().copied().filter(is_online).collect();
-            leave(cluster, layout, instance, EvacuateMode::All, &members, &targets, false)
+            evacuate_instance(
+                cluster,
+                layout,
+                instance,
+                EvacuateMode::All,
+                &members,
+                &targets,
+                false,
+            )
         });
-        evacuation.note(cluster, layout, instance, moves);
+        evacuation.record(cluster, layout, instance, moves);
     }
     evacuation
 }

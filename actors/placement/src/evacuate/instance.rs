@@ -5,7 +5,7 @@ use crate::cluster::{Change, Cluster, Layout, Move};
 use crate::description::Mirroring;
 use crate::failure::FailMode;
 use crate::index::{InstanceIdx, NodeIdx};
-use crate::score::{Balance, Finalists, Moments, Outlook};
+use crate::score::{Balance, Finalists, Moments, ScoreEstimator};
 
 /// Finds the target that gives `members` the lowest score. On a tie, the last target wins.
 ///
@@ -21,12 +21,12 @@ pub(crate) fn relocate(
     force: bool,
 ) -> Result<(Move, Change), EvacuateError> {
     let mut balance = Balance::new(cluster, layout, members);
-    let moments = Moments::of(&balance);
-    let estimator = Outlook::new(&balance, &moments);
+    let moments = Moments::new(&balance);
+    let estimator = ScoreEstimator::new(&balance, &moments);
     let mut finalists = Finalists::new(f64::INFINITY);
     let mut rejected = Vec::new();
     for &node in targets {
-        match layout.attempt(cluster, instance, make_move(node), force) {
+        match layout.try_move(cluster, instance, make_move(node), force) {
             Ok(change) => {
                 let score = estimator.score_after(cluster, layout, &change);
                 finalists.offer(score, || (make_move(node), change));
@@ -41,10 +41,11 @@ pub(crate) fn relocate(
             best = Some((score, action, change));
         }
     }
-    best.map(|(_, action, change)| (action, change)).ok_or_else(|| no_node(cluster, &rejected))
+    best.map(|(_, action, change)| (action, change))
+        .ok_or_else(|| no_node_error(cluster, &rejected))
 }
 
-fn no_node(cluster: &Cluster, rejected: &[(NodeIdx, FailMode)]) -> EvacuateError {
+fn no_node_error(cluster: &Cluster, rejected: &[(NodeIdx, FailMode)]) -> EvacuateError {
     let name = |node: NodeIdx| cluster.description.node(node).name.clone();
     let failures = rejected.iter().map(|&(node, reason)| (name(node), reason)).collect();
     EvacuateError::NoNode { failures }
@@ -52,7 +53,7 @@ fn no_node(cluster: &Cluster, rejected: &[(NodeIdx, FailMode)]) -> EvacuateError
 
 /// Finds the moves that take an instance off the nodes that `mode` selects. With
 /// [`EvacuateMode::All`], the targets may be in another group.
-pub(super) fn leave(
+pub(super) fn evacuate_instance(
     cluster: &Cluster,
     layout: &Layout,
     instance: InstanceIdx,
@@ -71,53 +72,58 @@ pub(super) fn leave(
         (Mirroring::External, EvacuateMode::Secondary) => Err(EvacuateError::NoSecondary(template)),
         (Mirroring::External, _) => single_move(Move::FailoverToAny),
         (Mirroring::Internal, EvacuateMode::Primary) => {
-            let change = layout.attempt(cluster, instance, Move::Failover, force);
+            let change = layout.try_move(cluster, instance, Move::Failover, force);
             change.map(|change| vec![(Move::Failover, change)]).map_err(EvacuateError::Failover)
         }
         (Mirroring::Internal, EvacuateMode::Secondary) => single_move(Move::ReplaceSecondary),
         (Mirroring::Internal, EvacuateMode::All) => {
-            let relocation = Both { cluster, instance, force };
-            relocation.leave(layout, members, targets)
+            let relocation = PairRelocation { cluster, instance, force };
+            relocation.find_moves(layout, members, targets)
         }
     }
 }
 
 /// Finds a new primary and a new secondary node for a DRBD instance.
-struct Both<'a> {
+struct PairRelocation<'a> {
     cluster: &'a Cluster,
     instance: InstanceIdx,
     force: bool,
 }
 
-impl Both<'_> {
-    fn next(
+impl PairRelocation<'_> {
+    fn apply_move(
         &self,
         layout: &mut Layout,
         moves: &mut Moves,
         action: Move,
         attempt: &'static str,
     ) -> Result<(), FailedMove> {
-        let change = layout.attempt(self.cluster, self.instance, action, self.force);
+        let change = layout.try_move(self.cluster, self.instance, action, self.force);
         let change = change.map_err(|reason| FailedMove { attempt, reason })?;
-        layout.make(self.cluster, &change);
+        layout.apply(self.cluster, &change);
         moves.push((action, change));
         Ok(())
     }
 
     /// Makes `node` the primary node. These moves are the same for every new secondary.
-    fn to_primary(&self, layout: &Layout, node: NodeIdx) -> Result<(Layout, Moves), FailedMove> {
+    fn move_primary(&self, layout: &Layout, node: NodeIdx) -> Result<(Layout, Moves), FailedMove> {
         let mut layout = layout.clone();
         let mut moves = Moves::new();
-        if self.cluster.capacity(layout.place(self.instance).primary).is_offline {
-            self.next(&mut layout, &mut moves, Move::Failover, "Failing over to the secondary")?;
+        if self.cluster.capacity(layout.placement(self.instance).primary).is_offline {
+            self.apply_move(
+                &mut layout,
+                &mut moves,
+                Move::Failover,
+                "Failing over to the secondary",
+            )?;
         }
         let replace = Move::ReplaceSecondary(node);
-        self.next(&mut layout, &mut moves, replace, "Changing secondary to new primary")?;
-        self.next(&mut layout, &mut moves, Move::Failover, "Failing over to new primary")?;
+        self.apply_move(&mut layout, &mut moves, replace, "Changing secondary to new primary")?;
+        self.apply_move(&mut layout, &mut moves, Move::Failover, "Failing over to new primary")?;
         Ok((layout, moves))
     }
 
-    fn leave(
+    fn find_moves(
         &self,
         layout: &Layout,
         members: &[NodeIdx],
@@ -131,7 +137,7 @@ impl Both<'_> {
             if others.peek().is_none() {
                 continue;
             }
-            let (layout, _) = match self.to_primary(layout, primary) {
+            let (layout, _) = match self.move_primary(layout, primary) {
                 Ok(state) => state,
                 Err(failed) => {
                     last = Some(failed);
@@ -139,11 +145,11 @@ impl Both<'_> {
                 }
             };
             let balance = Balance::new(cluster, &layout, members);
-            let moments = Moments::of(&balance);
-            let estimator = Outlook::new(&balance, &moments);
+            let moments = Moments::new(&balance);
+            let estimator = ScoreEstimator::new(&balance, &moments);
             for secondary in others {
                 let action = Move::ReplaceSecondary(secondary);
-                match layout.attempt(cluster, instance, action, force) {
+                match layout.try_move(cluster, instance, action, force) {
                     Ok(change) => {
                         let score = estimator.score_after(cluster, &layout, &change);
                         finalists.offer(score, || (primary, secondary));
@@ -157,9 +163,14 @@ impl Both<'_> {
         }
         let mut best: Option<(f64, Moves)> = None;
         for (primary, secondary) in finalists.into_candidates() {
-            let (mut layout, mut moves) = self.to_primary(layout, primary)?;
+            let (mut layout, mut moves) = self.move_primary(layout, primary)?;
             let action = Move::ReplaceSecondary(secondary);
-            self.next(&mut layout, &mut moves, action, "Changing secondary to final secondary")?;
+            self.apply_move(
+                &mut layout,
+                &mut moves,
+                action,
+                "Changing secondary to final secondary",
+            )?;
             let score = Balance::new(cluster, &layout, members).score();
             if best.as_ref().is_none_or(|(lowest, _)| score <= *lowest) {
                 best = Some((score, moves));

@@ -40,7 +40,7 @@ impl EvacuateMode {
 
     /// Parses Ganeti's name for a mode.
     #[must_use]
-    pub fn of_name(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|mode| mode.as_str() == name)
     }
 }
@@ -61,7 +61,7 @@ type Moves = Vec<(Move, Change)>;
 
 impl Evacuation {
     /// Records the result for one instance and applies its moves to the layout.
-    fn note(
+    fn record(
         &mut self,
         cluster: &Cluster,
         layout: &mut Layout,
@@ -73,9 +73,9 @@ impl Evacuation {
             Err(error) => return self.failed.push((instance, error)),
         };
         for (_, change) in &moves {
-            layout.make(cluster, change);
+            layout.apply(cluster, change);
         }
-        let placement = layout.place(instance);
+        let placement = layout.placement(instance);
         let n_nodes = if cluster.demand(instance).has_secondary { 2 } else { 1 };
         let nodes = placement.nodes().take(n_nodes).collect();
         self.moved.push((instance, cluster.capacity(placement.primary).group, nodes));

@@ -9,45 +9,50 @@ mod tiers;
 pub use tiers::fill_in_tiers;
 
 use crate::allocate::{AllocateOptions, Allocator, Attempts, FailCounts, Targets};
-use crate::cluster::{Cluster, Layout, fraction, whole};
+use crate::cluster::{Cluster, Layout, floor_to_i64, to_f64};
 use crate::description::Instance;
 use crate::failure::FailMode;
 use crate::index::NodeIdx;
 use crate::redundancy::is_redundant;
 
 /// The minimum size of the first batches that are allocated without N+1 checks.
-const STEP_MIN: usize = 20;
+const BATCH_MIN: usize = 20;
 
 /// The state of a cluster after new instances have been allocated.
 #[derive(Clone, Debug)]
-pub struct Filled {
+pub struct FillResult {
     /// The layout, including the new instances.
     pub layout: Layout,
     /// The new instances, with their nodes set.
     pub placed: Vec<Instance>,
     /// Why the next instance does not fit.
     pub failures: FailCounts,
-    is_refused: bool,
+    is_not_redundant: bool,
 }
 
-impl Filled {
+impl FillResult {
     /// The initial state, without any new instances.
     #[must_use]
-    pub fn start(layout: Layout) -> Self {
-        Self { layout, placed: Vec::new(), failures: FailCounts::default(), is_refused: false }
+    pub fn new(layout: Layout) -> Self {
+        Self {
+            layout,
+            placed: Vec::new(),
+            failures: FailCounts::default(),
+            is_not_redundant: false,
+        }
     }
 
     /// Records that nothing can be allocated because the cluster already fails N+1.
-    pub fn refuse(&mut self) {
-        self.is_refused = true;
+    pub fn mark_not_redundant(&mut self) {
+        self.is_not_redundant = true;
         self.failures = FailCounts::default();
         self.failures.add(FailMode::N1, 1);
     }
 
-    /// The failure count for each reason. After [`Self::refuse`], only [`FailMode::N1`] is listed.
+    /// The failure count for each reason. After [`Self::mark_not_redundant`], only [`FailMode::N1`] is listed.
     #[must_use]
     pub fn reasons(&self) -> Vec<(FailMode, usize)> {
-        let is_refused = self.is_refused;
+        let is_refused = self.is_not_redundant;
         self.failures.iter().filter(|(reason, _)| !is_refused || *reason == FailMode::N1).collect()
     }
 }
@@ -79,26 +84,26 @@ impl<'a> Filler<'a> {
         cluster: &'a mut Cluster,
         targets: &'a Targets,
         options: &'a AllocateOptions,
-        start: &Filled,
+        start: &FillResult,
     ) -> Self {
-        Self::forget(cluster, start);
+        Self::reset(cluster, start);
         Self::new(cluster, targets, options)
     }
 
     /// Removes the instances that were added to the cluster after `start`.
-    pub fn forget(cluster: &mut Cluster, start: &Filled) {
-        while cluster.instances().len() > start.layout.places.len() {
+    pub fn reset(cluster: &mut Cluster, start: &FillResult) {
+        while cluster.instances().len() > start.layout.placements.len() {
             cluster.remove_last_instance();
         }
     }
 
     /// Leaves the cluster with the original instances and those in `filled`.
-    pub fn finish(mut self, filled: &Filled) {
-        self.know(filled);
+    pub fn finish(mut self, filled: &FillResult) {
+        self.sync_instances(filled);
     }
 
     /// Makes the cluster's new instances match those in `filled`.
-    fn know(&mut self, filled: &Filled) {
+    fn sync_instances(&mut self, filled: &FillResult) {
         let n = self.n_before + filled.placed.len();
         let is_known = |index: usize| {
             let known = self.cluster.description.instances.get(self.n_before + index);
@@ -117,7 +122,7 @@ impl<'a> Filler<'a> {
     /// Adds one more instance to the cluster and tries to find a placement for it.
     fn attempt(
         &mut self,
-        filled: &Filled,
+        filled: &FillResult,
         instance: &Instance,
         capacity_checks: bool,
     ) -> Attempts<f64> {
@@ -134,11 +139,11 @@ impl<'a> Filler<'a> {
     /// Allocates instances one at a time, up to `n_max`.
     fn fill_singly(
         &mut self,
-        mut filled: Filled,
+        mut filled: FillResult,
         instance: &Instance,
         n_max: Option<usize>,
         capacity_checks: bool,
-    ) -> Filled {
+    ) -> FillResult {
         // For DRBD, the memory reserve on the secondary node already ensures N+1.
         let capacity_checks = capacity_checks && !instance.template.has_secondary();
         let mut n_left = n_max;
@@ -150,11 +155,11 @@ impl<'a> Filler<'a> {
                 self.cluster.remove_last_instance();
                 return filled;
             };
-            filled.layout.make(self.cluster, &solution.change);
+            filled.layout.apply(self.cluster, &solution.change);
             let last = self.cluster.description.instances.len() - 1;
             let placed = &mut self.cluster.description.instances[last];
-            placed.primary = solution.change.place.primary;
-            placed.secondary = solution.change.place.secondary;
+            placed.primary = solution.change.placement.primary;
+            placed.secondary = solution.change.placement.secondary;
             filled.placed.push(placed.clone());
             n_left = n_left.map(|n| n - 1);
         }
@@ -167,22 +172,22 @@ impl<'a> Filler<'a> {
     /// on with smaller batches and finally with a check per instance.
     pub fn fill(
         &mut self,
-        mut filled: Filled,
+        mut filled: FillResult,
         instance: &Instance,
         mut n_max: Option<usize>,
-    ) -> Filled {
-        self.know(&filled);
+    ) -> FillResult {
+        self.sync_instances(&filled);
         if !self.options.capacity_checks {
             return self.fill_singly(filled, instance, n_max, false);
         }
-        for batch_size in [self.guess(&filled.layout, instance), STEP_MIN / 2] {
+        for batch_size in [self.estimate_count(&filled.layout, instance), BATCH_MIN / 2] {
             loop {
                 let n = n_max.map_or(batch_size, |n| n.min(batch_size));
                 let next = self.fill_singly(filled.clone(), instance, Some(n), false);
                 let cluster = &*self.cluster;
                 let scope = self.scope.as_slice();
                 if !is_redundant(cluster, &next.layout, scope, self.options) {
-                    self.know(&filled);
+                    self.sync_instances(&filled);
                     break;
                 }
                 let n_new = next.placed.len() - filled.placed.len();
@@ -197,11 +202,11 @@ impl<'a> Filler<'a> {
     }
 
     /// A low estimate of how many instances fit.
-    fn guess(&self, layout: &Layout, instance: &Instance) -> usize {
+    fn estimate_count(&self, layout: &Layout, instance: &Instance) -> usize {
         let available =
             |&node: &NodeIdx| layout.load(node).available_memory_mib(self.cluster.capacity(node));
         let available: i64 = self.scope.iter().map(available).sum();
-        let n = whole(fraction(available) / fraction(instance.memory_mib.max(1)));
-        usize::try_from(n).unwrap_or_default().saturating_sub(self.scope.len()).max(STEP_MIN)
+        let n = floor_to_i64(to_f64(available) / to_f64(instance.memory_mib.max(1)));
+        usize::try_from(n).unwrap_or_default().saturating_sub(self.scope.len()).max(BATCH_MIN)
     }
 }

@@ -3,34 +3,34 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::shrink::shrink;
-use super::{Filled, Filler};
+use super::{FillResult, Filler};
 use crate::allocate::FailCounts;
 use crate::description::{Bounds, Instance, Spec};
 use crate::failure::FailMode;
 use crate::redundancy::is_redundant;
 
 /// Whether an instance fits, and the failure counts.
-type Tried = (bool, FailCounts);
+type SizeResult = (bool, FailCounts);
 
 /// The search for the next smaller instance size that fits in a fixed layout.
 ///
 /// Thousands of sizes can lie between one that does not fit and the next that does, and most fail
 /// like their predecessor: reducing a resource can only remove failures caused by that resource. So
 /// a binary search finds where the result changes, within a range that the policies treat alike.
-struct Sizes<'a, 'b> {
+struct SizeSearch<'a, 'b> {
     filler: &'a mut Filler<'b>,
-    filled: &'a Filled,
+    filled: &'a FillResult,
     /// Whether the layout is N+1 redundant before anything is added.
     is_redundant: bool,
-    known: BTreeMap<(Size, bool), Tried>,
+    cache: BTreeMap<(Size, bool), SizeResult>,
     /// Sizes from which reducing this resource has already been tried without success.
     dead_ends: BTreeSet<(Size, FailMode)>,
     /// Whether some size had a placement that failed only the N+1 check.
-    is_close: bool,
+    has_n1_failure: bool,
 }
 
 /// A run of sizes that do not fit. Each has one step less of the `lacking` resource.
-struct Run {
+struct FailedSizes {
     largest: Instance,
     lacking: FailMode,
     /// The number of sizes after `largest`.
@@ -50,10 +50,10 @@ fn size_of(instance: &Instance) -> Size {
 /// Ganeti counts the instances of earlier tiers again in each tier, and so stops sooner.
 pub fn fill_in_tiers(
     filler: &mut Filler<'_>,
-    filled: Filled,
+    filled: FillResult,
     instance: &Instance,
     n_max: Option<usize>,
-) -> Filled {
+) -> FillResult {
     let mut best = filled;
     let mut next_size = Some(instance.clone());
     while let Some(instance) = next_size {
@@ -62,37 +62,38 @@ pub fn fill_in_tiers(
         if n_max.is_some_and(|n_max| n_max <= best.placed.len()) {
             break;
         }
-        next_size = Sizes::new(filler, &best).next(&instance, best.failures);
+        next_size = SizeSearch::new(filler, &best).next_size(&instance, best.failures);
     }
     best
 }
 
 /// The failure reasons, most frequent first. On a tie, the later reason comes first.
-fn most_lacking(failures: &FailCounts) -> impl Iterator<Item = FailMode> + use<> {
+fn reasons_by_frequency(failures: &FailCounts) -> impl Iterator<Item = FailMode> + use<> {
     let mut reasons: Vec<(FailMode, usize)> = failures.iter().collect();
     reasons.sort_by_key(|(_, n)| *n);
     reasons.into_iter().rev().map(|(reason, _)| reason)
 }
 
-impl<'a, 'b> Sizes<'a, 'b> {
-    fn new(filler: &'a mut Filler<'b>, filled: &'a Filled) -> Self {
+impl<'a, 'b> SizeSearch<'a, 'b> {
+    fn new(filler: &'a mut Filler<'b>, filled: &'a FillResult) -> Self {
         let cluster = &*filler.cluster;
         let options = filler.options;
         let is_redundant = !options.capacity_checks
             || is_redundant(cluster, &filled.layout, &filler.scope, options);
-        let known = BTreeMap::new();
+        let cache = BTreeMap::new();
         let dead_ends = BTreeSet::new();
-        Self { filler, filled, is_redundant, known, dead_ends, is_close: false }
+        Self { filler, filled, is_redundant, cache, dead_ends, has_n1_failure: false }
     }
 
     /// Finds the next size that fits, given an `instance` that does not.
     ///
     /// Each step reduces the resource that causes the most failures. If that finds nothing, the
     /// search backtracks step by step and tries reducing a single resource from each size.
-    fn next(&mut self, instance: &Instance, mut failures: FailCounts) -> Option<Instance> {
+    fn next_size(&mut self, instance: &Instance, mut failures: FailCounts) -> Option<Instance> {
         let mut last = instance.clone();
-        let mut runs = vec![Run { largest: last.clone(), lacking: FailMode::Mem, n_smaller: 0 }];
-        while let Some((lacking, largest)) = most_lacking(&failures)
+        let mut runs =
+            vec![FailedSizes { largest: last.clone(), lacking: FailMode::Mem, n_smaller: 0 }];
+        while let Some((lacking, largest)) = reasons_by_frequency(&failures)
             .next()
             .and_then(|lacking| Some((lacking, shrink(&last, lacking, 1)?)))
         {
@@ -100,34 +101,34 @@ impl<'a, 'b> Sizes<'a, 'b> {
             if fits {
                 return Some(largest);
             }
-            let is_same = |failures: &_| most_lacking(failures).next() == Some(lacking);
-            let n_smaller = self.n_in_vain(&largest, lacking, is_same);
+            let is_same = |failures: &_| reasons_by_frequency(failures).next() == Some(lacking);
+            let n_smaller = self.n_skippable_steps(&largest, lacking, is_same);
             last = largest.clone();
             failures = reasons;
             if let Some(smallest) = shrink(&largest, lacking, n_smaller).filter(|_| n_smaller > 0) {
                 (_, failures) = self.try_size(&smallest, false);
                 last = smallest;
             }
-            runs.push(Run { largest, lacking, n_smaller });
+            runs.push(FailedSizes { largest, lacking, n_smaller });
         }
-        runs.iter().rev().find_map(|run| self.next_of(run))
+        runs.iter().rev().find_map(|run| self.next_size_from_run(run))
     }
 
     /// Finds a size that fits by reducing a single resource of a size in `run`. If that fails for
     /// the smallest size, it also fails for the larger ones, unless N+1 was the obstacle.
-    fn next_of(&mut self, run: &Run) -> Option<Instance> {
+    fn next_size_from_run(&mut self, run: &FailedSizes) -> Option<Instance> {
         for n_steps in (0..=run.n_smaller).rev() {
             let instance = match n_steps {
                 0 => run.largest.clone(),
                 _ => shrink(&run.largest, run.lacking, n_steps)?,
             };
             let (_, failures) = self.try_size(&instance, true);
-            let mut smaller = most_lacking(&failures)
+            let mut smaller = reasons_by_frequency(&failures)
                 .filter_map(|lacking| self.shrink_until_it_fits(&instance, lacking));
             if let Some(found) = smaller.next() {
                 return Some(found);
             }
-            if !self.is_close {
+            if !self.has_n1_failure {
                 break;
             }
         }
@@ -145,27 +146,27 @@ impl<'a, 'b> Sizes<'a, 'b> {
             if fits {
                 return Some(instance);
             }
-            if failures.of(lacking) == 0 {
+            if failures.count(lacking) == 0 {
                 return None;
             }
-            let is_same = |failures: &FailCounts| failures.of(lacking) > 0;
-            let n_steps = self.n_in_vain(&instance, lacking, is_same) + 1;
+            let is_same = |failures: &FailCounts| failures.count(lacking) > 0;
+            let n_steps = self.n_skippable_steps(&instance, lacking, is_same) + 1;
             instance = shrink(&instance, lacking, n_steps)?;
         }
     }
 
     /// The number of steps that only lead to sizes that fail in the same way.
-    fn n_in_vain(
+    fn n_skippable_steps(
         &mut self,
         instance: &Instance,
         lacking: FailMode,
         is_same: impl Fn(&FailCounts) -> bool,
     ) -> i64 {
-        let Some(class) = self.judged(instance, lacking) else { return 0 };
+        let Some(class) = self.policy_class(instance, lacking) else { return 0 };
         let mut is_skippable = |n_steps: i64| {
             let Some(smaller) = shrink(instance, lacking, n_steps) else { return false };
             let (fits, failures) = self.try_size(&smaller, false);
-            !fits && is_same(&failures) && self.judged(&smaller, lacking) == Some(class)
+            !fits && is_same(&failures) && self.policy_class(&smaller, lacking) == Some(class)
         };
         if !is_skippable(0) {
             return 0;
@@ -187,7 +188,7 @@ impl<'a, 'b> Sizes<'a, 'b> {
 
     /// Counts the policy limits below the instance's amount of the `lacking` resource. The policies
     /// treat amounts with the same count alike. Spindles are too few to be worth skipping.
-    fn judged(&self, instance: &Instance, lacking: FailMode) -> Option<usize> {
+    fn policy_class(&self, instance: &Instance, lacking: FailMode) -> Option<usize> {
         let (values, field): (Vec<i64>, fn(&Spec) -> i64) = match lacking {
             FailMode::Mem => (vec![instance.memory_mib], |spec| spec.memory_mib),
             FailMode::Disk => {
@@ -207,20 +208,20 @@ impl<'a, 'b> Sizes<'a, 'b> {
     }
 
     /// Tries a size as [`Filler::fill`] would, which checks N+1 only if the instance fits.
-    fn try_step(&mut self, instance: &Instance) -> Tried {
+    fn try_step(&mut self, instance: &Instance) -> SizeResult {
         let (fits, failures) = self.try_size(instance, false);
         let is_final = instance.template.has_secondary() || (!fits && self.is_redundant);
         if is_final { (fits, failures) } else { self.try_size(instance, true) }
     }
 
-    fn try_size(&mut self, instance: &Instance, capacity_checks: bool) -> Tried {
+    fn try_size(&mut self, instance: &Instance, capacity_checks: bool) -> SizeResult {
         let capacity_checks = capacity_checks && self.filler.options.capacity_checks;
-        let tried = *self.known.entry((size_of(instance), capacity_checks)).or_insert_with(|| {
+        let tried = *self.cache.entry((size_of(instance), capacity_checks)).or_insert_with(|| {
             let attempts = self.filler.attempt(self.filled, instance, capacity_checks);
             self.filler.cluster.remove_last_instance();
             (attempts.best.is_some(), attempts.failures)
         });
-        self.is_close |= tried.1.of(FailMode::N1) > 0;
+        self.has_n1_failure |= tried.1.count(FailMode::N1) > 0;
         tried
     }
 }

@@ -6,16 +6,16 @@ mod read;
 
 pub use object::JsonError;
 pub(crate) use object::Object;
-pub(crate) use policy::policy;
+pub(crate) use policy::read_policy;
 
 /// A JSON value.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Json {
     Null,
-    Flag(bool),
-    Whole(i64),
-    Fraction(f64),
-    Text(String),
-    List(Vec<Json>),
+    Bool(bool),
+    Integer(i64),
+    Float(f64),
+    String(String),
+    Array(Vec<Json>),
     Object(Vec<(String, Json)>),
 }

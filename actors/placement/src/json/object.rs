@@ -1,7 +1,7 @@
 //! Typed access to the fields of JSON objects.
 
 use super::Json;
-use crate::cluster::fraction;
+use crate::cluster::to_f64;
 use crate::limits::SIZE_MAX;
 
 /// A JSON document is invalid. The messages follow Ganeti's.
@@ -12,25 +12,25 @@ pub struct JsonError(pub(crate) String);
 /// A JSON object, with the context that prefixes its error messages.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Object<'a> {
-    what: &'a str,
+    context: &'a str,
     fields: &'a [(String, Json)],
 }
 
 impl<'a> Object<'a> {
     pub(crate) fn new(context: &'a str, value: &'a Json) -> Result<Self, JsonError> {
         match value {
-            Json::Object(fields) => Ok(Self { what: context, fields }),
+            Json::Object(fields) => Ok(Self { context, fields }),
             _ => Err(JsonError(format!("{context}: Unable to read JSObject"))),
         }
     }
 
     /// Replaces the context for error messages.
-    pub(crate) fn called(self, context: &'a str) -> Self {
-        Self { what: context, ..self }
+    pub(crate) fn with_context(self, context: &'a str) -> Self {
+        Self { context, ..self }
     }
 
-    pub(crate) fn wrong(&self, key: &str, problem: &str) -> JsonError {
-        JsonError(format!("{}: key '{key}': {problem}", self.what))
+    pub(crate) fn error(&self, key: &str, problem: &str) -> JsonError {
+        JsonError(format!("{}: key '{key}': {problem}", self.context))
     }
 
     /// Looks up a field. A `null` field counts as present.
@@ -39,13 +39,13 @@ impl<'a> Object<'a> {
     }
 
     fn get(&self, key: &str) -> Result<&'a Json, JsonError> {
-        self.find(key).ok_or_else(|| JsonError(format!("{}: key '{key}' not found", self.what)))
+        self.find(key).ok_or_else(|| JsonError(format!("{}: key '{key}' not found", self.context)))
     }
 
     pub(crate) fn text(&self, key: &str) -> Result<&'a str, JsonError> {
         match self.get(key)? {
-            Json::Text(text) => Ok(text),
-            _ => Err(self.wrong(key, "Unable to read String")),
+            Json::String(text) => Ok(text),
+            _ => Err(self.error(key, "Unable to read String")),
         }
     }
 
@@ -59,8 +59,8 @@ impl<'a> Object<'a> {
 
     pub(crate) fn flag(&self, key: &str) -> Result<bool, JsonError> {
         match self.get(key)? {
-            Json::Flag(flag) => Ok(*flag),
-            _ => Err(self.wrong(key, "Unable to read Bool")),
+            Json::Bool(flag) => Ok(*flag),
+            _ => Err(self.error(key, "Unable to read Bool")),
         }
     }
 
@@ -74,33 +74,33 @@ impl<'a> Object<'a> {
     /// A finite number whose magnitude is at most [`SIZE_MAX`].
     pub(crate) fn number(&self, key: &str) -> Result<f64, JsonError> {
         let number = match self.get(key)? {
-            Json::Whole(number) => fraction(*number),
-            Json::Fraction(number) => *number,
-            _ => return Err(self.wrong(key, "Unable to read Double")),
+            Json::Integer(number) => to_f64(*number),
+            Json::Float(number) => *number,
+            _ => return Err(self.error(key, "Unable to read Double")),
         };
-        if number.is_finite() && number.abs() <= fraction(SIZE_MAX) {
+        if number.is_finite() && number.abs() <= to_f64(SIZE_MAX) {
             Ok(number)
         } else {
-            Err(self.wrong(key, "the number is too large"))
+            Err(self.error(key, "the number is too large"))
         }
     }
 
-    pub(crate) fn whole(&self, key: &str) -> Result<i64, JsonError> {
+    pub(crate) fn integer(&self, key: &str) -> Result<i64, JsonError> {
         match self.get(key)? {
-            Json::Whole(number) if number.abs() <= SIZE_MAX => Ok(*number),
-            Json::Whole(_) => Err(self.wrong(key, "the number is too large")),
+            Json::Integer(number) if number.abs() <= SIZE_MAX => Ok(*number),
+            Json::Integer(_) => Err(self.error(key, "the number is too large")),
             // Some programs write all numbers as floats.
-            Json::Fraction(number) if number.fract() == 0.0 => {
-                self.number(key).map(crate::cluster::whole)
+            Json::Float(number) if number.fract() == 0.0 => {
+                self.number(key).map(crate::cluster::floor_to_i64)
             }
-            _ => Err(self.wrong(key, "Unable to read Int")),
+            _ => Err(self.error(key, "Unable to read Int")),
         }
     }
 
     /// A non-negative integer.
     pub(crate) fn count(&self, key: &str) -> Result<i64, JsonError> {
-        match self.whole(key)? {
-            number if number < 0 => Err(self.wrong(key, "the number is below zero")),
+        match self.integer(key)? {
+            number if number < 0 => Err(self.error(key, "the number is below zero")),
             number => Ok(number),
         }
     }
@@ -108,30 +108,30 @@ impl<'a> Object<'a> {
     /// A non-negative number.
     pub(crate) fn size(&self, key: &str) -> Result<f64, JsonError> {
         match self.number(key)? {
-            number if number < 0.0 => Err(self.wrong(key, "the number is below zero")),
+            number if number < 0.0 => Err(self.error(key, "the number is below zero")),
             number => Ok(number),
         }
     }
 
     pub(crate) fn list(&self, key: &str) -> Result<&'a [Json], JsonError> {
         match self.get(key)? {
-            Json::List(values) => Ok(values),
-            _ => Err(self.wrong(key, "Unable to read JSArray")),
+            Json::Array(values) => Ok(values),
+            _ => Err(self.error(key, "Unable to read JSArray")),
         }
     }
 
     pub(crate) fn texts(&self, key: &str) -> Result<Vec<String>, JsonError> {
         let text = |value: &Json| match value {
-            Json::Text(text) => Ok(text.clone()),
-            _ => Err(self.wrong(key, "Unable to read String")),
+            Json::String(text) => Ok(text.clone()),
+            _ => Err(self.error(key, "Unable to read String")),
         };
         self.list(key)?.iter().map(text).collect()
     }
 
     pub(crate) fn object(&self, key: &str) -> Result<Self, JsonError> {
         match self.get(key)? {
-            Json::Object(fields) => Ok(Self { what: self.what, fields }),
-            _ => Err(self.wrong(key, "Unable to read JSObject")),
+            Json::Object(fields) => Ok(Self { context: self.context, fields }),
+            _ => Err(self.error(key, "Unable to read JSObject")),
         }
     }
 
@@ -140,12 +140,12 @@ impl<'a> Object<'a> {
     }
 
     /// A string that `parse` maps to a value.
-    pub(crate) fn word<T>(
+    pub(crate) fn keyword<T>(
         &self,
         key: &str,
         parse: impl Fn(&str) -> Option<T>,
     ) -> Result<T, JsonError> {
         let word = self.text(key)?;
-        parse(word).ok_or_else(|| self.wrong(key, &format!("unknown value '{word}'")))
+        parse(word).ok_or_else(|| self.error(key, &format!("unknown value '{word}'")))
     }
 }

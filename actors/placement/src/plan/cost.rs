@@ -1,7 +1,7 @@
 //! The cost of moving an instance.
 
 use crate::balance::Step;
-use crate::cluster::{Cluster, Demand, Move, Place, fraction};
+use crate::cluster::{Cluster, Demand, Move, Placement, to_f64};
 
 /// The amount of data that moves send over the network.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -19,7 +19,7 @@ const MIGRATION_WEIGHT: f64 = 2.0;
 impl Cost {
     /// The cost of one move.
     #[must_use]
-    pub fn of(demand: &Demand, action: Move) -> Self {
+    pub fn for_move(demand: &Demand, action: Move) -> Self {
         let (n_copies, n_migrations) = match action {
             Move::Failover | Move::FailoverToAny(_) => (0, 1),
             Move::ReplaceSecondary(_) => (1, 0),
@@ -33,8 +33,9 @@ impl Cost {
 
     /// The total cost of `steps`.
     #[must_use]
-    pub fn of_all(cluster: &Cluster, steps: &[Step]) -> Self {
-        let costs = steps.iter().map(|step| Self::of(cluster.demand(step.instance), step.how));
+    pub fn for_steps(cluster: &Cluster, steps: &[Step]) -> Self {
+        let costs =
+            steps.iter().map(|step| Self::for_move(cluster.demand(step.instance), step.action));
         costs.fold(Self::default(), |sum, cost| Self {
             copied_mib: sum.copied_mib + cost.copied_mib,
             migrated_mib: sum.migrated_mib + cost.migrated_mib,
@@ -44,13 +45,13 @@ impl Cost {
     /// The cost as a single number, in GiB of disk copying.
     #[must_use]
     pub fn weight_gib(self) -> f64 {
-        let migrated = MIGRATION_WEIGHT * fraction(self.migrated_mib);
-        (fraction(self.copied_mib) + migrated) / 1024.0
+        let migrated = MIGRATION_WEIGHT * to_f64(self.migrated_mib);
+        (to_f64(self.copied_mib) + migrated) / 1024.0
     }
 }
 
 /// The single move that leads from one placement to another, or `None` if they are equal.
-pub(super) fn move_between(from: Place, to: Place) -> Option<Move> {
+pub(super) fn move_between(from: Placement, to: Placement) -> Option<Move> {
     let (Some(old_secondary), Some(new_secondary)) = (from.secondary, to.secondary) else {
         return (from.primary != to.primary).then_some(Move::FailoverToAny(to.primary));
     };

@@ -1,6 +1,6 @@
 //! Cost-aware balancing: a good score with little copying.
 //!
-//! Steepest descent ([`Steepest`]) copies many disks for its gain. This planner uses ruin and
+//! Steepest descent ([`SteepestDescent`]) copies many disks for its gain. This planner uses ruin and
 //! recreate instead: it drops some moves of the best plan and searches for new ones, at first
 //! accepting only a high gain per GiB transferred. Every move in a plan is feasible and lowers the
 //! score, so execution can stop at any point. In small groups, steepest descent also runs, and its
@@ -19,9 +19,9 @@ mod tests;
 pub use cost::Cost;
 pub use schedule::{Schedule, schedule};
 
-use self::rounds::Rounds;
-use self::state::State;
-use crate::balance::{BalanceOptions, Steepest, Step};
+use self::rounds::PlanSearch;
+use self::state::PlanState;
+use crate::balance::{BalanceOptions, SteepestDescent, Step};
 use crate::cluster::{Cluster, Layout};
 use crate::index::{InstanceIdx, NodeIdx};
 
@@ -45,7 +45,7 @@ pub struct PlanOptions {
 }
 
 /// Receives the progress of the search and can stop it.
-pub trait Watcher: Sync {
+pub trait SearchObserver: Sync {
     /// Whether to stop and return the best plan so far. This is polled often.
     fn should_stop(&self) -> bool;
 
@@ -55,9 +55,9 @@ pub trait Watcher: Sync {
 
 /// An observer that ignores progress and never stops the search.
 #[derive(Clone, Copy, Debug)]
-pub struct Unwatched;
+pub struct NoObserver;
 
-impl Watcher for Unwatched {
+impl SearchObserver for NoObserver {
     fn should_stop(&self) -> bool {
         false
     }
@@ -82,26 +82,27 @@ pub fn plan(
     layout: &Layout,
     nodes: &[NodeIdx],
     options: &PlanOptions,
-    observer: &dyn Watcher,
+    observer: &dyn SearchObserver,
 ) -> Plan {
     let mut is_in_scope = vec![false; layout.loads.len()];
     for node in nodes {
-        is_in_scope[node.at()] = true;
+        is_in_scope[node.index()] = true;
     }
     let may_move = |&instance: &InstanceIdx| {
-        cluster.demand(instance).is_movable && is_in_scope[layout.place(instance).primary.at()]
+        cluster.demand(instance).is_movable
+            && is_in_scope[layout.placement(instance).primary.index()]
     };
     let movable: Vec<InstanceIdx> = cluster.instances().filter(may_move).collect();
-    let start = State::new(cluster, layout, nodes);
+    let start = PlanState::new(cluster, layout, nodes);
     let is_quick = movable.len().pow(2) * nodes.len() <= STEEPEST_MAX;
     let steepest = (is_quick && options.cost_weight.is_none()).then(|| {
-        let mut steepest = Steepest::new(cluster, layout.clone(), nodes, &options.balance);
+        let mut steepest = SteepestDescent::new(cluster, layout.clone(), nodes, &options.balance);
         let next = || if observer.should_stop() { None } else { steepest.step() };
         let steps: Vec<Step> = std::iter::from_fn(next).collect();
-        let cost_gib = Cost::of_all(cluster, &steps).weight_gib();
-        State { steps, cost_gib, ..State::new(cluster, &steepest.layout, nodes) }
+        let cost_gib = Cost::for_steps(cluster, &steps).weight_gib();
+        PlanState { steps, cost_gib, ..PlanState::new(cluster, &steepest.layout, nodes) }
     });
-    let search = Rounds::new(&start, steepest, nodes, &movable, options);
-    let State { steps, layout, .. } = search.run(observer);
+    let search = PlanSearch::new(&start, steepest, nodes, &movable, options);
+    let PlanState { steps, layout, .. } = search.run(observer);
     Plan { steps, layout }
 }

@@ -4,7 +4,7 @@ use std::cmp::{Ordering, Reverse};
 use std::collections::{BTreeMap, BinaryHeap};
 
 use super::cost::{Cost, move_between};
-use super::state::{GAIN_MIN, State};
+use super::state::{GAIN_MIN, PlanState};
 use crate::balance::{BalanceOptions, Step};
 use crate::cluster::{Change, Layout};
 use crate::index::InstanceIdx;
@@ -14,17 +14,17 @@ const ROUNDS_MAX: usize = 16;
 
 /// The gain of a move divided by its cost, with a total order.
 #[derive(Clone, Copy, PartialEq)]
-struct Worth(f64);
+struct GainPerCost(f64);
 
-impl Eq for Worth {}
+impl Eq for GainPerCost {}
 
-impl Ord for Worth {
+impl Ord for GainPerCost {
     fn cmp(&self, other: &Self) -> Ordering {
         self.0.total_cmp(&other.0)
     }
 }
 
-impl PartialOrd for Worth {
+impl PartialOrd for GainPerCost {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
@@ -32,41 +32,41 @@ impl PartialOrd for Worth {
 
 /// Orders moves by undoing them from the final layout. The move with the lowest gain per cost is
 /// undone first, so it is executed last.
-struct Peeler<'a> {
+struct Reorderer<'a> {
     start: &'a Layout,
-    state: State<'a>,
+    state: PlanState<'a>,
     options: &'a BalanceOptions,
 }
 
-impl Peeler<'_> {
+impl Reorderer<'_> {
     /// Returns the gain per cost of an instance's move, and the change that undoes the move.
-    fn without(&self, instance: InstanceIdx) -> (Worth, Change) {
-        let State { cluster, layout, running, .. } = &self.state;
-        let origin = self.start.place(instance);
-        let placement = layout.place(instance);
-        let undo = layout.displaced(cluster, instance, origin);
-        let estimator = running.outlook();
-        let gain = estimator.score_after(cluster, layout, &undo) - estimator.present();
+    fn rate_undo(&self, instance: InstanceIdx) -> (GainPerCost, Change) {
+        let PlanState { cluster, layout, running, .. } = &self.state;
+        let origin = self.start.placement(instance);
+        let placement = layout.placement(instance);
+        let undo = layout.forced_change(cluster, instance, origin);
+        let estimator = running.estimator();
+        let gain = estimator.score_after(cluster, layout, &undo) - estimator.current_score();
         let cost = move_between(origin, placement)
-            .map(|action| Cost::of(cluster.demand(instance), action));
-        (Worth(gain / (cost.unwrap_or_default().weight_gib() + 1.0)), undo)
+            .map(|action| Cost::for_move(cluster.demand(instance), action));
+        (GainPerCost(gain / (cost.unwrap_or_default().weight_gib() + 1.0)), undo)
     }
 
     /// Undoes a move if it is feasible as the last of the remaining moves.
-    fn peel(&mut self, instance: InstanceIdx, undo: &Change) -> bool {
+    fn try_undo(&mut self, instance: InstanceIdx, undo: &Change) -> bool {
         let cluster = self.state.cluster;
-        let placement = self.state.layout.place(instance);
-        self.state.make(undo);
+        let placement = self.state.layout.placement(instance);
+        self.state.apply(undo);
         let layout = &self.state.layout;
-        let origin = layout.place(instance);
+        let origin = layout.placement(instance);
         let force = self.options.ignore_soft_errors;
         let is_possible = move_between(origin, placement).is_some_and(|action| {
             self.options.allows(cluster, origin, action)
-                && layout.attempt(cluster, instance, action, force).is_ok()
+                && layout.try_move(cluster, instance, action, force).is_ok()
         });
         if !is_possible {
-            let redo = layout.displaced(cluster, instance, placement);
-            self.state.make(&redo);
+            let redo = layout.forced_change(cluster, instance, placement);
+            self.state.apply(&redo);
         }
         is_possible
     }
@@ -77,18 +77,18 @@ impl Peeler<'_> {
         let mut rest = moved;
         for _ in 0..ROUNDS_MAX {
             let n_before = undone.len();
-            let mut heap: BinaryHeap<Reverse<(Worth, InstanceIdx)>> = rest
+            let mut heap: BinaryHeap<Reverse<(GainPerCost, InstanceIdx)>> = rest
                 .drain(..)
-                .map(|instance| Reverse((self.without(instance).0, instance)))
+                .map(|instance| Reverse((self.rate_undo(instance).0, instance)))
                 .collect();
             // The gain of a move depends on the other moves, so recompute it when it is popped.
             while let Some(Reverse((_, instance))) = heap.pop() {
-                let (gain_per_cost, undo) = self.without(instance);
+                let (gain_per_cost, undo) = self.rate_undo(instance);
                 let is_next = heap.peek().is_none_or(|Reverse((next, _))| gain_per_cost <= *next);
                 let has_gain = gain_per_cost.0 >= GAIN_MIN;
                 if has_gain && !is_next {
                     heap.push(Reverse((gain_per_cost, instance)));
-                } else if has_gain && self.peel(instance, &undo) {
+                } else if has_gain && self.try_undo(instance, &undo) {
                     undone.push(instance);
                 } else {
                     rest.push(instance);
@@ -107,21 +107,21 @@ impl Peeler<'_> {
 
 /// Reaches `goal` with one move per instance, ordered by descending gain per cost. Returns `None`
 /// if no order is found in which every move is feasible and lowers the score.
-pub(super) fn ordered<'a>(
-    start: &State<'a>,
-    goal: &State<'a>,
+pub(super) fn order_by_gain<'a>(
+    start: &PlanState<'a>,
+    goal: &PlanState<'a>,
     options: &BalanceOptions,
-) -> Option<State<'a>> {
+) -> Option<PlanState<'a>> {
     let mut moved: Vec<InstanceIdx> = goal.steps.iter().map(|step| step.instance).collect();
     moved.sort_unstable();
     moved.dedup();
-    moved.retain(|&instance| start.layout.place(instance) != goal.layout.place(instance));
+    moved.retain(|&instance| start.layout.placement(instance) != goal.layout.placement(instance));
     let n_moved = moved.len();
-    let mut reorderer = Peeler { start: &start.layout, state: goal.clone(), options };
+    let mut reorderer = Reorderer { start: &start.layout, state: goal.clone(), options };
     let undone = reorderer.run(moved)?;
     let mut state = start.clone();
     for instance in undone.into_iter().rev() {
-        state.bring(instance, goal.layout.place(instance), options);
+        state.try_move_to(instance, goal.layout.placement(instance), options);
     }
     (state.steps.len() == n_moved).then_some(state)
 }
@@ -130,11 +130,11 @@ pub(super) fn ordered<'a>(
 const REPLAYED_MAX: usize = 100_000;
 
 /// Replaces several moves of the same instance by one direct move, where that is possible.
-pub(super) fn direct<'a>(
-    start: &State<'a>,
-    plan: State<'a>,
+pub(super) fn remove_detours<'a>(
+    start: &PlanState<'a>,
+    plan: PlanState<'a>,
     options: &BalanceOptions,
-) -> State<'a> {
+) -> PlanState<'a> {
     let mut n_moves: BTreeMap<InstanceIdx, usize> = BTreeMap::new();
     for step in &plan.steps {
         *n_moves.entry(step.instance).or_default() += 1;
@@ -162,24 +162,24 @@ pub(super) fn direct<'a>(
 
 /// Replays the plan with a single move for `instance`, at step `index`.
 fn without_detour<'a>(
-    start: &State<'a>,
-    plan: &State<'a>,
+    start: &PlanState<'a>,
+    plan: &PlanState<'a>,
     instance: InstanceIdx,
     index: usize,
     options: &BalanceOptions,
-) -> Option<State<'a>> {
+) -> Option<PlanState<'a>> {
     let mut state = start.clone();
     for (position, step) in plan.steps.iter().enumerate() {
         let to = if step.instance != instance {
             step.to
         } else if position == index {
-            plan.layout.place(instance)
+            plan.layout.placement(instance)
         } else {
             continue;
         };
         // An instance that ends up on its original nodes needs no move.
-        let is_there = state.layout.place(step.instance) == to;
-        if !is_there && !state.bring(step.instance, to, options) {
+        let is_there = state.layout.placement(step.instance) == to;
+        if !is_there && !state.try_move_to(step.instance, to, options) {
             return None;
         }
     }

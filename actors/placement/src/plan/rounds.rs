@@ -1,29 +1,29 @@
 //! The main loop of the planner, which repeatedly rebuilds the best plan.
 
 use super::cost::Cost;
-use super::order::{direct, ordered};
+use super::order::{order_by_gain, remove_detours};
 use super::search::Searcher;
-use super::state::State;
-use super::{COST_WEIGHT, PlanOptions, Watcher};
-use crate::cluster::fraction;
+use super::state::PlanState;
+use super::{COST_WEIGHT, PlanOptions, SearchObserver};
+use crate::cluster::to_f64;
 use crate::index::{InstanceIdx, NodeIdx};
 use crate::score::n1_optimum;
 
 /// The number of movable instances from which two plans are built in parallel. With fewer, it is
 /// faster to build them in sequence, because each can then improve on the last.
-const INSTANCES_FOR_TWO: usize = 400;
+const PARALLEL_INSTANCES_MIN: usize = 400;
 
-/// The visits per instance in the default budget, up to [`VISITS`] in total.
+/// The visits per instance in the default budget, up to [`VISIT_BUDGET`] in total.
 const SWEEPS: usize = 200;
 
 /// The additional visits per instance, which the default budget has in a cluster of any size.
 const SWEEPS_MIN: usize = 20;
 
 /// The cap on the visits that [`SWEEPS`] contributes. This many take a few seconds.
-const VISITS: usize = 1_000_000;
+const VISIT_BUDGET: usize = 1_000_000;
 
 /// The multiples of the cost weight that the early stages of a rebuild use, in order.
-const STAGES: [f64; 3] = [50.0, 10.0, 2.5];
+const COST_WEIGHT_FACTORS: [f64; 3] = [50.0, 10.0, 2.5];
 
 /// The weight of the distance from the target score. It is high because a plan that misses the
 /// target is discarded in the end, however cheap it is.
@@ -31,19 +31,19 @@ const MISS_WEIGHT: f64 = 30.0;
 
 /// The fraction of the budget after which the search continues from the steepest descent plan, if
 /// no other plan has reached its score.
-const PATIENCE: f64 = 0.7;
+const FALLBACK_FRACTION: f64 = 0.7;
 
 /// Scores that differ by less than this are considered equal.
-const ROUNDING: f64 = 1e-9;
+const SCORE_EPSILON: f64 = 1e-9;
 
 /// The search for a plan.
-pub(super) struct Rounds<'a> {
-    start: &'a State<'a>,
+pub(super) struct PlanSearch<'a> {
+    start: &'a PlanState<'a>,
     options: &'a PlanOptions,
     searchers: Vec<Searcher<'a>>,
-    best: State<'a>,
+    best: PlanState<'a>,
     /// The steepest descent plan, if it was computed.
-    steepest: Option<State<'a>>,
+    steepest: Option<PlanState<'a>>,
     /// The target score. A lower score earns no further credit.
     target: f64,
     /// The required score gain per GiB.
@@ -51,18 +51,18 @@ pub(super) struct Rounds<'a> {
     n_visits_max: usize,
 }
 
-impl<'a> Rounds<'a> {
+impl<'a> PlanSearch<'a> {
     pub(super) fn new(
-        start: &'a State<'a>,
-        steepest: Option<State<'a>>,
+        start: &'a PlanState<'a>,
+        steepest: Option<PlanState<'a>>,
         nodes: &[NodeIdx],
         movable: &[InstanceIdx],
         options: &'a PlanOptions,
     ) -> Self {
-        let n_searchers = if movable.len() < INSTANCES_FOR_TWO { 1 } else { 2 };
+        let n_searchers = if movable.len() < PARALLEL_INSTANCES_MIN { 1 } else { 2 };
         let searcher = || Searcher::new(start.clone(), nodes, movable, &options.balance);
         let optimum = n1_optimum(start.cluster, &start.layout, nodes) + options.balance.excess_min;
-        let n_visits_max = (SWEEPS * movable.len()).min(VISITS) + SWEEPS_MIN * movable.len();
+        let n_visits_max = (SWEEPS * movable.len()).min(VISIT_BUDGET) + SWEEPS_MIN * movable.len();
         let cost_weight = options.cost_weight.unwrap_or(COST_WEIGHT);
         Self {
             start,
@@ -71,42 +71,42 @@ impl<'a> Rounds<'a> {
             best: start.clone(),
             target: steepest.as_ref().map_or(optimum, |steepest| steepest.score().max(optimum)),
             steepest,
-            cost_weight: cost_weight / fraction(nodes.len().max(1) as i64),
+            cost_weight: cost_weight / to_f64(nodes.len().max(1) as i64),
             n_visits_max: options.n_visits_max.unwrap_or(n_visits_max),
         }
     }
 
     /// The value that the search minimizes.
-    fn value(&self, plan: &State<'_>) -> f64 {
+    fn objective(&self, plan: &PlanState<'_>) -> f64 {
         let miss_weight = if self.steepest.is_some() { MISS_WEIGHT } else { 1.0 };
         let miss = (plan.score() - self.target).max(0.0);
         miss_weight * miss + self.cost_weight * plan.cost_gib
     }
 
-    pub(super) fn run(mut self, observer: &dyn Watcher) -> State<'a> {
+    pub(super) fn run(mut self, observer: &dyn SearchObserver) -> PlanState<'a> {
         // With a target from steepest descent, reaching it matters more than the cost.
         let last_factor = if self.steepest.is_some() { 0.25 } else { 1.0 };
-        let stages = STAGES.into_iter().chain([last_factor]);
+        let stages = COST_WEIGHT_FACTORS.into_iter().chain([last_factor]);
         let cost_weights: Vec<f64> = stages.map(|factor| factor * self.cost_weight).collect();
         let mut n_visits = 0;
         let mut seed = self.options.seed;
-        let fallback_after = fraction(self.n_visits_max as i64) * PATIENCE;
+        let fallback_after = to_f64(self.n_visits_max as i64) * FALLBACK_FRACTION;
         while n_visits < self.n_visits_max && !observer.should_stop() {
             for searcher in &mut self.searchers {
-                searcher.dice.seed(seed);
+                searcher.rng.seed(seed);
                 seed = seed.wrapping_add(1);
             }
             self.rebuild(&cost_weights, observer);
             for index in 0..self.searchers.len() {
                 let plan = &self.searchers[index].state;
-                if self.value(plan) <= self.value(&self.best) {
+                if self.objective(plan) <= self.objective(&self.best) {
                     self.best.clone_from(plan);
                 }
             }
             n_visits = self.searchers.iter().map(|searcher| searcher.n_visits).sum();
-            if fraction(n_visits as i64) > fallback_after
+            if to_f64(n_visits as i64) > fallback_after
                 && let Some(steepest) = &self.steepest
-                && self.best.score() > steepest.score() + ROUNDING
+                && self.best.score() > steepest.score() + SCORE_EPSILON
             {
                 self.best.clone_from(steepest);
             }
@@ -120,7 +120,7 @@ impl<'a> Rounds<'a> {
     }
 
     /// Lets each searcher build a plan.
-    fn rebuild(&mut self, cost_weights: &[f64], observer: &dyn Watcher) {
+    fn rebuild(&mut self, cost_weights: &[f64], observer: &dyn SearchObserver) {
         let start = self.start;
         let steps = self.best.steps.as_slice();
         let target = self.target;
@@ -136,17 +136,18 @@ impl<'a> Rounds<'a> {
 
     /// Simplifies and reorders the best plan. The steepest descent plan takes its place if that has
     /// a lower score or copies less.
-    fn finish(self) -> State<'a> {
-        let copied = |plan: &State<'_>| Cost::of_all(plan.cluster, &plan.steps).copied_mib;
-        let is_worse = |steepest: &State<'_>| {
-            self.best.score() > steepest.score() + ROUNDING || copied(&self.best) > copied(steepest)
+    fn finish(self) -> PlanState<'a> {
+        let copied = |plan: &PlanState<'_>| Cost::for_steps(plan.cluster, &plan.steps).copied_mib;
+        let is_worse = |steepest: &PlanState<'_>| {
+            self.best.score() > steepest.score() + SCORE_EPSILON
+                || copied(&self.best) > copied(steepest)
         };
         let best = match self.steepest {
             Some(steepest) if is_worse(&steepest) => steepest,
             _ => self.best,
         };
-        let best = direct(self.start, best, &self.options.balance);
-        let better = ordered(self.start, &best, &self.options.balance);
+        let best = remove_detours(self.start, best, &self.options.balance);
+        let better = order_by_gain(self.start, &best, &self.options.balance);
         better.filter(|better| better.cost_gib <= best.cost_gib).unwrap_or(best)
     }
 }

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use super::cost::Cost;
-use super::state::State;
+use super::state::PlanState;
 use crate::balance::{BalanceOptions, Step};
-use crate::cluster::{Cluster, Layout, fraction};
+use crate::cluster::{Cluster, Layout, to_f64};
 use crate::index::NodeIdx;
 
 /// Up to this number of moves × nodes, each step's score is recomputed exactly, which takes under a
@@ -28,11 +28,11 @@ struct Job {
     mib: f64,
     /// The data transferred by this job and by the longest chain of jobs that wait for it.
     chain_mib: f64,
-    n_before: usize,
-    after: Vec<usize>,
+    n_predecessors: usize,
+    successors: Vec<usize>,
 }
 
-fn jobs(cluster: &Cluster, n_nodes: usize, steps: &[Step]) -> Vec<Job> {
+fn build_jobs(cluster: &Cluster, n_nodes: usize, steps: &[Step]) -> Vec<Job> {
     let mut last: Vec<Option<usize>> = vec![None; n_nodes];
     let mut jobs: Vec<Job> = Vec::with_capacity(steps.len());
     for (index, step) in steps.iter().enumerate() {
@@ -40,19 +40,19 @@ fn jobs(cluster: &Cluster, n_nodes: usize, steps: &[Step]) -> Vec<Job> {
         nodes.sort_unstable();
         nodes.dedup();
         let mut before: Vec<usize> =
-            nodes.iter().filter_map(|node| last[node.at()].replace(index)).collect();
+            nodes.iter().filter_map(|node| last[node.index()].replace(index)).collect();
         before.sort_unstable();
         before.dedup();
         for &other in &before {
-            jobs[other].after.push(index);
+            jobs[other].successors.push(index);
         }
-        let cost = Cost::of(cluster.demand(step.instance), step.how);
-        let mib = fraction(cost.copied_mib + cost.migrated_mib);
-        let n_before = before.len();
-        jobs.push(Job { nodes, mib, chain_mib: mib, n_before, after: Vec::new() });
+        let cost = Cost::for_move(cluster.demand(step.instance), step.action);
+        let mib = to_f64(cost.copied_mib + cost.migrated_mib);
+        let n_predecessors = before.len();
+        jobs.push(Job { nodes, mib, chain_mib: mib, n_predecessors, successors: Vec::new() });
     }
     for index in (0..jobs.len()).rev() {
-        let longest = jobs[index].after.iter().map(|&other| jobs[other].chain_mib);
+        let longest = jobs[index].successors.iter().map(|&other| jobs[other].chain_mib);
         jobs[index].chain_mib += longest.fold(0.0, f64::max);
     }
     jobs
@@ -60,8 +60,8 @@ fn jobs(cluster: &Cluster, n_nodes: usize, steps: &[Step]) -> Vec<Job> {
 
 /// Groups the jobs into sets of indices, and returns the sum of each set's largest transfer in MiB.
 /// With `defer_large`, jobs that are larger than the next job on the critical path are postponed.
-fn sets(jobs: &[Job], defer_large: bool) -> (Vec<Vec<usize>>, f64) {
-    let mut n_waiting_for: Vec<usize> = jobs.iter().map(|job| job.n_before).collect();
+fn parallel_sets(jobs: &[Job], defer_large: bool) -> (Vec<Vec<usize>>, f64) {
+    let mut n_waiting_for: Vec<usize> = jobs.iter().map(|job| job.n_predecessors).collect();
     let mut ready: Vec<usize> =
         (0..jobs.len()).filter(|&index| n_waiting_for[index] == 0).collect();
     let mut sets = Vec::new();
@@ -73,7 +73,7 @@ fn sets(jobs: &[Job], defer_large: bool) -> (Vec<Vec<usize>>, f64) {
         let (set, later): (Vec<usize>, Vec<usize>) =
             ready.iter().partition(|&&index| !defer_large || jobs[index].mib <= limit_mib);
         ready = later;
-        for other in set.iter().flat_map(|&index| &jobs[index].after) {
+        for other in set.iter().flat_map(|&index| &jobs[index].successors) {
             n_waiting_for[*other] -= 1;
             if n_waiting_for[*other] == 0 {
                 ready.push(*other);
@@ -86,7 +86,7 @@ fn sets(jobs: &[Job], defer_large: bool) -> (Vec<Vec<usize>>, f64) {
 }
 
 /// Groups the jobs into sets without reordering them. A set ends when a node would be used twice.
-fn consecutive(jobs: &[Job]) -> (Vec<Vec<usize>>, f64) {
+fn consecutive_sets(jobs: &[Job]) -> (Vec<Vec<usize>>, f64) {
     let mut sets: Vec<Vec<usize>> = Vec::new();
     let mut busy: Vec<NodeIdx> = Vec::new();
     for (index, job) in jobs.iter().enumerate() {
@@ -114,10 +114,11 @@ pub fn schedule(
     options: &BalanceOptions,
     mib_per_second: f64,
 ) -> Schedule {
-    let jobs = jobs(cluster, layout.loads.len(), steps);
-    let mut groupings = [consecutive(&jobs), sets(&jobs, false), sets(&jobs, true)];
+    let jobs = build_jobs(cluster, layout.loads.len(), steps);
+    let mut groupings =
+        [consecutive_sets(&jobs), parallel_sets(&jobs, false), parallel_sets(&jobs, true)];
     groupings.sort_by(|a, b| a.1.total_cmp(&b.1));
-    let start = State::new(cluster, layout, nodes);
+    let start = PlanState::new(cluster, layout, nodes);
     let duration = |mib| Duration::try_from_secs_f64(mib / mib_per_second).unwrap_or(Duration::MAX);
     for (sets, mib) in groupings {
         if let Some(sets) = replay(start.clone(), steps, &sets, options) {
@@ -131,7 +132,7 @@ pub fn schedule(
 /// Replays the moves in the order of `sets` and recomputes their scores. Returns `None` if a move
 /// is infeasible, a set does not lower the score, or a move reaches the initial score.
 fn replay(
-    mut state: State<'_>,
+    mut state: PlanState<'_>,
     steps: &[Step],
     sets: &[Vec<usize>],
     options: &BalanceOptions,
@@ -144,9 +145,9 @@ fn replay(
     for set in sets {
         let n_before = state.steps.len();
         for &index in set {
-            let Step { instance, how: action, .. } = steps[index];
-            let change = state.layout.attempt(state.cluster, instance, action, force).ok()?;
-            state.step(action, &change);
+            let Step { instance, action, .. } = steps[index];
+            let change = state.layout.try_move(state.cluster, instance, action, force).ok()?;
+            state.add_step(action, &change);
             if is_exact && let Some(step) = state.steps.last_mut() {
                 step.score = state.running.balance.score();
             }

@@ -1,11 +1,11 @@
 //! Randomized local search for better placements, one instance at a time.
 
-use super::Watcher;
+use super::SearchObserver;
 use super::cost::Cost;
-use super::shortlist::Look;
-use super::state::{GAIN_MIN, State};
-use crate::balance::{BalanceOptions, Candidate, Offers, Search, Step};
-use crate::cluster::{Change, Demand, Move, Place};
+use super::shortlist::Shortlister;
+use super::state::{GAIN_MIN, PlanState};
+use crate::balance::{BalanceOptions, Candidate, MoveSearch, MoveSink, Step};
+use crate::cluster::{Change, Demand, Move, Placement};
 use crate::index::{InstanceIdx, NodeIdx};
 
 /// The maximum number of target nodes sampled per visit. More targets find better moves but leave
@@ -13,49 +13,50 @@ use crate::index::{InstanceIdx, NodeIdx};
 const TARGETS_MAX: usize = 16;
 
 /// The number of visits between two polls of the observer.
-const VISITS_BETWEEN_QUESTIONS: usize = 256;
+const VISITS_PER_STOP_CHECK: usize = 256;
 
 /// The largest fraction of a plan that a rebuild drops.
 const DROPPED_MAX: f64 = 0.6;
 
 /// Tracks the best move of one instance, by score plus weighted cost.
-struct Best<'a> {
-    state: &'a State<'a>,
+struct BestMove<'a> {
+    state: &'a PlanState<'a>,
     demand: &'a Demand,
     cost_weight: f64,
     value: f64,
-    how: Option<Candidate>,
+    candidate: Option<Candidate>,
 }
 
-impl Offers for Best<'_> {
+impl MoveSink for BestMove<'_> {
     #[inline]
-    fn offer(&mut self, score: f64, candidate: Candidate, placement: Place) {
-        if score >= self.value || self.state.collides(candidate.0, placement) {
+    fn offer(&mut self, score: f64, candidate: Candidate, placement: Placement) {
+        if score >= self.value || self.state.has_tag_conflict(candidate.0, placement) {
             return;
         }
-        let value = score + self.cost_weight * Cost::of(self.demand, candidate.1).weight_gib();
+        let value =
+            score + self.cost_weight * Cost::for_move(self.demand, candidate.1).weight_gib();
         if value < self.value {
             self.value = value;
-            self.how = Some(candidate);
+            self.candidate = Some(candidate);
         }
     }
 }
 
 /// Visits the instances in random order and tries a sample of nodes for each.
 pub(super) struct Searcher<'a> {
-    pub(super) state: State<'a>,
+    pub(super) state: PlanState<'a>,
     options: &'a BalanceOptions,
     targets: Vec<NodeIdx>,
     shortlist: Vec<NodeIdx>,
     order: Vec<InstanceIdx>,
-    pub(super) dice: fastrand::Rng,
+    pub(super) rng: fastrand::Rng,
     /// The number of instance visits so far.
     pub(super) n_visits: usize,
 }
 
 impl<'a> Searcher<'a> {
     pub(super) fn new(
-        state: State<'a>,
+        state: PlanState<'a>,
         nodes: &[NodeIdx],
         movable: &[InstanceIdx],
         options: &'a BalanceOptions,
@@ -66,7 +67,7 @@ impl<'a> Searcher<'a> {
             targets: nodes.iter().copied().filter(is_online).collect(),
             shortlist: Vec::new(),
             order: movable.to_vec(),
-            dice: fastrand::Rng::with_seed(0),
+            rng: fastrand::Rng::with_seed(0),
             n_visits: 0,
             state,
         }
@@ -76,30 +77,30 @@ impl<'a> Searcher<'a> {
     /// of the `cost_weights` in turn.
     pub(super) fn rebuild(
         &mut self,
-        start: &State<'a>,
+        start: &PlanState<'a>,
         steps: &[Step],
         cost_weights: &[f64],
         target_score: f64,
-        observer: &dyn Watcher,
+        observer: &dyn SearchObserver,
     ) {
         // Count at least one visit, so that the search ends even without movable instances.
         self.n_visits += 1;
         self.state.clone_from(start);
-        let drop_rate = DROPPED_MAX * self.dice.f64();
+        let drop_rate = DROPPED_MAX * self.rng.f64();
         // Drop either random moves or all moves that involve certain nodes. If some of a node's
         // moves remained, they would keep other instances from moving there.
-        let by_node = self.dice.bool();
-        let salt = self.dice.u64(..);
+        let by_node = self.rng.bool();
+        let salt = self.rng.u64(..);
         let is_cleared =
             |node: NodeIdx| fastrand::Rng::with_seed(salt ^ u64::from(node.0)).f64() < drop_rate;
         for step in steps {
             let is_dropped = if by_node {
                 is_cleared(step.from.primary) || is_cleared(step.to.primary)
             } else {
-                self.dice.f64() < drop_rate
+                self.rng.f64() < drop_rate
             };
             if !is_dropped {
-                self.state.bring(step.instance, step.to, self.options);
+                self.state.try_move_to(step.instance, step.to, self.options);
             }
         }
         for &cost_weight in cost_weights {
@@ -109,54 +110,54 @@ impl<'a> Searcher<'a> {
 
     /// Visits each instance once and makes the moves that gain at least `cost_weight` per GiB.
     /// Stops early when `target_score` is reached.
-    fn descend(&mut self, cost_weight: f64, target_score: f64, observer: &dyn Watcher) {
-        self.dice.shuffle(&mut self.order);
+    fn descend(&mut self, cost_weight: f64, target_score: f64, observer: &dyn SearchObserver) {
+        self.rng.shuffle(&mut self.order);
         let n_steps_max = self.options.n_moves_max.unwrap_or(usize::MAX);
         for index in 0..self.order.len() {
-            let should_poll = index.is_multiple_of(VISITS_BETWEEN_QUESTIONS);
+            let should_poll = index.is_multiple_of(VISITS_PER_STOP_CHECK);
             let is_over =
                 self.state.steps.len() >= n_steps_max || self.state.score() <= target_score;
             if is_over || (should_poll && observer.should_stop()) {
                 return;
             }
             self.n_visits += 1;
-            if let Some((action, change)) = self.find(self.order[index], cost_weight) {
-                self.state.step(action, &change);
+            if let Some((action, change)) = self.find_move(self.order[index], cost_weight) {
+                self.state.add_step(action, &change);
             }
         }
     }
 
-    fn find(&mut self, instance: InstanceIdx, cost_weight: f64) -> Option<(Move, Change)> {
-        let State { cluster, layout, running, .. } = &self.state;
-        if !self.options.wants(cluster, instance, layout.place(instance)) {
+    fn find_move(&mut self, instance: InstanceIdx, cost_weight: f64) -> Option<(Move, Change)> {
+        let PlanState { cluster, layout, running, .. } = &self.state;
+        if !self.options.may_move(cluster, instance, layout.placement(instance)) {
             return None;
         }
         let n_targets = self.targets.len().min(TARGETS_MAX);
         if n_targets < self.targets.len() {
             for index in 0..n_targets {
-                let other = self.dice.usize(index..self.targets.len());
+                let other = self.rng.usize(index..self.targets.len());
                 self.targets.swap(index, other);
             }
         }
-        let estimator = running.outlook();
+        let estimator = running.estimator();
         let demand = cluster.demand(instance);
         let shortlister =
-            Look { cluster, layout, outlook: &estimator, instance, demand, cost_weight };
+            Shortlister { cluster, layout, estimator: &estimator, instance, demand, cost_weight };
         if !shortlister.choose(&self.targets[..n_targets], &mut self.shortlist) {
             return None;
         }
-        let search = Search {
+        let search = MoveSearch {
             cluster,
             layout,
-            outlook: &estimator,
+            estimator: &estimator,
             targets: &self.shortlist,
             options: self.options,
         };
-        let value = self.options.to_beat(estimator.present()) - GAIN_MIN;
-        let mut best = Best { state: &self.state, demand, cost_weight, value, how: None };
+        let value = self.options.score_to_beat(estimator.current_score()) - GAIN_MIN;
+        let mut best = BestMove { state: &self.state, demand, cost_weight, value, candidate: None };
         search.offer_all(instance, &mut best);
-        let (_, action) = best.how?;
+        let (_, action) = best.candidate?;
         let force = self.options.ignore_soft_errors;
-        Some((action, layout.attempt(cluster, instance, action, force).ok()?))
+        Some((action, layout.try_move(cluster, instance, action, force).ok()?))
     }
 }

@@ -4,21 +4,21 @@
 //! to evaluate the moves to that node.
 
 use super::cost::Cost;
-use crate::cluster::{Cluster, Demand, Layout, Move, fraction};
+use crate::cluster::{Cluster, Demand, Layout, Move, to_f64};
 use crate::index::{InstanceIdx, NodeIdx};
-use crate::score::{ALL, Estimate, Footprint, NodeRef, Outlook, PLAIN};
+use crate::score::{ALL_LANES, Estimate, Footprint, NodeRef, PLAIN_LANES, ScoreEstimator};
 
 /// The number of nodes shortlisted for the disks alone, and again for the disks and the guest.
-const CHOSEN: usize = 3;
+const SHORTLIST_LEN: usize = 3;
 
 /// The factor by which a move's real gain may exceed the estimate.
 const SLACK: f64 = 1.5;
 
 /// Shortlists target nodes for one instance.
-pub(super) struct Look<'a> {
+pub(super) struct Shortlister<'a> {
     pub(super) cluster: &'a Cluster,
     pub(super) layout: &'a Layout,
-    pub(super) outlook: &'a Outlook<'a>,
+    pub(super) estimator: &'a ScoreEstimator<'a>,
     pub(super) instance: InstanceIdx,
     pub(super) demand: &'a Demand,
     /// The required score gain per GiB.
@@ -26,19 +26,19 @@ pub(super) struct Look<'a> {
 }
 
 /// The nodes with the lowest estimates, in ascending order.
-struct Lowest([(f64, NodeIdx); CHOSEN]);
+struct LowestEstimates([(f64, NodeIdx); SHORTLIST_LEN]);
 
-impl Lowest {
+impl LowestEstimates {
     fn new() -> Self {
-        Self([(f64::INFINITY, NodeIdx(u32::MAX)); CHOSEN])
+        Self([(f64::INFINITY, NodeIdx(u32::MAX)); SHORTLIST_LEN])
     }
 
     #[inline]
     fn offer(&mut self, rise: f64, node: NodeIdx) {
-        if rise >= self.0[CHOSEN - 1].0 {
+        if rise >= self.0[SHORTLIST_LEN - 1].0 {
             return;
         }
-        let mut index = CHOSEN - 1;
+        let mut index = SHORTLIST_LEN - 1;
         while index > 0 && rise < self.0[index - 1].0 {
             self.0[index] = self.0[index - 1];
             index -= 1;
@@ -47,36 +47,36 @@ impl Lowest {
     }
 }
 
-impl Look<'_> {
+impl Shortlister<'_> {
     /// Fills `shortlist` from `targets`. Returns whether any move might be worth its cost.
     pub(super) fn choose(&self, targets: &[NodeIdx], shortlist: &mut Vec<NodeIdx>) -> bool {
         shortlist.clear();
-        if self.is_particular() {
+        if self.may_reduce_penalties() {
             shortlist.extend_from_slice(targets);
             return true;
         }
-        if self.outlook.balance().is_plain() {
-            self.estimate::<PLAIN>(targets, shortlist)
+        if self.estimator.balance().is_plain() {
+            self.estimate::<PLAIN_LANES>(targets, shortlist)
         } else {
-            self.estimate::<ALL>(targets, shortlist)
+            self.estimate::<ALL_LANES>(targets, shortlist)
         }
     }
 
     fn estimate<const N: usize>(&self, targets: &[NodeIdx], shortlist: &mut Vec<NodeIdx>) -> bool {
-        let placement = self.layout.place(self.instance);
+        let placement = self.layout.placement(self.instance);
         let footprint = Footprint::new(self.demand);
-        let failover_mib = fraction(self.demand.kept_memory_mib);
+        let failover_mib = to_f64(self.demand.failover_memory_mib);
         let estimate = |node: NodeIdx, is_added| {
             let node = NodeRef { idx: node, capacity: self.cluster.capacity(node) };
-            footprint.estimate::<N>(self.outlook, node, failover_mib, is_added)
+            footprint.estimate::<N>(self.estimator, node, failover_mib, is_added)
         };
         let addition = |node| estimate(node, true);
         let removal = |node| estimate(node, false);
-        let mut for_disks = Lowest::new();
-        let mut for_both = Lowest::new();
+        let mut for_disks = LowestEstimates::new();
+        let mut for_both = LowestEstimates::new();
         for &node in targets {
             if node != placement.primary && placement.secondary != Some(node) {
-                let Estimate { copy: disks, guest } = addition(node);
+                let Estimate { disks, guest } = addition(node);
                 for_disks.offer(disks, node);
                 for_both.offer(disks + guest, node);
             }
@@ -89,27 +89,27 @@ impl Look<'_> {
                 let off_secondary = removal(secondary);
                 let promoted = addition(secondary);
                 let swap = off_primary.guest + promoted.guest;
-                self.is_worth(swap, Move::Failover)
-                    || self.is_worth(
-                        best_disks + off_secondary.copy,
+                self.is_worth_cost(swap, Move::Failover)
+                    || self.is_worth_cost(
+                        best_disks + off_secondary.disks,
                         Move::ReplaceSecondary(secondary),
                     )
-                    || self.is_worth(
-                        best_disks + off_primary.copy + swap,
+                    || self.is_worth_cost(
+                        best_disks + off_primary.disks + swap,
                         Move::FailoverAndReplace(secondary),
                     )
-                    || self.is_worth(
-                        best_both + off_primary.guest + off_secondary.copy,
+                    || self.is_worth_cost(
+                        best_both + off_primary.guest + off_secondary.disks,
                         Move::ReplaceAndFailover(secondary),
                     )
-                    || self.is_worth(
-                        best_both + off_primary.guest + off_primary.copy,
+                    || self.is_worth_cost(
+                        best_both + off_primary.guest + off_primary.disks,
                         Move::ReplacePrimary(secondary),
                     )
             }
             None => {
-                let rise = best_both + off_primary.copy + off_primary.guest;
-                self.is_worth(rise, Move::FailoverToAny(placement.primary))
+                let rise = best_both + off_primary.disks + off_primary.guest;
+                self.is_worth_cost(rise, Move::FailoverToAny(placement.primary))
             }
         };
         for &(_, node) in for_disks.0.iter().chain(&for_both.0).filter(|(rise, _)| rise.is_finite())
@@ -122,12 +122,12 @@ impl Look<'_> {
     }
 
     /// Whether a move with this estimated change in the score might be worth its cost.
-    fn is_worth(&self, rise: f64, action: Move) -> bool {
-        -rise * SLACK > self.cost_weight * Cost::of(self.demand, action).weight_gib()
+    fn is_worth_cost(&self, rise: f64, action: Move) -> bool {
+        -rise * SLACK > self.cost_weight * Cost::for_move(self.demand, action).weight_gib()
     }
 
     /// Whether a move might reduce penalties, which the estimates do not cover.
-    fn is_particular(&self) -> bool {
+    fn may_reduce_penalties(&self) -> bool {
         let may_be_penalized = |node: NodeIdx| {
             let capacity = self.cluster.capacity(node);
             let fails = capacity.is_offline || self.layout.load(node).fails_n1;
@@ -135,6 +135,6 @@ impl Look<'_> {
         };
         !self.demand.exclusion_tags.is_empty()
             || !self.demand.desired_locations.is_empty()
-            || self.layout.place(self.instance).nodes().any(may_be_penalized)
+            || self.layout.placement(self.instance).nodes().any(may_be_penalized)
     }
 }

@@ -2,36 +2,36 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use super::{Plan, PlanOptions, Unwatched, Watcher, plan, schedule};
-use crate::balance::{BalanceOptions, Steepest, Step};
-use crate::cluster::{Cluster, Layout, Move, Preparation, Rules};
-use crate::dice::{Made, made};
+use super::{NoObserver, Plan, PlanOptions, SearchObserver, plan, schedule};
+use crate::balance::{BalanceOptions, SteepestDescent, Step};
+use crate::cluster::{Cluster, Layout, Move, N1Rules, PrepareOptions};
+use crate::dice::{TestCluster, random_cluster};
 use crate::index::NodeIdx;
-use crate::score::{Balance, least_score};
-use crate::text::{SameNames, read};
+use crate::score::{Balance, score_lower_bound};
+use crate::text::{DuplicateNames, read};
 
 const SEEDS: std::ops::Range<u64> = 0..25;
 
 /// A budget that finds some moves and is still fast in a debug build.
-fn quick() -> PlanOptions {
+fn quick_options() -> PlanOptions {
     PlanOptions { n_visits_max: Some(1000), ..PlanOptions::default() }
 }
 
-fn score(sample: &Made, plan: &Plan) -> f64 {
+fn score(sample: &TestCluster, plan: &Plan) -> f64 {
     Balance::new(&sample.cluster, &plan.layout, &sample.nodes).score()
 }
 
 /// Applies the moves in sequence, as Ganeti would, and returns the final score.
 #[track_caller]
-fn follow(sample: &Made, steps: &[Step]) -> f64 {
+fn replay(sample: &TestCluster, steps: &[Step]) -> f64 {
     let mut layout = sample.layout.clone();
     let mut score = Balance::new(&sample.cluster, &layout, &sample.nodes).score();
     for step in steps {
-        assert_eq!(layout.place(step.instance), step.from, "wrong source: {step:?}");
-        let change = layout.attempt(&sample.cluster, step.instance, step.how, false);
+        assert_eq!(layout.placement(step.instance), step.from, "wrong source: {step:?}");
+        let change = layout.try_move(&sample.cluster, step.instance, step.action, false);
         let change = change.unwrap_or_else(|reason| panic!("{step:?} is refused: {reason:?}"));
-        assert_eq!(change.place, step.to, "{step:?}");
-        layout.make(&sample.cluster, &change);
+        assert_eq!(change.placement, step.to, "{step:?}");
+        layout.apply(&sample.cluster, &change);
         let after = Balance::new(&sample.cluster, &layout, &sample.nodes).score();
         assert!(after < score, "{step:?} is not worth it: {score} {after}");
         assert!((after - step.score).abs() < 1e-6, "the real score is {after}: {step:?}");
@@ -44,11 +44,15 @@ fn follow(sample: &Made, steps: &[Step]) -> f64 {
 fn every_step_is_possible_and_lowers_the_score() {
     let mut n_steps = 0;
     for seed in SEEDS {
-        let sample = made(seed);
-        let plan = plan(&sample.cluster, &sample.layout, &sample.nodes, &quick(), &Unwatched);
-        let end = follow(&sample, &plan.steps);
+        let sample = random_cluster(seed);
+        let plan =
+            plan(&sample.cluster, &sample.layout, &sample.nodes, &quick_options(), &NoObserver);
+        let end = replay(&sample, &plan.steps);
         assert!((end - score(&sample, &plan)).abs() < 1e-9, "seed {seed}");
-        assert!(end >= least_score(&sample.cluster, &sample.layout, &sample.nodes), "seed {seed}");
+        assert!(
+            end >= score_lower_bound(&sample.cluster, &sample.layout, &sample.nodes),
+            "seed {seed}"
+        );
         n_steps += plan.steps.len();
     }
     assert!(n_steps > 50, "only {n_steps} steps were checked");
@@ -57,12 +61,13 @@ fn every_step_is_possible_and_lowers_the_score() {
 #[test]
 fn a_plan_is_at_least_as_balanced_as_steepest_descent() {
     for seed in SEEDS {
-        let sample = made(seed);
+        let sample = random_cluster(seed);
         let options = BalanceOptions::default();
         let mut steepest =
-            Steepest::new(&sample.cluster, sample.layout.clone(), &sample.nodes, &options);
+            SteepestDescent::new(&sample.cluster, sample.layout.clone(), &sample.nodes, &options);
         while steepest.step().is_some() {}
-        let plan = plan(&sample.cluster, &sample.layout, &sample.nodes, &quick(), &Unwatched);
+        let plan =
+            plan(&sample.cluster, &sample.layout, &sample.nodes, &quick_options(), &NoObserver);
         let planned = score(&sample, &plan);
         let baseline = steepest.score();
         assert!(planned <= baseline + 1e-8, "{planned} is above {baseline}, seed {seed}");
@@ -72,9 +77,9 @@ fn a_plan_is_at_least_as_balanced_as_steepest_descent() {
 #[test]
 fn sets_of_jobs_share_no_node_and_can_run_in_their_order() {
     for seed in SEEDS {
-        let sample = made(seed);
-        let options = quick();
-        let plan = plan(&sample.cluster, &sample.layout, &sample.nodes, &options, &Unwatched);
+        let sample = random_cluster(seed);
+        let options = quick_options();
+        let plan = plan(&sample.cluster, &sample.layout, &sample.nodes, &options, &NoObserver);
         let cluster = &sample.cluster;
         let layout = &sample.layout;
         let schedule =
@@ -98,7 +103,7 @@ fn sets_of_jobs_share_no_node_and_can_run_in_their_order() {
         }
         let in_order: Vec<Step> = schedule.sets.concat();
         assert_eq!(in_order.len(), plan.steps.len(), "seed {seed}");
-        let end = follow(&sample, &in_order);
+        let end = replay(&sample, &in_order);
         assert!((end - score(&sample, &plan)).abs() < 1e-9, "seed {seed}");
     }
 }
@@ -106,33 +111,34 @@ fn sets_of_jobs_share_no_node_and_can_run_in_their_order() {
 #[test]
 fn the_same_seed_gives_the_same_plan() {
     for seed in SEEDS.take(8) {
-        let sample = made(seed);
-        let options = PlanOptions { seed, ..quick() };
+        let sample = random_cluster(seed);
+        let options = PlanOptions { seed, ..quick_options() };
         let plan =
-            || plan(&sample.cluster, &sample.layout, &sample.nodes, &options, &Unwatched).steps;
+            || plan(&sample.cluster, &sample.layout, &sample.nodes, &options, &NoObserver).steps;
         assert_eq!(plan(), plan());
     }
 }
 
 /// Stops the search after a given number of polls.
-struct Impatient {
-    n_asked: AtomicUsize,
-    n_asked_max: usize,
+struct StopAfter {
+    n_polls: AtomicUsize,
+    n_polls_max: usize,
 }
 
-impl Watcher for Impatient {
+impl SearchObserver for StopAfter {
     fn should_stop(&self) -> bool {
-        self.n_asked.fetch_add(1, Ordering::Relaxed) >= self.n_asked_max
+        self.n_polls.fetch_add(1, Ordering::Relaxed) >= self.n_polls_max
     }
 }
 
 #[test]
 fn a_stopped_search_returns_a_feasible_plan() {
     for (seed, n_polls_max) in SEEDS.zip([0, 1, 2, 5, 20, 100, 400].into_iter().cycle()) {
-        let sample = made(seed);
-        let observer = Impatient { n_asked: AtomicUsize::new(0), n_asked_max: n_polls_max };
-        let plan = plan(&sample.cluster, &sample.layout, &sample.nodes, &quick(), &observer);
-        follow(&sample, &plan.steps);
+        let sample = random_cluster(seed);
+        let observer = StopAfter { n_polls: AtomicUsize::new(0), n_polls_max };
+        let plan =
+            plan(&sample.cluster, &sample.layout, &sample.nodes, &quick_options(), &observer);
+        replay(&sample, &plan.steps);
     }
 }
 
@@ -148,13 +154,13 @@ fn a_forthcoming_instance_is_not_moved_into_an_exclusion_tag_conflict() {
         mail1|8192|1000|4|running|Y|n1||plain||1|-|Y\n\
         web3|8192|1000|4|running|Y|n1|n2|drbd|service:web|1|-|Y\n\n\
         htools:iextags:service\n";
-    let description = read(file, SameNames::Refused).expect("it is well-formed");
-    let cluster = Cluster::new(description, &Preparation::default()).expect("nothing unknown");
-    let layout = Layout::reported(&cluster, Rules::default());
+    let description = read(file, DuplicateNames::Reject).expect("it is well-formed");
+    let cluster = Cluster::new(description, &PrepareOptions::default()).expect("nothing unknown");
+    let layout = Layout::from_description(&cluster, N1Rules::default());
     let nodes: Vec<NodeIdx> = cluster.nodes().collect();
     let options = BalanceOptions::default();
-    let ganeti_step = Steepest::new(&cluster, layout.clone(), &nodes, &options).step();
-    assert_eq!(ganeti_step.map(|step| step.how), Some(Move::Failover), "Ganeti moves it");
-    let options = PlanOptions { cost_weight: Some(0.0), ..quick() };
-    assert_eq!(plan(&cluster, &layout, &nodes, &options, &Unwatched).steps, []);
+    let ganeti_step = SteepestDescent::new(&cluster, layout.clone(), &nodes, &options).step();
+    assert_eq!(ganeti_step.map(|step| step.action), Some(Move::Failover), "Ganeti moves it");
+    let options = PlanOptions { cost_weight: Some(0.0), ..quick_options() };
+    assert_eq!(plan(&cluster, &layout, &nodes, &options, &NoObserver).steps, []);
 }

@@ -5,43 +5,43 @@ use crate::index::{InstanceIdx, NodeIdx};
 
 /// Nodes that are empty at the same time, and the layout that achieves this.
 #[derive(Clone, Debug)]
-pub(super) struct Cleared {
+pub(super) struct EmptiedNodes {
     pub(super) nodes: Vec<NodeIdx>,
     pub(super) layout: Layout,
 }
 
 /// A class of instances to move off a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Leaving {
+pub(super) enum InstanceClass {
     /// DRBD primary instances, which fail over to their secondary node.
     Redundant,
     /// Instances on shared storage, which can migrate to any node.
     Shared,
     /// All instances without a secondary node. They move to any node where they fit.
-    Singles,
+    NonRedundant,
     /// DRBD secondary instances, which get a new secondary node.
-    Copies,
+    Secondaries,
 }
 
-impl Leaving {
-    fn residents(self, cluster: &Cluster, layout: &Layout, node: NodeIdx) -> Vec<InstanceIdx> {
+impl InstanceClass {
+    fn instances_on(self, cluster: &Cluster, layout: &Layout, node: NodeIdx) -> Vec<InstanceIdx> {
         let has_secondary = |&instance: &InstanceIdx| cluster.demand(instance).has_secondary;
         match self {
             Self::Redundant => layout.primaries(node).filter(has_secondary).collect(),
             Self::Shared => {
-                let is_shared = |&instance: &InstanceIdx| cluster.is_everywhere(instance);
+                let is_shared = |&instance: &InstanceIdx| cluster.is_externally_mirrored(instance);
                 layout.primaries(node).filter(is_shared).collect()
             }
-            Self::Singles => {
+            Self::NonRedundant => {
                 layout.primaries(node).filter(|instance| !has_secondary(instance)).collect()
             }
-            Self::Copies => layout.secondaries(node).collect(),
+            Self::Secondaries => layout.secondaries(node).collect(),
         }
     }
 
     /// Moves an instance to its secondary node, or to the first of `targets` where it fits, and
     /// returns the change that undoes this. The secondary node is never emptied at the same time.
-    fn carry(
+    fn move_instance(
         self,
         cluster: &Cluster,
         layout: &mut Layout,
@@ -51,46 +51,48 @@ impl Leaving {
     ) -> Option<Change> {
         match self {
             Self::Redundant => {
-                let node = layout.place(instance).secondary?;
+                let node = layout.placement(instance).secondary?;
                 let is_online = !cluster.capacity(node).is_offline;
-                is_online.then(|| layout.swap(cluster, instance)).flatten()
+                is_online.then(|| layout.swap_roles(cluster, instance)).flatten()
             }
-            Self::Shared | Self::Singles => {
-                targets.find_map(|node| layout.carry(cluster, instance, node, force))
+            Self::Shared | Self::NonRedundant => {
+                targets.find_map(|node| layout.move_primary(cluster, instance, node, force))
             }
-            Self::Copies => targets.find_map(|node| layout.carry_copy(cluster, instance, node)),
+            Self::Secondaries => {
+                targets.find_map(|node| layout.move_secondary(cluster, instance, node))
+            }
         }
     }
 }
 
 /// Which instances to move off nodes, and where they may go.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Emptying<'a> {
+pub(super) struct EmptyingStrategy<'a> {
     /// The online nodes.
     pub(super) targets: &'a [NodeIdx],
     /// The classes of instances to move off each node, in order.
-    pub(super) leaving: &'a [Leaving],
+    pub(super) classes: &'a [InstanceClass],
     /// Whether to exceed a target's soft limits only if no other target fits.
-    pub(super) is_careful: bool,
+    pub(super) spares_reserve: bool,
 }
 
-impl Emptying<'_> {
+impl EmptyingStrategy<'_> {
     /// Partitions `nodes` into sets whose instances fit on the remaining nodes, and passes each set
     /// to `on_set`.
     ///
     /// # Errors
     /// `error` if a node cannot be emptied even on its own, or the error that `on_set` returns.
-    pub(super) fn cut<E>(
+    pub(super) fn partition<E>(
         &self,
         cluster: &Cluster,
         layout: &Layout,
         nodes: &[NodeIdx],
         error: E,
-        mut on_set: impl FnMut(Cleared) -> Result<(), E>,
+        mut on_set: impl FnMut(EmptiedNodes) -> Result<(), E>,
     ) -> Result<(), E> {
         let mut remaining = nodes.to_vec();
         while !remaining.is_empty() {
-            let emptied = self.clear(cluster, layout, &mut remaining);
+            let emptied = self.empty_nodes(cluster, layout, &mut remaining);
             if emptied.nodes.is_empty() {
                 return Err(error);
             }
@@ -101,15 +103,20 @@ impl Emptying<'_> {
 
     /// Empties as many of `nodes` as possible, one at a time, onto the nodes that stay in service.
     /// The nodes that could not be emptied remain in `nodes`.
-    fn clear(&self, cluster: &Cluster, layout: &Layout, nodes: &mut Vec<NodeIdx>) -> Cleared {
-        let mut emptied = Cleared { nodes: Vec::new(), layout: layout.clone() };
+    fn empty_nodes(
+        &self,
+        cluster: &Cluster,
+        layout: &Layout,
+        nodes: &mut Vec<NodeIdx>,
+    ) -> EmptiedNodes {
+        let mut emptied = EmptiedNodes { nodes: Vec::new(), layout: layout.clone() };
         let mut is_emptied = vec![false; layout.loads.len()];
         nodes.retain(|&node| {
             let group = cluster.capacity(node).group;
             let can_take = |&other: &NodeIdx| {
                 other != node && !is_emptied[other.at()] && cluster.capacity(other).group == group
             };
-            let is_empty = self.empty(cluster, &mut emptied.layout, node, &can_take).is_some();
+            let is_empty = self.empty_node(cluster, &mut emptied.layout, node, &can_take).is_some();
             if is_empty {
                 emptied.nodes.push(node);
                 is_emptied[node.at()] = true;
@@ -121,33 +128,34 @@ impl Emptying<'_> {
 
     /// Moves each instance to the first node where it fits. If one instance fits nowhere, rolls
     /// back all moves and returns `None`.
-    fn empty(
+    fn empty_node(
         &self,
         cluster: &Cluster,
         layout: &mut Layout,
         node: NodeIdx,
         can_take: &dyn Fn(&NodeIdx) -> bool,
     ) -> Option<()> {
-        let before = (*layout.load(node), layout.residents[node.at()].clone());
+        let before = (*layout.load(node), layout.node_instances[node.at()].clone());
         let mut undo: Vec<Change> = Vec::new();
-        for &class in self.leaving {
-            for instance in class.residents(cluster, layout, node) {
+        for &class in self.classes {
+            for instance in class.instances_on(cluster, layout, node) {
                 let mut try_move = |force| {
                     let targets = self.targets.iter().copied().filter(can_take);
-                    class.carry(cluster, layout, instance, targets, force)
+                    class.move_instance(cluster, layout, instance, targets, force)
                 };
-                let goes_anywhere = matches!(class, Leaving::Shared | Leaving::Singles);
-                let spares_reserve = self.is_careful && goes_anywhere;
+                let goes_anywhere =
+                    matches!(class, InstanceClass::Shared | InstanceClass::NonRedundant);
+                let spares_reserve = self.spares_reserve && goes_anywhere;
                 let unforced = if spares_reserve { try_move(false) } else { None };
                 if let Some(change) = unforced.or_else(|| try_move(true)) {
                     undo.push(change);
                     continue;
                 }
                 for change in undo.iter().rev() {
-                    layout.make(cluster, change);
+                    layout.apply(cluster, change);
                 }
                 // Also restore the order of the node's instances.
-                (layout.loads[node.at()], layout.residents[node.at()]) = before;
+                (layout.loads[node.at()], layout.node_instances[node.at()]) = before;
                 return None;
             }
         }
@@ -156,10 +164,10 @@ impl Emptying<'_> {
 }
 
 /// Fails over the DRBD primary instances of the nodes. Returns `None` if one does not fit.
-pub(super) fn migrate_off(cluster: &Cluster, mut emptied: Cleared) -> Option<Cleared> {
+pub(super) fn migrate_off(cluster: &Cluster, mut emptied: EmptiedNodes) -> Option<EmptiedNodes> {
     for &node in &emptied.nodes {
-        for instance in Leaving::Redundant.residents(cluster, &emptied.layout, node) {
-            emptied.layout.swap(cluster, instance)?;
+        for instance in InstanceClass::Redundant.instances_on(cluster, &emptied.layout, node) {
+            emptied.layout.swap_roles(cluster, instance)?;
         }
     }
     Some(emptied)

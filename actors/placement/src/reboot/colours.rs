@@ -12,7 +12,7 @@ pub struct Colouring {
 }
 
 impl Colouring {
-    fn of_colours(name: &'static str, colours: &[usize]) -> Self {
+    fn from_colours(name: &'static str, colours: &[usize]) -> Self {
         let mut groups = vec![Vec::new(); n_colours(colours)];
         for (vertex, &colour) in colours.iter().enumerate() {
             groups[colour].push(vertex);
@@ -30,9 +30,9 @@ fn n_colours(colours: &[usize]) -> usize {
 /// neighbours first.
 pub(super) fn colourings(graph: &Graph) -> [Colouring; 3] {
     [
-        Colouring::of_colours("LF", &by_degree(graph)),
-        Colouring::of_colours("Dsatur", &dynamic(graph, true)),
-        Colouring::of_colours("Dcolor", &dynamic(graph, false)),
+        Colouring::from_colours("LF", &colour_by_degree(graph)),
+        Colouring::from_colours("Dsatur", &colour_by_saturation(graph, true)),
+        Colouring::from_colours("Dcolor", &colour_by_saturation(graph, false)),
     ]
 }
 
@@ -48,7 +48,7 @@ fn free_colour(graph: &Graph, colours: &[Option<usize>], vertex: usize) -> usize
     is_used.iter().position(|is_used| !is_used).unwrap_or(neighbours.len())
 }
 
-fn by_degree(graph: &Graph) -> Vec<usize> {
+fn colour_by_degree(graph: &Graph) -> Vec<usize> {
     let mut order: Vec<usize> = (0..graph.len()).collect();
     order.sort_by_key(|&vertex| graph.neighbours[vertex].len());
     let mut colours = vec![None; graph.len()];
@@ -61,7 +61,7 @@ fn by_degree(graph: &Graph) -> Vec<usize> {
 /// Repeatedly colours the vertex with the most distinct colours among its neighbours (with
 /// `count_once`) or with the most coloured neighbours. Ties go to the highest degree, then to the
 /// last vertex.
-fn dynamic(graph: &Graph, count_once: bool) -> Vec<usize> {
+fn colour_by_saturation(graph: &Graph, count_once: bool) -> Vec<usize> {
     const SEEN_ONE: u64 = 1 << 32;
     let mut colours = vec![None; graph.len()];
     let mut seen: Vec<Vec<usize>> = vec![Vec::new(); graph.len()];

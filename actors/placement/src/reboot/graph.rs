@@ -14,7 +14,7 @@ pub struct Graph {
     pub(super) first: NodeIdx,
     pub(super) neighbours: Vec<Vec<usize>>,
     /// For each vertex, whether its node was selected for the reboot.
-    pub(super) is_chosen: Vec<bool>,
+    pub(super) is_selected: Vec<bool>,
 }
 
 impl Graph {
@@ -31,16 +31,16 @@ impl Graph {
     }
 
     pub(super) fn node(&self, vertex: usize) -> NodeIdx {
-        NodeIdx::of(self.first.at() + vertex)
+        NodeIdx::new(self.first.index() + vertex)
     }
 
     pub(super) fn vertex(&self, node: NodeIdx) -> Option<usize> {
-        node.at().checked_sub(self.first.at()).filter(|&vertex| vertex < self.len())
+        node.index().checked_sub(self.first.index()).filter(|&vertex| vertex < self.len())
     }
 
     /// Whether a node was selected for the reboot.
-    pub(super) fn has_chosen(&self, node: NodeIdx) -> bool {
-        self.vertex(node).is_some_and(|vertex| self.is_chosen[vertex])
+    pub(super) fn has_selected(&self, node: NodeIdx) -> bool {
+        self.vertex(node).is_some_and(|vertex| self.is_selected[vertex])
     }
 }
 
@@ -57,16 +57,16 @@ pub fn reboot_graph(
     let last = nodes.last()?;
     let mut is_included = vec![false; layout.loads.len()];
     for node in nodes {
-        is_included[node.at()] = true;
+        is_included[node.index()] = true;
     }
-    let mut neighbours = vec![Vec::new(); last.at() - first.at() + 1];
+    let mut neighbours = vec![Vec::new(); last.index() - first.index() + 1];
     let mut connect = |from: NodeIdx, to: NodeIdx| {
-        if is_included[from.at()] && is_included[to.at()] {
-            neighbours[from.at() - first.at()].push(to.at() - first.at());
+        if is_included[from.index()] && is_included[to.index()] {
+            neighbours[from.index() - first.index()].push(to.index() - first.index());
         }
     };
     for instance in cluster.instances() {
-        let placement = layout.place(instance);
+        let placement = layout.placement(instance);
         if let Some(secondary) = placement.secondary
             && cluster.demand(instance).has_secondary
         {
@@ -74,18 +74,19 @@ pub fn reboot_graph(
             connect(secondary, placement.primary);
         }
     }
-    let is_chosen = is_included[first.at()..=last.at()].to_vec();
-    let mut graph = Graph { first, neighbours, is_chosen };
+    let is_selected = is_included[first.index()..=last.index()].to_vec();
+    let mut graph = Graph { first, neighbours, is_selected };
     if !guests_stop {
         // Scratch space that marks the neighbours of one vertex at a time.
         let mut is_neighbour = vec![false; graph.len()];
         for node in cluster.nodes() {
-            let primaries = layout.secondaries(node).map(|instance| layout.place(instance).primary);
+            let primaries =
+                layout.secondaries(node).map(|instance| layout.placement(instance).primary);
             let mut primaries: Vec<NodeIdx> =
-                primaries.filter(|primary| is_included[primary.at()]).collect();
+                primaries.filter(|primary| is_included[primary.index()]).collect();
             primaries.sort_unstable();
             primaries.dedup();
-            graph.join_all(&primaries, &mut is_neighbour);
+            graph.connect_all(&primaries, &mut is_neighbour);
         }
     }
     Some(graph)
@@ -93,8 +94,8 @@ pub fn reboot_graph(
 
 impl Graph {
     /// Adds the missing edges between all of `nodes`, including an edge from each to itself.
-    fn join_all(&mut self, nodes: &[NodeIdx], is_neighbour: &mut [bool]) {
-        let vertices = || nodes.iter().map(|node| node.at() - self.first.at());
+    fn connect_all(&mut self, nodes: &[NodeIdx], is_neighbour: &mut [bool]) {
+        let vertices = || nodes.iter().map(|node| node.index() - self.first.index());
         for from in vertices() {
             let neighbours = &mut self.neighbours[from];
             for &to in neighbours.iter() {

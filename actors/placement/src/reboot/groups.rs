@@ -2,16 +2,16 @@
 
 use thiserror::Error;
 
-use super::clear::{Cleared, Emptying, Leaving, migrate_off};
+use super::clear::{EmptiedNodes, EmptyingStrategy, InstanceClass, migrate_off};
 use super::colours::colourings;
 use super::{Colouring, Graph};
-use crate::cluster::{Cluster, Layout, Place};
+use crate::cluster::{Cluster, Layout, Placement};
 use crate::index::{InstanceIdx, NodeIdx};
 
 /// Which instances without a secondary node are moved off a node before its reboot. The others are
 /// down during the reboot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Singles {
+pub enum NonRedundantMoves {
     /// All of them move.
     #[default]
     All,
@@ -23,16 +23,16 @@ pub enum Singles {
 
 /// What to move off a node before its reboot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Leave {
+pub struct EvacuationScope {
     /// Which instances without a secondary node to move.
-    pub singles: Singles,
+    pub non_redundant: NonRedundantMoves,
     /// Whether to also move the DRBD replicas, which evacuates the node completely.
-    pub copies: bool,
+    pub secondaries: bool,
 }
 
 /// Why the nodes cannot be divided into reboot groups.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
-pub enum Stuck {
+pub enum RebootGroupsError {
     /// Instances without a secondary node fit nowhere else.
     #[error("Not enough capacity to move non-redundant instances")]
     NonRedundant,
@@ -44,7 +44,7 @@ pub enum Stuck {
     Migration,
     /// DRBD replicas fit nowhere else.
     #[error("Not enough capacity to move secondaries")]
-    Copies,
+    Secondaries,
 }
 
 /// Nodes that can be rebooted at the same time.
@@ -53,7 +53,7 @@ pub struct RebootGroup {
     /// The members of the group. The master, if present, is last.
     pub nodes: Vec<NodeIdx>,
     /// The new placements needed before the reboot, not counting plain failovers.
-    pub moves: Vec<(InstanceIdx, Place)>,
+    pub moves: Vec<(InstanceIdx, Placement)>,
 }
 
 /// The result of [`reboot_groups`].
@@ -69,51 +69,58 @@ pub struct RebootGroups {
 /// `hroller` finds, but it need not be minimal.
 ///
 /// # Errors
-/// [`Stuck`], naming the class of instances that fits on no other node.
+/// [`RebootGroupsError`], naming the class of instances that fits on no other node.
 pub fn reboot_groups(
     cluster: &Cluster,
     layout: &Layout,
     graph: &Graph,
-    scope: Leave,
-) -> Result<RebootGroups, Stuck> {
+    scope: EvacuationScope,
+) -> Result<RebootGroups, RebootGroupsError> {
     let colourings = colourings(graph);
     // On a tie, take the first colouring, because scripts expect the groups of Ganeti's `hroller`.
     let best = colourings.iter().min_by_key(|colouring| colouring.groups.len());
     let best = best.unwrap_or(&colourings[0]);
-    let groups = Emptier::new(cluster, layout, graph, scope).groups(best)?;
-    Ok(RebootGroups { groups: ordered(cluster, groups), colourings })
+    let groups = GroupBuilder::new(cluster, layout, graph, scope).groups(best)?;
+    Ok(RebootGroups { groups: sort_groups(cluster, groups), colourings })
 }
 
 /// Splits each colour class into groups whose nodes can be emptied together.
-struct Emptier<'a> {
+struct GroupBuilder<'a> {
     cluster: &'a Cluster,
     layout: &'a Layout,
     graph: &'a Graph,
     /// The online nodes.
     targets: Vec<NodeIdx>,
-    leave: Leave,
+    scope: EvacuationScope,
 }
 
-impl<'a> Emptier<'a> {
-    fn new(cluster: &'a Cluster, layout: &'a Layout, graph: &'a Graph, scope: Leave) -> Self {
+impl<'a> GroupBuilder<'a> {
+    fn new(
+        cluster: &'a Cluster,
+        layout: &'a Layout,
+        graph: &'a Graph,
+        scope: EvacuationScope,
+    ) -> Self {
         let is_online = |node: &NodeIdx| !cluster.capacity(*node).is_offline;
         let targets = cluster.nodes().filter(is_online).collect();
-        Self { cluster, layout, graph, targets, leave: scope }
+        Self { cluster, layout, graph, targets, scope }
     }
 
     /// Returns the groups of Ganeti's `hroller`, unless emptying node by node gives fewer.
-    fn groups(&self, colouring: &Colouring) -> Result<Vec<RebootGroup>, Stuck> {
-        let classes = self.chosen(colouring);
-        let mut best = self.in_turn(&classes);
-        if self.leave.copies
-            && let Ok(groups) = self.together(&classes)
+    fn groups(&self, colouring: &Colouring) -> Result<Vec<RebootGroup>, RebootGroupsError> {
+        let classes = self.selected_classes(colouring);
+        let mut best = self.empty_in_phases(&classes);
+        if self.scope.secondaries
+            && let Ok(groups) = self.empty_node_by_node(&classes)
             && groups.len() < best.as_ref().map_or(usize::MAX, Vec::len)
         {
             best = Ok(groups);
         }
         // Ganeti also empties nodes that were not selected, which can free capacity for the others.
         if best.is_err() {
-            best = self.in_turn(&self.classes(colouring)).map(|groups| self.without_others(groups));
+            best = self
+                .empty_in_phases(&self.classes(colouring))
+                .map(|groups| self.retain_selected(groups));
         }
         best
     }
@@ -126,17 +133,17 @@ impl<'a> Emptier<'a> {
     }
 
     /// The colour classes, restricted to the selected nodes.
-    fn chosen(&self, colouring: &Colouring) -> Vec<Vec<NodeIdx>> {
+    fn selected_classes(&self, colouring: &Colouring) -> Vec<Vec<NodeIdx>> {
         let mut classes = self.classes(colouring);
         for nodes in &mut classes {
-            nodes.retain(|&node| self.graph.has_chosen(node));
+            nodes.retain(|&node| self.graph.has_selected(node));
         }
         classes
     }
 
-    fn without_others(&self, mut groups: Vec<RebootGroup>) -> Vec<RebootGroup> {
+    fn retain_selected(&self, mut groups: Vec<RebootGroup>) -> Vec<RebootGroup> {
         for group in &mut groups {
-            group.nodes.retain(|&node| self.graph.has_chosen(node));
+            group.nodes.retain(|&node| self.graph.has_selected(node));
         }
         groups.retain(|group| !group.nodes.is_empty());
         groups
@@ -144,68 +151,95 @@ impl<'a> Emptier<'a> {
 
     /// The method of Ganeti's `hroller`: first the instances without a secondary leave all nodes of
     /// a group, then the DRBD instances fail over, and then the replicas move.
-    fn in_turn(&self, classes: &[Vec<NodeIdx>]) -> Result<Vec<RebootGroup>, Stuck> {
+    fn empty_in_phases(
+        &self,
+        classes: &[Vec<NodeIdx>],
+    ) -> Result<Vec<RebootGroup>, RebootGroupsError> {
         let cluster = self.cluster;
         let before = self.layout;
-        let strategy = |instance_classes| Emptying {
+        let strategy = |instance_classes| EmptyingStrategy {
             targets: &self.targets,
-            leaving: instance_classes,
-            is_careful: false,
+            classes: instance_classes,
+            spares_reserve: false,
         };
         let mut groups = Vec::new();
-        let mut add = |emptied: Cleared| {
-            if !self.leave.copies {
+        let mut add = |emptied: EmptiedNodes| {
+            if !self.scope.secondaries {
                 groups.push(self.group(emptied));
                 return Ok(());
             }
-            let Cleared { nodes, layout } =
-                migrate_off(cluster, emptied).ok_or(Stuck::Migration)?;
-            strategy(&[Leaving::Copies]).cut(cluster, &layout, &nodes, Stuck::Copies, |emptied| {
-                groups.push(self.group(emptied));
-                Ok(())
-            })
+            let EmptiedNodes { nodes, layout } =
+                migrate_off(cluster, emptied).ok_or(RebootGroupsError::Migration)?;
+            strategy(&[InstanceClass::Secondaries]).partition(
+                cluster,
+                &layout,
+                &nodes,
+                RebootGroupsError::Secondaries,
+                |emptied| {
+                    groups.push(self.group(emptied));
+                    Ok(())
+                },
+            )
         };
         for nodes in classes {
-            let (instance_classes, error) = match self.leave.singles {
-                Singles::All => (&[Leaving::Singles], Stuck::NonRedundant),
-                Singles::Shared => (&[Leaving::Shared], Stuck::Shared),
-                Singles::None => {
-                    add(Cleared { nodes: nodes.clone(), layout: before.clone() })?;
+            let (instance_classes, error) = match self.scope.non_redundant {
+                NonRedundantMoves::All => {
+                    (&[InstanceClass::NonRedundant], RebootGroupsError::NonRedundant)
+                }
+                NonRedundantMoves::Shared => (&[InstanceClass::Shared], RebootGroupsError::Shared),
+                NonRedundantMoves::None => {
+                    add(EmptiedNodes { nodes: nodes.clone(), layout: before.clone() })?;
                     continue;
                 }
             };
-            strategy(instance_classes).cut(cluster, before, nodes, error, &mut add)?;
+            strategy(instance_classes).partition(cluster, before, nodes, error, &mut add)?;
         }
         Ok(groups)
     }
 
     /// Empties one node completely before the next, so that instances without a secondary do not
     /// take the memory that DRBD instances need for a failover. Ganeti fails in that case.
-    fn together(&self, classes: &[Vec<NodeIdx>]) -> Result<Vec<RebootGroup>, Stuck> {
-        let instance_classes: &[Leaving] = match self.leave.singles {
-            Singles::All => &[Leaving::Redundant, Leaving::Singles, Leaving::Copies],
-            Singles::Shared => &[Leaving::Redundant, Leaving::Shared, Leaving::Copies],
-            Singles::None => &[Leaving::Redundant, Leaving::Copies],
+    fn empty_node_by_node(
+        &self,
+        classes: &[Vec<NodeIdx>],
+    ) -> Result<Vec<RebootGroup>, RebootGroupsError> {
+        let instance_classes: &[InstanceClass] = match self.scope.non_redundant {
+            NonRedundantMoves::All => {
+                &[InstanceClass::Redundant, InstanceClass::NonRedundant, InstanceClass::Secondaries]
+            }
+            NonRedundantMoves::Shared => {
+                &[InstanceClass::Redundant, InstanceClass::Shared, InstanceClass::Secondaries]
+            }
+            NonRedundantMoves::None => &[InstanceClass::Redundant, InstanceClass::Secondaries],
         };
-        let strategy =
-            Emptying { targets: &self.targets, leaving: instance_classes, is_careful: true };
+        let strategy = EmptyingStrategy {
+            targets: &self.targets,
+            classes: instance_classes,
+            spares_reserve: true,
+        };
         let mut groups = Vec::new();
         for nodes in classes {
-            strategy.cut(self.cluster, self.layout, nodes, Stuck::Copies, |emptied| {
-                groups.push(self.group(emptied));
-                Ok(())
-            })?;
+            strategy.partition(
+                self.cluster,
+                self.layout,
+                nodes,
+                RebootGroupsError::Secondaries,
+                |emptied| {
+                    groups.push(self.group(emptied));
+                    Ok(())
+                },
+            )?;
         }
         Ok(groups)
     }
 
-    fn group(&self, Cleared { nodes, layout }: Cleared) -> RebootGroup {
-        RebootGroup { moves: moved(self.cluster, self.layout, &layout), nodes }
+    fn group(&self, EmptiedNodes { nodes, layout }: EmptiedNodes) -> RebootGroup {
+        RebootGroup { moves: moved_instances(self.cluster, self.layout, &layout), nodes }
     }
 }
 
 /// Sorts large groups first and the master last.
-fn ordered(cluster: &Cluster, mut groups: Vec<RebootGroup>) -> Vec<RebootGroup> {
+fn sort_groups(cluster: &Cluster, mut groups: Vec<RebootGroup>) -> Vec<RebootGroup> {
     let is_master = |node: &NodeIdx| cluster.description.node(*node).is_master;
     for group in &mut groups {
         group.nodes.sort_by_key(is_master);
@@ -216,13 +250,17 @@ fn ordered(cluster: &Cluster, mut groups: Vec<RebootGroup>) -> Vec<RebootGroup> 
 }
 
 /// The instances whose nodes have changed, except those that only swapped primary and secondary.
-fn moved(cluster: &Cluster, before: &Layout, after: &Layout) -> Vec<(InstanceIdx, Place)> {
+fn moved_instances(
+    cluster: &Cluster,
+    before: &Layout,
+    after: &Layout,
+) -> Vec<(InstanceIdx, Placement)> {
     let is_moved = |instance: InstanceIdx| {
         let placement_in = |layout: &Layout| {
             if cluster.demand(instance).has_secondary {
-                layout.place(instance)
+                layout.placement(instance)
             } else {
-                Place { secondary: None, ..layout.place(instance) }
+                Placement { secondary: None, ..layout.placement(instance) }
             }
         };
         let old = placement_in(before);

@@ -12,7 +12,9 @@ mod groups;
 
 pub use colours::Colouring;
 pub use graph::{Graph, reboot_graph};
-pub use groups::{Leave, RebootGroup, RebootGroups, Singles, Stuck, reboot_groups};
+pub use groups::{
+    EvacuationScope, NonRedundantMoves, RebootGroup, RebootGroups, RebootGroupsError, reboot_groups,
+};
 
 #[cfg(test)]
 mod tests;

@@ -4,10 +4,10 @@ use fastrand::Rng;
 
 use super::colours::colourings;
 use super::*;
-use crate::cluster::{Cluster, Layout, Preparation, Rules};
-use crate::dice::{Made, made};
+use crate::cluster::{Cluster, Layout, N1Rules, PrepareOptions};
+use crate::dice::{TestCluster, random_cluster};
 use crate::index::NodeIdx;
-use crate::text::{SameNames, read};
+use crate::text::{DuplicateNames, read};
 
 /// A graph with `n` vertices and an edge wherever `has_edge` returns true.
 fn graph(n: usize, mut has_edge: impl FnMut(usize, usize) -> bool) -> Graph {
@@ -18,7 +18,7 @@ fn graph(n: usize, mut has_edge: impl FnMut(usize, usize) -> bool) -> Graph {
             neighbours[b].push(a);
         }
     }
-    Graph { first: NodeIdx(0), neighbours, is_chosen: vec![true; n] }
+    Graph { first: NodeIdx(0), neighbours, is_selected: vec![true; n] }
 }
 
 #[track_caller]
@@ -49,13 +49,18 @@ fn each_heuristic_gives_neighbours_different_colours() {
 }
 
 /// Whether two nodes can be rebooted together, computed directly from the instances.
-fn are_apart(sample: &Made, first: NodeIdx, second: NodeIdx, guests_stop: bool) -> bool {
+fn can_reboot_together(
+    sample: &TestCluster,
+    first: NodeIdx,
+    second: NodeIdx,
+    guests_stop: bool,
+) -> bool {
     let mirrored = || {
         let demands =
             sample.cluster.instances().map(|instance| (sample.cluster.demand(instance), instance));
         demands.filter(|(demand, _)| demand.has_secondary)
     };
-    let placement_of = |instance| sample.layout.place(instance);
+    let placement_of = |instance| sample.layout.placement(instance);
     let has_both =
         |(_, instance)| placement_of(instance).nodes().all(|node| node == first || node == second);
     let guests_go_to = |from| {
@@ -74,14 +79,16 @@ fn are_apart(sample: &Made, first: NodeIdx, second: NodeIdx, guests_stop: bool) 
 #[test]
 fn nodes_in_one_group_do_not_conflict() {
     for seed in 0..60 {
-        let sample = made(seed);
+        let sample = random_cluster(seed);
         let guests_stop = seed % 2 == 0;
         let online = |node: &NodeIdx| !sample.cluster.capacity(*node).is_offline;
         let nodes: Vec<NodeIdx> = sample.nodes.iter().copied().filter(online).collect();
         let graph =
             reboot_graph(&sample.cluster, &sample.layout, &nodes, guests_stop).expect("nodes");
-        let non_redundant = [Singles::None, Singles::All, Singles::Shared][seed as usize % 3];
-        let scope = Leave { singles: non_redundant, copies: false };
+        let non_redundant =
+            [NonRedundantMoves::None, NonRedundantMoves::All, NonRedundantMoves::Shared]
+                [seed as usize % 3];
+        let scope = EvacuationScope { non_redundant, secondaries: false };
         let result = reboot_groups(&sample.cluster, &sample.layout, &graph, scope);
         let Ok(RebootGroups { groups, .. }) = result else { continue };
         let mut grouped: Vec<NodeIdx> =
@@ -90,7 +97,7 @@ fn nodes_in_one_group_do_not_conflict() {
         assert_eq!(grouped, nodes, "seed {seed}");
         for group in groups {
             for (instance, _) in &group.moves {
-                let mut old_nodes = sample.layout.place(*instance).nodes();
+                let mut old_nodes = sample.layout.placement(*instance).nodes();
                 assert!(
                     old_nodes.any(|node| group.nodes.contains(&node)),
                     "seed {seed}: {instance:?}"
@@ -98,17 +105,20 @@ fn nodes_in_one_group_do_not_conflict() {
             }
             for (index, &a) in group.nodes.iter().enumerate() {
                 for &b in &group.nodes[..index] {
-                    assert!(are_apart(&sample, a, b, guests_stop), "seed {seed}: {a:?} {b:?}");
+                    assert!(
+                        can_reboot_together(&sample, a, b, guests_stop),
+                        "seed {seed}: {a:?} {b:?}"
+                    );
                 }
             }
         }
     }
 }
 
-fn described(text: &str) -> (Cluster, Layout) {
-    let description = read(text, SameNames::Refused).expect("well-formed");
-    let cluster = Cluster::new(description, &Preparation::default()).expect("nothing unknown");
-    let layout = Layout::reported(&cluster, Rules::default());
+fn parse_cluster(text: &str) -> (Cluster, Layout) {
+    let description = read(text, DuplicateNames::Reject).expect("well-formed");
+    let cluster = Cluster::new(description, &PrepareOptions::default()).expect("nothing unknown");
+    let layout = Layout::from_description(&cluster, N1Rules::default());
     (cluster, layout)
 }
 
@@ -130,10 +140,10 @@ single|5000|10000|1|running|Y|a||plain||1|-
 // covers: C286
 #[test]
 fn emptying_a_node_leaves_memory_for_the_failover_of_its_guests() {
-    let (cluster, layout) = described(CROWDED);
+    let (cluster, layout) = parse_cluster(CROWDED);
     let nodes: Vec<NodeIdx> = cluster.nodes().collect();
     let graph = reboot_graph(&cluster, &layout, &nodes, false).expect("nodes");
-    let scope = Leave { copies: true, ..Leave::default() };
+    let scope = EvacuationScope { secondaries: true, ..EvacuationScope::default() };
     let result = reboot_groups(&cluster, &layout, &graph, scope).expect("all instances fit");
     let first = result.groups.iter().find(|group| group.nodes.contains(&nodes[0])).expect("a");
     let goes_to = |instance: usize| {
@@ -149,7 +159,7 @@ fn emptying_a_node_leaves_memory_for_the_failover_of_its_guests() {
 }
 
 /// The DRBD instance can fail over to its secondary node only after the other instance has left it.
-const IN_THE_WAY: &str = "\
+const BLOCKED_SECONDARY: &str = "\
 default|g|preferred||
 
 a|10240|0|4240|1000000|900000|16|N|g|4||N|0|0|1.0
@@ -167,10 +177,10 @@ single|8000|10000|1|running|Y|b||plain||1|-
 // covers: C286
 #[test]
 fn unselected_nodes_are_emptied_if_that_frees_capacity() {
-    let (cluster, layout) = described(IN_THE_WAY);
+    let (cluster, layout) = parse_cluster(BLOCKED_SECONDARY);
     let selected: Vec<NodeIdx> = [0, 2].map(NodeIdx).to_vec();
     let graph = reboot_graph(&cluster, &layout, &selected, false).expect("nodes");
-    let scope = Leave { copies: true, ..Leave::default() };
+    let scope = EvacuationScope { secondaries: true, ..EvacuationScope::default() };
     let result = reboot_groups(&cluster, &layout, &graph, scope).expect("as in Ganeti");
     let nodes: Vec<NodeIdx> = result.groups.into_iter().flat_map(|group| group.nodes).collect();
     assert_eq!(nodes, selected);
@@ -197,10 +207,11 @@ tiny|500|10000|1|running|Y|c||plain||1|-
 // covers: C286
 #[test]
 fn nothing_leaves_a_node_that_cannot_be_emptied() {
-    let (cluster, layout) = described(TOO_LARGE);
+    let (cluster, layout) = parse_cluster(TOO_LARGE);
     let nodes: Vec<NodeIdx> = cluster.nodes().collect();
     let graph = reboot_graph(&cluster, &layout, &nodes, false).expect("nodes");
-    let result = reboot_groups(&cluster, &layout, &graph, Leave::default()).expect("one by one");
+    let result =
+        reboot_groups(&cluster, &layout, &graph, EvacuationScope::default()).expect("one by one");
     let first = result.groups.iter().find(|group| group.nodes == [nodes[0]]).expect("a, alone");
     let moved: Vec<usize> = first.moves.iter().map(|(instance, _)| instance.at()).collect();
     assert_eq!(moved, [0]);
@@ -223,26 +234,26 @@ single|4000|10000|1|running|Y|a||plain||1|-
 // covers: C286
 #[test]
 fn shared_instances_can_migrate_while_local_instances_stay() {
-    let (cluster, layout) = described(SHARED);
+    let (cluster, layout) = parse_cluster(SHARED);
     let nodes: Vec<NodeIdx> = cluster.nodes().collect();
     let graph = reboot_graph(&cluster, &layout, &nodes, false).expect("nodes");
     let moved = |non_redundant| {
-        let scope = Leave { singles: non_redundant, copies: false };
+        let scope = EvacuationScope { non_redundant, secondaries: false };
         let result = reboot_groups(&cluster, &layout, &graph, scope).expect("all instances fit");
         let moves = result.groups.into_iter().flat_map(|group| group.moves);
         moves.map(|(instance, placement)| (instance.at(), placement.primary)).collect::<Vec<_>>()
     };
-    assert_eq!(moved(Singles::Shared), [(0, nodes[1])]);
-    assert_eq!(moved(Singles::All), [(0, nodes[1]), (1, nodes[1])]);
-    assert_eq!(moved(Singles::None), []);
+    assert_eq!(moved(NonRedundantMoves::Shared), [(0, nodes[1])]);
+    assert_eq!(moved(NonRedundantMoves::All), [(0, nodes[1]), (1, nodes[1])]);
+    assert_eq!(moved(NonRedundantMoves::None), []);
 }
 
 // covers: C286
 #[test]
 fn a_node_is_not_rebooted_if_its_shared_instances_fit_nowhere() {
-    let (cluster, layout) = described(&SHARED.replace("b|10240|0|10240", "b|3000|0|3000"));
+    let (cluster, layout) = parse_cluster(&SHARED.replace("b|10240|0|10240", "b|3000|0|3000"));
     let nodes: Vec<NodeIdx> = cluster.nodes().collect();
     let graph = reboot_graph(&cluster, &layout, &nodes, false).expect("nodes");
-    let scope = Leave { singles: Singles::Shared, copies: false };
-    assert_eq!(reboot_groups(&cluster, &layout, &graph, scope), Err(Stuck::Shared));
+    let scope = EvacuationScope { non_redundant: NonRedundantMoves::Shared, secondaries: false };
+    assert_eq!(reboot_groups(&cluster, &layout, &graph, scope), Err(RebootGroupsError::Shared));
 }

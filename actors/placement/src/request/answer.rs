@@ -17,13 +17,13 @@ pub struct Answer {
     /// A human-readable summary.
     pub info: String,
     /// The chosen nodes or the jobs to run.
-    pub result: Answered,
+    pub result: AnswerResult,
 }
 
 /// The result of a request. Its format depends on the request type.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(untagged)]
-pub enum Answered {
+pub enum AnswerResult {
     /// The nodes for `allocate` or `relocate`. Empty if the request failed.
     Nodes(Vec<String>),
     /// The node for `allocate-secondary`.
@@ -146,21 +146,21 @@ pub fn opcodes(cluster: &Cluster, instance: InstanceIdx, moves: &[Move]) -> Job 
 }
 
 impl Answer {
-    pub(super) fn success(info: &str, result: Answered) -> Self {
+    pub(super) fn success(info: &str, result: AnswerResult) -> Self {
         Self { success: true, info: format!("Request successful: {info}"), result }
     }
 
     pub(super) fn failure(reason: &str) -> Self {
         let info = format!("Request failed: {reason}");
-        Self { success: false, info, result: Answered::Nodes(Vec::new()) }
+        Self { success: false, info, result: AnswerResult::Nodes(Vec::new()) }
     }
 
-    pub(super) fn moved(cluster: &Cluster, evacuation: &Evacuation) -> Self {
+    pub(super) fn from_evacuation(cluster: &Cluster, evacuation: &Evacuation) -> Self {
         let description = &cluster.description;
         let instance = |instance: InstanceIdx| description.instance(instance).name.clone();
         let node = |node: &NodeIdx| description.node(*node).name.clone();
         let moved = evacuation.moved.iter().map(|(idx, group, nodes)| {
-            let group = description.groups[group.at()].name.clone();
+            let group = description.groups[group.index()].name.clone();
             (instance(*idx), group, nodes.iter().map(node).collect())
         });
         let failed =
@@ -170,6 +170,6 @@ impl Answer {
         let n_moved = evacuation.moved.len();
         let info =
             format!("{n_failed} instances failed to move and {n_moved} were moved successfully");
-        Self::success(&info, Answered::Moved(moved.collect(), failed.collect(), jobs.collect()))
+        Self::success(&info, AnswerResult::Moved(moved.collect(), failed.collect(), jobs.collect()))
     }
 }

@@ -6,7 +6,7 @@ use crate::description::{
     AllocPolicy, Description, Disk, DiskTemplate, Group, Instance, InstanceStatus, Node,
 };
 use crate::index::{GroupIdx, NodeIdx};
-use crate::json::{Json, JsonError, Object, policy};
+use crate::json::{Json, JsonError, Object, read_policy};
 
 /// Parses everything in the message except its `request` field.
 pub(super) fn read_cluster(message: &Object<'_>) -> Result<Description, JsonError> {
@@ -15,11 +15,11 @@ pub(super) fn read_cluster(message: &Object<'_>) -> Result<Description, JsonErro
     for (uuid, group) in message.object("nodegroups")?.fields() {
         let context = format!("invalid data for group '{uuid}'");
         let group = read_group(uuid, &Object::new(&context, group)?)?;
-        once(&mut groups, uuid, GroupIdx::of(description.groups.len()), "group")?;
+        insert_unique(&mut groups, uuid, GroupIdx::new(description.groups.len()), "group")?;
         description.groups.push(group);
     }
     let is_kvm = match message.list("enabled_hypervisors")?.first() {
-        Some(Json::Text(name)) => name == "kvm",
+        Some(Json::String(name)) => name == "kvm",
         _ => false,
     };
     let mut nodes = BTreeMap::new();
@@ -27,7 +27,7 @@ pub(super) fn read_cluster(message: &Object<'_>) -> Result<Description, JsonErro
         let context = format!("invalid data for node '{name}'");
         let mut node = read_node(name, &Object::new(&context, node)?, &groups)?;
         node.is_kvm = is_kvm;
-        once(&mut nodes, name, NodeIdx::of(description.nodes.len()), "node")?;
+        insert_unique(&mut nodes, name, NodeIdx::new(description.nodes.len()), "node")?;
         description.nodes.push(node);
     }
     let mut instances = BTreeMap::new();
@@ -42,7 +42,7 @@ pub(super) fn read_cluster(message: &Object<'_>) -> Result<Description, JsonErro
         let no_nodes = || JsonError(format!("empty node list for instance {name}"));
         instance.primary = instance_nodes.next().ok_or_else(no_nodes)??;
         instance.secondary = instance_nodes.next().transpose()?;
-        once(&mut instances, name, (), "instance")?;
+        insert_unique(&mut instances, name, (), "instance")?;
         description.instances.push(instance);
     }
     description.tags = message.texts("cluster_tags")?;
@@ -50,7 +50,7 @@ pub(super) fn read_cluster(message: &Object<'_>) -> Result<Description, JsonErro
 }
 
 /// Inserts a name, or fails if it is a duplicate.
-fn once<'a, T>(
+fn insert_unique<'a, T>(
     known: &mut BTreeMap<&'a str, T>,
     name: &'a str,
     value: T,
@@ -66,10 +66,10 @@ fn read_group(uuid: &str, group: &Object<'_>) -> Result<Group, JsonError> {
     Ok(Group {
         name: group.text("name")?.to_owned(),
         uuid: uuid.to_owned(),
-        alloc_policy: group.word("alloc_policy", AllocPolicy::of_name)?,
+        alloc_policy: group.keyword("alloc_policy", AllocPolicy::from_name)?,
         tags: group.texts("tags")?,
         networks: group.texts("networks")?,
-        policy: policy(group)?,
+        policy: read_policy(group)?,
     })
 }
 
@@ -87,7 +87,7 @@ fn read_node(
     let is_drained = node.flag("drained")?;
     // The request has no resource data for nodes that are offline or not VM-capable.
     let size = |key| if is_live { node.size(key) } else { Ok(0.0) };
-    let integer = |key| if is_live { node.whole(key) } else { Ok(0) };
+    let integer = |key| if is_live { node.integer(key) } else { Ok(0) };
     let n_spindles = if exclusive_storage {
         integer("total_spindles")?
     } else {
@@ -143,7 +143,7 @@ pub(super) fn read_instance(name: &str, instance: &Object<'_>) -> Result<Instanc
         is_pinned: false,
         primary: NodeIdx(0),
         secondary: None,
-        template: instance.word("disk_template", DiskTemplate::of_name)?,
+        template: instance.keyword("disk_template", DiskTemplate::from_name)?,
         tags: instance.texts("tags")?,
         spindle_use: instance.count("spindle_use")?,
         networks,

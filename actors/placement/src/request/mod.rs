@@ -5,7 +5,7 @@ mod cluster;
 mod read;
 mod run;
 
-pub use answer::{Answer, Answered, Job, Opcode, opcodes};
+pub use answer::{Answer, AnswerResult, Job, Opcode, opcodes};
 pub use read::read;
 pub use run::run;
 
@@ -62,7 +62,7 @@ pub enum Request {
 
 /// The complete input of an iallocator.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Asked {
+pub struct AllocatorInput {
     /// The state of the cluster.
     pub description: Description,
     /// What the allocator is asked to do.

@@ -1,11 +1,11 @@
 //! Execution of iallocator requests.
 
-use super::answer::{Answer, Answered};
+use super::answer::{Answer, AnswerResult};
 use super::{NewInstance, Request};
 use crate::allocate::{
-    AllocateError, AllocateOptions, Allocated, Wanted, allocate_secondary, is_dedicated,
+    AllocateError, AllocateOptions, Allocation, AllocationRequest, allocate_secondary, is_dedicated,
 };
-use crate::cluster::{Cluster, Layout, Place};
+use crate::cluster::{Cluster, Layout, Placement};
 use crate::description::Mirroring;
 use crate::evacuate::{EvacuateError, EvacuateMode, change_group, evacuate};
 use crate::index::{InstanceIdx, NodeIdx};
@@ -17,7 +17,7 @@ pub fn run(
     request: &Request,
     options: &AllocateOptions,
 ) -> Answer {
-    let mut context = Desk { cluster, layout, options };
+    let mut context = RequestContext { cluster, layout, options };
     let answer = match request {
         Request::Allocate(new_instance) => context.allocate(new_instance),
         Request::MultiAllocate(instances) => context.allocate_all(instances),
@@ -28,12 +28,12 @@ pub fn run(
         Request::NodeEvacuate { instances, mode } => {
             let force = options.ignore_soft_errors;
             let evacuation = evacuate(context.cluster, context.layout, instances, *mode, force);
-            Ok(Answer::moved(context.cluster, &evacuation))
+            Ok(Answer::from_evacuation(context.cluster, &evacuation))
         }
         Request::ChangeGroup { instances, groups } => {
             let evacuation =
                 change_group(context.cluster, context.layout, instances, groups, options);
-            Ok(Answer::moved(context.cluster, &evacuation))
+            Ok(Answer::from_evacuation(context.cluster, &evacuation))
         }
     };
     answer.unwrap_or_else(|failure| Answer::failure(&failure.to_string()))
@@ -53,20 +53,20 @@ enum RequestFailure {
     #[error("The instance has no secondary")]
     NoSecondary,
     #[error(
-        "Unsupported request: excluded nodes not equal to instance's {role} ({own} versus {})",
+        "Unsupported request: excluded nodes not equal to instance's {role} ({expected} versus {})",
         excluded.join(",")
     )]
-    WrongNodes { role: &'static str, own: String, excluded: Vec<String> },
+    WrongNodes { role: &'static str, expected: String, excluded: Vec<String> },
 }
 
-struct Desk<'a> {
+struct RequestContext<'a> {
     cluster: &'a mut Cluster,
     layout: &'a mut Layout,
     options: &'a AllocateOptions,
 }
 
-impl Desk<'_> {
-    fn names(&self, placement: Place) -> Vec<String> {
+impl RequestContext<'_> {
+    fn node_names(&self, placement: Placement) -> Vec<String> {
         let name = |node: NodeIdx| self.cluster.description.node(node).name.clone();
         placement.nodes().map(name).collect()
     }
@@ -76,10 +76,13 @@ impl Desk<'_> {
         &mut self,
         new_instance: &NewInstance,
         dedicated: bool,
-    ) -> Result<Allocated, AllocateError> {
+    ) -> Result<Allocation, AllocateError> {
         let instance = self.cluster.add_instance(new_instance.instance.clone());
-        let request =
-            Wanted { instance, n_nodes: new_instance.n_nodes, group: new_instance.group.clone() };
+        let request = AllocationRequest {
+            instance,
+            n_nodes: new_instance.n_nodes,
+            group: new_instance.group.clone(),
+        };
         let mut options = self.options.clone();
         options.restrict_to = options.restrict_to.or_else(|| new_instance.restrict_to.clone());
         let cluster = &*self.cluster;
@@ -90,7 +93,7 @@ impl Desk<'_> {
             request.allocate(cluster, layout, &options)
         };
         match allocation.as_ref().map(|allocation| &allocation.change) {
-            Ok(Some(change)) => self.layout.make(self.cluster, change),
+            Ok(Some(change)) => self.layout.apply(self.cluster, change),
             _ => self.cluster.remove_last_instance(),
         }
         allocation
@@ -98,10 +101,10 @@ impl Desk<'_> {
 
     fn allocate(&mut self, new_instance: &NewInstance) -> Result<Answer, RequestFailure> {
         let dedicated = is_dedicated(self.cluster, new_instance.group.as_deref());
-        let Allocated { change, log } = self.place(new_instance, dedicated)?;
+        let Allocation { change, log } = self.place(new_instance, dedicated)?;
         let info = log.join(", ");
-        let placement = change.ok_or(AllocateError::NoPlace { log })?.place;
-        Ok(Answer::success(&info, Answered::Nodes(self.names(placement))))
+        let placement = change.ok_or(AllocateError::NoPlacement { log })?.placement;
+        Ok(Answer::success(&info, AnswerResult::Nodes(self.node_names(placement))))
     }
 
     fn allocate_all(&mut self, instances: &[NewInstance]) -> Result<Answer, RequestFailure> {
@@ -111,9 +114,9 @@ impl Desk<'_> {
         let mut failed = Vec::new();
         for new_instance in instances {
             let name = new_instance.instance.name.clone();
-            let Allocated { change, log } = self.place(new_instance, dedicated)?;
+            let Allocation { change, log } = self.place(new_instance, dedicated)?;
             match change {
-                Some(change) => placed.push((name, self.names(change.place))),
+                Some(change) => placed.push((name, self.node_names(change.placement))),
                 None => failed.push((name, log.join(", "))),
             }
         }
@@ -122,17 +125,19 @@ impl Desk<'_> {
         let info = format!(
             "{n_failed} instances failed to allocate and {n_placed} were allocated successfully"
         );
-        Ok(Answer::success(&info, Answered::Many(placed, failed)))
+        Ok(Answer::success(&info, AnswerResult::Many(placed, failed)))
     }
 
     fn allocate_secondary(&mut self, instance: InstanceIdx) -> Result<Answer, RequestFailure> {
         let attempts = allocate_secondary(self.cluster, self.layout, instance, self.options)?;
         let info = attempts.describe(self.cluster);
-        let change =
-            attempts.best.ok_or_else(|| AllocateError::NoPlace { log: vec![info.clone()] })?.change;
-        self.layout.make(self.cluster, &change);
-        let node = self.names(change.place).pop().unwrap_or_default();
-        Ok(Answer::success(&info, Answered::Node(node)))
+        let change = attempts
+            .best
+            .ok_or_else(|| AllocateError::NoPlacement { log: vec![info.clone()] })?
+            .change;
+        self.layout.apply(self.cluster, &change);
+        let node = self.node_names(change.placement).pop().unwrap_or_default();
+        Ok(Answer::success(&info, AnswerResult::Node(node)))
     }
 
     fn relocate(
@@ -144,7 +149,7 @@ impl Desk<'_> {
         if n_nodes != 1 {
             return Err(RequestFailure::NodeCount { n_nodes });
         }
-        let old = self.layout.place(instance);
+        let old = self.layout.placement(instance);
         let template = self.cluster.description.instance(instance).template;
         let (role, source, mode) = match (template.mirroring(), old.secondary) {
             (Mirroring::None, _) => return Err(RequestFailure::NotMirrored),
@@ -155,15 +160,15 @@ impl Desk<'_> {
         if from != [source] {
             let name = |node: NodeIdx| self.cluster.description.node(node).name.clone();
             let excluded = from.iter().copied().map(name).collect();
-            return Err(RequestFailure::WrongNodes { role, own: name(source), excluded });
+            return Err(RequestFailure::WrongNodes { role, expected: name(source), excluded });
         }
         let force = self.options.ignore_soft_errors;
         let mut evacuation = evacuate(self.cluster, self.layout, &[instance], mode, force);
         if let Some((_, error)) = evacuation.failed.pop() {
             return Err(error.into());
         }
-        let placement = self.layout.place(instance);
-        let new_node = self.names(placement).pop();
-        Ok(Answer::success("success", Answered::Nodes(new_node.into_iter().collect())))
+        let placement = self.layout.placement(instance);
+        let new_node = self.node_names(placement).pop();
+        Ok(Answer::success("success", AnswerResult::Nodes(new_node.into_iter().collect())))
     }
 }

@@ -1,8 +1,10 @@
 //! The exact score of a set of nodes.
 
-use super::metrics::{Counts, LANES, Lanes, METRICS, N_METRICS, RESERVED, lanes_of, values};
-use super::pairs::Pairs;
-use crate::cluster::{Change, Cluster, Demand, Layout, fraction};
+use super::metrics::{
+    LANES, Lanes, METRICS, N_METRICS, Penalties, RESERVED, measure_all, metric_values,
+};
+use super::pairs::ExclusionCounts;
+use crate::cluster::{Change, Cluster, Demand, Layout, to_f64};
 use crate::index::{InstanceIdx, NodeIdx};
 
 /// The row number of a node that is not scored.
@@ -20,8 +22,8 @@ pub struct Balance {
     /// The measurements of each online node.
     pub(super) rows: Vec<Lanes>,
     row_of: Vec<u32>,
-    pub(super) counts: Counts,
-    pub(super) pairs: Pairs,
+    pub(super) counts: Penalties,
+    pub(super) exclusions: ExclusionCounts,
     /// Whether some lanes duplicate others, so that only the first lanes of each half are needed.
     pub(super) is_plain: bool,
 }
@@ -33,21 +35,21 @@ impl Balance {
         let mut balance = Self {
             rows: Vec::with_capacity(nodes.len()),
             row_of: vec![OUTSIDE; layout.loads.len()],
-            counts: Counts::default(),
-            pairs: Pairs::default(),
+            counts: Penalties::default(),
+            exclusions: ExclusionCounts::default(),
             is_plain: cluster.is_plain(),
         };
         for &node in nodes {
             let capacity = cluster.capacity(node);
             let load = layout.load(node);
-            balance.counts = balance.counts.plus(Counts::of(capacity, load));
+            balance.counts = balance.counts.plus(Penalties::for_node(capacity, load));
             balance.row_of[node.at()] = OFFLINE;
             if !capacity.is_offline {
                 balance.row_of[node.at()] = NodeIdx::of(balance.rows.len()).0;
-                balance.rows.push(lanes_of(capacity, load));
+                balance.rows.push(measure_all(capacity, load));
             }
             for instance in layout.primaries(node) {
-                balance.pairs.add(capacity, cluster.demand(instance));
+                balance.exclusions.add(capacity, cluster.demand(instance));
             }
         }
         balance
@@ -76,7 +78,7 @@ impl Balance {
     }
 
     /// The change in `location_exclusion_score` if an instance's primary node changes.
-    pub(crate) fn new_pairs(
+    pub(crate) fn exclusion_delta(
         &self,
         cluster: &Cluster,
         from: Option<NodeIdx>,
@@ -90,11 +92,11 @@ impl Balance {
         let from = from.filter(is_scored);
         let to = Some(to).filter(is_scored);
         let capacity = |node| cluster.capacity(node);
-        self.pairs.change(from.map(capacity), to.map(capacity), demand)
+        self.exclusions.surplus_delta(from.map(capacity), to.map(capacity), demand)
     }
 
     /// Sums and variances over the online nodes.
-    pub(super) fn spread(&self) -> (Lanes, Lanes) {
+    pub(super) fn sums_and_variances(&self) -> (Lanes, Lanes) {
         let mut sums = [0.0; LANES];
         let mut squares = [0.0; LANES];
         for row in &self.rows {
@@ -102,7 +104,7 @@ impl Balance {
                 *sum += value;
             }
         }
-        let n = fraction(self.rows.len() as i64);
+        let n = to_f64(self.rows.len() as i64);
         let means = sums.map(|sum| sum / n);
         for row in &self.rows {
             for ((square, value), mean) in squares.iter_mut().zip(row).zip(means) {
@@ -119,9 +121,9 @@ impl Balance {
         if self.rows.is_empty() {
             return [0.0; N_METRICS];
         }
-        let (sums, variances) = self.spread();
+        let (sums, variances) = self.sums_and_variances();
         let deviations = variances.map(f64::sqrt);
-        values(self.counts, &deviations, self.pairs.surplus(), sums[RESERVED])
+        metric_values(self.counts, &deviations, self.exclusions.surplus(), sums[RESERVED])
     }
 
     /// The weighted sum of the metrics. Lower is better.
@@ -141,16 +143,16 @@ impl Balance {
                 continue;
             }
             let capacity = cluster.capacity(node);
-            let counts = Counts::of(capacity, layout.load(node));
-            self.counts = self.counts.minus(counts).plus(Counts::of(capacity, &load));
+            let counts = Penalties::for_node(capacity, layout.load(node));
+            self.counts = self.counts.minus(counts).plus(Penalties::for_node(capacity, &load));
             if let Some(row) = self.row(node) {
                 *saved = (row, self.rows[row]);
-                self.rows[row] = lanes_of(capacity, &load);
+                self.rows[row] = measure_all(capacity, &load);
             }
         }
-        let from = layout.places.get(change.instance.at()).map(|placement| placement.primary);
+        let from = layout.placements.get(change.instance.at()).map(|placement| placement.primary);
         let demand = cluster.demand(change.instance);
-        let surplus = self.new_pairs(cluster, from, change.place.primary, demand);
+        let surplus = self.exclusion_delta(cluster, from, change.placement.primary, demand);
         let score = self.score_with(surplus);
         for ((node, _), (row, lanes)) in change.loads().zip(rows) {
             if self.row(node).is_some() {
@@ -165,30 +167,31 @@ impl Balance {
         if self.rows.is_empty() {
             return 0.0;
         }
-        let (sums, variances) = self.spread();
-        let surplus = self.pairs.surplus() + surplus_change;
-        let metrics = values(self.counts, &variances.map(f64::sqrt), surplus, sums[RESERVED]);
+        let (sums, variances) = self.sums_and_variances();
+        let surplus = self.exclusions.surplus() + surplus_change;
+        let metrics =
+            metric_values(self.counts, &variances.map(f64::sqrt), surplus, sums[RESERVED]);
         let weighted = METRICS.iter().zip(metrics);
         weighted.fold(0.0, |sum, (metric, value)| sum + metric.weight * value)
     }
 
     /// Applies a change. Call this before the change is applied to `layout`.
-    pub fn follow(&mut self, cluster: &Cluster, layout: &Layout, change: &Change) {
+    pub fn apply(&mut self, cluster: &Cluster, layout: &Layout, change: &Change) {
         for (node, load) in change.loads() {
             if !self.counts(node) {
                 continue;
             }
             let capacity = cluster.capacity(node);
-            let counts = Counts::of(capacity, layout.load(node));
-            self.counts = self.counts.minus(counts).plus(Counts::of(capacity, &load));
+            let counts = Penalties::for_node(capacity, layout.load(node));
+            self.counts = self.counts.minus(counts).plus(Penalties::for_node(capacity, &load));
             if let Some(row) = self.row(node) {
-                self.rows[row] = lanes_of(capacity, &load);
+                self.rows[row] = measure_all(capacity, &load);
             }
         }
-        self.move_pairs(cluster, layout, change.instance, change.place.primary);
+        self.move_exclusions(cluster, layout, change.instance, change.placement.primary);
     }
 
-    fn move_pairs(
+    fn move_exclusions(
         &mut self,
         cluster: &Cluster,
         layout: &Layout,
@@ -196,13 +199,13 @@ impl Balance {
         to: NodeIdx,
     ) {
         let demand = cluster.demand(instance);
-        if let Some(placement) = layout.places.get(instance.at())
+        if let Some(placement) = layout.placements.get(instance.at())
             && self.counts(placement.primary)
         {
-            self.pairs.remove(cluster.capacity(placement.primary), demand);
+            self.exclusions.remove(cluster.capacity(placement.primary), demand);
         }
         if self.counts(to) {
-            self.pairs.add(cluster.capacity(to), demand);
+            self.exclusions.add(cluster.capacity(to), demand);
         }
     }
 }

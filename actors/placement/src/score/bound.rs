@@ -1,7 +1,7 @@
 //! The optimal score that `hbal` reports.
 
 use super::metrics::RESERVED_TOTAL_WEIGHT;
-use crate::cluster::{Cluster, Layout, fraction};
+use crate::cluster::{Cluster, Layout, to_f64};
 use crate::index::NodeIdx;
 
 /// The part of the score that N+1 memory reserves make unavoidable, as `hbal` computes it.
@@ -15,7 +15,7 @@ pub fn n1_optimum(cluster: &Cluster, layout: &Layout, nodes: &[NodeIdx]) -> f64 
     if nodes.len() < 2 || without_largest <= 0.0 {
         return 0.0;
     }
-    let peer_memory: i64 = nodes.iter().map(|&node| layout.kept_memory_mib(node)).sum();
-    let peer_memory = fraction(peer_memory);
+    let peer_memory: i64 = nodes.iter().map(|&node| layout.total_peer_memory_mib(node)).sum();
+    let peer_memory = to_f64(peer_memory);
     RESERVED_TOTAL_WEIGHT * (peer_memory / without_largest - peer_memory / total)
 }

@@ -1,8 +1,8 @@
 //! The effect on the score of adding an instance to a node or removing it.
 
-use super::metrics::{GUESTS, Lanes, RESERVED, RESERVED_TOTAL_WEIGHT, footprint};
-use super::outlook::{Outlook, Part};
-use crate::cluster::{Capacity, Demand, fraction};
+use super::metrics::{GUEST_HALF, Lanes, RESERVED, RESERVED_TOTAL_WEIGHT, footprint};
+use super::outlook::{HalfDelta, ScoreEstimator};
+use crate::cluster::{Capacity, Demand, to_f64};
 use crate::index::NodeIdx;
 
 /// A node together with its capacity, which saves repeated lookups in the inner loops.
@@ -15,52 +15,55 @@ pub(crate) struct NodeRef<'a> {
 /// An instance's contribution to each lane, independent of the node's load.
 #[derive(Clone, Debug)]
 pub(crate) struct Footprint {
-    usual: Lanes,
+    shared_spindles: Lanes,
     /// The contribution on nodes with exclusive storage.
-    on_spindles: Lanes,
+    exclusive_spindles: Lanes,
 }
 
 impl Footprint {
     pub(crate) fn new(demand: &Demand) -> Self {
-        Self { usual: footprint(demand, false), on_spindles: footprint(demand, true) }
+        Self {
+            shared_spindles: footprint(demand, false),
+            exclusive_spindles: footprint(demand, true),
+        }
     }
 
     /// The change in the disk half of the score if the disks are added to or removed from a node.
     #[inline]
-    pub(crate) fn copy<const N: usize>(
+    pub(crate) fn disk_delta<const N: usize>(
         &self,
-        estimator: &Outlook<'_>,
+        estimator: &ScoreEstimator<'_>,
         node: NodeRef<'_>,
         is_added: bool,
-    ) -> Part<N> {
-        part(estimator, node, 0, self.copies(node.capacity), is_added)
+    ) -> HalfDelta<N> {
+        half_delta(estimator, node, 0, self.disk_lanes(node.capacity), is_added)
     }
 
     /// The change in the guest half of the score if the guest is added to or removed from a node.
     #[inline]
-    pub(crate) fn guest<const N: usize>(
+    pub(crate) fn guest_delta<const N: usize>(
         &self,
-        estimator: &Outlook<'_>,
+        estimator: &ScoreEstimator<'_>,
         node: NodeRef<'_>,
         is_added: bool,
-    ) -> Part<N> {
-        part(estimator, node, GUESTS, &self.usual, is_added)
+    ) -> HalfDelta<N> {
+        half_delta(estimator, node, GUEST_HALF, &self.shared_spindles, is_added)
     }
 }
 
-/// A first-order estimate of the rise in the score. It is much faster than [`Outlook::score`] and
+/// A first-order estimate of the rise in the score. It is much faster than [`ScoreEstimator::score`] and
 /// good enough to shortlist nodes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Estimate {
     /// The rise caused by the disks and the memory reserve.
-    pub(crate) copy: f64,
+    pub(crate) disks: f64,
     /// The rise caused by the guest.
     pub(crate) guest: f64,
 }
 
 /// The `N` lanes that start at index `half`.
 #[inline]
-fn first<const N: usize>(lanes: &Lanes, half: usize) -> [f64; N] {
+fn take_lanes<const N: usize>(lanes: &Lanes, half: usize) -> [f64; N] {
     std::array::from_fn(|index| lanes[half + index])
 }
 
@@ -69,14 +72,14 @@ impl Footprint {
     #[inline]
     pub(crate) fn estimate<const N: usize>(
         &self,
-        estimator: &Outlook<'_>,
+        estimator: &ScoreEstimator<'_>,
         node: NodeRef<'_>,
         failover_mib: f64,
         is_added: bool,
     ) -> Estimate {
         let capacity = node.capacity;
         let Some(old) = estimator.balance().lanes(node.idx) else {
-            return Estimate { copy: 0.0, guest: 0.0 };
+            return Estimate { disks: 0.0, guest: 0.0 };
         };
         let failover_ratio = failover_mib * capacity.units[RESERVED];
         let (sign, reserved) = if is_added {
@@ -84,39 +87,47 @@ impl Footprint {
         } else {
             (-1.0, -failover_ratio.min(old[RESERVED]))
         };
-        let disk_rise = rise::<N>(estimator, old, capacity, self.copies(capacity), 0, sign);
+        let disk_rise =
+            estimate_rise::<N>(estimator, old, capacity, self.disk_lanes(capacity), 0, sign);
         Estimate {
-            copy: disk_rise + rise_by_reserved(estimator, old, reserved),
-            guest: rise::<N>(estimator, old, capacity, &self.usual, GUESTS, sign),
+            disks: disk_rise + estimate_reserved_rise(estimator, old, reserved),
+            guest: estimate_rise::<N>(
+                estimator,
+                old,
+                capacity,
+                &self.shared_spindles,
+                GUEST_HALF,
+                sign,
+            ),
         }
     }
 
     #[inline]
-    fn copies(&self, capacity: &Capacity) -> &Lanes {
-        if capacity.exclusive_storage { &self.on_spindles } else { &self.usual }
+    fn disk_lanes(&self, capacity: &Capacity) -> &Lanes {
+        if capacity.exclusive_storage { &self.exclusive_spindles } else { &self.shared_spindles }
     }
 }
 
 #[inline]
-fn rise_by_reserved(estimator: &Outlook<'_>, old: &Lanes, delta: f64) -> f64 {
+fn estimate_reserved_rise(estimator: &ScoreEstimator<'_>, old: &Lanes, delta: f64) -> f64 {
     let slope = estimator.moments.slopes[RESERVED];
-    slope * estimator.square(RESERVED, old, delta) + RESERVED_TOTAL_WEIGHT * delta
+    slope * estimator.square_delta(RESERVED, old, delta) + RESERVED_TOTAL_WEIGHT * delta
 }
 
 #[inline]
-fn rise<const N: usize>(
-    estimator: &Outlook<'_>,
+fn estimate_rise<const N: usize>(
+    estimator: &ScoreEstimator<'_>,
     old: &Lanes,
     capacity: &Capacity,
     lanes: &Lanes,
     half: usize,
     sign: f64,
 ) -> f64 {
-    let lanes: [f64; N] = first(lanes, half);
-    let units: [f64; N] = first(&capacity.units, half);
-    let old: [f64; N] = first(old, half);
-    let means: [f64; N] = first(&estimator.moments.means, half);
-    let slopes: [f64; N] = first(&estimator.moments.slopes, half);
+    let lanes: [f64; N] = take_lanes(lanes, half);
+    let units: [f64; N] = take_lanes(&capacity.units, half);
+    let old: [f64; N] = take_lanes(old, half);
+    let means: [f64; N] = take_lanes(&estimator.moments.means, half);
+    let slopes: [f64; N] = take_lanes(&estimator.moments.slopes, half);
     let mut terms = [0.0; N];
     for index in 0..N {
         let delta = sign * lanes[index] * units[index];
@@ -126,34 +137,34 @@ fn rise<const N: usize>(
 }
 
 #[inline]
-fn part<const N: usize>(
-    estimator: &Outlook<'_>,
+fn half_delta<const N: usize>(
+    estimator: &ScoreEstimator<'_>,
     node: NodeRef<'_>,
     half: usize,
     lanes: &Lanes,
     is_added: bool,
-) -> Part<N> {
+) -> HalfDelta<N> {
     let capacity = node.capacity;
-    let Some(old) = estimator.balance().lanes(node.idx) else { return Part::NONE };
+    let Some(old) = estimator.balance().lanes(node.idx) else { return HalfDelta::NONE };
     let sign = if is_added { 1.0 } else { -1.0 };
     let delta =
         std::array::from_fn(|index| sign * lanes[half + index] * capacity.units[half + index]);
-    estimator.part(half, old, &delta)
+    estimator.half_delta(half, old, &delta)
 }
 
-impl<const N: usize> Part<N> {
+impl<const N: usize> HalfDelta<N> {
     /// Adds the effect of setting a node's reserved memory to `reserved_mib`.
     #[inline]
     pub(crate) fn with_reserved(
         mut self,
-        estimator: &Outlook<'_>,
+        estimator: &ScoreEstimator<'_>,
         node: NodeRef<'_>,
         reserved_mib: i64,
     ) -> Self {
         let Some(old) = estimator.balance().lanes(node.idx) else { return self };
-        let delta = fraction(reserved_mib) * node.capacity.units[RESERVED] - old[RESERVED];
+        let delta = to_f64(reserved_mib) * node.capacity.units[RESERVED] - old[RESERVED];
         self.sums[RESERVED] += delta;
-        self.squares[RESERVED] += estimator.square(RESERVED, old, delta);
+        self.squares[RESERVED] += estimator.square_delta(RESERVED, old, delta);
         self
     }
 }

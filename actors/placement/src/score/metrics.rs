@@ -1,6 +1,6 @@
 //! The metrics of the cluster score and the per-node measurements behind them.
 
-use crate::cluster::{Capacity, Demand, Load, Resources, fraction};
+use crate::cluster::{Capacity, Demand, Load, Resources, to_f64};
 
 /// How a metric aggregates the nodes' measurements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,14 +64,14 @@ pub(crate) const RESERVED_TOTAL_WEIGHT: f64 = 0.25;
 pub(crate) const LANES: usize = 16;
 
 /// The first lane of the guest half.
-pub(crate) const GUESTS: usize = 8;
+pub(crate) const GUEST_HALF: usize = 8;
 
 /// The number of distinct lanes per half in most clusters. Without forthcoming instances, planned
 /// usage equals real usage; without load measurements, every load equals the instance count.
-pub(crate) const PLAIN: usize = 4;
+pub(crate) const PLAIN_LANES: usize = 4;
 
 /// The number of lanes per half.
-pub(crate) const ALL: usize = 8;
+pub(crate) const ALL_LANES: usize = 8;
 
 const DISK: usize = 0;
 const DISK_LOAD: usize = 1;
@@ -80,13 +80,13 @@ const SPINDLES: usize = 2;
 pub(crate) const RESERVED: usize = 3;
 const PLANNED_DISK: usize = 4;
 const PLANNED_SPINDLES: usize = 5;
-const MEMORY: usize = GUESTS;
-const VCPUS: usize = GUESTS + 1;
-const CPU_LOAD: usize = GUESTS + 2;
-const PLANNED_MEMORY: usize = GUESTS + 3;
-const MEMORY_LOAD: usize = GUESTS + 4;
-const NETWORK_LOAD: usize = GUESTS + 5;
-const PLANNED_VCPUS: usize = GUESTS + 6;
+const MEMORY: usize = GUEST_HALF;
+const VCPUS: usize = GUEST_HALF + 1;
+const CPU_LOAD: usize = GUEST_HALF + 2;
+const PLANNED_MEMORY: usize = GUEST_HALF + 3;
+const MEMORY_LOAD: usize = GUEST_HALF + 4;
+const NETWORK_LOAD: usize = GUEST_HALF + 5;
+const PLANNED_VCPUS: usize = GUEST_HALF + 6;
 
 /// One value per lane, such as the measurements of a node.
 pub(crate) type Lanes = [f64; LANES];
@@ -125,34 +125,34 @@ pub(super) const PLAIN_WEIGHTS: Lanes = {
 };
 
 /// The ratio of `free` to `total`. A total of zero counts as entirely free.
-fn part(free: i64, total: f64) -> f64 {
-    if total == 0.0 { 1.0 } else { fraction(free) / total }
+fn free_ratio(free: i64, total: f64) -> f64 {
+    if total == 0.0 { 1.0 } else { to_f64(free) / total }
 }
 
 /// The free fraction of disk space, or of spindles with exclusive storage.
 #[inline]
 pub(crate) fn free_disk(capacity: &Capacity, resources: &Resources) -> f64 {
     if capacity.exclusive_storage {
-        part(resources.n_free_spindles, fraction(capacity.n_spindles))
+        free_ratio(resources.n_free_spindles, to_f64(capacity.n_spindles))
     } else {
-        part(resources.free_disk_mib, capacity.total_disk_mib)
+        free_ratio(resources.free_disk_mib, capacity.total_disk_mib)
     }
 }
 
 /// The fraction of memory that is not allocated to any instance.
 #[inline]
 pub(crate) fn free_memory(capacity: &Capacity, load: &Load) -> f64 {
-    fraction(load.unallocated_memory_mib(capacity)) / capacity.total_memory_mib
+    to_f64(load.unallocated_memory_mib(capacity)) / capacity.total_memory_mib
 }
 
 /// Free disk space, used vCPUs and spindle use, each relative to the node's capacity.
 #[inline]
-fn shares(capacity: &Capacity, resources: &Resources) -> (f64, f64, f64) {
-    let vcpus = fraction(resources.n_vcpus) / capacity.n_cpus / capacity.cpu_speed;
+fn resource_ratios(capacity: &Capacity, resources: &Resources) -> (f64, f64, f64) {
+    let vcpus = to_f64(resources.n_vcpus) / capacity.n_cpus / capacity.cpu_speed;
     (
         free_disk(capacity, resources),
         vcpus,
-        fraction(resources.spindle_use) / capacity.spindle_use_policy,
+        to_f64(resources.spindle_use) / capacity.spindle_use_policy,
     )
 }
 
@@ -161,29 +161,29 @@ fn shares(capacity: &Capacity, resources: &Resources) -> (f64, f64, f64) {
 pub(crate) fn measure<const N: usize>(capacity: &Capacity, load: &Load) -> Lanes {
     let total = capacity.total_memory_mib;
     let mut lanes = [0.0; LANES];
-    (lanes[DISK], lanes[VCPUS], lanes[SPINDLES]) = shares(capacity, &load.real);
-    lanes[RESERVED] = fraction(load.reserved_memory_mib) / total;
+    (lanes[DISK], lanes[VCPUS], lanes[SPINDLES]) = resource_ratios(capacity, &load.real);
+    lanes[RESERVED] = to_f64(load.reserved_memory_mib) / total;
     lanes[MEMORY] = free_memory(capacity, load);
-    lanes[PLANNED_MEMORY] = fraction(load.planned_free_memory_mib) / total;
+    lanes[PLANNED_MEMORY] = to_f64(load.planned_free_memory_mib) / total;
     [lanes[CPU_LOAD], _, lanes[DISK_LOAD], _] = load.utilisation;
-    if N > PLAIN {
+    if N > PLAIN_LANES {
         (lanes[PLANNED_DISK], lanes[PLANNED_VCPUS], lanes[PLANNED_SPINDLES]) =
-            shares(capacity, &load.planned);
+            resource_ratios(capacity, &load.planned);
         [_, lanes[MEMORY_LOAD], _, lanes[NETWORK_LOAD]] = load.utilisation;
     }
     lanes
 }
 
 /// Measures all lanes for a node.
-pub(crate) fn lanes_of(capacity: &Capacity, load: &Load) -> Lanes {
-    measure::<ALL>(capacity, load)
+pub(crate) fn measure_all(capacity: &Capacity, load: &Load) -> Lanes {
+    measure::<ALL_LANES>(capacity, load)
 }
 
 /// The factor for each lane that converts an instance's footprint into a change on this node.
 pub(crate) fn units(capacity: &Capacity) -> Lanes {
     let share = |total: f64| if total == 0.0 { 0.0 } else { 1.0 / total };
     let disk = if capacity.exclusive_storage {
-        share(fraction(capacity.n_spindles))
+        share(to_f64(capacity.n_spindles))
     } else {
         share(capacity.total_disk_mib)
     };
@@ -218,10 +218,10 @@ pub(super) fn footprint(demand: &Demand, exclusive_storage: bool) -> Lanes {
     } else {
         (0, 0)
     };
-    lanes[PLANNED_DISK] = -fraction(disk);
-    lanes[PLANNED_SPINDLES] = fraction(spindles);
-    lanes[PLANNED_MEMORY] = -fraction(demand.memory_mib);
-    lanes[PLANNED_VCPUS] = fraction(demand.n_vcpus);
+    lanes[PLANNED_DISK] = -to_f64(disk);
+    lanes[PLANNED_SPINDLES] = to_f64(spindles);
+    lanes[PLANNED_MEMORY] = -to_f64(demand.memory_mib);
+    lanes[PLANNED_VCPUS] = to_f64(demand.n_vcpus);
     if !demand.is_forthcoming {
         (lanes[DISK], lanes[SPINDLES]) = (lanes[PLANNED_DISK], lanes[PLANNED_SPINDLES]);
         lanes[VCPUS] = lanes[PLANNED_VCPUS];
@@ -234,7 +234,7 @@ pub(super) fn footprint(demand: &Demand, exclusive_storage: bool) -> Lanes {
 
 /// The violation counts of one or more nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Counts {
+pub(crate) struct Penalties {
     n_failing_n1: i64,
     n_offline: i64,
     n_offline_primaries: i64,
@@ -242,8 +242,8 @@ pub(crate) struct Counts {
     misplacement: i64,
 }
 
-impl Counts {
-    pub(crate) fn of(capacity: &Capacity, load: &Load) -> Self {
+impl Penalties {
+    pub(crate) fn for_node(capacity: &Capacity, load: &Load) -> Self {
         let n_instances = load.n_primaries + load.n_secondaries;
         if capacity.is_offline {
             let n_offline_primaries = load.n_primaries;
@@ -283,8 +283,8 @@ impl Counts {
 }
 
 /// The values of all metrics.
-pub(super) fn values(
-    counts: Counts,
+pub(super) fn metric_values(
+    counts: Penalties,
     deviations: &Lanes,
     exclusion_surplus: i64,
     reserved: f64,
@@ -303,7 +303,7 @@ pub(super) fn values(
     ];
     let sum_indices = (0..N_METRICS).filter(|&index| METRICS[index].kind == Kind::Sum);
     for (index, sum) in sum_indices.zip(sums) {
-        values[index] = fraction(sum);
+        values[index] = to_f64(sum);
     }
     values[N_METRICS - 1] = reserved;
     values

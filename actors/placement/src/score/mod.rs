@@ -2,7 +2,7 @@
 //!
 //! The score is a weighted sum of [`METRICS`]. Most are standard deviations over the online nodes;
 //! the others count violations. [`Balance`] computes the exact score, bit for bit as Ganeti's
-//! htools do, in time linear in the number of nodes. `Outlook` estimates the effect of a
+//! htools do, in time linear in the number of nodes. `ScoreEstimator` estimates the effect of a
 //! change in constant time, to about one millionth, and so selects the few changes that are scored
 //! exactly.
 
@@ -21,9 +21,9 @@ mod tests;
 pub use balance::Balance;
 pub use bound::n1_optimum;
 pub(crate) use footprint::{Estimate, Footprint, NodeRef};
-pub use least::least_score;
-pub(crate) use metrics::{ALL, Lanes, PLAIN, free_disk, free_memory, units};
+pub use least::score_lower_bound;
+pub(crate) use metrics::{ALL_LANES, Lanes, PLAIN_LANES, free_disk, free_memory, units};
 pub use metrics::{METRICS, Metric, N_METRICS};
-pub(crate) use outlook::{Finalists, Moments, Outlook, Part, Shift, TOLERANCE};
-pub(crate) use running::Running;
+pub(crate) use outlook::{Finalists, HalfDelta, Moments, NodeDelta, ScoreEstimator, TOLERANCE};
+pub(crate) use running::RunningScore;
 pub(crate) use statistics::Statistics;

@@ -2,23 +2,23 @@
 
 use super::Balance;
 use super::metrics::{
-    ALL, Counts, GUESTS, Lanes, PLAIN, PLAIN_WEIGHTS, RESERVED, RESERVED_TOTAL_WEIGHT, WEIGHTS,
-    measure,
+    ALL_LANES, GUEST_HALF, Lanes, PLAIN_LANES, PLAIN_WEIGHTS, Penalties, RESERVED,
+    RESERVED_TOTAL_WEIGHT, WEIGHTS, measure,
 };
-use crate::cluster::{Capacity, Change, Cluster, Layout, Load, fraction};
+use crate::cluster::{Capacity, Change, Cluster, Layout, Load, to_f64};
 use crate::index::NodeIdx;
 
 /// How a change to a node affects the sums behind one half of the lanes. The deltas of several
 /// nodes can be added.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Part<const N: usize> {
+pub(crate) struct HalfDelta<const N: usize> {
     /// Changes of the sums.
     pub(super) sums: [f64; N],
     /// Changes of the sums of squared distances from the mean.
     pub(super) squares: [f64; N],
 }
 
-impl<const N: usize> Part<N> {
+impl<const N: usize> HalfDelta<N> {
     /// No change.
     pub(crate) const NONE: Self = Self { sums: [0.0; N], squares: [0.0; N] };
 
@@ -34,24 +34,24 @@ impl<const N: usize> Part<N> {
 
 /// How a change to one node affects the sums behind the score.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Shift<const N: usize> {
-    copies: Part<N>,
-    guests: Part<N>,
-    n_faults: i64,
+pub(crate) struct NodeDelta<const N: usize> {
+    disks: HalfDelta<N>,
+    guests: HalfDelta<N>,
+    penalty: i64,
 }
 
-impl<const N: usize> Shift<N> {
-    const NONE: Self = Self { copies: Part::NONE, guests: Part::NONE, n_faults: 0 };
+impl<const N: usize> NodeDelta<N> {
+    const NONE: Self = Self { disks: HalfDelta::NONE, guests: HalfDelta::NONE, penalty: 0 };
 }
 
 /// Estimates the score after a change from the current means and variances.
 #[derive(Clone, Debug)]
-pub(crate) struct Outlook<'a> {
+pub(crate) struct ScoreEstimator<'a> {
     balance: &'a Balance,
     pub(super) moments: &'a Moments,
     /// The reciprocal of the number of online nodes.
     share: f64,
-    faults: f64,
+    penalty: f64,
 }
 
 /// The floor for a standard deviation when computing slopes, which are infinite at zero.
@@ -67,37 +67,41 @@ pub(crate) struct Moments {
 }
 
 impl Moments {
-    pub(crate) fn of(balance: &Balance) -> Self {
-        let (sums, variances) = balance.spread();
-        let n_nodes = fraction(balance.rows.len() as i64);
+    pub(crate) fn new(balance: &Balance) -> Self {
+        let (sums, variances) = balance.sums_and_variances();
+        let n_nodes = to_f64(balance.rows.len() as i64);
         let mut moments =
             Self { means: sums.map(|sum| sum / n_nodes), variances, slopes: Lanes::default() };
-        moments.slope(balance);
+        moments.update_slopes(balance);
         moments
     }
 
     /// Recomputes `slopes` from the variances.
-    pub(super) fn slope(&mut self, balance: &Balance) {
+    pub(super) fn update_slopes(&mut self, balance: &Balance) {
         let weights = if balance.is_plain { &PLAIN_WEIGHTS } else { &WEIGHTS };
-        let share = 0.5 / fraction(balance.rows.len() as i64);
+        let share = 0.5 / to_f64(balance.rows.len() as i64);
         self.slopes = std::array::from_fn(|lane| {
             weights[lane] * share / self.variances[lane].sqrt().max(DEVIATION_MIN)
         });
     }
 }
 
-impl<'a> Outlook<'a> {
+impl<'a> ScoreEstimator<'a> {
     pub(crate) fn new(balance: &'a Balance, moments: &'a Moments) -> Self {
-        let n_nodes = fraction(balance.rows.len() as i64);
-        let total_penalty = balance.counts.weighted() + balance.pairs.surplus();
+        let n_nodes = to_f64(balance.rows.len() as i64);
+        let total_penalty = balance.counts.weighted() + balance.exclusions.surplus();
         let total_penalty =
-            fraction(total_penalty) + RESERVED_TOTAL_WEIGHT * moments.means[RESERVED] * n_nodes;
-        Self { balance, moments, share: 1.0 / n_nodes, faults: total_penalty }
+            to_f64(total_penalty) + RESERVED_TOTAL_WEIGHT * moments.means[RESERVED] * n_nodes;
+        Self { balance, moments, share: 1.0 / n_nodes, penalty: total_penalty }
     }
 
     /// The score without any change.
-    pub(crate) fn present(&self) -> f64 {
-        if self.balance.is_plain { self.score::<PLAIN>(&[], 0) } else { self.score::<ALL>(&[], 0) }
+    pub(crate) fn current_score(&self) -> f64 {
+        if self.balance.is_plain {
+            self.score::<PLAIN_LANES>(&[], 0)
+        } else {
+            self.score::<ALL_LANES>(&[], 0)
+        }
     }
 
     pub(crate) fn balance(&self) -> &'a Balance {
@@ -107,9 +111,9 @@ impl<'a> Outlook<'a> {
     /// Estimates the score after a change.
     pub(crate) fn score_after(&self, cluster: &Cluster, layout: &Layout, change: &Change) -> f64 {
         if self.balance.is_plain {
-            self.score_with::<PLAIN>(cluster, layout, change)
+            self.score_with::<PLAIN_LANES>(cluster, layout, change)
         } else {
-            self.score_with::<ALL>(cluster, layout, change)
+            self.score_with::<ALL_LANES>(cluster, layout, change)
         }
     }
 
@@ -119,44 +123,45 @@ impl<'a> Outlook<'a> {
         layout: &Layout,
         change: &Change,
     ) -> f64 {
-        let mut deltas = [Shift::<N>::NONE; 4];
+        let mut deltas = [NodeDelta::<N>::NONE; 4];
         for (delta, (node, load)) in deltas.iter_mut().zip(change.loads()) {
-            *delta = self.shift(cluster, node, layout.load(node), &load);
+            *delta = self.node_delta(cluster, node, layout.load(node), &load);
         }
-        let from = layout.places.get(change.instance.at()).map(|placement| placement.primary);
+        let from = layout.placements.get(change.instance.at()).map(|placement| placement.primary);
         let demand = cluster.demand(change.instance);
-        let exclusion_delta = self.balance.new_pairs(cluster, from, change.place.primary, demand);
+        let exclusion_delta =
+            self.balance.exclusion_delta(cluster, from, change.placement.primary, demand);
         self.score(&deltas.each_ref(), exclusion_delta)
     }
 
     /// The effect of changing a node's load from `old` to `new`.
-    pub(crate) fn shift<const N: usize>(
+    pub(crate) fn node_delta<const N: usize>(
         &self,
         cluster: &Cluster,
         node: NodeIdx,
         old: &Load,
         new: &Load,
-    ) -> Shift<N> {
+    ) -> NodeDelta<N> {
         let capacity = cluster.capacity(node);
-        let penalty = self.new_faults(capacity, node, old, new);
+        let penalty = self.penalty_delta(capacity, node, old, new);
         let Some(row) = self.balance.row(node) else {
-            return Shift { n_faults: penalty, ..Shift::NONE };
+            return NodeDelta { penalty, ..NodeDelta::NONE };
         };
         let old = &self.balance.rows[row];
         let new = measure::<N>(capacity, new);
         let half_delta = |half| {
-            self.part(
+            self.half_delta(
                 half,
                 old,
                 &std::array::from_fn(|index| new[half + index] - old[half + index]),
             )
         };
-        Shift { copies: half_delta(0), guests: half_delta(GUESTS), n_faults: penalty }
+        NodeDelta { disks: half_delta(0), guests: half_delta(GUEST_HALF), penalty }
     }
 
     /// The change in penalties if a node's load changes from `old` to `new`.
     #[inline]
-    pub(crate) fn new_faults(
+    pub(crate) fn penalty_delta(
         &self,
         capacity: &Capacity,
         node: NodeIdx,
@@ -164,7 +169,8 @@ impl<'a> Outlook<'a> {
         new: &Load,
     ) -> i64 {
         if self.balance.counts(node) {
-            Counts::of(capacity, new).weighted() - Counts::of(capacity, old).weighted()
+            Penalties::for_node(capacity, new).weighted()
+                - Penalties::for_node(capacity, old).weighted()
         } else {
             0
         }
@@ -173,30 +179,30 @@ impl<'a> Outlook<'a> {
     /// The effect of adding `delta` to one half of the lanes of a node whose measurements are
     /// `old`.
     #[inline]
-    pub(super) fn part<const N: usize>(
+    pub(super) fn half_delta<const N: usize>(
         &self,
         half: usize,
         old: &Lanes,
         delta: &[f64; N],
-    ) -> Part<N> {
-        let square = |index: usize| self.square(half + index, old, delta[index]);
-        Part { sums: *delta, squares: std::array::from_fn(square) }
+    ) -> HalfDelta<N> {
+        let square = |index: usize| self.square_delta(half + index, old, delta[index]);
+        HalfDelta { sums: *delta, squares: std::array::from_fn(square) }
     }
 
     #[inline]
-    pub(super) fn square(&self, lane: usize, old: &Lanes, delta: f64) -> f64 {
+    pub(super) fn square_delta(&self, lane: usize, old: &Lanes, delta: f64) -> f64 {
         delta * (delta + 2.0 * (old[lane] - self.moments.means[lane]))
     }
 
     /// Estimates the score after all `deltas` and an additional `penalty`.
     #[inline]
-    pub(crate) fn score<const N: usize>(&self, deltas: &[&Shift<N>], penalty: i64) -> f64 {
-        let sum = deltas.iter().fold(Shift::NONE, |sum, delta| Shift {
-            copies: sum.copies.plus(&delta.copies),
+    pub(crate) fn score<const N: usize>(&self, deltas: &[&NodeDelta<N>], penalty: i64) -> f64 {
+        let sum = deltas.iter().fold(NodeDelta::NONE, |sum, delta| NodeDelta {
+            disks: sum.disks.plus(&delta.disks),
             guests: sum.guests.plus(&delta.guests),
-            n_faults: sum.n_faults + delta.n_faults,
+            penalty: sum.penalty + delta.penalty,
         });
-        self.with_copies(&sum.copies, sum.n_faults + penalty) + self.with_guests(&sum.guests)
+        self.disk_score(&sum.disks, sum.penalty + penalty) + self.guest_score(&sum.guests)
     }
 
     /// Estimates the score after adding an instance to two nodes. The secondary does not affect the
@@ -204,24 +210,28 @@ impl<'a> Outlook<'a> {
     #[inline]
     pub(crate) fn score_of_pair<const N: usize>(
         &self,
-        primary: &Shift<N>,
+        primary: &NodeDelta<N>,
         guest_score: f64,
-        secondary: &Shift<N>,
+        secondary: &NodeDelta<N>,
         penalty: i64,
     ) -> f64 {
-        let penalty = primary.n_faults + secondary.n_faults + penalty;
-        self.with_copies(&primary.copies.plus(&secondary.copies), penalty) + guest_score
+        let penalty = primary.penalty + secondary.penalty + penalty;
+        self.disk_score(&primary.disks.plus(&secondary.disks), penalty) + guest_score
     }
 
     /// The guest half of the score after `delta`.
-    pub(crate) fn guests<const N: usize>(&self, delta: &Shift<N>) -> f64 {
-        self.with_guests(&delta.guests)
+    pub(crate) fn guest_score_after<const N: usize>(&self, delta: &NodeDelta<N>) -> f64 {
+        self.guest_score(&delta.guests)
     }
 
     /// The disk half of the score, plus all penalties.
     #[inline]
-    pub(crate) fn with_copies<const N: usize>(&self, half_delta: &Part<N>, penalty: i64) -> f64 {
-        let total_penalty = self.faults + fraction(penalty);
+    pub(crate) fn disk_score<const N: usize>(
+        &self,
+        half_delta: &HalfDelta<N>,
+        penalty: i64,
+    ) -> f64 {
+        let total_penalty = self.penalty + to_f64(penalty);
         total_penalty
             + RESERVED_TOTAL_WEIGHT * half_delta.sums[RESERVED]
             + self.deviations(0, half_delta)
@@ -229,13 +239,13 @@ impl<'a> Outlook<'a> {
 
     /// The guest half of the score.
     #[inline]
-    pub(crate) fn with_guests<const N: usize>(&self, half_delta: &Part<N>) -> f64 {
-        self.deviations(GUESTS, half_delta)
+    pub(crate) fn guest_score<const N: usize>(&self, half_delta: &HalfDelta<N>) -> f64 {
+        self.deviations(GUEST_HALF, half_delta)
     }
 
     #[inline]
-    fn deviations<const N: usize>(&self, half: usize, half_delta: &Part<N>) -> f64 {
-        let weights = if N > PLAIN { &WEIGHTS } else { &PLAIN_WEIGHTS };
+    fn deviations<const N: usize>(&self, half: usize, half_delta: &HalfDelta<N>) -> f64 {
+        let weights = if N > PLAIN_LANES { &WEIGHTS } else { &PLAIN_WEIGHTS };
         let variances = &self.moments.variances;
         let terms: [f64; N] = std::array::from_fn(|index| {
             let mean = half_delta.sums[index] * self.share;
@@ -255,13 +265,13 @@ pub(crate) const TOLERANCE: f64 = 1e-6;
 #[derive(Clone, Debug)]
 pub(crate) struct Finalists<T> {
     best: f64,
-    near: Vec<(f64, T)>,
+    candidates: Vec<(f64, T)>,
 }
 
 impl<T> Finalists<T> {
     /// Keeps only candidates that are better than `to_beat` or within the tolerance of it.
     pub(crate) fn new(to_beat: f64) -> Self {
-        Self { best: to_beat, near: Vec::new() }
+        Self { best: to_beat, candidates: Vec::new() }
     }
 
     fn margin(&self) -> f64 {
@@ -276,13 +286,13 @@ impl<T> Finalists<T> {
         if score < self.best {
             self.best = score;
             let margin = self.margin();
-            self.near.retain(|(score, _)| *score <= margin);
+            self.candidates.retain(|(score, _)| *score <= margin);
         }
-        self.near.push((score, candidate()));
+        self.candidates.push((score, candidate()));
     }
 
     /// The remaining candidates, in the order in which they were offered.
     pub(crate) fn into_candidates(self) -> impl Iterator<Item = T> {
-        self.near.into_iter().map(|(_, candidate)| candidate)
+        self.candidates.into_iter().map(|(_, candidate)| candidate)
     }
 }

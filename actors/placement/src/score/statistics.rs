@@ -4,8 +4,8 @@
 //! equally good node pairs.
 
 use super::balance::Balance;
-use super::metrics::{Counts, LANES, Lanes, METRICS, RESERVED, lanes_of, values};
-use crate::cluster::{Change, Cluster, Layout, fraction};
+use super::metrics::{LANES, Lanes, METRICS, Penalties, RESERVED, measure_all, metric_values};
+use crate::cluster::{Change, Cluster, Layout, to_f64};
 
 /// The sums behind a score.
 #[derive(Clone, Debug)]
@@ -18,8 +18,8 @@ pub(crate) struct Statistics<'a> {
 
 impl<'a> Statistics<'a> {
     pub(crate) fn new(balance: &'a Balance) -> Self {
-        let (sums, variances) = balance.spread();
-        let n_nodes = fraction(balance.rows.len() as i64);
+        let (sums, variances) = balance.sums_and_variances();
+        let n_nodes = to_f64(balance.rows.len() as i64);
         Self { balance, n_nodes, sums, variances }
     }
 
@@ -34,11 +34,11 @@ impl<'a> Statistics<'a> {
         let mut counts = balance.counts;
         for (node, load) in change.loads() {
             let capacity = cluster.capacity(node);
-            counts = counts.minus(Counts::of(capacity, layout.load(node)));
-            counts = counts.plus(Counts::of(capacity, &load));
+            counts = counts.minus(Penalties::for_node(capacity, layout.load(node)));
+            counts = counts.plus(Penalties::for_node(capacity, &load));
             let Some(row) = balance.row(node) else { continue };
             let old = &balance.rows[row];
-            let new = lanes_of(capacity, &load);
+            let new = measure_all(capacity, &load);
             for lane in 0..LANES {
                 let x = old[lane];
                 let y = new[lane];
@@ -51,9 +51,11 @@ impl<'a> Statistics<'a> {
             }
         }
         let demand = cluster.demand(change.instance);
-        let exclusion_delta = balance.new_pairs(cluster, None, change.place.primary, demand);
-        let exclusion_surplus = balance.pairs.surplus() + exclusion_delta;
-        let metrics = values(counts, &variances.map(f64::sqrt), exclusion_surplus, sums[RESERVED]);
+        let exclusion_delta =
+            balance.exclusion_delta(cluster, None, change.placement.primary, demand);
+        let exclusion_surplus = balance.exclusions.surplus() + exclusion_delta;
+        let metrics =
+            metric_values(counts, &variances.map(f64::sqrt), exclusion_surplus, sums[RESERVED]);
         let weighted = METRICS.iter().zip(metrics);
         weighted.fold(0.0, |sum, (metric, value)| sum + metric.weight * value)
     }

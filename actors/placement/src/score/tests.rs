@@ -2,23 +2,24 @@
 
 use fastrand::Rng;
 
-use super::{Balance, Running, least_score};
-use crate::cluster::{Cluster, Layout, Load, Preparation, Rules};
-use crate::dice::{Made, any_move, made};
+use super::{Balance, RunningScore, score_lower_bound};
+use crate::cluster::{Cluster, Layout, Load, N1Rules, PrepareOptions};
+use crate::dice::{TestCluster, random_cluster, random_move};
 
 /// Makes many random moves, including bad ones, and calls `check` after each.
-fn wander(seed: u64, mut check: impl FnMut(&Made, &Running)) -> Made {
-    let mut sample = made(seed);
+fn random_walk(seed: u64, mut check: impl FnMut(&TestCluster, &RunningScore)) -> TestCluster {
+    let mut sample = random_cluster(seed);
     let mut rng = Rng::with_seed(seed);
-    let mut running = Running::new(Balance::new(&sample.cluster, &sample.layout, &sample.nodes));
+    let mut running =
+        RunningScore::new(Balance::new(&sample.cluster, &sample.layout, &sample.nodes));
     for _ in 0..300 {
-        let Some((instance, action)) = any_move(&mut rng, &sample) else { continue };
+        let Some((instance, action)) = random_move(&mut rng, &sample) else { continue };
         let force = rng.u32(0..4) == 0;
-        let Ok(change) = sample.layout.attempt(&sample.cluster, instance, action, force) else {
+        let Ok(change) = sample.layout.try_move(&sample.cluster, instance, action, force) else {
             continue;
         };
-        running.follow(&sample.cluster, &sample.layout, &change);
-        sample.layout.make(&sample.cluster, &change);
+        running.apply(&sample.cluster, &sample.layout, &change);
+        sample.layout.apply(&sample.cluster, &change);
         check(&sample, &running);
     }
     sample
@@ -28,9 +29,9 @@ fn wander(seed: u64, mut check: impl FnMut(&Made, &Running)) -> Made {
 fn the_running_score_equals_the_recomputed_score_after_any_moves() {
     let mut n_moves = 0;
     for seed in 0..40 {
-        wander(seed, |sample, running| {
+        random_walk(seed, |sample, running| {
             let from_scratch = Balance::new(&sample.cluster, &sample.layout, &sample.nodes).score();
-            let running = running.outlook().present();
+            let running = running.estimator().current_score();
             assert!((from_scratch - running).abs() < 1e-9, "{from_scratch} {running}, seed {seed}");
             n_moves += 1;
         });
@@ -41,16 +42,17 @@ fn the_running_score_equals_the_recomputed_score_after_any_moves() {
 #[test]
 fn the_predicted_score_of_a_change_equals_its_actual_score() {
     for seed in 0..20 {
-        let mut sample = made(seed);
+        let mut sample = random_cluster(seed);
         let mut rng = Rng::with_seed(seed);
         for _ in 0..100 {
-            let Some((instance, action)) = any_move(&mut rng, &sample) else { continue };
-            let Ok(change) = sample.layout.attempt(&sample.cluster, instance, action, false) else {
+            let Some((instance, action)) = random_move(&mut rng, &sample) else { continue };
+            let Ok(change) = sample.layout.try_move(&sample.cluster, instance, action, false)
+            else {
                 continue;
             };
             let mut balance = Balance::new(&sample.cluster, &sample.layout, &sample.nodes);
             let predicted = balance.score_after(&sample.cluster, &sample.layout, &change);
-            sample.layout.make(&sample.cluster, &change);
+            sample.layout.apply(&sample.cluster, &change);
             let actual = Balance::new(&sample.cluster, &sample.layout, &sample.nodes).score();
             assert!(
                 (predicted - actual).abs() < 1e-9,
@@ -63,10 +65,10 @@ fn the_predicted_score_of_a_change_equals_its_actual_score() {
 #[test]
 fn no_moves_lead_below_the_lower_bound() {
     for seed in 0..40 {
-        let Made { cluster, layout, nodes } = made(seed);
-        let bound = least_score(&cluster, &layout, &nodes);
-        wander(seed, |_, running| {
-            let score = running.outlook().present();
+        let TestCluster { cluster, layout, nodes } = random_cluster(seed);
+        let bound = score_lower_bound(&cluster, &layout, &nodes);
+        random_walk(seed, |_, running| {
+            let score = running.estimator().current_score();
             assert!(score >= bound - 1e-9, "{score} is below {bound}, seed {seed}");
         });
     }
@@ -75,10 +77,10 @@ fn no_moves_lead_below_the_lower_bound() {
 #[test]
 fn a_layout_survives_a_round_trip_through_its_description() {
     for seed in 0..20 {
-        let sample = wander(seed, |_, _| {});
+        let sample = random_walk(seed, |_, _| {});
         let description = sample.cluster.describe(&sample.layout, None);
-        let cluster = Cluster::new(description, &Preparation::default()).expect("all known");
-        let reloaded = Layout::reported(&cluster, Rules::default());
+        let cluster = Cluster::new(description, &PrepareOptions::default()).expect("all known");
+        let reloaded = Layout::from_description(&cluster, N1Rules::default());
         for &node in &sample.nodes {
             let moved = *sample.layout.load(node);
             // As in Ganeti, a saved description keeps the free memory that the nodes originally

@@ -31,18 +31,18 @@ impl<'a> Fields<'a> {
         let this = Self { line, kind, fields };
         match this.fields.len() {
             n if n < n_min => Err(this
-                .wrong(format!("a {kind} needs at least {n_min} columns, but this one has {n}"))),
+                .error(format!("a {kind} needs at least {n_min} columns, but this one has {n}"))),
             _ => Ok(this),
         }
     }
 
-    pub(super) fn wrong(&self, problem: String) -> TextError {
+    pub(super) fn error(&self, problem: String) -> TextError {
         TextError { line: self.line, problem }
     }
 
-    fn wrong_field(&self, name: &str, value: &str, problem: &str) -> TextError {
+    fn field_error(&self, name: &str, value: &str, problem: &str) -> TextError {
         let Self { kind, .. } = self;
-        self.wrong(format!("{name} of {kind} '{}' {problem}: '{value}'", self.fields[0]))
+        self.error(format!("{name} of {kind} '{}' {problem}: '{value}'", self.fields[0]))
     }
 
     pub(super) fn text(&self, column: usize) -> &'a str {
@@ -51,7 +51,7 @@ impl<'a> Fields<'a> {
 
     pub(super) fn name(&self) -> Result<String, TextError> {
         match self.text(0) {
-            "" => Err(self.wrong(format!("a {} without a name", self.kind))),
+            "" => Err(self.error(format!("a {} without a name", self.kind))),
             name => Ok(name.to_owned()),
         }
     }
@@ -76,8 +76,8 @@ impl<'a> Fields<'a> {
         };
         match value.parse::<i64>() {
             Ok(number) if number.abs() <= SIZE_MAX => Ok(number),
-            Ok(_) => Err(self.wrong_field(name, value, "is too large")),
-            Err(_) => Err(self.wrong_field(name, value, "is not a whole number")),
+            Ok(_) => Err(self.field_error(name, value, "is too large")),
+            Err(_) => Err(self.field_error(name, value, "is not a whole number")),
         }
     }
 
@@ -89,7 +89,7 @@ impl<'a> Fields<'a> {
     ) -> Result<i64, TextError> {
         let number = self.signed(column, name, default)?;
         if number < 0 {
-            return Err(self.wrong_field(name, self.text(column), "is below zero"));
+            return Err(self.field_error(name, self.text(column), "is below zero"));
         }
         Ok(number)
     }
@@ -107,13 +107,13 @@ impl<'a> Fields<'a> {
         };
         let number = value.parse::<f64>().ok().filter(|number| number.is_finite());
         let Some(number) = number else {
-            return Err(self.wrong_field(name, value, "is not a number"));
+            return Err(self.field_error(name, value, "is not a number"));
         };
         match number {
-            number if number < 0.0 => Err(self.wrong_field(name, value, "is below zero")),
+            number if number < 0.0 => Err(self.field_error(name, value, "is below zero")),
             #[expect(clippy::cast_precision_loss, reason = "a limit may be off by one")]
             number if number > SIZE_MAX as f64 => {
-                Err(self.wrong_field(name, value, "is too large"))
+                Err(self.field_error(name, value, "is too large"))
             }
             number => Ok(number),
         }
@@ -131,19 +131,19 @@ impl<'a> Fields<'a> {
             (Some("N"), _) => Ok(false),
             (None, Some(default)) => Ok(default),
             (value, _) => {
-                Err(self.wrong_field(name, value.unwrap_or_default(), "is neither Y nor N"))
+                Err(self.field_error(name, value.unwrap_or_default(), "is neither Y nor N"))
             }
         }
     }
 
     /// A keyword that `parse` maps to a value.
-    pub(super) fn word<T>(
+    pub(super) fn keyword<T>(
         &self,
         column: usize,
         name: &str,
         parse: impl Fn(&str) -> Option<T>,
     ) -> Result<T, TextError> {
         let value = self.text(column);
-        parse(value).ok_or_else(|| self.wrong_field(name, value, "is unknown"))
+        parse(value).ok_or_else(|| self.field_error(name, value, "is unknown"))
     }
 }

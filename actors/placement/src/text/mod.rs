@@ -9,7 +9,7 @@ mod read_policy;
 mod write;
 
 pub use fields::TextError;
-pub use read::{SameNames, read};
+pub use read::{DuplicateNames, read};
 pub use write::write;
 
 #[cfg(test)]

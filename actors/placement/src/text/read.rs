@@ -15,11 +15,11 @@ const SECTIONS_MIN: usize = 4;
 
 /// How to treat instances with the same name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SameNames {
+pub enum DuplicateNames {
     /// Reject the file, because the names would be ambiguous.
-    Refused,
+    Reject,
     /// Accept them, for tools that print no instance names. Ganeti's `hspace` writes such files.
-    Taken,
+    Allow,
 }
 
 /// Parses a cluster file.
@@ -27,9 +27,9 @@ pub enum SameNames {
 /// # Errors
 /// [`TextError`] if the file is malformed, exceeds the [limits](crate::limits), or has duplicate or
 /// unknown names.
-pub fn read(text: &str, duplicates: SameNames) -> Result<Description, TextError> {
+pub fn read(text: &str, duplicates: DuplicateNames) -> Result<Description, TextError> {
     let lines: Vec<&str> = text.lines().collect();
-    let sections = sections_of(&lines);
+    let sections = split_sections(&lines);
     if sections.len() < SECTIONS_MIN {
         let n = if lines.is_empty() { 0 } else { sections.len() };
         let problem =
@@ -40,29 +40,29 @@ pub fn read(text: &str, duplicates: SameNames) -> Result<Description, TextError>
     let mut groups = BTreeMap::new();
     for &(line, text) in &sections[0] {
         let (uuid, group) = read_group(line, text)?;
-        let idx = GroupIdx::of(description.groups.len());
+        let idx = GroupIdx::new(description.groups.len());
         if groups.insert(uuid, idx).is_some() {
-            return Err(twice(line, "group", &group.uuid));
+            return Err(duplicate_error(line, "group", &group.uuid));
         }
         description.groups.push(group);
     }
-    limit(&sections[1], NODES_MAX, "nodes")?;
+    check_limit(&sections[1], NODES_MAX, "nodes")?;
     let mut nodes = BTreeMap::new();
     for &(line, text) in &sections[1] {
         let node = read_node(line, text, &groups)?;
-        let idx = NodeIdx::of(description.nodes.len());
+        let idx = NodeIdx::new(description.nodes.len());
         if nodes.insert(node.name.clone(), idx).is_some() {
-            return Err(twice(line, "node", &node.name));
+            return Err(duplicate_error(line, "node", &node.name));
         }
         description.nodes.push(node);
     }
-    limit(&sections[2], INSTANCES_MAX, "instances")?;
+    check_limit(&sections[2], INSTANCES_MAX, "instances")?;
     let mut instances = BTreeMap::new();
     for &(line, text) in &sections[2] {
         let instance = read_instance(line, text, &nodes)?;
         let is_duplicate = instances.insert(text.split('|').next(), ()).is_some();
-        if is_duplicate && duplicates == SameNames::Refused {
-            return Err(twice(line, "instance", &instance.name));
+        if is_duplicate && duplicates == DuplicateNames::Reject {
+            return Err(duplicate_error(line, "instance", &instance.name));
         }
         description.instances.push(instance);
     }
@@ -74,7 +74,7 @@ pub fn read(text: &str, duplicates: SameNames) -> Result<Description, TextError>
 }
 
 /// Splits the lines into sections at empty lines, and pairs each line with its number.
-fn sections_of<'a>(lines: &[&'a str]) -> Vec<Vec<(usize, &'a str)>> {
+fn split_sections<'a>(lines: &[&'a str]) -> Vec<Vec<(usize, &'a str)>> {
     let mut sections = vec![Vec::new()];
     for (index, &line) in lines.iter().enumerate() {
         match (line, sections.last_mut()) {
@@ -85,7 +85,7 @@ fn sections_of<'a>(lines: &[&'a str]) -> Vec<Vec<(usize, &'a str)>> {
     sections
 }
 
-fn limit(section: &[(usize, &str)], n_max: usize, kind: &str) -> Result<(), TextError> {
+fn check_limit(section: &[(usize, &str)], n_max: usize, kind: &str) -> Result<(), TextError> {
     match section.get(n_max) {
         Some((line, _)) => {
             Err(TextError { line: *line, problem: format!("more than {n_max} {kind}") })
@@ -94,7 +94,7 @@ fn limit(section: &[(usize, &str)], n_max: usize, kind: &str) -> Result<(), Text
     }
 }
 
-fn twice(line: usize, kind: &str, name: &str) -> TextError {
+fn duplicate_error(line: usize, kind: &str, name: &str) -> TextError {
     TextError { line, problem: format!("{kind} '{name}' appears twice") }
 }
 
@@ -104,7 +104,7 @@ fn read_group(line: usize, text: &str) -> Result<(String, Group), TextError> {
     let group = Group {
         name: fields.name()?,
         uuid: uuid.clone(),
-        alloc_policy: fields.word(2, "allocation policy", AllocPolicy::of_name)?,
+        alloc_policy: fields.keyword(2, "allocation policy", AllocPolicy::from_name)?,
         tags: fields.list(3),
         networks: fields.list(4),
         policy: Policy::default(),
@@ -122,7 +122,7 @@ fn read_node(
     let uuid = fields.text(8);
     let group = groups.get(uuid).copied();
     let group =
-        group.ok_or_else(|| fields.wrong(format!("Unknown group '{uuid}' for node {name}")))?;
+        group.ok_or_else(|| fields.error(format!("Unknown group '{uuid}' for node {name}")))?;
     if (1..=6).any(|column| fields.text(column) == "?") {
         return Ok(Node::unknown(&name, group));
     }
@@ -130,7 +130,7 @@ fn read_node(
         "Y" | "N" | "M" => Some((state == "Y", state == "M")),
         _ => None,
     };
-    let (is_offline, is_master) = fields.word(7, "state", state)?;
+    let (is_offline, is_master) = fields.keyword(7, "state", state)?;
     Ok(Node {
         group,
         total_memory_mib: fields.number(1, "total memory", None)?,
@@ -160,16 +160,16 @@ fn read_instance(
     let fields = Fields::new("instance", line, text, 10)?;
     let name = fields.name()?;
     let node = |node: &str| {
-        let unknown = || fields.wrong(format!("Unknown node '{node}' for instance {name}"));
+        let unknown = || fields.error(format!("Unknown node '{node}' for instance {name}"));
         nodes.get(node).copied().ok_or_else(unknown)
     };
     let primary = node(fields.text(6))?;
     let secondary = Some(fields.text(7)).filter(|name| !name.is_empty()).map(node).transpose()?;
-    let template = fields.word(8, "disk template", DiskTemplate::of_name)?;
+    let template = fields.keyword(8, "disk template", DiskTemplate::from_name)?;
     if template.has_secondary() && secondary == Some(primary) {
         let node = fields.text(6);
         return Err(
-            fields.wrong(format!("Instance {name} has same primary and secondary node - {node}"))
+            fields.error(format!("Instance {name} has same primary and secondary node - {node}"))
         );
     }
     let disk_mib = fields.count(2, "disk space", None)?;
@@ -182,7 +182,7 @@ fn read_instance(
         disk_mib,
         disks: vec![Disk { size_mib: disk_mib, n_spindles }],
         n_vcpus: fields.count(3, "virtual processors", None)?,
-        status: fields.word(4, "status", InstanceStatus::of_name)?,
+        status: fields.keyword(4, "status", InstanceStatus::from_name)?,
         auto_balance: fields.flag(5, "auto-balance", None)?,
         is_pinned: false,
         primary,
@@ -208,8 +208,8 @@ fn read_owned_policy(
         description.policy = policy;
         return Ok(());
     }
-    let group = description.group_named(owner);
-    let group = group.ok_or_else(|| fields.wrong(format!("policy of unknown group '{owner}'")))?;
-    description.groups[group.at()].policy = policy;
+    let group = description.find_group(owner);
+    let group = group.ok_or_else(|| fields.error(format!("policy of unknown group '{owner}'")))?;
+    description.groups[group.index()].policy = policy;
     Ok(())
 }

@@ -8,7 +8,7 @@ pub(super) fn read_policy(fields: &Fields<'_>) -> Result<Policy, TextError> {
     let std = read_spec(fields, fields.text(1))?;
     let specs: Vec<&str> = fields.text(2).split(';').filter(|spec| !spec.is_empty()).collect();
     if !specs.len().is_multiple_of(2) {
-        return Err(fields.wrong("a policy has an odd number of lower and upper bounds".into()));
+        return Err(fields.error("a policy has an odd number of lower and upper bounds".into()));
     }
     let mut bounds = Vec::new();
     for pair in specs.chunks(2) {
@@ -16,10 +16,10 @@ pub(super) fn read_policy(fields: &Fields<'_>) -> Result<Policy, TextError> {
     }
     let mut disk_templates = Vec::new();
     for name in fields.list(3) {
-        let template = DiskTemplate::of_name(&name);
+        let template = DiskTemplate::from_name(&name);
         disk_templates.push(
             template.ok_or_else(|| {
-                fields.wrong(format!("unknown disk template in a policy: '{name}'"))
+                fields.error(format!("unknown disk template in a policy: '{name}'"))
             })?,
         );
     }
@@ -36,7 +36,7 @@ fn read_spec(fields: &Fields<'_>, text: &str) -> Result<Spec, TextError> {
         Some(&[memory_mib, n_cpus, disk_mib, n_disks, n_nics, spindle_use, ..]) => {
             Ok(Spec { memory_mib, n_cpus, disk_mib, n_disks, n_nics, spindle_use })
         }
-        _ => Err(fields.wrong(format!(
+        _ => Err(fields.error(format!(
             "a policy bound needs six numbers (memory, processors, disk size, disks, interfaces, \
              spindles), not '{text}'"
         ))),

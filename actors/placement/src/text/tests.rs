@@ -1,10 +1,10 @@
 //! Tests of parsing and writing the text format.
 
-use super::{SameNames, TextError, write};
+use super::{DuplicateNames, TextError, write};
 use crate::description::Description;
 
 fn read(text: &str) -> Result<Description, TextError> {
-    super::read(text, SameNames::Refused)
+    super::read(text, DuplicateNames::Reject)
 }
 
 const SMALL: &str = "\
@@ -52,7 +52,7 @@ fn a_node_with_unknown_values_is_offline() {
 
 /// Replaces `old` by `new` in the sample file and checks the error message.
 #[track_caller]
-fn check_wrong(old: &str, new: &str, problem: &str) {
+fn assert_error(old: &str, new: &str, problem: &str) {
     assert!(SMALL.contains(old), "{old}");
     let error = read(&SMALL.replacen(old, new, 1)).expect_err("something is wrong");
     assert_eq!(error.to_string(), problem);
@@ -60,47 +60,47 @@ fn check_wrong(old: &str, new: &str, problem: &str) {
 
 #[test]
 fn errors_name_the_field_and_the_line() {
-    check_wrong("web|1024|", "web|-5|", "line 8: memory of instance 'web' is below zero: '-5'");
-    check_wrong(
+    assert_error("web|1024|", "web|-5|", "line 8: memory of instance 'web' is below zero: '-5'");
+    assert_error(
         "web|1024|",
         "web|1k|",
         "line 8: memory of instance 'web' is not a whole number: '1k'",
     );
-    check_wrong(
+    assert_error(
         "node2|4096|",
         "node2|NaN|",
         "line 5: total memory of node 'node2' is not a number: 'NaN'",
     );
-    check_wrong(
+    assert_error(
         "node2|4096|",
         "node2|1e300|",
         "line 5: total memory of node 'node2' is too large: '1e300'",
     );
-    check_wrong(
+    assert_error(
         "node1|node2|drbd",
         "node1|nodeX|drbd",
         "line 8: Unknown node 'nodeX' for instance web",
     );
-    check_wrong(
+    assert_error(
         "node1|node2|drbd",
         "node1|node1|drbd",
         "line 8: Instance web has same primary and secondary node - node1",
     );
-    check_wrong("|N|g1|2||N", "|N|g9|2||N", "line 5: Unknown group 'g9' for node node2");
-    check_wrong("node2|4096", "node1|4096", "line 5: node 'node1' appears twice");
-    check_wrong("db|512", "web|512", "line 9: instance 'web' appears twice");
-    check_wrong(
+    assert_error("|N|g1|2||N", "|N|g9|2||N", "line 5: Unknown group 'g9' for node node2");
+    assert_error("node2|4096", "node1|4096", "line 5: node 'node1' appears twice");
+    assert_error("db|512", "web|512", "line 9: instance 'web' appears twice");
+    assert_error(
         "|plain||2",
         "|tape||2",
         "line 9: disk template of instance 'db' is unknown: 'tape'",
     );
-    check_wrong(
+    assert_error(
         "other|g2|last_resort||net1",
         "other|g2",
         "line 2: a group needs at least 4 columns, but this one has 2",
     );
-    check_wrong("other|128", "nobody|128", "line 15: policy of unknown group 'nobody'");
-    check_wrong(
+    assert_error("other|128", "nobody|128", "line 15: policy of unknown group 'nobody'");
+    assert_error(
         "\n|128,1,",
         "\n|128,",
         "line 13: a policy bound needs six numbers (memory, processors, disk size, disks, \

@@ -7,9 +7,9 @@ use std::time::Duration;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::parse::duration::parse_duration;
-use gantry_placement::balance::{BalanceOptions, Steepest, Step};
+use gantry_placement::balance::{BalanceOptions, SteepestDescent, Step};
 use gantry_placement::cluster::{Cluster, Layout};
-use gantry_placement::plan::{PlanOptions, Schedule, Watcher, plan, schedule};
+use gantry_placement::plan::{PlanOptions, Schedule, SearchObserver, plan, schedule};
 use tokio::time::{Instant, sleep_until};
 
 use super::report::MoveFormatter;
@@ -80,7 +80,7 @@ struct SearchControl {
     permille: AtomicUsize,
 }
 
-impl Watcher for SearchControl {
+impl SearchObserver for SearchControl {
     fn should_stop(&self) -> bool {
         self.stop_requested.load(Ordering::Relaxed)
     }
@@ -113,7 +113,8 @@ impl AlgorithmArgs {
     ) -> Result<Solution, CommandError> {
         let lines = MoveFormatter::new(cluster, group);
         if self.algorithm == Algorithm::Hbal {
-            let mut steepest = Steepest::new(cluster, start.layout.clone(), &group.nodes, options);
+            let mut steepest =
+                SteepestDescent::new(cluster, start.layout.clone(), &group.nodes, options);
             let mut steps = Vec::new();
             let mut was_interrupted = false;
             while let Some(step) = steepest.step() {

@@ -58,7 +58,7 @@ pub(super) fn opcodes(cluster: &Cluster, step: &Step) -> Result<Vec<OpCode>, Com
             ignore_ipolicy: false,
         }))
     };
-    Ok(match step.how {
+    Ok(match step.action {
         Move::Failover => vec![migrate(None)],
         Move::FailoverToAny(to) => vec![migrate(Some(node(to)?))],
         Move::FailoverAndReplace(to) => vec![migrate(None), replace(to)?],
@@ -153,8 +153,8 @@ pub(super) async fn exec(
 
 #[cfg(test)]
 mod tests {
-    use gantry_placement::cluster::{Layout, Preparation, Rules};
-    use gantry_placement::text::{SameNames, read};
+    use gantry_placement::cluster::{Layout, N1Rules, PrepareOptions};
+    use gantry_placement::text::{DuplicateNames, read};
 
     use super::*;
 
@@ -166,16 +166,16 @@ mod tests {
         let nodes = ["n1", "n2"].map(node).concat();
         let instances = [instance("up", "running"), instance("down", "ADMIN_down")].concat();
         let text = format!("g|g|preferred||\n\n{nodes}\n{instances}\n");
-        let description = read(&text, SameNames::Refused).expect("a cluster");
-        let cluster = Cluster::new(description, &Preparation::default()).expect("all known");
-        let layout = Layout::reported(&cluster, Rules::default());
+        let description = read(&text, DuplicateNames::Reject).expect("a cluster");
+        let cluster = Cluster::new(description, &PrepareOptions::default()).expect("all known");
+        let layout = Layout::from_description(&cluster, N1Rules::default());
         let target = cluster.nodes().next_back().expect("two");
         let restarts: Vec<bool> = cluster
             .instances()
             .map(|instance| {
-                let from = layout.place(instance);
-                let how = Move::FailoverToAny(target);
-                let step = Step { instance, how, from, to: from, score: 0.0 };
+                let from = layout.placement(instance);
+                let action = Move::FailoverToAny(target);
+                let step = Step { instance, action, from, to: from, score: 0.0 };
                 let ops = opcodes(&cluster, &step).expect("valid names");
                 let [OpCode::InstanceMigrate(op)] = ops.as_slice() else { panic!("{ops:?}") };
                 let op = op.clone();

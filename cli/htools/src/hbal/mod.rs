@@ -13,11 +13,11 @@ use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::options::{OpOptions, Priority};
 use gantry_placement::balance::BalanceOptions;
-use gantry_placement::cluster::{Cluster, Layout, Preparation};
+use gantry_placement::cluster::{Cluster, Layout, PrepareOptions};
 use gantry_placement::index::{GroupIdx, InstanceIdx, NodeIdx};
-use gantry_placement::numbers::{fixed, general};
+use gantry_placement::numbers::{format_fixed, format_general};
 use gantry_placement::score::{Balance, n1_optimum};
-use gantry_placement::text::SameNames;
+use gantry_placement::text::DuplicateNames;
 use serde_json::json;
 
 use self::algorithm::AlgorithmArgs;
@@ -119,10 +119,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     reject_arguments(&args.arguments)?;
     exec::check_source(&args)?;
     let verbosity = args.verbosity.level();
-    let description = args.source.describe(ctx, &[], SameNames::Refused).await?;
-    let mut preparation = Preparation {
+    let description = args.source.describe(ctx, &[], DuplicateNames::Reject).await?;
+    let mut preparation = PrepareOptions {
         kvm_node_memory_mib: args.source.kvm_node_memory_mib(),
-        ..Preparation::default()
+        ..PrepareOptions::default()
     };
     args.moves.prepare(&mut preparation);
     args.uses.prepare(&mut preparation)?;
@@ -199,7 +199,7 @@ fn choose_group(
     let groups = &cluster.description.groups;
     let selected = match requested {
         Some(name) => {
-            let Some(group) = cluster.description.group_named(name) else {
+            let Some(group) = cluster.description.find_group(name) else {
                 ctx.warn(&format!("Node group {name} not found. Node group list is:"))?;
                 for group in groups {
                     ctx.warn(&format!("  {}", group.name))?;
@@ -264,7 +264,8 @@ fn check_group(
              happy.",
         )?;
     }
-    let violates = |node: &&NodeIdx| !bad_nodes.contains(node) && cluster.violates(layout, **node);
+    let violates =
+        |node: &&NodeIdx| !bad_nodes.contains(node) && cluster.exceeds_policy(layout, **node);
     let n_violating = group.nodes.iter().filter(violates).count();
     if n_violating > 0 {
         print_line(ctx, &format!("The cluster contains {n_violating} policy-violating nodes."))?;
@@ -304,18 +305,21 @@ async fn balance(
     let optimum = n1_optimum(&cluster, &layout, nodes);
     if args.verbosity.level() > 2 {
         let metrics = metrics(&balance);
-        print_text(ctx, &format!("Initial coefficients: overall {}\n{metrics}", fixed(score, 8)))?;
+        print_text(
+            ctx,
+            &format!("Initial coefficients: overall {}\n{metrics}", format_fixed(score, 8)),
+        )?;
     } else {
-        print_line(ctx, &format!("Initial score: {}", fixed(score, 8)))?;
+        print_line(ctx, &format!("Initial score: {}", format_fixed(score, 8)))?;
     }
     if score - optimum < options.excess_min {
         ctx.set_document(json!({"initial_score": score, "score": score, "moves": []}));
         let text = format!(
             "Cluster is already well balanced (initial score {},\noptimum score due to N+1 \
              reservations {},\nminimum score {}).\nNothing to do, exiting",
-            general(score),
-            general(optimum),
-            general(options.excess_min),
+            format_general(score),
+            format_general(optimum),
+            format_general(options.excess_min),
         );
         return print_line(ctx, &text);
     }

@@ -9,9 +9,9 @@ use gantry_framework::error::{CommandError, Failure};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::opcodes::OpRequest;
 use gantry_placement::balance::Step;
-use gantry_placement::cluster::{Cluster, Layout, Place, Preparation, Rules};
+use gantry_placement::cluster::{Cluster, Layout, N1Rules, Placement, PrepareOptions};
 use gantry_placement::description::Description;
-use gantry_placement::plan::{Cost, PlanOptions, Watcher, plan};
+use gantry_placement::plan::{Cost, PlanOptions, SearchObserver, plan};
 use gantry_placement::score::Balance;
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -24,7 +24,7 @@ const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
 
 struct Deadline(Instant);
 
-impl Watcher for Deadline {
+impl SearchObserver for Deadline {
     fn should_stop(&self) -> bool {
         Instant::now() >= self.0
     }
@@ -33,7 +33,7 @@ impl Watcher for Deadline {
 }
 
 fn move_to_json(cluster: &Cluster, step: &Step) -> Result<Value, CommandError> {
-    let names = |location: Place| {
+    let names = |location: Placement| {
         Value::from_iter(location.nodes().map(|node| cluster.description.node(node).name.as_str()))
     };
     let fields = |op| {
@@ -53,11 +53,11 @@ fn move_to_json(cluster: &Cluster, step: &Step) -> Result<Value, CommandError> {
 }
 
 fn search(description: Description, group: &str) -> Result<Value, CommandError> {
-    let preparation = Preparation { kvm_node_memory_mib: 0, ..Preparation::default() };
+    let preparation = PrepareOptions { kvm_node_memory_mib: 0, ..PrepareOptions::default() };
     let cluster = Cluster::new(description, &preparation).map_err(error)?;
-    let nodes = cluster.description.group_named(group).map(|index| cluster.nodes_of(index));
+    let nodes = cluster.description.find_group(group).map(|index| cluster.nodes_of(index));
     let nodes = nodes.unwrap_or_default();
-    let layout = Layout::reported(&cluster, Rules::default());
+    let layout = Layout::from_description(&cluster, N1Rules::default());
     let mut initial = 0.0;
     let mut steps = Vec::new();
     if !nodes.is_empty() && cluster.instances().len() > 0 {
@@ -65,7 +65,7 @@ fn search(description: Description, group: &str) -> Result<Value, CommandError> 
         let deadline = Deadline(Instant::now() + SEARCH_TIMEOUT);
         steps = plan(&cluster, &layout, &nodes, &PlanOptions::default(), &deadline).steps;
     }
-    let cost = Cost::of_all(&cluster, &steps);
+    let cost = Cost::for_steps(&cluster, &steps);
     Ok(json!({
         "initial_score": initial,
         "score": steps.last().map_or(initial, |step| step.score),

@@ -5,10 +5,10 @@ use std::time::Duration;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_placement::balance::Step;
-use gantry_placement::cluster::{Cluster, Place};
-use gantry_placement::numbers::fixed;
+use gantry_placement::cluster::{Cluster, Placement};
+use gantry_placement::numbers::format_fixed;
 use gantry_placement::plan::Cost;
-use gantry_placement::score::{Balance, least_score};
+use gantry_placement::score::{Balance, score_lower_bound};
 use serde_json::{Value, json};
 
 use super::algorithm::Solution;
@@ -52,7 +52,7 @@ impl MoveFormatter {
 
     pub(super) fn format_line(&self, cluster: &Cluster, step: &Step, number: usize) -> String {
         let short = |name: &str| name.strip_suffix(&self.suffix).unwrap_or(name).to_owned();
-        let node_names = |location: Place| {
+        let node_names = |location: Placement| {
             let names = location.nodes().map(|node| short(&cluster.description.node(node).name));
             names.collect::<Vec<_>>().join(":")
         };
@@ -60,7 +60,7 @@ impl MoveFormatter {
         let (actions, _) = format_move(cluster, step, &name, &self.suffix);
         let from = node_names(step.from);
         let to = node_names(step.to);
-        let score = fixed(step.score, 8);
+        let score = format_fixed(step.score, 8);
         let Self { instance_width, nodes_width: place_width, .. } = self;
         format!(
             "  {number:>3}. {name:<instance_width$} {from:<place_width$} => {to:<place_width$} \
@@ -83,8 +83,8 @@ pub(super) fn report(
     let layout = &solution.layout;
     let verbosity = args.verbosity.level();
     let end = Balance::new(cluster, layout, nodes);
-    let from = fixed(start.score, 8);
-    let to = fixed(end.score(), 8);
+    let from = format_fixed(start.score, 8);
+    let to = format_fixed(end.score(), 8);
     if steps.is_empty() {
         print_line(ctx, "No solution found")?;
     } else if verbosity > 2 {
@@ -95,9 +95,9 @@ pub(super) fn report(
     if verbosity >= 1 {
         print_line(ctx, &format!("Solution length={}", steps.len()))?;
     }
-    let lower_bound = least_score(cluster, &start.layout, nodes);
+    let lower_bound = score_lower_bound(cluster, &start.layout, nodes);
     if verbosity >= 1 && solution.schedule.is_some() {
-        print_line(ctx, &format!("Lower bound for the score: {}", fixed(lower_bound, 8)))?;
+        print_line(ctx, &format!("Lower bound for the score: {}", format_fixed(lower_bound, 8)))?;
         print_cost(ctx, cluster, solution)?;
     }
     let sets = build_job_sets(args, cluster, solution);
@@ -112,8 +112,8 @@ pub(super) fn report(
         let balanced = cluster.describe(layout, Some(nodes));
         save(ctx, args.save.as_deref(), "balanced", "after balancing", &balanced)?;
     }
-    let from = fixed(start.score, 2);
-    let to = fixed(end.score(), 2);
+    let from = format_fixed(start.score, 2);
+    let to = format_fixed(end.score(), 2);
     let title = format!("{}: score {from} to {to}", group.name);
     let states = [("before", &start.layout), ("after", layout)];
     let chart = Chart { title: &title, cluster, nodes, states: &states, steps };
@@ -132,7 +132,7 @@ fn print_cost(
     let Some(schedule) = solution.schedule.as_ref().filter(|_| !solution.steps.is_empty()) else {
         return Ok(());
     };
-    let cost = Cost::of_all(cluster, &solution.steps);
+    let cost = Cost::for_steps(cluster, &solution.steps);
     let copied = gib(cost.copied_mib);
     let migrated = gib(cost.migrated_mib);
     let n_sets = schedule.sets.len();
@@ -185,7 +185,7 @@ fn to_json(
     solution: &Solution,
     sets: &[Vec<Job>],
 ) -> Value {
-    let node_names = |location: Place| {
+    let node_names = |location: Placement| {
         let names = location.nodes().map(|node| cluster.description.node(node).name.clone());
         names.collect::<Vec<String>>()
     };
@@ -203,7 +203,7 @@ fn to_json(
             "commands": commands,
         })
     });
-    let cost = Cost::of_all(cluster, &solution.steps);
+    let cost = Cost::for_steps(cluster, &solution.steps);
     json!({
         "initial_score": initial,
         "score": score,

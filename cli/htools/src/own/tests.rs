@@ -7,7 +7,7 @@ use gantry_model::messages::{MasterIpStatus, RaftMembers, Versions};
 use gantry_model::names::{ClusterName, GroupName, NodeName};
 use gantry_model::query::FieldDef;
 use gantry_model::units::Timestamp;
-use gantry_placement::cluster::{Cluster as Prepared, Layout, Preparation, Rules};
+use gantry_placement::cluster::{Cluster as Prepared, Layout, N1Rules, PrepareOptions};
 use uuid::Uuid;
 
 use super::*;
@@ -70,8 +70,8 @@ fn cluster(nodes: &[Value], instances: &[Value]) -> Description {
 }
 
 fn prepare_cluster(description: Description) -> (Prepared, Layout) {
-    let cluster = Prepared::new(description, &Preparation::default()).expect("nothing is named");
-    let layout = Layout::reported(&cluster, Rules::default());
+    let cluster = Prepared::new(description, &PrepareOptions::default()).expect("nothing is named");
+    let layout = Layout::from_description(&cluster, N1Rules::default());
     (cluster, layout)
 }
 

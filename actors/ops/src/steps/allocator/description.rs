@@ -31,7 +31,7 @@ pub(super) fn describe<'a>(
         order.iter().map(|node| node.uuid).zip(0..).collect();
     let groups: Vec<_> = state.groups.values().collect();
     let group_of = |node: &Node| {
-        GroupIdx::of(groups.iter().position(|group| group.uuid == node.group).unwrap_or_default())
+        GroupIdx::new(groups.iter().position(|group| group.uuid == node.group).unwrap_or_default())
     };
     let group = |group: &&Arc<NodeGroup>| describe_group(group, &policy(Some(group)));
     let mut instances: Vec<&Arc<Instance>> = state.instances.values().collect();
@@ -58,7 +58,7 @@ pub(super) fn describe<'a>(
         }
         _ => described::Node::unknown(node.name.as_str(), group_of(node)),
     };
-    let position = |node: NodeUuid| positions.get(&node).copied().map(NodeIdx::of);
+    let position = |node: NodeUuid| positions.get(&node).copied().map(NodeIdx::new);
     let instance = |instance: &&Arc<Instance>| {
         let Instance { name, beparams, disks, disk_template, tags, .. } = instance.as_ref();
         // Firmware disks are smaller than any policy allows, and too small to matter.
@@ -145,7 +145,7 @@ pub(super) fn describe_new_instance(
     disk_template: DiskTemplate,
     tags: &[String],
 ) -> described::Instance {
-    let beparams = beparams.over(&cluster.beparams);
+    let beparams = beparams.apply_to(&cluster.beparams);
     let disk = |(size, spindles): (MiB, Option<u32>)| described::Disk {
         size_mib: saturating_i64(size.0),
         n_spindles: spindles.map(i64::from),
@@ -172,7 +172,7 @@ pub(super) fn describe_new_instance(
 
 /// Converts a disk template to its equivalent for placement.
 fn placement_template(template: DiskTemplate) -> described::DiskTemplate {
-    let known = described::DiskTemplate::of_name(template.ganeti_name());
+    let known = described::DiskTemplate::from_name(template.ganeti_name());
     known.expect("the placement tools know all templates of Ganeti")
 }
 

@@ -11,7 +11,7 @@ use gantry_model::opcodes::EvacuationMode;
 use gantry_placement::description::Description;
 use gantry_placement::evacuate::EvacuateMode;
 use gantry_placement::index::GroupIdx;
-use gantry_placement::request::{Answered, Request};
+use gantry_placement::request::{AnswerResult, Request};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -87,11 +87,11 @@ impl AllocationRequest<'_> {
                 })?,
         };
         let (selected, failed) = match result {
-            Answered::Many(placed, failed) => (placed, failed),
-            Answered::Moved(moved, failed, _) => {
+            AnswerResult::Many(placed, failed) => (placed, failed),
+            AnswerResult::Moved(moved, failed, _) => {
                 (moved.into_iter().map(|(name, _, nodes)| (name, nodes)).collect(), failed)
             }
-            Answered::Nodes(_) | Answered::Node(_) => Default::default(),
+            AnswerResult::Nodes(_) | AnswerResult::Node(_) => Default::default(),
         };
         let mut placed = ByName::new();
         for (name, nodes) in selected {
@@ -103,16 +103,16 @@ impl AllocationRequest<'_> {
         Ok(Placements { placed, failed: failed.into_iter().collect() })
     }
 
-    fn parse_batch_result(&self, result: &Value) -> Result<Answered, serde_json::Error> {
+    fn parse_batch_result(&self, result: &Value) -> Result<AnswerResult, serde_json::Error> {
         Ok(match self.kind {
             // The response has no reasons for failed instances, only their names.
             RequestKind::MultiAllocate(_) => {
-                Answered::Many(Vec::deserialize(&result[0])?, Vec::new())
+                AnswerResult::Many(Vec::deserialize(&result[0])?, Vec::new())
             }
             _ => {
                 let moved = Vec::deserialize(&result[0])?;
                 let failed = Vec::deserialize(&result[1])?;
-                Answered::Moved(moved, failed, Vec::new())
+                AnswerResult::Moved(moved, failed, Vec::new())
             }
         })
     }

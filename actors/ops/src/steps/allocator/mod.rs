@@ -29,10 +29,10 @@ use gantry_model::opcodes::{EvacuationMode, InstanceCreate};
 use gantry_model::rpc::facts::{Fact, FactQuery, Facts, TypedQuery};
 use gantry_model::search_paths::is_program_name;
 use gantry_placement::allocate::AllocateOptions;
-use gantry_placement::cluster::{Cluster as Prepared, Layout, Preparation, Rules};
+use gantry_placement::cluster::{Cluster as Prepared, Layout, N1Rules, PrepareOptions};
 use gantry_placement::description::Description;
 use gantry_placement::index::{GroupIdx, InstanceIdx, NodeIdx};
-use gantry_placement::request::{Answer, Answered, NewInstance, Request, run};
+use gantry_placement::request::{Answer, AnswerResult, NewInstance, Request, run};
 
 use self::description::{describe, describe_new_instance};
 use crate::last_stage;
@@ -325,7 +325,7 @@ impl AllocationRequest<'_> {
     fn select_built_in(&self) -> Result<Vec<String>, Fault> {
         let answer = self.run_built_in()?;
         match answer.result {
-            Answered::Nodes(names) if answer.success => Ok(names),
+            AnswerResult::Nodes(names) if answer.success => Ok(names),
             _ => Err(answer::allocation_error(BUILT_IN, &answer.info)),
         }
     }
@@ -339,10 +339,10 @@ impl AllocationRequest<'_> {
         let options = built_in_options(self.cluster, n_online > 1)?;
         let options = AllocateOptions { unchecked_groups: self.single_node_groups(), ..options };
         let mut prepared =
-            Prepared::new(description, &Preparation::default()).map_err(|error| {
+            Prepared::new(description, &PrepareOptions::default()).map_err(|error| {
                 Fault::from_error(FaultCode::InternalError, "describe the cluster", &error)
             })?;
-        let mut layout = Layout::reported(&prepared, Rules::default());
+        let mut layout = Layout::from_description(&prepared, N1Rules::default());
         Ok(run(&mut prepared, &mut layout, &request, &options))
     }
 

@@ -6,9 +6,11 @@ use gantry_engine::state::ClusterState;
 use gantry_model::config::{Cluster, Defaults, NodeGroup};
 use gantry_model::ids::NodeUuid;
 use gantry_model::rpc::report::NodeInfo;
-use gantry_placement::cluster::{Cluster as Prepared, Layout, Preparation, PrepareError, Rules};
+use gantry_placement::cluster::{
+    Cluster as Prepared, Layout, N1Rules, PrepareError, PrepareOptions,
+};
 use gantry_placement::index::GroupIdx;
-use gantry_placement::redundancy::can_lose;
+use gantry_placement::redundancy::tolerates_failure;
 
 use super::description::describe;
 
@@ -30,18 +32,19 @@ pub(crate) fn find_risks<'a>(
 ) -> Result<BTreeMap<String, Risk>, PrepareError> {
     let policy = |group: Option<&NodeGroup>| Defaults { cluster, group }.policy();
     let description = describe(cluster, state, info_of, &policy);
-    let prepared = Prepared::new(description, &Preparation::default())?;
-    let layout = Layout::reported(&prepared, Rules::default());
+    let prepared = Prepared::new(description, &PrepareOptions::default())?;
+    let layout = Layout::from_description(&prepared, N1Rules::default());
     let mut by_node = BTreeMap::new();
     for (index, group) in state.groups.values().enumerate().filter(|(_, group)| is_selected(group))
     {
         let allocable = state.nodes_in(group.uuid).filter(|node| super::is_allocable(node));
         let is_single_node = allocable.count() < 2;
-        let scope = prepared.nodes_of(GroupIdx::of(index));
+        let scope = prepared.nodes_of(GroupIdx::new(index));
         for &node in &scope {
             let tags = prepared.exclusion_tags(&layout, node).into_iter();
             let risk = Risk {
-                fails_n_plus_one: !is_single_node && !can_lose(&prepared, &layout, &scope, node),
+                fails_n_plus_one: !is_single_node
+                    && !tolerates_failure(&prepared, &layout, &scope, node),
                 shared_tags: tags.filter(|(_, count)| *count > 1).map(|(tag, _)| tag).collect(),
             };
             by_node.insert(prepared.description.node(node).name.clone(), risk);

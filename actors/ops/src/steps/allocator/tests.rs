@@ -7,7 +7,7 @@ use gantry_model::config::{AdminState, DiskTemplate};
 use gantry_model::opcodes::OpCode;
 use gantry_model::rpc::report::NodeInfo;
 use gantry_model::units::MiB;
-use gantry_placement::request::Asked;
+use gantry_placement::request::AllocatorInput;
 use serde_json::{Value, json};
 
 use super::*;
@@ -49,15 +49,15 @@ fn parse_json(text: &str) -> Value {
 fn hail_compatible_allocator_selects_the_same_nodes_as_the_built_in_one() {
     for op in [create(), create_mirrored()] {
         let mut fixture = with_uneven_memory();
-        let Asked { description, request } = gantry_placement::request::read(
+        let AllocatorInput { description, request } = gantry_placement::request::read(
             external_input(&fixture, second_instance(op.clone())).as_bytes(),
         )
         .expect("it is of the protocol");
         let mut prepared =
-            Prepared::new(description, &Preparation::default()).expect("it makes sense");
-        let mut layout = Layout::reported(&prepared, Rules::default());
+            Prepared::new(description, &PrepareOptions::default()).expect("it makes sense");
+        let mut layout = Layout::from_description(&prepared, N1Rules::default());
         let answer = run(&mut prepared, &mut layout, &request, &AllocateOptions::default());
-        let Answered::Nodes(theirs) = answer.result else { panic!("{answer:?}") };
+        let AnswerResult::Nodes(theirs) = answer.result else { panic!("{answer:?}") };
         let ours = InstanceCreate { iallocator: None, ..second_instance(op) };
         let name = ours.instance_name.clone();
         fixture.run(ours);

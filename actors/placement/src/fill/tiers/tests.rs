@@ -4,21 +4,21 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::allocate::{AllocateOptions, Targets};
-use crate::cluster::{Cluster, Layout, Preparation, Rules};
+use crate::cluster::{Cluster, Layout, N1Rules, PrepareOptions};
 use crate::description::{Disk, DiskTemplate, InstanceStatus};
 use crate::index::NodeIdx;
-use crate::simulated::simulated;
+use crate::simulated::simulate_cluster;
 
-/// The reference for [`Sizes::next`]: a linear search that skips no size.
+/// The reference for [`SizeSearch::next_size`]: a linear search that skips no size.
 fn step_by_step(
-    sizes: &mut Sizes<'_, '_>,
+    sizes: &mut SizeSearch<'_, '_>,
     instance: &Instance,
     mut failures: FailCounts,
 ) -> Option<Instance> {
     let mut steps = vec![instance.clone()];
     let last = |steps: &[Instance]| steps.last().expect("the first").clone();
     while let Some(smaller) =
-        most_lacking(&failures).next().and_then(|lacking| shrink(&last(&steps), lacking, 1))
+        reasons_by_frequency(&failures).next().and_then(|lacking| shrink(&last(&steps), lacking, 1))
     {
         let (fits, reasons) = sizes.try_step(&smaller);
         if fits {
@@ -30,14 +30,14 @@ fn step_by_step(
     let mut dead_ends = BTreeSet::new();
     steps.iter().rev().find_map(|instance| {
         let (_, failures) = sizes.try_size(instance, true);
-        most_lacking(&failures).find_map(|lacking| {
+        reasons_by_frequency(&failures).find_map(|lacking| {
             let mut smaller = instance.clone();
             while dead_ends.insert((size_of(&smaller), lacking)) {
                 let (fits, failures) = sizes.try_size(&smaller, true);
                 if fits {
                     return Some(smaller);
                 }
-                if failures.of(lacking) == 0 {
+                if failures.count(lacking) == 0 {
                     return None;
                 }
                 smaller = shrink(&smaller, lacking, 1)?;
@@ -94,7 +94,7 @@ proptest! {
             format!("p,{n},{disk},{memory},{cpus}")
         };
         let texts: Vec<String> = groups.iter().map(group).collect();
-        let mut description = simulated(&texts).expect("the specifications are valid");
+        let mut description = simulate_cluster(&texts).expect("the specifications are valid");
         for group in &mut description.groups {
             let usual = group.policy.bounds[0];
             group.policy.bounds = bounds.iter().map(|(a, b)| {
@@ -108,23 +108,23 @@ proptest! {
                 bounds
             }).collect();
         }
-        let mut cluster = Cluster::new(description, &Preparation::default()).expect("no names");
-        let layout = Layout::reported(&cluster, Rules::default());
+        let mut cluster = Cluster::new(description, &PrepareOptions::default()).expect("no names");
+        let layout = Layout::from_description(&cluster, N1Rules::default());
         let nodes: Vec<NodeIdx> = cluster.nodes().collect();
         let options = AllocateOptions { capacity_checks, ..AllocateOptions::default() };
         let n_nodes = if template == DiskTemplate::Drbd { 2 } else { 1 };
-        let targets = Targets::among(&cluster, &nodes, &options, n_nodes, true);
+        let targets = Targets::select(&cluster, &nodes, &options, n_nodes, true);
         let mut filler = Filler::new(&mut cluster, &targets, &options);
         let (memory, disk, cpus) = placed;
         let usual = instance(memory, &[disk], cpus, template);
-        let filled = filler.fill(Filled::start(layout), &usual, Some(3));
+        let filled = filler.fill(FillResult::new(layout), &usual, Some(3));
         let (memory, disk, cpus) = wanted;
         let disks: Vec<i64> = [disk].into_iter().chain(second_disk_mib).collect();
         let wanted = instance(memory, &disks, cpus, template);
         let failures = filler.attempt(&filled, &wanted, capacity_checks).failures;
         filler.cluster.remove_last_instance();
-        let found = Sizes::new(&mut filler, &filled).next(&wanted, failures);
-        let expected = step_by_step(&mut Sizes::new(&mut filler, &filled), &wanted, failures);
+        let found = SizeSearch::new(&mut filler, &filled).next_size(&wanted, failures);
+        let expected = step_by_step(&mut SizeSearch::new(&mut filler, &filled), &wanted, failures);
         prop_assert_eq!(found, expected);
     }
 }
