@@ -153,7 +153,7 @@ impl EchoClient {
         let node = QuickNode::start(dir, CLIENT_NODE)?;
         let server =
             PeerProcess::start(&["actor", dir.to_str().context("a path that is no text")?])?;
-        node.know(SERVER_NODE, server.first_line.parse()?);
+        node.add_peer(SERVER_NODE, server.first_line.parse()?);
         let actor = node.system.spawn(ActorPath::new("/asker")?, on_control_thread(), || Echo)?;
         let echo = node.system.remote::<Record>(QuickNode::node_id(SERVER_NODE), echo_path()?);
         Ok(Self { actor, echo, _node: node, server })

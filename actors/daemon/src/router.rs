@@ -155,14 +155,14 @@ fn is_master_path(path: &ActorPath) -> bool {
 
 impl Router for ClusterRouter {
     /// A master without its lease may be partitioned and stale, so it must not answer peers.
-    fn refusal(&self, path: &ActorPath, _from: &Peer) -> Option<String> {
+    fn rejection_reason(&self, path: &ActorPath, _from: &Peer) -> Option<String> {
         let store = self.store.as_ref().filter(|_| is_master_path(path))?;
         (!store.holds_lease()).then(|| self.no_master_reason())
     }
 
     /// The master takes a node's role from the current configuration. Other nodes may not know a
     /// newly added node yet, so they rely on revocations.
-    fn standing(&self, path: &ActorPath, from: &Peer) -> Role {
+    fn current_role(&self, path: &ActorPath, from: &Peer) -> Role {
         let Some(store) = &self.store else {
             return effective_role_without_log(&self.revocations.borrow(), from);
         };
@@ -201,7 +201,7 @@ impl Router for ClusterRouter {
             && matches!(self.locate_instance(path, Some(from)), Location::Node(_))
     }
 
-    fn doors(&self) -> String {
+    fn admin_entry_nodes(&self) -> String {
         let Some(store) = &self.store else { return "a master candidate".to_owned() };
         let state = store.snapshot();
         let candidates = state.nodes.values().filter(|node| node.role() == NodeRole::Candidate);
@@ -210,7 +210,7 @@ impl Router for ClusterRouter {
         names.join(" or ")
     }
 
-    fn moves(&self) -> Option<Arc<Notify>> {
+    fn move_notifier(&self) -> Option<Arc<Notify>> {
         Some(Arc::clone(&self.moves))
     }
 

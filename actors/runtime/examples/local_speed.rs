@@ -64,14 +64,14 @@ impl actix::Handler<PlainAdd> for PlainSum {
 }
 
 /// Runs `work`, which performs `n` operations, and returns the nanoseconds per operation.
-async fn timed(n: u64, work: impl Future<Output = ()>) -> f64 {
+async fn measure(n: u64, work: impl Future<Output = ()>) -> f64 {
     let start = Instant::now();
     work.await;
     start.elapsed().as_nanos() as f64 / n as f64
 }
 
 async fn actix_round(plain: &actix::Addr<PlainSum>) -> [f64; 2] {
-    let tell = timed(TELLS, async {
+    let tell = measure(TELLS, async {
         for n in 0..TELLS {
             plain.do_send(PlainAdd(n));
         }
@@ -82,13 +82,13 @@ async fn actix_round(plain: &actix::Addr<PlainSum>) -> [f64; 2] {
             plain.send(PlainAdd(n)).await.expect("the actor is running");
         }
     };
-    [tell.await, timed(ASKS, ask).await]
+    [tell.await, measure(ASKS, ask).await]
 }
 
-async fn our_round(ours: &LocalRef<Sum>) -> [f64; 2] {
+async fn gantry_round(ours: &LocalRef<Sum>) -> [f64; 2] {
     let recipient = ours.to::<Add>();
     let timeout = Duration::from_secs(10);
-    let tell = timed(TELLS, async {
+    let tell = measure(TELLS, async {
         for n in 0..TELLS {
             recipient.tell(Add(n)).expect("the mailbox is unbounded");
         }
@@ -99,7 +99,7 @@ async fn our_round(ours: &LocalRef<Sum>) -> [f64; 2] {
             recipient.ask(Add(n), timeout).await.expect("the actor is running");
         }
     };
-    [tell.await, timed(ASKS, ask).await]
+    [tell.await, measure(ASKS, ask).await]
 }
 
 fn median(mut values: Vec<f64>) -> f64 {
@@ -116,7 +116,7 @@ async fn compare(system: System) -> String {
     let mut rounds = [const { Vec::new() }; 4];
     for _ in 0..ROUNDS {
         let [tell, ask] = actix_round(&plain).await;
-        let [our_tell, our_ask] = our_round(&ours).await;
+        let [our_tell, our_ask] = gantry_round(&ours).await;
         for (samples, sample) in rounds.iter_mut().zip([tell, our_tell, ask, our_ask]) {
             samples.push(sample);
         }

@@ -44,7 +44,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let remote_greeter =
         node.system.remote::<Greet>(QuickNode::node_id(other), ActorPath::new("/greeter")?);
     if let Some(addr) = args.get(1) {
-        node.know(other, addr.parse()?);
+        node.add_peer(other, addr.parse()?);
         println!("2 hears: {}", remote_greeter.ask(Greet("two".into()), timeout).await?);
         std::future::pending::<()>().await;
     }

@@ -80,7 +80,7 @@ impl Bulk {
         on_accept: impl Fn(&Peer, K::Header, BulkStream) + Send + Sync + 'static,
     ) -> Result<(), BulkError> {
         let link = self.link("this one")?;
-        let acceptor = Typed::<K, _, _> { check, take: on_accept, kind: PhantomData };
+        let acceptor = TypedAcceptor::<K, _, _> { check, on_accept, kind: PhantomData };
         link.accept_bulk(K::KIND, Arc::new(acceptor));
         Ok(())
     }
@@ -95,9 +95,9 @@ impl Bulk {
     }
 }
 
-struct Typed<K, C, T> {
+struct TypedAcceptor<K, C, T> {
     check: C,
-    take: T,
+    on_accept: T,
     kind: PhantomData<fn(K)>,
 }
 
@@ -106,11 +106,11 @@ struct Typed<K, C, T> {
 #[error("its header was not understood")]
 struct InvalidHeader(#[source] CodecError);
 
-fn decoded<K: BulkKind>(header: &[u8]) -> Result<K::Header, BulkRefusal> {
+fn decode_header<K: BulkKind>(header: &[u8]) -> Result<K::Header, BulkRefusal> {
     gantry_wire::decode(header).map_err(|error| BulkRefusal::declined(&InvalidHeader(error)))
 }
 
-impl<K, C, T> BulkAcceptor for Typed<K, C, T>
+impl<K, C, T> BulkAcceptor for TypedAcceptor<K, C, T>
 where
     K: BulkKind,
     C: Fn(&Peer, &K::Header) -> Result<(), BulkRefusal> + Send + Sync + 'static,
@@ -121,12 +121,12 @@ where
     }
 
     fn check(&self, from: &Peer, header: &Bytes) -> Result<(), BulkRefusal> {
-        (self.check)(from, &decoded::<K>(header)?)
+        (self.check)(from, &decode_header::<K>(header)?)
     }
 
     fn accept(&self, from: &Peer, header: Bytes, stream: BulkStream) {
-        match decoded::<K>(&header) {
-            Ok(header) => (self.take)(from, header, stream),
+        match decode_header::<K>(&header) {
+            Ok(header) => (self.on_accept)(from, header, stream),
             Err(error) => {
                 tracing::warn!(peer = %from.node, kind = K::KIND, %error, "bulk transfer aborted");
             }

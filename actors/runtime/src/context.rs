@@ -13,7 +13,7 @@ use gantry_wire::ActorPath;
 use tokio::time::Instant;
 
 use crate::actor::Actor;
-use crate::delivery::{Delivery, TELL_DEADLINE, Terms, instant_after};
+use crate::delivery::{Delivery, Headers, TELL_DEADLINE, instant_after};
 use crate::mailbox::Mailbox;
 use crate::names::NameId;
 use crate::platform::{BlockingClass, BlockingError};
@@ -29,13 +29,13 @@ pub const TASKS_MAX: usize = 4096;
 type Continuation<A> = Box<dyn FnOnce(&mut A, &mut Context<A>)>;
 
 /// The continuation of a completed future, ready to run as a turn.
-pub(crate) struct Step<A: Actor> {
+pub(crate) struct ReadyContinuation<A: Actor> {
     pub(crate) name: NameId,
-    pub(crate) terms: Terms,
+    pub(crate) headers: Headers,
     pub(crate) run: Continuation<A>,
 }
 
-type Task<A> = LocalBoxFuture<'static, Option<Step<A>>>;
+type Task<A> = LocalBoxFuture<'static, Option<ReadyContinuation<A>>>;
 
 /// An actor's handle to the runtime. If the actor panics, all futures and timers that it started
 /// through the context are dropped.
@@ -45,7 +45,7 @@ pub struct Context<A: Actor> {
     /// Allocated on first use unless the message carried one, because most actors are idle.
     delivery: OnceCell<Box<Delivery>>,
     /// Whether the current message carries only a deadline.
-    is_plain: bool,
+    has_only_deadline: bool,
     deadline: Instant,
     pub(crate) tasks: Option<FuturesUnordered<Task<A>>>,
     pub(crate) holds: VecDeque<Task<A>>,
@@ -58,7 +58,7 @@ impl<A: Actor> Context<A> {
             mailbox,
             system,
             delivery: OnceCell::new(),
-            is_plain: true,
+            has_only_deadline: true,
             deadline: Instant::now(),
             tasks: None,
             holds: VecDeque::new(),
@@ -69,7 +69,7 @@ impl<A: Actor> Context<A> {
     /// Returns the path of this actor.
     #[must_use]
     pub fn path(&self) -> &ActorPath {
-        &self.mailbox.facts.path
+        &self.mailbox.metadata.path
     }
 
     /// Returns a ref to this actor.
@@ -98,8 +98,8 @@ impl<A: Actor> Context<A> {
         F: Future + 'static,
         T: FnOnce(&mut A, F::Output, &mut Self) + 'static,
     {
-        let step = self.step(NameId::THEN, future, then);
-        self.add(Box::pin(step.map(Some)));
+        let step = self.make_task(NameId::THEN, future, then);
+        self.add_task(Box::pin(step.map(Some)));
     }
 
     /// Like [`Context::spawn_then`], but no other message, continuation or timer of this actor runs
@@ -109,7 +109,7 @@ impl<A: Actor> Context<A> {
         F: Future + 'static,
         T: FnOnce(&mut A, F::Output, &mut Self) + 'static,
     {
-        let step = self.step(NameId::HOLD, future, then);
+        let step = self.make_task(NameId::HOLD, future, then);
         self.holds.push_back(Box::pin(step.map(Some)));
     }
 
@@ -120,9 +120,9 @@ impl<A: Actor> Context<A> {
     {
         let deadline = instant_after(Instant::now(), wait);
         let sleep = tokio::time::sleep_until(deadline);
-        let step = self.step(NameId::TIMER, sleep, move |actor, (), ctx| then(actor, ctx));
+        let step = self.make_task(NameId::TIMER, sleep, move |actor, (), ctx| then(actor, ctx));
         let (step, abort) = abortable(step);
-        self.add(Box::pin(step.map(Result::ok)));
+        self.add_task(Box::pin(step.map(Result::ok)));
         TimerHandle { abort: Some(abort) }
     }
 
@@ -149,62 +149,62 @@ impl<A: Actor> Context<A> {
         self.stop = true;
     }
 
-    fn step<F, T>(
+    fn make_task<F, T>(
         &self,
         name: NameId,
         future: F,
         then: T,
-    ) -> impl Future<Output = Step<A>> + 'static + use<A, F, T>
+    ) -> impl Future<Output = ReadyContinuation<A>> + 'static + use<A, F, T>
     where
         F: Future + 'static,
         T: FnOnce(&mut A, F::Output, &mut Self) + 'static,
     {
-        let terms = self.terms();
+        let headers = self.current_headers();
         // An async block would store the future twice, captured and awaited, and each enclosing
         // block would double that again.
         future.map(move |output| {
             let run: Continuation<A> = Box::new(move |actor, ctx| then(actor, output, ctx));
-            Step { name, terms, run }
+            ReadyContinuation { name, headers, run }
         })
     }
 
-    fn add(&mut self, task: Task<A>) {
+    fn add_task(&mut self, task: Task<A>) {
         self.tasks.get_or_insert_with(FuturesUnordered::new).push(task);
     }
 
     /// Whether the actor is below [`TASKS_MAX`] and may start another message.
-    pub(crate) fn has_room(&self) -> bool {
+    pub(crate) fn has_task_capacity(&self) -> bool {
         self.tasks.as_ref().is_none_or(|tasks| tasks.len() < TASKS_MAX)
     }
 
     /// Makes the headers of a message or continuation the current delivery.
-    pub(crate) fn enter(&mut self, headers: Terms, now: Instant) {
+    pub(crate) fn set_delivery(&mut self, headers: Headers, now: Instant) {
         self.deadline = headers.deadline.unwrap_or(now + TELL_DEADLINE);
         match headers.extra {
             Some(delivery) => {
                 self.delivery = OnceCell::from(delivery);
-                self.is_plain = false;
+                self.has_only_deadline = false;
             }
-            None => self.leave(),
+            None => self.reset_delivery(),
         }
     }
 
     /// Resets the delivery to that of a local message with the current deadline.
-    fn leave(&mut self) {
+    fn reset_delivery(&mut self) {
         if let Some(delivery) = self.delivery.get_mut() {
-            if self.is_plain {
+            if self.has_only_deadline {
                 delivery.deadline = self.deadline;
             } else {
                 **delivery = Delivery::local(self.deadline);
             }
         }
-        self.is_plain = true;
+        self.has_only_deadline = true;
     }
 
     /// Returns the headers that a continuation of the current turn inherits.
-    fn terms(&self) -> Terms {
-        let extra = if self.is_plain { None } else { self.delivery.get().cloned() };
-        Terms { deadline: Some(self.deadline), extra }
+    fn current_headers(&self) -> Headers {
+        let extra = if self.has_only_deadline { None } else { self.delivery.get().cloned() };
+        Headers { deadline: Some(self.deadline), extra }
     }
 
     /// Drops all futures and timers when the actor fails or stops.
@@ -212,7 +212,7 @@ impl<A: Actor> Context<A> {
         self.tasks = None;
         self.holds = VecDeque::new();
         self.stop = false;
-        self.leave();
+        self.reset_delivery();
     }
 }
 

@@ -39,7 +39,7 @@ pub struct Delivery {
     pub from: Sender,
     /// Whether the peer says that it forwarded the message. The original sender is then unknown, so
     /// `from` must not be taken as its identity.
-    pub passed_on: bool,
+    pub is_forwarded: bool,
     pub(crate) role: Role,
 }
 
@@ -52,7 +52,7 @@ impl Delivery {
             fence: None,
             request: None,
             from: Sender::Local,
-            passed_on: false,
+            is_forwarded: false,
             role: Role::Candidate,
         }
     }
@@ -68,7 +68,7 @@ impl Delivery {
     /// `timeout` capped at the remaining time. The request id is not inherited, because it
     /// identifies only this message.
     #[must_use]
-    pub fn onward(&self, timeout: Duration) -> AskOptions {
+    pub fn nested_ask_options(&self, timeout: Duration) -> AskOptions {
         let remaining = self.deadline.saturating_duration_since(Instant::now());
         AskOptions {
             timeout: timeout.min(remaining),
@@ -107,24 +107,24 @@ impl AskOptions {
         Self { timeout, ..Self::default() }
     }
 
-    fn is_plain(&self) -> bool {
+    fn has_no_metadata(&self) -> bool {
         self.trace.is_none() && self.fence.is_none() && self.request.is_none()
     }
 }
 
 /// The compact form of [`Delivery`] in a mailbox entry. The rarely used fields are boxed.
-pub(crate) struct Terms {
+pub(crate) struct Headers {
     pub(crate) deadline: Option<Instant>,
     pub(crate) extra: Option<Box<Delivery>>,
 }
 
-impl Terms {
+impl Headers {
     /// The headers of a local tell.
     pub(crate) const PLAIN: Self = Self { deadline: None, extra: None };
 
     /// Returns the headers of a local message that must start before `deadline`.
     pub(crate) fn local(options: &AskOptions, deadline: Instant) -> Self {
-        let extra = (!options.is_plain()).then(|| {
+        let extra = (!options.has_no_metadata()).then(|| {
             Box::new(Delivery {
                 trace: options.trace,
                 fence: options.fence,
@@ -141,7 +141,7 @@ impl Terms {
     }
 
     /// Returns a copy for a second delivery attempt.
-    pub(crate) fn again(&self) -> Self {
+    pub(crate) fn clone_for_retry(&self) -> Self {
         Self { deadline: self.deadline, extra: self.extra.clone() }
     }
 }

@@ -51,7 +51,7 @@ pub struct Stall {
 }
 
 /// The stalls that the watchdog has reported for an actor.
-struct Stalls {
+struct StallHistory {
     count: u32,
     last: Stall,
 }
@@ -60,7 +60,7 @@ struct Stalls {
 type Record = [AtomicU64; 2];
 
 /// Counters and records of one actor.
-pub(crate) struct Flight {
+pub(crate) struct FlightRecorder {
     epoch: Instant,
     /// Allocated at the second turn, so that an actor that has only started needs just one record.
     ring: OnceLock<Box<[Record; FLIGHT_RECORDS]>>,
@@ -68,7 +68,7 @@ pub(crate) struct Flight {
     handled: AtomicU64,
     restarts: AtomicU32,
     /// Allocated at the first stall, because few actors ever stall. Written by the watchdog.
-    stalls: OnceLock<Box<Mutex<Stalls>>>,
+    stalls: OnceLock<Box<Mutex<StallHistory>>>,
     /// Name and start time of the running turn, or zero if there is none.
     busy: AtomicU64,
     slowest: [AtomicU64; SLOWEST_KEPT],
@@ -84,7 +84,7 @@ fn unpack(word: u64) -> (&'static str, u64) {
     (NameId::from_bits(word >> NAME_SHIFT).as_str(), word & TIME_MASK)
 }
 
-impl Flight {
+impl FlightRecorder {
     pub(crate) fn new(epoch: Instant) -> Self {
         Self {
             epoch,
@@ -99,7 +99,7 @@ impl Flight {
     }
 
     /// Converts `at` to microseconds since the creation of the system.
-    pub(crate) fn at_us(&self, at: Instant) -> u64 {
+    pub(crate) fn timestamp_us(&self, at: Instant) -> u64 {
         at.saturating_duration_since(self.epoch).as_micros() as u64
     }
 
@@ -126,13 +126,13 @@ impl Flight {
         self.handled.store(number + 1, Ordering::Release);
         self.busy.store(0, Ordering::Relaxed);
         if took_ns > self.slowest[SLOWEST_KEPT - 1].load(Ordering::Relaxed) & TIME_MASK {
-            self.note_slow(name, took_ns);
+            self.update_slowest(name, took_ns);
         }
     }
 
     /// Updates `slowest`, which is sorted and has one entry per name. For an actor with fewer than
     /// [`SLOWEST_KEPT`] message types this runs after every measured turn, mostly without effect.
-    fn note_slow(&self, name: NameId, took_ns: u64) {
+    fn update_slowest(&self, name: NameId, took_ns: u64) {
         let mut entries = [0; SLOWEST_KEPT];
         for (entry, word) in entries.iter_mut().zip(&self.slowest) {
             *entry = word.load(Ordering::Relaxed);
@@ -148,13 +148,13 @@ impl Flight {
         }
     }
 
-    pub(crate) fn note_restart(&self) {
+    pub(crate) fn record_restart(&self) {
         self.restarts.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Records a report of the watchdog. `is_new` is false if the same turn was reported before.
-    pub(crate) fn note_stall(&self, stall: Stall, is_new: bool) {
-        let first = || Box::new(Mutex::new(Stalls { count: 0, last: stall }));
+    pub(crate) fn record_stall(&self, stall: Stall, is_new: bool) {
+        let first = || Box::new(Mutex::new(StallHistory { count: 0, last: stall }));
         let stalls = self.stalls.get_or_init(first);
         let mut stalls = stalls.lock().unwrap_or_else(PoisonError::into_inner);
         stalls.count += u32::from(is_new);
@@ -233,10 +233,10 @@ mod tests {
     #[test]
     fn keeps_the_last_records_in_order() {
         let epoch = Instant::now();
-        let flight = Flight::new(epoch);
+        let flight = FlightRecorder::new(epoch);
         let name = intern("flight-test");
         for turn in 1..=FLIGHT_RECORDS as u64 + 3 {
-            flight.begin(name, flight.at_us(epoch + Duration::from_micros(turn)));
+            flight.begin(name, flight.timestamp_us(epoch + Duration::from_micros(turn)));
             flight.end(name, turn);
         }
         let records = flight.records();
@@ -249,10 +249,10 @@ mod tests {
     #[test]
     fn slowest_has_one_entry_per_name() {
         let epoch = Instant::now();
-        let flight = Flight::new(epoch);
+        let flight = FlightRecorder::new(epoch);
         let turns = [("slow-a", 50), ("slow-b", 90), ("slow-a", 70), ("slow-a", 10), ("slow-c", 5)];
         for (name, took_ns) in turns {
-            flight.begin(intern(name), flight.at_us(epoch));
+            flight.begin(intern(name), flight.timestamp_us(epoch));
             flight.end(intern(name), took_ns);
         }
         let slowest: Vec<_> = flight
@@ -266,7 +266,7 @@ mod tests {
     #[test]
     fn repeated_reports_of_one_turn_count_as_one_stall() {
         let epoch = Instant::now();
-        let flight = Flight::new(epoch);
+        let flight = FlightRecorder::new(epoch);
         assert_eq!(flight.stalls(), (0, None));
         let stall = |took| Stall {
             during: "slow-a",
@@ -274,12 +274,12 @@ mod tests {
             took: Duration::from_millis(took),
             is_over: false,
         };
-        flight.note_stall(stall(500), true);
-        flight.note_stall(stall(1000), false);
+        flight.record_stall(stall(500), true);
+        flight.record_stall(stall(1000), false);
         let over = Stall { is_over: true, ..stall(1200) };
-        flight.note_stall(over, false);
+        flight.record_stall(over, false);
         assert_eq!(flight.stalls(), (1, Some(over)));
-        flight.note_stall(stall(500), true);
+        flight.record_stall(stall(500), true);
         assert_eq!(flight.stalls(), (2, Some(stall(500))));
     }
 }

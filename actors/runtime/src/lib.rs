@@ -57,7 +57,7 @@ pub use supervision::{
     BACKOFF_FIRST, BACKOFF_MAX, Backoff, Escalation, RESTARTS_MAX, RESTARTS_WINDOW, Supervision,
 };
 pub use system::{
-    ACTORS_MAX, ActorEvent, ActorInfo, ActorWatch, EVENTS_KEPT, Ending, FlightLog, Location,
+    ACTORS_MAX, ActorEvent, ActorInfo, ActorWatch, EVENTS_KEPT, ExitReason, FlightLog, Location,
     NodeCertainty, Router, SpawnError, SpawnOptions, System, SystemConfig, SystemEvent, Thread,
     WATCH_EVENTS_KEPT, WATCHES_MAX, WATCHES_PER_NODE_MAX,
 };

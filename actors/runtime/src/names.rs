@@ -26,7 +26,7 @@ impl NameId {
     /// Any name that did not fit into the table.
     const OTHER: Self = Self(7);
     /// The time between turns, spent on the queue and on bookkeeping.
-    pub(crate) const BETWEEN: Self = Self(8);
+    pub(crate) const BETWEEN_TURNS: Self = Self(8);
 
     /// Returns the id for packing into a record.
     pub(crate) fn bits(self) -> u64 {
@@ -40,40 +40,40 @@ impl NameId {
 
     pub(crate) fn as_str(self) -> &'static str {
         let table = TABLE.lock().unwrap_or_else(PoisonError::into_inner);
-        let fixed = FIXED.get(usize::from(self.0)).copied();
+        let fixed = PREDEFINED.get(usize::from(self.0)).copied();
         fixed
-            .or_else(|| table.names.get(usize::from(self.0) - FIXED.len()).copied())
-            .unwrap_or(FIXED[usize::from(Self::OTHER.0)])
+            .or_else(|| table.names.get(usize::from(self.0) - PREDEFINED.len()).copied())
+            .unwrap_or(PREDEFINED[usize::from(Self::OTHER.0)])
     }
 }
 
 /// The predefined names. Id 0 is reserved, so that a packed word of zero means "no turn".
-const FIXED: [&str; 9] =
+const PREDEFINED: [&str; 9] =
     ["none", "closure", "then", "hold", "timer", "started", "stopping", "other", "between turns"];
 
 /// Maximum number of names, given by the width of the field in a flight record. Further names are
 /// shown as `other`. The program has only a few hundred wire names.
-const NAMES_MAX: usize = u16::MAX as usize - FIXED.len();
+const NAMES_MAX: usize = u16::MAX as usize - PREDEFINED.len();
 
 struct Table {
     names: Vec<&'static str>,
-    numbers: BTreeMap<&'static str, NameId>,
+    ids: BTreeMap<&'static str, NameId>,
 }
 
-static TABLE: Mutex<Table> = Mutex::new(Table { names: Vec::new(), numbers: BTreeMap::new() });
+static TABLE: Mutex<Table> = Mutex::new(Table { names: Vec::new(), ids: BTreeMap::new() });
 
 /// Returns the id of `name`, which stays the same for the lifetime of the process.
 pub(crate) fn intern(name: &'static str) -> NameId {
     let mut table = TABLE.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Some(id) = table.numbers.get(name) {
+    if let Some(id) = table.ids.get(name) {
         return *id;
     }
     if table.names.len() == NAMES_MAX {
         return NameId::OTHER;
     }
-    let id = NameId((FIXED.len() + table.names.len()) as u16);
+    let id = NameId((PREDEFINED.len() + table.names.len()) as u16);
     table.names.push(name);
-    table.numbers.insert(name, id);
+    table.ids.insert(name, id);
     id
 }
 

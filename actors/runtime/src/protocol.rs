@@ -8,42 +8,43 @@ use gantry_link::Responder;
 use gantry_wire::{Access, ErrorChain, Message, NotDelivered};
 
 use crate::actor::{Actor, Handler};
-use crate::cell::MessageLetter;
-use crate::delivery::Terms;
-use crate::mailbox::{Mailbox, Refusal};
+use crate::cell::MessageEntry;
+use crate::delivery::Headers;
+use crate::mailbox::{EnqueueError, Mailbox};
 use crate::names::{NameId, intern};
 use crate::platform::NodeGate;
 use crate::reference::Port;
-use crate::reply::{RemoteWay, Reply};
+use crate::reply::{RemoteTarget, Reply};
 
 /// The message types that an actor accepts through path refs and from other nodes.
 pub struct Protocol<A: Actor> {
-    entries: BTreeMap<&'static str, Entry<A>>,
+    entries: BTreeMap<&'static str, MessageHandlers<A>>,
 }
 
 /// The reply channel of a remote ask. It stays here until a mailbox has accepted the message.
-pub(crate) struct Asker {
+pub(crate) struct RemoteAsker {
     pub(crate) answer: Option<Responder>,
     pub(crate) gate: Option<Arc<NodeGate>>,
 }
 
 /// Why an encoded message could not be queued.
-pub(crate) enum Undelivered {
-    Refused(Refusal),
-    Because(NotDelivered),
+pub(crate) enum DeliveryError {
+    Enqueue(EnqueueError),
+    Other(NotDelivered),
 }
 
 /// Decodes a message and queues it.
-type Tell<A> = fn(&Mailbox<A>, &[u8], Terms, NameId) -> Result<(), Undelivered>;
+type TellFn<A> = fn(&Mailbox<A>, &[u8], Headers, NameId) -> Result<(), DeliveryError>;
 
 /// Decodes a message and queues it with a reply channel.
-type AskOf<A> = fn(&Mailbox<A>, &[u8], Terms, NameId, &mut Asker) -> Result<(), Undelivered>;
+type AskFn<A> =
+    fn(&Mailbox<A>, &[u8], Headers, NameId, &mut RemoteAsker) -> Result<(), DeliveryError>;
 
-struct Entry<A: Actor> {
+struct MessageHandlers<A: Actor> {
     access: Access,
     name: NameId,
-    tell: Tell<A>,
-    ask: AskOf<A>,
+    tell: TellFn<A>,
+    ask: AskFn<A>,
     port: fn(Arc<Mailbox<A>>) -> Box<dyn Any>,
 }
 
@@ -69,12 +70,12 @@ impl<A: Actor> Protocol<A> {
     where
         A: Handler<M>,
     {
-        let entry = Entry {
+        let entry = MessageHandlers {
             access: M::ACCESS,
             name: intern(M::WIRE_NAME),
             tell: tell_encoded::<A, M>,
             ask: ask_encoded::<A, M>,
-            port: port_of::<A, M>,
+            port: erased_port::<A, M>,
         };
         let previous = self.entries.insert(M::WIRE_NAME, entry);
         assert!(previous.is_none(), "{} accepts {} twice", A::KIND, M::WIRE_NAME);
@@ -95,9 +96,9 @@ impl<A: Actor> Protocol<A> {
         mailbox: &Mailbox<A>,
         message: &str,
         body: &[u8],
-        headers: Terms,
-    ) -> Result<(), Undelivered> {
-        let entry = mailbox.entry(message)?;
+        headers: Headers,
+    ) -> Result<(), DeliveryError> {
+        let entry = mailbox.handlers(message)?;
         (entry.tell)(mailbox, body, headers, entry.name)
     }
 
@@ -106,10 +107,10 @@ impl<A: Actor> Protocol<A> {
         mailbox: &Mailbox<A>,
         message: &str,
         body: &[u8],
-        headers: Terms,
-        asker: &mut Asker,
-    ) -> Result<(), Undelivered> {
-        let entry = mailbox.entry(message)?;
+        headers: Headers,
+        asker: &mut RemoteAsker,
+    ) -> Result<(), DeliveryError> {
+        let entry = mailbox.handlers(message)?;
         (entry.ask)(mailbox, body, headers, entry.name, asker)
     }
 
@@ -121,26 +122,26 @@ impl<A: Actor> Protocol<A> {
 }
 
 impl<A: Actor> Mailbox<A> {
-    fn entry(&self, message: &str) -> Result<&Entry<A>, Undelivered> {
+    fn handlers(&self, message: &str) -> Result<&MessageHandlers<A>, DeliveryError> {
         let unknown = || self.not_understood(message, "not in its protocol".into());
         self.protocol.entries.get(message).ok_or_else(unknown)
     }
 
-    fn not_understood(&self, message: &str, reason: String) -> Undelivered {
-        Undelivered::Because(NotDelivered::NotUnderstood {
-            path: self.facts.path.to_string(),
+    fn not_understood(&self, message: &str, reason: String) -> DeliveryError {
+        DeliveryError::Other(NotDelivered::NotUnderstood {
+            path: self.metadata.path.to_string(),
             message: message.to_owned(),
             reason,
         })
     }
 
-    fn decoded<M: Message>(&self, body: &[u8]) -> Result<M, Undelivered> {
+    fn decode<M: Message>(&self, body: &[u8]) -> Result<M, DeliveryError> {
         M::from_wire(body)
             .map_err(|error| self.not_understood(M::WIRE_NAME, ErrorChain(&error).to_string()))
     }
 }
 
-fn port_of<A: Handler<M>, M: Message>(mailbox: Arc<Mailbox<A>>) -> Box<dyn Any> {
+fn erased_port<A: Handler<M>, M: Message>(mailbox: Arc<Mailbox<A>>) -> Box<dyn Any> {
     let port: Arc<dyn Port<M>> = mailbox;
     Box::new(port)
 }
@@ -148,28 +149,28 @@ fn port_of<A: Handler<M>, M: Message>(mailbox: Arc<Mailbox<A>>) -> Box<dyn Any> 
 fn tell_encoded<A: Handler<M>, M: Message>(
     mailbox: &Mailbox<A>,
     body: &[u8],
-    terms: Terms,
+    headers: Headers,
     name: NameId,
-) -> Result<(), Undelivered> {
-    let message: M = mailbox.decoded(body)?;
-    let entry = Box::new(MessageLetter { message, reply: Reply::sink(), terms, name });
-    mailbox.push(entry).map_err(|(error, _)| Undelivered::Refused(error))
+) -> Result<(), DeliveryError> {
+    let message: M = mailbox.decode(body)?;
+    let entry = Box::new(MessageEntry { message, reply: Reply::sink(), headers, name });
+    mailbox.push(entry).map_err(|(error, _)| DeliveryError::Enqueue(error))
 }
 
 fn ask_encoded<A: Handler<M>, M: Message>(
     mailbox: &Mailbox<A>,
     body: &[u8],
-    terms: Terms,
+    headers: Headers,
     name: NameId,
-    asker: &mut Asker,
-) -> Result<(), Undelivered> {
-    let message: M = mailbox.decoded(body)?;
+    asker: &mut RemoteAsker,
+) -> Result<(), DeliveryError> {
+    let message: M = mailbox.decode(body)?;
     let Some(answer) = asker.answer.take() else { return Ok(()) };
     let gate = asker.gate.clone();
-    let reply = Reply::remote(RemoteWay { answer, encode: M::reply_to_wire, gate });
-    let entry = Box::new(MessageLetter { message, reply, terms, name });
+    let reply = Reply::remote(RemoteTarget { answer, encode: M::reply_to_wire, gate });
+    let entry = Box::new(MessageEntry { message, reply, headers, name });
     mailbox.push(entry).map_err(|(error, entry)| {
         asker.answer = entry.reply.into_answer();
-        Undelivered::Refused(error)
+        DeliveryError::Enqueue(error)
     })
 }

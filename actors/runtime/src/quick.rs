@@ -63,7 +63,7 @@ impl QuickNode {
         let system = System::new(platform.clone(), SystemConfig { node, boot });
         let now_unix_s = platform.clock().wall().as_secs();
         let identity_error = |source| QuickError::Identity { dir: dir.to_owned(), source };
-        let (identity, keys) = identity(dir, n, now_unix_s).map_err(identity_error)?;
+        let (identity, keys) = load_identity(dir, n, now_unix_s).map_err(identity_error)?;
         let link = QuicLink::start(QuicConfig {
             bind: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
             identity,
@@ -87,14 +87,14 @@ impl QuickNode {
     }
 
     /// Tells this node that node `n` listens on `addr`.
-    pub fn know(&self, n: u64, addr: SocketAddr) {
+    pub fn add_peer(&self, n: u64, addr: SocketAddr) {
         if let Some(link) = self.system.link() {
             link.add_peer(Self::node_id(n), vec![addr]);
         }
     }
 }
 
-fn identity(
+fn load_identity(
     dir: &Path,
     n: u64,
     now_unix_s: u64,

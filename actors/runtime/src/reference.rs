@@ -8,33 +8,33 @@ use gantry_wire::{ActorPath, AskError, Envelope, ErrorChain, Message, NodeId, No
 use tokio::time::Instant;
 
 use crate::actor::{Actor, Handler};
-use crate::cell::{ClosureLetter, MessageLetter};
+use crate::cell::{ClosureEntry, MessageEntry};
 use crate::context::Context;
-use crate::delivery::{AskOptions, TELL_DEADLINE, Terms, instant_after};
-use crate::mailbox::{Facts, Mailbox, Refusal};
+use crate::delivery::{AskOptions, Headers, TELL_DEADLINE, instant_after};
+use crate::mailbox::{ActorMetadata, EnqueueError, Mailbox};
 use crate::names::{NameId, intern};
 use crate::reply::{Ask, Reply, Slot};
-use crate::system::{Place, System};
+use crate::system::{Destination, System};
 
 /// A mailbox that accepts messages of type `M`, with the actor's type erased.
 pub(crate) trait Port<M: Message>: Send + Sync {
     /// Queues the entry, or returns it with the reason for the rejection.
-    fn post(&self, entry: Box<MessageLetter<M>>) -> Result<(), Returned<M>>;
+    fn post(&self, entry: Box<MessageEntry<M>>) -> Result<(), RejectedEntry<M>>;
 
     /// Returns the metadata of the receiving actor.
-    fn facts(&self) -> &Facts;
+    fn metadata(&self) -> &ActorMetadata;
 }
 
 /// A rejected entry with the reason.
-pub(crate) type Returned<M> = (Refusal, Box<MessageLetter<M>>);
+pub(crate) type RejectedEntry<M> = (EnqueueError, Box<MessageEntry<M>>);
 
 impl<A: Handler<M>, M: Message> Port<M> for Mailbox<A> {
-    fn post(&self, entry: Box<MessageLetter<M>>) -> Result<(), Returned<M>> {
+    fn post(&self, entry: Box<MessageEntry<M>>) -> Result<(), RejectedEntry<M>> {
         self.push(entry)
     }
 
-    fn facts(&self) -> &Facts {
-        &self.facts
+    fn metadata(&self) -> &ActorMetadata {
+        &self.metadata
     }
 }
 
@@ -64,7 +64,7 @@ impl<A: Actor> LocalRef<A> {
     /// Returns the path of the actor.
     #[must_use]
     pub fn path(&self) -> &ActorPath {
-        &self.mailbox.facts.path
+        &self.mailbox.metadata.path
     }
 
     /// Queues a closure that runs as one turn of the actor.
@@ -76,8 +76,8 @@ impl<A: Actor> LocalRef<A> {
     where
         F: FnOnce(&mut A, &mut Context<A>) + Send + 'static,
     {
-        let entry = Box::new(ClosureLetter(closure));
-        self.mailbox.push(entry).map_err(|(error, _)| error.outcome(self.path()))
+        let entry = Box::new(ClosureEntry(closure));
+        self.mailbox.push(entry).map_err(|(error, _)| error.into_not_delivered(self.path()))
     }
 
     /// Returns a ref for messages of type `M`. It is bound to this actor and does not follow the
@@ -110,7 +110,7 @@ struct PathTarget<M: Message> {
     system: System,
     path: ActorPath,
     /// The local actor that was last resolved. It is tried first until it stops.
-    known: Mutex<Option<Arc<dyn Port<M>>>>,
+    cached: Mutex<Option<Arc<dyn Port<M>>>>,
 }
 
 struct NodeTarget {
@@ -152,7 +152,7 @@ enum Route<M: Message> {
 
 impl<M: Message> ActorRef<M> {
     pub(crate) fn at_path(system: System, path: ActorPath) -> Self {
-        let target = PathTarget { system, path, known: Mutex::new(None) };
+        let target = PathTarget { system, path, cached: Mutex::new(None) };
         Self { name: intern(M::WIRE_NAME), target: Target::Path(Arc::new(target)) }
     }
 
@@ -165,7 +165,7 @@ impl<M: Message> ActorRef<M> {
     #[must_use]
     pub fn path(&self) -> &ActorPath {
         match &self.target {
-            Target::Pinned(port) => &port.facts().path,
+            Target::Pinned(port) => &port.metadata().path,
             Target::Path(target) => &target.path,
             Target::Node(target) => &target.path,
         }
@@ -179,8 +179,10 @@ impl<M: Message> ActorRef<M> {
     /// The message has then had no effect.
     pub fn tell(&self, message: M) -> Result<(), NotDelivered> {
         if let Target::Pinned(port) = &self.target {
-            let entry = self.letter(message, Reply::sink(), Terms::PLAIN);
-            return port.post(entry).map_err(|(error, _)| error.outcome(&port.facts().path));
+            let entry = self.new_entry(message, Reply::sink(), Headers::PLAIN);
+            return port
+                .post(entry)
+                .map_err(|(error, _)| error.into_not_delivered(&port.metadata().path));
         }
         self.tell_with(message, &AskOptions::within(TELL_DEADLINE))
     }
@@ -191,17 +193,17 @@ impl<M: Message> ActorRef<M> {
     /// # Errors
     /// The same as for [`ActorRef::tell`].
     pub fn tell_with(&self, message: M, options: &AskOptions) -> Result<(), NotDelivered> {
-        if let Some(target) = self.elsewhere() {
+        if let Some(target) = self.remote_target() {
             let envelope = envelope(&target.path, &message, options)?;
-            return target.system.linked()?.tell(target.node, envelope);
+            return target.system.require_link()?.tell(target.node, envelope);
         }
         let deadline = self.deadline(options.timeout);
-        let entry = self.letter(message, Reply::sink(), Terms::local(options, deadline));
+        let entry = self.new_entry(message, Reply::sink(), Headers::local(options, deadline));
         match self.send(entry, options)? {
-            Sent::Here => Ok(()),
-            Sent::Away { node, system, message } => {
+            SendOutcome::Queued => Ok(()),
+            SendOutcome::Remote { node, system, message } => {
                 let envelope = envelope(self.path(), &message, options)?;
-                system.linked()?.tell(node, envelope)
+                system.require_link()?.tell(node, envelope)
             }
         }
     }
@@ -214,17 +216,18 @@ impl<M: Message> ActorRef<M> {
 
     /// Like [`ActorRef::ask`], with metadata.
     pub fn ask_with(&self, message: M, options: AskOptions) -> Ask<M::Reply> {
-        if let Some(NodeTarget { system, path, node }) = self.elsewhere() {
-            return ask_away(system, *node, path, &message, &options).unwrap_or_else(Ask::failed);
+        if let Some(NodeTarget { system, path, node }) = self.remote_target() {
+            return ask_remote(system, *node, path, &message, &options).unwrap_or_else(Ask::failed);
         }
         let deadline = self.deadline(options.timeout);
         let slot = Slot::new();
-        let headers = Terms::local(&options, deadline);
-        let entry = self.letter(message, Reply::to(slot.clone()), headers);
+        let headers = Headers::local(&options, deadline);
+        let entry = self.new_entry(message, Reply::to(slot.clone()), headers);
         match self.send(entry, &options) {
-            Ok(Sent::Here) => Ask::local(slot, deadline),
-            Ok(Sent::Away { node, system, message }) => {
-                ask_away(&system, node, self.path(), &message, &options).unwrap_or_else(Ask::failed)
+            Ok(SendOutcome::Queued) => Ask::local(slot, deadline),
+            Ok(SendOutcome::Remote { node, system, message }) => {
+                ask_remote(&system, node, self.path(), &message, &options)
+                    .unwrap_or_else(Ask::failed)
             }
             Err(error) => Ask::failed(error),
         }
@@ -233,102 +236,112 @@ impl<M: Message> ActorRef<M> {
     /// Returns the deadline for a timeout that starts now.
     fn deadline(&self, timeout: Duration) -> Instant {
         let clock = match &self.target {
-            Target::Pinned(port) => port.facts().pace,
-            Target::Path(target) => target.system.platform().pace(),
-            Target::Node(target) => target.system.platform().pace(),
+            Target::Pinned(port) => port.metadata().coarse_clock,
+            Target::Path(target) => target.system.platform().coarse_clock(),
+            Target::Node(target) => target.system.platform().coarse_clock(),
         };
         instant_after(clock.start_of_wait(timeout), timeout)
     }
 
     /// Returns the target if the ref names another node, in which case no mailbox entry is needed.
-    fn elsewhere(&self) -> Option<&NodeTarget> {
+    fn remote_target(&self) -> Option<&NodeTarget> {
         match &self.target {
             Target::Node(target) if target.node != target.system.node() => Some(target),
             Target::Node(_) | Target::Path(_) | Target::Pinned(_) => None,
         }
     }
 
-    fn letter(&self, message: M, reply: Reply<M::Reply>, terms: Terms) -> Box<MessageLetter<M>> {
-        Box::new(MessageLetter { message, reply, terms, name: self.name })
+    fn new_entry(
+        &self,
+        message: M,
+        reply: Reply<M::Reply>,
+        headers: Headers,
+    ) -> Box<MessageEntry<M>> {
+        Box::new(MessageEntry { message, reply, headers, name: self.name })
     }
 
     /// Queues the entry locally, or returns the message with the node that it must be sent to.
     fn send(
         &self,
-        entry: Box<MessageLetter<M>>,
+        entry: Box<MessageEntry<M>>,
         options: &AskOptions,
-    ) -> Result<Sent<M>, NotDelivered> {
+    ) -> Result<SendOutcome<M>, NotDelivered> {
         match &self.target {
             Target::Pinned(port) => {
-                post(port, entry, options).map_err(|(error, _)| error.outcome(self.path()))?;
-                Ok(Sent::Here)
+                post(port, entry, options)
+                    .map_err(|(error, _)| error.into_not_delivered(self.path()))?;
+                Ok(SendOutcome::Queued)
             }
             Target::Path(target) => target.send(entry, options),
             // This is the local node, because callers have already checked `elsewhere`.
-            Target::Node(target) => PathTarget::here(&target.system, &target.path, entry, options),
+            Target::Node(target) => {
+                PathTarget::send_local(&target.system, &target.path, entry, options)
+            }
         }
     }
 }
 
-enum Sent<M> {
-    Here,
-    Away { node: NodeId, system: System, message: M },
+enum SendOutcome<M> {
+    Queued,
+    Remote { node: NodeId, system: System, message: M },
 }
 
-impl<M: Message> Sent<M> {
-    fn away(node: NodeId, system: &System, entry: MessageLetter<M>) -> Self {
-        Self::Away { node, system: system.clone(), message: entry.message }
+impl<M: Message> SendOutcome<M> {
+    fn remote(node: NodeId, system: &System, entry: MessageEntry<M>) -> Self {
+        Self::Remote { node, system: system.clone(), message: entry.message }
     }
 }
 
 impl<M: Message> PathTarget<M> {
     fn send(
         &self,
-        mut entry: Box<MessageLetter<M>>,
+        mut entry: Box<MessageEntry<M>>,
         options: &AskOptions,
-    ) -> Result<Sent<M>, NotDelivered> {
-        let cached = self.known.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    ) -> Result<SendOutcome<M>, NotDelivered> {
+        let cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner).clone();
         if let Some(port) = cached {
             match post(&port, entry, options) {
-                Ok(()) => return Ok(Sent::Here),
-                Err((Refusal::Stopped(_), rejected)) => entry = rejected,
-                Err((error, _)) => return Err(error.outcome(&self.path)),
+                Ok(()) => return Ok(SendOutcome::Queued),
+                Err((EnqueueError::Stopped(_), rejected)) => entry = rejected,
+                Err((error, _)) => return Err(error.into_not_delivered(&self.path)),
             }
         }
         match route(&self.system, &self.path)? {
-            Route::Node(node) => Ok(Sent::away(node, &self.system, *entry)),
+            Route::Node(node) => Ok(SendOutcome::remote(node, &self.system, *entry)),
             Route::Local(port) => {
                 let posted = post(&port, entry, options);
-                *self.known.lock().unwrap_or_else(PoisonError::into_inner) = Some(port);
-                posted.map_err(|(error, _)| error.outcome(&self.path))?;
-                Ok(Sent::Here)
+                *self.cached.lock().unwrap_or_else(PoisonError::into_inner) = Some(port);
+                posted.map_err(|(error, _)| error.into_not_delivered(&self.path))?;
+                Ok(SendOutcome::Queued)
             }
         }
     }
 
     /// Sends to the local actor at `path`, ignoring the router.
-    fn here(
+    fn send_local(
         system: &System,
         path: &ActorPath,
-        entry: Box<MessageLetter<M>>,
+        entry: Box<MessageEntry<M>>,
         options: &AskOptions,
-    ) -> Result<Sent<M>, NotDelivered> {
+    ) -> Result<SendOutcome<M>, NotDelivered> {
         let actor = system.find_or_activate(path)?;
-        let port = typed(actor.port(M::WIRE_NAME), path)?;
-        post(&port, entry, options).map_err(|(error, _)| error.outcome(path))?;
-        Ok(Sent::Here)
+        let port = downcast_port(actor.port(M::WIRE_NAME), path)?;
+        post(&port, entry, options).map_err(|(error, _)| error.into_not_delivered(path))?;
+        Ok(SendOutcome::Queued)
     }
 }
 
 fn route<M: Message>(system: &System, path: &ActorPath) -> Result<Route<M>, NotDelivered> {
-    match system.place(path, None)? {
-        Place::Live(actor) => Ok(Route::Local(typed(actor.port(M::WIRE_NAME), path)?)),
-        Place::Node(node) => Ok(Route::Node(node)),
+    match system.resolve(path, None)? {
+        Destination::Local(actor) => {
+            Ok(Route::Local(downcast_port(actor.port(M::WIRE_NAME), path)?))
+        }
+        Destination::Node(node) => Ok(Route::Node(node)),
     }
 }
 
 /// Downcasts the type-erased port that the directory returns.
-fn typed<M: Message>(
+fn downcast_port<M: Message>(
     port: Option<Box<dyn Any>>,
     path: &ActorPath,
 ) -> Result<Arc<dyn Port<M>>, NotDelivered> {
@@ -344,16 +357,16 @@ fn typed<M: Message>(
 
 fn post<M: Message>(
     port: &Arc<dyn Port<M>>,
-    entry: Box<MessageLetter<M>>,
+    entry: Box<MessageEntry<M>>,
     options: &AskOptions,
-) -> Result<(), Returned<M>> {
-    if let Some(error) = port.facts().other_incarnation(options.incarnation) {
+) -> Result<(), RejectedEntry<M>> {
+    if let Some(error) = port.metadata().incarnation_mismatch(options.incarnation) {
         return Err((error, entry));
     }
     port.post(entry)
 }
 
-fn ask_away<M: Message>(
+fn ask_remote<M: Message>(
     system: &System,
     node: NodeId,
     path: &ActorPath,
@@ -361,7 +374,7 @@ fn ask_away<M: Message>(
     options: &AskOptions,
 ) -> Result<Ask<M::Reply>, NotDelivered> {
     let envelope = envelope(path, message, options)?;
-    let answer = system.linked()?.ask(node, envelope);
+    let answer = system.require_link()?.ask(node, envelope);
     Ok(Ask::remote(answer, |body| {
         M::reply_from_wire(body).map_err(|error| {
             let reason = ErrorChain(&error).to_string();

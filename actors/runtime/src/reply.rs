@@ -65,28 +65,28 @@ impl<R> Slot<R> {
 /// If it is dropped without sending, the ask fails with `AskError::Unknown`.
 #[must_use = "dropping a reply tells the asker that the outcome is unknown"]
 pub struct Reply<R: Send + 'static> {
-    way: Way<R>,
+    target: ReplyTarget<R>,
 }
 
 /// Where a reply is sent.
-enum Way<R> {
+enum ReplyTarget<R> {
     /// Nowhere: the message is a tell or has already been answered.
     Sink,
     Local(Arc<Slot<R>>),
     /// Boxed to keep mailbox entries small, because most have no reply target or a local one.
-    Remote(Box<RemoteWay<R>>),
+    Remote(Box<RemoteTarget<R>>),
 }
 
 /// The reply target of an ask from another node. The handler writes directly to the link's queue,
 /// without a slot, future or task in between.
-pub(crate) struct RemoteWay<R> {
+pub(crate) struct RemoteTarget<R> {
     pub(crate) answer: Responder,
     pub(crate) encode: fn(&R) -> Result<Bytes, CodecError>,
     /// Set in simulations. A crashed node must send nothing, not even errors for dropped replies.
     pub(crate) gate: Option<Arc<NodeGate>>,
 }
 
-impl<R> RemoteWay<R> {
+impl<R> RemoteTarget<R> {
     fn send(self, result: Result<R, AskError>) {
         let Self { answer, encode, gate } = self;
         if gate.is_some_and(|gate| gate.is_crashed()) {
@@ -106,48 +106,48 @@ impl<R> RemoteWay<R> {
 impl<R: Send + 'static> Reply<R> {
     /// Returns a reply handle that discards the answer, as for a tell.
     pub fn sink() -> Self {
-        Self { way: Way::Sink }
+        Self { target: ReplyTarget::Sink }
     }
 
     pub(crate) fn to(slot: Arc<Slot<R>>) -> Self {
-        Self { way: Way::Local(slot) }
+        Self { target: ReplyTarget::Local(slot) }
     }
 
-    pub(crate) fn remote(target: RemoteWay<R>) -> Self {
-        Self { way: Way::Remote(Box::new(target)) }
+    pub(crate) fn remote(target: RemoteTarget<R>) -> Self {
+        Self { target: ReplyTarget::Remote(Box::new(target)) }
     }
 
     /// Returns the link's reply channel after a mailbox has rejected the message.
     pub(crate) fn into_answer(mut self) -> Option<Responder> {
         match self.take() {
-            Way::Remote(target) => Some(target.answer),
-            Way::Local(_) | Way::Sink => None,
+            ReplyTarget::Remote(target) => Some(target.answer),
+            ReplyTarget::Local(_) | ReplyTarget::Sink => None,
         }
     }
 
-    fn take(&mut self) -> Way<R> {
-        std::mem::replace(&mut self.way, Way::Sink)
+    fn take(&mut self) -> ReplyTarget<R> {
+        std::mem::replace(&mut self.target, ReplyTarget::Sink)
     }
 
     /// Sends the answer to the asker.
     pub fn send(mut self, value: R) {
         match self.take() {
-            Way::Sink => {}
-            Way::Local(slot) => {
+            ReplyTarget::Sink => {}
+            ReplyTarget::Local(slot) => {
                 slot.stage.store(ENDED, Ordering::Release);
                 slot.resolve(Ok(value));
             }
-            Way::Remote(target) => target.send(Ok(value)),
+            ReplyTarget::Remote(target) => target.send(Ok(value)),
         }
     }
 
     /// Whether the asker is still waiting for the answer.
     #[must_use]
     pub fn is_wanted(&self) -> bool {
-        match &self.way {
-            Way::Sink => false,
-            Way::Local(slot) => slot.asker_waits.load(Ordering::Acquire),
-            Way::Remote(target) => target.answer.is_awaited(),
+        match &self.target {
+            ReplyTarget::Sink => false,
+            ReplyTarget::Local(slot) => slot.asker_waits.load(Ordering::Acquire),
+            ReplyTarget::Remote(target) => target.answer.is_awaited(),
         }
     }
 
@@ -155,26 +155,26 @@ impl<R: Send + 'static> Reply<R> {
     pub(crate) fn begin(&mut self, now: Instant, deadline: Option<Instant>) -> bool {
         let is_expired = deadline.is_some_and(|deadline| now >= deadline);
         let has_started = !is_expired
-            && match &self.way {
-                Way::Sink => return true,
-                Way::Local(slot) => slot.advance(QUEUED, STARTED),
-                Way::Remote(target) => target.answer.begin(),
+            && match &self.target {
+                ReplyTarget::Sink => return true,
+                ReplyTarget::Local(slot) => slot.advance(QUEUED, STARTED),
+                ReplyTarget::Remote(target) => target.answer.begin(),
             };
         if !has_started {
-            self.refuse("its deadline passed in the queue");
+            self.fail_not_started("its deadline passed in the queue");
         }
         has_started
     }
 
     /// Fails the ask with `NotStarted`.
-    fn refuse(&mut self, reason: &str) {
+    fn fail_not_started(&mut self, reason: &str) {
         let not_started = || Err(AskError::NotStarted(reason.to_owned()));
         match self.take() {
-            Way::Sink => {}
-            Way::Local(slot) if slot.advance(QUEUED, ENDED) => slot.resolve(not_started()),
+            ReplyTarget::Sink => {}
+            ReplyTarget::Local(slot) if slot.advance(QUEUED, ENDED) => slot.resolve(not_started()),
             // The asker has already timed out with the same outcome.
-            Way::Local(_) => {}
-            Way::Remote(target) => target.send(not_started()),
+            ReplyTarget::Local(_) => {}
+            ReplyTarget::Remote(target) => target.send(not_started()),
         }
     }
 }
@@ -183,22 +183,21 @@ impl<R: Send + 'static> Drop for Reply<R> {
     fn drop(&mut self) {
         let target = self.take();
         let has_started = match &target {
-            Way::Sink => return,
-            Way::Local(slot) => slot.stage.load(Ordering::Acquire) != QUEUED,
-            Way::Remote(target) => target.answer.has_started(),
+            ReplyTarget::Sink => return,
+            ReplyTarget::Local(slot) => slot.stage.load(Ordering::Acquire) != QUEUED,
+            ReplyTarget::Remote(target) => target.answer.has_started(),
         };
         if !has_started {
-            self.way = target;
+            self.target = target;
             let reason =
-                ending_reason().unwrap_or_else(|| "the actor stopped before its turn".into());
-            self.refuse(&reason);
+                drop_reason().unwrap_or_else(|| "the actor stopped before its turn".into());
+            self.fail_not_started(&reason);
         } else if std::thread::panicking() && in_turn() {
             // The panic message is not available while unwinding, so `catch` sends the error later.
             UNANSWERED.with_borrow_mut(|list| list.push(Box::new(target)));
         } else {
-            let reason =
-                ending_reason().unwrap_or_else(|| "handler ended without an answer".into());
-            Box::new(target).unknown(reason);
+            let reason = drop_reason().unwrap_or_else(|| "handler ended without an answer".into());
+            Box::new(target).fail_unknown(reason);
         }
     }
 }
@@ -211,11 +210,11 @@ impl<R: Send + 'static> std::fmt::Debug for Reply<R> {
 
 /// A reply target with the reply type erased.
 trait Unanswered {
-    fn unknown(self: Box<Self>, reason: String);
+    fn fail_unknown(self: Box<Self>, reason: String);
 }
 
-impl<R> Unanswered for Way<R> {
-    fn unknown(self: Box<Self>, reason: String) {
+impl<R> Unanswered for ReplyTarget<R> {
+    fn fail_unknown(self: Box<Self>, reason: String) {
         let unknown = Err(AskError::Unknown(reason));
         match *self {
             Self::Sink => {}
@@ -232,28 +231,28 @@ thread_local! {
     /// Replies that were dropped while a panic unwinds through a turn on this thread.
     static UNANSWERED: RefCell<Vec<Box<dyn Unanswered>>> = const { RefCell::new(Vec::new()) };
     /// The reason to report for replies that are dropped right now.
-    static ENDING: RefCell<Option<String>> = const { RefCell::new(None) };
-    static TURNS: Cell<u32> = const { Cell::new(0) };
+    static DROP_REASON: RefCell<Option<String>> = const { RefCell::new(None) };
+    static TURN_DEPTH: Cell<u32> = const { Cell::new(0) };
 }
 
-fn ending_reason() -> Option<String> {
-    ENDING.try_with(|reason| reason.borrow().clone()).ok().flatten()
+fn drop_reason() -> Option<String> {
+    DROP_REASON.try_with(|reason| reason.borrow().clone()).ok().flatten()
 }
 
 fn in_turn() -> bool {
-    TURNS.try_with(|turns| turns.get() > 0).unwrap_or(false)
+    TURN_DEPTH.try_with(|turns| turns.get() > 0).unwrap_or(false)
 }
 
 /// Runs `f`. Replies that are dropped meanwhile report `reason` to their askers.
-pub(crate) fn ending_with<T>(reason: &str, f: impl FnOnce() -> T) -> T {
+pub(crate) fn with_drop_reason<T>(reason: &str, f: impl FnOnce() -> T) -> T {
     /// Restores the previous reason, even if `f` panics.
     struct Restore(Option<String>);
     impl Drop for Restore {
         fn drop(&mut self) {
-            ENDING.set(self.0.take());
+            DROP_REASON.set(self.0.take());
         }
     }
-    let _restore = Restore(ENDING.replace(Some(reason.to_owned())));
+    let _restore = Restore(DROP_REASON.replace(Some(reason.to_owned())));
     f()
 }
 
@@ -267,9 +266,9 @@ pub(crate) struct Panic {
 
 /// Runs actor code and turns a panic into an error, which is also sent to the affected askers.
 pub(crate) fn catch<T>(f: impl FnOnce() -> T) -> Result<T, Panic> {
-    TURNS.set(TURNS.get() + 1);
+    TURN_DEPTH.set(TURN_DEPTH.get() + 1);
     let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(f));
-    TURNS.set(TURNS.get() - 1);
+    TURN_DEPTH.set(TURN_DEPTH.get() - 1);
     match outcome {
         Ok(value) => Ok(value),
         Err(payload) => {
@@ -277,7 +276,7 @@ pub(crate) fn catch<T>(f: impl FnOnce() -> T) -> Result<T, Panic> {
             // The payload's destructor may panic too. There is nobody to report that panic to.
             drop(std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| drop(payload))));
             for target in UNANSWERED.take() {
-                target.unknown(format!("the handler panicked: {text}"));
+                target.fail_unknown(format!("the handler panicked: {text}"));
             }
             Err(Panic { text })
         }
@@ -317,13 +316,13 @@ enum AskState<R> {
 struct LocalAsk<R> {
     slot: Arc<Slot<R>>,
     deadline: Instant,
-    patience: Patience,
+    timer: AskTimer,
 }
 
 /// The timer of a local ask. It is armed only after one yield, because most replies have arrived by
 /// then and arming a timer costs more than all the rest of the ask.
-enum Patience {
-    Fresh,
+enum AskTimer {
+    Unpolled,
     Yielded,
     Armed(Pin<Box<Sleep>>),
 }
@@ -334,7 +333,7 @@ impl<R: Send + 'static> Ask<R> {
     }
 
     pub(crate) fn local(slot: Arc<Slot<R>>, deadline: Instant) -> Self {
-        Self(AskState::Local(LocalAsk { slot, deadline, patience: Patience::Fresh }))
+        Self(AskState::Local(LocalAsk { slot, deadline, timer: AskTimer::Unpolled }))
     }
 
     pub(crate) fn remote(
@@ -346,7 +345,7 @@ impl<R: Send + 'static> Ask<R> {
 
     /// Returns the error if the message was rejected immediately.
     #[must_use]
-    pub fn refusal(&self) -> Option<&NotDelivered> {
+    pub fn immediate_error(&self) -> Option<&NotDelivered> {
         match &self.0 {
             AskState::Failed(AskError::NotDelivered(error)) => Some(error),
             _ => None,
@@ -376,8 +375,8 @@ impl<R: Send + 'static> Future for Ask<R> {
 
 impl<R> LocalAsk<R> {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<R, AskError>> {
-        if matches!(self.patience, Patience::Fresh) {
-            self.patience = Patience::Yielded;
+        if matches!(self.timer, AskTimer::Unpolled) {
+            self.timer = AskTimer::Yielded;
             // Yield once. The task wakes itself, so there is no need to register the waker yet.
             if self.slot.stage.load(Ordering::Acquire) != ENDED {
                 cx.waker().wake_by_ref();
@@ -387,15 +386,15 @@ impl<R> LocalAsk<R> {
         if let Some(answer) = self.take_or_register(cx) {
             return Poll::Ready(answer);
         }
-        match &mut self.patience {
-            Patience::Fresh | Patience::Yielded => {
-                self.patience = Patience::Armed(Box::pin(tokio::time::sleep_until(self.deadline)));
+        match &mut self.timer {
+            AskTimer::Unpolled | AskTimer::Yielded => {
+                self.timer = AskTimer::Armed(Box::pin(tokio::time::sleep_until(self.deadline)));
             }
-            Patience::Armed(_) => {}
+            AskTimer::Armed(_) => {}
         }
-        let Patience::Armed(timer) = &mut self.patience else { return Poll::Pending };
+        let AskTimer::Armed(timer) = &mut self.timer else { return Poll::Pending };
         std::task::ready!(timer.as_mut().poll(cx));
-        Poll::Ready(self.give_up())
+        Poll::Ready(self.time_out())
     }
 
     fn take_or_register(&self, cx: &Context<'_>) -> Option<Result<R, AskError>> {
@@ -411,7 +410,7 @@ impl<R> LocalAsk<R> {
     }
 
     /// Returns the outcome after the deadline, which depends on whether the message had started.
-    fn give_up(&self) -> Result<R, AskError> {
+    fn time_out(&self) -> Result<R, AskError> {
         self.slot.asker_waits.store(false, Ordering::Release);
         if self.slot.advance(QUEUED, ENDED) {
             return Err(AskError::NotStarted("its deadline passed in the queue".into()));

@@ -8,60 +8,60 @@ use std::collections::VecDeque;
 
 /// Slots per segment. A lower value allocates more often. A higher one misses the allocator's cache
 /// of blocks up to 1 KiB (a segment of mailbox entries has 768 bytes).
-const SEGMENT: usize = 32;
+const SEGMENT_SLOTS: usize = 32;
 
 /// A FIFO queue made of fixed-size segments.
-pub(crate) struct Segments<T> {
+pub(crate) struct SegmentedQueue<T> {
     /// The head segment, which is the only one while the queue is short.
-    first: VecDeque<T>,
+    head: VecDeque<T>,
     /// The following segments. None of them is empty.
-    more: VecDeque<VecDeque<T>>,
+    rest: VecDeque<VecDeque<T>>,
 }
 
-impl<T> Segments<T> {
+impl<T> SegmentedQueue<T> {
     pub(crate) const fn new() -> Self {
-        Self { first: VecDeque::new(), more: VecDeque::new() }
+        Self { head: VecDeque::new(), rest: VecDeque::new() }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.first.is_empty() && self.more.is_empty()
+        self.head.is_empty() && self.rest.is_empty()
     }
 
     pub(crate) fn push_back(&mut self, value: T) {
-        let last = self.more.back_mut().unwrap_or(&mut self.first);
-        if last.len() < SEGMENT {
+        let last = self.rest.back_mut().unwrap_or(&mut self.head);
+        if last.len() < SEGMENT_SLOTS {
             return last.push_back(value);
         }
-        let mut segment = VecDeque::with_capacity(SEGMENT);
+        let mut segment = VecDeque::with_capacity(SEGMENT_SLOTS);
         segment.push_back(value);
-        self.more.push_back(segment);
+        self.rest.push_back(segment);
     }
 
     pub(crate) fn front(&self) -> Option<&T> {
-        self.first.front().or_else(|| self.more.front()?.front())
+        self.head.front().or_else(|| self.rest.front()?.front())
     }
 
     pub(crate) fn pop_front(&mut self) -> Option<T> {
-        if let Some(value) = self.first.pop_front() {
+        if let Some(value) = self.head.pop_front() {
             return Some(value);
         }
-        self.first = self.more.pop_front()?;
-        self.first.pop_front()
+        self.head = self.rest.pop_front()?;
+        self.head.pop_front()
     }
 
     /// Frees the memory of an empty queue, except for `capacity` slots.
     #[inline]
     pub(crate) fn shrink_to(&mut self, capacity: usize) {
-        if self.first.capacity() > capacity {
-            self.first.shrink_to(capacity);
+        if self.head.capacity() > capacity {
+            self.head.shrink_to(capacity);
         }
-        if self.more.capacity() > 0 {
-            self.more.shrink_to(0);
+        if self.rest.capacity() > 0 {
+            self.rest.shrink_to(0);
         }
     }
 }
 
-impl<T> IntoIterator for Segments<T> {
+impl<T> IntoIterator for SegmentedQueue<T> {
     type Item = T;
     type IntoIter = std::iter::Chain<
         std::collections::vec_deque::IntoIter<T>,
@@ -69,7 +69,7 @@ impl<T> IntoIterator for Segments<T> {
     >;
 
     fn into_iter(self) -> Self::IntoIter {
-        self.first.into_iter().chain(self.more.into_iter().flatten())
+        self.head.into_iter().chain(self.rest.into_iter().flatten())
     }
 }
 
@@ -79,8 +79,8 @@ mod tests {
 
     #[test]
     fn order_is_fifo_across_segments() {
-        const N: usize = 10 * SEGMENT + 3;
-        let mut queue = Segments::new();
+        const N: usize = 10 * SEGMENT_SLOTS + 3;
+        let mut queue = SegmentedQueue::new();
         let mut next_in = 0;
         let mut next_out = 0;
         // Three in, two out, so that heads and tails fall anywhere in a segment.
@@ -101,14 +101,14 @@ mod tests {
 
     #[test]
     fn memory_is_freed_after_a_burst() {
-        let mut queue = Segments::new();
+        let mut queue = SegmentedQueue::new();
         for n in 0..1000 {
             queue.push_back(n);
         }
         while queue.pop_front().is_some() {}
         assert!(queue.is_empty() && queue.front().is_none());
-        assert!(queue.first.capacity() <= SEGMENT, "drained segments are freed");
+        assert!(queue.head.capacity() <= SEGMENT_SLOTS, "drained segments are freed");
         queue.shrink_to(16);
-        assert_eq!((queue.first.capacity() <= 16, queue.more.capacity()), (true, 0));
+        assert_eq!((queue.head.capacity() <= 16, queue.rest.capacity()), (true, 0));
     }
 }

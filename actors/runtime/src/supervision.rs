@@ -85,7 +85,7 @@ impl Default for Supervision {
 
 /// Whether a failed actor is restarted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum RestartDecision {
     /// Restart the actor after this delay.
     Restart(Duration),
     /// The restart limit is exceeded.
@@ -95,22 +95,25 @@ pub(crate) enum Verdict {
 /// The failures of one actor that are still in the window.
 #[derive(Debug, Default)]
 pub(crate) struct RestartHistory {
-    at: VecDeque<Instant>,
+    failures: VecDeque<Instant>,
 }
 
 impl RestartHistory {
     /// Records a failure at `now` and decides whether to restart the actor.
-    pub(crate) fn fail(&mut self, now: Instant, policy: &Supervision) -> Verdict {
-        while self.at.front().is_some_and(|at| now.saturating_duration_since(*at) >= policy.window)
+    pub(crate) fn record_failure(&mut self, now: Instant, policy: &Supervision) -> RestartDecision {
+        while self
+            .failures
+            .front()
+            .is_some_and(|at| now.saturating_duration_since(*at) >= policy.window)
         {
-            self.at.pop_front();
+            self.failures.pop_front();
         }
-        let n = self.at.len() as u32 + 1;
+        let n = self.failures.len() as u32 + 1;
         if n > policy.restarts_max {
-            return Verdict::GiveUp;
+            return RestartDecision::GiveUp;
         }
-        self.at.push_back(now);
-        Verdict::Restart(policy.backoff.wait(n))
+        self.failures.push_back(now);
+        RestartDecision::Restart(policy.backoff.wait(n))
     }
 }
 
@@ -120,7 +123,7 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    fn rules() -> Supervision {
+    fn test_policy() -> Supervision {
         Supervision {
             restarts_max: 2,
             window: 10 * SECOND,
@@ -131,7 +134,7 @@ mod tests {
 
     #[test]
     fn waits_double_up_to_the_maximum() {
-        let waits: Vec<_> = (1..=4).map(|n| rules().backoff.wait(n).as_secs()).collect();
+        let waits: Vec<_> = (1..=4).map(|n| test_policy().backoff.wait(n).as_secs()).collect();
         assert_eq!(waits, [1, 2, 3, 3]);
     }
 
@@ -139,9 +142,15 @@ mod tests {
     fn gives_up_when_the_limit_is_exceeded_within_the_window() {
         let mut history = RestartHistory::default();
         let start = Instant::now();
-        assert_eq!(history.fail(start, &rules()), Verdict::Restart(SECOND));
-        assert_eq!(history.fail(start + SECOND, &rules()), Verdict::Restart(2 * SECOND));
-        assert_eq!(history.fail(start + 9 * SECOND, &rules()), Verdict::GiveUp);
+        assert_eq!(history.record_failure(start, &test_policy()), RestartDecision::Restart(SECOND));
+        assert_eq!(
+            history.record_failure(start + SECOND, &test_policy()),
+            RestartDecision::Restart(2 * SECOND)
+        );
+        assert_eq!(
+            history.record_failure(start + 9 * SECOND, &test_policy()),
+            RestartDecision::GiveUp
+        );
     }
 
     #[test]
@@ -149,8 +158,8 @@ mod tests {
         let mut history = RestartHistory::default();
         let start = Instant::now();
         for turn in 0..5 {
-            let decision = history.fail(start + turn * 10 * SECOND, &rules());
-            assert_eq!(decision, Verdict::Restart(SECOND));
+            let decision = history.record_failure(start + turn * 10 * SECOND, &test_policy());
+            assert_eq!(decision, RestartDecision::Restart(SECOND));
         }
     }
 }

@@ -144,15 +144,15 @@ fn a_path_ref_delivers_only_messages_of_the_protocol() {
     simulate(async {
         let system = system();
         let (_probe, _) = probe(&system, "/probe/1", SpawnOptions::default());
-        let sent = system.actor_ref::<Stranger>(path("/probe/1")).tell(Stranger);
+        let sent = system.actor_ref::<UnknownMessage>(path("/probe/1")).tell(UnknownMessage);
         assert!(matches!(sent, Err(NotDelivered::NotUnderstood { .. })), "{sent:?}");
     });
 }
 
 #[derive(serde::Serialize, serde::Deserialize)]
-struct Stranger;
+struct UnknownMessage;
 
-impl gantry_wire::Message for Stranger {
+impl gantry_wire::Message for UnknownMessage {
     const WIRE_NAME: &'static str = "rig.stranger";
     const ACCESS: gantry_wire::Access = gantry_wire::Access::Read;
     type Reply = ();

@@ -59,8 +59,8 @@ fn a_timer_fires_unless_its_handle_is_dropped() {
             .act(move |_, ctx| {
                 let detached_log = actor_log.clone();
                 let dropped_log = actor_log;
-                ctx.after(SECOND, move |_, _| write(&detached_log, "detached")).detach();
-                drop(ctx.after(SECOND, move |_, _| write(&dropped_log, "dropped")));
+                ctx.after(SECOND, move |_, _| log_event(&detached_log, "detached")).detach();
+                drop(ctx.after(SECOND, move |_, _| log_event(&dropped_log, "dropped")));
             })
             .expect("not full");
         tokio::time::sleep(2 * SECOND).await;
@@ -83,10 +83,10 @@ fn a_continuation_inherits_the_delivery_of_its_message() {
         probe.to::<Later>().tell_with(Later(10), &options).expect("not full");
         probe
             .act(move |_, ctx| {
-                write(&actor_log, format!("{:?}", ctx.delivery().fence));
+                log_event(&actor_log, format!("{:?}", ctx.delivery().fence));
                 let continuation_log = actor_log.clone();
                 ctx.spawn_then(async {}, move |_, (), ctx| {
-                    write(&continuation_log, format!("{:?}", ctx.delivery().fence));
+                    log_event(&continuation_log, format!("{:?}", ctx.delivery().fence));
                 });
             })
             .expect("not full");

@@ -101,7 +101,7 @@ fn a_flooded_actor_lets_its_neighbours_run() {
 const FLOOD: u64 = 200;
 
 /// Yields so that each task that is already scheduled runs exactly once.
-async fn one_turn_of_others() {
+async fn yield_once() {
     let mut has_yielded = false;
     std::future::poll_fn(|cx| {
         if std::mem::replace(&mut has_yielded, true) {
@@ -124,7 +124,7 @@ fn a_message_sent_while_a_flooded_actor_yields_is_handled() {
             for _ in 0..FLOOD {
                 flooded.to::<Note>().tell(note("x")).expect("not full");
             }
-            one_turn_of_others().await;
+            yield_once().await;
             flooded.to::<Note>().ask(note("last"), SECOND).await
         };
         let queued = neighbour.act(move |_, ctx| {

@@ -16,7 +16,7 @@ use uuid::Uuid;
 use crate::rig::*;
 
 /// Starts boot number `boot` of node `n` (1 to 3), with a probe actor.
-fn start(net: &SimNetwork, seed: u64, n: u64, boot: u64, log: &Diary) -> System {
+fn start(net: &SimNetwork, seed: u64, n: u64, boot: u64, log: &EventLog) -> System {
     let platform = Platform::simulated(seed * 100 + n * 10 + boot);
     let node = node_id(u128::from(n));
     let boot = BootId(Uuid::from_u128(u128::from(boot)));
@@ -26,11 +26,11 @@ fn start(net: &SimNetwork, seed: u64, n: u64, boot: u64, log: &Diary) -> System 
         link.add_peer(other, vec![net.addr(other)]);
     }
     system.attach(Arc::new(link));
-    let _probe = probe_in(&system, "/probe/1", SpawnOptions::default(), log);
+    let _probe = probe_with_log(&system, "/probe/1", SpawnOptions::default(), log);
     system
 }
 
-fn rough() -> SimConfig {
+fn lossy_network() -> SimConfig {
     SimConfig { loss_per_mille: 50, duplicate_per_mille: 50, ..SimConfig::default() }
 }
 
@@ -40,7 +40,7 @@ fn crash(net: &SimNetwork, system: &System) {
 }
 
 /// Sends `Note` and `Break` asks to random nodes, using the node's own RNG, and logs the outcomes.
-async fn talk(system: System, log: Diary, start: Instant) {
+async fn send_random_asks(system: System, log: EventLog, start: Instant) {
     for round in 0..40 {
         let draw = system.platform().random_u64();
         let to = node_id(u128::from(draw % 3) + 1);
@@ -54,7 +54,7 @@ async fn talk(system: System, log: Diary, start: Instant) {
         };
         let elapsed_us = start.elapsed().as_micros();
         let node = system.node();
-        write(&log, format!("{elapsed_us} {node} to {to}: {outcome}"));
+        log_event(&log, format!("{elapsed_us} {node} to {to}: {outcome}"));
     }
 }
 
@@ -63,12 +63,14 @@ async fn talk(system: System, log: Diary, start: Instant) {
 fn run(seed: u64) -> (Vec<String>, Vec<TraceEvent>) {
     simulate(async move {
         let started_at = Instant::now();
-        let net = SimNetwork::new(seed, rough());
-        let log = Diary::default();
+        let net = SimNetwork::new(seed, lossy_network());
+        let log = EventLog::default();
         let mut nodes: Vec<_> = (1..=3).map(|n| start(&net, seed, n, 1, &log)).collect();
         let tasks: Vec<_> = nodes
             .iter()
-            .map(|system| tokio::task::spawn_local(talk(system.clone(), log.clone(), started_at)))
+            .map(|system| {
+                tokio::task::spawn_local(send_random_asks(system.clone(), log.clone(), started_at))
+            })
             .collect();
         tokio::time::sleep(Duration::from_millis(60)).await;
         crash(&net, &nodes[2]);
@@ -78,7 +80,7 @@ fn run(seed: u64) -> (Vec<String>, Vec<TraceEvent>) {
             task.await.expect("no panic");
         }
         for info in nodes.iter().flat_map(System::actors) {
-            write(&log, format!("{} {} {}", info.path, info.handled, info.restarts));
+            log_event(&log, format!("{} {} {}", info.path, info.handled, info.restarts));
         }
         (entries(&log), net.trace())
     })
@@ -96,9 +98,9 @@ fn the_same_seed_gives_the_same_trace() {
     assert_ne!(events, run(2).0, "the seed decides");
 }
 
-struct Third;
+struct RouteToNode3;
 
-impl Router for Third {
+impl Router for RouteToNode3 {
     fn locate(&self, _path: &ActorPath, _from: Option<&Peer>) -> Location {
         Location::Node(node_id(3))
     }
@@ -108,11 +110,11 @@ impl Router for Third {
 fn a_crash_is_reported_as_silent_and_a_new_boot_as_gone() {
     simulate(async {
         let net = SimNetwork::new(1, SimConfig::default());
-        let log = Diary::default();
+        let log = EventLog::default();
         let node1 = start(&net, 1, 1, 1, &log);
         let node3 = start(&net, 1, 3, 1, &log);
         node1.stop_and_wait(path("/probe/1"), SECOND).await;
-        node1.set_router(Arc::new(Third));
+        node1.set_router(Arc::new(RouteToNode3));
         let mut nodes = node1.watch_nodes();
         let mut watch = node1.watch(&path("/probe/1"));
         let probe = node1.actor_ref::<Note>(path("/probe/1"));
@@ -124,7 +126,8 @@ fn a_crash_is_reported_as_silent_and_a_new_boot_as_gone() {
         assert_eq!(probe.ask(note("x"), 10 * SECOND).await, Ok(1), "the same path, afresh");
         let gone = ActorEvent::NodeDown { certainty: NodeCertainty::Gone };
         assert_eq!(watch.next().await, Some(gone), "a new boot proves it");
-        let changes: Vec<_> = std::iter::from_fn(|| nodes.try_recv().ok()).map(told).collect();
+        let changes: Vec<_> =
+            std::iter::from_fn(|| nodes.try_recv().ok()).map(status_change).collect();
         let boot = |n| BootId(Uuid::from_u128(n));
         assert_eq!(
             changes,
@@ -139,7 +142,7 @@ fn a_crash_is_reported_as_silent_and_a_new_boot_as_gone() {
 }
 
 /// Converts an event to node, boot and certainty. The certainty is `None` if the node is up.
-fn told(event: PeerEvent) -> (NodeId, BootId, Option<Certainty>) {
+fn status_change(event: PeerEvent) -> (NodeId, BootId, Option<Certainty>) {
     match event {
         PeerEvent::Up(peer) => (peer.node, peer.boot, None),
         PeerEvent::Down { node, boot, certainty, .. } => (node, boot, Some(certainty)),
@@ -159,7 +162,7 @@ impl BulkKind for Volume {
 fn a_bulk_stream_has_a_typed_header_and_carries_data() {
     simulate(async {
         let net = SimNetwork::new(7, SimConfig::default());
-        let log = Diary::default();
+        let log = EventLog::default();
         let node1 = start(&net, 7, 1, 1, &log);
         let node2 = start(&net, 7, 2, 1, &log);
         let (streams_tx, mut streams) = tokio::sync::mpsc::unbounded_channel();

@@ -9,8 +9,8 @@ use gantry_wire::{AskError, NotDelivered};
 
 use crate::rig::*;
 
-fn virtual_probes(system: &System, idle: Duration) -> (Diary, Arc<AtomicUsize>) {
-    let log = Diary::default();
+fn virtual_probes(system: &System, idle: Duration) -> (EventLog, Arc<AtomicUsize>) {
+    let log = EventLog::default();
     let activations = Arc::new(AtomicUsize::new(0));
     let shared_log = log.clone();
     let count = activations.clone();

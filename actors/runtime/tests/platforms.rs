@@ -16,7 +16,7 @@ fn a_crashed_node_does_nothing_more() {
         assert_eq!(probe.to::<Note>().ask(note("x"), SECOND).await, Ok(1));
         let actor_log = log.clone();
         let later = move |_: &mut Probe, ctx: &mut gantry_runtime::Context<Probe>| {
-            ctx.after(SECOND, move |_, _| write(&actor_log, "after the crash")).detach();
+            ctx.after(SECOND, move |_, _| log_event(&actor_log, "after the crash")).detach();
         };
         probe.act(later).expect("not full");
         tokio::time::sleep(SECOND / 2).await;

@@ -11,9 +11,9 @@ use gantry_wire::{ActorPath, AskError, IncarnationId, NodeId, NotDelivered, Role
 use crate::rig::*;
 
 /// A router with a fixed table of paths.
-struct Map(BTreeMap<&'static str, NodeId>);
+struct TableRouter(BTreeMap<&'static str, NodeId>);
 
-impl Router for Map {
+impl Router for TableRouter {
     fn locate(&self, path: &ActorPath, _from: Option<&gantry_link::Peer>) -> Location {
         match self.0.get(path.as_str()) {
             Some(node) => Location::Node(*node),
@@ -22,13 +22,13 @@ impl Router for Map {
     }
 }
 
-fn routed(system: &System, map: &[(&'static str, u128)]) {
+fn set_routes(system: &System, map: &[(&'static str, u128)]) {
     let map = map.iter().map(|(path, n)| (*path, node_id(*n))).collect();
-    system.set_router(Arc::new(Map(map)));
+    system.set_router(Arc::new(TableRouter(map)));
 }
 
 /// Starts nodes 1, 2 and 3 with the given roles, and `/probe/1` on node 1.
-fn three(roles: [Role; 3]) -> [System; 3] {
+fn three_nodes(roles: [Role; 3]) -> [System; 3] {
     let net = Loopback::default();
     let mut n = 0;
     roles.map(|role| {
@@ -45,8 +45,8 @@ fn three(roles: [Role; 3]) -> [System; 3] {
 #[test]
 fn a_path_ref_reaches_both_local_and_remote_actors() {
     simulate(async {
-        let [node1, node2, _] = three([Role::Candidate; 3]);
-        routed(&node2, &[("/probe/1", 1)]);
+        let [node1, node2, _] = three_nodes([Role::Candidate; 3]);
+        set_routes(&node2, &[("/probe/1", 1)]);
         assert_eq!(node1.actor_ref::<Note>(path("/probe/1")).ask(note("a"), SECOND).await, Ok(1));
         let remote = node2.actor_ref::<Note>(path("/probe/1"));
         assert_eq!(remote.ask(note("b"), SECOND).await, Ok(2));
@@ -60,8 +60,8 @@ fn a_path_ref_reaches_both_local_and_remote_actors() {
 #[test]
 fn a_node_ref_ignores_the_router() {
     simulate(async {
-        let [_, node2, _] = three([Role::Candidate; 3]);
-        routed(&node2, &[]);
+        let [_, node2, _] = three_nodes([Role::Candidate; 3]);
+        set_routes(&node2, &[]);
         let remote = node2.remote::<Note>(node_id(1), path("/probe/1"));
         assert_eq!(remote.ask(note("a"), SECOND).await, Ok(1));
     });
@@ -70,7 +70,7 @@ fn a_node_ref_ignores_the_router() {
 #[test]
 fn outcomes_reach_a_remote_asker() {
     simulate(async {
-        let [node1, node2, _] = three([Role::Candidate; 3]);
+        let [node1, node2, _] = three_nodes([Role::Candidate; 3]);
         let to = |at: &str| node2.remote::<Note>(node_id(1), path(at));
         let no_such_actor = to("/probe/none").ask(note("x"), SECOND).await;
         let expected = NotDelivered::NoSuchActor("/probe/none".into());
@@ -89,7 +89,7 @@ fn outcomes_reach_a_remote_asker() {
 #[test]
 fn the_role_decides_who_may_send_what() {
     simulate(async {
-        let [node1, node2, node3] = three([Role::Candidate, Role::Reader, Role::Admin]);
+        let [node1, node2, node3] = three_nodes([Role::Candidate, Role::Reader, Role::Admin]);
         let mut events = node1.events();
         let at = || path("/probe/1");
         let read = node2.remote::<Notes>(node_id(1), at()).ask(Notes, SECOND).await;
@@ -112,8 +112,8 @@ fn the_role_decides_who_may_send_what() {
 #[test]
 fn a_node_forwards_a_message_with_the_role_of_its_sender() {
     simulate(async {
-        let [_, node2, node3] = three([Role::Candidate, Role::Node, Role::Reader]);
-        routed(&node2, &[("/probe/1", 1)]);
+        let [_, node2, node3] = three_nodes([Role::Candidate, Role::Node, Role::Reader]);
+        set_routes(&node2, &[("/probe/1", 1)]);
         let via_node2 = |at| node3.remote::<Notes>(node_id(2), at);
         assert_eq!(via_node2(path("/probe/1")).ask(Notes, SECOND).await, Ok(vec![]));
         let refused = node3.remote::<Note>(node_id(2), path("/probe/1")).ask(note("x"), SECOND);
@@ -128,9 +128,9 @@ fn a_node_forwards_a_message_with_the_role_of_its_sender() {
 #[test]
 fn a_routing_loop_ends() {
     simulate(async {
-        let [_, node2, node3] = three([Role::Candidate; 3]);
-        routed(&node2, &[("/probe/x", 3)]);
-        routed(&node3, &[("/probe/x", 2)]);
+        let [_, node2, node3] = three_nodes([Role::Candidate; 3]);
+        set_routes(&node2, &[("/probe/x", 3)]);
+        set_routes(&node3, &[("/probe/x", 2)]);
         let outcome = node2.actor_ref::<Note>(path("/probe/x")).ask(note("x"), SECOND).await;
         let Err(AskError::NotDelivered(NotDelivered::Unreachable { reason, .. })) = outcome else {
             panic!("must be refused: {outcome:?}")
@@ -143,7 +143,7 @@ fn a_routing_loop_ends() {
 fn an_unknown_location_is_reported_with_its_reason() {
     simulate(async {
         let system = system();
-        routed(&system, &[]);
+        set_routes(&system, &[]);
         let sent = system.actor_ref::<Note>(path("/probe/1")).tell(note("x"));
         let Err(NotDelivered::Unreachable { reason, .. }) = sent else { panic!("{sent:?}") };
         assert_eq!(reason, "not on the map");
@@ -153,7 +153,7 @@ fn an_unknown_location_is_reported_with_its_reason() {
 #[test]
 fn a_message_for_another_incarnation_is_rejected() {
     simulate(async {
-        let [node1, node2, _] = three([Role::Candidate; 3]);
+        let [node1, node2, _] = three_nodes([Role::Candidate; 3]);
         let options =
             SpawnOptions { incarnation: Some(IncarnationId(4)), ..SpawnOptions::default() };
         let (_moved, _) = probe(&node1, "/probe/moved", options);

@@ -97,24 +97,24 @@ impl Message for Blob {
 }
 
 /// An ordered log of events, which several probes can share.
-pub(crate) type Diary = Arc<Mutex<Vec<String>>>;
+pub(crate) type EventLog = Arc<Mutex<Vec<String>>>;
 
 pub(crate) struct Probe {
     notes: Vec<String>,
-    diary: Diary,
+    log: EventLog,
 }
 
 impl Probe {
-    pub(crate) fn new(log: &Diary) -> Self {
-        Self { notes: Vec::new(), diary: log.clone() }
+    pub(crate) fn new(log: &EventLog) -> Self {
+        Self { notes: Vec::new(), log: log.clone() }
     }
 }
 
-pub(crate) fn entries(log: &Diary) -> Vec<String> {
+pub(crate) fn entries(log: &EventLog) -> Vec<String> {
     log.lock().expect("no test panics while it holds this").clone()
 }
 
-pub(crate) fn write(log: &Diary, entry: impl Into<String>) {
+pub(crate) fn log_event(log: &EventLog, entry: impl Into<String>) {
     log.lock().expect("no test panics while it holds this").push(entry.into());
 }
 
@@ -133,11 +133,11 @@ impl Actor for Probe {
     }
 
     fn started(&mut self, ctx: &mut Context<Self>) {
-        write(&self.diary, format!("{} started", ctx.path()));
+        log_event(&self.log, format!("{} started", ctx.path()));
     }
 
     fn stopping(&mut self, ctx: &mut Context<Self>) {
-        write(&self.diary, format!("{} stopping", ctx.path()));
+        log_event(&self.log, format!("{} stopping", ctx.path()));
     }
 }
 
@@ -195,12 +195,17 @@ impl Handler<Blob> for Probe {
 pub(crate) type ProbeRef = gantry_runtime::LocalRef<Probe>;
 
 /// Spawns a probe at the path `at` and returns it with its event log.
-pub(crate) fn probe(system: &System, at: &str, options: SpawnOptions) -> (ProbeRef, Diary) {
-    let log = Diary::default();
-    (probe_in(system, at, options, &log), log)
+pub(crate) fn probe(system: &System, at: &str, options: SpawnOptions) -> (ProbeRef, EventLog) {
+    let log = EventLog::default();
+    (probe_with_log(system, at, options, &log), log)
 }
 
-pub(crate) fn probe_in(system: &System, at: &str, options: SpawnOptions, log: &Diary) -> ProbeRef {
+pub(crate) fn probe_with_log(
+    system: &System,
+    at: &str,
+    options: SpawnOptions,
+    log: &EventLog,
+) -> ProbeRef {
     let log = log.clone();
     system.spawn(path(at), options, move || Probe::new(&log)).expect("a free path")
 }
@@ -212,16 +217,16 @@ pub(crate) fn note(text: &str) -> Note {
 /// A network that delivers by function call, with a one-way latency of 0.5 ms.
 #[derive(Clone, Default)]
 pub(crate) struct Loopback {
-    nodes: Arc<Mutex<BTreeMap<NodeId, Attached>>>,
+    nodes: Arc<Mutex<BTreeMap<NodeId, LoopbackNode>>>,
 }
 
-struct Attached {
+struct LoopbackNode {
     inbound: Arc<dyn Inbound>,
     peer: Peer,
     events: broadcast::Sender<PeerEvent>,
 }
 
-const HALF_TRIP: Duration = Duration::from_micros(500);
+const ONE_WAY_LATENCY: Duration = Duration::from_micros(500);
 
 impl Loopback {
     /// Attaches a system with the given role.
@@ -238,7 +243,7 @@ impl Loopback {
         };
         let events = broadcast::Sender::new(64);
         let attached =
-            Attached { inbound: system.inbound(), peer: peer.clone(), events: events.clone() };
+            LoopbackNode { inbound: system.inbound(), peer: peer.clone(), events: events.clone() };
         self.nodes.lock().expect("lock").insert(system.node(), attached);
         let link = Arc::new(LoopbackLink { net: self.clone(), peer, events });
         system.attach(link.clone());
@@ -271,7 +276,7 @@ impl Loopback {
 }
 
 /// Calls `ask` with a reply channel and waits up to `wait` for the outcome.
-async fn answered(wait: Duration, ask: impl FnOnce(Responder)) -> Result<Bytes, AskError> {
+async fn wait_for_answer(wait: Duration, ask: impl FnOnce(Responder)) -> Result<Bytes, AskError> {
     let (answer, outcome) = Responder::channel();
     ask(answer);
     let late = |_| Err(AskError::Unknown("no answer on the line".into()));
@@ -301,7 +306,7 @@ impl Link for LoopbackLink {
         let inbound = self.net.inbound(to)?;
         let peer = self.peer.clone();
         tokio::task::spawn_local(async move {
-            tokio::time::sleep(HALF_TRIP).await;
+            tokio::time::sleep(ONE_WAY_LATENCY).await;
             let _outcome = inbound.tell(&peer, envelope);
         });
         Ok(())
@@ -313,9 +318,9 @@ impl Link for LoopbackLink {
         Box::pin(async move {
             let inbound = inbound?;
             let wait = Duration::from_millis(u64::from(envelope.deadline_ms));
-            tokio::time::sleep(HALF_TRIP).await;
-            let answer = answered(wait, |answer| inbound.ask(&peer, envelope, answer)).await;
-            tokio::time::sleep(HALF_TRIP).await;
+            tokio::time::sleep(ONE_WAY_LATENCY).await;
+            let answer = wait_for_answer(wait, |answer| inbound.ask(&peer, envelope, answer)).await;
+            tokio::time::sleep(ONE_WAY_LATENCY).await;
             answer
         })
     }

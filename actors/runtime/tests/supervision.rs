@@ -21,11 +21,11 @@ fn child(parent: &str) -> SpawnOptions {
     SpawnOptions { parent: Some(path(parent)), ..SpawnOptions::default() }
 }
 
-fn seen(events: &mut broadcast::Receiver<SystemEvent>) -> Vec<SystemEvent> {
+fn drain_events(events: &mut broadcast::Receiver<SystemEvent>) -> Vec<SystemEvent> {
     std::iter::from_fn(|| events.try_recv().ok()).collect()
 }
 
-async fn settled() {
+async fn wait_for_restarts() {
     tokio::time::sleep(SECOND).await;
 }
 
@@ -43,7 +43,10 @@ fn a_panic_in_a_handler_leaves_ref_and_queue_alive() {
         let at = path("/probe/1");
         let failed =
             SystemEvent::Failed { path: at.clone(), during: "rig.break", text: "boom".into() };
-        assert_eq!(seen(&mut events), [failed, SystemEvent::Restarted { path: at, restarts: 1 }]);
+        assert_eq!(
+            drain_events(&mut events),
+            [failed, SystemEvent::Restarted { path: at, restarts: 1 }]
+        );
     });
 }
 
@@ -55,15 +58,15 @@ fn panics_in_closures_and_continuations_are_caught_too() {
         let (probe, _) = probe(&system, "/probe/1", SpawnOptions::default());
         probe.act(|_, _| panic!("in a closure")).expect("not full");
         probe.act(|_, ctx| ctx.spawn_then(async {}, |_, (), _| panic!("then"))).expect("not full");
-        settled().await;
+        wait_for_restarts().await;
         probe
             .act(|_, ctx| ctx.spawn_then(async { panic!("future") }, |_, (), _| {}))
             .expect("not full");
-        settled().await;
+        wait_for_restarts().await;
         probe.act(|_, ctx| ctx.hold_then(async {}, |_, (), _| panic!("hold"))).expect("not full");
-        settled().await;
+        wait_for_restarts().await;
         assert_eq!(probe.to::<Note>().ask(note("alive"), SECOND).await, Ok(1));
-        let texts: Vec<_> = seen(&mut events)
+        let texts: Vec<_> = drain_events(&mut events)
             .into_iter()
             .filter_map(|event| match event {
                 SystemEvent::Failed { during, text, .. } => Some((during, text)),
@@ -87,20 +90,20 @@ fn a_failure_drops_the_futures_and_timers_of_the_actor() {
                 let then_log = actor_log.clone();
                 let timer_log = actor_log;
                 let sleep = tokio::time::sleep(SECOND / 2);
-                ctx.spawn_then(sleep, move |_, (), _| write(&then_log, "then"));
-                ctx.after(SECOND / 2, move |_, _| write(&timer_log, "timer")).detach();
+                ctx.spawn_then(sleep, move |_, (), _| log_event(&then_log, "then"));
+                ctx.after(SECOND / 2, move |_, _| log_event(&timer_log, "timer")).detach();
             })
             .expect("not full");
         probe.act(|_, _| panic!("boom")).expect("not full");
-        settled().await;
+        wait_for_restarts().await;
         assert_eq!(entries(&log), ["/probe/1 started", "/probe/1 started"]);
     });
 }
 
 /// An actor whose factory panics at first.
-struct Unborn;
+struct FlakyActor;
 
-impl Actor for Unborn {
+impl Actor for FlakyActor {
     const KIND: &'static str = "unborn";
     fn protocol() -> Protocol<Self> {
         Protocol::new()
@@ -109,14 +112,18 @@ impl Actor for Unborn {
 }
 
 /// Spawns an actor whose factory logs the time and panics the first `n_failures` times.
-fn unborn(system: &System, supervision: Supervision, n_failures: usize) -> (Diary, Instant) {
-    let log = Diary::default();
+fn spawn_flaky(
+    system: &System,
+    supervision: Supervision,
+    n_failures: usize,
+) -> (EventLog, Instant) {
+    let log = EventLog::default();
     let start = Instant::now();
     let factory_log = log.clone();
     let factory = move || {
-        write(&factory_log, format!("{}", start.elapsed().as_millis()));
+        log_event(&factory_log, format!("{}", start.elapsed().as_millis()));
         assert!(entries(&factory_log).len() > n_failures, "not yet");
-        Unborn
+        FlakyActor
     };
     system.spawn(path("/unborn"), supervised(supervision), factory).expect("a free path");
     (log, start)
@@ -127,7 +134,7 @@ fn a_panicking_factory_is_retried_with_growing_backoff() {
     simulate(async {
         let backoff =
             Backoff { first: Duration::from_millis(100), max: Duration::from_millis(300) };
-        let (log, _) = unborn(&system(), Supervision { backoff, ..Supervision::default() }, 4);
+        let (log, _) = spawn_flaky(&system(), Supervision { backoff, ..Supervision::default() }, 4);
         tokio::time::sleep(5 * SECOND).await;
         let waits: Vec<u64> =
             entries(&log).iter().map(|entry| entry.parse().expect("ms")).collect();
@@ -158,7 +165,7 @@ fn too_many_failures_stop_the_actor_and_are_reported() {
         let queued = probe.to::<Note>().ask(note("queued"), 10 * SECOND);
         assert!(matches!(queued.await, Err(gantry_wire::AskError::NotStarted(_))));
         assert!(!system.is_live(&path("/probe/1")));
-        let last = seen(&mut events).pop();
+        let last = drain_events(&mut events).pop();
         let escalated =
             SystemEvent::Escalated { path: path("/probe/1"), parent: None, text: "boom".into() };
         assert_eq!(last, Some(escalated));
@@ -171,14 +178,14 @@ fn too_many_failures_stop_the_actor_and_are_reported() {
 fn too_many_failures_fail_the_parent() {
     simulate(async {
         let system = system();
-        let log = Diary::default();
-        let parent = probe_in(&system, "/probe/parent", SpawnOptions::default(), &log);
+        let log = EventLog::default();
+        let parent = probe_with_log(&system, "/probe/parent", SpawnOptions::default(), &log);
         parent.to::<Note>().tell(note("state")).expect("not full");
         let policy = Supervision { restarts_max: 0, ..Supervision::default() };
         let options = SpawnOptions { parent: Some(path("/probe/parent")), ..supervised(policy) };
-        let child = probe_in(&system, "/probe/child", options, &log);
+        let child = probe_with_log(&system, "/probe/child", options, &log);
         child.to::<Break>().tell(Break("boom".into())).expect("not full");
-        settled().await;
+        wait_for_restarts().await;
         assert!(!system.is_live(&path("/probe/child")));
         let notes = parent.to::<Notes>().ask(Notes, SECOND).await;
         assert_eq!(notes, Ok(vec![]), "the parent was restarted");
@@ -192,8 +199,8 @@ fn too_many_failures_fail_the_parent() {
 fn an_actor_restarts_without_its_siblings() {
     simulate(async {
         let system = system();
-        let log = Diary::default();
-        let spawn = |at: &str| probe_in(&system, at, child("/team"), &log);
+        let log = EventLog::default();
+        let spawn = |at: &str| probe_with_log(&system, at, child("/team"), &log);
         let _a = spawn("/probe/a");
         let b = spawn("/probe/b");
         let _c = spawn("/probe/c");
@@ -201,7 +208,7 @@ fn an_actor_restarts_without_its_siblings() {
         let before = entries(&log).len();
         assert_eq!(before, 3);
         b.to::<Break>().tell(Break("boom".into())).expect("not full");
-        settled().await;
+        wait_for_restarts().await;
         assert_eq!(entries(&log).split_off(before), ["/probe/b started"]);
     });
 }
@@ -251,15 +258,15 @@ fn an_actor_in_back_off_can_be_stopped() {
 fn shutdown_stops_actors_in_reverse_order_and_rejects_spawns() {
     simulate(async {
         let system = system();
-        let log = Diary::default();
+        let log = EventLog::default();
         for at in ["/probe/b", "/probe/a", "/probe/c"] {
-            let _probe = probe_in(&system, at, SpawnOptions::default(), &log);
+            let _probe = probe_with_log(&system, at, SpawnOptions::default(), &log);
         }
         tokio::time::sleep(Duration::from_millis(1)).await;
         assert!(system.shutdown(SECOND).await);
         let stopped = entries(&log).split_off(3);
         assert_eq!(stopped, ["/probe/c stopping", "/probe/a stopping", "/probe/b stopping"]);
-        let refused = system.spawn(path("/probe/d"), SpawnOptions::default(), || Unborn);
+        let refused = system.spawn(path("/probe/d"), SpawnOptions::default(), || FlakyActor);
         assert_eq!(refused.err(), Some(gantry_runtime::SpawnError::ShuttingDown(path("/probe/d"))));
     });
 }
@@ -284,7 +291,7 @@ fn a_path_has_one_actor() {
     simulate(async {
         let system = system();
         let (_probe, _) = probe(&system, "/probe/1", SpawnOptions::default());
-        let second = system.spawn(path("/probe/1"), SpawnOptions::default(), || Unborn);
+        let second = system.spawn(path("/probe/1"), SpawnOptions::default(), || FlakyActor);
         assert_eq!(second.err(), Some(gantry_runtime::SpawnError::AlreadyLive(path("/probe/1"))));
     });
 }

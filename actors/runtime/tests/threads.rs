@@ -12,14 +12,14 @@ use gantry_wire::AskError;
 use crate::rig::*;
 
 /// Timeout for waiting on another thread. Only a failing test waits this long.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
-fn real(workers: usize) -> System {
+fn real_system(workers: usize) -> System {
     let config = RealConfig { workers, ..RealConfig::default() };
     system_on(Platform::real(config).expect("threads"), 1)
 }
 
-fn on(thread: Thread) -> SpawnOptions {
+fn on_thread(thread: Thread) -> SpawnOptions {
     SpawnOptions { thread, ..SpawnOptions::default() }
 }
 
@@ -30,13 +30,13 @@ fn thread_of(probe: &ProbeRef) -> std::thread::ThreadId {
         thread_tx.send(std::thread::current().id()).expect("the test waits");
     };
     probe.act(report_thread).expect("not full");
-    thread_rx.recv_timeout(PATIENCE).expect("the actor runs")
+    thread_rx.recv_timeout(TIMEOUT).expect("the actor runs")
 }
 
 #[test]
 fn actors_run_on_the_threads_that_they_were_given() {
-    let system = real(2);
-    let probe = |at: &str, thread| probe(&system, at, on(thread)).0;
+    let system = real_system(2);
+    let probe = |at: &str, thread| probe(&system, at, on_thread(thread)).0;
     let control = thread_of(&probe("/probe/c", Thread::Control));
     let first = thread_of(&probe("/probe/0", Thread::Worker(0)));
     let second = thread_of(&probe("/probe/1", Thread::Worker(1)));
@@ -49,18 +49,18 @@ fn actors_run_on_the_threads_that_they_were_given() {
 
 #[tokio::test]
 async fn asks_cross_threads() {
-    let system = real(2);
-    let (probe, _) = probe(&system, "/probe/1", on(Thread::Worker(1)));
+    let system = real_system(2);
+    let (probe, _) = probe(&system, "/probe/1", on_thread(Thread::Worker(1)));
     for n in 1..=1000 {
-        assert_eq!(probe.to::<Note>().ask(note("x"), PATIENCE).await, Ok(n));
+        assert_eq!(probe.to::<Note>().ask(note("x"), TIMEOUT).await, Ok(n));
     }
-    assert!(system.shutdown(PATIENCE).await);
+    assert!(system.shutdown(TIMEOUT).await);
     system.platform().stop();
 }
 
 #[test]
 fn concurrent_tells_are_neither_lost_nor_duplicated() {
-    let system = real(1);
+    let system = real_system(1);
     let limits = MailboxLimits { messages: 100, bytes: usize::MAX };
     let options = SpawnOptions { mailbox: limits, ..SpawnOptions::default() };
     let (probe, _) = probe(&system, "/probe/1", options);
@@ -83,7 +83,7 @@ fn concurrent_tells_are_neither_lost_nor_duplicated() {
             count_tx.send(handled).expect("the test waits");
         });
         match sent {
-            Ok(()) => break count_rx.recv_timeout(PATIENCE).expect("the actor runs"),
+            Ok(()) => break count_rx.recv_timeout(TIMEOUT).expect("the actor runs"),
             Err(_) => spare_tx = Some(next_tx),
         }
         std::thread::yield_now();
@@ -94,19 +94,19 @@ fn concurrent_tells_are_neither_lost_nor_duplicated() {
 
 #[tokio::test]
 async fn a_thread_that_ends_resolves_every_ask() {
-    let system = real(1);
+    let system = real_system(1);
     let (probe, _) = probe(&system, "/probe/1", SpawnOptions::default());
-    let started = probe.to::<Later>().ask(Later(3_600_000), PATIENCE);
-    assert_eq!(probe.to::<Note>().ask(note("x"), PATIENCE).await, Ok(1));
+    let started = probe.to::<Later>().ask(Later(3_600_000), TIMEOUT);
+    assert_eq!(probe.to::<Note>().ask(note("x"), TIMEOUT).await, Ok(1));
     system.platform().stop();
     let outcome = started.await;
     assert!(matches!(outcome, Err(AskError::Unknown(_))), "{outcome:?}");
-    assert!(system.stop_and_wait(path("/probe/1"), PATIENCE).await, "it is forgotten too");
+    assert!(system.stop_and_wait(path("/probe/1"), TIMEOUT).await, "it is forgotten too");
 }
 
 #[tokio::test]
 async fn blocking_work_runs_on_another_thread_without_blocking_the_actor() {
-    let system = real(1);
+    let system = real_system(1);
     let (probe, _) = probe(&system, "/probe/1", SpawnOptions::default());
     let (release, wait) = mpsc::channel();
     let (result_tx, result_rx) = tokio::sync::oneshot::channel();
@@ -114,7 +114,7 @@ async fn blocking_work_runs_on_another_thread_without_blocking_the_actor() {
         .act(move |_, ctx| {
             let actor_thread = std::thread::current().id();
             let work = ctx.blocking(BlockingClass::Disk, "wait for the test", move || {
-                wait.recv_timeout(PATIENCE).expect("the test goes on");
+                wait.recv_timeout(TIMEOUT).expect("the test goes on");
                 std::thread::current().id()
             });
             ctx.spawn_then(work, move |_, work_thread, _| {
@@ -126,7 +126,7 @@ async fn blocking_work_runs_on_another_thread_without_blocking_the_actor() {
             });
         })
         .expect("not full");
-    assert_eq!(probe.to::<Note>().ask(note("meanwhile"), PATIENCE).await, Ok(1));
+    assert_eq!(probe.to::<Note>().ask(note("meanwhile"), TIMEOUT).await, Ok(1));
     release.send(()).expect("the work waits");
     assert_eq!(result_rx.await, Ok(Ok(false)));
 }
@@ -144,7 +144,7 @@ async fn a_full_pool_rejects_work_and_queued_work_times_out() {
         let platform = platform.clone();
         let wait = wait.clone();
         tokio::spawn(async move {
-            let work = move || wait.lock().expect("lock").recv_timeout(PATIENCE).is_ok();
+            let work = move || wait.lock().expect("lock").recv_timeout(TIMEOUT).is_ok();
             platform.blocking(class, "wait", "/test", deadline, work).await
         })
     };
@@ -152,7 +152,7 @@ async fn a_full_pool_rejects_work_and_queued_work_times_out() {
     let mut n_rejected = 0;
     let mut n_timed_out = 0;
     for _ in 0..4 {
-        running.push(run(deadline(PATIENCE)));
+        running.push(run(deadline(TIMEOUT)));
     }
     tokio::task::yield_now().await;
     let waiting: Vec<_> = (0..1100).map(|_| run(deadline(Duration::from_millis(200)))).collect();
@@ -174,9 +174,9 @@ async fn a_full_pool_rejects_work_and_queued_work_times_out() {
 
 #[tokio::test]
 async fn a_panic_in_blocking_work_is_an_error() {
-    let system = real(0);
+    let system = real_system(0);
     let platform = system.platform();
-    let deadline = platform.clock().now() + PATIENCE;
+    let deadline = platform.clock().now() + TIMEOUT;
     let work = || -> u8 { panic!("bad block") };
     let outcome = platform.blocking(BlockingClass::Disk, "read", "/test", deadline, work).await;
     let text = "bad block".to_owned();
@@ -191,7 +191,7 @@ fn an_excessive_number_of_workers_is_rejected() {
 
 #[test]
 fn randomness_differs() {
-    let system = real(0);
+    let system = real_system(0);
     let mut bytes = [[0; 16]; 2];
     for bytes in &mut bytes {
         system.platform().fill_random(bytes);
@@ -200,8 +200,10 @@ fn randomness_differs() {
 }
 
 /// Waits for a `Stuck` event and returns the actor's path and the name of the turn.
-fn named(events: &mut tokio::sync::broadcast::Receiver<SystemEvent>) -> (String, &'static str) {
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+fn wait_for_stall(
+    events: &mut tokio::sync::broadcast::Receiver<SystemEvent>,
+) -> (String, &'static str) {
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     while tokio::time::Instant::now() < deadline {
         match events.try_recv() {
             Ok(SystemEvent::Stuck { path, during, took }) => {
@@ -216,16 +218,16 @@ fn named(events: &mut tokio::sync::broadcast::Receiver<SystemEvent>) -> (String,
 
 #[test]
 fn a_handler_that_blocks_its_thread_is_reported_while_it_runs() {
-    let system = real(1);
-    let (probe, _) = probe(&system, "/probe/1", on(Thread::Worker(0)));
+    let system = real_system(1);
+    let (probe, _) = probe(&system, "/probe/1", on_thread(Thread::Worker(0)));
     let mut events = system.events();
     let (release, released) = mpsc::channel::<()>();
     let block = move |_: &mut Probe, _: &mut gantry_runtime::Context<Probe>| {
         // Blocks until the test has seen the report. Without a report, the test times out first.
-        let _released = released.recv_timeout(PATIENCE * 2);
+        let _released = released.recv_timeout(TIMEOUT * 2);
     };
     probe.act(block).expect("not full");
-    assert_eq!(named(&mut events), ("/probe/1".to_owned(), "closure"));
+    assert_eq!(wait_for_stall(&mut events), ("/probe/1".to_owned(), "closure"));
     let [info] = system.actors().try_into().expect("one actor");
     assert_eq!(info.stalls, 1);
     let stall = info.last_stall.expect("the stall was reported");
@@ -234,7 +236,7 @@ fn a_handler_that_blocks_its_thread_is_reported_while_it_runs() {
     assert_eq!(info.busy.map(|(name, took)| (name, took >= STUCK_AFTER)), Some(("closure", true)));
     release.send(()).expect("it still blocks");
     // The watchdog notices the end only at its next poll.
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     let over = loop {
         let [info] = system.actors().try_into().expect("one actor");
         match info.last_stall.expect("it is remembered") {
@@ -248,17 +250,17 @@ fn a_handler_that_blocks_its_thread_is_reported_while_it_runs() {
 
 #[test]
 fn a_future_that_blocks_its_thread_is_reported() {
-    let system = real(1);
-    let (probe, _) = probe(&system, "/probe/1", on(Thread::Control));
+    let system = real_system(1);
+    let (probe, _) = probe(&system, "/probe/1", on_thread(Thread::Control));
     let mut events = system.events();
     let (release, released) = mpsc::channel::<()>();
     let block = move |_: &mut Probe, ctx: &mut gantry_runtime::Context<Probe>| {
         let poll = async move {
-            let _released = released.recv_timeout(PATIENCE * 2);
+            let _released = released.recv_timeout(TIMEOUT * 2);
         };
         ctx.spawn_then(poll, |_, (), _| {});
     };
     probe.act(block).expect("not full");
-    assert_eq!(named(&mut events), ("/probe/1".to_owned(), "then"));
+    assert_eq!(wait_for_stall(&mut events), ("/probe/1".to_owned(), "then"));
     release.send(()).expect("it still blocks");
 }

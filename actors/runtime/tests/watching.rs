@@ -12,26 +12,26 @@ use uuid::Uuid;
 
 use crate::rig::*;
 
-struct Always(NodeId);
+struct FixedRouter(NodeId);
 
-impl Router for Always {
+impl Router for FixedRouter {
     fn locate(&self, _path: &ActorPath, _from: Option<&Peer>) -> Location {
         Location::Node(self.0)
     }
 }
 
-fn broken(text: &str) -> Break {
+fn break_with(text: &str) -> Break {
     Break(text.into())
 }
 
 /// Starts two nodes. Node 2 routes every path to node 1.
-fn two() -> (Loopback, System, System) {
+fn two_nodes() -> (Loopback, System, System) {
     let net = Loopback::default();
     let node1 = system_on(Platform::simulated(1), 1);
     let node2 = system_on(Platform::simulated(2), 2);
     net.join(&node1, Role::Candidate);
     net.join(&node2, Role::Candidate);
-    node2.set_router(Arc::new(Always(node_id(1))));
+    node2.set_router(Arc::new(FixedRouter(node_id(1))));
     (net, node1, node2)
 }
 
@@ -45,9 +45,9 @@ fn a_watcher_is_notified_of_restart_escalation_and_stop() {
         let (_probe_2, _) = probe(&system, "/probe/2", SpawnOptions::default());
         let mut watch_1 = system.watch(&path("/probe/1"));
         let mut watch_2 = system.watch(&path("/probe/2"));
-        probe_1.to::<Break>().tell(broken("a")).expect("not full");
+        probe_1.to::<Break>().tell(break_with("a")).expect("not full");
         assert_eq!(watch_1.next().await, Some(ActorEvent::Restarted));
-        probe_1.to::<Break>().tell(broken("b")).expect("not full");
+        probe_1.to::<Break>().tell(break_with("b")).expect("not full");
         assert_eq!(watch_1.next().await, Some(ActorEvent::Escalated { text: "b".into() }));
         system.stop(path("/probe/2"));
         let reason = "it was told to stop".into();
@@ -67,7 +67,7 @@ fn watching_a_missing_actor_reports_stopped_immediately() {
 #[test]
 fn watching_does_not_activate_an_actor() {
     simulate(async {
-        let (_net, node1, node2) = two();
+        let (_net, node1, node2) = two_nodes();
         node1.set_activator("probe", |system, path| {
             let _probe = probe(system, path.as_str(), SpawnOptions::default());
             Ok(())
@@ -85,11 +85,11 @@ fn watching_does_not_activate_an_actor() {
 #[test]
 fn an_actor_on_another_node_is_watched_through_its_runtime() {
     simulate(async {
-        let (_net, node1, node2) = two();
+        let (_net, node1, node2) = two_nodes();
         let (probe, _) = probe(&node1, "/probe/1", SpawnOptions::default());
         let mut watch = node2.watch(&path("/probe/1"));
         tokio::time::sleep(SECOND).await;
-        probe.to::<Break>().tell(broken("a")).expect("not full");
+        probe.to::<Break>().tell(break_with("a")).expect("not full");
         assert_eq!(watch.next().await, Some(ActorEvent::Restarted));
         node1.stop(path("/probe/1"));
         let reason = "it was told to stop".into();
@@ -103,7 +103,7 @@ fn an_actor_on_another_node_is_watched_through_its_runtime() {
 #[test]
 fn a_node_failure_reaches_watchers_with_its_certainty() {
     simulate(async {
-        let (net, node1, node2) = two();
+        let (net, node1, node2) = two_nodes();
         let (_probe, _) = probe(&node1, "/probe/1", SpawnOptions::default());
         let mut watch = node2.watch(&path("/probe/1"));
         let mut nodes = node2.watch_nodes();
@@ -127,7 +127,7 @@ fn a_node_failure_reaches_watchers_with_its_certainty() {
 #[test]
 fn a_node_that_cannot_be_asked_is_silent() {
     simulate(async {
-        let (net, _node1, node2) = two();
+        let (net, _node1, node2) = two_nodes();
         net.down(node_id(1), Certainty::Gone);
         tokio::time::sleep(SECOND).await;
         let mut watch = node2.watch(&path("/probe/1"));
@@ -145,7 +145,7 @@ fn a_slow_watcher_learns_how_much_it_missed() {
         let (probe, _) = probe(&system, "/probe/1", options);
         let mut watch = system.watch(&path("/probe/1"));
         for _ in 0..gantry_runtime::WATCH_EVENTS_KEPT + 3 {
-            probe.to::<Break>().tell(broken("x")).expect("not full");
+            probe.to::<Break>().tell(break_with("x")).expect("not full");
         }
         let done = probe.to::<Note>().ask(note("x"), 3600 * SECOND).await;
         assert_eq!(done, Ok(1));

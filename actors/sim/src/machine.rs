@@ -124,7 +124,7 @@ pub struct Running {
 impl Drop for Running {
     fn drop(&mut self) {
         // Break reference cycles, because one process runs hundreds of daemons.
-        self.assembly.system().dismantle();
+        self.assembly.system().release_resources();
     }
 }
 

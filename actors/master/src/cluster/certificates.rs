@@ -29,7 +29,7 @@ impl ClusterActor {
     fn requester(&self, ctx: &Context<Self>) -> Result<Requester, Fault> {
         let delivery = ctx.delivery();
         let requester = match &delivery.from {
-            _ if delivery.passed_on => {
+            _ if delivery.is_forwarded => {
                 let text = "this request must be sent directly; it cannot be forwarded";
                 return Err(Fault::new(FaultCode::Forbidden, text));
             }

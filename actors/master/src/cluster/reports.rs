@@ -138,7 +138,7 @@ impl Handler<ConfirmMaster> for ClusterActor {
 
 /// Rejects forwarded reports, which would arrive under the identity of the forwarding node.
 pub(super) fn check_not_forwarded(ctx: &Context<ClusterActor>) -> Result<(), Fault> {
-    if !ctx.delivery().passed_on {
+    if !ctx.delivery().is_forwarded {
         return Ok(());
     }
     // The node still reports to the old master. The new one will contact it soon.

@@ -91,7 +91,7 @@ impl LocalActor {
             Ok(guest) => guest,
             Err(error) => return reply.send(Err(delivery_fault(instance, &error))),
         };
-        let timeout = ctx.delivery().onward(Duration::MAX);
+        let timeout = ctx.delivery().nested_ask_options(Duration::MAX);
         let request = guest.to::<M>().ask_with(message, timeout);
         ctx.spawn_then(request, |_, answer, _| {
             reply.send(answer.unwrap_or_else(|error| Err(Fault::from_ask(&error))));

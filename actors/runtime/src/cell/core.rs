@@ -21,16 +21,16 @@ use std::time::Duration;
 use futures_util::Stream;
 use tokio::time::{Instant, Sleep};
 
-use super::Opened;
+use super::DispatchOutcome;
 use super::turn_clock::TurnClock;
 use crate::actor::Actor;
-use crate::context::{Context, Step};
-use crate::mailbox::{Asleep, Batch, Fetched, Mailbox, Orders, Queued, SLOTS_KEPT};
+use crate::context::{Context, ReadyContinuation};
+use crate::mailbox::{Batch, FetchOutcome, Mailbox, QueuedEntry, SLOTS_KEPT, Signals, WaitState};
 use crate::names::NameId;
-use crate::platform::Pulse;
-use crate::reply::{Panic, catch, ending_with};
-use crate::supervision::{RestartHistory, Supervision, Verdict};
-use crate::system::{Ending, System};
+use crate::platform::Heartbeat;
+use crate::reply::{Panic, catch, with_drop_reason};
+use crate::supervision::{RestartDecision, RestartHistory, Supervision};
+use crate::system::{ExitReason, System};
 
 /// Turns per poll, after which the actor yields its thread. A lower value goes through the
 /// scheduler more often; a higher one lets a flooded actor delay its neighbours for longer.
@@ -58,7 +58,7 @@ pub(crate) struct Core<A: Actor> {
     clock: TurnClock,
     passivation: Option<Box<Passivation>>,
     /// The heartbeat of the actor's thread, which the watchdog reads.
-    pulse: Arc<Pulse>,
+    heartbeat: Arc<Heartbeat>,
 }
 
 enum Phase<A> {
@@ -70,14 +70,14 @@ enum Phase<A> {
 }
 
 /// When an actor is restarted, and when it is passivated.
-pub(crate) struct Lifetime {
+pub(crate) struct LifecyclePolicy {
     pub(crate) supervision: Supervision,
     pub(crate) passivate_after: Option<Duration>,
 }
 
 /// Why an actor is created. Only a start after a failure counts as a restart.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Start {
+enum StartReason {
     Fresh,
     AfterFailure,
 }
@@ -91,14 +91,14 @@ struct Passivation {
 }
 
 /// What the poll loop does after a step.
-enum Next {
-    Again,
-    Sleep(Asleep),
+enum NextStep {
+    Continue,
+    Park(WaitState),
     /// Return `Pending`; the waker is already registered.
-    Asleep,
+    AlreadyParked,
     /// Let other tasks run, then continue.
     Yield,
-    End(Ending),
+    End(ExitReason),
 }
 
 impl<A: Actor> Core<A> {
@@ -106,10 +106,10 @@ impl<A: Actor> Core<A> {
         mailbox: Arc<Mailbox<A>>,
         system: System,
         factory: impl Fn() -> A + Send + 'static,
-        lifetime: Lifetime,
-        pulse: Arc<Pulse>,
+        lifetime: LifecyclePolicy,
+        heartbeat: Arc<Heartbeat>,
     ) -> Self {
-        let Lifetime { supervision, passivate_after } = lifetime;
+        let LifecyclePolicy { supervision, passivate_after } = lifetime;
         let passivation = passivate_after.map(|after| {
             let idle_since = Instant::now();
             let timer = Box::pin(tokio::time::sleep_until(idle_since + after));
@@ -117,7 +117,7 @@ impl<A: Actor> Core<A> {
         });
         Self {
             context: Context::new(mailbox.clone(), system.clone()),
-            clock: TurnClock::new(mailbox.facts.pace),
+            clock: TurnClock::new(mailbox.metadata.coarse_clock),
             is_parked: false,
             mailbox,
             system,
@@ -127,21 +127,21 @@ impl<A: Actor> Core<A> {
             phase: Phase::New,
             batch: Batch::new(),
             passivation,
-            pulse,
+            heartbeat,
         }
     }
 
     /// Runs until the actor is idle or must yield. Returns `Ready` when the actor has ended.
     pub(crate) fn poll(&mut self, cx: &mut TaskContext<'_>) -> Poll<()> {
-        self.occupy(NameId::BETWEEN);
+        self.report_activity(NameId::BETWEEN_TURNS);
         let result = self.run(cx);
-        self.pulse.end();
+        self.heartbeat.end();
         result
     }
 
     /// Tells the watchdog what the thread is about to run.
-    fn occupy(&self, name: NameId) {
-        self.pulse.begin(self.mailbox.facts.order, name);
+    fn report_activity(&self, name: NameId) {
+        self.heartbeat.begin(self.mailbox.metadata.id, name);
     }
 
     fn run(&mut self, cx: &mut TaskContext<'_>) -> Poll<()> {
@@ -149,24 +149,24 @@ impl<A: Actor> Core<A> {
         self.is_parked = false;
         let mut turns_left = TURNS_PER_POLL;
         loop {
-            let next = match self.obey() {
+            let next = match self.handle_signals() {
                 Some(next) => next,
                 None => self.step(cx, &mut turns_left),
             };
             match next {
-                Next::Again => {}
-                Next::Sleep(wait_state) => {
+                NextStep::Continue => {}
+                NextStep::Park(wait_state) => {
                     self.is_parked = false;
                     if self.mailbox.park(wait_state, cx.waker()) {
                         return Poll::Pending;
                     }
                 }
-                Next::Asleep => return Poll::Pending,
-                Next::Yield => {
+                NextStep::AlreadyParked => return Poll::Pending,
+                NextStep::Yield => {
                     cx.waker().wake_by_ref();
                     return Poll::Pending;
                 }
-                Next::End(exit_reason) => {
+                NextStep::End(exit_reason) => {
                     self.end(exit_reason);
                     return Poll::Ready(());
                 }
@@ -175,50 +175,52 @@ impl<A: Actor> Core<A> {
     }
 
     /// Handles pending stop and failure signals, which bypass the message queue.
-    fn obey(&mut self) -> Option<Next> {
-        if !self.mailbox.interrupted() {
+    fn handle_signals(&mut self) -> Option<NextStep> {
+        if !self.mailbox.has_signals() {
             return None;
         }
-        let Orders { stop, fail } = *self.mailbox.orders()?;
+        let Signals { stop, fail } = *self.mailbox.take_signals()?;
         if let Some(reason) = stop {
-            return Some(Next::End(Ending::Stopped(reason)));
+            return Some(NextStep::End(ExitReason::Stopped(reason)));
         }
         if let Some(text) = fail {
             return Some(self.fail("child", text));
         }
-        Some(Next::Again)
+        Some(NextStep::Continue)
     }
 
-    fn step(&mut self, cx: &mut TaskContext<'_>, turns_left: &mut u32) -> Next {
+    fn step(&mut self, cx: &mut TaskContext<'_>, turns_left: &mut u32) -> NextStep {
         match &mut self.phase {
-            Phase::New => self.make(Start::Fresh),
+            Phase::New => self.create_actor(StartReason::Fresh),
             Phase::Down(backoff) => match backoff.as_mut().poll(cx) {
-                Poll::Pending => Next::Sleep(Asleep::ForOrders),
-                Poll::Ready(()) => self.make(Start::AfterFailure),
+                Poll::Pending => NextStep::Park(WaitState::ForSignals),
+                Poll::Ready(()) => self.create_actor(StartReason::AfterFailure),
             },
             Phase::Up(_) => self.step_up(cx, turns_left),
             // Not polled after it has ended; if it were, ending it again would be harmless.
-            Phase::Ended => Next::End(Ending::Stopped("ended".into())),
+            Phase::Ended => NextStep::End(ExitReason::Stopped("ended".into())),
         }
     }
 
-    fn step_up(&mut self, cx: &mut TaskContext<'_>, turns_left: &mut u32) -> Next {
+    fn step_up(&mut self, cx: &mut TaskContext<'_>, turns_left: &mut u32) -> NextStep {
         if self.context.stop {
-            return Next::End(Ending::Stopped("it stopped itself".into()));
+            return NextStep::End(ExitReason::Stopped("it stopped itself".into()));
         }
         if let Some(next) = self.poll_hold(cx) {
             return next;
         }
-        let accepts_messages = self.context.has_room();
+        let accepts_messages = self.context.has_task_capacity();
         if accepts_messages && *turns_left > 0 {
-            match self.fetch(cx) {
-                Fetched::Letters => {
+            match self.fetch_batch(cx) {
+                FetchOutcome::Entries => {
                     *turns_left -= 1;
                     return self.handle_one();
                 }
-                Fetched::Asleep if self.waits_for_letters_only() => return Next::Asleep,
-                Fetched::Asleep => {}
-                Fetched::Orders => return Next::Again,
+                FetchOutcome::Empty if self.waits_for_messages_only() => {
+                    return NextStep::AlreadyParked;
+                }
+                FetchOutcome::Empty => {}
+                FetchOutcome::Signalled => return NextStep::Continue,
             }
         }
         if let Some(next) = self.poll_tasks(cx) {
@@ -227,72 +229,77 @@ impl<A: Actor> Core<A> {
             return next;
         }
         if *turns_left == 0 {
-            return Next::Yield;
+            return NextStep::Yield;
         }
         if let Some(next) = self.poll_passivation(cx) {
             return next;
         }
-        Next::Sleep(if accepts_messages { Asleep::ForMessages } else { Asleep::ForOrders })
+        NextStep::Park(if accepts_messages {
+            WaitState::ForMessages
+        } else {
+            WaitState::ForSignals
+        })
     }
 
     /// Whether only a message or a signal can wake the actor: it has no tasks or idle timer.
-    fn waits_for_letters_only(&self) -> bool {
+    fn waits_for_messages_only(&self) -> bool {
         self.context.tasks.is_none() && self.passivation.is_none()
     }
 
     /// Refills the batch if it is empty. If there is no entry, the waker has been registered only
     /// if the actor waits for nothing but messages.
-    fn fetch(&mut self, cx: &TaskContext<'_>) -> Fetched {
+    fn fetch_batch(&mut self, cx: &TaskContext<'_>) -> FetchOutcome {
         if !self.batch.is_empty() {
-            return Fetched::Letters;
+            return FetchOutcome::Entries;
         }
         let was_parked = std::mem::take(&mut self.is_parked);
-        if self.waits_for_letters_only() {
+        if self.waits_for_messages_only() {
             if was_parked {
                 self.batch.shrink_to(SLOTS_KEPT);
-                return Fetched::Asleep;
+                return FetchOutcome::Empty;
             }
             let (fetched, is_parked) = self.mailbox.take_and_park(&mut self.batch, cx.waker());
-            self.is_parked = is_parked && fetched == Fetched::Letters;
+            self.is_parked = is_parked && fetched == FetchOutcome::Entries;
             return fetched;
         }
-        if self.mailbox.take(&mut self.batch) { Fetched::Letters } else { Fetched::Asleep }
+        if self.mailbox.take(&mut self.batch) { FetchOutcome::Entries } else { FetchOutcome::Empty }
     }
 
-    fn handle_one(&mut self) -> Next {
-        let Some(Queued { cost_bytes, name, has_deadline, letter }) = self.batch.pop_front() else {
-            return Next::Again;
+    fn handle_one(&mut self) -> NextStep {
+        let Some(QueuedEntry { cost_bytes, name, has_deadline, entry }) = self.batch.pop_front()
+        else {
+            return NextStep::Continue;
         };
-        self.mailbox.settle(cost_bytes);
-        let now = if has_deadline { self.clock.fresh() } else { self.clock.now() };
-        self.turn(name, move |actor, ctx| letter.open(actor, ctx, now))
+        self.mailbox.release_capacity(cost_bytes);
+        let now = if has_deadline { self.clock.now_for_deadline() } else { self.clock.now() };
+        self.run_turn(name, move |actor, ctx| entry.dispatch(actor, ctx, now))
     }
 
     /// Polls the oldest `hold_then` future. Returns `None` if there is none.
-    fn poll_hold(&mut self, cx: &mut TaskContext<'_>) -> Option<Next> {
+    fn poll_hold(&mut self, cx: &mut TaskContext<'_>) -> Option<NextStep> {
         let hold = self.context.holds.front_mut()?;
-        self.pulse.begin(self.mailbox.facts.order, NameId::HOLD);
+        self.heartbeat.begin(self.mailbox.metadata.id, NameId::HOLD);
         Some(match catch(|| hold.as_mut().poll(cx)) {
             Ok(Poll::Pending) => {
-                self.clock.forget();
-                Next::Sleep(Asleep::ForOrders)
+                self.clock.invalidate();
+                NextStep::Park(WaitState::ForSignals)
             }
             Ok(Poll::Ready(step)) => {
                 self.context.holds.pop_front();
-                step.map_or(Next::Again, |step| self.continue_with(step))
+                step.map_or(NextStep::Continue, |step| self.continue_with(step))
             }
             Err(Panic { text }) => self.fail(NameId::HOLD.as_str(), text),
         })
     }
 
     /// Polls the actor's futures and timers. Returns `None` if none is ready.
-    fn poll_tasks(&mut self, cx: &mut TaskContext<'_>) -> Option<Next> {
+    fn poll_tasks(&mut self, cx: &mut TaskContext<'_>) -> Option<NextStep> {
         let tasks = self.context.tasks.as_mut()?;
-        self.pulse.begin(self.mailbox.facts.order, NameId::THEN);
+        self.heartbeat.begin(self.mailbox.metadata.id, NameId::THEN);
         match catch(|| Pin::new(tasks).poll_next(cx)) {
             Ok(Poll::Pending) => None,
             Ok(Poll::Ready(Some(step))) => {
-                Some(step.map_or(Next::Again, |step| self.continue_with(step)))
+                Some(step.map_or(NextStep::Continue, |step| self.continue_with(step)))
             }
             Ok(Poll::Ready(None)) => {
                 self.context.tasks = None;
@@ -302,39 +309,43 @@ impl<A: Actor> Core<A> {
         }
     }
 
-    fn continue_with(&mut self, step: Step<A>) -> Next {
-        let Step { name, terms, run } = step;
+    fn continue_with(&mut self, step: ReadyContinuation<A>) -> NextStep {
+        let ReadyContinuation { name, headers, run } = step;
         // Polling the future took time, so the cached clock reading is stale.
-        self.clock.forget();
-        self.context.enter(terms, self.clock.now());
-        self.turn(name, |actor, ctx| {
+        self.clock.invalidate();
+        self.context.set_delivery(headers, self.clock.now());
+        self.run_turn(name, |actor, ctx| {
             run(actor, ctx);
-            Opened::Handled
+            DispatchOutcome::Handled
         })
     }
 
     /// Runs actor code as one turn, and treats a panic as a failure of the actor.
-    fn turn(&mut self, name: NameId, run: impl FnOnce(&mut A, &mut Context<A>) -> Opened) -> Next {
-        match self.timed(name, run) {
-            None | Some(Ok(())) => Next::Again,
+    fn run_turn(
+        &mut self,
+        name: NameId,
+        run: impl FnOnce(&mut A, &mut Context<A>) -> DispatchOutcome,
+    ) -> NextStep {
+        match self.run_recorded(name, run) {
+            None | Some(Ok(())) => NextStep::Continue,
             Some(Err(Panic { text })) => self.fail(name.as_str(), text),
         }
     }
 
     /// Runs actor code and records the turn in the flight recorder. Returns `None` if the actor is
     /// not up. An expired message is not recorded as a turn.
-    fn timed(
+    fn run_recorded(
         &mut self,
         name: NameId,
-        run: impl FnOnce(&mut A, &mut Context<A>) -> Opened,
+        run: impl FnOnce(&mut A, &mut Context<A>) -> DispatchOutcome,
     ) -> Option<Result<(), Panic>> {
         let Phase::Up(actor) = &mut self.phase else { return None };
-        self.pulse.begin(self.mailbox.facts.order, name);
-        let flight = &self.mailbox.facts.flight;
+        self.heartbeat.begin(self.mailbox.metadata.id, name);
+        let flight = &self.mailbox.metadata.flight;
         flight.begin(name, self.clock.now_us(flight));
         let context = &mut self.context;
         let outcome = catch(|| run(actor, context));
-        if outcome == Ok(Opened::TooLate) {
+        if outcome == Ok(DispatchOutcome::Expired) {
             flight.cancel();
             return Some(Ok(()));
         }
@@ -347,23 +358,23 @@ impl<A: Actor> Core<A> {
     }
 
     /// Creates the actor and calls its `started` hook.
-    fn make(&mut self, start: Start) -> Next {
-        self.mailbox.facts.set_down(false);
-        self.occupy(NameId::STARTED);
+    fn create_actor(&mut self, start: StartReason) -> NextStep {
+        self.mailbox.metadata.set_down(false);
+        self.report_activity(NameId::STARTED);
         let actor = match catch(&self.factory) {
             Ok(actor) => actor,
             Err(Panic { text }) => return self.fail("factory", text),
         };
         self.phase = Phase::Up(actor);
-        self.context.enter(crate::delivery::Terms::PLAIN, Instant::now());
-        self.clock.forget();
-        let next = self.turn(NameId::STARTED, |actor, ctx| {
+        self.context.set_delivery(crate::delivery::Headers::PLAIN, Instant::now());
+        self.clock.invalidate();
+        let next = self.run_turn(NameId::STARTED, |actor, ctx| {
             actor.started(ctx);
-            Opened::Handled
+            DispatchOutcome::Handled
         });
-        if start == Start::AfterFailure && matches!(self.phase, Phase::Up(_)) {
-            self.mailbox.facts.flight.note_restart();
-            self.system.actor_restarted(&self.mailbox.facts);
+        if start == StartReason::AfterFailure && matches!(self.phase, Phase::Up(_)) {
+            self.mailbox.metadata.flight.record_restart();
+            self.system.actor_restarted(&self.mailbox.metadata);
         }
         next
     }
@@ -373,18 +384,18 @@ impl<A: Actor> Core<A> {
     }
 
     /// Restarts or ends the actor after a panic, or after a child has escalated its failure.
-    fn fail(&mut self, during: &'static str, text: String) -> Next {
-        self.system.actor_failed(&self.mailbox.facts, during, &text);
+    fn fail(&mut self, during: &'static str, text: String) -> NextStep {
+        self.system.actor_failed(&self.mailbox.metadata, during, &text);
         self.drop_actor(&format!("the actor failed in {during}: {text}"));
-        self.clock.forget();
+        self.clock.invalidate();
         let supervision = self.supervision();
         let history = self.history.get_or_insert_default();
-        match history.fail(Instant::now(), &supervision) {
-            Verdict::GiveUp => Next::End(Ending::GaveUp { text }),
-            Verdict::Restart(wait) => {
-                self.mailbox.facts.set_down(true);
+        match history.record_failure(Instant::now(), &supervision) {
+            RestartDecision::GiveUp => NextStep::End(ExitReason::GaveUp { text }),
+            RestartDecision::Restart(wait) => {
+                self.mailbox.metadata.set_down(true);
                 self.phase = Phase::Down(Box::pin(tokio::time::sleep(wait)));
-                Next::Again
+                NextStep::Continue
             }
         }
     }
@@ -393,19 +404,19 @@ impl<A: Actor> Core<A> {
     fn drop_actor(&mut self, reason: &str) {
         let phase = std::mem::replace(&mut self.phase, Phase::Ended);
         let context = &mut self.context;
-        let dropped = ending_with(reason, || {
+        let dropped = with_drop_reason(reason, || {
             let futures = catch(|| context.clear());
             let actor = catch(|| drop(phase));
             futures.and(actor)
         });
         if let Err(Panic { text }) = dropped {
-            let path = self.mailbox.facts.path.as_str();
+            let path = self.mailbox.metadata.path.as_str();
             tracing::error!(path, text, "an actor panicked while it was dropped");
         }
     }
 
     /// Passivates the actor if it has been idle for long enough and no message arrives meanwhile.
-    fn poll_passivation(&mut self, cx: &mut TaskContext<'_>) -> Option<Next> {
+    fn poll_passivation(&mut self, cx: &mut TaskContext<'_>) -> Option<NextStep> {
         let has_work = self.context.tasks.is_some();
         let passivation = self.passivation.as_mut()?;
         if passivation.waits_for_work {
@@ -428,50 +439,50 @@ impl<A: Actor> Core<A> {
         let now = Instant::now();
         if now < due {
             passivation.timer.as_mut().reset(due);
-            return Some(Next::Again);
+            return Some(NextStep::Continue);
         }
         self.run_stopping();
         self.drop_actor("passivated");
         if self.system.passivate(&*self.mailbox) {
-            return Some(Next::End(Ending::Passivated));
+            return Some(NextStep::End(ExitReason::Passivated));
         }
         // A message arrived while the actor was stopping, so create a new instance for it.
         if let Some(passivation) = &mut self.passivation {
             passivation.timer.as_mut().reset(now + passivation.after);
         }
-        Some(self.make(Start::Fresh))
+        Some(self.create_actor(StartReason::Fresh))
     }
 
     fn run_stopping(&mut self) {
-        self.clock.forget();
-        let stopped = self.timed(NameId::STOPPING, |actor, ctx| {
+        self.clock.invalidate();
+        let stopped = self.run_recorded(NameId::STOPPING, |actor, ctx| {
             actor.stopping(ctx);
-            Opened::Handled
+            DispatchOutcome::Handled
         });
         if let Some(Err(Panic { text })) = stopped {
-            self.system.actor_failed(&self.mailbox.facts, NameId::STOPPING.as_str(), &text);
+            self.system.actor_failed(&self.mailbox.metadata, NameId::STOPPING.as_str(), &text);
         }
     }
 
     /// Closes the mailbox, answers all pending asks and unregisters the actor.
-    fn end(&mut self, exit_reason: Ending) {
+    fn end(&mut self, exit_reason: ExitReason) {
         let reason = exit_reason.to_string();
         let queued = self.mailbox.close(&reason);
         self.run_stopping();
         self.drop_actor(&format!("the actor ended: {reason}"));
-        self.discard(queued, &reason);
-        self.system.actor_ended(&self.mailbox.facts, exit_reason, self.supervision().escalation);
+        self.discard_entries(queued, &reason);
+        self.system.actor_ended(&self.mailbox.metadata, exit_reason, self.supervision().escalation);
     }
 
     /// Drops the entries that will never start, which answers their askers.
-    fn discard(&mut self, queued: Batch<A>, stop_reason: &str) {
-        drop(self.mailbox.orders());
+    fn discard_entries(&mut self, queued: Batch<A>, stop_reason: &str) {
+        drop(self.mailbox.take_signals());
         let reason = format!("the actor stopped before its turn: {stop_reason}");
-        for Queued { cost_bytes, letter, .. } in
+        for QueuedEntry { cost_bytes, entry, .. } in
             std::mem::replace(&mut self.batch, Batch::new()).into_iter().chain(queued)
         {
-            self.mailbox.settle(cost_bytes);
-            if let Err(Panic { text }) = ending_with(&reason, || catch(|| drop(letter))) {
+            self.mailbox.release_capacity(cost_bytes);
+            if let Err(Panic { text }) = with_drop_reason(&reason, || catch(|| drop(entry))) {
                 tracing::error!(text, "a message panicked while it was dropped");
             }
         }
@@ -485,12 +496,12 @@ impl<A: Actor> Drop for Core<A> {
         if matches!(self.phase, Phase::Ended) && self.mailbox.is_closed() {
             return;
         }
-        let exit_reason = Ending::Stopped("its thread ended".into());
+        let exit_reason = ExitReason::Stopped("its thread ended".into());
         let reason = exit_reason.to_string();
         let queued = self.mailbox.close(&reason);
         self.drop_actor(&reason);
-        self.discard(queued, &reason);
-        self.system.actor_ended(&self.mailbox.facts, exit_reason, self.supervision().escalation);
+        self.discard_entries(queued, &reason);
+        self.system.actor_ended(&self.mailbox.metadata, exit_reason, self.supervision().escalation);
     }
 }
 

@@ -5,12 +5,12 @@ use tokio::time::Instant;
 
 use crate::actor::{Actor, Handler};
 use crate::context::Context;
-use crate::delivery::Terms;
+use crate::delivery::Headers;
 use crate::names::NameId;
 use crate::reply::Reply;
 
 /// A message or closure in a mailbox.
-pub(crate) trait Letter<A: Actor>: Send {
+pub(crate) trait MailboxEntry<A: Actor>: Send {
     /// The name under which the flight recorder shows the turn.
     fn name(&self) -> NameId;
 
@@ -22,26 +22,31 @@ pub(crate) trait Letter<A: Actor>: Send {
 
     /// Handles the entry, or tells its sender that it has expired if its deadline is not after
     /// `now`.
-    fn open(self: Box<Self>, actor: &mut A, ctx: &mut Context<A>, now: Instant) -> Opened;
+    fn dispatch(
+        self: Box<Self>,
+        actor: &mut A,
+        ctx: &mut Context<A>,
+        now: Instant,
+    ) -> DispatchOutcome;
 }
 
 /// The result of dispatching a mailbox entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Opened {
+pub(crate) enum DispatchOutcome {
     Handled,
     /// The entry expired in the queue, and no actor code has seen it.
-    TooLate,
+    Expired,
 }
 
 /// A message with its reply handle.
-pub(crate) struct MessageLetter<M: Message> {
+pub(crate) struct MessageEntry<M: Message> {
     pub(crate) message: M,
     pub(crate) reply: Reply<M::Reply>,
-    pub(crate) terms: Terms,
+    pub(crate) headers: Headers,
     pub(crate) name: NameId,
 }
 
-impl<A: Handler<M>, M: Message> Letter<A> for MessageLetter<M> {
+impl<A: Handler<M>, M: Message> MailboxEntry<A> for MessageEntry<M> {
     fn name(&self) -> NameId {
         self.name
     }
@@ -51,24 +56,29 @@ impl<A: Handler<M>, M: Message> Letter<A> for MessageLetter<M> {
     }
 
     fn has_deadline(&self) -> bool {
-        self.terms.deadline.is_some()
+        self.headers.deadline.is_some()
     }
 
-    fn open(self: Box<Self>, actor: &mut A, ctx: &mut Context<A>, now: Instant) -> Opened {
-        let Self { message, mut reply, terms, .. } = *self;
-        if !reply.begin(now, terms.deadline) {
-            return Opened::TooLate;
+    fn dispatch(
+        self: Box<Self>,
+        actor: &mut A,
+        ctx: &mut Context<A>,
+        now: Instant,
+    ) -> DispatchOutcome {
+        let Self { message, mut reply, headers, .. } = *self;
+        if !reply.begin(now, headers.deadline) {
+            return DispatchOutcome::Expired;
         }
-        ctx.enter(terms, now);
+        ctx.set_delivery(headers, now);
         actor.handle(message, reply, ctx);
-        Opened::Handled
+        DispatchOutcome::Handled
     }
 }
 
 /// A closure queued with [`LocalRef::act`](crate::LocalRef::act).
-pub(crate) struct ClosureLetter<F>(pub(crate) F);
+pub(crate) struct ClosureEntry<F>(pub(crate) F);
 
-impl<A, F> Letter<A> for ClosureLetter<F>
+impl<A, F> MailboxEntry<A> for ClosureEntry<F>
 where
     A: Actor,
     F: FnOnce(&mut A, &mut Context<A>) + Send,
@@ -85,9 +95,14 @@ where
         false
     }
 
-    fn open(self: Box<Self>, actor: &mut A, ctx: &mut Context<A>, now: Instant) -> Opened {
-        ctx.enter(Terms::PLAIN, now);
+    fn dispatch(
+        self: Box<Self>,
+        actor: &mut A,
+        ctx: &mut Context<A>,
+        now: Instant,
+    ) -> DispatchOutcome {
+        ctx.set_delivery(Headers::PLAIN, now);
         (self.0)(actor, ctx);
-        Opened::Handled
+        DispatchOutcome::Handled
     }
 }

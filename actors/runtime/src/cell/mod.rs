@@ -5,7 +5,7 @@ mod letter;
 mod shell;
 mod turn_clock;
 
-pub(crate) use letter::{ClosureLetter, Letter, MessageLetter, Opened};
+pub(crate) use letter::{ClosureEntry, DispatchOutcome, MailboxEntry, MessageEntry};
 pub(crate) use shell::run;
 
-pub(crate) use self::core::{Core, Lifetime};
+pub(crate) use self::core::{Core, LifecyclePolicy};

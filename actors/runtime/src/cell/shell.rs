@@ -24,14 +24,14 @@ impl<A: Actor> actix::Actor for Shell<A> {
     type Context = actix::Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        ctx.spawn(Drive);
+        ctx.spawn(PollCore);
     }
 }
 
 /// Polls the core whenever its task is woken.
-struct Drive;
+struct PollCore;
 
-impl<A: Actor> ActorFuture<Shell<A>> for Drive {
+impl<A: Actor> ActorFuture<Shell<A>> for PollCore {
     type Output = ();
 
     fn poll(

@@ -11,12 +11,12 @@ use std::num::NonZeroU64;
 
 use tokio::time::Instant;
 
-use crate::flight::Flight;
-use crate::platform::{Pace, Tick, tick_length};
+use crate::flight::FlightRecorder;
+use crate::platform::{CoarseClock, Tick, tick_length};
 
 /// Maximum number of turns in a group. A lower value reads the clock more often; a higher one makes
 /// the timestamps within a burst coarser.
-const TURNS_PER_READING: u8 = 8;
+const GROUP_TURNS_MAX: u8 = 8;
 
 /// After a group that took this long, turns are measured individually again. A lower value would
 /// trigger on ordinary work; a higher one would measure long turns less accurately.
@@ -31,10 +31,10 @@ const _: () = assert!(LONG_GROUP_NS >= 10 * SHORT_GROUP_NS);
 
 /// Measures the turns of one actor.
 pub(crate) struct TurnClock {
-    read: Option<Reading>,
+    cached: Option<Reading>,
     /// The maximum size of the next group, minus one.
-    patience: u8,
-    pace: Pace,
+    turns_to_skip: u8,
+    coarse_clock: CoarseClock,
 }
 
 #[derive(Clone, Copy)]
@@ -47,36 +47,38 @@ struct Reading {
     /// Number of turns that have ended since the reading.
     turns: u8,
     /// Whether unmeasured time has passed since the reading.
-    is_old: bool,
+    has_gap: bool,
 }
 
 impl TurnClock {
-    pub(crate) fn new(pace: Pace) -> Self {
-        Self { read: None, patience: 0, pace }
+    pub(crate) fn new(coarse_clock: CoarseClock) -> Self {
+        Self { cached: None, turns_to_skip: 0, coarse_clock }
     }
 
     /// Discards the cached reading. Call it when time may have passed outside of turns.
-    pub(crate) fn forget(&mut self) {
-        self.read = None;
+    pub(crate) fn invalidate(&mut self) {
+        self.cached = None;
     }
 
-    /// Like [`TurnClock::forget`], but keeps a reading from the current tick if turns are short.
+    /// Like [`TurnClock::invalidate`], but keeps a reading from the current tick if turns are short.
     pub(crate) fn resume(&mut self) {
-        let usable = self.read.filter(|reading| self.is_patient() && self.is_of_this_tick(reading));
-        self.read = usable.map(|reading| Reading { is_old: true, turns: 0, ..reading });
+        let usable = self
+            .cached
+            .filter(|reading| self.has_max_group_size() && self.is_from_current_tick(reading));
+        self.cached = usable.map(|reading| Reading { has_gap: true, turns: 0, ..reading });
     }
 
     /// Whether turns are so short that groups have reached their maximum size.
-    fn is_patient(&self) -> bool {
-        self.patience == TURNS_PER_READING - 1
+    fn has_max_group_size(&self) -> bool {
+        self.turns_to_skip == GROUP_TURNS_MAX - 1
     }
 
-    fn is_of_this_tick(&self, reading: &Reading) -> bool {
-        reading.tick.is_some() && reading.tick == self.pace.tick()
+    fn is_from_current_tick(&self, reading: &Reading) -> bool {
+        reading.tick.is_some() && reading.tick == self.coarse_clock.tick()
     }
 
     fn reading(&mut self) -> &mut Reading {
-        self.read.get_or_insert_with(|| Reading::new(self.pace.tick()))
+        self.cached.get_or_insert_with(|| Reading::new(self.coarse_clock.tick()))
     }
 
     /// Returns the approximate current time, from the cached reading if there is one.
@@ -85,17 +87,17 @@ impl TurnClock {
     }
 
     /// Returns [`TurnClock::now`] as a flight recorder timestamp.
-    pub(crate) fn now_us(&mut self, flight: &Flight) -> u64 {
+    pub(crate) fn now_us(&mut self, flight: &FlightRecorder) -> u64 {
         let reading = self.reading();
-        let stored = || NonZeroU64::MIN.saturating_add(flight.at_us(reading.at));
+        let stored = || NonZeroU64::MIN.saturating_add(flight.timestamp_us(reading.at));
         reading.at_us.get_or_insert_with(stored).get() - 1
     }
 
     /// Like [`TurnClock::now`], but at most one tick old. Use it for comparisons with deadlines.
-    pub(crate) fn fresh(&mut self) -> Instant {
-        let read = self.read.filter(|reading| reading.turns > 0);
-        if read.is_some_and(|reading| !self.is_of_this_tick(&reading)) {
-            self.forget();
+    pub(crate) fn now_for_deadline(&mut self) -> Instant {
+        let read = self.cached.filter(|reading| reading.turns > 0);
+        if read.is_some_and(|reading| !self.is_from_current_tick(&reading)) {
+            self.invalidate();
         }
         self.now()
     }
@@ -104,30 +106,31 @@ impl TurnClock {
     /// total if the group was long, or 0 if the turn was not measured. Set `ends_group` if there is
     /// no next turn or it has another name.
     pub(crate) fn end_turn(&mut self, ends_group: bool) -> u64 {
-        let Some(reading) = &mut self.read else { return 0 };
+        let Some(reading) = &mut self.cached else { return 0 };
         reading.turns += 1;
         let reading = *reading;
-        if !ends_group && reading.turns <= self.patience {
+        if !ends_group && reading.turns <= self.turns_to_skip {
             return 0;
         }
-        if reading.is_old && self.is_of_this_tick(&reading) {
-            self.read = Some(Reading { turns: 0, ..reading });
+        if reading.has_gap && self.is_from_current_tick(&reading) {
+            self.cached = Some(Reading { turns: 0, ..reading });
             return 0;
         }
-        let now = Reading::new(self.pace.tick());
+        let now = Reading::new(self.coarse_clock.tick());
         let took = now.at.saturating_duration_since(reading.at);
-        let took_ns = if reading.is_old {
+        let took_ns = if reading.has_gap {
             // Up to one tick may have passed between turns or in earlier groups.
             nanoseconds(took.saturating_sub(tick_length()))
         } else {
             nanoseconds(took)
         };
-        self.patience = match took_ns {
-            _ if reading.is_old => 0,
-            0..SHORT_GROUP_NS => (self.patience * 2 + 1).min(TURNS_PER_READING - 1),
+        self.turns_to_skip = match took_ns {
+            _ if reading.has_gap => 0,
+            0..SHORT_GROUP_NS => (self.turns_to_skip * 2 + 1).min(GROUP_TURNS_MAX - 1),
             _ => 0,
         };
-        self.read = Some(Reading { is_old: self.is_patient() && now.tick.is_some(), ..now });
+        self.cached =
+            Some(Reading { has_gap: self.has_max_group_size() && now.tick.is_some(), ..now });
         if took_ns < LONG_GROUP_NS { took_ns / u64::from(reading.turns) } else { took_ns }
     }
 }
@@ -138,7 +141,7 @@ fn nanoseconds(took: std::time::Duration) -> u64 {
 
 impl Reading {
     fn new(tick: Option<Tick>) -> Self {
-        Self { at: Instant::now(), at_us: None, tick, turns: 0, is_old: false }
+        Self { at: Instant::now(), at_us: None, tick, turns: 0, has_gap: false }
     }
 }
 
@@ -159,7 +162,7 @@ mod tests {
     }
 
     /// Runs a burst of turns with the given durations and returns the recorded ones, all in µs.
-    async fn burst(clock: &mut TurnClock, turns_us: &[u64]) -> Vec<u64> {
+    async fn run_burst(clock: &mut TurnClock, turns_us: &[u64]) -> Vec<u64> {
         let mut recorded = Vec::new();
         for (n, us) in turns_us.iter().enumerate() {
             clock.now();
@@ -172,48 +175,48 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_turn_that_runs_alone_is_measured() {
-        let mut clock = TurnClock::new(Pace::Simulated);
+        let mut clock = TurnClock::new(CoarseClock::Simulated);
         warm_up(&mut clock).await;
-        assert_eq!(burst(&mut clock, &[50]).await, [50]);
+        assert_eq!(run_burst(&mut clock, &[50]).await, [50]);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_burst_of_short_turns_is_measured_in_groups() {
-        let mut clock = TurnClock::new(Pace::Simulated);
+        let mut clock = TurnClock::new(CoarseClock::Simulated);
         warm_up(&mut clock).await;
-        let recorded = burst(&mut clock, &[10, 10, 10, 10, 10, 10, 10, 18, 5, 7]).await;
+        let recorded = run_burst(&mut clock, &[10, 10, 10, 10, 10, 10, 10, 18, 5, 7]).await;
         assert_eq!(recorded, [0, 0, 0, 0, 0, 0, 0, 11, 0, 6]);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_long_turn_among_short_ones_is_not_averaged_away() {
-        let mut clock = TurnClock::new(Pace::Simulated);
+        let mut clock = TurnClock::new(CoarseClock::Simulated);
         warm_up(&mut clock).await;
-        let recorded = burst(&mut clock, &[10, 30_000, 10, 10, 10, 10, 10, 10, 9]).await;
+        let recorded = run_burst(&mut clock, &[10, 30_000, 10, 10, 10, 10, 10, 10, 9]).await;
         assert_eq!(recorded, [0, 0, 0, 0, 0, 0, 0, 30_070, 9]);
     }
 
     #[tokio::test(start_paused = true)]
     async fn turns_that_are_not_short_are_measured_one_by_one() {
-        let mut clock = TurnClock::new(Pace::Simulated);
+        let mut clock = TurnClock::new(CoarseClock::Simulated);
         let turns = [3000, 2000, 1000, 5000];
-        assert_eq!(burst(&mut clock, &turns).await, turns);
+        assert_eq!(run_burst(&mut clock, &turns).await, turns);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_deadline_is_not_compared_with_an_old_reading() {
-        let mut clock = TurnClock::new(Pace::Simulated);
+        let mut clock = TurnClock::new(CoarseClock::Simulated);
         warm_up(&mut clock).await;
         let start = clock.now();
         tokio::time::advance(Duration::from_secs(1)).await;
         clock.end_turn(false);
         assert_eq!(clock.now(), start, "the group has not ended");
-        assert_eq!(clock.fresh(), start + Duration::from_secs(1));
+        assert_eq!(clock.now_for_deadline(), start + Duration::from_secs(1));
     }
 
     #[test]
     fn a_long_turn_after_unmeasured_turns_is_accurate_to_one_tick() {
-        let mut clock = TurnClock::new(Pace::Real);
+        let mut clock = TurnClock::new(CoarseClock::Real);
         let mut measured_ns = 1;
         while measured_ns > 0 {
             clock.resume();

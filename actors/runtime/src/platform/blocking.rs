@@ -31,14 +31,14 @@ pub enum BlockingClass {
 }
 
 /// The limits of one pool.
-struct Limits {
+struct PoolLimits {
     /// Maximum concurrency. Fewer threads starve parallel jobs; more only queue in the kernel.
     threads: usize,
     /// Maximum queue length. A lower value rejects normal bursts; a higher one piles up work that
     /// will miss its deadline.
-    waiting: usize,
+    queue_max: usize,
     /// Run time after which the watchdog warns. It must be well above that of ordinary work.
-    slow: Duration,
+    warn_after: Duration,
     /// Maximum simulated latency.
     latency_max: Duration,
 }
@@ -46,31 +46,31 @@ struct Limits {
 impl BlockingClass {
     const ALL: [Self; 4] = [Self::Disk, Self::Command, Self::Quick, Self::Compute];
 
-    fn limits(self) -> Limits {
+    fn limits(self) -> PoolLimits {
         match self {
-            Self::Disk => Limits {
+            Self::Disk => PoolLimits {
                 threads: 4,
-                waiting: 256,
-                slow: Duration::from_secs(5),
+                queue_max: 256,
+                warn_after: Duration::from_secs(5),
                 latency_max: Duration::from_millis(10),
             },
-            Self::Command => Limits {
+            Self::Command => PoolLimits {
                 threads: 32,
-                waiting: 512,
-                slow: Duration::from_secs(60),
+                queue_max: 512,
+                warn_after: Duration::from_secs(60),
                 latency_max: Duration::from_millis(200),
             },
-            Self::Quick => Limits {
+            Self::Quick => PoolLimits {
                 threads: 4,
-                waiting: 1024,
-                slow: Duration::from_secs(1),
+                queue_max: 1024,
+                warn_after: Duration::from_secs(1),
                 latency_max: Duration::from_millis(2),
             },
             // The kernel shares the CPUs between these threads and the actor threads.
-            Self::Compute => Limits {
+            Self::Compute => PoolLimits {
                 threads: 3,
-                waiting: 64,
-                slow: Duration::from_secs(5),
+                queue_max: 64,
+                warn_after: Duration::from_secs(5),
                 latency_max: Duration::from_millis(10),
             },
         }
@@ -115,22 +115,22 @@ pub enum BlockingError {
 }
 
 /// Describes a piece of blocking work: its pool, name, caller and deadline.
-pub(super) struct Ticket<'a> {
+pub(super) struct WorkRequest<'a> {
     pub(super) class: BlockingClass,
     pub(super) name: &'static str,
-    pub(super) who: &'a str,
-    pub(super) until: Instant,
+    pub(super) caller: &'a str,
+    pub(super) deadline: Instant,
 }
 
 struct Pool {
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     waiting: Arc<AtomicUsize>,
 }
 
 /// All pools of one platform.
 pub(super) struct Pools {
     pools: BTreeMap<BlockingClass, Pool>,
-    watchdog: Arc<Watchdog>,
+    watchdog: Arc<BlockingWatchdog>,
     /// Only its blocking threads are used. `None` when simulated.
     runtime: Option<Runtime>,
 }
@@ -145,18 +145,18 @@ impl Drop for Pools {
 }
 
 /// Decrements the queue length when dropped.
-struct Waiting(Arc<AtomicUsize>);
+struct QueueGuard(Arc<AtomicUsize>);
 
-impl Drop for Waiting {
+impl Drop for QueueGuard {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 impl Pools {
-    fn empty(runtime: Option<Runtime>) -> Self {
+    fn with_runtime(runtime: Option<Runtime>) -> Self {
         let pool = |class: BlockingClass| Pool {
-            places: Arc::new(Semaphore::new(class.limits().threads)),
+            permits: Arc::new(Semaphore::new(class.limits().threads)),
             waiting: Arc::default(),
         };
         let pools = BlockingClass::ALL.into_iter().map(|class| (class, pool(class))).collect();
@@ -173,36 +173,36 @@ impl Pools {
                 name: "gantry-blocking".into(),
                 source,
             })?;
-        Ok(Self::empty(Some(runtime)))
+        Ok(Self::with_runtime(Some(runtime)))
     }
 
     pub(super) fn simulated() -> Self {
-        Self::empty(None)
+        Self::with_runtime(None)
     }
 
     /// Returns the tracker of running work, which the watchdog thread polls.
-    pub(super) fn watchdog(&self) -> Arc<Watchdog> {
+    pub(super) fn watchdog(&self) -> Arc<BlockingWatchdog> {
         self.watchdog.clone()
     }
 
     pub(super) async fn run<T: Send + 'static>(
         &self,
         simulated_rng: Option<&Random>,
-        ticket: Ticket<'_>,
+        ticket: WorkRequest<'_>,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, BlockingError> {
-        let Ticket { class, name, who, until } = ticket;
+        let WorkRequest { class, name, caller, deadline } = ticket;
         let limits = class.limits();
         let pool = &self.pools[&class];
         let waiting = pool.waiting.fetch_add(1, Ordering::Relaxed);
-        let waiter = Waiting(pool.waiting.clone());
-        if pool.places.available_permits() == 0 && waiting >= limits.waiting {
+        let waiter = QueueGuard(pool.waiting.clone());
+        if pool.permits.available_permits() == 0 && waiting >= limits.queue_max {
             return Err(BlockingError::Busy { name, class, waiting });
         }
-        let permit = tokio::time::timeout_at(until, pool.places.clone().acquire_owned()).await;
+        let permit = tokio::time::timeout_at(deadline, pool.permits.clone().acquire_owned()).await;
         let Ok(Ok(permit)) = permit else { return Err(BlockingError::NotStarted { name, class }) };
         drop(waiter);
-        let guard = self.watchdog.watch(name, who, limits.slow);
+        let guard = self.watchdog.track(name, caller, limits.warn_after);
         let Some(runtime) = &self.runtime else {
             let latency_us = limits.latency_max.as_micros() as u64;
             let latency = simulated_rng.map_or(0, |random| random.below(latency_us));
@@ -226,45 +226,45 @@ impl Pools {
 
 /// Tracks running blocking work and warns if it is slow.
 #[derive(Default)]
-pub(super) struct Watchdog {
-    next: AtomicU64,
-    at_work: Mutex<BTreeMap<u64, AtWork>>,
+pub(super) struct BlockingWatchdog {
+    next_id: AtomicU64,
+    running: Mutex<BTreeMap<u64, RunningWork>>,
 }
 
-struct AtWork {
+struct RunningWork {
     name: &'static str,
-    who: String,
+    caller: String,
     since: Instant,
     /// Doubled after each warning, so that a hang does not fill the log.
     warn_after: Duration,
 }
 
 /// Removes the work from the watchdog when dropped.
-struct Watch {
-    watchdog: Arc<Watchdog>,
-    number: u64,
+struct WorkGuard {
+    watchdog: Arc<BlockingWatchdog>,
+    id: u64,
 }
 
-impl Drop for Watch {
+impl Drop for WorkGuard {
     fn drop(&mut self) {
-        let mut running = self.watchdog.at_work.lock().unwrap_or_else(PoisonError::into_inner);
-        let _finished = running.remove(&self.number);
+        let mut running = self.watchdog.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let _finished = running.remove(&self.id);
     }
 }
 
-impl Watchdog {
-    fn watch(self: &Arc<Self>, name: &'static str, who: &str, slow: Duration) -> Watch {
-        let number = self.next.fetch_add(1, Ordering::Relaxed);
+impl BlockingWatchdog {
+    fn track(self: &Arc<Self>, name: &'static str, who: &str, slow: Duration) -> WorkGuard {
+        let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         let since = Instant::now();
-        let entry = AtWork { name, who: who.to_owned(), since, warn_after: slow };
-        self.at_work.lock().unwrap_or_else(PoisonError::into_inner).insert(number, entry);
-        Watch { watchdog: self.clone(), number }
+        let entry = RunningWork { name, caller: who.to_owned(), since, warn_after: slow };
+        self.running.lock().unwrap_or_else(PoisonError::into_inner).insert(id, entry);
+        WorkGuard { watchdog: self.clone(), id }
     }
 
     /// Logs a warning for each piece of work that is due for one, and returns their number.
-    pub(super) fn look(&self) -> usize {
+    pub(super) fn check(&self) -> usize {
         let mut n_slow = 0;
-        let mut running = self.at_work.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
         for work in running.values_mut() {
             let took = now.saturating_duration_since(work.since);
@@ -272,7 +272,7 @@ impl Watchdog {
                 n_slow += 1;
                 work.warn_after *= 2;
                 let name = work.name;
-                let caller = work.who.as_str();
+                let caller = work.caller.as_str();
                 let took_ms = took.as_millis() as u64;
                 tracing::warn!(
                     name,
@@ -292,17 +292,17 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_watchdog_warns_once_per_doubling() {
-        let watchdog = Arc::new(Watchdog::default());
-        let guard = watchdog.watch("fsync", "/store", Duration::from_secs(5));
+        let watchdog = Arc::new(BlockingWatchdog::default());
+        let guard = watchdog.track("fsync", "/store", Duration::from_secs(5));
         tokio::time::advance(Duration::from_secs(4)).await;
-        assert_eq!(watchdog.look(), 0);
+        assert_eq!(watchdog.check(), 0);
         tokio::time::advance(Duration::from_secs(2)).await;
-        assert_eq!(watchdog.look(), 1);
-        assert_eq!(watchdog.look(), 0, "already reported");
+        assert_eq!(watchdog.check(), 1);
+        assert_eq!(watchdog.check(), 0, "already reported");
         tokio::time::advance(Duration::from_secs(5)).await;
-        assert_eq!(watchdog.look(), 1);
+        assert_eq!(watchdog.check(), 1);
         drop(guard);
         tokio::time::advance(Duration::from_secs(60)).await;
-        assert_eq!(watchdog.look(), 0);
+        assert_eq!(watchdog.check(), 0);
     }
 }

@@ -20,7 +20,7 @@ use blocking::Pools;
 pub use blocking::{BlockingClass, BlockingError};
 pub use clock::Clock;
 use futures_util::future::{AbortHandle, abortable};
-pub(crate) use pace::{Pace, Tick, tick_length};
+pub(crate) use pace::{CoarseClock, Tick, tick_length};
 use random::Random;
 use real::RealThreads;
 pub use real::{PlatformError, RealConfig};
@@ -28,8 +28,8 @@ pub(crate) use sim::NodeGate;
 pub use sim::{SimNode, simulate};
 use tokio::time::Instant;
 pub use watch::STUCK_AFTER;
-use watch::{Listeners, Pulsing};
-pub(crate) use watch::{Pulse, Stuck, StuckListener, Word};
+pub(crate) use watch::{Heartbeat, StallListener, StallPhase, StallReport};
+use watch::{Listeners, WithHeartbeat};
 
 use crate::names::intern;
 
@@ -37,24 +37,24 @@ use crate::names::intern;
 pub(crate) type Job = Box<dyn FnOnce() + Send>;
 
 /// A thread that runs actors: an arbiter, or a simulated node.
-pub(crate) struct Lane {
-    way: LaneWay,
-    pulse: Arc<Pulse>,
+pub(crate) struct Executor {
+    kind: ExecutorKind,
+    heartbeat: Arc<Heartbeat>,
 }
 
-enum LaneWay {
+enum ExecutorKind {
     Arbiter(actix_rt::ArbiterHandle),
     Simulated(tokio::sync::mpsc::UnboundedSender<Job>),
 }
 
-impl Lane {
-    fn new(way: LaneWay) -> Self {
-        Self { way, pulse: Arc::default() }
+impl Executor {
+    fn new(kind: ExecutorKind) -> Self {
+        Self { kind, heartbeat: Arc::default() }
     }
 
     /// Returns the heartbeat that the watchdog reads.
-    pub(crate) fn pulse(&self) -> &Arc<Pulse> {
-        &self.pulse
+    pub(crate) fn heartbeat(&self) -> &Arc<Heartbeat> {
+        &self.heartbeat
     }
 
     /// Queues a job. Returns `false` if the thread has ended.
@@ -62,9 +62,9 @@ impl Lane {
     /// The queue is unbounded, but it only receives actor spawns, which [`crate::ACTORS_MAX`]
     /// limits, and tasks of the runtime.
     pub(crate) fn run(&self, job: Job) -> bool {
-        match &self.way {
-            LaneWay::Arbiter(arbiter) => arbiter.spawn_fn(job),
-            LaneWay::Simulated(jobs) => jobs.send(job).is_ok(),
+        match &self.kind {
+            ExecutorKind::Arbiter(arbiter) => arbiter.spawn_fn(job),
+            ExecutorKind::Simulated(jobs) => jobs.send(job).is_ok(),
         }
     }
 }
@@ -76,8 +76,8 @@ pub struct Platform {
 }
 
 struct Inner {
-    control: Lane,
-    workers: Vec<Lane>,
+    control: Executor,
+    workers: Vec<Executor>,
     clock: Clock,
     random: Random,
     pools: Pools,
@@ -120,8 +120,8 @@ impl Platform {
         self.inner.gate.is_some()
     }
 
-    pub(crate) fn pace(&self) -> Pace {
-        if self.is_simulated() { Pace::Simulated } else { Pace::Real }
+    pub(crate) fn coarse_clock(&self) -> CoarseClock {
+        if self.is_simulated() { CoarseClock::Simulated } else { CoarseClock::Real }
     }
 
     /// Returns a random number, seeded by the operating system or by the simulation.
@@ -156,8 +156,8 @@ impl Platform {
     pub fn spawn(&self, future: impl Future<Output = ()> + Send + 'static) -> TaskHandle {
         let name = intern(Location::caller().file());
         let (future, abort) = abortable(future);
-        let pulse = self.inner.control.pulse.clone();
-        let future = Pulsing { future: Box::pin(future), pulse, name };
+        let heartbeat = self.inner.control.heartbeat.clone();
+        let future = WithHeartbeat { future: Box::pin(future), heartbeat, name };
         let accepted = self.inner.control.run(Box::new(move || {
             tokio::task::spawn_local(async move {
                 // It does not matter here whether the future completed or was aborted.
@@ -181,14 +181,14 @@ impl Platform {
         &self,
         class: BlockingClass,
         name: &'static str,
-        who: &str,
-        until: Instant,
+        caller: &str,
+        deadline: Instant,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, BlockingError> {
         let simulated_rng = self.is_simulated().then_some(&self.inner.random);
         self.inner
             .pools
-            .run(simulated_rng, blocking::Ticket { class, name, who, until }, work)
+            .run(simulated_rng, blocking::WorkRequest { class, name, caller, deadline }, work)
             .await
     }
 
@@ -207,15 +207,15 @@ impl Platform {
     }
 
     /// Registers `listener` for the watchdog's reports.
-    pub(crate) fn listen(&self, listener: Weak<dyn StuckListener>) {
+    pub(crate) fn add_stall_listener(&self, listener: Weak<dyn StallListener>) {
         self.inner.listeners.add(listener);
     }
 
-    pub(crate) fn control(&self) -> &Lane {
+    pub(crate) fn control(&self) -> &Executor {
         &self.inner.control
     }
 
-    pub(crate) fn worker(&self, n: usize) -> &Lane {
+    pub(crate) fn worker(&self, n: usize) -> &Executor {
         match self.inner.workers.len() {
             0 => &self.inner.control,
             workers => &self.inner.workers[n % workers],

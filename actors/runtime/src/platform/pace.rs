@@ -17,15 +17,15 @@ use tokio::time::Instant;
 const TICK_MAX: Duration = Duration::from_millis(10);
 
 /// The shortest tick that can be observed, because tick ids have a resolution of 2 ms.
-const SHORTEST_SEEN: Duration = Duration::from_millis(2);
+const TICK_MIN: Duration = Duration::from_millis(2);
 
 /// Timeouts of at least this length may expire one tick early. With a lower value a tick could be a
 /// large part of the timeout; with a higher one ordinary asks would read the precise clock.
-pub(crate) const COARSE_FROM: Duration = Duration::from_secs(1);
+pub(crate) const COARSE_WAIT_MIN: Duration = Duration::from_secs(1);
 
 /// A cheap source of approximate time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Pace {
+pub(crate) enum CoarseClock {
     Real,
     Simulated,
 }
@@ -36,10 +36,10 @@ pub(crate) struct Tick(NonZeroU64);
 
 thread_local! {
     /// The last precise reading and the tick in which it was taken.
-    static LAST: Cell<Option<(Tick, Instant)>> = const { Cell::new(None) };
+    static LAST_READING: Cell<Option<(Tick, Instant)>> = const { Cell::new(None) };
 }
 
-impl Pace {
+impl CoarseClock {
     /// Returns the current tick, or `None` in simulated time.
     pub(crate) fn tick(self) -> Option<Tick> {
         if self == Self::Simulated {
@@ -54,17 +54,17 @@ impl Pace {
 
     /// Returns the start time for a timeout of `wait`. For long timeouts it may be a tick early.
     pub(crate) fn start_of_wait(self, wait: Duration) -> Instant {
-        if wait < COARSE_FROM { Instant::now() } else { self.about_now() }
+        if wait < COARSE_WAIT_MIN { Instant::now() } else { self.approximate_now() }
     }
 
     /// Returns the current time, up to one tick too early.
-    fn about_now(self) -> Instant {
+    fn approximate_now(self) -> Instant {
         let Some(tick) = self.tick() else { return Instant::now() };
-        match LAST.get() {
+        match LAST_READING.get() {
             Some((last_tick, at)) if last_tick == tick => at,
             _ => {
                 let at = Instant::now();
-                LAST.set(Some((tick, at)));
+                LAST_READING.set(Some((tick, at)));
                 at
             }
         }
@@ -76,7 +76,7 @@ pub(crate) fn tick_length() -> Duration {
     static LENGTH: OnceLock<Duration> = OnceLock::new();
     *LENGTH.get_or_init(|| {
         let resolution = clock_getres(ClockId::CLOCK_MONOTONIC_COARSE);
-        resolution.map_or(TICK_MAX, |tick| Duration::from(tick).max(SHORTEST_SEEN))
+        resolution.map_or(TICK_MAX, |tick| Duration::from(tick).max(TICK_MIN))
     })
 }
 
@@ -89,32 +89,32 @@ mod tests {
     #[test]
     fn a_long_wait_never_begins_in_an_earlier_tick() {
         for _ in 0..20 {
-            let _cached = Pace::Real.start_of_wait(COARSE_FROM);
+            let _cached = CoarseClock::Real.start_of_wait(COARSE_WAIT_MIN);
             let before = Instant::now();
-            let first_tick = Pace::Real.tick();
+            let first_tick = CoarseClock::Real.tick();
             let deadline = before + Duration::from_secs(20);
-            while Pace::Real.tick() == first_tick {
+            while CoarseClock::Real.tick() == first_tick {
                 assert!(Instant::now() < deadline, "the timer does not tick");
                 std::hint::spin_loop();
             }
-            let start = Pace::Real.start_of_wait(COARSE_FROM);
+            let start = CoarseClock::Real.start_of_wait(COARSE_WAIT_MIN);
             assert!(start >= before && start <= Instant::now());
         }
     }
 
     #[test]
     fn short_waits_begin_now() {
-        let _cached = Pace::Real.start_of_wait(COARSE_FROM);
+        let _cached = CoarseClock::Real.start_of_wait(COARSE_WAIT_MIN);
         let before = Instant::now();
-        assert!(Pace::Real.start_of_wait(COARSE_FROM / 2) >= before);
+        assert!(CoarseClock::Real.start_of_wait(COARSE_WAIT_MIN / 2) >= before);
     }
 
     #[tokio::test(start_paused = true)]
     async fn simulated_time_has_no_ticks() {
-        let before = Pace::Simulated.start_of_wait(COARSE_FROM);
+        let before = CoarseClock::Simulated.start_of_wait(COARSE_WAIT_MIN);
         tokio::time::advance(Duration::from_micros(1)).await;
-        let after = Pace::Simulated.start_of_wait(COARSE_FROM);
+        let after = CoarseClock::Simulated.start_of_wait(COARSE_WAIT_MIN);
         assert_eq!(after - before, Duration::from_micros(1));
-        assert_eq!(Pace::Simulated.tick(), None);
+        assert_eq!(CoarseClock::Simulated.tick(), None);
     }
 }

@@ -6,8 +6,8 @@ use std::thread::JoinHandle;
 use super::blocking::Pools;
 use super::clock::Clock;
 use super::random::Random;
-use super::watch::{Listeners, Overseer};
-use super::{Inner, Lane, LaneWay, Platform};
+use super::watch::{Listeners, Watchdog};
+use super::{Executor, ExecutorKind, Inner, Platform};
 
 /// Maximum number of worker threads, to catch typos. Actors do no heavy work themselves, so more
 /// threads than cores only add thread hops.
@@ -63,7 +63,7 @@ pub(super) struct RealThreads {
     control: Option<JoinHandle<()>>,
     network: tokio::runtime::Handle,
     /// The watchdog thread exits when this is dropped.
-    _watch: mpsc::Sender<()>,
+    _watchdog: mpsc::Sender<()>,
 }
 
 impl RealThreads {
@@ -85,7 +85,7 @@ impl Drop for RealThreads {
     }
 }
 
-struct Started {
+struct ThreadHandles {
     system: actix_rt::System,
     network: tokio::runtime::Handle,
     control: actix_rt::ArbiterHandle,
@@ -111,23 +111,23 @@ impl Platform {
                 move || control_thread(&name, workers, &started_tx)
             })
             .map_err(|source| PlatformError::Thread { name: name.clone(), source })?;
-        let Started { system, network, control: control_arbiter, workers } =
+        let ThreadHandles { system, network, control: control_arbiter, workers } =
             started_rx.recv().unwrap_or_else(|_| {
                 let source = std::io::Error::other("the thread ended while it started");
                 Err(PlatformError::EventLoop { name, source })
             })?;
-        let executor = |arbiter| Lane::new(LaneWay::Arbiter(arbiter));
+        let executor = |arbiter| Executor::new(ExecutorKind::Arbiter(arbiter));
         let control_executor = executor(control_arbiter);
-        let workers: Vec<Lane> = workers.into_iter().map(executor).collect();
+        let workers: Vec<Executor> = workers.into_iter().map(executor).collect();
         let executors = std::iter::once(&control_executor).chain(&workers);
-        let pulses = executors.map(|executor| executor.pulse().clone()).collect();
+        let heartbeats = executors.map(|executor| executor.heartbeat().clone()).collect();
         let pools = Pools::real()?;
         let listeners = Arc::new(Listeners::default());
         let watchdog =
-            Overseer { pulses, blocking: pools.watchdog(), listeners: listeners.clone() };
+            Watchdog { heartbeats, blocking: pools.watchdog(), listeners: listeners.clone() };
         let watchdog_guard = watchdog.start()?;
         let threads =
-            RealThreads { system, control: Some(control), network, _watch: watchdog_guard };
+            RealThreads { system, control: Some(control), network, _watchdog: watchdog_guard };
         let inner = Inner {
             control: control_executor,
             workers,
@@ -150,7 +150,7 @@ fn event_loop() -> std::io::Result<tokio::runtime::Runtime> {
 fn control_thread(
     name: &str,
     n_workers: usize,
-    started_tx: &mpsc::Sender<Result<Started, PlatformError>>,
+    started_tx: &mpsc::Sender<Result<ThreadHandles, PlatformError>>,
 ) {
     let runtime = match event_loop() {
         Ok(runtime) => runtime,
@@ -166,7 +166,12 @@ fn control_thread(
         .map(|_| actix_rt::Arbiter::try_with_tokio_rt(event_loop).map(|arbiter| arbiter.handle()))
         .collect();
     let started = workers
-        .map(|workers| Started { control: system.arbiter().clone(), system, network, workers })
+        .map(|workers| ThreadHandles {
+            control: system.arbiter().clone(),
+            system,
+            network,
+            workers,
+        })
         .map_err(|source| PlatformError::Thread { name: "worker".into(), source });
     let failed = started.is_err();
     if started_tx.send(started).is_err() || failed {

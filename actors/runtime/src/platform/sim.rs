@@ -17,7 +17,7 @@ use tokio::task::LocalSet;
 use super::blocking::Pools;
 use super::clock::Clock;
 use super::random::Random;
-use super::{Inner, Job, Lane, LaneWay, Platform};
+use super::{Executor, ExecutorKind, Inner, Job, Platform};
 
 const RUNNING: u8 = 0;
 const PAUSED: u8 = 1;
@@ -103,7 +103,7 @@ impl Platform {
         node.spawn_local(run_jobs(queue));
         tokio::task::spawn_local(NodeGroup { node: Some(node), gate: gate.clone() });
         let inner = Inner {
-            control: Lane::new(LaneWay::Simulated(jobs)),
+            control: Executor::new(ExecutorKind::Simulated(jobs)),
             workers: Vec::new(),
             clock: Clock::simulated(),
             random: Random::seeded(seed),

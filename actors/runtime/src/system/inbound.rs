@@ -8,29 +8,29 @@ use futures_util::future::BoxFuture;
 use gantry_link::{Inbound, LogThrottle, Peer, Responder};
 use gantry_wire::{Access, AskError, Envelope, HOPS_MAX, NodeId, NotDelivered, Role};
 
-use super::{Live, Place, System, SystemEvent};
-use crate::delivery::{Delivery, Sender, Terms, instant_after};
-use crate::mailbox::Refusal;
-use crate::protocol::{Asker, Undelivered};
+use super::{AnyActor, Destination, System, SystemEvent};
+use crate::delivery::{Delivery, Headers, Sender, instant_after};
+use crate::mailbox::EnqueueError;
+use crate::protocol::{DeliveryError, RemoteAsker};
 
 /// Receives the messages from a link.
 struct Dispatcher {
     system: System,
     /// Throttles the log of rejected messages, because a peer can send any number of them.
-    refused: Mutex<LogThrottle>,
+    log_throttle: Mutex<LogThrottle>,
 }
 
 /// What to do with one envelope.
-enum Way {
-    Deliver(Arc<dyn Live>, Terms),
-    PassOn(NodeId),
+enum Route {
+    Deliver(Arc<dyn AnyActor>, Headers),
+    Forward(NodeId),
 }
 
 impl System {
     /// Returns the receiver to which a link must pass incoming messages.
     #[must_use]
     pub fn inbound(&self) -> Arc<dyn Inbound> {
-        Arc::new(Dispatcher { system: self.clone(), refused: Mutex::default() })
+        Arc::new(Dispatcher { system: self.clone(), log_throttle: Mutex::default() })
     }
 }
 
@@ -48,14 +48,18 @@ fn effective_role(peer: Role, origin: Option<Role>) -> Role {
 }
 
 impl Dispatcher {
-    fn way(&self, from: &Peer, mut envelope: Envelope) -> Result<(Way, Envelope), NotDelivered> {
-        let role = effective_role(self.system.standing(&envelope.to, from), envelope.origin);
-        match self.system.place(&envelope.to, Some(from))? {
-            Place::Live(actor) => {
+    fn route(
+        &self,
+        from: &Peer,
+        mut envelope: Envelope,
+    ) -> Result<(Route, Envelope), NotDelivered> {
+        let role = effective_role(self.system.current_role(&envelope.to, from), envelope.origin);
+        match self.system.resolve(&envelope.to, Some(from))? {
+            Destination::Local(actor) => {
                 let headers = self.admit(actor.as_ref(), from, role, &envelope)?;
-                Ok((Way::Deliver(actor, headers), envelope))
+                Ok((Route::Deliver(actor, headers), envelope))
             }
-            Place::Node(node) => {
+            Destination::Node(node) => {
                 if envelope.hops >= HOPS_MAX {
                     return Err(NotDelivered::Unreachable {
                         node: node.to_string(),
@@ -66,7 +70,7 @@ impl Dispatcher {
                 envelope.body = Bytes::copy_from_slice(&envelope.body);
                 envelope.origin = Some(role);
                 envelope.hops += 1;
-                Ok((Way::PassOn(node), envelope))
+                Ok((Route::Forward(node), envelope))
             }
         }
     }
@@ -74,11 +78,11 @@ impl Dispatcher {
     /// Checks whether the sender may send this message. No other code authorizes deliveries.
     fn admit(
         &self,
-        actor: &dyn Live,
+        actor: &dyn AnyActor,
         from: &Peer,
         role: Role,
         envelope: &Envelope,
-    ) -> Result<Terms, NotDelivered> {
+    ) -> Result<Headers, NotDelivered> {
         let access =
             actor.access(&envelope.message).ok_or_else(|| NotDelivered::NotUnderstood {
                 path: envelope.to.to_string(),
@@ -93,7 +97,7 @@ impl Dispatcher {
         }
         if !role.may(access) {
             return Err(NotDelivered::Forbidden {
-                role: self.system.refused_role(from, role, envelope.origin),
+                role: self.system.describe_sender(from, role, envelope.origin),
                 message: envelope.message.to_string(),
             });
         }
@@ -102,17 +106,17 @@ impl Dispatcher {
         if bytes > bytes_max {
             return Err(NotDelivered::TooLarge { bytes, bytes_max });
         }
-        if let Some(error) = actor.facts().other_incarnation(envelope.incarnation) {
-            return Err(error.outcome(&envelope.to));
+        if let Some(error) = actor.metadata().incarnation_mismatch(envelope.incarnation) {
+            return Err(error.into_not_delivered(&envelope.to));
         }
         let timeout = Duration::from_millis(u64::from(envelope.deadline_ms));
-        Ok(Terms::remote(Delivery {
+        Ok(Headers::remote(Delivery {
             deadline: instant_after(self.system.platform().clock().now(), timeout),
             trace: envelope.trace,
             fence: envelope.fence,
             request: envelope.request,
             from: Sender::Peer(from.clone()),
-            passed_on: envelope.origin.is_some() || envelope.hops > 0,
+            is_forwarded: envelope.origin.is_some() || envelope.hops > 0,
             role,
         }))
     }
@@ -120,32 +124,32 @@ impl Dispatcher {
     /// Delivers with `send`. If the actor has just been passivated, activates it and retries once.
     fn deliver<T>(
         &self,
-        actor: &Arc<dyn Live>,
-        headers: Terms,
+        actor: &Arc<dyn AnyActor>,
+        headers: Headers,
         envelope: &Envelope,
-        mut send: impl FnMut(&dyn Live, Terms) -> Result<T, Undelivered>,
+        mut send: impl FnMut(&dyn AnyActor, Headers) -> Result<T, DeliveryError>,
     ) -> Result<T, NotDelivered> {
-        let retry_headers = headers.again();
+        let retry_headers = headers.clone_for_retry();
         let first_error = match send(actor.as_ref(), headers) {
             Ok(sent) => return Ok(sent),
-            Err(Undelivered::Because(error)) => return Err(error),
-            Err(Undelivered::Refused(error)) => error,
+            Err(DeliveryError::Other(error)) => return Err(error),
+            Err(DeliveryError::Enqueue(error)) => error,
         };
-        if !matches!(first_error, Refusal::Stopped(_)) {
-            return Err(first_error.outcome(&envelope.to));
+        if !matches!(first_error, EnqueueError::Stopped(_)) {
+            return Err(first_error.into_not_delivered(&envelope.to));
         }
         let actor = self.system.find_or_activate(&envelope.to)?;
         send(actor.as_ref(), retry_headers).map_err(|undelivered| match undelivered {
-            Undelivered::Because(error) => error,
-            Undelivered::Refused(error) => error.outcome(&envelope.to),
+            DeliveryError::Other(error) => error,
+            DeliveryError::Enqueue(error) => error.into_not_delivered(&envelope.to),
         })
     }
 
-    fn rejected(&self, from: &Peer, to: &str, message: &str, reason: &NotDelivered) {
+    fn log_rejection(&self, from: &Peer, to: &str, message: &str, reason: &NotDelivered) {
         let peer = from.node;
         match reason {
             NotDelivered::Forbidden { .. } | NotDelivered::NotUnderstood { .. } => {
-                let mut throttle = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut throttle = self.log_throttle.lock().unwrap_or_else(PoisonError::into_inner);
                 let Some(n_refused) = throttle.record() else { return };
                 drop(throttle);
                 let role = from.role;
@@ -156,18 +160,18 @@ impl Dispatcher {
     }
 
     fn try_tell(&self, from: &Peer, envelope: Envelope) -> Result<(), NotDelivered> {
-        let (route, envelope) = self.way(from, envelope)?;
+        let (route, envelope) = self.route(from, envelope)?;
         match route {
             // The target would reject it, but a tell has no reply, so the rejection would not be
             // counted here.
-            Way::PassOn(_) if envelope.origin.is_some_and(|role| !role.may(Access::Read)) => {
+            Route::Forward(_) if envelope.origin.is_some_and(|role| !role.may(Access::Read)) => {
                 Err(NotDelivered::Forbidden {
                     role: from.role.to_string(),
                     message: envelope.message.to_string(),
                 })
             }
-            Way::PassOn(node) => self.system.linked()?.tell(node, envelope),
-            Way::Deliver(actor, headers) => {
+            Route::Forward(node) => self.system.require_link()?.tell(node, envelope),
+            Route::Deliver(actor, headers) => {
                 self.deliver(&actor, headers, &envelope, |actor, headers| {
                     actor.tell(&envelope.message, &envelope.body, headers)
                 })
@@ -179,22 +183,22 @@ impl Dispatcher {
         &self,
         from: &Peer,
         envelope: Envelope,
-        asker: &mut Asker,
+        asker: &mut RemoteAsker,
     ) -> Result<(), NotDelivered> {
-        let (route, envelope) = self.way(from, envelope)?;
+        let (route, envelope) = self.route(from, envelope)?;
         match route {
-            Way::PassOn(node) => {
+            Route::Forward(node) => {
                 let path = envelope.to.clone();
-                let forwarded = self.system.linked()?.ask(node, envelope);
+                let forwarded = self.system.require_link()?.ask(node, envelope);
                 if let Some(answer) = asker.answer.take() {
                     let system = self.system.clone();
                     let from = Some(from.clone());
-                    let moved = async move { system.has_left(node, path, from).await };
-                    self.pass_on(forwarded, moved, answer);
+                    let moved = async move { system.wait_for_move(node, path, from).await };
+                    self.relay_reply(forwarded, moved, answer);
                 }
                 Ok(())
             }
-            Way::Deliver(actor, headers) => {
+            Route::Deliver(actor, headers) => {
                 self.deliver(&actor, headers, &envelope, |actor, headers| {
                     actor.ask(&envelope.message, &envelope.body, headers, asker)
                 })
@@ -204,7 +208,7 @@ impl Dispatcher {
 
     /// Relays the reply to a forwarded ask, or answers `Unknown` if the receiver moves to another
     /// node first. The ask counts as started, because this node cannot tell whether it has.
-    fn pass_on(
+    fn relay_reply(
         &self,
         forwarded: BoxFuture<'static, Result<Bytes, AskError>>,
         moved: impl Future<Output = ()> + Send + 'static,
@@ -227,7 +231,7 @@ impl Dispatcher {
     }
 
     /// Runs `f`, and logs and publishes the rejection if it fails.
-    fn heard<T>(
+    fn report_rejection<T>(
         &self,
         from: &Peer,
         envelope: Envelope,
@@ -236,24 +240,29 @@ impl Dispatcher {
         let path = envelope.to.clone();
         let message = envelope.message.clone();
         f(envelope).inspect_err(|error| {
-            self.rejected(from, path.as_str(), &message, error);
+            self.log_rejection(from, path.as_str(), &message, error);
             let message = message.to_string();
             let reason = error.to_string();
-            self.system.reject(SystemEvent::Rejected { from: from.node, path, message, reason });
+            self.system.publish_rejection(SystemEvent::Rejected {
+                from: from.node,
+                path,
+                message,
+                reason,
+            });
         })
     }
 }
 
 impl Inbound for Dispatcher {
     fn tell(&self, from: &Peer, envelope: Envelope) -> Result<(), NotDelivered> {
-        self.heard(from, envelope, |envelope| self.try_tell(from, envelope))
+        self.report_rejection(from, envelope, |envelope| self.try_tell(from, envelope))
     }
 
     fn ask(&self, from: &Peer, envelope: Envelope, answer: Responder) {
         let gate = self.system.platform().gate();
-        let mut asker = Asker { answer: Some(answer), gate };
+        let mut asker = RemoteAsker { answer: Some(answer), gate };
         let deliver = |envelope| self.try_ask(from, envelope, &mut asker);
-        let result = self.heard(from, envelope, deliver);
+        let result = self.report_rejection(from, envelope, deliver);
         if let (Err(error), Some(answer)) = (result, asker.answer) {
             answer.refuse(error);
         }

@@ -9,14 +9,14 @@ use std::time::Duration;
 
 use gantry_wire::ActorPath;
 
-use super::directory::next_order;
-use super::{ActorEvent, Directory, Inner, Live, SpawnOptions, System, SystemEvent, Thread};
+use super::directory::next_actor_id;
+use super::{ActorEvent, AnyActor, Directory, Inner, SpawnOptions, System, SystemEvent, Thread};
 use crate::actor::Actor;
-use crate::cell::{self, Core, Lifetime};
+use crate::cell::{self, Core, LifecyclePolicy};
 use crate::delivery::Deadline;
 use crate::flight::Stall;
-use crate::mailbox::{Facts, Mailbox};
-use crate::platform::{Lane, Stuck, StuckListener, Word};
+use crate::mailbox::{ActorMetadata, Mailbox};
+use crate::platform::{Executor, StallListener, StallPhase, StallReport};
 use crate::protocol::Protocol;
 use crate::reference::LocalRef;
 use crate::supervision::Escalation;
@@ -42,7 +42,7 @@ pub enum SpawnError {
 
 /// Why an actor ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Ending {
+pub enum ExitReason {
     /// The actor was told to stop or stopped itself, for the given reason.
     Stopped(String),
     /// The actor was idle. A message to its path may activate it again.
@@ -54,7 +54,7 @@ pub enum Ending {
     },
 }
 
-impl std::fmt::Display for Ending {
+impl std::fmt::Display for ExitReason {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Stopped(reason) => f.write_str(reason),
@@ -73,46 +73,49 @@ impl Inner {
         self.directory.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn say(&self, event: SystemEvent) {
+    fn publish(&self, event: SystemEvent) {
         // It is not an error if there are no subscribers.
         let _listeners = self.events.send(event);
     }
 
     /// Records and reports that an actor is blocking its thread, or has stopped doing so.
-    fn actor_stuck(&self, metadata: &Facts, report: Stuck) {
-        let Stuck { during, since, took, word, .. } = report;
+    fn actor_stuck(&self, metadata: &ActorMetadata, report: StallReport) {
+        let StallReport { during, since, took, phase, .. } = report;
         let path = metadata.path.as_str();
         let took_ms = took.as_millis() as u64;
-        let is_over = word == Word::Over;
-        metadata.flight.note_stall(Stall { during, since, took, is_over }, word == Word::First);
+        let is_over = phase == StallPhase::Ended;
+        metadata
+            .flight
+            .record_stall(Stall { during, since, took, is_over }, phase == StallPhase::Started);
         if is_over {
             tracing::info!(path, during, took_ms, "an actor is no longer blocking its thread");
             return;
         }
         tracing::warn!(path, during, took_ms, "an actor is blocking its thread");
-        self.say(SystemEvent::Stuck { path: metadata.path.clone(), during, took });
+        self.publish(SystemEvent::Stuck { path: metadata.path.clone(), during, took });
     }
 }
 
-impl StuckListener for Inner {
-    fn stuck(&self, report: Stuck) -> bool {
-        let Some(actor) = self.read_directory().by_order(report.actor) else { return false };
-        self.actor_stuck(actor.facts(), report);
+impl StallListener for Inner {
+    fn report_stall(&self, report: StallReport) -> bool {
+        let Some(actor) = self.read_directory().find_by_id(report.actor) else { return false };
+        self.actor_stuck(actor.metadata(), report);
         true
     }
 
-    fn due(&self) -> BTreeMap<u64, u64> {
+    fn runnable_actors(&self) -> BTreeMap<u64, u64> {
         let directory = self.read_directory();
-        let progress = |actor: &Arc<dyn Live>| Some((actor.facts().order, actor.due()?));
+        let progress =
+            |actor: &Arc<dyn AnyActor>| Some((actor.metadata().id, actor.progress_if_runnable()?));
         directory.all().filter_map(progress).collect()
     }
 
-    fn rouse(&self, actor_id: u64) {
-        let Some(actor) = self.read_directory().by_order(actor_id) else { return };
-        let path = actor.facts().path.as_str();
+    fn force_wake(&self, actor_id: u64) {
+        let Some(actor) = self.read_directory().find_by_id(actor_id) else { return };
+        let path = actor.metadata().path.as_str();
         let messages = actor.depth().0;
         tracing::error!(path, messages, "an actor had messages and did not run; it was woken");
-        actor.rouse();
+        actor.force_wake();
     }
 }
 
@@ -129,7 +132,7 @@ impl System {
         factory: impl Fn() -> A + Send + 'static,
     ) -> Result<LocalRef<A>, SpawnError> {
         let protocol = self.protocol_of::<A>();
-        let executor = self.lane(options.thread);
+        let executor = self.executor(options.thread);
         let mailbox = {
             let mut directory = self.inner.write_directory();
             if self.is_closing() {
@@ -141,9 +144,10 @@ impl System {
             if directory.len() >= ACTORS_MAX {
                 return Err(SpawnError::TooMany(path));
             }
-            let id = next_order();
-            let coarse_clock = self.inner.platform.pace();
-            let metadata = Facts::new(path, A::KIND, id, &options, self.inner.epoch, coarse_clock);
+            let id = next_actor_id();
+            let coarse_clock = self.inner.platform.coarse_clock();
+            let metadata =
+                ActorMetadata::new(path, A::KIND, id, &options, self.inner.epoch, coarse_clock);
             let mailbox = Arc::new(Mailbox::new(metadata, protocol));
             directory.add(mailbox.clone());
             mailbox
@@ -151,14 +155,14 @@ impl System {
         let system = self.clone();
         let actor_mailbox = mailbox.clone();
         let SpawnOptions { supervision, passivate_after, .. } = options;
-        let lifetime = Lifetime { supervision, passivate_after };
-        let heartbeat = executor.pulse().clone();
+        let lifetime = LifecyclePolicy { supervision, passivate_after };
+        let heartbeat = executor.heartbeat().clone();
         let accepted = executor.run(Box::new(move || {
             cell::run(Core::new(actor_mailbox, system, factory, lifetime, heartbeat));
         }));
         if !accepted {
-            let metadata = &mailbox.facts;
-            self.inner.write_directory().remove(&metadata.path, metadata.order);
+            let metadata = &mailbox.metadata;
+            self.inner.write_directory().remove(&metadata.path, metadata.id);
             return Err(SpawnError::ShuttingDown(metadata.path.clone()));
         }
         Ok(LocalRef::new(mailbox))
@@ -174,7 +178,7 @@ impl System {
     /// with `NotStarted`. Returns `false` if there is no such actor.
     pub fn stop(&self, path: impl Borrow<ActorPath>) -> bool {
         let actor = self.inner.read_directory().find(path.borrow());
-        actor.is_some_and(|actor| actor.order_stop("it was told to stop".into()))
+        actor.is_some_and(|actor| actor.signal_stop("it was told to stop".into()))
     }
 
     /// Like [`System::stop`], but waits until the actor is gone. Returns `false` on timeout.
@@ -186,20 +190,20 @@ impl System {
         let path = path.borrow();
         let deadline = deadline.into().instant();
         let Some(actor) = self.inner.read_directory().find(path) else { return true };
-        actor.order_stop("it was told to stop".into());
-        let id = actor.facts().order;
+        actor.signal_stop("it was told to stop".into());
+        let id = actor.metadata().id;
         drop(actor);
-        tokio::time::timeout_at(deadline, self.ended(path, id)).await.is_ok()
+        tokio::time::timeout_at(deadline, self.wait_for_exit(path, id)).await.is_ok()
     }
 
     /// Waits until the actor with this id has been removed from the directory.
-    async fn ended(&self, path: &ActorPath, id: u64) {
+    async fn wait_for_exit(&self, path: &ActorPath, id: u64) {
         loop {
             let mut changed = std::pin::pin!(self.inner.ended.notified());
             // Register before checking, so that a removal in between is not missed.
             changed.as_mut().enable();
             let actor = self.inner.read_directory().find(path);
-            if actor.is_none_or(|actor| actor.facts().order != id) {
+            if actor.is_none_or(|actor| actor.metadata().id != id) {
                 return;
             }
             changed.await;
@@ -216,12 +220,12 @@ impl System {
             self.inner.closing.store(true, Ordering::Release);
             directory.all().cloned().collect()
         };
-        actors.sort_by_key(|actor| std::cmp::Reverse(actor.facts().order));
+        actors.sort_by_key(|actor| std::cmp::Reverse(actor.metadata().id));
         let mut all_stopped = true;
         for actor in actors {
-            actor.order_stop("the system is shutting down".into());
-            let metadata = actor.facts();
-            let ended = self.ended(&metadata.path, metadata.order);
+            actor.signal_stop("the system is shutting down".into());
+            let metadata = actor.metadata();
+            let ended = self.wait_for_exit(&metadata.path, metadata.id);
             all_stopped &= tokio::time::timeout_at(deadline, ended).await.is_ok();
         }
         let link = self.inner.link.write().unwrap_or_else(PoisonError::into_inner).take();
@@ -229,14 +233,14 @@ impl System {
             let remaining = deadline.saturating_duration_since(self.inner.platform.clock().now());
             link.close(remaining).await;
         }
-        self.dismantle();
+        self.release_resources();
         all_stopped
     }
 
     /// Drops the link, router, activators and actors. They may hold references to the system, and
     /// these cycles would otherwise leak. Call it for a system that ended without
     /// [`System::shutdown`], such as a crashed simulated node. Later messages are not delivered.
-    pub fn dismantle(&self) {
+    pub fn release_resources(&self) {
         let inner = &self.inner;
         inner.closing.store(true, Ordering::Release);
         // Drop the values after releasing the locks, because destructors may use the system.
@@ -254,7 +258,7 @@ impl System {
         self.inner.closing.load(Ordering::Acquire)
     }
 
-    fn lane(&self, thread: Thread) -> &Lane {
+    fn executor(&self, thread: Thread) -> &Executor {
         let platform = &self.inner.platform;
         match thread {
             Thread::Control => platform.control(),
@@ -272,30 +276,30 @@ impl System {
         protocol.downcast().expect("the entry is kept under its own type id")
     }
 
-    fn say(&self, event: SystemEvent) {
-        self.inner.say(event);
+    fn publish(&self, event: SystemEvent) {
+        self.inner.publish(event);
     }
 
-    pub(crate) fn actor_failed(&self, metadata: &Facts, during: &'static str, text: &str) {
+    pub(crate) fn actor_failed(&self, metadata: &ActorMetadata, during: &'static str, text: &str) {
         tracing::error!(path = metadata.path.as_str(), during, text, "an actor failed");
         let path = metadata.path.clone();
-        self.say(SystemEvent::Failed { path, during, text: text.to_owned() });
+        self.publish(SystemEvent::Failed { path, during, text: text.to_owned() });
     }
 
-    pub(crate) fn actor_restarted(&self, metadata: &Facts) {
+    pub(crate) fn actor_restarted(&self, metadata: &ActorMetadata) {
         let restarts = metadata.flight.restarts();
         tracing::info!(path = metadata.path.as_str(), restarts, "an actor was restarted");
-        self.say(SystemEvent::Restarted { path: metadata.path.clone(), restarts });
-        self.tell_watchers(&metadata.path, &ActorEvent::Restarted);
+        self.publish(SystemEvent::Restarted { path: metadata.path.clone(), restarts });
+        self.notify_watchers(&metadata.path, &ActorEvent::Restarted);
     }
 
     /// Closes the mailbox of an idle actor and unregisters it under one lock, so that a sender that
     /// finds the mailbox closed then finds the path free. Returns `false` if it was not empty.
-    pub(crate) fn passivate(&self, actor: &dyn Live) -> bool {
+    pub(crate) fn passivate(&self, actor: &dyn AnyActor) -> bool {
         let mut directory = self.inner.write_directory();
         let closed = actor.close_if_empty("passivated");
         if closed {
-            directory.remove(&actor.facts().path, actor.facts().order);
+            directory.remove(&actor.metadata().path, actor.metadata().id);
         }
         closed
     }
@@ -303,45 +307,46 @@ impl System {
     /// Unregisters an actor that has ended, stops its children and notifies watchers and parent.
     pub(crate) fn actor_ended(
         &self,
-        metadata: &Facts,
-        exit_reason: Ending,
+        metadata: &ActorMetadata,
+        exit_reason: ExitReason,
         escalation: Escalation,
     ) {
-        self.inner.write_directory().remove(&metadata.path, metadata.order);
+        self.inner.write_directory().remove(&metadata.path, metadata.id);
         let children = self.inner.read_directory().children(&metadata.path);
         for child in children.iter().rev() {
-            child.order_stop(format!("its parent {} ended", metadata.path));
+            child.signal_stop(format!("its parent {} ended", metadata.path));
         }
         match exit_reason {
-            Ending::GaveUp { text } => self.escalate(metadata, text, escalation),
-            Ending::Stopped(reason) => {
+            ExitReason::GaveUp { text } => self.escalate(metadata, text, escalation),
+            ExitReason::Stopped(reason) => {
                 tracing::debug!(path = metadata.path.as_str(), reason, "an actor stopped");
-                self.tell_watchers(&metadata.path, &ActorEvent::Stopped { reason });
+                self.notify_watchers(&metadata.path, &ActorEvent::Stopped { reason });
             }
             // Watchers are not notified, because a passivated virtual actor logically still exists.
-            Ending::Passivated => tracing::trace!(path = metadata.path.as_str(), "passivated"),
+            ExitReason::Passivated => tracing::trace!(path = metadata.path.as_str(), "passivated"),
         }
         self.inner.ended.notify_waiters();
     }
 
-    fn escalate(&self, metadata: &Facts, text: String, escalation: Escalation) {
+    fn escalate(&self, metadata: &ActorMetadata, text: String, escalation: Escalation) {
         let parent = match escalation {
             Escalation::Report => None,
             Escalation::Parent => metadata.parent.clone(),
         };
         let parent = parent.filter(|parent| {
             let actor = self.inner.read_directory().find(parent);
-            actor
-                .is_some_and(|actor| actor.order_fail(format!("{} gave up: {text}", metadata.path)))
+            actor.is_some_and(|actor| {
+                actor.signal_failure(format!("{} gave up: {text}", metadata.path))
+            })
         });
         tracing::error!(path = metadata.path.as_str(), text, "an actor failed too often");
         let path = metadata.path.clone();
         let event_text = text.clone();
-        self.say(SystemEvent::Escalated { path, parent, text: event_text });
-        self.tell_watchers(&metadata.path, &ActorEvent::Escalated { text });
+        self.publish(SystemEvent::Escalated { path, parent, text: event_text });
+        self.notify_watchers(&metadata.path, &ActorEvent::Escalated { text });
     }
 
-    pub(super) fn reject(&self, event: SystemEvent) {
-        self.say(event);
+    pub(super) fn publish_rejection(&self, event: SystemEvent) {
+        self.publish(event);
     }
 }

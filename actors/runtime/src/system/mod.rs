@@ -13,13 +13,13 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Mutex, RwLock};
 use std::time::Duration;
 
-pub(crate) use directory::{Directory, Live};
+pub(crate) use directory::{AnyActor, Directory};
 pub use events::{ActorEvent, ActorInfo, EVENTS_KEPT, FlightLog, NodeCertainty, SystemEvent};
 use gantry_link::{Link, PeerEvent};
 use gantry_wire::{ActorPath, BootId, IncarnationId, Message, NodeId};
-pub use lifecycle::{ACTORS_MAX, Ending, SpawnError};
+pub use lifecycle::{ACTORS_MAX, ExitReason, SpawnError};
 use routing::Activator;
-pub(crate) use routing::Place;
+pub(crate) use routing::Destination;
 pub use routing::{Location, Router};
 use tokio::sync::{Notify, broadcast};
 use tokio::time::Instant;
@@ -27,7 +27,7 @@ use watch::Watches;
 pub use watch::{ActorWatch, WATCH_EVENTS_KEPT, WATCHES_MAX, WATCHES_PER_NODE_MAX};
 
 use crate::mailbox::MailboxLimits;
-use crate::platform::{Platform, StuckListener};
+use crate::platform::{Platform, StallListener};
 use crate::reference::ActorRef;
 use crate::supervision::Supervision;
 
@@ -126,8 +126,8 @@ impl System {
                 next_worker: AtomicUsize::new(0),
             }),
         };
-        let listener: Arc<dyn StuckListener> = system.inner.clone();
-        system.inner.platform.listen(Arc::downgrade(&listener));
+        let listener: Arc<dyn StallListener> = system.inner.clone();
+        system.inner.platform.add_stall_listener(Arc::downgrade(&listener));
         system
     }
 
@@ -196,19 +196,19 @@ impl System {
     pub fn actors(&self) -> Vec<ActorInfo> {
         let actors: Vec<_> = self.inner.read_directory().all().cloned().collect();
         let now = self.inner.platform.clock().now();
-        actors.iter().map(|actor| info(actor.as_ref(), now)).collect()
+        actors.iter().map(|actor| actor_info(actor.as_ref(), now)).collect()
     }
 
     /// Returns the last turns of the actor at `path`, oldest first, or `None` if it does not exist.
     #[must_use]
     pub fn flight(&self, path: &ActorPath) -> Option<FlightLog> {
         let actor = self.inner.read_directory().find(path)?;
-        Some(actor.facts().flight.records())
+        Some(actor.metadata().flight.records())
     }
 }
 
-fn info(actor: &dyn Live, now: Instant) -> ActorInfo {
-    let metadata = actor.facts();
+fn actor_info(actor: &dyn AnyActor, now: Instant) -> ActorInfo {
+    let metadata = actor.metadata();
     let (mailbox_messages, mailbox_bytes) = actor.depth();
     let (stalls, last_stall) = metadata.flight.stalls();
     ActorInfo {

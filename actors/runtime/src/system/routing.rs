@@ -6,7 +6,7 @@ use gantry_link::{Link, Peer};
 use gantry_wire::{ActorPath, NodeId, NotDelivered, Role};
 use tokio::sync::Notify;
 
-use super::{Live, System};
+use super::{AnyActor, System};
 
 /// Where an actor is, according to the router.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub trait Router: Send + Sync + 'static {
     /// Returns a reason if the local actor at `path` must not receive messages from `from`, for
     /// example because it is stale and does not know that yet. Called for every message from a
     /// peer to a live actor, but never for local messages.
-    fn refusal(&self, path: &ActorPath, from: &Peer) -> Option<String> {
+    fn rejection_reason(&self, path: &ActorPath, from: &Peer) -> Option<String> {
         let _ = (path, from);
         None
     }
@@ -42,13 +42,13 @@ pub trait Router: Send + Sync + 'static {
 
     /// Returns the current role of `from` for the actor at `path`. A certificate has the role at
     /// the time it was issued. The router can reflect a later demotion, but must never grant more.
-    fn standing(&self, path: &ActorPath, from: &Peer) -> Role {
+    fn current_role(&self, path: &ActorPath, from: &Peer) -> Role {
         let _ = path;
         from.role
     }
 
     /// Names the nodes that may forward an administrator's commands, for an error message.
-    fn doors(&self) -> String {
+    fn admin_entry_nodes(&self) -> String {
         "others".to_owned()
     }
 
@@ -58,7 +58,7 @@ pub trait Router: Send + Sync + 'static {
     ///
     /// `Notify` wakes its waiters in FIFO order. A tokio watch channel does not, which would make
     /// simulations nondeterministic.
-    fn moves(&self) -> Option<Arc<Notify>> {
+    fn move_notifier(&self) -> Option<Arc<Notify>> {
         None
     }
 }
@@ -67,8 +67,8 @@ pub(super) type Activator =
     Arc<dyn Fn(&System, &ActorPath) -> Result<(), NotDelivered> + Send + Sync>;
 
 /// Where a message goes.
-pub(crate) enum Place {
-    Live(Arc<dyn Live>),
+pub(crate) enum Destination {
+    Local(Arc<dyn AnyActor>),
     Node(NodeId),
 }
 
@@ -79,17 +79,17 @@ impl System {
     }
 
     /// Returns the current role of a peer for the actor at `path`.
-    pub(super) fn standing(&self, path: &ActorPath, from: &Peer) -> Role {
-        self.router().map_or(from.role, |router| router.standing(path, from))
+    pub(super) fn current_role(&self, path: &ActorPath, from: &Peer) -> Role {
+        self.router().map_or(from.role, |router| router.current_role(path, from))
     }
 
     /// Describes the sender of a forbidden message, for the error message.
-    pub(super) fn refused_role(&self, from: &Peer, role: Role, origin: Option<Role>) -> String {
+    pub(super) fn describe_sender(&self, from: &Peer, role: Role, origin: Option<Role>) -> String {
         match self.router().filter(|_| (from.role, origin) == (Role::Node, Some(Role::Admin))) {
             Some(router) => format!(
                 "{} on a node that is not a master candidate (use {})",
                 Role::Admin,
-                router.doors()
+                router.admin_entry_nodes()
             ),
             None => role.to_string(),
         }
@@ -117,7 +117,7 @@ impl System {
     }
 
     /// Returns the link, or `Unreachable` if none is attached.
-    pub(crate) fn linked(&self) -> Result<Arc<dyn Link>, NotDelivered> {
+    pub(crate) fn require_link(&self) -> Result<Arc<dyn Link>, NotDelivered> {
         self.link().ok_or_else(|| NotDelivered::Unreachable {
             node: "any".into(),
             reason: "this system has no link".into(),
@@ -126,54 +126,55 @@ impl System {
 
     /// Resolves `path`, activating the actor if necessary. A live local actor is preferred even if
     /// the router already knows that it is moving, because its last messages must reach it.
-    pub(crate) fn place(
+    pub(crate) fn resolve(
         &self,
         path: &ActorPath,
         from: Option<&Peer>,
-    ) -> Result<Place, NotDelivered> {
-        self.place_or(path, from, |path| self.activate(path))
+    ) -> Result<Destination, NotDelivered> {
+        self.resolve_with(path, from, |path| self.activate(path))
     }
 
     /// Resolves `path` without activating an actor.
-    pub(super) fn place_of_live(&self, path: &ActorPath) -> Result<Place, NotDelivered> {
-        self.place_or(path, None, |path| Err(NotDelivered::NoSuchActor(path.to_string())))
+    pub(super) fn resolve_live(&self, path: &ActorPath) -> Result<Destination, NotDelivered> {
+        self.resolve_with(path, None, |path| Err(NotDelivered::NoSuchActor(path.to_string())))
     }
 
     /// Resolves `path`, and calls `absent` if the actor belongs on this node but is not live.
-    fn place_or(
+    fn resolve_with(
         &self,
         path: &ActorPath,
         from: Option<&Peer>,
-        absent: impl FnOnce(&ActorPath) -> Result<Arc<dyn Live>, NotDelivered>,
-    ) -> Result<Place, NotDelivered> {
+        absent: impl FnOnce(&ActorPath) -> Result<Arc<dyn AnyActor>, NotDelivered>,
+    ) -> Result<Destination, NotDelivered> {
         let unreachable =
             |reason| Err(NotDelivered::Unreachable { node: format!("home of {path}"), reason });
         let actor = self.inner.read_directory().find(path).filter(|actor| !actor.is_closed());
         if let (Some(actor), None) = (&actor, from) {
-            return Ok(Place::Live(actor.clone()));
+            return Ok(Destination::Local(actor.clone()));
         }
         let router = self.router();
         let has_moved =
             || router.as_ref().zip(from).is_some_and(|(router, from)| router.has_moved(path, from));
         if let Some(actor) = actor.filter(|_| !has_moved()) {
-            let rejection = router.zip(from).and_then(|(router, from)| router.refusal(path, from));
+            let rejection =
+                router.zip(from).and_then(|(router, from)| router.rejection_reason(path, from));
             return match rejection {
                 Some(reason) => unreachable(reason),
-                None => Ok(Place::Live(actor)),
+                None => Ok(Destination::Local(actor)),
             };
         }
         match router.map_or(Location::Here, |router| router.locate(path, from)) {
-            Location::Node(node) if node != self.node() => Ok(Place::Node(node)),
-            Location::Here | Location::Node(_) => absent(path).map(Place::Live),
+            Location::Node(node) if node != self.node() => Ok(Destination::Node(node)),
+            Location::Here | Location::Node(_) => absent(path).map(Destination::Local),
             Location::Unknown(reason) => unreachable(reason),
         }
     }
 
     /// Completes when `path` is known to have moved away from `node`. An unknown location does not
     /// count as a move. Never completes if the router does not report moves.
-    pub(super) async fn has_left(&self, node: NodeId, path: ActorPath, from: Option<Peer>) {
+    pub(super) async fn wait_for_move(&self, node: NodeId, path: ActorPath, from: Option<Peer>) {
         let router = self.router();
-        let moves = router.as_ref().and_then(|router| router.moves());
+        let moves = router.as_ref().and_then(|router| router.move_notifier());
         let (Some(router), Some(moves)) = (router, moves) else {
             return std::future::pending().await;
         };
@@ -191,7 +192,10 @@ impl System {
     }
 
     /// Returns the local actor at `path`, activating it if its kind is virtual.
-    pub(crate) fn find_or_activate(&self, path: &ActorPath) -> Result<Arc<dyn Live>, NotDelivered> {
+    pub(crate) fn find_or_activate(
+        &self,
+        path: &ActorPath,
+    ) -> Result<Arc<dyn AnyActor>, NotDelivered> {
         let actor = self.inner.read_directory().find(path);
         match actor.filter(|actor| !actor.is_closed()) {
             Some(actor) => Ok(actor),
@@ -199,7 +203,7 @@ impl System {
         }
     }
 
-    fn activate(&self, path: &ActorPath) -> Result<Arc<dyn Live>, NotDelivered> {
+    fn activate(&self, path: &ActorPath) -> Result<Arc<dyn AnyActor>, NotDelivered> {
         let no_such_actor = || NotDelivered::NoSuchActor(path.to_string());
         if self.is_closing() {
             return Err(NotDelivered::Stopped(format!("{path}: the system is shutting down")));

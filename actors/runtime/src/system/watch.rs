@@ -13,7 +13,7 @@ use gantry_wire::{Access, ActorPath, BootId, Message, NodeId, NotDelivered};
 use serde::{Deserialize, Serialize};
 use tokio::sync::broadcast;
 
-use super::{ActorEvent, NodeCertainty, Place, SpawnOptions, System, Thread};
+use super::{ActorEvent, Destination, NodeCertainty, SpawnOptions, System, Thread};
 use crate::actor::{Actor, Handler};
 use crate::context::Context;
 use crate::delivery::Sender;
@@ -73,14 +73,14 @@ impl ActorWatch {
 #[derive(Default)]
 pub(super) struct Watches {
     /// Watchers in this process.
-    local: BTreeMap<ActorPath, Watched>,
+    local: BTreeMap<ActorPath, WatchChannel>,
     /// The nodes that watch local actors.
     remote: BTreeMap<ActorPath, BTreeSet<NodeId>>,
     /// Number of paths that each of these nodes watches.
     n_remote: BTreeMap<NodeId, usize>,
 }
 
-struct Watched {
+struct WatchChannel {
     events: broadcast::Sender<ActorEvent>,
     /// The node of the watched actor, if it is remote.
     node: Option<NodeId>,
@@ -88,26 +88,26 @@ struct Watched {
 
 /// Why another node cannot watch an actor on this one.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-enum WatchRefusal {
-    #[error("too many actors are watched there, {own} by the same node")]
-    TooMany { own: usize },
+enum WatchError {
+    #[error("too many actors are watched there, {n_node_watches} by the same node")]
+    TooMany { n_node_watches: usize },
     #[error(transparent)]
     NoActor(#[from] NotDelivered),
 }
 
 impl Watches {
     /// Returns the channel for `path`. If the table is full, first removes unused channels.
-    fn channel(&mut self, path: &ActorPath) -> &mut Watched {
+    fn channel(&mut self, path: &ActorPath) -> &mut WatchChannel {
         if self.local.len() >= WATCHES_MAX {
             self.local.retain(|_, watched| watched.events.receiver_count() > 0);
         }
         let new_channel =
-            || Watched { events: broadcast::Sender::new(WATCH_EVENTS_KEPT), node: None };
+            || WatchChannel { events: broadcast::Sender::new(WATCH_EVENTS_KEPT), node: None };
         self.local.entry(path.clone()).or_insert_with(new_channel)
     }
 
     /// Notifies the local watchers, and removes the path if there are none left.
-    fn tell(&mut self, path: &ActorPath, event: &ActorEvent) {
+    fn notify(&mut self, path: &ActorPath, event: &ActorEvent) {
         if let Some(watched) = self.local.get(path)
             && watched.events.send(event.clone()).is_err()
         {
@@ -115,16 +115,18 @@ impl Watches {
         }
     }
 
-    fn add_remote(&mut self, path: &ActorPath, node: NodeId) -> Result<(), WatchRefusal> {
+    fn add_remote(&mut self, path: &ActorPath, node: NodeId) -> Result<(), WatchError> {
         if self.remote.get(path).is_some_and(|nodes| nodes.contains(&node)) {
             return Ok(());
         }
-        let own = self.n_remote.get(&node).copied().unwrap_or_default();
-        if own >= WATCHES_PER_NODE_MAX || self.n_remote.values().sum::<usize>() >= WATCHES_MAX {
-            return Err(WatchRefusal::TooMany { own });
+        let n_node_watches = self.n_remote.get(&node).copied().unwrap_or_default();
+        if n_node_watches >= WATCHES_PER_NODE_MAX
+            || self.n_remote.values().sum::<usize>() >= WATCHES_MAX
+        {
+            return Err(WatchError::TooMany { n_node_watches });
         }
         self.remote.entry(path.clone()).or_default().insert(node);
-        self.n_remote.insert(node, own + 1);
+        self.n_remote.insert(node, n_node_watches + 1);
         Ok(())
     }
 
@@ -158,7 +160,7 @@ impl Watches {
         }
     }
 
-    fn on_node(&self, node: NodeId) -> Vec<ActorPath> {
+    fn paths_on_node(&self, node: NodeId) -> Vec<ActorPath> {
         let on_node = self.local.iter().filter(|(_, watched)| watched.node == Some(node));
         on_node.map(|(path, _)| path.clone()).collect()
     }
@@ -174,31 +176,31 @@ impl System {
     /// restarts but does not follow moves. The watch of a remote actor ends when that actor does.
     #[must_use]
     pub fn watch(&self, path: &ActorPath) -> ActorWatch {
-        let destination = self.place_of_live(path);
+        let destination = self.resolve_live(path);
         let events = {
             let mut watches = self.watches();
             let watched = watches.channel(path);
-            if let Ok(Place::Node(node)) = &destination {
+            if let Ok(Destination::Node(node)) = &destination {
                 watched.node = Some(*node);
             }
             watched.events.subscribe()
         };
         match destination {
             // Check again after subscribing, because the actor may have stopped in between.
-            Ok(Place::Live(_)) if self.is_live(path) => {}
-            Ok(Place::Live(_)) => {
+            Ok(Destination::Local(_)) if self.is_live(path) => {}
+            Ok(Destination::Local(_)) => {
                 let reason = "it stopped just now".into();
-                self.watches().tell(path, &ActorEvent::Stopped { reason });
+                self.watches().notify(path, &ActorEvent::Stopped { reason });
             }
-            Ok(Place::Node(node)) => self.watch_away(node, path.clone()),
+            Ok(Destination::Node(node)) => self.watch_remote(node, path.clone()),
             Err(error) => {
-                self.watches().tell(path, &ActorEvent::Stopped { reason: error.to_string() });
+                self.watches().notify(path, &ActorEvent::Stopped { reason: error.to_string() });
             }
         }
         ActorWatch { events }
     }
 
-    fn watch_away(&self, node: NodeId, path: ActorPath) {
+    fn watch_remote(&self, node: NodeId, path: ActorPath) {
         let system = self.clone();
         let ask = self
             .remote::<WatchActor>(node, runtime_path())
@@ -212,12 +214,12 @@ impl System {
                     ActorEvent::NodeDown { certainty: NodeCertainty::Silent }
                 }
             };
-            system.watches().tell(&path, &event);
+            system.watches().notify(&path, &event);
         });
     }
 
     /// Registers `node` as a watcher of a local actor.
-    fn watch_for(&self, path: &ActorPath, node: NodeId) -> Result<(), WatchRefusal> {
+    fn add_remote_watcher(&self, path: &ActorPath, node: NodeId) -> Result<(), WatchError> {
         let no_such_actor = || Err(NotDelivered::NoSuchActor(path.to_string()).into());
         if !self.is_live(path) {
             return no_such_actor();
@@ -231,10 +233,10 @@ impl System {
         no_such_actor()
     }
 
-    pub(super) fn tell_watchers(&self, path: &ActorPath, event: &ActorEvent) {
+    pub(super) fn notify_watchers(&self, path: &ActorPath, event: &ActorEvent) {
         let nodes = {
             let mut watches = self.watches();
-            watches.tell(path, event);
+            watches.notify(path, event);
             match event {
                 ActorEvent::Stopped { .. } | ActorEvent::Escalated { .. } => {
                     watches.take_remote(path)
@@ -280,7 +282,7 @@ impl System {
                     self.peer_changed(event);
                 }
                 Err(broadcast::error::RecvError::Lagged(_)) => {
-                    for event in missed(&mut up, link.peers()) {
+                    for event in missed_events(&mut up, link.peers()) {
                         self.peer_changed(event);
                     }
                 }
@@ -294,8 +296,8 @@ impl System {
             let event = ActorEvent::NodeDown { certainty: (*certainty).into() };
             let mut watches = self.watches();
             watches.drop_remote(*node);
-            for path in watches.on_node(*node) {
-                watches.tell(&path, &event);
+            for path in watches.paths_on_node(*node) {
+                watches.notify(&path, &event);
             }
         }
         let _listeners = self.inner.nodes.send(event);
@@ -312,7 +314,10 @@ impl System {
 
 /// Reconstructs the events that a lagging subscriber missed, by comparing `up` with the current
 /// peers, and updates `up`.
-fn missed(up: &mut BTreeMap<NodeId, BootId>, peers: Vec<gantry_link::Peer>) -> Vec<PeerEvent> {
+fn missed_events(
+    up: &mut BTreeMap<NodeId, BootId>,
+    peers: Vec<gantry_link::Peer>,
+) -> Vec<PeerEvent> {
     let current: BTreeMap<NodeId, gantry_link::Peer> =
         peers.into_iter().map(|peer| (peer.node, peer)).collect();
     let mut events = Vec::new();
@@ -395,7 +400,7 @@ impl Handler<WatchActor> for RuntimeActor {
         };
         let system = ctx.system();
         let node = peer.node;
-        reply.send(match system.watch_for(&message.path, node) {
+        reply.send(match system.add_remote_watcher(&message.path, node) {
             Ok(()) => WatchAccepted { is_live: true, reason: String::new() },
             Err(error) => WatchAccepted { is_live: false, reason: error.to_string() },
         });
@@ -409,7 +414,7 @@ impl Handler<ActorChanged> for RuntimeActor {
         let mut watches = ctx.system().watches();
         // Accept events only from the node on which the actor was found.
         if watches.local.get(&path).is_some_and(|watched| watched.node == Some(peer.node)) {
-            watches.tell(&path, &event);
+            watches.notify(&path, &event);
         }
         drop(watches);
         reply.send(());

@@ -11,11 +11,11 @@ use std::task::{Context as TaskContext, Poll, Wake, Waker};
 use gantry_wire::{ActorPath, BootId, NodeId};
 use uuid::Uuid;
 
-use super::{Core, Lifetime, TURNS_PER_POLL};
+use super::{Core, LifecyclePolicy, TURNS_PER_POLL};
 use crate::actor::Actor;
-use crate::cell::{ClosureLetter, Letter};
+use crate::cell::{ClosureEntry, MailboxEntry};
 use crate::context::Context;
-use crate::mailbox::{Facts, Mailbox};
+use crate::mailbox::{ActorMetadata, Mailbox};
 use crate::platform::{Platform, simulate};
 use crate::protocol::Protocol;
 use crate::supervision::Supervision;
@@ -33,16 +33,16 @@ impl Actor for Counter {
 
 /// Set when the actor's task has been woken and must be polled.
 #[derive(Default)]
-struct Flag(AtomicBool);
+struct WakeFlag(AtomicBool);
 
-impl Wake for Flag {
+impl Wake for WakeFlag {
     fn wake(self: Arc<Self>) {
         self.0.store(true, Ordering::Relaxed);
     }
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Act {
+enum Action {
     Send,
     /// Sends more messages than the actor handles in one poll.
     Flood,
@@ -56,80 +56,91 @@ enum Act {
     Run,
 }
 
-const ACTS: [Act; 6] =
-    [Act::Send, Act::Flood, Act::SendTwice, Act::SendTask, Act::SendHold, Act::Run];
+const ACTIONS: [Action; 6] = [
+    Action::Send,
+    Action::Flood,
+    Action::SendTwice,
+    Action::SendTask,
+    Action::SendHold,
+    Action::Run,
+];
 
 /// Length of a sequence: enough to flood, run, send and run again, plus one more step.
-const STEPS: u32 = 5;
+const N_STEPS: u32 = 5;
 
 /// Returns a mailbox entry that increments `handled` and then calls `then`.
-fn letter(
+fn counting_entry(
     handled: &Arc<AtomicU64>,
     then: impl FnOnce(&mut Context<Counter>) + Send + 'static,
-) -> Box<impl Letter<Counter> + 'static> {
+) -> Box<impl MailboxEntry<Counter> + 'static> {
     let handled = handled.clone();
-    Box::new(ClosureLetter(move |_: &mut Counter, ctx: &mut Context<Counter>| {
+    Box::new(ClosureEntry(move |_: &mut Counter, ctx: &mut Context<Counter>| {
         handled.fetch_add(1, Ordering::Relaxed);
         then(ctx);
     }))
 }
 
-struct Rig {
+struct Fixture {
     core: Core<Counter>,
     mailbox: Arc<Mailbox<Counter>>,
-    flag: Arc<Flag>,
+    flag: Arc<WakeFlag>,
     sent: u64,
     handled: Arc<AtomicU64>,
 }
 
-impl Rig {
+impl Fixture {
     fn new() -> Self {
         let platform = Platform::simulated(1);
-        let pulse = platform.control().pulse().clone();
+        let pulse = platform.control().heartbeat().clone();
         let config = SystemConfig { node: NodeId(Uuid::nil()), boot: BootId(Uuid::nil()) };
         let system = System::new(platform.clone(), config);
         let path = ActorPath::new("/counter").expect("a path");
         let options = SpawnOptions::default();
         let now = platform.clock().now();
-        let facts = Facts::new(path, Counter::KIND, 1, &options, now, platform.pace());
+        let facts =
+            ActorMetadata::new(path, Counter::KIND, 1, &options, now, platform.coarse_clock());
         let mailbox = Arc::new(Mailbox::new(facts, Arc::new(Counter::protocol())));
-        let lifetime = Lifetime { supervision: Supervision::default(), passivate_after: None };
+        let lifetime =
+            LifecyclePolicy { supervision: Supervision::default(), passivate_after: None };
         let core = Core::new(mailbox.clone(), system, || Counter, lifetime, pulse);
-        let flag = Arc::new(Flag(AtomicBool::new(true)));
+        let flag = Arc::new(WakeFlag(AtomicBool::new(true)));
         Self { core, mailbox, flag, sent: 0, handled: Arc::default() }
     }
 
     fn push(&mut self, then: impl FnOnce(&mut Context<Counter>) + Send + 'static) {
-        assert!(self.mailbox.push(letter(&self.handled, then)).is_ok(), "the mailbox is not full");
+        assert!(
+            self.mailbox.push(counting_entry(&self.handled, then)).is_ok(),
+            "the mailbox is not full"
+        );
         self.sent += 1;
     }
 
-    fn act(&mut self, action: Act) {
+    fn perform(&mut self, action: Action) {
         match action {
-            Act::Send => self.push(|_| ()),
-            Act::Flood => {
+            Action::Send => self.push(|_| ()),
+            Action::Flood => {
                 for _ in 0..=TURNS_PER_POLL {
                     self.push(|_| ());
                 }
             }
-            Act::SendTwice => {
+            Action::SendTwice => {
                 let mailbox = self.mailbox.clone();
                 let handled = self.handled.clone();
                 self.push(move |_| {
                     assert!(
-                        mailbox.push(letter(&handled, |_| ())).is_ok(),
+                        mailbox.push(counting_entry(&handled, |_| ())).is_ok(),
                         "the mailbox is not full"
                     );
                 });
                 self.sent += 1;
             }
-            Act::SendTask => {
+            Action::SendTask => {
                 self.push(|ctx| ctx.spawn_then(tokio::task::yield_now(), |_, (), _| ()));
             }
-            Act::SendHold => {
+            Action::SendHold => {
                 self.push(|ctx| ctx.hold_then(tokio::task::yield_now(), |_, (), _| ()));
             }
-            Act::Run => {
+            Action::Run => {
                 self.run();
             }
         }
@@ -150,29 +161,33 @@ impl Rig {
 #[test]
 fn actor_with_lost_wakeup_stays_runnable_until_force_woken() {
     simulate(async {
-        let mut fixture = Rig::new();
-        fixture.act(Act::Run);
-        assert_eq!(fixture.mailbox.due(), None, "it has nothing to do");
-        fixture.act(Act::Send);
+        let mut fixture = Fixture::new();
+        fixture.perform(Action::Run);
+        assert_eq!(fixture.mailbox.progress_if_runnable(), None, "it has nothing to do");
+        fixture.perform(Action::Send);
         fixture.flag.0.store(false, Ordering::Relaxed);
         assert!(!fixture.run());
-        assert_eq!(fixture.mailbox.due(), Some(0));
-        fixture.mailbox.rouse();
+        assert_eq!(fixture.mailbox.progress_if_runnable(), Some(0));
+        fixture.mailbox.force_wake();
         assert!(fixture.run());
-        assert_eq!((fixture.handled.load(Ordering::Relaxed), fixture.mailbox.due()), (1, None));
+        assert_eq!(
+            (fixture.handled.load(Ordering::Relaxed), fixture.mailbox.progress_if_runnable()),
+            (1, None)
+        );
     });
 }
 
 #[test]
 fn every_message_is_handled_in_any_order_of_sends_and_wakeups() {
-    let n_actions = ACTS.len();
-    for number in 0..n_actions.pow(STEPS) {
+    let n_actions = ACTIONS.len();
+    for number in 0..n_actions.pow(N_STEPS) {
         simulate(async {
-            let mut fixture = Rig::new();
-            let actions = (0..STEPS).map(|step| ACTS[number / n_actions.pow(step) % n_actions]);
+            let mut fixture = Fixture::new();
+            let actions =
+                (0..N_STEPS).map(|step| ACTIONS[number / n_actions.pow(step) % n_actions]);
             let actions: Vec<_> = actions.collect();
             for action in &actions {
-                fixture.act(*action);
+                fixture.perform(*action);
             }
             loop {
                 while fixture.run() {}
