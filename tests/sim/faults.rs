@@ -250,7 +250,7 @@ impl Trouble {
             }
             FaultKind::CrashAtFlush => {
                 let at = Some(self.dice.below(POINTS_AHEAD));
-                self.cluster.arm(CrashPlan { victim, at, acts_itself: false });
+                self.cluster.arm(CrashPlan { victim, at, victim_runs_effects: false });
             }
             FaultKind::EffectFails => self.fail_effect(),
             FaultKind::Upgrade => {

@@ -9,7 +9,7 @@ use gantry_model::fault_injection::Guard;
 use gantry_model::opcodes::OpCode;
 use gantry_model::query::Resource;
 use gantry_runtime::simulate;
-use gantry_sim::derived_seed;
+use gantry_sim::derive_seed;
 use gantry_wire::ErrorChain;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -46,7 +46,7 @@ pub fn run(seed: u64, without: Option<Guard>) -> Outcome {
 
 async fn simulation(seed: u64) -> Outcome {
     let begun = Instant::now();
-    let mut rng = SimRng::new(derived_seed(seed, "simulation", 0));
+    let mut rng = SimRng::new(derive_seed(seed, "simulation", 0));
     let config = Shape::draw(&mut rng);
     tracing::info!(?config, seed, "a cluster");
     let cluster =

@@ -14,7 +14,7 @@ use gantry_model::ids::JobId;
 use gantry_model::jobs::LogLine;
 use gantry_model::messages::JOB_WAIT_MAX;
 use gantry_model::opcodes::{JobStatus, NewJob, OpRequest};
-use gantry_sim::derived_uuid;
+use gantry_sim::derive_uuid;
 use gantry_wire::{AskError, BootId, Envelope, NodeId, NotDelivered, Role};
 use serde_json::Value;
 
@@ -83,8 +83,8 @@ impl SimClient {
         entry_node: NodeId,
         acknowledged: Acknowledged,
     ) -> Self {
-        let id = NodeId(derived_uuid(seed, "client", number));
-        let boot = BootId(derived_uuid(seed, "client boot", number));
+        let id = NodeId(derive_uuid(seed, "client", number));
+        let boot = BootId(derive_uuid(seed, "client boot", number));
         let link = network.start(id, role, boot, Arc::new(TakesNothing));
         link.add_peer(entry_node, vec![network.addr(entry_node)]);
         let sender = link.clone();
@@ -94,7 +94,7 @@ impl SimClient {
         let next = AtomicU64::new(0);
         let request_ids = Arc::new(move || {
             let request = next.fetch_add(1, Ordering::Relaxed);
-            derived_uuid(seed, "request", number * 1_000_000 + request)
+            derive_uuid(seed, "request", number * 1_000_000 + request)
         });
         let client = Client::with_transport(Arc::new(transport)).with_request_ids(request_ids);
         Self { client, network: network.clone(), link, id, door: entry_node, acknowledged }

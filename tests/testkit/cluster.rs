@@ -21,7 +21,7 @@ use gantry_model::units::{Millis, Timestamp};
 use gantry_node::FakeScripts;
 use gantry_runtime::System;
 use gantry_sim::{
-    CrashPlan, Machine, MachineNumber, Management, Surroundings, derived, derived_uuid,
+    CrashPlan, Machine, MachineNumber, OobManagement, SimEnvironment, derive_bytes, derive_uuid,
 };
 use gantry_storage::fake::FakeStore;
 use gantry_store::{Leadership, Snapshot, Store};
@@ -49,7 +49,7 @@ const ADMISSION: Duration = Duration::from_secs(120);
 
 /// A cluster in one process, in virtual time. The first machine is the initial Raft member.
 pub struct SimCluster {
-    pub(crate) around: Surroundings,
+    pub(crate) around: SimEnvironment,
     pub(crate) machines: Vec<Machine>,
     pub(crate) monitor: Monitor,
     /// The monitor's task for each running Raft member.
@@ -91,7 +91,7 @@ impl SimCluster {
     /// As [`Self::new`].
     pub async fn build(seed: u64, n_nodes: usize, config: SimConfig, pool: u32) -> Self {
         let mut cluster = Self {
-            around: Surroundings::new(seed, pool, config),
+            around: SimEnvironment::new(seed, pool, config),
             machines: Vec::new(),
             monitor: Monitor::default(),
             watching: BTreeMap::new(),
@@ -108,14 +108,14 @@ impl SimCluster {
     async fn make_first(&mut self) {
         let seed = self.around.seed;
         let number = MachineNumber(1);
-        let node = NodeUuid(derived_uuid(seed, "node", 1));
+        let node = NodeUuid(derive_uuid(seed, "node", 1));
         let name = node_name(number);
         let mut first = Machine::new(number, node, name.clone(), node, &self.around);
         let address = self.around.network.addr(node.into()).to_string();
         let platform = first.platform(&self.around);
         let now = Timestamp(u64::try_from(platform.clock().wall_us()).unwrap_or_default());
         let mut entry = first_entry(seed, node, name, address, now);
-        entry.cluster.candidate_pool_size = self.around.pool;
+        entry.cluster.candidate_pool_size = self.around.candidate_pool_size;
         first.log_parts().bootstrap(node, &platform, entry).await.expect("a new log");
         self.machines.push(first);
         self.restart(number).await;
@@ -148,7 +148,7 @@ impl SimCluster {
         let token = issued.expect("a token").token;
         let request = self.join_request(&token, 1_000 + machine.0 as u64);
         let joined = self.join(request).await.expect("rejoins");
-        self.machine_mut(machine).come_again(&joined);
+        self.machine_mut(machine).rejoin(&joined);
         joined
     }
 
@@ -163,11 +163,10 @@ impl SimCluster {
         let hash = token.secret_hash();
         let hash: String = hash.iter().map(|byte| format!("{byte:02x}")).collect();
         let node = self.state().tokens.get(&hash).map(|token| token.node);
-        let node =
-            node.unwrap_or_else(|| NodeUuid(derived_uuid(self.around.seed, "stranger", key)));
+        let node = node.unwrap_or_else(|| NodeUuid(derive_uuid(self.around.seed, "stranger", key)));
         Join {
             secret: token.secret().to_vec(),
-            csr: derived(self.around.seed, "key", key).to_vec(),
+            csr: derive_bytes(self.around.seed, "key", key).to_vec(),
             address: self.around.network.addr(node.into()).to_string(),
             is_address_guessed: false,
             levels: STATE_LEVELS,
@@ -246,7 +245,7 @@ impl SimCluster {
     /// The certificate authorities that the machine was last told to trust.
     #[must_use]
     pub fn believed(&self, machine: MachineNumber) -> String {
-        self.machine(machine).believed()
+        self.machine(machine).trusted_bundle()
     }
 
     /// Boots a machine, crashing it first if it is running. Returns when the machine knows the
@@ -256,7 +255,7 @@ impl SimCluster {
     /// If a component fails to start.
     pub async fn restart(&mut self, machine: MachineNumber) {
         self.boot(machine, None).await.expect("the machine starts");
-        self.machine(machine).settle().await;
+        self.machine(machine).wait_for_leader().await;
     }
 
     /// Like [`Self::restart`], but does not wait for a leader, because other machines may be down.
@@ -277,7 +276,7 @@ impl SimCluster {
         if !self.is_down(plan.victim) {
             booted.expect("a machine with power starts");
         }
-        self.machine(plan.victim).settle().await;
+        self.machine(plan.victim).wait_for_leader().await;
     }
 
     /// Like [`Self::restart`], for a machine that may refuse to start.
@@ -286,7 +285,7 @@ impl SimCluster {
     /// [`DaemonError`] if a component fails to start.
     pub async fn try_restart(&mut self, machine: MachineNumber) -> Result<(), DaemonError> {
         self.boot(machine, None).await?;
-        self.machine(machine).settle().await;
+        self.machine(machine).wait_for_leader().await;
         Ok(())
     }
 
@@ -305,11 +304,11 @@ impl SimCluster {
         loop {
             let running = self.machines.iter().filter(|machine| !machine.is_down());
             let to_restart: Vec<_> = running
-                .filter(|machine| machine.must_change())
+                .filter(|machine| machine.needs_role_change())
                 .map(|machine| machine.number)
                 .collect();
             for number in &to_restart {
-                self.machine_mut(*number).change();
+                self.machine_mut(*number).apply_role_change();
                 self.restart(*number).await;
             }
             let leader = self.leader().and_then(|leader| self.store_of(leader));
@@ -331,7 +330,7 @@ impl SimCluster {
     /// Whether the machine needs a restart because it has become, or stopped being, a Raft member.
     #[must_use]
     pub fn must_change(&self, machine: MachineNumber) -> bool {
-        self.machine(machine).must_change()
+        self.machine(machine).needs_role_change()
     }
 
     async fn boot(
@@ -402,7 +401,7 @@ impl SimCluster {
 
     /// The out-of-band management, which works even if the daemons are down.
     #[must_use]
-    pub fn management(&self) -> &Management {
+    pub fn management(&self) -> &OobManagement {
         &self.around.management
     }
 
@@ -468,7 +467,7 @@ impl SimCluster {
     /// The revocation list that a machine has received.
     #[must_use]
     pub fn distrust_of(&self, machine: MachineNumber) -> RevocationList {
-        self.machine(machine).distrust.borrow().clone()
+        self.machine(machine).revocations.borrow().clone()
     }
 
     // ---- inspection -----------------------------------------------------------------------

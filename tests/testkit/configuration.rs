@@ -6,7 +6,7 @@ use gantry_model::ids::{ClusterUuid, GroupUuid, NodeUuid};
 use gantry_model::names::{ClusterName, GroupName, NodeName};
 use gantry_model::params::HypervisorKind;
 use gantry_model::units::Timestamp;
-use gantry_sim::derived_uuid;
+use gantry_sim::derive_uuid;
 
 /// The first entry of the log: one group, one node, fake hypervisor and storage.
 pub(crate) fn first_entry(
@@ -17,7 +17,7 @@ pub(crate) fn first_entry(
     now: Timestamp,
 ) -> InitCluster {
     let group = NodeGroup::new(
-        GroupUuid(derived_uuid(seed, "group", 1)),
+        GroupUuid(derive_uuid(seed, "group", 1)),
         GroupName::new("default").expect("a valid name"),
         now,
     );
@@ -36,7 +36,7 @@ fn cluster(seed: u64, now: Timestamp) -> Cluster {
         file_storage_dir: "/srv/gantry".into(),
         settings: ClusterSettings { user_shutdown: true, ..ClusterSettings::default() },
         ..Cluster::new(
-            ClusterUuid(derived_uuid(seed, "cluster", 1)),
+            ClusterUuid(derive_uuid(seed, "cluster", 1)),
             ClusterName::new("simulated.example").expect("a valid name"),
             now,
         )

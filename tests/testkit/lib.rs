@@ -22,6 +22,6 @@ mod trouble;
 pub use client::{JobEnd, SimClient};
 pub use cluster::SimCluster;
 pub use gantry_sim::{
-    CrashPlan, CrashSchedule, MachineNumber, Management, OOB_PROGRAM, SimAuthority,
+    CrashPlan, CrashSchedule, MachineNumber, OOB_PROGRAM, OobManagement, SimAuthority,
 };
 pub use links::guests_write;

@@ -86,7 +86,7 @@ impl SimCluster {
             running.power.cut_torn(tear_seed);
         }
         self.crash(machine);
-        self.management().has_ended(self.machine(machine).name.as_str());
+        self.management().mark_powered_off(self.machine(machine).name.as_str());
         let name = world_name(self.machine(machine).name.as_str());
         self.guests().power_cut(&name).await.expect("a world in memory");
         self.disks().power_cut(&name).await.expect("a world in memory");
@@ -116,7 +116,7 @@ impl SimCluster {
 
     /// Cancels a crash that [`Self::crash_agent_at`] has planned.
     pub fn spare_agent(&self, machine: MachineNumber) {
-        self.machine(machine).spare_agent();
+        self.machine(machine).cancel_agent_crash();
     }
 
     /// The number of master terms that the monitor has seen.
@@ -137,9 +137,9 @@ impl SimCluster {
     /// Applies a pending change of the machine's Raft membership, which takes effect at its next
     /// start. Returns whether a change was pending.
     pub fn change_if_told(&mut self, machine: MachineNumber) -> bool {
-        let must_change = self.machine(machine).must_change();
+        let must_change = self.machine(machine).needs_role_change();
         if must_change {
-            self.machine_mut(machine).change();
+            self.machine_mut(machine).apply_role_change();
         }
         must_change
     }

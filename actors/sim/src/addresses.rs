@@ -14,17 +14,17 @@ use tokio::time::Instant;
 /// The master IP on all machines. The address expires unless it is renewed in time, even on a
 /// machine whose daemon has died.
 #[derive(Clone, Default)]
-pub struct Addresses(Arc<Mutex<World>>);
+pub struct Addresses(Arc<Mutex<AddressState>>);
 
 #[derive(Default)]
-struct World {
+struct AddressState {
     up: BTreeMap<NodeUuid, (MasterIp, Instant)>,
     /// The name of an interface that no machine has.
-    missing: Option<String>,
+    missing_interface: Option<String>,
 }
 
 impl Addresses {
-    fn with<T>(&self, f: impl FnOnce(&mut World) -> T) -> T {
+    fn with<T>(&self, f: impl FnOnce(&mut AddressState) -> T) -> T {
         f(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
@@ -39,24 +39,28 @@ impl Addresses {
 
     /// Makes the interface `name` missing on all machines.
     pub fn lose_interface(&self, name: &str) {
-        self.with(|state| state.missing = Some(name.to_owned()));
+        self.with(|state| state.missing_interface = Some(name.to_owned()));
     }
 
     /// Returns the view of one machine.
-    pub(super) fn of(&self, node: NodeUuid) -> MachineAddresses {
-        MachineAddresses { node, all: self.clone() }
+    pub(super) fn for_machine(&self, node: NodeUuid) -> MachineAddresses {
+        MachineAddresses { node, addresses: self.clone() }
     }
 }
 
 pub(super) struct MachineAddresses {
     node: NodeUuid,
-    all: Addresses,
+    addresses: Addresses,
 }
 
 impl MachineAddresses {
-    fn put(&self, address: &MasterIp, lifetime: Duration) -> BoxFuture<'static, Result<(), Fault>> {
-        let result = self.all.with(|state| {
-            if address.netdev.is_some() && address.netdev == state.missing {
+    fn assign(
+        &self,
+        address: &MasterIp,
+        lifetime: Duration,
+    ) -> BoxFuture<'static, Result<(), Fault>> {
+        let result = self.addresses.with(|state| {
+            if address.netdev.is_some() && address.netdev == state.missing_interface {
                 return Err(Fault::new(FaultCode::EnvironmentError, "no such interface"));
             }
             state.up.insert(self.node, (address.clone(), Instant::now() + lifetime));
@@ -72,7 +76,7 @@ impl MasterAddress for MachineAddresses {
         address: &'a MasterIp,
         lifetime: Duration,
     ) -> BoxFuture<'a, Result<(), Fault>> {
-        self.put(address, lifetime)
+        self.assign(address, lifetime)
     }
 
     fn renew<'a>(
@@ -81,11 +85,11 @@ impl MasterAddress for MachineAddresses {
         lifetime: Duration,
         _announce: bool,
     ) -> BoxFuture<'a, Result<(), Fault>> {
-        self.put(address, lifetime)
+        self.assign(address, lifetime)
     }
 
     fn release<'a>(&'a self, _address: &'a MasterIp) -> BoxFuture<'a, Result<(), Fault>> {
-        self.all.with(|state| state.up.remove(&self.node));
+        self.addresses.with(|state| state.up.remove(&self.node));
         Box::pin(std::future::ready(Ok(())))
     }
 }

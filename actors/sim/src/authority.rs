@@ -27,7 +27,7 @@ fn digest(parts: &[&[u8]]) -> Vec<u8> {
     hasher.finalize().to_vec()
 }
 
-fn record(number: usize, cross_certificate: String) -> CaRecord {
+fn authority_record(number: usize, cross_certificate: String) -> CaRecord {
     let certificate = format!("authority {number}\n");
     let fingerprint = Fingerprint::from_der(certificate.as_bytes()).to_string();
     CaRecord { fingerprint, certificate, cross_certificate }
@@ -47,7 +47,7 @@ impl CertificateSigner for SimAuthority {
         if state.trust.signing.is_some() {
             return Ok(Vec::new());
         }
-        let authority = record(1, String::new());
+        let authority = authority_record(1, String::new());
         let name = SecretName::ca_key(&authority.fingerprint);
         let expected = state.trust.key_generation;
         let secrets = BTreeMap::from([(name.clone(), seal(expected.next(), name.0.as_bytes()))]);
@@ -81,7 +81,7 @@ impl CertificateSigner for SimAuthority {
         let current = state.trust.signing.as_ref().map(|signing| signing.certificate.clone());
         let cross = current.ok_or_else(|| SignError { reason: "there is no authority".into() })?;
         let number = 1 + state.revision.0 as usize;
-        let authority = record(number, cross);
+        let authority = authority_record(number, cross);
         let name = SecretName::ca_key(&authority.fingerprint);
         Ok((authority, seal(state.trust.key_generation, name.0.as_bytes())))
     }

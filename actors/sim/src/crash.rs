@@ -6,11 +6,11 @@ use gantry_host::{CrashPoint, HookAction};
 
 use super::disk::DiskUse;
 use super::machine::MachineNumber;
-use super::power::Power;
+use super::power::PowerSwitch;
 
 /// Whether a crash point is before or after a flush.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Moment {
+pub(super) enum FlushPhase {
     Before,
     After,
 }
@@ -25,19 +25,19 @@ pub struct CrashPlan {
     pub at: Option<usize>,
     /// Whether the victim itself performs the effects, so that an effect hangs when it crashes.
     /// Otherwise another machine performs them and continues.
-    pub acts_itself: bool,
+    pub victim_runs_effects: bool,
 }
 
-struct Armed {
+struct ArmedPlan {
     plan: CrashPlan,
-    power: Power,
+    power: PowerSwitch,
     passed: Vec<String>,
     fired: bool,
 }
 
 /// The crash points of a cluster. They are counted only while the schedule is armed.
 #[derive(Clone, Default)]
-pub struct CrashSchedule(Arc<Mutex<Option<Armed>>>);
+pub struct CrashSchedule(Arc<Mutex<Option<ArmedPlan>>>);
 
 impl std::fmt::Debug for CrashSchedule {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -46,8 +46,8 @@ impl std::fmt::Debug for CrashSchedule {
 }
 
 impl CrashSchedule {
-    pub fn arm(&self, plan: CrashPlan, power: Power) {
-        *self.armed() = Some(Armed { plan, power, passed: Vec::new(), fired: false });
+    pub fn arm(&self, plan: CrashPlan, power: PowerSwitch) {
+        *self.armed() = Some(ArmedPlan { plan, power, passed: Vec::new(), fired: false });
     }
 
     /// Stops counting. Returns the names of the points passed, in order, and whether it crashed.
@@ -55,8 +55,8 @@ impl CrashSchedule {
         self.armed().take().map(|armed| (armed.passed, armed.fired)).unwrap_or_default()
     }
 
-    pub(super) fn at_disk(&self, machine: MachineNumber, used_for: DiskUse, phase: Moment) {
-        self.pass(|plan| {
+    pub(super) fn at_flush(&self, machine: MachineNumber, used_for: DiskUse, phase: FlushPhase) {
+        self.pass_point(|plan| {
             let is_victim = plan.victim == machine;
             is_victim.then(|| format!("{phase:?} a flush of the {used_for:?}"))
         });
@@ -64,16 +64,16 @@ impl CrashSchedule {
 
     /// The crash hook for effects in the fake hypervisor and storage.
     pub fn at_effect(&self, effect: &dyn std::fmt::Debug, point: CrashPoint) -> HookAction {
-        let fired_plan = self.pass(|_| Some(format!("{point:?} {effect:?}")));
+        let fired_plan = self.pass_point(|_| Some(format!("{point:?} {effect:?}")));
         match fired_plan {
-            Some(CrashPlan { acts_itself: true, .. }) => HookAction::Hang,
+            Some(CrashPlan { victim_runs_effects: true, .. }) => HookAction::Hang,
             Some(_) | None => HookAction::Continue,
         }
     }
 
     /// Records a crash point if `name` returns a name. If it is the planned point, cuts the power
     /// and returns the plan.
-    fn pass(&self, name: impl FnOnce(&CrashPlan) -> Option<String>) -> Option<CrashPlan> {
+    fn pass_point(&self, name: impl FnOnce(&CrashPlan) -> Option<String>) -> Option<CrashPlan> {
         let mut slot = self.armed();
         let armed = slot.as_mut().filter(|armed| !armed.fired)?;
         let name = name(&armed.plan)?;
@@ -90,7 +90,7 @@ impl CrashSchedule {
         Some(plan)
     }
 
-    fn armed(&self) -> MutexGuard<'_, Option<Armed>> {
+    fn armed(&self) -> MutexGuard<'_, Option<ArmedPlan>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use gantry_store::disk::{Disk, FaultyDisk, HistoryFiles};
 use redb::StorageBackend;
 
-use super::crash::{CrashSchedule, Moment};
+use super::crash::{CrashSchedule, FlushPhase};
 use super::machine::MachineNumber;
 
 /// What a machine's disk is used for.
@@ -75,11 +75,11 @@ impl StorageBackend for SimBackend {
 
     fn sync_data(&self) -> io::Result<()> {
         let SimDisk { machine, used_for, schedule, .. } = &self.disk;
-        schedule.at_disk(*machine, *used_for, Moment::Before);
+        schedule.at_flush(*machine, *used_for, FlushPhase::Before);
         // This fails if the crash point above has cut the power.
         let synced = self.bytes.sync_data();
         if synced.is_ok() {
-            schedule.at_disk(*machine, *used_for, Moment::After);
+            schedule.at_flush(*machine, *used_for, FlushPhase::After);
         }
         synced
     }

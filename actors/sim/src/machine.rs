@@ -35,9 +35,9 @@ use super::addresses::Addresses;
 use super::authority::SimAuthority;
 use super::crash::{CrashPlan, CrashSchedule};
 use super::disk::{DiskUse, SimDisk};
-use super::management::Management;
-use super::power::Power;
-use super::seeds::{derived_seed, derived_uuid};
+use super::management::OobManagement;
+use super::power::PowerSwitch;
+use super::seeds::{derive_seed, derive_uuid};
 
 /// The number of a machine, from 1 as in the node names. Machine 1 is the first Raft member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,23 +45,23 @@ pub struct MachineNumber(pub usize);
 
 /// The environment that all machines of a simulated cluster share.
 #[derive(Clone)]
-pub struct Surroundings {
+pub struct SimEnvironment {
     pub seed: u64,
     /// The cluster's `candidate_pool_size`.
-    pub pool: u32,
-    pub begun: Instant,
+    pub candidate_pool_size: u32,
+    pub started_at: Instant,
     pub network: SimNetwork,
     pub guests: FakeWorld,
     pub disks: FakeStore,
-    pub management: Management,
+    pub management: OobManagement,
     pub addresses: Addresses,
     pub schedule: CrashSchedule,
 }
 
-impl Surroundings {
+impl SimEnvironment {
     /// Creates a network and an empty fake hypervisor and storage, whose effects are crash points.
     #[must_use]
-    pub fn new(seed: u64, pool: u32, config: SimConfig) -> Self {
+    pub fn new(seed: u64, candidate_pool_size: u32, config: SimConfig) -> Self {
         let schedule = CrashSchedule::default();
         let guests = FakeWorld::in_memory();
         let disks = FakeStore::in_memory();
@@ -74,10 +74,20 @@ impl Surroundings {
             disk_schedule.at_effect(&effect, point)
         })));
         let network = SimNetwork::new(seed, config);
-        let begun = Instant::now();
-        let management = Management::new(&guests, &disks);
+        let started_at = Instant::now();
+        let management = OobManagement::new(&guests, &disks);
         let addresses = Addresses::default();
-        Self { seed, pool, begun, network, guests, disks, management, addresses, schedule }
+        Self {
+            seed,
+            candidate_pool_size,
+            started_at,
+            network,
+            guests,
+            disks,
+            management,
+            addresses,
+            schedule,
+        }
     }
 }
 
@@ -93,7 +103,7 @@ pub struct Machine {
     /// Whether its log has been open while other nodes could reach the machine.
     log_in_use: bool,
     /// Whether the leader wants the machine to be a Raft member. Takes effect at the next boot.
-    wanted: Arc<AtomicBool>,
+    should_hold_log: Arc<AtomicBool>,
     /// The state levels that the installed program version supports.
     pub levels: Levels,
     /// Memory and CPUs. Changes take effect at the next boot.
@@ -102,26 +112,26 @@ pub struct Machine {
     journal: SimDisk,
     boots: u64,
     forgotten: Arc<AtomicBool>,
-    believed: Arc<Mutex<String>>,
+    trusted_bundle: Arc<Mutex<String>>,
     /// The scripts that an operator has installed on the machine.
     pub scripts: FakeScripts,
     /// The revocation list that the machine has received.
-    pub distrust: watch::Sender<RevocationList>,
+    pub revocations: watch::Sender<RevocationList>,
     /// The link to other nodes, while the daemon is running.
     link: Arc<Mutex<Option<Arc<dyn Link>>>>,
     /// The crash point at which the node agent crashes next.
     agent_crash: Arc<Mutex<Option<CrashSpec>>>,
-    pub running: Option<Running>,
+    pub running: Option<RunningDaemon>,
 }
 
 /// One run of a machine's daemon.
-pub struct Running {
+pub struct RunningDaemon {
     pub assembly: Assembly,
-    pub power: Power,
+    pub power: PowerSwitch,
     pub left: watch::Receiver<bool>,
 }
 
-impl Drop for Running {
+impl Drop for RunningDaemon {
     fn drop(&mut self) {
         // Break reference cycles, because one process runs hundreds of daemons.
         self.assembly.system().release_resources();
@@ -134,7 +144,7 @@ impl Machine {
         node: NodeUuid,
         name: NodeName,
         master: NodeUuid,
-        env: &Surroundings,
+        env: &SimEnvironment,
     ) -> Self {
         let disk = |used_for| SimDisk {
             machine: number,
@@ -149,7 +159,7 @@ impl Machine {
             master,
             holds_log: node == master,
             log_in_use: false,
-            wanted: Arc::new(AtomicBool::new(node == master)),
+            should_hold_log: Arc::new(AtomicBool::new(node == master)),
             levels: STATE_LEVELS,
             resources: NodeResources {
                 memory_total_bytes: 64 << 30,
@@ -162,9 +172,9 @@ impl Machine {
             journal: disk(DiskUse::Journal),
             boots: 0,
             forgotten: Arc::default(),
-            believed: Arc::default(),
+            trusted_bundle: Arc::default(),
             scripts: FakeScripts::default(),
-            distrust: watch::Sender::default(),
+            revocations: watch::Sender::default(),
             link: Arc::default(),
             agent_crash: Arc::default(),
             running: None,
@@ -187,11 +197,11 @@ impl Machine {
     }
 
     /// Creates the platform for the next boot, with its wall clock at the current simulated time.
-    pub fn platform(&mut self, env: &Surroundings) -> Platform {
+    pub fn platform(&mut self, env: &SimEnvironment) -> Platform {
         self.boots += 1;
-        let seed = derived_seed(env.seed, self.name.as_str(), self.boots);
+        let seed = derive_seed(env.seed, self.name.as_str(), self.boots);
         let platform = Platform::simulated(seed);
-        let elapsed_us = i64::try_from(env.begun.elapsed().as_micros()).unwrap_or(i64::MAX);
+        let elapsed_us = i64::try_from(env.started_at.elapsed().as_micros()).unwrap_or(i64::MAX);
         if let Some(sim) = platform.sim_node() {
             sim.jump_clock(elapsed_us);
         }
@@ -201,19 +211,19 @@ impl Machine {
     /// Starts the daemon and gives it the addresses of the Raft `members`.
     pub async fn boot(
         &mut self,
-        env: &Surroundings,
+        env: &SimEnvironment,
         plan: Option<CrashPlan>,
         members: &[NodeId],
     ) -> Result<(), DaemonError> {
         let platform = self.platform(env);
-        let boot = BootId(derived_uuid(env.seed, "boot", self.boots * 1000 + self.number.0 as u64));
-        let power = Power {
+        let boot = BootId(derive_uuid(env.seed, "boot", self.boots * 1000 + self.number.0 as u64));
+        let power = PowerSwitch {
             network: env.network.clone(),
             node: self.id(),
             sim: platform.sim_node().expect("the platform is simulated"),
             disks: [self.log.bytes.clone(), self.journal.bytes.clone()],
         };
-        env.management.started(self.name.as_str(), power.clone());
+        env.management.mark_powered_on(self.name.as_str(), power.clone());
         if let Some(plan) = plan {
             env.schedule.arm(plan, power.clone());
         }
@@ -230,7 +240,7 @@ impl Machine {
             candidate,
             node_config: self.node_config(env, &power, leave.clone(), master),
             leave,
-            revocations: self.distrust.subscribe(),
+            revocations: self.revocations.subscribe(),
         };
         let assembly = Assembly::start(parts).await?;
         let role = if self.holds_log { Role::Candidate } else { Role::Node };
@@ -239,7 +249,7 @@ impl Machine {
             link.add_peer(*other, vec![env.network.addr(*other)]);
         }
         self.log_in_use = self.holds_log;
-        let running = self.running.insert(Running { assembly, power, left });
+        let running = self.running.insert(RunningDaemon { assembly, power, left });
         let link: Arc<dyn Link> = Arc::new(link);
         *self.link.lock().unwrap_or_else(PoisonError::into_inner) = Some(link.clone());
         running.assembly.connect(link);
@@ -247,7 +257,7 @@ impl Machine {
     }
 
     /// Waits until the daemon knows the leader, or has given up waiting for one.
-    pub async fn settle(&self) {
+    pub async fn wait_for_leader(&self) {
         if let Some(running) = &self.running {
             running.assembly.wait_for_leader().await;
         }
@@ -255,8 +265,8 @@ impl Machine {
 
     fn node_config(
         &self,
-        env: &Surroundings,
-        power: &Power,
+        env: &SimEnvironment,
+        power: &PowerSwitch,
         leave: watch::Sender<bool>,
         master: watch::Sender<NodeUuid>,
     ) -> NodeConfig {
@@ -276,16 +286,16 @@ impl Machine {
             machine: Arc::new(FixedMachine(self.resources)),
             membership: Arc::new(SimMembership {
                 holds_log: self.holds_log,
-                wanted: self.wanted.clone(),
+                should_hold_log: self.should_hold_log.clone(),
                 master,
                 forgotten: self.forgotten.clone(),
-                believed: self.believed.clone(),
+                trusted_bundle: self.trusted_bundle.clone(),
                 link: self.link.clone(),
-                distrust: self.distrust.clone(),
+                revocations: self.revocations.clone(),
                 leave,
             }),
             programs: Arc::new(env.management.clone()),
-            master_address: Arc::new(env.addresses.of(self.node)),
+            master_address: Arc::new(env.addresses.for_machine(self.node)),
             scripts: Arc::new(self.scripts.clone()),
             state_dir: PathBuf::from(format!("/simulated/{}", self.name)),
             content: Content::new(Arc::new(Inline), ImagePaths::allow_all()),
@@ -294,7 +304,7 @@ impl Machine {
     }
 
     /// Returns the hook that crashes the node agent once, at the planned point of a call.
-    fn crash_points(&self, power: Power) -> CrashPoints {
+    fn crash_points(&self, power: PowerSwitch) -> CrashPoints {
         let planned = self.agent_crash.clone();
         CrashPoints::new(move |at, call| {
             let mut planned = planned.lock().unwrap_or_else(PoisonError::into_inner);
@@ -319,18 +329,18 @@ impl Machine {
         *self.agent_crash.lock().unwrap_or_else(PoisonError::into_inner) = Some(spec);
     }
 
-    pub fn spare_agent(&self) {
+    pub fn cancel_agent_crash(&self) {
         *self.agent_crash.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 
     /// Whether the machine must restart because it was told to join or leave the Raft group.
-    pub fn must_change(&self) -> bool {
-        !self.is_forgotten() && self.wanted.load(Ordering::Acquire) != self.holds_log
+    pub fn needs_role_change(&self) -> bool {
+        !self.is_forgotten() && self.should_hold_log.load(Ordering::Acquire) != self.holds_log
     }
 
     /// Adopts the Raft membership that the leader has requested, from the next boot on.
-    pub fn change(&mut self) {
-        self.holds_log = self.wanted.load(Ordering::Acquire);
+    pub fn apply_role_change(&mut self) {
+        self.holds_log = self.should_hold_log.load(Ordering::Acquire);
         self.log_in_use = false;
         if !self.holds_log {
             self.log.bytes = FaultyDisk::in_memory();
@@ -345,11 +355,11 @@ impl Machine {
     }
 
     /// Adopts the settings with which the machine rejoins the cluster, from the next boot on.
-    pub fn come_again(&mut self, joined: &JoinReply) {
+    pub fn rejoin(&mut self, joined: &JoinReply) {
         self.master = joined.master.uuid;
-        self.distrust.send_replace(joined.revocations.clone());
+        self.revocations.send_replace(joined.revocations.clone());
         self.holds_log = joined.is_raft_member;
-        self.wanted.store(joined.is_raft_member, Ordering::Release);
+        self.should_hold_log.store(joined.is_raft_member, Ordering::Release);
     }
 
     /// Cuts the power if the machine is running, and drops the daemon.
@@ -371,8 +381,8 @@ impl Machine {
     }
 
     /// Returns the CA bundle that the machine was last told to trust.
-    pub fn believed(&self) -> String {
-        self.believed.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    pub fn trusted_bundle(&self) -> String {
+        self.trusted_bundle.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     pub fn is_forgotten(&self) -> bool {
@@ -383,13 +393,13 @@ impl Machine {
 /// The cluster membership of a simulated machine, kept in memory.
 struct SimMembership {
     holds_log: bool,
-    wanted: Arc<AtomicBool>,
+    should_hold_log: Arc<AtomicBool>,
     master: watch::Sender<NodeUuid>,
     forgotten: Arc<AtomicBool>,
     /// The trusted CA bundle.
-    believed: Arc<Mutex<String>>,
+    trusted_bundle: Arc<Mutex<String>>,
     link: Arc<Mutex<Option<Arc<dyn Link>>>>,
-    distrust: watch::Sender<RevocationList>,
+    revocations: watch::Sender<RevocationList>,
     leave: watch::Sender<bool>,
 }
 
@@ -404,7 +414,7 @@ impl Membership for SimMembership {
     }
 
     fn trust<'a>(&'a self, bundle: &'a str) -> BoxFuture<'a, Result<(), Fault>> {
-        *self.believed.lock().unwrap_or_else(PoisonError::into_inner) = bundle.to_owned();
+        *self.trusted_bundle.lock().unwrap_or_else(PoisonError::into_inner) = bundle.to_owned();
         Box::pin(std::future::ready(Ok(())))
     }
 
@@ -429,8 +439,8 @@ impl Membership for SimMembership {
             link.add_peer(master.into(), vec![address]);
         }
         self.master.send_replace(master);
-        self.distrust.send_replace(revocations);
-        self.wanted.store(is_raft_member, Ordering::Release);
+        self.revocations.send_replace(revocations);
+        self.should_hold_log.store(is_raft_member, Ordering::Release);
         let key = self.holds_log.then_some(KeyGeneration(u64::MAX));
         let is_restarting = is_raft_member != self.holds_log;
         Box::pin(std::future::ready(Ok(MembershipStatus {

@@ -13,7 +13,7 @@ use gantry_host::{Command, CommandError, CommandRunner, ExitStatus, Output, Proc
 use gantry_hv::fake::FakeWorld;
 use gantry_storage::fake::FakeStore;
 
-use super::power::Power;
+use super::power::PowerSwitch;
 
 /// Returns the name of a node in the fake hypervisor and storage.
 #[must_use]
@@ -27,7 +27,7 @@ pub const OOB_PROGRAM: &str = "/usr/local/bin/oob";
 
 /// The management controllers of all machines. Clones share their state.
 #[derive(Clone)]
-pub struct Management {
+pub struct OobManagement {
     guests: FakeWorld,
     disks: FakeStore,
     machines: Arc<Mutex<Machines>>,
@@ -36,12 +36,12 @@ pub struct Management {
 #[derive(Default)]
 struct Machines {
     /// The power switches of the machines that were started, by name.
-    powers: BTreeMap<String, Power>,
+    switches: BTreeMap<String, PowerSwitch>,
     off: BTreeSet<String>,
     /// The machines whose management controller does not respond.
-    mute: BTreeSet<String>,
+    unresponsive: BTreeSet<String>,
     /// The requests to the helper, in order.
-    asked: Vec<String>,
+    requests: Vec<String>,
 }
 
 /// Why the helper fails. The text is what it writes to stderr.
@@ -53,7 +53,7 @@ enum HelperError {
     Unsupported { action: String },
 }
 
-impl Management {
+impl OobManagement {
     pub fn new(guests: &FakeWorld, disks: &FakeStore) -> Self {
         Self { guests: guests.clone(), disks: disks.clone(), machines: Arc::default() }
     }
@@ -64,27 +64,31 @@ impl Management {
 
     /// Returns the requests to the helper, such as `power-off node2.example`.
     #[must_use]
-    pub fn asked(&self) -> Vec<String> {
-        self.with(|machines| machines.asked.clone())
+    pub fn requests(&self) -> Vec<String> {
+        self.with(|machines| machines.requests.clone())
     }
 
     /// Makes the management controller of a machine stop responding, or respond again.
-    pub fn mute(&self, name: &str, mute: bool) {
+    pub fn set_unresponsive(&self, name: &str, mute: bool) {
         self.with(|machines| {
-            if mute { machines.mute.insert(name.to_owned()) } else { machines.mute.remove(name) }
+            if mute {
+                machines.unresponsive.insert(name.to_owned())
+            } else {
+                machines.unresponsive.remove(name)
+            }
         });
     }
 
     /// Records that a machine is powered on.
-    pub fn started(&self, name: &str, power: Power) {
+    pub fn mark_powered_on(&self, name: &str, power: PowerSwitch) {
         self.with(|machines| {
-            machines.powers.insert(name.to_owned(), power);
+            machines.switches.insert(name.to_owned(), power);
             machines.off.remove(name);
         });
     }
 
     /// Records that a machine is powered off.
-    pub fn has_ended(&self, name: &str) {
+    pub fn mark_powered_off(&self, name: &str) {
         self.with(|machines| machines.off.insert(name.to_owned()));
     }
 
@@ -93,20 +97,20 @@ impl Management {
     /// # Panics
     /// Never, as long as the fake hypervisor and storage are in memory.
     pub async fn switch_off(&self, name: &str) {
-        if let Some(power) = self.with(|machines| machines.powers.remove(name)) {
+        if let Some(power) = self.with(|machines| machines.switches.remove(name)) {
             power.cut();
         }
         let world = world_name(name);
         self.guests.power_cut(&world).await.expect("a world in memory");
         self.disks.power_cut(&world).await.expect("a world in memory");
-        self.has_ended(name);
+        self.mark_powered_off(name);
     }
 
     /// Executes a request to the helper and returns its stdout.
-    async fn answer(&self, action: &str, name: &str) -> Result<String, HelperError> {
+    async fn execute(&self, action: &str, name: &str) -> Result<String, HelperError> {
         let is_unresponsive = self.with(|machines| {
-            machines.asked.push(format!("{action} {name}"));
-            machines.mute.contains(name)
+            machines.requests.push(format!("{action} {name}"));
+            machines.unresponsive.contains(name)
         });
         match action {
             _ if is_unresponsive => Err(HelperError::NoAnswer),
@@ -124,12 +128,12 @@ impl Management {
     }
 }
 
-impl CommandRunner for Management {
+impl CommandRunner for OobManagement {
     fn run(&self, command: Command) -> BoxFuture<'_, Result<Output, CommandError>> {
         async move {
             assert_eq!(command.program(), Path::new(OOB_PROGRAM), "only the helper exists");
             let argument = |nth: usize| command.arguments()[nth].to_string_lossy().into_owned();
-            match self.answer(&argument(0), &argument(1)).await {
+            match self.execute(&argument(0), &argument(1)).await {
                 Ok(stdout) => Ok(Output { stdout: stdout.into(), stderr: Vec::new() }),
                 Err(error) => Err(CommandError::Failed {
                     command_line: command.line(),

@@ -8,20 +8,20 @@ use gantry_wire::NodeId;
 /// Cuts a machine's network, tasks and unflushed disk writes at once. The machine's own tasks may
 /// call it. The guests keep running, as they do when only the node agent dies.
 #[derive(Clone)]
-pub struct Power {
+pub struct PowerSwitch {
     pub network: SimNetwork,
     pub node: NodeId,
     pub sim: SimNode,
     pub disks: [FaultyDisk; 2],
 }
 
-impl Power {
+impl PowerSwitch {
     /// Cuts the power. Further calls have no effect.
     pub fn cut(&self) {
         self.cut_torn(None);
     }
 
-    /// Like [`Power::cut`], but `tear_seed` decides which unflushed sectors reach the disks.
+    /// Like [`PowerSwitch::cut`], but `tear_seed` decides which unflushed sectors reach the disks.
     pub fn cut_torn(&self, tear_seed: Option<u64>) {
         if self.sim.is_crashed() {
             return;

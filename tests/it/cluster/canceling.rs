@@ -152,7 +152,7 @@ fn cancel_with_crash(at: Option<usize>) -> Vec<String> {
     simulate(async {
         let mut cluster = SimCluster::new(7, 2).await;
         let (holder, waiters) = set_up(&cluster, 1).await;
-        cluster.arm(CrashPlan { victim: LEADER, at, acts_itself: false });
+        cluster.arm(CrashPlan { victim: LEADER, at, victim_runs_effects: false });
         let client = cluster.client();
         let waiter = waiters[0];
         let canceler = client.clone();

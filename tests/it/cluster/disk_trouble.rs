@@ -66,7 +66,7 @@ impl Case {
     fn effects(&self, victim: MachineNumber) -> Vec<usize> {
         let points = simulate(async {
             let cluster = self.set_up().await;
-            cluster.arm(CrashPlan { victim, at: None, acts_itself: false });
+            cluster.arm(CrashPlan { victim, at: None, victim_runs_effects: false });
             cluster.client().done(self.op.clone()).await;
             cluster.disarm().0
         });
@@ -78,7 +78,7 @@ impl Case {
 
     async fn crash(&self, victim: MachineNumber, at: usize, loses_power: bool) {
         let mut cluster = self.set_up().await;
-        cluster.arm(CrashPlan { victim, at: Some(at), acts_itself: false });
+        cluster.arm(CrashPlan { victim, at: Some(at), victim_runs_effects: false });
         let job = self.begin(&cluster);
         cluster.wait_until("the victim crashes", |cluster| cluster.is_down(victim)).await;
         let context = format!("{victim:?}, power {loses_power}: {:?}", cluster.disarm().0.last());

@@ -91,7 +91,7 @@ fn a_partitioned_node_is_powered_off_first() {
         cluster.isolate(SECOND);
         until_it_runs_on(&cluster, "node3_example").await;
         assert!(cluster.is_down(SECOND));
-        let commands = cluster.management().asked();
+        let commands = cluster.management().requests();
         assert_eq!(commands, ["power-off node2.example", "power-status node2.example"]);
         cluster.assert_all_well().await;
     });
@@ -101,7 +101,7 @@ fn a_partitioned_node_is_powered_off_first() {
 fn an_instance_stays_if_its_machine_cannot_be_proven_off() {
     simulate(async {
         let cluster = automatic(3).await;
-        cluster.management().mute("node2.example", true);
+        cluster.management().set_unresponsive("node2.example", true);
         cluster.isolate(SECOND);
         tokio::time::sleep(Duration::from_secs(180)).await;
         assert_eq!(runs_on(&cluster).await, ["node2_example"], "the guest keeps running");
@@ -109,7 +109,7 @@ fn an_instance_stays_if_its_machine_cannot_be_proven_off() {
         assert!(statuses.len() >= 4 && statuses.iter().all(|status| *status == JobStatus::Error));
         assert!(!cluster.state().nodes[&cluster.node(SECOND)].offline);
         // Once the management controller answers again, the failover proceeds.
-        cluster.management().mute("node2.example", false);
+        cluster.management().set_unresponsive("node2.example", false);
         tokio::time::sleep(BOUND).await;
         until_it_runs_on(&cluster, "node3_example").await;
         cluster.assert_all_well().await;
@@ -138,7 +138,7 @@ fn a_node_that_restarts_quickly_is_not_fenced() {
         cluster.restart(SECOND).await;
         tokio::time::sleep(BOUND).await;
         assert_eq!(runs_on(&cluster).await, ["node2_example"]);
-        assert_eq!(cluster.management().asked(), [""; 0]);
+        assert_eq!(cluster.management().requests(), [""; 0]);
         cluster.assert_all_well().await;
     });
 }

@@ -180,7 +180,7 @@ fn run_with_crash(at: Option<usize>) -> Vec<String> {
         for directory in [PRE, POST] {
             cluster.scripts(OTHER).put(directory, "10-script", None);
         }
-        cluster.arm(CrashPlan { victim: MASTER, at, acts_itself: false });
+        cluster.arm(CrashPlan { victim: MASTER, at, victim_runs_effects: false });
         let client = cluster.client();
         let start = ops::startup("web1");
         let job = tokio::task::spawn_local(async move { client.submit_and_wait(start).await });

@@ -13,7 +13,11 @@ const LEADER: MachineNumber = MachineNumber(1);
 fn run(scenario: &Scenario, at: Option<usize>) -> Vec<String> {
     simulate(async {
         let mut cluster = scenario.set_up().await;
-        cluster.arm(CrashPlan { victim: LEADER, at, acts_itself: scenario.is_only_on(LEADER) });
+        cluster.arm(CrashPlan {
+            victim: LEADER,
+            at,
+            victim_runs_effects: scenario.is_only_on(LEADER),
+        });
         let job = scenario.begin(&cluster);
         if at.is_none() {
             let end = job.await.expect("no panic");
@@ -47,7 +51,8 @@ fn crash_everywhere(operation: Operation, primary: MachineNumber) {
 /// Crashes at failpoint `first` of the operation, and again at failpoint `at` of the recovery.
 /// Returns the failpoints that the recovery reached.
 fn run_with_second_crash(scenario: &Scenario, first: usize, at: Option<usize>) -> Vec<String> {
-    let plan = |at| CrashPlan { victim: LEADER, at, acts_itself: scenario.is_only_on(LEADER) };
+    let plan =
+        |at| CrashPlan { victim: LEADER, at, victim_runs_effects: scenario.is_only_on(LEADER) };
     simulate(async {
         let mut cluster = scenario.set_up().await;
         cluster.arm(plan(Some(first)));

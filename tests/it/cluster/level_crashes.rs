@@ -14,7 +14,7 @@ const LEADER: MachineNumber = MachineNumber(1);
 const OTHERS: [MachineNumber; 2] = [MachineNumber(2), MachineNumber(3)];
 
 fn plan(at: Option<usize>) -> CrashPlan {
-    CrashPlan { victim: LEADER, at, acts_itself: true }
+    CrashPlan { victim: LEADER, at, victim_runs_effects: true }
 }
 
 async fn risen(cluster: &SimCluster) {

@@ -24,7 +24,7 @@ pub(super) fn no_node() -> Obstacle {
 }
 
 /// Returns the obstacle for a job that failed with `fault`.
-pub(super) fn refused(fault: &Fault) -> Obstacle {
+pub(super) fn job_failed(fault: &Fault) -> Obstacle {
     match fault.code {
         FaultCode::InsufficientResources => obstacle(
             "the remaining nodes have too little free memory",
@@ -35,7 +35,7 @@ pub(super) fn refused(fault: &Fault) -> Obstacle {
 }
 
 /// Returns an obstacle if the instance's storage rules out any failover.
-pub(super) fn in_storage(
+pub(super) fn storage_obstacle(
     real: &ClusterState,
     instance: &Instance,
     scenario: &Scenario,
@@ -63,7 +63,7 @@ pub(super) fn in_storage(
 }
 
 /// Explains why the simulated master has not failed over an instance whose storage allows it.
-pub(super) fn not_automatic(
+pub(super) fn no_auto_failover(
     real: &ClusterState,
     simulated: &ClusterState,
     instance: &Instance,
@@ -97,7 +97,7 @@ pub(super) fn not_automatic(
     let ops =
         simulated.jobs.values().flat_map(|job| &job.ops).filter(|op| is_its_failover(&op.input.op));
     match ops.filter_map(|op| op.fault.as_ref()).next_back() {
-        Some(fault) => refused(fault),
+        Some(fault) => job_failed(fault),
         None => obstacle(
             "the master does not act: too many nodes are silent, or its jobs are refused",
             "expect to fail over by hand if more than three nodes, or half of them, are lost",

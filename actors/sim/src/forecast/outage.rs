@@ -17,18 +17,18 @@ use gantry_model::units::Millis;
 use tokio::time::Instant;
 
 use super::obstacles;
-use super::twin::Twin;
+use super::twin::SimulatedCluster;
 use crate::world_name;
 
 /// How long the cluster runs without intervention: a minute until it declares a node dead, plus
 /// time for two retries.
-const ALONE: Duration = Duration::from_secs(300);
+const UNATTENDED_TIME: Duration = Duration::from_secs(300);
 
 /// How long to wait if no automatic failover is possible; enough for an election.
-const ELECTION: Duration = Duration::from_secs(30);
+const ELECTION_TIME: Duration = Duration::from_secs(30);
 
 /// How long an operator waits for a job.
-const PATIENCE: Duration = Duration::from_secs(300);
+const JOB_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Unoptimised builds have large futures.
 const STACK_BYTES: usize = 32 << 20;
@@ -37,12 +37,13 @@ const STACK_BYTES: usize = 32 << 20;
 pub async fn forecast(scenario: Scenario) -> Result<Forecast, DaemonError> {
     let (result_tx, result_rx) = tokio::sync::oneshot::channel();
     let thread = std::thread::Builder::new().name("simulation".into()).stack_size(STACK_BYTES);
-    let run = move || drop(result_tx.send(gantry_runtime::simulate(Box::pin(play(&scenario)))));
+    let run =
+        move || drop(result_tx.send(gantry_runtime::simulate(Box::pin(run_scenario(&scenario)))));
     thread.spawn(run).map_err(DaemonError::context("start a thread"))?;
     result_rx.await.map_err(DaemonError::context("the simulation has crashed"))?
 }
 
-async fn play(scenario: &Scenario) -> Result<Forecast, DaemonError> {
+async fn run_scenario(scenario: &Scenario) -> Result<Forecast, DaemonError> {
     let mut saved = read_state(&scenario.state)?;
     for name in &scenario.user_down {
         let id = saved.state.instance_names.get(name).copied();
@@ -51,7 +52,7 @@ async fn play(scenario: &Scenario) -> Result<Forecast, DaemonError> {
         }
     }
     let real = &saved.state;
-    let mut sim = Twin::of(&saved, scenario).await?;
+    let mut sim = SimulatedCluster::build(&saved, scenario).await?;
     let failing = |node| real.nodes.get(&node).filter(|node| scenario.failing.contains(&node.name));
     let up = real.instance_names.values().filter_map(|id| real.instances.get(id));
     let up: Vec<&Instance> =
@@ -77,7 +78,7 @@ async fn play(scenario: &Scenario) -> Result<Forecast, DaemonError> {
     for node in real.nodes.keys().filter(|node| failing(**node).is_some()) {
         sim.cut_power(*node).await;
     }
-    leave_alone(&mut sim, real, &mut forecast).await?;
+    run_unattended(&mut sim, real, &mut forecast).await?;
     let has_majority = sim.has_majority().await;
     let Some(unattended_state) = sim.state().filter(|_| has_majority) else {
         forecast.master = None;
@@ -90,9 +91,9 @@ async fn play(scenario: &Scenario) -> Result<Forecast, DaemonError> {
     let mut manual = Vec::new();
     for stopped in forecast.stopped.iter_mut().filter(|stopped| stopped.new_node.is_none()) {
         let Some(instance) = real.instance_by_name(&stopped.name) else { continue };
-        stopped.obstacle = obstacles::in_storage(real, instance, scenario);
+        stopped.obstacle = obstacles::storage_obstacle(real, instance, scenario);
         if stopped.obstacle.is_none() {
-            stopped.obstacle = Some(obstacles::not_automatic(real, &unattended_state, instance));
+            stopped.obstacle = Some(obstacles::no_auto_failover(real, &unattended_state, instance));
             manual.push((instance.as_ref(), stopped));
         }
     }
@@ -103,8 +104,8 @@ async fn play(scenario: &Scenario) -> Result<Forecast, DaemonError> {
 }
 
 /// Runs the cluster without intervention, and records the master and when each instance restarts.
-async fn leave_alone(
-    sim: &mut Twin,
+async fn run_unattended(
+    sim: &mut SimulatedCluster,
     real: &ClusterState,
     forecast: &mut Forecast,
 ) -> Result<(), DaemonError> {
@@ -117,7 +118,9 @@ async fn leave_alone(
             && stopped.after.is_none()
             && instance.is_some_and(|instance| real.failover_blocker(instance).is_none())
     };
-    while start.elapsed() < if forecast.stopped.iter().any(may_move) { ALONE } else { ELECTION } {
+    while start.elapsed()
+        < if forecast.stopped.iter().any(may_move) { UNATTENDED_TIME } else { ELECTION_TIME }
+    {
         sim.tick().await?;
         let state = sim.state();
         let master = state.as_ref().and_then(|state| state.nodes.get(&state.master?));
@@ -127,7 +130,8 @@ async fn leave_alone(
             forecast.election = Some(elapsed());
         }
         let has_moved = |stopped: &&mut StoppedInstance| {
-            stopped.after.is_none() && home(state, stopped).is_some_and(|node| node != stopped.node)
+            stopped.after.is_none()
+                && primary_node(state, stopped).is_some_and(|node| node != stopped.node)
         };
         let moved: Vec<&mut StoppedInstance> =
             forecast.stopped.iter_mut().filter(has_moved).collect();
@@ -135,10 +139,10 @@ async fn leave_alone(
             continue;
         }
         let running =
-            sim.around.guests.running().await.map_err(DaemonError::context("list guests"))?;
+            sim.env.guests.running().await.map_err(DaemonError::context("list guests"))?;
         for stopped in moved {
             let id = state.instance_names.get(&stopped.name);
-            let node = home(state, stopped);
+            let node = primary_node(state, stopped);
             let world_node = node.as_ref().map(|node| world_name(node.as_str()));
             let mut guests = running.iter().filter(|guest| Some(&guest.instance) == id);
             if guests.any(|guest| guest.executes && Some(&guest.node) == world_node.as_ref()) {
@@ -150,7 +154,7 @@ async fn leave_alone(
     Ok(())
 }
 
-fn home(state: &ClusterState, stopped: &StoppedInstance) -> Option<NodeName> {
+fn primary_node(state: &ClusterState, stopped: &StoppedInstance) -> Option<NodeName> {
     let instance = state.instance_by_name(&stopped.name)?;
     Some(state.nodes.get(&instance.primary)?.name.clone())
 }
@@ -158,7 +162,7 @@ fn home(state: &ClusterState, stopped: &StoppedInstance) -> Option<NodeName> {
 /// Marks the failed nodes offline and fails the instances over, the largest first. Instances
 /// without a secondary go to the node with the most free memory.
 async fn act_as_operator(
-    sim: &mut Twin,
+    sim: &mut SimulatedCluster,
     real: &ClusterState,
     current: &ClusterState,
     scenario: &Scenario,
@@ -172,10 +176,10 @@ async fn act_as_operator(
         let op = NodeSetParams::new(name.clone());
         NodeSetParams { offline: Some(true), force: true, auto_promote: true, ..op }.into()
     };
-    let marked = sim.run(online.map(offline).collect(), PATIENCE).await?;
+    let marked = sim.run_jobs(online.map(offline).collect(), JOB_TIMEOUT).await?;
     if let Some(fault) = marked.into_iter().find_map(Result::err) {
         for (_, stopped) in &mut instances {
-            stopped.obstacle = Some(obstacles::refused(&fault));
+            stopped.obstacle = Some(obstacles::job_failed(&fault));
         }
         return Ok(());
     }
@@ -216,10 +220,11 @@ async fn act_as_operator(
         ops.push(failover(instance, &target.name).into());
         tried.push((stopped, target.name.clone()));
     }
-    for ((stopped, target), outcome) in tried.into_iter().zip(sim.run(ops, PATIENCE).await?) {
+    for ((stopped, target), outcome) in tried.into_iter().zip(sim.run_jobs(ops, JOB_TIMEOUT).await?)
+    {
         match outcome {
             Ok(()) => stopped.new_node = Some(target),
-            Err(fault) => stopped.obstacle = Some(obstacles::refused(&fault)),
+            Err(fault) => stopped.obstacle = Some(obstacles::job_failed(&fault)),
         }
     }
     Ok(())

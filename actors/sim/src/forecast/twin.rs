@@ -24,36 +24,36 @@ use gantry_store::{KeptLog, Leadership, Snapshot, Store};
 use gantry_wire::RequestId;
 use tokio::time::{Instant, sleep};
 
-use crate::{Machine, MachineNumber, OOB_PROGRAM, Surroundings};
+use crate::{Machine, MachineNumber, OOB_PROGRAM, SimEnvironment};
 
 /// Fixed, so that the same scenario always gives the same forecast.
 const SEED: u64 = 1;
 
 /// In simulated time. It determines the precision of the times in the forecast.
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Timeout, in simulated time, for setup steps that are expected to succeed.
-const SOON: Duration = Duration::from_secs(600);
+const SETUP_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Number of jobs submitted at once. The queue holds and remembers a few thousand.
-const BATCH: usize = 1_000;
+const JOBS_PER_BATCH: usize = 1_000;
 
 /// A creation time that is before the start of the simulated clocks.
 const LONG_AGO: Timestamp = Timestamp(0);
 
-pub(super) struct Twin {
-    pub(super) around: Surroundings,
+pub(super) struct SimulatedCluster {
+    pub(super) env: SimEnvironment,
     machines: Vec<Machine>,
 }
 
-fn broken(what: &str) -> DaemonError {
+fn internal_error(what: &str) -> DaemonError {
     DaemonError::Input(format!("in the simulation, {what}; please report this as a bug"))
 }
 
-impl Twin {
+impl SimulatedCluster {
     /// Builds a copy of the cluster. Instances are copied only in the groups of the failing nodes,
     /// because a failover never leaves its group.
-    pub(super) async fn of(saved: &KeptLog, scenario: &Scenario) -> Result<Self, DaemonError> {
+    pub(super) async fn build(saved: &KeptLog, scenario: &Scenario) -> Result<Self, DaemonError> {
         let real = &saved.state;
         let (Some(cluster), Some(master)) = (&real.cluster, real.master) else {
             return Err(DaemonError::Input("the state has no cluster".to_owned()));
@@ -62,13 +62,17 @@ impl Twin {
         let groups: BTreeSet<_> = failing.map(|node| node.group).collect();
         let instances = groups.iter().flat_map(|group| real.instances_in(*group));
         let instances: Vec<&Instance> = instances.map(AsRef::as_ref).collect();
-        let around = Surroundings::new(SEED, cluster.candidate_pool_size, SimConfig::default());
-        let mut sim = Self { around, machines: Vec::new() };
+        let env = SimEnvironment::new(SEED, cluster.candidate_pool_size, SimConfig::default());
+        let mut sim = Self { env, machines: Vec::new() };
         sim.add_machines(real, master, scenario, &instances);
         sim.start(saved, cluster).await?;
-        let creations =
-            instances.iter().map(|instance| creation(real, instance, scenario).into()).collect();
-        if let Some(fault) = sim.run(creations, SOON).await?.into_iter().find_map(Result::err) {
+        let creations = instances
+            .iter()
+            .map(|instance| create_opcode(real, instance, scenario).into())
+            .collect();
+        if let Some(fault) =
+            sim.run_jobs(creations, SETUP_TIMEOUT).await?.into_iter().find_map(Result::err)
+        {
             return Err(DaemonError::Refused { attempted: "copy an instance", fault });
         }
         sim.adopt_settings(real, cluster).await?;
@@ -94,8 +98,7 @@ impl Twin {
         let mut nodes: Vec<&Arc<Node>> = real.nodes.values().collect();
         nodes.sort_by_key(|node| node.uuid != master);
         for (number, node) in (1..).map(MachineNumber).zip(nodes) {
-            let mut machine =
-                Machine::new(number, node.uuid, node.name.clone(), master, &self.around);
+            let mut machine = Machine::new(number, node.uuid, node.name.clone(), master, &self.env);
             let free = scenario.free_memory.get(&node.name).copied().unwrap_or_default();
             let bytes = (free.0 + used.get(&node.uuid).copied().unwrap_or_default()) << 20;
             machine.resources.memory_available_bytes = bytes;
@@ -109,7 +112,7 @@ impl Twin {
         let state = &saved.state;
         let node = |machine: &Machine| {
             let real = &state.nodes[&machine.node];
-            let address = self.around.network.addr(machine.id()).to_string();
+            let address = self.env.network.addr(machine.id()).to_string();
             let oob_program = state.oob_program(real).map(|_| OOB_PROGRAM.to_owned());
             Node {
                 master_candidate: saved.voters.contains(&real.uuid) && !real.witness,
@@ -143,18 +146,18 @@ impl Twin {
         let master = first.uuid;
         let group = group(&state.groups[&first.group]);
         let entry = InitCluster { cluster, group, node: first, level: STATE_LEVEL };
-        let platform = self.machines[0].platform(&self.around);
+        let platform = self.machines[0].platform(&self.env);
         self.machines[0].log_parts().bootstrap(master, &platform, entry).await?;
         self.boot(0).await?;
-        self.machines[0].settle().await;
-        self.change(deltas).await?;
+        self.machines[0].wait_for_leader().await;
+        self.change_config(deltas).await?;
         for index in 1..self.machines.len() {
             self.boot(index).await?;
         }
         let has_voters = |sim: &Self| {
             sim.store().is_some_and(|store| store.members().voters == [saved.voters.clone()])
         };
-        if self.until(SOON, has_voters).await? {
+        if self.run_until(SETUP_TIMEOUT, has_voters).await? {
             Ok(())
         } else {
             Err(DaemonError::Input("the voting nodes are changing; try again".into()))
@@ -167,9 +170,9 @@ impl Twin {
         state: &ClusterState,
         real: &Cluster,
     ) -> Result<(), DaemonError> {
-        let simulated = self.state().ok_or_else(|| broken("there is no master"))?;
+        let simulated = self.state().ok_or_else(|| internal_error("there is no master"))?;
         let mut cluster = Cluster::clone(
-            simulated.cluster.as_ref().ok_or_else(|| broken("there is no cluster"))?,
+            simulated.cluster.as_ref().ok_or_else(|| internal_error("there is no cluster"))?,
         );
         cluster.settings.auto_failover = real.settings.auto_failover;
         cluster.settings.queue_drained = real.settings.queue_drained;
@@ -193,19 +196,24 @@ impl Twin {
             let add = vec![Node::IN_MAINTENANCE.to_owned()];
             deltas.push(ConfigDelta::Tags { object, add, remove: Vec::new() });
         }
-        self.change(deltas).await?;
+        self.change_config(deltas).await?;
         for node in state.nodes.values().filter(|node| node.offline) {
             self.cut_power(node.uuid).await;
         }
         // Give the other candidates time to get the log, and all nodes time to report their memory.
-        self.until(Duration::from_secs(15), |_| false).await.map(drop)
+        self.run_until(Duration::from_secs(15), |_| false).await.map(drop)
     }
 
-    async fn change(&self, deltas: Vec<ConfigDelta>) -> Result<(), DaemonError> {
-        let store = self.store().ok_or_else(|| broken("there is no master"))?;
+    async fn change_config(&self, deltas: Vec<ConfigDelta>) -> Result<(), DaemonError> {
+        let store = self.store().ok_or_else(|| internal_error("there is no master"))?;
         let command = Command::Config { reign: store.snapshot().reign, deltas };
         let attempted = "copy the configuration";
-        match store.propose(command, SOON).await.map_err(DaemonError::context(attempted))?.applied {
+        match store
+            .propose(command, SETUP_TIMEOUT)
+            .await
+            .map_err(DaemonError::context(attempted))?
+            .applied
+        {
             Applied::Refused(fault) => Err(DaemonError::Refused { attempted, fault }),
             _ => Ok(()),
         }
@@ -217,13 +225,13 @@ impl Twin {
         sleep(Duration::from_millis(1)).await;
         let members = self.machines.iter().filter(|machine| machine.holds_log).map(Machine::id);
         let members: Vec<_> = members.collect();
-        self.machines[index].boot(&self.around, None, &members).await
+        self.machines[index].boot(&self.env, None, &members).await
     }
 
     pub(super) async fn cut_power(&mut self, node: NodeUuid) {
         if let Some(machine) = self.machines.iter_mut().find(|machine| machine.node == node) {
             machine.crash();
-            self.around.management.switch_off(machine.name.as_str()).await;
+            self.env.management.switch_off(machine.name.as_str()).await;
         }
     }
 
@@ -256,17 +264,17 @@ impl Twin {
     /// restarted, as in a real cluster.
     pub(super) async fn tick(&mut self) -> Result<(), DaemonError> {
         for index in 0..self.machines.len() {
-            if !self.machines[index].is_down() && self.machines[index].must_change() {
-                self.machines[index].change();
+            if !self.machines[index].is_down() && self.machines[index].needs_role_change() {
+                self.machines[index].apply_role_change();
                 self.boot(index).await?;
             }
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
         Ok(())
     }
 
     /// Runs the simulation until `condition` holds. Returns `false` on timeout.
-    async fn until(
+    async fn run_until(
         &mut self,
         timeout: Duration,
         condition: impl Fn(&Self) -> bool,
@@ -282,26 +290,27 @@ impl Twin {
     }
 
     /// Runs each opcode as a job and returns the outcomes. `timeout` applies to each batch.
-    pub(super) async fn run(
+    pub(super) async fn run_jobs(
         &mut self,
         ops: Vec<OpRequest>,
         timeout: Duration,
     ) -> Result<Vec<Result<(), Fault>>, DaemonError> {
         let mut outcomes = Vec::new();
-        for batch in ops.chunks(BATCH) {
+        for batch in ops.chunks(JOBS_PER_BATCH) {
             let running = self.master().and_then(|master| master.running.as_ref());
-            let system = running.ok_or_else(|| broken("there is no master"))?.assembly.system();
+            let system =
+                running.ok_or_else(|| internal_error("there is no master"))?.assembly.system();
             let request = RequestId(system.platform().random_uuid());
             let jobs = batch.iter().map(|op| NewJob { ops: vec![op.clone()] }).collect();
             let asked = system
                 .actor_ref::<SubmitJobs>(cluster_path())
-                .ask(SubmitJobs { request, jobs, ignores_drain: false }, SOON);
+                .ask(SubmitJobs { request, jobs, ignores_drain: false }, SETUP_TIMEOUT);
             let jobs = asked.await.map_err(DaemonError::context("submit jobs"))?;
             let jobs = jobs.unwrap_or_else(|fault| vec![Err(fault); batch.len()]);
             let have_ended =
                 |state: Snapshot| jobs.iter().flatten().all(|job| !state.unfinished.contains(job));
-            self.until(timeout, |sim| sim.state().is_some_and(have_ended)).await?;
-            let state = self.state().ok_or_else(|| broken("there is no master"))?;
+            self.run_until(timeout, |sim| sim.state().is_some_and(have_ended)).await?;
+            let state = self.state().ok_or_else(|| internal_error("there is no master"))?;
             outcomes.extend(jobs.into_iter().map(|job| {
                 match state.jobs.get(&job?) {
                     Some(job) if job.status() == JobStatus::Success => Ok(()),
@@ -321,7 +330,7 @@ impl Twin {
 }
 
 /// Returns the opcode that creates a fake instance with the same failover options as `instance`.
-fn creation(real: &ClusterState, instance: &Instance, scenario: &Scenario) -> InstanceCreate {
+fn create_opcode(real: &ClusterState, instance: &Instance, scenario: &Scenario) -> InstanceCreate {
     let name = |node: NodeUuid| real.nodes.get(&node).map(|node| node.name.clone());
     let secondary = instance.secondary.filter(|_| !scenario.degraded.contains(&instance.name));
     let template = match secondary {
