@@ -14,7 +14,9 @@ use gantry_model::config::disks::check_device_path;
 use gantry_model::config::{DiskLocation, DiskTemplate, Volume};
 use gantry_model::rpc::calls::{DiskCreate, Recovery};
 
-use crate::contract::{Allocated, Capabilities, DiskIntent, Found, Room, Storage, check_holds};
+use crate::contract::{
+    AllocatedSpace, Capabilities, DiskInfo, DiskIntent, PoolSpace, Storage, check_min_size,
+};
 use crate::error::StorageError;
 
 /// With this flag, Linux refuses to open a block device that is mounted or used by another device.
@@ -23,7 +25,7 @@ const O_EXCL: i32 = 0o200;
 /// The storage backend for devices under `/dev/disk`.
 pub struct BlockdevStorage(Arc<dyn Blocking>);
 
-fn inspect(path: &Path) -> io::Result<Option<Found>> {
+fn inspect(path: &Path) -> io::Result<Option<DiskInfo>> {
     let mut file = match path.metadata() {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         Ok(metadata) if !metadata.file_type().is_block_device() => {
@@ -33,14 +35,14 @@ fn inspect(path: &Path) -> io::Result<Option<Found>> {
     };
     let exclusive = File::options().read(true).custom_flags(O_EXCL).open(path);
     let in_use = exclusive.is_err_and(|error| error.kind() == ErrorKind::ResourceBusy);
-    Ok(Some(Found { size_bytes: file.seek(SeekFrom::End(0))?, in_use }))
+    Ok(Some(DiskInfo { size_bytes: file.seek(SeekFrom::End(0))?, in_use }))
 }
 
 /// Inspects the block device at `path`. Returns `None` if the path does not exist.
 pub(crate) async fn find_device(
     blocking: &dyn Blocking,
     path: PathBuf,
-) -> Result<Option<Found>, StorageError> {
+) -> Result<Option<DiskInfo>, StorageError> {
     let attempt = "inspect";
     let task = move || inspect(&path).map_err(|source| StorageError::Io { attempt, path, source });
     run_blocking(blocking, task)
@@ -50,7 +52,7 @@ pub(crate) async fn find_device(
 
 fn path_of(disk: &Volume) -> Result<PathBuf, StorageError> {
     let DiskLocation::Blockdev { path } = &disk.location else {
-        return Err(StorageError::not_of(DiskTemplate::Blockdev, disk));
+        return Err(StorageError::wrong_template(DiskTemplate::Blockdev, disk));
     };
     let accepted = "a path below /dev/disk/".to_owned();
     let not_allowed = |_| StorageError::PathNotAllowed { path: path.clone(), accepted };
@@ -74,19 +76,25 @@ impl Storage for BlockdevStorage {
         Capabilities::default()
     }
 
-    fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, Room)>, StorageError>> {
+    fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, PoolSpace)>, StorageError>> {
         Box::pin(async { Ok(Vec::new()) })
     }
 
-    fn room<'a>(&'a self, _pool: &'a str) -> BoxFuture<'a, Result<Room, StorageError>> {
-        Box::pin(async { Ok(Room::default()) })
+    fn pool_space<'a>(&'a self, _pool: &'a str) -> BoxFuture<'a, Result<PoolSpace, StorageError>> {
+        Box::pin(async { Ok(PoolSpace::default()) })
     }
 
     /// Only checks that the device exists.
-    fn create<'a>(&'a self, new: &'a DiskCreate) -> BoxFuture<'a, Result<Allocated, StorageError>> {
+    fn create<'a>(
+        &'a self,
+        new: &'a DiskCreate,
+    ) -> BoxFuture<'a, Result<AllocatedSpace, StorageError>> {
         Box::pin(async {
             let size_bytes = self.find(&new.disk).await?.map(|found| found.size_bytes);
-            Ok(Allocated { size_bytes: check_holds(&new.disk, size_bytes)?, reads_as_zeros: false })
+            Ok(AllocatedSpace {
+                size_bytes: check_min_size(&new.disk, size_bytes)?,
+                reads_as_zeros: false,
+            })
         })
     }
 
@@ -95,13 +103,16 @@ impl Storage for BlockdevStorage {
         self.detach(disk)
     }
 
-    fn find<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Option<Found>, StorageError>> {
+    fn find<'a>(
+        &'a self,
+        disk: &'a Volume,
+    ) -> BoxFuture<'a, Result<Option<DiskInfo>, StorageError>> {
         Box::pin(async { find_device(&*self.0, path_of(disk)?).await })
     }
 
     fn attach<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Device, StorageError>> {
         Box::pin(async {
-            check_holds(disk, self.find(disk).await?.map(|found| found.size_bytes))?;
+            check_min_size(disk, self.find(disk).await?.map(|found| found.size_bytes))?;
             path_of(disk).map(Device::Path)
         })
     }

@@ -11,11 +11,11 @@ static PATHS: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
 static RELEASED: Condvar = Condvar::new();
 
 /// An exclusive lock on a device, released on drop.
-pub(crate) struct Busy(PathBuf);
+pub(crate) struct DeviceLock(PathBuf);
 
-impl Busy {
+impl DeviceLock {
     /// Blocks the thread until the device is free, and locks it.
-    pub(crate) fn wait_for(path: &Path) -> Self {
+    pub(crate) fn acquire(path: &Path) -> Self {
         let paths = PATHS.lock().unwrap_or_else(PoisonError::into_inner);
         let free = RELEASED.wait_while(paths, |paths| paths.contains(path));
         free.unwrap_or_else(PoisonError::into_inner).insert(path.to_owned());
@@ -23,7 +23,7 @@ impl Busy {
     }
 }
 
-impl Drop for Busy {
+impl Drop for DeviceLock {
     fn drop(&mut self) {
         PATHS.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.0);
         RELEASED.notify_all();

@@ -1,6 +1,6 @@
 //! The conformance suite that every storage backend must pass.
 //!
-//! A backend implements [`Bench`] and calls [`conformance_tests!`](crate::conformance_tests), which
+//! A backend implements [`StorageFixture`] and calls [`conformance_tests!`](crate::conformance_tests), which
 //! generates one test per case. Disk content is only checked for backends that store real data.
 //! Optional capabilities have their own suites: [`growth_tests!`](crate::growth_tests),
 //! [`rename_tests!`](crate::rename_tests), [`snapshot_tests!`](crate::snapshot_tests).
@@ -24,11 +24,11 @@ use gantry_model::rpc::calls::{CallOutcome, DiskCreate, DiskRemove, Recovery};
 use gantry_model::units::MiB;
 
 use crate::content::Content;
-use crate::contract::{DiskIntent, Room, Storage};
+use crate::contract::{DiskIntent, PoolSpace, Storage};
 use crate::error::StorageError;
 
 /// The fixture through which the suite tests a storage backend.
-pub trait Bench: Send {
+pub trait StorageFixture: Send {
     /// The storage under test.
     fn storage(&self) -> Arc<dyn Storage>;
 
@@ -45,11 +45,11 @@ pub trait Bench: Send {
     fn restart(&mut self);
 
     /// Leaves the disk in the state that a crash during its creation would leave.
-    fn half_make<'a>(&'a mut self, disk: &'a Volume) -> BoxFuture<'a, ()>;
+    fn create_partially<'a>(&'a mut self, disk: &'a Volume) -> BoxFuture<'a, ()>;
 }
 
 /// Generates one test per case: `conformance_tests!(fixture)`, where `fixture()` returns a
-/// [`Bench`]. If the tests need a tool or a lab, append `, ignore = "needs LVM"`.
+/// [`StorageFixture`]. If the tests need a tool or a lab, append `, ignore = "needs LVM"`.
 #[macro_export]
 macro_rules! conformance_tests {
     ($fixture:expr $(, ignore = $reason:literal)?) => {
@@ -129,12 +129,16 @@ pub fn writer() -> Content {
     Content::new(Arc::new(Pool), ImagePaths::allow_all())
 }
 
-async fn write_image(fixture: &dyn Bench, disk: &Volume, image: &Path) -> Result<(), StorageError> {
+async fn write_image(
+    fixture: &dyn StorageFixture,
+    disk: &Volume,
+    image: &Path,
+) -> Result<(), StorageError> {
     writer().write_image(&*fixture.storage(), disk, image).await.map(drop)
 }
 
 /// Creates a disk that reads as zeros.
-async fn made_of(fixture: &mut dyn Bench, size: MiB) -> Volume {
+async fn create_disk_of_size(fixture: &mut dyn StorageFixture, size: MiB) -> Volume {
     let disk = fixture.disk(size);
     let storage = fixture.storage();
     let allocated = storage.create(&new_disk(&disk)).await.expect("has room");
@@ -142,30 +146,30 @@ async fn made_of(fixture: &mut dyn Bench, size: MiB) -> Volume {
     if let Some(mirror) = storage.capabilities().mirror {
         mirror.set_role(&disk, MirrorRole::Primary, false).await.expect("is the only replica");
     }
-    if storage.capabilities().records.is_none() && !allocated.reads_as_zeros {
+    if storage.capabilities().recorder.is_none() && !allocated.reads_as_zeros {
         writer().wipe(&*storage, &disk, MiB(0), size).await.expect("wiped");
     }
     disk
 }
 
-async fn made(fixture: &mut dyn Bench) -> Volume {
-    made_of(fixture, SIZE).await
+async fn create_disk(fixture: &mut dyn StorageFixture) -> Volume {
+    create_disk_of_size(fixture, SIZE).await
 }
 
 /// Overwrites a whole disk, and returns its new content.
-async fn fill(fixture: &mut dyn Bench, disk: &Volume, byte: u8) -> Vec<u8> {
+async fn fill(fixture: &mut dyn StorageFixture, disk: &Volume, byte: u8) -> Vec<u8> {
     let bytes = bootable(byte, usize::try_from(disk.size.bytes()).expect("is small"));
     let image = fixture.image(&bytes);
     write_image(fixture, disk, &image).await.expect("written");
     bytes
 }
 
-async fn exists(fixture: &dyn Bench, disk: &Volume) -> bool {
+async fn exists(fixture: &dyn StorageFixture, disk: &Volume) -> bool {
     fixture.storage().find(disk).await.expect("asks").is_some()
 }
 
 /// Reads a disk, without any padding that the backend added. `None` if it stores no real data.
-async fn content(fixture: &dyn Bench, disk: &Volume) -> Option<Vec<u8>> {
+async fn content(fixture: &dyn StorageFixture, disk: &Volume) -> Option<Vec<u8>> {
     let storage = fixture.storage();
     match storage.attach(disk).await.expect("attaches") {
         Device::Path(path) => {
@@ -176,7 +180,7 @@ async fn content(fixture: &dyn Bench, disk: &Volume) -> Option<Vec<u8>> {
             Some(bytes)
         }
         Device::Record | Device::Rbd(_) => {
-            assert!(storage.capabilities().records.is_some());
+            assert!(storage.capabilities().recorder.is_some());
             storage.detach(disk).await.expect("detaches");
             None
         }
@@ -196,7 +200,7 @@ fn done() -> Recovery {
 }
 
 /// A new disk has its full size at once, and the backend reports its size and content correctly.
-pub async fn a_created_disk_has_its_full_size_and_is_as_reported(fixture: &mut dyn Bench) {
+pub async fn a_created_disk_has_its_full_size_and_is_as_reported(fixture: &mut dyn StorageFixture) {
     let disk = fixture.disk(SIZE);
     let storage = fixture.storage();
     let allocated = storage.create(&new_disk(&disk)).await.expect("has room");
@@ -211,8 +215,8 @@ pub async fn a_created_disk_has_its_full_size_and_is_as_reported(fixture: &mut d
 }
 
 /// Creation is idempotent.
-pub async fn creating_a_disk_again_keeps_its_content(fixture: &mut dyn Bench) {
-    let disk = made(fixture).await;
+pub async fn creating_a_disk_again_keeps_its_content(fixture: &mut dyn StorageFixture) {
+    let disk = create_disk(fixture).await;
     let precious = bootable(b'p', 1000);
     let image = fixture.image(&precious);
     let storage = fixture.storage();
@@ -224,8 +228,8 @@ pub async fn creating_a_disk_again_keeps_its_content(fixture: &mut dyn Bench) {
 }
 
 /// An existing disk with the same name but another size is not overwritten.
-pub async fn another_size_under_the_same_name_is_refused(fixture: &mut dyn Bench) {
-    let disk = made(fixture).await;
+pub async fn another_size_under_the_same_name_is_refused(fixture: &mut dyn StorageFixture) {
+    let disk = create_disk(fixture).await;
     let other = Volume { size: LARGER, ..disk.clone() };
     let error = fixture.storage().create(&new_disk(&other)).await.expect_err("taken");
     assert_eq!(error.code(), FaultCode::AlreadyExists, "{error}");
@@ -235,8 +239,8 @@ pub async fn another_size_under_the_same_name_is_refused(fixture: &mut dyn Bench
 }
 
 /// Removal is idempotent and frees the name.
-pub async fn a_removed_disk_is_gone_and_stays_removed(fixture: &mut dyn Bench) {
-    let disk = made(fixture).await;
+pub async fn a_removed_disk_is_gone_and_stays_removed(fixture: &mut dyn StorageFixture) {
+    let disk = create_disk(fixture).await;
     let storage = fixture.storage();
     storage.remove(&disk).await.expect("removed");
     assert!(!exists(fixture, &disk).await);
@@ -247,25 +251,25 @@ pub async fn a_removed_disk_is_gone_and_stays_removed(fixture: &mut dyn Bench) {
 }
 
 /// Creating a disk without enough free space fails with `NoSpace` and leaks nothing.
-pub async fn a_creation_without_space_leaves_nothing(fixture: &mut dyn Bench) {
+pub async fn a_creation_without_space_leaves_nothing(fixture: &mut dyn StorageFixture) {
     let disk = fixture.too_large();
     let pool = disk.location.pool().to_owned();
     let storage = fixture.storage();
-    let before = storage.room(&pool).await.expect("measures").free;
+    let before = storage.pool_space(&pool).await.expect("measures").free;
     let error = storage.create(&new_disk(&disk)).await.expect_err("no room");
     assert!(matches!(error, StorageError::NoSpace { .. }), "{error}");
     assert_eq!(error.code(), FaultCode::InsufficientResources);
     assert!(!exists(fixture, &disk).await);
     let recovered = storage.recover(DiskIntent::Create(&new_disk(&disk))).await;
     assert_eq!(recovered, Recovery::NotStarted);
-    let after = storage.room(&pool).await.expect("measures").free;
+    let after = storage.pool_space(&pool).await.expect("measures").free;
     // Allow 64 MiB for other users of the file system; the failed disk must not take up space.
     assert!(after.0 + 64 >= before.0, "{before} free before, {after} after");
 }
 
 /// An image only overwrites the beginning of the disk.
-pub async fn an_image_is_written_and_what_follows_it_stays(fixture: &mut dyn Bench) {
-    let disk = made(fixture).await;
+pub async fn an_image_is_written_and_what_follows_it_stays(fixture: &mut dyn StorageFixture) {
+    let disk = create_disk(fixture).await;
     let first = bootable(7, 3000);
     let second = bootable(8, 1000);
     let long = fixture.image(&first);
@@ -280,8 +284,8 @@ pub async fn an_image_is_written_and_what_follows_it_stays(fixture: &mut dyn Ben
 }
 
 /// An oversized image is rejected before the first byte is written.
-pub async fn an_image_that_does_not_fit_writes_nothing(fixture: &mut dyn Bench) {
-    let disk = made(fixture).await;
+pub async fn an_image_that_does_not_fit_writes_nothing(fixture: &mut dyn StorageFixture) {
+    let disk = create_disk(fixture).await;
     let image = fixture.image(&bootable(1, SIZE.bytes() as usize + 1));
     let error = write_image(fixture, &disk, &image).await.expect_err("too large");
     assert_eq!(error.code(), FaultCode::WrongInput, "{error}");
@@ -291,8 +295,8 @@ pub async fn an_image_that_does_not_fit_writes_nothing(fixture: &mut dyn Bench) 
 }
 
 /// Files that are not disk images, and images with a backing file, are rejected.
-pub async fn an_invalid_image_is_not_written(fixture: &mut dyn Bench) {
-    let disk = made(fixture).await;
+pub async fn an_invalid_image_is_not_written(fixture: &mut dyn StorageFixture) {
+    let disk = create_disk(fixture).await;
     let with_backing_file = [b"QFI\xfb\0\0\0\x03\0\0\0\0\0\0\x02\0", &[0; 600][..]].concat();
     for (bytes, expected) in [(b"a text".to_vec(), "61 20 74"), (with_backing_file, "backing file")]
     {
@@ -307,8 +311,8 @@ pub async fn an_invalid_image_is_not_written(fixture: &mut dyn Bench) {
 }
 
 /// Wiping zeroes the given range and leaves the rest unchanged.
-pub async fn a_wiped_range_reads_as_zeros(fixture: &mut dyn Bench) {
-    let disk = made_of(fixture, MiB(3)).await;
+pub async fn a_wiped_range_reads_as_zeros(fixture: &mut dyn StorageFixture) {
+    let disk = create_disk_of_size(fixture, MiB(3)).await;
     let storage = fixture.storage();
     let written = bootable(7, MiB(3).bytes() as usize);
     let image = fixture.image(&written);
@@ -325,8 +329,8 @@ pub async fn a_wiped_range_reads_as_zeros(fixture: &mut dyn Bench) {
 }
 
 /// Wiping fails for a range outside the disk and for a missing disk.
-pub async fn wiping_outside_the_disk_is_rejected(fixture: &mut dyn Bench) {
-    let disk = made(fixture).await;
+pub async fn wiping_outside_the_disk_is_rejected(fixture: &mut dyn StorageFixture) {
+    let disk = create_disk(fixture).await;
     let storage = fixture.storage();
     for (offset, size) in [(0, SIZE.0 + 1), (SIZE.0, 1), (u64::MAX, 1)] {
         let error =
@@ -339,8 +343,8 @@ pub async fn wiping_outside_the_disk_is_rejected(fixture: &mut dyn Bench) {
 }
 
 /// Errors name the missing image or disk.
-pub async fn errors_name_missing_images_and_disks(fixture: &mut dyn Bench) {
-    let disk = made(fixture).await;
+pub async fn errors_name_missing_images_and_disks(fixture: &mut dyn StorageFixture) {
+    let disk = create_disk(fixture).await;
     let image = fixture.image(&bootable(1, 512));
     let missing = image.with_file_name("missing.img");
     let error = write_image(fixture, &disk, &missing).await.expect_err("no image");
@@ -352,8 +356,8 @@ pub async fn errors_name_missing_images_and_disks(fixture: &mut dyn Bench) {
 }
 
 /// Attaching and detaching are idempotent.
-pub async fn attach_and_detach_are_idempotent(fixture: &mut dyn Bench) {
-    let disk = made(fixture).await;
+pub async fn attach_and_detach_are_idempotent(fixture: &mut dyn StorageFixture) {
+    let disk = create_disk(fixture).await;
     let storage = fixture.storage();
     let first = storage.attach(&disk).await.expect("attaches");
     assert_eq!(storage.attach(&disk).await.expect("attaches"), first);
@@ -362,9 +366,9 @@ pub async fn attach_and_detach_are_idempotent(fixture: &mut dyn Bench) {
 }
 
 /// Disks and their content survive a restart of the daemon.
-pub async fn changes_survive_a_restart(fixture: &mut dyn Bench) {
-    let kept = made(fixture).await;
-    let removed = made(fixture).await;
+pub async fn changes_survive_a_restart(fixture: &mut dyn StorageFixture) {
+    let kept = create_disk(fixture).await;
+    let removed = create_disk(fixture).await;
     let system = bootable(b's', 1000);
     let image = fixture.image(&system);
     write_image(fixture, &kept, &image).await.expect("written");
@@ -377,10 +381,10 @@ pub async fn changes_survive_a_restart(fixture: &mut dyn Bench) {
 }
 
 /// The remains of a crashed creation are not reported as a disk and do not block a retry.
-pub async fn a_partly_created_disk_is_not_found(fixture: &mut dyn Bench) {
+pub async fn a_partly_created_disk_is_not_found(fixture: &mut dyn StorageFixture) {
     for resolve_first in [true, false] {
         let disk = fixture.disk(SIZE);
-        fixture.half_make(&disk).await;
+        fixture.create_partially(&disk).await;
         fixture.restart();
         assert!(!exists(fixture, &disk).await);
         let storage = fixture.storage();
@@ -395,7 +399,7 @@ pub async fn a_partly_created_disk_is_not_found(fixture: &mut dyn Bench) {
 }
 
 /// Recovery tells whether a creation has happened, and notices a different disk.
-pub async fn a_lost_creation_is_resolved(fixture: &mut dyn Bench) {
+pub async fn a_lost_creation_is_resolved(fixture: &mut dyn StorageFixture) {
     let disk = fixture.disk(SIZE);
     let create = new_disk(&disk);
     let storage = fixture.storage();
@@ -409,8 +413,8 @@ pub async fn a_lost_creation_is_resolved(fixture: &mut dyn Bench) {
 }
 
 /// Recovery tells whether a removal has happened.
-pub async fn a_lost_removal_is_resolved(fixture: &mut dyn Bench) {
-    let disk = made(fixture).await;
+pub async fn a_lost_removal_is_resolved(fixture: &mut dyn StorageFixture) {
+    let disk = create_disk(fixture).await;
     let remove = DiskRemove { disk: disk.clone() };
     let storage = fixture.storage();
     assert_eq!(storage.recover(DiskIntent::Remove(&remove)).await, Recovery::NotStarted);
@@ -419,30 +423,30 @@ pub async fn a_lost_removal_is_resolved(fixture: &mut dyn Bench) {
 }
 
 /// Each pool's free space is at most its total space.
-pub async fn free_space_does_not_exceed_total_space(fixture: &mut dyn Bench) {
+pub async fn free_space_does_not_exceed_total_space(fixture: &mut dyn StorageFixture) {
     let storage = fixture.storage();
     let pools = storage.pools().await.expect("measures");
     if pools.is_empty() {
         let pool = fixture.disk(SIZE).location.pool().to_owned();
-        assert_eq!(storage.room(&pool).await.expect("answers"), Room::UNLIMITED);
+        assert_eq!(storage.pool_space(&pool).await.expect("answers"), PoolSpace::UNLIMITED);
     }
     for (name, room) in pools {
         assert!(room.total.0 > 0 && room.free <= room.total, "{name}: {room:?}");
-        let measured = storage.room(&name).await.expect("the same pool");
+        let measured = storage.pool_space(&name).await.expect("the same pool");
         assert_eq!(measured.total, room.total);
     }
 }
 
 /// A size of zero is invalid input.
-pub async fn an_empty_disk_is_refused(fixture: &mut dyn Bench) {
+pub async fn an_empty_disk_is_refused(fixture: &mut dyn StorageFixture) {
     let disk = fixture.disk(MiB(0));
     let error = fixture.storage().create(&new_disk(&disk)).await.expect_err("no size");
     assert_eq!(error.code(), FaultCode::WrongInput, "{error}");
 }
 
 /// Covers a hole that is not sector-aligned; block devices can only zero whole sectors.
-pub async fn an_image_may_end_with_a_hole_inside_a_sector(fixture: &mut dyn Bench) {
-    let disk = made(fixture).await;
+pub async fn an_image_may_end_with_a_hole_inside_a_sector(fixture: &mut dyn StorageFixture) {
+    let disk = create_disk(fixture).await;
     let mut expected = fill(fixture, &disk, b'o').await;
     let image = fixture.image(&expected[..4096]);
     let file = std::fs::File::options().write(true).open(&image).expect("opens");
@@ -453,9 +457,9 @@ pub async fn an_image_may_end_with_a_hole_inside_a_sector(fixture: &mut dyn Benc
 }
 
 /// A copy equals its source. Backends without real data fail with `NoData`.
-pub async fn a_copy_has_the_content_of_its_source(fixture: &mut dyn Bench) {
-    let source = made(fixture).await;
-    let target = made(fixture).await;
+pub async fn a_copy_has_the_content_of_its_source(fixture: &mut dyn StorageFixture) {
+    let source = create_disk(fixture).await;
+    let target = create_disk(fixture).await;
     let bytes = fill(fixture, &source, b's').await;
     let storage = fixture.storage();
     let copied = writer().copy(&*storage, &source, &*storage, &target).await;

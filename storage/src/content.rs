@@ -22,9 +22,9 @@ use gantry_model::config::MirrorRole::Secondary;
 use gantry_model::config::Volume;
 use gantry_model::units::MiB;
 
-use crate::busy::Busy;
+use crate::busy::DeviceLock;
 use crate::contract::Storage;
-use crate::error::{StorageError, check_part};
+use crate::error::{StorageError, check_range};
 use crate::image::{ImageFile, ImageFormat, Target};
 
 /// Writes data onto disks of any storage backend.
@@ -52,7 +52,7 @@ impl Content {
     ///
     /// # Errors
     /// Before anything is written: `NotFound` for a missing disk, `BadImage` for a missing image,
-    /// `ImageTooLarge`, and [`StorageError::UnfitImage`] for an image that has an unknown format or
+    /// `ImageTooLarge`, and [`StorageError::UnsupportedImage`] for an image that has an unknown format or
     /// refers to other files. A damaged image may fail after a partial write.
     pub async fn write_image(
         &self,
@@ -60,12 +60,13 @@ impl Content {
         disk: &Volume,
         image: &Path,
     ) -> Result<ImageFormat, StorageError> {
-        if let Some(records) = storage.capabilities().records {
+        if let Some(records) = storage.capabilities().recorder {
             return records.write_image(disk, image).await;
         }
         let path = image.to_owned();
         let images = self.images.clone();
-        let image = self.work("read an image", move || ImageFile::open(&path, &images)).await?;
+        let image =
+            self.run_blocking("read an image", move || ImageFile::open(&path, &images)).await?;
         let format = image.format();
         let size_bytes = disk.size.bytes();
         let write = move |device: &Path| {
@@ -73,7 +74,7 @@ impl Content {
             let file = open(device)?;
             image.copy_to(&Target { writer: BulkWriter::new(&file), path: device, size_bytes })
         };
-        self.on_device(storage, disk, "write an image", write).await?;
+        self.with_device(storage, disk, "write an image", write).await?;
         Ok(format)
     }
 
@@ -89,28 +90,28 @@ impl Content {
         disk: &Volume,
         image: PathBuf,
     ) -> Result<(), StorageError> {
-        if let Some(records) = storage.capabilities().records {
+        if let Some(records) = storage.capabilities().recorder {
             return records.write_image(disk, &image).await.map(drop);
         }
         let disk_bytes = disk.size.bytes();
         let write = move |device: &Path| {
-            let source = File::open(&image).map_err(failed("open", &image))?;
-            let image_bytes = source.metadata().map_err(failed("read", &image))?.len();
+            let source = File::open(&image).map_err(io_error("open", &image))?;
+            let image_bytes = source.metadata().map_err(io_error("read", &image))?.len();
             if image_bytes > disk_bytes {
                 return Err(StorageError::ImageTooLarge { path: image, image_bytes, disk_bytes });
             }
             let file = open(device)?;
             let copied = BulkWriter::new(&file).copy(&source, image_bytes);
-            copied.and_then(|()| file.sync_all()).map_err(failed("write an image to", device))
+            copied.and_then(|()| file.sync_all()).map_err(io_error("write an image to", device))
         };
-        self.on_device(storage, disk, "write an image", write).await
+        self.with_device(storage, disk, "write an image", write).await
     }
 
     /// Makes a range of a disk read as zeros, and flushes the disk. A range that reaches the end of
     /// the disk also covers any extra space of the device.
     ///
     /// # Errors
-    /// `NotFound` or [`StorageError::OutOfDisk`], both before anything is written. `Io` if writing
+    /// `NotFound` or [`StorageError::OutOfRange`], both before anything is written. `Io` if writing
     /// fails.
     pub async fn wipe(
         &self,
@@ -119,28 +120,28 @@ impl Content {
         offset: MiB,
         size: MiB,
     ) -> Result<(), StorageError> {
-        if let Some(records) = storage.capabilities().records {
+        if let Some(records) = storage.capabilities().recorder {
             return records.wipe(disk, offset, size).await;
         }
-        check_part(disk, offset, size)?;
+        check_range(disk, offset, size)?;
         let is_thin = storage.allocates_on_demand();
         let is_last = offset.0 + size.0 == disk.size.0;
         let wipe = move |device: &Path| {
             let mut file = open(device)?;
-            let device_end = file.seek(SeekFrom::End(0)).map_err(failed("measure", device))?;
+            let device_end = file.seek(SeekFrom::End(0)).map_err(io_error("measure", device))?;
             let range =
                 offset.bytes()..if is_last { device_end } else { offset.bytes() + size.bytes() };
-            wipe_device(&file, range, is_thin).map_err(failed("wipe", device))
+            wipe_device(&file, range, is_thin).map_err(io_error("wipe", device))
         };
         storage.deallocate(disk, offset, size).await?;
-        self.on_device(storage, disk, "wipe a disk", wipe).await
+        self.with_device(storage, disk, "wipe a disk", wipe).await
     }
 
     /// Copies a disk or snapshot to the start of another disk on this node, and verifies the copy.
     /// The two disks may belong to different storage backends.
     ///
     /// # Errors
-    /// `NotFound`, `NoData`, or [`StorageError::OutOfDisk`] if the target is smaller, all before
+    /// `NotFound`, `NoData`, or [`StorageError::OutOfRange`] if the target is smaller, all before
     /// anything is written. `Io` if reading, writing or verifying fails.
     pub async fn copy(
         &self,
@@ -149,14 +150,15 @@ impl Content {
         target_storage: &dyn Storage,
         target: &Volume,
     ) -> Result<(), StorageError> {
-        check_part(target, MiB(0), source.size)?;
+        check_range(target, MiB(0), source.size)?;
         let path = attach(source_storage, source).await?;
         let is_thin = target_storage.allocates_on_demand();
         let copy = move |device: &Path| {
-            let source = File::open(&path).map_err(failed("open", &path))?;
-            copy_device(&source, &open(device)?, is_thin).map_err(failed("copy a disk to", device))
+            let source = File::open(&path).map_err(io_error("open", &path))?;
+            copy_device(&source, &open(device)?, is_thin)
+                .map_err(io_error("copy a disk to", device))
         };
-        let copied = self.on_device(target_storage, target, "copy a disk", copy).await;
+        let copied = self.with_device(target_storage, target, "copy a disk", copy).await;
         copied.and(source_storage.detach(source).await)
     }
 
@@ -168,14 +170,14 @@ impl Content {
         let path = attach(storage, disk).await?;
         let whole_disk = 0..disk.size.bytes();
         let reserve = move || {
-            sparse::reserve(&open(&path)?, whole_disk).map_err(failed("reserve space for", &path))
+            sparse::reserve(&open(&path)?, whole_disk).map_err(io_error("reserve space for", &path))
         };
-        self.work("reserve space", reserve).await
+        self.run_blocking("reserve space", reserve).await
     }
 
     /// Attaches a disk, runs `work` on its device, and detaches the disk. A disk that was already
     /// in use stays attached: a guest keeps its disk while newly added space is wiped.
-    async fn on_device(
+    async fn with_device(
         &self,
         storage: &dyn Storage,
         disk: &Volume,
@@ -187,8 +189,8 @@ impl Content {
             None => storage.find(disk).await?.is_some_and(|found| found.in_use),
         };
         let device = attach(storage, disk).await?;
-        let result = self.work(action, move || {
-            let _guard = Busy::wait_for(&device);
+        let result = self.run_blocking(action, move || {
+            let _guard = DeviceLock::acquire(&device);
             work(&device)
         });
         let result = result.await;
@@ -197,7 +199,7 @@ impl Content {
     }
 
     /// Runs `work` on the blocking thread pool. `action` describes it in error messages.
-    pub fn work<'a, T: Send + 'static>(
+    pub fn run_blocking<'a, T: Send + 'static>(
         &'a self,
         action: &'static str,
         work: impl FnOnce() -> Result<T, StorageError> + Send + 'static,
@@ -253,11 +255,11 @@ async fn attach(storage: &dyn Storage, disk: &Volume) -> Result<PathBuf, Storage
     }
 }
 
-fn failed(attempt: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StorageError {
+fn io_error(attempt: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StorageError {
     let path: PathBuf = path.to_owned();
     move |source| StorageError::Io { attempt, path, source }
 }
 
 fn open(device: &Path) -> Result<File, StorageError> {
-    File::options().read(true).write(true).open(device).map_err(failed("open", device))
+    File::options().read(true).write(true).open(device).map_err(io_error("open", device))
 }

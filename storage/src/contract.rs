@@ -40,14 +40,14 @@ use crate::contract::grow::Grow;
 use crate::contract::mirror::Mirror;
 use crate::contract::rename::Rename;
 use crate::contract::snapshot::Snapshot;
-use crate::contract::user_snapshots::KeptSnapshots;
+use crate::contract::user_snapshots::UserSnapshots;
 use crate::contract::volume_groups::VolumeGroups;
 use crate::error::StorageError;
 use crate::image::ImageFormat;
 
 /// The capacity of a storage pool on one node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Room {
+pub struct PoolSpace {
     /// The size of the pool.
     pub total: MiB,
     /// The space that is available for new disks.
@@ -56,28 +56,28 @@ pub struct Room {
     pub spindles: Spindles,
 }
 
-impl Room {
+impl PoolSpace {
     /// For a backend that allocates on demand or does not report its space. A lack of space then
     /// only shows when a disk is created.
-    pub const UNLIMITED: Self = Self::of(MiB(1 << 40), MiB(1 << 40));
+    pub const UNLIMITED: Self = Self::new(MiB(1 << 40), MiB(1 << 40));
 
     /// The capacity of a pool without spindles.
     #[must_use]
-    pub const fn of(total: MiB, free: MiB) -> Self {
+    pub const fn new(total: MiB, free: MiB) -> Self {
         Self { total, free, spindles: Spindles { total: 0, free: 0 } }
     }
 }
 
 /// The result of allocating space for a new disk or a grown one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Allocated {
+pub struct AllocatedSpace {
     /// The size of the whole disk in bytes. A backend may round up.
     pub size_bytes: u64,
     /// Whether the new space reads as zeros. If not, it may hold data of a removed disk.
     pub reads_as_zeros: bool,
 }
 
-impl Allocated {
+impl AllocatedSpace {
     /// Converts this to the call outcome that the job receives.
     #[must_use]
     pub fn outcome(self) -> CallOutcome {
@@ -90,7 +90,7 @@ impl Allocated {
 
 /// The size and usage of an existing disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Found {
+pub struct DiskInfo {
     /// The actual size, which may be larger than the configured size.
     pub size_bytes: u64,
     /// Whether a process on this node has the disk open, as far as the backend can tell.
@@ -108,9 +108,9 @@ pub struct Capabilities<'a> {
     /// A disk can have a temporary snapshot to read from.
     pub snapshot: Option<&'a dyn Snapshot>,
     /// Disks can have user snapshots and be reverted to them.
-    pub kept: Option<&'a dyn KeptSnapshots>,
+    pub user_snapshots: Option<&'a dyn UserSnapshots>,
     /// The backend tracks which blocks have changed between two checkpoints.
-    pub marks: Option<&'a dyn crate::Marks>,
+    pub checkpoints: Option<&'a dyn crate::DiskCheckpoints>,
     /// A disk has a replica on each of two nodes.
     pub mirror: Option<&'a dyn Mirror>,
     /// Other nodes can be prevented from writing to a disk.
@@ -120,7 +120,7 @@ pub struct Capabilities<'a> {
     /// Disks are managed by providers, which can be listed.
     pub providers: Option<&'a dyn Providers>,
     /// Disks hold no data, only a record of what was written to them.
-    pub records: Option<&'a dyn Records>,
+    pub recorder: Option<&'a dyn WriteRecorder>,
 }
 
 /// A backend that delegates to external provider scripts.
@@ -130,7 +130,7 @@ pub trait Providers: Send + Sync {
 }
 
 /// Records writes instead of performing them, for backends whose disks hold no data.
-pub trait Records: Send + Sync {
+pub trait WriteRecorder: Send + Sync {
     /// Records that an image was copied to the start of a disk, and returns the image's format.
     ///
     /// # Errors
@@ -179,14 +179,14 @@ pub trait Storage: Send + Sync + 'static {
     ///
     /// # Errors
     /// The backend's tool or I/O error if the pools cannot be listed.
-    fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, Room)>, StorageError>>;
+    fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, PoolSpace)>, StorageError>>;
 
     /// Lists the unhealthy disks on this node, for the node's reports. The list is empty if the
     /// backend only notices a problem when a disk is used.
     ///
     /// # Errors
     /// The backend's tool or I/O error if the disks cannot be inspected.
-    fn troubles(&self) -> BoxFuture<'_, Result<Vec<(DiskUuid, DiskProblem)>, StorageError>> {
+    fn disk_problems(&self) -> BoxFuture<'_, Result<Vec<(DiskUuid, DiskProblem)>, StorageError>> {
         Box::pin(async { Ok(Vec::new()) })
     }
 
@@ -195,13 +195,13 @@ pub trait Storage: Send + Sync + 'static {
     ///
     /// # Errors
     /// The reason why the pool does not accept new disks.
-    fn examine<'a>(
+    fn check_health<'a>(
         &'a self,
         _check: &'a HealthCheck,
         pool: &'a str,
         _report: &'a mut HealthReport,
     ) -> BoxFuture<'a, Result<(), StorageError>> {
-        Box::pin(async { self.room(pool).await.map(drop) })
+        Box::pin(async { self.pool_space(pool).await.map(drop) })
     }
 
     /// Measures the current capacity of one pool.
@@ -209,13 +209,16 @@ pub trait Storage: Send + Sync + 'static {
     /// # Errors
     /// Fails if the pool does not exist on this node (`NoGroup` for LVM), is not allowed to hold
     /// disks (`PathNotAllowed`), or cannot be measured.
-    fn room<'a>(&'a self, pool: &'a str) -> BoxFuture<'a, Result<Room, StorageError>>;
+    fn pool_space<'a>(&'a self, pool: &'a str) -> BoxFuture<'a, Result<PoolSpace, StorageError>>;
 
     /// Creates a disk with its full size.
     ///
     /// # Errors
     /// `NoSpace`, `PathNotAllowed`, or `Conflict` if a different disk has the same name.
-    fn create<'a>(&'a self, new: &'a DiskCreate) -> BoxFuture<'a, Result<Allocated, StorageError>>;
+    fn create<'a>(
+        &'a self,
+        new: &'a DiskCreate,
+    ) -> BoxFuture<'a, Result<AllocatedSpace, StorageError>>;
 
     /// Removes a disk. Succeeds if the disk does not exist.
     ///
@@ -227,7 +230,10 @@ pub trait Storage: Send + Sync + 'static {
     ///
     /// # Errors
     /// The backend's tool or I/O error if it cannot tell whether the disk exists.
-    fn find<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Option<Found>, StorageError>>;
+    fn find<'a>(
+        &'a self,
+        disk: &'a Volume,
+    ) -> BoxFuture<'a, Result<Option<DiskInfo>, StorageError>>;
 
     /// Makes a disk usable on this node and returns its device. This is idempotent. The device may
     /// be larger than `disk.size`, because the backend rounds up or the disk has grown since.
@@ -320,7 +326,7 @@ pub(crate) async fn recover_by_finding(
         (DiskIntent::Create(_) | DiskIntent::Grow(_), Some(size_bytes))
             if size_bytes >= disk.size.bytes() =>
         {
-            Recovery::Done(Allocated { size_bytes, reads_as_zeros }.outcome())
+            Recovery::Done(AllocatedSpace { size_bytes, reads_as_zeros }.outcome())
         }
         (DiskIntent::Create(_), Some(_)) => {
             Recovery::Unknown(format!("{} exists, but is too small", disk.location))
@@ -330,13 +336,13 @@ pub(crate) async fn recover_by_finding(
 }
 
 /// Checks that the disk exists and is at least as large as configured, and returns its size.
-pub(crate) fn check_holds(disk: &Volume, size_bytes: Option<u64>) -> Result<u64, StorageError> {
-    let place = disk.location.to_string();
+pub(crate) fn check_min_size(disk: &Volume, size_bytes: Option<u64>) -> Result<u64, StorageError> {
+    let location = disk.location.to_string();
     let expected_bytes = disk.size.bytes();
     match size_bytes {
-        None => Err(StorageError::NotFound { disk: disk.uuid, place }),
+        None => Err(StorageError::NotFound { disk: disk.uuid, location }),
         Some(actual_bytes) if actual_bytes < expected_bytes => {
-            Err(StorageError::Conflict { path: place.into(), expected_bytes, actual_bytes })
+            Err(StorageError::Conflict { path: location.into(), expected_bytes, actual_bytes })
         }
         Some(actual_bytes) => Ok(actual_bytes),
     }

@@ -5,7 +5,7 @@ use gantry_host::Device;
 use gantry_model::config::{DiskTemplate, Volume};
 use gantry_model::rpc::calls::{DiskCreate, Recovery};
 
-use crate::contract::{Allocated, Capabilities, DiskIntent, Found, Room, Storage};
+use crate::contract::{AllocatedSpace, Capabilities, DiskInfo, DiskIntent, PoolSpace, Storage};
 use crate::error::StorageError;
 
 /// The storage of instances without disks.
@@ -28,15 +28,18 @@ impl Storage for DisklessStorage {
         Capabilities::default()
     }
 
-    fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, Room)>, StorageError>> {
+    fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, PoolSpace)>, StorageError>> {
         Box::pin(async { Ok(Vec::new()) })
     }
 
-    fn room<'a>(&'a self, _pool: &'a str) -> BoxFuture<'a, Result<Room, StorageError>> {
-        Box::pin(async { Ok(Room::default()) })
+    fn pool_space<'a>(&'a self, _pool: &'a str) -> BoxFuture<'a, Result<PoolSpace, StorageError>> {
+        Box::pin(async { Ok(PoolSpace::default()) })
     }
 
-    fn create<'a>(&'a self, new: &'a DiskCreate) -> BoxFuture<'a, Result<Allocated, StorageError>> {
+    fn create<'a>(
+        &'a self,
+        new: &'a DiskCreate,
+    ) -> BoxFuture<'a, Result<AllocatedSpace, StorageError>> {
         refuse(&new.disk)
     }
 
@@ -44,7 +47,10 @@ impl Storage for DisklessStorage {
         refuse(disk)
     }
 
-    fn find<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Option<Found>, StorageError>> {
+    fn find<'a>(
+        &'a self,
+        disk: &'a Volume,
+    ) -> BoxFuture<'a, Result<Option<DiskInfo>, StorageError>> {
         refuse(disk)
     }
 

@@ -51,7 +51,7 @@ pub enum StorageError {
         "{} is the shared directory of cluster {cluster}; if that cluster is gone, remove {}",
         path.display(), mark.display()
     )]
-    OfAnotherCluster {
+    ForeignCluster {
         path: PathBuf,
         /// The marker file that names the other cluster.
         mark: PathBuf,
@@ -66,7 +66,7 @@ pub enum StorageError {
     GroupExists { name: String },
     /// A rename cannot move a volume to another volume group.
     #[error("volume {name} cannot be moved to volume group {group}")]
-    OtherGroup {
+    CrossGroupRename {
         /// The volume, as `group/volume`.
         name: String,
         /// The target volume group.
@@ -89,14 +89,14 @@ pub enum StorageError {
         source: Box<gantry_host::CommandError>,
     },
     /// A DRBD command failed. The command line is omitted because it may contain the shared secret.
-    #[error("DRBD could not {attempt} disk {disk}: {said}")]
+    #[error("DRBD could not {attempt} disk {disk}: {stderr}")]
     Drbd {
         /// The failed operation, as a verb.
         attempt: &'static str,
         disk: DiskUuid,
         /// The exit status, if the command exited normally.
         status: Option<i32>,
-        said: String,
+        stderr: String,
     },
     /// A program that manages external storage failed.
     #[error("{program} could not {attempt} {name}{hint}")]
@@ -112,16 +112,16 @@ pub enum StorageError {
         source: Box<gantry_host::CommandError>,
     },
     /// The storage on this node is not configured as the disk requires.
-    #[error("{why}")]
+    #[error("{reason}")]
     NotSetUp {
         /// A sentence that tells the user what to do.
-        why: String,
+        reason: String,
     },
     /// This node cannot run DRBD with its current setup.
-    #[error("DRBD is not usable on this node: {why}")]
+    #[error("DRBD is not usable on this node: {reason}")]
     DrbdUnusable {
         /// The problem and how to fix it.
-        why: String,
+        reason: String,
     },
     /// DRBD would truncate the disk.
     #[error(
@@ -131,8 +131,8 @@ pub enum StorageError {
     )]
     MetadataTooSmall { disk: DiskUuid, size_max: MiB },
     /// The operation needs both replicas to be healthy and connected.
-    #[error("the replica of disk {disk} on this node {}", trouble_words(*.trouble))]
-    ReplicaInTrouble { disk: DiskUuid, trouble: ReplicaProblem },
+    #[error("the replica of disk {disk} on this node {}", describe_problem(*.trouble))]
+    ReplicaDegraded { disk: DiskUuid, trouble: ReplicaProblem },
     /// The peer is primary, so two guests would write to one disk.
     #[error(
         "disk {disk} is in use on its other node; `gnt-instance \
@@ -158,8 +158,8 @@ pub enum StorageError {
     #[error("{path} exists with {actual_bytes} bytes, not {expected_bytes}")]
     Conflict { path: PathBuf, expected_bytes: u64, actual_bytes: u64 },
     /// The disk does not exist.
-    #[error("disk {disk} does not exist at {place}")]
-    NotFound { disk: DiskUuid, place: String },
+    #[error("disk {disk} does not exist at {location}")]
+    NotFound { disk: DiskUuid, location: String },
     /// This replica is missing writes that its peer has.
     #[error(
         "the replica of disk {disk} on this node is outdated; bring the node with the current \
@@ -212,13 +212,13 @@ pub enum StorageError {
     NoSnapshots(DiskTemplate),
     /// Exclusive storage does not have enough empty physical volumes for the disk.
     #[error(
-        "the disk needs {wanted} empty device(s) with {each} in volume group {group}, which has \
-         {found}"
+        "the disk needs {required} empty device(s) with {size_each} in volume group {group}, which has \
+         {available}"
     )]
-    NoSpindles { group: String, wanted: u32, each: MiB, found: usize },
+    NoSpindles { group: String, required: u32, size_each: MiB, available: usize },
     /// A snapshot is in the configuration but not in the storage.
-    #[error("the snapshot of disk {index} is missing: there is no {place}")]
-    SnapshotMissing { index: u32, place: String },
+    #[error("the snapshot of disk {index} is missing: there is no {location}")]
+    SnapshotMissing { index: u32, location: String },
     /// The template does not support renaming disks.
     #[error("{0} disks cannot be renamed")]
     CannotRename(DiskTemplate),
@@ -235,10 +235,10 @@ pub enum StorageError {
     },
     /// The image cannot be copied onto a disk.
     #[error("image {path} {problem}")]
-    UnfitImage { path: PathBuf, problem: ImageProblem },
+    UnsupportedImage { path: PathBuf, problem: ImageProblem },
     /// The image could not be unpacked or converted.
     #[error("could not read {format} image {path}")]
-    NotConverted {
+    ConversionFailed {
         path: PathBuf,
         format: ImageFormat,
         #[source]
@@ -249,7 +249,7 @@ pub enum StorageError {
     ImageTooLarge { path: PathBuf, image_bytes: u64, disk_bytes: u64 },
     /// The range extends beyond the end of the disk.
     #[error("{size} at offset {offset} do not fit in a disk of {disk_size}")]
-    OutOfDisk { offset: MiB, size: MiB, disk_size: MiB },
+    OutOfRange { offset: MiB, size: MiB, disk_size: MiB },
     /// A file operation failed.
     #[error("could not {attempt} {path}")]
     Io {
@@ -276,7 +276,7 @@ pub enum StorageError {
     },
 }
 
-fn trouble_words(trouble: ReplicaProblem) -> &'static str {
+fn describe_problem(trouble: ReplicaProblem) -> &'static str {
     match trouble {
         ReplicaProblem::StorageFailed => {
             "has lost its storage; `gnt-instance replace-disks --auto` rebuilds it"
@@ -294,7 +294,7 @@ fn trouble_words(trouble: ReplicaProblem) -> &'static str {
 
 impl StorageError {
     /// The error for a disk that was passed to the backend of template `expected` by mistake.
-    pub(crate) fn not_of(expected: DiskTemplate, disk: &Volume) -> Self {
+    pub(crate) fn wrong_template(expected: DiskTemplate, disk: &Volume) -> Self {
         Self::WrongTemplate { disk: disk.uuid, expected, actual: disk.template() }
     }
 
@@ -302,22 +302,22 @@ impl StorageError {
     #[must_use]
     pub fn code(&self) -> FaultCode {
         match self {
-            Self::UnfitImage { problem: ImageProblem::NoProgram { .. }, .. }
-            | Self::NotConverted { .. } => FaultCode::EnvironmentError,
+            Self::UnsupportedImage { problem: ImageProblem::NoProgram { .. }, .. }
+            | Self::ConversionFailed { .. } => FaultCode::EnvironmentError,
             Self::WrongTemplate { .. }
             | Self::PathNotAllowed { .. }
             | Self::BadSize { .. }
-            | Self::OutOfDisk { .. }
+            | Self::OutOfRange { .. }
             | Self::NotMirrored(_)
             | Self::CannotGrow(_)
             | Self::NoSnapshots(_)
             | Self::CannotRename(_)
-            | Self::OtherGroup { .. }
+            | Self::CrossGroupRename { .. }
             | Self::NoData(_)
             | Self::ImageTooLarge { .. }
-            | Self::UnfitImage { .. }
+            | Self::UnsupportedImage { .. }
             | Self::BadImage { .. } => FaultCode::WrongInput,
-            Self::NotMounted { .. } | Self::OfAnotherCluster { .. } => FaultCode::EnvironmentError,
+            Self::NotMounted { .. } | Self::ForeignCluster { .. } => FaultCode::EnvironmentError,
             Self::NoSpace { .. } | Self::NoSpindles { .. } => FaultCode::InsufficientResources,
             Self::Conflict { .. } | Self::GroupExists { .. } => FaultCode::AlreadyExists,
             Self::NotFound { .. }
@@ -327,7 +327,7 @@ impl StorageError {
             | Self::StillLocked { .. }
             | Self::NotPermitted(_)
             | Self::MetadataTooSmall { .. }
-            | Self::ReplicaInTrouble { .. }
+            | Self::ReplicaDegraded { .. }
             | Self::InUseElsewhere { .. }
             | Self::NotShared { .. }
             | Self::StillShared { .. }
@@ -348,9 +348,9 @@ impl StorageError {
 }
 
 /// Checks that a range lies within the disk.
-pub(crate) fn check_part(disk: &Volume, offset: MiB, size: MiB) -> Result<(), StorageError> {
+pub(crate) fn check_range(disk: &Volume, offset: MiB, size: MiB) -> Result<(), StorageError> {
     match offset.0.checked_add(size.0) {
         Some(end) if end <= disk.size.0 => Ok(()),
-        _ => Err(StorageError::OutOfDisk { offset, size, disk_size: disk.size }),
+        _ => Err(StorageError::OutOfRange { offset, size, disk_size: disk.size }),
     }
 }

@@ -26,17 +26,17 @@ use crate::contract::grow::Grow;
 use crate::contract::rename::Rename;
 use crate::contract::snapshot::Snapshot;
 use crate::contract::{
-    Allocated, Capabilities, DiskIntent, Found, Providers, Room, Storage, check_holds,
-    recover_by_finding,
+    AllocatedSpace, Capabilities, DiskInfo, DiskIntent, PoolSpace, Providers, Storage,
+    check_min_size, recover_by_finding,
 };
 use crate::error::StorageError;
 use crate::lvm::OWNER_TAG;
 
-const REQUIRED: [&str; 8] =
+const REQUIRED_FILES: [&str; 8] =
     ["attach", "create", "detach", "grow", "remove", "setinfo", "verify", "parameters.list"];
 
 /// How long a script may take. A storage array may need minutes for a volume.
-const TIME: Duration = Duration::from_secs(10 * 60);
+const SCRIPT_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
 /// The external storage providers of one node.
 pub struct ExtStorage {
@@ -44,10 +44,10 @@ pub struct ExtStorage {
     blocking: Arc<dyn Blocking>,
     search_path: Vec<PathBuf>,
     /// The directory with a marker file for each attached volume.
-    marks: PathBuf,
+    marker_dir: PathBuf,
     /// Serializes operations on a disk, so that a lookup cannot detach a volume that was just
     /// attached for a guest. The first byte of the disk's id selects the lock.
-    turns: [Mutex<()>; 16],
+    locks: [Mutex<()>; 16],
 }
 
 /// The scripts of a provider, for one disk.
@@ -57,23 +57,23 @@ struct Scripts<'a> {
     provider: &'a str,
     directory: PathBuf,
     /// The names in the provider's `parameters.list`, in lower case.
-    known: Vec<String>,
+    known_parameters: Vec<String>,
     variables: Vec<(String, String)>,
-    _turn: tokio::sync::MutexGuard<'a, ()>,
+    _guard: tokio::sync::MutexGuard<'a, ()>,
 }
 
 /// The parsed output of the `attach` script. The script may omit the device if it prints a URI.
-struct Attached {
+struct AttachOutput {
     path: Option<PathBuf>,
     /// The userspace access URI for KVM.
     uri: Option<String>,
-    found: Found,
+    info: DiskInfo,
 }
 
 /// The reason why a provider cannot be used.
 #[derive(Debug, thiserror::Error)]
 enum ProviderError {
-    #[error("there is no storage provider {name} in {}", any_of(search_path))]
+    #[error("there is no storage provider {name} in {}", join_paths(search_path))]
     NotFound { name: String, search_path: Vec<PathBuf> },
     #[error("storage provider {name} lacks {}", file.display())]
     MissingFile { name: String, file: PathBuf },
@@ -83,7 +83,7 @@ enum ProviderError {
     UnreadableParameters { name: String, source: io::Error },
 }
 
-fn any_of(directories: &[PathBuf]) -> String {
+fn join_paths(directories: &[PathBuf]) -> String {
     let paths: Vec<_> = directories.iter().map(|path| path.display().to_string()).collect();
     paths.join(" or ")
 }
@@ -101,20 +101,20 @@ fn find_provider(
             search_path: search_path.to_vec(),
         });
     };
-    let names = parameters_of(&directory, name)?.into_iter().map(|(name, _)| name.to_lowercase());
+    let names = read_parameters(&directory, name)?.into_iter().map(|(name, _)| name.to_lowercase());
     Ok((directory, names.collect()))
 }
 
 /// Checks that the provider is complete, and returns the entries of its `parameters.list`.
-fn parameters_of(directory: &Path, name: &str) -> Result<Vec<(String, String)>, ProviderError> {
-    if let Some(file) = REQUIRED.iter().find(|file| !directory.join(file).is_file()) {
+fn read_parameters(directory: &Path, name: &str) -> Result<Vec<(String, String)>, ProviderError> {
+    if let Some(file) = REQUIRED_FILES.iter().find(|file| !directory.join(file).is_file()) {
         return Err(ProviderError::MissingFile {
             name: name.to_owned(),
             file: directory.join(file),
         });
     }
     let scripts =
-        REQUIRED.iter().filter(|file| !file.contains('.')).map(|file| directory.join(file));
+        REQUIRED_FILES.iter().filter(|file| !file.contains('.')).map(|file| directory.join(file));
     if let Some(script) = scripts.into_iter().find(|script| !gantry_host::may_execute(script)) {
         return Err(ProviderError::NotExecutable { name: name.to_owned(), script });
     }
@@ -127,7 +127,7 @@ fn parameters_of(directory: &Path, name: &str) -> Result<Vec<(String, String)>, 
     Ok(list.lines().map(str::trim).filter(|line| !line.is_empty()).map(split).collect())
 }
 
-fn all_providers(search_path: &[PathBuf]) -> Result<Vec<ProviderReport>, StorageError> {
+fn list_providers(search_path: &[PathBuf]) -> Result<Vec<ProviderReport>, StorageError> {
     let mut providers = Vec::new();
     for parent in search_path.iter().filter(|parent| parent.is_dir()) {
         let io_error = |source| StorageError::Io { attempt: "list", path: parent.clone(), source };
@@ -136,7 +136,7 @@ fn all_providers(search_path: &[PathBuf]) -> Result<Vec<ProviderReport>, Storage
             let directory = entry.path();
             let name = entry.file_name().display().to_string();
             if directory.is_dir() && is_program_name(&name) {
-                let parameters = parameters_of(&directory, &name);
+                let parameters = read_parameters(&directory, &name);
                 let problem = parameters.as_ref().err().map(|error| ErrorChain(error).to_string());
                 let path = directory.display().to_string();
                 providers.push(ProviderReport {
@@ -155,7 +155,7 @@ fn all_providers(search_path: &[PathBuf]) -> Result<Vec<ProviderReport>, Storage
 impl Providers for ExtStorage {
     fn providers(&self) -> BoxFuture<'_, Result<Vec<ProviderReport>, StorageError>> {
         let search_path = self.search_path.clone();
-        Box::pin(async { self.work(move || all_providers(&search_path)).await? })
+        Box::pin(async { self.run_blocking(move || list_providers(&search_path)).await? })
     }
 }
 
@@ -166,12 +166,12 @@ impl ExtStorage {
         runner: Arc<dyn CommandRunner>,
         blocking: Arc<dyn Blocking>,
         search_path: Vec<PathBuf>,
-        marks: PathBuf,
+        marker_dir: PathBuf,
     ) -> Self {
-        Self { runner, blocking, search_path, marks, turns: Default::default() }
+        Self { runner, blocking, search_path, marker_dir, locks: Default::default() }
     }
 
-    async fn work<T: Send + 'static>(
+    async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, StorageError> {
@@ -181,16 +181,16 @@ impl ExtStorage {
 
     async fn scripts<'a>(&'a self, disk: &'a Volume) -> Result<Scripts<'a>, StorageError> {
         let DiskLocation::Ext { provider, name, parameters, label, .. } = &disk.location else {
-            return Err(StorageError::not_of(DiskTemplate::Ext, disk));
+            return Err(StorageError::wrong_template(DiskTemplate::Ext, disk));
         };
         if disk.size.0 == 0 {
             return Err(StorageError::BadSize { size: disk.size });
         }
         let search_path = self.search_path.clone();
         let provider_name = provider.clone();
-        let found = self.work(move || find_provider(&search_path, &provider_name)).await?;
-        let (directory, known) = found
-            .map_err(|error| StorageError::NotSetUp { why: ErrorChain(&error).to_string() })?;
+        let found = self.run_blocking(move || find_provider(&search_path, &provider_name)).await?;
+        let (directory, known_parameters) = found
+            .map_err(|error| StorageError::NotSetUp { reason: ErrorChain(&error).to_string() })?;
         let extp_variables = parameters
             .iter()
             .map(|(key, value)| (format!("EXTP_{}", key.to_uppercase()), value.clone()));
@@ -198,9 +198,9 @@ impl ExtStorage {
         let label = label.clone().map(|label| ("VOL_CNAME".into(), label));
         let storage = self;
         let variables = extp_variables.chain(ids).chain(label).collect();
-        let _turn =
-            self.turns[usize::from(disk.uuid.0.as_bytes()[0]) % self.turns.len()].lock().await;
-        Ok(Scripts { storage, disk, provider, directory, known, variables, _turn })
+        let _guard =
+            self.locks[usize::from(disk.uuid.0.as_bytes()[0]) % self.locks.len()].lock().await;
+        Ok(Scripts { storage, disk, provider, directory, known_parameters, variables, _guard })
     }
 }
 
@@ -211,7 +211,7 @@ impl Scripts<'_> {
         extra_variables: &[(&str, String)],
     ) -> Result<String, StorageError> {
         let mut command =
-            Command::new(self.directory.join(script)).cwd(&self.directory).timeout(TIME);
+            Command::new(self.directory.join(script)).cwd(&self.directory).timeout(SCRIPT_TIMEOUT);
         for (key, value) in &self.variables {
             command = command.env(key.as_str(), value);
         }
@@ -234,8 +234,8 @@ impl Scripts<'_> {
     }
 
     /// Returns whether the volume was marked as attached. Updates the marker if `new` is `Some`.
-    async fn mark(&self, new: Option<bool>) -> Result<bool, StorageError> {
-        let marker_dir = self.storage.marks.clone();
+    async fn update_marker(&self, new: Option<bool>) -> Result<bool, StorageError> {
+        let marker_dir = self.storage.marker_dir.clone();
         let attempt = "update";
         let path = marker_dir.join(self.disk.uuid.to_string());
         let update = move |path: &PathBuf| -> io::Result<bool> {
@@ -251,11 +251,11 @@ impl Scripts<'_> {
         };
         let work =
             move || update(&path).map_err(|source| StorageError::Io { attempt, path, source });
-        self.storage.work(work).await?
+        self.storage.run_blocking(work).await?
     }
 
     /// Runs the `attach` script. Returns `None` if the provider refuses to attach the volume.
-    async fn device(&self) -> Result<Option<Attached>, StorageError> {
+    async fn try_attach(&self) -> Result<Option<AttachOutput>, StorageError> {
         let stdout = match self.run("attach", &[]).await {
             Err(StorageError::Tool { source, .. })
                 if matches!(*source, CommandError::Failed { .. }) =>
@@ -274,18 +274,18 @@ impl Scripts<'_> {
             .map(|(_, uri)| uri.into())
             .next();
         if let Some(image_uri) = uri.as_deref().filter(|_| path.as_os_str().is_empty()) {
-            let found = Found { size_bytes: self.size_at(image_uri).await?, in_use: false };
-            return Ok(Some(Attached { path: None, uri, found }));
+            let found = DiskInfo { size_bytes: self.image_size(image_uri).await?, in_use: false };
+            return Ok(Some(AttachOutput { path: None, uri, info: found }));
         }
         let found = find_device(&*self.storage.blocking, path.clone()).await?;
-        let why = format!("provider {} names no block device, but {path:?}", self.provider);
-        let found = found.ok_or(StorageError::NotSetUp { why })?;
-        Ok(Some(Attached { path: Some(path), uri, found }))
+        let reason = format!("provider {} names no block device, but {path:?}", self.provider);
+        let found = found.ok_or(StorageError::NotSetUp { reason })?;
+        Ok(Some(AttachOutput { path: Some(path), uri, info: found }))
     }
 
     fn image(&self, uri: Option<&str>) -> Result<RbdImage, StorageError> {
         uri.and_then(RbdImage::from_uri).ok_or_else(|| StorageError::NotSetUp {
-            why: format!(
+            reason: format!(
                 "for access=userspace, attach of provider {} must print a line \
                  kvm:rbd:POOL/[NAMESPACE/]IMAGE[:id=USER][:conf=PATH]",
                 self.provider
@@ -293,18 +293,18 @@ impl Scripts<'_> {
         })
     }
 
-    async fn size_at(&self, uri: &str) -> Result<u64, StorageError> {
-        crate::rbd::size_of(&*self.storage.runner, &self.image(Some(uri))?).await
+    async fn image_size(&self, uri: &str) -> Result<u64, StorageError> {
+        crate::rbd::image_size(&*self.storage.runner, &self.image(Some(uri))?).await
     }
 
-    async fn existing(&self) -> Result<Attached, StorageError> {
-        let place = self.disk.location.to_string();
-        self.device().await?.ok_or(StorageError::NotFound { disk: self.disk.uuid, place })
+    async fn attach(&self) -> Result<AttachOutput, StorageError> {
+        let location = self.disk.location.to_string();
+        self.try_attach().await?.ok_or(StorageError::NotFound { disk: self.disk.uuid, location })
     }
 
     /// Returns the device of a volume that is already open.
     async fn device_or_image(&self) -> Result<Device, StorageError> {
-        let attached = self.existing().await?;
+        let attached = self.attach().await?;
         match attached.path {
             Some(path) => Ok(Device::Path(path)),
             None => self.image(attached.uri.as_deref()).map(Device::Rbd),
@@ -314,11 +314,11 @@ impl Scripts<'_> {
     /// Opens the volume and returns the device that `choose` selects.
     async fn open(
         &self,
-        choose: impl FnOnce(Attached) -> Result<Device, StorageError>,
+        choose: impl FnOnce(AttachOutput) -> Result<Device, StorageError>,
     ) -> Result<Device, StorageError> {
-        let attached = self.existing().await?;
-        self.mark(Some(true)).await?;
-        check_holds(self.disk, Some(attached.found.size_bytes))?;
+        let attached = self.attach().await?;
+        self.update_marker(Some(true)).await?;
+        check_min_size(self.disk, Some(attached.info.size_bytes))?;
         let device = choose(attached)?;
         // A migration opens the volume on two nodes, and this call cannot know whether one follows.
         self.run("open", &[("VOL_OPEN_EXCLUSIVE", "False".to_owned())]).await?;
@@ -326,33 +326,33 @@ impl Scripts<'_> {
     }
 
     /// Inspects the volume, and leaves it attached only if it was attached before.
-    async fn inspect(&self) -> Result<Option<Attached>, StorageError> {
-        let Some(mut attached) = self.device().await? else { return Ok(None) };
-        attached.found.in_use = self.mark(None).await?;
-        if !attached.found.in_use {
+    async fn inspect(&self) -> Result<Option<AttachOutput>, StorageError> {
+        let Some(mut attached) = self.try_attach().await? else { return Ok(None) };
+        attached.info.in_use = self.update_marker(None).await?;
+        if !attached.info.in_use {
             self.run("detach", &[]).await?;
         }
         Ok(Some(attached))
     }
 
-    async fn find(&self) -> Result<Option<Found>, StorageError> {
-        Ok(self.inspect().await?.map(|attached| attached.found))
+    async fn find(&self) -> Result<Option<DiskInfo>, StorageError> {
+        Ok(self.inspect().await?.map(|attached| attached.info))
     }
 
     /// Describes the newly allocated space of the volume, which starts at `offset` bytes.
-    async fn allocated(&self, offset: u64) -> Result<Allocated, StorageError> {
+    async fn allocated_space(&self, offset: u64) -> Result<AllocatedSpace, StorageError> {
         let attached = self.inspect().await?;
-        let size_bytes = attached.as_ref().map(|attached| attached.found.size_bytes);
-        let size_bytes = check_holds(self.disk, size_bytes)?;
+        let size_bytes = attached.as_ref().map(|attached| attached.info.size_bytes);
+        let size_bytes = check_min_size(self.disk, size_bytes)?;
         let reads_as_zeros = match attached {
             // Without a device the volume cannot be wiped, but Ceph knows whether that is needed.
-            Some(Attached { path: None, uri, .. }) => {
+            Some(AttachOutput { path: None, uri, .. }) => {
                 let image = self.image(uri.as_deref())?;
                 crate::rbd::is_unallocated(&*self.storage.runner, &image, offset).await?
             }
             _ => false,
         };
-        Ok(Allocated { size_bytes, reads_as_zeros })
+        Ok(AllocatedSpace { size_bytes, reads_as_zeros })
     }
 
     async fn size(&self) -> Result<Option<u64>, StorageError> {
@@ -360,11 +360,11 @@ impl Scripts<'_> {
     }
 
     async fn detach(&self) -> Result<(), StorageError> {
-        if self.mark(None).await? {
+        if self.update_marker(None).await? {
             self.run("close", &[]).await?;
             self.run("detach", &[]).await?;
         }
-        self.mark(Some(false)).await.map(drop)
+        self.update_marker(Some(false)).await.map(drop)
     }
 
     async fn set_owner(&self, owner: &InstanceName) -> Result<(), StorageError> {
@@ -374,14 +374,15 @@ impl Scripts<'_> {
 
     fn check_parameters(&self) -> Result<(), StorageError> {
         let mut keys = self.variables.iter().filter_map(|(key, _)| key.strip_prefix("EXTP_"));
-        let Some(key) = keys.find(|key| !self.known.contains(&key.to_lowercase())) else {
+        let Some(key) = keys.find(|key| !self.known_parameters.contains(&key.to_lowercase()))
+        else {
             return Ok(());
         };
         let provider = self.provider;
         let key = key.to_lowercase();
-        let known = self.known.join(", ");
-        let why = format!("provider {provider} has no parameter {key}; it has: {known}");
-        Err(StorageError::NotSetUp { why })
+        let known = self.known_parameters.join(", ");
+        let reason = format!("provider {provider} has no parameter {key}; it has: {known}");
+        Err(StorageError::NotSetUp { reason })
     }
 }
 
@@ -400,15 +401,18 @@ impl Storage for ExtStorage {
         }
     }
 
-    fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, Room)>, StorageError>> {
+    fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, PoolSpace)>, StorageError>> {
         Box::pin(async { Ok(Vec::new()) })
     }
 
-    fn room<'a>(&'a self, _pool: &'a str) -> BoxFuture<'a, Result<Room, StorageError>> {
-        Box::pin(async { Ok(Room::UNLIMITED) })
+    fn pool_space<'a>(&'a self, _pool: &'a str) -> BoxFuture<'a, Result<PoolSpace, StorageError>> {
+        Box::pin(async { Ok(PoolSpace::UNLIMITED) })
     }
 
-    fn create<'a>(&'a self, new: &'a DiskCreate) -> BoxFuture<'a, Result<Allocated, StorageError>> {
+    fn create<'a>(
+        &'a self,
+        new: &'a DiskCreate,
+    ) -> BoxFuture<'a, Result<AllocatedSpace, StorageError>> {
         Box::pin(async {
             let disk = &new.disk;
             let scripts = self.scripts(&new.disk).await?;
@@ -416,7 +420,7 @@ impl Storage for ExtStorage {
             if scripts.find().await?.is_none() {
                 scripts.run("create", &[("VOL_SIZE", disk.size.0.to_string())]).await?;
             }
-            let allocated = scripts.allocated(0).await?;
+            let allocated = scripts.allocated_space(0).await?;
             scripts.set_owner(&new.owner).await?;
             Ok(allocated)
         })
@@ -433,21 +437,24 @@ impl Storage for ExtStorage {
         })
     }
 
-    fn find<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Option<Found>, StorageError>> {
+    fn find<'a>(
+        &'a self,
+        disk: &'a Volume,
+    ) -> BoxFuture<'a, Result<Option<DiskInfo>, StorageError>> {
         Box::pin(async { self.scripts(disk).await?.find().await })
     }
 
     fn attach<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Device, StorageError>> {
         Box::pin(async {
             let scripts = self.scripts(disk).await?;
-            let why = format!(
+            let reason = format!(
                 "provider {} offers no block device, so only a guest with access=userspace can use \
                  its volumes",
                 scripts.provider
             );
             scripts
                 .open(|attached| {
-                    attached.path.map(Device::Path).ok_or(StorageError::NotSetUp { why })
+                    attached.path.map(Device::Path).ok_or(StorageError::NotSetUp { reason })
                 })
                 .await
         })
@@ -501,7 +508,7 @@ impl Storage for ExtStorage {
 }
 
 impl Grow for ExtStorage {
-    fn grow<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Allocated, StorageError>> {
+    fn grow<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<AllocatedSpace, StorageError>> {
         Box::pin(async {
             let scripts = self.scripts(disk).await?;
             let old_size = scripts.size().await?.filter(|bytes| *bytes < disk.size.bytes());
@@ -510,7 +517,7 @@ impl Grow for ExtStorage {
                 scripts.run("grow", &sizes.map(|(key, size)| (key, size.to_string()))).await?;
             }
             // A repeated call cannot know where the new space begins.
-            scripts.allocated(old_size.unwrap_or(0)).await
+            scripts.allocated_space(old_size.unwrap_or(0)).await
         })
     }
 }
@@ -524,7 +531,7 @@ impl Snapshot for ExtStorage {
         Box::pin(async move {
             let snapshot = disk.snapshot(id).ok_or(StorageError::NoSnapshots(disk.template()))?;
             let DiskLocation::Ext { name, .. } = &snapshot.location else {
-                return Err(StorageError::not_of(DiskTemplate::Ext, disk));
+                return Err(StorageError::wrong_template(DiskTemplate::Ext, disk));
             };
             if self.find(&snapshot).await?.is_none() {
                 let size = disk.size.0.to_string();

@@ -28,13 +28,13 @@ use gantry_model::units::MiB;
 use gantry_model::verify::{HealthCheck, HealthReport};
 
 use self::directory::Directory;
-use crate::busy::Busy;
+use crate::busy::DeviceLock;
 use crate::contract::grow::Grow;
 use crate::contract::rename::Rename;
-use crate::contract::{Allocated, Capabilities, DiskIntent, Found, Room, Storage};
+use crate::contract::{AllocatedSpace, Capabilities, DiskInfo, DiskIntent, PoolSpace, Storage};
 use crate::error::StorageError;
 use crate::file::allowed_paths::AllowedPaths;
-use crate::file::shared_marker::SharedMark;
+use crate::file::shared_marker::SharedMarker;
 
 const MIB_BYTES: u64 = 1024 * 1024;
 
@@ -46,7 +46,7 @@ const NAME_BYTES_MAX: usize = 255;
 pub struct FileStorage {
     directory: Directory,
     blocking: Arc<dyn Blocking>,
-    mark: Option<SharedMark>,
+    marker: Option<SharedMarker>,
 }
 
 impl FileStorage {
@@ -59,14 +59,14 @@ impl FileStorage {
         blocking: Arc<dyn Blocking>,
     ) -> Result<Self, StorageError> {
         let path = directory.into();
-        if !is_plain(&path) {
+        if !is_normalized(&path) {
             return Err(StorageError::PathNotAllowed {
                 path: path.display().to_string(),
                 accepted: "an absolute path without . and ..".to_owned(),
             });
         }
         let directory = Directory { path, template: DiskTemplate::File, allowed: None };
-        Ok(Self { directory, blocking, mark: None })
+        Ok(Self { directory, blocking, marker: None })
     }
 
     /// Stores disks in a directory that every node mounts at this path. The backend does not
@@ -86,15 +86,15 @@ impl FileStorage {
     /// Creates new disks only where `list` allows, and also uses the other directories in `list`.
     /// Existing disks in the backend's own directory can always be used and removed.
     #[must_use]
-    pub fn allowed_by(mut self, list: AllowedPaths) -> Self {
+    pub fn with_allowed_paths(mut self, list: AllowedPaths) -> Self {
         self.directory.allowed = Some(list);
         self
     }
 
     /// Creates new disks only in directories that have this cluster's marker file.
     #[must_use]
-    pub fn marked(self, mark: SharedMark) -> Self {
-        Self { mark: Some(mark), ..self }
+    pub fn with_marker(self, mark: SharedMarker) -> Self {
+        Self { marker: Some(mark), ..self }
     }
 
     /// The default directory for disks.
@@ -104,17 +104,17 @@ impl FileStorage {
     }
 
     /// Runs `work` on a disk's file. Operations on the same file are serialized.
-    async fn on_file<T: Send + 'static>(
+    async fn with_file<T: Send + 'static>(
         &self,
         attempt: &'static str,
         disk: &Volume,
-        work: impl FnOnce(&Place) -> Result<T, StorageError> + Send + 'static,
+        work: impl FnOnce(&DiskFile) -> Result<T, StorageError> + Send + 'static,
     ) -> Result<T, StorageError> {
         let directory = self.directory.clone();
         let disk = disk.clone();
         run_blocking(&*self.blocking, move || {
-            let file = directory.place(&disk)?;
-            let _guard = Busy::wait_for(&file.path);
+            let file = directory.disk_file(&disk)?;
+            let _guard = DeviceLock::acquire(&file.path);
             work(&file)
         })
         .await
@@ -122,36 +122,36 @@ impl FileStorage {
     }
 
     /// The file that a rename starts from.
-    fn before(&self, rename: &DiskRename) -> Result<Place, StorageError> {
-        self.directory.place(&Volume { location: rename.from.clone(), ..rename.disk.clone() })
+    fn rename_source(&self, rename: &DiskRename) -> Result<DiskFile, StorageError> {
+        self.directory.disk_file(&Volume { location: rename.from.clone(), ..rename.disk.clone() })
     }
 
     async fn recover_intent(&self, intent: DiskIntent<'_>) -> Result<Recovery, StorageError> {
         let to_recovery = |is_done| if is_done { done() } else { Recovery::NotStarted };
         match intent {
             DiskIntent::Create(create) => {
-                let created = self.on_file("recover", &create.disk, |file| file.recover_create());
+                let created = self.with_file("recover", &create.disk, |file| file.recover_create());
                 Ok(created
                     .await?
                     .map_or(Recovery::NotStarted, |created| Recovery::Done(created.outcome())))
             }
             DiskIntent::Rename(rename) => {
-                let source = self.before(rename)?;
-                let is_renamed = move |file: &Place| file.is_renamed(&source);
-                self.on_file("recover", &rename.disk, is_renamed).await.map(to_recovery)
+                let source = self.rename_source(rename)?;
+                let is_renamed = move |file: &DiskFile| file.is_renamed(&source);
+                self.with_file("recover", &rename.disk, is_renamed).await.map(to_recovery)
             }
             DiskIntent::Remove(remove) => {
-                let marker = self.mark.clone();
-                let is_removed = |file: &Place| {
+                let marker = self.marker.clone();
+                let is_removed = |file: &DiskFile| {
                     Ok(marker.is_none_or(|marker| marker.check(&file.base).is_ok())
                         && file.is_removed()?)
                 };
-                self.on_file("recover", &remove.disk, is_removed).await.map(to_recovery)
+                self.with_file("recover", &remove.disk, is_removed).await.map(to_recovery)
             }
             DiskIntent::Grow(grow) => {
-                let grown = self.on_file("recover", &grow.disk, |file| file.has_grown()).await?;
+                let grown = self.with_file("recover", &grow.disk, |file| file.has_grown()).await?;
                 let size_bytes = grow.disk.size.bytes();
-                let outcome = Allocated { size_bytes, reads_as_zeros: true }.outcome();
+                let outcome = AllocatedSpace { size_bytes, reads_as_zeros: true }.outcome();
                 Ok(if grown { Recovery::Done(outcome) } else { Recovery::NotStarted })
             }
         }
@@ -171,23 +171,24 @@ impl Storage for FileStorage {
         Capabilities {
             grow: Some(self),
             rename: Some(self),
-            kept: Some(self),
+            user_snapshots: Some(self),
             fence: Some(self),
             ..Capabilities::default()
         }
     }
 
-    fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, Room)>, StorageError>> {
+    fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, PoolSpace)>, StorageError>> {
         Box::pin(async {
             let directory = self.directory.clone();
-            let marker = self.mark.clone();
+            let marker = self.marker.clone();
             let measure = move || {
-                let others = directory.others()?.into_iter();
-                let others = others.filter(|other| SharedMark::is_in(other) == marker.is_some());
+                let others = directory.other_directories()?.into_iter();
+                let others =
+                    others.filter(|other| SharedMarker::exists_in(other) == marker.is_some());
                 let candidates = std::iter::once(directory.path).chain(others);
                 let mounted = candidates
                     .filter(|path| marker.as_ref().is_none_or(|marker| marker.check(path).is_ok()));
-                mounted.map(|path| Ok((path.display().to_string(), room_at(&path)?))).collect()
+                mounted.map(|path| Ok((path.display().to_string(), space_at(&path)?))).collect()
             };
             let pools = run_blocking(&*self.blocking, measure).await;
             pools.map_err(|source| StorageError::NoThread { attempt: "measure", source })?
@@ -195,7 +196,7 @@ impl Storage for FileStorage {
     }
 
     /// `pool_space` also serves existing disks, so it checks less than a new disk needs.
-    fn examine<'a>(
+    fn check_health<'a>(
         &'a self,
         _check: &'a HealthCheck,
         pool: &'a str,
@@ -215,26 +216,26 @@ impl Storage for FileStorage {
             gantry_host::check_writable(existing).map_err(io_error("write to", existing))
         };
         Box::pin(async {
-            self.room(pool).await?;
+            self.pool_space(pool).await?;
             let result = run_blocking(&*self.blocking, check_pool).await;
             result.map_err(|source| StorageError::NoThread { attempt: "examine", source })?
         })
     }
 
-    fn room<'a>(&'a self, pool: &'a str) -> BoxFuture<'a, Result<Room, StorageError>> {
+    fn pool_space<'a>(&'a self, pool: &'a str) -> BoxFuture<'a, Result<PoolSpace, StorageError>> {
         let directory = self.directory.clone();
-        let marker = self.mark.clone();
+        let marker = self.marker.clone();
         let pool = pool.to_owned();
         let measure = move || {
             let pool = PathBuf::from(pool);
-            let directory = directory.around(&pool)?;
+            let directory = directory.containing(&pool)?;
             if pool != directory.path {
                 directory.check(&pool)?;
             }
             if let Some(marker) = marker {
                 marker.check(&directory.path)?;
             }
-            room_at(&pool)
+            space_at(&pool)
         };
         Box::pin(async {
             let space = run_blocking(&*self.blocking, measure).await;
@@ -242,10 +243,13 @@ impl Storage for FileStorage {
         })
     }
 
-    fn create<'a>(&'a self, new: &'a DiskCreate) -> BoxFuture<'a, Result<Allocated, StorageError>> {
+    fn create<'a>(
+        &'a self,
+        new: &'a DiskCreate,
+    ) -> BoxFuture<'a, Result<AllocatedSpace, StorageError>> {
         let allowed = self.directory.allowed.clone();
-        let marker = self.mark.clone();
-        Box::pin(self.on_file("create a disk", &new.disk, move |file| {
+        let marker = self.marker.clone();
+        Box::pin(self.with_file("create a disk", &new.disk, move |file| {
             if let Some(marker) = marker {
                 marker.check(&file.base)?;
             }
@@ -257,8 +261,8 @@ impl Storage for FileStorage {
     }
 
     fn remove<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
-        let marker = self.mark.clone();
-        Box::pin(self.on_file("remove a disk", disk, move |file| {
+        let marker = self.marker.clone();
+        Box::pin(self.with_file("remove a disk", disk, move |file| {
             // If the directory is not mounted, the disk only appears to be gone.
             if let Some(marker) = marker
                 && !file.path.exists()
@@ -269,23 +273,26 @@ impl Storage for FileStorage {
         }))
     }
 
-    fn find<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Option<Found>, StorageError>> {
+    fn find<'a>(
+        &'a self,
+        disk: &'a Volume,
+    ) -> BoxFuture<'a, Result<Option<DiskInfo>, StorageError>> {
         Box::pin(async {
-            let size = self.on_file("look for a disk", disk, |file| file.size()).await?;
-            Ok(size.map(|size_bytes| Found { size_bytes, in_use: false }))
+            let size = self.with_file("look for a disk", disk, |file| file.size()).await?;
+            Ok(size.map(|size_bytes| DiskInfo { size_bytes, in_use: false }))
         })
     }
 
     fn attach<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Device, StorageError>> {
-        Box::pin(self.on_file("attach a disk", disk, |file| {
-            file.check_holds()?;
+        Box::pin(self.with_file("attach a disk", disk, |file| {
+            file.check_min_size()?;
             Ok(Device::Path(file.path.clone()))
         }))
     }
 
     fn detach<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
         // Attaching a file leaves nothing to undo, so this only validates the path.
-        Box::pin(self.on_file("detach a disk", disk, |_| Ok(())))
+        Box::pin(self.with_file("detach a disk", disk, |_| Ok(())))
     }
 
     fn recover<'a>(&'a self, intent: DiskIntent<'a>) -> BoxFuture<'a, Recovery> {
@@ -299,22 +306,22 @@ impl Storage for FileStorage {
 }
 
 impl Grow for FileStorage {
-    fn grow<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Allocated, StorageError>> {
-        Box::pin(self.on_file("grow a disk", disk, |file| file.grow()))
+    fn grow<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<AllocatedSpace, StorageError>> {
+        Box::pin(self.with_file("grow a disk", disk, |file| file.grow()))
     }
 }
 
 impl Rename for FileStorage {
     fn rename<'a>(&'a self, rename: &'a DiskRename) -> BoxFuture<'a, Result<(), StorageError>> {
         Box::pin(async {
-            let source = self.before(rename)?;
-            self.on_file("rename a disk", &rename.disk, move |file| file.rename(&source)).await
+            let source = self.rename_source(rename)?;
+            self.with_file("rename a disk", &rename.disk, move |file| file.rename(&source)).await
         })
     }
 }
 
 /// Whether a path is absolute and has no empty, `.` or `..` components.
-fn is_plain(path: &Path) -> bool {
+fn is_normalized(path: &Path) -> bool {
     // Check the raw bytes, because `Path::components` hides dots and repeated slashes.
     let mut names = path.as_os_str().as_bytes().split(|byte| *byte == b'/');
     path.is_absolute()
@@ -323,14 +330,17 @@ fn is_plain(path: &Path) -> bool {
 }
 
 /// The space of the file system that contains `path`, or would contain it once it is created.
-fn room_at(path: &Path) -> Result<Room, StorageError> {
+fn space_at(path: &Path) -> Result<PoolSpace, StorageError> {
     let existing = path.ancestors().find(|path| path.exists()).unwrap_or(Path::new("/"));
     let space = DiskSpace::measure(existing).map_err(|error| StorageError::Io {
         attempt: "measure",
         path: existing.to_owned(),
         source: io::Error::other(error),
     })?;
-    Ok(Room::of(MiB::from_bytes_floor(space.total_bytes), MiB::from_bytes_floor(space.free_bytes)))
+    Ok(PoolSpace::new(
+        MiB::from_bytes_floor(space.total_bytes),
+        MiB::from_bytes_floor(space.free_bytes),
+    ))
 }
 
 fn io_error(attempt: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StorageError {
@@ -339,14 +349,14 @@ fn io_error(attempt: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Sto
 }
 
 /// The file of one disk.
-struct Place {
+struct DiskFile {
     path: PathBuf,
     base: PathBuf,
     disk: Volume,
     size_bytes: u64,
 }
 
-impl Place {
+impl DiskFile {
     fn size(&self) -> Result<Option<u64>, StorageError> {
         match self.path.symlink_metadata() {
             Ok(metadata) if metadata.is_file() => Ok(Some(metadata.len())),
@@ -359,7 +369,7 @@ impl Place {
         }
     }
 
-    fn temporary(&self) -> Result<PathBuf, StorageError> {
+    fn temporary_path(&self) -> Result<PathBuf, StorageError> {
         durable::temporary_path(&self.path)
             .map_err(io_error("name a temporary file for", &self.path))
     }
@@ -368,18 +378,18 @@ impl Place {
     fn actual_bytes(&self) -> Result<u64, StorageError> {
         self.size()?.ok_or_else(|| StorageError::NotFound {
             disk: self.disk.uuid,
-            place: self.path.display().to_string(),
+            location: self.path.display().to_string(),
         })
     }
 
     /// Checks that the disk exists and has exactly the configured size.
-    fn check_whole(&self) -> Result<(), StorageError> {
+    fn check_exact_size(&self) -> Result<(), StorageError> {
         let actual_bytes = self.actual_bytes()?;
         if actual_bytes == self.size_bytes { Ok(()) } else { Err(self.conflict(actual_bytes)) }
     }
 
     /// Checks that the disk exists and is large enough.
-    fn check_holds(&self) -> Result<(), StorageError> {
+    fn check_min_size(&self) -> Result<(), StorageError> {
         let actual_bytes = self.actual_bytes()?;
         if actual_bytes >= self.size_bytes { Ok(()) } else { Err(self.conflict(actual_bytes)) }
     }
@@ -392,10 +402,10 @@ impl Place {
 
     /// Checks the free space first. Otherwise an attempt that cannot succeed would briefly fill the
     /// file system and stop the guests on it.
-    fn grow(&self) -> Result<Allocated, StorageError> {
+    fn grow(&self) -> Result<AllocatedSpace, StorageError> {
         let added = self.size_bytes.saturating_sub(self.actual_bytes()?);
         let parent = self.path.parent().unwrap_or(&self.base);
-        if MiB(added.div_ceil(MIB_BYTES)) > room_at(parent)?.free {
+        if MiB(added.div_ceil(MIB_BYTES)) > space_at(parent)?.free {
             let path = self.path.clone();
             let size = MiB(added.div_ceil(MIB_BYTES));
             return Err(StorageError::NoSpace { path, size, source: None });
@@ -403,7 +413,7 @@ impl Place {
         let mut file = self.open_disk(true)?;
         durable::extend(&mut file, self.size_bytes)
             .map_err(self.no_space_or("extend", &self.path))?;
-        Ok(Allocated { size_bytes: self.actual_bytes()?, reads_as_zeros: true })
+        Ok(AllocatedSpace { size_bytes: self.actual_bytes()?, reads_as_zeros: true })
     }
 
     /// Whether the disk has its new size. Makes that size durable if so.
@@ -438,18 +448,19 @@ impl Place {
         Ok(())
     }
 
-    fn create(&self) -> Result<Allocated, StorageError> {
+    fn create(&self) -> Result<AllocatedSpace, StorageError> {
         // A new file reads as zeros. An existing one may have been written to by a guest.
-        let created = |reads_as_zeros| Allocated { size_bytes: self.size_bytes, reads_as_zeros };
-        match self.check_whole() {
+        let created =
+            |reads_as_zeros| AllocatedSpace { size_bytes: self.size_bytes, reads_as_zeros };
+        match self.check_exact_size() {
             Err(StorageError::NotFound { .. }) => {}
             result => return result.map(|()| created(false)),
         }
         if let Some(parent) = self.path.parent() {
             durable::create_dir(parent).map_err(self.no_space_or("create", parent))?;
         }
-        let temporary = self.temporary()?;
-        let result = self.make(&temporary);
+        let temporary = self.temporary_path()?;
+        let result = self.create_via_temporary(&temporary);
         if result.is_err()
             && let Err(error) = durable::remove(&temporary)
         {
@@ -459,7 +470,7 @@ impl Place {
         result.map(|()| created(true))
     }
 
-    fn make(&self, temporary: &Path) -> Result<(), StorageError> {
+    fn create_via_temporary(&self, temporary: &Path) -> Result<(), StorageError> {
         let mut options = OpenOptions::new();
         options.write(true).create(true).truncate(true).mode(0o600);
         let mut file = options.open(temporary).map_err(self.no_space_or("create", temporary))?;
@@ -488,7 +499,7 @@ impl Place {
 
     fn remove(&self) -> Result<(), StorageError> {
         self.remove_snapshots()?;
-        for path in [self.path.clone(), self.temporary()?] {
+        for path in [self.path.clone(), self.temporary_path()?] {
             match durable::remove(&path) {
                 // The parent directory does not exist either.
                 Err(error) if error.kind() == ErrorKind::NotADirectory => {}
@@ -516,15 +527,15 @@ impl Place {
     }
 
     /// Returns the disk if its creation finished. Otherwise removes the incomplete file.
-    fn recover_create(&self) -> Result<Option<Allocated>, StorageError> {
-        match self.check_whole() {
+    fn recover_create(&self) -> Result<Option<AllocatedSpace>, StorageError> {
+        match self.check_exact_size() {
             Ok(()) => {
                 // The file was renamed, but the directory may not have been flushed.
                 durable::sync_parent(&self.path).map_err(io_error("flush", &self.path))?;
-                Ok(Some(Allocated { size_bytes: self.size_bytes, reads_as_zeros: true }))
+                Ok(Some(AllocatedSpace { size_bytes: self.size_bytes, reads_as_zeros: true }))
             }
             Err(StorageError::NotFound { .. }) => {
-                let temporary = self.temporary()?;
+                let temporary = self.temporary_path()?;
                 match durable::remove(&temporary) {
                     Ok(()) => Ok(None),
                     Err(error) if error.kind() == ErrorKind::NotADirectory => Ok(None),

@@ -17,7 +17,7 @@ use tokio::sync::Mutex;
 
 use crate::contract::grow::Grow;
 use crate::contract::{
-    Allocated, Capabilities, DiskIntent, Found, Room, Storage, recover_by_finding,
+    AllocatedSpace, Capabilities, DiskInfo, DiskIntent, PoolSpace, Storage, recover_by_finding,
 };
 use crate::error::StorageError;
 use crate::file::FileStorage;
@@ -26,7 +26,7 @@ use crate::file::allowed_paths::AllowedPaths;
 const GLUSTERFS: &str = "/usr/sbin/glusterfs";
 
 /// How long mounting may take. Gluster times out on a server after 42 seconds.
-const TIME: Duration = Duration::from_secs(120);
+const MOUNT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The Gluster volumes that this machine can mount.
 pub struct GlusterStorage {
@@ -34,11 +34,11 @@ pub struct GlusterStorage {
     blocking: Arc<dyn Blocking>,
     allowed: AllowedPaths,
     /// Prevents concurrent operations from mounting a volume twice.
-    mounting: Mutex<()>,
+    mount_lock: Mutex<()>,
 }
 
 /// Finds the volume (`host:volume`) at `mount_point` in the text of `/proc/self/mounts`.
-fn mounted<'a>(mounts: &'a str, mount_point: &Path) -> Option<&'a str> {
+fn mounted_volume<'a>(mounts: &'a str, mount_point: &Path) -> Option<&'a str> {
     mounts.lines().rev().find_map(|line| match line.split(' ').collect::<Vec<_>>()[..] {
         [source, target, "fuse.glusterfs", ..]
             if Path::new(&target.replace("\\040", " ")) == mount_point =>
@@ -57,12 +57,12 @@ impl GlusterStorage {
         blocking: Arc<dyn Blocking>,
         allowed: AllowedPaths,
     ) -> Self {
-        Self { runner, blocking, allowed, mounting: Mutex::default() }
+        Self { runner, blocking, allowed, mount_lock: Mutex::default() }
     }
 
     /// Returns the volume at a mount point, and creates the mount point if it is missing. Does not
     /// access the mount itself, which would block while the volume's bricks are down.
-    async fn source_at(&self, mount_point: &Path) -> Result<Option<String>, StorageError> {
+    async fn volume_at(&self, mount_point: &Path) -> Result<Option<String>, StorageError> {
         let path = mount_point.to_owned();
         let allowed = self.allowed.clone();
         let attempt = "mount a volume at";
@@ -74,7 +74,7 @@ impl GlusterStorage {
             let find = |parent: &Path, name| {
                 std::fs::create_dir_all(parent)?;
                 let mounts = runner.read_kernel_file(Path::new("/proc/self/mounts"))?;
-                match mounted(&mounts, &parent.canonicalize()?.join(name)) {
+                match mounted_volume(&mounts, &parent.canonicalize()?.join(name)) {
                     Some(source) => Ok(Some(source.to_owned())),
                     None => std::fs::create_dir_all(&path).map(|()| None),
                 }
@@ -89,22 +89,23 @@ impl GlusterStorage {
     }
 
     /// Mounts a disk's volume. Returns a file backend for it, and the disk as a `sharedfile` disk.
-    async fn files(&self, disk: &Volume) -> Result<(FileStorage, Volume), StorageError> {
+    async fn mount(&self, disk: &Volume) -> Result<(FileStorage, Volume), StorageError> {
         let DiskLocation::Gluster { host, port, volume, path } = &disk.location else {
-            return Err(StorageError::not_of(DiskTemplate::Gluster, disk));
+            return Err(StorageError::wrong_template(DiskTemplate::Gluster, disk));
         };
         let mount_point: PathBuf =
             Path::new(path).ancestors().nth(2).unwrap_or(Path::new("")).into();
         let files = FileStorage::shared(&mount_point, Arc::clone(&self.blocking))?;
-        let _guard = self.mounting.lock().await;
-        if self.source_at(&mount_point).await?.is_none() {
+        let _guard = self.mount_lock.lock().await;
+        if self.volume_at(&mount_point).await?.is_none() {
             let values = [
                 ("server", host.clone()),
                 ("server-port", port.to_string()),
                 ("id", volume.clone()),
             ];
             let options = values.map(|(key, value)| format!("--volfile-{key}={value}"));
-            let mount = Command::new(GLUSTERFS).args(options).arg(&mount_point).timeout(TIME);
+            let mount =
+                Command::new(GLUSTERFS).args(options).arg(&mount_point).timeout(MOUNT_TIMEOUT);
             self.runner.run(mount).await.map_err(|source| StorageError::Tool {
                 program: "glusterfs".to_owned(),
                 attempt: "mount",
@@ -115,15 +116,15 @@ impl GlusterStorage {
             })?;
         }
         // `glusterfs` may report success without mounting. Files would then go to the local disk.
-        let found = self.source_at(&mount_point).await?;
+        let found = self.volume_at(&mount_point).await?;
         let expected = format!("{host}:{volume}");
         if found.as_deref().map(|source| source.replace(":/", ":")) != Some(expected.clone()) {
             let found = found.unwrap_or("nothing".into());
             let mount_point = mount_point.display();
-            let why = format!(
+            let reason = format!(
                 "{found} is mounted at {mount_point} instead of {expected}; see /var/log/glusterfs"
             );
-            return Err(StorageError::NotSetUp { why });
+            return Err(StorageError::NotSetUp { reason });
         }
         let location = DiskLocation::SharedFile { path: path.clone() };
         Ok((files, Volume { location, ..disk.clone() }))
@@ -131,17 +132,17 @@ impl GlusterStorage {
 }
 
 /// Adds advice to the error that occurs when no brick responds.
-fn explained(error: StorageError) -> StorageError {
+fn add_advice(error: StorageError) -> StorageError {
     match error {
         StorageError::Io { path, source, .. }
             if source.kind() == std::io::ErrorKind::NotConnected =>
         {
-            let why = format!(
+            let reason = format!(
                 "the Gluster volume of {} is not connected; `gluster volume status` shows which \
                  bricks are down, and `gluster volume start NAME force` restarts them",
                 path.display()
             );
-            StorageError::NotSetUp { why }
+            StorageError::NotSetUp { reason }
         }
         other => other,
     }
@@ -156,39 +157,45 @@ impl Storage for GlusterStorage {
         Capabilities { grow: Some(self), ..Capabilities::default() }
     }
 
-    fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, Room)>, StorageError>> {
+    fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, PoolSpace)>, StorageError>> {
         Box::pin(async { Ok(Vec::new()) })
     }
 
-    fn room<'a>(&'a self, _pool: &'a str) -> BoxFuture<'a, Result<Room, StorageError>> {
-        Box::pin(async { Ok(Room::UNLIMITED) })
+    fn pool_space<'a>(&'a self, _pool: &'a str) -> BoxFuture<'a, Result<PoolSpace, StorageError>> {
+        Box::pin(async { Ok(PoolSpace::UNLIMITED) })
     }
 
-    fn create<'a>(&'a self, new: &'a DiskCreate) -> BoxFuture<'a, Result<Allocated, StorageError>> {
+    fn create<'a>(
+        &'a self,
+        new: &'a DiskCreate,
+    ) -> BoxFuture<'a, Result<AllocatedSpace, StorageError>> {
         Box::pin(async {
-            let (files, disk) = self.files(&new.disk).await?;
-            files.create(&DiskCreate { disk, owner: new.owner.clone() }).await.map_err(explained)
+            let (files, disk) = self.mount(&new.disk).await?;
+            files.create(&DiskCreate { disk, owner: new.owner.clone() }).await.map_err(add_advice)
         })
     }
 
     fn remove<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
         Box::pin(async {
-            let (files, disk) = self.files(disk).await?;
-            files.remove(&disk).await.map_err(explained)
+            let (files, disk) = self.mount(disk).await?;
+            files.remove(&disk).await.map_err(add_advice)
         })
     }
 
-    fn find<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Option<Found>, StorageError>> {
+    fn find<'a>(
+        &'a self,
+        disk: &'a Volume,
+    ) -> BoxFuture<'a, Result<Option<DiskInfo>, StorageError>> {
         Box::pin(async {
-            let (files, disk) = self.files(disk).await?;
-            files.find(&disk).await.map_err(explained)
+            let (files, disk) = self.mount(disk).await?;
+            files.find(&disk).await.map_err(add_advice)
         })
     }
 
     fn attach<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Device, StorageError>> {
         Box::pin(async {
-            let (files, disk) = self.files(disk).await?;
-            files.attach(&disk).await.map_err(explained)
+            let (files, disk) = self.mount(disk).await?;
+            files.attach(&disk).await.map_err(add_advice)
         })
     }
 
@@ -206,10 +213,10 @@ impl Storage for GlusterStorage {
 }
 
 impl Grow for GlusterStorage {
-    fn grow<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Allocated, StorageError>> {
+    fn grow<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<AllocatedSpace, StorageError>> {
         Box::pin(async {
-            let (files, disk) = self.files(disk).await?;
-            files.grow(&disk).await.map_err(explained)
+            let (files, disk) = self.mount(disk).await?;
+            files.grow(&disk).await.map_err(add_advice)
         })
     }
 }
@@ -221,7 +228,7 @@ mod tests {
     #[test]
     fn only_a_gluster_volume_at_the_exact_path_counts_as_mounted() {
         let mounts = "tmp /run/g/gv1 tmpfs rw 0 0\nh:gv0 /run/g/my\\040gv fuse.glusterfs rw 0 0\n";
-        assert_eq!(mounted(mounts, Path::new("/run/g/my gv")), Some("h:gv0"));
-        assert_eq!(mounted(mounts, Path::new("/run/g/gv1")), None);
+        assert_eq!(mounted_volume(mounts, Path::new("/run/g/my gv")), Some("h:gv0"));
+        assert_eq!(mounted_volume(mounts, Path::new("/run/g/gv1")), None);
     }
 }

@@ -10,7 +10,7 @@
 //! - No data: [`DisklessStorage`] and [`fake`].
 //!
 //! The crate also copies images onto disks ([`ImageFile`]) and streams disks between nodes
-//! ([`PartReader`], [`PartWriter`]). With the `testing` feature, `conformance` provides the tests
+//! ([`RangeReader`], [`RangeWriter`]). With the `testing` feature, `conformance` provides the tests
 //! that every backend must pass.
 //!
 //! It does not depend on hypervisors, which only receive a [`Device`](gantry_host::Device), or on
@@ -41,25 +41,28 @@ pub use blockdev::BlockdevStorage;
 pub use content::Content;
 pub use content::checksums::{CHECKSUM_BLOCK_BYTES, block_checksums};
 pub use content::dump::{DumpReader, DumpTarget, DumpWriter};
-pub use content::transfer::{PartReader, PartWriter};
-pub use contract::checkpoints::Marks;
+pub use content::transfer::{RangeReader, RangeWriter};
+pub use contract::checkpoints::DiskCheckpoints;
 pub use contract::fence::Fence;
 pub use contract::grow::Grow;
 pub use contract::mirror::{Arbiter, Mirror, ObservedReplica, Suspension};
 pub use contract::rename::Rename;
 pub use contract::snapshot::Snapshot;
-pub use contract::user_snapshots::KeptSnapshots;
+pub use contract::user_snapshots::UserSnapshots;
 pub use contract::volume_groups::VolumeGroups;
-pub use contract::{Allocated, Capabilities, DiskIntent, Found, Providers, Records, Room, Storage};
+pub use contract::{
+    AllocatedSpace, Capabilities, DiskInfo, DiskIntent, PoolSpace, Providers, Storage,
+    WriteRecorder,
+};
 pub use diskless::DisklessStorage;
 pub use drbd::DrbdStorage;
 pub use error::StorageError;
 pub use ext::ExtStorage;
 pub use file::FileStorage;
 pub use file::allowed_paths::AllowedPaths;
-pub use file::shared_marker::SharedMark;
+pub use file::shared_marker::SharedMarker;
 pub use gluster::GlusterStorage;
-pub use image::{ImageFile, ImageFormat, ImageProblem, check_checksum, listed_checksum, sha256_of};
+pub use image::{ImageFile, ImageFormat, ImageProblem, find_checksum, sha256_of, verify_checksum};
 pub use lvm::{LvmStorage, ThinStorage, create_group, machine_disks};
 pub use rbd::RbdStorage;
 pub use registry::StorageRegistry;

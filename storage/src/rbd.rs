@@ -19,37 +19,38 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use crate::content::discard::discard;
-use crate::contract::checkpoints::{MARK_PREFIX, Marks};
+use crate::contract::checkpoints::{CHECKPOINT_PREFIX, DiskCheckpoints};
 use crate::contract::grow::Grow;
-use crate::contract::user_snapshots::KeptSnapshots;
+use crate::contract::user_snapshots::UserSnapshots;
 use crate::contract::{
-    Allocated, Capabilities, DiskIntent, Found, Room, Storage, check_holds, recover_by_finding,
+    AllocatedSpace, Capabilities, DiskInfo, DiskIntent, PoolSpace, Storage, check_min_size,
+    recover_by_finding,
 };
 use crate::error::StorageError;
 
-type Done<'a, T = ()> = BoxFuture<'a, Result<T, StorageError>>;
+type StorageFuture<'a, T = ()> = BoxFuture<'a, Result<T, StorageError>>;
 
 const RBD: &str = "/usr/bin/rbd";
 
 /// Without these options, `rbd` waits forever for an unresponsive cluster. Shorter timeouts fail
 /// jobs while the monitors elect a leader; longer ones exceed the node's time to answer a query.
-const PATIENCE: [&str; 3] =
+const TIMEOUT_OPTIONS: [&str; 3] =
     ["--client_mount_timeout=20", "--rados_mon_op_timeout=20", "--rados_osd_op_timeout=60"];
 
 /// How long a command may take. Removing a large image takes minutes.
-const TIME: Duration = Duration::from_secs(30 * 60);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 /// How long a rollback may take, and how often it reports progress. A rollback visits every object
-/// of the image. [`PATIENCE`] ends one that hangs.
-const ROLLBACK_TIME: Duration = Duration::from_secs(24 * 60 * 60);
-const ROLLBACK_SIGN: Duration = Duration::from_secs(30);
+/// of the image. [`TIMEOUT_OPTIONS`] ends one that hangs.
+const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
+const ROLLBACK_PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 
 /// How many times a command on a busy image is retried. udev briefly opens new devices, and Ceph
 /// keeps the watch of a dead client for 30 seconds.
-const BUSY_TRIES: u32 = 40;
+const BUSY_RETRIES: u32 = 40;
 /// An unmap only has to wait for udev. More retries would delay the error for a mounted device.
-const UNMAP_TRIES: u32 = 10;
-const BUSY_PAUSE: Duration = Duration::from_secs(1);
+const UNMAP_RETRIES: u32 = 10;
+const BUSY_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The exit statuses of `rbd` are errno values.
 const NOT_FOUND: i32 = 2;
@@ -72,17 +73,17 @@ struct Image<'a> {
 }
 
 #[derive(Deserialize)]
-struct Info {
+struct ImageInfo {
     size: u64,
 }
 
 #[derive(Deserialize)]
-struct Snap {
+struct SnapshotInfo {
     name: String,
 }
 
 #[derive(Deserialize)]
-struct Change {
+struct Extent {
     offset: u64,
     length: u64,
 }
@@ -97,16 +98,16 @@ struct Mapping {
     device: PathBuf,
 }
 
-fn status(error: &CommandError) -> Option<i32> {
+fn exit_code(error: &CommandError) -> Option<i32> {
     if let CommandError::Failed { status, .. } = error { status.code() } else { None }
 }
 
 /// Returns the size in bytes of an image that backs a disk of another template.
-pub(crate) async fn size_of(
+pub(crate) async fn image_size(
     runner: &dyn CommandRunner,
     image: &RbdImage,
 ) -> Result<u64, StorageError> {
-    let info: Info = Image::external(runner, image).query("info", "look for").await?;
+    let info: ImageInfo = Image::external(runner, image).query("info", "look for").await?;
     Ok(info.size)
 }
 
@@ -117,7 +118,7 @@ pub(crate) async fn is_unallocated(
     offset: u64,
 ) -> Result<bool, StorageError> {
     let image = Image::external(runner, image);
-    let extents: Vec<Change> = image.query("diff", "list the extents of").await?;
+    let extents: Vec<Extent> = image.query("diff", "list the extents of").await?;
     Ok(extents.iter().all(|extent| extent.offset.saturating_add(extent.length) <= offset))
 }
 
@@ -149,25 +150,30 @@ impl<'a> Image<'a> {
         subcommand: &str,
         attempt: &'static str,
     ) -> Result<T, StorageError> {
-        self.read(self.on_it(&[subcommand])).await.map_err(self.failed(attempt))
+        self.run_json(self.image_command(&[subcommand])).await.map_err(self.tool_error(attempt))
     }
 
     fn command(&self, args: &[&str]) -> Command {
         let user = (!self.user.is_empty()).then(|| format!("--id={}", self.user));
         let conf = (!self.conf.is_empty()).then(|| format!("--conf={}", self.conf));
-        Command::new(RBD).args(user).args(conf).args(PATIENCE).args(args).timeout(TIME)
+        Command::new(RBD)
+            .args(user)
+            .args(conf)
+            .args(TIMEOUT_OPTIONS)
+            .args(args)
+            .timeout(COMMAND_TIMEOUT)
     }
 
     /// Passes each value as `--key=value`, so that it cannot be mistaken for an option.
-    fn on_it(&self, args: &[&str]) -> Command {
+    fn image_command(&self, args: &[&str]) -> Command {
         let values = [("pool", self.pool), ("namespace", self.namespace), ("image", self.name)];
         let present = values.into_iter().filter(|(_, value)| !value.is_empty());
         self.command(args).args(present.map(|(key, value)| format!("--{key}={value}")))
     }
 
-    fn failed(&self, attempt: &'static str) -> impl Fn(CommandError) -> StorageError + '_ {
+    fn tool_error(&self, attempt: &'static str) -> impl Fn(CommandError) -> StorageError + '_ {
         move |source| {
-            let hint = match (&source, status(&source)) {
+            let hint = match (&source, exit_code(&source)) {
                 (CommandError::NotFound { .. }, _) => "; install the package ceph-common",
                 (CommandError::TimedOut { .. }, _) | (_, Some(TIMED_OUT)) => {
                     ", because Ceph does not answer; see `ceph health detail`"
@@ -181,18 +187,18 @@ impl<'a> Image<'a> {
         }
     }
 
-    async fn read<T: DeserializeOwned>(&self, command: Command) -> Result<T, CommandError> {
+    async fn run_json<T: DeserializeOwned>(&self, command: Command) -> Result<T, CommandError> {
         let command_line = command.line();
         let output = self.runner.run(command.arg("--format=json")).await?;
         serde_json::from_slice(&output.stdout)
             .map_err(|error| CommandError::Lost { command_line, source: error.into() })
     }
 
-    async fn change(&self, attempt: &'static str, command: Command) -> Result<(), StorageError> {
-        self.change_within(BUSY_TRIES, attempt, command).await
+    async fn run(&self, attempt: &'static str, command: Command) -> Result<(), StorageError> {
+        self.run_with_retries(BUSY_RETRIES, attempt, command).await
     }
 
-    async fn change_within(
+    async fn run_with_retries(
         &self,
         n_retries: u32,
         attempt: &'static str,
@@ -200,33 +206,33 @@ impl<'a> Image<'a> {
     ) -> Result<(), StorageError> {
         let mut outcome = self.runner.run(command.clone()).await;
         for _ in 0..n_retries {
-            if outcome.as_ref().err().and_then(status) != Some(BUSY) {
+            if outcome.as_ref().err().and_then(exit_code) != Some(BUSY) {
                 break;
             }
-            tokio::time::sleep(BUSY_PAUSE).await;
+            tokio::time::sleep(BUSY_RETRY_DELAY).await;
             outcome = self.runner.run(command.clone()).await;
         }
-        outcome.map(drop).map_err(self.failed(attempt))
+        outcome.map(drop).map_err(self.tool_error(attempt))
     }
 
     async fn size(&self) -> Result<Option<u64>, StorageError> {
-        let error = match self.read::<Info>(self.on_it(&["info"])).await {
+        let error = match self.run_json::<ImageInfo>(self.image_command(&["info"])).await {
             Ok(info) => return Ok(Some(info.size)),
             Err(error) => error,
         };
         // A missing pool or configuration has the same status, and says nothing about the image.
         let is_image_error = matches!(&error, CommandError::Failed { stderr_tail, .. }
             if stderr_tail.contains("error opening image"));
-        match status(&error) {
+        match exit_code(&error) {
             Some(NOT_FOUND) if is_image_error => Ok(None),
-            _ => Err(self.failed("look for")(error)),
+            _ => Err(self.tool_error("look for")(error)),
         }
     }
 
     /// Lists the mappings of the image (whose `snap` is `-`) and of its snapshots.
     async fn mappings(&self) -> Result<Vec<Mapping>, StorageError> {
-        let mappings = self.read::<Vec<Mapping>>(self.command(&["device", "list"])).await;
-        let mut mappings = mappings.map_err(self.failed("find the device of"))?;
+        let mappings = self.run_json::<Vec<Mapping>>(self.command(&["device", "list"])).await;
+        let mut mappings = mappings.map_err(self.tool_error("find the device of"))?;
         mappings.retain(|mapping| {
             (&*mapping.pool, &*mapping.namespace, &*mapping.name)
                 == (self.pool, self.namespace, self.name)
@@ -242,21 +248,22 @@ impl<'a> Image<'a> {
         }
         // `noshare` gives the mapping its own client, so blocklisting it spares other images.
         let map = self
-            .on_it(&["device", "map", "--options=noshare"])
+            .image_command(&["device", "map", "--options=noshare"])
             .args(flags)
             .args(snapshot.map(|name| format!("--snap={name}")));
-        Ok(self.runner.run(map).await.map_err(self.failed("map"))?.text().trim().into())
+        Ok(self.runner.run(map).await.map_err(self.tool_error("map"))?.text().trim().into())
     }
 
-    fn on_snapshot(&self, subcommand: &str, id: impl std::fmt::Display) -> Command {
-        self.on_it(&["snap", subcommand]).arg(format!("--snap={id}"))
+    fn snapshot_command(&self, subcommand: &str, id: impl std::fmt::Display) -> Command {
+        self.image_command(&["snap", subcommand]).arg(format!("--snap={id}"))
     }
 
     async fn has_snapshot(&self, id: SnapshotUuid) -> Result<bool, StorageError> {
-        let snapshots = match self.read::<Vec<Snap>>(self.on_it(&["snap", "ls"])).await {
-            Err(_) if self.size().await?.is_none() => Vec::new(),
-            snapshots => snapshots.map_err(self.failed("list the snapshots of"))?,
-        };
+        let snapshots =
+            match self.run_json::<Vec<SnapshotInfo>>(self.image_command(&["snap", "ls"])).await {
+                Err(_) if self.size().await?.is_none() => Vec::new(),
+                snapshots => snapshots.map_err(self.tool_error("list the snapshots of"))?,
+            };
         Ok(snapshots.iter().any(|snapshot| snapshot.name == id.to_string()))
     }
 
@@ -269,7 +276,7 @@ impl<'a> Image<'a> {
             self.mappings().await?.into_iter().filter(|mapping| is_selected(&mapping.snap))
         {
             let unmap = self.command(&["device", "unmap"]).arg(mapping.device);
-            self.change_within(UNMAP_TRIES, "unmap", unmap).await?;
+            self.run_with_retries(UNMAP_RETRIES, "unmap", unmap).await?;
         }
         Ok(())
     }
@@ -284,7 +291,7 @@ impl RbdStorage {
 
     fn image<'a>(&'a self, disk: &'a Volume) -> Result<Image<'a>, StorageError> {
         let DiskLocation::Rbd { pool, namespace, name, user, .. } = &disk.location else {
-            return Err(StorageError::not_of(DiskTemplate::Rbd, disk));
+            return Err(StorageError::wrong_template(DiskTemplate::Rbd, disk));
         };
         if disk.size.0 == 0 {
             return Err(StorageError::BadSize { size: disk.size });
@@ -305,31 +312,34 @@ impl Storage for RbdStorage {
     fn capabilities(&self) -> Capabilities<'_> {
         Capabilities {
             grow: Some(self),
-            kept: Some(self),
-            marks: Some(self),
+            user_snapshots: Some(self),
+            checkpoints: Some(self),
             fence: Some(self),
             ..Capabilities::default()
         }
     }
 
-    fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, Room)>, StorageError>> {
+    fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, PoolSpace)>, StorageError>> {
         Box::pin(async { Ok(Vec::new()) })
     }
 
-    fn room<'a>(&'a self, _pool: &'a str) -> BoxFuture<'a, Result<Room, StorageError>> {
-        Box::pin(async { Ok(Room::UNLIMITED) })
+    fn pool_space<'a>(&'a self, _pool: &'a str) -> BoxFuture<'a, Result<PoolSpace, StorageError>> {
+        Box::pin(async { Ok(PoolSpace::UNLIMITED) })
     }
 
-    fn create<'a>(&'a self, new: &'a DiskCreate) -> BoxFuture<'a, Result<Allocated, StorageError>> {
+    fn create<'a>(
+        &'a self,
+        new: &'a DiskCreate,
+    ) -> BoxFuture<'a, Result<AllocatedSpace, StorageError>> {
         Box::pin(async {
             let disk = &new.disk;
             let image = self.image(&new.disk)?;
             let found = image.size().await?;
             if found.is_none() {
-                image.change("create", image.on_it(&["create", &size_option(disk)])).await?;
+                image.run("create", image.image_command(&["create", &size_option(disk)])).await?;
             }
-            let size_bytes = check_holds(disk, found.or(Some(disk.size.bytes())))?;
-            Ok(Allocated { size_bytes, reads_as_zeros: true })
+            let size_bytes = check_min_size(disk, found.or(Some(disk.size.bytes())))?;
+            Ok(AllocatedSpace { size_bytes, reads_as_zeros: true })
         })
     }
 
@@ -337,17 +347,17 @@ impl Storage for RbdStorage {
         Box::pin(async {
             let image = self.image(disk)?;
             image.unmap_if(|_| true).await?;
-            let remove = || image.change("remove", image.on_it(&["rm", "--no-progress"]));
+            let remove = || image.run("remove", image.image_command(&["rm", "--no-progress"]));
             match remove().await {
                 Err(StorageError::Tool { source, .. })
-                    if status(&source) == Some(HAS_SNAPSHOTS) =>
+                    if exit_code(&source) == Some(HAS_SNAPSHOTS) =>
                 {
-                    let purge = image.on_it(&["snap", "purge", "--no-progress"]);
-                    image.change("remove the snapshots of", purge).await?;
+                    let purge = image.image_command(&["snap", "purge", "--no-progress"]);
+                    image.run("remove the snapshots of", purge).await?;
                     remove().await
                 }
                 Err(StorageError::Tool { source, .. })
-                    if status(&source) == Some(NOT_FOUND) && image.size().await?.is_none() =>
+                    if exit_code(&source) == Some(NOT_FOUND) && image.size().await?.is_none() =>
                 {
                     Ok(())
                 }
@@ -356,18 +366,21 @@ impl Storage for RbdStorage {
         })
     }
 
-    fn find<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Option<Found>, StorageError>> {
+    fn find<'a>(
+        &'a self,
+        disk: &'a Volume,
+    ) -> BoxFuture<'a, Result<Option<DiskInfo>, StorageError>> {
         Box::pin(async {
             let size = self.image(disk)?.size().await?;
             // The kernel does not report usage, but it refuses to unmap an open device.
-            Ok(size.map(|size_bytes| Found { size_bytes, in_use: false }))
+            Ok(size.map(|size_bytes| DiskInfo { size_bytes, in_use: false }))
         })
     }
 
     fn attach<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Device, StorageError>> {
         Box::pin(async {
             let image = self.image(disk)?;
-            check_holds(disk, image.size().await?)?;
+            check_min_size(disk, image.size().await?)?;
             image.map(None, &[]).await.map(Device::Path)
         })
     }
@@ -382,12 +395,12 @@ impl Storage for RbdStorage {
             return self.attach(disk);
         };
         Box::pin(async {
-            check_holds(disk, self.image(disk)?.size().await?)?;
+            check_min_size(disk, self.image(disk)?.size().await?)?;
             Ok(Device::Rbd(RbdImage { pool, namespace, name, user, conf: String::new() }))
         })
     }
 
-    fn attach_reader<'a>(&'a self, disk: &'a Volume) -> Done<'a, Device> {
+    fn attach_reader<'a>(&'a self, disk: &'a Volume) -> StorageFuture<'a, Device> {
         Box::pin(async {
             match self.attach_for_guest(disk).await? {
                 Device::Rbd(image) => map_read_only(&*self.0, &image).await,
@@ -396,7 +409,7 @@ impl Storage for RbdStorage {
         })
     }
 
-    fn detach_reader<'a>(&'a self, disk: &'a Volume) -> Done<'a> {
+    fn detach_reader<'a>(&'a self, disk: &'a Volume) -> StorageFuture<'a> {
         match disk.location {
             DiskLocation::Rbd { userspace: true, .. } => self.detach(disk),
             _ => Box::pin(async { Ok(()) }),
@@ -429,53 +442,57 @@ impl Storage for RbdStorage {
 }
 
 impl Grow for RbdStorage {
-    fn grow<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Allocated, StorageError>> {
+    fn grow<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<AllocatedSpace, StorageError>> {
         Box::pin(async {
             let image = self.image(disk)?;
             let found = image.size().await?;
             if found.is_some_and(|bytes| bytes < disk.size.bytes()) {
-                let resize = image.on_it(&["resize", "--no-progress", &size_option(disk)]);
-                image.change("grow", resize).await?;
+                let resize = image.image_command(&["resize", "--no-progress", &size_option(disk)]);
+                image.run("grow", resize).await?;
             }
-            let size_bytes = check_holds(disk, found.map(|bytes| bytes.max(disk.size.bytes())))?;
-            Ok(Allocated { size_bytes, reads_as_zeros: true })
+            let size_bytes = check_min_size(disk, found.map(|bytes| bytes.max(disk.size.bytes())))?;
+            Ok(AllocatedSpace { size_bytes, reads_as_zeros: true })
         })
     }
 }
 
-impl KeptSnapshots for RbdStorage {
-    fn prepare<'a>(&'a self, _disk: &'a Volume, _id: SnapshotUuid) -> Done<'a, Option<PathBuf>> {
+impl UserSnapshots for RbdStorage {
+    fn prepare<'a>(
+        &'a self,
+        _disk: &'a Volume,
+        _id: SnapshotUuid,
+    ) -> StorageFuture<'a, Option<PathBuf>> {
         Box::pin(async { Ok(None) })
     }
 
-    fn take<'a>(&'a self, disk: &'a Volume, id: SnapshotUuid) -> Done<'a> {
+    fn take<'a>(&'a self, disk: &'a Volume, id: SnapshotUuid) -> StorageFuture<'a> {
         Box::pin(async move {
             let image = self.image(disk)?;
-            image.change("take a snapshot of", image.on_snapshot("create", id)).await
+            image.run("take a snapshot of", image.snapshot_command("create", id)).await
         })
     }
 
-    fn check<'a>(&'a self, disk: &'a Volume, id: SnapshotUuid) -> Done<'a> {
+    fn check<'a>(&'a self, disk: &'a Volume, id: SnapshotUuid) -> StorageFuture<'a> {
         Box::pin(async move {
             let image = self.image(disk)?;
             if !image.has_snapshot(id).await? {
-                let place = format!("snapshot {}/{}@{id}", image.pool, image.name);
-                return Err(StorageError::SnapshotMissing { index: disk.index, place });
+                let location = format!("snapshot {}/{}@{id}", image.pool, image.name);
+                return Err(StorageError::SnapshotMissing { index: disk.index, location });
             }
             // Unmap, or the kernel would keep stale blocks cached. This fails for an open device.
             image.unmap().await
         })
     }
 
-    fn revert<'a>(&'a self, new: &'a DiskCreate, id: SnapshotUuid) -> Done<'a> {
+    fn revert<'a>(&'a self, new: &'a DiskCreate, id: SnapshotUuid) -> StorageFuture<'a> {
         Box::pin(async move {
             let image = self.image(&new.disk)?;
             image.unmap().await?;
-            let command = image.on_snapshot("rollback", id).arg("--no-progress");
+            let command = image.snapshot_command("rollback", id).arg("--no-progress");
             let mut rollback =
-                std::pin::pin!(image.change("revert", command.timeout(ROLLBACK_TIME)));
+                std::pin::pin!(image.run("revert", command.timeout(ROLLBACK_TIMEOUT)));
             loop {
-                match tokio::time::timeout(ROLLBACK_SIGN, &mut rollback).await {
+                match tokio::time::timeout(ROLLBACK_PROGRESS_INTERVAL, &mut rollback).await {
                     Ok(result) => break result?,
                     Err(_) => gantry_host::stall::report_progress(),
                 }
@@ -485,64 +502,74 @@ impl KeptSnapshots for RbdStorage {
         })
     }
 
-    fn discard<'a>(&'a self, disk: &'a Volume, id: SnapshotUuid) -> Done<'a> {
+    fn discard<'a>(&'a self, disk: &'a Volume, id: SnapshotUuid) -> StorageFuture<'a> {
         Box::pin(async move {
             let image = self.image(disk)?;
             if !image.has_snapshot(id).await? {
                 return Ok(());
             }
-            let remove = image.on_snapshot("rm", id).arg("--no-progress");
-            image.change("remove a snapshot of", remove).await
+            let remove = image.snapshot_command("rm", id).arg("--no-progress");
+            image.run("remove a snapshot of", remove).await
         })
     }
 }
 
-fn snapshot_of(checkpoint: &str) -> String {
-    format!("{MARK_PREFIX}{checkpoint}")
+fn checkpoint_snapshot_name(checkpoint: &str) -> String {
+    format!("{CHECKPOINT_PREFIX}{checkpoint}")
 }
 
-impl Marks for RbdStorage {
-    fn marks<'a>(&'a self, disk: &'a Volume) -> Done<'a, Vec<String>> {
+impl DiskCheckpoints for RbdStorage {
+    fn list_checkpoints<'a>(&'a self, disk: &'a Volume) -> StorageFuture<'a, Vec<String>> {
         Box::pin(async {
             let image = self.image(disk)?;
-            let snapshots = image.read::<Vec<Snap>>(image.on_it(&["snap", "ls"])).await;
-            let snapshots = snapshots.map_err(image.failed("list the snapshots of"))?;
+            let snapshots =
+                image.run_json::<Vec<SnapshotInfo>>(image.image_command(&["snap", "ls"])).await;
+            let snapshots = snapshots.map_err(image.tool_error("list the snapshots of"))?;
             Ok(snapshots
                 .iter()
-                .filter_map(|snapshot| Some(snapshot.name.strip_prefix(MARK_PREFIX)?.into()))
+                .filter_map(|snapshot| Some(snapshot.name.strip_prefix(CHECKPOINT_PREFIX)?.into()))
                 .collect())
         })
     }
 
-    fn mark<'a>(&'a self, disk: &'a Volume, name: &'a str) -> Done<'a> {
+    fn create_checkpoint<'a>(&'a self, disk: &'a Volume, name: &'a str) -> StorageFuture<'a> {
         Box::pin(async {
             let image = self.image(disk)?;
-            image.change("take a snapshot of", image.on_snapshot("create", snapshot_of(name))).await
+            image
+                .run(
+                    "take a snapshot of",
+                    image.snapshot_command("create", checkpoint_snapshot_name(name)),
+                )
+                .await
         })
     }
 
-    fn open_mark<'a>(&'a self, disk: &'a Volume, name: &'a str) -> Done<'a, PathBuf> {
-        Box::pin(async { self.image(disk)?.map(Some(&snapshot_of(name)), &[]).await })
+    fn open_checkpoint<'a>(
+        &'a self,
+        disk: &'a Volume,
+        name: &'a str,
+    ) -> StorageFuture<'a, PathBuf> {
+        Box::pin(async { self.image(disk)?.map(Some(&checkpoint_snapshot_name(name)), &[]).await })
     }
 
-    fn close_mark<'a>(&'a self, disk: &'a Volume, name: &'a str) -> Done<'a> {
+    fn close_checkpoint<'a>(&'a self, disk: &'a Volume, name: &'a str) -> StorageFuture<'a> {
         Box::pin(async {
-            self.image(disk)?.unmap_if(|snapshot| snapshot == snapshot_of(name)).await
+            self.image(disk)?.unmap_if(|snapshot| snapshot == checkpoint_snapshot_name(name)).await
         })
     }
 
     /// `--whole-object` would be faster, but reports 4 MiB for each small write.
-    fn changes<'a>(
+    fn changed_ranges<'a>(
         &'a self,
         disk: &'a Volume,
         names: [&'a str; 2],
-    ) -> Done<'a, Vec<std::ops::Range<u64>>> {
+    ) -> StorageFuture<'a, Vec<std::ops::Range<u64>>> {
         Box::pin(async move {
             let image = self.image(disk)?;
-            let [old, new] = names.map(snapshot_of);
-            let diff = image.on_it(&["diff", &format!("--from-snap={old}")]);
-            let extents = image.read::<Vec<Change>>(diff.arg(format!("--snap={new}"))).await;
-            let mut extents = extents.map_err(image.failed("compare two snapshots of"))?;
+            let [old, new] = names.map(checkpoint_snapshot_name);
+            let diff = image.image_command(&["diff", &format!("--from-snap={old}")]);
+            let extents = image.run_json::<Vec<Extent>>(diff.arg(format!("--snap={new}"))).await;
+            let mut extents = extents.map_err(image.tool_error("compare two snapshots of"))?;
             extents.sort_by_key(|extent| extent.offset);
             Ok(extents
                 .iter()
@@ -551,12 +578,13 @@ impl Marks for RbdStorage {
         })
     }
 
-    fn unmark<'a>(&'a self, disk: &'a Volume, name: &'a str) -> Done<'a> {
+    fn remove_checkpoint<'a>(&'a self, disk: &'a Volume, name: &'a str) -> StorageFuture<'a> {
         Box::pin(async {
-            self.close_mark(disk, name).await?;
+            self.close_checkpoint(disk, name).await?;
             let image = self.image(disk)?;
-            let remove = image.on_snapshot("rm", snapshot_of(name)).arg("--no-progress");
-            image.change("remove a snapshot of", remove).await
+            let remove =
+                image.snapshot_command("rm", checkpoint_snapshot_name(name)).arg("--no-progress");
+            image.run("remove a snapshot of", remove).await
         })
     }
 }

@@ -11,7 +11,7 @@ use gantry_model::search_paths::{DEFAULT_STATE_DIR, EXTSTORAGE_SEARCH_PATH};
 use gantry_storage::fake::{FakeStorage, FakeStore};
 use gantry_storage::{
     AllowedPaths, BlockdevStorage, DisklessStorage, DrbdStorage, ExtStorage, FileStorage,
-    GlusterStorage, LvmStorage, RbdStorage, SharedMark, StorageRegistry, ThinStorage,
+    GlusterStorage, LvmStorage, RbdStorage, SharedMarker, StorageRegistry, ThinStorage,
 };
 
 use crate::error::DaemonError;
@@ -69,7 +69,7 @@ pub fn storage(state_dir: &StateDir, file: &NodeFile) -> Result<StorageRegistry,
     let allowed = AllowedPaths::new(state_dir.storage_paths());
     let files = FileStorage::new(&file.file_storage_dir, Arc::new(Pool))
         .map_err(DaemonError::context("use the file storage directory"))?
-        .allowed_by(allowed.clone());
+        .with_allowed_paths(allowed.clone());
     let store = FakeStore::in_directory(&state_dir.fake_dir().join("disks"), Arc::new(Pool))
         .map_err(DaemonError::context("open the world of the fake storage"))?;
     let fake = FakeStorage::new(&store, file.name.as_str());
@@ -78,8 +78,8 @@ pub fn storage(state_dir: &StateDir, file: &NodeFile) -> Result<StorageRegistry,
     if !file.shared_file_storage_dir.is_empty() {
         let shared = FileStorage::shared(&file.shared_file_storage_dir, Arc::new(Pool))
             .map_err(DaemonError::context("use the shared file storage directory"))?;
-        let shared = shared.marked(SharedMark::new(file.cluster));
-        registry = registry.with(Arc::new(shared.allowed_by(allowed)));
+        let shared = shared.with_marker(SharedMarker::new(file.cluster));
+        registry = registry.with(Arc::new(shared.with_allowed_paths(allowed)));
     }
     // LVM works for root only.
     if nix::unistd::geteuid().is_root() {

@@ -20,7 +20,7 @@ use gantry_model::params::{
 };
 use gantry_model::units::Timestamp;
 use gantry_runtime::Platform;
-use gantry_storage::{LvmStorage, SharedMark, Storage as _, StorageError};
+use gantry_storage::{LvmStorage, SharedMarker, Storage as _, StorageError};
 use gantry_wire::Role;
 
 use crate::error::DaemonError;
@@ -108,8 +108,8 @@ pub async fn init(state_dir: &StateDir, options: InitOptions) -> Result<NodeFile
     bootstrap(state_dir, node, first, &platform).await?;
     // Mark the directory only now, so that a failed bootstrap leaves no marker behind.
     if options.enabled_disk_templates.contains(&DiskTemplate::SharedFile) {
-        SharedMark::new(cluster)
-            .put(options.shared_file_storage_dir.as_ref())
+        SharedMarker::new(cluster)
+            .write(options.shared_file_storage_dir.as_ref())
             .map_err(DaemonError::context("mark the shared file storage directory"))?;
     }
     let file = NodeFile {
@@ -152,7 +152,7 @@ async fn check_volume_group(options: &InitOptions) -> Result<(), DaemonError> {
         .filter(|_| options.enabled_disk_templates.iter().any(|template| template.is_on_lvm()));
     let Some(group) = required else { return Ok(()) };
     let lvm = LvmStorage::new(Arc::new(RealRunner));
-    match lvm.room(group).await {
+    match lvm.pool_space(group).await {
         Ok(_) => Ok(()),
         Err(StorageError::NoGroup { .. }) => Err(DaemonError::Input(format!(
             "there is no volume group {group} on this node; create it with vgcreate, or name \

@@ -15,7 +15,7 @@ use gantry_link::{Link, PeerEvent};
 use gantry_master::witness;
 use gantry_node::NodeConfig;
 use gantry_runtime::{Platform, RealConfig, System};
-use gantry_storage::SharedMark;
+use gantry_storage::SharedMarker;
 use gantry_store::{Leadership, Store};
 use gantry_wire::{BootId, ErrorChain, Role};
 use tokio::sync::broadcast::error::RecvError;
@@ -323,7 +323,7 @@ impl RunningNode {
 /// Removes the cluster's marker from the shared storage directory, so another cluster can use it.
 fn free_shared_directory(file: &NodeFile) {
     let directory = &file.shared_file_storage_dir;
-    if let Err(error) = SharedMark::new(file.cluster).remove(directory.as_ref()) {
+    if let Err(error) = SharedMarker::new(file.cluster).remove(directory.as_ref()) {
         tracing::debug!(
             directory,
             %error,

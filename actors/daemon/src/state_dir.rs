@@ -195,7 +195,7 @@ impl StateDir {
             existing => existing.map_err(|source| self.file_error("read", &path, source))?,
         };
         let directories = [file.file_storage_dir.as_str(), file.shared_file_storage_dir.as_str()];
-        let text = AllowedPaths::text(&existing, directories);
+        let text = AllowedPaths::render(&existing, directories);
         durable::write(&path, text.as_bytes())
             .map_err(|source| self.file_error("write", &path, source))
     }

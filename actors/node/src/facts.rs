@@ -18,7 +18,7 @@ use gantry_model::ids::DiskUuid;
 use gantry_model::rpc::facts::{Fact, FactQuery};
 use gantry_model::rpc::report::{GuestReport, NodeInfo, PoolReport};
 use gantry_model::units::{MiB, Timestamp};
-use gantry_storage::{ImageFile, Room};
+use gantry_storage::{ImageFile, PoolSpace};
 use gantry_wire::ErrorChain;
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -292,7 +292,7 @@ async fn storage_free_space(
             return Ok(Fact::FreeSpace { free: capacity.free });
         }
     }
-    Ok(Fact::FreeSpace { free: storage.room(pool).await.map_err(to_fault)?.free })
+    Ok(Fact::FreeSpace { free: storage.pool_space(pool).await.map_err(to_fault)?.free })
 }
 
 /// Measures all pools. A pool that cannot be measured is left out, to keep the rest of the report.
@@ -302,7 +302,7 @@ async fn pools(env: &NodeEnv) -> Vec<PoolReport> {
         let template = storage.template();
         match storage.pools().await {
             Ok(found) => {
-                let report = |(name, Room { total, free, spindles })| PoolReport {
+                let report = |(name, PoolSpace { total, free, spindles })| PoolReport {
                     template,
                     name,
                     total,
@@ -324,7 +324,7 @@ async fn pools(env: &NodeEnv) -> Vec<PoolReport> {
 async fn unhealthy_disks(env: &NodeEnv) -> BTreeMap<DiskUuid, DiskProblem> {
     let mut by_disk = BTreeMap::new();
     for storage in env.storage.iter() {
-        match storage.troubles().await {
+        match storage.disk_problems().await {
             Ok(found) => {
                 for (disk, trouble) in found {
                     // LVM and DRBD both report on a replica.

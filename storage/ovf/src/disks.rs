@@ -78,7 +78,7 @@ fn write_raw(image: &Image, file: &File, dump: &File, path: &Path) -> Result<boo
     match probe(file).and_then(|probed| probed.to_raw(dump, path)) {
         Ok(()) => Ok(is_named_raw),
         Err(error) if is_named_raw && is_unknown(&error) => copy(file, dump, path).map(|()| true),
-        Err(StorageError::UnfitImage { problem, .. }) => {
+        Err(StorageError::UnsupportedImage { problem, .. }) => {
             Err(OvfError::invalid(&image.file, ImageError::Unfit(problem)))
         }
         Err(error) => Err(OvfError::Image { file: image.file.clone(), source: Box::new(error) }),
@@ -92,7 +92,7 @@ fn probe(file: &File) -> Result<ImageFile, StorageError> {
 }
 
 fn is_unknown(error: &StorageError) -> bool {
-    matches!(error, StorageError::UnfitImage { problem: ImageProblem::Unknown { .. }, .. })
+    matches!(error, StorageError::UnsupportedImage { problem: ImageProblem::Unknown { .. }, .. })
 }
 
 /// Whether a dump begins with neither a partition table nor a file system.

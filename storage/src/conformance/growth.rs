@@ -4,8 +4,8 @@ use gantry_model::config::Volume;
 use gantry_model::errors::FaultCode;
 use gantry_model::rpc::calls::{DiskGrow, Recovery};
 
-use super::{Bench, LARGER, SIZE, bootable, content, made, write_image};
-use crate::contract::{Allocated, DiskIntent};
+use super::{LARGER, SIZE, StorageFixture, bootable, content, create_disk, write_image};
+use crate::contract::{AllocatedSpace, DiskIntent};
 use crate::error::StorageError;
 
 /// Generates one test per case, like [`conformance_tests!`](crate::conformance_tests).
@@ -32,19 +32,21 @@ macro_rules! growth_capacity_tests {
     };
 }
 
-async fn grow(fixture: &dyn Bench, disk: &Volume) -> Result<Allocated, StorageError> {
+async fn grow(fixture: &dyn StorageFixture, disk: &Volume) -> Result<AllocatedSpace, StorageError> {
     let storage = fixture.storage();
     let grow = storage.capabilities().grow.expect("its disks can grow");
     grow.grow(disk).await
 }
 
-async fn size(fixture: &dyn Bench, disk: &Volume) -> u64 {
+async fn size(fixture: &dyn StorageFixture, disk: &Volume) -> u64 {
     fixture.storage().find(disk).await.expect("asks").expect("exists").size_bytes
 }
 
 /// Growing changes only the size.
-pub async fn a_grown_disk_keeps_its_content_and_the_rest_is_as_reported(fixture: &mut dyn Bench) {
-    let disk = made(fixture).await;
+pub async fn a_grown_disk_keeps_its_content_and_the_rest_is_as_reported(
+    fixture: &mut dyn StorageFixture,
+) {
+    let disk = create_disk(fixture).await;
     let system = bootable(b's', SIZE.bytes() as usize);
     let image = fixture.image(&system);
     write_image(fixture, &disk, &image).await.expect("written");
@@ -60,8 +62,8 @@ pub async fn a_grown_disk_keeps_its_content_and_the_rest_is_as_reported(fixture:
 }
 
 /// A repeated or outdated request to grow does not shrink the disk.
-pub async fn a_disk_never_shrinks(fixture: &mut dyn Bench) {
-    let disk = made(fixture).await;
+pub async fn a_disk_never_shrinks(fixture: &mut dyn StorageFixture) {
+    let disk = create_disk(fixture).await;
     let grown = Volume { size: LARGER, ..disk.clone() };
     for requested in [&grown, &grown, &disk] {
         grow(fixture, requested).await.expect("is large enough");
@@ -70,8 +72,8 @@ pub async fn a_disk_never_shrinks(fixture: &mut dyn Bench) {
 }
 
 /// Growing is all or nothing.
-pub async fn growing_without_space_leaves_the_disk_unchanged(fixture: &mut dyn Bench) {
-    let disk = made(fixture).await;
+pub async fn growing_without_space_leaves_the_disk_unchanged(fixture: &mut dyn StorageFixture) {
+    let disk = create_disk(fixture).await;
     let before = size(fixture, &disk).await;
     let too_large = Volume { size: fixture.too_large().size, ..disk.clone() };
     let error = grow(fixture, &too_large).await.expect_err("no room");
@@ -80,7 +82,7 @@ pub async fn growing_without_space_leaves_the_disk_unchanged(fixture: &mut dyn B
 }
 
 /// Growing does not create a missing disk.
-pub async fn a_disk_that_does_not_exist_does_not_grow(fixture: &mut dyn Bench) {
+pub async fn a_disk_that_does_not_exist_does_not_grow(fixture: &mut dyn StorageFixture) {
     let never_created = fixture.disk(SIZE);
     let error = grow(fixture, &never_created).await.expect_err("no disk");
     assert_eq!(error.code(), FaultCode::WrongState, "{error}");
@@ -88,8 +90,8 @@ pub async fn a_disk_that_does_not_exist_does_not_grow(fixture: &mut dyn Bench) {
 }
 
 /// A node may restart a guest with its last description, from before the disk grew.
-pub async fn a_grown_disk_attaches_with_its_old_size(fixture: &mut dyn Bench) {
-    let disk = made(fixture).await;
+pub async fn a_grown_disk_attaches_with_its_old_size(fixture: &mut dyn StorageFixture) {
+    let disk = create_disk(fixture).await;
     grow(fixture, &Volume { size: LARGER, ..disk.clone() }).await.expect("has room");
     let storage = fixture.storage();
     storage.attach(&disk).await.expect("is larger");
@@ -97,8 +99,8 @@ pub async fn a_grown_disk_attaches_with_its_old_size(fixture: &mut dyn Bench) {
 }
 
 /// Recovery tells whether a disk has been grown.
-pub async fn a_lost_growth_is_resolved(fixture: &mut dyn Bench) {
-    let disk = Volume { size: LARGER, ..made(fixture).await };
+pub async fn a_lost_growth_is_resolved(fixture: &mut dyn StorageFixture) {
+    let disk = Volume { size: LARGER, ..create_disk(fixture).await };
     let intent = DiskGrow { disk: disk.clone() };
     let storage = fixture.storage();
     assert_eq!(storage.recover(DiskIntent::Grow(&intent)).await, Recovery::NotStarted);

@@ -19,8 +19,8 @@ use crate::contract::Storage;
 use crate::error::StorageError;
 
 /// How long the replicas may take to connect, or to notice that the connection is lost.
-const SETTLE_TIME_MAX: Duration = Duration::from_secs(120);
-const LOOK_PAUSE: Duration = Duration::from_millis(200);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Generates one test per case: `mirror_tests!(pair)`, where `pair()` returns a [`Pair`].
 #[macro_export]
@@ -55,7 +55,7 @@ pub type Reply = Result<Option<MirrorState>, Fault>;
 /// A fixture with two nodes and a disk that does not exist yet.
 pub trait Pair: Send + Sync {
     /// Runs `request` on the node that has `replica`.
-    fn ask(&self, replica: Replica, request: Request) -> BoxFuture<'_, Reply>;
+    fn send(&self, replica: Replica, request: Request) -> BoxFuture<'_, Reply>;
 
     /// Cuts or restores the replication link. Requests still reach both nodes.
     fn set_link(&self, is_up: bool) -> BoxFuture<'_, ()>;
@@ -81,21 +81,21 @@ pub async fn serve(storage: &dyn Storage, disk: &Volume, request: Request) -> Re
     result.map(|()| None).map_err(fault)
 }
 
-async fn does(pair: &dyn Pair, replica: Replica, requests: &[Request]) {
+async fn run_requests(pair: &dyn Pair, replica: Replica, requests: &[Request]) {
     for request in requests {
-        let reply = pair.ask(replica, request.clone()).await;
+        let reply = pair.send(replica, request.clone()).await;
         reply.unwrap_or_else(|fault| panic!("{request:?} of {replica:?}: {fault}"));
     }
 }
 
-async fn refuses(pair: &dyn Pair, replica: Replica, request: Request) {
-    let fault = pair.ask(replica, request).await.expect_err("is refused");
+async fn assert_refused(pair: &dyn Pair, replica: Replica, request: Request) {
+    let fault = pair.send(replica, request).await.expect_err("is refused");
     assert_eq!(fault.code, FaultCode::WrongState, "{fault}");
 }
 
 async fn states(pair: &dyn Pair) -> [MirrorState; 2] {
     let state_of =
-        async |replica| pair.ask(replica, Request::State).await.expect("exists").expect("a state");
+        async |replica| pair.send(replica, Request::State).await.expect("exists").expect("a state");
     [state_of(First).await, state_of(Second).await]
 }
 
@@ -103,41 +103,41 @@ async fn roles(pair: &dyn Pair) -> [MirrorRole; 2] {
     states(pair).await.map(|state| state.role.expect("runs"))
 }
 
-async fn until(pair: &dyn Pair, is_reached: fn([MirrorState; 2]) -> bool) {
+async fn wait_until(pair: &dyn Pair, is_reached: fn([MirrorState; 2]) -> bool) {
     let started = tokio::time::Instant::now();
     while !is_reached(states(pair).await) {
-        assert!(started.elapsed() < SETTLE_TIME_MAX, "still {:?}", states(pair).await);
-        tokio::time::sleep(LOOK_PAUSE).await;
+        assert!(started.elapsed() < SETTLE_TIMEOUT, "still {:?}", states(pair).await);
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-fn are_equal(states: [MirrorState; 2]) -> bool {
+fn are_in_sync(states: [MirrorState; 2]) -> bool {
     states.iter().all(|state| state.in_sync && state.trouble.is_none())
 }
 
 async fn create(pair: &dyn Pair) {
-    does(pair, First, &[Request::Create]).await;
-    does(pair, Second, &[Request::Create]).await;
-    until(pair, are_equal).await;
+    run_requests(pair, First, &[Request::Create]).await;
+    run_requests(pair, Second, &[Request::Create]).await;
+    wait_until(pair, are_in_sync).await;
 }
 
 async fn remove(pair: &dyn Pair) {
     for replica in [First, Second] {
-        does(pair, replica, &[Request::Detach, Request::Remove]).await;
+        run_requests(pair, replica, &[Request::Detach, Request::Remove]).await;
     }
 }
 
-async fn cut(pair: &dyn Pair) {
+async fn cut_link(pair: &dyn Pair) {
     pair.set_link(false).await;
-    until(pair, |states| states.iter().all(|state| state.trouble.is_some())).await;
+    wait_until(pair, |states| states.iter().all(|state| state.trouble.is_some())).await;
 }
 
 /// Attaching promotes a replica and detaching demotes it. Both are idempotent.
 pub async fn a_replica_is_primary_while_it_is_attached(pair: &mut dyn Pair) {
     create(pair).await;
-    does(pair, First, &[Request::Attach, Request::Attach]).await;
+    run_requests(pair, First, &[Request::Attach, Request::Attach]).await;
     assert_eq!(roles(pair).await, [Primary, Secondary]);
-    does(pair, First, &[Request::Detach, Request::Detach]).await;
+    run_requests(pair, First, &[Request::Detach, Request::Detach]).await;
     assert_eq!(roles(pair).await, [Secondary, Secondary]);
     remove(pair).await;
 }
@@ -145,12 +145,12 @@ pub async fn a_replica_is_primary_while_it_is_attached(pair: &mut dyn Pair) {
 /// A migration needs two primaries. Until one is demoted, a guest may write on either node.
 pub async fn two_replicas_are_in_use_only_while_both_are_shared(pair: &mut dyn Pair) {
     create(pair).await;
-    does(pair, First, &[Request::SetRole(Shared)]).await;
-    does(pair, Second, &[Request::SetRole(Shared), Request::Attach]).await;
+    run_requests(pair, First, &[Request::SetRole(Shared)]).await;
+    run_requests(pair, Second, &[Request::SetRole(Shared), Request::Attach]).await;
     assert_eq!(roles(pair).await, [Shared, Shared]);
-    refuses(pair, Second, Request::SetRole(Primary)).await;
-    does(pair, First, &[Request::SetRole(Secondary)]).await;
-    does(pair, Second, &[Request::SetRole(Primary)]).await;
+    assert_refused(pair, Second, Request::SetRole(Primary)).await;
+    run_requests(pair, First, &[Request::SetRole(Secondary)]).await;
+    run_requests(pair, Second, &[Request::SetRole(Primary)]).await;
     assert_eq!(roles(pair).await, [Secondary, Primary]);
     remove(pair).await;
 }
@@ -158,33 +158,33 @@ pub async fn two_replicas_are_in_use_only_while_both_are_shared(pair: &mut dyn P
 /// The primary continues alone. The secondary cannot take over before it has resynchronized.
 pub async fn an_outdated_replica_is_not_used_until_it_has_caught_up(pair: &mut dyn Pair) {
     create(pair).await;
-    does(pair, First, &[Request::Attach]).await;
-    cut(pair).await;
-    refuses(pair, Second, Request::SetRole(Shared)).await;
-    does(pair, First, &[Request::Wipe, Request::Detach]).await;
-    does(pair, Second, &[Request::Change(ReplicaChange::Outdate)]).await;
-    refuses(pair, Second, Request::Attach).await;
+    run_requests(pair, First, &[Request::Attach]).await;
+    cut_link(pair).await;
+    assert_refused(pair, Second, Request::SetRole(Shared)).await;
+    run_requests(pair, First, &[Request::Wipe, Request::Detach]).await;
+    run_requests(pair, Second, &[Request::Change(ReplicaChange::Outdate)]).await;
+    assert_refused(pair, Second, Request::Attach).await;
     pair.set_link(true).await;
-    until(pair, are_equal).await;
-    does(pair, Second, &[Request::Attach]).await;
+    wait_until(pair, are_in_sync).await;
+    run_requests(pair, Second, &[Request::Attach]).await;
     remove(pair).await;
 }
 
 /// Neither replica overwrites the other until the operator chooses one.
 pub async fn a_split_brain_persists_until_one_replica_is_discarded(pair: &mut dyn Pair) {
     create(pair).await;
-    cut(pair).await;
+    cut_link(pair).await;
     for replica in [First, Second] {
-        does(pair, replica, &[Request::Attach, Request::Wipe, Request::Detach]).await;
+        run_requests(pair, replica, &[Request::Attach, Request::Wipe, Request::Detach]).await;
     }
     pair.set_link(true).await;
-    until(pair, |states| {
+    wait_until(pair, |states| {
         states.iter().any(|state| state.trouble == Some(ReplicaProblem::StandAlone))
     })
     .await;
     assert!(states(pair).await.iter().all(|state| state.in_sync && state.trouble.is_some()));
-    does(pair, Second, &[Request::Change(ReplicaChange::Discard)]).await;
-    does(pair, First, &[Request::Change(ReplicaChange::Connect)]).await;
-    until(pair, are_equal).await;
+    run_requests(pair, Second, &[Request::Change(ReplicaChange::Discard)]).await;
+    run_requests(pair, First, &[Request::Change(ReplicaChange::Connect)]).await;
+    wait_until(pair, are_in_sync).await;
     remove(pair).await;
 }

@@ -4,9 +4,9 @@ use gantry_model::config::Volume;
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::SnapshotUuid;
 
-use super::{Bench, LARGER, SIZE, content, exists, fill, made, new_disk};
+use super::{LARGER, SIZE, StorageFixture, content, create_disk, exists, fill, new_disk};
 use crate::contract::Storage;
-use crate::contract::user_snapshots::KeptSnapshots;
+use crate::contract::user_snapshots::UserSnapshots;
 
 /// Generates one test per case, like [`conformance_tests!`](crate::conformance_tests).
 #[macro_export]
@@ -21,27 +21,27 @@ macro_rules! user_snapshot_tests {
     };
 }
 
-fn kept(storage: &dyn Storage) -> &dyn KeptSnapshots {
-    storage.capabilities().kept.expect("supports user snapshots")
+fn user_snapshots(storage: &dyn Storage) -> &dyn UserSnapshots {
+    storage.capabilities().user_snapshots.expect("supports user snapshots")
 }
 
-async fn take(fixture: &mut dyn Bench, disk: &Volume) -> SnapshotUuid {
+async fn take_snapshot(fixture: &mut dyn StorageFixture, disk: &Volume) -> SnapshotUuid {
     let id = SnapshotUuid(fixture.disk(SIZE).uuid.0);
     let storage = fixture.storage();
-    kept(&*storage).prepare(disk, id).await.expect("there is enough space");
-    kept(&*storage).take(disk, id).await.expect("taken");
+    user_snapshots(&*storage).prepare(disk, id).await.expect("there is enough space");
+    user_snapshots(&*storage).take(disk, id).await.expect("taken");
     id
 }
 
-async fn revert(fixture: &dyn Bench, disk: &Volume, id: SnapshotUuid) {
-    kept(&*fixture.storage()).revert(&new_disk(disk), id).await.expect("reverted");
+async fn revert(fixture: &dyn StorageFixture, disk: &Volume, id: SnapshotUuid) {
+    user_snapshots(&*fixture.storage()).revert(&new_disk(disk), id).await.expect("reverted");
 }
 
 /// A revert keeps the snapshot that it restores, and all later snapshots.
-pub async fn a_disk_goes_back_and_forth_between_its_snapshots(fixture: &mut dyn Bench) {
-    let disk = made(fixture).await;
-    let first = (fill(fixture, &disk, b'1').await, take(fixture, &disk).await);
-    let second = (fill(fixture, &disk, b'2').await, take(fixture, &disk).await);
+pub async fn a_disk_goes_back_and_forth_between_its_snapshots(fixture: &mut dyn StorageFixture) {
+    let disk = create_disk(fixture).await;
+    let first = (fill(fixture, &disk, b'1').await, take_snapshot(fixture, &disk).await);
+    let second = (fill(fixture, &disk, b'2').await, take_snapshot(fixture, &disk).await);
     for (bytes, id) in [&first, &second, &first] {
         revert(fixture, &disk, *id).await;
         assert!(content(fixture, &disk).await.as_ref() == Some(bytes));
@@ -50,10 +50,10 @@ pub async fn a_disk_goes_back_and_forth_between_its_snapshots(fixture: &mut dyn 
 }
 
 /// The configuration records only the current size, so a revert must not shrink the disk.
-pub async fn a_reverted_disk_keeps_its_size(fixture: &mut dyn Bench) {
-    let disk = made(fixture).await;
+pub async fn a_reverted_disk_keeps_its_size(fixture: &mut dyn StorageFixture) {
+    let disk = create_disk(fixture).await;
     let mut old = fill(fixture, &disk, b'o').await;
-    let id = take(fixture, &disk).await;
+    let id = take_snapshot(fixture, &disk).await;
     let grown = Volume { size: LARGER, ..disk };
     fixture
         .storage()
@@ -70,26 +70,26 @@ pub async fn a_reverted_disk_keeps_its_size(fixture: &mut dyn Bench) {
 }
 
 /// Discarding a snapshot is idempotent.
-pub async fn a_discarded_snapshot_is_missing_and_its_disk_stays(fixture: &mut dyn Bench) {
-    let disk = made(fixture).await;
+pub async fn a_discarded_snapshot_is_missing_and_its_disk_stays(fixture: &mut dyn StorageFixture) {
+    let disk = create_disk(fixture).await;
     let storage = fixture.storage();
-    let id = take(fixture, &disk).await;
+    let id = take_snapshot(fixture, &disk).await;
     let new = fill(fixture, &disk, b'n').await;
-    kept(&*storage).check(&disk, id).await.expect("exists");
+    user_snapshots(&*storage).check(&disk, id).await.expect("exists");
     for _ in 0..2 {
-        kept(&*storage).discard(&disk, id).await.expect("removed");
+        user_snapshots(&*storage).discard(&disk, id).await.expect("removed");
     }
-    let error = kept(&*storage).check(&disk, id).await.expect_err("is gone");
+    let error = user_snapshots(&*storage).check(&disk, id).await.expect_err("is gone");
     assert_eq!(error.code(), FaultCode::WrongState, "{error}");
     assert!(content(fixture, &disk).await == Some(new));
 }
 
 /// Removing a disk leaves no orphaned snapshots.
-pub async fn snapshots_are_removed_with_their_disk(fixture: &mut dyn Bench) {
-    let disk = made(fixture).await;
+pub async fn snapshots_are_removed_with_their_disk(fixture: &mut dyn StorageFixture) {
+    let disk = create_disk(fixture).await;
     let storage = fixture.storage();
-    let id = take(fixture, &disk).await;
+    let id = take_snapshot(fixture, &disk).await;
     storage.remove(&disk).await.expect("removed");
     assert!(!exists(fixture, &disk).await);
-    kept(&*storage).check(&disk, id).await.expect_err("is gone");
+    user_snapshots(&*storage).check(&disk, id).await.expect_err("is gone");
 }

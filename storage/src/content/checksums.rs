@@ -22,8 +22,8 @@ pub fn block_checksums(device: &Path, bytes: Range<u64>) -> io::Result<Vec<u32>>
     let file = DirectFile::open(device, File::options().read(true))?;
     let length = bytes.end.saturating_sub(bytes.start);
     let mut buffer = AlignedBuffer::new(length);
-    let data = buffer.first(length);
-    file.at(&bytes, |file| read_until_end(file, data, bytes.start))?;
+    let data = buffer.slice_mut(length);
+    file.with_descriptor(&bytes, |file| read_until_end(file, data, bytes.start))?;
     Ok(data.chunks(CHECKSUM_BLOCK_BYTES as usize).map(crc32fast::hash).collect())
 }
 

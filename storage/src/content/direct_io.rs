@@ -22,7 +22,7 @@ impl AlignedBuffer {
         Self(vec![0; capacity as usize + ALIGNMENT])
     }
 
-    pub(crate) fn first(&mut self, length: u64) -> &mut [u8] {
+    pub(crate) fn slice_mut(&mut self, length: u64) -> &mut [u8] {
         let start = self.0.as_ptr().align_offset(ALIGNMENT);
         &mut self.0[start..][..length as usize]
     }
@@ -30,17 +30,17 @@ impl AlignedBuffer {
 
 /// A file or block device that is open twice: for buffered I/O and, if supported, for direct I/O.
 pub(crate) struct DirectFile {
-    pub(crate) cached: File,
+    pub(crate) buffered: File,
     direct: Option<File>,
 }
 
 impl DirectFile {
     pub(crate) fn open(path: &Path, options: &OpenOptions) -> io::Result<Self> {
-        Ok(Self { cached: options.open(path)?, direct: sparse::open_direct(path, options)? })
+        Ok(Self { buffered: options.open(path)?, direct: sparse::open_direct(path, options)? })
     }
 
     /// Runs `io` on the direct descriptor if `range` is aligned, and on the buffered one otherwise.
-    pub(crate) fn at(
+    pub(crate) fn with_descriptor(
         &self,
         range: &Range<u64>,
         mut io: impl FnMut(&File) -> io::Result<()>,
@@ -48,9 +48,9 @@ impl DirectFile {
         let is_aligned = (range.start | range.end).is_multiple_of(ALIGNMENT as u64);
         match self.direct.as_ref().filter(|_| is_aligned).map(&mut io) {
             // The device has larger blocks than `ALIGNMENT`.
-            Some(Err(error)) if error.kind() == io::ErrorKind::InvalidInput => io(&self.cached),
+            Some(Err(error)) if error.kind() == io::ErrorKind::InvalidInput => io(&self.buffered),
             Some(result) => result,
-            None => io(&self.cached),
+            None => io(&self.buffered),
         }
     }
 }

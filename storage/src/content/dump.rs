@@ -21,7 +21,7 @@ use miniz_oxide::deflate::compress_to_vec;
 use miniz_oxide::inflate::decompress_to_vec_with_limit;
 
 /// The maximum chunk size. Smaller chunks need more thread switches; larger ones skip fewer zeros.
-const PIECE_BYTES: usize = 1 << 20;
+const CHUNK_BYTES: usize = 1 << 20;
 const HEADER_BYTES: usize = 8;
 
 /// With a higher limit, the last flush could take long enough to count as a stall.
@@ -34,12 +34,12 @@ fn header(length: usize, payload_length_or_checksum: u32) -> Vec<u8> {
 }
 
 /// Adds a chunk to the checksum. `data` is empty for a chunk of zeros.
-fn add(checksum: &mut Hasher, length: usize, data: &[u8]) {
+fn add_to_checksum(checksum: &mut Hasher, length: usize, data: &[u8]) {
     checksum.update(&header(length, data.len() as u32));
     checksum.update(data);
 }
 
-fn damaged(message: &str) -> io::Error {
+fn invalid_data(message: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, message)
 }
 
@@ -47,7 +47,7 @@ fn damaged(message: &str) -> io::Error {
 pub struct DumpReader {
     source: Take<File>,
     /// `None` after the last frame.
-    sum: Option<Hasher>,
+    checksum: Option<Hasher>,
     compression: u8,
     n_bytes: u64,
 }
@@ -57,7 +57,12 @@ impl DumpReader {
     /// for no compression.
     #[must_use]
     pub fn new(source: File, bytes_max: u64, compression: u8) -> Self {
-        Self { source: source.take(bytes_max), sum: Some(Hasher::new()), compression, n_bytes: 0 }
+        Self {
+            source: source.take(bytes_max),
+            checksum: Some(Hasher::new()),
+            compression,
+            n_bytes: 0,
+        }
     }
 
     /// The number of bytes read from the source so far.
@@ -67,11 +72,11 @@ impl DumpReader {
     }
 
     /// Returns the next frame, or `None` after the last one.
-    pub fn frame(&mut self) -> io::Result<Option<Bytes>> {
-        let Some(mut sum) = self.sum.take() else { return Ok(None) };
-        let mut frame = Vec::with_capacity(HEADER_BYTES + PIECE_BYTES);
+    pub fn next_frame(&mut self) -> io::Result<Option<Bytes>> {
+        let Some(mut sum) = self.checksum.take() else { return Ok(None) };
+        let mut frame = Vec::with_capacity(HEADER_BYTES + CHUNK_BYTES);
         frame.resize(HEADER_BYTES, 0);
-        let length = self.source.by_ref().take(PIECE_BYTES as u64).read_to_end(&mut frame)?;
+        let length = self.source.by_ref().take(CHUNK_BYTES as u64).read_to_end(&mut frame)?;
         stall::report_progress();
         self.n_bytes += length as u64;
         if length == 0 {
@@ -81,8 +86,8 @@ impl DumpReader {
             frame = vec![0; HEADER_BYTES];
         }
         let data = &frame[HEADER_BYTES..];
-        add(&mut sum, length, data);
-        self.sum = Some(sum);
+        add_to_checksum(&mut sum, length, data);
+        self.checksum = Some(sum);
         let compressed = (self.compression > 0).then(|| compress_to_vec(data, self.compression));
         if let Some(compressed) = compressed.filter(|compressed| compressed.len() < data.len()) {
             frame.truncate(HEADER_BYTES);
@@ -118,11 +123,11 @@ pub struct DumpWriter {
     pending: Vec<u8>,
     n_bytes: u64,
     n_unflushed: usize,
-    /// The ranges to which data was written. `stored_sum` is the checksum of that data.
-    stored: Vec<Range<u64>>,
-    stored_sum: Hasher,
+    /// The ranges to which data was written. `stored_checksum` is the checksum of that data.
+    stored_ranges: Vec<Range<u64>>,
+    stored_checksum: Hasher,
     /// `None` after the last frame.
-    sum: Option<Hasher>,
+    checksum: Option<Hasher>,
 }
 
 impl DumpWriter {
@@ -130,16 +135,16 @@ impl DumpWriter {
     #[must_use]
     pub fn new(file: File, target: DumpTarget) -> Self {
         let pending = Vec::new();
-        let sum = Some(Hasher::new());
+        let checksum = Some(Hasher::new());
         Self {
             file,
             target,
             pending,
             n_bytes: 0,
             n_unflushed: 0,
-            stored: Vec::new(),
-            stored_sum: Hasher::new(),
-            sum,
+            stored_ranges: Vec::new(),
+            stored_checksum: Hasher::new(),
+            checksum,
         }
     }
 
@@ -154,7 +159,7 @@ impl DumpWriter {
         let mut pending = std::mem::take(&mut self.pending);
         pending.extend_from_slice(bytes);
         let mut n_used = 0;
-        while let Some(n_bytes) = self.take_frame(&pending[n_used..])? {
+        while let Some(n_bytes) = self.consume_frame(&pending[n_used..])? {
             n_used += n_bytes;
         }
         pending.drain(..n_used);
@@ -163,25 +168,28 @@ impl DumpWriter {
     }
 
     /// Stores the first frame in `bytes` and returns its length, or `None` if it is incomplete.
-    fn take_frame(&mut self, bytes: &[u8]) -> io::Result<Option<usize>> {
+    fn consume_frame(&mut self, bytes: &[u8]) -> io::Result<Option<usize>> {
         let [length, second, ..] = bytes.as_chunks::<4>().0 else { return Ok(None) };
         let [length, payload_length] =
             [*length, *second].map(|word| u32::from_be_bytes(word) as usize);
-        let sum = self.sum.as_mut().ok_or_else(|| damaged("data follow the end of the dump"))?;
+        let sum = self
+            .checksum
+            .as_mut()
+            .ok_or_else(|| invalid_data("data follow the end of the dump"))?;
         if length == 0 && sum.clone().finalize() as usize == payload_length {
-            self.sum = None;
+            self.checksum = None;
             return Ok(Some(HEADER_BYTES));
-        } else if length == 0 || length > PIECE_BYTES || payload_length > length {
-            return Err(damaged("the dump was damaged on its way"));
+        } else if length == 0 || length > CHUNK_BYTES || payload_length > length {
+            return Err(invalid_data("the dump was damaged on its way"));
         }
         let Some(mut data) = bytes[HEADER_BYTES..].get(..payload_length) else { return Ok(None) };
         let inflated;
         if (1..length).contains(&payload_length) {
             inflated = decompress_to_vec_with_limit(data, length).ok();
             let whole = inflated.as_deref().filter(|chunk| chunk.len() == length);
-            data = whole.ok_or_else(|| damaged("the dump was damaged on its way"))?;
+            data = whole.ok_or_else(|| invalid_data("the dump was damaged on its way"))?;
         }
-        add(sum, length, data);
+        add_to_checksum(sum, length, data);
         self.store(length, data)?;
         stall::report_progress();
         Ok(Some(HEADER_BYTES + payload_length))
@@ -194,17 +202,17 @@ impl DumpWriter {
             (DumpTarget::Pipe, true) => self.file.write_all(&vec![0; length]),
             (DumpTarget::Pipe, false) => self.file.write_all(data),
             (DumpTarget::Disk { bytes, .. }, _) if range.end > bytes => {
-                Err(damaged("the dump is larger than the disk"))
+                Err(invalid_data("the dump is larger than the disk"))
             }
             (DumpTarget::Disk { is_blank: false, .. }, true) => {
                 BulkWriter::new(&self.file).zero(range)
             }
             (_, true) => Ok(()),
             (_, false) => {
-                self.stored_sum.update(data);
-                match self.stored.last_mut() {
+                self.stored_checksum.update(data);
+                match self.stored_ranges.last_mut() {
                     Some(last) if last.end == range.start => last.end = range.end,
-                    _ => self.stored.push(range.clone()),
+                    _ => self.stored_ranges.push(range.clone()),
                 }
                 self.n_unflushed += length;
                 if self.n_unflushed > UNFLUSHED_BYTES_MAX {
@@ -217,38 +225,38 @@ impl DumpWriter {
     }
 
     /// Verifies the stored data, because the source or the previous export may be deleted next.
-    fn read_back(&self) -> io::Result<()> {
+    fn verify(&self) -> io::Result<()> {
         // `self.file` may be open for writing only.
         let file = File::open(format!("/proc/self/fd/{}", self.file.as_raw_fd()))?;
         gantry_host::fs::sparse::drop_cache(&file)?;
         let mut sum = Hasher::new();
-        let mut buffer = vec![0; PIECE_BYTES];
-        for range in &self.stored {
-            for start in range.clone().step_by(PIECE_BYTES) {
-                let chunk = &mut buffer[..(range.end - start).min(PIECE_BYTES as u64) as usize];
+        let mut buffer = vec![0; CHUNK_BYTES];
+        for range in &self.stored_ranges {
+            for start in range.clone().step_by(CHUNK_BYTES) {
+                let chunk = &mut buffer[..(range.end - start).min(CHUNK_BYTES as u64) as usize];
                 file.read_exact_at(chunk, start)?;
                 sum.update(chunk);
                 stall::report_progress();
             }
         }
-        if sum.finalize() == self.stored_sum.clone().finalize() {
+        if sum.finalize() == self.stored_checksum.clone().finalize() {
             Ok(())
         } else {
-            Err(damaged("the storage returns other data than were written to it"))
+            Err(invalid_data("the storage returns other data than were written to it"))
         }
     }
 
     /// Flushes and verifies the dump, and returns its length in bytes.
     pub fn finish(self) -> io::Result<u64> {
-        if self.sum.is_some() || !self.pending.is_empty() {
-            return Err(damaged("the other node did not send the whole dump"));
+        if self.checksum.is_some() || !self.pending.is_empty() {
+            return Err(invalid_data("the other node did not send the whole dump"));
         }
         if self.target == DumpTarget::File {
             self.file.set_len(self.n_bytes)?;
         }
         if self.target != DumpTarget::Pipe {
             self.file.sync_all()?;
-            self.read_back()?;
+            self.verify()?;
         }
         Ok(self.n_bytes)
     }
@@ -268,15 +276,15 @@ mod tests {
 
     /// A chunk of data, a chunk of zeros, another chunk of data, and a partial chunk of zeros.
     fn content() -> Vec<u8> {
-        [1, 0, 2].map(|byte| vec![byte; PIECE_BYTES]).concat().into_iter().chain([0; 5]).collect()
+        [1, 0, 2].map(|byte| vec![byte; CHUNK_BYTES]).concat().into_iter().chain([0; 5]).collect()
     }
 
     fn stream(compression: u8) -> Vec<u8> {
         let mut reader = DumpReader::new(file_with(&content()), u64::MAX, compression);
-        std::iter::from_fn(|| reader.frame().expect("reads")).collect::<Vec<_>>().concat()
+        std::iter::from_fn(|| reader.next_frame().expect("reads")).collect::<Vec<_>>().concat()
     }
 
-    fn written(stream: &[u8], old: &[u8], target: DumpTarget) -> io::Result<Vec<u8>> {
+    fn write_stream(stream: &[u8], old: &[u8], target: DumpTarget) -> io::Result<Vec<u8>> {
         let mut file = file_with(old);
         let mut contents = Vec::new();
         let mut writer = DumpWriter::new(file.try_clone()?, target);
@@ -292,7 +300,7 @@ mod tests {
         let disk = DumpTarget::Disk { bytes: used.len() as u64, is_blank: false };
         for (old, target) in [(&[][..], DumpTarget::File), (&[], DumpTarget::Pipe), (&used, disk)] {
             for compression in [0, 1] {
-                let actual = written(&stream(compression), old, target).expect("written");
+                let actual = write_stream(&stream(compression), old, target).expect("written");
                 assert!(actual == content(), "{target:?}, level {compression}");
             }
         }
@@ -304,9 +312,11 @@ mod tests {
         let mut changed = whole.clone();
         changed[100] ^= 1;
         for bad in [&whole[..whole.len() - HEADER_BYTES], &changed, &[&whole[..], &[0]].concat()] {
-            assert!(written(bad, &[], DumpTarget::File).is_err());
+            assert!(write_stream(bad, &[], DumpTarget::File).is_err());
         }
-        assert!(written(&whole, &[], DumpTarget::Disk { bytes: 1 << 20, is_blank: true }).is_err());
+        assert!(
+            write_stream(&whole, &[], DumpTarget::Disk { bytes: 1 << 20, is_blank: true }).is_err()
+        );
     }
 }
 
@@ -333,7 +343,7 @@ mod fuzz {
         let target = tempfile::tempfile().expect("made");
         let mut reader = DumpReader::new(source, u64::MAX, 0);
         let mut writer = DumpWriter::new(target.try_clone().expect("cloned"), DumpTarget::File);
-        while let Some(frame) = reader.frame().expect("read") {
+        while let Some(frame) = reader.next_frame().expect("read") {
             writer.write(&frame).expect("stored");
         }
         target.write_all_at(b"x", 2).expect("written");

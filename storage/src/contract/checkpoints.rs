@@ -3,7 +3,7 @@
 //! - A checkpoint is a snapshot that lasts from one backup to the next. It does not appear in the
 //!   configuration.
 //! - Removing a disk also removes its checkpoints.
-//! - Every range that [`Marks::changes`] omits is identical in both checkpoints, no matter what
+//! - Every range that [`DiskCheckpoints::changed_ranges`] omits is identical in both checkpoints, no matter what
 //!   happened to the disk in between.
 
 use std::ops::Range;
@@ -14,29 +14,34 @@ use gantry_model::config::Volume;
 
 use crate::error::StorageError;
 
-type Done<'a, T = ()> = BoxFuture<'a, Result<T, StorageError>>;
+type StorageFuture<'a, T = ()> = BoxFuture<'a, Result<T, StorageError>>;
 
 /// The name prefix that distinguishes checkpoints from other snapshots.
-pub(crate) const MARK_PREFIX: &str = "backup-";
+pub(crate) const CHECKPOINT_PREFIX: &str = "backup-";
 
 /// A backend whose disks can have checkpoints. Their names consist of letters, digits and hyphens.
-pub trait Marks: Send + Sync {
+pub trait DiskCheckpoints: Send + Sync {
     /// Lists the names of a disk's checkpoints.
-    fn marks<'a>(&'a self, disk: &'a Volume) -> Done<'a, Vec<String>>;
+    fn list_checkpoints<'a>(&'a self, disk: &'a Volume) -> StorageFuture<'a, Vec<String>>;
 
     /// Creates a checkpoint, which must not exist yet. A guest may be writing to the disk.
-    fn mark<'a>(&'a self, disk: &'a Volume, name: &'a str) -> Done<'a>;
+    fn create_checkpoint<'a>(&'a self, disk: &'a Volume, name: &'a str) -> StorageFuture<'a>;
 
     /// Returns a device from which the checkpoint can be read.
-    fn open_mark<'a>(&'a self, disk: &'a Volume, name: &'a str) -> Done<'a, PathBuf>;
+    fn open_checkpoint<'a>(&'a self, disk: &'a Volume, name: &'a str)
+    -> StorageFuture<'a, PathBuf>;
 
     /// Removes the checkpoint's device, if it exists.
-    fn close_mark<'a>(&'a self, disk: &'a Volume, name: &'a str) -> Done<'a>;
+    fn close_checkpoint<'a>(&'a self, disk: &'a Volume, name: &'a str) -> StorageFuture<'a>;
 
     /// Returns the byte ranges that may differ between two checkpoints, in ascending order. The
     /// older checkpoint comes first in `names`.
-    fn changes<'a>(&'a self, disk: &'a Volume, names: [&'a str; 2]) -> Done<'a, Vec<Range<u64>>>;
+    fn changed_ranges<'a>(
+        &'a self,
+        disk: &'a Volume,
+        names: [&'a str; 2],
+    ) -> StorageFuture<'a, Vec<Range<u64>>>;
 
     /// Removes an existing checkpoint.
-    fn unmark<'a>(&'a self, disk: &'a Volume, name: &'a str) -> Done<'a>;
+    fn remove_checkpoint<'a>(&'a self, disk: &'a Volume, name: &'a str) -> StorageFuture<'a>;
 }

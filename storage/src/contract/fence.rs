@@ -12,7 +12,7 @@ pub trait Fence: Send + Sync {
     ///
     /// # Errors
     /// The backend's tool error if the clients cannot be recorded.
-    fn note_clients<'a>(&'a self, _disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
+    fn record_clients<'a>(&'a self, _disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
         Box::pin(async { Ok(()) })
     }
 

@@ -10,7 +10,7 @@
 use futures_util::future::BoxFuture;
 use gantry_model::config::Volume;
 
-use crate::contract::Allocated;
+use crate::contract::AllocatedSpace;
 use crate::error::StorageError;
 
 /// A backend whose disks can grow.
@@ -19,5 +19,5 @@ pub trait Grow: Send + Sync {
     ///
     /// # Errors
     /// Fails if the disk does not exist (`NotFound`) or there is not enough free space.
-    fn grow<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Allocated, StorageError>>;
+    fn grow<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<AllocatedSpace, StorageError>>;
 }

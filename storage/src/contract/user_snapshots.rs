@@ -17,24 +17,28 @@ use gantry_model::rpc::calls::DiskCreate;
 
 use crate::error::StorageError;
 
-type Done<'a, T = ()> = BoxFuture<'a, Result<T, StorageError>>;
+type StorageFuture<'a, T = ()> = BoxFuture<'a, Result<T, StorageError>>;
 
 /// A backend that supports user snapshots.
-pub trait KeptSnapshots: Send + Sync {
-    /// Checks that there is enough free space. If [`KeptSnapshots::take`] would have to copy the
+pub trait UserSnapshots: Send + Sync {
+    /// Checks that there is enough free space. If [`UserSnapshots::take`] would have to copy the
     /// disk, this returns an empty file of the disk's size. Copying the disk into that file creates
     /// the snapshot.
-    fn prepare<'a>(&'a self, disk: &'a Volume, id: SnapshotUuid) -> Done<'a, Option<PathBuf>>;
+    fn prepare<'a>(
+        &'a self,
+        disk: &'a Volume,
+        id: SnapshotUuid,
+    ) -> StorageFuture<'a, Option<PathBuf>>;
 
     /// Takes a snapshot that does not exist yet, or was only prepared.
-    fn take<'a>(&'a self, disk: &'a Volume, id: SnapshotUuid) -> Done<'a>;
+    fn take<'a>(&'a self, disk: &'a Volume, id: SnapshotUuid) -> StorageFuture<'a>;
 
     /// Fails if the snapshot is missing, or there is not enough free space to revert to it.
-    fn check<'a>(&'a self, disk: &'a Volume, id: SnapshotUuid) -> Done<'a>;
+    fn check<'a>(&'a self, disk: &'a Volume, id: SnapshotUuid) -> StorageFuture<'a>;
 
     /// Restores the content of a snapshot. Space that was added since then reads as zeros.
-    fn revert<'a>(&'a self, disk: &'a DiskCreate, id: SnapshotUuid) -> Done<'a>;
+    fn revert<'a>(&'a self, disk: &'a DiskCreate, id: SnapshotUuid) -> StorageFuture<'a>;
 
     /// Removes a snapshot, even an incomplete one.
-    fn discard<'a>(&'a self, disk: &'a Volume, id: SnapshotUuid) -> Done<'a>;
+    fn discard<'a>(&'a self, disk: &'a Volume, id: SnapshotUuid) -> StorageFuture<'a>;
 }

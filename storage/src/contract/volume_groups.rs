@@ -11,7 +11,10 @@ pub trait VolumeGroups: Send + Sync {
     ///
     /// # Errors
     /// Fails if LVM's configuration cannot be read.
-    fn scanned(&self, devices: Vec<String>) -> BoxFuture<'_, Result<Vec<String>, StorageError>>;
+    fn scanned_devices(
+        &self,
+        devices: Vec<String>,
+    ) -> BoxFuture<'_, Result<Vec<String>, StorageError>>;
 
     /// Lists the physical volumes.
     ///

@@ -17,7 +17,9 @@ use gantry_model::config::replicas::ReplicaStatus;
 use gantry_model::ids::DiskUuid;
 use nix::libc;
 
-use super::resource::{self, DRBDSETUP, LIST_TIME, MODULE, is_9, of_module, unusable};
+use super::resource::{
+    self, DRBDSETUP, LIST_TIMEOUT, MODULE_DIR, is_drbd9, read_module_file, unusable_error,
+};
 use super::status::{Connection, Status};
 use crate::contract::mirror::{ObservedReplica, Suspension};
 use crate::error::StorageError;
@@ -31,7 +33,7 @@ const HANDLER: &str = "/var/lib/gantry-drbd-helper";
 const HELPER_PARAMETER: &str = "parameters/usermode_helper";
 
 /// The directory with the named pipes of waiting handlers.
-const PIPES: &str = "/run/gantry-drbd";
+const PIPE_DIR: &str = "/run/gantry-drbd";
 
 /// Contains the path of the helper that the handler replaced. The handler calls that helper for all
 /// other events.
@@ -39,7 +41,7 @@ const REPLACED_HELPER: &str = "/run/gantry-drbd/helper";
 
 /// Exit codes of the handler.
 #[derive(Clone, Copy)]
-pub(super) enum Answer {
+pub(super) enum HandlerExitCode {
     /// The kernel changes nothing.
     Dismissed = 1,
     /// The kernel resumes writes.
@@ -47,8 +49,8 @@ pub(super) enum Answer {
 }
 
 /// Returns the operator's usermode helper, whether the kernel or the handler calls it.
-pub(super) fn operators_helper(runner: &dyn CommandRunner) -> String {
-    let helper = of_module(runner, HELPER_PARAMETER).unwrap_or_default();
+pub(super) fn configured_helper(runner: &dyn CommandRunner) -> String {
+    let helper = read_module_file(runner, HELPER_PARAMETER).unwrap_or_default();
     if helper != HANDLER {
         return helper;
     }
@@ -56,18 +58,18 @@ pub(super) fn operators_helper(runner: &dyn CommandRunner) -> String {
 }
 
 fn install_handler(runner: &dyn CommandRunner) -> Result<(), StorageError> {
-    let helper = of_module(runner, HELPER_PARAMETER).unwrap_or_default();
+    let helper = read_module_file(runner, HELPER_PARAMETER).unwrap_or_default();
     if helper == HANDLER {
         return Ok(());
     }
     let install = || {
-        DirBuilder::new().recursive(true).mode(0o700).create(PIPES)?;
+        DirBuilder::new().recursive(true).mode(0o700).create(PIPE_DIR)?;
         fs::write(REPLACED_HELPER, helper)?;
         fs::write(HANDLER, include_str!("fence-peer.sh"))?;
         fs::set_permissions(HANDLER, Permissions::from_mode(0o700))?;
         // If the handler could not run, writes would stay suspended. This check detects `noexec`.
         nix::unistd::access(HANDLER, nix::unistd::AccessFlags::X_OK)?;
-        fs::write(Path::new(MODULE).join(HELPER_PARAMETER), HANDLER)
+        fs::write(Path::new(MODULE_DIR).join(HELPER_PARAMETER), HANDLER)
     };
     install().map_err(|source| StorageError::Io {
         attempt: "install",
@@ -86,28 +88,28 @@ pub(super) async fn set_policy(
         install_handler(runner)?;
     }
     let command = Command::new(DRBDSETUP);
-    let command = match (is_9(runner), status.peer_id, status.minor) {
+    let command = match (is_drbd9(runner), status.peer_id, status.minor) {
         (true, Some(peer), _) => {
             command.args(["net-options", &disk.to_string(), &peer.to_string()])
         }
         (false, _, Some(minor)) => command.args(["disk-options", &minor.to_string()]),
-        _ => return Err(unusable(format!("the replica of disk {disk} is not running"))),
+        _ => return Err(unusable_error(format!("the replica of disk {disk} is not running"))),
     };
-    let command = command.arg(if is_on { FENCING_ON } else { FENCING_OFF }).timeout(LIST_TIME);
-    runner.run(command).await.map(drop).map_err(|error| unusable(error.to_string()))
+    let command = command.arg(if is_on { FENCING_ON } else { FENCING_OFF }).timeout(LIST_TIMEOUT);
+    runner.run(command).await.map(drop).map_err(|error| unusable_error(error.to_string()))
 }
 
 pub(super) async fn observe(
     runner: &dyn CommandRunner,
 ) -> Result<Vec<ObservedReplica>, StorageError> {
-    let is_installed = runner.has_path(Path::new(PIPES));
+    let is_installed = runner.has_path(Path::new(PIPE_DIR));
     // List the suspensions first: the status that answers a suspension must not be older than it.
-    let mut waiting = if is_installed { suspensions()? } else { Vec::new() };
-    let running = resource::all(runner).await?;
+    let mut waiting = if is_installed { list_suspensions()? } else { Vec::new() };
+    let running = resource::list_running(runner).await?;
     let mut fenced = BTreeSet::new();
     if is_installed && !running.is_empty() {
-        let output = runner.run(Command::new(DRBDSETUP).arg("show").timeout(LIST_TIME)).await;
-        fenced = fenced_disks(&output.map_err(|error| unusable(error.to_string()))?.text());
+        let output = runner.run(Command::new(DRBDSETUP).arg("show").timeout(LIST_TIMEOUT)).await;
+        fenced = fenced_disks(&output.map_err(|error| unusable_error(error.to_string()))?.text());
     }
     if !fenced.is_empty() {
         // Someone may have installed a different helper in the meantime.
@@ -131,26 +133,29 @@ pub(super) async fn observe(
         observed.push(ObservedReplica { status, suspensions });
     }
     for obsolete in waiting {
-        answer(obsolete, Answer::Dismissed)?;
+        answer_handler(obsolete, HandlerExitCode::Dismissed)?;
     }
     Ok(observed)
 }
 
-fn suspensions() -> Result<Vec<Suspension>, StorageError> {
-    let io_error = |source| StorageError::Io { attempt: "list", path: PIPES.into(), source };
+fn list_suspensions() -> Result<Vec<Suspension>, StorageError> {
+    let io_error = |source| StorageError::Io { attempt: "list", path: PIPE_DIR.into(), source };
     let parse = |name: &str| {
         let (disk, pid) = name.split_once('.')?;
         Some(Suspension { disk: disk.parse().ok()?, id: pid.parse().ok()? })
     };
     let mut suspensions = Vec::new();
-    for entry in fs::read_dir(PIPES).map_err(io_error)? {
+    for entry in fs::read_dir(PIPE_DIR).map_err(io_error)? {
         suspensions.extend(entry.map_err(io_error)?.file_name().to_str().and_then(parse));
     }
     Ok(suspensions)
 }
 
-pub(super) fn answer(suspension: Suspension, answer: Answer) -> Result<(), StorageError> {
-    let path = PathBuf::from(format!("{PIPES}/{}.{}", suspension.disk, suspension.id));
+pub(super) fn answer_handler(
+    suspension: Suspension,
+    answer: HandlerExitCode,
+) -> Result<(), StorageError> {
+    let path = PathBuf::from(format!("{PIPE_DIR}/{}.{}", suspension.disk, suspension.id));
     let send = || -> io::Result<()> {
         match File::options().write(true).custom_flags(libc::O_NONBLOCK).open(&path) {
             Ok(mut pipe) => pipe.write_all(format!("{}\n", answer as u8).as_bytes())?,

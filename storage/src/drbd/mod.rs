@@ -29,20 +29,20 @@ use self::status::DiskState;
 use crate::contract::grow::Grow;
 use crate::contract::mirror::{Arbiter, ArbiterSlot, Mirror, ObservedReplica, Suspension};
 use crate::contract::rename::Rename;
-use crate::contract::{Allocated, Capabilities, DiskIntent, Found, Room, Storage};
+use crate::contract::{AllocatedSpace, Capabilities, DiskInfo, DiskIntent, PoolSpace, Storage};
 use crate::error::StorageError;
 use crate::lvm::{LvmStorage, OWNER_TAG};
 
 /// How long a replica waits for its peer before it is used alone. DRBD tries to connect every ten
 /// seconds, so with a shorter timeout an outdated replica could be used although the up-to-date one
 /// is reachable. A longer timeout delays every start while the secondary node is down.
-const PATIENCE: Duration = Duration::from_secs(15);
+const PEER_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The DRBD replicas on one node.
 pub struct DrbdStorage {
     runner: Arc<dyn CommandRunner>,
     lvm: Arc<LvmStorage>,
-    patience: Duration,
+    peer_timeout: Duration,
     arbiter: ArbiterSlot,
 }
 
@@ -50,38 +50,38 @@ impl DrbdStorage {
     /// Creates a backend whose replicas are stored in the volume groups of `lvm`.
     #[must_use]
     pub fn new(runner: Arc<dyn CommandRunner>, lvm: Arc<LvmStorage>) -> Self {
-        Self { runner, lvm, patience: PATIENCE, arbiter: ArbiterSlot::default() }
+        Self { runner, lvm, peer_timeout: PEER_TIMEOUT, arbiter: ArbiterSlot::default() }
     }
 
     /// Overrides how long a replica waits for its peer. For tests with replicas that have no peer.
     #[must_use]
-    pub fn with_patience(self, patience: Duration) -> Self {
-        Self { patience, ..self }
+    pub fn with_peer_timeout(self, peer_timeout: Duration) -> Self {
+        Self { peer_timeout, ..self }
     }
 
     fn resource<'a>(&'a self, disk: &'a Volume) -> Result<Resource<'a>, StorageError> {
         if disk.size.0 == 0 {
             return Err(StorageError::BadSize { size: disk.size });
         }
-        Resource::of(&*self.runner, disk)
+        Resource::new(&*self.runner, disk)
     }
 
-    async fn find_replica(&self, disk: &Volume) -> Result<Option<Found>, StorageError> {
+    async fn find_replica(&self, disk: &Volume) -> Result<Option<DiskInfo>, StorageError> {
         let resource = self.resource(disk)?;
-        let Some(volumes) = self.volumes(&resource).await? else { return Ok(None) };
+        let Some(volumes) = self.find_volumes(&resource).await? else { return Ok(None) };
         let status = resource.status().await?.unwrap_or_default();
         let device_bytes = Some(status.size_kib * 1024).filter(|bytes| *bytes > 0);
         let size_bytes = device_bytes.unwrap_or(volumes.data.lv_size);
-        Ok(Some(Found { size_bytes, in_use: status.is_primary }))
+        Ok(Some(DiskInfo { size_bytes, in_use: status.is_primary }))
     }
 
     async fn attach_replica(&self, disk: &Volume) -> Result<Device, StorageError> {
         let resource = self.resource(disk)?;
-        let is_shared = self.state_of(&resource).await?.role == Some(MirrorRole::Shared);
+        let is_shared = self.mirror_state(&resource).await?.role == Some(MirrorRole::Shared);
         if !is_shared {
             self.open(&resource, false, false).await?;
         }
-        let actual_bytes = replica::running(&resource).await?.size_kib * 1024;
+        let actual_bytes = replica::running_status(&resource).await?.size_kib * 1024;
         if actual_bytes < disk.size.bytes() {
             let path = resource.device();
             let expected_bytes = disk.size.bytes();
@@ -95,9 +95,9 @@ impl DrbdStorage {
         match intent {
             DiskIntent::Create(create) => {
                 let resource = self.resource(&create.disk)?;
-                if self.volumes(&resource).await?.is_some() {
+                if self.find_volumes(&resource).await?.is_some() {
                     self.create_replica(&resource, &create.owner).await?;
-                    return Ok(Recovery::Done(allocated(&create.disk).outcome()));
+                    return Ok(Recovery::Done(allocated_space(&create.disk).outcome()));
                 }
             }
             DiskIntent::Remove(remove) => {
@@ -116,8 +116,8 @@ impl DrbdStorage {
     }
 }
 
-fn allocated(disk: &Volume) -> Allocated {
-    Allocated { size_bytes: disk.size.bytes(), reads_as_zeros: false }
+fn allocated_space(disk: &Volume) -> AllocatedSpace {
+    AllocatedSpace { size_bytes: disk.size.bytes(), reads_as_zeros: false }
 }
 
 impl Storage for DrbdStorage {
@@ -132,37 +132,40 @@ impl Storage for DrbdStorage {
         Capabilities { grow, rename, mirror, ..Capabilities::default() }
     }
 
-    fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, Room)>, StorageError>> {
+    fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, PoolSpace)>, StorageError>> {
         self.lvm.pools()
     }
 
-    fn troubles(&self) -> BoxFuture<'_, Result<Vec<(DiskUuid, DiskProblem)>, StorageError>> {
+    fn disk_problems(&self) -> BoxFuture<'_, Result<Vec<(DiskUuid, DiskProblem)>, StorageError>> {
         Box::pin(async {
-            let running = resource::all(&*self.runner).await?.into_iter();
-            Ok(running.filter_map(|(disk, status)| Some((disk, status.of_disk()?))).collect())
+            let running = resource::list_running(&*self.runner).await?.into_iter();
+            Ok(running.filter_map(|(disk, status)| Some((disk, status.disk_problem()?))).collect())
         })
     }
 
-    fn examine<'a>(
+    fn check_health<'a>(
         &'a self,
         check: &'a HealthCheck,
         pool: &'a str,
         report: &'a mut HealthReport,
     ) -> BoxFuture<'a, Result<(), StorageError>> {
         Box::pin(async {
-            resource::examine(&*self.runner, check, report).await;
-            self.room(pool).await.map(drop)
+            resource::check_health(&*self.runner, check, report).await;
+            self.pool_space(pool).await.map(drop)
         })
     }
 
-    fn room<'a>(&'a self, pool: &'a str) -> BoxFuture<'a, Result<Room, StorageError>> {
-        self.lvm.room(pool)
+    fn pool_space<'a>(&'a self, pool: &'a str) -> BoxFuture<'a, Result<PoolSpace, StorageError>> {
+        self.lvm.pool_space(pool)
     }
 
-    fn create<'a>(&'a self, new: &'a DiskCreate) -> BoxFuture<'a, Result<Allocated, StorageError>> {
+    fn create<'a>(
+        &'a self,
+        new: &'a DiskCreate,
+    ) -> BoxFuture<'a, Result<AllocatedSpace, StorageError>> {
         Box::pin(async {
             self.create_replica(&self.resource(&new.disk)?, &new.owner).await?;
-            Ok(allocated(&new.disk))
+            Ok(allocated_space(&new.disk))
         })
     }
 
@@ -171,12 +174,15 @@ impl Storage for DrbdStorage {
             let resource = self.resource(disk)?;
             self.release(&resource).await?;
             let removed = self.lvm.tools.remove(resource.data).await;
-            self.lvm.remember_pools(None);
+            self.lvm.set_cached_pools(None);
             removed
         })
     }
 
-    fn find<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Option<Found>, StorageError>> {
+    fn find<'a>(
+        &'a self,
+        disk: &'a Volume,
+    ) -> BoxFuture<'a, Result<Option<DiskInfo>, StorageError>> {
         Box::pin(self.find_replica(disk))
     }
 
@@ -199,8 +205,10 @@ impl Storage for DrbdStorage {
 }
 
 impl Grow for DrbdStorage {
-    fn grow<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Allocated, StorageError>> {
-        Box::pin(async { self.grow_replica(&self.resource(disk)?).await.map(|()| allocated(disk)) })
+    fn grow<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<AllocatedSpace, StorageError>> {
+        Box::pin(async {
+            self.grow_replica(&self.resource(disk)?).await.map(|()| allocated_space(disk))
+        })
     }
 }
 
@@ -209,7 +217,7 @@ impl Rename for DrbdStorage {
     fn rename<'a>(&'a self, rename: &'a DiskRename) -> BoxFuture<'a, Result<(), StorageError>> {
         Box::pin(async {
             let resource = self.resource(&rename.disk)?;
-            let tags = self.existing(&resource).await?.data.lv_tags;
+            let tags = self.require_volumes(&resource).await?.data.lv_tags;
             let new = rename.owner.as_ref().map(|owner| format!("{OWNER_TAG}{owner}"));
             let is_old = |tag: &&String| tag.starts_with(OWNER_TAG) && Some(*tag) != new.as_ref();
             for name in [resource.meta, resource.data] {
@@ -232,14 +240,16 @@ impl Mirror for DrbdStorage {
 
     fn set_fencing(&self, disk: DiskUuid, is_on: bool) -> BoxFuture<'_, Result<(), StorageError>> {
         Box::pin(async move {
-            let mut running = resource::all(&*self.runner).await?.into_iter();
+            let mut running = resource::list_running(&*self.runner).await?.into_iter();
             let status = running.find_map(|(uuid, status)| (uuid == disk).then_some(status));
             fencing::set_policy(&*self.runner, disk, &status.unwrap_or_default(), is_on).await
         })
     }
 
     fn resume(&self, suspension: Suspension) -> BoxFuture<'_, Result<(), StorageError>> {
-        Box::pin(async move { fencing::answer(suspension, fencing::Answer::PeerOutdated) })
+        Box::pin(async move {
+            fencing::answer_handler(suspension, fencing::HandlerExitCode::PeerOutdated)
+        })
     }
 
     fn stop_all(&self) -> BoxFuture<'_, Result<Vec<DiskUuid>, StorageError>> {
@@ -275,14 +285,16 @@ impl Mirror for DrbdStorage {
                     self.start(resource).await?;
                     match resource.outdate().await {
                         // The replica is connected, so DRBD already knows whether it is outdated.
-                        Err(StorageError::Drbd { status: Some(resource::REFUSED), .. }) => Ok(()),
+                        Err(StorageError::Drbd {
+                            status: Some(resource::EXIT_REFUSED), ..
+                        }) => Ok(()),
                         outdated => outdated,
                     }
                 }
                 ReplicaChange::Verify => {
                     self.start(resource).await?;
                     // A primary replica would already know if it were outdated.
-                    if !replica::running(resource).await?.is_primary {
+                    if !replica::running_status(resource).await?.is_primary {
                         self.await_peer(resource).await?;
                     }
                     Ok(())
@@ -310,6 +322,6 @@ impl Mirror for DrbdStorage {
     }
 
     fn state<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<MirrorState, StorageError>> {
-        Box::pin(async { self.state_of(&self.resource(disk)?).await })
+        Box::pin(async { self.mirror_state(&self.resource(disk)?).await })
     }
 }

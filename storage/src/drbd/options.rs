@@ -8,7 +8,7 @@ fn split_options(custom: &str) -> impl Iterator<Item = String> {
 }
 
 /// Options for `attach` and `disk-options`. DRBD 8.4 also takes the resync options there.
-pub(super) fn of_disk(link: &DrbdLink, with_resync: bool) -> Vec<String> {
+pub(super) fn disk_options(link: &DrbdLink, with_resync: bool) -> Vec<String> {
     let params = link.parameters.filled();
     let mut options = vec!["--on-io-error=detach".to_owned()];
     let disabled = [
@@ -23,14 +23,14 @@ pub(super) fn of_disk(link: &DrbdLink, with_resync: bool) -> Vec<String> {
         }
     }
     if with_resync {
-        options.extend(of_resync(link));
+        options.extend(resync_options(link));
     }
     options.extend(split_options(&params.disk_custom));
     options
 }
 
 /// Resync options, which DRBD 9 takes in `peer-device-options`.
-pub(super) fn of_resync(link: &DrbdLink) -> Vec<String> {
+pub(super) fn resync_options(link: &DrbdLink) -> Vec<String> {
     let params = link.parameters.filled();
     if params.dynamic_resync {
         return vec![
@@ -46,7 +46,7 @@ pub(super) fn of_resync(link: &DrbdLink) -> Vec<String> {
 }
 
 /// Options for `connect` and `net-options`. Dual-primary mode needs protocol C.
-pub(super) fn of_network(link: &DrbdLink, two_primaries: bool) -> Vec<String> {
+pub(super) fn net_options(link: &DrbdLink, two_primaries: bool) -> Vec<String> {
     let params = link.parameters.filled();
     let protocol = if two_primaries { DrbdProtocol::C } else { params.protocol };
     // Resolve a split brain automatically only if one replica has no changes.
@@ -81,7 +81,7 @@ mod tests {
     #[test]
     fn the_resync_rate_is_fixed_unless_dynamic_resync_is_enabled() {
         let fixed = "--on-io-error=detach --resync-rate=61440 --c-plan-ahead=0";
-        assert_eq!(of_disk(&link(&[]), true).join(" "), fixed);
+        assert_eq!(disk_options(&link(&[]), true).join(" "), fixed);
         let overrides = [
             ("dynamic-resync", "True"),
             ("c-max-rate", "9000"),
@@ -92,7 +92,7 @@ mod tests {
         let expected = "--on-io-error=detach --disk-barrier=no --disk-flushes=no --md-flushes=no \
             --c-plan-ahead=20 --c-fill-target=0 --c-delay-target=1 --c-max-rate=9000 \
             --c-min-rate=4096 --al-extents 3389";
-        assert_eq!(of_disk(&link(&overrides), true).join(" "), expected);
+        assert_eq!(disk_options(&link(&overrides), true).join(" "), expected);
     }
 
     // covers: D27 D28
@@ -100,7 +100,9 @@ mod tests {
     fn dual_primary_mode_always_uses_protocol_c() {
         let link = link(&[("protocol", "A"), ("net-custom", "--protocol=B")]);
         let last = |two_primaries| {
-            of_network(&link, two_primaries).into_iter().rfind(|option| option.contains("protocol"))
+            net_options(&link, two_primaries)
+                .into_iter()
+                .rfind(|option| option.contains("protocol"))
         };
         assert_eq!(last(false).as_deref(), Some("--protocol=A"));
         assert_eq!(last(true).as_deref(), Some("--protocol=C"));

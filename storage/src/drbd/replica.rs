@@ -10,13 +10,13 @@ use gantry_model::units::MiB;
 use tokio::time::Instant;
 
 use super::fencing::FENCING_ON;
-use super::resource::{NO_CURRENT_DATA, REFUSED, Resource};
+use super::resource::{EXIT_NO_UP_TO_DATE_DISK, EXIT_REFUSED, Resource};
 use super::status::{Connection, DiskState, Network, Status};
 use super::{DrbdStorage, options};
 use crate::error::StorageError;
 
 /// How often the kernel is polled for a state change.
-const LOOK_PAUSE: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How many times a connection that DRBD has refused is retried. More retries would delay the error
 /// for a wrong option.
@@ -24,8 +24,8 @@ const CONNECT_RETRIES: u32 = 4;
 
 /// How many times to try demoting a device that is still open, and the delay between attempts. udev
 /// briefly opens devices that have just been written to.
-const CLOSE_TRIES: u32 = 20;
-const CLOSE_PAUSE: Duration = Duration::from_millis(250);
+const CLOSE_ATTEMPTS: u32 = 20;
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 impl DrbdStorage {
     /// Starts the replica if needed, and applies the current peer address and parameters. Does not
@@ -48,7 +48,7 @@ impl DrbdStorage {
         resource: &Resource<'_>,
         is_done: impl Fn(&Status) -> bool,
     ) -> Result<Status, StorageError> {
-        poll(resource, self.patience, is_done).await
+        poll(resource, self.peer_timeout, is_done).await
     }
 
     /// Waits for the connection, because only the peer can tell whether this replica is outdated.
@@ -64,10 +64,11 @@ impl DrbdStorage {
     ) -> Result<(), StorageError> {
         self.start(resource).await?;
         let disk = resource.disk.uuid;
-        let mut status = running(resource).await?;
+        let mut status = running_status(resource).await?;
         if !shared && !status.is_primary && status.peer_is_primary {
             // A peer that has just lost its power looks alive for up to two ping intervals.
-            status = poll(resource, 2 * self.patience, |status| !status.peer_is_primary).await?;
+            status =
+                poll(resource, 2 * self.peer_timeout, |status| !status.peer_is_primary).await?;
         }
         if !status.is_primary {
             status = self.await_peer(resource).await?;
@@ -76,7 +77,7 @@ impl DrbdStorage {
         match (shared, status.is_primary, status.peer_is_primary) {
             (false, true, true) => return Err(StorageError::StillShared { disk }),
             (false, false, true) => return Err(StorageError::InUseElsewhere { disk }),
-            (true, false, _) => check_equal(resource, &status)?,
+            (true, false, _) => check_in_sync(resource, &status)?,
             _ => {}
         }
         connect(resource, &status, Some(shared)).await?;
@@ -86,7 +87,7 @@ impl DrbdStorage {
             return Err(StorageError::Inconsistent { disk });
         }
         // Ask first: promoting without the peer already makes DRBD treat the replicas as diverged.
-        if !force && !status.is_primary && status.of_disk().is_some() {
+        if !force && !status.is_primary && status.disk_problem().is_some() {
             self.arbiter.permit(disk).await?;
         }
         if status.is_suspended && !status.is_primary {
@@ -94,7 +95,7 @@ impl DrbdStorage {
             resource.resume_io().await?;
         }
         match resource.promote(force).await {
-            Err(StorageError::Drbd { status: Some(NO_CURRENT_DATA), .. }) => {
+            Err(StorageError::Drbd { status: Some(EXIT_NO_UP_TO_DATE_DISK), .. }) => {
                 return Err(StorageError::Outdated { disk });
             }
             promoted => promoted?,
@@ -111,19 +112,19 @@ impl DrbdStorage {
     pub(super) async fn discard(&self, resource: &Resource<'_>) -> Result<(), StorageError> {
         close(resource).await?;
         self.start(resource).await?;
-        if running(resource).await?.connection == Connection::Connected {
+        if running_status(resource).await?.connection == Connection::Connected {
             return Ok(());
         }
-        let endpoints = resource.ends().await?;
+        let endpoints = resource.endpoints().await?;
         let disconnected = resource.disconnect(&endpoints).await;
         // DRBD may have disconnected already.
-        if running(resource).await?.connection != Connection::StandAlone {
+        if running_status(resource).await?.connection != Connection::StandAlone {
             disconnected?;
         }
         resource.connect_discarding(&endpoints).await
     }
 
-    pub(super) async fn state_of(
+    pub(super) async fn mirror_state(
         &self,
         resource: &Resource<'_>,
     ) -> Result<MirrorState, StorageError> {
@@ -131,7 +132,7 @@ impl DrbdStorage {
         let Some(status) = resource.status().await?.filter(|status| status.minor.is_some()) else {
             // The replica may have missed any number of writes while it was not running.
             let is_healthy =
-                self.volumes(resource).await?.is_some_and(|volumes| volumes.is_healthy());
+                self.find_volumes(resource).await?.is_some_and(|volumes| volumes.is_healthy());
             let trouble = if is_healthy {
                 ReplicaProblem::Disconnected
             } else {
@@ -153,7 +154,7 @@ impl DrbdStorage {
             MirrorRole::Primary
         };
         let in_sync = status.disk == DiskState::UpToDate;
-        let missing = match (in_sync, status.trouble()) {
+        let missing = match (in_sync, status.replica_problem()) {
             (true, _) => MiB(0),
             (false, None) => MiB(status.out_of_sync_kib.div_ceil(1024)),
             (false, Some(_)) => size,
@@ -163,7 +164,7 @@ impl DrbdStorage {
             in_sync,
             is_inconsistent: status.disk == DiskState::Inconsistent,
             missing,
-            trouble: status.trouble(),
+            trouble: status.replica_problem(),
         })
     }
 }
@@ -176,24 +177,24 @@ async fn poll(
 ) -> Result<Status, StorageError> {
     let deadline = Instant::now() + timeout;
     loop {
-        let status = running(resource).await?;
+        let status = running_status(resource).await?;
         if is_done(&status) || Instant::now() >= deadline {
             return Ok(status);
         }
-        tokio::time::sleep(LOOK_PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-pub(super) async fn running(resource: &Resource<'_>) -> Result<Status, StorageError> {
-    let gone = || resource.failure("use", "somebody has stopped it meanwhile".to_owned());
+pub(super) async fn running_status(resource: &Resource<'_>) -> Result<Status, StorageError> {
+    let gone = || resource.error("use", "somebody has stopped it meanwhile".to_owned());
     resource.status().await?.ok_or_else(gone)
 }
 
 /// Checks that this replica is connected and up to date.
-pub(super) fn check_equal(resource: &Resource<'_>, status: &Status) -> Result<(), StorageError> {
+pub(super) fn check_in_sync(resource: &Resource<'_>, status: &Status) -> Result<(), StorageError> {
     let disk = resource.disk.uuid;
-    match status.trouble() {
-        Some(trouble) => Err(StorageError::ReplicaInTrouble { disk, trouble }),
+    match status.replica_problem() {
+        Some(trouble) => Err(StorageError::ReplicaDegraded { disk, trouble }),
         None if status.disk != DiskState::UpToDate => Err(StorageError::Outdated { disk }),
         None => Ok(()),
     }
@@ -212,8 +213,8 @@ pub(super) async fn connect(
         if !matches!(outcome, Err(StorageError::Drbd { status: Some(_), .. })) {
             break;
         }
-        tokio::time::sleep(CLOSE_PAUSE).await;
-        outcome = connect_once(resource, &running(resource).await?, shared).await;
+        tokio::time::sleep(RETRY_DELAY).await;
+        outcome = connect_once(resource, &running_status(resource).await?, shared).await;
     }
     outcome
 }
@@ -223,18 +224,18 @@ async fn connect_once(
     status: &Status,
     shared: Option<bool>,
 ) -> Result<(), StorageError> {
-    let endpoints = resource.ends().await?;
+    let endpoints = resource.endpoints().await?;
     if status.connection == Connection::StandAlone {
         return resource.connect(&endpoints, shared.unwrap_or(false)).await;
     }
     let network = resource.network().await?;
     let shared = shared.unwrap_or(status.is_primary && network.allows_two_primaries);
-    if network.ends == endpoints {
+    if network.endpoints == endpoints {
         return set_network(resource, &network, shared).await;
     }
 
-    if network.ends.iter().all(|endpoint| !endpoint.is_empty()) {
-        resource.disconnect(&network.ends).await?;
+    if network.endpoints.iter().all(|endpoint| !endpoint.is_empty()) {
+        resource.disconnect(&network.endpoints).await?;
     }
     resource.connect(&endpoints, shared).await
 }
@@ -246,14 +247,14 @@ async fn set_network(
     network: &Network,
     shared: bool,
 ) -> Result<(), StorageError> {
-    if running(resource).await?.connection != Connection::Connecting {
-        return resource.set_network(&network.ends, shared).await;
+    if running_status(resource).await?.connection != Connection::Connecting {
+        return resource.set_network(&network.endpoints, shared).await;
     }
-    if options::of_network(resource.link, shared).iter().all(|option| network.has(option)) {
+    if options::net_options(resource.link, shared).iter().all(|option| network.has_option(option)) {
         return Ok(());
     }
-    resource.disconnect(&network.ends).await?;
-    resource.connect(&network.ends, shared).await
+    resource.disconnect(&network.endpoints).await?;
+    resource.connect(&network.endpoints, shared).await
 }
 
 /// Demotes a running replica to secondary. Also disables dual-primary mode, because replicas that
@@ -262,16 +263,16 @@ pub(super) async fn close(resource: &Resource<'_>) -> Result<(), StorageError> {
     let Some(status) = resource.status().await?.filter(|status| status.is_primary) else {
         return Ok(());
     };
-    for _ in 0..CLOSE_TRIES {
+    for _ in 0..CLOSE_ATTEMPTS {
         match resource.demote().await {
-            Err(StorageError::Drbd { status: Some(REFUSED), .. }) => {
-                tokio::time::sleep(CLOSE_PAUSE).await;
+            Err(StorageError::Drbd { status: Some(EXIT_REFUSED), .. }) => {
+                tokio::time::sleep(RETRY_DELAY).await;
             }
             Err(error) => return Err(error),
             Ok(()) => {
                 let network = resource.network().await?;
-                if network.has(FENCING_ON) {
-                    resource.lift_fencing(&status).await?;
+                if network.has_option(FENCING_ON) {
+                    resource.disable_fencing(&status).await?;
                 }
                 if network.allows_two_primaries {
                     set_network(resource, &network, false).await?;

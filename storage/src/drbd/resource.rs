@@ -13,15 +13,15 @@ use gantry_model::config::{DiskLocation, DiskTemplate, Replica, Volume};
 use gantry_model::ids::DiskUuid;
 use gantry_model::verify::{Code, HealthCheck, HealthReport, Problem};
 
-use super::fencing::{FENCING_ON, operators_helper};
+use super::fencing::{FENCING_ON, configured_helper};
 use super::options;
 use super::status::{Network, Status};
 use crate::error::StorageError;
-use crate::lvm::tools::Name;
+use crate::lvm::tools::VolumeName;
 
 pub(super) const DRBDSETUP: &str = "/sbin/drbdsetup";
 const DRBDMETA: &str = "/sbin/drbdmeta";
-pub(super) const MODULE: &str = "/sys/module/drbd";
+pub(super) const MODULE_DIR: &str = "/sys/module/drbd";
 
 /// The kernel calls this program before each resync, and disconnects if it fails. The default,
 /// `drbdadm`, fails for resources that are not in its own files.
@@ -33,87 +33,91 @@ const DEFAULT_HELPER: &str = "/sbin/drbdadm";
 const PEER_NAME: &str = "--_name=peer";
 
 /// Timeout of most commands. Writing the metadata of a large disk can take minutes.
-const TIME: Duration = Duration::from_secs(4 * 60);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(4 * 60);
 
 /// Timeout for listing all resources. It is short because the node's report waits for the list.
-pub(super) const LIST_TIME: Duration = Duration::from_secs(5);
+pub(super) const LIST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The exit status if the current state forbids a change, for example because the device is open.
-pub(super) const REFUSED: i32 = 11;
+pub(super) const EXIT_REFUSED: i32 = 11;
 /// The exit status if no replica has up-to-date data.
-pub(super) const NO_CURRENT_DATA: i32 = 17;
+pub(super) const EXIT_NO_UP_TO_DATE_DISK: i32 = 17;
 
 /// DRBD refuses changes with this message during a handshake. After a split brain, the replicas
 /// start new handshakes continually.
-const TRANSIENT: &str = "In transient state";
+const TRANSIENT_MESSAGE: &str = "In transient state";
 
 /// Ten seconds in total. A shorter time fails on a busy node; a longer one only delays the error.
 const TRANSIENT_RETRIES: u32 = 50;
-const TRANSIENT_PAUSE: Duration = Duration::from_millis(200);
+const TRANSIENT_DELAY: Duration = Duration::from_millis(200);
 
 pub(super) struct Resource<'a> {
     runner: &'a dyn CommandRunner,
     pub(super) disk: &'a Volume,
     pub(super) link: &'a DrbdLink,
-    pub(super) data: Name<'a>,
-    pub(super) meta: Name<'a>,
+    pub(super) data: VolumeName<'a>,
+    pub(super) meta: VolumeName<'a>,
     name: String,
     minor: String,
     /// The DRBD 9 node ids of this replica and its peer.
-    ids: [&'static str; 2],
+    node_ids: [&'static str; 2],
 }
 
-fn path_of(volume: Name<'_>) -> String {
+fn device_path(volume: VolumeName<'_>) -> String {
     format!("/dev/{volume}")
 }
 
-pub(super) fn unusable(reason: impl Into<String>) -> StorageError {
-    StorageError::DrbdUnusable { why: reason.into() }
+pub(super) fn unusable_error(reason: impl Into<String>) -> StorageError {
+    StorageError::DrbdUnusable { reason: reason.into() }
 }
 
-pub(super) fn of_module(runner: &dyn CommandRunner, file: &str) -> Option<String> {
-    let text = runner.read_kernel_file(&Path::new(MODULE).join(file)).ok()?;
+pub(super) fn read_module_file(runner: &dyn CommandRunner, file: &str) -> Option<String> {
+    let text = runner.read_kernel_file(&Path::new(MODULE_DIR).join(file)).ok()?;
     Some(text.trim().to_owned())
 }
 
 /// Whether the loaded module is DRBD 9, which identifies a peer by node id instead of by address.
-pub(super) fn is_9(runner: &dyn CommandRunner) -> bool {
-    of_module(runner, "version").is_some_and(|version| version.starts_with("9."))
+pub(super) fn is_drbd9(runner: &dyn CommandRunner) -> bool {
+    read_module_file(runner, "version").is_some_and(|version| version.starts_with("9."))
 }
 
 /// Loads the kernel module if needed, and checks its version and its usermode helper.
 pub(super) async fn load(runner: &dyn CommandRunner, helper: &str) -> Result<(), StorageError> {
     if !runner.has_program(Path::new(DRBDSETUP)) {
-        return Err(unusable("drbdsetup is missing; install the package drbd-utils"));
+        return Err(unusable_error("drbdsetup is missing; install the package drbd-utils"));
     }
-    if !runner.has_path(Path::new(MODULE)) {
+    if !runner.has_path(Path::new(MODULE_DIR)) {
         let load =
             Command::new("/sbin/modprobe").args(["drbd", &format!("usermode_helper={HELPER}")]);
-        runner.run(load.timeout(TIME)).await.map_err(|error| unusable(error.to_string()))?;
+        runner
+            .run(load.timeout(COMMAND_TIMEOUT))
+            .await
+            .map_err(|error| unusable_error(error.to_string()))?;
     }
-    let version = of_module(runner, "version").unwrap_or_default();
-    if !version.starts_with("8.4.") && !is_9(runner) {
-        return Err(unusable(format!(
+    let version = read_module_file(runner, "version").unwrap_or_default();
+    if !version.starts_with("8.4.") && !is_drbd9(runner) {
+        return Err(unusable_error(format!(
             "its module has version {version}, and Gantry supports only 8.4 and 9"
         )));
     }
-    let actual = operators_helper(runner);
+    let actual = configured_helper(runner);
     let expected = helper;
     // If `drbdadm status` loads the module after a boot, it has the default helper and no guest
     // could start. So replace that helper as long as there are no resources.
     let is_unused = async || {
-        let output = runner.run(Command::new(DRBDSETUP).arg("show").timeout(LIST_TIME)).await;
+        let output = runner.run(Command::new(DRBDSETUP).arg("show").timeout(LIST_TIMEOUT)).await;
         // Without resources, 8.4 prints nothing and 9 prints a comment.
         output.is_ok_and(|output| !output.text().lines().any(|line| line.starts_with("resource")))
     };
     if actual != expected && actual == DEFAULT_HELPER && is_unused().await {
-        let set = std::fs::write(Path::new(MODULE).join("parameters/usermode_helper"), expected);
-        return set.map_err(|error| unusable(format!("its helper cannot be set: {error}")));
+        let set =
+            std::fs::write(Path::new(MODULE_DIR).join("parameters/usermode_helper"), expected);
+        return set.map_err(|error| unusable_error(format!("its helper cannot be set: {error}")));
     }
     if actual != expected {
-        return Err(unusable(format!(
+        return Err(unusable_error(format!(
             "its usermode helper is {actual} instead of {expected}; write that into \
-             {MODULE}/parameters/usermode_helper, and `options drbd usermode_helper={expected}` \
+             {MODULE_DIR}/parameters/usermode_helper, and `options drbd usermode_helper={expected}` \
              into /etc/modprobe.d/drbd.conf"
         )));
     }
@@ -121,7 +125,7 @@ pub(super) async fn load(runner: &dyn CommandRunner, helper: &str) -> Result<(),
 }
 
 /// Reports anything that would make [`load`] fail, and unknown replicas. Does not load the module.
-pub(super) async fn examine(
+pub(super) async fn check_health(
     runner: &dyn CommandRunner,
     check: &HealthCheck,
     health: &mut HealthReport,
@@ -135,28 +139,28 @@ pub(super) async fn examine(
             "run `apt install drbd-utils`",
         );
     }
-    let Some(version) = of_module(runner, "version") else {
+    let Some(version) = read_module_file(runner, "version") else {
         let probe = Command::new("/sbin/modprobe").args(["--dry-run", "drbd"]);
-        if let Err(error) = runner.run(probe.timeout(LIST_TIME)).await {
+        if let Err(error) = runner.run(probe.timeout(LIST_TIMEOUT)).await {
             let text = format!("DRBD's module cannot be loaded: {error}");
             report(Code::NodeDrbd, text, "install it, and try `modprobe drbd`");
         }
         return;
     };
-    if !version.starts_with("8.4.") && !is_9(runner) {
+    if !version.starts_with("8.4.") && !is_drbd9(runner) {
         let text = format!("DRBD {version} is not supported");
         report(Code::NodeDrbd, text, "install version 8.4 or 9, and reboot the node");
     }
     health.drbd_version = Some(version);
-    let running = match all(runner).await {
+    let running = match list_running(runner).await {
         Ok(running) => running,
         Err(error) => return report(Code::NodeDrbd, error.to_string(), "try `drbdsetup status`"),
     };
-    let actual = operators_helper(runner);
+    let actual = configured_helper(runner);
     let expected = check.drbd_helper.as_deref().unwrap_or(HELPER);
     if actual != expected && (actual != DEFAULT_HELPER || !running.is_empty()) {
         let fix = format!(
-            "run `printf {expected} >{MODULE}/parameters/usermode_helper` there, and put `options \
+            "run `printf {expected} >{MODULE_DIR}/parameters/usermode_helper` there, and put `options \
              drbd usermode_helper={expected}` into /etc/modprobe.d/drbd.conf"
         );
         report(Code::NodeDrbdHelper, format!("DRBD's usermode helper is {actual}"), &fix);
@@ -166,25 +170,25 @@ pub(super) async fn examine(
 }
 
 /// Lists all replicas that are running on this node.
-pub(super) async fn all(
+pub(super) async fn list_running(
     runner: &dyn CommandRunner,
 ) -> Result<Vec<(DiskUuid, Status)>, StorageError> {
-    if !runner.has_path(Path::new(MODULE)) || !runner.has_program(Path::new(DRBDSETUP)) {
+    if !runner.has_path(Path::new(MODULE_DIR)) || !runner.has_program(Path::new(DRBDSETUP)) {
         return Ok(Vec::new());
     }
     let events = Command::new(DRBDSETUP).args(["events2", "all", "--now", "--statistics"]);
-    let output = runner.run(events.timeout(LIST_TIME)).await;
-    Ok(Status::read_all(&output.map_err(|error| unusable(error.to_string()))?.text()))
+    let output = runner.run(events.timeout(LIST_TIMEOUT)).await;
+    Ok(Status::parse_all(&output.map_err(|error| unusable_error(error.to_string()))?.text()))
 }
 
 pub(super) async fn stop_all(runner: &dyn CommandRunner) -> Result<Vec<DiskUuid>, StorageError> {
     let mut stopped = Vec::new();
     let mut failure = None;
-    for (disk, _) in all(runner).await? {
+    for (disk, _) in list_running(runner).await? {
         let down = Command::new(DRBDSETUP).args(["down", &disk.to_string()]);
-        match runner.run(down.timeout(LIST_TIME)).await {
+        match runner.run(down.timeout(LIST_TIMEOUT)).await {
             Ok(_) => stopped.push(disk),
-            Err(error) => failure = Some(unusable(error.to_string())),
+            Err(error) => failure = Some(unusable_error(error.to_string())),
         }
     }
     match failure {
@@ -194,7 +198,7 @@ pub(super) async fn stop_all(runner: &dyn CommandRunner) -> Result<Vec<DiskUuid>
 }
 
 impl<'a> Resource<'a> {
-    pub(super) fn of(
+    pub(super) fn new(
         runner: &'a dyn CommandRunner,
         disk: &'a Volume,
     ) -> Result<Self, StorageError> {
@@ -206,12 +210,12 @@ impl<'a> Resource<'a> {
         let primary_is_first = link.first.is_none_or(|(_, is_primary)| is_primary);
         let is_first = primary_is_first == (disk.replica == Some(Replica::Primary));
         Ok(Self {
-            ids: if is_first { ["0", "1"] } else { ["1", "0"] },
+            node_ids: if is_first { ["0", "1"] } else { ["1", "0"] },
             runner,
             disk,
             link,
-            data: Name { group, volume: name },
-            meta: Name { group: meta_group, volume: meta_name },
+            data: VolumeName { group, volume: name },
+            meta: VolumeName { group: meta_group, volume: meta_name },
             name: disk.uuid.to_string(),
             minor: link.minor.to_string(),
         })
@@ -221,23 +225,23 @@ impl<'a> Resource<'a> {
         format!("/dev/drbd{}", self.minor).into()
     }
 
-    pub(super) fn failure(&self, attempt: &'static str, said: String) -> StorageError {
-        StorageError::Drbd { attempt, disk: self.disk.uuid, status: None, said }
+    pub(super) fn error(&self, attempt: &'static str, stderr: String) -> StorageError {
+        StorageError::Drbd { attempt, disk: self.disk.uuid, status: None, stderr }
     }
 
     async fn run(&self, attempt: &'static str, command: Command) -> Result<String, StorageError> {
-        let (status, said) = match self.runner.run(command.timeout(TIME)).await {
+        let (status, said) = match self.runner.run(command.timeout(COMMAND_TIMEOUT)).await {
             Ok(output) => return Ok(output.text()),
             Err(CommandError::Failed { status, stderr_tail, .. }) => (status.code(), stderr_tail),
             Err(other) => (None, other.to_string()),
         };
         let said = said.split_whitespace().collect::<Vec<_>>().join(" ");
         let secret = Some(self.link.shared_secret()).filter(|secret| !secret.is_empty());
-        let said = secret.map_or(said.clone(), |secret| said.replace(secret, "SECRET"));
-        Err(StorageError::Drbd { attempt, disk: self.disk.uuid, status, said })
+        let stderr = secret.map_or(said.clone(), |secret| said.replace(secret, "SECRET"));
+        Err(StorageError::Drbd { attempt, disk: self.disk.uuid, status, stderr })
     }
 
-    async fn setup(
+    async fn drbdsetup(
         &self,
         attempt: &'static str,
         args: &[&str],
@@ -246,8 +250,8 @@ impl<'a> Resource<'a> {
         let command = || Command::new(DRBDSETUP).args(args).args(options.clone());
         for _ in 0..TRANSIENT_RETRIES {
             match self.run(attempt, command()).await {
-                Err(StorageError::Drbd { said, .. }) if said.contains(TRANSIENT) => {
-                    tokio::time::sleep(TRANSIENT_PAUSE).await;
+                Err(StorageError::Drbd { stderr, .. }) if stderr.contains(TRANSIENT_MESSAGE) => {
+                    tokio::time::sleep(TRANSIENT_DELAY).await;
                 }
                 other => return other.map(drop),
             }
@@ -255,50 +259,51 @@ impl<'a> Resource<'a> {
         self.run(attempt, command()).await.map(drop)
     }
 
-    async fn on_metadata(
-        &self,
-        attempt: &'static str,
-        subcommand: &str,
-    ) -> Result<(), StorageError> {
-        let format = if is_9(self.runner) { "v09" } else { "v08" };
+    async fn drbdmeta(&self, attempt: &'static str, subcommand: &str) -> Result<(), StorageError> {
+        let format = if is_drbd9(self.runner) { "v09" } else { "v08" };
         let args =
-            ["--force", &self.minor, format, &path_of(self.meta), "flex-external", subcommand];
-        let n_peers = Some("1").filter(|_| is_9(self.runner) && subcommand == "create-md");
+            ["--force", &self.minor, format, &device_path(self.meta), "flex-external", subcommand];
+        let n_peers = Some("1").filter(|_| is_drbd9(self.runner) && subcommand == "create-md");
         self.run(attempt, Command::new(DRBDMETA).args(args).args(n_peers)).await.map(drop)
     }
 
     /// Runs a DRBD 9 command on the connection to the peer.
-    async fn on_peer(&self, subcommand: &str, args: Vec<String>) -> Result<(), StorageError> {
-        self.setup("set up the connection of", &[subcommand, &self.name, self.ids[1]], args).await
+    async fn peer_command(&self, subcommand: &str, args: Vec<String>) -> Result<(), StorageError> {
+        self.drbdsetup(
+            "set up the connection of",
+            &[subcommand, &self.name, self.node_ids[1]],
+            args,
+        )
+        .await
     }
 
     async fn set_resync(&self) -> Result<(), StorageError> {
-        let args = [vec!["0".to_owned()], options::of_resync(self.link)].concat();
-        self.on_peer("peer-device-options", args).await
+        let args = [vec!["0".to_owned()], options::resync_options(self.link)].concat();
+        self.peer_command("peer-device-options", args).await
     }
 
     /// The peer and the path outlive a connection, so they are only created if they are missing.
-    async fn connect_9(
+    async fn connect_drbd9(
         &self,
         endpoints: &[String; 2],
         two_primaries: bool,
     ) -> Result<(), StorageError> {
         let current = self.network().await?;
         if !current.has_peer {
-            self.on_peer("new-peer", vec![PEER_NAME.to_owned()]).await?;
+            self.peer_command("new-peer", vec![PEER_NAME.to_owned()]).await?;
         }
         self.set_network(endpoints, two_primaries).await?;
-        if current.ends != *endpoints {
-            if current.ends.iter().all(|endpoint| !endpoint.is_empty()) {
-                self.on_peer("del-path", current.ends.to_vec()).await?;
+        if current.endpoints != *endpoints {
+            if current.endpoints.iter().all(|endpoint| !endpoint.is_empty()) {
+                self.peer_command("del-path", current.endpoints.to_vec()).await?;
             }
-            self.on_peer("new-path", endpoints.to_vec()).await?;
+            self.peer_command("new-path", endpoints.to_vec()).await?;
         }
-        self.on_peer("connect", Vec::new()).await
+        self.peer_command("connect", Vec::new()).await
     }
 
     fn disk_options(&self) -> Vec<String> {
-        options::of_disk(self.link, !is_9(self.runner))
+        options::disk_options(self.link, !is_drbd9(self.runner))
     }
 
     pub(super) async fn load_module(&self) -> Result<(), StorageError> {
@@ -307,16 +312,16 @@ impl<'a> Resource<'a> {
 
     /// Does not load the module: `drbdsetup` would do that with the wrong helper.
     pub(super) async fn status(&self) -> Result<Option<Status>, StorageError> {
-        if !self.runner.has_path(Path::new(MODULE)) {
+        if !self.runner.has_path(Path::new(MODULE_DIR)) {
             return Ok(None);
         }
         let events = Command::new(DRBDSETUP).args(["events2", &self.name, "--now", "--statistics"]);
-        Ok(Status::read(&self.run("inspect", events).await?))
+        Ok(Status::parse(&self.run("inspect", events).await?))
     }
 
     pub(super) async fn network(&self) -> Result<Network, StorageError> {
         let show = Command::new(DRBDSETUP).args(["show", &self.name]);
-        Ok(Network::read(&self.run("inspect", show).await?))
+        Ok(Network::parse(&self.run("inspect", show).await?))
     }
 
     /// Creates the resource and its minor device if they are missing.
@@ -325,57 +330,62 @@ impl<'a> Resource<'a> {
         let existing = self.status().await?;
         if existing.is_none() {
             // Otherwise DRBD 9 promotes a replica whenever a process opens its device.
-            let v9_args =
-                [self.ids[0], "--auto-promote=no"].into_iter().filter(|_| is_9(self.runner));
-            self.setup("define", &["new-resource", &self.name], v9_args.map(Into::into).collect())
-                .await?;
+            let v9_args = [self.node_ids[0], "--auto-promote=no"]
+                .into_iter()
+                .filter(|_| is_drbd9(self.runner));
+            self.drbdsetup(
+                "define",
+                &["new-resource", &self.name],
+                v9_args.map(Into::into).collect(),
+            )
+            .await?;
         }
         let status = existing.unwrap_or_default();
         match status.minor {
             None => {
                 let args = ["new-minor", &self.name, &self.minor, "0"];
-                self.setup("make the device of", &args, Vec::new()).await?;
+                self.drbdsetup("make the device of", &args, Vec::new()).await?;
             }
             Some(minor) if minor == self.link.minor => {}
             Some(other) => {
                 let said = format!("it runs as /dev/drbd{other}, not as /dev/drbd{}", self.minor);
-                return Err(self.failure("use", said));
+                return Err(self.error("use", said));
             }
         }
         Ok(status)
     }
 
     /// Creates fresh metadata, so DRBD forgets the state of the data.
-    pub(super) async fn format(&self) -> Result<(), StorageError> {
-        self.on_metadata("create the metadata of", "create-md").await
+    pub(super) async fn create_metadata(&self) -> Result<(), StorageError> {
+        self.drbdmeta("create the metadata of", "create-md").await
     }
 
     pub(super) async fn attach(&self) -> Result<(), StorageError> {
         // After a crash, the activity log records which extents may differ.
-        self.on_metadata("apply the activity log of", "apply-al").await?;
-        let data = path_of(self.data);
-        let meta = path_of(self.meta);
+        self.drbdmeta("apply the activity log of", "apply-al").await?;
+        let data = device_path(self.data);
+        let meta = device_path(self.meta);
         let args = ["attach", &self.minor, &data, &meta, "flexible"];
         let mut options = self.disk_options();
         options.push(format!("--size={}m", self.disk.size.0));
-        match self.setup("attach", &args, options).await {
+        match self.drbdsetup("attach", &args, options).await {
             // The disk has grown beyond `self.disk.size`, and DRBD refuses to truncate it.
-            Err(StorageError::Drbd { said, .. }) if said.contains("too small") => {
-                self.setup("attach", &args, self.disk_options()).await
+            Err(StorageError::Drbd { stderr, .. }) if stderr.contains("too small") => {
+                self.drbdsetup("attach", &args, self.disk_options()).await
             }
             attached => attached,
         }
     }
 
     /// Returns the configured local and remote endpoints.
-    pub(super) async fn ends(&self) -> Result<[String; 2], StorageError> {
+    pub(super) async fn endpoints(&self) -> Result<[String; 2], StorageError> {
         let [primary, secondary] = &self.link.addresses;
         let is_primary = self.disk.replica == Some(Replica::Primary);
         let (local, remote) = if is_primary { (primary, secondary) } else { (secondary, primary) };
-        Ok([self.end(local).await?, self.end(remote).await?])
+        Ok([self.resolve_endpoint(local).await?, self.resolve_endpoint(remote).await?])
     }
 
-    async fn end(&self, host: &str) -> Result<String, StorageError> {
+    async fn resolve_endpoint(&self, host: &str) -> Result<String, StorageError> {
         let resolved = tokio::net::lookup_host((host, self.link.port)).await;
         match resolved
             .ok()
@@ -383,7 +393,7 @@ impl<'a> Resource<'a> {
         {
             Some(SocketAddr::V4(address)) => Ok(format!("ipv4:{address}")),
             Some(SocketAddr::V6(address)) => Ok(format!("ipv6:{address}")),
-            None => Err(self.failure("connect", format!("the name {host:?} does not resolve"))),
+            None => Err(self.error("connect", format!("the name {host:?} does not resolve"))),
         }
     }
 
@@ -392,20 +402,21 @@ impl<'a> Resource<'a> {
         endpoints @ [local, remote]: &[String; 2],
         two_primaries: bool,
     ) -> Result<(), StorageError> {
-        if is_9(self.runner) {
-            return self.connect_9(endpoints, two_primaries).await;
+        if is_drbd9(self.runner) {
+            return self.connect_drbd9(endpoints, two_primaries).await;
         }
-        let options = options::of_network(self.link, two_primaries);
-        self.setup("connect", &["connect", &self.name, local, remote], options).await
+        let options = options::net_options(self.link, two_primaries);
+        self.drbdsetup("connect", &["connect", &self.name, local, remote], options).await
     }
 
     pub(super) async fn disconnect(
         &self,
         [local, remote]: &[String; 2],
     ) -> Result<(), StorageError> {
-        let v9_args = [&self.name, self.ids[1]];
-        let [first, second] = if is_9(self.runner) { v9_args } else { [local.as_str(), remote] };
-        self.setup("disconnect", &["disconnect", first, second, "--force"], Vec::new()).await
+        let v9_args = [&self.name, self.node_ids[1]];
+        let [first, second] =
+            if is_drbd9(self.runner) { v9_args } else { [local.as_str(), remote] };
+        self.drbdsetup("disconnect", &["disconnect", first, second, "--force"], Vec::new()).await
     }
 
     /// In DRBD 8.4, a connected peer adopts the protocol and the dual-primary setting.
@@ -414,50 +425,51 @@ impl<'a> Resource<'a> {
         [local, remote]: &[String; 2],
         two_primaries: bool,
     ) -> Result<(), StorageError> {
-        let options = options::of_network(self.link, two_primaries);
-        if is_9(self.runner) {
+        let options = options::net_options(self.link, two_primaries);
+        if is_drbd9(self.runner) {
             let mut base_options = ["--set-defaults", PEER_NAME].map(String::from).to_vec();
-            if self.network().await?.has(FENCING_ON) {
+            if self.network().await?.has_option(FENCING_ON) {
                 base_options.push(FENCING_ON.to_owned());
             }
-            self.on_peer("net-options", [base_options, options].concat()).await?;
+            self.peer_command("net-options", [base_options, options].concat()).await?;
             return self.set_resync().await;
         }
         let args = ["net-options", local, remote, "--set-defaults"];
-        self.setup("set the network options of", &args, options).await
+        self.drbdsetup("set the network options of", &args, options).await
     }
 
     pub(super) async fn set_disk_options(&self) -> Result<(), StorageError> {
         let args = ["disk-options", &self.minor];
-        self.setup("set the options of", &args, self.disk_options()).await
+        self.drbdsetup("set the options of", &args, self.disk_options()).await
     }
 
     /// The object that `primary` and `secondary` act on: the resource in DRBD 9, the minor in 8.4.
-    fn with_role(&self) -> &str {
-        if is_9(self.runner) { &self.name } else { &self.minor }
+    fn role_target(&self) -> &str {
+        if is_drbd9(self.runner) { &self.name } else { &self.minor }
     }
 
     pub(super) async fn promote(&self, force: bool) -> Result<(), StorageError> {
         let force = Vec::from_iter(force.then(|| "--force".to_owned()));
-        self.setup("open", &["primary", self.with_role()], force).await
+        self.drbdsetup("open", &["primary", self.role_target()], force).await
     }
 
     pub(super) async fn demote(&self) -> Result<(), StorageError> {
-        self.setup("close", &["secondary", self.with_role()], Vec::new()).await
+        self.drbdsetup("close", &["secondary", self.role_target()], Vec::new()).await
     }
 
     pub(super) async fn outdate(&self) -> Result<(), StorageError> {
-        self.setup("mark as outdated", &["outdate", &self.minor], Vec::new()).await
+        self.drbdsetup("mark as outdated", &["outdate", &self.minor], Vec::new()).await
     }
 
     /// DRBD refuses to detach a primary replica unless its peer is up to date.
     pub(super) async fn detach(&self) -> Result<(), StorageError> {
-        self.setup("detach the storage of", &["detach", &self.minor], Vec::new()).await
+        self.drbdsetup("detach the storage of", &["detach", &self.minor], Vec::new()).await
     }
 
     /// Forcibly detaches storage that no longer responds.
     pub(super) async fn detach_failed(&self) -> Result<(), StorageError> {
-        self.setup("detach the storage of", &["detach", &self.minor, "--force"], Vec::new()).await
+        self.drbdsetup("detach the storage of", &["detach", &self.minor, "--force"], Vec::new())
+            .await
     }
 
     /// Connects a `StandAlone` replica as the loser of a split brain.
@@ -466,27 +478,27 @@ impl<'a> Resource<'a> {
         [local, remote]: &[String; 2],
     ) -> Result<(), StorageError> {
         let mut options = vec!["--discard-my-data".to_owned()];
-        if is_9(self.runner) {
-            return self.on_peer("connect", options).await;
+        if is_drbd9(self.runner) {
+            return self.peer_command("connect", options).await;
         }
-        options.extend(options::of_network(self.link, false));
-        self.setup("connect", &["connect", &self.name, local, remote], options).await
+        options.extend(options::net_options(self.link, false));
+        self.drbdsetup("connect", &["connect", &self.name, local, remote], options).await
     }
 
-    pub(super) async fn lift_fencing(&self, status: &Status) -> Result<(), StorageError> {
+    pub(super) async fn disable_fencing(&self, status: &Status) -> Result<(), StorageError> {
         super::fencing::set_policy(self.runner, self.disk.uuid, status, false).await
     }
 
     pub(super) async fn resume_io(&self) -> Result<(), StorageError> {
-        self.setup("resume", &["resume-io", &self.minor], Vec::new()).await
+        self.drbdsetup("resume", &["resume-io", &self.minor], Vec::new()).await
     }
 
     pub(super) async fn resize(&self) -> Result<(), StorageError> {
         let size = vec![format!("--size={}m", self.disk.size.0)];
-        self.setup("resize", &["resize", &self.minor], size).await
+        self.drbdsetup("resize", &["resize", &self.minor], size).await
     }
 
     pub(super) async fn down(&self) -> Result<(), StorageError> {
-        self.setup("stop", &["down", &self.name], Vec::new()).await
+        self.drbdsetup("stop", &["down", &self.name], Vec::new()).await
     }
 }

@@ -38,7 +38,7 @@ pub(super) enum DiskState {
     /// The target of a resync that has not finished.
     Inconsistent,
     /// Attached, but outdated or unknown.
-    Behind,
+    Outdated,
     UpToDate,
 }
 
@@ -56,24 +56,24 @@ impl From<DiskState> for DataState {
         match state {
             DiskState::Diskless => Self::Diskless,
             DiskState::Inconsistent => Self::Inconsistent,
-            DiskState::Behind => Self::Outdated,
+            DiskState::Outdated => Self::Outdated,
             DiskState::UpToDate => Self::UpToDate,
         }
     }
 }
 
-fn disk_state(word: &str) -> DiskState {
+fn parse_disk_state(word: &str) -> DiskState {
     match word {
         "UpToDate" => DiskState::UpToDate,
         "Diskless" | "Failed" => DiskState::Diskless,
         "Inconsistent" => DiskState::Inconsistent,
-        _ => DiskState::Behind,
+        _ => DiskState::Outdated,
     }
 }
 
 impl Status {
     /// `None` if there is no such resource.
-    pub(super) fn read(events: &str) -> Option<Self> {
+    pub(super) fn parse(events: &str) -> Option<Self> {
         let mut status = Self::default();
         let mut exists = false;
         let mut are_compared = false;
@@ -86,7 +86,7 @@ impl Status {
                     .clone()
                     .any(|word| ["replication:Off", "peer-disk:DUnknown"].contains(&word));
             for (key, value) in words.filter_map(|word| word.split_once(':')) {
-                status.note(object, key, value);
+                status.set_field(object, key, value);
             }
         }
         // DRBD reports "Connected" before it has compared the replicas. At that point an outdated
@@ -98,7 +98,7 @@ impl Status {
     }
 
     /// Parses the status of every resource that is named after a disk.
-    pub(super) fn read_all(events: &str) -> Vec<(DiskUuid, Self)> {
+    pub(super) fn parse_all(events: &str) -> Vec<(DiskUuid, Self)> {
         let mut lines: BTreeMap<DiskUuid, String> = BTreeMap::new();
         for line in events.lines() {
             let name = line.split_whitespace().find_map(|word| word.strip_prefix("name:"));
@@ -106,13 +106,13 @@ impl Status {
                 lines.entry(disk).or_default().extend([line, "\n"]);
             }
         }
-        lines.into_iter().filter_map(|(disk, text)| Some((disk, Self::read(&text)?))).collect()
+        lines.into_iter().filter_map(|(disk, text)| Some((disk, Self::parse(&text)?))).collect()
     }
 
     /// The problem with either replica, as seen from this node.
-    pub(super) fn of_disk(&self) -> Option<DiskProblem> {
+    pub(super) fn disk_problem(&self) -> Option<DiskProblem> {
         let missing = MiB(self.out_of_sync_kib.div_ceil(1024));
-        Some(match (self.trouble(), self.disk, self.peer_disk) {
+        Some(match (self.replica_problem(), self.disk, self.peer_disk) {
             (Some(ReplicaProblem::StorageFailed), ..) => DiskProblem::Failed,
             (Some(ReplicaProblem::Disconnected), ..) => DiskProblem::Disconnected,
             (Some(ReplicaProblem::StandAlone), ..) => DiskProblem::StandAlone,
@@ -122,7 +122,7 @@ impl Status {
         })
     }
 
-    fn note(&mut self, object: &str, key: &str, value: &str) {
+    fn set_field(&mut self, object: &str, key: &str, value: &str) {
         match (object, key) {
             ("resource", "role") => self.is_primary = value == "Primary",
             ("resource", "suspended") => self.is_suspended = value.contains("fencing"),
@@ -136,9 +136,9 @@ impl Status {
                 };
             }
             ("device", "minor") => self.minor = value.parse().ok(),
-            ("device", "disk") => self.disk = disk_state(value),
+            ("device", "disk") => self.disk = parse_disk_state(value),
             ("device", "size") => self.size_kib = value.parse().unwrap_or_default(),
-            ("peer-device", "peer-disk") => self.peer_disk = disk_state(value),
+            ("peer-device", "peer-disk") => self.peer_disk = parse_disk_state(value),
             ("peer-device", "out-of-sync") => {
                 self.out_of_sync_kib = value.parse().unwrap_or_default();
             }
@@ -146,7 +146,7 @@ impl Status {
         }
     }
 
-    pub(super) fn trouble(&self) -> Option<ReplicaProblem> {
+    pub(super) fn replica_problem(&self) -> Option<ReplicaProblem> {
         match (self.disk, self.connection) {
             (DiskState::Diskless, _) => Some(ReplicaProblem::StorageFailed),
             (_, Connection::StandAlone) => Some(ReplicaProblem::StandAlone),
@@ -160,7 +160,7 @@ impl Status {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Network {
     /// The local and remote endpoints, in `drbdsetup`'s syntax: `ipv4:192.0.2.1:11000`.
-    pub(super) ends: [String; 2],
+    pub(super) endpoints: [String; 2],
     pub(super) allows_two_primaries: bool,
     /// Whether DRBD 9 has a peer defined. It keeps the peer in the `StandAlone` state.
     pub(super) has_peer: bool,
@@ -169,7 +169,7 @@ pub(super) struct Network {
 }
 
 impl Network {
-    pub(super) fn read(output: &str) -> Self {
+    pub(super) fn parse(output: &str) -> Self {
         let mut network = Self::default();
         let mut side = 0;
         for line in output.lines() {
@@ -177,13 +177,17 @@ impl Network {
                 line.split(';').next().unwrap_or(line).split_whitespace().collect();
             match words[..] {
                 ["_peer_node_id", _] => network.has_peer = true,
-                ["_this_host", family, address] => network.ends[0] = format!("{family}:{address}"),
+                ["_this_host", family, address] => {
+                    network.endpoints[0] = format!("{family}:{address}")
+                }
                 ["_remote_host", family, address] => {
-                    network.ends[1] = format!("{family}:{address}");
+                    network.endpoints[1] = format!("{family}:{address}");
                 }
                 ["_this_host", ..] => side = 0,
                 ["_remote_host", ..] => side = 1,
-                ["address", family, address] => network.ends[side] = format!("{family}:{address}"),
+                ["address", family, address] => {
+                    network.endpoints[side] = format!("{family}:{address}")
+                }
                 [name, value] if value != "{" && name != "node-id" => {
                     network.options.insert(format!("--{name}={}", value.trim_matches('"')));
                 }
@@ -195,7 +199,7 @@ impl Network {
     }
 
     /// Whether `option` is in effect. False if `drbdsetup show` spells the option differently.
-    pub(super) fn has(&self, option: &str) -> bool {
+    pub(super) fn has_option(&self, option: &str) -> bool {
         match option {
             "--allow-two-primaries=no" => !self.allows_two_primaries,
             "--protocol=C" => !self.options.iter().any(|shown| shown.starts_with("--protocol=")),
@@ -228,8 +232,8 @@ mod tests {
             size_kib: 16_384,
             out_of_sync_kib: 4_096,
         };
-        assert_eq!(Status::read(events), Some(expected));
-        assert_eq!(Status::read("exists -\n"), None);
+        assert_eq!(Status::parse(events), Some(expected));
+        assert_eq!(Status::parse("exists -\n"), None);
     }
 
     #[test]
@@ -238,8 +242,8 @@ mod tests {
             exists connection name:r connection:Connected role:Unknown\n\
             exists device name:r minor:7 disk:UpToDate\n";
         for peer in ["", "exists peer-device name:r replication:Off peer-disk:DUnknown\n"] {
-            let status = Status::read(&format!("{events}{peer}")).expect("exists");
-            assert_eq!(status.trouble(), Some(ReplicaProblem::Disconnected), "{peer}");
+            let status = Status::parse(&format!("{events}{peer}")).expect("exists");
+            assert_eq!(status.replica_problem(), Some(ReplicaProblem::Disconnected), "{peer}");
         }
     }
 
@@ -247,14 +251,14 @@ mod tests {
     fn endpoints_are_parsed_into_the_syntax_of_drbdsetup() {
         let shown = "resource r {\n net {\n allow-two-primaries\tyes;\n }\n _remote_host {\n \
             address\t\tipv6 [fd00::2]:11000;\n }\n _this_host {\n address ipv6 [fd00::1]:11000;\n";
-        let ends = ["ipv6:[fd00::1]:11000", "ipv6:[fd00::2]:11000"].map(String::from);
+        let endpoints = ["ipv6:[fd00::1]:11000", "ipv6:[fd00::2]:11000"].map(String::from);
         let options = ["--allow-two-primaries=yes".to_owned()].into();
-        let expected = Network { ends, allows_two_primaries: true, has_peer: false, options };
-        assert_eq!(Network::read(shown), expected);
+        let expected = Network { endpoints, allows_two_primaries: true, has_peer: false, options };
+        assert_eq!(Network::parse(shown), expected);
         let v9 = "_this_host {\n node-id 0;\n }\n connection {\n _peer_node_id 1;\n path {\n \
             _this_host ipv6 [fd00::1]:11000;\n _remote_host ipv6 [fd00::2]:11000;\n }\n net {\n \
             allow-two-primaries\tyes;\n";
-        assert_eq!(Network::read(v9), Network { has_peer: true, ..expected });
+        assert_eq!(Network::parse(v9), Network { has_peer: true, ..expected });
     }
 
     #[test]
@@ -269,15 +273,15 @@ mod tests {
             ("--protocol=A", false),
             ("--allow-two-primaries=yes", false),
         ] {
-            assert_eq!(Network::read(shown).has(option), is_set, "{option}");
+            assert_eq!(Network::parse(shown).has_option(option), is_set, "{option}");
         }
-        assert!(!Network::read("protocol\tA;\n").has("--protocol=C"));
+        assert!(!Network::parse("protocol\tA;\n").has_option("--protocol=C"));
     }
 
     #[test]
     fn any_output_can_be_read() {
         bolero::check!().with_type::<String>().for_each(|text| {
-            let _read = (Status::read_all(text), Network::read(text));
+            let _read = (Status::parse_all(text), Network::parse(text));
         });
     }
 }

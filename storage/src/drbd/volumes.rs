@@ -10,16 +10,16 @@ use gantry_model::units::MiB;
 use uuid::Uuid;
 
 use super::DrbdStorage;
-use super::replica::{check_equal, close, connect, running, stop};
+use super::replica::{check_in_sync, close, connect, running_status, stop};
 use super::resource::Resource;
 use super::status::DiskState;
 use crate::error::StorageError;
 use crate::lvm::OWNER_TAG;
 use crate::lvm::report::LogicalVolume;
-use crate::lvm::tools::Name;
+use crate::lvm::tools::VolumeName;
 
 /// Tags a metadata volume until it is formatted. Until then it may hold a removed disk's metadata.
-const UNFORMATTED: &str = "gantry+unformatted";
+const UNFORMATTED_TAG: &str = "gantry+unformatted";
 
 /// Tags the volumes that one replacement has created.
 const RENEWAL_TAG: &str = "gantry+renewal+";
@@ -47,16 +47,16 @@ fn link_tag(resource: &Resource<'_>) -> String {
 }
 
 /// The name under which a replaced volume is kept.
-fn replaced(name: Name<'_>) -> String {
+fn replaced_volume_name(name: VolumeName<'_>) -> String {
     format!("{}_replaced", name.volume)
 }
 
-fn missing(resource: &Resource<'_>) -> StorageError {
-    let place = format!("volumes {} and {}", resource.data, resource.meta);
-    StorageError::NotFound { disk: resource.disk.uuid, place }
+fn not_found(resource: &Resource<'_>) -> StorageError {
+    let location = format!("volumes {} and {}", resource.data, resource.meta);
+    StorageError::NotFound { disk: resource.disk.uuid, location }
 }
 
-fn check_describes(resource: &Resource<'_>, meta: &LogicalVolume) -> Result<(), StorageError> {
+fn check_metadata_size(resource: &Resource<'_>, meta: &LogicalVolume) -> Result<(), StorageError> {
     let size_max = drbd_size_max(MiB::from_bytes_floor(meta.lv_size));
     if resource.disk.size <= size_max {
         Ok(())
@@ -67,26 +67,31 @@ fn check_describes(resource: &Resource<'_>, meta: &LogicalVolume) -> Result<(), 
 
 impl DrbdStorage {
     /// Returns `None` unless both volumes exist and the metadata is formatted.
-    pub(super) async fn volumes(
+    pub(super) async fn find_volumes(
         &self,
         resource: &Resource<'_>,
     ) -> Result<Option<Volumes>, StorageError> {
         let meta = self.lvm.tools.find(resource.meta).await?;
-        let Some(meta) = meta.filter(|meta| !has_tag(meta, UNFORMATTED)) else { return Ok(None) };
+        let Some(meta) = meta.filter(|meta| !has_tag(meta, UNFORMATTED_TAG)) else {
+            return Ok(None);
+        };
         Ok(self.lvm.tools.find(resource.data).await?.map(|data| Volumes { data, meta }))
     }
 
-    pub(super) async fn existing(&self, resource: &Resource<'_>) -> Result<Volumes, StorageError> {
-        self.volumes(resource).await?.ok_or_else(|| missing(resource))
+    pub(super) async fn require_volumes(
+        &self,
+        resource: &Resource<'_>,
+    ) -> Result<Volumes, StorageError> {
+        self.find_volumes(resource).await?.ok_or_else(|| not_found(resource))
     }
 
     pub(super) async fn activate_volumes(
         &self,
         resource: &Resource<'_>,
     ) -> Result<(), StorageError> {
-        let Volumes { data, meta } = self.existing(resource).await?;
+        let Volumes { data, meta } = self.require_volumes(resource).await?;
         check_size(resource, &data)?;
-        check_describes(resource, &meta)?;
+        check_metadata_size(resource, &meta)?;
         for (name, volume) in [(resource.data, data), (resource.meta, meta)] {
             if !volume.lv_active {
                 self.lvm.tools.activate(name).await?;
@@ -115,7 +120,7 @@ impl DrbdStorage {
                 tools.activate(resource.data).await?;
             }
         }
-        tags.push(UNFORMATTED.to_owned());
+        tags.push(UNFORMATTED_TAG.to_owned());
         let meta = resource.meta;
         let size = drbd_metadata_for(size);
         match tools.find(meta).await? {
@@ -123,29 +128,29 @@ impl DrbdStorage {
             Some(_) => tools.activate(meta).await?,
         }
         let status = resource.define().await?;
-        resource.format().await?;
+        resource.create_metadata().await?;
         resource.attach().await?;
         if is_source {
             resource.promote(true).await?;
             close(resource).await?;
         }
-        let size_kib = running(resource).await?.size_kib;
+        let size_kib = running_status(resource).await?.size_kib;
         if size_kib * 1024 < resource.disk.size.bytes() {
-            return Err(resource.failure("attach", format!("its device has only {size_kib} KiB")));
+            return Err(resource.error("attach", format!("its device has only {size_kib} KiB")));
         }
-        tools.tag(meta, [UNFORMATTED].into_iter(), Some(&link_tag(resource))).await?;
+        tools.tag(meta, [UNFORMATTED_TAG].into_iter(), Some(&link_tag(resource))).await?;
         connect(resource, &status, None).await
     }
 
     async fn create_volume(
         &self,
-        name: Name<'_>,
+        name: VolumeName<'_>,
         size: MiB,
         stripes: u32,
         tags: &[String],
     ) -> Result<(), StorageError> {
         let group = self.lvm.tools.group(name.group).await?;
-        if group.room.free < size {
+        if group.space.free < size {
             return Err(StorageError::NoSpace {
                 path: name.to_string().into(),
                 size,
@@ -153,7 +158,7 @@ impl DrbdStorage {
             });
         }
         let created = self.lvm.tools.create(name, size, stripes.min(group.n_usable), tags).await;
-        self.lvm.remember_pools(None);
+        self.lvm.set_cached_pools(None);
         created.map(drop)
     }
 
@@ -164,7 +169,7 @@ impl DrbdStorage {
         owner: &InstanceName,
     ) -> Result<(), StorageError> {
         resource.load_module().await?;
-        let found = self.volumes(resource).await?;
+        let found = self.find_volumes(resource).await?;
         if let Some(volumes) = found.filter(|volumes| has_tag(&volumes.meta, &link_tag(resource))) {
             check_size(resource, &volumes.data)?;
             return self.start(resource).await;
@@ -179,7 +184,7 @@ impl DrbdStorage {
         resource: &Resource<'_>,
         owner: &InstanceName,
     ) -> Result<(), StorageError> {
-        self.lvm.tools.find(resource.data).await?.ok_or_else(|| missing(resource))?;
+        self.lvm.tools.find(resource.data).await?.ok_or_else(|| not_found(resource))?;
         self.create_replica(resource, owner).await
     }
 
@@ -192,9 +197,12 @@ impl DrbdStorage {
 
     pub(super) async fn drop_old(&self, resource: &Resource<'_>) -> Result<(), StorageError> {
         for name in [resource.meta, resource.data] {
-            self.lvm.tools.remove(Name { volume: &replaced(name), ..name }).await?;
+            self.lvm
+                .tools
+                .remove(VolumeName { volume: &replaced_volume_name(name), ..name })
+                .await?;
         }
-        self.lvm.remember_pools(None);
+        self.lvm.set_cached_pools(None);
         Ok(())
     }
 
@@ -210,7 +218,10 @@ impl DrbdStorage {
         resource.load_module().await?;
         let tools = &self.lvm.tools;
         let renewal_tag = format!("{RENEWAL_TAG}{renewal_id}");
-        if self.volumes(resource).await?.is_some_and(|volumes| has_tag(&volumes.meta, &renewal_tag))
+        if self
+            .find_volumes(resource)
+            .await?
+            .is_some_and(|volumes| has_tag(&volumes.meta, &renewal_tag))
         {
             let status = resource.define().await?;
             if status.disk == DiskState::Diskless {
@@ -236,8 +247,8 @@ impl DrbdStorage {
                 tools.remove(name).await?;
                 continue;
             }
-            let replaced_name = replaced(name);
-            tools.remove(Name { volume: &replaced_name, ..name }).await?;
+            let replaced_name = replaced_volume_name(name);
+            tools.remove(VolumeName { volume: &replaced_name, ..name }).await?;
             if keeps_old {
                 tools.rename(name, &replaced_name).await?;
             } else {
@@ -250,11 +261,11 @@ impl DrbdStorage {
     /// The secondary replica grows first. The primary then tells DRBD the new size.
     pub(super) async fn grow_replica(&self, resource: &Resource<'_>) -> Result<(), StorageError> {
         let size = resource.disk.size;
-        let Volumes { data, meta } = self.existing(resource).await?;
-        check_describes(resource, &meta)?;
+        let Volumes { data, meta } = self.require_volumes(resource).await?;
+        check_metadata_size(resource, &meta)?;
         if data.lv_size < size.bytes() {
             let extended = self.lvm.tools.extend(resource.data, size, &[]).await;
-            self.lvm.remember_pools(None);
+            self.lvm.set_cached_pools(None);
             extended?;
         }
         self.start(resource).await?;
@@ -266,7 +277,7 @@ impl DrbdStorage {
         if has_grown(&status) {
             return Ok(());
         }
-        check_equal(resource, &status)?;
+        check_in_sync(resource, &status)?;
         // DRBD resizes only while one replica is primary.
         resource.promote(false).await?;
         let resized = async {
@@ -280,7 +291,7 @@ impl DrbdStorage {
         if has_grown(&resized?) {
             Ok(())
         } else {
-            Err(resource.failure("resize", "the other replica has not grown".to_owned()))
+            Err(resource.error("resize", "the other replica has not grown".to_owned()))
         }
     }
 }

@@ -11,7 +11,7 @@ use gantry_model::config::{MirrorRole, ReplicaProblem};
 use gantry_model::ids::DiskUuid;
 use serde::{Deserialize, Serialize};
 
-use super::world::{FakeDisk, View};
+use super::world::{FakeDisk, Transaction};
 use crate::contract::mirror::{ObservedReplica, Suspension};
 
 /// The link between the replicas of a disk.
@@ -34,7 +34,7 @@ pub struct FakeReplica {
     /// Whether the replica has received all writes.
     pub in_sync: bool,
     /// The reason why the replica cannot reach its peer.
-    pub trouble: Option<ReplicaProblem>,
+    pub problem: Option<ReplicaProblem>,
     /// Whether the replica was written to while it was disconnected.
     pub is_ahead: bool,
     /// Whether the replica has not noticed the link failure yet.
@@ -51,8 +51,8 @@ pub struct FakeReplica {
 
 impl FakeReplica {
     /// The problem that the replica has noticed and reports.
-    pub(super) fn known_trouble(self) -> Option<ReplicaProblem> {
-        self.trouble.filter(|_| !self.is_unaware)
+    pub(super) fn known_problem(self) -> Option<ReplicaProblem> {
+        self.problem.filter(|_| !self.is_unaware)
     }
 
     fn data(self) -> DataState {
@@ -71,15 +71,15 @@ impl FakeReplica {
 }
 
 fn replica(disk: &FakeDisk) -> Option<FakeReplica> {
-    disk.replica.filter(|_| disk.whole)
+    disk.replica.filter(|_| disk.is_complete)
 }
 
 /// Whether two replicas may be used at the same time.
-fn may_both(here: MirrorRole, there: MirrorRole) -> bool {
+fn may_both_be_used(here: MirrorRole, there: MirrorRole) -> bool {
     here == MirrorRole::Shared && there == MirrorRole::Shared
 }
 
-impl View<'_, '_> {
+impl Transaction<'_, '_> {
     /// The replicas of a disk on other nodes.
     fn other_replicas(&self, node: &str, disk: DiskUuid) -> io::Result<Vec<(String, FakeReplica)>> {
         let replicas = self.disks_of(disk)?.into_iter().filter(|other| other.node != node);
@@ -87,9 +87,13 @@ impl View<'_, '_> {
     }
 
     /// The replicas on other nodes whose link is up.
-    fn reached(&self, node: &str, disk: DiskUuid) -> io::Result<Vec<(String, FakeReplica)>> {
+    fn connected_peers(
+        &self,
+        node: &str,
+        disk: DiskUuid,
+    ) -> io::Result<Vec<(String, FakeReplica)>> {
         let mut replicas = self.other_replicas(node, disk)?;
-        replicas.retain(|(_, replica)| replica.trouble.is_none());
+        replicas.retain(|(_, replica)| replica.problem.is_none());
         Ok(replicas)
     }
 
@@ -100,21 +104,21 @@ impl View<'_, '_> {
         let n_ahead = replicas.iter().filter(|(_, replica)| replica.is_ahead).count();
         for (node, _) in replicas {
             self.change_replica(&node, disk, |replica| {
-                replica.is_unaware = link == FakeLink::Failing && replica.known_trouble().is_none();
+                replica.is_unaware = link == FakeLink::Failing && replica.known_problem().is_none();
                 if link == FakeLink::Up {
                     replica.is_suspended = false;
-                } else if replica.trouble.is_none() {
+                } else if replica.problem.is_none() {
                     replica.is_suspended = replica.is_fenced && replica.is_used();
                     replica.n_disconnects += 1;
                 }
                 match (link, n_ahead) {
-                    (FakeLink::Up, 2..) => replica.trouble = Some(ReplicaProblem::StandAlone),
+                    (FakeLink::Up, 2..) => replica.problem = Some(ReplicaProblem::StandAlone),
                     (FakeLink::Up, _) => {
                         replica.in_sync &= n_ahead == 0 || replica.is_ahead;
-                        replica.trouble = None;
+                        replica.problem = None;
                         replica.is_ahead = false;
                     }
-                    _ => replica.trouble = Some(ReplicaProblem::Disconnected),
+                    _ => replica.problem = Some(ReplicaProblem::Disconnected),
                 }
             })?;
         }
@@ -129,7 +133,7 @@ impl View<'_, '_> {
             };
             let disk = record.disk;
             let peers = self.other_replicas(node, disk)?.into_iter().map(|(_, peer)| peer);
-            let peers = peers.filter(|peer| peer.role.is_some() && local.known_trouble().is_none());
+            let peers = peers.filter(|peer| peer.role.is_some() && local.known_problem().is_none());
             // While a secondary node is replaced there are three replicas.
             let peer = peers.min_by_key(|peer| peer.in_sync == local.in_sync);
             let is_request = local.is_suspended && !local.is_unaware;
@@ -161,23 +165,23 @@ impl View<'_, '_> {
         if local.is_some_and(|local| local.is_suspended) {
             return self.change_replica(node, disk, |local| local.is_unaware = false);
         }
-        if !local.is_some_and(|local| local.trouble.is_some() && local.is_used() && !local.is_ahead)
+        if !local.is_some_and(|local| local.problem.is_some() && local.is_used() && !local.is_ahead)
         {
             return Ok(());
         }
         for (other, _) in self.other_replicas(node, disk)?.iter().filter(|(_, peer)| peer.is_ahead)
         {
-            self.violate(&format!(
+            self.record_violation(&format!(
                 "a guest uses disk {disk} on {node} without what was written on {other}"
             ))?;
         }
-        self.check_written(node, disk)
+        self.record_write(node, disk)
     }
 
     /// As in DRBD, a replica is not outdated while it is in use or believes that it is connected.
     pub(super) fn outdate(&mut self, node: &str, disk: DiskUuid) -> io::Result<()> {
         self.change_replica(node, disk, |replica| {
-            replica.in_sync &= replica.known_trouble().is_none() || replica.is_used();
+            replica.in_sync &= replica.known_problem().is_none() || replica.is_used();
         })?;
         self.connect(node, disk)
     }
@@ -200,7 +204,7 @@ impl View<'_, '_> {
     }
 
     /// Sets up a replica that has just been created. It is up to date only if it is the source.
-    pub(super) fn begin_replica(
+    pub(super) fn init_replica(
         &mut self,
         node: &str,
         disk: DiskUuid,
@@ -222,13 +226,13 @@ impl View<'_, '_> {
         let replicas = self.disks_of(disk)?;
         let has_sync_state = |record: &&FakeDisk, in_sync: bool| {
             let connected = replica(record)
-                .filter(|replica| replica.role.is_some() && replica.trouble.is_none());
+                .filter(|replica| replica.role.is_some() && replica.problem.is_none());
             connected.is_some_and(|replica| replica.in_sync == in_sync)
         };
         let Some(source) = replicas.iter().find(|record| has_sync_state(record, true)) else {
             return Ok(());
         };
-        if self.syncs_are_held() {
+        if self.syncs_are_paused() {
             return Ok(());
         }
         for outdated in replicas.iter().filter(|record| has_sync_state(record, false)) {
@@ -262,15 +266,17 @@ impl View<'_, '_> {
         let forced = force && local.is_some_and(|replica| !replica.in_sync);
         for (other, peer) in self.other_replicas(node, disk)? {
             let peer_role = peer.role.filter(|_| peer.is_used());
-            if let Some(peer_role) = peer_role.filter(|peer_role| !may_both(role, *peer_role)) {
+            if let Some(peer_role) =
+                peer_role.filter(|peer_role| !may_both_be_used(role, *peer_role))
+            {
                 let role = role.as_str();
                 let peer_role = peer_role.as_str();
-                self.violate(&format!(
+                self.record_violation(&format!(
                     "disk {disk} became {role} on {node} while it is {peer_role} on {other}"
                 ))?;
             }
             // From now on, the peer misses the writes to this replica.
-            if (peer.role.is_none() || forced) && peer.trouble.is_none() {
+            if (peer.role.is_none() || forced) && peer.problem.is_none() {
                 self.change_replica(&other, disk, |replica| replica.in_sync = false)?;
             }
         }
@@ -286,7 +292,7 @@ impl View<'_, '_> {
         if local.is_none_or(|replica| replica.in_sync) {
             return Ok(true);
         }
-        let others = self.reached(node, disk)?;
+        let others = self.connected_peers(node, disk)?;
         Ok(others.iter().any(|(_, replica)| replica.role.is_some() && replica.in_sync))
     }
 
@@ -298,12 +304,12 @@ impl View<'_, '_> {
     }
 
     /// Records a write to a replica. A write to a secondary is a violation.
-    pub(super) fn check_written(&mut self, node: &str, disk: DiskUuid) -> io::Result<()> {
+    pub(super) fn record_write(&mut self, node: &str, disk: DiskUuid) -> io::Result<()> {
         match self.disk(node, disk)?.as_ref().and_then(replica) {
-            Some(replica) if !replica.is_used() => {
-                self.violate(&format!("disk {disk} was written on {node}, where it is not primary"))
-            }
-            Some(FakeReplica { trouble: Some(_), .. }) => {
+            Some(replica) if !replica.is_used() => self.record_violation(&format!(
+                "disk {disk} was written on {node}, where it is not primary"
+            )),
+            Some(FakeReplica { problem: Some(_), .. }) => {
                 self.change_replica(node, disk, |replica| {
                     replica.is_ahead = true;
                     replica.is_unaware = false;
@@ -314,11 +320,11 @@ impl View<'_, '_> {
     }
 
     /// Copies this replica's content to every connected replica that is in sync.
-    pub(super) fn spread_content(&mut self, node: &str, disk: DiskUuid) -> io::Result<()> {
+    pub(super) fn replicate_content(&mut self, node: &str, disk: DiskUuid) -> io::Result<()> {
         let Some(written) = self.disk(node, disk)?.filter(|record| record.replica.is_some()) else {
             return Ok(());
         };
-        for (other, peer) in self.reached(node, disk)? {
+        for (other, peer) in self.connected_peers(node, disk)? {
             if peer.role.is_some() && peer.in_sync {
                 self.copy_content(&written, &other)?;
             }
@@ -338,7 +344,7 @@ impl View<'_, '_> {
     /// emptied anyway, and that is recorded as a violation.
     pub(super) fn renew(&mut self, node: &str, disk: DiskUuid) -> io::Result<()> {
         let local = self.disk(node, disk)?.as_ref().and_then(replica).unwrap_or_default();
-        if local.is_used() && local.trouble.is_some() {
+        if local.is_used() && local.problem.is_some() {
             return Err(io::Error::other(
                 "the replica is in use, and does not reach the other one",
             ));
@@ -346,7 +352,7 @@ impl View<'_, '_> {
         if local.is_ahead
             || !self.other_replicas(node, disk)?.iter().any(|(_, other)| other.in_sync)
         {
-            self.violate(&format!(
+            self.record_violation(&format!(
                 "the last current replica of disk {disk} was emptied on {node}"
             ))?;
         }
@@ -357,7 +363,7 @@ impl View<'_, '_> {
             local.is_inconsistent = true;
         })?;
         let is_refused =
-            |(_, peer): &(_, FakeReplica)| peer.trouble == Some(ReplicaProblem::StandAlone);
+            |(_, peer): &(_, FakeReplica)| peer.problem == Some(ReplicaProblem::StandAlone);
         if self.other_replicas(node, disk)?.iter().any(is_refused) {
             self.set_link(disk, FakeLink::Up)?;
         }

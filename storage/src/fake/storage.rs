@@ -14,15 +14,17 @@ use gantry_model::units::MiB;
 use crate::contract::grow::Grow;
 use crate::contract::mirror::{Arbiter, ArbiterSlot, Mirror, ObservedReplica, Suspension};
 use crate::contract::rename::Rename;
-use crate::contract::{Allocated, Capabilities, DiskIntent, Found, Records, Room, Storage};
-use crate::error::{StorageError, check_part};
+use crate::contract::{
+    AllocatedSpace, Capabilities, DiskInfo, DiskIntent, PoolSpace, Storage, WriteRecorder,
+};
+use crate::error::{StorageError, check_range};
 use crate::fake::mirror::FakeReplica;
-use crate::fake::world::{FakeDisk, FakeStore, FakeStoreEffect, View};
+use crate::fake::world::{FakeDisk, FakeStore, FakeStoreEffect, Transaction};
 use crate::image::{ImageFile, ImageFormat};
 
 /// One node's backend in a [`FakeStore`], for either plain or mirrored disks.
 pub struct FakeStorage {
-    world: FakeStore,
+    store: FakeStore,
     node: String,
     mirrored: bool,
     arbiter: ArbiterSlot,
@@ -34,7 +36,7 @@ impl FakeStorage {
     pub fn new(store: &FakeStore, node: &str) -> Self {
         let sanitize = |c: char| if c.is_ascii_alphanumeric() || c == '-' { c } else { '_' };
         Self {
-            world: store.clone(),
+            store: store.clone(),
             node: node.chars().map(sanitize).collect(),
             mirrored: false,
             arbiter: ArbiterSlot::default(),
@@ -63,117 +65,118 @@ impl FakeStorage {
     }
 
     /// Returns the disk if it has been created completely.
-    async fn whole(&self, disk: &Volume) -> Result<Option<FakeDisk>, StorageError> {
+    async fn find_complete(&self, disk: &Volume) -> Result<Option<FakeDisk>, StorageError> {
         self.check(disk)?;
         let node = self.node.clone();
         let uuid = disk.uuid;
-        let found = self.world.work(move |view| view.disk(&node, uuid)).await?;
-        Ok(found.filter(|found| found.whole))
+        let found = self.store.transact(move |view| view.disk(&node, uuid)).await?;
+        Ok(found.filter(|found| found.is_complete))
     }
 
-    fn place(&self) -> String {
+    fn location(&self) -> String {
         format!("fake disk of {}", self.node)
     }
 
     /// Returns the disk, which must exist. Its size is not checked.
-    async fn found(&self, disk: &Volume) -> Result<FakeDisk, StorageError> {
-        let missing = || StorageError::NotFound { disk: disk.uuid, place: self.place() };
-        self.whole(disk).await?.ok_or_else(missing)
+    async fn require(&self, disk: &Volume) -> Result<FakeDisk, StorageError> {
+        let missing = || StorageError::NotFound { disk: disk.uuid, location: self.location() };
+        self.find_complete(disk).await?.ok_or_else(missing)
     }
 
     /// Returns the disk, which must exist and be large enough.
-    async fn existing(&self, disk: &Volume) -> Result<FakeDisk, StorageError> {
-        let found = self.found(disk).await?;
+    async fn require_min_size(&self, disk: &Volume) -> Result<FakeDisk, StorageError> {
+        let found = self.require(disk).await?;
         if found.size >= disk.size { Ok(found) } else { Err(self.conflict(disk, &found)) }
     }
 
     /// Checks that the disk exists and has exactly the configured size.
-    async fn created(&self, disk: &Volume) -> Result<(), StorageError> {
-        let found = self.found(disk).await?;
+    async fn check_exact_size(&self, disk: &Volume) -> Result<(), StorageError> {
+        let found = self.require(disk).await?;
         if found.size == disk.size { Ok(()) } else { Err(self.conflict(disk, &found)) }
     }
 
     fn conflict(&self, disk: &Volume, found: &FakeDisk) -> StorageError {
         StorageError::Conflict {
-            path: self.place().into(),
+            path: self.location().into(),
             expected_bytes: disk.size.bytes(),
             actual_bytes: found.size.bytes(),
         }
     }
 
     /// Applies one change to the store, with fault injection before and after it.
-    async fn effect(
+    async fn apply(
         &self,
         effect: FakeStoreEffect,
         disk: DiskUuid,
-        action: impl FnOnce(&mut View<'_, '_>, &str) -> std::io::Result<()> + Send + 'static,
+        action: impl FnOnce(&mut Transaction<'_, '_>, &str) -> std::io::Result<()> + Send + 'static,
     ) -> Result<(), StorageError> {
-        if self.world.injector().before(effect).await {
-            return Err(StorageError::Injected { attempt: attempt(effect), disk });
+        if self.store.injector().before(effect).await {
+            return Err(StorageError::Injected { attempt: effect_name(effect), disk });
         }
         let node = self.node.clone();
-        self.world.work(move |view| action(view, &node)).await?;
-        self.world.injector().after(effect).await;
+        self.store.transact(move |view| action(view, &node)).await?;
+        self.store.injector().after(effect).await;
         Ok(())
     }
 
-    async fn create_disk(&self, disk: &Volume) -> Result<Allocated, StorageError> {
-        let created = allocated(disk);
-        match self.created(disk).await {
+    async fn create_disk(&self, disk: &Volume) -> Result<AllocatedSpace, StorageError> {
+        let created = allocated_space(disk);
+        match self.check_exact_size(disk).await {
             Err(StorageError::NotFound { .. }) => {}
             result => return result.map(|()| created),
         }
         let uuid = disk.uuid;
         let size = disk.size;
-        if size > self.free().await? {
-            let path = self.place().into();
+        if size > self.free_space().await? {
+            let path = self.location().into();
             return Err(StorageError::NoSpace { path, size, source: None });
         }
         let mirrored = self.mirrored;
         let is_source = disk.replica == Some(Replica::Primary);
         let replica = mirrored.then(|| disk.replica.unwrap_or(Replica::Secondary));
-        let reserve =
-            move |view: &mut View<'_, '_>, node: &str| view.reserve(node, uuid, size, replica);
-        self.effect(FakeStoreEffect::Reserve, uuid, reserve).await?;
-        let finish = move |view: &mut View<'_, '_>, node: &str| {
-            view.change(node, uuid, |record| record.whole = true)?;
-            if mirrored { view.begin_replica(node, uuid, is_source) } else { Ok(()) }
+        let reserve = move |view: &mut Transaction<'_, '_>, node: &str| {
+            view.reserve(node, uuid, size, replica)
         };
-        let finished = self.effect(FakeStoreEffect::Create, uuid, finish).await;
+        self.apply(FakeStoreEffect::Reserve, uuid, reserve).await?;
+        let finish = move |view: &mut Transaction<'_, '_>, node: &str| {
+            view.change(node, uuid, |record| record.is_complete = true)?;
+            if mirrored { view.init_replica(node, uuid, is_source) } else { Ok(()) }
+        };
+        let finished = self.apply(FakeStoreEffect::Create, uuid, finish).await;
         if finished.is_err() {
             // Like real storage, remove the incomplete disk.
-            self.drop_replica(uuid).await?;
+            self.remove_incomplete(uuid).await?;
         }
         finished.map(|()| created)
     }
 
-    async fn grow_disk(&self, disk: &Volume) -> Result<Allocated, StorageError> {
-        let found = self.found(disk).await?;
+    async fn grow_disk(&self, disk: &Volume) -> Result<AllocatedSpace, StorageError> {
+        let found = self.require(disk).await?;
         let added = MiB(disk.size.0.saturating_sub(found.size.0));
-        if added > self.free().await? {
-            let path = self.place().into();
+        if added > self.free_space().await? {
+            let path = self.location().into();
             return Err(StorageError::NoSpace { path, size: added, source: None });
         }
         let uuid = disk.uuid;
         let size = disk.size;
-        self.effect(FakeStoreEffect::Grow, uuid, move |view, node| {
+        self.apply(FakeStoreEffect::Grow, uuid, move |view, node| {
             view.change(node, uuid, |record| record.size = record.size.max(size))
         })
         .await?;
-        Ok(allocated(&Volume { size: size.max(found.size), ..disk.clone() }))
+        Ok(allocated_space(&Volume { size: size.max(found.size), ..disk.clone() }))
     }
 
-    async fn free(&self) -> Result<MiB, StorageError> {
+    async fn free_space(&self) -> Result<MiB, StorageError> {
         let node = self.node.clone();
-        let used = self.world.work(move |view| view.used(&node)).await?;
-        Ok(MiB(self.world.capacity().0.saturating_sub(used.0)))
+        let used = self.store.transact(move |view| view.used_space(&node)).await?;
+        Ok(MiB(self.store.capacity().0.saturating_sub(used.0)))
     }
 
-    async fn drop_replica(&self, disk: DiskUuid) -> Result<(), StorageError> {
+    async fn remove_incomplete(&self, disk: DiskUuid) -> Result<(), StorageError> {
         let node = self.node.clone();
-        self.world
-            .work(move |view| match view.disk(&node, disk)? {
-                Some(record) if !record.whole => view.remove(&node, disk),
+        self.store
+            .transact(move |view| match view.disk(&node, disk)? {
+                Some(record) if !record.is_complete => view.remove(&node, disk),
                 _ => Ok(()),
             })
             .await
@@ -182,19 +185,19 @@ impl FakeStorage {
     async fn remove_disk(&self, disk: &Volume) -> Result<(), StorageError> {
         self.check(disk)?;
         let uuid = disk.uuid;
-        self.effect(FakeStoreEffect::Remove, uuid, move |view, node| view.remove(node, uuid)).await
+        self.apply(FakeStoreEffect::Remove, uuid, move |view, node| view.remove(node, uuid)).await
     }
 
     async fn write(&self, disk: &Volume, image: &Path) -> Result<ImageFormat, StorageError> {
         let path = image.to_owned();
         let open = move || ImageFile::open(&path, &ImagePaths::allow_all());
-        let opened = run_blocking(self.world.blocking(), open).await;
+        let opened = run_blocking(self.store.blocking(), open).await;
         let opened = opened
             .map_err(|source| StorageError::NoThread { attempt: "read an image", source })??;
-        opened.check_fits(self.existing(disk).await?.size.bytes())?;
+        opened.check_fits(self.require_min_size(disk).await?.size.bytes())?;
         let uuid = disk.uuid;
         let image = image.display().to_string();
-        self.effect(FakeStoreEffect::WriteImage, uuid, move |view, node| {
+        self.apply(FakeStoreEffect::WriteImage, uuid, move |view, node| {
             view.write_image(node, uuid, &image)
         })
         .await?;
@@ -202,10 +205,10 @@ impl FakeStorage {
     }
 
     async fn zero(&self, disk: &Volume, offset: MiB, size: MiB) -> Result<(), StorageError> {
-        check_part(disk, offset, size)?;
-        self.existing(disk).await?;
+        check_range(disk, offset, size)?;
+        self.require_min_size(disk).await?;
         let uuid = disk.uuid;
-        self.effect(FakeStoreEffect::Wipe, uuid, move |view, node| {
+        self.apply(FakeStoreEffect::Wipe, uuid, move |view, node| {
             view.wipe(node, uuid, offset, size)
         })
         .await
@@ -214,20 +217,20 @@ impl FakeStorage {
     async fn set_attached(&self, disk: &Volume, attached: bool) -> Result<(), StorageError> {
         let effect = if attached { FakeStoreEffect::Attach } else { FakeStoreEffect::Detach };
         let uuid = disk.uuid;
-        self.effect(effect, uuid, move |view, node| {
+        self.apply(effect, uuid, move |view, node| {
             view.change(node, uuid, |record| record.attached = attached)
         })
         .await
     }
 
     /// Returns the state of a replica, which must exist.
-    async fn replica(&self, disk: &Volume) -> Result<MirrorState, StorageError> {
-        self.existing(disk).await?;
+    async fn mirror_state(&self, disk: &Volume) -> Result<MirrorState, StorageError> {
+        self.require_min_size(disk).await?;
         let node = self.node.clone();
         let uuid = disk.uuid;
         let replica = self
-            .world
-            .work(move |view| {
+            .store
+            .transact(move |view| {
                 view.sync_replicas(uuid)?;
                 Ok(view.disk(&node, uuid)?.and_then(|record| record.replica))
             })
@@ -240,7 +243,7 @@ impl FakeStorage {
             in_sync,
             is_inconsistent: replica.is_some_and(|replica| replica.is_inconsistent),
             missing,
-            trouble: replica.and_then(FakeReplica::known_trouble),
+            trouble: replica.and_then(FakeReplica::known_problem),
         })
     }
 
@@ -255,20 +258,20 @@ impl FakeStorage {
         let effect = FakeStoreEffect::SetRole;
         match change {
             ReplicaChange::Connect | ReplicaChange::Verify => {
-                self.existing(disk).await?;
-                self.effect(effect, uuid, move |view, node| view.connect(node, uuid)).await
+                self.require_min_size(disk).await?;
+                self.apply(effect, uuid, move |view, node| view.connect(node, uuid)).await
             }
             ReplicaChange::Outdate => {
-                self.existing(disk).await?;
-                self.effect(effect, uuid, move |view, node| view.outdate(node, uuid)).await
+                self.require_min_size(disk).await?;
+                self.apply(effect, uuid, move |view, node| view.outdate(node, uuid)).await
             }
             ReplicaChange::Renew { .. } => {
                 self.create_disk(&Volume { replica: Some(Replica::Secondary), ..disk.clone() })
                     .await?;
-                self.effect(effect, uuid, move |view, node| view.renew(node, uuid)).await
+                self.apply(effect, uuid, move |view, node| view.renew(node, uuid)).await
             }
             ReplicaChange::Discard => {
-                self.effect(effect, uuid, move |view, node| view.discard(node, uuid)).await
+                self.apply(effect, uuid, move |view, node| view.discard(node, uuid)).await
             }
             ReplicaChange::DropOld | ReplicaChange::Confirm | ReplicaChange::DetachStorage => {
                 self.check(disk)
@@ -279,26 +282,26 @@ impl FakeStorage {
         }
     }
 
-    async fn give_role(
+    async fn change_role(
         &self,
         disk: &Volume,
         role: MirrorRole,
         force: bool,
         effect: FakeStoreEffect,
     ) -> Result<(), StorageError> {
-        let local = self.existing(disk).await?.replica;
+        let local = self.require_min_size(disk).await?.replica;
         let node = self.node.clone();
         let uuid = disk.uuid;
         if let Some(trouble) =
-            local.filter(|replica| !replica.is_used()).and_then(FakeReplica::known_trouble)
+            local.filter(|replica| !replica.is_used()).and_then(FakeReplica::known_problem)
             && role == MirrorRole::Shared
         {
-            return Err(StorageError::ReplicaInTrouble { disk: uuid, trouble });
+            return Err(StorageError::ReplicaDegraded { disk: uuid, trouble });
         }
-        let inspect = move |view: &mut View<'_, '_>| {
+        let inspect = move |view: &mut Transaction<'_, '_>| {
             Ok((view.is_usable(&node, uuid)?, view.is_still_shared(&node, uuid)?))
         };
-        let (usable, shared) = self.world.work(inspect).await?;
+        let (usable, shared) = self.store.transact(inspect).await?;
         if role == MirrorRole::Primary && shared {
             return Err(StorageError::StillShared { disk: uuid });
         }
@@ -311,35 +314,35 @@ impl FakeStorage {
         let needs_permission = role != MirrorRole::Secondary && !force;
         if needs_permission {
             let node = self.node.clone();
-            self.world.work(move |view| view.connect(&node, uuid)).await?;
+            self.store.transact(move |view| view.connect(&node, uuid)).await?;
             self.arbiter.permit(uuid).await?;
         }
-        self.effect(effect, uuid, move |view, node| view.set_role(node, uuid, role, force)).await?;
+        self.apply(effect, uuid, move |view, node| view.set_role(node, uuid, role, force)).await?;
         if needs_permission { self.arbiter.permit(uuid).await } else { Ok(()) }
     }
 
     async fn recover_intent(&self, intent: DiskIntent<'_>) -> Result<Recovery, StorageError> {
         let done = match intent {
-            DiskIntent::Create(create) => match self.created(&create.disk).await {
-                Ok(()) => return Ok(Recovery::Done(allocated(&create.disk).outcome())),
+            DiskIntent::Create(create) => match self.check_exact_size(&create.disk).await {
+                Ok(()) => return Ok(Recovery::Done(allocated_space(&create.disk).outcome())),
                 Err(StorageError::NotFound { .. }) => {
-                    self.drop_replica(create.disk.uuid).await?;
+                    self.remove_incomplete(create.disk.uuid).await?;
                     false
                 }
                 Err(error) => return Err(error),
             },
-            DiskIntent::Rename(rename) => self.whole(&rename.disk).await?.is_some(),
+            DiskIntent::Rename(rename) => self.find_complete(&rename.disk).await?.is_some(),
             DiskIntent::Remove(remove) => {
-                let gone = self.whole(&remove.disk).await?.is_none();
+                let gone = self.find_complete(&remove.disk).await?.is_none();
                 if gone {
-                    self.drop_replica(remove.disk.uuid).await?;
+                    self.remove_incomplete(remove.disk.uuid).await?;
                 }
                 gone
             }
             DiskIntent::Grow(grow) => {
-                let found = self.whole(&grow.disk).await?;
+                let found = self.find_complete(&grow.disk).await?;
                 if found.is_some_and(|found| found.size >= grow.disk.size) {
-                    return Ok(Recovery::Done(allocated(&grow.disk).outcome()));
+                    return Ok(Recovery::Done(allocated_space(&grow.disk).outcome()));
                 }
                 false
             }
@@ -349,11 +352,11 @@ impl FakeStorage {
 }
 
 /// The content of a fake disk is only recorded, so it is never known to be zeros.
-fn allocated(disk: &Volume) -> Allocated {
-    Allocated { size_bytes: disk.size.bytes(), reads_as_zeros: false }
+fn allocated_space(disk: &Volume) -> AllocatedSpace {
+    AllocatedSpace { size_bytes: disk.size.bytes(), reads_as_zeros: false }
 }
 
-fn attempt(effect: FakeStoreEffect) -> &'static str {
+fn effect_name(effect: FakeStoreEffect) -> &'static str {
     match effect {
         FakeStoreEffect::Reserve => "reservation",
         FakeStoreEffect::Create => "creation",
@@ -368,7 +371,7 @@ fn attempt(effect: FakeStoreEffect) -> &'static str {
 }
 
 impl Grow for FakeStorage {
-    fn grow<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Allocated, StorageError>> {
+    fn grow<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<AllocatedSpace, StorageError>> {
         Box::pin(self.grow_disk(disk))
     }
 }
@@ -376,7 +379,7 @@ impl Grow for FakeStorage {
 /// A record is identified only by its disk's id, so there is nothing to rename.
 impl Rename for FakeStorage {
     fn rename<'a>(&'a self, rename: &'a DiskRename) -> BoxFuture<'a, Result<(), StorageError>> {
-        Box::pin(async { self.found(&rename.disk).await.map(drop) })
+        Box::pin(async { self.require(&rename.disk).await.map(drop) })
     }
 }
 
@@ -387,12 +390,12 @@ impl Mirror for FakeStorage {
 
     fn observe(&self) -> BoxFuture<'_, Result<Vec<ObservedReplica>, StorageError>> {
         let node = self.node.clone();
-        Box::pin(self.world.work(move |view| view.observe(&node)))
+        Box::pin(self.store.transact(move |view| view.observe(&node)))
     }
 
     fn set_fencing(&self, disk: DiskUuid, is_on: bool) -> BoxFuture<'_, Result<(), StorageError>> {
         let node = self.node.clone();
-        Box::pin(self.world.work(move |view| {
+        Box::pin(self.store.transact(move |view| {
             view.change_replica(&node, disk, |replica| {
                 replica.is_fenced = is_on;
                 // The replica will notice the failed link under the new policy.
@@ -403,7 +406,7 @@ impl Mirror for FakeStorage {
 
     fn resume(&self, suspension: Suspension) -> BoxFuture<'_, Result<(), StorageError>> {
         let node = self.node.clone();
-        Box::pin(self.world.work(move |view| {
+        Box::pin(self.store.transact(move |view| {
             view.change_replica(&node, suspension.disk, |replica| {
                 replica.is_suspended &= replica.n_disconnects != suspension.id;
             })
@@ -413,12 +416,12 @@ impl Mirror for FakeStorage {
     fn stop_all(&self) -> BoxFuture<'_, Result<Vec<DiskUuid>, StorageError>> {
         Box::pin(async {
             let mut stopped = Vec::new();
-            for record in self.world.disks().await? {
+            for record in self.store.disks().await? {
                 let is_running = record.replica.is_some_and(|replica| replica.role.is_some());
                 if record.node == self.node && is_running {
                     let disk = record.disk;
                     let stop = FakeStoreEffect::Detach;
-                    self.effect(stop, disk, move |view, node| view.lose_power(node, disk)).await?;
+                    self.apply(stop, disk, move |view, node| view.lose_power(node, disk)).await?;
                     stopped.push(disk);
                 }
             }
@@ -432,7 +435,7 @@ impl Mirror for FakeStorage {
         role: MirrorRole,
         force: bool,
     ) -> BoxFuture<'a, Result<(), StorageError>> {
-        Box::pin(self.give_role(disk, role, force, FakeStoreEffect::SetRole))
+        Box::pin(self.change_role(disk, role, force, FakeStoreEffect::SetRole))
     }
 
     fn change<'a>(
@@ -446,18 +449,18 @@ impl Mirror for FakeStorage {
     fn stop<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
         let uuid = disk.uuid;
         Box::pin(
-            self.effect(FakeStoreEffect::Detach, uuid, move |view, node| {
+            self.apply(FakeStoreEffect::Detach, uuid, move |view, node| {
                 view.lose_power(node, uuid)
             }),
         )
     }
 
     fn state<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<MirrorState, StorageError>> {
-        Box::pin(self.replica(disk))
+        Box::pin(self.mirror_state(disk))
     }
 }
 
-impl Records for FakeStorage {
+impl WriteRecorder for FakeStorage {
     fn write_image<'a>(
         &'a self,
         disk: &'a Volume,
@@ -485,30 +488,33 @@ impl Storage for FakeStorage {
         let mirror = self.mirrored.then_some(self as &dyn Mirror);
         Capabilities {
             snapshot: None,
-            kept: None,
-            marks: None,
+            user_snapshots: None,
+            checkpoints: None,
             fence: None,
             providers: None,
             grow: Some(self),
             mirror,
-            records: Some(self),
+            recorder: Some(self),
             rename: Some(self),
             groups: None,
         }
     }
 
-    fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, Room)>, StorageError>> {
-        Box::pin(async { Ok(vec![(String::new(), self.room("").await?)]) })
+    fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, PoolSpace)>, StorageError>> {
+        Box::pin(async { Ok(vec![(String::new(), self.pool_space("").await?)]) })
     }
 
-    fn room<'a>(&'a self, _pool: &'a str) -> BoxFuture<'a, Result<Room, StorageError>> {
+    fn pool_space<'a>(&'a self, _pool: &'a str) -> BoxFuture<'a, Result<PoolSpace, StorageError>> {
         Box::pin(async {
-            let free = self.free().await?;
-            Ok(Room::of(self.world.capacity(), free))
+            let free = self.free_space().await?;
+            Ok(PoolSpace::new(self.store.capacity(), free))
         })
     }
 
-    fn create<'a>(&'a self, new: &'a DiskCreate) -> BoxFuture<'a, Result<Allocated, StorageError>> {
+    fn create<'a>(
+        &'a self,
+        new: &'a DiskCreate,
+    ) -> BoxFuture<'a, Result<AllocatedSpace, StorageError>> {
         Box::pin(self.create_disk(&new.disk))
     }
 
@@ -516,21 +522,25 @@ impl Storage for FakeStorage {
         Box::pin(self.remove_disk(disk))
     }
 
-    fn find<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Option<Found>, StorageError>> {
+    fn find<'a>(
+        &'a self,
+        disk: &'a Volume,
+    ) -> BoxFuture<'a, Result<Option<DiskInfo>, StorageError>> {
         Box::pin(async move {
-            let found = self.whole(disk).await?;
-            Ok(found.map(|found| Found { size_bytes: found.size.bytes(), in_use: found.attached }))
+            let found = self.find_complete(disk).await?;
+            Ok(found
+                .map(|found| DiskInfo { size_bytes: found.size.bytes(), in_use: found.attached }))
         })
     }
 
     fn attach<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Device, StorageError>> {
         Box::pin(async move {
-            self.existing(disk).await?;
+            self.require_min_size(disk).await?;
             if !self.mirrored {
                 self.set_attached(disk, true).await?;
-            } else if self.replica(disk).await?.role != Some(MirrorRole::Shared) {
+            } else if self.mirror_state(disk).await?.role != Some(MirrorRole::Shared) {
                 let effect = FakeStoreEffect::Attach;
-                self.give_role(disk, MirrorRole::Primary, false, effect).await?;
+                self.change_role(disk, MirrorRole::Primary, false, effect).await?;
             }
             Ok(Device::Record)
         })
@@ -542,10 +552,10 @@ impl Storage for FakeStorage {
             if !self.mirrored {
                 return self.set_attached(disk, false).await;
             }
-            match self.whole(disk).await? {
+            match self.find_complete(disk).await? {
                 Some(_) => {
                     let effect = FakeStoreEffect::Detach;
-                    self.give_role(disk, MirrorRole::Secondary, false, effect).await
+                    self.change_role(disk, MirrorRole::Secondary, false, effect).await
                 }
                 None => Ok(()),
             }

@@ -51,7 +51,7 @@ pub struct FakeDisk {
     /// The current size.
     pub size: MiB,
     /// Whether the creation has finished.
-    pub whole: bool,
+    pub is_complete: bool,
     /// Whether a hypervisor may be using it.
     pub attached: bool,
     /// The path of the image that was last written onto the disk.
@@ -67,7 +67,7 @@ struct Inner {
     blocking: Arc<dyn Blocking>,
     injector: Injector<FakeStoreEffect>,
     capacity: Mutex<MiB>,
-    syncs_held: AtomicBool,
+    syncs_paused: AtomicBool,
 }
 
 /// The store of all fake disks. Clones share the same state.
@@ -80,7 +80,7 @@ impl FakeStore {
     /// Creates a store in memory, for nodes that run in one process.
     #[must_use]
     pub fn in_memory() -> Self {
-        Self::over(RecordStore::in_memory(), Arc::new(Inline))
+        Self::with_store(RecordStore::in_memory(), Arc::new(Inline))
     }
 
     /// Opens a store in a directory, for daemons that share a machine. Blocks the thread.
@@ -93,14 +93,14 @@ impl FakeStore {
             path: path.to_owned(),
             source,
         })?;
-        Ok(Self::over(store, blocking))
+        Ok(Self::with_store(store, blocking))
     }
 
-    fn over(store: RecordStore, blocking: Arc<dyn Blocking>) -> Self {
+    fn with_store(store: RecordStore, blocking: Arc<dyn Blocking>) -> Self {
         let injector = Injector::default();
         let capacity = Mutex::new(CAPACITY_DEFAULT);
-        let syncs_held = AtomicBool::new(false);
-        Self { inner: Arc::new(Inner { store, blocking, injector, capacity, syncs_held }) }
+        let syncs_paused = AtomicBool::new(false);
+        Self { inner: Arc::new(Inner { store, blocking, injector, capacity, syncs_paused }) }
     }
 
     /// The fault injector for operations on this store.
@@ -115,8 +115,8 @@ impl FakeStore {
     }
 
     /// Pauses or resumes all resyncs. Affects only this process.
-    pub fn hold_syncs(&self, paused: bool) {
-        self.inner.syncs_held.store(paused, Ordering::Release);
+    pub fn set_syncs_paused(&self, paused: bool) {
+        self.inner.syncs_paused.store(paused, Ordering::Release);
     }
 
     /// Sets the state of the link between the replicas of a disk.
@@ -124,7 +124,7 @@ impl FakeStore {
     /// # Errors
     /// [`StorageError::Io`] if the store cannot be written.
     pub async fn set_link(&self, disk: DiskUuid, link: FakeLink) -> Result<(), StorageError> {
-        self.work(move |view| view.set_link(disk, link)).await
+        self.transact(move |view| view.set_link(disk, link)).await
     }
 
     /// Simulates a write by the guest on `node`. Records a violation if this replica is missing
@@ -134,7 +134,7 @@ impl FakeStore {
     /// [`StorageError::Io`] if the store cannot be written.
     pub async fn guest_writes(&self, node: &str, disk: DiskUuid) -> Result<(), StorageError> {
         let node = node.to_owned();
-        self.work(move |view| view.guest_writes(&node, disk)).await
+        self.transact(move |view| view.guest_writes(&node, disk)).await
     }
 
     /// Simulates a power loss on `node`: all its disks are detached and its replicas stop.
@@ -143,7 +143,7 @@ impl FakeStore {
     /// [`StorageError::Io`] if the store cannot be written.
     pub async fn power_cut(&self, node: &str) -> Result<(), StorageError> {
         let node = node.to_owned();
-        self.work(move |view| {
+        self.transact(move |view| {
             for record in view.disks("disk.")?.iter().filter(|record| record.node == node) {
                 view.lose_power(&node, record.disk)?;
             }
@@ -165,7 +165,7 @@ impl FakeStore {
     /// # Errors
     /// [`StorageError::Io`] if the store cannot be read.
     pub async fn violations(&self) -> Result<Vec<String>, StorageError> {
-        self.work(|view| {
+        self.transact(|view| {
             let names = view.records.names("violation.")?;
             names.iter().map(|name| Ok(view.get(name)?.unwrap_or_default())).collect()
         })
@@ -177,18 +177,18 @@ impl FakeStore {
     /// # Errors
     /// [`StorageError::Io`] if the store cannot be read.
     pub async fn disks(&self) -> Result<Vec<FakeDisk>, StorageError> {
-        self.work(|view| view.disks("disk.")).await
+        self.transact(|view| view.disks("disk.")).await
     }
 
     /// Runs `work` with exclusive access to the store.
-    pub(super) async fn work<T: Send + 'static>(
+    pub(super) async fn transact<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&mut View<'_, '_>) -> io::Result<T> + Send + 'static,
+        work: impl FnOnce(&mut Transaction<'_, '_>) -> io::Result<T> + Send + 'static,
     ) -> Result<T, StorageError> {
         let this = self.clone();
         run_blocking(&*self.inner.blocking, move || {
-            let syncs_held = this.inner.syncs_held.load(Ordering::Acquire);
-            this.inner.store.exclusive(|records| work(&mut View { records, syncs_held }))
+            let syncs_paused = this.inner.syncs_paused.load(Ordering::Acquire);
+            this.inner.store.exclusive(|records| work(&mut Transaction { records, syncs_paused }))
         })
         .await
         .map_err(|source| StorageError::NoThread { attempt: "change the fake world", source })?
@@ -201,12 +201,12 @@ impl FakeStore {
 }
 
 /// Exclusive access to the store.
-pub(super) struct View<'w, 'r> {
+pub(super) struct Transaction<'w, 'r> {
     records: &'w mut Records<'r>,
-    syncs_held: bool,
+    syncs_paused: bool,
 }
 
-impl View<'_, '_> {
+impl Transaction<'_, '_> {
     fn get<T: DeserializeOwned>(&self, name: &str) -> io::Result<Option<T>> {
         let Some(bytes) = self.records.get(name)? else { return Ok(None) };
         gantry_wire::decode(&bytes).map(Some).map_err(io::Error::other)
@@ -235,8 +235,8 @@ impl View<'_, '_> {
         self.disks(&format!("disk.{disk}."))
     }
 
-    pub(super) fn syncs_are_held(&self) -> bool {
-        self.syncs_held
+    pub(super) fn syncs_are_paused(&self) -> bool {
+        self.syncs_paused
     }
 
     pub(super) fn disk(&self, node: &str, disk: DiskUuid) -> io::Result<Option<FakeDisk>> {
@@ -244,12 +244,12 @@ impl View<'_, '_> {
     }
 
     /// The space that disks use on a node.
-    pub(super) fn used(&self, node: &str) -> io::Result<MiB> {
+    pub(super) fn used_space(&self, node: &str) -> io::Result<MiB> {
         let disks = self.disks("disk.")?;
         Ok(MiB(disks.iter().filter(|disk| disk.node == node).map(|disk| disk.size.0).sum()))
     }
 
-    pub(super) fn violate(&mut self, text: &str) -> io::Result<()> {
+    pub(super) fn record_violation(&mut self, text: &str) -> io::Result<()> {
         let number = self.records.names("violation.")?.len();
         tracing::error!(text, "a violation in the fake world");
         self.put(&format!("violation.{number:08}"), &text.to_owned())
@@ -272,16 +272,18 @@ impl View<'_, '_> {
         if others.len() > n_others_max {
             let nodes: Vec<&str> = others.iter().map(|other| other.node.as_str()).collect();
             let nodes = nodes.join(" and ");
-            self.violate(&format!("disk {disk} made on {node} while it exists on {nodes}"))?;
+            self.record_violation(&format!(
+                "disk {disk} made on {node} while it exists on {nodes}"
+            ))?;
         }
-        if existing.iter().any(|other| other.node == node && other.whole) {
-            self.violate(&format!("disk {disk} made a second time on {node}"))?;
+        if existing.iter().any(|other| other.node == node && other.is_complete) {
+            self.record_violation(&format!("disk {disk} made a second time on {node}"))?;
         }
         let record = FakeDisk {
             disk,
             node: node.to_owned(),
             size,
-            whole: false,
+            is_complete: false,
             attached: false,
             image: None,
             wiped: MiB(0),
@@ -303,7 +305,7 @@ impl View<'_, '_> {
     }
 
     /// Whether the disk is attached and not mirrored. A replica must be attached to accept writes.
-    fn is_attached_whole(&self, node: &str, disk: DiskUuid) -> io::Result<bool> {
+    fn is_attached_unmirrored(&self, node: &str, disk: DiskUuid) -> io::Result<bool> {
         let record = self.disk(node, disk)?;
         Ok(record.is_some_and(|record| record.attached && record.replica.is_none()))
     }
@@ -315,12 +317,14 @@ impl View<'_, '_> {
         disk: DiskUuid,
         image: &str,
     ) -> io::Result<()> {
-        if self.is_attached_whole(node, disk)? {
-            self.violate(&format!("disk {disk} on {node} was overwritten while attached"))?;
+        if self.is_attached_unmirrored(node, disk)? {
+            self.record_violation(&format!(
+                "disk {disk} on {node} was overwritten while attached"
+            ))?;
         }
-        self.check_written(node, disk)?;
+        self.record_write(node, disk)?;
         self.change(node, disk, |record| record.image = Some(image.to_owned()))?;
-        self.spread_content(node, disk)
+        self.replicate_content(node, disk)
     }
 
     /// Wipes a range of a disk, which destroys its image. Wiping an attached disk is recorded as a
@@ -332,21 +336,21 @@ impl View<'_, '_> {
         offset: MiB,
         size: MiB,
     ) -> io::Result<()> {
-        if self.is_attached_whole(node, disk)? {
-            self.violate(&format!("disk {disk} on {node} was wiped while attached"))?;
+        if self.is_attached_unmirrored(node, disk)? {
+            self.record_violation(&format!("disk {disk} on {node} was wiped while attached"))?;
         }
-        self.check_written(node, disk)?;
+        self.record_write(node, disk)?;
         self.change(node, disk, |record| {
             record.image = None;
             record.wiped = record.wiped.max(MiB(offset.0 + size.0));
         })?;
-        self.spread_content(node, disk)
+        self.replicate_content(node, disk)
     }
 
     /// Removes a disk. Removing an attached disk is recorded as a violation.
     pub(super) fn remove(&mut self, node: &str, disk: DiskUuid) -> io::Result<()> {
         if self.disk(node, disk)?.is_some_and(|record| record.attached) {
-            self.violate(&format!("disk {disk} on {node} was removed while attached"))?;
+            self.record_violation(&format!("disk {disk} on {node} was removed while attached"))?;
         }
         self.records.remove(&disk_name(node, disk))
     }

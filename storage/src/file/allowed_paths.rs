@@ -21,7 +21,7 @@ impl AllowedPaths {
 
     /// Returns the new content of the list file: `existing` plus any missing `directories`.
     #[must_use]
-    pub fn text<'a>(existing: &'a str, directories: impl IntoIterator<Item = &'a str>) -> String {
+    pub fn render<'a>(existing: &'a str, directories: impl IntoIterator<Item = &'a str>) -> String {
         let header = "# Directories below which image files of disks may be made on this node.";
         let existing = if existing.is_empty() { header } else { existing };
         let is_new = |directory: &&str| {
@@ -89,7 +89,7 @@ mod tests {
     // covers: S33
     #[test]
     fn paths_below_a_listed_directory_are_allowed() {
-        let list = AllowedPaths::text("", ["/srv/disks", "", "/srv/shared"]);
+        let list = AllowedPaths::render("", ["/srv/disks", "", "/srv/shared"]);
         assert_eq!(allows(Some(&list), "/srv/disks/a/b"), Ok(()));
         assert_eq!(allows(Some(&list), "/srv/shared/a"), Ok(()));
         for other in ["/srv/disks", "/srv/disks2/a", "/etc/x"] {
@@ -101,7 +101,7 @@ mod tests {
     #[test]
     fn adding_directories_preserves_existing_entries() {
         let written = "# Ours\n/srv/ours\n/srv/disks";
-        let list = AllowedPaths::text(written, ["/srv/disks", "/srv/shared"]);
+        let list = AllowedPaths::render(written, ["/srv/disks", "/srv/shared"]);
         assert_eq!(list, "# Ours\n/srv/ours\n/srv/disks\n/srv/shared\n");
     }
 }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use gantry_model::config::{DiskLocation, DiskTemplate, Volume};
 
-use super::{NAME_BYTES_MAX, PATH_BYTES_MAX, Place, io_error, is_plain};
+use super::{DiskFile, NAME_BYTES_MAX, PATH_BYTES_MAX, io_error, is_normalized};
 use crate::error::StorageError;
 use crate::file::allowed_paths::AllowedPaths;
 
@@ -21,24 +21,24 @@ pub(super) struct Directory {
 
 impl Directory {
     /// The other directories in the node's list.
-    pub(super) fn others(&self) -> Result<Vec<PathBuf>, StorageError> {
+    pub(super) fn other_directories(&self) -> Result<Vec<PathBuf>, StorageError> {
         let listed = self.allowed.as_ref().map(AllowedPaths::directories).transpose()?;
         let listed = listed.into_iter().flatten();
-        Ok(listed.filter(|path| is_plain(path) && !path.starts_with(&self.path)).collect())
+        Ok(listed.filter(|path| is_normalized(path) && !path.starts_with(&self.path)).collect())
     }
 
     /// The directory that contains `path`: this one, or else the innermost listed one.
-    pub(super) fn around(&self, path: &Path) -> Result<Self, StorageError> {
+    pub(super) fn containing(&self, path: &Path) -> Result<Self, StorageError> {
         if path.starts_with(&self.path) {
             return Ok(self.clone());
         }
-        let others = self.others()?.into_iter().filter(|other| path.starts_with(other));
+        let others = self.other_directories()?.into_iter().filter(|other| path.starts_with(other));
         let innermost = others.max_by_key(|other| other.components().count());
         Ok(Self { path: innermost.unwrap_or_else(|| self.path.clone()), ..self.clone() })
     }
 
     /// Validates a disk's location and returns its file.
-    pub(super) fn place(&self, disk: &Volume) -> Result<Place, StorageError> {
+    pub(super) fn disk_file(&self, disk: &Volume) -> Result<DiskFile, StorageError> {
         let path = match &disk.location {
             DiskLocation::File { path } | DiskLocation::SharedFile { path }
                 if disk.template() == self.template =>
@@ -54,7 +54,7 @@ impl Directory {
             }
         };
         let path = PathBuf::from(path);
-        let directory = self.around(&path)?;
+        let directory = self.containing(&path)?;
         directory.check(&path)?;
         let size_bytes = disk.size.bytes();
         if disk.size.0 == 0 {
@@ -62,7 +62,7 @@ impl Directory {
         }
         let base = directory.path;
         let disk = disk.clone();
-        Ok(Place { path, base, disk, size_bytes })
+        Ok(DiskFile { path, base, disk, size_bytes })
     }
 
     /// Checks that `candidate` is a valid path inside this directory.
@@ -79,7 +79,7 @@ impl Directory {
             });
         }
         let inside = candidate != self.path && candidate.starts_with(&self.path);
-        if is_plain(candidate) && inside && self.holds(candidate)? {
+        if is_normalized(candidate) && inside && self.contains_resolved(candidate)? {
             return Ok(());
         }
         let list = self.allowed.as_ref().map(|list| list.file().display());
@@ -94,7 +94,7 @@ impl Directory {
     }
 
     /// Whether a path is still inside this directory after resolving symbolic links.
-    fn holds(&self, candidate: &Path) -> Result<bool, StorageError> {
+    fn contains_resolved(&self, candidate: &Path) -> Result<bool, StorageError> {
         let resolve = |path: &Path| path.canonicalize().map_err(io_error("resolve", path));
         if !self.path.exists() {
             // The directory does not exist yet, so it contains no links.

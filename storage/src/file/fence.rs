@@ -14,14 +14,14 @@ use crate::error::StorageError;
 /// An NFS 4 server keeps locks for the lease time (90 s by default), and may need as long again to
 /// notice that the lease has expired.
 const LEASE_TIMEOUT: Duration = Duration::from_secs(200);
-const RETRY_PAUSE: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Fence for FileStorage {
     fn fence<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Vec<String>, StorageError>> {
         Box::pin(async move {
             let started = Instant::now();
             let is_unlocked = || {
-                self.on_file("look for locks", disk, |file| {
+                self.with_file("look for locks", disk, |file| {
                     file_locks::is_unlocked(file.open_disk(true)?)
                         .map_err(io_error("lock", &file.path))
                 })
@@ -30,9 +30,9 @@ impl Fence for FileStorage {
                 if started.elapsed() >= LEASE_TIMEOUT {
                     return Err(StorageError::StillLocked { waited_s: LEASE_TIMEOUT.as_secs() });
                 }
-                tokio::time::sleep(RETRY_PAUSE).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
-            let waited = Some(started.elapsed()).filter(|waited| *waited >= RETRY_PAUSE);
+            let waited = Some(started.elapsed()).filter(|waited| *waited >= POLL_INTERVAL);
             Ok(Vec::from_iter(waited.map(|waited| {
                 format!("The lock on disk {} ended after {} s", disk.index, waited.as_secs())
             })))

@@ -8,13 +8,13 @@ use std::path::Path;
 
 use crate::error::StorageError;
 
-const MARK: &str = ".gantry-cluster";
+const MARKER_FILE: &str = ".gantry-cluster";
 
 /// The marker of one cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SharedMark(String);
+pub struct SharedMarker(String);
 
-impl SharedMark {
+impl SharedMarker {
     /// Creates the marker for the cluster with this id.
     pub fn new(cluster: impl ToString) -> Self {
         Self(cluster.to_string())
@@ -23,20 +23,20 @@ impl SharedMark {
     /// The path of the marker file in a shared directory.
     #[must_use]
     pub fn path_in(directory: &Path) -> std::path::PathBuf {
-        directory.join(MARK)
+        directory.join(MARKER_FILE)
     }
 
     /// Whether the directory contains the marker of any cluster.
-    pub(crate) fn is_in(directory: &Path) -> bool {
-        directory.join(MARK).exists()
+    pub(crate) fn exists_in(directory: &Path) -> bool {
+        directory.join(MARKER_FILE).exists()
     }
 
     /// Creates the directory and writes the marker file into it.
     ///
     /// # Errors
-    /// [`StorageError::OfAnotherCluster`], or [`StorageError::Io`] if writing fails.
-    pub fn put(&self, directory: &Path) -> Result<(), StorageError> {
-        let path = directory.join(MARK);
+    /// [`StorageError::ForeignCluster`], or [`StorageError::Io`] if writing fails.
+    pub fn write(&self, directory: &Path) -> Result<(), StorageError> {
+        let path = directory.join(MARKER_FILE);
         let io_error = |attempt, path: &Path| {
             let path = path.to_owned();
             move |source| StorageError::Io { attempt, path, source }
@@ -59,7 +59,7 @@ impl SharedMark {
     /// The errors of [`Self::check`], or [`StorageError::Io`] if the file cannot be removed.
     pub fn remove(&self, directory: &Path) -> Result<(), StorageError> {
         self.check(directory)?;
-        let path = directory.join(MARK);
+        let path = directory.join(MARKER_FILE);
         let removed = std::fs::remove_file(&path);
         removed.map_err(|source| StorageError::Io { attempt: "remove", path, source })
     }
@@ -67,13 +67,13 @@ impl SharedMark {
     /// Checks that the directory contains this cluster's marker.
     ///
     /// # Errors
-    /// [`StorageError::NotMounted`] if there is no marker, [`StorageError::OfAnotherCluster`] if it
+    /// [`StorageError::NotMounted`] if there is no marker, [`StorageError::ForeignCluster`] if it
     /// names another cluster, and [`StorageError::Io`] if it cannot be read.
     pub fn check(&self, directory: &Path) -> Result<(), StorageError> {
-        let path = directory.join(MARK);
+        let path = directory.join(MARKER_FILE);
         match std::fs::read_to_string(&path) {
             Ok(text) if text.trim() == self.0 => Ok(()),
-            Ok(text) => Err(StorageError::OfAnotherCluster {
+            Ok(text) => Err(StorageError::ForeignCluster {
                 path: directory.to_owned(),
                 mark: path,
                 cluster: text.trim().to_owned(),
@@ -96,16 +96,16 @@ mod tests {
     fn only_a_directory_with_our_marker_is_accepted() {
         let dir = tempfile::tempdir().expect("tempdir");
         let shared = dir.path().join("shared");
-        let ours = SharedMark::new("a");
-        let theirs = SharedMark::new("b");
+        let ours = SharedMarker::new("a");
+        let theirs = SharedMarker::new("b");
         let missing = ours.check(&shared).expect_err("nobody has marked it");
         assert!(matches!(missing, StorageError::NotMounted { .. }), "{missing}");
-        ours.put(&shared).expect("marked");
-        ours.put(&shared).expect("marked already");
+        ours.write(&shared).expect("marked");
+        ours.write(&shared).expect("marked already");
         ours.check(&shared).expect("the same");
-        let refused = theirs.put(&shared).expect_err("it is of another cluster");
-        assert!(matches!(refused, StorageError::OfAnotherCluster { .. }), "{refused}");
+        let refused = theirs.write(&shared).expect_err("it is of another cluster");
+        assert!(matches!(refused, StorageError::ForeignCluster { .. }), "{refused}");
         ours.remove(&shared).expect("removed");
-        theirs.put(&shared).expect("it is free now");
+        theirs.write(&shared).expect("it is free now");
     }
 }

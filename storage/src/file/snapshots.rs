@@ -16,18 +16,18 @@ use gantry_model::ids::SnapshotUuid;
 use gantry_model::rpc::calls::DiskCreate;
 use gantry_model::units::MiB;
 
-use super::{FileStorage, MIB_BYTES, Place, io_error, room_at};
-use crate::contract::user_snapshots::KeptSnapshots;
+use super::{DiskFile, FileStorage, MIB_BYTES, io_error, space_at};
+use crate::contract::user_snapshots::UserSnapshots;
 use crate::error::StorageError;
 
-type Done<'a, T = ()> = BoxFuture<'a, Result<T, StorageError>>;
+type StorageFuture<'a, T = ()> = BoxFuture<'a, Result<T, StorageError>>;
 
 fn create(path: &Path) -> io::Result<File> {
     OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)
 }
 
 /// The ranges of a file that are not holes.
-fn data_of(file: &File) -> impl Iterator<Item = io::Result<std::ops::Range<u64>>> {
+fn data_ranges(file: &File) -> impl Iterator<Item = io::Result<std::ops::Range<u64>>> {
     let mut from = Some(0);
     std::iter::from_fn(move || {
         let next = sparse::next_data(file, from.take()?).transpose()?;
@@ -37,22 +37,22 @@ fn data_of(file: &File) -> impl Iterator<Item = io::Result<std::ops::Range<u64>>
 }
 
 /// A copy that cannot succeed would fill the file system and stop the guests on it.
-fn check_room(path: &Path, bytes: u64) -> Result<(), StorageError> {
+fn check_free_space(path: &Path, bytes: u64) -> Result<(), StorageError> {
     let size = MiB(bytes.div_ceil(MIB_BYTES));
-    if size > room_at(path)?.free {
+    if size > space_at(path)?.free {
         Err(StorageError::NoSpace { path: path.to_owned(), size, source: None })
     } else {
         Ok(())
     }
 }
 
-impl Place {
-    fn snapshots(&self) -> PathBuf {
+impl DiskFile {
+    fn snapshot_dir(&self) -> PathBuf {
         self.base.join(".snapshots").join(self.disk.uuid.to_string())
     }
 
-    fn snapshot(&self, id: SnapshotUuid) -> PathBuf {
-        self.snapshots().join(id.to_string())
+    fn snapshot_path(&self, id: SnapshotUuid) -> PathBuf {
+        self.snapshot_dir().join(id.to_string())
     }
 
     /// Creates the snapshot file. Returns the disk and that file if the data still has to be
@@ -60,33 +60,38 @@ impl Place {
     fn begin_snapshot(&self, id: SnapshotUuid) -> Result<Option<(File, File)>, StorageError> {
         let bytes = self.actual_bytes()?;
         let disk = self.open_disk(false)?;
-        let path = self.snapshot(id);
+        let path = self.snapshot_path(id);
         let to_error = || self.no_space_or("create", &path);
-        let file = durable::create_dir(&self.snapshots()).and_then(|()| create(&path));
+        let file = durable::create_dir(&self.snapshot_dir()).and_then(|()| create(&path));
         let file = file.map_err(to_error())?;
         durable::sync_parent(&path).map_err(to_error())?;
         if sparse::reflink(&disk, &file).map_err(to_error())? {
             return file.sync_all().map(|()| None).map_err(to_error());
         }
-        let sizes = data_of(&disk).map(|range| range.map(|range| range.end - range.start));
-        check_room(&path, sizes.sum::<io::Result<u64>>().map_err(io_error("read", &self.path))?)?;
+        let sizes = data_ranges(&disk).map(|range| range.map(|range| range.end - range.start));
+        check_free_space(
+            &path,
+            sizes.sum::<io::Result<u64>>().map_err(io_error("read", &self.path))?,
+        )?;
         file.set_len(bytes).map_err(to_error())?;
         // Reserve the space now, so that the check for the next disk sees what is left.
-        data_of(&disk).try_for_each(|range| sparse::reserve(&file, range?)).map_err(to_error())?;
+        data_ranges(&disk)
+            .try_for_each(|range| sparse::reserve(&file, range?))
+            .map_err(to_error())?;
         Ok(Some((disk, file)))
     }
 
     fn take_snapshot(&self, id: SnapshotUuid) -> Result<(), StorageError> {
         let Some((disk, file)) = self.begin_snapshot(id)? else { return Ok(()) };
-        copy_data(&disk, &file).map_err(self.no_space_or("write", &self.snapshot(id)))
+        copy_data(&disk, &file).map_err(self.no_space_or("write", &self.snapshot_path(id)))
     }
 
     fn open_snapshot(&self, id: SnapshotUuid) -> Result<File, StorageError> {
-        let path = self.snapshot(id);
+        let path = self.snapshot_path(id);
         File::open(&path).map_err(|error| match error.kind() {
             ErrorKind::NotFound => {
-                let place = format!("file {}", path.display());
-                StorageError::SnapshotMissing { index: self.disk.index, place }
+                let location = format!("file {}", path.display());
+                StorageError::SnapshotMissing { index: self.disk.index, location }
             }
             _ => io_error("open", &path)(error),
         })
@@ -96,7 +101,7 @@ impl Place {
     /// it. Without `should_replace`, only checks that this is possible.
     fn restore(&self, id: SnapshotUuid, should_replace: bool) -> Result<(), StorageError> {
         let snapshot = self.open_snapshot(id)?;
-        let temporary = self.temporary()?;
+        let temporary = self.temporary_path()?;
         let to_error = || self.no_space_or("write", &temporary);
         let write = || {
             let directory = self.path.parent().unwrap_or(&self.base);
@@ -112,7 +117,7 @@ impl Place {
                 .len()
                 .max(present_bytes)
                 .max(self.size_bytes);
-            check_room(&self.path, size_bytes.saturating_sub(cloned_bytes))?;
+            check_free_space(&self.path, size_bytes.saturating_sub(cloned_bytes))?;
             if !should_replace {
                 return Ok(());
             }
@@ -129,15 +134,15 @@ impl Place {
     }
 
     fn remove_snapshot(&self, id: SnapshotUuid) -> Result<(), StorageError> {
-        let path = self.snapshot(id);
+        let path = self.snapshot_path(id);
         durable::remove(&path).map_err(io_error("remove", &path))?;
         // This fails while the directory contains other snapshots.
-        let _not_empty = std::fs::remove_dir(self.snapshots());
+        let _not_empty = std::fs::remove_dir(self.snapshot_dir());
         Ok(())
     }
 
     pub(super) fn remove_snapshots(&self) -> Result<(), StorageError> {
-        let path = self.snapshots();
+        let path = self.snapshot_dir();
         match std::fs::remove_dir_all(&path).and_then(|()| durable::sync_parent(&path)) {
             Err(error)
                 if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) =>
@@ -152,32 +157,36 @@ impl Place {
 /// Copies only the data ranges, so `target` must already read as zeros.
 fn copy_data(source: &File, target: &File) -> io::Result<()> {
     let writer = BulkWriter::new(target);
-    data_of(source).try_for_each(|range| writer.copy_range(source, range?))?;
+    data_ranges(source).try_for_each(|range| writer.copy_range(source, range?))?;
     target.sync_all()
 }
 
-impl KeptSnapshots for FileStorage {
-    fn prepare<'a>(&'a self, disk: &'a Volume, id: SnapshotUuid) -> Done<'a, Option<PathBuf>> {
-        Box::pin(self.on_file("prepare a snapshot", disk, move |file| {
-            Ok(file.begin_snapshot(id)?.map(|_| file.snapshot(id)))
+impl UserSnapshots for FileStorage {
+    fn prepare<'a>(
+        &'a self,
+        disk: &'a Volume,
+        id: SnapshotUuid,
+    ) -> StorageFuture<'a, Option<PathBuf>> {
+        Box::pin(self.with_file("prepare a snapshot", disk, move |file| {
+            Ok(file.begin_snapshot(id)?.map(|_| file.snapshot_path(id)))
         }))
     }
 
-    fn take<'a>(&'a self, disk: &'a Volume, id: SnapshotUuid) -> Done<'a> {
-        Box::pin(self.on_file("take a snapshot", disk, move |file| file.take_snapshot(id)))
+    fn take<'a>(&'a self, disk: &'a Volume, id: SnapshotUuid) -> StorageFuture<'a> {
+        Box::pin(self.with_file("take a snapshot", disk, move |file| file.take_snapshot(id)))
     }
 
-    fn check<'a>(&'a self, disk: &'a Volume, id: SnapshotUuid) -> Done<'a> {
-        Box::pin(self.on_file("check a snapshot", disk, move |file| file.restore(id, false)))
+    fn check<'a>(&'a self, disk: &'a Volume, id: SnapshotUuid) -> StorageFuture<'a> {
+        Box::pin(self.with_file("check a snapshot", disk, move |file| file.restore(id, false)))
     }
 
-    fn revert<'a>(&'a self, disk: &'a DiskCreate, id: SnapshotUuid) -> Done<'a> {
-        Box::pin(self.on_file("revert a disk", &disk.disk, move |file| file.restore(id, true)))
+    fn revert<'a>(&'a self, disk: &'a DiskCreate, id: SnapshotUuid) -> StorageFuture<'a> {
+        Box::pin(self.with_file("revert a disk", &disk.disk, move |file| file.restore(id, true)))
     }
 
-    fn discard<'a>(&'a self, disk: &'a Volume, id: SnapshotUuid) -> Done<'a> {
-        let marker = self.mark.clone();
-        Box::pin(self.on_file("remove a snapshot", disk, move |file| {
+    fn discard<'a>(&'a self, disk: &'a Volume, id: SnapshotUuid) -> StorageFuture<'a> {
+        let marker = self.marker.clone();
+        Box::pin(self.with_file("remove a snapshot", disk, move |file| {
             // If the directory is not mounted, the snapshot only appears to be gone.
             if let Some(marker) = marker {
                 marker.check(&file.base)?;

@@ -9,11 +9,11 @@ use gantry_model::config::images::is_checksum;
 use sha2::{Digest, Sha256, Sha512};
 
 /// Smaller chunks need more system calls; larger ones no longer fit into the CPU cache.
-const PIECE_BYTES: usize = 256 * 1024;
+const CHUNK_BYTES: usize = 256 * 1024;
 
 fn digest<D: Digest>(file: &File) -> io::Result<String> {
     let mut hasher = D::new();
-    let mut chunk = vec![0; PIECE_BYTES];
+    let mut chunk = vec![0; CHUNK_BYTES];
     let mut offset = 0;
     loop {
         let n_bytes = file.read_at(&mut chunk, offset)?;
@@ -38,7 +38,7 @@ pub fn sha256_of(file: &File) -> io::Result<String> {
 ///
 /// # Errors
 /// An I/O error if the checksum differs or the file cannot be read.
-pub fn check_checksum(file: &File, expected: &str) -> io::Result<()> {
+pub fn verify_checksum(file: &File, expected: &str) -> io::Result<()> {
     let actual = if expected.len() == 64 { sha256_of(file)? } else { digest::<Sha512>(file)? };
     if actual.eq_ignore_ascii_case(expected) {
         Ok(())
@@ -49,7 +49,7 @@ pub fn check_checksum(file: &File, expected: &str) -> io::Result<()> {
 
 /// Finds a file's checksum in the output of `sha256sum` or `sha512sum`, with or without `--tag`.
 #[must_use]
-pub fn listed_checksum<'a>(list: &'a str, name: &str) -> Option<&'a str> {
+pub fn find_checksum<'a>(list: &'a str, name: &str) -> Option<&'a str> {
     let entry = |line: &'a str| {
         let (first, rest) = line.trim_end().split_once(' ')?;
         match first {
@@ -79,9 +79,9 @@ mod tests {
             (format!("# a.img: 5 bytes\nSHA256 (a.img) = {short}"), &short),
         ] {
             let list = format!("{other}  a.img.xz\n{other}  old/a.img\n{line}\n");
-            assert_eq!(listed_checksum(&list, "a.img"), Some(sum.as_str()), "{line}");
+            assert_eq!(find_checksum(&list, "a.img"), Some(sum.as_str()), "{line}");
         }
-        assert_eq!(listed_checksum(&format!("{}  a.img", "d".repeat(32)), "a.img"), None, "MD5");
+        assert_eq!(find_checksum(&format!("{}  a.img", "d".repeat(32)), "a.img"), None, "MD5");
     }
 }
 
@@ -93,7 +93,7 @@ mod fuzz {
     fn any_list_gives_a_checksum_or_nothing() {
         bolero::check!().with_type::<String>().for_each(|text| {
             let list = format!("SHA256 {text}\n{text}");
-            assert!(listed_checksum(&list, "a").is_none_or(is_checksum));
+            assert!(find_checksum(&list, "a").is_none_or(is_checksum));
         });
     }
 }

@@ -16,18 +16,18 @@ use gantry_model::units::MiB;
 
 use super::file::ImageFile;
 use super::format::{ImageFormat, ImageProblem};
-use super::size::Content;
+use super::size::ImageBytes;
 use crate::error::StorageError;
 
 /// How long a program that reads an image may make no progress. A shorter timeout kills it on a
 /// node with overloaded disks. With a longer one, a hung program blocks the job and its locks.
-const NOTHING_DONE_MAX: Duration = Duration::from_secs(300);
+const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The unit of decompression and of zero detection. Smaller chunks need more system calls; larger
 /// ones are less often all zeros.
-const PIECE_BYTES: usize = 256 * 1024;
+const CHUNK_BYTES: usize = 256 * 1024;
 
-static ZEROS: [u8; PIECE_BYTES] = [0; PIECE_BYTES];
+static ZEROS: [u8; CHUNK_BYTES] = [0; CHUNK_BYTES];
 
 /// The disk that an image is written to.
 pub(crate) struct Target<'a> {
@@ -38,7 +38,7 @@ pub(crate) struct Target<'a> {
 }
 
 impl Target<'_> {
-    fn failed(&self) -> impl Fn(io::Error) -> StorageError {
+    fn write_error(&self) -> impl Fn(io::Error) -> StorageError {
         let path = self.path.to_owned();
         move |source| StorageError::Io { attempt: "write an image to", path: path.clone(), source }
     }
@@ -53,67 +53,71 @@ impl ImageFile {
     /// `path` is only used in error messages. Blocks the thread.
     ///
     /// # Errors
-    /// `UnfitImage` or `NotConverted` if the image is damaged, and `Io` if writing fails.
+    /// `UnsupportedImage` or `ConversionFailed` if the image is damaged, and `Io` if writing fails.
     pub fn to_raw(&self, file: &std::fs::File, path: &Path) -> Result<(), StorageError> {
         let raw = Target { writer: BulkWriter::sparse(file), path, size_bytes: RAW_BYTES_MAX };
         self.check_fits(RAW_BYTES_MAX)?;
-        file.set_len(self.disk_size().bytes()).map_err(raw.failed())?;
+        file.set_len(self.disk_size().bytes()).map_err(raw.write_error())?;
         self.copy_to(&raw)?;
         let length =
             file.metadata().map(|metadata| metadata.len().next_multiple_of(MiB(1).bytes()));
         length
             .and_then(|length| file.set_len(length))
             .and_then(|()| file.sync_all())
-            .map_err(raw.failed())
+            .map_err(raw.write_error())
     }
 
     /// Decompresses an image such as a `.qcow2.xz` into the new `file` at `path`. Returns false and
     /// does nothing unless `compressed` is a compressed non-raw image. Blocks the thread.
     ///
     /// # Errors
-    /// `UnfitImage` or `NotConverted` if the image is damaged, and `Io` if writing fails.
-    pub fn unwrap_to(
+    /// `UnsupportedImage` or `ConversionFailed` if the image is damaged, and `Io` if writing fails.
+    pub fn decompress_nested_image(
         compressed: &Path,
         file: &std::fs::File,
         path: &Path,
     ) -> Result<bool, StorageError> {
-        let Some(compressed) = Self::open_wrapped(compressed)? else { return Ok(false) };
+        let Some(compressed) = Self::open_nested(compressed)? else { return Ok(false) };
         let target = Target { writer: BulkWriter::sparse(file), path, size_bytes: RAW_BYTES_MAX };
-        file.set_len(compressed.unpack_to(&target)?).map_err(target.failed()).map(|()| true)
+        file.set_len(compressed.decompress_to(&target)?)
+            .map_err(target.write_error())
+            .map(|()| true)
     }
 
     /// Copies the image to the start of a disk, which must be large enough, and flushes the disk.
     /// The rest of the disk is unchanged.
     pub(crate) fn copy_to(&self, disk: &Target<'_>) -> Result<(), StorageError> {
         match self.format() {
-            ImageFormat::Raw => self.copy_as_it_is(disk)?,
-            ImageFormat::Gzip | ImageFormat::Xz | ImageFormat::Zstd => drop(self.unpack_to(disk)?),
+            ImageFormat::Raw => self.copy_raw(disk)?,
+            ImageFormat::Gzip | ImageFormat::Xz | ImageFormat::Zstd => {
+                self.decompress_to(disk)?;
+            }
             ImageFormat::Qcow2 | ImageFormat::Vdi | ImageFormat::Vhdx | ImageFormat::Vmdk => {
                 self.convert_to(disk)?;
             }
         }
-        disk.writer.file().sync_all().map_err(disk.failed())
+        disk.writer.file().sync_all().map_err(disk.write_error())
     }
 
-    fn copy_as_it_is(&self, disk: &Target<'_>) -> Result<(), StorageError> {
-        let length = Content::length(self);
-        disk.writer.copy(self.file(), length).map_err(disk.failed())?;
-        let length_now = self.file().metadata().map_err(self.unreadable())?.len();
+    fn copy_raw(&self, disk: &Target<'_>) -> Result<(), StorageError> {
+        let length = ImageBytes::length(self);
+        disk.writer.copy(self.file(), length).map_err(disk.write_error())?;
+        let length_now = self.file().metadata().map_err(self.read_error())?.len();
         if length_now < length {
             let source = io::Error::other("it shrank while it was being read");
-            return Err(self.unreadable()(source));
+            return Err(self.read_error()(source));
         }
         Ok(())
     }
 
     /// Decompresses the image onto the disk and returns the decompressed size in bytes.
-    fn unpack_to(&self, disk: &Target<'_>) -> Result<u64, StorageError> {
-        let (program, mut content) = self.unpack()?;
+    fn decompress_to(&self, disk: &Target<'_>) -> Result<u64, StorageError> {
+        let (program, mut content) = self.start_decompressor()?;
         let progress = program.progress();
         let mut offset = 0_u64;
-        let mut chunk = vec![0; PIECE_BYTES];
+        let mut chunk = vec![0; CHUNK_BYTES];
         loop {
-            let n_bytes = read_full(&mut content, &mut chunk).map_err(self.unreadable())?;
+            let n_bytes = read_full(&mut content, &mut chunk).map_err(self.read_error())?;
             if n_bytes == 0 {
                 break;
             }
@@ -121,7 +125,9 @@ impl ImageFile {
             let end = offset + n_bytes as u64;
             if end > disk.size_bytes {
                 let disk_size = MiB::from_bytes_floor(disk.size_bytes);
-                return Err(self.unfit(ImageProblem::LargerUnpacked { disk_size }));
+                return Err(
+                    self.unsupported_error(ImageProblem::TooLargeDecompressed { disk_size })
+                );
             }
             let bytes = &chunk[..n_bytes];
             let written = if bytes == &ZEROS[..n_bytes] {
@@ -129,18 +135,20 @@ impl ImageFile {
             } else {
                 disk.writer.write(offset, bytes)
             };
-            written.map_err(disk.failed())?;
+            written.map_err(disk.write_error())?;
             offset = end;
         }
-        program.wait().map(|()| offset).map_err(|source| self.not_converted(source))
+        program.wait().map(|()| offset).map_err(|source| self.conversion_error(source))
     }
 
     /// Starts the decompressor, and returns it with the pipe that carries its output.
-    pub(super) fn unpack(&self) -> Result<(SandboxedChild, io::PipeReader), StorageError> {
-        let (content, stdout) = io::pipe().map_err(self.unreadable())?;
+    pub(super) fn start_decompressor(
+        &self,
+    ) -> Result<(SandboxedChild, io::PipeReader), StorageError> {
+        let (content, stdout) = io::pipe().map_err(self.read_error())?;
         // The program shares this file offset and starts reading there.
-        (&mut self.file()).rewind().map_err(self.unreadable())?;
-        let image = self.file().try_clone().map_err(self.unreadable())?;
+        (&mut self.file()).rewind().map_err(self.read_error())?;
+        let image = self.file().try_clone().map_err(self.read_error())?;
         let program = self.start(&["-d", "-c"], image.into(), stdout.into())?;
         Ok((program, content))
     }
@@ -153,17 +161,21 @@ impl ImageFile {
     ) -> Result<SandboxedChild, StorageError> {
         let (program, _) = self.format().program().unwrap_or_default();
         let command = Command::new(program).args(arguments.iter().copied());
-        let started = SandboxedChild::start(command.timeout(NOTHING_DONE_MAX), stdin, stdout);
-        started.map_err(|source| self.not_converted(source))
+        let started = SandboxedChild::start(command.timeout(STALL_TIMEOUT), stdin, stdout);
+        started.map_err(|source| self.conversion_error(source))
     }
 
-    pub(super) fn not_converted(&self, source: CommandError) -> StorageError {
-        StorageError::NotConverted { path: self.path().to_owned(), format: self.format(), source }
+    pub(super) fn conversion_error(&self, source: CommandError) -> StorageError {
+        StorageError::ConversionFailed {
+            path: self.path().to_owned(),
+            format: self.format(),
+            source,
+        }
     }
 
     /// Runs `qemu-img convert`, which can access nothing but the image and the disk, both over NBD.
     fn convert_to(&self, disk: &Target<'_>) -> Result<(), StorageError> {
-        let pair = || UnixStream::pair().map_err(self.unreadable());
+        let pair = || UnixStream::pair().map_err(self.read_error());
         let (image, image_end) = pair()?;
         let (target, target_end) = pair()?;
         let source = source_options(self.format());
@@ -172,8 +184,8 @@ impl ImageFile {
         let progress = program.progress();
         let writer = &disk.writer;
         let length = self.disk_bytes();
-        let disk_export = Written { writer, length, error: Mutex::default() };
-        let image_export = Source { image: self, is_cut_off: AtomicBool::new(false) };
+        let disk_export = DiskExport { writer, length, error: Mutex::default() };
+        let image_export = ImageExport { image: self, is_truncated: AtomicBool::new(false) };
         let (image_result, disk_result) = std::thread::scope(|scope| {
             let image_result = scope.spawn(|| serve(&image, &image_export, &progress));
             let disk_result = serve(&target, &disk_export, &progress);
@@ -181,16 +193,18 @@ impl ImageFile {
         });
         if let Some(error) = disk_export.error.into_inner().unwrap_or_else(PoisonError::into_inner)
         {
-            return Err(disk.failed()(error));
+            return Err(disk.write_error()(error));
         }
-        if image_export.is_cut_off.into_inner() {
-            let what = "its end is missing, as after an interrupted download";
-            return Err(self.unfit(ImageProblem::Damaged { format: self.format(), what }));
+        if image_export.is_truncated.into_inner() {
+            let reason = "its end is missing, as after an interrupted download";
+            return Err(
+                self.unsupported_error(ImageProblem::Damaged { format: self.format(), reason })
+            );
         }
-        program.wait().map_err(|source| self.not_converted(source))?;
-        disk_result.map_err(disk.failed())?;
+        program.wait().map_err(|source| self.conversion_error(source))?;
+        disk_result.map_err(disk.write_error())?;
         let lost = || io::Error::other("the thread that reads it has ended");
-        image_result.map_err(|_| lost()).flatten().map_err(self.unreadable())
+        image_result.map_err(|_| lost()).flatten().map_err(self.read_error())
     }
 }
 
@@ -238,15 +252,15 @@ const BEYOND_END_BYTES: u64 = 1 << 50;
 
 /// The image as an NBD export. Its header is served from the validated copy in memory, so it cannot
 /// be changed later to refer to other files.
-struct Source<'a> {
+struct ImageExport<'a> {
     image: &'a ImageFile,
-    is_cut_off: AtomicBool,
+    is_truncated: AtomicBool,
 }
 
-impl Export for Source<'_> {
+impl Export for ImageExport<'_> {
     fn length(&self) -> u64 {
-        let length = Content::length(self.image);
-        if self.image.has_its_end_last() { length } else { length + BEYOND_END_BYTES }
+        let length = ImageBytes::length(self.image);
+        if self.image.needs_exact_length() { length } else { length + BEYOND_END_BYTES }
     }
 
     fn is_writable(&self) -> bool {
@@ -254,10 +268,10 @@ impl Export for Source<'_> {
     }
 
     fn read(&self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
-        let remaining = Content::length(self.image).saturating_sub(offset);
+        let remaining = ImageBytes::length(self.image).saturating_sub(offset);
         let n_bytes = bytes.len().min(usize::try_from(remaining).unwrap_or(usize::MAX));
         if n_bytes == 0 && !bytes.is_empty() {
-            self.is_cut_off.store(true, Ordering::Relaxed);
+            self.is_truncated.store(true, Ordering::Relaxed);
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         // The last cluster may be partial.
@@ -277,14 +291,14 @@ impl Export for Source<'_> {
 
 /// The range of the disk that the image covers, as an NBD export. QEMU only learns that a write has
 /// failed, so the first error is stored here.
-struct Written<'a> {
+struct DiskExport<'a> {
     writer: &'a BulkWriter<'a>,
     length: u64,
     error: Mutex<Option<io::Error>>,
 }
 
-impl Written<'_> {
-    fn remembered(&self, written: io::Result<()>) -> io::Result<()> {
+impl DiskExport<'_> {
+    fn record_error(&self, written: io::Result<()>) -> io::Result<()> {
         written.map_err(|error| {
             let kind = error.kind();
             let mut first = self.error.lock().unwrap_or_else(PoisonError::into_inner);
@@ -294,7 +308,7 @@ impl Written<'_> {
     }
 }
 
-impl Export for Written<'_> {
+impl Export for DiskExport<'_> {
     fn length(&self) -> u64 {
         self.length
     }
@@ -308,10 +322,10 @@ impl Export for Written<'_> {
     }
 
     fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.remembered(self.writer.write(offset, bytes))
+        self.record_error(self.writer.write(offset, bytes))
     }
 
     fn zero(&self, offset: u64, length: u64) -> io::Result<()> {
-        self.remembered(self.writer.zero(offset..offset + length))
+        self.record_error(self.writer.zero(offset..offset + length))
     }
 }

@@ -11,8 +11,8 @@ use gantry_model::units::MiB;
 use gantry_wire::ErrorChain;
 
 use super::convert::read_full;
-use super::format::{HEAD_BYTES, ImageFormat, ImageProblem, describe, is_disk, recognise};
-use super::size::{self, Content, SizeError};
+use super::format::{HEAD_BYTES, ImageFormat, ImageProblem, describe, detect_format, is_disk};
+use super::size::{self, ImageBytes, SizeError};
 use crate::error::StorageError;
 
 /// A validated single-file image in a format that this node can read.
@@ -29,28 +29,28 @@ impl ImageFile {
     /// Opens an image and determines its format and size. Blocks the thread.
     ///
     /// # Errors
-    /// [`StorageError::BadImage`] if the file cannot be read, and [`StorageError::UnfitImage`] if
+    /// [`StorageError::BadImage`] if the file cannot be read, and [`StorageError::UnsupportedImage`] if
     /// it is not allowed or is not a supported image.
     pub fn open(path: &Path, images: &ImagePaths) -> Result<Self, StorageError> {
-        let image = Self::unmeasured(path, images)?;
+        let image = Self::open_without_size(path, images)?;
         Ok(Self { disk_bytes: image.find_disk_bytes()?, ..image })
     }
 
     /// Returns `None` unless the file is compressed and contains an image in a QEMU format.
-    pub(super) fn open_wrapped(path: &Path) -> Result<Option<Self>, StorageError> {
-        let image = Self::unmeasured(path, &ImagePaths::allow_all())?;
+    pub(super) fn open_nested(path: &Path) -> Result<Option<Self>, StorageError> {
+        let image = Self::open_without_size(path, &ImagePaths::allow_all())?;
         let can_unpack =
             image.format.program().is_some_and(|(program, _)| Path::new(program).exists());
         if !image.format.is_compressed() || !can_unpack {
             return Ok(None);
         }
-        let inner = recognise(&image.unpacked_head()?);
+        let inner = detect_format(&image.decompressed_head()?);
         Ok(inner
             .is_ok_and(|format| format != ImageFormat::Raw && !format.is_compressed())
             .then_some(image))
     }
 
-    fn unmeasured(path: &Path, images: &ImagePaths) -> Result<Self, StorageError> {
+    fn open_without_size(path: &Path, images: &ImagePaths) -> Result<Self, StorageError> {
         let bad_image = |source| StorageError::BadImage { path: path.to_owned(), source };
         if !path.is_absolute() {
             return Err(bad_image(None));
@@ -59,7 +59,8 @@ impl ImageFile {
         if !path.metadata().map_err(|source| bad_image(Some(source)))?.is_file() {
             return Err(bad_image(None));
         }
-        let unsupported = |problem| StorageError::UnfitImage { path: path.to_owned(), problem };
+        let unsupported =
+            |problem| StorageError::UnsupportedImage { path: path.to_owned(), problem };
         let check = |candidate: &Path| {
             images.check(candidate).map_err(|error| {
                 let accepted = ErrorChain(&error).to_string();
@@ -73,44 +74,52 @@ impl ImageFile {
         let length = file.metadata().map_err(|source| bad_image(Some(source)))?.len();
         let mut head = vec![0; HEAD_BYTES.min(usize::try_from(length).unwrap_or(HEAD_BYTES))];
         file.read_exact_at(&mut head, 0).map_err(|source| bad_image(Some(source)))?;
-        let format = recognise(&head).map_err(unsupported)?;
+        let format = detect_format(&head).map_err(unsupported)?;
         Ok(Self { path: path.to_owned(), file, head, length, format, disk_bytes: 0 })
     }
 
     fn find_disk_bytes(&self) -> Result<u64, StorageError> {
         let disk_bytes = size::disk_bytes(self.format, self).map_err(|error| match error {
-            SizeError::Problem(problem) => self.unfit(problem),
-            SizeError::Io(source) => self.unreadable()(source),
+            SizeError::Problem(problem) => self.unsupported_error(problem),
+            SizeError::Io(source) => self.read_error()(source),
         })?;
         if let Some((program, package)) = self.format.program()
             && !Path::new(program).exists()
         {
             let format = self.format;
-            return Err(self.unfit(ImageProblem::NoProgram { format, program, package }));
+            return Err(self.unsupported_error(ImageProblem::NoProgram {
+                format,
+                program,
+                package,
+            }));
         }
-        if self.format.is_compressed() { self.look_inside(disk_bytes) } else { Ok(disk_bytes) }
+        if self.format.is_compressed() {
+            self.decompressed_size(disk_bytes)
+        } else {
+            Ok(disk_bytes)
+        }
     }
 
-    fn unpacked_head(&self) -> Result<Vec<u8>, StorageError> {
-        let (program, mut content) = self.unpack()?;
+    fn decompressed_head(&self) -> Result<Vec<u8>, StorageError> {
+        let (program, mut content) = self.start_decompressor()?;
         let mut head = vec![0; HEAD_BYTES];
-        let n_bytes = read_full(&mut content, &mut head).map_err(self.unreadable())?;
+        let n_bytes = read_full(&mut content, &mut head).map_err(self.read_error())?;
         head.truncate(n_bytes);
         if n_bytes < HEAD_BYTES {
-            program.wait().map_err(|source| self.not_converted(source))?;
+            program.wait().map_err(|source| self.conversion_error(source))?;
         }
         Ok(head)
     }
 
     /// Checks that the compressed content is a disk, and returns its size. The partition table is
     /// preferred to the size stored in the file, because the end of the file may be missing.
-    fn look_inside(&self, stored_bytes: u64) -> Result<u64, StorageError> {
-        let head = self.unpacked_head()?;
+    fn decompressed_size(&self, stored_bytes: u64) -> Result<u64, StorageError> {
+        let head = self.decompressed_head()?;
         if !is_disk(&head) {
             let found = format!("{}, compressed with {}", describe(&head), self.format);
-            return Err(self.unfit(ImageProblem::Unknown { found }));
+            return Err(self.unsupported_error(ImageProblem::Unknown { found }));
         }
-        Ok(size::by_partition_table(&head).unwrap_or(stored_bytes).max(head.len() as u64))
+        Ok(size::size_from_gpt(&head).unwrap_or(stored_bytes).max(head.len() as u64))
     }
 
     /// The format that was detected from the first bytes.
@@ -143,9 +152,9 @@ impl ImageFile {
 
     /// Whether QEMU depends on the end of the file for this format. It must then be told the true
     /// length, and it notices a truncation by itself.
-    pub(super) fn has_its_end_last(&self) -> bool {
+    pub(super) fn needs_exact_length(&self) -> bool {
         match self.format {
-            ImageFormat::Vmdk => size::is_stream(&self.head),
+            ImageFormat::Vmdk => size::is_stream_optimized(&self.head),
             format => format == ImageFormat::Vhdx,
         }
     }
@@ -158,13 +167,13 @@ impl ImageFile {
         &self.path
     }
 
-    pub(super) fn unreadable(&self) -> impl Fn(io::Error) -> StorageError {
+    pub(super) fn read_error(&self) -> impl Fn(io::Error) -> StorageError {
         let path = self.path.clone();
         move |source| StorageError::BadImage { path: path.clone(), source: Some(source) }
     }
 
-    pub(super) fn unfit(&self, problem: ImageProblem) -> StorageError {
-        StorageError::UnfitImage { path: self.path.clone(), problem }
+    pub(super) fn unsupported_error(&self, problem: ImageProblem) -> StorageError {
+        StorageError::UnsupportedImage { path: self.path.clone(), problem }
     }
 
     /// Fills the buffer. The header always comes from the copy that was validated.
@@ -178,7 +187,7 @@ impl ImageFile {
     }
 }
 
-impl Content for ImageFile {
+impl ImageBytes for ImageFile {
     fn length(&self) -> u64 {
         self.length
     }

@@ -102,12 +102,12 @@ pub enum ImageProblem {
     #[error("is an encrypted {0} image; decrypt it with `qemu-img convert` first")]
     Encrypted(ImageFormat),
     /// The file has the signature of a format but violates that format.
-    #[error("is a damaged {format} image: {what}")]
+    #[error("is a damaged {format} image: {reason}")]
     Damaged {
         /// The detected format.
         format: ImageFormat,
         /// A description of the damage.
-        what: &'static str,
+        reason: &'static str,
     },
     /// The program that reads the format is not installed on this node.
     #[error("is a {format} image, and this node has no {program} to read it; install {package}")]
@@ -121,13 +121,13 @@ pub enum ImageProblem {
     },
     /// The image turned out to be too large during decompression.
     #[error("is larger than the disk ({disk_size}) when unpacked")]
-    LargerUnpacked {
+    TooLargeDecompressed {
         /// The size of the disk.
         disk_size: MiB,
     },
 }
 
-fn has(head: &[u8], offset: usize, signature: &[u8]) -> bool {
+fn has_signature(head: &[u8], offset: usize, signature: &[u8]) -> bool {
     head.get(offset..).is_some_and(|rest| rest.starts_with(signature))
 }
 
@@ -135,7 +135,7 @@ fn has(head: &[u8], offset: usize, signature: &[u8]) -> bool {
 ///
 /// # Errors
 /// `Unknown` for an unsupported format, and `RefersToFiles` for a bare VMDK descriptor.
-pub(super) fn recognise(head: &[u8]) -> Result<ImageFormat, ImageProblem> {
+pub(super) fn detect_format(head: &[u8]) -> Result<ImageFormat, ImageProblem> {
     let known: [(usize, &[u8], ImageFormat); 7] = [
         (0, b"QFI\xfb", ImageFormat::Qcow2),
         (0, b"KDMV", ImageFormat::Vmdk),
@@ -145,11 +145,12 @@ pub(super) fn recognise(head: &[u8]) -> Result<ImageFormat, ImageProblem> {
         (0, b"\xfd7zXZ\0", ImageFormat::Xz),
         (0, &[0x28, 0xb5, 0x2f, 0xfd], ImageFormat::Zstd),
     ];
-    let found = known.into_iter().find(|(offset, signature, _)| has(head, *offset, signature));
+    let found =
+        known.into_iter().find(|(offset, signature, _)| has_signature(head, *offset, signature));
     if let Some((_, _, format)) = found {
         return Ok(format);
     }
-    if has(head, 0, b"# Disk DescriptorFile") {
+    if has_signature(head, 0, b"# Disk DescriptorFile") {
         let reference = "it is only a descriptor";
         return Err(ImageProblem::RefersToFiles { format: ImageFormat::Vmdk, reference });
     }
@@ -185,7 +186,7 @@ pub(super) fn is_disk(head: &[u8]) -> bool {
         (4086, b"SWAPSPACE2"),
         (512, &0x8256_4557_u32.to_le_bytes()),
     ];
-    signatures.into_iter().any(|(offset, signature)| has(head, offset, signature))
+    signatures.into_iter().any(|(offset, signature)| has_signature(head, offset, signature))
 }
 
 /// Describes an unsupported file for an error message.
@@ -206,7 +207,7 @@ pub(super) fn describe(head: &[u8]) -> String {
         (0, b"QFI\xfb", "a qcow2 image"),
     ];
     if let Some((_, _, found)) =
-        known.into_iter().find(|(offset, signature, _)| has(head, *offset, signature))
+        known.into_iter().find(|(offset, signature, _)| has_signature(head, *offset, signature))
     {
         return found.to_owned();
     }
@@ -238,7 +239,11 @@ mod tests {
             (0x1_0040, b"_BHRfS_M"),
             (512, b"LABELONE"),
         ] {
-            assert_eq!(recognise(&head(offset, signature)), Ok(ImageFormat::Raw), "{signature:?}");
+            assert_eq!(
+                detect_format(&head(offset, signature)),
+                Ok(ImageFormat::Raw),
+                "{signature:?}"
+            );
         }
     }
 
@@ -252,14 +257,14 @@ mod tests {
             (vec![0; 4096], "zeros"),
             (Vec::new(), "empty"),
         ] {
-            let problem = recognise(&head).expect_err(found).to_string();
+            let problem = detect_format(&head).expect_err(found).to_string();
             assert!(problem.contains(found) && problem.contains("qcow2"), "{problem}");
         }
     }
 
     #[test]
     fn a_bare_vmdk_descriptor_is_refused() {
-        let problem = recognise(&head(0, b"# Disk DescriptorFile\n")).expect_err("refers");
+        let problem = detect_format(&head(0, b"# Disk DescriptorFile\n")).expect_err("refers");
         assert!(matches!(problem, ImageProblem::RefersToFiles { .. }), "{problem}");
     }
 }

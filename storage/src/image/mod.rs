@@ -11,7 +11,7 @@ mod file;
 mod format;
 mod size;
 
-pub use checksum::{check_checksum, listed_checksum, sha256_of};
+pub use checksum::{find_checksum, sha256_of, verify_checksum};
 pub(crate) use convert::Target;
 pub use file::ImageFile;
 pub use format::{ImageFormat, ImageProblem};

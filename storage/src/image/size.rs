@@ -9,7 +9,7 @@ use super::format::{ImageFormat, ImageProblem};
 const SECTOR_BYTES: u64 = 512;
 
 /// The offset and maximum length of the first region table in a VHDX file.
-const REGIONS: (u64, usize) = (192 * 1024, 64 * 1024);
+const VHDX_REGION_TABLE: (u64, usize) = (192 * 1024, 64 * 1024);
 
 /// The maximum number of entries in a VHDX region or metadata table, per the specification.
 const VHDX_ENTRIES_MAX: usize = 2047;
@@ -19,7 +19,7 @@ const VHDX_ENTRIES_MAX: usize = 2047;
 const XZ_INDEX_BYTES_MAX: u64 = 8 << 20;
 
 /// The bytes of an image.
-pub(super) trait Content {
+pub(super) trait ImageBytes {
     /// The length in bytes.
     fn length(&self) -> u64;
 
@@ -48,7 +48,7 @@ impl From<io::Error> for SizeError {
 
 /// Returns the disk size that an image needs, in bytes. A compressed image may need more, because
 /// these formats do not always store the size, and gzip stores only its low 32 bits.
-pub(super) fn disk_bytes(format: ImageFormat, image: &dyn Content) -> Result<u64, SizeError> {
+pub(super) fn disk_bytes(format: ImageFormat, image: &dyn ImageBytes) -> Result<u64, SizeError> {
     match format {
         ImageFormat::Raw => Ok(image.length()),
         ImageFormat::Gzip => {
@@ -57,12 +57,12 @@ pub(super) fn disk_bytes(format: ImageFormat, image: &dyn Content) -> Result<u64
             // A truncated file ends in arbitrary bytes, which are rarely a valid disk size.
             Ok(if size.is_multiple_of(SECTOR_BYTES) { size } else { 0 })
         }
-        ImageFormat::Xz => Ok(xz(image)?.unwrap_or(0)),
-        ImageFormat::Zstd => Ok(zstd(&image.read(0, 18)?).unwrap_or(0)),
-        ImageFormat::Qcow2 => Ok(qcow2(&image.read(0, 104)?)?),
-        ImageFormat::Vdi => Ok(vdi(&image.read(0, 512)?)?),
-        ImageFormat::Vhdx => vhdx(image),
-        ImageFormat::Vmdk => Ok(vmdk(&image.read(0, super::format::HEAD_BYTES)?)?),
+        ImageFormat::Xz => Ok(xz_size(image)?.unwrap_or(0)),
+        ImageFormat::Zstd => Ok(zstd_size(&image.read(0, 18)?).unwrap_or(0)),
+        ImageFormat::Qcow2 => Ok(qcow2_size(&image.read(0, 104)?)?),
+        ImageFormat::Vdi => Ok(vdi_size(&image.read(0, 512)?)?),
+        ImageFormat::Vhdx => vhdx_size(image),
+        ImageFormat::Vmdk => Ok(vmdk_size(&image.read(0, super::format::HEAD_BYTES)?)?),
     }
 }
 
@@ -86,17 +86,17 @@ fn be64(bytes: &[u8], offset: usize) -> Option<u64> {
     field(bytes, offset).map(u64::from_be_bytes)
 }
 
-fn damaged(format: ImageFormat, what: &'static str) -> ImageProblem {
-    ImageProblem::Damaged { format, what }
+fn damaged(format: ImageFormat, reason: &'static str) -> ImageProblem {
+    ImageProblem::Damaged { format, reason }
 }
 
-fn refers(format: ImageFormat, reference: &'static str) -> ImageProblem {
+fn refers_to_files(format: ImageFormat, reference: &'static str) -> ImageProblem {
     ImageProblem::RefersToFiles { format, reference }
 }
 
 /// Returns the disk size according to its GUID partition table, if it has one. The table points to
 /// its backup copy, which is in the last sector.
-pub(super) fn by_partition_table(head: &[u8]) -> Option<u64> {
+pub(super) fn size_from_gpt(head: &[u8]) -> Option<u64> {
     [512_usize, 4096].into_iter().find_map(|sector| {
         let table = head.get(sector..)?;
         let last = table.starts_with(b"EFI PART").then(|| le64(table, 32)).flatten()?;
@@ -104,7 +104,7 @@ pub(super) fn by_partition_table(head: &[u8]) -> Option<u64> {
     })
 }
 
-fn qcow2(header: &[u8]) -> Result<u64, ImageProblem> {
+fn qcow2_size(header: &[u8]) -> Result<u64, ImageProblem> {
     /// Feature bit of an image whose data is in another file.
     const EXTERNAL_DATA: u64 = 1 << 2;
     let format = ImageFormat::Qcow2;
@@ -114,10 +114,10 @@ fn qcow2(header: &[u8]) -> Result<u64, ImageProblem> {
         return Err(damaged(format, "its version is neither 2 nor 3"));
     }
     if be64(header, 8).ok_or_else(incomplete)? != 0 {
-        return Err(refers(format, "it has a backing file"));
+        return Err(refers_to_files(format, "it has a backing file"));
     }
     if version == 3 && be64(header, 72).ok_or_else(incomplete)? & EXTERNAL_DATA != 0 {
-        return Err(refers(format, "its data is in another file"));
+        return Err(refers_to_files(format, "its data is in another file"));
     }
     if be32(header, 32).ok_or_else(incomplete)? != 0 {
         return Err(ImageProblem::Encrypted(format));
@@ -125,20 +125,23 @@ fn qcow2(header: &[u8]) -> Result<u64, ImageProblem> {
     be64(header, 24).ok_or_else(incomplete)
 }
 
-fn vdi(header: &[u8]) -> Result<u64, ImageProblem> {
+fn vdi_size(header: &[u8]) -> Result<u64, ImageProblem> {
     let format = ImageFormat::Vdi;
     match le32(header, 0x4c) {
         // Dynamic and fixed-size images.
         Some(1 | 2) => {}
         Some(3 | 4) => {
-            return Err(refers(format, "it only contains the differences from another image"));
+            return Err(refers_to_files(
+                format,
+                "it only contains the differences from another image",
+            ));
         }
         _ => return Err(damaged(format, "its type is unknown")),
     }
     le64(header, 0x170).ok_or_else(|| damaged(format, "its header is incomplete"))
 }
 
-fn vmdk(head: &[u8]) -> Result<u64, ImageProblem> {
+fn vmdk_size(head: &[u8]) -> Result<u64, ImageProblem> {
     /// The maximum descriptor length that QEMU reads.
     const DESCRIPTOR_BYTES: usize = 20 * SECTOR_BYTES as usize;
     let format = ImageFormat::Vmdk;
@@ -147,7 +150,7 @@ fn vmdk(head: &[u8]) -> Result<u64, ImageProblem> {
     let descriptor_sector = le64(head, 28).ok_or_else(incomplete)?;
     // QEMU treats such a header as a mere descriptor of other files.
     if capacity == 0 || descriptor_sector == 0 {
-        return Err(refers(format, "it is one of several files"));
+        return Err(refers_to_files(format, "it is one of several files"));
     }
     if descriptor_sector != 1 {
         return Err(damaged(format, "its descriptor is not at the expected position"));
@@ -156,23 +159,23 @@ fn vmdk(head: &[u8]) -> Result<u64, ImageProblem> {
     let descriptor = head.get(SECTOR_BYTES as usize..end).unwrap_or_default();
     let descriptor = String::from_utf8_lossy(descriptor);
     if descriptor.contains("parentFileNameHint") {
-        return Err(refers(format, "it has a parent"));
+        return Err(refers_to_files(format, "it has a parent"));
     }
     let is_single_file = ["monolithicSparse", "streamOptimized"]
         .iter()
         .any(|kind| descriptor.contains(&format!("createType=\"{kind}\"")));
     if !is_single_file {
-        return Err(refers(format, "it is one of several files"));
+        return Err(refers_to_files(format, "it is one of several files"));
     }
     capacity.checked_mul(SECTOR_BYTES).ok_or_else(|| damaged(format, "its size is impossible"))
 }
 
 /// Whether a VMDK image is stream-optimized, with its tables at the end.
-pub(super) fn is_stream(head: &[u8]) -> bool {
+pub(super) fn is_stream_optimized(head: &[u8]) -> bool {
     le64(head, 56) == Some(u64::MAX)
 }
 
-fn vhdx(image: &dyn Content) -> Result<u64, SizeError> {
+fn vhdx_size(image: &dyn ImageBytes) -> Result<u64, SizeError> {
     /// The GUIDs of the metadata region and of two of its items, in on-disk byte order.
     const METADATA: u128 = 0x6e88_0f05_5f57_feb8_4b9a_4790_8b7c_a206;
     const SIZE: u128 = 0xb8f4_3bd8_be5d_11b2_4876_cd1b_2fa5_4224;
@@ -181,32 +184,34 @@ fn vhdx(image: &dyn Content) -> Result<u64, SizeError> {
     const HAS_PARENT: u32 = 1 << 1;
     let format = ImageFormat::Vhdx;
     let missing = |what| move || SizeError::Problem(damaged(format, what));
-    let regions = image.read(REGIONS.0, REGIONS.1)?;
-    let region = entry(&regions, 16, le32(&regions, 8), METADATA);
+    let regions = image.read(VHDX_REGION_TABLE.0, VHDX_REGION_TABLE.1)?;
+    let region = find_entry(&regions, 16, le32(&regions, 8), METADATA);
     let region =
         region.and_then(|entry| le64(entry, 16)).ok_or_else(missing("it has no metadata"))?;
-    let table = image.read(region, REGIONS.1)?;
+    let table = image.read(region, VHDX_REGION_TABLE.1)?;
     let n_items = field(&table, 10).map(|bytes| u32::from(u16::from_le_bytes(bytes)));
     let item = |id| -> Result<Vec<u8>, SizeError> {
-        let offset = entry(&table, 32, n_items, id).and_then(|entry| le32(entry, 16));
+        let offset = find_entry(&table, 32, n_items, id).and_then(|entry| le32(entry, 16));
         let offset = offset.ok_or_else(missing("its metadata is incomplete"))?;
         Ok(image.read(region.saturating_add(offset.into()), 8)?)
     };
     if le32(&item(PARAMETERS)?, 4).is_none_or(|flags| flags & HAS_PARENT != 0) {
-        return Err(refers(format, "it only contains the differences from another image").into());
+        return Err(
+            refers_to_files(format, "it only contains the differences from another image").into()
+        );
     }
     le64(&item(SIZE)?, 0).ok_or_else(missing("its metadata is incomplete"))
 }
 
 /// Finds the 32-byte entry with this id, in a table whose header has `header` bytes.
-fn entry(table: &[u8], header: usize, n_entries: Option<u32>, id: u128) -> Option<&[u8]> {
+fn find_entry(table: &[u8], header: usize, n_entries: Option<u32>, id: u128) -> Option<&[u8]> {
     let n_entries = usize::try_from(n_entries?).ok()?.min(VHDX_ENTRIES_MAX);
     let mut entries = table.get(header..)?.chunks_exact(32).take(n_entries);
     entries.find(|entry| entry.starts_with(&id.to_le_bytes()))
 }
 
 /// Sums the uncompressed block sizes in the index at the end of the file.
-fn xz(image: &dyn Content) -> io::Result<Option<u64>> {
+fn xz_size(image: &dyn ImageBytes) -> io::Result<Option<u64>> {
     const FOOTER_BYTES: u64 = 12;
     let Some(footer_offset) = image.length().checked_sub(FOOTER_BYTES) else { return Ok(None) };
     let footer = image.read(footer_offset, FOOTER_BYTES as usize)?;
@@ -242,7 +247,7 @@ fn sum_of_blocks(index: &[u8]) -> Option<u64> {
 }
 
 /// Returns the content size from the first frame header, if it is present.
-fn zstd(header: &[u8]) -> Option<u64> {
+fn zstd_size(header: &[u8]) -> Option<u64> {
     let flags = *header.get(4)?;
     let is_single_segment = flags & 0x20 != 0;
     let dictionary = [0, 1, 2, 4][usize::from(flags & 3)];

@@ -6,11 +6,11 @@ use std::time::Duration;
 use gantry_host::{Command, CommandError};
 use gantry_model::config::disks::THIN_POOL;
 
-use super::tools::{Name, Tools, failed};
+use super::tools::{LvmTools, VolumeName, lvm_error};
 use crate::error::StorageError;
 
 /// Comparing a terabyte takes only seconds.
-const TIME: Duration = Duration::from_secs(5 * 60);
+const DELTA_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 /// The metadata of an active pool can only be read from its single metadata snapshot. A shell holds
 /// that snapshot, so it is released even if the daemon dies. The lock makes other readers wait.
@@ -20,7 +20,7 @@ trap 'dmsetup message "$1-tpool" 0 release_metadata_snap' EXIT
 trap 'exit 1' TERM PIPE
 thin_delta --metadata-snap --snap1 "$2" --snap2 "$3" "/dev/mapper/$1_tmeta""#;
 
-impl Tools {
+impl LvmTools {
     /// Returns the byte ranges in which the volumes with these thin ids may differ.
     pub(super) async fn delta(
         &self,
@@ -31,11 +31,11 @@ impl Tools {
             .args(["-c", SCRIPT, "sh", &format!("{}-{THIN_POOL}", group.replace('-', "--"))])
             .args(ids.map(|id| id.to_string()))
             .env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin")
-            .timeout(TIME);
-        let pool = Name { group, volume: THIN_POOL };
-        let failed = failed("compare two volumes in", &pool);
+            .timeout(DELTA_TIMEOUT);
+        let pool = VolumeName { group, volume: THIN_POOL };
+        let failed = lvm_error("compare two volumes in", &pool);
         let output = self.runner.run(command).await.map_err(&failed)?;
-        read(&output.text()).ok_or_else(|| {
+        parse_delta(&output.text()).ok_or_else(|| {
             let source = std::io::Error::other("its output is incomplete or has an unknown form");
             failed(CommandError::Lost { command_line: "thin_delta".into(), source })
         })
@@ -47,7 +47,7 @@ fn attribute(element: &str, name: &str) -> Option<u64> {
 }
 
 /// Returns `None` for any unknown element, because a missed change would corrupt the backup.
-fn read(xml: &str) -> Option<Vec<Range<u64>>> {
+fn parse_delta(xml: &str) -> Option<Vec<Range<u64>>> {
     let mut elements = xml.split('<').skip(1);
     let block_bytes = attribute(elements.next()?, "data_block_size")?.checked_mul(512)?;
     let mut changes = Vec::new();
@@ -84,12 +84,12 @@ mod tests {
 
     #[test]
     fn blocks_that_only_one_volume_has_are_changes_too() {
-        assert_eq!(read(XML), Some(vec![0..1024, 5120..6144, 8192..10_240]));
+        assert_eq!(parse_delta(XML), Some(vec![0..1024, 5120..6144, 8192..10_240]));
     }
 
     #[test]
     fn output_that_is_cut_short_or_unknown_is_refused() {
-        assert_eq!(read(&XML.replace("</superblock>", "")), None);
-        assert_eq!(read(&XML.replace("same", "moved")), None);
+        assert_eq!(parse_delta(&XML.replace("</superblock>", "")), None);
+        assert_eq!(parse_delta(&XML.replace("same", "moved")), None);
     }
 }

@@ -6,7 +6,7 @@ use gantry_model::config::Volume;
 use gantry_model::units::MiB;
 
 use super::report::PhysicalVolume;
-use super::tools::Name;
+use super::tools::VolumeName;
 use super::{LvmStorage, name_of};
 use crate::error::StorageError;
 
@@ -17,23 +17,23 @@ impl PhysicalVolume {
 }
 
 /// Selects the smallest empty devices that can hold the disk in equal parts.
-fn choose(
+fn select_devices(
     mut devices: Vec<PhysicalVolume>,
-    name: Name<'_>,
+    name: VolumeName<'_>,
     size: MiB,
-    wanted: u32,
+    required: u32,
 ) -> Result<Vec<String>, StorageError> {
-    let each = MiB(size.0.div_ceil(wanted.max(1).into()));
+    let size_each = MiB(size.0.div_ceil(required.max(1).into()));
     devices.retain(|device| {
-        device.vg_name == name.group && device.is_vacant() && device.pv_free >= each.bytes()
+        device.vg_name == name.group && device.is_vacant() && device.pv_free >= size_each.bytes()
     });
     devices.sort_by_key(|device| device.pv_free);
-    if devices.len() < wanted as usize {
+    if devices.len() < required as usize {
         let group = name.group.to_owned();
-        let found = devices.len();
-        return Err(StorageError::NoSpindles { group, wanted, each, found });
+        let available = devices.len();
+        return Err(StorageError::NoSpindles { group, required, size_each, available });
     }
-    Ok(devices.into_iter().take(wanted as usize).map(|device| device.pv_name).collect())
+    Ok(devices.into_iter().take(required as usize).map(|device| device.pv_name).collect())
 }
 
 impl LvmStorage {
@@ -44,8 +44,8 @@ impl LvmStorage {
         tag: &str,
     ) -> Result<(), StorageError> {
         let name = name_of(disk)?;
-        let _guard = self.choosing.lock().await;
-        let devices = choose(self.tools.devices().await?, name, disk.size, spindles)?;
+        let _guard = self.allocation_lock.lock().await;
+        let devices = select_devices(self.tools.devices().await?, name, disk.size, spindles)?;
         self.tools.create_on(name, disk.size, &devices, tag).await
     }
 
@@ -85,8 +85,11 @@ mod tests {
         };
         let devices =
             [("used", 900, 4), ("large", 500, 0), ("small", 40, 0), ("fit", 50, 0)].map(device);
-        let name = Name { group: "vg0", volume: "new" };
-        assert_eq!(choose(devices.to_vec(), name, MiB(100), 2).expect("fits"), ["fit", "large"]);
-        choose(devices.to_vec(), name, MiB(101), 2).expect_err("only one is large enough");
+        let name = VolumeName { group: "vg0", volume: "new" };
+        assert_eq!(
+            select_devices(devices.to_vec(), name, MiB(100), 2).expect("fits"),
+            ["fit", "large"]
+        );
+        select_devices(devices.to_vec(), name, MiB(101), 2).expect_err("only one is large enough");
     }
 }

@@ -19,7 +19,7 @@ pub(crate) struct DeviceSettings {
 }
 
 impl DeviceSettings {
-    pub(super) fn read(text: &str, has_devices_file: bool) -> Self {
+    pub(super) fn parse(text: &str, has_devices_file: bool) -> Self {
         let value =
             |key| text.lines().find_map(|line| line.trim().strip_prefix(key)).unwrap_or_default();
         let rules = |key| {
@@ -71,7 +71,7 @@ mod tests {
     #[test]
     fn the_operators_filter_stays_in_effect() {
         let text = "devices {\n\tfilter=[\"a|.*|\"]\n\tglobal_filter=[\"a|mpath|\",\"r|.*|\"]\n}";
-        let config = DeviceSettings::read(text, false).without_guests();
+        let config = DeviceSettings::parse(text, false).without_guests();
         assert!(config.contains(&format!("/filter=[\"{REJECT_GUESTS}\"]")), "{config}");
         assert!(
             config.ends_with(&format!("[\"{REJECT_GUESTS}\",\"a|mpath|\",\"r|.*|\"]")),
@@ -87,7 +87,7 @@ mod tests {
             (r#"["a|^/dev/sd|","r/.*/"]"#, false),
             (r#"["a|^/dev/|","r|drbd|"]"#, true),
         ] {
-            let settings = DeviceSettings::read(&format!("global_filter={rules}"), false);
+            let settings = DeviceSettings::parse(&format!("global_filter={rules}"), false);
             assert_eq!(settings.scans("/dev/drbd0"), is_scanned, "{rules}");
         }
     }

@@ -12,7 +12,7 @@ use crate::contract::volume_groups::VolumeGroups;
 use crate::error::StorageError;
 
 impl VolumeGroups for LvmStorage {
-    fn scanned(
+    fn scanned_devices(
         &self,
         mut devices: Vec<String>,
     ) -> BoxFuture<'_, Result<Vec<String>, StorageError>> {
@@ -21,7 +21,7 @@ impl VolumeGroups for LvmStorage {
                 .tools
                 .device_settings()
                 .await
-                .map_err(super::tools::failed("read", &"its configuration"))?;
+                .map_err(super::tools::lvm_error("read", &"its configuration"))?;
             devices.retain(|device| settings.scans(device));
             Ok(devices)
         })
@@ -45,9 +45,9 @@ impl VolumeGroups for LvmStorage {
             let groups = self.tools.groups().await?.into_iter();
             let unit = |(name, group): (String, super::tools::Group)| StorageUnit {
                 name,
-                size: group.room.total,
+                size: group.space.total,
                 used: group.used,
-                free: group.room.free,
+                free: group.space.free,
                 allocatable: true,
             };
             Ok(groups.map(unit).collect())
@@ -55,7 +55,7 @@ impl VolumeGroups for LvmStorage {
     }
 
     fn volumes(&self) -> BoxFuture<'_, Result<Vec<VolumeReport>, StorageError>> {
-        Box::pin(async { Ok(parts(self.tools.volumes().await?)) })
+        Box::pin(async { Ok(volume_reports(self.tools.volumes().await?)) })
     }
 
     fn details<'a>(
@@ -72,7 +72,7 @@ impl VolumeGroups for LvmStorage {
     ) -> BoxFuture<'a, Result<(), StorageError>> {
         Box::pin(async move {
             let changed = self.tools.set_allocatable(device, allocatable).await;
-            self.remember_pools(None);
+            self.set_cached_pools(None);
             changed
         })
     }
@@ -84,7 +84,7 @@ impl VolumeGroups for LvmStorage {
     ) -> BoxFuture<'a, Result<(), StorageError>> {
         Box::pin(async move {
             let removed = self.tools.remove_missing(group, remove_volumes).await;
-            self.remember_pools(None);
+            self.set_cached_pools(None);
             removed
         })
     }
@@ -92,7 +92,7 @@ impl VolumeGroups for LvmStorage {
 
 /// Returns one report per volume and device. LVM prints one row per segment, with all its devices:
 /// `/dev/sdb(0),/dev/sdc(0)`.
-fn parts(segments: Vec<LogicalVolume>) -> Vec<VolumeReport> {
+fn volume_reports(segments: Vec<LogicalVolume>) -> Vec<VolumeReport> {
     let mut reports = Vec::new();
     let mut seen = BTreeSet::new();
     for segment in segments {
@@ -134,7 +134,7 @@ mod tests {
             lv_health_status: "partial".into(),
             ..LogicalVolume::default()
         };
-        let reports = parts(vec![
+        let reports = volume_reports(vec![
             segment(&["/dev/sdb(0)", "/dev/sdc(0)"]),
             segment(&["/dev/sdb(7)", "[unknown](0)"]),
         ]);

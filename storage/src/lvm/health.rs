@@ -15,35 +15,35 @@ use crate::error::StorageError;
 const THIN_AGE_MAX: Duration = Duration::from_secs(8);
 
 /// A thin pool is reported when its usage reaches this percentage.
-const NEARLY_FULL: u8 = 80;
+const NEARLY_FULL_PERCENT: u8 = 80;
 
 /// A list of all volumes and the time at which it was read.
 pub(super) type Listing = (Instant, Arc<Vec<LogicalVolume>>);
 
 impl LvmStorage {
     /// Lists all volumes of the node, from the cache if it is recent enough.
-    pub(super) async fn listing(&self) -> Result<Arc<Vec<LogicalVolume>>, StorageError> {
-        let cached = self.listed.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    pub(super) async fn cached_volumes(&self) -> Result<Arc<Vec<LogicalVolume>>, StorageError> {
+        let cached = self.volume_cache.lock().unwrap_or_else(PoisonError::into_inner).clone();
         if let Some((listed_at, volumes)) = cached {
             let has_thin = volumes.iter().any(LogicalVolume::is_thin_pool);
             if listed_at.elapsed() < if has_thin { THIN_AGE_MAX } else { POOLS_AGE_MAX } {
                 return Ok(volumes);
             }
         }
-        let volumes = Arc::new(self.tools.health().await?);
-        *self.listed.lock().unwrap_or_else(PoisonError::into_inner) =
+        let volumes = Arc::new(self.tools.volumes_with_health().await?);
+        *self.volume_cache.lock().unwrap_or_else(PoisonError::into_inner) =
             Some((Instant::now(), Arc::clone(&volumes)));
         Ok(volumes)
     }
 
-    pub(super) fn forget_listing(&self) {
-        *self.listed.lock().unwrap_or_else(PoisonError::into_inner) = None;
+    pub(super) fn invalidate_volumes(&self) {
+        *self.volume_cache.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 }
 
 /// Finds problems of the volumes that are named after a disk. DRBD cannot report these, because an
 /// idle replica does not notice a lost device.
-pub(super) fn troubles(volumes: &[LogicalVolume]) -> Vec<(DiskUuid, DiskProblem)> {
+pub(super) fn disk_problems(volumes: &[LogicalVolume]) -> Vec<(DiskUuid, DiskProblem)> {
     let pools: Vec<_> = volumes.iter().filter(|volume| volume.is_thin_pool()).collect();
     let problem = |volume: &LogicalVolume| {
         let (disk, index) = volume.lv_name.split_once(".disk")?;
@@ -55,7 +55,7 @@ pub(super) fn troubles(volumes: &[LogicalVolume]) -> Vec<(DiskUuid, DiskProblem)
         let pool_name = (&volume.vg_name, &volume.pool_lv);
         let pool = pools.iter().find(|pool| (&pool.vg_name, &pool.lv_name) == pool_name)?;
         let percent = pool.data_percent.max(pool.metadata_percent);
-        (percent >= NEARLY_FULL).then_some((disk, DiskProblem::PoolFull { percent }))
+        (percent >= NEARLY_FULL_PERCENT).then_some((disk, DiskProblem::PoolFull { percent }))
     };
     volumes.iter().filter_map(problem).collect()
 }

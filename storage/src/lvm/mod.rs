@@ -30,11 +30,11 @@ use tokio::time::Instant;
 use self::report::LogicalVolume;
 pub use self::strap::{create_group, machine_disks};
 pub use self::thin::ThinStorage;
-use self::tools::{Name, Tools};
+use self::tools::{LvmTools, VolumeName};
 use crate::contract::grow::Grow;
 use crate::contract::rename::Rename;
 use crate::contract::volume_groups::VolumeGroups;
-use crate::contract::{Allocated, Capabilities, DiskIntent, Found, Room, Storage};
+use crate::contract::{AllocatedSpace, Capabilities, DiskInfo, DiskIntent, PoolSpace, Storage};
 use crate::error::StorageError;
 
 /// How long the capacity of volume groups is cached for the node's reports, unless Gantry itself
@@ -47,17 +47,17 @@ pub(crate) const OWNER_TAG: &str = "originstname+";
 
 /// The logical volumes in all volume groups of a node.
 pub struct LvmStorage {
-    pub(crate) tools: Tools,
-    pools: Mutex<Option<Measured>>,
-    listed: Mutex<Option<health::Listing>>,
+    pub(crate) tools: LvmTools,
+    pools: Mutex<Option<CachedPools>>,
+    volume_cache: Mutex<Option<health::Listing>>,
     /// Held from selecting empty physical volumes until the new volume has been created on them.
-    choosing: tokio::sync::Mutex<()>,
+    allocation_lock: tokio::sync::Mutex<()>,
 }
 
 /// The capacity of all volume groups and the time at which it was measured.
-struct Measured {
-    at: Instant,
-    pools: Vec<(String, Room)>,
+struct CachedPools {
+    measured_at: Instant,
+    pools: Vec<(String, PoolSpace)>,
 }
 
 impl LvmStorage {
@@ -65,28 +65,28 @@ impl LvmStorage {
     #[must_use]
     pub fn new(runner: Arc<dyn CommandRunner>) -> Self {
         Self {
-            tools: Tools::new(runner),
+            tools: LvmTools::new(runner),
             pools: Mutex::default(),
-            listed: Mutex::default(),
-            choosing: tokio::sync::Mutex::default(),
+            volume_cache: Mutex::default(),
+            allocation_lock: tokio::sync::Mutex::default(),
         }
     }
 
-    fn known_pools(&self) -> Option<Vec<(String, Room)>> {
+    fn cached_pools(&self) -> Option<Vec<(String, PoolSpace)>> {
         let pools = self.pools.lock().unwrap_or_else(PoisonError::into_inner);
-        let fresh = pools.as_ref().filter(|cached| cached.at.elapsed() < POOLS_AGE_MAX);
+        let fresh = pools.as_ref().filter(|cached| cached.measured_at.elapsed() < POOLS_AGE_MAX);
         fresh.map(|cached| cached.pools.clone())
     }
 
-    pub(crate) fn remember_pools(&self, pools: Option<Vec<(String, Room)>>) {
-        let pools = pools.map(|pools| Measured { at: Instant::now(), pools });
+    pub(crate) fn set_cached_pools(&self, pools: Option<Vec<(String, PoolSpace)>>) {
+        let pools = pools.map(|pools| CachedPools { measured_at: Instant::now(), pools });
         *self.pools.lock().unwrap_or_else(PoisonError::into_inner) = pools;
     }
 
     /// Returns a disk's volume, which must exist and be large enough.
-    async fn existing(&self, disk: &Volume) -> Result<LogicalVolume, StorageError> {
+    async fn require_volume(&self, disk: &Volume) -> Result<LogicalVolume, StorageError> {
         let name = name_of(disk)?;
-        let found = self.tools.find(name).await?.ok_or_else(|| missing(disk, name))?;
+        let found = self.tools.find(name).await?.ok_or_else(|| not_found(disk, name))?;
         if found.lv_size >= disk.size.bytes() {
             Ok(found)
         } else {
@@ -95,20 +95,20 @@ impl LvmStorage {
     }
 
     /// Returns a disk's volume if it exists, and checks that it has the size of a new volume.
-    async fn created(&self, disk: &Volume) -> Result<Option<Allocated>, StorageError> {
+    async fn find_created(&self, disk: &Volume) -> Result<Option<AllocatedSpace>, StorageError> {
         let name = name_of(disk)?;
         let stripes = stripes_of(disk);
         let Some(found) = self.tools.find(name).await? else { return Ok(None) };
         let rounding = found.vg_extent_size * u64::from(stripes);
         let sizes = disk.size.bytes()..disk.size.bytes() + rounding;
         if sizes.contains(&found.lv_size) {
-            Ok(Some(Allocated { size_bytes: found.lv_size, reads_as_zeros: false }))
+            Ok(Some(AllocatedSpace { size_bytes: found.lv_size, reads_as_zeros: false }))
         } else {
             Err(conflict(disk, name, &found))
         }
     }
 
-    async fn create_volume(&self, new: &DiskCreate) -> Result<Allocated, StorageError> {
+    async fn create_volume(&self, new: &DiskCreate) -> Result<AllocatedSpace, StorageError> {
         let disk = &new.disk;
         if disk.size.0 == 0 {
             return Err(StorageError::BadSize { size: disk.size });
@@ -116,18 +116,18 @@ impl LvmStorage {
         // Every LVM command scans all devices, so the common case runs only `lvcreate`. If that
         // fails but the volume exists, an earlier attempt has created it.
         let name = name_of(disk)?;
-        let result = self.make_volume(new).await;
+        let result = self.run_lvcreate(new).await;
         if matches!(result, Ok(true)) {
-            return Ok(Allocated { size_bytes: disk.size.bytes(), reads_as_zeros: false });
+            return Ok(AllocatedSpace { size_bytes: disk.size.bytes(), reads_as_zeros: false });
         }
-        match self.created(disk).await? {
+        match self.find_created(disk).await? {
             Some(allocated) => Ok(allocated),
-            None => result.and(Err(missing(disk, name))),
+            None => result.and(Err(not_found(disk, name))),
         }
     }
 
     /// Runs `lvcreate`. Returns whether the volume is known to have exactly the disk's size.
-    async fn make_volume(&self, new: &DiskCreate) -> Result<bool, StorageError> {
+    async fn run_lvcreate(&self, new: &DiskCreate) -> Result<bool, StorageError> {
         let disk = &new.disk;
         let name = name_of(&new.disk)?;
         let tag = format!("{OWNER_TAG}{}", new.owner);
@@ -141,14 +141,14 @@ impl LvmStorage {
         self.tools.create(name, disk.size, stripes, &[tag]).await
     }
 
-    async fn grow_volume(&self, disk: &Volume) -> Result<Allocated, StorageError> {
+    async fn grow_volume(&self, disk: &Volume) -> Result<AllocatedSpace, StorageError> {
         let name = name_of(disk)?;
-        let found = self.tools.find(name).await?.ok_or_else(|| missing(disk, name))?;
+        let found = self.tools.find(name).await?.ok_or_else(|| not_found(disk, name))?;
         if found.lv_size < disk.size.bytes() {
             self.tools.extend(name, disk.size, &self.own_devices(disk).await?).await?;
         }
-        let size_bytes = self.existing(disk).await?.lv_size;
-        Ok(Allocated { size_bytes, reads_as_zeros: false })
+        let size_bytes = self.require_volume(disk).await?.lv_size;
+        Ok(AllocatedSpace { size_bytes, reads_as_zeros: false })
     }
 
     async fn rename_volume(&self, rename: &DiskRename) -> Result<(), StorageError> {
@@ -158,12 +158,12 @@ impl LvmStorage {
         let source = Volume { location: rename.from.clone(), ..rename.disk.clone() };
         let old = name_of(&source)?;
         let new = name_of(&rename.disk)?;
-        let found = self.tools.find(old).await?.ok_or_else(|| missing(&source, old))?;
+        let found = self.tools.find(old).await?.ok_or_else(|| not_found(&source, old))?;
         if found.lv_device_open {
             return Err(StorageError::InUse { name: old.to_string() });
         }
         if old.group != new.group {
-            return Err(StorageError::OtherGroup {
+            return Err(StorageError::CrossGroupRename {
                 name: old.to_string(),
                 group: new.group.into(),
             });
@@ -198,7 +198,7 @@ impl LvmStorage {
     async fn recover_intent(&self, intent: DiskIntent<'_>) -> Result<Recovery, StorageError> {
         let done = match intent {
             DiskIntent::Create(create) => {
-                let created = self.created(&create.disk).await?;
+                let created = self.find_created(&create.disk).await?;
                 return Ok(created.map_or(Recovery::NotStarted, |allocated| {
                     Recovery::Done(allocated.outcome())
                 }));
@@ -209,7 +209,7 @@ impl LvmStorage {
                 if size_bytes < grow.disk.size.bytes() {
                     return Ok(Recovery::NotStarted);
                 }
-                let grown = Allocated { size_bytes, reads_as_zeros: false };
+                let grown = AllocatedSpace { size_bytes, reads_as_zeros: false };
                 return Ok(Recovery::Done(grown.outcome()));
             }
             DiskIntent::Remove(remove) => self.tools.find(name_of(&remove.disk)?).await?.is_none(),
@@ -219,10 +219,10 @@ impl LvmStorage {
     }
 }
 
-fn name_of(disk: &Volume) -> Result<Name<'_>, StorageError> {
+fn name_of(disk: &Volume) -> Result<VolumeName<'_>, StorageError> {
     match &disk.location {
         DiskLocation::Plain { group, name, .. } | DiskLocation::Thin { group, name } => {
-            Ok(Name { group, volume: name })
+            Ok(VolumeName { group, volume: name })
         }
         _ => Err(StorageError::WrongTemplate {
             disk: disk.uuid,
@@ -239,11 +239,11 @@ fn stripes_of(disk: &Volume) -> u32 {
     }
 }
 
-fn missing(disk: &Volume, name: Name<'_>) -> StorageError {
-    StorageError::NotFound { disk: disk.uuid, place: format!("volume {name}") }
+fn not_found(disk: &Volume, name: VolumeName<'_>) -> StorageError {
+    StorageError::NotFound { disk: disk.uuid, location: format!("volume {name}") }
 }
 
-fn conflict(disk: &Volume, name: Name<'_>, found: &LogicalVolume) -> StorageError {
+fn conflict(disk: &Volume, name: VolumeName<'_>, found: &LogicalVolume) -> StorageError {
     StorageError::Conflict {
         path: format!("volume {name}").into(),
         expected_bytes: disk.size.bytes(),
@@ -267,32 +267,35 @@ impl Storage for LvmStorage {
         }
     }
 
-    fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, Room)>, StorageError>> {
+    fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, PoolSpace)>, StorageError>> {
         Box::pin(async {
-            if let Some(cached) = self.known_pools() {
+            if let Some(cached) = self.cached_pools() {
                 return Ok(cached);
             }
             let groups = self.tools.groups().await?;
             let pools: Vec<_> =
-                groups.into_iter().map(|(name, group)| (name, group.room)).collect();
-            self.remember_pools(Some(pools.clone()));
+                groups.into_iter().map(|(name, group)| (name, group.space)).collect();
+            self.set_cached_pools(Some(pools.clone()));
             Ok(pools)
         })
     }
 
     /// This also covers thin volumes.
-    fn troubles(&self) -> BoxFuture<'_, Result<Vec<(DiskUuid, DiskProblem)>, StorageError>> {
-        Box::pin(async { Ok(health::troubles(&self.listing().await?)) })
+    fn disk_problems(&self) -> BoxFuture<'_, Result<Vec<(DiskUuid, DiskProblem)>, StorageError>> {
+        Box::pin(async { Ok(health::disk_problems(&self.cached_volumes().await?)) })
     }
 
-    fn room<'a>(&'a self, pool: &'a str) -> BoxFuture<'a, Result<Room, StorageError>> {
-        Box::pin(async { Ok(self.tools.group(pool).await?.room) })
+    fn pool_space<'a>(&'a self, pool: &'a str) -> BoxFuture<'a, Result<PoolSpace, StorageError>> {
+        Box::pin(async { Ok(self.tools.group(pool).await?.space) })
     }
 
-    fn create<'a>(&'a self, new: &'a DiskCreate) -> BoxFuture<'a, Result<Allocated, StorageError>> {
+    fn create<'a>(
+        &'a self,
+        new: &'a DiskCreate,
+    ) -> BoxFuture<'a, Result<AllocatedSpace, StorageError>> {
         Box::pin(async {
             let created = self.create_volume(new).await;
-            self.remember_pools(None);
+            self.set_cached_pools(None);
             created
         })
     }
@@ -300,28 +303,33 @@ impl Storage for LvmStorage {
     fn remove<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
         Box::pin(async {
             let removed = self.tools.remove(name_of(disk)?).await;
-            self.remember_pools(None);
+            self.set_cached_pools(None);
             removed
         })
     }
 
-    fn find<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Option<Found>, StorageError>> {
+    fn find<'a>(
+        &'a self,
+        disk: &'a Volume,
+    ) -> BoxFuture<'a, Result<Option<DiskInfo>, StorageError>> {
         Box::pin(async {
             let name = name_of(disk)?;
             let found = self.tools.find(name).await?;
             if found.as_ref().is_some_and(LogicalVolume::is_pool) {
-                let why = format!("{name} is a pool for other volumes, and cannot be a disk");
-                return Err(StorageError::NotSetUp { why });
+                let reason = format!("{name} is a pool for other volumes, and cannot be a disk");
+                return Err(StorageError::NotSetUp { reason });
             }
-            Ok(found
-                .map(|volume| Found { size_bytes: volume.lv_size, in_use: volume.lv_device_open }))
+            Ok(found.map(|volume| DiskInfo {
+                size_bytes: volume.lv_size,
+                in_use: volume.lv_device_open,
+            }))
         })
     }
 
     fn attach<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Device, StorageError>> {
         Box::pin(async {
             let name = name_of(disk)?;
-            if !self.existing(disk).await?.lv_active {
+            if !self.require_volume(disk).await?.lv_active {
                 self.tools.activate(name).await?;
             }
             Ok(Device::Path(PathBuf::from("/dev").join(name.group).join(name.volume)))
@@ -343,10 +351,10 @@ impl Storage for LvmStorage {
 }
 
 impl Grow for LvmStorage {
-    fn grow<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Allocated, StorageError>> {
+    fn grow<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<AllocatedSpace, StorageError>> {
         Box::pin(async {
             let grown = self.grow_volume(disk).await;
-            self.remember_pools(None);
+            self.set_cached_pools(None);
             grown
         })
     }

@@ -102,7 +102,7 @@ pub(crate) const LOGICAL_FIELDS: &str = "lv_size,lv_active,lv_device_open,lv_tag
 pub(crate) const SEGMENT_FIELDS: &str = "vg_name,lv_name,lv_size,lv_health_status,devices,pool_lv";
 
 /// Parses a JSON report.
-pub(crate) fn read(json: &[u8]) -> Result<Report, serde_json::Error> {
+pub(crate) fn parse_report(json: &[u8]) -> Result<Report, serde_json::Error> {
     #[derive(Deserialize)]
     struct Document {
         report: Vec<Report>,
@@ -144,7 +144,7 @@ mod tests {
         let json = br#"{"report": [{"lv": [{"lv_size":"12582912", "lv_active":"active",
             "lv_device_open":"", "lv_tags":"a,originstname+web1", "vg_extent_size":"4194304",
             "new":"x"}]}], "log": []}"#;
-        let report = read(json).expect("reads");
+        let report = parse_report(json).expect("reads");
         let expected = LogicalVolume {
             lv_size: 12 << 20,
             lv_active: true,

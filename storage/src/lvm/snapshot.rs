@@ -25,10 +25,10 @@ impl Snapshot for LvmStorage {
                 Some(found) if found.origin.is_empty() => self.tools.remove(name).await?,
                 Some(_) | None => {}
             }
-            let size = space_for(MiB::from_bytes_floor(self.existing(disk).await?.lv_size));
+            let size = cow_size(MiB::from_bytes_floor(self.require_volume(disk).await?.lv_size));
             self.tools.activate(origin).await?;
             let taken = self.tools.snapshot(origin, name.volume, size).await;
-            self.remember_pools(None);
+            self.set_cached_pools(None);
             taken.map(|()| snapshot)
         })
     }
@@ -36,6 +36,6 @@ impl Snapshot for LvmStorage {
 
 /// A snapshot that overflows is lost, so it gets space for the whole origin and for its exception
 /// tables, which take 16 bytes per 4 KiB chunk. LVM reduces a size that is larger than it can use.
-fn space_for(origin: MiB) -> MiB {
+fn cow_size(origin: MiB) -> MiB {
     MiB(origin.0 + origin.0 / 32 + 1)
 }

@@ -7,13 +7,13 @@ use gantry_model::storage_units::{DiskUse, MachineDisk};
 use gantry_model::units::MiB;
 use serde::Deserialize;
 
-use super::tools::Tools;
+use super::tools::LvmTools;
 use crate::error::StorageError;
 
 /// A device as `lsblk` describes it.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
-struct Block {
+struct BlockDevice {
     path: String,
     size: u64,
     r#type: String,
@@ -22,7 +22,7 @@ struct Block {
     rm: bool,
     ro: bool,
     model: Option<String>,
-    children: Vec<Block>,
+    children: Vec<BlockDevice>,
 }
 
 /// The exit status of `blkid` if it finds no known signature on a disk.
@@ -30,7 +30,7 @@ const NOTHING_FOUND: i32 = 2;
 
 const COLUMNS: &str = "PATH,SIZE,TYPE,FSTYPE,MOUNTPOINTS,RM,RO,MODEL";
 
-fn failed(attempt: &'static str, name: &str) -> impl FnOnce(CommandError) -> StorageError {
+fn command_error(attempt: &'static str, name: &str) -> impl FnOnce(CommandError) -> StorageError {
     let name = name.to_owned();
     move |source| StorageError::Lvm { attempt, name, source: source.into() }
 }
@@ -42,20 +42,20 @@ fn failed(attempt: &'static str, name: &str) -> impl FnOnce(CommandError) -> Sto
 pub async fn machine_disks(runner: &dyn CommandRunner) -> Result<Vec<MachineDisk>, StorageError> {
     #[derive(Deserialize)]
     struct Document {
-        blockdevices: Vec<Block>,
+        blockdevices: Vec<BlockDevice>,
     }
     let command = Command::new("/bin/lsblk").args(["--json", "--bytes", "--output", COLUMNS]);
     let command_line = command.line();
-    let output = runner.run(command).await.map_err(failed("list", "disks"))?;
+    let output = runner.run(command).await.map_err(command_error("list", "disks"))?;
     let document: Document = serde_json::from_slice(&output.stdout).map_err(|error| {
         let source = std::io::Error::other(error);
-        failed("list", "disks")(CommandError::Lost { command_line, source })
+        command_error("list", "disks")(CommandError::Lost { command_line, source })
     })?;
     let mut disks = Vec::new();
     for block in document.blockdevices.into_iter().filter(is_disk) {
-        let mut disk = described(block);
+        let mut disk = to_machine_disk(block);
         if disk.used == DiskUse::Empty {
-            disk.used = probed(runner, &disk.path).await?;
+            disk.used = probe(runner, &disk.path).await?;
         }
         disks.push(disk);
     }
@@ -64,26 +64,26 @@ pub async fn machine_disks(runner: &dyn CommandRunner) -> Result<Vec<MachineDisk
 
 /// Probes a disk for signatures. `lsblk` gets its information from udev, which may not have seen a
 /// recent write yet.
-async fn probed(runner: &dyn CommandRunner, path: &str) -> Result<DiskUse, StorageError> {
+async fn probe(runner: &dyn CommandRunner, path: &str) -> Result<DiskUse, StorageError> {
     let args = ["--probe", "--output", "value", "--match-tag", "TYPE", "--match-tag", "PTTYPE"];
     match runner.run(Command::new("/sbin/blkid").args(args).arg(path)).await {
         Ok(output) => {
             let fstype = output.text().lines().next().map(str::to_owned);
-            Ok(use_of(&Block { fstype, ..Block::default() }))
+            Ok(use_of(&BlockDevice { fstype, ..BlockDevice::default() }))
         }
         Err(CommandError::Failed { status: ExitStatus::Code(NOTHING_FOUND), .. }) => {
             Ok(DiskUse::Empty)
         }
-        Err(error) => Err(failed("examine", path)(error)),
+        Err(error) => Err(command_error("examine", path)(error)),
     }
 }
 
-fn is_disk(block: &Block) -> bool {
+fn is_disk(block: &BlockDevice) -> bool {
     block.size > 0
         && (["disk", "mpath"].contains(&block.r#type.as_str()) || block.r#type.starts_with("raid"))
 }
 
-fn described(block: Block) -> MachineDisk {
+fn to_machine_disk(block: BlockDevice) -> MachineDisk {
     MachineDisk {
         used: use_of(&block),
         size: MiB::from_bytes_floor(block.size),
@@ -94,7 +94,7 @@ fn described(block: Block) -> MachineDisk {
 }
 
 /// A disk is in use if anything on it is.
-fn use_of(block: &Block) -> DiskUse {
+fn use_of(block: &BlockDevice) -> DiskUse {
     if let Some(mount_point) = block.mountpoints.iter().flatten().next() {
         return DiskUse::Used(format!("mounted at {mount_point}"));
     }
@@ -128,7 +128,7 @@ pub async fn create_group(
     name: &str,
     disks: &[String],
 ) -> Result<(), StorageError> {
-    let tools = Tools::new(Arc::clone(&runner));
+    let tools = LvmTools::new(Arc::clone(&runner));
     if tools.groups().await?.contains_key(name) {
         return Err(StorageError::GroupExists { name: name.to_owned() });
     }
@@ -142,7 +142,7 @@ pub async fn create_group(
     }
     for disk in disks {
         let wipe = Command::new("/sbin/wipefs").args(["--all", disk]);
-        runner.run(wipe).await.map_err(failed("erase", disk))?;
+        runner.run(wipe).await.map_err(command_error("erase", disk))?;
     }
     tools.create_group(name, disks).await
 }
@@ -151,7 +151,7 @@ pub async fn create_group(
 mod tests {
     use super::*;
 
-    fn block(json: &str) -> Block {
+    fn block(json: &str) -> BlockDevice {
         serde_json::from_str(json).expect("reads")
     }
 
@@ -190,7 +190,7 @@ mod tests {
             ("loop", 1, false),
             ("disk", 0, false),
         ] {
-            let block = Block { r#type: kind.into(), size, ..Block::default() };
+            let block = BlockDevice { r#type: kind.into(), size, ..BlockDevice::default() };
             assert_eq!(is_disk(&block), expected, "{kind} {size}");
         }
     }

@@ -14,34 +14,34 @@ use tokio::sync::Mutex;
 use super::filter::DeviceSettings;
 use super::report::{
     HEALTH_FIELDS, LOGICAL_FIELDS, LogicalVolume, PHYSICAL_FIELDS, PhysicalVolume, Report,
-    SEGMENT_FIELDS, read,
+    SEGMENT_FIELDS, parse_report,
 };
-use crate::contract::Room;
+use crate::contract::PoolSpace;
 use crate::error::StorageError;
 
 /// This program provides all LVM commands.
 pub(crate) const LVM: &str = "/sbin/lvm";
 
 const DEVICES_FILE: &str = "/etc/lvm/devices/system.devices";
-const CONFIGURATION: [&str; 3] = ["/etc/lvm/lvm.conf", "/etc/lvm/lvmlocal.conf", DEVICES_FILE];
+const CONFIG_FILES: [&str; 3] = ["/etc/lvm/lvm.conf", "/etc/lvm/lvmlocal.conf", DEVICES_FILE];
 
 /// How long a command may take. LVM waits for its locks without a limit. A shorter timeout fails
 /// jobs while an administrator moves data; a longer one keeps an instance locked if a group hangs.
-const TIME: Duration = Duration::from_secs(5 * 60);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 /// How many times to try removing a volume that is still open, and the delay between attempts. udev
 /// briefly opens devices that have just been written to. The caller has ruled out a running guest.
-const REMOVE_TRIES: u32 = 20;
-const REMOVE_PAUSE: Duration = Duration::from_millis(500);
+const REMOVE_ATTEMPTS: u32 = 20;
+const REMOVE_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The full name of a logical volume, displayed as `group/volume`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Name<'a> {
+pub(crate) struct VolumeName<'a> {
     pub(crate) group: &'a str,
     pub(crate) volume: &'a str,
 }
 
-impl std::fmt::Display for Name<'_> {
+impl std::fmt::Display for VolumeName<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}/{}", self.group, self.volume)
     }
@@ -50,7 +50,7 @@ impl std::fmt::Display for Name<'_> {
 /// A volume group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Group {
-    pub(crate) room: Room,
+    pub(crate) space: PoolSpace,
     pub(crate) used: MiB,
     /// The number of physical volumes that can take new data.
     pub(crate) n_usable: u32,
@@ -58,15 +58,15 @@ pub(crate) struct Group {
 
 /// A wrapper around the LVM commands.
 #[derive(Clone)]
-pub(crate) struct Tools {
+pub(crate) struct LvmTools {
     pub(super) runner: Arc<dyn CommandRunner>,
     settings: Arc<Mutex<Option<CachedSettings>>>,
 }
 
-/// The settings, with the modification times of the files in [`CONFIGURATION`].
+/// The settings, with the modification times of the files in [`CONFIG_FILES`].
 type CachedSettings = ([Option<SystemTime>; 3], Arc<DeviceSettings>);
 
-pub(super) fn failed(
+pub(super) fn lvm_error(
     attempt: &'static str,
     name: &dyn std::fmt::Display,
 ) -> impl Fn(CommandError) -> StorageError {
@@ -75,18 +75,18 @@ pub(super) fn failed(
 }
 
 /// Whether a failed command printed `text`.
-fn says(error: &CommandError, text: &str) -> bool {
+fn output_contains(error: &CommandError, text: &str) -> bool {
     matches!(error, CommandError::Failed { stdout_tail, stderr_tail, .. }
         if stderr_tail.contains(text) || stdout_tail.contains(text))
 }
 
-impl Tools {
+impl LvmTools {
     pub(crate) fn new(runner: Arc<dyn CommandRunner>) -> Self {
         Self { runner, settings: Arc::default() }
     }
 
     pub(super) async fn device_settings(&self) -> Result<Arc<DeviceSettings>, CommandError> {
-        let modified = CONFIGURATION
+        let modified = CONFIG_FILES
             .map(|path| Path::new(path).metadata().and_then(|file| file.modified()).ok());
         let mut cached = self.settings.lock().await;
         if let Some((_, settings)) =
@@ -95,9 +95,9 @@ impl Tools {
             return Ok(Arc::clone(settings));
         }
         let command = Command::new(LVM).args(["lvmconfig", "--typeconfig", "full", "devices"]);
-        let text = self.runner.run(command.timeout(TIME)).await?.text();
+        let text = self.runner.run(command.timeout(COMMAND_TIMEOUT)).await?.text();
         let settings =
-            Arc::new(DeviceSettings::read(&text, self.runner.has_path(Path::new(DEVICES_FILE))));
+            Arc::new(DeviceSettings::parse(&text, self.runner.has_path(Path::new(DEVICES_FILE))));
         *cached = Some((modified, Arc::clone(&settings)));
         Ok(settings)
     }
@@ -114,7 +114,7 @@ impl Tools {
             .args(["--config", &format!("log/report_command_log=0 {filters}")])
             .args(arguments)
             .env("LVM_SUPPRESS_FD_WARNINGS", "1")
-            .timeout(TIME);
+            .timeout(COMMAND_TIMEOUT);
         self.runner.run(command).await
     }
 
@@ -126,7 +126,7 @@ impl Tools {
     ) -> Result<Report, CommandError> {
         let args = ["--reportformat", "json", "--units", "b", "--nosuffix", "-o", fields];
         let output = self.run(command, args.into_iter().chain(extra_args.iter().copied())).await?;
-        read(&output.stdout).map_err(|error| CommandError::Lost {
+        parse_report(&output.stdout).map_err(|error| CommandError::Lost {
             command_line: format!("{LVM} {command}"),
             source: std::io::Error::other(error),
         })
@@ -138,12 +138,12 @@ impl Tools {
             return Ok(Vec::new());
         }
         let report = self.report("pvs", PHYSICAL_FIELDS, &[]).await;
-        Ok(report.map_err(failed("list", &"devices"))?.pv)
+        Ok(report.map_err(lvm_error("list", &"devices"))?.pv)
     }
 
     /// Lists all volume groups.
     pub(crate) async fn groups(&self) -> Result<BTreeMap<String, Group>, StorageError> {
-        Ok(sum(self.devices().await?))
+        Ok(group_totals(self.devices().await?))
     }
 
     /// Lists the segments of all volumes.
@@ -152,7 +152,7 @@ impl Tools {
             return Ok(Vec::new());
         }
         let report = self.report("lvs", SEGMENT_FIELDS, &[]).await;
-        Ok(report.map_err(failed("list", &"volumes"))?.lv)
+        Ok(report.map_err(lvm_error("list", &"volumes"))?.lv)
     }
 
     /// Lists the segments of all volumes, with arbitrary `lvs` fields.
@@ -171,50 +171,50 @@ impl Tools {
                 source: std::io::Error::other(error),
             })
         });
-        let Document { report: [lists] } = parsed.map_err(failed("list", &"volumes"))?;
+        let Document { report: [lists] } = parsed.map_err(lvm_error("list", &"volumes"))?;
         Ok(lists.into_values().flatten().collect())
     }
 
     /// Lists all volumes with their health fields.
-    pub(crate) async fn health(&self) -> Result<Vec<LogicalVolume>, StorageError> {
+    pub(crate) async fn volumes_with_health(&self) -> Result<Vec<LogicalVolume>, StorageError> {
         if !self.runner.has_program(Path::new(LVM)) {
             return Ok(Vec::new());
         }
-        Ok(self.report("lvs", HEALTH_FIELDS, &[]).await.map_err(failed("list", &"volumes"))?.lv)
+        Ok(self.report("lvs", HEALTH_FIELDS, &[]).await.map_err(lvm_error("list", &"volumes"))?.lv)
     }
 
     /// By default, a write to a full pool hangs for a minute before it fails.
-    pub(crate) async fn fail_when_full(&self, pool: Name<'_>) -> Result<(), StorageError> {
+    pub(crate) async fn fail_when_full(&self, pool: VolumeName<'_>) -> Result<(), StorageError> {
         match self.run("lvchange", ["-y", "--errorwhenfull", "y", &pool.to_string()]).await {
-            Err(error) if says(&error, "already set") => Ok(()),
-            changed => changed.map(drop).map_err(failed("change", &pool)),
+            Err(error) if output_contains(&error, "already set") => Ok(()),
+            changed => changed.map(drop).map_err(lvm_error("change", &pool)),
         }
     }
 
-    pub(crate) async fn zero_new_chunks(&self, pool: Name<'_>) -> Result<(), StorageError> {
+    pub(crate) async fn zero_new_chunks(&self, pool: VolumeName<'_>) -> Result<(), StorageError> {
         self.run("lvchange", ["-y", "--zero", "y", &pool.to_string()])
             .await
             .map(drop)
-            .map_err(failed("change", &pool))
+            .map_err(lvm_error("change", &pool))
     }
 
     pub(crate) async fn create_thin(
         &self,
-        name: Name<'_>,
+        name: VolumeName<'_>,
         size: MiB,
         tag: &str,
     ) -> Result<(), StorageError> {
         let bytes = format!("{}b", size.bytes());
         let pool = format!("{}/{THIN_POOL}", name.group);
         let arguments = ["-y", "-T", &pool, "-V", &bytes, "-n", name.volume, "--addtag", tag];
-        self.run("lvcreate", arguments).await.map(drop).map_err(failed("create", &name))
+        self.run("lvcreate", arguments).await.map(drop).map_err(lvm_error("create", &name))
     }
 
     /// Creates a thin snapshot of `origin`. With a tag, it is writable and can serve as a disk.
     /// Without a tag, it is read-only and stays inactive.
     pub(crate) async fn clone_thin(
         &self,
-        origin: Name<'_>,
+        origin: VolumeName<'_>,
         name: &str,
         tag: Option<&str>,
     ) -> Result<(), StorageError> {
@@ -223,7 +223,7 @@ impl Tools {
         let arguments =
             ["-y", "-s", "-n", name].into_iter().chain(mode_args).chain([&*origin_name]);
         let result = self.run("lvcreate", arguments).await;
-        result.map(drop).map_err(failed("take a snapshot of", &origin))
+        result.map(drop).map_err(lvm_error("take a snapshot of", &origin))
     }
 
     pub(crate) async fn set_allocatable(
@@ -233,7 +233,7 @@ impl Tools {
     ) -> Result<(), StorageError> {
         let value = if allocatable { "y" } else { "n" };
         let changed = self.run("pvchange", ["-y", "--allocatable", value, device]).await;
-        changed.map(drop).map_err(failed("change", &device))
+        changed.map(drop).map_err(lvm_error("change", &device))
     }
 
     pub(crate) async fn remove_missing(
@@ -245,10 +245,10 @@ impl Tools {
         let arguments = ["-y", "--removemissing"].into_iter().chain(force).chain([group]);
         match self.run("vgreduce", arguments).await {
             Ok(_) => Ok(()),
-            Err(error) if says(&error, "not found") => {
+            Err(error) if output_contains(&error, "not found") => {
                 Err(StorageError::NoGroup { name: group.to_owned() })
             }
-            Err(error) => Err(failed("repair", &group)(error)),
+            Err(error) => Err(lvm_error("repair", &group)(error)),
         }
     }
 
@@ -266,20 +266,23 @@ impl Tools {
     ) -> Result<(), StorageError> {
         let disks = disks.iter().map(String::as_str);
         let result = self.run("vgcreate", ["-y", name].into_iter().chain(disks)).await;
-        result.map(drop).map_err(failed("create volume group", &name))
+        result.map(drop).map_err(lvm_error("create volume group", &name))
     }
 
     /// Looks up a volume. Returns `None` if it does not exist.
-    pub(crate) async fn find(&self, name: Name<'_>) -> Result<Option<LogicalVolume>, StorageError> {
+    pub(crate) async fn find(
+        &self,
+        name: VolumeName<'_>,
+    ) -> Result<Option<LogicalVolume>, StorageError> {
         let select = format!("lv_name=\"{}\"", name.volume);
         let found = self.report("lvs", LOGICAL_FIELDS, &["--select", &select, name.group]).await;
         match found {
             Ok(report) => Ok(report.lv.into_iter().next()),
             // A failed command does not prove that the volume is missing.
-            Err(error) if says(&error, "not found") => {
+            Err(error) if output_contains(&error, "not found") => {
                 Err(StorageError::NoGroup { name: name.group.to_owned() })
             }
-            Err(error) => Err(failed("look for", &name)(error)),
+            Err(error) => Err(lvm_error("look for", &name)(error)),
         }
     }
 
@@ -287,7 +290,7 @@ impl Tools {
     /// whether the volume is known to have exactly this size.
     pub(crate) async fn create(
         &self,
-        name: Name<'_>,
+        name: VolumeName<'_>,
         size: MiB,
         stripes: u32,
         tags: &[String],
@@ -306,14 +309,14 @@ impl Tools {
                         output.text().contains("created") && !output.text().contains("Rounding")
                     );
                 }
-                Err(error) if says(&error, "nsufficient") => {
+                Err(error) if output_contains(&error, "nsufficient") => {
                     tracing::info!(
                         %name,
                         stripes,
                         "not enough space for a volume with this number of stripes"
                     );
                 }
-                Err(error) => return Err(failed("create", &name)(error)),
+                Err(error) => return Err(lvm_error("create", &name)(error)),
             }
         }
         Err(StorageError::NoSpace { path: name.to_string().into(), size, source: None })
@@ -322,7 +325,7 @@ impl Tools {
     /// Creates a volume with one stripe on each of `devices`.
     pub(crate) async fn create_on(
         &self,
-        name: Name<'_>,
+        name: VolumeName<'_>,
         size: MiB,
         devices: &[String],
         tag: &str,
@@ -335,14 +338,14 @@ impl Tools {
         self.run("lvcreate", arguments.into_iter().chain(rest))
             .await
             .map(drop)
-            .map_err(failed("create", &name))
+            .map_err(lvm_error("create", &name))
     }
 
     /// Extends a volume, close to its existing extents if possible. Uses only `devices`, unless
     /// that list is empty.
     pub(crate) async fn extend(
         &self,
-        name: Name<'_>,
+        name: VolumeName<'_>,
         size: MiB,
         devices: &[String],
     ) -> Result<(), StorageError> {
@@ -353,8 +356,8 @@ impl Tools {
             let devices = devices.iter().map(String::as_str);
             match self.run("lvextend", arguments.into_iter().chain(devices)).await {
                 Ok(_) => return Ok(()),
-                Err(error) if says(&error, "nsufficient") => {}
-                Err(error) => return Err(failed("extend", &name)(error)),
+                Err(error) if output_contains(&error, "nsufficient") => {}
+                Err(error) => return Err(lvm_error("extend", &name)(error)),
             }
         }
         Err(StorageError::NoSpace { path: full_name.into(), size, source: None })
@@ -363,7 +366,7 @@ impl Tools {
     /// Takes a read-only snapshot with `size` of copy-on-write space.
     pub(crate) async fn snapshot(
         &self,
-        origin: Name<'_>,
+        origin: VolumeName<'_>,
         name: &str,
         size: MiB,
     ) -> Result<(), StorageError> {
@@ -374,39 +377,41 @@ impl Tools {
             .await
         {
             Ok(_) => Ok(()),
-            Err(error) if says(&error, "nsufficient") => {
+            Err(error) if output_contains(&error, "nsufficient") => {
                 Err(StorageError::NoSpace { path: origin_name.into(), size, source: None })
             }
-            Err(error) => Err(failed("take a snapshot of", &origin)(error)),
+            Err(error) => Err(lvm_error("take a snapshot of", &origin)(error)),
         }
     }
 
-    pub(crate) async fn activate(&self, name: Name<'_>) -> Result<(), StorageError> {
+    pub(crate) async fn activate(&self, name: VolumeName<'_>) -> Result<(), StorageError> {
         let activated = self.run("lvchange", ["-y", "-ay", &name.to_string()]).await;
-        activated.map(drop).map_err(failed("activate", &name))
+        activated.map(drop).map_err(lvm_error("activate", &name))
     }
 
     /// Activates or deactivates a volume, even if it has the activation skip flag.
     pub(crate) async fn set_active(
         &self,
-        name: Name<'_>,
+        name: VolumeName<'_>,
         is_active: bool,
     ) -> Result<(), StorageError> {
         let (option, attempt) = if is_active { ("-ay", "activate") } else { ("-an", "deactivate") };
         let changed = self.run("lvchange", ["-y", "-K", option, &name.to_string()]).await;
-        changed.map(drop).map_err(failed(attempt, &name))
+        changed.map(drop).map_err(lvm_error(attempt, &name))
     }
 
     /// Removes a volume. Succeeds if it does not exist.
-    pub(crate) async fn remove(&self, name: Name<'_>) -> Result<(), StorageError> {
-        for _ in 0..REMOVE_TRIES {
+    pub(crate) async fn remove(&self, name: VolumeName<'_>) -> Result<(), StorageError> {
+        for _ in 0..REMOVE_ATTEMPTS {
             if self.find(name).await?.is_none() {
                 return Ok(());
             }
             match self.run("lvremove", ["-y", &name.to_string()]).await {
                 Ok(_) => return Ok(()),
-                Err(error) if says(&error, "in use") => tokio::time::sleep(REMOVE_PAUSE).await,
-                Err(error) => return Err(failed("remove", &name)(error)),
+                Err(error) if output_contains(&error, "in use") => {
+                    tokio::time::sleep(REMOVE_RETRY_DELAY).await
+                }
+                Err(error) => return Err(lvm_error("remove", &name)(error)),
             }
         }
         Err(StorageError::InUse { name: name.to_string() })
@@ -415,7 +420,7 @@ impl Tools {
     /// Removes the `old` tags from a volume and adds the `new` one.
     pub(crate) async fn tag<'a>(
         &self,
-        name: Name<'_>,
+        name: VolumeName<'_>,
         old: impl Iterator<Item = &'a str>,
         new: Option<&'a str>,
     ) -> Result<(), StorageError> {
@@ -426,26 +431,26 @@ impl Tools {
         }
         let full_name = name.to_string();
         let arguments = ["-y"].into_iter().chain(changes).chain([full_name.as_str()]);
-        self.run("lvchange", arguments).await.map(drop).map_err(failed("tag", &name))
+        self.run("lvchange", arguments).await.map(drop).map_err(lvm_error("tag", &name))
     }
 
-    pub(crate) async fn rename(&self, name: Name<'_>, new: &str) -> Result<(), StorageError> {
+    pub(crate) async fn rename(&self, name: VolumeName<'_>, new: &str) -> Result<(), StorageError> {
         let renamed = self.run("lvrename", ["-y", name.group, name.volume, new]).await;
-        renamed.map(drop).map_err(failed("rename", &name))
+        renamed.map(drop).map_err(lvm_error("rename", &name))
     }
 }
 
 /// Sums physical volumes by group. LVM's own free space includes missing and unallocatable devices.
-fn sum(volumes: Vec<PhysicalVolume>) -> BTreeMap<String, Group> {
+fn group_totals(volumes: Vec<PhysicalVolume>) -> BTreeMap<String, Group> {
     let mut groups: BTreeMap<String, Group> = BTreeMap::new();
     for volume in volumes.into_iter().filter(|volume| !volume.vg_name.is_empty()) {
         let group = groups.entry(volume.vg_name.clone()).or_default();
-        group.room.total.0 += MiB::from_bytes_floor(volume.pv_size).0;
-        group.room.spindles.total += 1;
-        group.room.spindles.free += u32::from(volume.is_vacant());
+        group.space.total.0 += MiB::from_bytes_floor(volume.pv_size).0;
+        group.space.spindles.total += 1;
+        group.space.spindles.free += u32::from(volume.is_vacant());
         group.used.0 += MiB::from_bytes_floor(volume.pv_used).0;
         if volume.pv_allocatable && !volume.pv_missing {
-            group.room.free.0 += MiB::from_bytes_floor(volume.pv_free).0;
+            group.space.free.0 += MiB::from_bytes_floor(volume.pv_free).0;
             group.n_usable += 1;
         }
     }
@@ -469,12 +474,14 @@ mod tests {
         };
         let volumes =
             [("vg0", true, false), ("vg0", false, false), ("vg0", true, true), ("", true, false)];
-        let groups = sum(volumes
-            .map(|(group, allocatable, missing)| volume(group, allocatable, missing))
-            .to_vec());
-        let mut space = Room::of(MiB(300), MiB(60));
+        let groups = group_totals(
+            volumes
+                .map(|(group, allocatable, missing)| volume(group, allocatable, missing))
+                .to_vec(),
+        );
+        let mut space = PoolSpace::new(MiB(300), MiB(60));
         space.spindles.total = 3;
-        let group = Group { room: space, used: MiB(120), n_usable: 1 };
+        let group = Group { space, used: MiB(120), n_usable: 1 };
         assert_eq!(groups, BTreeMap::from([("vg0".to_owned(), group)]));
     }
 }

@@ -10,7 +10,7 @@ use gantry_host::Command;
 use gantry_model::config::Volume;
 use serde::Deserialize;
 
-use super::{Done, Image, NOT_FOUND, RbdStorage, status};
+use super::{Image, NOT_FOUND, RbdStorage, StorageFuture, exit_code};
 use crate::contract::fence::Fence;
 use crate::error::StorageError;
 
@@ -35,23 +35,29 @@ struct Status {
 
 impl Image<'_> {
     async fn watchers(&self) -> Result<Vec<String>, StorageError> {
-        let found: Status =
-            self.read(self.on_it(&["status"])).await.map_err(self.failed("list the clients of"))?;
+        let found: Status = self
+            .run_json(self.image_command(&["status"]))
+            .await
+            .map_err(self.tool_error("list the clients of"))?;
         Ok(found.watchers.into_iter().map(|client| client.address).collect())
     }
 
     async fn all_clients(&self) -> Result<BTreeSet<String>, StorageError> {
-        let failed = self.failed("list the clients of");
-        let recorded =
-            match self.runner.run(self.on_it(&["image-meta", "get"]).arg(CLIENTS_KEY)).await {
-                Err(error) if status(&error) == Some(NOT_FOUND) => String::new(),
-                recorded => recorded.map_err(&failed)?.text(),
-            };
-        let lockers: Vec<Client> = self.read(self.on_it(&["lock", "ls"])).await.map_err(&failed)?;
+        let failed = self.tool_error("list the clients of");
+        let recorded = match self
+            .runner
+            .run(self.image_command(&["image-meta", "get"]).arg(CLIENTS_KEY))
+            .await
+        {
+            Err(error) if exit_code(&error) == Some(NOT_FOUND) => String::new(),
+            recorded => recorded.map_err(&failed)?.text(),
+        };
+        let lockers: Vec<Client> =
+            self.run_json(self.image_command(&["lock", "ls"])).await.map_err(&failed)?;
         let mut clients = BTreeSet::from_iter(self.watchers().await?);
         clients.extend(lockers.into_iter().map(|client| client.address));
         clients.extend(recorded.split_whitespace().map(str::to_owned));
-        clients.retain(|address| is_one_client(address));
+        clients.retain(|address| is_single_client(address));
         Ok(clients)
     }
 
@@ -68,18 +74,18 @@ impl Image<'_> {
             .run(command.timeout(CEPH_TIMEOUT))
             .await
             .map(drop)
-            .map_err(self.failed("blocklist a client of"))
+            .map_err(self.tool_error("blocklist a client of"))
     }
 }
 
 /// Without a nonce, an address would match all clients on a machine.
-fn is_one_client(address: &str) -> bool {
+fn is_single_client(address: &str) -> bool {
     let nonce = address.rsplit_once('/').and_then(|(_, nonce)| nonce.parse::<u64>().ok());
     !address.starts_with('-') && nonce.is_some_and(|nonce| nonce != 0)
 }
 
 impl Fence for RbdStorage {
-    fn note_clients<'a>(&'a self, disk: &'a Volume) -> Done<'a> {
+    fn record_clients<'a>(&'a self, disk: &'a Volume) -> StorageFuture<'a> {
         Box::pin(async {
             let image = self.image(disk)?;
             let clients = image.watchers().await?.join(" ");
@@ -87,15 +93,15 @@ impl Fence for RbdStorage {
                 return Ok(());
             }
             image
-                .change(
+                .run(
                     "record the clients of",
-                    image.on_it(&["image-meta", "set"]).args([CLIENTS_KEY, &clients]),
+                    image.image_command(&["image-meta", "set"]).args([CLIENTS_KEY, &clients]),
                 )
                 .await
         })
     }
 
-    fn fence<'a>(&'a self, disk: &'a Volume) -> Done<'a, Vec<String>> {
+    fn fence<'a>(&'a self, disk: &'a Volume) -> StorageFuture<'a, Vec<String>> {
         Box::pin(async {
             let image = self.image(disk)?;
             // A leftover mapping on this node would be blocklisted too.

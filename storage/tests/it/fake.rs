@@ -9,54 +9,54 @@ use gantry_model::config::{DiskLocation, DiskMode, Replica, Volume};
 use gantry_model::ids::{DiskUuid, InstanceUuid};
 use gantry_model::rpc::calls::Recovery;
 use gantry_model::units::MiB;
-use gantry_storage::conformance::{Bench, bootable, new_disk, writer};
+use gantry_storage::conformance::{StorageFixture, bootable, new_disk, writer};
 use gantry_storage::fake::{FakeStorage, FakeStore, FakeStoreEffect};
 use gantry_storage::{DiskIntent, DisklessStorage, Storage, StorageError};
 use uuid::Uuid;
 
-struct FakeBench {
+struct FakeFixture {
     dir: tempfile::TempDir,
     in_directory: bool,
     mirrored: bool,
-    world: FakeStore,
+    store: FakeStore,
     storage: Arc<dyn Storage>,
     n_files: u32,
 }
 
-impl FakeBench {
+impl FakeFixture {
     fn in_memory() -> Self {
-        Self::over(false, false)
+        Self::new(false, false)
     }
 
     /// A fixture for mirrored disks whose peer replica is never created.
     fn mirrored() -> Self {
-        Self::over(false, true)
+        Self::new(false, true)
     }
 
     fn in_directory() -> Self {
-        Self::over(true, false)
+        Self::new(true, false)
     }
 
-    fn over(in_directory: bool, mirrored: bool) -> Self {
+    fn new(in_directory: bool, mirrored: bool) -> Self {
         let dir = tempfile::tempdir().expect("tempdir");
-        let world = FakeStore::in_memory();
-        let storage = Arc::new(FakeStorage::new(&world, "node1"));
-        let mut fixture = Self { dir, in_directory, mirrored, world, storage, n_files: 0 };
+        let store = FakeStore::in_memory();
+        let storage = Arc::new(FakeStorage::new(&store, "node1"));
+        let mut fixture = Self { dir, in_directory, mirrored, store, storage, n_files: 0 };
         fixture.restart();
         fixture
     }
 
-    fn on(&self, node: &str) -> FakeStorage {
+    fn storage_on(&self, node: &str) -> FakeStorage {
         if self.mirrored {
-            FakeStorage::mirrored(&self.world, node)
+            FakeStorage::mirrored(&self.store, node)
         } else {
-            FakeStorage::new(&self.world, node)
+            FakeStorage::new(&self.store, node)
         }
     }
 
     /// Makes the operation hang forever at this point, to simulate an agent that dies there.
-    fn die_at(&self, effect: FakeStoreEffect, point: CrashPoint) {
-        self.world.injector().set_crash_hook(Some(Arc::new(
+    fn crash_at(&self, effect: FakeStoreEffect, point: CrashPoint) {
+        self.store.injector().set_crash_hook(Some(Arc::new(
             move |current_effect, current_point| {
                 if (current_effect, current_point) == (effect, point) {
                     HookAction::Hang
@@ -68,7 +68,7 @@ impl FakeBench {
     }
 }
 
-impl Bench for FakeBench {
+impl StorageFixture for FakeFixture {
     fn storage(&self) -> Arc<dyn Storage> {
         Arc::clone(&self.storage)
     }
@@ -88,7 +88,7 @@ impl Bench for FakeBench {
     }
 
     fn too_large(&mut self) -> Volume {
-        self.world.set_capacity(MiB(10));
+        self.store.set_capacity(MiB(10));
         self.disk(MiB(11))
     }
 
@@ -102,30 +102,30 @@ impl Bench for FakeBench {
     fn restart(&mut self) {
         if self.in_directory {
             let path = self.dir.path().join("world");
-            self.world = FakeStore::in_directory(&path, Arc::new(Pool)).expect("made");
+            self.store = FakeStore::in_directory(&path, Arc::new(Pool)).expect("made");
         }
-        self.world.injector().set_crash_hook(None);
-        self.storage = Arc::new(self.on("node1"));
+        self.store.injector().set_crash_hook(None);
+        self.storage = Arc::new(self.storage_on("node1"));
     }
 
-    fn half_make<'a>(&'a mut self, disk: &'a Volume) -> BoxFuture<'a, ()> {
+    fn create_partially<'a>(&'a mut self, disk: &'a Volume) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            self.die_at(FakeStoreEffect::Reserve, CrashPoint::AfterEffect);
+            self.crash_at(FakeStoreEffect::Reserve, CrashPoint::AfterEffect);
             let new = new_disk(disk);
             tokio::select! {
                 biased;
                 result = self.storage.create(&new) => panic!("expected a hang: {result:?}"),
-                () = half_made(&self.world, disk) => {}
+                () = wait_for_incomplete_disk(&self.store, disk) => {}
             }
         })
     }
 }
 
 /// Waits until the store contains an incomplete record of `disk`.
-async fn half_made(store: &FakeStore, disk: &Volume) {
+async fn wait_for_incomplete_disk(store: &FakeStore, disk: &Volume) {
     loop {
         let disks = store.disks().await.expect("reads");
-        if disks.iter().any(|found| found.disk == disk.uuid && !found.whole) {
+        if disks.iter().any(|found| found.disk == disk.uuid && !found.is_complete) {
             return;
         }
         tokio::task::yield_now().await;
@@ -134,44 +134,44 @@ async fn half_made(store: &FakeStore, disk: &Volume) {
 
 mod in_memory {
     use super::*;
-    gantry_storage::conformance_tests!(FakeBench::in_memory);
-    gantry_storage::capacity_tests!(FakeBench::in_memory);
-    gantry_storage::growth_tests!(FakeBench::in_memory);
-    gantry_storage::growth_capacity_tests!(FakeBench::in_memory);
+    gantry_storage::conformance_tests!(FakeFixture::in_memory);
+    gantry_storage::capacity_tests!(FakeFixture::in_memory);
+    gantry_storage::growth_tests!(FakeFixture::in_memory);
+    gantry_storage::growth_capacity_tests!(FakeFixture::in_memory);
 }
 
 mod mirrored {
     use super::*;
-    gantry_storage::conformance_tests!(FakeBench::mirrored);
-    gantry_storage::capacity_tests!(FakeBench::mirrored);
-    gantry_storage::growth_tests!(FakeBench::mirrored);
-    gantry_storage::growth_capacity_tests!(FakeBench::mirrored);
+    gantry_storage::conformance_tests!(FakeFixture::mirrored);
+    gantry_storage::capacity_tests!(FakeFixture::mirrored);
+    gantry_storage::growth_tests!(FakeFixture::mirrored);
+    gantry_storage::growth_capacity_tests!(FakeFixture::mirrored);
 }
 
 mod in_a_directory {
     use super::*;
-    gantry_storage::conformance_tests!(FakeBench::in_directory);
-    gantry_storage::capacity_tests!(FakeBench::in_directory);
-    gantry_storage::growth_tests!(FakeBench::in_directory);
-    gantry_storage::growth_capacity_tests!(FakeBench::in_directory);
+    gantry_storage::conformance_tests!(FakeFixture::in_directory);
+    gantry_storage::capacity_tests!(FakeFixture::in_directory);
+    gantry_storage::growth_tests!(FakeFixture::in_directory);
+    gantry_storage::growth_capacity_tests!(FakeFixture::in_directory);
 }
 
 #[tokio::test]
 async fn the_same_disk_on_two_nodes_is_a_violation() {
-    let mut fixture = FakeBench::in_memory();
+    let mut fixture = FakeFixture::in_memory();
     let disk = fixture.disk(MiB(1));
-    fixture.on("node1").create(&new_disk(&disk)).await.expect("made");
-    fixture.on("node1").create(&new_disk(&disk)).await.expect("is there");
-    assert_eq!(fixture.world.violations().await.expect("reads"), Vec::<String>::new());
-    fixture.on("node2").create(&new_disk(&disk)).await.expect("the fake allows it");
-    let violations = fixture.world.violations().await.expect("reads");
+    fixture.storage_on("node1").create(&new_disk(&disk)).await.expect("made");
+    fixture.storage_on("node1").create(&new_disk(&disk)).await.expect("is there");
+    assert_eq!(fixture.store.violations().await.expect("reads"), Vec::<String>::new());
+    fixture.storage_on("node2").create(&new_disk(&disk)).await.expect("the fake allows it");
+    let violations = fixture.store.violations().await.expect("reads");
     assert_eq!(violations.len(), 1);
     assert!(violations[0].ends_with("made on node2 while it exists on node1"), "{violations:?}");
 }
 
 #[tokio::test]
 async fn removing_or_overwriting_a_disk_in_use_is_a_violation() {
-    let mut fixture = FakeBench::in_memory();
+    let mut fixture = FakeFixture::in_memory();
     let disk = fixture.disk(MiB(1));
     let image = fixture.image(&bootable(1, 512));
     let storage = fixture.storage();
@@ -179,18 +179,18 @@ async fn removing_or_overwriting_a_disk_in_use_is_a_violation() {
     storage.attach(&disk).await.expect("attaches");
     writer().write_image(&*storage, &disk, &image).await.expect("the fake allows it");
     storage.remove(&disk).await.expect("the fake allows it");
-    assert_eq!(fixture.world.violations().await.expect("reads").len(), 2);
+    assert_eq!(fixture.store.violations().await.expect("reads").len(), 2);
 }
 
 #[tokio::test]
 async fn injected_failures_leave_no_disk() {
-    let mut fixture = FakeBench::in_memory();
+    let mut fixture = FakeFixture::in_memory();
     for effect in [FakeStoreEffect::Reserve, FakeStoreEffect::Create] {
         let disk = fixture.disk(MiB(1));
-        fixture.world.injector().fail_next(effect, 1);
+        fixture.store.injector().fail_next(effect, 1);
         let error = fixture.storage().create(&new_disk(&disk)).await.expect_err("told to fail");
         assert!(matches!(error, StorageError::Injected { .. }), "{error}");
-        assert_eq!(fixture.world.disks().await.expect("reads"), []);
+        assert_eq!(fixture.store.disks().await.expect("reads"), []);
         fixture.storage().create(&new_disk(&disk)).await.expect("only once");
         fixture.storage().remove(&disk).await.expect("removed");
     }
@@ -198,11 +198,11 @@ async fn injected_failures_leave_no_disk() {
 
 #[tokio::test]
 async fn a_creation_is_recovered_as_done_after_a_crash_that_follows_it() {
-    let mut fixture = FakeBench::in_memory();
+    let mut fixture = FakeFixture::in_memory();
     let disk = fixture.disk(MiB(1));
-    fixture.die_at(FakeStoreEffect::Create, CrashPoint::AfterEffect);
+    fixture.crash_at(FakeStoreEffect::Create, CrashPoint::AfterEffect);
     let completed = async {
-        while fixture.on("node1").find(&disk).await.expect("asks").is_none() {
+        while fixture.storage_on("node1").find(&disk).await.expect("asks").is_none() {
             tokio::task::yield_now().await;
         }
     };
@@ -219,7 +219,7 @@ async fn a_creation_is_recovered_as_done_after_a_crash_that_follows_it() {
 
 #[tokio::test]
 async fn diskless_refuses_every_disk() {
-    let mut fixture = FakeBench::in_memory();
+    let mut fixture = FakeFixture::in_memory();
     let disk = fixture.disk(MiB(1));
     let error = DisklessStorage.create(&new_disk(&disk)).await.expect_err("no disks are allowed");
     assert_eq!(

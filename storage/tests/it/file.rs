@@ -12,11 +12,11 @@ use gantry_model::config::{DiskLocation, DiskMode, Volume};
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::{DiskUuid, InstanceUuid};
 use gantry_model::units::MiB;
-use gantry_storage::conformance::{Bench, new_disk, writer};
+use gantry_storage::conformance::{StorageFixture, new_disk, writer};
 use gantry_storage::{AllowedPaths, FileStorage, Storage, StorageError};
 use uuid::Uuid;
 
-struct FileBench {
+struct FileFixture {
     dir: tempfile::TempDir,
     blocking: Arc<dyn Blocking>,
     storage: Arc<dyn Storage>,
@@ -24,10 +24,10 @@ struct FileBench {
     shared: bool,
 }
 
-impl FileBench {
+impl FileFixture {
     /// Uses tmpfs if possible. It refuses an oversized file without filling up first, so a lack of
     /// space can be tested quickly and without mocks.
-    fn over(blocking: Arc<dyn Blocking>, shared: bool) -> Self {
+    fn new(blocking: Arc<dyn Blocking>, shared: bool) -> Self {
         let shm = Path::new("/dev/shm");
         let parent = if shm.is_dir() { shm.to_owned() } else { std::env::temp_dir() };
         let dir = tempfile::tempdir_in(parent).expect("tempdir");
@@ -44,16 +44,16 @@ impl FileBench {
         Arc::new(opened.expect("absolute"))
     }
 
-    fn on_shared() -> Self {
-        Self::over(Arc::new(Inline), true)
+    fn shared() -> Self {
+        Self::new(Arc::new(Inline), true)
     }
 
     fn on_thread_pool() -> Self {
-        Self::over(Arc::new(Pool), false)
+        Self::new(Arc::new(Pool), false)
     }
 
     fn inline() -> Self {
-        Self::over(Arc::new(Inline), false)
+        Self::new(Arc::new(Inline), false)
     }
 
     fn directory(&self) -> PathBuf {
@@ -83,7 +83,7 @@ impl FileBench {
     }
 }
 
-impl Bench for FileBench {
+impl StorageFixture for FileFixture {
     fn storage(&self) -> Arc<dyn Storage> {
         Arc::clone(&self.storage)
     }
@@ -110,7 +110,7 @@ impl Bench for FileBench {
         self.storage = Self::open(self.directory(), blocking, self.shared);
     }
 
-    fn half_make<'a>(&'a mut self, disk: &'a Volume) -> BoxFuture<'a, ()> {
+    fn create_partially<'a>(&'a mut self, disk: &'a Volume) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let path = Self::path_of(disk);
             std::fs::create_dir_all(path.parent().expect("has one")).expect("made");
@@ -122,25 +122,25 @@ impl Bench for FileBench {
 // covers: D5 D73
 mod shared_by_nodes {
     use super::*;
-    gantry_storage::conformance_tests!(FileBench::on_shared);
-    gantry_storage::capacity_tests!(FileBench::on_shared);
-    gantry_storage::growth_tests!(FileBench::on_shared);
-    gantry_storage::growth_capacity_tests!(FileBench::on_shared);
+    gantry_storage::conformance_tests!(FileFixture::shared);
+    gantry_storage::capacity_tests!(FileFixture::shared);
+    gantry_storage::growth_tests!(FileFixture::shared);
+    gantry_storage::growth_capacity_tests!(FileFixture::shared);
 }
 mod on_the_thread_pool {
     use super::*;
-    gantry_storage::conformance_tests!(FileBench::on_thread_pool);
-    gantry_storage::capacity_tests!(FileBench::on_thread_pool);
-    gantry_storage::growth_tests!(FileBench::on_thread_pool);
-    gantry_storage::growth_capacity_tests!(FileBench::on_thread_pool);
-    gantry_storage::rename_tests!(FileBench::on_thread_pool);
-    gantry_storage::user_snapshot_tests!(FileBench::on_thread_pool);
+    gantry_storage::conformance_tests!(FileFixture::on_thread_pool);
+    gantry_storage::capacity_tests!(FileFixture::on_thread_pool);
+    gantry_storage::growth_tests!(FileFixture::on_thread_pool);
+    gantry_storage::growth_capacity_tests!(FileFixture::on_thread_pool);
+    gantry_storage::rename_tests!(FileFixture::on_thread_pool);
+    gantry_storage::user_snapshot_tests!(FileFixture::on_thread_pool);
 }
 
 mod inline {
     use super::*;
-    gantry_storage::conformance_tests!(FileBench::inline);
-    gantry_storage::capacity_tests!(FileBench::inline);
+    gantry_storage::conformance_tests!(FileFixture::inline);
+    gantry_storage::capacity_tests!(FileFixture::inline);
 }
 
 fn files_in(dir: &Path) -> Vec<PathBuf> {
@@ -151,16 +151,16 @@ fn files_in(dir: &Path) -> Vec<PathBuf> {
 #[tokio::test]
 async fn the_space_of_a_disk_is_reserved_at_its_creation() {
     use std::os::unix::fs::MetadataExt;
-    let mut fixture = FileBench::on_thread_pool();
+    let mut fixture = FileFixture::on_thread_pool();
     let disk = fixture.disk(MiB(4));
     fixture.storage().create(&new_disk(&disk)).await.expect("there is enough space");
-    let blocks = std::fs::metadata(FileBench::path_of(&disk)).expect("is there").blocks();
+    let blocks = std::fs::metadata(FileFixture::path_of(&disk)).expect("is there").blocks();
     assert!(blocks * 512 >= MiB(4).bytes(), "{blocks} blocks of 512 bytes");
 }
 
 #[tokio::test]
 async fn the_directory_of_an_instance_is_removed_with_its_last_disk() {
-    let mut fixture = FileBench::on_thread_pool();
+    let mut fixture = FileFixture::on_thread_pool();
     let disk = fixture.disk(MiB(1));
     let storage = fixture.storage();
     storage.create(&new_disk(&disk)).await.expect("there is enough space");
@@ -171,16 +171,16 @@ async fn the_directory_of_an_instance_is_removed_with_its_last_disk() {
 
 #[tokio::test]
 async fn a_creation_without_enough_space_leaves_no_file() {
-    let mut fixture = FileBench::on_thread_pool();
+    let mut fixture = FileFixture::on_thread_pool();
     let disk = fixture.too_large();
     fixture.storage().create(&new_disk(&disk)).await.expect_err("not enough space");
-    let parent = FileBench::path_of(&disk).parent().expect("has one").to_owned();
+    let parent = FileFixture::path_of(&disk).parent().expect("has one").to_owned();
     assert_eq!(files_in(&parent), Vec::<PathBuf>::new());
 }
 
 #[tokio::test]
 async fn a_size_above_the_file_size_limit_is_reported_as_no_space() {
-    let mut fixture = FileBench::on_thread_pool();
+    let mut fixture = FileFixture::on_thread_pool();
     let disk = fixture.disk(MiB(u64::MAX));
     let error = fixture.storage().create(&new_disk(&disk)).await.expect_err("not enough space");
     assert!(matches!(error, StorageError::NoSpace { .. }), "{error}");
@@ -188,7 +188,7 @@ async fn a_size_above_the_file_size_limit_is_reported_as_no_space() {
 
 #[tokio::test]
 async fn paths_outside_the_directory_are_refused_and_named() {
-    let mut fixture = FileBench::on_thread_pool();
+    let mut fixture = FileFixture::on_thread_pool();
     let outside = fixture.dir.path().join("outside.raw");
     std::fs::write(&outside, b"not ours").expect("writes");
     let inside = fixture.directory();
@@ -218,7 +218,7 @@ async fn paths_outside_the_directory_are_refused_and_named() {
 
 #[tokio::test]
 async fn symbolic_links_do_not_lead_outside() {
-    let mut fixture = FileBench::on_thread_pool();
+    let mut fixture = FileFixture::on_thread_pool();
     let outside = fixture.dir.path().join("outside");
     std::fs::create_dir_all(fixture.directory()).expect("made");
     std::fs::create_dir(&outside).expect("made");
@@ -237,7 +237,7 @@ async fn symbolic_links_do_not_lead_outside() {
 
 #[tokio::test]
 async fn a_directory_in_place_of_a_disk_or_image_is_refused() {
-    let mut fixture = FileBench::on_thread_pool();
+    let mut fixture = FileFixture::on_thread_pool();
     let disk = fixture.disk(MiB(1));
     let storage = fixture.storage();
     storage.create(&new_disk(&disk)).await.expect("there is enough space");
@@ -262,12 +262,12 @@ fn a_relative_directory_is_refused() {
 // covers: S33
 #[tokio::test]
 async fn a_disk_is_created_only_where_the_node_allows_it() {
-    let mut fixture = FileBench::inline();
+    let mut fixture = FileFixture::inline();
     let list = fixture.dir.path().join("file-storage-paths");
     let blocking: Arc<dyn Blocking> = Arc::new(Inline);
     let storage = FileStorage::new(fixture.directory(), blocking)
         .expect("absolute")
-        .allowed_by(AllowedPaths::new(&list));
+        .with_allowed_paths(AllowedPaths::new(&list));
     let disk = fixture.disk(MiB(1));
     let error = storage.create(&new_disk(&disk)).await.expect_err("no list");
     assert!(matches!(error, StorageError::PathNotAllowed { .. }), "{error}");
@@ -280,7 +280,7 @@ async fn a_disk_is_created_only_where_the_node_allows_it() {
 
 #[tokio::test]
 async fn the_file_backend_refuses_a_sharedfile_disk() {
-    let mut fixture = FileBench::on_shared();
+    let mut fixture = FileFixture::shared();
     let disk = fixture.disk(MiB(1));
     let blocking: Arc<dyn Blocking> = Arc::new(Inline);
     let storage = FileStorage::new(fixture.directory(), blocking).expect("absolute");
@@ -291,7 +291,7 @@ async fn the_file_backend_refuses_a_sharedfile_disk() {
 // covers: D5
 #[tokio::test]
 async fn nodes_that_share_a_directory_have_the_same_disks() {
-    let mut fixture = FileBench::on_shared();
+    let mut fixture = FileFixture::shared();
     let disk = fixture.disk(MiB(1));
     let sector = [&[7; 510][..], &[0x55, 0xaa]].concat();
     let image = fixture.image(&sector);
@@ -320,9 +320,9 @@ async fn nodes_that_share_a_directory_have_the_same_disks() {
 #[tokio::test]
 async fn a_disk_does_not_count_as_removed_where_its_directory_is_not_mounted() {
     let dir = tempfile::tempdir().expect("tempdir");
-    let marker = gantry_storage::SharedMark::new("ours");
+    let marker = gantry_storage::SharedMarker::new("ours");
     let storage =
-        FileStorage::shared(dir.path(), Arc::new(Pool)).expect("valid").marked(marker.clone());
+        FileStorage::shared(dir.path(), Arc::new(Pool)).expect("valid").with_marker(marker.clone());
     let disk = Volume {
         uuid: DiskUuid(Uuid::nil()),
         instance: InstanceUuid(Uuid::nil()),
@@ -335,6 +335,6 @@ async fn a_disk_does_not_count_as_removed_where_its_directory_is_not_mounted() {
     };
     let error = storage.remove(&disk).await.expect_err("not mounted");
     assert!(matches!(error, StorageError::NotMounted { .. }), "{error}");
-    marker.put(dir.path()).expect("marked");
+    marker.write(dir.path()).expect("marked");
     storage.remove(&disk).await.expect("is gone");
 }

@@ -16,13 +16,13 @@ use uuid::Uuid;
 const MIB: usize = 1 << 20;
 const QEMU_IMG: &str = "/usr/bin/qemu-img";
 
-struct Bench {
+struct ImageFixture {
     dir: tempfile::TempDir,
     storage: FileStorage,
     disk: Volume,
 }
 
-impl Bench {
+impl ImageFixture {
     /// Creates a fixture with a disk of this size that is full of old data.
     async fn with_disk(size: MiB) -> Self {
         let dir = tempfile::tempdir().expect("tempdir");
@@ -62,7 +62,7 @@ impl Bench {
     }
 
     /// Writes a raw disk that has data at the beginning and in the middle.
-    fn raw(&self, length: usize) -> Vec<u8> {
+    fn write_raw(&self, length: usize) -> Vec<u8> {
         let mut bytes = vec![0; length];
         let data = (0..).map(|n: u32| (n.wrapping_mul(2_654_435_761) >> 24) as u8);
         for (byte, value) in bytes[MIB..MIB + 300_000].iter_mut().zip(data) {
@@ -97,8 +97,8 @@ impl Bench {
 #[tokio::test]
 #[ignore = "needs qemu-img"]
 async fn images_of_other_hypervisors_are_converted() {
-    let fixture = Bench::with_disk(MiB(9)).await;
-    let raw = fixture.raw(8 * MIB);
+    let fixture = ImageFixture::with_disk(MiB(9)).await;
+    let raw = fixture.write_raw(8 * MIB);
     for (options, format) in [
         ("-O qcow2", ImageFormat::Qcow2),
         ("-O qcow2 -c -o compression_type=zstd", ImageFormat::Qcow2),
@@ -116,8 +116,8 @@ async fn images_of_other_hypervisors_are_converted() {
 #[tokio::test]
 #[ignore = "needs xz and zstd"]
 async fn compressed_images_are_unpacked() {
-    let fixture = Bench::with_disk(MiB(9)).await;
-    let raw = fixture.raw(8 * MIB);
+    let fixture = ImageFixture::with_disk(MiB(9)).await;
+    let raw = fixture.write_raw(8 * MIB);
     for (program, format) in [
         ("/usr/bin/gzip", ImageFormat::Gzip),
         ("/usr/bin/xz", ImageFormat::Xz),
@@ -131,8 +131,8 @@ async fn compressed_images_are_unpacked() {
 #[tokio::test]
 #[ignore = "needs qemu-img"]
 async fn a_converted_disk_keeps_its_space() {
-    let fixture = Bench::with_disk(MiB(8)).await;
-    fixture.raw(8 * MIB);
+    let fixture = ImageFixture::with_disk(MiB(8)).await;
+    fixture.write_raw(8 * MIB);
     fixture.run(QEMU_IMG, "convert -f raw -O qcow2 raw packed").await;
     fixture.write("packed").await.expect("written");
     let blocks = std::fs::metadata(fixture.disk_path()).expect("is there").blocks();
@@ -142,8 +142,8 @@ async fn a_converted_disk_keeps_its_space() {
 #[tokio::test]
 #[ignore = "needs qemu-img"]
 async fn images_that_refer_to_other_files_write_nothing() {
-    let fixture = Bench::with_disk(MiB(8)).await;
-    fixture.raw(8 * MIB);
+    let fixture = ImageFixture::with_disk(MiB(8)).await;
+    fixture.write_raw(8 * MIB);
     for arguments in [
         "create -f qcow2 -b raw -F raw refers",
         "create -f qcow2 -o data_file=elsewhere refers 8M",
@@ -161,7 +161,7 @@ async fn images_that_refer_to_other_files_write_nothing() {
 #[tokio::test]
 #[ignore = "needs qemu-img"]
 async fn an_image_whose_virtual_size_is_too_large_writes_nothing() {
-    let fixture = Bench::with_disk(MiB(8)).await;
+    let fixture = ImageFixture::with_disk(MiB(8)).await;
     fixture.run(QEMU_IMG, "create -f qcow2 large 9M").await;
     let error = fixture.write("large").await.expect_err("too large");
     assert!(matches!(error, StorageError::ImageTooLarge { .. }), "{error}");
@@ -171,8 +171,8 @@ async fn an_image_whose_virtual_size_is_too_large_writes_nothing() {
 /// The gzip trailer only has the size of the last member, so the overflow is found while writing.
 #[tokio::test]
 async fn more_data_than_the_disk_has_is_an_error() {
-    let fixture = Bench::with_disk(MiB(3)).await;
-    fixture.raw(2 * MIB);
+    let fixture = ImageFixture::with_disk(MiB(3)).await;
+    fixture.write_raw(2 * MIB);
     let once = fixture.run("/usr/bin/gzip", "-c raw").await;
     std::fs::write(fixture.path("twice"), [&once[..], &once].concat()).expect("written");
     let error = fixture.write("twice").await.expect_err("4 MiB");
@@ -183,8 +183,8 @@ async fn more_data_than_the_disk_has_is_an_error() {
 #[tokio::test]
 #[ignore = "needs qemu-img"]
 async fn a_damaged_image_is_an_error_that_names_it() {
-    let fixture = Bench::with_disk(MiB(8)).await;
-    fixture.raw(8 * MIB);
+    let fixture = ImageFixture::with_disk(MiB(8)).await;
+    fixture.write_raw(8 * MIB);
     let commands = [
         ("/usr/bin/gzip", "-k raw", "raw.gz"),
         (QEMU_IMG, "convert -f raw -O qcow2 raw raw.qcow2", "raw.qcow2"),
@@ -204,7 +204,7 @@ async fn a_damaged_image_is_an_error_that_names_it() {
 
 #[tokio::test]
 async fn a_compressed_file_must_contain_a_disk() {
-    let fixture = Bench::with_disk(MiB(8)).await;
+    let fixture = ImageFixture::with_disk(MiB(8)).await;
     std::fs::write(fixture.path("text"), "nothing to boot").expect("written");
     std::fs::write(fixture.path("text.gz"), fixture.run("/usr/bin/gzip", "-c text").await)
         .expect("written");

@@ -20,7 +20,7 @@ use gantry_model::config::{DiskLocation, DiskMode, DiskTemplate, Replica, Volume
 use gantry_model::ids::{DiskUuid, InstanceUuid};
 use gantry_model::search_paths::EXTSTORAGE_SEARCH_PATH;
 use gantry_model::units::MiB;
-use gantry_storage::conformance::Bench;
+use gantry_storage::conformance::StorageFixture;
 use gantry_storage::{
     AllowedPaths, DrbdStorage, ExtStorage, GlusterStorage, LvmStorage, RbdStorage, Storage,
     ThinStorage,
@@ -29,14 +29,14 @@ use uuid::Uuid;
 
 static NEXT_MINOR: AtomicU16 = AtomicU16::new(0);
 
-struct LabBench {
+struct LabFixture {
     template: DiskTemplate,
     dir: tempfile::TempDir,
     group: String,
     n_files: u32,
 }
 
-impl LabBench {
+impl LabFixture {
     fn new(template: DiskTemplate) -> Self {
         let group = std::env::var("GANTRY_TEST_VG").expect("the lab sets GANTRY_TEST_VG");
         Self { template, dir: tempfile::tempdir().expect("tempdir"), group, n_files: 0 }
@@ -89,7 +89,7 @@ impl LabBench {
     }
 }
 
-impl Bench for LabBench {
+impl StorageFixture for LabFixture {
     fn storage(&self) -> Arc<dyn Storage> {
         let runner = Arc::new(RealRunner);
         let pool = Arc::new(Pool);
@@ -105,7 +105,7 @@ impl Bench for LabBench {
                 let providers = EXTSTORAGE_SEARCH_PATH.map(PathBuf::from).to_vec();
                 Arc::new(ExtStorage::new(runner, pool, providers, dir.join("attached")))
             }
-            _ => Arc::new(DrbdStorage::new(runner, lvm).with_patience(Duration::ZERO)),
+            _ => Arc::new(DrbdStorage::new(runner, lvm).with_peer_timeout(Duration::ZERO)),
         }
     }
 
@@ -141,7 +141,7 @@ impl Bench for LabBench {
     fn restart(&mut self) {}
 
     /// Creates DRBD's data volume but not its metadata volume. The other backends are atomic.
-    fn half_make<'a>(&'a mut self, disk: &'a Volume) -> BoxFuture<'a, ()> {
+    fn create_partially<'a>(&'a mut self, disk: &'a Volume) -> BoxFuture<'a, ()> {
         Box::pin(async {
             let [(group, name), _] = disk.location.logical_volumes()[..] else { return };
             let args = ["lvcreate", "-y", "-L", &format!("{}m", disk.size.0), "-n", name, group];
@@ -154,8 +154,8 @@ macro_rules! suites {
     ($($module:ident: $template:ident $($suite:ident)*;)*) => {
         $(mod $module {
             use super::*;
-            fn fixture() -> LabBench {
-                LabBench::new(DiskTemplate::$template)
+            fn fixture() -> LabFixture {
+                LabFixture::new(DiskTemplate::$template)
             }
             gantry_storage::conformance_tests!(fixture, ignore = "needs a lab machine");
             $(gantry_storage::$suite!(fixture, ignore = "needs a lab machine");)*
@@ -181,15 +181,15 @@ mod pair {
     use super::*;
 
     const PEER: &str = "192.0.2.2:1899";
-    const ENDS: [&str; 2] = ["198.51.100.1", "198.51.100.2"];
+    const REPLICATION_ADDRESSES: [&str; 2] = ["198.51.100.1", "198.51.100.2"];
 
-    struct Machines(LabBench, Volume);
+    struct Machines(LabFixture, Volume);
 
     fn machines() -> Machines {
-        let mut fixture = LabBench::new(DiskTemplate::Drbd);
+        let mut fixture = LabFixture::new(DiskTemplate::Drbd);
         let mut disk = fixture.disk(MiB(8));
         let link = disk.location.link_mut().expect("is DRBD");
-        link.addresses = ENDS.map(Into::into);
+        link.addresses = REPLICATION_ADDRESSES.map(Into::into);
         // By default, DRBD needs ten seconds to notice a cut link and ten more to reconnect.
         link.parameters.net_custom = Some("--ping-int=2 --connect-int=2".into());
         Machines(fixture, disk)
@@ -207,7 +207,7 @@ mod pair {
     }
 
     impl Pair for Machines {
-        fn ask(&self, replica: Replica, request: Request) -> BoxFuture<'_, Reply> {
+        fn send(&self, replica: Replica, request: Request) -> BoxFuture<'_, Reply> {
             let disk = Volume { replica: Some(replica), ..self.1.clone() };
             Box::pin(async move {
                 if replica == Replica::Primary {
@@ -220,7 +220,8 @@ mod pair {
         }
 
         fn set_link(&self, is_up: bool) -> BoxFuture<'_, ()> {
-            let args = ["route", if is_up { "del" } else { "add" }, "blackhole", ENDS[1]];
+            let args =
+                ["route", if is_up { "del" } else { "add" }, "blackhole", REPLICATION_ADDRESSES[1]];
             Box::pin(async move {
                 RealRunner.run(Command::new("/bin/ip").args(args)).await.expect("changed");
             })
@@ -231,7 +232,7 @@ mod pair {
     #[tokio::test]
     #[ignore = "needs a lab machine"]
     async fn serves_the_peer() {
-        let fixture = LabBench::new(DiskTemplate::Drbd);
+        let fixture = LabFixture::new(DiskTemplate::Drbd);
         let storage = fixture.storage();
         let listener = TcpListener::bind(PEER).await.expect("listens");
         loop {

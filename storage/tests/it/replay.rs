@@ -57,7 +57,7 @@ async fn remove(storage: &dyn Storage, disk: &Volume) {
 }
 
 async fn snapshot_and_revert(storage: &dyn Storage, disk: &Volume) {
-    let snapshots = storage.capabilities().kept.expect("has snapshots");
+    let snapshots = storage.capabilities().user_snapshots.expect("has snapshots");
     let id = SnapshotUuid(Uuid::from_u128(7));
     snapshots.prepare(disk, id).await.expect("prepared");
     snapshots.take(disk, id).await.expect("taken");
@@ -70,21 +70,24 @@ async fn snapshot_and_revert(storage: &dyn Storage, disk: &Volume) {
 /// Leaves one checkpoint behind, so that removing the disk has to clean it up.
 async fn track_changes(session: &Session, storage: &dyn Storage, disk: &Volume) {
     const WRITTEN: Range<u64> = 0x40_0000..0x41_0000;
-    let checkpoints = storage.capabilities().marks.expect("tracks changes");
+    let checkpoints = storage.capabilities().checkpoints.expect("tracks changes");
     let Device::Path(device) = storage.attach(disk).await.expect("attached") else {
         panic!("it is not a block device");
     };
-    checkpoints.mark(disk, "old").await.expect("marked");
+    checkpoints.create_checkpoint(disk, "old").await.expect("marked");
     if session.is_recording() {
         let mut device = std::fs::File::options().write(true).open(device).expect("opens");
         device.seek(SeekFrom::Start(WRITTEN.start)).expect("seeks");
         device.write_all(&vec![1; WRITTEN.count()]).expect("written");
         device.sync_all().expect("flushed");
     }
-    checkpoints.mark(disk, "new").await.expect("marked");
-    assert_eq!(checkpoints.changes(disk, ["old", "new"]).await.expect("compared"), [WRITTEN]);
-    assert!(checkpoints.open_mark(disk, "new").await.expect("opened").starts_with("/dev"));
-    checkpoints.close_mark(disk, "new").await.expect("closed");
-    checkpoints.unmark(disk, "old").await.expect("removed");
-    assert_eq!(checkpoints.marks(disk).await.expect("listed"), ["new"]);
+    checkpoints.create_checkpoint(disk, "new").await.expect("marked");
+    assert_eq!(
+        checkpoints.changed_ranges(disk, ["old", "new"]).await.expect("compared"),
+        [WRITTEN]
+    );
+    assert!(checkpoints.open_checkpoint(disk, "new").await.expect("opened").starts_with("/dev"));
+    checkpoints.close_checkpoint(disk, "new").await.expect("closed");
+    checkpoints.remove_checkpoint(disk, "old").await.expect("removed");
+    assert_eq!(checkpoints.list_checkpoints(disk).await.expect("listed"), ["new"]);
 }

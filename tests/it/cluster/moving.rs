@@ -116,7 +116,7 @@ fn a_migration_waits_until_the_replicas_are_in_sync() {
     simulate(async {
         let cluster = with_mirrored(4).await;
         cluster.disks().power_cut("node1_example").await.expect("an in-memory fake");
-        cluster.disks().hold_syncs(true);
+        cluster.disks().set_syncs_paused(true);
         let client = cluster.client();
         let migration =
             tokio::task::spawn_local(
@@ -124,7 +124,7 @@ fn a_migration_waits_until_the_replicas_are_in_sync() {
             );
         tokio::time::sleep(std::time::Duration::from_secs(30)).await;
         assert_eq!(runs_on(&cluster).await, ["node2_example"]);
-        cluster.disks().hold_syncs(false);
+        cluster.disks().set_syncs_paused(false);
         assert_eq!(migration.await.expect("no panic").status, JobStatus::Success);
         assert_eq!(runs_on(&cluster).await, ["node1_example"]);
         cluster.assert_all_well().await;

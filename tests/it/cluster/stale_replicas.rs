@@ -149,7 +149,7 @@ fn an_unattended_failover_is_refused_without_fencing() {
 fn a_replica_that_was_never_filled_cannot_be_forced() {
     simulate(async {
         let mut cluster = mirrored(4).await;
-        cluster.disks().hold_syncs(true);
+        cluster.disks().set_syncs_paused(true);
         cluster
             .client()
             .submit_one(ops::replace_disks("web1", ReplaceMode::OnSecondary, FIRST))

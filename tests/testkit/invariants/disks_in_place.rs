@@ -20,7 +20,7 @@ pub fn check(state: &ClusterState, disks: &[FakeDisk]) -> Vec<String> {
             let found = disks.iter().find(|found| found.disk == disk.uuid && found.node == node);
             let name = format!("disk {} of {}", disk.index, instance.name);
             match found {
-                Some(found) if found.whole && found.size == disk.size => {}
+                Some(found) if found.is_complete && found.size == disk.size => {}
                 Some(found) => violations.push(format!("{name} is not as it should be: {found:?}")),
                 None => violations.push(format!("{name} is not on {node}")),
             }

@@ -40,7 +40,7 @@ pub(super) async fn on_thread<T: Send + 'static>(
     env: &NodeEnv,
     work: impl FnOnce() -> Result<T, BackupError> + Send + 'static,
 ) -> Result<T, Failure> {
-    Ok(env.content.work("use a repository", move || Ok(work())).await??)
+    Ok(env.content.run_blocking("use a repository", move || Ok(work())).await??)
 }
 
 /// Opens a repository and runs `query` on it. An error becomes [`Fact::No`].

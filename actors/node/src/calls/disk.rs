@@ -200,7 +200,7 @@ pub(super) async fn record_clients(env: &NodeEnv, disks: &[Volume]) -> Vec<Strin
     for disk in disks {
         if let Ok(storage) = env.storage.get(disk.template())
             && let Some(fence) = storage.capabilities().fence
-            && let Err(error) = fence.note_clients(disk).await
+            && let Err(error) = fence.record_clients(disk).await
         {
             warnings.push(
                 disk_fault(&error, &format!("prepare the fencing of {}", disk_label(disk)))

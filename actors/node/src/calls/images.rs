@@ -104,10 +104,14 @@ async fn store(
     // Errors name our local file, which means nothing to the user, so `explain` replaces the name.
     let [local_path, local_inner] = [&path, &inner].map(|path| path.display().to_string());
     let convert = move || {
-        let image = if ImageFile::unwrap_to(&path, &unpacked, &inner)? { inner } else { path };
+        let image = if ImageFile::decompress_nested_image(&path, &unpacked, &inner)? {
+            inner
+        } else {
+            path
+        };
         ImageFile::open(&image, &ImagePaths::allow_all())?.to_raw(&raw, &new)
     };
-    let converted = env.content.work("convert an image", convert).await;
+    let converted = env.content.run_blocking("convert an image", convert).await;
     let source_name = without_query(&source.image);
     let explain = |error| {
         ErrorChain(&error)

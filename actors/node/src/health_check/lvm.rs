@@ -46,7 +46,7 @@ async fn list(
         let sizes = devices.iter().filter(|device| device.allocatable).map(|device| device.size);
         findings.device_sizes = sizes.clone().min().zip(sizes.max());
     }
-    let scanned = groups.scanned(guest_devices(check)).await?;
+    let scanned = groups.scanned_devices(guest_devices(check)).await?;
     findings.problems.extend(missing_filter(&scanned));
     groups.volumes().await
 }

@@ -115,7 +115,7 @@ async fn check_hypervisors(env: &NodeEnv, check: &HealthCheck, problems: &mut Ve
 async fn check_pools(env: &NodeEnv, check: &HealthCheck, findings: &mut HealthReport) {
     for (template, pool) in &check.pools {
         let examined = match env.storage.get(*template) {
-            Ok(storage) => storage.examine(check, pool, findings).await,
+            Ok(storage) => storage.check_health(check, pool, findings).await,
             Err(error) => Err(error),
         };
         let Err(error) = examined else { continue };

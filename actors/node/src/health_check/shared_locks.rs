@@ -9,7 +9,7 @@ use std::path::Path;
 use gantry_host::fs::file_locks;
 use gantry_model::config::DiskTemplate;
 use gantry_model::verify::{Code, HealthCheck, HealthReport, LockTest, Problem};
-use gantry_storage::SharedMark;
+use gantry_storage::SharedMarker;
 
 use crate::env::NodeEnv;
 
@@ -29,7 +29,7 @@ pub(super) async fn examine(env: &NodeEnv, check: &HealthCheck, findings: &mut H
         file_locks::lock_byte_shared(&file, own_byte)?;
         Ok((file_locks::locked_bytes(&file)?, file))
     };
-    let marker = SharedMark::path_in(Path::new(directory));
+    let marker = SharedMarker::path_in(Path::new(directory));
     match env.on_path("lock a file in the shared directory", &marker, test).await {
         Ok((seen, file)) => {
             findings.lock_test = Some(LockTest { time: env.now(), seen });

@@ -240,7 +240,7 @@ async fn assert_disk(fixture: &Fixture, call: &NodeCall) {
     if fixture.template == DiskTemplate::Fake {
         let disks = fixture.store.disks().await.expect("readable");
         let found: Vec<_> =
-            disks.iter().map(|disk| (disk.whole, disk.image.is_some(), disk.size)).collect();
+            disks.iter().map(|disk| (disk.is_complete, disk.image.is_some(), disk.size)).collect();
         return assert_eq!(found, if gone { vec![] } else { vec![(true, imaged, size)] });
     }
     let path = fixture.disk_path();

@@ -9,7 +9,7 @@ use std::time::Duration;
 use gantry_framework::machine::Finding;
 use gantry_host::DiskSpace;
 use gantry_model::config::Cluster;
-use gantry_storage::{AllowedPaths, LvmStorage, SharedMark, Storage as _};
+use gantry_storage::{AllowedPaths, LvmStorage, SharedMarker, Storage as _};
 use gantry_wire::ErrorChain;
 
 use super::{Host, display_path, failed, ok, warning};
@@ -160,7 +160,7 @@ pub(super) fn file_storage(host: &Host) -> Finding {
 pub(super) fn shared_storage(cluster: &Cluster) -> Finding {
     const CHECK: &str = "shared storage";
     let directory = &cluster.shared_file_storage_dir;
-    match SharedMark::new(cluster.uuid).check(directory.as_ref()) {
+    match SharedMarker::new(cluster.uuid).check(directory.as_ref()) {
         Ok(()) => ok(CHECK, directory.clone()),
         Err(error) => failed(CHECK, error.to_string(), "mount it as on the other nodes"),
     }
@@ -173,7 +173,7 @@ pub(super) async fn volume_group(host: &Host, cluster: &Cluster) -> Finding {
         let advice = "name one with each disk: `--disk 0:size=10g,vg=GROUP`";
         return warning(CHECK, "the cluster has none, but LVM disks are enabled", advice);
     };
-    match LvmStorage::new(host.runner.clone()).room(group).await {
+    match LvmStorage::new(host.runner.clone()).pool_space(group).await {
         Ok(space) => ok(CHECK, format!("{group} with {} free", space.free)),
         Err(error) => {
             let advice = format!("`lvmstrap create --vg-name {group}` creates it from free disks");

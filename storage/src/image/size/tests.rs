@@ -2,7 +2,7 @@
 
 use super::*;
 
-impl Content for Vec<u8> {
+impl ImageBytes for Vec<u8> {
     fn length(&self) -> u64 {
         self.len() as u64
     }
@@ -106,9 +106,9 @@ fn the_disk_size_is_read_from_the_partition_table() {
         let mut head = vec![0; 8192];
         put(&mut head, sector, b"EFI PART");
         put(&mut head, sector + 32, &999_u64.to_le_bytes());
-        assert_eq!(by_partition_table(&head), Some(1000 * sector as u64));
+        assert_eq!(size_from_gpt(&head), Some(1000 * sector as u64));
     }
-    assert_eq!(by_partition_table(&[0; 8192]), None);
+    assert_eq!(size_from_gpt(&[0; 8192]), None);
 }
 
 #[test]

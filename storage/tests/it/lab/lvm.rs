@@ -13,18 +13,18 @@ use gantry_host::{Command, CommandRunner, RealRunner};
 use gantry_model::config::{DiskLocation, DiskMode, Volume};
 use gantry_model::ids::{DiskUuid, InstanceUuid};
 use gantry_model::units::MiB;
-use gantry_storage::conformance::{Bench, new_disk, owner};
+use gantry_storage::conformance::{StorageFixture, new_disk, owner};
 use gantry_storage::{LvmStorage, Storage};
 use uuid::Uuid;
 
-struct LvmBench {
+struct LvmFixture {
     dir: tempfile::TempDir,
     group: String,
     storage: Arc<dyn Storage>,
     n_files: u32,
 }
 
-impl LvmBench {
+impl LvmFixture {
     fn new() -> Self {
         let group = std::env::var("GANTRY_TEST_VG").expect("the lab sets GANTRY_TEST_VG");
         let dir = tempfile::tempdir().expect("tempdir");
@@ -36,7 +36,7 @@ impl LvmBench {
     }
 }
 
-impl Bench for LvmBench {
+impl StorageFixture for LvmFixture {
     fn storage(&self) -> Arc<dyn Storage> {
         Arc::clone(&self.storage)
     }
@@ -73,38 +73,38 @@ impl Bench for LvmBench {
     }
 
     /// LVM creates a volume atomically.
-    fn half_make<'a>(&'a mut self, _disk: &'a Volume) -> BoxFuture<'a, ()> {
+    fn create_partially<'a>(&'a mut self, _disk: &'a Volume) -> BoxFuture<'a, ()> {
         Box::pin(async {})
     }
 }
 
 mod all_storages {
-    use super::LvmBench;
-    gantry_storage::conformance_tests!(LvmBench::new, ignore = "needs a lab machine");
-    gantry_storage::capacity_tests!(LvmBench::new, ignore = "needs a lab machine");
+    use super::LvmFixture;
+    gantry_storage::conformance_tests!(LvmFixture::new, ignore = "needs a lab machine");
+    gantry_storage::capacity_tests!(LvmFixture::new, ignore = "needs a lab machine");
 }
 
 mod growth {
-    use super::LvmBench;
-    gantry_storage::growth_tests!(LvmBench::new, ignore = "needs a lab machine");
-    gantry_storage::growth_capacity_tests!(LvmBench::new, ignore = "needs a lab machine");
+    use super::LvmFixture;
+    gantry_storage::growth_tests!(LvmFixture::new, ignore = "needs a lab machine");
+    gantry_storage::growth_capacity_tests!(LvmFixture::new, ignore = "needs a lab machine");
 }
 
 mod renaming {
-    use super::LvmBench;
-    gantry_storage::rename_tests!(LvmBench::new, ignore = "needs a lab machine");
+    use super::LvmFixture;
+    gantry_storage::rename_tests!(LvmFixture::new, ignore = "needs a lab machine");
 }
 
 mod snapshots {
-    use super::LvmBench;
-    gantry_storage::snapshot_tests!(LvmBench::new, ignore = "needs a lab machine");
+    use super::LvmFixture;
+    gantry_storage::snapshot_tests!(LvmFixture::new, ignore = "needs a lab machine");
 }
 
 // covers: D52
 #[tokio::test]
 #[ignore = "needs a lab machine"]
 async fn the_name_of_the_instance_is_a_tag_of_the_volume() {
-    let mut fixture = LvmBench::new();
+    let mut fixture = LvmFixture::new();
     let disk = fixture.disk(MiB(1));
     fixture.storage().create(&new_disk(&disk)).await.expect("there is enough space");
     let name = disk.location.id().into_iter().map(|(_, part)| part).collect::<Vec<_>>().join("/");

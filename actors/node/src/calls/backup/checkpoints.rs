@@ -10,7 +10,7 @@ use gantry_model::config::Volume;
 use gantry_model::config::backups::BackupId;
 use gantry_model::ids::DiskUuid;
 use gantry_model::rpc::calls::{BackupSource, NewBackup};
-use gantry_storage::{Marks, Storage};
+use gantry_storage::{DiskCheckpoints, Storage};
 use gantry_wire::ErrorChain;
 
 use super::sources::open_disk;
@@ -25,25 +25,25 @@ fn checkpoint_name(new: &NewBackup, id: BackupId) -> String {
     format!("{}{id}", prefix(new.series))
 }
 
-fn checkpoints_of(storage: &dyn Storage) -> Result<&dyn Marks, Failure> {
-    Ok(storage.capabilities().marks.ok_or("this storage has no marks")?)
+fn checkpoints_of(storage: &dyn Storage) -> Result<&dyn DiskCheckpoints, Failure> {
+    Ok(storage.capabilities().checkpoints.ok_or("this storage has no marks")?)
 }
 
 /// Removes the checkpoints of this series except for `kept`, and those of removed repositories.
 /// Returns whether `kept` exists.
 async fn keep_only(
-    checkpoints: &dyn Marks,
+    checkpoints: &dyn DiskCheckpoints,
     disk: &Volume,
     new: &NewBackup,
     kept: Option<&str>,
 ) -> Result<bool, Failure> {
-    let existing = checkpoints.marks(disk).await?;
+    let existing = checkpoints.list_checkpoints(disk).await?;
     let is_in_other_series = |checkpoint: &str| {
         new.other_series.iter().any(|series| checkpoint.starts_with(&prefix(*series)))
     };
     for checkpoint in &existing {
         if Some(checkpoint.as_str()) != kept && !is_in_other_series(checkpoint) {
-            checkpoints.unmark(disk, checkpoint).await?;
+            checkpoints.remove_checkpoint(disk, checkpoint).await?;
         }
     }
     Ok(existing.iter().any(|checkpoint| Some(checkpoint.as_str()) == kept))
@@ -79,7 +79,9 @@ impl<'a> CheckpointedDisk<'a> {
         new: &NewBackup,
     ) -> Result<(), Failure> {
         let storage = env.storage.get(self.disk.template())?;
-        Ok(checkpoints_of(&*storage)?.mark(self.disk, &checkpoint_name(new, new.id)).await?)
+        Ok(checkpoints_of(&*storage)?
+            .create_checkpoint(self.disk, &checkpoint_name(new, new.id))
+            .await?)
     }
 
     /// Opens the disk itself if the guest is stopped, and otherwise the new checkpoint.
@@ -96,7 +98,7 @@ impl<'a> CheckpointedDisk<'a> {
         let mut file = if new.reads == BackupSource::Disks {
             open_disk(env, disk, false).await?
         } else {
-            let device = checkpoints.open_mark(disk, &checkpoint).await?;
+            let device = checkpoints.open_checkpoint(disk, &checkpoint).await?;
             on_thread(env, move || File::open(device)).await?
         };
         let length = file.length()?;
@@ -104,7 +106,7 @@ impl<'a> CheckpointedDisk<'a> {
             return Ok(DiskSource { uuid, source: Box::new(file), is_incremental: false });
         };
         let (source, is_incremental): (Box<dyn Source>, _) =
-            match checkpoints.changes(disk, [&previous, &checkpoint]).await {
+            match checkpoints.changed_ranges(disk, [&previous, &checkpoint]).await {
                 Ok(parts) => (Box::new(FileRanges(file, parts.into())), true),
                 Err(error) => {
                     let index = disk.index;
@@ -126,13 +128,13 @@ pub(crate) async fn release(
 ) -> Result<(), Failure> {
     let storage = env.storage.get(disk.template())?;
     let checkpoint = checkpoint_name(new, new.id);
-    let Some(checkpoints) = storage.capabilities().marks else { return Ok(()) };
+    let Some(checkpoints) = storage.capabilities().checkpoints else { return Ok(()) };
     if !is_complete {
-        if checkpoints.marks(disk).await?.contains(&checkpoint) {
-            checkpoints.unmark(disk, &checkpoint).await?;
+        if checkpoints.list_checkpoints(disk).await?.contains(&checkpoint) {
+            checkpoints.remove_checkpoint(disk, &checkpoint).await?;
         }
     } else if keep_only(checkpoints, disk, new, Some(&checkpoint)).await? {
-        checkpoints.close_mark(disk, &checkpoint).await?;
+        checkpoints.close_checkpoint(disk, &checkpoint).await?;
     }
     Ok(())
 }

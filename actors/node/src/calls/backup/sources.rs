@@ -179,7 +179,7 @@ async fn open_idle_source(
     disk: &Volume,
     warnings: &mut Vec<String>,
 ) -> Result<DiskSource, Failure> {
-    let has_checkpoints = env.storage.get(disk.template())?.capabilities().marks.is_some();
+    let has_checkpoints = env.storage.get(disk.template())?.capabilities().checkpoints.is_some();
     if has_checkpoints && new.reads == BackupSource::Disks {
         let checkpointed = CheckpointedDisk::prepare(env, new, base, uuid, disk).await?;
         let Err(error) = checkpointed.create_checkpoint(env, new).await else {

@@ -8,7 +8,7 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::rpc::calls::{CallOutcome, DiskGrow, InstanceResizeDisk, Recovery};
 use gantry_model::rpc::facts::{DiskCapacity, Fact};
 use gantry_model::units::MiB;
-use gantry_storage::{DiskIntent, Found, Storage, StorageError};
+use gantry_storage::{DiskInfo, DiskIntent, Storage, StorageError};
 
 use super::{disk_label, storage_of};
 use crate::calls::{CallHandler, instance};
@@ -16,8 +16,9 @@ use crate::env::NodeEnv;
 use crate::faults::{disk_fault, guest_fault};
 
 /// Looks up a disk, and fails if it does not exist.
-async fn find_existing(storage: &dyn Storage, disk: &Volume) -> Result<Found, StorageError> {
-    let missing = || StorageError::NotFound { disk: disk.uuid, place: disk.location.to_string() };
+async fn find_existing(storage: &dyn Storage, disk: &Volume) -> Result<DiskInfo, StorageError> {
+    let missing =
+        || StorageError::NotFound { disk: disk.uuid, location: disk.location.to_string() };
     storage.find(disk).await?.ok_or_else(missing)
 }
 
@@ -28,7 +29,7 @@ pub(crate) async fn disk_capacity(env: &NodeEnv, disk: &Volume) -> Result<Fact, 
     let storage = storage_of(env, disk, &attempted)?;
 
     let volume = storage.find(disk).await.map_err(to_fault)?;
-    let free = storage.room(disk.location.pool()).await.map_err(to_fault)?.free;
+    let free = storage.pool_space(disk.location.pool()).await.map_err(to_fault)?.free;
     let mut size = volume.map(|volume| MiB::from_bytes_floor(volume.size_bytes));
     let has_fraction = volume.is_some_and(|volume| volume.size_bytes % MiB(1).bytes() != 0);
     if let Some(mirror) = storage.capabilities().mirror

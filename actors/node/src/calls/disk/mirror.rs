@@ -116,7 +116,7 @@ impl CallHandler for DiskChangeReplica {
                 else {
                     return report(env).await;
                 };
-                let error = StorageError::ReplicaInTrouble { disk: self.disk.uuid, trouble };
+                let error = StorageError::ReplicaDegraded { disk: self.disk.uuid, trouble };
                 return Err(disk_fault(&error, &attempted));
             }
             let changed = change(env, &self.disk, &self.change, &attempted).await;
@@ -133,7 +133,7 @@ impl CallHandler for DiskChangeReplica {
                     return Ok(CallOutcome::default());
                 }
                 MirrorState { trouble: Some(trouble @ ReplicaProblem::StorageFailed), .. } => {
-                    StorageError::ReplicaInTrouble { disk, trouble }
+                    StorageError::ReplicaDegraded { disk, trouble }
                 }
                 MirrorState { .. } => StorageError::Outdated { disk },
             };
@@ -218,7 +218,7 @@ impl CallHandler for DiskAwaitSync {
                     let disk = disk.uuid;
                     let waited_s = SYNC_STALL_TIMEOUT.as_secs();
                     let error = match trouble {
-                        Some(trouble) => StorageError::ReplicaInTrouble { disk, trouble },
+                        Some(trouble) => StorageError::ReplicaDegraded { disk, trouble },
                         None => StorageError::NotSyncing { disk, missing, waited_s },
                     };
                     return Err(disk_fault(&error, &attempted));

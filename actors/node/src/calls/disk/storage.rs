@@ -8,7 +8,7 @@ use gantry_model::rpc::calls::{CallOutcome, Recovery, StorageModify, StorageRepa
 use gantry_model::rpc::facts::Fact;
 use gantry_model::storage_units::{StorageKind, StorageUnit};
 use gantry_model::units::MiB;
-use gantry_storage::{Room, Storage, StorageError, VolumeGroups};
+use gantry_storage::{PoolSpace, Storage, StorageError, VolumeGroups};
 
 use crate::calls::CallHandler;
 use crate::env::NodeEnv;
@@ -24,7 +24,7 @@ async fn units_of(env: &NodeEnv, kind: StorageKind) -> Result<Vec<StorageUnit>, 
         StorageKind::LvmPv => groups(&*storage)?.devices().await,
         StorageKind::LvmVg => groups(&*storage)?.groups().await,
         StorageKind::File | StorageKind::SharedFile => {
-            let unit = |(name, Room { total, free, .. }): (String, Room)| {
+            let unit = |(name, PoolSpace { total, free, .. }): (String, PoolSpace)| {
                 let used = MiB(total.0.saturating_sub(free.0));
                 StorageUnit { name, size: total, used, free, allocatable: true }
             };

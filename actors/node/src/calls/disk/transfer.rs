@@ -19,7 +19,7 @@ use gantry_model::ids::DiskUuid;
 use gantry_model::rpc::calls::{CallOutcome, CallWithAnswer, DiskFetch, DiskOffer, Recovery};
 use gantry_model::rpc::progress::{Activity, Progress};
 use gantry_runtime::BulkKind;
-use gantry_storage::{PartReader, PartWriter, Storage, StorageError};
+use gantry_storage::{RangeReader, RangeWriter, Storage, StorageError};
 use gantry_wire::{Access, ErrorChain};
 use serde::{Deserialize, Serialize};
 
@@ -63,7 +63,7 @@ pub(crate) async fn on_thread<T: Send + 'static>(
     env: &NodeEnv,
     work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
 ) -> Result<T, Failure> {
-    Ok(env.content.work("copy a disk", move || Ok(work())).await??)
+    Ok(env.content.run_blocking("copy a disk", move || Ok(work())).await??)
 }
 
 impl CallHandler for DiskOffer {
@@ -99,11 +99,11 @@ pub(crate) async fn send_part(
 ) {
     let send = async {
         let mut reader =
-            on_thread(&env, move || PartReader::open(&device, part.bytes, part.compression))
+            on_thread(&env, move || RangeReader::open(&device, part.bytes, part.compression))
                 .await?;
         loop {
             let (returned_reader, frame) =
-                on_thread(&env, move || reader.frame().map(|frame| (reader, frame))).await?;
+                on_thread(&env, move || reader.next_frame().map(|frame| (reader, frame))).await?;
             let Some(frame) = frame else { return Ok::<_, Failure>(stream.writer.finish().await?) };
             stream.writer.write(frame).await?;
             reader = returned_reader;
@@ -137,7 +137,7 @@ async fn fetch(env: &NodeEnv, call: &DiskFetch, device: PathBuf) -> Result<u64, 
     let mut stream =
         connect::<DiskPart>(env.link.get(), call.source, &call.source_address, &part).await?;
     let is_blank = call.is_blank;
-    let mut writer = on_thread(env, move || PartWriter::open(&device, bytes, is_blank)).await?;
+    let mut writer = on_thread(env, move || RangeWriter::open(&device, bytes, is_blank)).await?;
     let mut has_ended = false;
     while !has_ended {
         let mut batch = Vec::new();

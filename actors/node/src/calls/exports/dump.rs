@@ -113,7 +113,7 @@ pub(crate) async fn copy_dump(
         let mut batch = Vec::new();
         source = match source {
             Source::Local(mut reader) => {
-                let read = move || reader.frame().map(|frame| (reader, frame));
+                let read = move || reader.next_frame().map(|frame| (reader, frame));
                 let (reader, frame) = on_thread(env, read).await?;
                 has_ended = frame.is_none();
                 batch.extend(frame);

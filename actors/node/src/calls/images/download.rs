@@ -11,7 +11,7 @@ use gantry_host::{BulkWriter, Command, ImagePaths};
 use gantry_model::config::images::{ImageSource, file_name, is_download, without_query};
 use gantry_model::ids::ImageUuid;
 use gantry_model::rpc::progress::{Activity, Progress};
-use gantry_storage::{check_checksum, listed_checksum};
+use gantry_storage::{find_checksum, verify_checksum};
 
 use crate::calls::disk::transfer::{Failure, on_thread};
 use crate::env::NodeEnv;
@@ -63,11 +63,12 @@ fn begin(env: &NodeEnv, files: &ImageFiles, source: &ImageSource) -> Download {
             let Some(url) = location.filter(|location| is_download(location)) else { continue };
             let command = curl(&url, &files, part);
             let files = files.clone();
-            let file = content.work("begin a download", move || Ok(files.create(part))).await??;
+            let file =
+                content.run_blocking("begin a download", move || Ok(files.create(part))).await??;
             if let Err(failure) = programs.run(command).await {
                 return Err(DownloadError::Curl { url: without_query(&url).to_owned(), failure });
             }
-            content.work("flush a download", move || Ok(file.sync_all())).await??;
+            content.run_blocking("flush a download", move || Ok(file.sync_all())).await??;
         }
         Ok::<(), DownloadError>(())
     };
@@ -159,14 +160,14 @@ pub(crate) async fn verify(
         let list = on_thread(env, move || read_text(&list)).await?;
         let name = file_name(&source.image);
         let missing = || format!("the list of checksums has no SHA-256 or SHA-512 of {name}");
-        expected.push(listed_checksum(&list, name).ok_or_else(missing)?.to_owned());
+        expected.push(find_checksum(&list, name).ok_or_else(missing)?.to_owned());
     }
     if !expected.is_empty() {
         notes.push("The checksum is correct".to_owned());
     }
     let path = image.clone();
     let check =
-        move || expected.iter().try_for_each(|sum| check_checksum(&File::open(&path)?, sum));
+        move || expected.iter().try_for_each(|sum| verify_checksum(&File::open(&path)?, sum));
     on_thread(env, check).await?;
     Ok((image, notes))
 }

@@ -12,7 +12,7 @@ use gantry_model::errors::Fault;
 use gantry_model::rpc::calls::{
     CallOutcome, CallWithAnswer, DiskCreate, InstanceSnapshot, Recovery, SnapshotAction,
 };
-use gantry_storage::{KeptSnapshots, Storage, StorageError};
+use gantry_storage::{Storage, StorageError, UserSnapshots};
 use gantry_wire::ErrorChain;
 use uuid::Uuid;
 
@@ -35,11 +35,11 @@ struct DiskWithStorage<'a> {
 }
 
 impl DiskWithStorage<'_> {
-    fn user_snapshots(&self) -> Result<&dyn KeptSnapshots, Fault> {
+    fn user_snapshots(&self) -> Result<&dyn UserSnapshots, Fault> {
         let missing = StorageError::NoSnapshots(self.volume.template());
         self.storage
             .capabilities()
-            .kept
+            .user_snapshots
             .ok_or(missing)
             .map_err(self.fault_mapper("use a snapshot of"))
     }
