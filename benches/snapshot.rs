@@ -22,7 +22,7 @@ use gantry_model::names::{ClusterName, GroupName, InstanceName, NodeName};
 use gantry_model::params::{BackendOverrides, HvOverrides, HypervisorKind, PrivateParams};
 use gantry_model::units::{MiB, Timestamp};
 use gantry_store::{
-    Compaction, DiskKind, Home, RaftReply, RaftRequest, RaftTiming, RaftTransport, Store,
+    Compaction, DiskKind, RaftReply, RaftRequest, RaftThread, RaftTiming, RaftTransport, Store,
     StoreConfig, TransportError,
 };
 use tokio::time::Instant;
@@ -116,20 +116,20 @@ impl RaftTransport for NoPeers {
     }
 }
 
-async fn open(dir: &Path, snapshot_every: u64) -> anyhow::Result<(Store, MasterTerm)> {
+async fn open(dir: &Path, snapshot_interval: u64) -> anyhow::Result<(Store, MasterTerm)> {
     let start = Instant::now();
     let clock = move || Timestamp(u64::try_from(start.elapsed().as_micros()).unwrap_or(u64::MAX));
     let store = Store::open(StoreConfig {
         dir: dir.to_owned(),
         node: LOCAL_NODE,
         in_use: false,
-        known: gantry_model::ids::Revision(0),
+        known_revision: gantry_model::ids::Revision(0),
         clock: Arc::new(clock),
         transport: Arc::new(NoPeers),
         disk: DiskKind::Real,
-        home: Home::OwnThread,
+        raft_thread: RaftThread::Dedicated,
         timing: RaftTiming::default(),
-        compaction: Compaction { snapshot_every, keep: SNAPSHOT_INTERVAL },
+        compaction: Compaction { snapshot_interval, keep: SNAPSHOT_INTERVAL },
         levels: STATE_LEVELS,
         seed: 1,
     })

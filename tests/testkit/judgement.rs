@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use gantry_engine::state::ClusterState;
 use gantry_model::ids::JobId;
-use gantry_store::Archived;
+use gantry_store::ArchiveLookup;
 
 use crate::{SimCluster, invariants};
 
@@ -14,10 +14,10 @@ impl SimCluster {
         let mut current = self.acknowledged();
         for id in self.acknowledged().into_iter().filter(|id| !state.jobs.contains_key(id)) {
             match self.store().archived_job(id).await.expect("the history can be read") {
-                Archived::Found(job) if job.status().is_final() && job.end.is_some() => {
+                ArchiveLookup::Found(job) if job.status().is_final() && job.end.is_some() => {
                     current.remove(&id);
                 }
-                Archived::Found(_) | Archived::BeingFetched | Archived::Unknown => {}
+                ArchiveLookup::Found(_) | ArchiveLookup::BeingFetched | ArchiveLookup::Unknown => {}
             }
         }
         current

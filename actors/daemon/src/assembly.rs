@@ -106,8 +106,10 @@ impl Assembly {
         let (store, signer) = match candidate {
             Some(CandidateParts { log, signer }) => {
                 let transport = Arc::new(LinkRaftTransport::new(system.clone()));
-                let known = journal.revision().map_err(DaemonError::context("read the journal"))?;
-                let config = StoreConfig { known, ..log.store_config(node, &platform, transport) };
+                let known_revision =
+                    journal.revision().map_err(DaemonError::context("read the journal"))?;
+                let config =
+                    StoreConfig { known_revision, ..log.store_config(node, &platform, transport) };
                 let store =
                     Store::open(config).await.map_err(DaemonError::context("open the log"))?;
                 (Some(store), Some(signer))

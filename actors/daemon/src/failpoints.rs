@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use gantry_engine::state::Command;
 use gantry_host::ProcessIdentity;
 use gantry_node::{CrashPoints, CrashSpec, CrashSpecError};
-use gantry_store::{CommitMoment, Store};
+use gantry_store::{CommitFailpoint, Store};
 
 /// The prefix of commit crash points.
 const COMMIT: &str = "commit";
@@ -37,7 +37,7 @@ pub(crate) enum CrashPoint {
     /// A point in a node call.
     Call(CrashSpec),
     /// A point in the nth commit, counted from 1.
-    Commit(u64, CommitMoment),
+    Commit(u64, CommitFailpoint),
 }
 
 impl FromStr for CrashPoint {
@@ -53,8 +53,9 @@ impl FromStr for CrashPoint {
         let parse = || {
             let (number, failpoint) = rest.split_once(':')?;
             let number = number.parse().ok().filter(|number| *number > 0)?;
-            let failpoint =
-                CommitMoment::ALL.into_iter().find(|candidate| candidate.as_str() == failpoint)?;
+            let failpoint = CommitFailpoint::ALL
+                .into_iter()
+                .find(|candidate| candidate.as_str() == failpoint)?;
             Some(Self::Commit(number, failpoint))
         };
         parse().ok_or_else(|| CrashPointError::Commit { text: text.to_owned() })
@@ -74,7 +75,7 @@ impl CrashPoint {
     pub(crate) fn install(self, store: &Store) {
         let Self::Commit(number, target) = self else { return };
         let n_seen = AtomicU64::new(0);
-        store.watch_commits(Arc::new(move |failpoint, command| {
+        store.set_commit_hook(Arc::new(move |failpoint, command| {
             if failpoint != target || matches!(command, Command::TakeOver { .. } | Command::Init(_))
             {
                 return;
@@ -99,7 +100,7 @@ mod tests {
     #[test]
     fn parses_commit_and_call_crash_points() {
         let commit = "commit:3:after".parse::<CrashPoint>().expect("a commit");
-        assert_eq!(commit, CrashPoint::Commit(3, CommitMoment::After));
+        assert_eq!(commit, CrashPoint::Commit(3, CommitFailpoint::After));
         let call = "instance.start:after-effect".parse::<CrashPoint>().expect("a call");
         assert!(matches!(call, CrashPoint::Call(spec) if spec.call == "instance.start"));
     }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use gantry_host::fs::durable::preallocate;
 use gantry_host::{Blocking, DiskSpace, Pool, run_blocking};
-use gantry_store::{LogEnd, Store};
+use gantry_store::{Store, StoreStopReason};
 use gantry_wire::ErrorChain;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -117,11 +117,11 @@ async fn monitor_log(
     let started_at = Instant::now();
     let reason = tokio::select! {
         biased;
-        end = store.ended() => match end {
-            LogEnd::Disk(reason) => reason,
-            LogEnd::Outdated => return restart_without_log(&state_dir, &restart),
-            LogEnd::Told => return,
-            LogEnd::Fault => {
+        end = store.wait_until_stopped() => match end {
+            StoreStopReason::Disk(reason) => reason,
+            StoreStopReason::Outdated => return restart_without_log(&state_dir, &restart),
+            StoreStopReason::Deliberate => return,
+            StoreStopReason::Bug => {
                 tracing::error!("the log has stopped because of an internal error");
                 failed.send_replace(true);
                 return;

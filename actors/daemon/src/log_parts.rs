@@ -11,7 +11,7 @@ use gantry_model::levels::Levels;
 use gantry_model::units::Timestamp;
 use gantry_runtime::Platform;
 use gantry_store::{
-    Compaction, DiskKind, Home, RaftReply, RaftRequest, RaftTiming, RaftTransport, Store,
+    Compaction, DiskKind, RaftReply, RaftRequest, RaftThread, RaftTiming, RaftTransport, Store,
     StoreConfig, TransportError,
 };
 
@@ -27,7 +27,7 @@ pub struct LogParts {
     /// The real disk or a simulated one.
     pub disk: DiskKind,
     /// The thread that the log runs on.
-    pub thread: Home,
+    pub thread: RaftThread,
     /// The supported state levels. A simulation narrows them to imitate an older release.
     pub levels: Levels,
 }
@@ -36,7 +36,13 @@ impl LogParts {
     /// A log on the real disk, running on its own thread.
     #[must_use]
     pub fn real(dir: PathBuf, in_use: bool) -> Self {
-        Self { dir, in_use, disk: DiskKind::Real, thread: Home::OwnThread, levels: STATE_LEVELS }
+        Self {
+            dir,
+            in_use,
+            disk: DiskKind::Real,
+            thread: RaftThread::Dedicated,
+            levels: STATE_LEVELS,
+        }
     }
 
     /// Creates a log with `node` as its only member and `first` as its first entry.
@@ -69,11 +75,11 @@ impl LogParts {
             dir: self.dir.clone(),
             node,
             in_use: self.in_use,
-            known: Revision(0),
+            known_revision: Revision(0),
             clock: Arc::new(move || Timestamp(u64::try_from(clock.wall_us()).unwrap_or_default())),
             transport,
             disk: self.disk.clone(),
-            home: self.thread,
+            raft_thread: self.thread,
             timing: RaftTiming::default(),
             compaction: Compaction::default(),
             levels: self.levels,

@@ -20,7 +20,7 @@ use gantry_model::ids::Revision;
 use gantry_model::names::NodeName;
 use gantry_node::journal::Journal;
 use gantry_runtime::Platform;
-use gantry_store::{KeptLog, copy_history};
+use gantry_store::{SavedState, copy_history};
 use gantry_wire::Role;
 
 use crate::error::DaemonError;
@@ -32,8 +32,9 @@ use crate::state_dir::{NodeFile, StateDir};
 ///
 /// # Errors
 /// [`DaemonError::Component`] if the file is damaged or has an unsupported state level.
-pub fn read_state(document: &[u8]) -> Result<KeptLog, DaemonError> {
-    KeptLog::from_document(document, STATE_LEVELS).map_err(DaemonError::context("decode the state"))
+pub fn read_state(document: &[u8]) -> Result<SavedState, DaemonError> {
+    SavedState::from_document(document, STATE_LEVELS)
+        .map_err(DaemonError::context("decode the state"))
 }
 
 /// How long a node may take to report that the cluster has a master. A lower value could miss one
@@ -54,7 +55,7 @@ fn platform() -> Result<Platform, DaemonError> {
 /// - [`DaemonError::NotANode`] or [`DaemonError::Input`] if there is no node or no log.
 /// - [`DaemonError::StateDir`] if the daemon is running.
 /// - [`DaemonError::Component`] if the log cannot be read.
-pub fn read_log(state_dir: &StateDir) -> Result<(NodeFile, KeptLog), DaemonError> {
+pub fn read_log(state_dir: &StateDir) -> Result<(NodeFile, SavedState), DaemonError> {
     let _lock = lock(state_dir)?;
     read_locked(state_dir, &platform()?)
 }
@@ -69,7 +70,7 @@ fn lock(state_dir: &StateDir) -> Result<durable::FileLock, DaemonError> {
 fn read_locked(
     state_dir: &StateDir,
     platform: &Platform,
-) -> Result<(NodeFile, KeptLog), DaemonError> {
+) -> Result<(NodeFile, SavedState), DaemonError> {
     let not_a_node = || DaemonError::NotANode { state_dir: state_dir.path().to_owned() };
     let file = state_dir.load_node()?.ok_or_else(not_a_node)?;
     state_dir.finish_recovery()?;
@@ -82,7 +83,7 @@ fn read_locked(
     }
     let log = LogParts::real(state_dir.log_dir(), file.log_in_use);
     let config = log.store_config(file.node, platform, Arc::new(NoTransport));
-    let contents = KeptLog::read(&config).map_err(DaemonError::context("read the log"))?;
+    let contents = SavedState::read(&config).map_err(DaemonError::context("read the log"))?;
     if contents.is_empty() {
         let text = format!("the log of node {} has no cluster in it yet", file.name);
         return Err(DaemonError::Input(text));
@@ -140,7 +141,7 @@ pub async fn recover(state_dir: &StateDir) -> Result<PathBuf, DaemonError> {
     let old = store_config(state_dir.log_dir(), true);
     let new = store_config(state_dir.staging_log_dir(), false);
     state_dir.clear_staging_log()?;
-    log.begin_anew(&new, None).map_err(DaemonError::context("begin a new log"))?;
+    log.create_log(&new, None).map_err(DaemonError::context("begin a new log"))?;
     copy_history(&old, &new).map_err(DaemonError::context("copy the history"))?;
     file.master = file.node;
     file.master_address.clone_from(&file.address);
@@ -177,7 +178,7 @@ pub async fn import(
     state_dir: &StateDir,
     options: &ImportOptions,
 ) -> Result<(NodeFile, Vec<NodeName>), DaemonError> {
-    let exported = KeptLog::from_document(&read_document(&options.file)?, STATE_LEVELS)
+    let exported = SavedState::from_document(&read_document(&options.file)?, STATE_LEVELS)
         .map_err(DaemonError::context("read the saved state"))?;
     let node = find_node(&exported.state, &options.node_name)?;
     let Some(cluster) = exported.state.cluster.clone() else {
@@ -210,7 +211,7 @@ pub async fn import(
     let log = state_dir.staging_log_dir();
     let config =
         LogParts::real(log, false).store_config(node.uuid, &platform, Arc::new(NoTransport));
-    let created = exported.begin_anew(&config, Some(address.clone()));
+    let created = exported.create_log(&config, Some(address.clone()));
     created.map_err(DaemonError::context("begin a new log"))?;
     let file = NodeFile {
         version: NodeFile::VERSION,

@@ -185,7 +185,7 @@ impl Router for ClusterRouter {
             Some(config) if !config.should_be_raft_member() => {
                 // While it is still a Raft member it may be running a job, which never needs the
                 // `cluster` actor.
-                let may_run_jobs = path.kind() != "cluster" && store.members().has(node);
+                let may_run_jobs = path.kind() != "cluster" && store.members().contains(node);
                 if !may_run_jobs && (is_revoked || is_master) { Role::Node } else { from.role }
             }
             // The node was promoted again and has not received its new certificate yet.

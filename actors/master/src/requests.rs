@@ -31,14 +31,14 @@ const ROLE_CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The membership requests of one master term.
 #[derive(Clone, Default)]
-pub(crate) struct MembershipRequests {
+pub(crate) struct SharedRequests {
     pending: Arc<Mutex<MembershipRequests>>,
     changed: Arc<Notify>,
     /// Whether each node holds the log, according to its latest reply. Omits restarting nodes.
     confirmed: Arc<Mutex<BTreeMap<NodeUuid, bool>>>,
 }
 
-impl MembershipRequests {
+impl SharedRequests {
     pub(crate) fn snapshot(&self) -> MembershipRequests {
         self.pending.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -197,8 +197,8 @@ pub(crate) async fn hand_over(context: &MasterContext, to: NodeUuid) -> Result<(
         .requests
         .change(|requests| requests.next_leader = requests.next_leader.filter(|next| *next != to));
     let name = context.state().name_of_node(to);
-    let reason = match context.store.check_fit_to_lead(to) {
-        Err(StoreError::NotFit { reason, .. }) => reason,
+    let reason = match context.store.check_can_lead(to) {
+        Err(StoreError::NotEligible { reason, .. }) => reason,
         Err(_) | Ok(()) => "it was not elected",
     };
     let seconds = MASTER_FAILOVER_TIMEOUT.as_secs();

@@ -48,8 +48,8 @@ impl Disk for SimDisk {
         self.bytes.free_bytes()
     }
 
-    fn simulated_sync(&self) -> Duration {
-        self.bytes.simulated_sync()
+    fn simulated_sync_delay(&self) -> Duration {
+        self.bytes.simulated_sync_delay()
     }
 }
 

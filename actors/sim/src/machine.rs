@@ -26,7 +26,7 @@ use gantry_runtime::Platform;
 use gantry_storage::fake::{FakeStorage, FakeStore};
 use gantry_storage::{Content, DisklessStorage, StorageRegistry};
 use gantry_store::disk::{Disk, FaultyDisk};
-use gantry_store::{DiskKind, Home, Store};
+use gantry_store::{DiskKind, RaftThread, Store};
 use gantry_wire::{BootId, NodeId, Role};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -191,7 +191,7 @@ impl Machine {
             dir: PathBuf::from(format!("simulated-{}", self.name)),
             in_use: self.log_in_use,
             disk: DiskKind::Backend(Arc::new(self.log.clone())),
-            thread: Home::Caller,
+            thread: RaftThread::Caller,
             levels: self.levels,
         }
     }

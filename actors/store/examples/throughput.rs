@@ -16,7 +16,7 @@ use gantry_model::names::{ClusterName, GroupName, NodeName};
 use gantry_model::opcodes::{NewJob, OpRequest, TestDelay};
 use gantry_model::units::Timestamp;
 use gantry_store::{
-    Compaction, DiskKind, Home, RaftReply, RaftRequest, RaftTiming, RaftTransport, Store,
+    Compaction, DiskKind, RaftReply, RaftRequest, RaftThread, RaftTiming, RaftTransport, Store,
     StoreConfig, TransportError,
 };
 use gantry_wire::RequestId;
@@ -26,11 +26,11 @@ use uuid::Uuid;
 /// Number of sequential proposals.
 const N_SEQUENTIAL: u128 = 500;
 /// Number of concurrent proposals per round.
-const N_AT_ONCE: u128 = 1_000;
+const N_CONCURRENT: u128 = 1_000;
 /// Number of concurrent rounds; the median is reported.
 const N_ROUNDS: u128 = 4;
 /// Long enough for any disk.
-const DEADLINE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 struct NoPeers;
 
@@ -58,11 +58,11 @@ async fn run(dir: &Path) -> Result<(), Box<dyn std::error::Error>> {
         dir: dir.to_owned(),
         node: node_id,
         in_use: false,
-        known: Revision(0),
+        known_revision: Revision(0),
         clock: Arc::new(move || Timestamp(start.elapsed().as_micros() as u64)),
         transport: Arc::new(NoPeers),
         disk: DiskKind::Real,
-        home: Home::OwnThread,
+        raft_thread: RaftThread::Dedicated,
         timing: RaftTiming::default(),
         compaction: Compaction::default(),
         levels: STATE_LEVELS,
@@ -70,7 +70,7 @@ async fn run(dir: &Path) -> Result<(), Box<dyn std::error::Error>> {
     })
     .await?;
     store.bootstrap(init(node_id)?).await?;
-    let term = store.take_over(DEADLINE).await?;
+    let term = store.take_over(TIMEOUT).await?;
 
     let mut latencies = Vec::new();
     for request in 0..N_SEQUENTIAL {
@@ -90,7 +90,7 @@ async fn run(dir: &Path) -> Result<(), Box<dyn std::error::Error>> {
     let mut rounds = Vec::new();
     for round in 1..=N_ROUNDS {
         let started = Instant::now();
-        let proposals: Vec<_> = (0..N_AT_ONCE)
+        let proposals: Vec<_> = (0..N_CONCURRENT)
             .map(|i| {
                 let store = store.clone();
                 let request = round * 1_000_000 + i;
@@ -104,8 +104,8 @@ async fn run(dir: &Path) -> Result<(), Box<dyn std::error::Error>> {
     }
     rounds.sort_unstable();
     let median = rounds[rounds.len() / 2];
-    let per_second = N_AT_ONCE as f64 / median.as_secs_f64();
-    println!("{N_AT_ONCE} at once: all after {median:?} (median), {per_second:.0} per second");
+    let per_second = N_CONCURRENT as f64 / median.as_secs_f64();
+    println!("{N_CONCURRENT} at once: all after {median:?} (median), {per_second:.0} per second");
     let entries = store.snapshot().revision;
     let started = Instant::now();
     store.shutdown().await?;
@@ -123,7 +123,7 @@ async fn submit(store: &Store, term: MasterTerm, request: u128) -> Result<(), St
         jobs: vec![NewJob { ops: vec![OpRequest::from(TestDelay::default())] }],
         secrets: std::collections::BTreeMap::new(),
     };
-    match store.propose(command, DEADLINE).await.map_err(|error| error.to_string())?.applied {
+    match store.propose(command, TIMEOUT).await.map_err(|error| error.to_string())?.applied {
         Applied::Jobs(_) => Ok(()),
         other => Err(format!("submitting answered {other:?}")),
     }

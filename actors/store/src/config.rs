@@ -33,7 +33,7 @@ pub const SNAPSHOT_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 /// Number of applied entries between two snapshots. With fewer, a large state is rewritten every
 /// few seconds under load. With more, the log file grows and a restart replays for longer (20,000
 /// entries take about a second).
-pub const SNAPSHOT_EVERY_ENTRIES: u64 = 20_000;
+pub const SNAPSHOT_INTERVAL_ENTRIES: u64 = 20_000;
 
 /// Number of entries that stay in the log although a snapshot covers them. A follower that lags by
 /// fewer catches up from the log instead of a snapshot. A higher value only costs disk space.
@@ -55,19 +55,19 @@ pub const WRITER_QUEUE_MAX: usize = 1_024;
 
 /// Maximum bytes of records in one group commit, whose pages are held in memory. A lower value
 /// needs more flushes for a burst; a higher one costs memory and delays the first record.
-pub const GROUP_BYTES_MAX: usize = 8 * 1024 * 1024;
+pub const GROUP_COMMIT_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Interval between a leader's heartbeats. At a third of the minimum election timeout, two lost
 /// heartbeats do no harm. A lower value costs packets; a higher one needs longer election timeouts.
-pub const HEARTBEAT: Duration = Duration::from_millis(100);
+pub const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Minimum election timeout. With a lower value a scheduler stall or a slow disk deposes a healthy
 /// leader; with a higher one a dead leader is replaced later (the budget for that is 2 s).
-pub const ELECTION_MIN: Duration = Duration::from_millis(300);
+pub const ELECTION_TIMEOUT_MIN: Duration = Duration::from_millis(300);
 
-/// Maximum election timeout. The spread above [`ELECTION_MIN`] avoids split votes. It is
+/// Maximum election timeout. The spread above [`ELECTION_TIMEOUT_MIN`] avoids split votes. It is
 /// also the length of the leader lease: a new leader accepts no writes before it has passed.
-pub const ELECTION_MAX: Duration = Duration::from_millis(600);
+pub const ELECTION_TIMEOUT_MAX: Duration = Duration::from_millis(600);
 
 /// Timeout of an append request with entries, including the follower's flush. Heartbeats are sent
 /// separately, so it may exceed their interval. A lower value resends to a follower with a slow
@@ -85,21 +85,21 @@ pub const SNAPSHOT_RESTARTS_MAX: u32 = 3;
 /// Delay before retrying a proposal that was rejected because there is no leader yet. A lease
 /// becomes valid within a round trip. A lower value spins; a higher one delays the first write
 /// after an election.
-pub const PROPOSE_RETRY: Duration = Duration::from_millis(5);
+pub const PROPOSE_RETRY_DELAY: Duration = Duration::from_millis(5);
 
 /// How long opening the store waits for the log replay if this node is the only voter. Replay
 /// normally takes milliseconds. On timeout the store opens anyway and catches up while serving.
-pub const RECOVERY_WAIT: Duration = Duration::from_secs(30);
+pub const REPLAY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Maximum number of states that wait to be hashed and compared with the other Raft members. Each
 /// is a structurally shared clone that keeps old data alive. A lower value skips comparisons during
 /// the log replay after a restart; a higher one holds more old states in memory then.
-pub const POINTS_WAITING_MAX: usize = 4;
+pub const UNHASHED_STATES_MAX: usize = 4;
 
 /// Number of state hashes that are kept for members that reach the same entry later. At one hash
 /// per snapshot this covers a lag of a few hundred thousand entries; a member further behind gets a
 /// snapshot anyway. A lower value leaves slow members unchecked; each hash costs 100 bytes.
-pub const POINTS_KEPT: usize = 16;
+pub const STATE_HASHES_KEPT: usize = 16;
 
 /// Timeout of a request for a member's state hash. A lower value treats a busy member as
 /// unreachable; a higher one delays the next round of requests.
@@ -107,7 +107,7 @@ pub const COMPARE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Delay between two rounds of requests for missing state hashes. A lower value costs messages
 /// while a member catches up; a higher one detects a divergence later.
-pub const COMPARE_RETRY: Duration = Duration::from_secs(1);
+pub const COMPARE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// How long a comparison continues while too few members have answered. A lower value gives up
 /// while a member restarts; a higher one keeps asking a dead member. The next snapshot starts a new
@@ -137,7 +137,7 @@ pub const LEVELS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Minimum retention of history records, by log timestamps. Ganeti keeps archived jobs for 21 days.
 /// A lower value drops jobs that users still look up; a higher one costs disk space.
-pub const HISTORY_KEPT: Duration = Duration::from_secs(30 * 24 * 3600);
+pub const HISTORY_RETENTION: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// Number of configuration changes that are kept regardless of their age. A lower value shortens
 /// the range of `--at` in a quiet cluster; a higher one costs disk space.
@@ -152,13 +152,13 @@ pub const HISTORY_FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Delay before asking again for history that no member had. A lower value sends more useless
 /// requests; a higher one leaves a gap for longer after a member has returned.
-pub const HISTORY_FETCH_RETRY: Duration = Duration::from_secs(2);
+pub const HISTORY_FETCH_RETRY_DELAY: Duration = Duration::from_secs(2);
 
-const _: () = assert!(HEARTBEAT.as_millis() * 3 <= ELECTION_MIN.as_millis());
-const _: () = assert!(ELECTION_MIN.as_millis() < ELECTION_MAX.as_millis());
+const _: () = assert!(HEARTBEAT_INTERVAL.as_millis() * 3 <= ELECTION_TIMEOUT_MIN.as_millis());
+const _: () = assert!(ELECTION_TIMEOUT_MIN.as_millis() < ELECTION_TIMEOUT_MAX.as_millis());
 const _: () = assert!(ENTRY_BYTES_MAX + 64 * 1024 <= gantry_wire::FRAME_BYTES_MAX);
 const _: () = assert!(APPEND_BYTES_MAX <= ENTRY_BYTES_MAX);
-const _: () = assert!(KEPT_ENTRIES < SNAPSHOT_EVERY_ENTRIES);
+const _: () = assert!(KEPT_ENTRIES < SNAPSHOT_INTERVAL_ENTRIES);
 
 /// The clock that timestamps log entries.
 pub type Clock = Arc<dyn Fn() -> Timestamp + Send + Sync>;
@@ -175,12 +175,12 @@ pub struct StoreConfig {
     pub in_use: bool,
     /// A revision that the log had reached when this node last acted on it. A shorter log is an old
     /// copy or lacks entries that were in flight; the node then votes only for longer logs.
-    pub known: Revision,
+    pub known_revision: Revision,
     pub clock: Clock,
     /// Sends requests to the other Raft members.
     pub transport: Arc<dyn RaftTransport>,
     pub disk: DiskKind,
-    pub home: Home,
+    pub raft_thread: RaftThread,
     pub timing: RaftTiming,
     pub compaction: Compaction,
     /// The supported state levels, normally [`gantry_engine::state::STATE_LEVELS`]. A smaller range
@@ -201,10 +201,10 @@ pub enum DiskKind {
 
 /// Which thread Raft runs on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Home {
+pub enum RaftThread {
     /// A dedicated thread with a single-threaded runtime, and another one for the log writer, so
     /// that heartbeats wait for neither actors nor flushes.
-    OwnThread,
+    Dedicated,
     /// Tasks on the caller's runtime, with inline disk I/O. Deterministic for a given seed if that
     /// runtime is single-threaded and its clock is paused.
     Caller,
@@ -213,33 +213,37 @@ pub enum Home {
 /// The heartbeat interval and the election timeouts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RaftTiming {
-    /// See [`HEARTBEAT`].
+    /// See [`HEARTBEAT_INTERVAL`].
     pub heartbeat: Duration,
-    /// See [`ELECTION_MIN`].
+    /// See [`ELECTION_TIMEOUT_MIN`].
     pub election_min: Duration,
-    /// See [`ELECTION_MAX`].
+    /// See [`ELECTION_TIMEOUT_MAX`].
     pub election_max: Duration,
 }
 
 impl Default for RaftTiming {
     fn default() -> Self {
-        Self { heartbeat: HEARTBEAT, election_min: ELECTION_MIN, election_max: ELECTION_MAX }
+        Self {
+            heartbeat: HEARTBEAT_INTERVAL,
+            election_min: ELECTION_TIMEOUT_MIN,
+            election_max: ELECTION_TIMEOUT_MAX,
+        }
     }
 }
 
 /// When snapshots are taken, and how much of the log they leave.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Compaction {
-    /// See [`SNAPSHOT_EVERY_ENTRIES`]. The Raft members compare their states at multiples of
+    /// See [`SNAPSHOT_INTERVAL_ENTRIES`]. The Raft members compare their states at multiples of
     /// this number, so it must be the same on all of them.
-    pub snapshot_every: u64,
+    pub snapshot_interval: u64,
     /// See [`KEPT_ENTRIES`].
     pub keep: u64,
 }
 
 impl Default for Compaction {
     fn default() -> Self {
-        Self { snapshot_every: SNAPSHOT_EVERY_ENTRIES, keep: KEPT_ENTRIES }
+        Self { snapshot_interval: SNAPSHOT_INTERVAL_ENTRIES, keep: KEPT_ENTRIES }
     }
 }
 

@@ -48,7 +48,7 @@ pub enum OpenError {
          on entry {known}",
         dir.display()
     )]
-    Older { dir: PathBuf, last: Revision, known: Revision },
+    StaleLog { dir: PathBuf, last: Revision, known: Revision },
     /// This binary does not support the state level of the log.
     #[error("cannot use the log in {}", dir.display())]
     Level {
@@ -104,7 +104,7 @@ pub enum StoreError {
     Membership { reason: String },
     /// The node cannot become a voter or the leader at present.
     #[error("node {node} cannot lead: {reason}")]
-    NotFit { node: NodeUuid, reason: &'static str },
+    NotEligible { node: NodeUuid, reason: &'static str },
     /// The history could not be read.
     #[error("cannot read the history")]
     History(#[source] DiskError),

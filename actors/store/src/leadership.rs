@@ -25,16 +25,16 @@ pub enum Leadership {
 
 /// Why a store has stopped.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum LogEnd {
+pub enum StoreStopReason {
     /// The disk failed with this error.
     Disk(String),
     /// The cluster was recovered without this node, so its log is obsolete.
     Outdated,
     /// The store stopped deliberately: it was shut down, its state or log conflicts with that of
     /// the other members, or it does not support the state level. A restart does not help.
-    Told,
+    Deliberate,
     /// Raft stopped unexpectedly, which indicates a bug.
-    Fault,
+    Bug,
 }
 
 /// Spawns a task that publishes this node's Raft role until Raft stops.

@@ -53,7 +53,7 @@ pub enum LevelError {
 impl LevelError {
     /// Returns an error if `level` is not in `levels`. Level 0 is always accepted, because a state
     /// has no level before its first entry.
-    pub(crate) fn of(level: u32, levels: Levels) -> Option<Self> {
+    pub(crate) fn check(level: u32, levels: Levels) -> Option<Self> {
         if level > levels.newest {
             Some(Self::TooNew { found: level, known: levels.newest })
         } else if level != 0 && level < levels.lowest {
@@ -64,7 +64,7 @@ impl LevelError {
     }
 
     /// The level that a binary must support to get past this error.
-    pub(crate) fn needs(&self) -> u32 {
+    pub(crate) fn required_level(&self) -> u32 {
         match self {
             Self::TooNew { found, .. } | Self::TooOld { found, .. } => *found,
             Self::Unreadable { known, .. } => known + 1,
@@ -76,7 +76,7 @@ impl LevelError {
 ///
 /// # Errors
 /// `UnknownEntry` if the entry cannot be decoded or requires a level above `levels`.
-pub(crate) fn known_entry(index: u64, encoded: &[u8], levels: Levels) -> Result<Entry, DiskError> {
+pub(crate) fn decode_entry(index: u64, encoded: &[u8], levels: Levels) -> Result<Entry, DiskError> {
     let unknown = |detail: String| DiskError::UnknownEntry { index, detail };
     let entry: Entry =
         gantry_wire::decode(encoded).map_err(|e| unknown(ErrorChain(&e).to_string()))?;

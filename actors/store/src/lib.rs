@@ -21,21 +21,22 @@ mod offline;
 mod raft;
 
 pub use config::{
-    APPEND_BYTES_MAX, APPEND_ENTRIES_MAX, APPEND_TIMEOUT, COMPARE_DEADLINE, COMPARE_RETRY,
-    COMPARE_TIMEOUT, Clock, Compaction, DiskKind, ELECTION_MAX, ELECTION_MIN, ENTRY_BYTES_MAX,
-    GROUP_BYTES_MAX, HEARTBEAT, HISTORY_CHANGES_KEPT, HISTORY_CHUNK_BYTES, HISTORY_FETCH_RETRY,
-    HISTORY_FETCH_TIMEOUT, HISTORY_FLUSH_BYTES, HISTORY_KEPT, HISTORY_RECORDS_MAX, Home,
-    KEPT_ENTRIES, LEVELS_TIMEOUT, LOG_CACHE_BYTES, PAGE_CACHE_BYTES, POINTS_KEPT,
-    POINTS_WAITING_MAX, PROPOSE_RETRY, RECOVERY_WAIT, RaftTiming, RaftTransport, SEGMENT_BYTES_MAX,
-    SEGMENT_RECORDS, SNAPSHOT_BYTES_MAX, SNAPSHOT_CHUNK_BYTES, SNAPSHOT_EVERY_ENTRIES,
-    SNAPSHOT_RESTARTS_MAX, SNAPSHOT_TIMEOUT, StoreConfig, TransportError, WRITER_QUEUE_MAX,
+    APPEND_BYTES_MAX, APPEND_ENTRIES_MAX, APPEND_TIMEOUT, COMPARE_DEADLINE, COMPARE_RETRY_DELAY,
+    COMPARE_TIMEOUT, Clock, Compaction, DiskKind, ELECTION_TIMEOUT_MAX, ELECTION_TIMEOUT_MIN,
+    ENTRY_BYTES_MAX, GROUP_COMMIT_BYTES_MAX, HEARTBEAT_INTERVAL, HISTORY_CHANGES_KEPT,
+    HISTORY_CHUNK_BYTES, HISTORY_FETCH_RETRY_DELAY, HISTORY_FETCH_TIMEOUT, HISTORY_FLUSH_BYTES,
+    HISTORY_RECORDS_MAX, HISTORY_RETENTION, KEPT_ENTRIES, LEVELS_TIMEOUT, LOG_CACHE_BYTES,
+    PAGE_CACHE_BYTES, PROPOSE_RETRY_DELAY, REPLAY_TIMEOUT, RaftThread, RaftTiming, RaftTransport,
+    SEGMENT_BYTES_MAX, SEGMENT_RECORDS, SNAPSHOT_BYTES_MAX, SNAPSHOT_CHUNK_BYTES,
+    SNAPSHOT_INTERVAL_ENTRIES, SNAPSHOT_RESTARTS_MAX, SNAPSHOT_TIMEOUT, STATE_HASHES_KEPT,
+    StoreConfig, TransportError, UNHASHED_STATES_MAX, WRITER_QUEUE_MAX,
 };
 pub use error::{OpenError, ProposeError, StoreError};
-pub use forms::{LevelsCall, MembershipForm, RaftCall, RaftReply, RaftRequest};
+pub use forms::{LevelsCall, MembershipRepr, RaftCall, RaftReply, RaftRequest};
 pub use handle::{
-    BOOTSTRAP_WAIT, CommitMoment, CommitWatcher, Committed, SHUTDOWN_WAIT, Snapshot, Store,
+    BOOTSTRAP_TIMEOUT, CommitFailpoint, CommitHook, Committed, SHUTDOWN_TIMEOUT, Snapshot, Store,
 };
-pub use history::{Archived, ArchivedJobs, Earlier};
-pub use leadership::{Leadership, LogEnd};
+pub use history::{ArchiveLookup, ArchivedJobs, HistoryPage};
+pub use leadership::{Leadership, StoreStopReason};
 pub use level::LevelError;
-pub use offline::{BeginError, KeptLog, copy_history};
+pub use offline::{CreateLogError, SavedState, copy_history};

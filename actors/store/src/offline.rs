@@ -18,14 +18,16 @@ use gantry_model::units::Timestamp;
 
 use crate::config::StoreConfig;
 use crate::disk::level_file::LevelFile;
-use crate::disk::lineage_file::LineageFile;
+use crate::disk::lineage_file::GenerationFile;
 use crate::disk::log_file::{LogFile, LogWrite};
 use crate::disk::snapshot_file::SnapshotFile;
 use crate::disk::{Disk, DiskError, HistoryFiles, snapshot_codec};
 use crate::error::OpenError;
-use crate::forms::{LogIdForm, MembershipAt, MembershipForm, PayloadForm, SnapshotHead, VoteForm};
-use crate::level::known_entry;
-use crate::raft::node::{Files, on_disk, open_disk, open_files};
+use crate::forms::{
+    LogIdRepr, MembershipAt, MembershipRepr, RecordPayload, SnapshotHeader, VoteRepr,
+};
+use crate::level::decode_entry;
+use crate::raft::node::{Files, open_disk, open_error, open_files};
 
 /// Minimum gap between the end of the old log and the start of the new one. Master terms are log
 /// indexes, and nodes refuse a term below one they have seen, so the new log must start above every
@@ -38,10 +40,10 @@ const ENTRIES_SKIPPED: u64 = 1 << 32;
 const ENTRIES_PER_SECOND: u64 = 1 << 14;
 
 /// Entries per read, a few megabytes. Trades the number of reads against memory.
-const READ_AT_ONCE: u64 = 4_096;
+const READ_BATCH_ENTRIES: u64 = 4_096;
 
 /// What the first line of a saved state begins with.
-const DOCUMENT: &str = "gantry state";
+const DOCUMENT_PREFIX: &str = "gantry state";
 
 /// Version of the saved state's framing. The snapshot after the first line has its own version.
 const DOCUMENT_VERSION: u32 = 1;
@@ -51,7 +53,7 @@ const FIRST_LINE_MAX: usize = 1024;
 
 /// The state that results from a whole log, with the metadata needed to continue from it.
 #[derive(Clone, Debug)]
-pub struct KeptLog {
+pub struct SavedState {
     /// The state after the last entry.
     pub state: ClusterState,
     /// Index of the last entry.
@@ -59,13 +61,13 @@ pub struct KeptLog {
     pub at: Timestamp,
     /// The voters according to this log.
     pub voters: BTreeSet<NodeUuid>,
-    term: u64,
+    raft_term: u64,
     members: MembershipAt,
 }
 
 /// Why a new log cannot be created.
 #[derive(Debug, thiserror::Error)]
-pub enum BeginError {
+pub enum CreateLogError {
     /// The cluster cannot continue from this state on this node.
     #[error("the cluster cannot continue from this state on that node")]
     State(#[source] Fault),
@@ -74,7 +76,7 @@ pub enum BeginError {
     Open(#[from] OpenError),
 }
 
-impl KeptLog {
+impl SavedState {
     /// Replays a whole log, and writes any missing records to its history.
     ///
     /// # Errors
@@ -82,8 +84,8 @@ impl KeptLog {
     /// or `Disk` if it is in use, corrupt or belongs to another node.
     pub fn read(config: &StoreConfig) -> Result<Self, OpenError> {
         let files = open_files(config)?;
-        let read = if files.partial.is_whole() {
-            read_all(&files, config.levels).map_err(|source| on_disk(config, source))
+        let read = if files.partial.is_complete() {
+            replay_log(&files, config.levels).map_err(|source| open_error(config, source))
         } else {
             Err(OpenError::Partial { dir: config.dir.clone() })
         };
@@ -105,18 +107,18 @@ impl KeptLog {
     pub fn to_document(&self) -> Result<Bytes, DiskError> {
         let name = self.state.cluster.as_ref().map(|cluster| cluster.name.to_string());
         let first = format!(
-            "{DOCUMENT} {DOCUMENT_VERSION}: cluster {}, entry {}; with the cluster.key of \
+            "{DOCUMENT_PREFIX} {DOCUMENT_VERSION}: cluster {}, entry {}; with the cluster.key of \
              generation {} this is the whole cluster, keep it secret\n",
             name.unwrap_or_default(),
             self.last,
             self.state.trust.key_generation
         );
         let mut document = first.into_bytes();
-        document.extend(snapshot_codec::encode(self.head())?);
+        document.extend(snapshot_codec::encode(self.snapshot_header())?);
         Ok(document.into())
     }
 
-    /// Reads what [`KeptLog::to_document`] has written.
+    /// Reads what [`SavedState::to_document`] has written.
     ///
     /// # Errors
     /// `Corrupt` if the input is damaged or not a saved state, `UnknownVersion` or `Level` if its
@@ -126,7 +128,7 @@ impl KeptLog {
         let end = document.iter().take(FIRST_LINE_MAX).position(|byte| *byte == b'\n');
         let (first, bytes) = document.split_at(end.ok_or_else(|| corrupt("it has no first line"))?);
         let first = String::from_utf8_lossy(first);
-        let version = first.strip_prefix(DOCUMENT).and_then(|rest| rest.split(':').next());
+        let version = first.strip_prefix(DOCUMENT_PREFIX).and_then(|rest| rest.split(':').next());
         let version = version.and_then(|version| version.trim().parse::<u32>().ok());
         match version.ok_or_else(|| corrupt("it is not a saved state"))? {
             DOCUMENT_VERSION => {}
@@ -136,33 +138,33 @@ impl KeptLog {
                 return Err(DiskError::UnknownVersion { file, found, known });
             }
         }
-        let SnapshotHead { last, membership, at, state, .. } =
+        let SnapshotHeader { last, membership, at, state, .. } =
             snapshot_codec::decode(&bytes[1..], levels)?;
         Ok(Self {
             state,
             last: Revision(last.index),
             at,
             voters: membership.members.voters.iter().flatten().copied().collect(),
-            term: last.term,
+            raft_term: last.term,
             members: membership,
         })
     }
 
     /// Wraps the applied state of a running store.
-    pub(crate) fn of_running(
+    pub(crate) fn from_running(
         state: ClusterState,
         at: Timestamp,
-        term: u64,
-        members: MembershipForm,
+        raft_term: u64,
+        members: MembershipRepr,
     ) -> Self {
         let last = state.revision;
         let voters = members.voters.iter().flatten().copied().collect();
-        Self { state, last, at, voters, term, members: MembershipAt { at: None, members } }
+        Self { state, last, at, voters, raft_term, members: MembershipAt { at: None, members } }
     }
 
-    fn head(&self) -> SnapshotHead {
-        SnapshotHead {
-            last: LogIdForm { term: self.term, index: self.last.0 },
+    fn snapshot_header(&self) -> SnapshotHeader {
+        SnapshotHeader {
+            last: LogIdRepr { term: self.raft_term, index: self.last.0 },
             membership: self.members.clone(),
             at: self.at,
             state_hash: String::new(),
@@ -177,38 +179,38 @@ impl KeptLog {
     ///
     /// # Errors
     /// `State` if the node is not in the cluster, `Open` if the disk fails.
-    pub fn begin_anew(
+    pub fn create_log(
         self,
         config: &StoreConfig,
         address: Option<String>,
-    ) -> Result<(), BeginError> {
+    ) -> Result<(), CreateLogError> {
         let node = config.node;
         let now = (config.clock)();
         let by_time = next_generation(self.state.generation, now) * ENTRIES_PER_SECOND;
         let index = by_time.max(self.last.0 + ENTRIES_SKIPPED);
-        let last = LogIdForm { term: self.term + 1, index };
+        let last = LogIdRepr { term: self.raft_term + 1, index };
         let recovered = self.state.into_recovered(node, address, Revision(last.index), now);
-        let state = recovered.map_err(BeginError::State)?;
+        let state = recovered.map_err(CreateLogError::State)?;
         let voters = vec![BTreeSet::from([node])];
-        let members = MembershipForm { voters, learners: BTreeSet::new() };
+        let members = MembershipRepr { voters, learners: BTreeSet::new() };
         let saved = Self {
             state,
             last: Revision(last.index),
-            term: last.term,
+            raft_term: last.term,
             members: MembershipAt { at: Some(last), members },
             ..self
         };
-        saved.write(config, last).map_err(|source| BeginError::Open(on_disk(config, source)))
+        saved.write(config, last).map_err(|source| CreateLogError::Open(open_error(config, source)))
     }
 
-    fn write(&self, config: &StoreConfig, last: LogIdForm) -> Result<(), DiskError> {
+    fn write(&self, config: &StoreConfig, last: LogIdRepr) -> Result<(), DiskError> {
         let disk = open_disk(config)?;
-        LevelFile::open(disk.clone())?.reached(self.state.level)?;
-        LineageFile::open(disk.clone())?.take(self.state.generation)?;
+        LevelFile::open(disk.clone())?.raise_to(self.state.level)?;
+        GenerationFile::open(disk.clone())?.raise_to(self.state.generation)?;
         let (snapshots, _) = SnapshotFile::open(disk.clone(), config.levels)?;
-        snapshots.keep(last, &snapshot_codec::encode(self.head())?)?;
+        snapshots.save(last, &snapshot_codec::encode(self.snapshot_header())?)?;
         let (file, _) = LogFile::open(disk.as_ref(), config.node, config.levels)?;
-        let vote = VoteForm { term: last.term, node: config.node, committed: false };
+        let vote = VoteRepr { term: last.term, node: config.node, committed: false };
         let written =
             file.write(&[LogWrite::Vote(vote), LogWrite::Purge { upto: last }], Some(last));
         file.close();
@@ -216,39 +218,39 @@ impl KeptLog {
     }
 }
 
-fn read_all(files: &Files, levels: Levels) -> Result<KeptLog, DiskError> {
-    let mut saved = match &files.kept {
-        Some(head) => KeptLog {
+fn replay_log(files: &Files, levels: Levels) -> Result<SavedState, DiskError> {
+    let mut saved = match &files.snapshot {
+        Some(head) => SavedState {
             state: head.state.clone(),
             last: Revision(head.last.index),
             at: head.at,
             voters: BTreeSet::new(),
-            term: head.last.term,
+            raft_term: head.last.term,
             members: head.membership.clone(),
         },
-        None => KeptLog {
+        None => SavedState {
             state: ClusterState::default(),
             last: Revision(0),
             at: Timestamp::default(),
             voters: BTreeSet::new(),
-            term: 0,
+            raft_term: 0,
             members: MembershipAt::default(),
         },
     };
-    let mut next = files.kept.as_ref().map_or(0, |head| head.last.index + 1);
+    let mut next = files.snapshot.as_ref().map_or(0, |head| head.last.index + 1);
     loop {
-        let records = files.log.file().read(next..next + READ_AT_ONCE)?;
+        let records = files.log.file().read(next..next + READ_BATCH_ENTRIES)?;
         let Some(end) = records.last().map(|record| record.id.index + 1) else { break };
         for record in records {
             saved.last = Revision(record.id.index);
-            saved.term = record.id.term;
+            saved.raft_term = record.id.term;
             match record.payload {
-                PayloadForm::Blank => {}
-                PayloadForm::Membership(members) => {
+                RecordPayload::Blank => {}
+                RecordPayload::Membership(members) => {
                     saved.members = MembershipAt { at: Some(record.id), members };
                 }
-                PayloadForm::Entry(encoded) => {
-                    let entry = known_entry(record.id.index, &encoded, levels)?;
+                RecordPayload::Entry(encoded) => {
+                    let entry = decode_entry(record.id.index, &encoded, levels)?;
                     let mut emitted = Vec::new();
                     saved.state.apply_into(saved.last, &entry, &mut emitted);
                     saved.at = entry.at;
@@ -271,9 +273,9 @@ fn read_all(files: &Files, levels: Levels) -> Result<KeptLog, DiskError> {
 /// [`OpenError::Disk`] if a history file cannot be read or written.
 pub fn copy_history(from: &StoreConfig, to: &StoreConfig) -> Result<(), OpenError> {
     let open = |config: &StoreConfig| -> Result<Box<dyn HistoryFiles>, OpenError> {
-        let disk: Arc<dyn Disk> = open_disk(config).map_err(|e| on_disk(config, e))?;
+        let disk: Arc<dyn Disk> = open_disk(config).map_err(|e| open_error(config, e))?;
         let opened = disk.open_history();
-        opened.map_err(|e| on_disk(config, DiskError::io("open", "the history", e)))
+        opened.map_err(|e| open_error(config, DiskError::io("open", "the history", e)))
     };
     let old = open(from)?;
     let new = open(to)?;
@@ -282,9 +284,10 @@ pub fn copy_history(from: &StoreConfig, to: &StoreConfig) -> Result<(), OpenErro
         old.read(name, 0, &mut bytes)?;
         new.put(name, &bytes)
     };
-    let listed = old.list().map_err(|e| on_disk(from, DiskError::io("list", "the history", e)))?;
+    let listed =
+        old.list().map_err(|e| open_error(from, DiskError::io("list", "the history", e)))?;
     for (name, len) in listed {
-        copy(&name, len).map_err(|e| on_disk(to, DiskError::io("copy", &name, e)))?;
+        copy(&name, len).map_err(|e| open_error(to, DiskError::io("copy", &name, e)))?;
     }
     Ok(())
 }

@@ -386,9 +386,9 @@ fn damage_from_source(error: &(dyn std::error::Error + 'static)) -> Option<Damag
         return error.is_damage().then_some(Damage::Journal);
     }
     match error.downcast_ref::<OpenError>()? {
-        OpenError::Disk { source, .. } => source.is_damage().then_some(Damage::Log),
+        OpenError::Disk { source, .. } => source.is_corruption().then_some(Damage::Log),
         OpenError::Diverged { .. } => Some(Damage::Log),
-        OpenError::Older { .. } => Some(Damage::OlderLog),
+        OpenError::StaleLog { .. } => Some(Damage::OlderLog),
         _ => None,
     }
 }

@@ -19,7 +19,7 @@ use gantry_model::messages::{Join, QueryCluster, SubmitJobs, TokenIssue, cluster
 use gantry_model::opcodes::TestNext;
 use gantry_model::units::Millis;
 use gantry_runtime::simulate;
-use gantry_store::{CommitMoment, ProposeError};
+use gantry_store::{CommitFailpoint, ProposeError};
 use gantry_tests::{MachineNumber, SimClient, SimCluster, ops};
 use gantry_wire::{AskError, Envelope, ErrorChain, Message, NotDelivered};
 use serde::Serialize;
@@ -83,8 +83,8 @@ fn count_rises(cluster: &SimCluster) -> Arc<AtomicU64> {
     let count = Arc::new(AtomicU64::new(0));
     for store in ALL.iter().filter_map(|machine| cluster.store_of(*machine)) {
         let count = Arc::clone(&count);
-        store.watch_commits(Arc::new(move |moment, command| {
-            if moment == CommitMoment::After && matches!(command, Command::RaiseLevel { .. }) {
+        store.set_commit_hook(Arc::new(move |moment, command| {
+            if moment == CommitFailpoint::After && matches!(command, Command::RaiseLevel { .. }) {
                 count.fetch_add(1, Ordering::Relaxed);
             }
         }));

@@ -15,8 +15,8 @@ use std::path::Path;
 
 use gantry_engine::state::{ClusterState, Entry, HistoryRecord, STATE_LEVEL};
 use gantry_store::forms::{
-    HISTORY_VERSION, LOG_VERSION, RaftReply, RaftRequest, RecordForm, SNAPSHOT_VERSION,
-    SegmentHead, SegmentSeal, SnapshotHead, SnapshotItem, VoteForm, WIRE_VERSION,
+    HISTORY_VERSION, LOG_VERSION, LogRecord, RaftReply, RaftRequest, SNAPSHOT_VERSION,
+    SegmentHeader, SegmentSeal, SnapshotHeader, SnapshotItem, VoteRepr, WIRE_VERSION,
 };
 use serde_json::Value;
 
@@ -30,10 +30,10 @@ fn formats() -> Value {
         .with::<ClusterState>("cluster-state", STATE_LEVEL)
         .with::<SnapshotItem>("snapshot-item", STATE_LEVEL)
         .with::<HistoryRecord>("history-record", STATE_LEVEL)
-        .with::<RecordForm>("log-record", LOG_VERSION)
-        .with::<VoteForm>("log-vote", LOG_VERSION)
-        .with::<SnapshotHead>("snapshot-head", SNAPSHOT_VERSION)
-        .with::<SegmentHead>("history-head", HISTORY_VERSION)
+        .with::<LogRecord>("log-record", LOG_VERSION)
+        .with::<VoteRepr>("log-vote", LOG_VERSION)
+        .with::<SnapshotHeader>("snapshot-head", SNAPSHOT_VERSION)
+        .with::<SegmentHeader>("history-head", HISTORY_VERSION)
         .with::<SegmentSeal>("history-seal", HISTORY_VERSION)
         .with::<RaftRequest>("raft-request", WIRE_VERSION)
         .with::<RaftReply>("raft-reply", WIRE_VERSION)

@@ -139,7 +139,7 @@ fn is_node(role: Role) -> bool {
 /// Adds the flush count and time of the log. The ratio of their rates is the mean flush latency,
 /// which every change has to wait for.
 fn add_flushes(store: &Store, registry: &mut Registry) {
-    let (count, elapsed) = store.flushes();
+    let (count, elapsed) = store.flush_stats();
     let flushes = Counter::<u64>::default();
     flushes.inc_by(count);
     registry.register("log_flushes", "Transactions of the log that the disk has flushed", flushes);

@@ -6,7 +6,7 @@ use gantry_model::ids::JobId;
 use gantry_model::jobs::JobRecord;
 use gantry_model::messages::{ArchiveJobs, AutoArchiveJobs, AutoArchiveResult};
 use gantry_runtime::{Context, Handler, Reply};
-use gantry_store::Archived;
+use gantry_store::ArchiveLookup;
 
 use super::ClusterActor;
 use crate::context::MasterContext;
@@ -74,9 +74,9 @@ pub(super) async fn load_archived_job(
         return Err(no_such_job(id));
     }
     match context.store.archived_job(id).await {
-        Ok(Archived::Found(job)) => Ok(*job),
-        Ok(Archived::Unknown) => Err(no_such_job(id)),
-        Ok(Archived::BeingFetched) => {
+        Ok(ArchiveLookup::Found(job)) => Ok(*job),
+        Ok(ArchiveLookup::Unknown) => Err(no_such_job(id)),
+        Ok(ArchiveLookup::BeingFetched) => {
             let text = format!("job {id} was archived, and its record is still being fetched");
             Err(Fault::new(FaultCode::WrongState, text).retry_later())
         }

@@ -14,7 +14,7 @@ use gantry_model::messages::{
 };
 use gantry_model::opcodes::JobStatus;
 use gantry_runtime::{Context, Handler, Reply};
-use gantry_store::Earlier;
+use gantry_store::HistoryPage;
 
 use super::ClusterActor;
 use crate::context::MasterContext;
@@ -45,9 +45,9 @@ impl<'a> HistoryWalker<'a> {
             let failed =
                 |error| Fault::from_error(FaultCode::EnvironmentError, "read the history", &error);
             match earlier.map_err(failed)? {
-                Earlier::Records(records) => self.buffered = records.into(),
-                Earlier::Gone => return Ok(None),
-                Earlier::BeingFetched => {
+                HistoryPage::Records(records) => self.buffered = records.into(),
+                HistoryPage::Gone => return Ok(None),
+                HistoryPage::BeingFetched => {
                     self.met_gap = true;
                     return Ok(None);
                 }

@@ -98,7 +98,7 @@ impl ClusterActor {
 async fn encode_state(context: MasterContext) -> Result<Export, Fault> {
     let attempted = "encode the state";
     context.verified_state()?;
-    let snapshot = context.store.kept();
+    let snapshot = context.store.export();
     let deadline = context.system.platform().clock().now() + ENCODE_TIMEOUT;
     let path = cluster_path();
     let revision = snapshot.last.0;

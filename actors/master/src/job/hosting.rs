@@ -35,7 +35,7 @@ use crate::down_nodes::DownNodes;
 use crate::job::JobActor;
 use crate::reconcilers::master_ip::MasterIpHandle;
 use crate::reconcilers::membership::{UNRESPONSIVE_AFTER, membership};
-use crate::requests::MembershipRequests;
+use crate::requests::SharedRequests;
 
 /// How long a host may take to apply a revision that the master already has. The entry is already
 /// in flight; a host that lags further behind would only delay its jobs.
@@ -159,7 +159,7 @@ pub(crate) fn choose_host(context: &MasterContext, job: &JobRecord) -> Option<No
     let no_requests = MembershipRequests::default();
     let is_eligible = |node: &NodeUuid| {
         let is_responsive =
-            || context.store.heard_from(*node).is_some_and(|ago| ago < UNRESPONSIVE_AFTER);
+            || context.store.time_since_response(*node).is_some_and(|ago| ago < UNRESPONSIVE_AFTER);
         *node == local_node || (state.may_lead(*node, &no_requests) && is_responsive())
     };
     let voters: Vec<NodeUuid> =
@@ -232,7 +232,7 @@ impl Handler<HostJob> for JobHost {
             config: self.config.clone(),
             data_keys: Arc::default(),
             // Unused here: opcodes that need them run on the master.
-            requests: MembershipRequests::default(),
+            requests: SharedRequests::default(),
             keyless: Arc::default(),
             master_ip: MasterIpHandle::default(),
             down_nodes: DownNodes::default(),

@@ -20,7 +20,7 @@ use gantry_model::messages::{
     FollowMaster, InstallTerm, LeaveCluster, MembershipStatus, RaftMembers,
 };
 use gantry_model::rpc::calls::node_path;
-use gantry_store::MembershipForm;
+use gantry_store::MembershipRepr;
 use gantry_wire::{AskError, NotDelivered, Role};
 use tokio::time::Instant;
 
@@ -57,7 +57,7 @@ const HANDOVER_RETRY_DELAY: Duration = Duration::from_secs(30);
 /// key.
 const KEY_ROTATION_RETRY_DELAY: Duration = Duration::from_secs(30);
 
-pub(crate) fn membership(form: &MembershipForm) -> Membership {
+pub(crate) fn membership(form: &MembershipRepr) -> Membership {
     Membership {
         voters: form.voters.iter().flatten().copied().collect(),
         learners: form.learners.clone(),
@@ -68,7 +68,7 @@ pub(crate) fn membership(form: &MembershipForm) -> Membership {
 
 /// Whether a node is a Raft member, even if this leader died now. `None` while that is changing.
 pub(crate) fn is_raft_member(context: &MasterContext, node: NodeUuid) -> Option<bool> {
-    let contains_node = |form: &MembershipForm| membership(form).contains(&node);
+    let contains_node = |form: &MembershipRepr| membership(form).contains(&node);
     let committed = contains_node(&context.store.committed_members());
     (contains_node(&context.store.members()) == committed).then_some(committed)
 }
@@ -89,7 +89,7 @@ pub(crate) fn membership_status(context: &MasterContext, state: &ClusterState) -
     };
     let silent = voters.union(&learners).copied().filter(|node| {
         let is_responsive =
-            context.store.heard_from(*node).is_some_and(|ago| ago < UNRESPONSIVE_AFTER);
+            context.store.time_since_response(*node).is_some_and(|ago| ago < UNRESPONSIVE_AFTER);
         *node != context.config.node && !is_responsive
     });
     let silent = names(silent.collect());
@@ -374,7 +374,7 @@ impl MembershipReconciler {
             Err(AskError::NotDelivered(NotDelivered::Forbidden { .. })) => {
                 // The node does not regard this node as a candidate, so one of the two may have
                 // missed a recovery.
-                self.context.store.compare_lineage(node).await;
+                self.context.store.compare_generation(node).await;
                 None
             }
             Err(_) => None,

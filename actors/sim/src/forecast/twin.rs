@@ -20,7 +20,7 @@ use gantry_model::opcodes::{DiskRequest, InstanceCreate, JobStatus, NewJob, OpRe
 use gantry_model::params::HypervisorKind;
 use gantry_model::tags::TagOwner;
 use gantry_model::units::{MiB, Timestamp};
-use gantry_store::{KeptLog, Leadership, Snapshot, Store};
+use gantry_store::{Leadership, SavedState, Snapshot, Store};
 use gantry_wire::RequestId;
 use tokio::time::{Instant, sleep};
 
@@ -53,7 +53,10 @@ fn internal_error(what: &str) -> DaemonError {
 impl SimulatedCluster {
     /// Builds a copy of the cluster. Instances are copied only in the groups of the failing nodes,
     /// because a failover never leaves its group.
-    pub(super) async fn build(saved: &KeptLog, scenario: &Scenario) -> Result<Self, DaemonError> {
+    pub(super) async fn build(
+        saved: &SavedState,
+        scenario: &Scenario,
+    ) -> Result<Self, DaemonError> {
         let real = &saved.state;
         let (Some(cluster), Some(master)) = (&real.cluster, real.master) else {
             return Err(DaemonError::Input("the state has no cluster".to_owned()));
@@ -108,7 +111,7 @@ impl SimulatedCluster {
     }
 
     /// Bootstraps the cluster. Only the real voters start as candidates, so the same nodes vote.
-    async fn start(&mut self, saved: &KeptLog, real: &Cluster) -> Result<(), DaemonError> {
+    async fn start(&mut self, saved: &SavedState, real: &Cluster) -> Result<(), DaemonError> {
         let state = &saved.state;
         let node = |machine: &Machine| {
             let real = &state.nodes[&machine.node];

@@ -54,7 +54,7 @@ impl DirtyPages {
     }
 
     /// Drops the pages beyond `len`, and zeroes the rest of the last page.
-    pub(super) fn cut(&mut self, len: u64) {
+    pub(super) fn truncate(&mut self, len: u64) {
         let n_full_pages = len / PAGE_BYTES;
         let rest = (len % PAGE_BYTES) as usize;
         self.pages
@@ -109,7 +109,7 @@ mod tests {
     fn truncation_zeroes_the_bytes_beyond_the_new_length() {
         let mut dirty = DirtyPages::default();
         dirty.write(0, &[7; 10_000], blank).expect("writes");
-        dirty.cut(5000);
+        dirty.truncate(5000);
         let mut out = vec![1; 10_000];
         dirty.read(0, &mut out, blank).expect("reads");
         assert!(

@@ -82,7 +82,7 @@ pub enum DiskError {
 impl DiskError {
     /// Whether the error indicates corrupt data, so that retrying would not help.
     #[must_use]
-    pub fn is_damage(&self) -> bool {
+    pub fn is_corruption(&self) -> bool {
         let is_damaged = |error: &io::Error| {
             matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof)
         };

@@ -31,11 +31,11 @@ pub enum Medium {
 /// A disk with fault injection. Clones refer to the same disk.
 #[derive(Clone, Debug)]
 pub struct FaultyDisk {
-    world: Arc<Mutex<World>>,
+    state: Arc<Mutex<DiskState>>,
 }
 
 #[derive(Debug)]
-pub(super) struct World {
+pub(super) struct DiskState {
     files: BTreeMap<String, FlushedFile>,
     medium: Medium,
     /// Incremented at each power loss and each opening of the log, which invalidates older handles.
@@ -48,7 +48,7 @@ pub(super) struct World {
     valid_len: u64,
     space_bytes: Option<u64>,
     pub(super) sync_fails: bool,
-    sync_takes: Duration,
+    sync_duration: Duration,
     n_syncs: u64,
     /// Number of appends to history files.
     pub(super) n_appends: u64,
@@ -72,7 +72,7 @@ impl FaultyDisk {
         if let Medium::Files(dir) = &medium {
             std::fs::create_dir_all(dir)?;
         }
-        let state = World {
+        let state = DiskState {
             files: BTreeMap::new(),
             medium,
             power_cycle: 0,
@@ -81,12 +81,12 @@ impl FaultyDisk {
             valid_len: 0,
             space_bytes: None,
             sync_fails: false,
-            sync_takes: Duration::ZERO,
+            sync_duration: Duration::ZERO,
             n_syncs: 0,
             n_appends: 0,
             append_crash: None,
         };
-        Ok(Self { world: Arc::new(Mutex::new(state)) })
+        Ok(Self { state: Arc::new(Mutex::new(state)) })
     }
 
     /// Creates an empty disk in memory.
@@ -103,7 +103,7 @@ impl FaultyDisk {
             FlushedFile::File(_) => None,
         };
         let copy = Self::in_memory();
-        copy.world().files = self.world().files.iter().filter_map(in_memory).collect();
+        copy.state().files = self.state().files.iter().filter_map(in_memory).collect();
         copy.lose_power(None).expect("memory needs no file");
         copy
     }
@@ -111,23 +111,23 @@ impl FaultyDisk {
     /// Makes the disk full after `bytes` more bytes have been written; `None` removes the limit.
     /// Overwrites count too, as on a copy-on-write file system.
     pub fn fill_up(&self, bytes: Option<u64>) {
-        self.world().space_bytes = bytes;
+        self.state().space_bytes = bytes;
     }
 
     /// Sets whether flushes fail.
     pub fn fail_syncs(&self, fail: bool) {
-        self.world().sync_fails = fail;
+        self.state().sync_fails = fail;
     }
 
     /// Sets how long a flush takes on the runtime's clock.
     pub fn slow_syncs(&self, duration: Duration) {
-        self.world().sync_takes = duration;
+        self.state().sync_duration = duration;
     }
 
     /// Returns the number of log flushes so far.
     #[must_use]
     pub fn n_syncs(&self) -> u64 {
-        self.world().n_syncs
+        self.state().n_syncs
     }
 
     /// Simulates a power loss, which drops all unflushed writes. With `tear_seed` they are torn
@@ -136,7 +136,7 @@ impl FaultyDisk {
     /// # Errors
     /// The I/O error if the underlying medium fails.
     pub fn lose_power(&self, tear_seed: Option<u64>) -> io::Result<()> {
-        let mut state = self.world();
+        let mut state = self.state();
         let dirty = state.cut_power();
         if let Some(seed) = tear_seed {
             state.tear(dirty, seed)?;
@@ -146,14 +146,14 @@ impl FaultyDisk {
 
     /// Schedules a power loss during a history append, after `n_before` successful ones. The append
     /// is torn as described for [`FaultyDisk::lose_power`].
-    pub fn crash_at_append(&self, n_before: u64, torn_by: Option<u64>) {
-        self.world().append_crash = Some(PlannedCrash { n_before, torn_by });
+    pub fn crash_at_append(&self, n_before: u64, tear_seed: Option<u64>) {
+        self.state().append_crash = Some(PlannedCrash { n_before, tear_seed });
     }
 
     /// Returns the number of history appends so far.
     #[must_use]
     pub fn n_appends(&self) -> u64 {
-        self.world().n_appends
+        self.state().n_appends
     }
 
     /// Flips one bit of a file other than the log.
@@ -161,7 +161,7 @@ impl FaultyDisk {
     /// # Errors
     /// `UnexpectedEof` if `offset` is beyond the end, or the I/O error if the medium fails.
     pub fn flip_bit_of(&self, name: &str, offset: u64, bit: u8) -> io::Result<()> {
-        self.world().flip_bit(name, offset, bit)
+        self.state().flip_bit(name, offset, bit)
     }
 
     /// Returns the names and sizes of all files, sorted by name.
@@ -169,7 +169,7 @@ impl FaultyDisk {
     /// # Errors
     /// The I/O error if the medium fails.
     pub fn files(&self) -> io::Result<Vec<(String, u64)>> {
-        let mut state = self.world();
+        let mut state = self.state();
         let names: Vec<String> = state.names().map(str::to_owned).collect();
         names
             .into_iter()
@@ -185,7 +185,7 @@ impl FaultyDisk {
     /// # Errors
     /// `UnexpectedEof` if `offset` is beyond the end, or the I/O error if the medium fails.
     pub fn flip_bit(&self, offset: u64, bit: u8) -> io::Result<()> {
-        self.world().flip_bit(LOG, offset, bit)
+        self.state().flip_bit(LOG, offset, bit)
     }
 
     /// Returns the offsets of all occurrences of `needle` in the flushed log.
@@ -193,7 +193,7 @@ impl FaultyDisk {
     /// # Errors
     /// The I/O error if the medium fails.
     pub fn find(&self, needle: &[u8]) -> io::Result<Vec<u64>> {
-        let mut state = self.world();
+        let mut state = self.state();
         let file = state.file(LOG)?;
         let mut bytes = vec![0; usize::try_from(file.len()?).map_err(io::Error::other)?];
         file.read(0, &mut bytes)?;
@@ -201,13 +201,13 @@ impl FaultyDisk {
         Ok(found.map(|(at, _)| at as u64).collect())
     }
 
-    pub(super) fn world(&self) -> MutexGuard<'_, World> {
+    pub(super) fn state(&self) -> MutexGuard<'_, DiskState> {
         // Ignore poisoning: a half-finished write is a valid state for a disk.
-        self.world.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl World {
+impl DiskState {
     pub(super) fn file(&mut self, name: &str) -> io::Result<&mut FlushedFile> {
         if !self.files.contains_key(name) {
             let file = match &self.medium {
@@ -364,7 +364,7 @@ impl FlushedFile {
 
 impl Disk for FaultyDisk {
     fn open_log(&self) -> io::Result<Box<dyn StorageBackend>> {
-        let mut state = self.world();
+        let mut state = self.state();
         state.power_cycle += 1;
         state.dirty = DirtyPages::default();
         state.log_len = state.file(LOG)?.len()?;
@@ -374,12 +374,12 @@ impl Disk for FaultyDisk {
     }
 
     fn open_history(&self) -> io::Result<Box<dyn HistoryFiles>> {
-        let power_cycle = self.world().power_cycle;
+        let power_cycle = self.state().power_cycle;
         Ok(Box::new(FaultyFiles::new(self.clone(), power_cycle)))
     }
 
     fn read(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
-        let mut state = self.world();
+        let mut state = self.state();
         let file = state.file(name)?;
         let mut bytes = vec![0; usize::try_from(file.len()?).map_err(io::Error::other)?];
         file.read(0, &mut bytes)?;
@@ -387,7 +387,7 @@ impl Disk for FaultyDisk {
     }
 
     fn replace(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
-        let mut state = self.world();
+        let mut state = self.state();
         if state.sync_fails {
             return Err(io::Error::other("injected: flush failed"));
         }
@@ -399,11 +399,11 @@ impl Disk for FaultyDisk {
     }
 
     fn free_bytes(&self) -> io::Result<Option<u64>> {
-        Ok(self.world().space_bytes)
+        Ok(self.state().space_bytes)
     }
 
-    fn simulated_sync(&self) -> Duration {
-        self.world().sync_takes
+    fn simulated_sync_delay(&self) -> Duration {
+        self.state().sync_duration
     }
 }
 
@@ -415,8 +415,8 @@ pub struct FaultyBackend {
 }
 
 impl FaultyBackend {
-    fn world(&self) -> io::Result<MutexGuard<'_, World>> {
-        let state = self.disk.world();
+    fn state(&self) -> io::Result<MutexGuard<'_, DiskState>> {
+        let state = self.disk.state();
         if state.power_cycle == self.power_cycle {
             Ok(state)
         } else {
@@ -427,11 +427,11 @@ impl FaultyBackend {
 
 impl StorageBackend for FaultyBackend {
     fn len(&self) -> io::Result<u64> {
-        Ok(self.world()?.log_len)
+        Ok(self.state()?.log_len)
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        let mut state = self.world()?;
+        let mut state = self.state()?;
         if offset + out.len() as u64 > state.log_len {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
@@ -442,9 +442,9 @@ impl StorageBackend for FaultyBackend {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        let mut state = self.world()?;
+        let mut state = self.state()?;
         if len < state.log_len {
-            state.dirty.cut(len);
+            state.dirty.truncate(len);
             state.valid_len = state.valid_len.min(len);
         }
         state.log_len = len;
@@ -452,11 +452,11 @@ impl StorageBackend for FaultyBackend {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.world()?.flush()
+        self.state()?.flush()
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        let mut state = self.world()?;
+        let mut state = self.state()?;
         state.use_space(data.len())?;
         let mut dirty = std::mem::take(&mut state.dirty);
         let result = dirty.write(offset, data, |number| state.flushed_page(number));

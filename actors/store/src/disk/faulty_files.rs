@@ -7,7 +7,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::dirty_pages::SECTOR_BYTES;
-use super::faulty::{FaultyDisk, World};
+use super::faulty::{DiskState, FaultyDisk};
 use super::history_files::HistoryFiles;
 
 /// The prefix of history file names on the disk.
@@ -19,7 +19,7 @@ pub(super) struct PlannedCrash {
     /// Number of appends that succeed first.
     pub(super) n_before: u64,
     /// The seed that decides which sectors reach the disk. With `None`, none of them do.
-    pub(super) torn_by: Option<u64>,
+    pub(super) tear_seed: Option<u64>,
 }
 
 /// A handle to the history files, valid until the next power loss.
@@ -34,19 +34,19 @@ impl FaultyFiles {
         Self { disk, power_cycle }
     }
 
-    fn world(&self) -> io::Result<MutexGuard<'_, World>> {
-        let state = self.disk.world();
-        if state.power_cycle == self.power_cycle { Ok(state) } else { Err(lost()) }
+    fn state(&self) -> io::Result<MutexGuard<'_, DiskState>> {
+        let state = self.disk.state();
+        if state.power_cycle == self.power_cycle { Ok(state) } else { Err(power_lost()) }
     }
 }
 
-fn lost() -> io::Error {
+fn power_lost() -> io::Error {
     io::Error::new(io::ErrorKind::NotConnected, "injected: the power was lost")
 }
 
-impl World {
+impl DiskState {
     /// Counts one write, and returns the planned crash if it is due now.
-    fn crash_is_due(&mut self) -> Option<PlannedCrash> {
+    fn take_due_crash(&mut self) -> Option<PlannedCrash> {
         let plan = self.append_crash.as_mut()?;
         if plan.n_before > 0 {
             plan.n_before -= 1;
@@ -61,7 +61,7 @@ impl World {
         }
         self.use_space(bytes.len())?;
         self.n_appends += 1;
-        let crash = self.crash_is_due();
+        let crash = self.take_due_crash();
         let file = self.file(name)?;
         file.set_len(len)?;
         match crash {
@@ -69,8 +69,8 @@ impl World {
                 file.write(len, bytes)?;
                 file.sync()
             }
-            Some(PlannedCrash { torn_by, .. }) => {
-                if let Some(seed) = torn_by {
+            Some(PlannedCrash { tear_seed, .. }) => {
+                if let Some(seed) = tear_seed {
                     let mut rng = StdRng::seed_from_u64(seed);
                     for (i, sector) in bytes.chunks(SECTOR_BYTES).enumerate() {
                         if rng.random_bool(0.5) {
@@ -80,7 +80,7 @@ impl World {
                     file.sync()?;
                 }
                 self.cut_power();
-                Err(lost())
+                Err(power_lost())
             }
         }
     }
@@ -88,7 +88,7 @@ impl World {
 
 impl HistoryFiles for FaultyFiles {
     fn list(&self) -> io::Result<Vec<(String, u64)>> {
-        let mut state = self.world()?;
+        let mut state = self.state()?;
         let names: Vec<String> =
             state.names().filter_map(|name| name.strip_prefix(PREFIX)).map(str::to_owned).collect();
         let mut files = Vec::new();
@@ -100,22 +100,22 @@ impl HistoryFiles for FaultyFiles {
     }
 
     fn read(&self, name: &str, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.world()?.file(&format!("{PREFIX}{name}"))?.read(offset, out)
+        self.state()?.file(&format!("{PREFIX}{name}"))?.read(offset, out)
     }
 
     fn append(&self, name: &str, len: u64, bytes: &[u8]) -> io::Result<()> {
-        self.world()?.append(&format!("{PREFIX}{name}"), len, bytes)
+        self.state()?.append(&format!("{PREFIX}{name}"), len, bytes)
     }
 
     fn put(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
-        let mut state = self.world()?;
+        let mut state = self.state()?;
         if state.sync_fails {
             return Err(io::Error::other("injected: flush failed"));
         }
         state.use_space(bytes.len())?;
-        if state.crash_is_due().is_some() {
+        if state.take_due_crash().is_some() {
             state.cut_power();
-            return Err(lost());
+            return Err(power_lost());
         }
         let file = state.file(&format!("{PREFIX}{name}"))?;
         file.set_len(bytes.len() as u64)?;
@@ -124,6 +124,6 @@ impl HistoryFiles for FaultyFiles {
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        self.world()?.remove(&format!("{PREFIX}{name}"))
+        self.state()?.remove(&format!("{PREFIX}{name}"))
     }
 }

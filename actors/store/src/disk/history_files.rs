@@ -48,7 +48,7 @@ pub(super) struct RealFiles {
 }
 
 /// The suffix of a temporary file that is still being written.
-const NEW_SUFFIX: &str = ".new";
+const TEMP_SUFFIX: &str = ".new";
 
 impl RealFiles {
     /// Opens the directory, creating it if necessary.
@@ -71,7 +71,7 @@ impl HistoryFiles for RealFiles {
         for entry in fs::read_dir(&self.dir)? {
             let entry = entry?;
             let Ok(name) = entry.file_name().into_string() else { continue };
-            if name.ends_with(NEW_SUFFIX) {
+            if name.ends_with(TEMP_SUFFIX) {
                 // A temporary file left behind by a crash.
                 fs::remove_file(entry.path())?;
             } else {
@@ -99,7 +99,7 @@ impl HistoryFiles for RealFiles {
     }
 
     fn put(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
-        let temp_name = format!("{name}{NEW_SUFFIX}");
+        let temp_name = format!("{name}{TEMP_SUFFIX}");
         self.append(&temp_name, 0, bytes)?;
         fs::rename(self.dir.join(temp_name), self.dir.join(name))?;
         self.sync_dir()

@@ -15,7 +15,7 @@ const LEVEL_FILE: &str = "level";
 #[derive(Debug)]
 pub(crate) struct LevelFile {
     disk: Arc<dyn Disk>,
-    kept: Mutex<u32>,
+    current: Mutex<u32>,
 }
 
 impl LevelFile {
@@ -31,7 +31,7 @@ impl LevelFile {
                 number.map_err(|_| DiskError::corrupt("the level file", format!("{text:?}")))?
             }
         };
-        Ok(Self { disk, kept: Mutex::new(level) })
+        Ok(Self { disk, current: Mutex::new(level) })
     }
 
     /// Returns the highest level reached so far.
@@ -40,7 +40,7 @@ impl LevelFile {
     }
 
     /// Durably records `level` if it is higher than the current one. Blocks on the disk.
-    pub(crate) fn reached(&self, level: u32) -> Result<(), DiskError> {
+    pub(crate) fn raise_to(&self, level: u32) -> Result<(), DiskError> {
         let mut current = self.lock();
         if level > *current {
             self.disk
@@ -52,7 +52,7 @@ impl LevelFile {
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, u32> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+        self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -67,7 +67,7 @@ mod tests {
         let file = LevelFile::open(disk.clone()).expect("opens");
         assert_eq!(file.level(), 0);
         for level in [4, 5, 3] {
-            file.reached(level).expect("writes");
+            file.raise_to(level).expect("writes");
         }
         assert_eq!(LevelFile::open(disk).expect("opens").level(), 5);
     }

@@ -11,19 +11,20 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use super::{Disk, DiskError};
 
 /// Name of the file, which contains the generation as a decimal number.
-const LINEAGE_FILE: &str = "lineage";
+const GENERATION_FILE: &str = "lineage";
 
 /// The recovery generation on disk, with a cached copy.
 #[derive(Debug)]
-pub(crate) struct LineageFile {
+pub(crate) struct GenerationFile {
     disk: Arc<dyn Disk>,
-    kept: Mutex<u64>,
+    generation: Mutex<u64>,
 }
 
-impl LineageFile {
+impl GenerationFile {
     /// Reads the file. The generation is 0 if the file does not exist.
     pub(crate) fn open(disk: Arc<dyn Disk>) -> Result<Self, DiskError> {
-        let read = disk.read(LINEAGE_FILE).map_err(|e| DiskError::io("read", LINEAGE_FILE, e))?;
+        let read =
+            disk.read(GENERATION_FILE).map_err(|e| DiskError::io("read", GENERATION_FILE, e))?;
         let generation = match read {
             None => 0,
             Some(bytes) => {
@@ -32,27 +33,27 @@ impl LineageFile {
                 number.map_err(|_| DiskError::corrupt("the lineage file", format!("{text:?}")))?
             }
         };
-        Ok(Self { disk, kept: Mutex::new(generation) })
+        Ok(Self { disk, generation: Mutex::new(generation) })
     }
 
-    pub(crate) fn lineage(&self) -> u64 {
+    pub(crate) fn current(&self) -> u64 {
         *self.lock()
     }
 
     /// Durably raises the generation of a log that is still empty. Never lowers it. Blocks.
-    pub(crate) fn take(&self, generation: u64) -> Result<(), DiskError> {
+    pub(crate) fn raise_to(&self, generation: u64) -> Result<(), DiskError> {
         let mut current = self.lock();
         if generation > *current {
             self.disk
-                .replace(LINEAGE_FILE, format!("{generation}\n").as_bytes())
-                .map_err(|e| DiskError::io("replace", LINEAGE_FILE, e))?;
+                .replace(GENERATION_FILE, format!("{generation}\n").as_bytes())
+                .map_err(|e| DiskError::io("replace", GENERATION_FILE, e))?;
             *current = generation;
         }
         Ok(())
     }
 
     fn lock(&self) -> MutexGuard<'_, u64> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+        self.generation.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -64,13 +65,13 @@ mod tests {
     #[test]
     fn generation_is_persisted_and_never_decreases() {
         let disk: Arc<dyn Disk> = Arc::new(FaultyDisk::in_memory());
-        let file = LineageFile::open(disk.clone()).expect("opens");
-        assert_eq!(file.lineage(), 0);
+        let file = GenerationFile::open(disk.clone()).expect("opens");
+        assert_eq!(file.current(), 0);
         for generation in [2, 1] {
-            file.take(generation).expect("writes");
+            file.raise_to(generation).expect("writes");
         }
-        assert_eq!(LineageFile::open(disk.clone()).expect("opens").lineage(), 2);
-        disk.replace(LINEAGE_FILE, b"two").expect("writes");
-        assert!(matches!(LineageFile::open(disk), Err(DiskError::Corrupt { .. })));
+        assert_eq!(GenerationFile::open(disk.clone()).expect("opens").current(), 2);
+        disk.replace(GENERATION_FILE, b"two").expect("writes");
+        assert!(matches!(GenerationFile::open(disk), Err(DiskError::Corrupt { .. })));
     }
 }

@@ -20,14 +20,14 @@ use redb::{
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::checksum::{RECORD_SUM_BYTES, record_sum};
+use super::checksum::{RECORD_CHECKSUM_BYTES, record_checksum};
 use super::{Disk, DiskError, unfinished};
 use crate::config::PAGE_CACHE_BYTES;
-use crate::forms::{LOG_VERSION, LogIdForm, MembershipForm, PayloadForm, RecordForm, VoteForm};
-use crate::level::known_entry;
+use crate::forms::{LOG_VERSION, LogIdRepr, LogRecord, MembershipRepr, RecordPayload, VoteRepr};
+use crate::level::decode_entry;
 
 const RECORDS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("records");
-const MARKS: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("marks");
+const METADATA: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("marks");
 
 const HEADER: &str = "header";
 const VOTE: &str = "vote";
@@ -35,11 +35,11 @@ const COMMITTED: &str = "committed";
 const PURGED: &str = "purged";
 
 /// Index that goes into the checksum of a metadata value. No record ever has this index.
-const MARK_SUM_INDEX: u64 = u64::MAX;
+const METADATA_CHECKSUM_INDEX: u64 = u64::MAX;
 
 /// Identifies the file. Its schema never changes, so that every release can read the version.
 #[derive(Debug, Serialize, Deserialize)]
-struct HeaderForm {
+struct FileHeader {
     version: u32,
     node: NodeUuid,
 }
@@ -50,11 +50,11 @@ pub(crate) enum LogWrite {
     /// Appends encoded records, each given with its index.
     Append(Vec<(u64, Bytes)>),
     /// Saves the vote.
-    Vote(VoteForm),
+    Vote(VoteRepr),
     /// Removes the records from this index on.
     Truncate { from: u64 },
     /// Removes the records up to and including this one.
-    Purge { upto: LogIdForm },
+    Purge { upto: LogIdRepr },
 }
 
 impl LogWrite {
@@ -68,17 +68,17 @@ impl LogWrite {
 
 /// Metadata of the log, read or computed when the file is opened.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Marks {
-    pub(crate) vote: Option<VoteForm>,
+pub(crate) struct LogMetadata {
+    pub(crate) vote: Option<VoteRepr>,
     /// The last entry known to be committed; may lag.
-    pub(crate) committed: Option<LogIdForm>,
+    pub(crate) committed: Option<LogIdRepr>,
     /// The last entry that was purged from the start of the log.
-    pub(crate) purged: Option<LogIdForm>,
-    pub(crate) last: Option<LogIdForm>,
+    pub(crate) purged: Option<LogIdRepr>,
+    pub(crate) last: Option<LogIdRepr>,
     /// Timestamp of the last entry that carries a command.
     pub(crate) latest_at: Timestamp,
     /// The members according to the last membership entry.
-    pub(crate) members: Option<MembershipForm>,
+    pub(crate) members: Option<MembershipRepr>,
 }
 
 /// The log database. After `close`, reads and writes fail with `DiskError::Closed`.
@@ -93,47 +93,47 @@ impl LogFile {
         disk: &dyn Disk,
         node: NodeUuid,
         levels: Levels,
-    ) -> Result<(Self, Marks), DiskError> {
+    ) -> Result<(Self, LogMetadata), DiskError> {
         let backend = disk.open_log().map_err(|e| DiskError::io("open", "the log", e))?;
-        if unfinished::begin_anew(backend.as_ref())
+        if unfinished::reset_if_unfinished(backend.as_ref())
             .map_err(|e| DiskError::io("read", "the log", e))?
         {
             tracing::warn!(%node, "creation of the log was interrupted earlier; creating it again");
         }
-        Self::open_on(backend, node, levels)
+        Self::open_backend(backend, node, levels)
     }
 
     /// Opens a log that `node` has used before. The node may have voted, so a log that is empty or
     /// has lost the vote is reported as corrupt.
-    pub(crate) fn open_used(
+    pub(crate) fn open_existing(
         disk: &dyn Disk,
         node: NodeUuid,
         levels: Levels,
-    ) -> Result<(Self, Marks), DiskError> {
+    ) -> Result<(Self, LogMetadata), DiskError> {
         let corrupt = |detail: &str| DiskError::corrupt("the log", detail);
         let backend = disk.open_log().map_err(|e| DiskError::io("open", "the log", e))?;
-        if unfinished::has_nothing(backend.as_ref())
+        if unfinished::is_blank(backend.as_ref())
             .map_err(|e| DiskError::io("read", "the log", e))?
         {
             return Err(corrupt("it is empty, although this node has used it"));
         }
-        let (file, metadata) = Self::open_on(backend, node, levels)?;
+        let (file, metadata) = Self::open_backend(backend, node, levels)?;
         if metadata.last.is_some() && metadata.vote.is_none() {
             return Err(corrupt("it has entries, but not the vote of this node"));
         }
         Ok((file, metadata))
     }
 
-    fn open_on(
+    fn open_backend(
         backend: Box<dyn StorageBackend>,
         node: NodeUuid,
         levels: Levels,
-    ) -> Result<(Self, Marks), DiskError> {
+    ) -> Result<(Self, LogMetadata), DiskError> {
         let database = Database::builder()
             .set_cache_size(PAGE_CACHE_BYTES)
             // A plain open trusts the pages and may panic on an altered file.
             .set_check_integrity_on_open(true)
-            .create_with_backend(Boxed(backend))
+            .create_with_backend(BoxedBackend(backend))
             .map_err(|e| DiskError::log("open", e))?;
         let file = Self { database: RwLock::new(Some(database)) };
         file.check_header(node)?;
@@ -145,22 +145,22 @@ impl LogFile {
     pub(crate) fn write(
         &self,
         writes: &[LogWrite],
-        committed: Option<LogIdForm>,
+        committed: Option<LogIdRepr>,
     ) -> Result<(), DiskError> {
         self.transaction("write", |tx| {
             let mut records = tx.open_table(RECORDS).map_err(|e| DiskError::log("write", e))?;
-            let mut metadata = tx.open_table(MARKS).map_err(|e| DiskError::log("write", e))?;
+            let mut metadata = tx.open_table(METADATA).map_err(|e| DiskError::log("write", e))?;
             for write in writes {
                 match write {
                     LogWrite::Append(new_records) => {
                         for (index, bytes) in new_records {
-                            let stored = summed(*index, bytes);
+                            let stored = with_checksum(*index, bytes);
                             records
                                 .insert(index, stored.as_slice())
                                 .map_err(|e| DiskError::log("append to", e))?;
                         }
                     }
-                    LogWrite::Vote(vote) => put(&mut metadata, VOTE, vote)?,
+                    LogWrite::Vote(vote) => put_metadata(&mut metadata, VOTE, vote)?,
                     LogWrite::Truncate { from } => records
                         .retain_in(*from.., |_, _| false)
                         .map_err(|e| DiskError::log("truncate", e))?,
@@ -168,26 +168,26 @@ impl LogFile {
                         records
                             .retain_in(..=upto.index, |_, _| false)
                             .map_err(|e| DiskError::log("purge", e))?;
-                        put(&mut metadata, PURGED, upto)?;
+                        put_metadata(&mut metadata, PURGED, upto)?;
                     }
                 }
             }
             if let Some(committed) = committed {
-                put(&mut metadata, COMMITTED, &committed)?;
+                put_metadata(&mut metadata, COMMITTED, &committed)?;
             }
             Ok(())
         })
     }
 
     /// Reads the records that exist in `range`. A gap between them is an error.
-    pub(crate) fn read(&self, range: Range<u64>) -> Result<Vec<RecordForm>, DiskError> {
+    pub(crate) fn read(&self, range: Range<u64>) -> Result<Vec<LogRecord>, DiskError> {
         let tx = self.begin_read()?;
         let table = tx.open_table(RECORDS).map_err(|e| DiskError::log("read", e))?;
         let mut records = Vec::new();
         for row in table.range(range).map_err(|e| DiskError::log("read", e))? {
             let (index, stored) = row.map_err(|e| DiskError::log("read", e))?;
-            let record = unsummed(index.value(), stored.value())?;
-            check_follows(records.last().map(|last: &RecordForm| last.id.index), index.value())?;
+            let record = decode_record(index.value(), stored.value())?;
+            check_consecutive(records.last().map(|last: &LogRecord| last.id.index), index.value())?;
             records.push(record);
         }
         Ok(records)
@@ -225,10 +225,10 @@ impl LogFile {
         let mut existing = None;
         self.transaction("open", |tx| {
             tx.open_table(RECORDS).map_err(|e| DiskError::log("open", e))?;
-            let mut metadata = tx.open_table(MARKS).map_err(|e| DiskError::log("open", e))?;
-            existing = get::<HeaderForm>(&metadata, HEADER)?;
+            let mut metadata = tx.open_table(METADATA).map_err(|e| DiskError::log("open", e))?;
+            existing = get_metadata::<FileHeader>(&metadata, HEADER)?;
             if existing.is_none() {
-                put(&mut metadata, HEADER, &HeaderForm { version: LOG_VERSION, node })?;
+                put_metadata(&mut metadata, HEADER, &FileHeader { version: LOG_VERSION, node })?;
             }
             Ok(())
         })?;
@@ -246,13 +246,13 @@ impl LogFile {
     }
 
     /// Reads every record, so that corruption is reported at startup and not on first use.
-    fn check_records(&self, levels: Levels) -> Result<Marks, DiskError> {
+    fn check_records(&self, levels: Levels) -> Result<LogMetadata, DiskError> {
         let tx = self.begin_read()?;
-        let table = tx.open_table(MARKS).map_err(|e| DiskError::log("read", e))?;
-        let mut metadata = Marks {
-            vote: get(&table, VOTE)?,
-            committed: get(&table, COMMITTED)?,
-            purged: get(&table, PURGED)?,
+        let table = tx.open_table(METADATA).map_err(|e| DiskError::log("read", e))?;
+        let mut metadata = LogMetadata {
+            vote: get_metadata(&table, VOTE)?,
+            committed: get_metadata(&table, COMMITTED)?,
+            purged: get_metadata(&table, PURGED)?,
             last: None,
             latest_at: Timestamp::default(),
             members: None,
@@ -262,23 +262,23 @@ impl LogFile {
         let table = tx.open_table(RECORDS).map_err(|e| DiskError::log("read", e))?;
         for row in table.iter().map_err(|e| DiskError::log("read", e))? {
             let (index, stored) = row.map_err(|e| DiskError::log("read", e))?;
-            let record = unsummed(index.value(), stored.value())?;
-            check_follows(metadata.last.map(|last| last.index), index.value())?;
+            let record = decode_record(index.value(), stored.value())?;
+            check_consecutive(metadata.last.map(|last| last.index), index.value())?;
             metadata.last = Some(record.id);
             match record.payload {
-                PayloadForm::Entry(encoded) => last_entry = Some((record.id.index, encoded)),
-                PayloadForm::Membership(members) => metadata.members = Some(members),
-                PayloadForm::Blank => {}
+                RecordPayload::Entry(encoded) => last_entry = Some((record.id.index, encoded)),
+                RecordPayload::Membership(members) => metadata.members = Some(members),
+                RecordPayload::Blank => {}
             }
         }
         if let Some((index, encoded)) = last_entry {
-            metadata.latest_at = known_entry(index, &encoded, levels)?.at;
+            metadata.latest_at = decode_entry(index, &encoded, levels)?.at;
         }
         Ok(metadata)
     }
 }
 
-fn check_follows(previous: Option<u64>, index: u64) -> Result<(), DiskError> {
+fn check_consecutive(previous: Option<u64>, index: u64) -> Result<(), DiskError> {
     match previous {
         Some(previous) if previous + 1 != index => {
             let detail = format!("it is followed by record {index}");
@@ -288,29 +288,29 @@ fn check_follows(previous: Option<u64>, index: u64) -> Result<(), DiskError> {
     }
 }
 
-fn summed(index: u64, bytes: &[u8]) -> Vec<u8> {
-    let mut stored = Vec::with_capacity(RECORD_SUM_BYTES + bytes.len());
-    stored.extend(record_sum(index, bytes));
+fn with_checksum(index: u64, bytes: &[u8]) -> Vec<u8> {
+    let mut stored = Vec::with_capacity(RECORD_CHECKSUM_BYTES + bytes.len());
+    stored.extend(record_checksum(index, bytes));
     stored.extend(bytes);
     stored
 }
 
-/// Verifies the checksum that [`summed`] added and returns the bytes after it.
-fn intact<'a>(index: u64, stored: &'a [u8], what: &str) -> Result<&'a [u8], DiskError> {
+/// Verifies the checksum that [`with_checksum`] added and returns the bytes after it.
+fn verify_checksum<'a>(index: u64, stored: &'a [u8], what: &str) -> Result<&'a [u8], DiskError> {
     let (sum, bytes) = stored
-        .split_at_checked(RECORD_SUM_BYTES)
+        .split_at_checked(RECORD_CHECKSUM_BYTES)
         .ok_or_else(|| DiskError::corrupt(what, "it is shorter than its checksum"))?;
-    if sum == record_sum(index, bytes) {
+    if sum == record_checksum(index, bytes) {
         Ok(bytes)
     } else {
         Err(DiskError::corrupt(what, "its checksum does not match"))
     }
 }
 
-fn unsummed(index: u64, stored: &[u8]) -> Result<RecordForm, DiskError> {
+fn decode_record(index: u64, stored: &[u8]) -> Result<LogRecord, DiskError> {
     let what = format!("log record {index}");
-    let bytes = intact(index, stored, &what)?;
-    let record: RecordForm =
+    let bytes = verify_checksum(index, stored, &what)?;
+    let record: LogRecord =
         gantry_wire::decode(bytes).map_err(|e| DiskError::corrupt(&*what, e.to_string()))?;
     if record.id.index != index {
         return Err(DiskError::corrupt(
@@ -321,7 +321,7 @@ fn unsummed(index: u64, stored: &[u8]) -> Result<RecordForm, DiskError> {
     Ok(record)
 }
 
-fn get<T: DeserializeOwned>(
+fn get_metadata<T: DeserializeOwned>(
     table: &impl ReadableTable<&'static str, &'static [u8]>,
     name: &'static str,
 ) -> Result<Option<T>, DiskError> {
@@ -329,11 +329,11 @@ fn get<T: DeserializeOwned>(
         return Ok(None);
     };
     let what = format!("log mark {name}");
-    let bytes = intact(MARK_SUM_INDEX, stored.value(), &what)?;
+    let bytes = verify_checksum(METADATA_CHECKSUM_INDEX, stored.value(), &what)?;
     gantry_wire::decode(bytes).map(Some).map_err(|e| DiskError::corrupt(what, e.to_string()))
 }
 
-fn put<T: Serialize>(
+fn put_metadata<T: Serialize>(
     table: &mut redb::Table<'_, &'static str, &'static [u8]>,
     name: &'static str,
     value: &T,
@@ -341,16 +341,16 @@ fn put<T: Serialize>(
     let bytes = gantry_wire::encode(value)
         .map_err(|source| DiskError::Encode { what: format!("log mark {name}"), source })?;
     table
-        .insert(name, summed(MARK_SUM_INDEX, &bytes).as_slice())
+        .insert(name, with_checksum(METADATA_CHECKSUM_INDEX, &bytes).as_slice())
         .map_err(|e| DiskError::log("mark", e))?;
     Ok(())
 }
 
 /// Lets redb use a boxed backend.
 #[derive(Debug)]
-struct Boxed(Box<dyn StorageBackend>);
+struct BoxedBackend(Box<dyn StorageBackend>);
 
-impl StorageBackend for Boxed {
+impl StorageBackend for BoxedBackend {
     fn len(&self) -> io::Result<u64> {
         self.0.len()
     }
@@ -415,15 +415,15 @@ mod tests {
     const NODE: NodeUuid = NodeUuid(uuid::Uuid::nil());
 
     fn record(index: u64) -> (u64, Bytes) {
-        let id = LogIdForm { term: 1, index };
-        let bytes = gantry_wire::encode(&RecordForm { id, payload: PayloadForm::Blank });
+        let id = LogIdRepr { term: 1, index };
+        let bytes = gantry_wire::encode(&LogRecord { id, payload: RecordPayload::Blank });
         (index, bytes.expect("encodes").into())
     }
 
-    fn log_of(indexes: &[u64]) -> (FaultyDisk, LogFile) {
+    fn log_with_indexes(indexes: &[u64]) -> (FaultyDisk, LogFile) {
         let disk = FaultyDisk::in_memory();
         let (file, metadata) = LogFile::open(&disk, NODE, STATE_LEVELS).expect("opens");
-        assert_eq!(metadata, Marks::default());
+        assert_eq!(metadata, LogMetadata::default());
         let records = indexes.iter().map(|index| record(*index)).collect();
         file.write(&[LogWrite::Append(records)], None).expect("writes");
         (disk, file)
@@ -439,7 +439,7 @@ mod tests {
         .expect("commits");
     }
 
-    fn reopened(disk: &FaultyDisk, file: &LogFile) -> Result<Marks, String> {
+    fn reopen(disk: &FaultyDisk, file: &LogFile) -> Result<LogMetadata, String> {
         file.close();
         LogFile::open(disk, NODE, STATE_LEVELS)
             .map(|(_, metadata)| metadata)
@@ -448,23 +448,23 @@ mod tests {
 
     #[test]
     fn metadata_survives_reopening() {
-        let (disk, file) = log_of(&[0, 1, 2, 3]);
-        let vote = VoteForm { term: 3, node: NODE, committed: true };
-        let purged = LogIdForm { term: 1, index: 1 };
-        let committed = LogIdForm { term: 1, index: 2 };
+        let (disk, file) = log_with_indexes(&[0, 1, 2, 3]);
+        let vote = VoteRepr { term: 3, node: NODE, committed: true };
+        let purged = LogIdRepr { term: 1, index: 1 };
+        let committed = LogIdRepr { term: 1, index: 2 };
         let writes = [
             LogWrite::Vote(vote),
             LogWrite::Truncate { from: 3 },
             LogWrite::Purge { upto: purged },
         ];
         file.write(&writes, Some(committed)).expect("writes");
-        let metadata = reopened(&disk, &file).expect("opens");
-        let expected = Marks {
+        let metadata = reopen(&disk, &file).expect("opens");
+        let expected = LogMetadata {
             vote: Some(vote),
             committed: Some(committed),
             purged: Some(purged),
-            last: Some(LogIdForm { term: 1, index: 2 }),
-            ..Marks::default()
+            last: Some(LogIdRepr { term: 1, index: 2 }),
+            ..LogMetadata::default()
         };
         assert_eq!(metadata, expected);
     }
@@ -483,7 +483,7 @@ mod tests {
             disk.fill_up(None);
             let (_, metadata) =
                 LogFile::open(&disk, NODE, STATE_LEVELS).expect("there is room now");
-            assert_eq!(metadata, Marks::default());
+            assert_eq!(metadata, LogMetadata::default());
         }
         assert!(n_interrupted > 3, "{n_interrupted}");
     }
@@ -491,14 +491,14 @@ mod tests {
     #[test]
     fn used_log_is_never_recreated() {
         let open_used = |disk: &FaultyDisk| {
-            LogFile::open_used(disk, NODE, STATE_LEVELS)
+            LogFile::open_existing(disk, NODE, STATE_LEVELS)
                 .map(|(file, _)| file.close())
                 .map_err(|error| ErrorChain(&error).to_string())
         };
-        let (disk, file) = log_of(&[]);
+        let (disk, file) = log_with_indexes(&[]);
         file.close();
         assert_eq!(open_used(&disk), Ok(()), "nobody has sent anything yet");
-        let (disk, file) = log_of(&[0, 1]);
+        let (disk, file) = log_with_indexes(&[0, 1]);
         file.close();
         let error = open_used(&disk).expect_err("the vote is missing");
         assert!(error.contains("not the vote of this node"), "{error}");
@@ -515,56 +515,60 @@ mod tests {
 
     #[test]
     fn log_with_zeroed_header_is_not_treated_as_new() {
-        let (disk, file) = log_of(&[0, 1, 2]);
+        let (disk, file) = log_with_indexes(&[0, 1, 2]);
         file.close();
         let log = disk.open_log().expect("opens");
         log.write(0, &[0; 4096]).expect("writes");
         log.sync_data().expect("flushes");
-        let error = reopened(&disk, &file).expect_err("damaged");
+        let error = reopen(&disk, &file).expect_err("damaged");
         assert!(error.contains("magic number"), "{error}");
     }
 
     #[test]
     fn corrupt_record_is_reported_on_open_and_on_read() {
-        let (disk, file) = log_of(&[0, 1, 2]);
-        let mut stored = summed(1, &record(1).1);
+        let (disk, file) = log_with_indexes(&[0, 1, 2]);
+        let mut stored = with_checksum(1, &record(1).1);
         *stored.last_mut().expect("not empty") ^= 4;
         overwrite(&file, 1, &stored);
         let text = "log record 1 is corrupt: its checksum does not match";
         assert_eq!(ErrorChain(&file.read(0..3).expect_err("corrupt")).to_string(), text);
-        assert_eq!(reopened(&disk, &file), Err(text.to_owned()));
+        assert_eq!(reopen(&disk, &file), Err(text.to_owned()));
     }
 
     #[test]
     fn record_at_wrong_index_is_reported() {
-        let (disk, file) = log_of(&[0, 1, 2]);
-        overwrite(&file, 1, &summed(2, &record(2).1));
-        let error = reopened(&disk, &file).expect_err("misplaced");
+        let (disk, file) = log_with_indexes(&[0, 1, 2]);
+        overwrite(&file, 1, &with_checksum(2, &record(2).1));
+        let error = reopen(&disk, &file).expect_err("misplaced");
         assert_eq!(error, "log record 1 is corrupt: its checksum does not match");
     }
 
     #[test]
     fn gap_in_the_log_is_reported() {
-        let (disk, file) = log_of(&[0, 1, 3]);
-        let error = reopened(&disk, &file).expect_err("a hole");
+        let (disk, file) = log_with_indexes(&[0, 1, 3]);
+        let error = reopen(&disk, &file).expect_err("a hole");
         assert_eq!(error, "log record 1 is corrupt: it is followed by record 3");
     }
 
     #[test]
     fn a_log_of_another_version_is_refused() {
-        let (disk, file) = log_of(&[0]);
+        let (disk, file) = log_with_indexes(&[0]);
         file.transaction("write", |tx| {
-            let mut metadata = tx.open_table(MARKS).expect("opens");
-            put(&mut metadata, HEADER, &HeaderForm { version: LOG_VERSION + 1, node: NODE })
+            let mut metadata = tx.open_table(METADATA).expect("opens");
+            put_metadata(
+                &mut metadata,
+                HEADER,
+                &FileHeader { version: LOG_VERSION + 1, node: NODE },
+            )
         })
         .expect("commits");
-        let error = reopened(&disk, &file).expect_err("unknown");
+        let error = reopen(&disk, &file).expect_err("unknown");
         assert_eq!(error, "the log has format 2, this program reads 1");
     }
 
     #[test]
     fn a_closed_log_is_not_written() {
-        let (_disk, file) = log_of(&[0]);
+        let (_disk, file) = log_with_indexes(&[0]);
         file.close();
         let error = file.write(&[], None).expect_err("closed");
         assert!(matches!(error, DiskError::Closed), "{error:?}");

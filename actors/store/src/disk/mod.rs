@@ -68,7 +68,7 @@ pub trait Disk: Debug + Send + Sync + 'static {
     fn free_bytes(&self) -> io::Result<Option<u64>>;
 
     /// The delay, in tokio time, that a simulated disk adds to each flush. Zero for real disks.
-    fn simulated_sync(&self) -> Duration {
+    fn simulated_sync_delay(&self) -> Duration {
         Duration::ZERO
     }
 }

@@ -14,19 +14,19 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::DiskError;
-use super::checksum::file_sum;
-use crate::forms::{HeadOfAnyLevel, SNAPSHOT_VERSION, SnapshotHead, SnapshotItem};
+use super::checksum::file_checksum;
+use crate::forms::{HeaderPrefix, SNAPSHOT_VERSION, SnapshotHeader, SnapshotItem};
 use crate::level::LevelError;
 
 const MAGIC: &[u8; 8] = b"GANTRYSN";
-const SUM_BYTES: usize = 32;
+const CHECKSUM_BYTES: usize = 32;
 const LENGTH_BYTES: usize = 4;
 
 /// Encodes a snapshot. `head.state` must be the complete state.
-pub(crate) fn encode(mut head: SnapshotHead) -> Result<Bytes, DiskError> {
+pub(crate) fn encode(mut head: SnapshotHeader) -> Result<Bytes, DiskError> {
     let state = std::mem::take(&mut head.state);
     let hash = state.hash().map_err(|e| DiskError::corrupt("the state", e.to_string()))?;
-    let items = items(&state);
+    let items = split_into_items(&state);
     head.state_hash = hex(&hash);
     head.n_items = items.len() as u64;
     head.state = ClusterState {
@@ -45,11 +45,11 @@ pub(crate) fn encode(mut head: SnapshotHead) -> Result<Bytes, DiskError> {
     let mut bytes = Vec::new();
     bytes.extend(MAGIC);
     bytes.extend(SNAPSHOT_VERSION.to_be_bytes());
-    put(&mut bytes, &head)?;
+    write_frame(&mut bytes, &head)?;
     for item in &items {
-        put(&mut bytes, item)?;
+        write_frame(&mut bytes, item)?;
     }
-    let sum = file_sum(&bytes);
+    let sum = file_checksum(&bytes);
     bytes.extend(sum);
     Ok(bytes.into())
 }
@@ -59,11 +59,11 @@ pub(crate) fn encode(mut head: SnapshotHead) -> Result<Bytes, DiskError> {
 /// # Errors
 /// `Corrupt`, `UnknownVersion`, or `Level` if the state level is not in `levels`. The level is
 /// checked before the state is decoded.
-pub(crate) fn decode(bytes: &[u8], levels: Levels) -> Result<SnapshotHead, DiskError> {
-    let (mut head, mut rest) = split_head(bytes, levels)?;
+pub(crate) fn decode(bytes: &[u8], levels: Levels) -> Result<SnapshotHeader, DiskError> {
+    let (mut head, mut rest) = split_header(bytes, levels)?;
     for _ in 0..head.n_items {
-        let item = take(&mut rest)?;
-        add(&mut head.state, item)?;
+        let item = read_frame(&mut rest)?;
+        restore_item(&mut head.state, item)?;
     }
     if !rest.is_empty() {
         return Err(corrupt(format!("{} bytes follow the last item", rest.len())));
@@ -79,11 +79,11 @@ pub(crate) fn decode(bytes: &[u8], levels: Levels) -> Result<SnapshotHead, DiskE
 ///
 /// # Errors
 /// The same as for [`decode`].
-pub(crate) fn decode_head(bytes: &[u8], levels: Levels) -> Result<SnapshotHead, DiskError> {
-    split_head(bytes, levels).map(|(head, _)| head)
+pub(crate) fn decode_header(bytes: &[u8], levels: Levels) -> Result<SnapshotHeader, DiskError> {
+    split_header(bytes, levels).map(|(head, _)| head)
 }
 
-fn split_head(bytes: &[u8], levels: Levels) -> Result<(SnapshotHead, &[u8]), DiskError> {
+fn split_header(bytes: &[u8], levels: Levels) -> Result<(SnapshotHeader, &[u8]), DiskError> {
     let rest = bytes.strip_prefix(MAGIC).ok_or_else(|| corrupt("it is not a snapshot".into()))?;
     let Some((version, rest)) = rest.split_first_chunk() else {
         return Err(corrupt("it is truncated in its version field".into()));
@@ -94,17 +94,17 @@ fn split_head(bytes: &[u8], levels: Levels) -> Result<(SnapshotHead, &[u8]), Dis
         let known = SNAPSHOT_VERSION;
         return Err(DiskError::UnknownVersion { file, found, known });
     }
-    let Some((mut rest, sum)) = rest.split_last_chunk::<SUM_BYTES>() else {
+    let Some((mut rest, sum)) = rest.split_last_chunk::<CHECKSUM_BYTES>() else {
         return Err(corrupt("it ends before its checksum".into()));
     };
-    if file_sum(&bytes[..bytes.len() - SUM_BYTES]) != *sum {
+    if file_checksum(&bytes[..bytes.len() - CHECKSUM_BYTES]) != *sum {
         return Err(corrupt("its checksum does not match".into()));
     }
-    let HeadOfAnyLevel { state } = take(&mut &*rest)?;
-    if let Some(source) = LevelError::of(state.level, levels) {
+    let HeaderPrefix { state } = read_frame(&mut &*rest)?;
+    if let Some(source) = LevelError::check(state.level, levels) {
         return Err(DiskError::Level { what: "the snapshot", source });
     }
-    let head = take(&mut rest)?;
+    let head = read_frame(&mut rest)?;
     Ok((head, rest))
 }
 
@@ -112,7 +112,7 @@ fn corrupt(detail: String) -> DiskError {
     DiskError::corrupt("the snapshot", detail)
 }
 
-fn put<T: Serialize>(bytes: &mut Vec<u8>, value: &T) -> Result<(), DiskError> {
+fn write_frame<T: Serialize>(bytes: &mut Vec<u8>, value: &T) -> Result<(), DiskError> {
     let encoded = gantry_wire::encode(value)
         .map_err(|source| DiskError::Encode { what: "a snapshot item".into(), source })?;
     let length = u32::try_from(encoded.len()).expect("the codec's limit is far below 4 GiB");
@@ -121,7 +121,7 @@ fn put<T: Serialize>(bytes: &mut Vec<u8>, value: &T) -> Result<(), DiskError> {
     Ok(())
 }
 
-fn take<T: DeserializeOwned>(rest: &mut &[u8]) -> Result<T, DiskError> {
+fn read_frame<T: DeserializeOwned>(rest: &mut &[u8]) -> Result<T, DiskError> {
     let ends_early = || corrupt("it ends inside an item".into());
     let (length, tail) = rest.split_first_chunk::<LENGTH_BYTES>().ok_or_else(ends_early)?;
     let length = u32::from_be_bytes(*length) as usize;
@@ -130,7 +130,7 @@ fn take<T: DeserializeOwned>(rest: &mut &[u8]) -> Result<T, DiskError> {
     gantry_wire::decode(value).map_err(|e| corrupt(e.to_string()))
 }
 
-fn items(state: &ClusterState) -> Vec<SnapshotItem> {
+fn split_into_items(state: &ClusterState) -> Vec<SnapshotItem> {
     let mut items = Vec::new();
     items.extend(state.nodes.iter().map(|(id, node)| SnapshotItem::Node(*id, node.clone())));
     items.extend(
@@ -168,7 +168,7 @@ fn without_ops(job: &JobRecord) -> JobRecord {
     }
 }
 
-fn add(state: &mut ClusterState, item: SnapshotItem) -> Result<(), DiskError> {
+fn restore_item(state: &mut ClusterState, item: SnapshotItem) -> Result<(), DiskError> {
     match item {
         SnapshotItem::Node(id, node) => drop(state.nodes.insert(id, node)),
         SnapshotItem::NodeName(name, id) => drop(state.node_names.insert(name, id)),

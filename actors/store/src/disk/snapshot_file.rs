@@ -9,7 +9,7 @@ use gantry_model::levels::Levels;
 
 use super::{Disk, DiskError, snapshot_codec};
 use crate::config::SNAPSHOT_BYTES_MAX;
-use crate::forms::{LogIdForm, SnapshotHead};
+use crate::forms::{LogIdRepr, SnapshotHeader};
 
 const SNAPSHOT_FILE: &str = "state.snapshot";
 
@@ -18,9 +18,9 @@ const SNAPSHOT_FILE: &str = "state.snapshot";
 const SPARE_BYTES: u64 = 1024 * 1024;
 
 /// A writer that only counts bytes.
-struct Counted(u64);
+struct ByteCounter(u64);
 
-impl io::Write for Counted {
+impl io::Write for ByteCounter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0 += bytes.len() as u64;
         Ok(bytes.len())
@@ -37,7 +37,7 @@ pub(crate) struct SnapshotFile {
     disk: Arc<dyn Disk>,
     /// The last entry in the stored snapshot. Locked while the file is replaced, so that a slow
     /// build cannot overwrite a newer snapshot that a leader has sent in the meantime.
-    kept: Mutex<Option<LogIdForm>>,
+    last_stored: Mutex<Option<LogIdRepr>>,
 }
 
 impl SnapshotFile {
@@ -45,16 +45,16 @@ impl SnapshotFile {
     pub(crate) fn open(
         disk: Arc<dyn Disk>,
         levels: Levels,
-    ) -> Result<(Self, Option<SnapshotHead>), DiskError> {
-        let file = Self { disk, kept: Mutex::new(None) };
-        let Some(bytes) = file.bytes()? else { return Ok((file, None)) };
+    ) -> Result<(Self, Option<SnapshotHeader>), DiskError> {
+        let file = Self { disk, last_stored: Mutex::new(None) };
+        let Some(bytes) = file.read_bytes()? else { return Ok((file, None)) };
         let head = snapshot_codec::decode(&bytes, levels)?;
         *file.lock() = Some(head.last);
         Ok((file, Some(head)))
     }
 
     /// Stores a snapshot unless the stored one is newer. Returns whether it was written.
-    pub(crate) fn keep(&self, last: LogIdForm, bytes: &[u8]) -> Result<bool, DiskError> {
+    pub(crate) fn save(&self, last: LogIdRepr, bytes: &[u8]) -> Result<bool, DiskError> {
         let mut stored = self.lock();
         if stored.is_some_and(|stored| stored > last) {
             return Ok(false);
@@ -67,21 +67,21 @@ impl SnapshotFile {
     }
 
     /// Whether a snapshot of this state fits on the disk and leaves enough free space for the log.
-    pub(crate) fn has_room_for(&self, state: &ClusterState) -> io::Result<bool> {
+    pub(crate) fn has_space_for(&self, state: &ClusterState) -> io::Result<bool> {
         let free = self.disk.free_bytes()?.filter(|free| *free < SNAPSHOT_BYTES_MAX);
         let Some(free) = free else { return Ok(true) };
-        let mut size = Counted(0);
+        let mut size = ByteCounter(0);
         gantry_wire::encode_to(state, &mut size).map_err(io::Error::other)?;
         Ok(size.0 + SPARE_BYTES <= free)
     }
 
     /// Reads the stored snapshot without decoding it.
-    pub(crate) fn bytes(&self) -> Result<Option<Bytes>, DiskError> {
+    pub(crate) fn read_bytes(&self) -> Result<Option<Bytes>, DiskError> {
         let read = self.disk.read(SNAPSHOT_FILE);
         Ok(read.map_err(|e| DiskError::io("read", SNAPSHOT_FILE, e))?.map(Bytes::from))
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Option<LogIdForm>> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> std::sync::MutexGuard<'_, Option<LogIdRepr>> {
+        self.last_stored.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

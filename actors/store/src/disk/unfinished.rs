@@ -18,8 +18,8 @@ const HEADER_BYTES: u64 = 4096;
 const CHUNK_BYTES: usize = 64 * 1024;
 
 /// Truncates the log if its creation was interrupted, and returns whether it did.
-pub(super) fn begin_anew(log: &dyn StorageBackend) -> io::Result<bool> {
-    if log.len()? == 0 || !has_nothing(log)? {
+pub(super) fn reset_if_unfinished(log: &dyn StorageBackend) -> io::Result<bool> {
+    if log.len()? == 0 || !is_blank(log)? {
         return Ok(false);
     }
     log.set_len(0)?;
@@ -28,7 +28,7 @@ pub(super) fn begin_anew(log: &dyn StorageBackend) -> io::Result<bool> {
 }
 
 /// Whether the file has neither a magic number nor any data after the header.
-pub(super) fn has_nothing(log: &dyn StorageBackend) -> io::Result<bool> {
+pub(super) fn is_blank(log: &dyn StorageBackend) -> io::Result<bool> {
     let len = log.len()?;
     let magic = len.min(MAGIC_BYTES as u64);
     Ok(is_zero(log, 0, magic)? && is_zero(log, HEADER_BYTES.min(len), len)?)

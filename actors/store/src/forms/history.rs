@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// The header of a segment.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct SegmentHead {
+pub struct SegmentHeader {
     /// Position of its first record.
     pub first: u64,
     /// The hash chain before that record.

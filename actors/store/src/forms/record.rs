@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// Identifies a log entry. There is one leader per term, so the term also identifies the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct LogIdForm {
+pub struct LogIdRepr {
     /// Term of the leader that proposed it.
     pub term: u64,
     pub index: u64,
@@ -18,7 +18,7 @@ pub struct LogIdForm {
 /// A vote for `node` in `term`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct VoteForm {
+pub struct VoteRepr {
     pub term: u64,
     pub node: NodeUuid,
     /// Whether a quorum granted the vote, which makes `node` the leader.
@@ -28,17 +28,17 @@ pub struct VoteForm {
 /// The Raft members.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct MembershipForm {
+pub struct MembershipRepr {
     /// The voters. There are two sets during a joint-consensus change.
     pub voters: Vec<BTreeSet<NodeUuid>>,
     /// Members that receive the log but do not vote.
     pub learners: BTreeSet<NodeUuid>,
 }
 
-impl MembershipForm {
+impl MembershipRepr {
     /// Whether `node` is a voter or a learner.
     #[must_use]
-    pub fn has(&self, node: NodeUuid) -> bool {
+    pub fn contains(&self, node: NodeUuid) -> bool {
         self.learners.contains(&node) || self.voters.iter().any(|voters| voters.contains(&node))
     }
 }
@@ -47,31 +47,31 @@ impl MembershipForm {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
-pub enum PayloadForm {
+pub enum RecordPayload {
     /// The no-op entry with which a new leader starts its term.
     Blank,
     /// An encoded [`gantry_engine::state::Entry`].
     Entry(#[cfg_attr(feature = "schema", schemars(with = "Vec<u8>"))] Bytes),
     /// A membership change.
-    Membership(MembershipForm),
+    Membership(MembershipRepr),
 }
 
 /// A log entry as it is stored on disk and sent to peers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct RecordForm {
-    pub id: LogIdForm,
-    pub payload: PayloadForm,
+pub struct LogRecord {
+    pub id: LogIdRepr,
+    pub payload: RecordPayload,
 }
 
-impl RecordForm {
+impl LogRecord {
     /// Approximate size in memory, for the limits of queues and caches.
     #[must_use]
     pub fn cost_bytes(&self) -> usize {
         let payload = match &self.payload {
-            PayloadForm::Blank => 0,
-            PayloadForm::Entry(bytes) => bytes.len(),
-            PayloadForm::Membership(members) => {
+            RecordPayload::Blank => 0,
+            RecordPayload::Entry(bytes) => bytes.len(),
+            RecordPayload::Membership(members) => {
                 let n_voters: usize = members.voters.iter().map(BTreeSet::len).sum();
                 (n_voters + members.learners.len()) * size_of::<NodeUuid>()
             }

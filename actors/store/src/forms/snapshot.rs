@@ -17,23 +17,23 @@ use gantry_model::units::Timestamp;
 use gantry_wire::RequestId;
 use serde::{Deserialize, Serialize};
 
-use super::{LogIdForm, MembershipForm};
+use super::{LogIdRepr, MembershipRepr};
 
 /// A membership and the log entry that established it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MembershipAt {
     /// `None` before the log is initialised.
-    pub at: Option<LogIdForm>,
-    pub members: MembershipForm,
+    pub at: Option<LogIdRepr>,
+    pub members: MembershipRepr,
 }
 
 /// The header of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct SnapshotHead {
+pub struct SnapshotHeader {
     /// The last entry that the snapshot includes.
-    pub last: LogIdForm,
+    pub last: LogIdRepr,
     /// The membership as of `last`.
     pub membership: MembershipAt,
     /// The latest timestamp of any entry up to `last`.
@@ -45,21 +45,21 @@ pub struct SnapshotHead {
     /// The state without the parts that follow as items.
     // A reader checks the level first, so only the level belongs to the header's schema. The rest
     // depends on the level and is locked with the schema of the state.
-    #[cfg_attr(feature = "schema", schemars(with = "StateOfAnyLevel"))]
+    #[cfg_attr(feature = "schema", schemars(with = "StatePrefix"))]
     pub state: ClusterState,
 }
 
 /// The part of a header that is the same at every state level. It is decoded first, because the
 /// full header of an unsupported level may not be decodable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-pub struct HeadOfAnyLevel {
-    pub state: StateOfAnyLevel,
+pub struct HeaderPrefix {
+    pub state: StatePrefix,
 }
 
 /// The part of a state that is the same at every state level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct StateOfAnyLevel {
+pub struct StatePrefix {
     /// The state level, which determines the rules and variants that the state may use.
     pub level: u32,
 }

@@ -6,7 +6,7 @@ use gantry_model::levels::Levels;
 use gantry_wire::{Access, Message};
 use serde::{Deserialize, Serialize};
 
-use super::{LogIdForm, RecordForm, VoteForm, WIRE_VERSION};
+use super::{LogIdRepr, LogRecord, VoteRepr, WIRE_VERSION};
 
 /// A request from one Raft member to another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,7 +18,7 @@ pub struct RaftRequest {
     /// The intended receiver. Any other node refuses the request.
     pub to: NodeUuid,
     /// Recovery generation of the sender's log.
-    pub lineage: u64,
+    pub generation: u64,
     pub call: RaftCall,
 }
 
@@ -49,7 +49,7 @@ impl RaftRequest {
     /// Creates a request with the current wire version.
     #[must_use]
     pub fn new(from: NodeUuid, to: NodeUuid, call: RaftCall) -> Self {
-        Self { version: WIRE_VERSION, from, to, lineage: 0, call }
+        Self { version: WIRE_VERSION, from, to, generation: 0, call }
     }
 }
 
@@ -60,7 +60,7 @@ pub struct RaftReply {
     /// The wire version of the request.
     pub version: u32,
     /// Recovery generation of the responder's log.
-    pub lineage: u64,
+    pub generation: u64,
     pub answer: RaftAnswer,
 }
 
@@ -89,9 +89,9 @@ pub enum RaftAnswer {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct VoteCall {
     /// The vote that is asked for.
-    pub vote: VoteForm,
+    pub vote: VoteRepr,
     /// The candidate's last entry.
-    pub last: Option<LogIdForm>,
+    pub last: Option<LogIdRepr>,
     /// Whether the current leader told the candidate to campaign.
     pub leadership_transfer: bool,
 }
@@ -101,10 +101,10 @@ pub struct VoteCall {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct VoteAnswer {
     /// The voter's current vote.
-    pub vote: VoteForm,
+    pub vote: VoteRepr,
     pub granted: bool,
     /// The voter's last entry.
-    pub last: Option<LogIdForm>,
+    pub last: Option<LogIdRepr>,
 }
 
 /// Appends entries.
@@ -112,12 +112,12 @@ pub struct VoteAnswer {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct AppendCall {
     /// The leader's vote.
-    pub vote: VoteForm,
+    pub vote: VoteRepr,
     /// The entry before the first one sent.
-    pub prev: Option<LogIdForm>,
-    pub entries: Vec<RecordForm>,
+    pub prev: Option<LogIdRepr>,
+    pub entries: Vec<LogRecord>,
     /// The last entry known to be committed.
-    pub commit: Option<LogIdForm>,
+    pub commit: Option<LogIdRepr>,
 }
 
 /// Answers an append.
@@ -128,11 +128,11 @@ pub enum AppendAnswer {
     /// All entries were appended.
     Success,
     /// The entries up to this one were appended.
-    Partial(Option<LogIdForm>),
+    Partial(Option<LogIdRepr>),
     /// The receiver's log does not contain `prev`.
     Conflict,
     /// The receiver has seen a higher vote, so the sender is no longer the leader.
-    HigherVote(VoteForm),
+    HigherVote(VoteRepr),
 }
 
 /// Identifies a snapshot.
@@ -140,7 +140,7 @@ pub enum AppendAnswer {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SnapshotId {
     /// The last entry that the snapshot includes.
-    pub last: LogIdForm,
+    pub last: LogIdRepr,
     pub size_bytes: u64,
     /// SHA-256 of its bytes, hexadecimal.
     pub digest: String,
@@ -151,7 +151,7 @@ pub struct SnapshotId {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SnapshotCall {
     /// The leader's vote.
-    pub vote: VoteForm,
+    pub vote: VoteRepr,
     pub snapshot: SnapshotId,
     /// Byte offset of the chunk in the snapshot.
     pub offset: u64,
@@ -164,7 +164,7 @@ pub struct SnapshotCall {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SnapshotAnswer {
     /// The receiver's current vote.
-    pub vote: VoteForm,
+    pub vote: VoteRepr,
     /// Byte offset of the next expected chunk. Equals the size once the snapshot is installed.
     pub next: u64,
 }
@@ -174,10 +174,10 @@ pub struct SnapshotAnswer {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TransferCall {
     /// The current leader's vote.
-    pub vote: VoteForm,
+    pub vote: VoteRepr,
     pub to: NodeUuid,
     /// The entry that the new leader must have in its log.
-    pub last: Option<LogIdForm>,
+    pub last: Option<LogIdRepr>,
 }
 
 /// Answers a transfer.
@@ -188,9 +188,9 @@ pub enum TransferAnswer {
     /// The receiver accepted the transfer.
     Accepted,
     /// The receiver's vote has changed to this one in the meantime.
-    VoteChanged(VoteForm),
+    VoteChanged(VoteRepr),
     /// The receiver has not caught up yet; this is its last entry.
-    LogNotFlushed(Option<LogIdForm>),
+    LogNotFlushed(Option<LogIdRepr>),
 }
 
 /// Asks for the hash of the receiver's state.
@@ -247,7 +247,7 @@ pub struct LevelsAnswer {
     /// The state levels that the member supports.
     pub levels: Levels,
     /// Whether the member has the complete log, which it needs in order to vote.
-    pub is_whole: bool,
+    pub has_complete_log: bool,
 }
 
 impl Message for RaftRequest {
@@ -257,7 +257,7 @@ impl Message for RaftRequest {
 
     fn cost_bytes(&self) -> usize {
         let payload = match &self.call {
-            RaftCall::Append(call) => call.entries.iter().map(RecordForm::cost_bytes).sum(),
+            RaftCall::Append(call) => call.entries.iter().map(LogRecord::cost_bytes).sum(),
             RaftCall::InstallSnapshot(call) => call.data.len(),
             RaftCall::Vote(_)
             | RaftCall::PreVote(_)

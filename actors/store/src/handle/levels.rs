@@ -16,7 +16,7 @@ use crate::forms::{LevelsAnswer, LevelsCall, RaftAnswer, RaftCall, RaftRequest};
 
 /// Interval for polling whether a new member has the complete log. A shorter one costs messages
 /// while the member catches up; a longer one delays its promotion to voter.
-const ASK_AGAIN: Duration = Duration::from_millis(50);
+const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Store {
     /// The state levels that this binary supports.
@@ -31,23 +31,24 @@ impl Store {
         let metrics = self.inner.raft.server_metrics();
         let members = metrics.borrow_watched().membership_config.clone();
         let nodes = members.membership().nodes().map(|(node, _)| *node);
-        let levels_of =
-            async |node| self.fitness_of(node).await.map(|capabilities| capabilities.levels);
+        let levels_of = async |node| {
+            self.query_capabilities(node).await.map(|capabilities| capabilities.levels)
+        };
         let queries = nodes.map(|node| async move { (node, levels_of(node).await) });
         join_all(queries).await.into_iter().collect()
     }
 
     /// Exchanges recovery generations with `node`. The node with the older generation stops,
     /// because the cluster was recovered without it.
-    pub async fn compare_lineage(&self, node: NodeUuid) {
-        let _capabilities = self.fitness_of(node).await;
+    pub async fn compare_generation(&self, node: NodeUuid) {
+        let _capabilities = self.query_capabilities(node).await;
     }
 
-    async fn fitness_of(&self, node: NodeUuid) -> Option<LevelsAnswer> {
+    async fn query_capabilities(&self, node: NodeUuid) -> Option<LevelsAnswer> {
         let this = self.inner.node;
         if node == this {
-            let is_whole = self.inner.stopper.may_vote();
-            return Some(LevelsAnswer { levels: self.levels(), is_whole });
+            let has_complete_log = self.inner.stopper.may_vote();
+            return Some(LevelsAnswer { levels: self.levels(), has_complete_log });
         }
         let call = RaftCall::Levels(LevelsCall {});
         let request = RaftRequest::new(this, node, call);
@@ -75,8 +76,8 @@ impl Store {
     }
 
     /// Checks that `node` supports the current state level, before it is added as a member.
-    pub(super) async fn check_new_holder(&self, node: NodeUuid) -> Result<(), StoreError> {
-        let knows = self.fitness_of(node).await.map(|capabilities| capabilities.levels);
+    pub(super) async fn check_new_member(&self, node: NodeUuid) -> Result<(), StoreError> {
+        let knows = self.query_capabilities(node).await.map(|capabilities| capabilities.levels);
         let level = self.snapshot().level;
         if knows.is_some_and(|levels| levels.supports(level)) {
             return Ok(());
@@ -85,27 +86,29 @@ impl Store {
     }
 
     /// Waits until `node` has the complete log, or fails at `deadline`.
-    pub(super) async fn until_whole(
+    pub(super) async fn wait_for_complete_log(
         &self,
         node: NodeUuid,
         deadline: Instant,
     ) -> Result<(), StoreError> {
-        while let Err(error) = self.check_whole(node).await {
+        while let Err(error) = self.check_complete_log(node).await {
             if Instant::now() >= deadline {
                 return Err(error);
             }
-            tokio::time::sleep(ASK_AGAIN).await;
+            tokio::time::sleep(CATCH_UP_POLL_INTERVAL).await;
         }
         Ok(())
     }
 
     /// Checks that `node` has the complete log. A member with a partial log does not vote, so if it
     /// became a voter and this leader died, the cluster might be unable to elect a new one.
-    pub(super) async fn check_whole(&self, node: NodeUuid) -> Result<(), StoreError> {
-        match self.fitness_of(node).await {
-            Some(capabilities) if capabilities.is_whole => Ok(()),
-            Some(_) => Err(StoreError::NotFit { node, reason: "it does not have the whole log" }),
-            None => Err(StoreError::NotFit { node, reason: "it does not answer" }),
+    pub(super) async fn check_complete_log(&self, node: NodeUuid) -> Result<(), StoreError> {
+        match self.query_capabilities(node).await {
+            Some(capabilities) if capabilities.has_complete_log => Ok(()),
+            Some(_) => {
+                Err(StoreError::NotEligible { node, reason: "it does not have the whole log" })
+            }
+            None => Err(StoreError::NotEligible { node, reason: "it does not answer" }),
         }
     }
 }

@@ -11,22 +11,22 @@ use openraft::{ChangeMembers, EmptyNode};
 use tokio::time::Instant;
 
 use super::{Inner, Store};
-use crate::config::{ELECTION_MAX, HEARTBEAT};
+use crate::config::{ELECTION_TIMEOUT_MAX, HEARTBEAT_INTERVAL};
 use crate::error::StoreError;
-use crate::forms::MembershipForm;
+use crate::forms::MembershipRepr;
 use crate::leadership::Leadership;
 use crate::raft::convert;
 use crate::raft::types::Config;
 
 /// Longest time since its last response for a member to be eligible as leader. Members answer every
-/// [`HEARTBEAT`], so one that misses several is down or partitioned. A lower value would reject a
+/// [`HEARTBEAT_INTERVAL`], so one that misses several is down or partitioned. A lower value would reject a
 /// member whose disk was briefly slow.
-const SILENCE_MAX: Duration = ELECTION_MAX;
+const TRANSFER_SILENCE_TIMEOUT: Duration = ELECTION_TIMEOUT_MAX;
 
 /// How long a new learner may be unresponsive while it catches up. No other membership change can
 /// run meanwhile. A lower value resends the log to a node that was only busy; a higher one delays
 /// voter replacement and node removal if the learner has died.
-const ABSENCE_MAX: Duration = Duration::from_secs(5);
+const LEARNER_SILENCE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Most entries by which a member may lag and still be eligible as leader. Writes are blocked until
 /// it has caught up, which takes tens of milliseconds for a thousand entries.
@@ -35,57 +35,59 @@ const LAG_MAX: u64 = 1_000;
 impl Store {
     /// The Raft members, as far as this node knows.
     #[must_use]
-    pub fn members(&self) -> MembershipForm {
+    pub fn members(&self) -> MembershipRepr {
         let metrics = self.inner.raft.server_metrics();
         let members = metrics.borrow_watched().membership_config.clone();
-        convert::membership_form(members.membership())
+        convert::membership_repr(members.membership())
     }
 
     /// The last committed membership. While it differs from [`Store::members`], a change is in
     /// progress and could be lost if this leader died.
     #[must_use]
-    pub fn committed_members(&self) -> MembershipForm {
+    pub fn committed_members(&self) -> MembershipRepr {
         let metrics = self.inner.raft.server_metrics();
         let members = metrics.borrow_watched().committed_membership_config.clone();
-        convert::membership_form(members.membership())
+        convert::membership_repr(members.membership())
     }
 
     /// This node's current Raft term.
     #[must_use]
-    pub fn term(&self) -> u64 {
+    pub fn raft_term(&self) -> u64 {
         self.inner.raft.server_metrics().borrow_watched().vote.leader_id.term
     }
 
     /// Adds `node` as a learner and waits until it has caught up.
     ///
     /// # Errors
-    /// `NotLeader`; `MemberLevel` if the node does not support the current state level; `NotFit` or
+    /// `NotLeader`; `MemberLevel` if the node does not support the current state level; `NotEligible` or
     /// `Timeout` if it stops answering or does not catch up in time. The node may have been added
     /// despite the error.
     pub async fn add_learner(&self, node: NodeUuid, timeout: Duration) -> Result<(), StoreError> {
         let deadline = Instant::now() + timeout;
-        self.check_new_holder(node).await?;
+        self.check_new_member(node).await?;
         let timeout = deadline.saturating_duration_since(Instant::now());
         let adding = self.inner.raft.add_learner(node, EmptyNode {}, true);
         let catching_up = async {
-            self.change(async { adding.await.map(drop) }, "catching up", timeout).await?;
-            self.until_whole(node, deadline).await
+            self.await_membership_change(async { adding.await.map(drop) }, "catching up", timeout)
+                .await?;
+            self.wait_for_complete_log(node, deadline).await
         };
         tokio::select! {
             biased;
             done = catching_up => done,
-            () = self.until_silent(node) => {
-                Err(StoreError::NotFit { node, reason: "it does not answer" })
+            () = self.wait_until_unresponsive(node) => {
+                Err(StoreError::NotEligible { node, reason: "it does not answer" })
             }
         }
     }
 
-    async fn until_silent(&self, node: NodeUuid) {
+    async fn wait_until_unresponsive(&self, node: NodeUuid) {
         let start = Instant::now();
-        let silence =
-            || self.heard_from(node).map_or(start.elapsed(), |ago| ago.min(start.elapsed()));
-        while silence() < ABSENCE_MAX {
-            tokio::time::sleep(HEARTBEAT).await;
+        let silence = || {
+            self.time_since_response(node).map_or(start.elapsed(), |ago| ago.min(start.elapsed()))
+        };
+        while silence() < LEARNER_SILENCE_TIMEOUT {
+            tokio::time::sleep(HEARTBEAT_INTERVAL).await;
         }
     }
 
@@ -93,7 +95,7 @@ impl Store {
     /// learners.
     ///
     /// # Errors
-    /// `NotLeader`; `NotFit` or `Membership` if a new voter is not a caught-up learner; `Timeout`
+    /// `NotLeader`; `NotEligible` or `Membership` if a new voter is not a caught-up learner; `Timeout`
     /// if no quorum answers in time, in which case the change may still take effect.
     pub async fn change_voters(
         &self,
@@ -102,10 +104,15 @@ impl Store {
     ) -> Result<(), StoreError> {
         let old_voters: BTreeSet<NodeUuid> = self.members().voters.into_iter().flatten().collect();
         for node in voters.difference(&old_voters) {
-            self.check_whole(*node).await?;
+            self.check_complete_log(*node).await?;
         }
         let changing = self.inner.raft.change_membership(voters, true);
-        self.change(async { changing.await.map(drop) }, "the change of voters", timeout).await
+        self.await_membership_change(
+            async { changing.await.map(drop) },
+            "the change of voters",
+            timeout,
+        )
+        .await
     }
 
     /// Removes a learner from the membership.
@@ -120,23 +127,28 @@ impl Store {
     ) -> Result<(), StoreError> {
         let removed = ChangeMembers::RemoveNodes(BTreeSet::from([node]));
         let changing = self.inner.raft.change_membership(removed, true);
-        self.change(async { changing.await.map(drop) }, "the removal of a holder", timeout).await
+        self.await_membership_change(
+            async { changing.await.map(drop) },
+            "the removal of a holder",
+            timeout,
+        )
+        .await
     }
 
     /// Checks that `node` could take over as leader immediately. A transfer cannot be undone, and
     /// writes are blocked until there is a leader again.
     ///
     /// # Errors
-    /// `NotFit` if the node is not a voter, has not answered recently, or lags too far behind.
-    pub fn check_fit_to_lead(&self, node: NodeUuid) -> Result<(), StoreError> {
-        let refuse = |reason| Err(StoreError::NotFit { node, reason });
+    /// `NotEligible` if the node is not a voter, has not answered recently, or lags too far behind.
+    pub fn check_can_lead(&self, node: NodeUuid) -> Result<(), StoreError> {
+        let refuse = |reason| Err(StoreError::NotEligible { node, reason });
         if !self.members().voters.iter().all(|voters| voters.contains(&node)) {
             return refuse("it does not vote");
         }
-        if self.heard_from(node).is_none_or(|ago| ago > SILENCE_MAX) {
+        if self.time_since_response(node).is_none_or(|ago| ago > TRANSFER_SILENCE_TIMEOUT) {
             return refuse("it does not answer");
         }
-        match self.lag_of(node) {
+        match self.replication_lag(node) {
             Some(lag) if lag <= LAG_MAX => Ok(()),
             Some(_) | None => refuse("it is far behind"),
         }
@@ -145,7 +157,7 @@ impl Store {
     /// Time since `node` last answered this leader. `None` if it never has, or if this node is not
     /// the leader.
     #[must_use]
-    pub fn heard_from(&self, node: NodeUuid) -> Option<Duration> {
+    pub fn time_since_response(&self, node: NodeUuid) -> Option<Duration> {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
         let heard = metrics.heartbeat.as_ref()?.get(&node).copied().flatten()?;
@@ -154,19 +166,19 @@ impl Store {
 
     /// Waits for `node` to answer a message sent after this call. An earlier answer proves nothing,
     /// because the node may have died since.
-    async fn until_it_answers(&self, node: NodeUuid) -> Result<(), StoreError> {
+    async fn wait_for_response(&self, node: NodeUuid) -> Result<(), StoreError> {
         let start = Instant::now();
-        while self.heard_from(node).is_none_or(|ago| ago >= start.elapsed()) {
-            if start.elapsed() > SILENCE_MAX {
-                return Err(StoreError::NotFit { node, reason: "it does not answer" });
+        while self.time_since_response(node).is_none_or(|ago| ago >= start.elapsed()) {
+            if start.elapsed() > TRANSFER_SILENCE_TIMEOUT {
+                return Err(StoreError::NotEligible { node, reason: "it does not answer" });
             }
-            tokio::time::sleep(HEARTBEAT / 10).await;
+            tokio::time::sleep(HEARTBEAT_INTERVAL / 10).await;
         }
         Ok(())
     }
 
     /// Number of this leader's entries that `node` has not acknowledged.
-    fn lag_of(&self, node: NodeUuid) -> Option<u64> {
+    fn replication_lag(&self, node: NodeUuid) -> Option<u64> {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
         let matched = metrics.replication.as_ref()?.get(&node)?.as_ref().map_or(0, |id| id.index);
@@ -176,7 +188,7 @@ impl Store {
     /// Transfers leadership to another voter and waits until it is the leader.
     ///
     /// # Errors
-    /// `NotLeader`; `NotFit` if `to` is not eligible; `Timeout` if it does not take over in time.
+    /// `NotLeader`; `NotEligible` if `to` is not eligible; `Timeout` if it does not take over in time.
     pub async fn transfer_leadership(
         &self,
         to: NodeUuid,
@@ -186,30 +198,30 @@ impl Store {
         match *leadership.borrow() {
             Leadership::Leader if to == self.inner.node => return Ok(()),
             Leadership::Leader => {}
-            Leadership::Follower { leader } => return Err(Inner::elsewhere(leader)),
-            Leadership::Candidate => return Err(Inner::elsewhere(None)),
-            Leadership::Stopped => return Err(self.inner.stopped()),
+            Leadership::Follower { leader } => return Err(Inner::not_leader(leader)),
+            Leadership::Candidate => return Err(Inner::not_leader(None)),
+            Leadership::Stopped => return Err(self.inner.stopped_error()),
         }
-        self.until_it_answers(to).await?;
-        self.check_fit_to_lead(to)?;
+        self.wait_for_response(to).await?;
+        self.check_can_lead(to)?;
         let inner = &self.inner;
         // From here on the other members no longer wait for this leader's lease to expire.
-        inner.handed_over.store(self.term(), Ordering::Release);
+        inner.transfer_raft_term.store(self.raft_term(), Ordering::Release);
         let trigger = inner.raft.trigger();
         let transfer = inner.context.clone().enter(trigger.transfer_leader(to));
-        transfer.await.map_err(|_fatal| inner.stopped())?;
+        transfer.await.map_err(|_fatal| inner.stopped_error())?;
         let taken_over =
             leadership.wait_for(|role| *role == Leadership::Follower { leader: Some(to) });
         match tokio::time::timeout(timeout, taken_over).await {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(_)) => Err(inner.stopped()),
+            Ok(Err(_)) => Err(inner.stopped_error()),
             Err(_) => {
                 Err(StoreError::Timeout { what: "the transfer of leadership", deadline: timeout })
             }
         }
     }
 
-    async fn change(
+    async fn await_membership_change(
         &self,
         change: impl Future<Output = Result<(), RaftError<Config, ClientWriteError<Config>>>>,
         what: &'static str,
@@ -220,10 +232,10 @@ impl Store {
             return Err(StoreError::Timeout { what, deadline: timeout });
         };
         changed.map_err(|error| match error {
-            RaftError::Fatal(_) => self.inner.stopped(),
+            RaftError::Fatal(_) => self.inner.stopped_error(),
             RaftError::APIError(
                 ClientWriteError::ForwardToLeader(to) | ClientWriteError::LogEntryDiscarded(to),
-            ) => Inner::elsewhere(to.leader_id),
+            ) => Inner::not_leader(to.leader_id),
             RaftError::APIError(error) => StoreError::Membership { reason: error.to_string() },
         })
     }

@@ -15,8 +15,8 @@ use std::time::Duration;
 
 use gantry_model::ids::NodeUuid;
 use gantry_wire::ErrorChain;
-pub use moments::{CommitMoment, CommitWatcher};
-pub use propose::{BOOTSTRAP_WAIT, Committed};
+pub use moments::{CommitFailpoint, CommitHook};
+pub use propose::{BOOTSTRAP_TIMEOUT, Committed};
 pub use reading::Snapshot;
 use tokio::sync::watch;
 
@@ -24,21 +24,21 @@ use crate::config::{Clock, RaftTransport, StoreConfig};
 use crate::error::{OpenError, StoreError};
 use crate::forms::{RaftAnswer, RaftReply, RaftRequest, WIRE_VERSION};
 use crate::history::History;
-use crate::leadership::{Leadership, LogEnd};
-use crate::raft::comparison::Points;
+use crate::leadership::{Leadership, StoreStopReason};
+use crate::raft::comparison::Checkpoints;
 use crate::raft::context::NodeContext;
-use crate::raft::inbound::{self, Incoming};
+use crate::raft::inbound::{self, IncomingSnapshot};
 use crate::raft::lineage;
 use crate::raft::log_store::LogShared;
-use crate::raft::machine::Published;
-use crate::raft::node::{self, OwnThread};
-use crate::raft::refusal::Refusal;
-use crate::raft::stopper::{Halt, Stopper};
+use crate::raft::machine::PublishedState;
+use crate::raft::node::{self, RuntimeThread};
+use crate::raft::refusal::RequestError;
+use crate::raft::stopper::{HaltReason, Stopper};
 use crate::raft::types::Raft;
 
 /// How long shutdown waits for the log writer, which has at most one transaction in progress. A
 /// lower value leaves the file open on a slow disk; a higher one delays exit if the disk hangs.
-pub const SHUTDOWN_WAIT: Duration = Duration::from_secs(10);
+pub const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The replicated log and its state machine. Clones share the same store. Dropping the last clone
 /// stops the store as if the process had been killed; [`Store::shutdown`] stops it gracefully.
@@ -52,23 +52,23 @@ struct Inner {
     clock: Clock,
     raft: Raft,
     log: Arc<LogShared>,
-    published: Arc<Published>,
+    published: Arc<PublishedState>,
     context: Arc<NodeContext>,
     stopper: Arc<Stopper>,
     transport: Arc<dyn RaftTransport>,
-    incoming: Incoming,
-    points: Arc<Points>,
+    incoming: IncomingSnapshot,
+    checkpoints: Arc<Checkpoints>,
     history: Arc<History>,
     leadership: Arc<watch::Sender<Leadership>>,
     /// The last Raft term in which this node started a leadership transfer, or 0.
-    handed_over: AtomicU64,
+    transfer_raft_term: AtomicU64,
     /// Held from timestamping an entry until it is queued, so that timestamps are in log order.
-    order: tokio::sync::Mutex<()>,
+    propose_lock: tokio::sync::Mutex<()>,
     /// Whether shutdown or abort was requested.
-    ends: AtomicBool,
+    stop_requested: AtomicBool,
     writer_ended: watch::Receiver<bool>,
-    threads: Mutex<Vec<OwnThread>>,
-    commit_watcher: OnceLock<CommitWatcher>,
+    threads: Mutex<Vec<RuntimeThread>>,
+    commit_hook: OnceLock<CommitHook>,
 }
 
 impl Store {
@@ -91,16 +91,16 @@ impl Store {
             context: node.context,
             stopper: node.stopper,
             transport: node.transport,
-            incoming: Incoming::default(),
-            points: node.points,
+            incoming: IncomingSnapshot::default(),
+            checkpoints: node.checkpoints,
             history: node.history,
             leadership: node.leadership,
-            handed_over: AtomicU64::new(0),
-            order: tokio::sync::Mutex::new(()),
-            ends: AtomicBool::new(false),
+            transfer_raft_term: AtomicU64::new(0),
+            propose_lock: tokio::sync::Mutex::new(()),
+            stop_requested: AtomicBool::new(false),
             writer_ended: node.writer_ended,
             threads: Mutex::new(node.threads),
-            commit_watcher: OnceLock::new(),
+            commit_hook: OnceLock::new(),
         };
         Ok(Self { inner: Arc::new(inner) })
     }
@@ -126,23 +126,25 @@ impl Store {
     }
 
     /// Waits until the store has stopped and returns the reason.
-    pub async fn ended(&self) -> LogEnd {
+    pub async fn wait_until_stopped(&self) -> StoreStopReason {
         let mut leadership = self.leadership();
         drop(leadership.wait_for(|role| *role == Leadership::Stopped).await);
         match self.failure() {
-            _ if self.inner.ends.load(Ordering::Acquire) => LogEnd::Told,
-            _ if matches!(self.inner.log.halted(), Some(Halt::Outdated { .. })) => LogEnd::Outdated,
-            _ if self.inner.log.halted().is_some() => LogEnd::Told,
-            Some(reason) => LogEnd::Disk(reason),
-            None => LogEnd::Fault,
+            _ if self.inner.stop_requested.load(Ordering::Acquire) => StoreStopReason::Deliberate,
+            _ if matches!(self.inner.log.halt_reason(), Some(HaltReason::Outdated { .. })) => {
+                StoreStopReason::Outdated
+            }
+            _ if self.inner.log.halt_reason().is_some() => StoreStopReason::Deliberate,
+            Some(reason) => StoreStopReason::Disk(reason),
+            None => StoreStopReason::Bug,
         }
     }
 
     /// Number and total duration of log flushes since the store was opened. Every change waits for
     /// a flush.
     #[must_use]
-    pub fn flushes(&self) -> (u64, Duration) {
-        self.inner.log.flushes()
+    pub fn flush_stats(&self) -> (u64, Duration) {
+        self.inner.log.flush_stats()
     }
 
     /// Subscribes to this node's Raft role.
@@ -157,20 +159,20 @@ impl Store {
         let inner = &self.inner;
         let version = request.version;
         let answer = if version != WIRE_VERSION {
-            Err(Refusal::WireVersion { found: version })
+            Err(RequestError::WireVersion { found: version })
         } else if request.to != inner.node {
-            Err(Refusal::WrongNode { this: inner.node, addressed: request.to })
-        } else if let Some(halt) = inner.log.halted() {
-            Err(Refusal::Halted(halt.clone()))
-        } else if let Err(error) = self.admit(&request).await {
+            Err(RequestError::WrongNode { this: inner.node, addressed: request.to })
+        } else if let Some(halt) = inner.log.halt_reason() {
+            Err(RequestError::Halted(halt.clone()))
+        } else if let Err(error) = self.check_generation(&request).await {
             Err(error)
         } else {
             let receiver = inbound::Receiver {
                 raft: &inner.raft,
                 incoming: &inner.incoming,
-                points: &inner.points,
+                checkpoints: &inner.checkpoints,
                 history: &inner.history,
-                node: &inner.context,
+                context: &inner.context,
                 stopper: &inner.stopper,
             };
             inner.context.clone().enter(inbound::handle(&receiver, request.call)).await
@@ -186,42 +188,45 @@ impl Store {
     /// Builds the reply to a peer that may not send Raft requests. The reply still carries the
     /// recovery generation, so that a member left out of a recovery learns of it.
     #[must_use]
-    pub fn refusal(&self, reason: String) -> RaftReply {
+    pub fn refusal_reply(&self, reason: String) -> RaftReply {
         self.reply(WIRE_VERSION, RaftAnswer::Refused { reason })
     }
 
     fn reply(&self, version: u32, answer: RaftAnswer) -> RaftReply {
-        RaftReply { version, lineage: self.inner.stopper.lineage.lineage(), answer }
+        RaftReply { version, generation: self.inner.stopper.generation.current(), answer }
     }
 
-    async fn admit(&self, request: &RaftRequest) -> Result<(), Refusal> {
+    async fn check_generation(&self, request: &RaftRequest) -> Result<(), RequestError> {
         let inner = &self.inner;
-        let admitting = lineage::admit(&inner.stopper, request.from, request.lineage);
+        let admitting = lineage::check_request(&inner.stopper, request.from, request.generation);
         inner.context.clone().enter(admitting).await
     }
 
     /// Stops the store gracefully: flushes queued writes and closes the files.
     ///
     /// # Errors
-    /// [`StoreError::Timeout`] if the log writer does not finish within [`SHUTDOWN_WAIT`].
+    /// [`StoreError::Timeout`] if the log writer does not finish within [`SHUTDOWN_TIMEOUT`].
     pub async fn shutdown(&self) -> Result<(), StoreError> {
         let inner = &self.inner;
-        inner.ends.store(true, Ordering::Release);
+        inner.stop_requested.store(true, Ordering::Release);
         if let Err(error) = inner.context.clone().enter(inner.raft.shutdown()).await {
             tracing::error!(%error, "raft stopped with an error");
         }
         let mut ended = inner.writer_ended.clone();
-        let waited = tokio::time::timeout(SHUTDOWN_WAIT, ended.wait_for(|ended| *ended)).await;
+        let waited = tokio::time::timeout(SHUTDOWN_TIMEOUT, ended.wait_for(|ended| *ended)).await;
         if waited.is_err() {
-            return Err(StoreError::Timeout { what: "the log's writer", deadline: SHUTDOWN_WAIT });
+            return Err(StoreError::Timeout {
+                what: "the log's writer",
+                deadline: SHUTDOWN_TIMEOUT,
+            });
         }
-        inner.end();
+        inner.stop();
         Ok(())
     }
 
     /// Stops the store immediately and discards queued writes, like a crash.
     pub fn abort(&self) {
-        self.inner.end();
+        self.inner.stop();
     }
 }
 
@@ -241,8 +246,8 @@ impl Inner {
         })
     }
 
-    fn end(&self) {
-        self.ends.store(true, Ordering::Release);
+    fn stop(&self) {
+        self.stop_requested.store(true, Ordering::Release);
         self.context.abort();
         self.leadership.send_replace(Leadership::Stopped);
         self.log.file().close();
@@ -254,6 +259,6 @@ impl Inner {
 
 impl Drop for Inner {
     fn drop(&mut self) {
-        self.end();
+        self.stop();
     }
 }

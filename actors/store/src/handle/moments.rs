@@ -11,14 +11,14 @@ use super::Store;
 
 /// A point in a proposal at which the commit hook runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum CommitMoment {
+pub enum CommitFailpoint {
     /// The entry has not been written anywhere yet.
     Before,
     /// The entry is committed and applied here, but the proposer has not been told yet.
     After,
 }
 
-impl CommitMoment {
+impl CommitFailpoint {
     pub const ALL: [Self; 2] = [Self::Before, Self::After];
 
     /// The name of the failpoint.
@@ -32,16 +32,16 @@ impl CommitMoment {
 }
 
 /// Called before and after the commit of every command that this node proposes.
-pub type CommitWatcher = Arc<dyn Fn(CommitMoment, &Command) + Send + Sync>;
+pub type CommitHook = Arc<dyn Fn(CommitFailpoint, &Command) + Send + Sync>;
 
 impl Store {
     /// Registers the commit hook. Later calls are ignored.
-    pub fn watch_commits(&self, hook: CommitWatcher) {
-        drop(self.inner.commit_watcher.set(hook));
+    pub fn set_commit_hook(&self, hook: CommitHook) {
+        drop(self.inner.commit_hook.set(hook));
     }
 
-    pub(super) fn at_commit(&self, failpoint: CommitMoment, command: &Command) {
-        if let Some(hook) = self.inner.commit_watcher.get() {
+    pub(super) fn run_commit_hook(&self, failpoint: CommitFailpoint, command: &Command) {
+        if let Some(hook) = self.inner.commit_hook.get() {
             hook(failpoint, command);
         }
     }

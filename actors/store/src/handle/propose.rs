@@ -13,15 +13,15 @@ use openraft::raft::ClientWriteResult;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::moments::CommitMoment;
+use super::moments::CommitFailpoint;
 use super::{Inner, Store};
-use crate::config::{ENTRY_BYTES_MAX, PROPOSE_RETRY};
+use crate::config::{ENTRY_BYTES_MAX, PROPOSE_RETRY_DELAY};
 use crate::error::{ProposeError, StoreError};
-use crate::raft::stopper::Halt;
+use crate::raft::stopper::HaltReason;
 use crate::raft::types::{Config, Proposal};
 
 /// Timeout for committing a cluster's first entry, which involves only this node's disk.
-pub const BOOTSTRAP_WAIT: Duration = Duration::from_secs(30);
+pub const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A committed command.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,9 +33,9 @@ pub struct Committed {
 }
 
 /// Why one attempt to propose an entry failed.
-enum Offer {
+enum AttemptError {
     /// Raft did not accept the entry, and a retry may succeed.
-    NotYet,
+    Retry,
     Failed(ProposeError),
 }
 
@@ -61,11 +61,11 @@ impl Store {
                 RaftError::APIError(InitializeError::NotInMembers(e)) => {
                     StoreError::Membership { reason: e.to_string() }
                 }
-                RaftError::Fatal(_) => inner.stopped(),
+                RaftError::Fatal(_) => inner.stopped_error(),
             })?;
             inner.raft.runtime_config().elect(true);
         }
-        let proposed = self.propose(Command::Init(Box::new(init)), BOOTSTRAP_WAIT).await;
+        let proposed = self.propose(Command::Init(Box::new(init)), BOOTSTRAP_TIMEOUT).await;
         match proposed.map_err(|source| StoreError::Propose { what: "the cluster", source })? {
             Committed { applied: Applied::Refused(fault), .. } => Err(StoreError::Refused(fault)),
             Committed { .. } => Ok(()),
@@ -111,22 +111,23 @@ impl Store {
         let mut entry = Entry { at: (self.inner.clock)(), command };
         let permitted = self.snapshot().check_level(&entry.command);
         permitted.map_err(ProposeError::NotPermitted)?;
-        self.at_commit(CommitMoment::Before, &entry.command);
+        self.run_commit_hook(CommitFailpoint::Before, &entry.command);
         loop {
-            let (outcome, attempted) = self.inner.offer(entry, deadline, timeout).await;
+            let (outcome, attempted) = self.inner.try_propose(entry, deadline, timeout).await;
             match outcome {
                 Ok(committed) => {
-                    self.at_commit(CommitMoment::After, &attempted.command);
+                    self.run_commit_hook(CommitFailpoint::After, &attempted.command);
                     return Ok(committed);
                 }
-                Err(Offer::Failed(error)) => return Err(error),
-                Err(Offer::NotYet)
-                    if !self.is_initialised() || Instant::now() + PROPOSE_RETRY >= deadline =>
+                Err(AttemptError::Failed(error)) => return Err(error),
+                Err(AttemptError::Retry)
+                    if !self.is_initialised()
+                        || Instant::now() + PROPOSE_RETRY_DELAY >= deadline =>
                 {
                     return Err(ProposeError::NotLeader { leader: None });
                 }
-                Err(Offer::NotYet) => {
-                    tokio::time::sleep(PROPOSE_RETRY).await;
+                Err(AttemptError::Retry) => {
+                    tokio::time::sleep(PROPOSE_RETRY_DELAY).await;
                     entry = Arc::unwrap_or_clone(attempted);
                 }
             }
@@ -135,30 +136,30 @@ impl Store {
 }
 
 impl Inner {
-    async fn offer(
+    async fn try_propose(
         &self,
         entry: Entry,
         deadline: Instant,
         timeout: Duration,
-    ) -> (Result<Committed, Offer>, Arc<Entry>) {
-        let guard = self.order.lock().await;
-        let entry = Arc::new(Entry { at: self.log.stamp((self.clock)()), ..entry });
+    ) -> (Result<Committed, AttemptError>, Arc<Entry>) {
+        let guard = self.propose_lock.lock().await;
+        let entry = Arc::new(Entry { at: self.log.next_timestamp((self.clock)()), ..entry });
         let sent = self.send(&entry).await;
         drop(guard);
         let reply = match sent {
             Ok(reply) => reply,
-            Err(error) => return (Err(Offer::Failed(error)), entry),
+            Err(error) => return (Err(AttemptError::Failed(error)), entry),
         };
         let outcome = match tokio::time::timeout_at(deadline, reply).await {
             Ok(Ok(Ok(response))) => match response.data.0 {
                 Some(applied) => {
                     Ok(Committed { revision: Revision(response.log_id.index), applied })
                 }
-                None => Err(Offer::Failed(ProposeError::Stopped)),
+                None => Err(AttemptError::Failed(ProposeError::Stopped)),
             },
-            Ok(Ok(Err(error))) => Err(self.judge(error)),
-            Ok(Err(_)) => Err(Offer::Failed(self.propose_stopped())),
-            Err(_) => Err(Offer::Failed(ProposeError::Timeout { deadline: timeout })),
+            Ok(Ok(Err(error))) => Err(self.classify_write_error(error)),
+            Ok(Err(_)) => Err(AttemptError::Failed(self.stopped_propose_error())),
+            Err(_) => Err(AttemptError::Failed(ProposeError::Timeout { deadline: timeout })),
         };
         (outcome, entry)
     }
@@ -173,42 +174,44 @@ impl Inner {
             return Err(ProposeError::TooLarge { bytes: encoded.len() });
         }
         if self.log.failure().is_some() {
-            return Err(self.propose_stopped());
+            return Err(self.stopped_propose_error());
         }
         let proposal = Proposal { entry: entry.clone(), encoded };
         let (responder, _committed, reply) = ProgressResponder::new();
         let sending = self.raft.client_write_ff(proposal, Some(responder));
-        self.context.clone().enter(sending).await.map_err(|_fatal| self.propose_stopped())?;
+        self.context.clone().enter(sending).await.map_err(|_fatal| self.stopped_propose_error())?;
         Ok(reply)
     }
 
-    fn judge(&self, error: ClientWriteError<Config>) -> Offer {
+    fn classify_write_error(&self, error: ClientWriteError<Config>) -> AttemptError {
         match error {
             ClientWriteError::ForwardToLeader(ForwardToLeader { leader_id, .. }) => {
                 match leader_id.filter(|leader| *leader != self.node) {
-                    Some(other) => Offer::Failed(ProposeError::NotLeader { leader: Some(other) }),
-                    None => Offer::NotYet,
+                    Some(other) => {
+                        AttemptError::Failed(ProposeError::NotLeader { leader: Some(other) })
+                    }
+                    None => AttemptError::Retry,
                 }
             }
             ClientWriteError::LogEntryDiscarded(ForwardToLeader { leader_id, .. }) => {
-                Offer::Failed(ProposeError::LeaderChanged { leader: leader_id })
+                AttemptError::Failed(ProposeError::LeaderChanged { leader: leader_id })
             }
             // These cannot occur for a normal entry.
             ClientWriteError::ChangeMembershipError(_)
             | ClientWriteError::PreconditionFailed(_) => {
-                Offer::Failed(ProposeError::NotLeader { leader: None })
+                AttemptError::Failed(ProposeError::NotLeader { leader: None })
             }
         }
     }
 
-    fn propose_stopped(&self) -> ProposeError {
-        match self.log.halted() {
-            Some(Halt::Diverged(reason)) => {
+    fn stopped_propose_error(&self) -> ProposeError {
+        match self.log.halt_reason() {
+            Some(HaltReason::Diverged(reason)) => {
                 return ProposeError::Diverged { reason: reason.to_string() };
             }
-            Some(Halt::Level(unknown)) => return ProposeError::Level(unknown.clone()),
+            Some(HaltReason::Level(unknown)) => return ProposeError::Level(unknown.clone()),
             // `failure` below describes these.
-            Some(Halt::Outdated { .. } | Halt::Ahead { .. }) | None => {}
+            Some(HaltReason::Outdated { .. } | HaltReason::Ahead { .. }) | None => {}
         }
         match self.failure() {
             Some(reason) => ProposeError::Storage { reason },
@@ -216,13 +219,13 @@ impl Inner {
         }
     }
 
-    pub(super) fn stopped(&self) -> StoreError {
-        match self.log.halted() {
-            Some(Halt::Diverged(reason)) => {
+    pub(super) fn stopped_error(&self) -> StoreError {
+        match self.log.halt_reason() {
+            Some(HaltReason::Diverged(reason)) => {
                 return StoreError::Diverged { reason: reason.to_string() };
             }
-            Some(Halt::Level(unknown)) => return StoreError::Level(unknown.clone()),
-            Some(Halt::Outdated { .. } | Halt::Ahead { .. }) | None => {}
+            Some(HaltReason::Level(unknown)) => return StoreError::Level(unknown.clone()),
+            Some(HaltReason::Outdated { .. } | HaltReason::Ahead { .. }) | None => {}
         }
         match self.failure() {
             Some(reason) => StoreError::Storage { reason },
@@ -230,7 +233,7 @@ impl Inner {
         }
     }
 
-    pub(super) fn elsewhere(leader: Option<NodeUuid>) -> StoreError {
+    pub(super) fn not_leader(leader: Option<NodeUuid>) -> StoreError {
         StoreError::NotLeader { leader }
     }
 }

@@ -18,12 +18,12 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::{Inner, Store};
-use crate::config::{ELECTION_MAX, PROPOSE_RETRY};
+use crate::config::{ELECTION_TIMEOUT_MAX, PROPOSE_RETRY_DELAY};
 use crate::disk::DiskError;
 use crate::error::StoreError;
-use crate::history::{Archived, ArchivedJobs, Earlier};
+use crate::history::{ArchiveLookup, ArchivedJobs, HistoryPage};
 use crate::leadership::Leadership;
-use crate::offline::KeptLog;
+use crate::offline::SavedState;
 use crate::raft::runtime::NodeInstant;
 
 /// An immutable view of the state at one revision. Cheap to clone.
@@ -61,14 +61,19 @@ impl Store {
 
     /// Captures the applied state for a backup. This is cheap, but encoding the result is not.
     #[must_use]
-    pub fn kept(&self) -> KeptLog {
+    pub fn export(&self) -> SavedState {
         let state = ClusterState::clone(&self.snapshot());
-        KeptLog::of_running(state, self.inner.log.latest_at(), self.term(), self.members())
+        SavedState::from_running(
+            state,
+            self.inner.log.latest_at(),
+            self.raft_term(),
+            self.members(),
+        )
     }
 
-    fn believed(&self) -> Result<Snapshot, StoreError> {
+    fn trusted_snapshot(&self) -> Result<Snapshot, StoreError> {
         let snapshot = self.snapshot();
-        if snapshot.divergence.is_some() { Err(self.inner.stopped()) } else { Ok(snapshot) }
+        if snapshot.divergence.is_some() { Err(self.inner.stopped_error()) } else { Ok(snapshot) }
     }
 
     /// Subscribes to the revision of [`Store::snapshot`].
@@ -89,10 +94,10 @@ impl Store {
         let mut revisions = self.revision_watch();
         let reached = revisions.wait_for(|current| *current >= revision);
         match tokio::time::timeout(timeout, reached).await {
-            Ok(Ok(_)) => self.believed(),
-            Ok(Err(_)) => Err(self.inner.stopped()),
+            Ok(Ok(_)) => self.trusted_snapshot(),
+            Ok(Err(_)) => Err(self.inner.stopped_error()),
             Err(_) => {
-                let reached = self.believed()?.revision;
+                let reached = self.trusted_snapshot()?.revision;
                 Err(StoreError::Behind { wanted: revision, reached })
             }
         }
@@ -102,7 +107,7 @@ impl Store {
     ///
     /// # Errors
     /// [`StoreError::History`] if the history files are unreadable or corrupt.
-    pub async fn archived_job(&self, job: JobId) -> Result<Archived, StoreError> {
+    pub async fn archived_job(&self, job: JobId) -> Result<ArchiveLookup, StoreError> {
         let history = self.inner.history.clone();
         self.read_history(move || history.find(job)).await
     }
@@ -120,18 +125,21 @@ impl Store {
     ///
     /// # Errors
     /// [`StoreError::History`] if the history files are unreadable or corrupt.
-    pub async fn history(&self, positions: std::ops::Range<u64>) -> Result<Earlier, StoreError> {
+    pub async fn history(
+        &self,
+        positions: std::ops::Range<u64>,
+    ) -> Result<HistoryPage, StoreError> {
         let history = self.inner.history.clone();
-        self.read_history(move || history.earlier(positions.start, positions.end)).await
+        self.read_history(move || history.page_before(positions.start, positions.end)).await
     }
 
     async fn read_history<T: Send + 'static>(
         &self,
         read: impl FnOnce() -> Result<T, DiskError> + Send + 'static,
     ) -> Result<T, StoreError> {
-        match self.inner.context.blocking(read).await {
+        match self.inner.context.run_blocking(read).await {
             Ok(result) => result.map_err(StoreError::History),
-            Err(_) => Err(self.inner.stopped()),
+            Err(_) => Err(self.inner.stopped_error()),
         }
     }
 
@@ -160,11 +168,11 @@ impl Store {
             return true;
         }
         // The target of a leadership transfer may already be the leader, regardless of the lease.
-        if self.inner.handed_over.load(Ordering::Acquire) == self.term() {
+        if self.inner.transfer_raft_term.load(Ordering::Acquire) == self.raft_term() {
             return false;
         }
         let acked = self.inner.raft.data_metrics().borrow_watched().last_quorum_acked;
-        acked.is_some_and(|acked| NodeInstant::now() < acked.into_inner() + ELECTION_MAX)
+        acked.is_some_and(|acked| NodeInstant::now() < acked.into_inner() + ELECTION_TIMEOUT_MAX)
     }
 
     /// A linearizable read: the state includes every write acknowledged before this call. Only the
@@ -181,17 +189,17 @@ impl Store {
                 return Err(StoreError::Timeout { what: "the read barrier", deadline: timeout });
             };
             match answer {
-                Ok(_) => return self.believed(),
-                Err(RaftError::Fatal(_)) => return Err(self.inner.stopped()),
+                Ok(_) => return self.trusted_snapshot(),
+                Err(RaftError::Fatal(_)) => return Err(self.inner.stopped_error()),
                 Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => {
                     return Err(StoreError::NoQuorum);
                 }
                 Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(to))) => {
                     let other = to.leader_id.filter(|leader| *leader != self.inner.node);
                     if other.is_some() || !self.is_initialised() || Instant::now() >= deadline {
-                        return Err(Inner::elsewhere(other));
+                        return Err(Inner::not_leader(other));
                     }
-                    tokio::time::sleep(PROPOSE_RETRY).await;
+                    tokio::time::sleep(PROPOSE_RETRY_DELAY).await;
                 }
             }
         }

@@ -8,11 +8,11 @@ use gantry_model::ids::NodeUuid;
 use gantry_wire::ErrorChain;
 use openraft::async_runtime::WatchReceiver;
 
-use super::damage::Pieces;
-use super::segment::{RecordError, Summary, file_name, sealed_segment};
+use super::damage::SegmentAssembler;
+use super::segment::{RecordError, SegmentSummary, build_sealed_segment, file_name};
 use super::{Gap, History, is_too_old};
 use crate::config::{
-    HISTORY_CHANGES_KEPT, HISTORY_FETCH_RETRY, HISTORY_FETCH_TIMEOUT, RaftTransport,
+    HISTORY_CHANGES_KEPT, HISTORY_FETCH_RETRY_DELAY, HISTORY_FETCH_TIMEOUT, RaftTransport,
 };
 use crate::disk::DiskError;
 use crate::forms::{HistoryAnswer, HistoryCall, RaftAnswer, RaftCall, RaftRequest};
@@ -21,11 +21,11 @@ use crate::raft::types::Raft;
 
 /// Background task that fills gaps in the history and replaces damaged segments.
 pub(crate) struct Fetcher {
-    pub(crate) this: NodeUuid,
+    pub(crate) node_id: NodeUuid,
     pub(crate) history: Arc<History>,
     pub(crate) raft: Raft,
     pub(crate) transport: Arc<dyn RaftTransport>,
-    pub(crate) node: Arc<NodeContext>,
+    pub(crate) context: Arc<NodeContext>,
 }
 
 /// Why a chunk from another replica was rejected.
@@ -33,7 +33,7 @@ pub(crate) struct Fetcher {
 pub(super) enum FillError {
     /// The chunk is not the requested one or does not match this replica's hash chain.
     #[error(transparent)]
-    Wrong(Mismatch),
+    Mismatch(Mismatch),
     #[error("cannot store it")]
     Disk(#[source] DiskError),
 }
@@ -58,39 +58,39 @@ impl Fetcher {
     pub(crate) async fn run(self) {
         loop {
             let gap = self.history.inner().gap();
-            let damaged = self.history.damaged();
+            let damaged = self.history.newest_damaged();
             if gap.is_none() && damaged.is_none() {
-                self.history.gap.notified().await;
+                self.history.repair_needed.notified().await;
                 continue;
             }
             let mut progressed = false;
             if let Some(gap) = gap {
-                progressed |= self.fetch(&gap).await;
+                progressed |= self.fill_gap(&gap).await;
             }
             if let Some(damaged) = damaged {
                 progressed |= self.replace(&damaged).await;
             }
             if !progressed {
-                tokio::time::sleep(HISTORY_FETCH_RETRY).await;
+                tokio::time::sleep(HISTORY_FETCH_RETRY_DELAY).await;
             }
         }
     }
 
-    fn others(&self) -> Vec<NodeUuid> {
+    fn peers(&self) -> Vec<NodeUuid> {
         let metrics = self.raft.server_metrics();
         let members = metrics.borrow_watched().membership_config.clone();
         members
             .membership()
             .nodes()
             .map(|(node, _)| *node)
-            .filter(|node| *node != self.this)
+            .filter(|node| *node != self.node_id)
             .collect()
     }
 
     /// Requests the records before position `before`. `None` if the member does not answer.
-    async fn ask(&self, to: NodeUuid, before: u64) -> Option<HistoryAnswer> {
+    async fn request_chunk(&self, to: NodeUuid, before: u64) -> Option<HistoryAnswer> {
         let call = RaftCall::History(HistoryCall { before });
-        let request = RaftRequest::new(self.this, to, call);
+        let request = RaftRequest::new(self.node_id, to, call);
         let reply = self.transport.send(to, request, HISTORY_FETCH_TIMEOUT).await;
         match reply.map(|reply| reply.answer) {
             Ok(RaftAnswer::History(answer)) => Some(answer),
@@ -99,11 +99,11 @@ impl Fetcher {
     }
 
     /// Asks each member in turn for the end of `gap`. Returns whether the gap became smaller.
-    async fn fetch(&self, gap: &Gap) -> bool {
-        let others = self.others();
+    async fn fill_gap(&self, gap: &Gap) -> bool {
+        let others = self.peers();
         let mut n_without = 0;
         for peer in &others {
-            let Some(answer) = self.ask(*peer, gap.until.count).await else { continue };
+            let Some(answer) = self.request_chunk(*peer, gap.until.count).await else { continue };
             if answer.records.is_empty() {
                 n_without +=
                     usize::from(answer.lowest.is_some_and(|lowest| lowest >= gap.until.count));
@@ -111,9 +111,9 @@ impl Fetcher {
             }
             let history = self.history.clone();
             let requested = gap.clone();
-            match self.node.blocking(move || history.fill(&requested, &answer)).await {
+            match self.context.run_blocking(move || history.fill(&requested, &answer)).await {
                 Ok(Ok(())) => return true,
-                Ok(Err(error)) => not_taken(*peer, &error),
+                Ok(Err(error)) => log_rejected_chunk(*peer, &error),
                 // The store is stopping.
                 Err(_) => return false,
             }
@@ -127,42 +127,42 @@ impl Fetcher {
     }
 
     /// Asks each member in turn for a damaged segment. Returns whether the segment was replaced.
-    async fn replace(&self, damaged: &Summary) -> bool {
-        for peer in self.others() {
-            let Some(records) = self.whole(peer, damaged).await else { continue };
+    async fn replace(&self, damaged: &SegmentSummary) -> bool {
+        for peer in self.peers() {
+            let Some(records) = self.fetch_segment(peer, damaged).await else { continue };
             let history = self.history.clone();
             let summary = damaged.clone();
-            match self.node.blocking(move || history.replace(&summary, &records)).await {
+            match self.context.run_blocking(move || history.replace(&summary, &records)).await {
                 Ok(Ok(())) => return true,
-                Ok(Err(error)) => not_taken(peer, &error),
+                Ok(Err(error)) => log_rejected_chunk(peer, &error),
                 // The store is stopping.
                 Err(_) => return false,
             }
         }
-        self.history.nobody_has(damaged);
+        self.history.mark_unrecoverable(damaged);
         false
     }
 
     /// Fetches all records of a segment from one member, verifying the hash chain of each chunk.
-    async fn whole(&self, from: NodeUuid, damaged: &Summary) -> Option<Vec<Bytes>> {
-        let mut assembler = Pieces::of(damaged);
-        while let Some(end) = assembler.wanted() {
-            let answer = self.ask(from, end.count).await?;
+    async fn fetch_segment(&self, from: NodeUuid, damaged: &SegmentSummary) -> Option<Vec<Bytes>> {
+        let mut assembler = SegmentAssembler::new(damaged);
+        while let Some(end) = assembler.next_end() {
+            let answer = self.request_chunk(from, end.count).await?;
             if answer.records.is_empty() {
                 return None;
             }
             if let Err(error) = check_chain(&answer, end) {
-                not_taken(from, &error);
+                log_rejected_chunk(from, &error);
                 return None;
             }
             let begin = HistoryHead { count: answer.first, chain: answer.chain };
-            assembler.take(begin, &answer.records);
+            assembler.add_chunk(begin, &answer.records);
         }
         Some(assembler.into_records())
     }
 }
 
-fn not_taken(from: NodeUuid, error: &FillError) {
+fn log_rejected_chunk(from: NodeUuid, error: &FillError) {
     tracing::error!(%from, error = %ErrorChain(error), "a piece of history was rejected");
 }
 
@@ -170,11 +170,11 @@ fn not_taken(from: NodeUuid, error: &FillError) {
 fn check_chain(answer: &HistoryAnswer, until: &HistoryHead) -> Result<(), FillError> {
     let end = answer.first.saturating_add(answer.records.len() as u64);
     if end != until.count {
-        return Err(FillError::Wrong(Mismatch::End { end, expected: until.count }));
+        return Err(FillError::Mismatch(Mismatch::End { end, expected: until.count }));
     }
     let begin = HistoryHead { count: answer.first, chain: answer.chain.clone() };
     if answer.records.iter().fold(begin, |head, encoded| head.with_record(encoded)) != *until {
-        return Err(FillError::Wrong(Mismatch::Chain));
+        return Err(FillError::Mismatch(Mismatch::Chain));
     }
     Ok(())
 }
@@ -188,15 +188,15 @@ impl History {
         let n_below = usize::try_from(n_below).unwrap_or(usize::MAX).min(answer.records.len());
         let (below, missing) = answer.records.split_at(n_below);
         if missing.is_empty() {
-            return Err(FillError::Wrong(Mismatch::NothingNew));
+            return Err(FillError::Mismatch(Mismatch::NothingNew));
         }
         let begin = HistoryHead { count: answer.first, chain: answer.chain.clone() };
         let before = below.iter().fold(begin, |head, encoded| head.with_record(encoded));
-        let (summary, bytes) = sealed_segment(before, missing)?;
-        self.keep_filled(summary, &bytes).map_err(FillError::Disk)
+        let (summary, bytes) = build_sealed_segment(before, missing)?;
+        self.store_fetched(summary, &bytes).map_err(FillError::Disk)
     }
 
-    fn keep_filled(&self, summary: Summary, bytes: &[u8]) -> Result<(), DiskError> {
+    fn store_fetched(&self, summary: SegmentSummary, bytes: &[u8]) -> Result<(), DiskError> {
         let first = summary.before.count;
         let now = self.inner().newest();
         let has_enough = self.inner().n_changes() >= HISTORY_CHANGES_KEPT;

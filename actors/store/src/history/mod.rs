@@ -29,12 +29,12 @@ use damage::Damage;
 pub(crate) use fetch::Fetcher;
 use gantry_engine::state::{EmittedRecord, HistoryHead};
 use gantry_model::units::Timestamp;
-pub use reading::{Archived, ArchivedJobs, Earlier};
-use segment::{Summary, file_name, head_bytes, push_record};
+pub use reading::{ArchiveLookup, ArchivedJobs, HistoryPage};
+use segment::{SegmentSummary, encode_header, file_name, push_record};
 use tokio::sync::Notify;
 
 use crate::config::{
-    HISTORY_CHANGES_KEPT, HISTORY_FLUSH_BYTES, HISTORY_KEPT, HISTORY_RECORDS_MAX,
+    HISTORY_CHANGES_KEPT, HISTORY_FLUSH_BYTES, HISTORY_RECORDS_MAX, HISTORY_RETENTION,
     SEGMENT_BYTES_MAX, SEGMENT_RECORDS,
 };
 use crate::disk::{DiskError, HistoryFiles};
@@ -47,13 +47,13 @@ pub(crate) struct History {
     /// Serializes file writes. Separate from `inner`, so that `push` never waits for the disk.
     writing: Mutex<()>,
     /// Wakes the fetcher when a gap or a damaged segment appears.
-    gap: Notify,
+    repair_needed: Notify,
 }
 
 #[derive(Debug)]
 struct Inner {
     /// Keyed by the position of the first record.
-    segments: BTreeMap<u64, Summary>,
+    segments: BTreeMap<u64, SegmentSummary>,
     /// End of the records on disk. The next record starts here.
     durable: HistoryHead,
     /// Records not yet on disk. The first has the position `durable.count`.
@@ -75,12 +75,12 @@ struct Gap {
 }
 
 /// One append to a segment file.
-struct Work {
+struct SegmentAppend {
     name: String,
-    len: u64,
+    offset: u64,
     bytes: Vec<u8>,
     n_records: usize,
-    summary: Summary,
+    summary: SegmentSummary,
     is_full: bool,
 }
 
@@ -107,8 +107,8 @@ impl History {
 
     fn flush_locked(&self) -> Result<(), DiskError> {
         loop {
-            let Some(append) = self.inner().next_work()? else { return Ok(()) };
-            let written = self.files.append(&append.name, append.len, &append.bytes);
+            let Some(append) = self.inner().next_append()? else { return Ok(()) };
+            let written = self.files.append(&append.name, append.offset, &append.bytes);
             written.map_err(|e| DiskError::io("append to", &append.name, e))?;
             let is_full = append.is_full;
             {
@@ -123,13 +123,13 @@ impl History {
             // after records that never reached the disk.
             if is_full {
                 self.seal_tail()?;
-                self.retire()?;
+                self.remove_expired()?;
             }
         }
     }
 
     /// Advances to the `head` of an installed snapshot. The skipped records become a gap.
-    pub(crate) fn installed(&self, head: &HistoryHead) -> Result<(), DiskError> {
+    pub(crate) fn on_snapshot_installed(&self, head: &HistoryHead) -> Result<(), DiskError> {
         let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
         self.flush_locked()?;
         self.skip_to(head)
@@ -141,7 +141,7 @@ impl History {
         }
         self.seal_tail()?;
         self.inner().durable = head.clone();
-        self.gap.notify_one();
+        self.repair_needed.notify_one();
         Ok(())
     }
 
@@ -154,9 +154,9 @@ impl History {
         }
     }
 
-    fn seal(&self, mut summary: Summary) -> Result<(), DiskError> {
+    fn seal(&self, mut summary: SegmentSummary) -> Result<(), DiskError> {
         let name = file_name(summary.before.count);
-        let bytes = summary.seal_bytes()?;
+        let bytes = summary.encode_seal()?;
         let sealed = self.files.append(&name, summary.len, &bytes);
         sealed.map_err(|e| DiskError::io("seal", &name, e))?;
         summary.len += bytes.len() as u64;
@@ -166,9 +166,9 @@ impl History {
     }
 
     /// Removes the oldest segments until the age and size limits are met.
-    fn retire(&self) -> Result<(), DiskError> {
+    fn remove_expired(&self) -> Result<(), DiskError> {
         loop {
-            let oldest = self.inner().too_old();
+            let oldest = self.inner().pop_expired();
             let Some(summary) = oldest else { return Ok(()) };
             let name = file_name(summary.before.count);
             self.files.remove(&name).map_err(|e| DiskError::io("remove", &name, e))?;
@@ -183,12 +183,12 @@ impl History {
 
 impl Inner {
     /// The segment that receives the next record, or `None` if a new one must be started.
-    fn tail(&self) -> Option<&Summary> {
+    fn tail(&self) -> Option<&SegmentSummary> {
         let (_, last) = self.segments.last_key_value()?;
         (!last.is_sealed && last.after.count == self.durable.count).then_some(last)
     }
 
-    fn next_work(&self) -> Result<Option<Work>, DiskError> {
+    fn next_append(&self) -> Result<Option<SegmentAppend>, DiskError> {
         if self.pending.is_empty() {
             return Ok(None);
         }
@@ -196,14 +196,14 @@ impl Inner {
         let mut summary = match self.tail() {
             Some(tail) => tail.clone(),
             None => {
-                bytes = head_bytes(&self.durable)?;
-                Summary::empty(self.durable.clone(), 0)
+                bytes = encode_header(&self.durable)?;
+                SegmentSummary::empty(self.durable.clone(), 0)
             }
         };
-        let len = summary.len;
+        let offset = summary.len;
         let mut n_records = 0;
-        let is_full = |summary: &Summary, bytes: &[u8]| {
-            summary.count() >= SEGMENT_RECORDS || len + bytes.len() as u64 >= SEGMENT_BYTES_MAX
+        let is_full = |summary: &SegmentSummary, bytes: &[u8]| {
+            summary.count() >= SEGMENT_RECORDS || offset + bytes.len() as u64 >= SEGMENT_BYTES_MAX
         };
         for item in &self.pending {
             push_record(&mut bytes, item.record.position, &item.encoded);
@@ -214,15 +214,15 @@ impl Inner {
             }
         }
         let is_full = is_full(&summary, &bytes);
-        summary.len = len + bytes.len() as u64;
+        summary.len = offset + bytes.len() as u64;
         let name = file_name(summary.before.count);
-        Ok(Some(Work { name, len, bytes, n_records, summary, is_full }))
+        Ok(Some(SegmentAppend { name, offset, bytes, n_records, summary, is_full }))
     }
 
     /// Removes and returns the oldest segment if it has expired. The newest is always kept.
-    fn too_old(&mut self) -> Option<Summary> {
+    fn pop_expired(&mut self) -> Option<SegmentSummary> {
         let newest = self.newest();
-        let n_records: u64 = self.segments.values().map(Summary::count).sum();
+        let n_records: u64 = self.segments.values().map(SegmentSummary::count).sum();
         let (first, oldest) = self.segments.first_key_value()?;
         let is_needed =
             oldest.changes > 0 && self.n_changes() - oldest.changes < HISTORY_CHANGES_KEPT;
@@ -262,5 +262,5 @@ impl Inner {
 }
 
 fn is_too_old(created: Timestamp, now: Timestamp) -> bool {
-    u128::from(now.micros_since(created)) > HISTORY_KEPT.as_micros()
+    u128::from(now.micros_since(created)) > HISTORY_RETENTION.as_micros()
 }

@@ -7,14 +7,14 @@ use gantry_engine::state::HistoryHead;
 use tokio::sync::Notify;
 
 use super::segment::{
-    Found, Frames, Summary, TRAILER_BYTES, corrupt, file_name, position_in, record_at, seal_len,
-    summary_of,
+    FrameReader, NextFrame, SegmentSummary, TRAILER_BYTES, corrupt, decode_record, decode_summary,
+    file_name, parse_file_name, seal_len,
 };
 use super::{History, Inner};
 use crate::disk::{DiskError, HistoryFiles};
 
 /// Upper bound for a segment header, which needs about 100 bytes.
-const HEAD_BYTES_MAX: u64 = 4096;
+const HEADER_BYTES_MAX: u64 = 4096;
 
 impl History {
     /// Opens the history. `snapshot_head` is the history head in the stored snapshot. Records
@@ -28,7 +28,7 @@ impl History {
         let mut end: Option<HistoryHead> = None;
         let listed = files.list().map_err(|e| DiskError::io("list", "the history", e))?;
         for (name, len) in listed {
-            let Some(first) = position_in(&name) else {
+            let Some(first) = parse_file_name(&name) else {
                 return Err(DiskError::corrupt("the history", format!("{name} is not a segment")));
             };
             let Some(summary) = open_segment(files.as_ref(), first, len, snapshot_head)? else {
@@ -51,20 +51,24 @@ impl History {
             floor: 0,
             damaged: BTreeMap::new(),
         };
-        let history =
-            Self { files, inner: Mutex::new(inner), writing: Mutex::new(()), gap: Notify::new() };
-        history.seal_full()?;
+        let history = Self {
+            files,
+            inner: Mutex::new(inner),
+            writing: Mutex::new(()),
+            repair_needed: Notify::new(),
+        };
+        history.seal_all_but_last()?;
         history.skip_to(snapshot_head)?;
         if history.inner().gap().is_some() {
-            history.gap.notify_one();
+            history.repair_needed.notify_one();
         }
         Ok(history)
     }
 
     /// Seals all segments except the last, in case a crash prevented that.
-    fn seal_full(&self) -> Result<(), DiskError> {
+    fn seal_all_but_last(&self) -> Result<(), DiskError> {
         let last = self.inner().segments.last_key_value().map(|(first, _)| *first);
-        let open: Vec<Summary> = {
+        let open: Vec<SegmentSummary> = {
             let inner = self.inner();
             let unsealed = inner.segments.values().filter(|summary| !summary.is_sealed);
             unsealed.filter(|summary| Some(summary.before.count) != last).cloned().collect()
@@ -80,7 +84,7 @@ impl History {
 /// allowed only within the range that the snapshot covers.
 fn check_follows(
     end: Option<&HistoryHead>,
-    summary: &Summary,
+    summary: &SegmentSummary,
     snapshot_head: &HistoryHead,
 ) -> Result<(), DiskError> {
     let first = summary.before.count;
@@ -103,7 +107,7 @@ fn open_segment(
     first: u64,
     len: u64,
     snapshot_head: &HistoryHead,
-) -> Result<Option<Summary>, DiskError> {
+) -> Result<Option<SegmentSummary>, DiskError> {
     let name = file_name(first);
     if let Some(summary) = read_seal(files, first, len)? {
         return Ok(Some(summary));
@@ -142,23 +146,31 @@ pub(super) fn read(
 }
 
 /// Summarizes a segment from its header and seal. Returns `None` if it has no valid seal.
-fn read_seal(files: &dyn HistoryFiles, first: u64, len: u64) -> Result<Option<Summary>, DiskError> {
+fn read_seal(
+    files: &dyn HistoryFiles,
+    first: u64,
+    len: u64,
+) -> Result<Option<SegmentSummary>, DiskError> {
     let name = file_name(first);
     let Some(end) = len.checked_sub(TRAILER_BYTES as u64) else { return Ok(None) };
     let mut trailer = [0; TRAILER_BYTES];
     files.read(&name, end, &mut trailer).map_err(|e| DiskError::io("read", &name, e))?;
     let Some(seal_len) = seal_len(&trailer) else { return Ok(None) };
     let Some(begin) = end.checked_sub(seal_len as u64) else { return Ok(None) };
-    let head = read(files, &name, 0, len.min(HEAD_BYTES_MAX))?;
+    let head = read(files, &name, 0, len.min(HEADER_BYTES_MAX))?;
     let seal = read(files, &name, begin, seal_len as u64)?;
     // A torn append may have written only the trailer. The caller then scans the segment.
-    Ok(summary_of(first, &head, &seal, len).ok())
+    Ok(decode_summary(first, &head, &seal, len).ok())
 }
 
 /// Scans an unsealed segment. Records after those that the snapshot counts may be torn.
-fn scan(first: u64, bytes: &[u8], snapshot_head: &HistoryHead) -> Result<Summary, DiskError> {
-    let mut frames = Frames::begin(first, bytes)?;
-    let mut summary = Summary::empty(frames.head()?, frames.at() as u64);
+fn scan(
+    first: u64,
+    bytes: &[u8],
+    snapshot_head: &HistoryHead,
+) -> Result<SegmentSummary, DiskError> {
+    let mut frames = FrameReader::new(first, bytes)?;
+    let mut summary = SegmentSummary::empty(frames.read_header()?, frames.offset() as u64);
     loop {
         let position = summary.after.count;
         if position == snapshot_head.count && summary.after.chain != snapshot_head.chain {
@@ -168,15 +180,15 @@ fn scan(first: u64, bytes: &[u8], snapshot_head: &HistoryHead) -> Result<Summary
             ));
         }
         match frames.next(position) {
-            Ok(Found::Record(range)) => {
+            Ok(NextFrame::Record(range)) => {
                 let encoded = &bytes[range];
-                let record = record_at(position, encoded)
+                let record = decode_record(position, encoded)
                     .map_err(|e| corrupt(first, format!("record {position}: {e}")))?;
                 summary.add(&record, encoded);
-                summary.len = frames.at() as u64;
+                summary.len = frames.offset() as u64;
             }
             // An intact seal would have been found by `read_seal`.
-            Ok(Found::Seal | Found::End) => return Ok(summary),
+            Ok(NextFrame::Seal | NextFrame::End) => return Ok(summary),
             Err(_) if position >= snapshot_head.count => return Ok(summary),
             Err(error) => return Err(error),
         }

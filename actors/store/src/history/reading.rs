@@ -8,14 +8,14 @@ use gantry_wire::ErrorChain;
 
 use super::History;
 use super::opening::read;
-use super::segment::{Found, Frames, Summary, corrupt, file_name, record_at};
+use super::segment::{FrameReader, NextFrame, SegmentSummary, corrupt, decode_record, file_name};
 use crate::config::{HISTORY_CHUNK_BYTES, SEGMENT_RECORDS};
 use crate::disk::DiskError;
 use crate::forms::HistoryAnswer;
 
 /// The result of looking up a job in the history.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Archived {
+pub enum ArchiveLookup {
     Found(Box<JobRecord>),
     /// Not found so far, but missing or damaged history is still being fetched from other replicas.
     BeingFetched,
@@ -36,7 +36,7 @@ pub struct ArchivedJobs {
 
 /// A page of history records, read backwards from a position.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Earlier {
+pub enum HistoryPage {
     /// Consecutive records, newest first. Never empty.
     Records(Vec<HistoryRecord>),
     /// The records are missing or damaged here and are being fetched from another replica.
@@ -46,7 +46,7 @@ pub enum Earlier {
 }
 
 /// The segments that a read had to skip.
-struct Unread {
+struct SkippedSegments {
     /// Whether a skipped segment may still be fetched from another replica.
     being_fetched: bool,
     /// The errors of the segments that cannot be fetched.
@@ -62,7 +62,7 @@ struct Records {
 
 impl Records {
     fn get(&self, position: u64) -> Result<HistoryRecord, DiskError> {
-        record_at(position, self.encoded(position))
+        decode_record(position, self.encoded(position))
             .map_err(|error| corrupt(self.first, format!("record {position}: {error}")))
     }
 
@@ -80,34 +80,34 @@ impl History {
     ///
     /// # Errors
     /// If the job may be in a damaged segment that no other replica has.
-    pub(crate) fn find(&self, job: JobId) -> Result<Archived, DiskError> {
+    pub(crate) fn find(&self, job: JobId) -> Result<ArchiveLookup, DiskError> {
         let (segments, has_gap) = {
             let inner = self.inner();
             let mut pending = inner.pending.iter().rev().filter_map(|item| item.record.job());
             if let Some(found) = pending.find(|record| record.id == job) {
-                return Ok(Archived::Found(Box::new(found.clone())));
+                return Ok(ArchiveLookup::Found(Box::new(found.clone())));
             }
-            let may_hold = |summary: &&Summary| {
+            let may_hold = |summary: &&SegmentSummary| {
                 summary.jobs.is_some_and(|(low, high)| (low..=high).contains(&job))
             };
-            let segments: Vec<Summary> =
+            let segments: Vec<SegmentSummary> =
                 inner.segments.values().rev().filter(may_hold).cloned().collect();
             (segments, inner.gap().is_some())
         };
-        let mut skipped = Unread { being_fetched: has_gap, damaged: Vec::new() };
+        let mut skipped = SkippedSegments { being_fetched: has_gap, damaged: Vec::new() };
         for summary in segments {
-            let Some(records) = self.records_or(&summary, &mut skipped) else { continue };
+            let Some(records) = self.read_or_skip(&summary, &mut skipped) else { continue };
             for position in records.positions().rev() {
                 let record = records.get(position)?;
                 if let Some(found) = record.job().filter(|found| found.id == job) {
-                    return Ok(Archived::Found(Box::new(found.clone())));
+                    return Ok(ArchiveLookup::Found(Box::new(found.clone())));
                 }
             }
         }
         match skipped.damaged.into_iter().next() {
             Some(error) => Err(error),
-            None if skipped.being_fetched => Ok(Archived::BeingFetched),
-            None => Ok(Archived::Unknown),
+            None if skipped.being_fetched => Ok(ArchiveLookup::BeingFetched),
+            None => Ok(ArchiveLookup::Unknown),
         }
     }
 
@@ -117,15 +117,15 @@ impl History {
             let inner = self.inner();
             let pending = inner.pending.iter().rev().filter_map(|item| item.record.job().cloned());
             let jobs: Vec<JobRecord> = pending.take(max).collect();
-            let segments: Vec<Summary> = inner.segments.values().rev().cloned().collect();
+            let segments: Vec<SegmentSummary> = inner.segments.values().rev().cloned().collect();
             (jobs, segments, inner.gap().is_some())
         };
-        let mut skipped = Unread { being_fetched, damaged: Vec::new() };
+        let mut skipped = SkippedSegments { being_fetched, damaged: Vec::new() };
         for summary in segments {
             if jobs.len() >= max {
                 break;
             }
-            let Some(records) = self.records_or(&summary, &mut skipped) else { continue };
+            let Some(records) = self.read_or_skip(&summary, &mut skipped) else { continue };
             for position in records.positions().rev() {
                 if jobs.len() < max
                     && let Some(job) = records.get(position)?.job()
@@ -139,35 +139,37 @@ impl History {
     }
 
     /// Returns a page with the newest records in `lowest..before`. Blocks.
-    pub(crate) fn earlier(&self, lowest: u64, before: u64) -> Result<Earlier, DiskError> {
+    pub(crate) fn page_before(&self, lowest: u64, before: u64) -> Result<HistoryPage, DiskError> {
         let summary = {
             let inner = self.inner();
             let pending = inner.pending.iter().rev().map(|item| &item.record);
             let pending = pending.filter(|record| (lowest..before).contains(&record.position));
             let pending: Vec<_> = pending.take(SEGMENT_RECORDS as usize).cloned().collect();
             if !pending.is_empty() {
-                return Ok(Earlier::Records(pending));
+                return Ok(HistoryPage::Records(pending));
             }
             let below = inner.segments.range(..before).next_back().map(|(_, summary)| summary);
-            match below.filter(|summary| before > lowest && summary.holds(before - 1)) {
+            match below.filter(|summary| before > lowest && summary.contains(before - 1)) {
                 Some(summary) => summary.clone(),
                 None if before > lowest.max(inner.floor) && inner.gap().is_some() => {
-                    return Ok(Earlier::BeingFetched);
+                    return Ok(HistoryPage::BeingFetched);
                 }
-                None => return Ok(Earlier::Gone),
+                None => return Ok(HistoryPage::Gone),
             }
         };
-        let records = match self.records(&summary) {
+        let records = match self.read_segment(&summary) {
             Ok(Some(records)) => records,
-            Ok(None) => return Ok(Earlier::Gone),
-            Err(error) if self.note_damage(&summary, &error) => return Ok(Earlier::BeingFetched),
+            Ok(None) => return Ok(HistoryPage::Gone),
+            Err(error) if self.record_damage(&summary, &error) => {
+                return Ok(HistoryPage::BeingFetched);
+            }
             Err(error) => return Err(error),
         };
         let positions = (lowest.max(records.first)..before).rev();
         positions
             .map(|position| records.get(position))
             .collect::<Result<_, _>>()
-            .map(Earlier::Records)
+            .map(HistoryPage::Records)
     }
 
     /// Returns a chunk for another replica: records of one segment that end at `before`. Blocks.
@@ -175,7 +177,8 @@ impl History {
         let (summary, lowest) = {
             let inner = self.inner();
             let below = inner.segments.range(..before).next_back().map(|(_, summary)| summary);
-            let summary = below.filter(|summary| before > 0 && summary.holds(before - 1)).cloned();
+            let summary =
+                below.filter(|summary| before > 0 && summary.contains(before - 1)).cloned();
             // A replica with a gap cannot tell where the history begins.
             let lowest = inner.gap().is_none().then(|| {
                 let first = inner.segments.first_key_value().map(|(first, _)| *first);
@@ -185,8 +188,8 @@ impl History {
         };
         let empty = HistoryAnswer { first: before, chain: String::new(), records: vec![], lowest };
         let Some(summary) = summary else { return Ok(empty) };
-        let records = self.records(&summary).inspect_err(|error| {
-            self.note_damage(&summary, error);
+        let records = self.read_segment(&summary).inspect_err(|error| {
+            self.record_damage(&summary, error);
         })?;
         let Some(records) = records else { return Ok(empty) };
         let mut first = before;
@@ -204,33 +207,37 @@ impl History {
     }
 
     /// Reads a segment, or records in `skipped` why it is unreadable.
-    fn records_or(&self, summary: &Summary, skipped: &mut Unread) -> Option<Records> {
-        match self.records(summary) {
+    fn read_or_skip(
+        &self,
+        summary: &SegmentSummary,
+        skipped: &mut SkippedSegments,
+    ) -> Option<Records> {
+        match self.read_segment(summary) {
             Ok(records) => return records,
-            Err(error) if self.note_damage(summary, &error) => skipped.being_fetched = true,
+            Err(error) if self.record_damage(summary, &error) => skipped.being_fetched = true,
             Err(error) => skipped.damaged.push(error),
         }
         None
     }
 
     /// Reads a segment. Returns `None` if it has just expired and was removed.
-    fn records(&self, summary: &Summary) -> Result<Option<Records>, DiskError> {
+    fn read_segment(&self, summary: &SegmentSummary) -> Result<Option<Records>, DiskError> {
         let first = summary.before.count;
         let bytes = match read(self.files.as_ref(), &file_name(first), 0, summary.len) {
             Ok(bytes) => bytes,
             Err(_) if !self.inner().segments.contains_key(&first) => return Ok(None),
             Err(error) => return Err(error),
         };
-        let mut frames = Frames::begin(first, &bytes)?;
-        let mut head = frames.head()?;
+        let mut frames = FrameReader::new(first, &bytes)?;
+        let mut head = frames.read_header()?;
         let mut ranges = Vec::new();
         for position in first..summary.after.count {
             match frames.next(position)? {
-                Found::Record(range) => {
+                NextFrame::Record(range) => {
                     head = head.with_record(&bytes[range.clone()]);
                     ranges.push(range);
                 }
-                Found::Seal | Found::End => {
+                NextFrame::Seal | NextFrame::End => {
                     let detail = format!("it ends before record {position}");
                     return Err(corrupt(first, detail));
                 }

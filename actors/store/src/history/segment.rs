@@ -15,13 +15,13 @@ use serde::Serialize;
 
 use super::fetch::{FillError, Mismatch};
 use crate::disk::DiskError;
-use crate::disk::checksum::{RECORD_SUM_BYTES, record_sum};
-use crate::forms::{HISTORY_VERSION, SegmentHead, SegmentSeal};
+use crate::disk::checksum::{RECORD_CHECKSUM_BYTES, record_checksum};
+use crate::forms::{HISTORY_VERSION, SegmentHeader, SegmentSeal};
 
 const MAGIC: &[u8; 8] = b"GANTRYHI";
 const END_MAGIC: &[u8; 8] = b"GANTRYHE";
 const PREFIX_BYTES: usize = MAGIC.len() + size_of::<u32>();
-const FRAME_HEAD_BYTES: usize = 1 + size_of::<u32>() + RECORD_SUM_BYTES;
+const FRAME_HEADER_BYTES: usize = 1 + size_of::<u32>() + RECORD_CHECKSUM_BYTES;
 /// Size of the trailer after the seal: the seal's length and the end magic.
 pub(super) const TRAILER_BYTES: usize = size_of::<u32>() + END_MAGIC.len();
 /// Upper bound for a seal, which needs about 200 bytes.
@@ -38,7 +38,7 @@ pub(super) fn file_name(first: u64) -> String {
 }
 
 /// Parses the first position of a segment from its file name.
-pub(super) fn position_in(name: &str) -> Option<u64> {
+pub(super) fn parse_file_name(name: &str) -> Option<u64> {
     name.strip_prefix("history-").filter(|digits| digits.len() == 20)?.parse().ok()
 }
 
@@ -46,36 +46,36 @@ pub(super) fn corrupt(first: u64, detail: impl Into<String>) -> DiskError {
     DiskError::corrupt(format!("history segment {first}"), detail)
 }
 
-fn frame(bytes: &mut Vec<u8>, kind: u8, index: u64, content: &[u8]) {
+fn push_frame(bytes: &mut Vec<u8>, kind: u8, index: u64, content: &[u8]) {
     let length = u32::try_from(content.len()).expect("a record is limited to some MiB");
     bytes.push(kind);
     bytes.extend(length.to_be_bytes());
-    bytes.extend(record_sum(index, content));
+    bytes.extend(record_checksum(index, content));
     bytes.extend(content);
 }
 
-fn encoded<T: Serialize>(what: &str, value: &T) -> Result<Vec<u8>, DiskError> {
+fn encode<T: Serialize>(what: &str, value: &T) -> Result<Vec<u8>, DiskError> {
     gantry_wire::encode(value).map_err(|source| DiskError::Encode { what: what.to_owned(), source })
 }
 
 /// Encodes the start of a segment: magic, version and header frame.
-pub(super) fn head_bytes(head: &HistoryHead) -> Result<Vec<u8>, DiskError> {
-    let header = SegmentHead { first: head.count, chain: head.chain.clone() };
+pub(super) fn encode_header(head: &HistoryHead) -> Result<Vec<u8>, DiskError> {
+    let header = SegmentHeader { first: head.count, chain: head.chain.clone() };
     let mut bytes = Vec::new();
     bytes.extend(MAGIC);
     bytes.extend(HISTORY_VERSION.to_be_bytes());
-    frame(&mut bytes, HEAD, header.first, &encoded("a segment's head", &header)?);
+    push_frame(&mut bytes, HEAD, header.first, &encode("a segment's head", &header)?);
     Ok(bytes)
 }
 
 /// Appends a record frame to `bytes`.
 pub(super) fn push_record(bytes: &mut Vec<u8>, position: u64, content: &[u8]) {
-    frame(bytes, RECORD, position, content);
+    push_frame(bytes, RECORD, position, content);
 }
 
 /// Metadata of a segment, available without reading its records.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Summary {
+pub(super) struct SegmentSummary {
     /// Position and hash chain before the first record.
     pub(super) before: HistoryHead,
     /// Position and hash chain after the last record.
@@ -89,7 +89,7 @@ pub(super) struct Summary {
     pub(super) len: u64,
 }
 
-impl Summary {
+impl SegmentSummary {
     pub(super) fn empty(before: HistoryHead, len: u64) -> Self {
         let after = before.clone();
         let newest = Timestamp::default();
@@ -100,7 +100,7 @@ impl Summary {
         self.after.count - self.before.count
     }
 
-    pub(super) fn holds(&self, position: u64) -> bool {
+    pub(super) fn contains(&self, position: u64) -> bool {
         (self.before.count..self.after.count).contains(&position)
     }
 
@@ -116,7 +116,7 @@ impl Summary {
     }
 
     /// Encodes the seal and the trailer.
-    pub(super) fn seal_bytes(&self) -> Result<Vec<u8>, DiskError> {
+    pub(super) fn encode_seal(&self) -> Result<Vec<u8>, DiskError> {
         let seal = SegmentSeal {
             count: self.count(),
             chain: self.after.chain.clone(),
@@ -125,7 +125,7 @@ impl Summary {
             changes: self.changes,
         };
         let mut bytes = Vec::new();
-        frame(&mut bytes, SEAL, self.after.count, &encoded("a segment's seal", &seal)?);
+        push_frame(&mut bytes, SEAL, self.after.count, &encode("a segment's seal", &seal)?);
         let length = u32::try_from(bytes.len()).expect("a seal is small");
         bytes.extend(length.to_be_bytes());
         bytes.extend(END_MAGIC);
@@ -134,20 +134,20 @@ impl Summary {
 }
 
 /// Builds a sealed segment from `records`. Returns its summary and the file content.
-pub(super) fn sealed_segment(
+pub(super) fn build_sealed_segment(
     before: HistoryHead,
     records: &[Bytes],
-) -> Result<(Summary, Vec<u8>), FillError> {
-    let mut bytes = head_bytes(&before).map_err(FillError::Disk)?;
-    let mut summary = Summary::empty(before, 0);
+) -> Result<(SegmentSummary, Vec<u8>), FillError> {
+    let mut bytes = encode_header(&before).map_err(FillError::Disk)?;
+    let mut summary = SegmentSummary::empty(before, 0);
     for encoded in records {
         let position = summary.after.count;
-        let record = record_at(position, encoded)
-            .map_err(|error| FillError::Wrong(Mismatch::Record(error)))?;
+        let record = decode_record(position, encoded)
+            .map_err(|error| FillError::Mismatch(Mismatch::Record(error)))?;
         push_record(&mut bytes, position, encoded);
         summary.add(&record, encoded);
     }
-    bytes.extend(summary.seal_bytes().map_err(FillError::Disk)?);
+    bytes.extend(summary.encode_seal().map_err(FillError::Disk)?);
     summary.len = bytes.len() as u64;
     summary.is_sealed = true;
     Ok((summary, bytes))
@@ -161,16 +161,16 @@ pub(super) fn seal_len(trailer: &[u8; TRAILER_BYTES]) -> Option<usize> {
 }
 
 /// Decodes the header and the seal of a sealed segment.
-pub(super) fn summary_of(
+pub(super) fn decode_summary(
     first: u64,
     head: &[u8],
     seal: &[u8],
     len: u64,
-) -> Result<Summary, DiskError> {
-    let mut frames = Frames::begin(first, head)?;
-    let head = frames.head()?;
-    let seal = seal_form(first, seal)?;
-    Ok(Summary {
+) -> Result<SegmentSummary, DiskError> {
+    let mut frames = FrameReader::new(first, head)?;
+    let head = frames.read_header()?;
+    let seal = decode_seal(first, seal)?;
+    Ok(SegmentSummary {
         after: HistoryHead { count: first + seal.count, chain: seal.chain },
         before: head,
         newest: seal.newest,
@@ -181,11 +181,11 @@ pub(super) fn summary_of(
     })
 }
 
-fn seal_form(first: u64, bytes: &[u8]) -> Result<SegmentSeal, DiskError> {
+fn decode_seal(first: u64, bytes: &[u8]) -> Result<SegmentSeal, DiskError> {
     let frame = next_frame(bytes, 0).map_err(|detail| corrupt(first, format!("seal: {detail}")))?;
     let seal: SegmentSeal = gantry_wire::decode(&bytes[frame.content.clone()])
         .map_err(|e| corrupt(first, format!("seal: {e}")))?;
-    if frame.kind != SEAL || !frame.sums_to(bytes, first + seal.count) {
+    if frame.kind != SEAL || !frame.has_valid_checksum(bytes, first + seal.count) {
         return Err(corrupt(first, "its seal does not match its checksum"));
     }
     Ok(seal)
@@ -193,13 +193,13 @@ fn seal_form(first: u64, bytes: &[u8]) -> Result<SegmentSeal, DiskError> {
 
 struct Frame {
     kind: u8,
-    sum: [u8; RECORD_SUM_BYTES],
+    checksum: [u8; RECORD_CHECKSUM_BYTES],
     content: Range<usize>,
 }
 
 impl Frame {
-    fn sums_to(&self, bytes: &[u8], index: u64) -> bool {
-        record_sum(index, &bytes[self.content.clone()]) == self.sum
+    fn has_valid_checksum(&self, bytes: &[u8], index: u64) -> bool {
+        record_checksum(index, &bytes[self.content.clone()]) == self.checksum
     }
 }
 
@@ -222,34 +222,34 @@ fn next_frame(bytes: &[u8], at: usize) -> Result<Frame, TruncatedFrame> {
     let Some((length, rest)) = rest.split_first_chunk::<4>() else {
         return Err(TruncatedFrame::InLength);
     };
-    let Some((sum, rest)) = rest.split_first_chunk::<RECORD_SUM_BYTES>() else {
+    let Some((sum, rest)) = rest.split_first_chunk::<RECORD_CHECKSUM_BYTES>() else {
         return Err(TruncatedFrame::InChecksum);
     };
     let length = u32::from_be_bytes(*length) as usize;
     if rest.len() < length {
         return Err(TruncatedFrame::InContent);
     }
-    let begin = at + FRAME_HEAD_BYTES;
-    Ok(Frame { kind: *kind, sum: *sum, content: begin..begin + length })
+    let begin = at + FRAME_HEADER_BYTES;
+    Ok(Frame { kind: *kind, checksum: *sum, content: begin..begin + length })
 }
 
 /// Walks the frames of a segment.
-pub(super) struct Frames<'a> {
+pub(super) struct FrameReader<'a> {
     first: u64,
     bytes: &'a [u8],
-    at: usize,
+    offset: usize,
 }
 
 /// The result of reading the next frame.
-pub(super) enum Found {
+pub(super) enum NextFrame {
     /// The byte range of the record's content.
     Record(Range<usize>),
     Seal,
     End,
 }
 
-impl<'a> Frames<'a> {
-    pub(super) fn begin(first: u64, bytes: &'a [u8]) -> Result<Self, DiskError> {
+impl<'a> FrameReader<'a> {
+    pub(super) fn new(first: u64, bytes: &'a [u8]) -> Result<Self, DiskError> {
         let rest =
             bytes.strip_prefix(MAGIC).ok_or_else(|| corrupt(first, "it is not a segment"))?;
         let Some((version, _)) = rest.split_first_chunk() else {
@@ -261,46 +261,46 @@ impl<'a> Frames<'a> {
             let known = HISTORY_VERSION;
             return Err(DiskError::UnknownVersion { file, found, known });
         }
-        Ok(Self { first, bytes, at: PREFIX_BYTES })
+        Ok(Self { first, bytes, offset: PREFIX_BYTES })
     }
 
     /// Byte offset of the next frame.
-    pub(super) fn at(&self) -> usize {
-        self.at
+    pub(super) fn offset(&self) -> usize {
+        self.offset
     }
 
-    pub(super) fn head(&mut self) -> Result<HistoryHead, DiskError> {
+    pub(super) fn read_header(&mut self) -> Result<HistoryHead, DiskError> {
         let first = self.first;
-        let frame =
-            next_frame(self.bytes, self.at).map_err(|error| corrupt(first, error.to_string()))?;
-        if frame.kind != HEAD || !frame.sums_to(self.bytes, first) {
+        let frame = next_frame(self.bytes, self.offset)
+            .map_err(|error| corrupt(first, error.to_string()))?;
+        if frame.kind != HEAD || !frame.has_valid_checksum(self.bytes, first) {
             return Err(corrupt(first, "its head does not match its checksum"));
         }
-        let header: SegmentHead = gantry_wire::decode(&self.bytes[frame.content.clone()])
+        let header: SegmentHeader = gantry_wire::decode(&self.bytes[frame.content.clone()])
             .map_err(|e| corrupt(first, e.to_string()))?;
         if header.first != first {
             return Err(corrupt(first, format!("its head says {}", header.first)));
         }
-        self.at = frame.content.end;
+        self.offset = frame.content.end;
         Ok(HistoryHead { count: first, chain: header.chain })
     }
 
     /// Reads the next frame, which must be the record at `position` or the seal.
-    pub(super) fn next(&mut self, position: u64) -> Result<Found, DiskError> {
-        if self.at == self.bytes.len() {
-            return Ok(Found::End);
+    pub(super) fn next(&mut self, position: u64) -> Result<NextFrame, DiskError> {
+        if self.offset == self.bytes.len() {
+            return Ok(NextFrame::End);
         }
         let bad = |detail: &str| corrupt(self.first, format!("record {position}: {detail}"));
-        let frame = next_frame(self.bytes, self.at).map_err(|error| bad(&error.to_string()))?;
-        if !frame.sums_to(self.bytes, position) {
+        let frame = next_frame(self.bytes, self.offset).map_err(|error| bad(&error.to_string()))?;
+        if !frame.has_valid_checksum(self.bytes, position) {
             return Err(bad("its checksum does not match"));
         }
         match frame.kind {
             RECORD => {
-                self.at = frame.content.end;
-                Ok(Found::Record(frame.content))
+                self.offset = frame.content.end;
+                Ok(NextFrame::Record(frame.content))
             }
-            SEAL if self.bytes.len() == frame.content.end + TRAILER_BYTES => Ok(Found::Seal),
+            SEAL if self.bytes.len() == frame.content.end + TRAILER_BYTES => Ok(NextFrame::Seal),
             _ => Err(bad("it is not a record")),
         }
     }
@@ -316,7 +316,7 @@ pub(super) enum RecordError {
 }
 
 /// Decodes a record and checks that it has the expected position.
-pub(super) fn record_at(position: u64, encoded: &[u8]) -> Result<HistoryRecord, RecordError> {
+pub(super) fn decode_record(position: u64, encoded: &[u8]) -> Result<HistoryRecord, RecordError> {
     let record = HistoryRecord::decode(encoded).map_err(RecordError::Undecodable)?;
     if record.position != position {
         return Err(RecordError::WrongPosition { found: record.position });

@@ -6,22 +6,24 @@ use gantry_model::jobs::JobRecord;
 use gantry_model::units::Timestamp;
 use gantry_wire::ErrorChain;
 
-use super::damage::Pieces;
+use super::damage::SegmentAssembler;
 use super::fetch::FillError;
-use super::{Archived, Earlier, Gap, History};
-use crate::config::{HISTORY_CHANGES_KEPT, HISTORY_KEPT, HISTORY_RECORDS_MAX, SEGMENT_RECORDS};
+use super::{ArchiveLookup, Gap, History, HistoryPage};
+use crate::config::{
+    HISTORY_CHANGES_KEPT, HISTORY_RECORDS_MAX, HISTORY_RETENTION, SEGMENT_RECORDS,
+};
 use crate::disk::{Disk, DiskError, FaultyDisk};
 
 /// Emits records as the state machine does. Record 0 holds job 1, and so on.
 #[derive(Clone, Default)]
-struct Source {
+struct RecordSource {
     head: HistoryHead,
     at: Timestamp,
-    all: Vec<EmittedRecord>,
+    emitted: Vec<EmittedRecord>,
 }
 
-impl Source {
-    fn with(n: u64) -> Self {
+impl RecordSource {
+    fn with_records(n: u64) -> Self {
         let mut source = Self::default();
         source.emit(n);
         source
@@ -46,17 +48,17 @@ impl Source {
             let record = HistoryRecord { position, revision, at, event };
             let encoded = record.encode().expect("encodes");
             self.head = self.head.with_record(&encoded);
-            self.all.push(EmittedRecord { record, encoded });
+            self.emitted.push(EmittedRecord { record, encoded });
         }
     }
 
     fn head_at(&self, count: u64) -> HistoryHead {
-        let encoded = self.all[..count as usize].iter().map(|item| &item.encoded);
+        let encoded = self.emitted[..count as usize].iter().map(|item| &item.encoded);
         encoded.fold(HistoryHead::default(), |head, encoded| head.with_record(encoded))
     }
 
-    fn from(&self, position: u64) -> Vec<EmittedRecord> {
-        self.all[position as usize..].to_vec()
+    fn records_from(&self, position: u64) -> Vec<EmittedRecord> {
+        self.emitted[position as usize..].to_vec()
     }
 }
 
@@ -64,15 +66,15 @@ fn open(disk: &FaultyDisk, snapshot_head: &HistoryHead) -> Result<History, DiskE
     History::open(disk.open_history().expect("the medium works"), snapshot_head)
 }
 
-fn filled(disk: &FaultyDisk, source: &Source) -> History {
+fn open_filled(disk: &FaultyDisk, source: &RecordSource) -> History {
     let history = open(disk, &HistoryHead::default()).expect("opens");
-    history.push(source.from(0));
+    history.push(source.records_from(0));
     history.flush().expect("the medium works");
     history
 }
 
 /// Reads all records back as another replica would, and verifies the hash chain.
-fn check_whole(history: &History, source: &Source) {
+fn assert_complete(history: &History, source: &RecordSource) {
     let mut until = source.head.clone();
     while until.count > 0 {
         let answer = history.chunk_before(until.count).expect("reads");
@@ -89,7 +91,7 @@ fn check_whole(history: &History, source: &Source) {
 #[test]
 fn crash_at_any_append_neither_loses_nor_duplicates_records() {
     let n_records = 2 * SEGMENT_RECORDS + 40;
-    let source = Source::with(n_records);
+    let source = RecordSource::with_records(n_records);
     let step = SEGMENT_RECORDS as usize / 3;
     for torn_by in [None, Some(1), Some(2), Some(3), Some(4)] {
         for n_before in 0.. {
@@ -98,7 +100,7 @@ fn crash_at_any_append_neither_loses_nor_duplicates_records() {
             let history = open(&disk, &HistoryHead::default()).expect("opens");
             let mut n_flushed = 0;
             let mut crashed = false;
-            for batch in source.all.chunks(step) {
+            for batch in source.emitted.chunks(step) {
                 history.push(batch.to_vec());
                 if history.flush().is_err() {
                     crashed = true;
@@ -109,11 +111,11 @@ fn crash_at_any_append_neither_loses_nor_duplicates_records() {
             drop(history);
             // The entries after the last snapshot are replayed.
             let history = open(&disk, &source.head_at(n_flushed)).expect("repairs what is torn");
-            history.push(source.from(n_flushed));
+            history.push(source.records_from(n_flushed));
             history.flush().expect("the medium works again");
-            check_whole(&history, &source);
+            assert_complete(&history, &source);
             drop(history);
-            check_whole(&open(&disk, &source.head).expect("opens"), &source);
+            assert_complete(&open(&disk, &source.head).expect("opens"), &source);
             if !crashed {
                 assert!(n_before > 5, "only {n_before} appends were tried");
                 break;
@@ -124,24 +126,24 @@ fn crash_at_any_append_neither_loses_nor_duplicates_records() {
 
 #[test]
 fn torn_tail_is_truncated_and_rewritten() {
-    let source = Source::with(20);
+    let source = RecordSource::with_records(20);
     let disk = FaultyDisk::in_memory();
-    drop(filled(&disk, &source));
+    drop(open_filled(&disk, &source));
     // The snapshot counts ten records. The last of the twenty is damaged.
     let (name, len) = disk.files().expect("the medium works").remove(0);
     disk.flip_bit_of(&name, len - 3, 1).expect("the medium works");
     let history = open(&disk, &source.head_at(10)).expect("repairs");
     assert_eq!(history.inner().durable.count, 19);
-    history.push(source.from(10));
+    history.push(source.records_from(10));
     history.flush().expect("the medium works");
-    check_whole(&history, &source);
+    assert_complete(&history, &source);
 }
 
 #[test]
 fn damaged_record_covered_by_the_snapshot_is_reported_on_open() {
-    let source = Source::with(20);
+    let source = RecordSource::with_records(20);
     let disk = FaultyDisk::in_memory();
-    drop(filled(&disk, &source));
+    drop(open_filled(&disk, &source));
     let (name, len) = disk.files().expect("the medium works").remove(0);
     disk.flip_bit_of(&name, len / 2, 1).expect("the medium works");
     let error = ErrorChain(&open(&disk, &source.head).expect_err("corrupt")).to_string();
@@ -151,64 +153,64 @@ fn damaged_record_covered_by_the_snapshot_is_reported_on_open() {
 
 #[test]
 fn damaged_record_in_a_sealed_segment_is_reported_on_read() {
-    let source = Source::with(SEGMENT_RECORDS + 10);
+    let source = RecordSource::with_records(SEGMENT_RECORDS + 10);
     let disk = FaultyDisk::in_memory();
-    drop(filled(&disk, &source));
+    drop(open_filled(&disk, &source));
     let (name, len) = disk.files().expect("the medium works").remove(0);
     disk.flip_bit_of(&name, len / 2, 1).expect("the medium works");
     let history = open(&disk, &source.head).expect("opens");
-    assert_eq!(history.find(JobId(SEGMENT_RECORDS)).expect("noticed"), Archived::BeingFetched);
-    history.nobody_has(&history.damaged().expect("noticed"));
+    assert_eq!(history.find(JobId(SEGMENT_RECORDS)).expect("noticed"), ArchiveLookup::BeingFetched);
+    history.mark_unrecoverable(&history.newest_damaged().expect("noticed"));
     let error = ErrorChain(&history.find(JobId(SEGMENT_RECORDS)).expect_err("corrupt")).to_string();
     assert!(error.starts_with("history segment 0 is corrupt: record "), "{error}");
     let later = history.find(JobId(SEGMENT_RECORDS + 1)).expect("the other one is whole");
-    assert!(matches!(later, Archived::Found(_)), "{later:?}");
+    assert!(matches!(later, ArchiveLookup::Found(_)), "{later:?}");
     let newest = history.newest_jobs(1_000).expect("the other one is whole");
     assert_eq!((newest.jobs.len(), newest.damaged), (10, vec![error]));
 }
 
 #[test]
 fn damaged_segment_is_replaced_only_by_the_original_records() {
-    let source = Source::with(2 * SEGMENT_RECORDS + 10);
-    let remote = filled(&FaultyDisk::in_memory(), &source);
+    let source = RecordSource::with_records(2 * SEGMENT_RECORDS + 10);
+    let remote = open_filled(&FaultyDisk::in_memory(), &source);
     let disk = FaultyDisk::in_memory();
-    drop(filled(&disk, &source));
+    drop(open_filled(&disk, &source));
     let (name, len) = disk.files().expect("the medium works").remove(1);
     disk.flip_bit_of(&name, len / 2, 1).expect("the medium works");
     let history = open(&disk, &source.head).expect("opens");
     let job = JobId(SEGMENT_RECORDS + 7);
-    assert_eq!(history.find(job).expect("noticed"), Archived::BeingFetched);
-    let damaged = history.damaged().expect("noticed");
+    assert_eq!(history.find(job).expect("noticed"), ArchiveLookup::BeingFetched);
+    let damaged = history.newest_damaged().expect("noticed");
     assert_eq!(damaged.before.count, SEGMENT_RECORDS);
 
-    let mut assembler = Pieces::of(&damaged);
-    while let Some(end) = assembler.wanted() {
+    let mut assembler = SegmentAssembler::new(&damaged);
+    while let Some(end) = assembler.next_end() {
         let answer = remote.chunk_before(end.count).expect("reads");
         // Include a record of the previous segment, as if the peer had other segment boundaries.
         let begin = source.head_at(answer.first - 1);
-        let before = source.all[answer.first as usize - 1].encoded.clone().into();
+        let before = source.emitted[answer.first as usize - 1].encoded.clone().into();
         let records: Vec<_> = std::iter::once(before).chain(answer.records).collect();
-        assembler.take(begin, &records);
+        assembler.add_chunk(begin, &records);
     }
     let original = assembler.into_records();
     let mut forged = original.clone();
     forged.swap(3, 4);
     let error = history.replace(&damaged, &forged).expect_err("not what was there");
-    assert!(matches!(error, FillError::Wrong(_)), "{error:?}");
-    assert_eq!(history.find(job).expect("still damaged"), Archived::BeingFetched);
+    assert!(matches!(error, FillError::Mismatch(_)), "{error:?}");
+    assert_eq!(history.find(job).expect("still damaged"), ArchiveLookup::BeingFetched);
 
     history.replace(&damaged, &original).expect("it is what was there");
-    assert!(history.damaged().is_none());
-    check_whole(&history, &source);
+    assert!(history.newest_damaged().is_none());
+    assert_complete(&history, &source);
     drop(history);
-    check_whole(&open(&disk, &source.head).expect("opens"), &source);
+    assert_complete(&open(&disk, &source.head).expect("opens"), &source);
 }
 
 #[test]
 fn a_history_of_another_state_is_refused() {
-    let source = Source::with(20);
+    let source = RecordSource::with_records(20);
     let disk = FaultyDisk::in_memory();
-    drop(filled(&disk, &source));
+    drop(open_filled(&disk, &source));
     let other = HistoryHead { chain: "00".into(), ..source.head };
     let error = ErrorChain(&open(&disk, &other).expect_err("refused")).to_string();
     assert!(error.contains("corrupt"), "{error}");
@@ -217,47 +219,47 @@ fn a_history_of_another_state_is_refused() {
 // covers: S229
 #[test]
 fn segments_expire_when_their_newest_record_is_too_old() {
-    let mut source = Source::with(SEGMENT_RECORDS);
-    source.at = Timestamp(source.at.0 + HISTORY_KEPT.as_micros() as u64);
+    let mut source = RecordSource::with_records(SEGMENT_RECORDS);
+    source.at = Timestamp(source.at.0 + HISTORY_RETENTION.as_micros() as u64);
     source.emit(SEGMENT_RECORDS);
     let disk = FaultyDisk::in_memory();
-    let history = filled(&disk, &source);
+    let history = open_filled(&disk, &source);
     assert_eq!(disk.files().expect("the medium works").len(), 2, "not older than that");
     source.at.0 += 1;
     source.emit(SEGMENT_RECORDS);
-    history.push(source.from(2 * SEGMENT_RECORDS));
+    history.push(source.records_from(2 * SEGMENT_RECORDS));
     history.flush().expect("the medium works");
     assert_eq!(disk.files().expect("the medium works").len(), 2);
-    assert_eq!(history.find(JobId(1)).expect("reads"), Archived::Unknown);
+    assert_eq!(history.find(JobId(1)).expect("reads"), ArchiveLookup::Unknown);
     let kept = history.find(JobId(SEGMENT_RECORDS + 1)).expect("reads");
-    assert!(matches!(kept, Archived::Found(_)), "{kept:?}");
+    assert!(matches!(kept, ArchiveLookup::Found(_)), "{kept:?}");
 }
 
 #[test]
 fn oldest_segments_expire_when_there_are_too_many_records() {
     let disk = FaultyDisk::in_memory();
-    let history = filled(&disk, &Source::with(3 * SEGMENT_RECORDS));
+    let history = open_filled(&disk, &RecordSource::with_records(3 * SEGMENT_RECORDS));
     let mut inner = history.inner();
-    assert_eq!(inner.too_old(), None);
+    assert_eq!(inner.pop_expired(), None);
     inner.segments.last_entry().expect("some").get_mut().after.count += HISTORY_RECORDS_MAX;
-    assert_eq!(inner.too_old().map(|expired| expired.before.count), Some(0));
-    assert_eq!(inner.too_old().map(|expired| expired.before.count), Some(SEGMENT_RECORDS));
-    assert_eq!(inner.too_old(), None, "the newest stays");
+    assert_eq!(inner.pop_expired().map(|expired| expired.before.count), Some(0));
+    assert_eq!(inner.pop_expired().map(|expired| expired.before.count), Some(SEGMENT_RECORDS));
+    assert_eq!(inner.pop_expired(), None, "the newest stays");
 }
 
 #[test]
 fn gap_left_by_a_snapshot_is_filled_from_another_replica() {
-    let mut source = Source::with(3 * SEGMENT_RECORDS + 7);
-    let remote = filled(&FaultyDisk::in_memory(), &source);
+    let mut source = RecordSource::with_records(3 * SEGMENT_RECORDS + 7);
+    let remote = open_filled(&FaultyDisk::in_memory(), &source);
     let disk = FaultyDisk::in_memory();
     let local = open(&disk, &HistoryHead::default()).expect("opens");
-    local.push(source.all[..10].to_vec());
-    local.installed(&source.head).expect("the medium works");
-    assert_eq!(local.find(JobId(500)).expect("reads"), Archived::BeingFetched);
+    local.push(source.emitted[..10].to_vec());
+    local.on_snapshot_installed(&source.head).expect("the medium works");
+    assert_eq!(local.find(JobId(500)).expect("reads"), ArchiveLookup::BeingFetched);
     // New records keep arriving in the meantime.
     let before = source.head.count;
     source.emit(5);
-    local.push(source.from(before));
+    local.push(source.records_from(before));
     local.flush().expect("the medium works");
 
     let mut n_chunks = 0;
@@ -269,17 +271,17 @@ fn gap_left_by_a_snapshot_is_filled_from_another_replica() {
         n_chunks += 1;
     }
     assert_eq!(n_chunks, 4);
-    check_whole(&local, &source);
-    assert!(matches!(local.find(JobId(500)).expect("reads"), Archived::Found(_)));
-    assert_eq!(local.find(JobId(5_000)).expect("reads"), Archived::Unknown);
+    assert_complete(&local, &source);
+    assert!(matches!(local.find(JobId(500)).expect("reads"), ArchiveLookup::Found(_)));
+    assert_eq!(local.find(JobId(5_000)).expect("reads"), ArchiveLookup::Unknown);
     drop(local);
-    check_whole(&open(&disk, &source.head).expect("opens"), &source);
+    assert_complete(&open(&disk, &source.head).expect("opens"), &source);
 }
 
 #[test]
 fn record_that_breaks_the_hash_chain_is_rejected() {
-    let source = Source::with(20);
-    let remote = filled(&FaultyDisk::in_memory(), &source);
+    let source = RecordSource::with_records(20);
+    let remote = open_filled(&FaultyDisk::in_memory(), &source);
     let local = open(&FaultyDisk::in_memory(), &source.head).expect("opens");
     let gap = local.inner().gap().expect("everything is missing");
     assert_eq!(gap, Gap { from: 0, until: source.head.clone() });
@@ -288,19 +290,19 @@ fn record_that_breaks_the_hash_chain_is_rejected() {
     forged.at.0 += 1;
     answer.records[4] = forged.encode().expect("encodes").into();
     let error = local.fill(&gap, &answer).expect_err("refused");
-    assert!(matches!(error, FillError::Wrong(_)), "{error:?}");
+    assert!(matches!(error, FillError::Mismatch(_)), "{error:?}");
     assert!(local.inner().segments.is_empty(), "nothing of it was kept");
 }
 
 #[test]
 fn pages_are_read_newest_first_from_memory_and_from_files() {
-    let mut source = Source::with(SEGMENT_RECORDS + 10);
-    let history = filled(&FaultyDisk::in_memory(), &source);
+    let mut source = RecordSource::with_records(SEGMENT_RECORDS + 10);
+    let history = open_filled(&FaultyDisk::in_memory(), &source);
     source.emit(5);
-    history.push(source.from(SEGMENT_RECORDS + 10));
+    history.push(source.records_from(SEGMENT_RECORDS + 10));
     let mut before = source.head.count;
     let mut positions = Vec::new();
-    while let Earlier::Records(records) = history.earlier(3, before).expect("reads") {
+    while let HistoryPage::Records(records) = history.page_before(3, before).expect("reads") {
         before -= records.len() as u64;
         positions.extend(records.iter().map(|record| record.position));
     }
@@ -309,13 +311,14 @@ fn pages_are_read_newest_first_from_memory_and_from_files() {
 
 #[test]
 fn old_changes_stay_until_there_are_enough_newer_ones() {
-    let history = filled(&FaultyDisk::in_memory(), &Source::with(2 * SEGMENT_RECORDS));
+    let history =
+        open_filled(&FaultyDisk::in_memory(), &RecordSource::with_records(2 * SEGMENT_RECORDS));
     let mut inner = history.inner();
     inner.segments.first_entry().expect("some").get_mut().changes = 1;
     for (n_newer, expires) in [(HISTORY_CHANGES_KEPT - 1, false), (HISTORY_CHANGES_KEPT, true)] {
         let last = inner.segments.last_entry().expect("some").into_mut();
         last.changes = n_newer;
         last.newest = Timestamp(u64::MAX);
-        assert_eq!(inner.too_old().is_some(), expires, "{n_newer}");
+        assert_eq!(inner.pop_expired().is_some(), expires, "{n_newer}");
     }
 }

@@ -11,7 +11,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use tokio::task::{AbortHandle, JoinHandle};
 
-use crate::config::Home;
+use crate::config::RaftThread;
 
 tokio::task_local! {
     static CURRENT: Arc<NodeContext>;
@@ -26,16 +26,16 @@ const TASKS_BEFORE_SWEEP: usize = 256;
 pub(crate) struct NodeContext {
     rng: Mutex<StdRng>,
     tasks: Mutex<Vec<AbortHandle>>,
-    ended: AtomicBool,
-    home: Home,
+    aborted: AtomicBool,
+    home: RaftThread,
 }
 
 impl NodeContext {
-    pub(crate) fn new(seed: u64, home: Home) -> Arc<Self> {
+    pub(crate) fn new(seed: u64, home: RaftThread) -> Arc<Self> {
         Arc::new(Self {
             rng: Mutex::new(StdRng::seed_from_u64(seed)),
             tasks: Mutex::new(Vec::new()),
-            ended: AtomicBool::new(false),
+            aborted: AtomicBool::new(false),
             home,
         })
     }
@@ -62,7 +62,7 @@ impl NodeContext {
             tasks.retain(|task| !task.is_finished());
         }
         tasks.push(task.abort_handle());
-        if self.ended.load(Ordering::Acquire) {
+        if self.aborted.load(Ordering::Acquire) {
             task.abort();
         }
         task
@@ -70,21 +70,21 @@ impl NodeContext {
 
     /// Runs blocking work on tokio's blocking pool, or inline if the store has no threads of its
     /// own.
-    pub(crate) async fn blocking<T: Send + 'static>(
+    pub(crate) async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> std::io::Result<T> {
         match self.home {
-            Home::OwnThread => {
+            RaftThread::Dedicated => {
                 tokio::task::spawn_blocking(work).await.map_err(std::io::Error::other)
             }
-            Home::Caller => Ok(work()),
+            RaftThread::Caller => Ok(work()),
         }
     }
 
     /// Aborts all tasks of this node.
     pub(crate) fn abort(&self) {
-        self.ended.store(true, Ordering::Release);
+        self.aborted.store(true, Ordering::Release);
         for task in self.tasks().drain(..) {
             task.abort();
         }

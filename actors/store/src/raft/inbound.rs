@@ -11,41 +11,41 @@ use openraft::raft::{
     VoteRequest, VoteResponse,
 };
 
-use super::comparison::Points;
+use super::comparison::Checkpoints;
 use super::context::NodeContext;
 use super::convert;
-use super::machine::meta_of;
-use super::refusal::{Refusal, SnapshotTooLarge};
-use super::stopper::{Halt, Stopper};
+use super::machine::snapshot_meta;
+use super::refusal::{RequestError, SnapshotTooLarge};
+use super::stopper::{HaltReason, Stopper};
 use super::types::{Config, Raft, Snapshot};
 use crate::config::{APPEND_ENTRIES_MAX, SNAPSHOT_BYTES_MAX, SNAPSHOT_CHUNK_BYTES};
-use crate::disk::checksum::file_sum;
+use crate::disk::checksum::file_checksum;
 use crate::disk::{DiskError, snapshot_codec};
 use crate::forms::{
     AppendAnswer, AppendCall, LevelsAnswer, LevelsCall, RaftAnswer, RaftCall, SnapshotAnswer,
     SnapshotCall, SnapshotId, StateHashAnswer, TransferAnswer, TransferCall, VoteAnswer, VoteCall,
-    VoteForm,
+    VoteRepr,
 };
 use crate::history::History;
 
 /// The snapshot that is being received, if any.
 #[derive(Debug, Default)]
-pub(crate) struct Incoming(Mutex<Option<Pieces>>);
+pub(crate) struct IncomingSnapshot(Mutex<Option<SnapshotBuffer>>);
 
 #[derive(Debug)]
-struct Pieces {
+struct SnapshotBuffer {
     id: SnapshotId,
-    vote: VoteForm,
+    vote: VoteRepr,
     bytes: Vec<u8>,
 }
 
 /// The parts of a node that request handlers need.
 pub(crate) struct Receiver<'a> {
     pub(crate) raft: &'a Raft,
-    pub(crate) incoming: &'a Incoming,
-    pub(crate) points: &'a Points,
+    pub(crate) incoming: &'a IncomingSnapshot,
+    pub(crate) checkpoints: &'a Checkpoints,
     pub(crate) history: &'a Arc<History>,
-    pub(crate) node: &'a NodeContext,
+    pub(crate) context: &'a NodeContext,
     pub(crate) stopper: &'a Stopper,
 }
 
@@ -53,21 +53,21 @@ pub(crate) struct Receiver<'a> {
 pub(crate) fn handle<'a>(
     receiver: &'a Receiver<'_>,
     call: RaftCall,
-) -> BoxFuture<'a, Result<RaftAnswer, Refusal>> {
-    Box::pin(answer(receiver, call))
+) -> BoxFuture<'a, Result<RaftAnswer, RequestError>> {
+    Box::pin(dispatch(receiver, call))
 }
 
-async fn answer(receiver: &Receiver<'_>, call: RaftCall) -> Result<RaftAnswer, Refusal> {
-    let Receiver { raft, points, history, node, .. } = *receiver;
+async fn dispatch(receiver: &Receiver<'_>, call: RaftCall) -> Result<RaftAnswer, RequestError> {
+    let Receiver { raft, checkpoints, history, context, .. } = *receiver;
     let candidate = match &call {
         RaftCall::Vote(call) | RaftCall::PreVote(call) => Some(call.last),
         RaftCall::TransferLeader(call) => Some(call.last),
         _ => None,
     };
     if let Some(last) = candidate
-        && !(receiver.stopper.log.is_initialised() && receiver.stopper.partial.may_elect(last))
+        && !(receiver.stopper.log.is_initialised() && receiver.stopper.partial.may_vote_for(last))
     {
-        return Err(Refusal::PartialLog);
+        return Err(RequestError::PartialLog);
     }
     match call {
         RaftCall::Vote(call) => {
@@ -82,18 +82,18 @@ async fn answer(receiver: &Receiver<'_>, call: RaftCall) -> Result<RaftAnswer, R
         RaftCall::InstallSnapshot(call) => install(receiver, call).await.map(RaftAnswer::Snapshot),
         RaftCall::Levels(LevelsCall {}) => {
             let levels = receiver.stopper.levels;
-            let is_whole = receiver.stopper.may_vote();
-            Ok(RaftAnswer::Levels(LevelsAnswer { levels, is_whole }))
+            let has_complete_log = receiver.stopper.may_vote();
+            Ok(RaftAnswer::Levels(LevelsAnswer { levels, has_complete_log }))
         }
         RaftCall::TransferLeader(call) => transfer(raft, &call).await.map(RaftAnswer::Transfer),
         RaftCall::History(call) => {
             let history = history.clone();
-            let read = node.blocking(move || history.chunk_before(call.before)).await;
-            let answer = read.map_err(Refusal::Blocking)??;
+            let read = context.run_blocking(move || history.chunk_before(call.before)).await;
+            let answer = read.map_err(RequestError::Blocking)??;
             Ok(RaftAnswer::History(answer))
         }
         RaftCall::StateHash(call) => {
-            Ok(RaftAnswer::StateHash(StateHashAnswer { hash: points.hash_at(call.index) }))
+            Ok(RaftAnswer::StateHash(StateHashAnswer { hash: checkpoints.hash_at(call.index) }))
         }
     }
 }
@@ -107,29 +107,29 @@ fn vote_request(call: &VoteCall) -> VoteRequest<Config> {
 
 fn vote_answer(response: &VoteResponse<Config>) -> VoteAnswer {
     VoteAnswer {
-        vote: convert::vote_form(&response.vote),
+        vote: convert::vote_repr(&response.vote),
         granted: response.vote_granted,
-        last: response.last_log_id.as_ref().map(convert::log_id_form),
+        last: response.last_log_id.as_ref().map(convert::log_id_repr),
     }
 }
 
-async fn append(receiver: &Receiver<'_>, call: AppendCall) -> Result<AppendAnswer, Refusal> {
+async fn append(receiver: &Receiver<'_>, call: AppendCall) -> Result<AppendAnswer, RequestError> {
     if call.entries.len() as u64 > APPEND_ENTRIES_MAX {
-        return Err(Refusal::TooManyEntries { n_entries: call.entries.len() });
+        return Err(RequestError::TooManyEntries { n_entries: call.entries.len() });
     }
     let sent_ids: Vec<_> =
         call.prev.into_iter().chain(call.entries.iter().map(|record| record.id)).collect();
-    if let Err(halt) = receiver.stopper.log.check_agrees(call.vote, &sent_ids) {
+    if let Err(halt) = receiver.stopper.log.check_committed_match(call.vote, &sent_ids) {
         receiver.stopper.stop(halt.clone()).await;
-        return Err(Refusal::Halted(halt));
+        return Err(RequestError::Halted(halt));
     }
     let decode = |record| convert::log_entry(record, receiver.stopper.levels);
     let entries = match call.entries.into_iter().map(decode).collect::<Result<Vec<_>, _>>() {
         Ok(entries) => entries,
-        Err(error) => return Err(receiver.refuse(error).await),
+        Err(error) => return Err(receiver.reject(error).await),
     };
     receiver.begin_partial().await?;
-    receiver.stopper.partial.hears(call.vote.term, call.commit);
+    receiver.stopper.partial.set_catch_up_target(call.vote.term, call.commit);
     let request = AppendEntriesRequest {
         vote: convert::vote(call.vote),
         prev_log_id: call.prev.map(convert::log_id),
@@ -141,84 +141,92 @@ async fn append(receiver: &Receiver<'_>, call: AppendCall) -> Result<AppendAnswe
     Ok(match response {
         AppendEntriesResponse::Success => AppendAnswer::Success,
         AppendEntriesResponse::PartialSuccess(upto) => {
-            AppendAnswer::Partial(upto.as_ref().map(convert::log_id_form))
+            AppendAnswer::Partial(upto.as_ref().map(convert::log_id_repr))
         }
         AppendEntriesResponse::Conflict => AppendAnswer::Conflict,
         AppendEntriesResponse::HigherVote(vote) => {
-            AppendAnswer::HigherVote(convert::vote_form(&vote))
+            AppendAnswer::HigherVote(convert::vote_repr(&vote))
         }
     })
 }
 
-async fn transfer(raft: &Raft, call: &TransferCall) -> Result<TransferAnswer, Refusal> {
+async fn transfer(raft: &Raft, call: &TransferCall) -> Result<TransferAnswer, RequestError> {
     let last = call.last.map(convert::log_id);
     let request = TransferLeaderRequest::new(convert::vote(call.vote), call.to, last);
     match raft.handle_transfer_leader(request).await? {
         Ok(()) => Ok(TransferAnswer::Accepted),
         Err(TransferLeaderError::VoteChanged { actual, .. }) => {
-            Ok(TransferAnswer::VoteChanged(convert::vote_form(&actual)))
+            Ok(TransferAnswer::VoteChanged(convert::vote_repr(&actual)))
         }
         Err(TransferLeaderError::LogNotFlushed { actual, .. }) => {
-            Ok(TransferAnswer::LogNotFlushed(actual.as_ref().map(convert::log_id_form)))
+            Ok(TransferAnswer::LogNotFlushed(actual.as_ref().map(convert::log_id_repr)))
         }
     }
 }
 
-async fn install(receiver: &Receiver<'_>, call: SnapshotCall) -> Result<SnapshotAnswer, Refusal> {
-    let Receiver { raft, incoming, node, .. } = *receiver;
+async fn install(
+    receiver: &Receiver<'_>,
+    call: SnapshotCall,
+) -> Result<SnapshotAnswer, RequestError> {
+    let Receiver { raft, incoming, context, .. } = *receiver;
     let theirs = convert::vote(call.vote);
     let ours = raft.with_raft_state(|state| *state.vote_ref()).await?;
     if ours > theirs {
-        return Ok(SnapshotAnswer { vote: convert::vote_form(&ours), next: 0 });
+        return Ok(SnapshotAnswer { vote: convert::vote_repr(&ours), next: 0 });
     }
     let id = call.snapshot.clone();
     let size_bytes = id.size_bytes;
     let vote = call.vote;
     let Some(bytes) = incoming.add(call)? else {
-        return Ok(SnapshotAnswer { vote, next: incoming.next() });
+        return Ok(SnapshotAnswer { vote, next: incoming.next_offset() });
     };
     let levels = receiver.stopper.levels;
-    let checked = node.blocking(move || check(&id, bytes, levels)).await;
-    let snapshot = match checked.map_err(Refusal::Blocking)? {
+    let checked = context.run_blocking(move || verify_snapshot(&id, bytes, levels)).await;
+    let snapshot = match checked.map_err(RequestError::Blocking)? {
         Ok(snapshot) => snapshot,
-        Err(error) => return Err(receiver.refuse(error).await),
+        Err(error) => return Err(receiver.reject(error).await),
     };
     receiver.begin_partial().await?;
     let installed = raft.install_full_snapshot(theirs, snapshot).await?;
-    Ok(SnapshotAnswer { vote: convert::vote_form(&installed.vote), next: size_bytes })
+    Ok(SnapshotAnswer { vote: convert::vote_repr(&installed.vote), next: size_bytes })
 }
 
 /// Verifies a received snapshot against the announced digest and decodes its header.
-fn check(id: &SnapshotId, snapshot: Bytes, levels: Levels) -> Result<Snapshot, DiskError> {
-    if hex(&file_sum(&snapshot)) != id.digest {
+fn verify_snapshot(
+    id: &SnapshotId,
+    snapshot: Bytes,
+    levels: Levels,
+) -> Result<Snapshot, DiskError> {
+    if hex(&file_checksum(&snapshot)) != id.digest {
         let detail = "its digest differs from the announced one";
         return Err(DiskError::corrupt("the snapshot", detail));
     }
-    let head = snapshot_codec::decode_head(&snapshot, levels)?;
-    let meta = meta_of(&head)?;
+    let head = snapshot_codec::decode_header(&snapshot, levels)?;
+    let meta = snapshot_meta(&head)?;
     Ok(Snapshot { meta, snapshot })
 }
 
 impl Receiver<'_> {
     /// Marks an empty log as partial, before the first entries or snapshot are stored.
-    async fn begin_partial(&self) -> Result<(), Refusal> {
+    async fn begin_partial(&self) -> Result<(), RequestError> {
         if self.stopper.log.is_initialised() {
             return Ok(());
         }
         let partial = self.stopper.partial.clone();
         let log = self.stopper.log.clone();
-        let noted = self.node.blocking(move || partial.begins(|| !log.is_initialised())).await;
-        noted.map_err(Refusal::Blocking)?.map_err(Refusal::Disk)
+        let noted =
+            self.context.run_blocking(move || partial.mark_partial(|| !log.is_initialised())).await;
+        noted.map_err(RequestError::Blocking)?.map_err(RequestError::Disk)
     }
 
     /// Marks the log as complete if it has caught up, which allows this member to vote. This must
     /// happen before the reply, because the leader then promotes the member to voter.
-    async fn end_partial(&self) -> Result<(), Refusal> {
-        let last = self.stopper.log.last_durable().filter(|_| !self.stopper.partial.is_whole());
+    async fn end_partial(&self) -> Result<(), RequestError> {
+        let last = self.stopper.log.last_durable().filter(|_| !self.stopper.partial.is_complete());
         let Some(last) = last else { return Ok(()) };
         let partial = self.stopper.partial.clone();
-        let noted = self.node.blocking(move || partial.reaches(last)).await;
-        if noted.map_err(Refusal::Blocking)?? {
+        let noted = self.context.run_blocking(move || partial.complete_if_caught_up(last)).await;
+        if noted.map_err(RequestError::Blocking)?? {
             tracing::info!(last = last.index, "this node now has the whole log");
             self.raft.runtime_config().elect(true);
         }
@@ -226,16 +234,16 @@ impl Receiver<'_> {
     }
 
     /// Converts a decoding error, and stops the store if the cause is an unsupported state level.
-    async fn refuse(&self, error: DiskError) -> Refusal {
-        let unknown = self.stopper.stop_if_unknown(&error).await;
+    async fn reject(&self, error: DiskError) -> RequestError {
+        let unknown = self.stopper.stop_if_unsupported(&error).await;
         match unknown {
-            Some(unknown) => Refusal::Halted(Halt::Level(unknown)),
-            None => Refusal::Disk(error),
+            Some(unknown) => RequestError::Halted(HaltReason::Level(unknown)),
+            None => RequestError::Disk(error),
         }
     }
 }
 
-impl Incoming {
+impl IncomingSnapshot {
     /// Adds a chunk. Returns the complete snapshot after the last one.
     fn add(&self, call: SnapshotCall) -> Result<Option<Bytes>, SnapshotTooLarge> {
         let id = call.snapshot;
@@ -253,7 +261,7 @@ impl Incoming {
                 existing
             }
             // A new snapshot, a restarted transfer, or the middle of an unknown snapshot.
-            Some(_) | None => Pieces { id: id.clone(), vote: call.vote, bytes: Vec::new() },
+            Some(_) | None => SnapshotBuffer { id: id.clone(), vote: call.vote, bytes: Vec::new() },
         };
         let buffer = slot.insert(buffer);
         let n_bytes = buffer.bytes.len() as u64;
@@ -272,11 +280,11 @@ impl Incoming {
         Ok(slot.take().map(|buffer| buffer.bytes.into()))
     }
 
-    fn next(&self) -> u64 {
+    fn next_offset(&self) -> u64 {
         self.lock().as_ref().map_or(0, |buffer| buffer.bytes.len() as u64)
     }
 
-    fn lock(&self) -> MutexGuard<'_, Option<Pieces>> {
+    fn lock(&self) -> MutexGuard<'_, Option<SnapshotBuffer>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -286,52 +294,55 @@ mod tests {
     use gantry_model::ids::NodeUuid;
 
     use super::*;
-    use crate::forms::LogIdForm;
+    use crate::forms::LogIdRepr;
 
-    const WHOLE: &[u8] = b"a snapshot in three pieces";
+    const SNAPSHOT: &[u8] = b"a snapshot in three pieces";
 
-    fn piece(term: u64, range: std::ops::Range<usize>) -> SnapshotCall {
+    fn chunk(term: u64, range: std::ops::Range<usize>) -> SnapshotCall {
         SnapshotCall {
-            vote: VoteForm { term, node: NodeUuid(uuid::Uuid::nil()), committed: true },
+            vote: VoteRepr { term, node: NodeUuid(uuid::Uuid::nil()), committed: true },
             snapshot: SnapshotId {
-                last: LogIdForm { term: 1, index: 9 },
-                size_bytes: WHOLE.len() as u64,
+                last: LogIdRepr { term: 1, index: 9 },
+                size_bytes: SNAPSHOT.len() as u64,
                 digest: String::new(),
             },
             offset: range.start as u64,
-            data: Bytes::from_static(&WHOLE[range]),
+            data: Bytes::from_static(&SNAPSHOT[range]),
         }
     }
 
     #[test]
     fn chunks_in_order_are_reassembled() {
-        let incoming = Incoming::default();
-        assert_eq!(incoming.add(piece(1, 0..10)), Ok(None));
-        assert_eq!(incoming.next(), 10);
-        assert_eq!(incoming.add(piece(1, 10..20)), Ok(None));
-        let whole = incoming.add(piece(1, 20..WHOLE.len()));
-        assert_eq!(whole, Ok(Some(Bytes::from_static(WHOLE))));
-        assert_eq!(incoming.next(), 0, "nothing is kept of it");
+        let incoming = IncomingSnapshot::default();
+        assert_eq!(incoming.add(chunk(1, 0..10)), Ok(None));
+        assert_eq!(incoming.next_offset(), 10);
+        assert_eq!(incoming.add(chunk(1, 10..20)), Ok(None));
+        let whole = incoming.add(chunk(1, 20..SNAPSHOT.len()));
+        assert_eq!(whole, Ok(Some(Bytes::from_static(SNAPSHOT))));
+        assert_eq!(incoming.next_offset(), 0, "nothing is kept of it");
     }
 
     #[test]
     fn gap_or_new_leader_restarts_the_transfer() {
-        let incoming = Incoming::default();
-        assert_eq!(incoming.add(piece(1, 0..10)), Ok(None));
-        assert_eq!(incoming.add(piece(1, 15..20)), Ok(None));
-        assert_eq!(incoming.next(), 0);
-        assert_eq!(incoming.add(piece(1, 0..10)), Ok(None));
-        assert_eq!(incoming.add(piece(2, 10..20)), Ok(None));
-        assert_eq!(incoming.next(), 0);
-        assert_eq!(incoming.add(piece(2, 0..WHOLE.len())), Ok(Some(Bytes::from_static(WHOLE))));
+        let incoming = IncomingSnapshot::default();
+        assert_eq!(incoming.add(chunk(1, 0..10)), Ok(None));
+        assert_eq!(incoming.add(chunk(1, 15..20)), Ok(None));
+        assert_eq!(incoming.next_offset(), 0);
+        assert_eq!(incoming.add(chunk(1, 0..10)), Ok(None));
+        assert_eq!(incoming.add(chunk(2, 10..20)), Ok(None));
+        assert_eq!(incoming.next_offset(), 0);
+        assert_eq!(
+            incoming.add(chunk(2, 0..SNAPSHOT.len())),
+            Ok(Some(Bytes::from_static(SNAPSHOT)))
+        );
     }
 
     #[test]
     fn oversized_snapshot_is_refused_before_buffering() {
-        let incoming = Incoming::default();
-        let mut huge = piece(1, 0..10);
+        let incoming = IncomingSnapshot::default();
+        let mut huge = chunk(1, 0..10);
         huge.snapshot.size_bytes = SNAPSHOT_BYTES_MAX + 1;
         assert!(incoming.add(huge).is_err());
-        assert_eq!(incoming.next(), 0);
+        assert_eq!(incoming.next_offset(), 0);
     }
 }

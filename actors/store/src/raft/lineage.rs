@@ -1,7 +1,7 @@
 //! Recovery generation checks on Raft messages.
 //!
-//! [`Stamped`] wraps the transport: it adds this log's generation to every request and checks the
-//! generation of every reply. [`admit`] checks incoming requests. The member with the older
+//! [`GenerationTransport`] wraps the transport: it adds this log's generation to every request and checks the
+//! generation of every reply. [`check_request`] checks incoming requests. The member with the older
 //! generation stops, because the cluster was recovered without it.
 
 use std::sync::Arc;
@@ -11,34 +11,34 @@ use futures_util::future::BoxFuture;
 use gantry_model::ids::NodeUuid;
 use tokio::sync::watch;
 
-use super::refusal::Refusal;
-use super::stopper::{Halt, Stopper};
+use super::refusal::RequestError;
+use super::stopper::{HaltReason, Stopper};
 use crate::config::{RaftTransport, TransportError};
-use crate::disk::lineage_file::LineageFile;
+use crate::disk::lineage_file::GenerationFile;
 use crate::forms::{RaftReply, RaftRequest};
 
 /// A transport that sends and checks the recovery generation.
-pub(crate) struct Stamped {
+pub(crate) struct GenerationTransport {
     pub(crate) inner: Arc<dyn RaftTransport>,
-    pub(crate) lineage: Arc<LineageFile>,
+    pub(crate) generation: Arc<GenerationFile>,
     /// Set to the node that replied with a newer generation.
     pub(crate) outdated: Arc<watch::Sender<Option<NodeUuid>>>,
 }
 
-impl RaftTransport for Stamped {
+impl RaftTransport for GenerationTransport {
     fn send(
         &self,
         to: NodeUuid,
         mut request: RaftRequest,
         timeout: Duration,
     ) -> BoxFuture<'static, Result<RaftReply, TransportError>> {
-        request.lineage = self.lineage.lineage();
+        request.generation = self.generation.current();
         let sending = self.inner.send(to, request, timeout);
-        let generation_file = self.lineage.clone();
+        let generation_file = self.generation.clone();
         let outdated = self.outdated.clone();
         Box::pin(async move {
             let reply = sending.await?;
-            if reply.lineage > generation_file.lineage() {
+            if reply.generation > generation_file.current() {
                 outdated.send_replace(Some(to));
             }
             Ok(reply)
@@ -56,25 +56,29 @@ pub(crate) async fn stop_when_outdated(
         Err(_) => return,
     };
     if let Some(by) = by {
-        stopper.stop(Halt::Outdated { by }).await;
+        stopper.stop(HaltReason::Outdated { by }).await;
     }
 }
 
 /// Refuses a request from another generation, except that an empty log adopts a newer one.
-pub(crate) async fn admit(stopper: &Stopper, from: NodeUuid, theirs: u64) -> Result<(), Refusal> {
-    let generation_file = &stopper.lineage;
-    let ours = generation_file.lineage();
+pub(crate) async fn check_request(
+    stopper: &Stopper,
+    from: NodeUuid,
+    theirs: u64,
+) -> Result<(), RequestError> {
+    let generation_file = &stopper.generation;
+    let ours = generation_file.current();
     if theirs == ours {
         return Ok(());
     }
     if theirs < ours {
-        return Err(Refusal::OlderLineage);
+        return Err(RequestError::OlderGeneration);
     }
     if stopper.log.is_initialised() {
-        stopper.stop(Halt::Outdated { by: from }).await;
-        return Err(Refusal::Halted(Halt::Outdated { by: from }));
+        stopper.stop(HaltReason::Outdated { by: from }).await;
+        return Err(RequestError::Halted(HaltReason::Outdated { by: from }));
     }
     let file = generation_file.clone();
-    let saved = stopper.node.blocking(move || file.take(theirs)).await;
-    saved.map_err(Refusal::Blocking)?.map_err(Refusal::LineageNotSaved)
+    let saved = stopper.context.run_blocking(move || file.raise_to(theirs)).await;
+    saved.map_err(RequestError::Blocking)?.map_err(RequestError::GenerationNotSaved)
 }

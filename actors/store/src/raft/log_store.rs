@@ -17,18 +17,18 @@ use openraft::{EntryPayload, RaftLogReader};
 use tokio::sync::oneshot;
 
 use super::convert;
-use super::stopper::Halt;
+use super::stopper::HaltReason;
 use super::types::{Config, LogEntry, LogId, Vote};
-use super::writer::{Done, Orders, WriteOrder};
+use super::writer::{Completion, WriteQueue, WriteRequest};
 use crate::config::{APPEND_BYTES_MAX, LOG_CACHE_BYTES};
 use crate::disk::level_file::LevelFile;
-use crate::disk::log_file::{LogFile, LogWrite, Marks};
+use crate::disk::log_file::{LogFile, LogMetadata, LogWrite};
 use crate::disk::{Disk, DiskError};
-use crate::forms::{LogIdForm, RecordForm, VoteForm};
+use crate::forms::{LogIdRepr, LogRecord, VoteRepr};
 
 /// A flush that takes this long is logged as a warning, since every change waits for a flush. A
 /// lower value would warn about a busy disk; a higher one would miss a dying disk.
-const SLOW_FLUSH: Duration = Duration::from_secs(1);
+const SLOW_FLUSH_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// State shared by the log store, its readers and the writer.
 #[derive(Debug)]
@@ -43,34 +43,34 @@ pub(crate) struct LogShared {
     latest_at: AtomicU64,
     /// Set if the store stopped for a reason other than a disk failure. It is outside the lock
     /// because every read of the cluster state checks it.
-    halt: OnceLock<Halt>,
-    flushes: Flushes,
+    halt: OnceLock<HaltReason>,
+    flush_stats: FlushStats,
 }
 
 /// Number and total duration of log flushes.
 #[derive(Debug, Default)]
-struct Flushes {
+struct FlushStats {
     count: AtomicU64,
     time_us: AtomicU64,
 }
 
 #[derive(Debug)]
 struct State {
-    marks: Marks,
+    metadata: LogMetadata,
     /// The tail of the log: all entries that are not yet durable, and some that are.
-    cache: BTreeMap<u64, Cached>,
+    cache: BTreeMap<u64, CachedEntry>,
     cache_bytes: usize,
     /// Entries before this index are durable.
     durable_end: u64,
     /// The last committed entry, if it has not been recorded on disk yet.
-    committed: Option<LogIdForm>,
+    committed: Option<LogIdRepr>,
     /// Entries up to this one are certainly committed.
     committed_index: u64,
     failure: Option<String>,
 }
 
 #[derive(Debug)]
-struct Cached {
+struct CachedEntry {
     entry: LogEntry,
     cost_bytes: usize,
 }
@@ -79,24 +79,24 @@ impl LogShared {
     pub(crate) fn new(
         file: LogFile,
         disk: Arc<dyn Disk>,
-        marks: Marks,
+        metadata: LogMetadata,
         levels: Levels,
         level_file: Arc<LevelFile>,
     ) -> Self {
-        let latest_at = AtomicU64::new(marks.latest_at.0);
+        let latest_at = AtomicU64::new(metadata.latest_at.0);
         let state = State {
             cache: BTreeMap::new(),
             cache_bytes: 0,
-            durable_end: marks.last.map_or(0, |last| last.index + 1),
+            durable_end: metadata.last.map_or(0, |last| last.index + 1),
             committed: None,
-            committed_index: marks.committed.map_or(0, |committed| committed.index),
+            committed_index: metadata.committed.map_or(0, |committed| committed.index),
             failure: None,
-            marks,
+            metadata,
         };
         let state = Mutex::new(state);
         let halt = OnceLock::new();
-        let flushes = Flushes::default();
-        Self { file, disk, state, levels, level_file, latest_at, halt, flushes }
+        let flush_stats = FlushStats::default();
+        Self { file, disk, state, levels, level_file, latest_at, halt, flush_stats }
     }
 
     /// Why the log no longer accepts writes, if it has failed.
@@ -106,33 +106,37 @@ impl LogShared {
 
     /// Whether there is a log at all.
     pub(crate) fn is_initialised(&self) -> bool {
-        self.state().marks.last.is_some()
+        self.state().metadata.last.is_some()
     }
 
     /// Halts rather than truncate committed entries. A leader can only conflict with them if it has
     /// lost part of its log, for example by restoring an old backup. This node then has the only
     /// correct copy.
-    fn check_not_committed(&self, from: u64) -> Result<(), Halt> {
+    fn check_not_committed(&self, from: u64) -> Result<(), HaltReason> {
         let committed = self.state().committed_index;
         if committed < from {
             return Ok(());
         }
-        let halt = Halt::Ahead { entry: from, committed };
+        let halt = HaltReason::Ahead { entry: from, committed };
         self.halt(halt.clone());
         Err(halt)
     }
 
     /// Checks that the leader's entries match the committed entries of this node. Raft assumes that
     /// they do, and only compares later entries.
-    pub(crate) fn check_agrees(&self, vote: VoteForm, sent: &[LogIdForm]) -> Result<(), Halt> {
+    pub(crate) fn check_committed_match(
+        &self,
+        vote: VoteRepr,
+        sent: &[LogIdRepr],
+    ) -> Result<(), HaltReason> {
         let (committed, purged, last) = {
             let state = self.state();
             // A deposed leader may send anything; Raft rejects it.
-            if state.marks.vote.is_some_and(|ours| convert::vote(ours) > convert::vote(vote)) {
+            if state.metadata.vote.is_some_and(|ours| convert::vote(ours) > convert::vote(vote)) {
                 return Ok(());
             }
-            let purged = state.marks.purged.map_or(0, |purged| purged.index);
-            (state.committed_index, purged, state.marks.last)
+            let purged = state.metadata.purged.map_or(0, |purged| purged.index);
+            (state.committed_index, purged, state.metadata.last)
         };
         let known = sent.iter().filter(|id| (purged + 1..=committed).contains(&id.index));
         // If two logs share an entry, they share all earlier ones (Raft's log matching property).
@@ -142,23 +146,25 @@ impl LogShared {
             return Ok(());
         }
         let ours = self.entries(theirs.index..theirs.index + 1, usize::MAX).unwrap_or_default();
-        let is_same = |entry: &LogEntry| convert::log_id_form(&entry.log_id) == *theirs;
+        let is_same = |entry: &LogEntry| convert::log_id_repr(&entry.log_id) == *theirs;
         match ours.first() {
-            Some(entry) if !is_same(entry) => Err(Halt::Ahead { entry: theirs.index, committed }),
+            Some(entry) if !is_same(entry) => {
+                Err(HaltReason::Ahead { entry: theirs.index, committed })
+            }
             _ => Ok(()),
         }
     }
 
     /// The last entry of the log, if it is durable.
-    pub(crate) fn last_durable(&self) -> Option<LogIdForm> {
+    pub(crate) fn last_durable(&self) -> Option<LogIdRepr> {
         let state = self.state();
-        state.marks.last.filter(|last| last.index < state.durable_end)
+        state.metadata.last.filter(|last| last.index < state.durable_end)
     }
 
     /// Takes the latest timestamp from a snapshot that ends at index `last`, unless later entries
     /// in the log have already provided one.
-    pub(crate) fn note_snapshot(&self, last: u64, at: Timestamp) {
-        let has_later = self.state().marks.last.is_some_and(|entry| entry.index > last);
+    pub(crate) fn update_time_from_snapshot(&self, last: u64, at: Timestamp) {
+        let has_later = self.state().metadata.last.is_some_and(|entry| entry.index > last);
         let update = |known| (known == 0 || !has_later).then_some(at.0);
         let _unchanged = self.latest_at.fetch_update(Ordering::AcqRel, Ordering::Acquire, update);
     }
@@ -166,7 +172,7 @@ impl LogShared {
     /// Returns the timestamp for a new entry. Leaders' clocks differ slightly, so a time shortly
     /// before the previous entry is rounded up. If `now` is much earlier, the previous entry came
     /// from a wrong clock that has since been corrected, and `now` is used.
-    pub(crate) fn stamp(&self, now: Timestamp) -> Timestamp {
+    pub(crate) fn next_timestamp(&self, now: Timestamp) -> Timestamp {
         let stamped = |earlier: u64| {
             if earlier > now.0 + CLOCK_SKEW_MAX.0 * 1000 { now.0 } else { earlier.max(now.0) }
         };
@@ -192,30 +198,30 @@ impl LogShared {
         &self.file
     }
 
-    pub(super) fn simulated_sync(&self) -> Duration {
-        self.disk.simulated_sync()
+    pub(super) fn simulated_sync_delay(&self) -> Duration {
+        self.disk.simulated_sync_delay()
     }
 
     /// Records the duration of a transaction, whether or not it succeeded.
-    pub(super) fn note_flush_time(&self, took: Duration) {
+    pub(super) fn record_flush_time(&self, took: Duration) {
         let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-        self.flushes.count.fetch_add(1, Ordering::Relaxed);
-        self.flushes.time_us.fetch_add(took_us, Ordering::Relaxed);
-        if took >= SLOW_FLUSH {
+        self.flush_stats.count.fetch_add(1, Ordering::Relaxed);
+        self.flush_stats.time_us.fetch_add(took_us, Ordering::Relaxed);
+        if took >= SLOW_FLUSH_THRESHOLD {
             tracing::warn!(took_ms = took_us / 1000, "the disk was slow to flush the log");
         }
     }
 
     /// Number and total duration of transactions.
-    pub(crate) fn flushes(&self) -> (u64, Duration) {
-        let time_us = self.flushes.time_us.load(Ordering::Relaxed);
-        (self.flushes.count.load(Ordering::Relaxed), Duration::from_micros(time_us))
+    pub(crate) fn flush_stats(&self) -> (u64, Duration) {
+        let time_us = self.flush_stats.time_us.load(Ordering::Relaxed);
+        (self.flush_stats.count.load(Ordering::Relaxed), Duration::from_micros(time_us))
     }
 
     /// Takes the commit index to record in a transaction that makes all entries before
     /// `durable_end` durable. A majority may commit an entry before this disk has it. A commit
     /// index beyond the end of the log would prevent reopening, so it is held back until then.
-    pub(super) fn take_committed(&self, durable_end: u64) -> Option<LogIdForm> {
+    pub(super) fn take_committed(&self, durable_end: u64) -> Option<LogIdRepr> {
         self.state().committed.take_if(|committed| committed.index < durable_end)
     }
 
@@ -237,7 +243,7 @@ impl LogShared {
 
     /// Stops all writing, applying and acknowledging, as after a disk failure. The first reason
     /// wins.
-    pub(crate) fn halt(&self, halt: Halt) {
+    pub(crate) fn halt(&self, halt: HaltReason) {
         let reason = halt.to_string();
         if self.halt.set(halt).is_ok() {
             tracing::error!(reason, "this node no longer takes part in the log; the store stops");
@@ -246,31 +252,32 @@ impl LogShared {
     }
 
     /// Why it was halted, if it was.
-    pub(crate) fn halted(&self) -> Option<&Halt> {
+    pub(crate) fn halt_reason(&self) -> Option<&HaltReason> {
         self.halt.get()
     }
 
     /// Describes the divergence from the other members, if one was detected.
     pub(crate) fn divergence(&self) -> Option<&Arc<str>> {
         match self.halt.get() {
-            Some(Halt::Diverged(reason)) => Some(reason),
-            Some(Halt::Level(_) | Halt::Outdated { .. } | Halt::Ahead { .. }) | None => None,
+            Some(HaltReason::Diverged(reason)) => Some(reason),
+            Some(HaltReason::Level(_) | HaltReason::Outdated { .. } | HaltReason::Ahead { .. })
+            | None => None,
         }
     }
 
     /// Halts the store if `error` is due to an unsupported state level, and records that level so
     /// that this binary cannot reopen the store.
-    fn unreadable(&self, error: DiskError) -> DiskError {
+    fn halt_if_unsupported(&self, error: DiskError) -> DiskError {
         if let Some(unknown) = error.level_error(self.levels) {
-            if let Err(error) = self.level_file.reached(unknown.needs()) {
+            if let Err(error) = self.level_file.raise_to(unknown.required_level()) {
                 tracing::error!(%error, "could not record the reason for stopping on disk");
             }
-            self.halt(Halt::Level(unknown));
+            self.halt(HaltReason::Level(unknown));
         }
         error
     }
 
-    pub(super) fn note_flushed(&self, writes: &[LogWrite]) {
+    pub(super) fn mark_durable(&self, writes: &[LogWrite]) {
         let mut state = self.state();
         state.durable_end = state.durable_end.max(appended_end(writes));
         state.shrink_cache();
@@ -282,7 +289,7 @@ impl LogShared {
         range: std::ops::Range<u64>,
         bytes_max: usize,
     ) -> Result<Vec<LogEntry>, DiskError> {
-        let mut batch = Found { entries: Vec::new(), bytes: 0, bytes_max };
+        let mut batch = EntryBatch { entries: Vec::new(), bytes: 0, bytes_max };
         let mut next = range.start;
         while next < range.end {
             // The writer may evict entries from the cache at any time.
@@ -305,7 +312,7 @@ impl LogShared {
             for record in records {
                 let cost_bytes = record.cost_bytes();
                 let entry = convert::log_entry(record, self.levels);
-                if !batch.add(entry.map_err(|error| self.unreadable(error))?, cost_bytes) {
+                if !batch.add(entry.map_err(|error| self.halt_if_unsupported(error))?, cost_bytes) {
                     return Ok(batch.entries);
                 }
             }
@@ -328,13 +335,13 @@ fn appended_end(writes: &[LogWrite]) -> u64 {
     ends.max().unwrap_or_default()
 }
 
-struct Found {
+struct EntryBatch {
     entries: Vec<LogEntry>,
     bytes: usize,
     bytes_max: usize,
 }
 
-impl Found {
+impl EntryBatch {
     /// Adds an entry and returns true, or returns false if it does not fit.
     fn add(&mut self, entry: LogEntry, cost_bytes: usize) -> bool {
         if !self.entries.is_empty() && self.bytes.saturating_add(cost_bytes) > self.bytes_max {
@@ -347,11 +354,11 @@ impl Found {
 }
 
 impl State {
-    fn push(&mut self, entry: LogEntry, record: &RecordForm) {
+    fn push(&mut self, entry: LogEntry, record: &LogRecord) {
         let cost_bytes = record.cost_bytes();
-        self.marks.last = Some(record.id);
+        self.metadata.last = Some(record.id);
         self.cache_bytes += cost_bytes;
-        self.cache.insert(record.id.index, Cached { entry, cost_bytes });
+        self.cache.insert(record.id.index, CachedEntry { entry, cost_bytes });
     }
 
     /// Evicts the oldest durable entries until the cache is within its limit.
@@ -380,25 +387,25 @@ impl State {
 #[derive(Clone)]
 pub(crate) struct LogStore {
     shared: Arc<LogShared>,
-    orders: Orders,
+    write_queue: WriteQueue,
 }
 
 impl LogStore {
-    pub(super) fn new(shared: Arc<LogShared>, orders: Orders) -> Self {
-        Self { shared, orders }
+    pub(super) fn new(shared: Arc<LogShared>, write_queue: WriteQueue) -> Self {
+        Self { shared, write_queue }
     }
 
-    async fn order(&self, write: LogWrite, done: Done) -> io::Result<()> {
+    async fn enqueue(&self, write: LogWrite, completion: Completion) -> io::Result<()> {
         if let Some(reason) = self.shared.failure() {
             return Err(DiskError::Failed { reason }.into());
         }
-        let sent = self.orders.send(WriteOrder { write, done }).await;
+        let sent = self.write_queue.send(WriteRequest { write, completion }).await;
         sent.map_err(|_| io::Error::other("the log's writer has ended"))
     }
 
-    async fn order_and_wait(&self, write: LogWrite) -> io::Result<()> {
+    async fn write_and_wait(&self, write: LogWrite) -> io::Result<()> {
         let (done, durable) = oneshot::channel();
-        self.order(write, Done::Caller(done)).await?;
+        self.enqueue(write, Completion::Caller(done)).await?;
         durable.await.map_err(|_| io::Error::other("the log's writer has ended"))?
     }
 }
@@ -430,7 +437,7 @@ impl RaftLogReader<Config> for LogReader {
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-        Ok(self.0.state().marks.vote.map(convert::vote))
+        Ok(self.0.state().metadata.vote.map(convert::vote))
     }
 }
 
@@ -440,8 +447,8 @@ impl RaftLogStorage<Config> for LogStore {
     async fn get_log_state(&mut self) -> io::Result<LogState<Config>> {
         let state = self.shared.state();
         Ok(LogState {
-            last_purged_log_id: state.marks.purged.map(convert::log_id),
-            last_log_id: state.marks.last.map(convert::log_id),
+            last_purged_log_id: state.metadata.purged.map(convert::log_id),
+            last_log_id: state.metadata.last.map(convert::log_id),
         })
     }
 
@@ -450,9 +457,9 @@ impl RaftLogStorage<Config> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        let repr: VoteForm = convert::vote_form(vote);
-        self.order_and_wait(LogWrite::Vote(repr)).await?;
-        self.shared.state().marks.vote = Some(repr);
+        let repr: VoteRepr = convert::vote_repr(vote);
+        self.write_and_wait(LogWrite::Vote(repr)).await?;
+        self.shared.state().metadata.vote = Some(repr);
         Ok(())
     }
 
@@ -461,14 +468,14 @@ impl RaftLogStorage<Config> for LogStore {
         // a stale commit index only means that a restart applies some entries later.
         if let Some(committed) = committed {
             let mut state = self.shared.state();
-            state.committed = Some(convert::log_id_form(&committed));
+            state.committed = Some(convert::log_id_repr(&committed));
             state.committed_index = state.committed_index.max(committed.index);
         }
         Ok(())
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
-        Ok(self.shared.state().marks.committed.map(convert::log_id))
+        Ok(self.shared.state().metadata.committed.map(convert::log_id))
     }
 
     async fn append<I>(&mut self, entries: I, flushed: IOFlushed<Config>) -> io::Result<()>
@@ -480,7 +487,7 @@ impl RaftLogStorage<Config> for LogStore {
         let mut latest = 0;
         let mut encoded = Vec::new();
         for entry in entries {
-            let record = convert::record_form(&entry);
+            let record = convert::log_record(&entry);
             let what = format!("log record {}", record.id.index);
             let bytes = gantry_wire::encode(&record)
                 .map_err(|source| DiskError::Encode { what, source })?;
@@ -497,32 +504,32 @@ impl RaftLogStorage<Config> for LogStore {
                 state.push(entry, &record);
             }
         }
-        self.order(LogWrite::Append(records), Done::Raft(flushed)).await
+        self.enqueue(LogWrite::Append(records), Completion::Raft(flushed)).await
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
         let from = last.as_ref().map_or(0, |last| last.index + 1);
         self.shared.check_not_committed(from).map_err(|halt| io::Error::other(halt.to_string()))?;
-        self.order_and_wait(LogWrite::Truncate { from }).await?;
+        self.write_and_wait(LogWrite::Truncate { from }).await?;
         let mut state = self.shared.state();
         state.drop_cached(from..);
         state.durable_end = state.durable_end.min(from);
-        state.marks.last = last.as_ref().map(convert::log_id_form).or(state.marks.purged);
+        state.metadata.last = last.as_ref().map(convert::log_id_repr).or(state.metadata.purged);
         Ok(())
     }
 
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
-        let upto = convert::log_id_form(&upto);
+        let upto = convert::log_id_repr(&upto);
         {
             let mut state = self.shared.state();
             state.drop_cached(..=upto.index);
-            state.marks.purged = Some(upto);
-            if state.marks.last.is_none_or(|last| last.index <= upto.index) {
-                state.marks.last = Some(upto);
+            state.metadata.purged = Some(upto);
+            if state.metadata.last.is_none_or(|last| last.index <= upto.index) {
+                state.metadata.last = Some(upto);
                 state.durable_end = upto.index + 1;
             }
         }
         // No need to wait: entries that survive a crash are purged again.
-        self.order(LogWrite::Purge { upto }, Done::Nobody).await
+        self.enqueue(LogWrite::Purge { upto }, Completion::Nobody).await
     }
 }

@@ -15,31 +15,31 @@ use openraft::{EntryPayload, RaftSnapshotBuilder};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::comparison::Points;
+use super::comparison::Checkpoints;
 use super::context::NodeContext;
 use super::convert;
 use super::log_store::LogShared;
-use super::stopper::Halt;
-use super::types::{Answer, Config, LogId, Snapshot, SnapshotMeta, StoredMembership};
+use super::stopper::HaltReason;
+use super::types::{ApplyResponse, Config, LogId, Snapshot, SnapshotMeta, StoredMembership};
 use crate::disk::level_file::LevelFile;
 use crate::disk::snapshot_file::SnapshotFile;
 use crate::disk::{DiskError, snapshot_codec};
-use crate::forms::SnapshotHead;
+use crate::forms::SnapshotHeader;
 use crate::history::History;
 use crate::level::LevelError;
 
 /// How long a snapshot is postponed if it does not fit on the disk. Lower measures the state more
 /// often, higher lets the log grow although there is enough free space again.
-const SNAPSHOT_AGAIN: Duration = Duration::from_secs(10);
+const SNAPSHOT_RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// The applied state as readers see it.
 #[derive(Debug)]
-pub(crate) struct Published {
+pub(crate) struct PublishedState {
     pub(crate) state: watch::Sender<Arc<ClusterState>>,
     pub(crate) revision: watch::Sender<Revision>,
 }
 
-impl Published {
+impl PublishedState {
     pub(crate) fn new() -> Arc<Self> {
         let state = Arc::new(ClusterState::default());
         let revision = watch::Sender::new(state.revision);
@@ -58,71 +58,73 @@ impl Published {
 }
 
 /// The dependencies of the state machine.
-pub(crate) struct MachineParts {
-    pub(crate) published: Arc<Published>,
+pub(crate) struct StateMachineDeps {
+    pub(crate) published: Arc<PublishedState>,
     pub(crate) snapshots: Arc<SnapshotFile>,
     pub(crate) log: Arc<LogShared>,
-    pub(crate) points: Arc<Points>,
+    pub(crate) checkpoints: Arc<Checkpoints>,
     pub(crate) history: Arc<History>,
-    pub(crate) node: Arc<NodeContext>,
+    pub(crate) context: Arc<NodeContext>,
     /// The state levels that this binary supports.
     pub(crate) levels: Levels,
     pub(crate) level_file: Arc<LevelFile>,
 }
 
 /// Applies committed entries to the cluster state.
-pub(crate) struct Machine {
+pub(crate) struct StateMachine {
     state: ClusterState,
     applied: Option<LogId>,
     membership: StoredMembership,
     /// When a snapshot was last postponed because it did not fit on the disk.
-    put_off: Option<Instant>,
-    parts: MachineParts,
+    postponed_at: Option<Instant>,
+    deps: StateMachineDeps,
 }
 
-impl Machine {
+impl StateMachine {
     /// Creates the state machine from the stored snapshot, if there is one.
     pub(crate) fn new(
-        snapshot: Option<SnapshotHead>,
-        parts: MachineParts,
+        snapshot: Option<SnapshotHeader>,
+        deps: StateMachineDeps,
     ) -> Result<Self, DiskError> {
         let mut machine = Self {
             state: ClusterState::default(),
             applied: None,
             membership: StoredMembership::default(),
-            put_off: None,
-            parts,
+            postponed_at: None,
+            deps,
         };
         if let Some(head) = snapshot {
-            machine.become_snapshot(head)?;
+            machine.restore_snapshot(head)?;
         }
         Ok(machine)
     }
 
-    fn become_snapshot(&mut self, head: SnapshotHead) -> Result<(), DiskError> {
-        self.membership = convert::membership_at(head.membership)?;
+    fn restore_snapshot(&mut self, head: SnapshotHeader) -> Result<(), DiskError> {
+        self.membership = convert::stored_membership(head.membership)?;
         self.applied = Some(convert::log_id(head.last));
         self.state = head.state;
-        self.parts.log.note_snapshot(head.last.index, head.at);
-        self.parts.published.publish(&self.state);
+        self.deps.log.update_time_from_snapshot(head.last.index, head.at);
+        self.deps.published.publish(&self.state);
         Ok(())
     }
 
     /// Persists a new state level before anything uses it, and halts if this binary does not
     /// support it. Cheap while the level is unchanged.
-    async fn note_level(&self) -> io::Result<()> {
+    async fn record_level(&self) -> io::Result<()> {
         let level = self.state.level;
-        let file = self.parts.level_file.clone();
+        let file = self.deps.level_file.clone();
         if level > file.level() {
-            self.parts.node.blocking(move || file.reached(level)).await?.map_err(|error| {
-                self.parts.log.fail(&error);
-                io::Error::from(error)
-            })?;
+            self.deps.context.run_blocking(move || file.raise_to(level)).await?.map_err(
+                |error| {
+                    self.deps.log.fail(&error);
+                    io::Error::from(error)
+                },
+            )?;
             tracing::info!(level, "the log has reached this state level");
         }
-        match LevelError::of(level, self.parts.levels) {
+        match LevelError::check(level, self.deps.levels) {
             Some(unknown) => {
-                self.parts.log.halt(Halt::Level(unknown.clone()));
+                self.deps.log.halt(HaltReason::Level(unknown.clone()));
                 Err(io::Error::other(unknown))
             }
             None => Ok(()),
@@ -130,49 +132,49 @@ impl Machine {
     }
 
     async fn flush_history(&self) -> io::Result<()> {
-        let history = self.parts.history.clone();
-        let flushed = self.parts.node.blocking(move || history.flush()).await?;
+        let history = self.deps.history.clone();
+        let flushed = self.deps.context.run_blocking(move || history.flush()).await?;
         flushed.map_err(|error| {
-            self.parts.log.fail(&error);
+            self.deps.log.fail(&error);
             error.into()
         })
     }
 
-    async fn has_room_for_snapshot(&mut self) -> bool {
-        if self.put_off.is_some_and(|at| at.elapsed() < SNAPSHOT_AGAIN) {
+    async fn has_space_for_snapshot(&mut self) -> bool {
+        if self.postponed_at.is_some_and(|at| at.elapsed() < SNAPSHOT_RETRY_DELAY) {
             return false;
         }
-        let snapshots = self.parts.snapshots.clone();
+        let snapshots = self.deps.snapshots.clone();
         let state = self.state.clone();
-        let checked = self.parts.node.blocking(move || snapshots.has_room_for(&state)).await;
+        let checked = self.deps.context.run_blocking(move || snapshots.has_space_for(&state)).await;
         // If the free space is unknown, try.
         let fits = !matches!(checked, Ok(Ok(false)));
-        if !fits && self.put_off.is_none() {
+        if !fits && self.postponed_at.is_none() {
             tracing::error!(
                 "a snapshot of the state does not fit on the disk of the log, and the log grows \
                  until it does: free some space"
             );
         }
-        self.put_off = (!fits).then(Instant::now);
+        self.postponed_at = (!fits).then(Instant::now);
         fits
     }
 
-    fn builder(&self) -> Builder {
-        Builder {
+    fn builder(&self) -> StateSnapshotBuilder {
+        StateSnapshotBuilder {
             state: self.state.clone(),
             applied: self.applied,
             membership: self.membership.clone(),
-            at: self.parts.log.latest_at(),
-            snapshots: self.parts.snapshots.clone(),
-            history: self.parts.history.clone(),
-            node: self.parts.node.clone(),
+            at: self.deps.log.latest_at(),
+            snapshots: self.deps.snapshots.clone(),
+            history: self.deps.history.clone(),
+            context: self.deps.context.clone(),
         }
     }
 }
 
-impl RaftStateMachine<Config> for Machine {
+impl RaftStateMachine<Config> for StateMachine {
     type SnapshotData = Bytes;
-    type SnapshotBuilder = Builder;
+    type SnapshotBuilder = StateSnapshotBuilder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         Ok((self.applied, self.membership.clone()))
@@ -182,137 +184,137 @@ impl RaftStateMachine<Config> for Machine {
     where
         S: Stream<Item = io::Result<EntryResponder<Config>>> + Unpin + Send,
     {
-        let mut answers: Vec<(ApplyResponder<Config>, Answer)> = Vec::new();
+        let mut answers: Vec<(ApplyResponder<Config>, ApplyResponse)> = Vec::new();
         while let Some((entry, responder)) = entries.try_next().await? {
-            if let Some(halt) = self.parts.log.halted() {
+            if let Some(halt) = self.deps.log.halt_reason() {
                 return Err(io::Error::other(halt.to_string()));
             }
             self.applied = Some(entry.log_id);
             let answer = match entry.payload {
-                EntryPayload::Blank => Answer(None),
+                EntryPayload::Blank => ApplyResponse(None),
                 EntryPayload::Normal(proposal) => {
                     let revision = Revision(entry.log_id.index);
                     let mut emitted = Vec::new();
                     let applied = self.state.apply_into(revision, &proposal.entry, &mut emitted);
-                    if self.parts.history.push(emitted) {
+                    if self.deps.history.push(emitted) {
                         self.flush_history().await?;
                     }
-                    self.note_level().await?;
-                    Answer(Some(applied))
+                    self.record_level().await?;
+                    ApplyResponse(Some(applied))
                 }
                 EntryPayload::Membership(members) => {
                     self.membership = StoredMembership::new(Some(entry.log_id), members);
-                    Answer(None)
+                    ApplyResponse(None)
                 }
             };
             let n_members = self.membership.membership().nodes().count();
-            self.parts.points.applied(entry.log_id.index, n_members, &self.state);
+            self.deps.checkpoints.on_applied(entry.log_id.index, n_members, &self.state);
             answers.extend(responder.map(|responder| (responder, answer)));
         }
         // Publish before responding, so that a proposer can read its own write.
-        self.parts.published.publish(&self.state);
+        self.deps.published.publish(&self.state);
         for (responder, answer) in answers {
             responder.send(answer);
         }
         Ok(())
     }
 
-    async fn get_snapshot_builder(&mut self) -> Builder {
+    async fn get_snapshot_builder(&mut self) -> StateSnapshotBuilder {
         self.builder()
     }
 
     /// Postpones a snapshot that does not fit, because writing it would stop the store.
-    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Builder> {
-        (force || self.has_room_for_snapshot().await).then(|| self.builder())
+    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<StateSnapshotBuilder> {
+        (force || self.has_space_for_snapshot().await).then(|| self.builder())
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: Bytes) -> io::Result<()> {
-        let snapshots = self.parts.snapshots.clone();
-        let history = self.parts.history.clone();
-        let levels = self.parts.levels;
-        let level_file = self.parts.level_file.clone();
+        let snapshots = self.deps.snapshots.clone();
+        let history = self.deps.history.clone();
+        let levels = self.deps.levels;
+        let level_file = self.deps.level_file.clone();
         let decoded = self
-            .parts
-            .node
-            .blocking(move || {
+            .deps
+            .context
+            .run_blocking(move || {
                 let head = snapshot_codec::decode(&data, levels)?;
-                level_file.reached(head.state.level)?;
+                level_file.raise_to(head.state.level)?;
                 // Flush pending records first, because the snapshot replaces their entries.
                 history.flush()?;
-                snapshots.keep(head.last, &data)?;
-                history.installed(&head.state.history)?;
+                snapshots.save(head.last, &data)?;
+                history.on_snapshot_installed(&head.state.history)?;
                 Ok::<_, DiskError>(head)
             })
             .await??;
         if meta.last_log_id != Some(convert::log_id(decoded.last)) {
             return Err(io::Error::other("the snapshot is not the one that was announced"));
         }
-        self.become_snapshot(decoded)?;
+        self.restore_snapshot(decoded)?;
         Ok(())
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
-        let snapshots = self.parts.snapshots.clone();
-        let levels = self.parts.levels;
+        let snapshots = self.deps.snapshots.clone();
+        let levels = self.deps.levels;
         let stored = self
-            .parts
-            .node
-            .blocking(move || {
-                let Some(bytes) = snapshots.bytes()? else { return Ok(None) };
-                let head = snapshot_codec::decode_head(&bytes, levels)?;
+            .deps
+            .context
+            .run_blocking(move || {
+                let Some(bytes) = snapshots.read_bytes()? else { return Ok(None) };
+                let head = snapshot_codec::decode_header(&bytes, levels)?;
                 Ok::<_, DiskError>(Some((head, bytes)))
             })
             .await??;
         let Some((head, snapshot)) = stored else { return Ok(None) };
-        Ok(Some(Snapshot { meta: meta_of(&head)?, snapshot }))
+        Ok(Some(Snapshot { meta: snapshot_meta(&head)?, snapshot }))
     }
 }
 
 /// Converts a snapshot header to openraft's metadata.
-pub(crate) fn meta_of(head: &SnapshotHead) -> Result<SnapshotMeta, DiskError> {
+pub(crate) fn snapshot_meta(head: &SnapshotHeader) -> Result<SnapshotMeta, DiskError> {
     Ok(SnapshotMeta {
         last_log_id: Some(convert::log_id(head.last)),
-        last_membership: convert::membership_at(head.membership.clone())?,
+        last_membership: convert::stored_membership(head.membership.clone())?,
     })
 }
 
 /// Builds a snapshot from the state that it captured when it was created.
-pub(crate) struct Builder {
+pub(crate) struct StateSnapshotBuilder {
     state: ClusterState,
     applied: Option<LogId>,
     membership: StoredMembership,
     at: Timestamp,
     snapshots: Arc<SnapshotFile>,
     history: Arc<History>,
-    node: Arc<NodeContext>,
+    context: Arc<NodeContext>,
 }
 
-impl RaftSnapshotBuilder<Config> for Builder {
+impl RaftSnapshotBuilder<Config> for StateSnapshotBuilder {
     type SnapshotData = Bytes;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let Some(last) = self.applied else {
             return Err(io::Error::other("nothing has been applied yet"));
         };
-        let head = SnapshotHead {
-            last: convert::log_id_form(&last),
-            membership: convert::membership_at_form(&self.membership),
+        let head = SnapshotHeader {
+            last: convert::log_id_repr(&last),
+            membership: convert::membership_at_repr(&self.membership),
             at: self.at,
             state_hash: String::new(),
             n_items: 0,
             state: self.state.clone(),
         };
-        let meta = meta_of(&head)?;
+        let meta = snapshot_meta(&head)?;
         let snapshots = self.snapshots.clone();
         let history = self.history.clone();
         let bytes = self
-            .node
-            .blocking(move || {
+            .context
+            .run_blocking(move || {
                 let last = head.last;
                 let bytes = snapshot_codec::encode(head)?;
                 // Once the snapshot is stored, a restart no longer emits these records again.
                 history.flush()?;
-                snapshots.keep(last, &bytes)?;
+                snapshots.save(last, &bytes)?;
                 tracing::info!(index = last.index, bytes = bytes.len(), "snapshot created");
                 Ok::<_, DiskError>(bytes)
             })

@@ -25,7 +25,7 @@ use crate::config::{
     APPEND_TIMEOUT, RaftTransport, SNAPSHOT_CHUNK_BYTES, SNAPSHOT_RESTARTS_MAX, SNAPSHOT_TIMEOUT,
     TransportError,
 };
-use crate::disk::checksum::file_sum;
+use crate::disk::checksum::file_checksum;
 use crate::forms::{
     AppendAnswer, AppendCall, RaftAnswer, RaftCall, RaftRequest, SnapshotAnswer, SnapshotCall,
     SnapshotId, TransferAnswer, TransferCall, VoteAnswer, VoteCall,
@@ -36,7 +36,7 @@ type RpcError = RPCError<Config>;
 /// Creates the [`Peer`] clients that openraft asks for.
 #[derive(Clone)]
 pub(crate) struct Network {
-    pub(crate) this: NodeUuid,
+    pub(crate) node_id: NodeUuid,
     pub(crate) transport: Arc<dyn RaftTransport>,
 }
 
@@ -44,13 +44,13 @@ impl RaftNetworkFactory<Config> for Network {
     type Network = Peer;
 
     async fn new_client(&mut self, target: NodeUuid, _node: &EmptyNode) -> Peer {
-        Peer { this: self.this, target, transport: self.transport.clone() }
+        Peer { node_id: self.node_id, target, transport: self.transport.clone() }
     }
 }
 
 /// The RPC client for one other member.
 pub(crate) struct Peer {
-    this: NodeUuid,
+    node_id: NodeUuid,
     target: NodeUuid,
     transport: Arc<dyn RaftTransport>,
 }
@@ -62,10 +62,10 @@ impl Peer {
         call: RaftCall,
         timeout: Duration,
     ) -> Result<RaftAnswer, RpcError> {
-        let request = RaftRequest::new(self.this, self.target, call);
+        let request = RaftRequest::new(self.node_id, self.target, call);
         let version = request.version;
         let reply = self.transport.send(self.target, request, timeout).await;
-        let id = self.this;
+        let id = self.node_id;
         let target = self.target;
         match reply {
             Ok(reply) if reply.version != version => {
@@ -92,15 +92,15 @@ impl Peer {
         }
     }
 
-    async fn ask_vote(
+    async fn request_vote(
         &self,
         request: VoteRequest<Config>,
         option: &RPCOption,
         wrap: impl FnOnce(VoteCall) -> RaftCall,
     ) -> Result<VoteResponse<Config>, RpcError> {
         let call = wrap(VoteCall {
-            vote: convert::vote_form(&request.vote),
-            last: request.last_log_id.as_ref().map(convert::log_id_form),
+            vote: convert::vote_repr(&request.vote),
+            last: request.last_log_id.as_ref().map(convert::log_id_repr),
             leadership_transfer: request.leadership_transfer,
         });
         let answer = self.call(RPCTypes::Vote, call, option.hard_ttl()).await;
@@ -112,23 +112,23 @@ impl Peer {
                 let last = last.map(convert::log_id);
                 Ok(VoteResponse::new(convert::vote(vote), last, granted))
             }
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_answer(&other)),
         }
     }
 
-    async fn send_piece(
+    async fn send_chunk(
         &self,
         vote: &Vote,
         id: &SnapshotId,
         offset: u64,
         data: Bytes,
     ) -> Result<SnapshotAnswer, RpcError> {
-        let vote = convert::vote_form(vote);
+        let vote = convert::vote_repr(vote);
         let call = SnapshotCall { vote, snapshot: id.clone(), offset, data };
         let call = RaftCall::InstallSnapshot(call);
         match self.call(RPCTypes::InstallSnapshot, call, SNAPSHOT_TIMEOUT).await? {
             RaftAnswer::Snapshot(answer) => Ok(answer),
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_answer(&other)),
         }
     }
 
@@ -142,15 +142,15 @@ impl Peer {
         };
         let data = &snapshot.snapshot;
         let id = SnapshotId {
-            last: convert::log_id_form(last),
+            last: convert::log_id_repr(last),
             size_bytes: data.len() as u64,
-            digest: hex(&file_sum(data)),
+            digest: hex(&file_checksum(data)),
         };
         let mut offset = 0;
         let mut n_restarts = 0;
         while n_restarts <= SNAPSHOT_RESTARTS_MAX {
             let end = (offset + SNAPSHOT_CHUNK_BYTES).min(data.len());
-            let answer = self.send_piece(vote, &id, offset as u64, data.slice(offset..end)).await?;
+            let answer = self.send_chunk(vote, &id, offset as u64, data.slice(offset..end)).await?;
             let theirs = convert::vote(answer.vote);
             if theirs > *vote || answer.next == id.size_bytes {
                 return Ok(SnapshotResponse::new(theirs));
@@ -168,7 +168,7 @@ impl Peer {
     }
 }
 
-fn unexpected(answer: &RaftAnswer) -> RpcError {
+fn unexpected_answer(answer: &RaftAnswer) -> RpcError {
     let kind = match answer {
         RaftAnswer::Vote(_) => "vote",
         RaftAnswer::Append(_) => "append",
@@ -192,10 +192,10 @@ impl RaftNetworkV2<Config> for Peer {
     ) -> Result<AppendEntriesResponse<Config>, RpcError> {
         let timeout = if request.entries.is_empty() { option.hard_ttl() } else { APPEND_TIMEOUT };
         let call = RaftCall::Append(AppendCall {
-            vote: convert::vote_form(&request.vote),
-            prev: request.prev_log_id.as_ref().map(convert::log_id_form),
-            entries: request.entries.iter().map(convert::record_form).collect(),
-            commit: request.leader_commit.as_ref().map(convert::log_id_form),
+            vote: convert::vote_repr(&request.vote),
+            prev: request.prev_log_id.as_ref().map(convert::log_id_repr),
+            entries: request.entries.iter().map(convert::log_record).collect(),
+            commit: request.leader_commit.as_ref().map(convert::log_id_repr),
         });
         let answer = self.call(RPCTypes::AppendEntries, call, timeout).await;
         if answer.is_err() && !fault_injection::is_enabled(Guard::Quorum) {
@@ -212,7 +212,7 @@ impl RaftNetworkV2<Config> for Peer {
                     AppendEntriesResponse::HigherVote(convert::vote(vote))
                 }
             }),
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_answer(&other)),
         }
     }
 
@@ -221,7 +221,7 @@ impl RaftNetworkV2<Config> for Peer {
         request: VoteRequest<Config>,
         option: RPCOption,
     ) -> Result<VoteResponse<Config>, RpcError> {
-        self.ask_vote(request, &option, RaftCall::Vote).await
+        self.request_vote(request, &option, RaftCall::Vote).await
     }
 
     async fn pre_vote(
@@ -229,7 +229,7 @@ impl RaftNetworkV2<Config> for Peer {
         request: VoteRequest<Config>,
         option: RPCOption,
     ) -> Result<VoteResponse<Config>, RpcError> {
-        self.ask_vote(request, &option, RaftCall::PreVote).await
+        self.request_vote(request, &option, RaftCall::PreVote).await
     }
 
     async fn full_snapshot(
@@ -253,9 +253,9 @@ impl RaftNetworkV2<Config> for Peer {
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<Config>, RpcError> {
         let call = RaftCall::TransferLeader(TransferCall {
-            vote: convert::vote_form(request.from_leader()),
+            vote: convert::vote_repr(request.from_leader()),
             to: *request.to_node_id(),
-            last: request.last_log_id().map(convert::log_id_form),
+            last: request.last_log_id().map(convert::log_id_repr),
         });
         match self.call(RPCTypes::TransferLeader, call, option.hard_ttl()).await? {
             RaftAnswer::Transfer(answer) => Ok(match answer {
@@ -269,7 +269,7 @@ impl RaftNetworkV2<Config> for Peer {
                     actual: actual.map(convert::log_id),
                 }),
             }),
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_answer(&other)),
         }
     }
 }

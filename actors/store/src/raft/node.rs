@@ -11,27 +11,28 @@ use openraft::SnapshotPolicy;
 use openraft::errors::Fatal;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::comparison::{Comparison, Point, Points};
+use super::comparison::{Checkpoint, Checkpoints, DivergenceDetector};
 use super::context::NodeContext;
-use super::lineage::{Stamped, stop_when_outdated};
+use super::lineage::{GenerationTransport, stop_when_outdated};
 use super::log_store::{LogShared, LogStore};
-use super::machine::{Machine, MachineParts, Published};
+use super::machine::{PublishedState, StateMachine, StateMachineDeps};
 use super::network::Network;
 use super::stopper::Stopper;
 use super::ticks::tick_when_needed;
 use super::types::{Config, Raft};
-use super::writer::{self, WriteOrder};
+use super::writer::{self, WriteRequest};
 use crate::config::{
-    APPEND_ENTRIES_MAX, DiskKind, Home, RECOVERY_WAIT, RaftTransport, SNAPSHOT_TIMEOUT, StoreConfig,
+    APPEND_ENTRIES_MAX, DiskKind, REPLAY_TIMEOUT, RaftThread, RaftTransport, SNAPSHOT_TIMEOUT,
+    StoreConfig,
 };
 use crate::disk::level_file::LevelFile;
-use crate::disk::lineage_file::LineageFile;
-use crate::disk::log_file::{LogFile, Marks};
+use crate::disk::lineage_file::GenerationFile;
+use crate::disk::log_file::{LogFile, LogMetadata};
 use crate::disk::partial_file::PartialFile;
 use crate::disk::snapshot_file::SnapshotFile;
 use crate::disk::{DIVERGED_FILE, Disk, DiskError, RealDisk};
 use crate::error::OpenError;
-use crate::forms::SnapshotHead;
+use crate::forms::SnapshotHeader;
 use crate::history::{Fetcher, History};
 use crate::leadership::{self, Leadership};
 use crate::level::LevelError;
@@ -43,8 +44,8 @@ const LOG_THREAD: &str = "gantry-log";
 pub(crate) struct Node {
     pub(crate) raft: Raft,
     pub(crate) log: Arc<LogShared>,
-    pub(crate) published: Arc<Published>,
-    pub(crate) points: Arc<Points>,
+    pub(crate) published: Arc<PublishedState>,
+    pub(crate) checkpoints: Arc<Checkpoints>,
     pub(crate) history: Arc<History>,
     pub(crate) context: Arc<NodeContext>,
     pub(crate) stopper: Arc<Stopper>,
@@ -53,18 +54,18 @@ pub(crate) struct Node {
     pub(crate) leadership: Arc<watch::Sender<Leadership>>,
     /// The transport to the other members, with recovery generation checks.
     pub(crate) transport: Arc<dyn RaftTransport>,
-    pub(crate) threads: Vec<OwnThread>,
+    pub(crate) threads: Vec<RuntimeThread>,
 }
 
 /// A thread that is stopped and joined on drop.
-pub(crate) struct OwnThread {
+pub(crate) struct RuntimeThread {
     stop: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl OwnThread {
+impl RuntimeThread {
     /// Stops the thread and joins it, unless it is the calling thread.
-    pub(crate) fn end(&mut self) {
+    pub(crate) fn stop_and_join(&mut self) {
         drop(self.stop.take());
         if let Some(thread) = self.thread.take()
             && thread.thread().id() != std::thread::current().id()
@@ -75,9 +76,9 @@ impl OwnThread {
     }
 }
 
-impl Drop for OwnThread {
+impl Drop for RuntimeThread {
     fn drop(&mut self) {
-        self.end();
+        self.stop_and_join();
     }
 }
 
@@ -86,19 +87,24 @@ impl Drop for OwnThread {
 /// The body of an `async fn` is compiled by the crate that polls it. Boxed, openraft is compiled
 /// here, and not again in every crate that opens a store.
 pub(crate) fn start(config: &StoreConfig) -> BoxFuture<'_, Result<Node, OpenError>> {
-    let context = NodeContext::new(config.seed, config.home);
-    match config.home {
-        Home::Caller => Box::pin(context.clone().enter(start_here(config.clone(), context))),
-        Home::OwnThread => Box::pin(start_apart(config, context)),
+    let context = NodeContext::new(config.seed, config.raft_thread);
+    match config.raft_thread {
+        RaftThread::Caller => {
+            Box::pin(context.clone().enter(start_on_current_runtime(config.clone(), context)))
+        }
+        RaftThread::Dedicated => Box::pin(start_on_thread(config, context)),
     }
 }
 
-async fn start_apart(config: &StoreConfig, context: Arc<NodeContext>) -> Result<Node, OpenError> {
+async fn start_on_thread(
+    config: &StoreConfig,
+    context: Arc<NodeContext>,
+) -> Result<Node, OpenError> {
     let (started, starting) = oneshot::channel();
     let thread_config = config.clone();
     let thread = spawn_runtime(RAFT_THREAD, move |stopped| {
         context.clone().enter(async move {
-            let result = start_here(thread_config, context).await;
+            let result = start_on_current_runtime(thread_config, context).await;
             if started.send(result).is_ok() {
                 // Nothing is ever sent; this returns when the sender is dropped.
                 let _dropped = stopped.await;
@@ -120,7 +126,7 @@ async fn start_apart(config: &StoreConfig, context: Arc<NodeContext>) -> Result<
 fn spawn_runtime<F: Future<Output = ()>>(
     name: &'static str,
     run: impl FnOnce(oneshot::Receiver<()>) -> F + Send + 'static,
-) -> Result<OwnThread, OpenError> {
+) -> Result<RuntimeThread, OpenError> {
     let failed = |source| OpenError::Thread { name, source };
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_time().build().map_err(failed)?;
@@ -129,7 +135,7 @@ fn spawn_runtime<F: Future<Output = ()>>(
         .name(name.into())
         .spawn(move || runtime.block_on(run(stopped)))
         .map_err(failed)?;
-    Ok(OwnThread { stop: Some(stop), thread: Some(thread) })
+    Ok(RuntimeThread { stop: Some(stop), thread: Some(thread) })
 }
 
 /// The opened and verified files of a node.
@@ -139,35 +145,35 @@ pub(crate) struct Files {
     pub(crate) partial: Arc<PartialFile>,
     pub(crate) log: Arc<LogShared>,
     snapshots: SnapshotFile,
-    pub(crate) kept: Option<SnapshotHead>,
+    pub(crate) snapshot: Option<SnapshotHeader>,
     pub(crate) history: Arc<History>,
 }
 
 pub(crate) fn open_files(config: &StoreConfig) -> Result<Files, OpenError> {
     let levels = config.levels;
-    let on_disk = |source| on_disk(config, source);
+    let on_disk = |source| open_error(config, source);
     let disk = open_disk(config).map_err(on_disk)?;
     check_not_diverged(disk.as_ref(), &config.dir)?;
     let level_file = Arc::new(LevelFile::open(disk.clone()).map_err(on_disk)?);
-    if let Some(source) = LevelError::of(level_file.level(), levels) {
+    if let Some(source) = LevelError::check(level_file.level(), levels) {
         return Err(OpenError::Level { dir: config.dir.clone(), source });
     }
     let partial = Arc::new(PartialFile::open(disk.clone()).map_err(on_disk)?);
-    let open = if config.in_use { LogFile::open_used } else { LogFile::open };
+    let open = if config.in_use { LogFile::open_existing } else { LogFile::open };
     let (file, metadata) = open(disk.as_ref(), config.node, levels).map_err(on_disk)?;
-    let (snapshots, kept) = SnapshotFile::open(disk.clone(), levels).map_err(on_disk)?;
+    let (snapshots, snapshot) = SnapshotFile::open(disk.clone(), levels).map_err(on_disk)?;
     check_no_gap(
         metadata.purged.map(|purged| purged.index),
-        kept.as_ref().map(|head| head.last.index),
+        snapshot.as_ref().map(|head| head.last.index),
     )
     .map_err(on_disk)?;
-    check_recent(config, &metadata, kept.as_ref(), &partial)?;
-    let history = open_history(disk.as_ref(), kept.as_ref()).map_err(on_disk)?;
+    check_not_stale(config, &metadata, snapshot.as_ref(), &partial)?;
+    let history = open_history(disk.as_ref(), snapshot.as_ref()).map_err(on_disk)?;
     let log = Arc::new(LogShared::new(file, disk.clone(), metadata, levels, level_file.clone()));
-    Ok(Files { disk, level_file, partial, log, snapshots, kept, history })
+    Ok(Files { disk, level_file, partial, log, snapshots, snapshot, history })
 }
 
-pub(crate) fn on_disk(config: &StoreConfig, source: DiskError) -> OpenError {
+pub(crate) fn open_error(config: &StoreConfig, source: DiskError) -> OpenError {
     let dir = config.dir.clone();
     match source.level_error(config.levels) {
         Some(source) => OpenError::Level { dir, source },
@@ -175,33 +181,40 @@ pub(crate) fn on_disk(config: &StoreConfig, source: DiskError) -> OpenError {
     }
 }
 
-async fn start_here(mut config: StoreConfig, context: Arc<NodeContext>) -> Result<Node, OpenError> {
+async fn start_on_current_runtime(
+    mut config: StoreConfig,
+    context: Arc<NodeContext>,
+) -> Result<Node, OpenError> {
     let in_raft = |reason: String| OpenError::Raft { dir: config.dir.clone(), reason };
     let raft_config = raft_config(&config)?;
-    let Files { disk, level_file, partial, log, snapshots, kept, history } = open_files(&config)?;
-    let lineage = LineageFile::open(disk.clone()).map_err(|source| on_disk(&config, source))?;
-    let lineage = Arc::new(lineage);
+    let Files { disk, level_file, partial, log, snapshots, snapshot, history } =
+        open_files(&config)?;
+    let lineage =
+        GenerationFile::open(disk.clone()).map_err(|source| open_error(&config, source))?;
+    let generation = Arc::new(lineage);
     let outdated = Arc::new(watch::Sender::new(None));
     let stopping = outdated.subscribe();
     let inner = config.transport.clone();
-    config.transport = Arc::new(Stamped { inner, lineage: lineage.clone(), outdated });
-    let published = Published::new();
-    let (points, checkpoint_queue) = Points::new(config.compaction.snapshot_every);
-    let parts = MachineParts {
+    config.transport =
+        Arc::new(GenerationTransport { inner, generation: generation.clone(), outdated });
+    let published = PublishedState::new();
+    let (checkpoints, checkpoint_queue) = Checkpoints::new(config.compaction.snapshot_interval);
+    let parts = StateMachineDeps {
         published: published.clone(),
         snapshots: Arc::new(snapshots),
         log: log.clone(),
-        points: points.clone(),
+        checkpoints: checkpoints.clone(),
         history: history.clone(),
-        node: context.clone(),
+        context: context.clone(),
         levels: config.levels,
         level_file: level_file.clone(),
     };
-    let machine = Machine::new(kept, parts).map_err(|source| on_disk(&config, source))?;
+    let machine =
+        StateMachine::new(snapshot, parts).map_err(|source| open_error(&config, source))?;
     let (orders, queue) = writer::queue();
-    let (writer_ended, threads) = start_writer(config.home, &context, log.clone(), queue)?;
+    let (writer_ended, threads) = start_writer(config.raft_thread, &context, log.clone(), queue)?;
     let store = LogStore::new(log.clone(), orders);
-    let network = Network { this: config.node, transport: config.transport.clone() };
+    let network = Network { node_id: config.node, transport: config.transport.clone() };
     let raft = Raft::new(config.node, Arc::new(raft_config), network, store, machine)
         .await
         .map_err(|e| in_raft(e.to_string()))?;
@@ -212,10 +225,10 @@ async fn start_here(mut config: StoreConfig, context: Arc<NodeContext>) -> Resul
         log: log.clone(),
         disk,
         level_file,
-        lineage,
+        generation,
         partial,
         levels: config.levels,
-        node: context.clone(),
+        context: context.clone(),
         leadership: leadership.clone(),
     });
     context.spawn(stop_when_outdated(stopping, stopper.clone()));
@@ -223,7 +236,7 @@ async fn start_here(mut config: StoreConfig, context: Arc<NodeContext>) -> Resul
         raft,
         log,
         published,
-        points,
+        checkpoints,
         history,
         context,
         stopper,
@@ -232,7 +245,7 @@ async fn start_here(mut config: StoreConfig, context: Arc<NodeContext>) -> Resul
         transport: config.transport.clone(),
         threads,
     };
-    watch_others(&config, &node, checkpoint_queue);
+    spawn_peer_tasks(&config, &node, checkpoint_queue);
     if node.stopper.may_vote() {
         node.raft.runtime_config().elect(true);
         elect_sole_voter(&node.raft, &config).await?;
@@ -242,44 +255,44 @@ async fn start_here(mut config: StoreConfig, context: Arc<NodeContext>) -> Resul
 
 /// Starts the log writer. Returns a flag that is set when it exits, and its thread if it has one.
 fn start_writer(
-    home: Home,
+    home: RaftThread,
     context: &Arc<NodeContext>,
     log: Arc<LogShared>,
-    queue: mpsc::Receiver<WriteOrder>,
-) -> Result<(watch::Receiver<bool>, Vec<OwnThread>), OpenError> {
+    queue: mpsc::Receiver<WriteRequest>,
+) -> Result<(watch::Receiver<bool>, Vec<RuntimeThread>), OpenError> {
     let (ended, writer_ended) = watch::channel(false);
     let writing = async move {
         writer::run(log, queue).await;
         ended.send_replace(true);
     };
     let threads = match home {
-        Home::Caller => {
+        RaftThread::Caller => {
             context.spawn(writing);
             Vec::new()
         }
         // The writer exits when all senders are dropped, never in the middle of a transaction.
-        Home::OwnThread => vec![spawn_runtime(LOG_THREAD, move |_stopped| writing)?],
+        RaftThread::Dedicated => vec![spawn_runtime(LOG_THREAD, move |_stopped| writing)?],
     };
     Ok((writer_ended, threads))
 }
 
 /// Spawns the tasks that compare state hashes with peers and fetch missing history from them.
-fn watch_others(config: &StoreConfig, node: &Node, checkpoints: mpsc::Receiver<Point>) {
-    let comparison = Comparison {
-        this: config.node,
-        points: node.points.clone(),
+fn spawn_peer_tasks(config: &StoreConfig, node: &Node, checkpoints: mpsc::Receiver<Checkpoint>) {
+    let comparison = DivergenceDetector {
+        node_id: config.node,
+        checkpoints: node.checkpoints.clone(),
         raft: node.raft.clone(),
         transport: config.transport.clone(),
-        node: node.context.clone(),
+        context: node.context.clone(),
         stopper: node.stopper.clone(),
     };
     node.context.spawn(comparison.run(checkpoints));
     let fetcher = Fetcher {
-        this: config.node,
+        node_id: config.node,
         history: node.history.clone(),
         raft: node.raft.clone(),
         transport: config.transport.clone(),
-        node: node.context.clone(),
+        context: node.context.clone(),
     };
     node.context.spawn(fetcher.run());
 }
@@ -302,7 +315,7 @@ fn check_not_diverged(disk: &dyn Disk, dir: &Path) -> Result<(), OpenError> {
 
 fn open_history(
     disk: &dyn Disk,
-    snapshot: Option<&SnapshotHead>,
+    snapshot: Option<&SnapshotHeader>,
 ) -> Result<Arc<History>, DiskError> {
     let files = disk.open_history().map_err(|e| DiskError::io("open", "the history", e))?;
     let snapshot_head = snapshot.map(|snapshot| snapshot.state.history.clone()).unwrap_or_default();
@@ -311,18 +324,18 @@ fn open_history(
 
 /// Handles a log that ends before entries that this node has acted on. Such a log must not decide
 /// an election. If there is no other voter, the missing entries are lost and opening fails.
-fn check_recent(
+fn check_not_stale(
     config: &StoreConfig,
-    metadata: &Marks,
-    snapshot: Option<&SnapshotHead>,
+    metadata: &LogMetadata,
+    snapshot: Option<&SnapshotHeader>,
     partial: &PartialFile,
 ) -> Result<(), OpenError> {
     let end = metadata.last.max(snapshot.map(|snapshot| snapshot.last));
-    let known = config.known;
+    let known = config.known_revision;
     let Some(last) = end.map(|last| Revision(last.index)).filter(|last| *last < known) else {
         return Ok(());
     };
-    if !partial.is_whole() {
+    if !partial.is_complete() {
         return Ok(());
     }
     let members =
@@ -330,14 +343,14 @@ fn check_recent(
     let is_alone = members
         .is_some_and(|members| members.voters.iter().flatten().all(|voter| *voter == config.node));
     if is_alone {
-        return Err(OpenError::Older { dir: config.dir.clone(), last, known });
+        return Err(OpenError::StaleLog { dir: config.dir.clone(), last, known });
     }
     tracing::warn!(
         %last,
         %known,
         "the log lacks entries that this node has acted on; they must come from other nodes"
     );
-    partial.lacks(known.0);
+    partial.mark_behind(known.0);
     Ok(())
 }
 
@@ -378,10 +391,10 @@ fn raft_config(config: &StoreConfig) -> Result<openraft::Config, OpenError> {
         election_timeout_max: millis(timing.election_max),
         install_snapshot_timeout: millis(SNAPSHOT_TIMEOUT),
         max_payload_entries: APPEND_ENTRIES_MAX,
-        snapshot_policy: SnapshotPolicy::LogsSinceLast(config.compaction.snapshot_every),
+        snapshot_policy: SnapshotPolicy::LogsSinceLast(config.compaction.snapshot_interval),
         max_in_snapshot_log_to_keep: config.compaction.keep,
         // A follower that lags by more than the retained entries needs a snapshot.
-        replication_lag_threshold: config.compaction.snapshot_every + config.compaction.keep,
+        replication_lag_threshold: config.compaction.snapshot_interval + config.compaction.keep,
         // Elections are enabled once the log is known to be complete or is bootstrapped here.
         enable_elect: false,
         enable_pre_vote: Some(true),
@@ -411,7 +424,7 @@ async fn elect_sole_voter(raft: &Raft, config: &StoreConfig) -> Result<(), OpenE
         return Ok(());
     }
     raft.trigger().elect(false).await.map_err(in_raft)?;
-    if let Err(error) = raft.wait_for_recovery(Some(RECOVERY_WAIT)).await {
+    if let Err(error) = raft.wait_for_recovery(Some(REPLAY_TIMEOUT)).await {
         tracing::warn!(%error, "the log is not fully applied yet");
     }
     Ok(())

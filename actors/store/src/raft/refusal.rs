@@ -3,7 +3,7 @@
 use gantry_model::ids::NodeUuid;
 use openraft::errors::{Fatal, RaftError};
 
-use super::stopper::Halt;
+use super::stopper::HaltReason;
 use super::types::Config;
 use crate::config::APPEND_ENTRIES_MAX;
 use crate::disk::DiskError;
@@ -11,17 +11,17 @@ use crate::forms::WIRE_VERSION;
 
 /// Why a request is not handled. The sender is told the message and its causes.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Refusal {
+pub(crate) enum RequestError {
     #[error("version {found} is not {WIRE_VERSION}")]
     WireVersion { found: u32 },
     #[error("this is node {this}, not {addressed}")]
     WrongNode { this: NodeUuid, addressed: NodeUuid },
     #[error("{0}")]
-    Halted(Halt),
+    Halted(HaltReason),
     #[error("the cluster was recovered without this node")]
-    OlderLineage,
+    OlderGeneration,
     #[error("{0}")]
-    LineageNotSaved(DiskError),
+    GenerationNotSaved(DiskError),
     #[error("this holder does not have the whole log yet")]
     PartialLog,
     #[error("{n_entries} entries exceed {APPEND_ENTRIES_MAX}")]
@@ -46,13 +46,13 @@ pub(crate) struct SnapshotTooLarge {
     pub(super) chunk_bytes: usize,
 }
 
-impl From<RaftError<Config>> for Refusal {
+impl From<RaftError<Config>> for RequestError {
     fn from(error: RaftError<Config>) -> Self {
         Self::Raft(Box::new(error))
     }
 }
 
-impl From<Fatal<Config>> for Refusal {
+impl From<Fatal<Config>> for RequestError {
     fn from(error: Fatal<Config>) -> Self {
         Self::Raft(Box::new(RaftError::Fatal(error)))
     }

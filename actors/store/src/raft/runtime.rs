@@ -147,6 +147,6 @@ impl AsyncRuntime for NodeRuntime {
         F: FnOnce() -> T + Send + 'static,
         T: Send + 'static,
     {
-        NodeContext::current().blocking(work).await
+        NodeContext::current().run_blocking(work).await
     }
 }

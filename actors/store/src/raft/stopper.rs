@@ -15,7 +15,7 @@ use super::context::NodeContext;
 use super::log_store::LogShared;
 use super::types::Raft;
 use crate::disk::level_file::LevelFile;
-use crate::disk::lineage_file::LineageFile;
+use crate::disk::lineage_file::GenerationFile;
 use crate::disk::partial_file::PartialFile;
 use crate::disk::{DIVERGED_FILE, Disk, DiskError, OUTDATED_FILE};
 use crate::leadership::Leadership;
@@ -23,7 +23,7 @@ use crate::level::LevelError;
 
 /// Why a store has stopped permanently although its disk works.
 #[derive(Clone, Debug)]
-pub(crate) enum Halt {
+pub(crate) enum HaltReason {
     /// The state has diverged from that of the other members.
     Diverged(Arc<str>),
     /// This binary does not support the state level of the log.
@@ -39,7 +39,7 @@ pub(crate) enum Halt {
     },
 }
 
-impl std::fmt::Display for Halt {
+impl std::fmt::Display for HaltReason {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Diverged(reason) => f.write_str(reason),
@@ -66,35 +66,35 @@ pub(crate) struct Stopper {
     pub(crate) log: Arc<LogShared>,
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) level_file: Arc<LevelFile>,
-    pub(crate) lineage: Arc<LineageFile>,
+    pub(crate) generation: Arc<GenerationFile>,
     pub(crate) partial: Arc<PartialFile>,
     pub(crate) levels: Levels,
-    pub(crate) node: Arc<NodeContext>,
+    pub(crate) context: Arc<NodeContext>,
     pub(crate) leadership: Arc<watch::Sender<Leadership>>,
 }
 
 impl Stopper {
     /// Whether this node has a complete log, which it needs to take part in elections.
     pub(crate) fn may_vote(&self) -> bool {
-        self.log.is_initialised() && self.partial.is_whole()
+        self.log.is_initialised() && self.partial.is_complete()
     }
 
     /// Halts the log, records the reason on disk and shuts Raft down.
-    pub(crate) async fn stop(&self, halt: Halt) {
+    pub(crate) async fn stop(&self, halt: HaltReason) {
         self.log.halt(halt.clone());
         let disk = self.disk.clone();
         let level_file = self.level_file.clone();
         let write_marker = move || match halt {
-            Halt::Diverged(reason) => disk
+            HaltReason::Diverged(reason) => disk
                 .replace(DIVERGED_FILE, reason.as_bytes())
                 .map_err(|e| DiskError::io("replace", DIVERGED_FILE, e)),
-            Halt::Level(error) => level_file.reached(error.needs()),
-            Halt::Outdated { by } => disk
+            HaltReason::Level(error) => level_file.raise_to(error.required_level()),
+            HaltReason::Outdated { by } => disk
                 .replace(OUTDATED_FILE, by.to_string().as_bytes())
                 .map_err(|e| DiskError::io("replace", OUTDATED_FILE, e)),
-            Halt::Ahead { .. } => Ok(()),
+            HaltReason::Ahead { .. } => Ok(()),
         };
-        match self.node.blocking(write_marker).await {
+        match self.context.run_blocking(write_marker).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
                 tracing::error!(%error, "could not record the reason for stopping on disk");
@@ -110,9 +110,9 @@ impl Stopper {
     }
 
     /// Stops the replica if `error` is due to an unsupported state level, and returns that cause.
-    pub(crate) async fn stop_if_unknown(&self, error: &DiskError) -> Option<LevelError> {
+    pub(crate) async fn stop_if_unsupported(&self, error: &DiskError) -> Option<LevelError> {
         let unknown = error.level_error(self.levels)?;
-        self.stop(Halt::Level(unknown.clone())).await;
+        self.stop(HaltReason::Level(unknown.clone())).await;
         Some(unknown)
     }
 }

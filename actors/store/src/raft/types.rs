@@ -10,21 +10,21 @@ use openraft::EmptyNode;
 use openraft::impls::leader_id_std;
 use serde::{Deserialize, Serialize};
 
-use super::machine::Machine;
+use super::machine::StateMachine;
 use super::runtime::NodeRuntime;
 
 openraft::declare_raft_types!(
     /// Standard Raft: one leader per term.
     pub(crate) Config:
         D = Proposal,
-        R = Answer,
+        R = ApplyResponse,
         NodeId = NodeUuid,
         Node = EmptyNode,
         LeaderId = leader_id_std::LeaderId<u64, NodeUuid>,
         AsyncRuntime = NodeRuntime,
 );
 
-pub(crate) type Raft = openraft::Raft<Config, Machine>;
+pub(crate) type Raft = openraft::Raft<Config, StateMachine>;
 pub(crate) type LogId = openraft::alias::LogIdOf<Config>;
 pub(crate) type Vote = openraft::alias::VoteOf<Config>;
 pub(crate) type LogEntry = openraft::alias::EntryOf<Config>;
@@ -49,7 +49,7 @@ impl fmt::Display for Proposal {
 
 /// The result of applying an entry, or `None` for Raft's internal entries.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Answer(pub(crate) Option<Applied>);
+pub(crate) struct ApplyResponse(pub(crate) Option<Applied>);
 
 // openraft requires these traits. They are never called, because the store serializes its own
 // types.

@@ -13,12 +13,12 @@ use tokio::time::Instant;
 
 use super::log_store::LogShared;
 use super::types::Config;
-use crate::config::{GROUP_BYTES_MAX, WRITER_QUEUE_MAX};
+use crate::config::{GROUP_COMMIT_BYTES_MAX, WRITER_QUEUE_MAX};
 use crate::disk::DiskError;
 use crate::disk::log_file::LogWrite;
 
 /// Whom to notify once a write is durable.
-pub(super) enum Done {
+pub(super) enum Completion {
     /// openraft's flush callback.
     Raft(IOFlushed<Config>),
     /// A task that is waiting for the write.
@@ -27,8 +27,8 @@ pub(super) enum Done {
     Nobody,
 }
 
-impl Done {
-    fn tell(self, result: std::io::Result<()>) {
+impl Completion {
+    fn notify(self, result: std::io::Result<()>) {
         match self {
             Self::Raft(flushed) => flushed.io_completed(result),
             // The caller may have stopped waiting.
@@ -38,22 +38,22 @@ impl Done {
     }
 }
 
-pub(super) struct WriteOrder {
+pub(super) struct WriteRequest {
     pub(super) write: LogWrite,
-    pub(super) done: Done,
+    pub(super) completion: Completion,
 }
 
 /// The sending side of the writer's queue.
-pub(super) type Orders = mpsc::Sender<WriteOrder>;
+pub(super) type WriteQueue = mpsc::Sender<WriteRequest>;
 
-pub(super) fn queue() -> (Orders, mpsc::Receiver<WriteOrder>) {
+pub(super) fn queue() -> (WriteQueue, mpsc::Receiver<WriteRequest>) {
     mpsc::channel(WRITER_QUEUE_MAX)
 }
 
 /// Writes until all senders are dropped. Then records the commit index to speed up the next start.
-pub(super) async fn run(shared: Arc<LogShared>, mut requests: mpsc::Receiver<WriteOrder>) {
+pub(super) async fn run(shared: Arc<LogShared>, mut requests: mpsc::Receiver<WriteRequest>) {
     while let Some(first) = requests.recv().await {
-        let group = collect(first, &mut requests);
+        let group = collect_group(first, &mut requests);
         write_group(&shared, group).await;
     }
     let durable_end = shared.durable_end_after(&[]);
@@ -65,10 +65,13 @@ pub(super) async fn run(shared: Arc<LogShared>, mut requests: mpsc::Receiver<Wri
     shared.file().close();
 }
 
-fn collect(first: WriteOrder, requests: &mut mpsc::Receiver<WriteOrder>) -> Vec<WriteOrder> {
+fn collect_group(
+    first: WriteRequest,
+    requests: &mut mpsc::Receiver<WriteRequest>,
+) -> Vec<WriteRequest> {
     let mut bytes = first.write.cost_bytes();
     let mut group = vec![first];
-    while bytes < GROUP_BYTES_MAX {
+    while bytes < GROUP_COMMIT_BYTES_MAX {
         let Ok(next) = requests.try_recv() else { break };
         bytes += next.write.cost_bytes();
         group.push(next);
@@ -76,11 +79,11 @@ fn collect(first: WriteOrder, requests: &mut mpsc::Receiver<WriteOrder>) -> Vec<
     group
 }
 
-async fn write_group(shared: &Arc<LogShared>, group: Vec<WriteOrder>) {
+async fn write_group(shared: &Arc<LogShared>, group: Vec<WriteRequest>) {
     let (writes, completions): (Vec<_>, Vec<_>) =
-        group.into_iter().map(|request| (request.write, request.done)).unzip();
+        group.into_iter().map(|request| (request.write, request.completion)).unzip();
     let start = Instant::now();
-    let sync_delay = shared.simulated_sync();
+    let sync_delay = shared.simulated_sync_delay();
     if !sync_delay.is_zero() {
         tokio::time::sleep(sync_delay).await;
     }
@@ -91,24 +94,24 @@ async fn write_group(shared: &Arc<LogShared>, group: Vec<WriteOrder>) {
             shared.file().write(&writes, committed)
         }
     };
-    shared.note_flush_time(start.elapsed());
+    shared.record_flush_time(start.elapsed());
     match result {
         Ok(()) => {
-            shared.note_flushed(&writes);
+            shared.mark_durable(&writes);
             for completion in completions {
-                completion.tell(Ok(()));
+                completion.notify(Ok(()));
             }
         }
         // The store was aborted, which is not a disk failure.
         Err(DiskError::Closed) => {
             for completion in completions {
-                completion.tell(Err(DiskError::Closed.into()));
+                completion.notify(Err(DiskError::Closed.into()));
             }
         }
         Err(error) => {
             let reason = shared.fail(&error);
             for completion in completions {
-                completion.tell(Err(DiskError::Failed { reason: reason.clone() }.into()));
+                completion.notify(Err(DiskError::Failed { reason: reason.clone() }.into()));
             }
         }
     }

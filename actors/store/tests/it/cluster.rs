@@ -10,11 +10,11 @@ use gantry_model::levels::Levels;
 use gantry_store::disk::FaultyDisk;
 use gantry_store::{Compaction, DiskKind, Leadership, OpenError, Store, StoreConfig};
 
-use crate::fixtures::{SOON, bootstrapped, clock, node, simulated};
+use crate::fixtures::{TIMEOUT, bootstrap, clock, node, simulated_config};
 use crate::network::Network;
 
 /// Interval for polling a condition, in virtual time.
-const LOOK: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 pub(crate) struct TestCluster {
     pub(crate) network: Network,
@@ -33,11 +33,15 @@ impl TestCluster {
     }
 
     /// Starts a cluster of `n` voters with the first node as leader.
-    pub(crate) async fn of(n: u128, seed: u64, compaction: Compaction) -> (Self, MasterTerm) {
+    pub(crate) async fn with_voters(
+        n: u128,
+        seed: u64,
+        compaction: Compaction,
+    ) -> (Self, MasterTerm) {
         Self::with_levels(n, seed, compaction, BTreeMap::new()).await
     }
 
-    /// Like [`TestCluster::of`], but the nodes in `levels` simulate another release.
+    /// Like [`TestCluster::with_voters`], but the nodes in `levels` simulate another release.
     pub(crate) async fn with_levels(
         n: u128,
         seed: u64,
@@ -54,15 +58,15 @@ impl TestCluster {
             clock: clock(),
         };
         let first = node(1);
-        let (store, term) = bootstrapped(cluster.config(first)).await;
+        let (store, term) = bootstrap(cluster.config(first)).await;
         cluster.network.attach(&store);
         cluster.stores.insert(first, store.clone());
         for other in cluster.ids().into_iter().skip(1) {
             cluster.start(other).await;
-            store.add_learner(other, SOON).await.expect("catches up");
+            store.add_learner(other, TIMEOUT).await.expect("catches up");
         }
         let voters: BTreeSet<NodeUuid> = cluster.ids().into_iter().collect();
-        store.change_voters(voters, SOON).await.expect("they vote");
+        store.change_voters(voters, TIMEOUT).await.expect("they vote");
         (cluster, term)
     }
 
@@ -75,7 +79,7 @@ impl TestCluster {
             compaction: self.compaction,
             levels: self.levels.get(&id).copied().unwrap_or(STATE_LEVELS),
             seed: self.seed.wrapping_mul(31).wrapping_add(id.0.as_u128() as u64),
-            ..simulated(&self.disks[&id])
+            ..simulated_config(&self.disks[&id])
         }
     }
 
@@ -86,7 +90,7 @@ impl TestCluster {
     }
 
     /// Like `start`, but on a new, empty disk.
-    pub(crate) async fn start_anew(&mut self, id: NodeUuid) {
+    pub(crate) async fn start_on_empty_disk(&mut self, id: NodeUuid) {
         self.disks.insert(id, FaultyDisk::in_memory());
         self.start(id).await;
     }
@@ -105,7 +109,7 @@ impl TestCluster {
     }
 
     /// Waits for a leader that is not in `excluded`.
-    pub(crate) async fn leader_but(&self, excluded: &[NodeUuid]) -> Store {
+    pub(crate) async fn leader_except(&self, excluded: &[NodeUuid]) -> Store {
         let elected = async {
             loop {
                 let is_leader = |store: &&Store| *store.leadership().borrow() == Leadership::Leader;
@@ -114,17 +118,17 @@ impl TestCluster {
                 if let Some(leader) = candidates.into_iter().find(is_leader) {
                     return leader.clone();
                 }
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
-        tokio::time::timeout(SOON, elected).await.expect("a leader is elected")
+        tokio::time::timeout(TIMEOUT, elected).await.expect("a leader is elected")
     }
 
     /// Waits until all running stores reach `revision`, and checks that their states are equal.
-    pub(crate) async fn agree_at(&self, revision: Revision) {
+    pub(crate) async fn assert_converged(&self, revision: Revision) {
         let mut states = Vec::new();
         for store in self.stores.values() {
-            let state = store.wait_for(revision, SOON).await.expect("reaches it");
+            let state = store.wait_for(revision, TIMEOUT).await.expect("reaches it");
             assert_eq!(state.revision, revision, "nothing else is under way");
             states.push((store.node(), state.hash().expect("has a hash")));
         }

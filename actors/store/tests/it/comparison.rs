@@ -10,9 +10,9 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use crate::cluster::TestCluster;
-use crate::fixtures::{SOON, chain, node, submit, submit_one};
+use crate::fixtures::{TIMEOUT, error_chain, node, submit, submit_one};
 
-const OFTEN: Compaction = Compaction { snapshot_every: 20, keep: 5 };
+const FREQUENT_SNAPSHOTS: Compaction = Compaction { snapshot_interval: 20, keep: 5 };
 
 async fn submit_many(store: &Store, term: MasterTerm, requests: std::ops::Range<u128>) {
     for request in requests {
@@ -20,16 +20,16 @@ async fn submit_many(store: &Store, term: MasterTerm, requests: std::ops::Range<
     }
 }
 
-async fn stopped(store: &Store) {
+async fn wait_until_stopped(store: &Store) {
     let mut leadership = store.leadership();
     let stops = leadership.wait_for(|role| *role == Leadership::Stopped);
-    tokio::time::timeout(SOON, stops).await.expect("it is found in time").expect("told");
+    tokio::time::timeout(TIMEOUT, stops).await.expect("it is found in time").expect("told");
 }
 
 /// The indexes at which `store` has hashed its state so far.
-async fn hashed_at(store: &Store) -> Vec<u64> {
+async fn hashed_indexes(store: &Store) -> Vec<u64> {
     let to = store.node();
-    let points = (1..).map(|n| n * OFTEN.snapshot_every);
+    let points = (1..).map(|n| n * FREQUENT_SNAPSHOTS.snapshot_interval);
     let mut hashed = Vec::new();
     for index in points.take_while(|index| *index <= store.snapshot().revision.0) {
         let call = RaftCall::StateHash(StateHashCall { index });
@@ -44,43 +44,43 @@ async fn hashed_at(store: &Store) -> Vec<u64> {
 
 #[tokio::test(start_paused = true)]
 async fn sole_member_hashes_nothing_until_a_second_one_joins() {
-    let (mut cluster, term) = TestCluster::of(1, 7, OFTEN).await;
-    let first = cluster.leader_but(&[]).await;
+    let (mut cluster, term) = TestCluster::with_voters(1, 7, FREQUENT_SNAPSHOTS).await;
+    let first = cluster.leader_except(&[]).await;
     submit_many(&first, term, 0..70).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
-    assert_eq!(hashed_at(&first).await, Vec::<u64>::new(), "it is alone");
+    assert_eq!(hashed_indexes(&first).await, Vec::<u64>::new(), "it is alone");
 
     let second = node(2);
-    cluster.start_anew(second).await;
-    first.add_learner(second, SOON).await.expect("catches up");
+    cluster.start_on_empty_disk(second).await;
+    first.add_learner(second, TIMEOUT).await.expect("catches up");
     let joined = first.snapshot().revision.0;
     submit_many(&first, term, 100..145).await;
-    cluster.agree_at(first.snapshot().revision).await;
+    cluster.assert_converged(first.snapshot().revision).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
-    let hashed = hashed_at(&first).await;
+    let hashed = hashed_indexes(&first).await;
     assert!(hashed.len() >= 2 && hashed.iter().all(|index| *index > joined), "{hashed:?}");
-    assert_eq!(hashed_at(&cluster.stores[&second]).await, hashed);
+    assert_eq!(hashed_indexes(&cluster.stores[&second]).await, hashed);
 }
 
 #[tokio::test(start_paused = true)]
 async fn crashes_and_restarts_cause_no_false_divergence() {
     for seed in 0..6 {
-        let (mut cluster, mut term) = TestCluster::of(3, seed, OFTEN).await;
+        let (mut cluster, mut term) = TestCluster::with_voters(3, seed, FREQUENT_SNAPSHOTS).await;
         let mut rng = StdRng::seed_from_u64(seed);
         for round in 0..6_u128 {
-            let leader = cluster.leader_but(&[]).await;
+            let leader = cluster.leader_except(&[]).await;
             let n = rng.random_range(5..60);
             submit_many(&leader, term, round * 100..round * 100 + n).await;
             let other = node(rng.random_range(1..=3));
             cluster.kill(other);
             if other == leader.node() {
-                let next = cluster.leader_but(&[other]).await;
-                term = next.take_over(SOON).await.expect("takes over");
+                let next = cluster.leader_except(&[other]).await;
+                term = next.take_over(TIMEOUT).await.expect("takes over");
             }
             cluster.start(other).await;
         }
-        let leader = cluster.leader_but(&[]).await;
-        cluster.agree_at(leader.snapshot().revision).await;
+        let leader = cluster.leader_except(&[]).await;
+        cluster.assert_converged(leader.snapshot().revision).await;
         tokio::time::sleep(Duration::from_secs(5)).await;
         for store in cluster.stores.values() {
             assert_eq!(store.failure(), None, "seed {seed}");
@@ -93,25 +93,26 @@ async fn crashes_and_restarts_cause_no_false_divergence() {
 
 #[tokio::test(start_paused = true)]
 async fn diverged_follower_stops_and_the_others_continue() {
-    let (mut cluster, term) = TestCluster::of(3, 1, OFTEN).await;
-    let leader = cluster.leader_but(&[]).await;
+    let (mut cluster, term) = TestCluster::with_voters(3, 1, FREQUENT_SNAPSHOTS).await;
+    let leader = cluster.leader_except(&[]).await;
     let bad = node(3);
     let store = cluster.stores[&bad].clone();
     let before = store.snapshot();
     cluster.network.tamper(bad);
     submit_many(&leader, term, 0..40).await;
-    stopped(&store).await;
+    wait_until_stopped(&store).await;
 
     let reason = store.failure().expect("says why");
     assert!(reason.contains(&format!("the state of node {bad} differs from that of")), "{reason}");
-    let error = store.propose(submit(term, 900), SOON).await.expect_err("takes no part");
+    let error = store.propose(submit(term, 900), TIMEOUT).await.expect_err("takes no part");
     assert!(matches!(error, ProposeError::Diverged { .. }), "{error:?}");
-    let error = store.read_index(SOON).await.expect_err("serves nothing");
+    let error = store.read_index(TIMEOUT).await.expect_err("serves nothing");
     assert!(matches!(error, StoreError::Diverged { .. }), "{error:?}");
 
     let after = store.snapshot();
     assert_eq!(after.divergence(), Some(reason.as_str()), "whoever reads it is told");
-    let error = store.wait_for(after.revision, SOON).await.expect_err("it is not to be believed");
+    let error =
+        store.wait_for(after.revision, TIMEOUT).await.expect_err("it is not to be believed");
     assert!(matches!(error, StoreError::Diverged { .. }), "{error:?}");
     assert_eq!(before.divergence(), None, "that was read before");
     assert_eq!(leader.snapshot().divergence(), None, "those that are right");
@@ -124,45 +125,45 @@ async fn diverged_follower_stops_and_the_others_continue() {
     // The node stays stopped even after a restart.
     cluster.kill(bad);
     let error = cluster.open(bad).await.expect_err("its state is wrong");
-    assert!(chain(&error).contains("add the node again"), "{}", chain(&error));
-    restored(&mut cluster, &leader, term, bad).await;
+    assert!(error_chain(&error).contains("add the node again"), "{}", error_chain(&error));
+    readd_node(&mut cluster, &leader, term, bad).await;
 }
 
 /// Adds the diverged node again with an empty log, as the error message advises.
-async fn restored(cluster: &mut TestCluster, leader: &Store, term: MasterTerm, bad: NodeUuid) {
+async fn readd_node(cluster: &mut TestCluster, leader: &Store, term: MasterTerm, bad: NodeUuid) {
     let all: BTreeSet<NodeUuid> = cluster.ids().into_iter().collect();
     let rest: BTreeSet<NodeUuid> = all.iter().copied().filter(|id| *id != bad).collect();
-    leader.change_voters(rest, SOON).await.expect("it votes no more");
-    leader.remove_learner(bad, SOON).await.expect("it gets no log");
-    cluster.network.leave_alone(bad);
-    cluster.start_anew(bad).await;
-    leader.add_learner(bad, SOON).await.expect("gets a snapshot");
-    leader.change_voters(all, SOON).await.expect("votes again");
+    leader.change_voters(rest, TIMEOUT).await.expect("it votes no more");
+    leader.remove_learner(bad, TIMEOUT).await.expect("it gets no log");
+    cluster.network.stop_tampering(bad);
+    cluster.start_on_empty_disk(bad).await;
+    leader.add_learner(bad, TIMEOUT).await.expect("gets a snapshot");
+    leader.change_voters(all, TIMEOUT).await.expect("votes again");
     submit_many(leader, term, 1_000..1_060).await;
-    cluster.agree_at(leader.snapshot().revision).await;
+    cluster.assert_converged(leader.snapshot().revision).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert!(cluster.stores.values().all(|store| store.failure().is_none()));
 }
 
 #[tokio::test(start_paused = true)]
 async fn diverged_leader_stops() {
-    let (cluster, term) = TestCluster::of(3, 2, OFTEN).await;
-    let first = cluster.leader_but(&[]).await;
+    let (cluster, term) = TestCluster::with_voters(3, 2, FREQUENT_SNAPSHOTS).await;
+    let first = cluster.leader_except(&[]).await;
     let bad = node(2);
     cluster.network.tamper(bad);
     submit_one(&first, term, 1).await.expect("committed");
-    first.transfer_leadership(bad, SOON).await.expect("handed over");
+    first.transfer_leadership(bad, TIMEOUT).await.expect("handed over");
     let leader = cluster.stores[&bad].clone();
-    let term = leader.take_over(SOON).await.expect("takes over");
+    let term = leader.take_over(TIMEOUT).await.expect("takes over");
     for request in 10..60 {
         // The leader stops partway through.
         if submit_one(&leader, term, request).await.is_err() {
             break;
         }
     }
-    stopped(&leader).await;
-    let next = cluster.leader_but(&[bad]).await;
-    let term = next.take_over(SOON).await.expect("takes over");
+    wait_until_stopped(&leader).await;
+    let next = cluster.leader_except(&[bad]).await;
+    let term = next.take_over(TIMEOUT).await.expect("takes over");
     submit_many(&next, term, 100..150).await;
     for (id, store) in &cluster.stores {
         assert_eq!(store.failure().is_some(), *id == bad, "node {id}");
@@ -171,8 +172,8 @@ async fn diverged_leader_stops() {
 
 #[tokio::test(start_paused = true)]
 async fn partitioned_member_is_compared_after_it_reconnects() {
-    let (cluster, term) = TestCluster::of(3, 3, OFTEN).await;
-    let leader = cluster.leader_but(&[]).await;
+    let (cluster, term) = TestCluster::with_voters(3, 3, FREQUENT_SNAPSHOTS).await;
+    let leader = cluster.leader_except(&[]).await;
     let bad = node(3);
     cluster.network.isolate(bad, &cluster.ids());
     cluster.network.tamper(bad);
@@ -180,6 +181,6 @@ async fn partitioned_member_is_compared_after_it_reconnects() {
     submit_many(&leader, term, 0..18).await;
     cluster.network.heal();
     submit_many(&leader, term, 100..110).await;
-    stopped(&cluster.stores[&bad]).await;
+    wait_until_stopped(&cluster.stores[&bad]).await;
     assert_eq!(leader.failure(), None);
 }

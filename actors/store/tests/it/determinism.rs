@@ -5,7 +5,7 @@ use std::time::Duration;
 use gantry_store::Compaction;
 
 use crate::cluster::TestCluster;
-use crate::fixtures::{SOON, submit_one};
+use crate::fixtures::{TIMEOUT, submit_one};
 
 /// Runs a crash, an election and a catch-up, and returns the network trace.
 fn run(seed: u64) -> Vec<String> {
@@ -15,20 +15,20 @@ fn run(seed: u64) -> Vec<String> {
         .build()
         .expect("a runtime");
     runtime.block_on(async {
-        let compaction = Compaction { snapshot_every: 20, keep: 5 };
-        let (mut cluster, term) = TestCluster::of(3, seed, compaction).await;
-        let leader = cluster.leader_but(&[]).await;
+        let compaction = Compaction { snapshot_interval: 20, keep: 5 };
+        let (mut cluster, term) = TestCluster::with_voters(3, seed, compaction).await;
+        let leader = cluster.leader_except(&[]).await;
         for request in 0..30 {
             submit_one(&leader, term, request).await.expect("committed");
         }
         cluster.kill(leader.node());
-        let next = cluster.leader_but(&[leader.node()]).await;
-        let term = next.take_over(SOON).await.expect("takes over");
+        let next = cluster.leader_except(&[leader.node()]).await;
+        let term = next.take_over(TIMEOUT).await.expect("takes over");
         for request in 100..150 {
             submit_one(&next, term, request).await.expect("committed");
         }
         cluster.start(leader.node()).await;
-        cluster.agree_at(next.snapshot().revision).await;
+        cluster.assert_converged(next.snapshot().revision).await;
         tokio::time::sleep(Duration::from_secs(2)).await;
         let mut trace = cluster.network.trace();
         trace.push(format!("leader {}", next.node()));

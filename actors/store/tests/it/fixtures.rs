@@ -14,14 +14,14 @@ use gantry_model::params::HypervisorKind;
 use gantry_model::units::{Millis, Timestamp};
 use gantry_store::disk::FaultyDisk;
 use gantry_store::{
-    Clock, Committed, Compaction, DiskKind, Home, ProposeError, RaftReply, RaftRequest, RaftTiming,
-    RaftTransport, Store, StoreConfig, TransportError,
+    Clock, Committed, Compaction, DiskKind, ProposeError, RaftReply, RaftRequest, RaftThread,
+    RaftTiming, RaftTransport, Store, StoreConfig, TransportError,
 };
 use gantry_wire::RequestId;
 use uuid::Uuid;
 
 /// Long enough for anything that is expected to happen.
-pub(crate) const SOON: Duration = Duration::from_secs(20);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) fn node(number: u128) -> NodeUuid {
     NodeUuid(Uuid::from_u128(number))
@@ -73,7 +73,7 @@ pub(crate) async fn submit_one(
     term: MasterTerm,
     request: u128,
 ) -> Result<JobId, ProposeError> {
-    let Committed { applied, .. } = store.propose(submit(term, request), SOON).await?;
+    let Committed { applied, .. } = store.propose(submit(term, request), TIMEOUT).await?;
     match applied {
         Applied::Jobs(ids) => Ok(ids[0]),
         other => panic!("submitting answered {other:?}"),
@@ -87,9 +87,9 @@ pub(crate) fn clock() -> Clock {
 }
 
 /// The transport of a node without peers.
-pub(crate) struct Alone;
+pub(crate) struct NoPeers;
 
-impl RaftTransport for Alone {
+impl RaftTransport for NoPeers {
     fn send(
         &self,
         _to: NodeUuid,
@@ -100,16 +100,16 @@ impl RaftTransport for Alone {
     }
 }
 
-pub(crate) fn on_real_disk(dir: &Path) -> StoreConfig {
+pub(crate) fn real_disk_config(dir: &Path) -> StoreConfig {
     StoreConfig {
         dir: dir.to_owned(),
         node: node(1),
         in_use: false,
-        known: Revision(0),
+        known_revision: Revision(0),
         clock: clock(),
-        transport: Arc::new(Alone),
+        transport: Arc::new(NoPeers),
         disk: DiskKind::Real,
-        home: Home::OwnThread,
+        raft_thread: RaftThread::Dedicated,
         timing: RaftTiming::default(),
         compaction: Compaction::default(),
         levels: STATE_LEVELS,
@@ -117,28 +117,28 @@ pub(crate) fn on_real_disk(dir: &Path) -> StoreConfig {
     }
 }
 
-pub(crate) fn simulated(disk: &FaultyDisk) -> StoreConfig {
+pub(crate) fn simulated_config(disk: &FaultyDisk) -> StoreConfig {
     StoreConfig {
         dir: "simulated".into(),
         disk: DiskKind::Backend(Arc::new(disk.clone())),
-        home: Home::Caller,
-        ..on_real_disk(Path::new(""))
+        raft_thread: RaftThread::Caller,
+        ..real_disk_config(Path::new(""))
     }
 }
 
 /// Bootstraps a single-node cluster and starts a master term.
-pub(crate) async fn bootstrapped(config: StoreConfig) -> (Store, MasterTerm) {
+pub(crate) async fn bootstrap(config: StoreConfig) -> (Store, MasterTerm) {
     let this = config.node;
     let store = Store::open(config).await.expect("opens");
     store.bootstrap(init(this)).await.expect("bootstraps");
-    let term = store.take_over(SOON).await.expect("takes over");
+    let term = store.take_over(TIMEOUT).await.expect("takes over");
     (store, term)
 }
 
 /// Formats an error and all its causes on one line.
-pub(crate) fn chain(error: &dyn std::error::Error) -> String {
+pub(crate) fn error_chain(error: &dyn std::error::Error) -> String {
     match error.source() {
-        Some(source) => format!("{error}: {}", chain(source)),
+        Some(source) => format!("{error}: {}", error_chain(source)),
         None => error.to_string(),
     }
 }

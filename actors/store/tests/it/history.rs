@@ -4,35 +4,35 @@ use gantry_engine::state::{Applied, Command};
 use gantry_model::ids::{JobId, MasterTerm};
 use gantry_model::opcodes::JobStatus;
 use gantry_store::disk::FaultyDisk;
-use gantry_store::{Archived, Compaction, Store, StoreConfig};
+use gantry_store::{ArchiveLookup, Compaction, Store, StoreConfig};
 
 use crate::cluster::TestCluster;
-use crate::fixtures::{SOON, bootstrapped, chain, node, simulated, submit_one};
+use crate::fixtures::{TIMEOUT, bootstrap, error_chain, node, simulated_config, submit_one};
 
-const OFTEN: Compaction = Compaction { snapshot_every: 40, keep: 5 };
+const FREQUENT_SNAPSHOTS: Compaction = Compaction { snapshot_interval: 40, keep: 5 };
 
 /// Submits, cancels and archives a job. Returns `None` if a proposal fails.
 async fn archive_one(store: &Store, reign: MasterTerm, request: u128) -> Option<JobId> {
     let job = submit_one(store, reign, request).await.ok()?;
-    store.propose(Command::Cancel { reign, job }, SOON).await.ok()?;
+    store.propose(Command::Cancel { reign, job }, TIMEOUT).await.ok()?;
     let command = Command::Archive { reign, jobs: vec![job] };
-    let archived = store.propose(command, SOON).await.ok()?;
+    let archived = store.propose(command, TIMEOUT).await.ok()?;
     assert_eq!(archived.applied, Applied::Jobs(vec![job]));
     Some(job)
 }
 
-async fn found(store: &Store, job: JobId) -> bool {
+async fn is_archived(store: &Store, job: JobId) -> bool {
     match store.archived_job(job).await.expect("reads") {
-        Archived::Found(record) => {
+        ArchiveLookup::Found(record) => {
             assert_eq!((record.id, record.status()), (job, JobStatus::Canceled));
             true
         }
-        Archived::BeingFetched | Archived::Unknown => false,
+        ArchiveLookup::BeingFetched | ArchiveLookup::Unknown => false,
     }
 }
 
-fn often(disk: &FaultyDisk) -> StoreConfig {
-    StoreConfig { compaction: OFTEN, ..simulated(disk) }
+fn frequent_snapshot_config(disk: &FaultyDisk) -> StoreConfig {
+    StoreConfig { compaction: FREQUENT_SNAPSHOTS, ..simulated_config(disk) }
 }
 
 async fn crash(store: Store, disk: &FaultyDisk) {
@@ -46,7 +46,7 @@ async fn crash(store: Store, disk: &FaultyDisk) {
 #[tokio::test(start_paused = true)]
 async fn an_archived_job_leaves_the_state_and_survives_a_crash() {
     let disk = FaultyDisk::in_memory();
-    let (store, term) = bootstrapped(often(&disk)).await;
+    let (store, term) = bootstrap(frequent_snapshot_config(&disk)).await;
     let mut jobs = Vec::new();
     for request in 0..60 {
         jobs.push(archive_one(&store, term, request).await.expect("archived"));
@@ -55,21 +55,21 @@ async fn an_archived_job_leaves_the_state_and_survives_a_crash() {
     assert_eq!(head.count, 60);
     assert!(store.snapshot().jobs.is_empty());
     crash(store, &disk).await;
-    let store = Store::open(often(&disk)).await.expect("opens again");
+    let store = Store::open(frequent_snapshot_config(&disk)).await.expect("opens again");
     assert_eq!(store.snapshot().history, head);
     for job in jobs {
-        assert!(found(&store, job).await, "job {job}");
+        assert!(is_archived(&store, job).await, "job {job}");
     }
     let newest = store.archived_jobs(3).await.expect("reads").jobs;
     assert_eq!(newest.iter().map(|job| job.id.0).collect::<Vec<_>>(), [60, 59, 58]);
-    assert_eq!(store.archived_job(JobId(61)).await.expect("reads"), Archived::Unknown);
+    assert_eq!(store.archived_job(JobId(61)).await.expect("reads"), ArchiveLookup::Unknown);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_crash_at_any_append_of_a_running_store_loses_nothing_acknowledged() {
     for (n_before, torn_by) in (0..8).flat_map(|n| [(n, None), (n, Some(n)), (n, Some(n + 100))]) {
         let disk = FaultyDisk::in_memory();
-        let (store, term) = bootstrapped(often(&disk)).await;
+        let (store, term) = bootstrap(frequent_snapshot_config(&disk)).await;
         disk.crash_at_append(n_before, torn_by);
         let mut jobs = Vec::new();
         for request in 0..150 {
@@ -77,9 +77,9 @@ async fn a_crash_at_any_append_of_a_running_store_loses_nothing_acknowledged() {
             jobs.push(job);
         }
         crash(store, &disk).await;
-        let store = Store::open(often(&disk)).await.expect("opens again");
+        let store = Store::open(frequent_snapshot_config(&disk)).await.expect("opens again");
         for job in &jobs {
-            assert!(found(&store, *job).await, "append {n_before} {torn_by:?}: job {job}");
+            assert!(is_archived(&store, *job).await, "append {n_before} {torn_by:?}: job {job}");
         }
         // Duplicate records would make the total differ from the count in the state.
         let archived = store.archived_jobs(1_000).await.expect("reads").jobs;
@@ -90,8 +90,8 @@ async fn a_crash_at_any_append_of_a_running_store_loses_nothing_acknowledged() {
 
 #[tokio::test(start_paused = true)]
 async fn a_replica_that_got_a_snapshot_fetches_the_history_from_the_others() {
-    let (mut cluster, term) = TestCluster::of(3, 4, OFTEN).await;
-    let leader = cluster.leader_but(&[]).await;
+    let (mut cluster, term) = TestCluster::with_voters(3, 4, FREQUENT_SNAPSHOTS).await;
+    let leader = cluster.leader_except(&[]).await;
     let away = node(3);
     let mut jobs = vec![archive_one(&leader, term, 1).await.expect("archived")];
     cluster.kill(away);
@@ -100,17 +100,17 @@ async fn a_replica_that_got_a_snapshot_fetches_the_history_from_the_others() {
     }
     cluster.start(away).await;
     let at = leader.snapshot().revision;
-    cluster.agree_at(at).await;
+    cluster.assert_converged(at).await;
     assert!(cluster.network.n_chunks() > 0, "it came by entries");
     let store = cluster.stores[&away].clone();
     let fetched = async {
-        while !found(&store, jobs[1]).await {
+        while !is_archived(&store, jobs[1]).await {
             tokio::time::sleep(std::time::Duration::from_millis(50)).await;
         }
     };
-    tokio::time::timeout(SOON, fetched).await.expect("fetched in time");
+    tokio::time::timeout(TIMEOUT, fetched).await.expect("fetched in time");
     for job in &jobs {
-        assert!(found(&store, *job).await, "job {job}");
+        assert!(is_archived(&store, *job).await, "job {job}");
     }
     // The history is now stored locally: the node answers after a restart without its peers.
     drop(store);
@@ -118,19 +118,19 @@ async fn a_replica_that_got_a_snapshot_fetches_the_history_from_the_others() {
     cluster.network.isolate(away, &cluster.ids());
     cluster.start(away).await;
     for job in &jobs {
-        assert!(found(&cluster.stores[&away], *job).await, "job {job} after a restart");
+        assert!(is_archived(&cluster.stores[&away], *job).await, "job {job} after a restart");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn damaged_segment_is_detected_on_read_and_fetched_again() {
-    let (mut cluster, term) = TestCluster::of(2, 6, OFTEN).await;
-    let leader = cluster.leader_but(&[]).await;
+    let (mut cluster, term) = TestCluster::with_voters(2, 6, FREQUENT_SNAPSHOTS).await;
+    let leader = cluster.leader_except(&[]).await;
     let mut jobs = Vec::new();
     for request in 0..300 {
         jobs.push(archive_one(&leader, term, request).await.expect("archived"));
     }
-    cluster.agree_at(leader.snapshot().revision).await;
+    cluster.assert_converged(leader.snapshot().revision).await;
     let this = leader.node();
     let disk = cluster.disks[&this].clone();
     let mut files = disk.files().expect("the medium works").into_iter();
@@ -141,17 +141,18 @@ async fn damaged_segment_is_detected_on_read_and_fetched_again() {
     // While the peer cannot be asked, the job is reported as being fetched. Other segments work.
     cluster.network.lose_history(true);
     let first = leader.archived_job(jobs[0]).await.expect("not hopeless yet");
-    assert_eq!(first, Archived::BeingFetched);
-    assert!(found(&leader, jobs[299]).await, "the next segment is whole");
+    assert_eq!(first, ArchiveLookup::BeingFetched);
+    assert!(is_archived(&leader, jobs[299]).await, "the next segment is whole");
     let failure = async {
         loop {
             match leader.archived_job(jobs[0]).await {
-                Err(error) => return chain(&error),
+                Err(error) => return error_chain(&error),
                 Ok(_) => tokio::time::sleep(std::time::Duration::from_millis(50)).await,
             }
         }
     };
-    let failure = tokio::time::timeout(SOON * 2, failure).await.expect("named when nobody has it");
+    let failure =
+        tokio::time::timeout(TIMEOUT * 2, failure).await.expect("named when nobody has it");
     assert!(failure.contains("history segment 0 is corrupt: record "), "{failure}");
 
     cluster.network.lose_history(false);
@@ -160,7 +161,7 @@ async fn damaged_segment_is_detected_on_read_and_fetched_again() {
             tokio::time::sleep(std::time::Duration::from_millis(50)).await;
         }
     };
-    tokio::time::timeout(SOON * 2, fetched).await.expect("fetched in time");
+    tokio::time::timeout(TIMEOUT * 2, fetched).await.expect("fetched in time");
     // The segment is stored locally again: the node answers after a restart without its peer.
     drop(leader);
     cluster.kill(this);
@@ -168,29 +169,29 @@ async fn damaged_segment_is_detected_on_read_and_fetched_again() {
     cluster.start(this).await;
     // The node applies the latest entries only after it hears from its peer, so skip those.
     for job in &jobs[..200] {
-        assert!(found(&cluster.stores[&this], *job).await, "job {job} after a restart");
+        assert!(is_archived(&cluster.stores[&this], *job).await, "job {job} after a restart");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn missing_history_is_reported_as_being_fetched() {
-    let (mut cluster, term) = TestCluster::of(2, 5, OFTEN).await;
-    let leader = cluster.leader_but(&[]).await;
+    let (mut cluster, term) = TestCluster::with_voters(2, 5, FREQUENT_SNAPSHOTS).await;
+    let leader = cluster.leader_except(&[]).await;
     for request in 0..60 {
         archive_one(&leader, term, request).await.expect("archived");
     }
     let new = node(9);
-    cluster.start_anew(new).await;
+    cluster.start_on_empty_disk(new).await;
     cluster.network.lose_history(true);
-    leader.add_learner(new, SOON).await.expect("gets a snapshot");
+    leader.add_learner(new, TIMEOUT).await.expect("gets a snapshot");
     let store = cluster.stores[&new].clone();
-    assert_eq!(store.archived_job(JobId(1)).await.expect("reads"), Archived::BeingFetched);
+    assert_eq!(store.archived_job(JobId(1)).await.expect("reads"), ArchiveLookup::BeingFetched);
     assert!(store.archived_jobs(100).await.expect("reads").being_fetched);
     cluster.network.lose_history(false);
     let fetched = async {
-        while !found(&store, JobId(1)).await {
+        while !is_archived(&store, JobId(1)).await {
             tokio::time::sleep(std::time::Duration::from_millis(50)).await;
         }
     };
-    tokio::time::timeout(SOON * 2, fetched).await.expect("fetched in time");
+    tokio::time::timeout(TIMEOUT * 2, fetched).await.expect("fetched in time");
 }

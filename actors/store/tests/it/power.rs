@@ -6,7 +6,9 @@ use gantry_model::ids::JobId;
 use gantry_store::disk::{Disk, FaultyDisk, Medium};
 use gantry_store::{Compaction, Leadership, ProposeError, Store, StoreConfig};
 
-use crate::fixtures::{SOON, bootstrapped, chain, on_real_disk, simulated, submit, submit_one};
+use crate::fixtures::{
+    TIMEOUT, bootstrap, error_chain, real_disk_config, simulated_config, submit, submit_one,
+};
 
 /// Simulates a machine crash: the disk loses power before the process stops.
 async fn crash(store: Store, disk: &FaultyDisk, torn_by: Option<u64>) {
@@ -19,13 +21,13 @@ async fn crash(store: Store, disk: &FaultyDisk, torn_by: Option<u64>) {
 #[tokio::test(start_paused = true)]
 async fn power_loss_keeps_acknowledged_entries() {
     let disk = FaultyDisk::in_memory();
-    let (store, term) = bootstrapped(simulated(&disk)).await;
+    let (store, term) = bootstrap(simulated_config(&disk)).await;
     for request in 0..30 {
         submit_one(&store, term, request).await.expect("committed");
     }
     let before = store.snapshot();
     crash(store, &disk, None).await;
-    let store = Store::open(simulated(&disk)).await.expect("opens again");
+    let store = Store::open(simulated_config(&disk)).await.expect("opens again");
     assert_eq!(*store.snapshot(), *before);
 }
 
@@ -33,9 +35,9 @@ async fn power_loss_keeps_acknowledged_entries() {
 async fn torn_writes_keep_acknowledged_entries() {
     for seed in 0..40 {
         let disk = FaultyDisk::in_memory();
-        let mut config = simulated(&disk);
-        config.compaction = Compaction { snapshot_every: 12, keep: 3 };
-        let (store, term) = bootstrapped(config.clone()).await;
+        let mut config = simulated_config(&disk);
+        config.compaction = Compaction { snapshot_interval: 12, keep: 3 };
+        let (store, term) = bootstrap(config.clone()).await;
         disk.slow_syncs(Duration::from_millis(5));
         for request in 0..u128::from(seed) {
             submit_one(&store, term, request).await.expect("committed");
@@ -48,12 +50,13 @@ async fn torn_writes_keep_acknowledged_entries() {
         disk.fail_syncs(false);
         crash(store, &disk, Some(seed)).await;
 
-        let store = Store::open(config).await.unwrap_or_else(|e| panic!("{seed}: {}", chain(&e)));
+        let store =
+            Store::open(config).await.unwrap_or_else(|e| panic!("{seed}: {}", error_chain(&e)));
         let after = store.snapshot();
         for (id, job) in &before.jobs {
             assert_eq!(after.jobs.get(id), Some(job), "seed {seed}");
         }
-        let term = store.take_over(SOON).await.expect("takes over");
+        let term = store.take_over(TIMEOUT).await.expect("takes over");
         submit_one(&store, term, 2_000).await.expect("committed");
     }
 }
@@ -62,22 +65,23 @@ async fn torn_writes_keep_acknowledged_entries() {
 async fn second_power_loss_during_repair_keeps_acknowledged_entries() {
     for seed in 0..20 {
         let disk = FaultyDisk::in_memory();
-        let (store, term) = bootstrapped(simulated(&disk)).await;
+        let (store, term) = bootstrap(simulated_config(&disk)).await;
         for request in 0..10 {
             submit_one(&store, term, request).await.expect("committed");
         }
         let before = store.snapshot();
         disk.fail_syncs(true);
-        let in_flight = store.propose(submit(term, 99), SOON).await;
+        let in_flight = store.propose(submit(term, 99), TIMEOUT).await;
         in_flight.expect_err("cannot be durable");
         crash(store, &disk, Some(seed)).await;
 
         // The repair can write but not flush.
-        Store::open(simulated(&disk)).await.expect_err("the disk still fails");
+        Store::open(simulated_config(&disk)).await.expect_err("the disk still fails");
         disk.lose_power(Some(seed + 1)).expect("the medium works");
         disk.fail_syncs(false);
-        let store =
-            Store::open(simulated(&disk)).await.unwrap_or_else(|e| panic!("{seed}: {}", chain(&e)));
+        let store = Store::open(simulated_config(&disk))
+            .await
+            .unwrap_or_else(|e| panic!("{seed}: {}", error_chain(&e)));
         for (id, job) in &before.jobs {
             assert_eq!(store.snapshot().jobs.get(id), Some(job), "seed {seed}");
         }
@@ -87,7 +91,7 @@ async fn second_power_loss_during_repair_keeps_acknowledged_entries() {
 #[tokio::test(start_paused = true)]
 async fn full_disk_stops_the_store_until_it_restarts_with_free_space() {
     let disk = FaultyDisk::in_memory();
-    let (store, term) = bootstrapped(simulated(&disk)).await;
+    let (store, term) = bootstrap(simulated_config(&disk)).await;
     disk.fill_up(Some(200_000));
     let mut acknowledged = 0;
     let error = loop {
@@ -101,7 +105,7 @@ async fn full_disk_stops_the_store_until_it_restarts_with_free_space() {
     let ProposeError::Storage { reason } = &error else { panic!("{error:?}") };
     assert!(reason.contains("no storage space"), "{reason}");
     // Later proposals fail immediately with the same error.
-    let again = store.propose(submit(term, 5_000), SOON).await.expect_err("stopped");
+    let again = store.propose(submit(term, 5_000), TIMEOUT).await.expect_err("stopped");
     assert!(matches!(again, ProposeError::Storage { .. }), "{again:?}");
     let mut leadership = store.leadership();
     leadership.wait_for(|role| *role == Leadership::Stopped).await.expect("told");
@@ -112,17 +116,17 @@ async fn full_disk_stops_the_store_until_it_restarts_with_free_space() {
     tokio::task::yield_now().await;
 
     disk.fill_up(None);
-    let store = Store::open(simulated(&disk)).await.expect("opens again");
+    let store = Store::open(simulated_config(&disk)).await.expect("opens again");
     assert!(u128::from(store.snapshot().last_job.0) >= acknowledged);
-    let term = store.take_over(SOON).await.expect("takes over");
+    let term = store.take_over(TIMEOUT).await.expect("takes over");
     submit_one(&store, term, 9_000).await.expect("committed");
 }
 
 #[tokio::test(start_paused = true)]
 async fn snapshot_is_postponed_until_it_fits() {
     let disk = FaultyDisk::in_memory();
-    let compaction = Compaction { snapshot_every: 10, keep: 5 };
-    let (store, term) = bootstrapped(StoreConfig { compaction, ..simulated(&disk) }).await;
+    let compaction = Compaction { snapshot_interval: 10, keep: 5 };
+    let (store, term) = bootstrap(StoreConfig { compaction, ..simulated_config(&disk) }).await;
     // Enough for the log.
     disk.fill_up(Some(1_000_000));
     for request in 0..30 {
@@ -141,12 +145,12 @@ async fn snapshot_is_postponed_until_it_fits() {
 #[tokio::test(start_paused = true)]
 async fn disk_failure_fails_all_proposals_in_flight() {
     let disk = FaultyDisk::in_memory();
-    let (store, term) = bootstrapped(simulated(&disk)).await;
+    let (store, term) = bootstrap(simulated_config(&disk)).await;
     disk.slow_syncs(Duration::from_millis(20));
     let proposals: Vec<_> = (0..200)
         .map(|request| {
             let store = store.clone();
-            tokio::spawn(async move { store.propose(submit(term, request), SOON).await })
+            tokio::spawn(async move { store.propose(submit(term, request), TIMEOUT).await })
         })
         .collect();
     tokio::time::sleep(Duration::from_millis(1)).await;
@@ -161,7 +165,7 @@ async fn disk_failure_fails_all_proposals_in_flight() {
 #[tokio::test(start_paused = true)]
 async fn proposals_that_come_while_the_disk_flushes_share_the_next_flush() {
     let disk = FaultyDisk::in_memory();
-    let (store, term) = bootstrapped(simulated(&disk)).await;
+    let (store, term) = bootstrap(simulated_config(&disk)).await;
     disk.slow_syncs(Duration::from_millis(5));
     let before = disk.n_syncs();
     let proposals: Vec<_> = (0..1000)
@@ -181,7 +185,7 @@ async fn proposals_that_come_while_the_disk_flushes_share_the_next_flush() {
 #[tokio::test(start_paused = true)]
 async fn flipped_bit_in_the_log_is_reported_on_open() {
     let disk = FaultyDisk::in_memory();
-    let (store, term) = bootstrapped(simulated(&disk)).await;
+    let (store, term) = bootstrap(simulated_config(&disk)).await;
     for request in 0..5 {
         submit_one(&store, term, request).await.expect("committed");
     }
@@ -193,22 +197,22 @@ async fn flipped_bit_in_the_log_is_reported_on_open() {
     for offset in offsets {
         disk.flip_bit(offset, 3).expect("the medium works");
     }
-    let error = Store::open(simulated(&disk)).await.expect_err("corrupt");
-    assert!(chain(&error).contains("corrupt"), "{}", chain(&error));
+    let error = Store::open(simulated_config(&disk)).await.expect_err("corrupt");
+    assert!(error_chain(&error).contains("corrupt"), "{}", error_chain(&error));
 }
 
 #[tokio::test(start_paused = true)]
 async fn file_backed_faulty_disk_keeps_flushed_data() {
     let dir = tempfile::tempdir().expect("a directory");
     let disk = FaultyDisk::new(Medium::Files(dir.path().to_owned())).expect("a directory");
-    let (store, term) = bootstrapped(simulated(&disk)).await;
+    let (store, term) = bootstrap(simulated_config(&disk)).await;
     for request in 0..10 {
         submit_one(&store, term, request).await.expect("committed");
     }
     crash(store, &disk, Some(3)).await;
     drop(disk);
     let disk = FaultyDisk::new(Medium::Files(dir.path().to_owned())).expect("a directory");
-    let store = Store::open(simulated(&disk)).await.expect("opens again");
+    let store = Store::open(simulated_config(&disk)).await.expect("opens again");
     assert_eq!(store.snapshot().last_job, JobId(10));
 }
 
@@ -216,12 +220,12 @@ async fn file_backed_faulty_disk_keeps_flushed_data() {
 async fn a_failing_disk_under_real_threads_stops_the_store_and_nothing_else() {
     let disk = FaultyDisk::in_memory();
     let dir = tempfile::tempdir().expect("a directory");
-    let mut config = on_real_disk(dir.path());
+    let mut config = real_disk_config(dir.path());
     config.disk = gantry_store::DiskKind::Backend(std::sync::Arc::new(disk.clone()));
-    let (store, term) = bootstrapped(config.clone()).await;
+    let (store, term) = bootstrap(config.clone()).await;
     submit_one(&store, term, 1).await.expect("committed");
     disk.fail_syncs(true);
-    let error = store.propose(submit(term, 2), SOON).await.expect_err("not durable");
+    let error = store.propose(submit(term, 2), TIMEOUT).await.expect_err("not durable");
     assert!(matches!(error, ProposeError::Storage { .. }), "{error:?}");
     drop(store);
 
@@ -234,7 +238,7 @@ async fn a_failing_disk_under_real_threads_stops_the_store_and_nothing_else() {
 #[tokio::test(start_paused = true)]
 async fn single_proposal_costs_one_two_phase_commit() {
     let disk = FaultyDisk::in_memory();
-    let (store, term) = bootstrapped(simulated(&disk)).await;
+    let (store, term) = bootstrap(simulated_config(&disk)).await;
     let before = disk.n_syncs();
     for request in 0..50 {
         submit_one(&store, term, request).await.expect("committed");
@@ -245,11 +249,11 @@ async fn single_proposal_costs_one_two_phase_commit() {
 #[tokio::test(start_paused = true)]
 async fn flushes_are_counted_with_the_time_that_the_disk_took() {
     let disk = FaultyDisk::in_memory();
-    let (store, term) = bootstrapped(simulated(&disk)).await;
+    let (store, term) = bootstrap(simulated_config(&disk)).await;
     disk.slow_syncs(Duration::from_millis(1500));
-    let (before, before_took) = store.flushes();
+    let (before, before_took) = store.flush_stats();
     submit_one(&store, term, 1).await.expect("committed");
-    let (after, after_took) = store.flushes();
+    let (after, after_took) = store.flush_stats();
     let flushed = u32::try_from(after - before).expect("few");
     assert!(flushed >= 1, "it was made durable");
     assert_eq!(after_took - before_took, flushed * Duration::from_millis(1500));

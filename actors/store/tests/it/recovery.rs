@@ -6,18 +6,18 @@ use std::time::Duration;
 use gantry_engine::state::{RECOVERY_ID_GAP, STATE_LEVELS};
 use gantry_model::ids::NodeUuid;
 use gantry_store::disk::{DiskError, FaultyDisk};
-use gantry_store::{Compaction, DiskKind, KeptLog, Leadership, copy_history};
+use gantry_store::{Compaction, DiskKind, Leadership, SavedState, copy_history};
 
 use crate::cluster::TestCluster;
-use crate::fixtures::{SOON, node, submit_one};
+use crate::fixtures::{TIMEOUT, node, submit_one};
 
 /// Restarts `survivor` as the only member of a new log.
-async fn recover(cluster: &mut TestCluster, survivor: NodeUuid) -> KeptLog {
+async fn recover(cluster: &mut TestCluster, survivor: NodeUuid) -> SavedState {
     let old = cluster.config(survivor);
-    let saved = KeptLog::read(&old).expect("its log can be read");
+    let saved = SavedState::read(&old).expect("its log can be read");
     cluster.disks.insert(survivor, FaultyDisk::in_memory());
     let new = cluster.config(survivor);
-    saved.clone().begin_anew(&new, None).expect("a new log");
+    saved.clone().create_log(&new, None).expect("a new log");
     copy_history(&old, &new).expect("copied");
     cluster.start(survivor).await;
     saved
@@ -25,20 +25,20 @@ async fn recover(cluster: &mut TestCluster, survivor: NodeUuid) -> KeptLog {
 
 #[tokio::test(start_paused = true)]
 async fn survivor_keeps_all_its_entries_and_old_voters_stop() {
-    for compaction in [Compaction::default(), Compaction { snapshot_every: 10, keep: 2 }] {
-        let (mut cluster, term) = TestCluster::of(3, 3, compaction).await;
-        let leader = cluster.leader_but(&[]).await;
+    for compaction in [Compaction::default(), Compaction { snapshot_interval: 10, keep: 2 }] {
+        let (mut cluster, term) = TestCluster::with_voters(3, 3, compaction).await;
+        let leader = cluster.leader_except(&[]).await;
         for request in 0..25 {
             submit_one(&leader, term, request).await.expect("committed");
         }
-        cluster.agree_at(leader.snapshot().revision).await;
+        cluster.assert_converged(leader.snapshot().revision).await;
         for id in cluster.ids() {
             cluster.kill(id);
         }
         let saved = recover(&mut cluster, node(1)).await;
         assert_eq!(saved.voters.len(), 3);
-        let alone = cluster.leader_but(&[]).await;
-        let new_term = alone.take_over(SOON).await.expect("takes over");
+        let alone = cluster.leader_except(&[]).await;
+        let new_term = alone.take_over(TIMEOUT).await.expect("takes over");
         assert!(new_term.0 > term.0 + u64::from(u32::MAX), "nodes would refuse it: {new_term}");
         // Acknowledged jobs are still there, and no job ID is reused.
         let again = submit_one(&alone, new_term, 24).await.expect("answered");
@@ -54,7 +54,7 @@ async fn survivor_keeps_all_its_entries_and_old_voters_stop() {
             let store = cluster.stores[&old].clone();
             let mut leadership = store.leadership();
             let stopped = leadership.wait_for(|role| *role == Leadership::Stopped);
-            tokio::time::timeout(SOON, stopped).await.expect("it stops").expect("it is there");
+            tokio::time::timeout(TIMEOUT, stopped).await.expect("it stops").expect("it is there");
             let reason = store.failure().expect("it says why");
             assert!(reason.contains("recovered without this node"), "{reason}");
         }
@@ -63,14 +63,14 @@ async fn survivor_keeps_all_its_entries_and_old_voters_stop() {
         // With empty logs they can join like new nodes.
         for old in [node(2), node(3)] {
             cluster.kill(old);
-            cluster.start_anew(old).await;
-            alone.add_learner(old, SOON).await.expect("catches up");
+            cluster.start_on_empty_disk(old).await;
+            alone.add_learner(old, TIMEOUT).await.expect("catches up");
         }
         let voters = cluster.ids().into_iter().collect();
-        alone.change_voters(voters, SOON).await.expect("they vote");
-        cluster.agree_at(alone.snapshot().revision).await;
+        alone.change_voters(voters, TIMEOUT).await.expect("they vote");
+        cluster.assert_converged(alone.snapshot().revision).await;
         cluster.kill(node(1));
-        cluster.leader_but(&[node(1)]).await;
+        cluster.leader_except(&[node(1)]).await;
         // After a restart, the survivor is an ordinary member.
         cluster.start(node(1)).await;
         tokio::time::sleep(Duration::from_secs(3)).await;
@@ -80,13 +80,13 @@ async fn survivor_keeps_all_its_entries_and_old_voters_stop() {
 
 #[tokio::test(start_paused = true)]
 async fn saved_state_round_trips_and_damage_is_reported() {
-    let (cluster, term) = TestCluster::of(1, 4, Compaction::default()).await;
-    let leader = cluster.leader_but(&[]).await;
+    let (cluster, term) = TestCluster::with_voters(1, 4, Compaction::default()).await;
+    let leader = cluster.leader_except(&[]).await;
     submit_one(&leader, term, 1).await.expect("committed");
-    let saved = leader.kept();
+    let saved = leader.export();
     let document = saved.to_document().expect("encodes");
     assert!(document.starts_with(b"gantry state 1: cluster "));
-    let read = KeptLog::from_document(&document, STATE_LEVELS).expect("reads it");
+    let read = SavedState::from_document(&document, STATE_LEVELS).expect("reads it");
     assert_eq!((read.last, &read.state), (saved.last, &saved.state));
     let mut damaged = document.to_vec();
     let middle = damaged.len() / 2;
@@ -95,7 +95,7 @@ async fn saved_state_round_trips_and_damage_is_reported() {
     for (bytes, is_unknown) in
         [(damaged, false), (b"PK\x03\x04\n".to_vec(), false), (Vec::new(), false), (later, true)]
     {
-        let error = KeptLog::from_document(&bytes, STATE_LEVELS).expect_err("refused");
+        let error = SavedState::from_document(&bytes, STATE_LEVELS).expect_err("refused");
         match error {
             DiskError::UnknownVersion { .. } => assert!(is_unknown),
             error => assert!(matches!(error, DiskError::Corrupt { .. }) && !is_unknown, "{error}"),
@@ -105,5 +105,5 @@ async fn saved_state_round_trips_and_damage_is_reported() {
     let empty = DiskKind::Backend(Arc::new(FaultyDisk::in_memory()));
     let unknown_node =
         gantry_store::StoreConfig { node: node(9), disk: empty, ..cluster.config(node(1)) };
-    read.begin_anew(&unknown_node, None).expect_err("no node of the cluster");
+    read.create_log(&unknown_node, None).expect_err("no node of the cluster");
 }

@@ -8,7 +8,7 @@ use gantry_model::units::Timestamp;
 use uuid::Uuid;
 
 use super::*;
-use crate::forms::{LogIdForm, MembershipAt};
+use crate::forms::{LogIdRepr, MembershipAt};
 
 /// Encodes a snapshot of an empty cluster with the given state level and disk templates.
 fn snapshot(level: u32, templates: &[DiskTemplate]) -> Bytes {
@@ -18,8 +18,8 @@ fn snapshot(level: u32, templates: &[DiskTemplate]) -> Bytes {
         ..Cluster::new(ClusterUuid(Uuid::nil()), name, Timestamp(1))
     };
     let state = ClusterState { level, cluster: Some(Arc::new(cluster)), ..Default::default() };
-    encode(SnapshotHead {
-        last: LogIdForm { term: 1, index: 1 },
+    encode(SnapshotHeader {
+        last: LogIdRepr { term: 1, index: 1 },
         membership: MembershipAt::default(),
         at: Timestamp(1),
         state_hash: String::new(),
@@ -44,10 +44,10 @@ fn unknown_variant_from_a_newer_level_is_reported_as_a_level_error() {
     while let Some(offset) = newer.windows(template.len()).position(|part| part == template) {
         newer[offset..offset + template.len()].copy_from_slice(b"holography");
     }
-    let end = newer.len() - SUM_BYTES;
-    let sum = file_sum(&newer[..end]);
+    let end = newer.len() - CHECKSUM_BYTES;
+    let sum = file_checksum(&newer[..end]);
     newer[end..].copy_from_slice(&sum);
-    let error = decode_head(&newer, STATE_LEVELS).expect_err("not known");
+    let error = decode_header(&newer, STATE_LEVELS).expect_err("not known");
     let DiskError::Level { source, .. } = &error else { panic!("{error}") };
     assert_eq!(*source, LevelError::TooNew { found: STATE_LEVEL + 1, known: STATE_LEVEL });
 }
