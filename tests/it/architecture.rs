@@ -115,7 +115,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
 ];
 
 /// Crates that put everything together, and so may depend on every crate.
-const WIRING: &[&str] = &["gantry", "gantry-tests", "gantry-benches"];
+const UNRESTRICTED: &[&str] = &["gantry", "gantry-tests", "gantry-benches"];
 
 /// External crates that a crate must not depend on.
 const BANNED: &[(&str, &[&str])] = &[
@@ -141,7 +141,7 @@ const BANNED: &[(&str, &[&str])] = &[
     ("gantry-sim", &["actix", "actix-rt"]),
 ];
 
-fn imports() -> BTreeMap<String, Vec<String>> {
+fn read_dependencies() -> BTreeMap<String, Vec<String>> {
     let metadata = MetadataCommand::new().no_deps().exec().expect("cargo metadata");
     metadata
         .packages
@@ -160,11 +160,11 @@ fn imports() -> BTreeMap<String, Vec<String>> {
 
 #[test]
 fn every_dependency_between_our_crates_is_allowed() {
-    let imports = imports();
+    let imports = read_dependencies();
     let ours: Vec<&String> = imports.keys().collect();
     let mut violations = Vec::new();
     for (package, names) in &imports {
-        if WIRING.contains(&package.as_str()) {
+        if UNRESTRICTED.contains(&package.as_str()) {
             continue;
         }
         let allowed = ALLOWED.iter().find(|(name, _)| name == package);
@@ -183,7 +183,7 @@ fn every_dependency_between_our_crates_is_allowed() {
 
 #[test]
 fn no_crate_depends_on_a_banned_crate() {
-    let imports = imports();
+    let imports = read_dependencies();
     let mut violations = Vec::new();
     for (package, banned) in BANNED {
         let names = imports.get(*package).expect("the crate exists");

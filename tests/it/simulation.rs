@@ -6,7 +6,7 @@
 use gantry_tests::sim;
 
 const SEED: u64 = 1;
-const ANOTHER: u64 = 8;
+const OTHER_SEED: u64 = 8;
 
 #[test]
 fn a_run_is_deterministic_and_has_no_violations() {
@@ -14,5 +14,5 @@ fn a_run_is_deterministic_and_has_no_violations() {
     assert!(first.violations.is_empty(), "{}", first.violations.join("\n"));
     assert!(first.histories > 0, "it did nothing");
     assert_eq!(first, sim::run(SEED, None));
-    assert_ne!(first.digest, sim::run(ANOTHER, None).digest);
+    assert_ne!(first.digest, sim::run(OTHER_SEED, None).digest);
 }

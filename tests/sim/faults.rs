@@ -18,30 +18,30 @@ use gantry_store::Store;
 use gantry_wire::ErrorChain;
 use tokio::time::Instant;
 
-use super::shape::Shape;
-use crate::{CrashPlan, MachineNumber, SimClient, SimCluster, guests_write, ops};
+use super::shape::RunConfig;
+use crate::{CrashPlan, MachineNumber, SimClient, SimCluster, ops, simulate_guest_writes};
 
 /// Shortest and longest duration of a fault.
-const LASTS: [Duration; 2] = [Duration::from_millis(50), Duration::from_secs(25)];
+const FAULT_DURATION: [Duration; 2] = [Duration::from_millis(50), Duration::from_secs(25)];
 /// Shortest and longest flush of a slow disk. Flushes that outlast an election find the most bugs.
 const SLOW_FLUSH: [Duration; 2] = [Duration::from_millis(2), Duration::from_millis(700)];
 /// Maximum free space, in bytes, that is left on a disk that is about to fill up.
-const LAST_BYTES: usize = 400_000;
+const FREE_BYTES_MAX: usize = 400_000;
 /// Largest jump of a wall clock, in either direction.
 const JUMP_MAX: Duration = Duration::from_secs(2 * 3600);
 /// A planned crash happens within this many crash points (flushes or effects).
-const POINTS_AHEAD: usize = 60;
+const CRASH_POINTS_MAX: usize = 60;
 /// Maximum time for which a new master's messages are delayed. A connection does not survive much
 /// longer without a reply.
-const HELD_BACK: Duration = Duration::from_millis(1_900);
+const MESSAGE_DELAY_MAX: Duration = Duration::from_millis(1_900);
 /// Shortest and longest delay before a daemon that has stopped is restarted.
-const RESTART: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(5)];
+const RESTART_DELAY: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(5)];
 /// How long a start may take. A lone voter's log only opens once all of it is applied, and the disk
 /// may be slow.
-const START_MAX: Duration = Duration::from_secs(120);
+const START_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// How many of a thousand faults target the leader, in addition to those that hit it by chance.
-const AIMED: u16 = 250;
+const LEADER_FAULTS_PER_MILLE: u16 = 250;
 
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -53,13 +53,13 @@ pub enum FaultKind {
     /// A power loss in which a random subset of the unflushed sectors survives.
     TornDisks,
     /// All machines lose power at once.
-    PowerLossOfAll,
+    ClusterPowerLoss,
     /// A daemon is suspended, and later resumes without noticing.
     Pause,
     /// Two machines cannot reach each other.
     Partition,
     /// A machine's outgoing or incoming packets are dropped, for one peer or for all.
-    OneWay,
+    OneWayPartition,
     /// A machine is cut off from all others.
     Isolation,
     /// The cluster is split into two groups that cannot reach each other.
@@ -79,11 +79,11 @@ pub enum FaultKind {
     /// A machine crashes around one of its next flushes.
     CrashAtFlush,
     /// An operation of the fake hypervisor or the fake storage fails.
-    EffectFails,
+    EffectFailure,
     /// The administrator requests a master failover.
-    HandOver,
+    MasterFailover,
     /// The administrator changes the size of the candidate pool.
-    AnotherPool,
+    PoolResize,
     /// A machine is upgraded to the next version. Only some runs enable this.
     Upgrade,
 }
@@ -94,10 +94,10 @@ impl FaultKind {
         Self::Crash,
         Self::PowerLoss,
         Self::TornDisks,
-        Self::PowerLossOfAll,
+        Self::ClusterPowerLoss,
         Self::Pause,
         Self::Partition,
-        Self::OneWay,
+        Self::OneWayPartition,
         Self::Isolation,
         Self::Split,
         Self::ReplicationCut,
@@ -107,9 +107,9 @@ impl FaultKind {
         Self::AgentCrash,
         Self::PowerLossInCall,
         Self::CrashAtFlush,
-        Self::EffectFails,
-        Self::HandOver,
-        Self::AnotherPool,
+        Self::EffectFailure,
+        Self::MasterFailover,
+        Self::PoolResize,
         Self::Upgrade,
     ];
 
@@ -120,10 +120,10 @@ impl FaultKind {
             Self::Crash => "crash",
             Self::PowerLoss => "power loss",
             Self::TornDisks => "torn disks",
-            Self::PowerLossOfAll => "power loss of all",
+            Self::ClusterPowerLoss => "power loss of all",
             Self::Pause => "pause",
             Self::Partition => "partition",
-            Self::OneWay => "one-way partition",
+            Self::OneWayPartition => "one-way partition",
             Self::Isolation => "isolation",
             Self::Split => "split",
             Self::ReplicationCut => "cut replication",
@@ -133,9 +133,9 @@ impl FaultKind {
             Self::AgentCrash => "crash in a call",
             Self::PowerLossInCall => "power loss in a call",
             Self::CrashAtFlush => "crash at a flush",
-            Self::EffectFails => "failing effect",
-            Self::HandOver => "hand-over",
-            Self::AnotherPool => "another pool",
+            Self::EffectFailure => "failing effect",
+            Self::MasterFailover => "hand-over",
+            Self::PoolResize => "another pool",
             Self::Upgrade => "upgrade",
         }
     }
@@ -143,7 +143,7 @@ impl FaultKind {
 
 /// A scheduled action that ends a fault.
 #[derive(Clone, Copy, Debug)]
-enum End {
+enum FaultEnd {
     Start(MachineNumber),
     Resume(MachineNumber),
     Heal(MachineNumber, MachineNumber),
@@ -151,49 +151,50 @@ enum End {
     NoticeCut(DiskUuid),
     Reconnect(DiskUuid),
     FastDisk(MachineNumber),
-    MakeRoom(MachineNumber),
+    FreeSpace(MachineNumber),
 }
 
 /// Injects and ends the faults of one run.
-pub(super) struct Trouble {
+pub(super) struct FaultInjector {
     pub(super) cluster: SimCluster,
-    dice: SimRng,
+    rng: SimRng,
     machines: Vec<MachineNumber>,
-    agenda: Vec<(Instant, End)>,
+    scheduled: Vec<(Instant, FaultEnd)>,
     paused: BTreeSet<MachineNumber>,
     /// The machines whose next crash is a power loss, which also kills their guests.
-    with_guests: BTreeSet<MachineNumber>,
+    pending_power_losses: BTreeSet<MachineNumber>,
     /// The disks whose replicas cannot reach each other.
-    cut_off: BTreeSet<DiskUuid>,
+    disconnected_disks: BTreeSet<DiskUuid>,
     /// Whether this run does a rolling upgrade.
     upgrades: bool,
     /// The client that requests master failovers and pool changes.
     administrator: SimClient,
     pub(super) counts: BTreeMap<FaultKind, u64>,
-    pub(super) wrong: Vec<String>,
+    pub(super) violations: Vec<String>,
 }
 
-impl Trouble {
-    pub(super) fn new(cluster: SimCluster, rng: SimRng, config: &Shape) -> Self {
+impl FaultInjector {
+    pub(super) fn new(cluster: SimCluster, rng: SimRng, config: &RunConfig) -> Self {
         let administrator = cluster.client();
         Self {
             cluster,
-            dice: rng,
+            rng,
             machines: (1..=config.n_nodes).map(MachineNumber).collect(),
-            agenda: Vec::new(),
+            scheduled: Vec::new(),
             paused: BTreeSet::new(),
-            with_guests: BTreeSet::new(),
-            cut_off: BTreeSet::new(),
+            pending_power_losses: BTreeSet::new(),
+            disconnected_disks: BTreeSet::new(),
             upgrades: config.upgrades,
             administrator,
             counts: BTreeMap::new(),
-            wrong: Vec::new(),
+            violations: Vec::new(),
         }
     }
 
     /// Injects one random fault, unless the chosen machine is down or paused.
-    pub(super) async fn strike(&mut self) {
-        let (Some(kind), Some(victim)) = (self.dice.choose(&FaultKind::ALL), self.victim()) else {
+    pub(super) async fn inject_fault(&mut self) {
+        let (Some(kind), Some(victim)) = (self.rng.choose(&FaultKind::ALL), self.pick_victim())
+        else {
             return;
         };
         let is_running = !self.cluster.is_down(victim) && !self.paused.contains(&victim);
@@ -205,85 +206,89 @@ impl Trouble {
         match kind {
             FaultKind::Crash => {
                 self.cluster.crash(victim);
-                self.ends(End::Start(victim));
+                self.schedule_end(FaultEnd::Start(victim));
             }
             FaultKind::PowerLoss => self.cut_power(victim, None).await,
             FaultKind::TornDisks => {
-                let seed = self.dice.next();
+                let seed = self.rng.next();
                 self.cut_power(victim, Some(seed)).await;
             }
-            FaultKind::PowerLossOfAll => self.cut_all_power().await,
+            FaultKind::ClusterPowerLoss => self.cut_all_power().await,
             FaultKind::Pause => {
                 self.cluster.pause(victim);
                 self.paused.insert(victim);
-                self.ends(End::Resume(victim));
+                self.schedule_end(FaultEnd::Resume(victim));
             }
             FaultKind::Partition => {
                 if let Some(other) =
-                    self.dice.choose(&self.machines).filter(|machine| *machine != victim)
+                    self.rng.choose(&self.machines).filter(|machine| *machine != victim)
                 {
-                    self.cut(victim, other);
+                    self.partition(victim, other);
                 }
             }
-            FaultKind::OneWay => self.cut_one_way(victim),
+            FaultKind::OneWayPartition => self.partition_one_way(victim),
             FaultKind::Isolation => {
                 self.cluster.isolate(victim);
-                self.ends(End::Rejoin(victim));
+                self.schedule_end(FaultEnd::Rejoin(victim));
             }
             FaultKind::Split => self.split(),
             FaultKind::ReplicationCut => self.cut_replication(victim).await,
             FaultKind::SlowDisk => {
                 let [fast, slow] = SLOW_FLUSH;
-                self.cluster.slow_flushes(victim, self.dice.between(fast, slow));
-                self.ends(End::FastDisk(victim));
+                self.cluster.slow_flushes(victim, self.rng.between(fast, slow));
+                self.schedule_end(FaultEnd::FastDisk(victim));
             }
             FaultKind::FullDisk => {
-                let bytes = u64::try_from(self.dice.below(LAST_BYTES)).unwrap_or_default();
+                let bytes = u64::try_from(self.rng.below(FREE_BYTES_MAX)).unwrap_or_default();
                 self.cluster.fill_log_disk(victim, Some(bytes));
-                self.ends(End::MakeRoom(victim));
+                self.schedule_end(FaultEnd::FreeSpace(victim));
             }
             FaultKind::ClockJump => self.jump_clock(victim),
             FaultKind::AgentCrash => self.crash_in_call(victim),
             FaultKind::PowerLossInCall => {
                 self.crash_in_call(victim);
-                self.with_guests.insert(victim);
+                self.pending_power_losses.insert(victim);
             }
             FaultKind::CrashAtFlush => {
-                let at = Some(self.dice.below(POINTS_AHEAD));
+                let at = Some(self.rng.below(CRASH_POINTS_MAX));
                 self.cluster.arm(CrashPlan { victim, at, victim_runs_effects: false });
             }
-            FaultKind::EffectFails => self.fail_effect(),
+            FaultKind::EffectFailure => self.fail_effect(),
             FaultKind::Upgrade => {
                 self.cluster.install(victim, NEXT_LEVELS);
                 self.cluster.crash(victim);
-                self.ends(End::Start(victim));
+                self.schedule_end(FaultEnd::Start(victim));
             }
-            FaultKind::HandOver => self.hand_over(victim),
-            FaultKind::AnotherPool => self.change_pool(),
+            FaultKind::MasterFailover => self.fail_over_master(victim),
+            FaultKind::PoolResize => self.change_pool(),
         }
     }
 
     /// Picks a machine, favoring the leader: most safety rules concern the work that a leader has
     /// in flight when another one takes over.
-    fn victim(&mut self) -> Option<MachineNumber> {
-        let random = self.dice.choose(&self.machines);
-        if self.dice.chance(AIMED) { self.cluster.leader().or(random) } else { random }
+    fn pick_victim(&mut self) -> Option<MachineNumber> {
+        let random = self.rng.choose(&self.machines);
+        if self.rng.chance(LEADER_FAULTS_PER_MILLE) {
+            self.cluster.leader().or(random)
+        } else {
+            random
+        }
     }
 
     /// Schedules the end of a fault after a random duration.
-    fn ends(&mut self, end: End) {
-        let [shortest, longest] = LASTS;
-        let duration = self.dice.between(shortest, longest);
+    fn schedule_end(&mut self, end: FaultEnd) {
+        let [shortest, longest] = FAULT_DURATION;
+        let duration = self.rng.between(shortest, longest);
         // Most faults are short.
-        let duration = if self.dice.chance(600) { duration / 8 } else { duration };
-        self.agenda.push((Instant::now() + duration, end));
+        let duration = if self.rng.chance(600) { duration / 8 } else { duration };
+        self.scheduled.push((Instant::now() + duration, end));
     }
 
     async fn cut_power(&mut self, machine: MachineNumber, tear_seed: Option<u64>) {
         self.paused.remove(&machine);
         self.cluster.rejoin(machine);
         self.cluster.lose_power(machine, tear_seed).await;
-        self.ends(End::Start(machine));
+        self.schedule_end(FaultEnd::Start(machine));
     }
 
     async fn cut_all_power(&mut self) {
@@ -295,17 +300,17 @@ impl Trouble {
     /// Requests a master failover, which is refused if `to` is not a healthy candidate. Sometimes a
     /// second failover follows at once, and the first new master's messages to the nodes without a
     /// log only arrive after it has been replaced.
-    fn hand_over(&mut self, to: MachineNumber) {
+    fn fail_over_master(&mut self, to: MachineNumber) {
         let client = self.administrator.clone();
         let new_master = self.cluster.node(to);
         let mut next = None;
-        if self.dice.chance(500) {
-            next = self.dice.choose(&self.machines).map(|next| self.cluster.node(next));
+        if self.rng.chance(500) {
+            next = self.rng.choose(&self.machines).map(|next| self.cluster.node(next));
             for other in self.machines.clone() {
                 if other != to && self.cluster.store_of(other).is_none() {
                     self.cluster.partition_one_way(to, other);
-                    let delay = self.dice.between(HELD_BACK / 2, HELD_BACK);
-                    self.agenda.push((Instant::now() + delay, End::Heal(to, other)));
+                    let delay = self.rng.between(MESSAGE_DELAY_MAX / 2, MESSAGE_DELAY_MAX);
+                    self.scheduled.push((Instant::now() + delay, FaultEnd::Heal(to, other)));
                 }
             }
         }
@@ -319,36 +324,38 @@ impl Trouble {
 
     /// Resizes the candidate pool, so that roles change at the same time as leaders.
     fn change_pool(&mut self) {
-        let size = 1 + u32::try_from(self.dice.below(self.machines.len())).unwrap_or_default();
+        let size = 1 + u32::try_from(self.rng.below(self.machines.len())).unwrap_or_default();
         let client = self.administrator.clone();
-        tokio::task::spawn_local(async move { client.submit_ops(vec![ops::pool_of(size)]).await });
+        tokio::task::spawn_local(
+            async move { client.submit_ops(vec![ops::set_pool_size(size)]).await },
+        );
     }
 
-    fn cut_one_way(&mut self, victim: MachineNumber) {
+    fn partition_one_way(&mut self, victim: MachineNumber) {
         let mut others = self.machines.clone();
         others.retain(|other| *other != victim);
-        if self.dice.chance(500) {
-            others = self.dice.choose(&others).into_iter().collect();
+        if self.rng.chance(500) {
+            others = self.rng.choose(&others).into_iter().collect();
         }
-        let drops_outgoing = self.dice.chance(500);
+        let drops_outgoing = self.rng.chance(500);
         for other in others {
             let (from, to) = if drops_outgoing { (victim, other) } else { (other, victim) };
             self.cluster.partition_one_way(from, to);
-            self.ends(End::Heal(from, to));
+            self.schedule_end(FaultEnd::Heal(from, to));
         }
     }
 
-    fn cut(&mut self, first: MachineNumber, second: MachineNumber) {
+    fn partition(&mut self, first: MachineNumber, second: MachineNumber) {
         self.cluster.partition(first, second);
-        self.ends(End::Heal(first, second));
+        self.schedule_end(FaultEnd::Heal(first, second));
     }
 
     fn split(&mut self) {
         let (first_group, second_group): (Vec<_>, Vec<_>) =
-            self.machines.clone().into_iter().partition(|_| self.dice.chance(500));
+            self.machines.clone().into_iter().partition(|_| self.rng.chance(500));
         for first in &first_group {
             for second in &second_group {
-                self.cut(*first, *second);
+                self.partition(*first, *second);
             }
         }
     }
@@ -357,9 +364,9 @@ impl Trouble {
         let node = world_name(self.cluster.name(machine).as_str());
         let disks = self.cluster.disks().disks().await.expect("a world in memory");
         for disk in disks.iter().filter(|disk| disk.node == node && disk.replica.is_some()) {
-            if self.cut_off.insert(disk.disk) {
+            if self.disconnected_disks.insert(disk.disk) {
                 self.set_link(disk.disk, FakeLink::Failing).await;
-                self.ends(End::NoticeCut(disk.disk));
+                self.schedule_end(FaultEnd::NoticeCut(disk.disk));
             }
         }
     }
@@ -369,51 +376,50 @@ impl Trouble {
     }
 
     fn jump_clock(&mut self, machine: MachineNumber) {
-        let offset_us = self.dice.between(Duration::ZERO, JUMP_MAX).as_micros();
+        let offset_us = self.rng.between(Duration::ZERO, JUMP_MAX).as_micros();
         let offset_us = i64::try_from(offset_us).unwrap_or_default();
-        self.cluster
-            .jump_clock(machine, if self.dice.chance(500) { offset_us } else { -offset_us });
+        self.cluster.jump_clock(machine, if self.rng.chance(500) { offset_us } else { -offset_us });
     }
 
     fn crash_in_call(&mut self, machine: MachineNumber) {
-        let drawn = (self.dice.choose(&CALLS), self.dice.choose(&CrashAt::ALL));
+        let drawn = (self.rng.choose(&CALLS), self.rng.choose(&CrashAt::ALL));
         if let (Some(call), Some(at)) = drawn {
             self.cluster.crash_agent_at(machine, CrashSpec { call, at });
         }
     }
 
     fn fail_effect(&mut self) {
-        let times = 1 + u32::try_from(self.dice.below(2)).unwrap_or_default();
-        if self.dice.chance(500) {
-            let effect = self.dice.choose(&GUEST_EFFECTS).unwrap_or(FakeEffect::Begin);
+        let times = 1 + u32::try_from(self.rng.below(2)).unwrap_or_default();
+        if self.rng.chance(500) {
+            let effect = self.rng.choose(&GUEST_EFFECTS).unwrap_or(FakeEffect::Begin);
             self.cluster.guests().injector().fail_next(effect, times);
         } else {
-            let effect = self.dice.choose(&DISK_EFFECTS).unwrap_or(FakeStoreEffect::Create);
+            let effect = self.rng.choose(&DISK_EFFECTS).unwrap_or(FakeStoreEffect::Create);
             self.cluster.disks().injector().fail_next(effect, times);
         }
     }
 
     /// Ends the faults that are due, and restarts stopped daemons as a service manager would.
-    pub(super) async fn tend(&mut self) {
-        if !self.cut_off.is_empty() {
-            guests_write(self.cluster.guests(), self.cluster.disks()).await;
+    pub(super) async fn tick(&mut self) {
+        if !self.disconnected_disks.is_empty() {
+            simulate_guest_writes(self.cluster.guests(), self.cluster.disks()).await;
         }
         let now = Instant::now();
-        let due: Vec<End> =
-            self.agenda.extract_if(.., |(at, _)| *at <= now).map(|(_, end)| end).collect();
+        let due: Vec<FaultEnd> =
+            self.scheduled.extract_if(.., |(at, _)| *at <= now).map(|(_, end)| end).collect();
         for end in due {
-            self.end(end).await;
+            self.end_fault(end).await;
         }
         for machine in self.machines.clone() {
             if self.paused.contains(&machine) {
                 continue;
             }
             if self.cluster.is_down(machine) {
-                if self.with_guests.remove(&machine) {
+                if self.pending_power_losses.remove(&machine) {
                     self.cut_power(machine, None).await;
                 }
                 self.start_later(machine);
-            } else if self.cluster.change_if_told(machine) {
+            } else if self.cluster.apply_membership_change(machine) {
                 self.start(machine).await;
             } else if self.cluster.has_stopped(machine) {
                 let reason = self.cluster.store_of(machine).and_then(Store::failure);
@@ -428,51 +434,52 @@ impl Trouble {
     }
 
     fn start_later(&mut self, machine: MachineNumber) {
-        let starts_machine = |end: &End| matches!(end, End::Start(other) if *other == machine);
-        if !self.agenda.iter().any(|(_, end)| starts_machine(end)) {
-            let [shortest, longest] = RESTART;
-            let at = Instant::now() + self.dice.between(shortest, longest);
-            self.agenda.push((at, End::Start(machine)));
+        let starts_machine =
+            |end: &FaultEnd| matches!(end, FaultEnd::Start(other) if *other == machine);
+        if !self.scheduled.iter().any(|(_, end)| starts_machine(end)) {
+            let [shortest, longest] = RESTART_DELAY;
+            let at = Instant::now() + self.rng.between(shortest, longest);
+            self.scheduled.push((at, FaultEnd::Start(machine)));
         }
     }
 
-    async fn end(&mut self, end: End) {
+    async fn end_fault(&mut self, end: FaultEnd) {
         tracing::info!(?end, "ends");
         match end {
-            End::Start(machine) => {
+            FaultEnd::Start(machine) => {
                 if self.cluster.is_down(machine) {
                     self.start(machine).await;
                 }
             }
-            End::Resume(machine) => {
+            FaultEnd::Resume(machine) => {
                 if self.paused.remove(&machine) {
                     self.cluster.resume(machine);
                 }
             }
-            End::Heal(first, second) => self.cluster.heal(first, second),
-            End::Rejoin(machine) => {
+            FaultEnd::Heal(first, second) => self.cluster.heal(first, second),
+            FaultEnd::Rejoin(machine) => {
                 if !self.paused.contains(&machine) {
                     self.cluster.rejoin(machine);
                 }
             }
-            End::NoticeCut(disk) => {
+            FaultEnd::NoticeCut(disk) => {
                 self.set_link(disk, FakeLink::Cut).await;
-                self.ends(End::Reconnect(disk));
+                self.schedule_end(FaultEnd::Reconnect(disk));
             }
-            End::Reconnect(disk) => {
+            FaultEnd::Reconnect(disk) => {
                 self.set_link(disk, FakeLink::Up).await;
-                self.cut_off.remove(&disk);
+                self.disconnected_disks.remove(&disk);
             }
-            End::FastDisk(machine) => self.cluster.slow_flushes(machine, Duration::ZERO),
-            End::MakeRoom(machine) => self.cluster.fill_log_disk(machine, None),
+            FaultEnd::FastDisk(machine) => self.cluster.slow_flushes(machine, Duration::ZERO),
+            FaultEnd::FreeSpace(machine) => self.cluster.fill_log_disk(machine, None),
         }
     }
 
     /// Whether every machine is running, with no restart pending for a change of Raft membership.
-    pub(super) fn all_run(&self) -> bool {
+    pub(super) fn all_running(&self) -> bool {
         self.machines.iter().all(|machine| {
             !self.cluster.is_down(*machine)
-                && !self.cluster.must_change(*machine)
+                && !self.cluster.needs_restart(*machine)
                 && !self.cluster.has_stopped(*machine)
         })
     }
@@ -480,7 +487,7 @@ impl Trouble {
     /// Starts a machine. The start may fail because a disk is full or the machine crashes; it is
     /// then retried later.
     async fn start(&mut self, machine: MachineNumber) {
-        let started = tokio::time::timeout(START_MAX, self.cluster.power_on(machine)).await;
+        let started = tokio::time::timeout(START_TIMEOUT, self.cluster.power_on(machine)).await;
         match started {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
@@ -490,31 +497,34 @@ impl Trouble {
             }
             Err(_) if self.cluster.is_down(machine) => self.cluster.crash(machine),
             Err(_) => {
-                self.wrong.push(format!("machine {} did not start in {START_MAX:?}", machine.0));
+                self.violations
+                    .push(format!("machine {} did not start in {START_TIMEOUT:?}", machine.0));
                 self.cluster.crash(machine);
             }
         }
     }
 
     /// Ends all faults at once. Afterwards all machines work and can reach each other.
-    pub(super) async fn mend(&mut self) {
+    pub(super) async fn end_all_faults(&mut self) {
         tracing::info!("everything is mended");
         self.cluster.disarm();
-        self.with_guests.clear();
+        self.pending_power_losses.clear();
         for effect in GUEST_EFFECTS {
             self.cluster.guests().injector().fail_next(effect, 0);
         }
         for effect in DISK_EFFECTS {
             self.cluster.disks().injector().fail_next(effect, 0);
         }
-        let agenda = std::mem::take(&mut self.agenda);
-        let (starts, others): (Vec<_>, Vec<_>) =
-            agenda.into_iter().map(|(_, end)| end).partition(|end| matches!(end, End::Start(_)));
+        let agenda = std::mem::take(&mut self.scheduled);
+        let (starts, others): (Vec<_>, Vec<_>) = agenda
+            .into_iter()
+            .map(|(_, end)| end)
+            .partition(|end| matches!(end, FaultEnd::Start(_)));
         for end in others.into_iter().chain(starts) {
-            self.end(end).await;
+            self.end_fault(end).await;
         }
         for machine in self.machines.clone() {
-            self.cluster.spare_agent(machine);
+            self.cluster.cancel_agent_crash(machine);
             if self.upgrades {
                 // A single machine with the old version would keep the state level from rising.
                 self.cluster.install(machine, NEXT_LEVELS);

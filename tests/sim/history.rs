@@ -14,7 +14,7 @@ use gantry_model::opcodes::JobStatus;
 
 /// What a client believes about a property of an instance.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Known {
+pub(super) enum Belief {
     Yes,
     #[default]
     No,
@@ -24,77 +24,77 @@ pub(super) enum Known {
 
 /// The expected state of an instance that only one client uses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct OwnInstance {
-    pub(super) exists: Known,
+pub(super) struct PrivateInstance {
+    pub(super) exists: Belief,
     /// Whether its admin state is up.
-    pub(super) is_up: Known,
+    pub(super) is_up: Belief,
 }
 
 /// How a submission ended, as its client saw it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Told {
+pub(super) enum SubmitOutcome {
     /// The job was accepted with this id.
     Job(JobId),
     /// The job was rejected.
     Refused,
     /// There was no reply, so the job may or may not exist.
-    Nothing,
+    NoReply,
 }
 
 #[derive(Debug, Default)]
-struct Book {
-    submissions: BTreeMap<String, Told>,
-    ends: BTreeMap<JobId, JobStatus>,
-    own: BTreeMap<String, OwnInstance>,
-    wrong: Vec<String>,
+struct Records {
+    submissions: BTreeMap<String, SubmitOutcome>,
+    final_statuses: BTreeMap<JobId, JobStatus>,
+    private_instances: BTreeMap<String, PrivateInstance>,
+    violations: Vec<String>,
 }
 
 /// The history of all clients of a run. Clones share their contents.
 #[derive(Clone, Debug, Default)]
-pub(super) struct History(Arc<Mutex<Book>>);
+pub(super) struct History(Arc<Mutex<Records>>);
 
 impl History {
-    fn book(&self) -> MutexGuard<'_, Book> {
+    fn records(&self) -> MutexGuard<'_, Records> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn submitted(&self, marker: &str, reply: Told) {
-        self.book().submissions.insert(marker.to_owned(), reply);
+    pub(super) fn record_submission(&self, marker: &str, reply: SubmitOutcome) {
+        self.records().submissions.insert(marker.to_owned(), reply);
     }
 
     /// Records the final status that a client saw for a job.
-    pub(super) fn ended(&self, job: JobId, status: JobStatus) {
-        let mut records = self.book();
-        if let Some(before) = records.ends.insert(job, status)
+    pub(super) fn record_job_end(&self, job: JobId, status: JobStatus) {
+        let mut records = self.records();
+        if let Some(before) = records.final_statuses.insert(job, status)
             && before != status
         {
             records
-                .wrong
+                .violations
                 .push(format!("job {job} was said to have ended as {before} and {status}"));
         }
     }
 
-    pub(super) fn own(&self, name: &str, instance: OwnInstance) {
-        self.book().own.insert(name.to_owned(), instance);
+    pub(super) fn record_instance(&self, name: &str, instance: PrivateInstance) {
+        self.records().private_instances.insert(name.to_owned(), instance);
     }
 
     /// Records a violation that a client observed directly.
-    pub(super) fn wrong(&self, violation: String) {
-        self.book().wrong.push(violation);
+    pub(super) fn record_violation(&self, violation: String) {
+        self.records().violations.push(violation);
     }
 
     /// How many submissions there were.
     pub(super) fn len(&self) -> usize {
-        self.book().submissions.len()
+        self.records().submissions.len()
     }
 
     /// Returns the contradictions between the replies and `state`. Call it once all jobs have
     /// ended.
     pub(super) fn check(&self, state: &ClusterState) -> Vec<String> {
-        let records = self.book();
-        let mut violations = records.wrong.clone();
-        violations.extend(marks(&records, state));
-        for (job, reported) in &records.ends {
+        let records = self.records();
+        let mut violations = records.violations.clone();
+        violations.extend(check_submissions(&records, state));
+        for (job, reported) in &records.final_statuses {
             let status = state.jobs.get(job).map(|job| job.status());
             if status != Some(*reported) {
                 violations.push(format!(
@@ -102,16 +102,16 @@ impl History {
                 ));
             }
         }
-        for (name, known) in &records.own {
+        for (name, known) in &records.private_instances {
             let found = state.instances.values().find(|instance| instance.name.as_str() == name);
-            let exists = if found.is_some() { Known::Yes } else { Known::No };
-            if known.exists != Known::Maybe && known.exists != exists {
+            let exists = if found.is_some() { Belief::Yes } else { Belief::No };
+            if known.exists != Belief::Maybe && known.exists != exists {
                 violations
                     .push(format!("{name} should exist: {:?}, does: {exists:?}", known.exists));
             }
             let Some(found) = found else { continue };
-            let is_up = if found.admin_state == AdminState::Up { Known::Yes } else { Known::No };
-            if known.is_up != Known::Maybe && known.is_up != is_up {
+            let is_up = if found.admin_state == AdminState::Up { Belief::Yes } else { Belief::No };
+            if known.is_up != Belief::Maybe && known.is_up != is_up {
                 violations.push(format!("{name} should be up: {:?}, is: {is_up:?}", known.is_up));
             }
         }
@@ -121,7 +121,7 @@ impl History {
 
 /// Checks that an accepted submission became exactly one job, a rejected one none, and an
 /// unanswered one at most one.
-fn marks(records: &Book, state: &ClusterState) -> Vec<String> {
+fn check_submissions(records: &Records, state: &ClusterState) -> Vec<String> {
     let mut jobs_by_marker: BTreeMap<&str, Vec<JobId>> = BTreeMap::new();
     for job in state.jobs.values() {
         if let Some(marker) = job.ops.first().and_then(|op| op.input.common.comment.as_deref()) {
@@ -132,9 +132,9 @@ fn marks(records: &Book, state: &ClusterState) -> Vec<String> {
     for (marker, reply) in &records.submissions {
         let jobs = jobs_by_marker.get(marker.as_str()).map(Vec::as_slice).unwrap_or_default();
         let is_consistent = match reply {
-            Told::Job(job) => jobs == [*job],
-            Told::Refused => jobs.is_empty(),
-            Told::Nothing => jobs.len() <= 1,
+            SubmitOutcome::Job(job) => jobs == [*job],
+            SubmitOutcome::Refused => jobs.is_empty(),
+            SubmitOutcome::NoReply => jobs.len() <= 1,
         };
         if !is_consistent {
             violations

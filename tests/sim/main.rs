@@ -42,7 +42,7 @@ struct Args {
     trace: bool,
     /// Take a guard away, to see what it prevents: reign, fsync, intent, quorum, lease,
     /// lock-release
-    #[arg(long, value_name = "GUARD", value_parser = guard)]
+    #[arg(long, value_name = "GUARD", value_parser = parse_guard)]
     without: Option<Guard>,
     /// Show that each guard matters: without it a violation must be found within the seeds, or in a
     /// story told for it
@@ -53,7 +53,7 @@ struct Args {
     threads: Option<usize>,
 }
 
-fn guard(text: &str) -> Result<Guard, String> {
+fn parse_guard(text: &str) -> Result<Guard, String> {
     let known = Guard::ALL.into_iter().find(|guard| guard.name() == text);
     known.ok_or_else(|| format!("one of {}", Guard::ALL.map(Guard::name).join(", ")))
 }
@@ -88,14 +88,15 @@ struct Runner {
     /// The seeds, each with the guard to disable, if any.
     runs: Vec<(u64, Option<Guard>)>,
     threads: usize,
-    until: Option<Instant>,
+    deadline: Option<Instant>,
 }
 
 impl Runner {
     fn new(args: &Args, runs: Vec<(u64, Option<Guard>)>) -> Self {
         let n_cpus = || thread::available_parallelism().map_or(1, Into::into);
-        let until = args.minutes.map(|minutes| Instant::now() + Duration::from_secs(60 * minutes));
-        Self { runs, threads: args.threads.unwrap_or_else(n_cpus).max(1), until }
+        let deadline =
+            args.minutes.map(|minutes| Instant::now() + Duration::from_secs(60 * minutes));
+        Self { runs, threads: args.threads.unwrap_or_else(n_cpus).max(1), deadline }
     }
 
     /// Runs the seeds until `should_stop` returns true for an outcome, or the deadline passes.
@@ -103,7 +104,7 @@ impl Runner {
         let next = AtomicUsize::new(0);
         let ended = AtomicBool::new(false);
         let work = || {
-            while self.until.is_none_or(|until| Instant::now() < until) {
+            while self.deadline.is_none_or(|until| Instant::now() < until) {
                 let index = next.fetch_add(1, Ordering::Relaxed);
                 let Some(&(seed, without)) = self.runs.get(index) else { return };
                 if ended.load(Ordering::Relaxed) {
@@ -131,16 +132,16 @@ fn seeds(args: &Args) -> Vec<u64> {
 
 /// Disables each guard in turn. Returns whether that caused a violation for every guard.
 fn prove(args: &Args) -> io::Result<bool> {
-    let known = sim::SHOWS.iter().map(|(guard, seed)| (*seed, Some(*guard))).collect();
-    let mut found = violations(&Runner::new(args, known), false);
+    let known = sim::GUARD_SEEDS.iter().map(|(guard, seed)| (*seed, Some(*guard))).collect();
+    let mut found = find_violations(&Runner::new(args, known), false);
     for guard in Guard::ALL {
-        if let Some(story) = sim::STORIES.iter().find(|story| story.guard == guard) {
-            if story.goes_wrong(Some(guard)) {
-                found.insert(guard, format!("in a story: {}", story.wrong));
+        if let Some(story) = sim::GUARD_SCENARIOS.iter().find(|story| story.guard == guard) {
+            if story.finds_violation(Some(guard)) {
+                found.insert(guard, format!("in a story: {}", story.violation));
             }
         } else if !found.contains_key(&guard) {
             let runs = seeds(args).into_iter().map(|seed| (seed, Some(guard))).collect();
-            found.extend(violations(&Runner::new(args, runs), true));
+            found.extend(find_violations(&Runner::new(args, runs), true));
         }
         let text = found.get(&guard).map_or("NOTHING FOUND", String::as_str);
         writeln!(io::stdout(), "without {}, {text}", guard.name())?;
@@ -150,7 +151,7 @@ fn prove(args: &Args) -> io::Result<bool> {
 
 /// Returns the first violation found for each disabled guard. With `stop_at_first`, no new run
 /// starts once a violation is found.
-fn violations(runner: &Runner, stop_at_first: bool) -> BTreeMap<Guard, String> {
+fn find_violations(runner: &Runner, stop_at_first: bool) -> BTreeMap<Guard, String> {
     let found = Mutex::new(BTreeMap::new());
     runner.run(|without, run| {
         let (Some(guard), Some(first)) = (without, run.violations.first()) else { return false };
@@ -179,7 +180,7 @@ fn explore(args: &Args) -> io::Result<bool> {
         totals.violations += u64::from(is_idle(run));
         drop(totals);
         // Stop if stdout is closed.
-        say(run).is_err()
+        print_outcome(run).is_err()
     });
     let totals = totals.into_inner().unwrap_or_else(PoisonError::into_inner);
     let speed = totals.simulated.as_secs_f64() / begun.elapsed().as_secs_f64();
@@ -194,7 +195,7 @@ fn is_idle(run: &sim::Outcome) -> bool {
     run.histories == 0 && sim::REGRESSIONS.iter().any(|(seed, _)| *seed == run.seed)
 }
 
-fn say(run: &sim::Outcome) -> io::Result<()> {
+fn print_outcome(run: &sim::Outcome) -> io::Result<()> {
     let mut out = io::stdout().lock();
     if is_idle(run) {
         writeln!(out, "seed {}: nothing was compared; replace it in REGRESSIONS", run.seed)?;

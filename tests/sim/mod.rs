@@ -20,7 +20,7 @@ mod stories;
 mod workload;
 
 pub use faults::FaultKind;
-pub use regressions::{REGRESSIONS, SHOWS};
+pub use regressions::{GUARD_SEEDS, REGRESSIONS};
 pub use report::{Outcome, Totals};
 pub use run::run;
-pub use stories::{STORIES, Story};
+pub use stories::{GUARD_SCENARIOS, GuardScenario};

@@ -7,17 +7,17 @@ use std::sync::Once;
 
 thread_local! {
     /// The panics of the run on this thread, or `None` outside a run.
-    static SEEN: RefCell<Option<Vec<String>>> = const { RefCell::new(None) };
+    static PANICS: RefCell<Option<Vec<String>>> = const { RefCell::new(None) };
 }
 
 static HOOK: Once = Once::new();
 
 /// Runs one simulation. Returns its result (`None` if it panicked) and all panics on its thread.
-pub(super) fn watch<T>(simulation: impl FnOnce() -> T) -> (Option<T>, Vec<String>) {
+pub(super) fn collect<T>(simulation: impl FnOnce() -> T) -> (Option<T>, Vec<String>) {
     HOOK.call_once(|| {
         let previous_hook = panic::take_hook();
         panic::set_hook(Box::new(move |info| {
-            let is_recorded = SEEN.with_borrow_mut(|seen| match seen {
+            let is_recorded = PANICS.with_borrow_mut(|seen| match seen {
                 Some(seen) => {
                     seen.push(format!("panic: {info}"));
                     true
@@ -29,8 +29,8 @@ pub(super) fn watch<T>(simulation: impl FnOnce() -> T) -> (Option<T>, Vec<String
             }
         }));
     });
-    SEEN.set(Some(Vec::new()));
+    PANICS.set(Some(Vec::new()));
     let outcome = panic::catch_unwind(AssertUnwindSafe(simulation));
-    let seen = SEEN.take().unwrap_or_default();
+    let seen = PANICS.take().unwrap_or_default();
     (outcome.ok(), seen)
 }

@@ -15,30 +15,30 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::faults::Trouble;
+use super::faults::FaultInjector;
 use super::history::History;
 use super::panics;
 use super::report::Outcome;
-use super::shape::Shape;
+use super::shape::RunConfig;
 use super::workload::Worker;
 use crate::{MachineNumber, SimCluster, ops};
 
 /// How often the machines are checked, in virtual time.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How long the cluster may take to become idle after the last fault. The longest waits are a
 /// client's timeout and the calls to a node that had no power; together they take a few minutes.
-const PEACE_MAX: Duration = Duration::from_secs(30 * 60);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 /// How long the cluster must stay idle before the run ends, because Raft membership may still
 /// change.
-const CALM: Duration = Duration::from_secs(15);
+const IDLE_PERIOD: Duration = Duration::from_secs(15);
 
 /// Runs one seed. `without` names a guard to disable, to show that the guard is needed.
 #[must_use]
 pub fn run(seed: u64, without: Option<Guard>) -> Outcome {
     let simulation = || fault_injection::with_disabled(without, || simulate(simulation(seed)));
-    let (outcome, panics) = panics::watch(simulation);
+    let (outcome, panics) = panics::collect(simulation);
     let mut outcome = outcome.unwrap_or_else(|| Outcome { seed, ..Outcome::default() });
     outcome.violations.extend(panics);
     outcome
@@ -47,7 +47,7 @@ pub fn run(seed: u64, without: Option<Guard>) -> Outcome {
 async fn simulation(seed: u64) -> Outcome {
     let begun = Instant::now();
     let mut rng = SimRng::new(derive_seed(seed, "simulation", 0));
-    let config = Shape::draw(&mut rng);
+    let config = RunConfig::draw(&mut rng);
     tracing::info!(?config, seed, "a cluster");
     let cluster =
         SimCluster::build(seed, config.n_nodes, config.network.clone(), config.pool).await;
@@ -59,33 +59,33 @@ async fn simulation(seed: u64) -> Outcome {
             let clients = (1..=config.n_nodes).map(|node| cluster.client_at(MachineNumber(node)));
             let worker = Worker {
                 number,
-                dice: SimRng::new(rng.next()),
-                doors: clients.collect(),
+                rng: SimRng::new(rng.next()),
+                clients: clients.collect(),
                 history: history.clone(),
                 closing: closing.clone(),
-                own: Default::default(),
+                private_instances: Default::default(),
                 n_done: 0,
             };
             tokio::task::spawn_local(worker.work())
         })
         .collect();
-    let mut injector = Trouble::new(cluster, SimRng::new(rng.next()), &config);
-    let deadline = Instant::now() + config.trouble;
+    let mut injector = FaultInjector::new(cluster, SimRng::new(rng.next()), &config);
+    let deadline = Instant::now() + config.fault_phase;
     let mut next_fault = Instant::now();
     while Instant::now() < deadline {
-        tokio::time::sleep(LOOK).await;
-        injector.tend().await;
+        tokio::time::sleep(POLL_INTERVAL).await;
+        injector.tick().await;
         if Instant::now() >= next_fault {
-            injector.strike().await;
-            next_fault = Instant::now() + rng.between(Duration::ZERO, config.fault_every * 2);
+            injector.inject_fault().await;
+            next_fault = Instant::now() + rng.between(Duration::ZERO, config.fault_interval * 2);
         }
     }
-    injector.mend().await;
+    injector.end_all_faults().await;
     close.send_replace(true);
-    let mut violations = peace(&mut injector, &workers).await;
-    violations.append(&mut injector.wrong);
+    let mut violations = wait_for_recovery(&mut injector, &workers).await;
+    violations.append(&mut injector.violations);
     if violations.is_empty() {
-        violations = judge(&injector.cluster, config.n_nodes, &history).await;
+        violations = check_final_state(&injector.cluster, config.n_nodes, &history).await;
     }
     if tracing::enabled!(tracing::Level::TRACE) {
         for event in injector.cluster.trace() {
@@ -98,19 +98,19 @@ async fn simulation(seed: u64) -> Outcome {
         faults: injector.counts,
         acknowledged: u64::try_from(injector.cluster.state().jobs.len()).unwrap_or(u64::MAX),
         histories: u64::try_from(history.len()).unwrap_or(u64::MAX),
-        takeovers: injector.cluster.n_reigns(),
+        takeovers: injector.cluster.n_terms(),
         violations,
         digest: trouble.cluster.trace_digest(),
     }
 }
 
 /// Submits the run's configuration changes. They race with the faults and are not retried.
-fn set_up(cluster: &SimCluster, config: &Shape) {
+fn set_up(cluster: &SimCluster, config: &RunConfig) {
     let mut ops: Vec<OpCode> = Vec::new();
     if config.witness {
         ops.push(ops::witness(MachineNumber(config.n_nodes)).into());
     }
-    if config.spreads {
+    if config.spreads_jobs {
         ops.push(ops::place_jobs(JobPlacement::Spread).into());
     }
     let client = cluster.client();
@@ -121,47 +121,50 @@ fn set_up(cluster: &SimCluster, config: &Shape) {
 }
 
 /// Checks liveness: once all faults have ended, every client gets its replies and every job ends.
-async fn peace(injector: &mut Trouble, workers: &[JoinHandle<()>]) -> Vec<String> {
-    let deadline = Instant::now() + PEACE_MAX;
+async fn wait_for_recovery(
+    injector: &mut FaultInjector,
+    workers: &[JoinHandle<()>],
+) -> Vec<String> {
+    let deadline = Instant::now() + RECOVERY_TIMEOUT;
     let mut idle_since = Instant::now();
     loop {
-        injector.tend().await;
+        injector.tick().await;
         let n_busy = workers.iter().filter(|worker| !worker.is_finished()).count();
         let idle = injector.cluster.leader().is_some_and(|leader| {
             let store = injector.cluster.store_of(leader);
             store.is_some_and(|store| store.snapshot().unfinished.is_empty())
         });
-        if n_busy > 0 || !idle || !injector.all_run() {
+        if n_busy > 0 || !idle || !injector.all_running() {
             idle_since = Instant::now();
-        } else if idle_since.elapsed() > CALM {
+        } else if idle_since.elapsed() > IDLE_PERIOD {
             return Vec::new();
         }
         if Instant::now() > deadline {
             let state = injector.cluster.leader().map(|_| injector.cluster.state());
             let unfinished =
                 state.map(|state| state.unfinished.iter().copied().collect::<Vec<_>>());
-            let all_run = injector.all_run();
+            let all_run = injector.all_running();
             return vec![format!(
-                "no peace after {PEACE_MAX:?}: {n_busy} clients wait, \
+                "no peace after {RECOVERY_TIMEOUT:?}: {n_busy} clients wait, \
                  unfinished jobs: {unfinished:?}, all machines run: {all_run}"
             )];
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Checks the invariants and the clients' history, and returns the violations.
-async fn judge(cluster: &SimCluster, n_nodes: usize, history: &History) -> Vec<String> {
-    let mut violations = lost_machines(cluster, n_nodes).await;
+async fn check_final_state(cluster: &SimCluster, n_nodes: usize, history: &History) -> Vec<String> {
+    let mut violations = check_master_reachable(cluster, n_nodes).await;
     // Check the history first: the repair finishes removals that failed halfway.
     violations.extend(history.check(&cluster.state()));
-    violations.extend(cluster.clear_up().await);
-    violations.extend(cluster.wrongs().await);
+    violations.extend(cluster.repair_instances().await);
+    violations.extend(cluster.check_invariants().await);
     violations
 }
 
 /// Checks that every node reaches the master, because any node must accept any command.
-async fn lost_machines(cluster: &SimCluster, n_nodes: usize) -> Vec<String> {
+async fn check_master_reachable(cluster: &SimCluster, n_nodes: usize) -> Vec<String> {
     let mut violations = Vec::new();
     for machine in (1..=n_nodes).map(MachineNumber) {
         if let Err(error) = cluster.client_at(machine).query(Resource::Cluster, &[], &[]).await {

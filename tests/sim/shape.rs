@@ -10,33 +10,33 @@ const SIZES: [usize; 10] = [1, 2, 3, 3, 3, 4, 5, 5, 6, 7];
 
 /// Shortest and longest fault phase, in virtual time. In a shorter one few faults overlap; a longer
 /// one leaves time for fewer runs.
-const TROUBLE: [Duration; 2] = [Duration::from_secs(60), Duration::from_secs(240)];
+const FAULT_PHASE: [Duration; 2] = [Duration::from_secs(60), Duration::from_secs(240)];
 
 /// Shortest and longest mean time between faults.
-const FAULT_EVERY: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(25)];
+const FAULT_INTERVAL: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(25)];
 
 /// Maximum number of concurrent clients.
 const CLIENTS_MAX: usize = 4;
 
 /// The parameters of one run.
 #[derive(Clone, Debug)]
-pub(super) struct Shape {
+pub(super) struct RunConfig {
     pub(super) n_nodes: usize,
     /// Size of the candidate pool.
     pub(super) pool: u32,
     pub(super) network: SimConfig,
     pub(super) n_clients: usize,
-    pub(super) trouble: Duration,
-    pub(super) fault_every: Duration,
+    pub(super) fault_phase: Duration,
+    pub(super) fault_interval: Duration,
     /// Whether machines are upgraded to the next version during the run.
     pub(super) upgrades: bool,
     /// Whether the last machine becomes a witness.
     pub(super) witness: bool,
     /// Whether the candidates take turns running jobs.
-    pub(super) spreads: bool,
+    pub(super) spreads_jobs: bool,
 }
 
-impl Shape {
+impl RunConfig {
     pub(super) fn draw(rng: &mut SimRng) -> Self {
         let n_nodes = rng.choose(&SIZES).unwrap_or(1);
         // In most clusters every node is a candidate.
@@ -46,24 +46,24 @@ impl Shape {
         } else {
             full_pool
         };
-        let [shortest, longest] = TROUBLE;
-        let [interval_min, interval_max] = FAULT_EVERY;
+        let [shortest, longest] = FAULT_PHASE;
+        let [interval_min, interval_max] = FAULT_INTERVAL;
         Self {
             n_nodes,
             pool,
-            network: network(rng),
+            network: draw_network(rng),
             n_clients: 1 + rng.below(CLIENTS_MAX),
-            trouble: rng.between(shortest, longest),
-            fault_every: rng.between(interval_min, interval_max),
+            fault_phase: rng.between(shortest, longest),
+            fault_interval: rng.between(interval_min, interval_max),
             upgrades: rng.chance(250),
             witness: n_nodes > 1 && rng.chance(250),
-            spreads: rng.chance(400),
+            spreads_jobs: rng.chance(400),
         }
     }
 }
 
 /// Draws a network: a reliable LAN, a lossy LAN or a WAN.
-fn network(rng: &mut SimRng) -> SimConfig {
+fn draw_network(rng: &mut SimRng) -> SimConfig {
     let quiet = SimConfig::default();
     match rng.below(3) {
         0 => quiet,

@@ -14,43 +14,43 @@ use crate::{MachineNumber, SimCluster, ops};
 
 /// A scripted scenario that shows why one guard is needed.
 #[derive(Clone, Copy, Debug)]
-pub struct Story {
+pub struct GuardScenario {
     pub guard: Guard,
     /// What goes wrong without the guard.
-    pub wrong: &'static str,
-    tell: fn() -> bool,
+    pub violation: &'static str,
+    run: fn() -> bool,
 }
 
 /// Every scripted scenario.
-pub const STORIES: [Story; 2] = [
-    Story {
+pub const GUARD_SCENARIOS: [GuardScenario; 2] = [
+    GuardScenario {
         guard: Guard::MasterTerm,
-        wrong: "a voter forgot its vote because a past master told it to",
-        tell: || simulate(a_voter_is_told_late_to_forget()),
+        violation: "a voter forgot its vote because a past master told it to",
+        run: || simulate(voter_obeys_stale_removal()),
     },
-    Story {
+    GuardScenario {
         guard: Guard::Lease,
-        wrong: "a master that was cut off denied a job that the next one had done",
-        tell: || simulate(a_master_that_is_cut_off_denies_a_job()),
+        violation: "a master that was cut off denied a job that the next one had done",
+        run: || simulate(partitioned_master_denies_job()),
     },
 ];
 
-impl Story {
+impl GuardScenario {
     /// Runs the scenario with the guard `without` disabled, if any. Returns whether it went wrong.
     #[must_use]
-    pub fn goes_wrong(&self, without: Option<Guard>) -> bool {
-        fault_injection::with_disabled(without, self.tell)
+    pub fn finds_violation(&self, without: Option<Guard>) -> bool {
+        fault_injection::with_disabled(without, self.run)
     }
 }
 
 /// A master removes a node from the pool. Before the node receives the order to drop its log, a new
 /// master has added it again. Returns whether the node obeyed the stale order.
-async fn a_voter_is_told_late_to_forget() -> bool {
+async fn voter_obeys_stale_removal() -> bool {
     let victim = MachineNumber(5);
     let drained =
         |drained| NodeSetParams { drained: Some(drained), force: true, ..ops::modify_node(victim) };
     let mut cluster = SimCluster::with_pool(811, 5, 5).await;
-    cluster.until_holders(5, 0).await;
+    cluster.wait_for_raft_members(5, 0).await;
     let node = cluster.node(victim);
     let votes = |cluster: &SimCluster| {
         let store = cluster.leader().and_then(|leader| cluster.store_of(leader));
@@ -74,16 +74,16 @@ async fn a_voter_is_told_late_to_forget() -> bool {
     cluster.heal(first, victim);
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert!(votes(&cluster), "nobody has taken its vote");
-    cluster.must_change(victim)
+    cluster.needs_restart(victim)
 }
 
 /// A partitioned master still believes that it leads, and is asked about a job that its successor
 /// ran. Returns whether it denied that the job exists.
-async fn a_master_that_is_cut_off_denies_a_job() -> bool {
+async fn partitioned_master_denies_job() -> bool {
     let mut cluster = SimCluster::with_pool(61, 4, 3).await;
-    cluster.until_holders(3, 0).await;
+    cluster.wait_for_raft_members(3, 0).await;
     // Once this job is done, the other members know that they are voters.
-    cluster.client().done(ops::delay(1)).await;
+    cluster.client().run_ok(ops::delay(1)).await;
     let first = cluster.leader().expect("somebody leads");
     let others = || (1..=4).map(MachineNumber).filter(|machine| *machine != first);
     for other in others() {
@@ -97,7 +97,7 @@ async fn a_master_that_is_cut_off_denies_a_job() -> bool {
         cluster.heal(first, other);
     }
     cluster.client_at(first).jobs(vec![job]).await.expect("it asks the master");
-    cluster.assert_all_well().await;
+    cluster.assert_invariants().await;
     // A missing reply is acceptable; a fault denies that the job exists.
     reply.expect_err("it cannot know").fault().is_some()
 }

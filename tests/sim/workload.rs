@@ -16,30 +16,30 @@ use gantry_model::opcodes::{
 use gantry_wire::{AskError, ErrorChain, NotDelivered};
 use tokio::sync::watch;
 
-use super::history::{History, Known, OwnInstance, Told};
+use super::history::{Belief, History, PrivateInstance, SubmitOutcome};
 use crate::{MachineNumber, SimClient, ops};
 
 /// The number of private instances per client.
-const OWN: usize = 2;
+const N_PRIVATE_INSTANCES: usize = 2;
 /// The number of instances that all clients share.
-const SHARED: usize = 2;
+const N_SHARED_INSTANCES: usize = 2;
 /// Longest pause between two operations.
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 /// Maximum duration of a delay job.
 const DELAY_MS_MAX: usize = 4_000;
 /// How long a client that got no reply waits before it tries another machine.
-const NO_ANSWER_PAUSE: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// One simulated client.
 pub(super) struct Worker {
     pub(super) number: usize,
-    pub(super) dice: SimRng,
+    pub(super) rng: SimRng,
     /// One connection to each machine.
-    pub(super) doors: Vec<SimClient>,
+    pub(super) clients: Vec<SimClient>,
     pub(super) history: History,
     /// Set when the client must not start any more operations.
     pub(super) closing: watch::Receiver<bool>,
-    pub(super) own: [OwnInstance; OWN],
+    pub(super) private_instances: [PrivateInstance; N_PRIVATE_INSTANCES],
     pub(super) n_done: u64,
 }
 
@@ -74,13 +74,13 @@ impl Operation {
     ];
 
     /// Draws an operation that suits the instance's expected state, so that most jobs succeed.
-    fn draw(rng: &mut SimRng, known: OwnInstance) -> Self {
+    fn draw(rng: &mut SimRng, known: PrivateInstance) -> Self {
         let sensible: &[Self] = match (known.exists, known.is_up) {
-            (Known::No, _) => &[Self::Create],
-            (Known::Yes, Known::No) => {
+            (Belief::No, _) => &[Self::Create],
+            (Belief::Yes, Belief::No) => {
                 &[Self::Startup, Self::Startup, Self::ChangeDisks, Self::Remove]
             }
-            (Known::Yes, Known::Yes) => &[
+            (Belief::Yes, Belief::Yes) => &[
                 Self::ChangeDisks,
                 Self::Shutdown,
                 Self::Reboot,
@@ -129,34 +129,34 @@ impl Operation {
     }
 
     /// Returns the instance's expected state after this operation has ended with `status`.
-    fn learn(self, known: OwnInstance, status: JobStatus) -> OwnInstance {
-        let maybe = |known| if known == Known::No { Known::No } else { Known::Maybe };
+    fn expected_state(self, known: PrivateInstance, status: JobStatus) -> PrivateInstance {
+        let maybe = |known| if known == Belief::No { Belief::No } else { Belief::Maybe };
         match (self, status) {
             (_, JobStatus::Canceled) => known,
             (Self::Create | Self::Startup, JobStatus::Success) => {
-                OwnInstance { exists: Known::Yes, is_up: Known::Yes }
+                PrivateInstance { exists: Belief::Yes, is_up: Belief::Yes }
             }
             (Self::Reboot, JobStatus::Success) => {
-                OwnInstance { exists: Known::Yes, is_up: Known::Yes }
+                PrivateInstance { exists: Belief::Yes, is_up: Belief::Yes }
             }
             // These operations do not change the admin state.
             (
                 Self::Migrate | Self::Failover | Self::Grow | Self::ChangeDisks,
                 JobStatus::Success,
-            ) => OwnInstance { exists: Known::Yes, ..known },
+            ) => PrivateInstance { exists: Belief::Yes, ..known },
             (Self::Shutdown, JobStatus::Success) => {
-                OwnInstance { exists: Known::Yes, is_up: Known::No }
+                PrivateInstance { exists: Belief::Yes, is_up: Belief::No }
             }
-            (Self::Remove, JobStatus::Success) => OwnInstance::default(),
+            (Self::Remove, JobStatus::Success) => PrivateInstance::default(),
             // The instance may exist, because one that fails to start is kept.
-            (Self::Create, _) => OwnInstance { exists: Known::Maybe, is_up: Known::Maybe },
+            (Self::Create, _) => PrivateInstance { exists: Belief::Maybe, is_up: Belief::Maybe },
             // Only a removal deletes an existing instance.
             (Self::Migrate | Self::Failover | Self::Grow | Self::ChangeDisks, _) => known,
             (Self::Startup | Self::Shutdown | Self::Reboot, _) => {
-                OwnInstance { exists: known.exists, is_up: maybe(known.exists) }
+                PrivateInstance { exists: known.exists, is_up: maybe(known.exists) }
             }
             (Self::Remove, _) => {
-                OwnInstance { exists: maybe(known.exists), is_up: maybe(known.exists) }
+                PrivateInstance { exists: maybe(known.exists), is_up: maybe(known.exists) }
             }
         }
     }
@@ -166,114 +166,117 @@ impl Worker {
     /// Runs operations until `closing` is set. The current operation is always finished.
     pub(super) async fn work(mut self) {
         while !*self.closing.borrow() {
-            let pause = self.dice.between(Duration::ZERO, PAUSE_MAX);
+            let pause = self.rng.between(Duration::ZERO, PAUSE_MAX);
             tokio::time::sleep(pause).await;
             self.n_done += 1;
-            match self.dice.below(10) {
-                0..=5 => self.work_on_own().await,
+            match self.rng.below(10) {
+                0..=5 => self.work_on_private().await,
                 6 | 7 => self.work_on_shared().await,
-                8 => self.wait_a_moment().await,
-                _ => self.change_its_mind().await,
+                8 => self.run_delay_job().await,
+                _ => self.submit_and_cancel().await,
             }
         }
     }
 
-    async fn work_on_own(&mut self) {
-        let index = self.dice.below(OWN);
+    async fn work_on_private(&mut self) {
+        let index = self.rng.below(N_PRIVATE_INSTANCES);
         let name = format!("own{}-{index}", self.number);
-        let known = self.own[index];
-        let operation = Operation::draw(&mut self.dice, known);
-        let primary = self.machine();
-        let other = self.machine();
-        let op = operation.opcode(&name, primary, other, &mut self.dice);
+        let known = self.private_instances[index];
+        let operation = Operation::draw(&mut self.rng, known);
+        let primary = self.random_machine();
+        let other = self.random_machine();
+        let op = operation.opcode(&name, primary, other, &mut self.rng);
         let status = match self.submit(op).await {
-            Told::Job(job) => self.end_of(job).await,
-            Told::Refused => JobStatus::Canceled,
+            SubmitOutcome::Job(job) => self.wait_for_job(job).await,
+            SubmitOutcome::Refused => JobStatus::Canceled,
             // The job may still be created and run at any time, so the state is now unknown.
-            Told::Nothing => {
-                self.own[index] = OwnInstance { exists: Known::Maybe, is_up: Known::Maybe };
-                self.history.own(&name, self.own[index]);
+            SubmitOutcome::NoReply => {
+                self.private_instances[index] =
+                    PrivateInstance { exists: Belief::Maybe, is_up: Belief::Maybe };
+                self.history.record_instance(&name, self.private_instances[index]);
                 return;
             }
         };
-        self.own[index] = operation.learn(known, status);
-        self.history.own(&name, self.own[index]);
+        self.private_instances[index] = operation.expected_state(known, status);
+        self.history.record_instance(&name, self.private_instances[index]);
     }
 
     async fn work_on_shared(&mut self) {
-        let name = format!("shared{}", self.dice.below(SHARED));
-        let operation = self.dice.choose(&Operation::ALL).unwrap_or(Operation::Create);
-        let primary = self.machine();
-        let other = self.machine();
-        let op = operation.opcode(&name, primary, other, &mut self.dice);
-        if let Told::Job(job) = self.submit(op).await {
-            self.end_of(job).await;
+        let name = format!("shared{}", self.rng.below(N_SHARED_INSTANCES));
+        let operation = self.rng.choose(&Operation::ALL).unwrap_or(Operation::Create);
+        let primary = self.random_machine();
+        let other = self.random_machine();
+        let op = operation.opcode(&name, primary, other, &mut self.rng);
+        if let SubmitOutcome::Job(job) = self.submit(op).await {
+            self.wait_for_job(job).await;
         }
     }
 
-    async fn wait_a_moment(&mut self) {
-        let duration_ms = u64::try_from(self.dice.below(DELAY_MS_MAX)).unwrap_or_default();
-        let machine = self.machine();
-        let op: OpCode = match self.dice.below(10) {
+    async fn run_delay_job(&mut self) {
+        let duration_ms = u64::try_from(self.rng.below(DELAY_MS_MAX)).unwrap_or_default();
+        let machine = self.random_machine();
+        let op: OpCode = match self.rng.below(10) {
             // This is rejected until every Raft member supports the next state level.
             0 => TestNext { note: "simulated".to_owned() }.into(),
             1..=5 => ops::delay(duration_ms).into(),
             _ => ops::delay_on(machine, duration_ms).into(),
         };
-        if let Told::Job(job) = self.submit(op).await {
-            self.end_of(job).await;
+        if let SubmitOutcome::Job(job) = self.submit(op).await {
+            self.wait_for_job(job).await;
         }
     }
 
     /// Submits a job and tries to cancel it.
-    async fn change_its_mind(&mut self) {
-        let name = format!("shared{}", self.dice.below(SHARED));
-        let machine = self.machine();
-        let Told::Job(job) = self.submit(ops::create(&name, machine).into()).await else { return };
-        tokio::time::sleep(self.dice.between(Duration::ZERO, Duration::from_millis(200))).await;
+    async fn submit_and_cancel(&mut self) {
+        let name = format!("shared{}", self.rng.below(N_SHARED_INSTANCES));
+        let machine = self.random_machine();
+        let SubmitOutcome::Job(job) = self.submit(ops::create(&name, machine).into()).await else {
+            return;
+        };
+        tokio::time::sleep(self.rng.between(Duration::ZERO, Duration::from_millis(200))).await;
         // The job's final status shows whether the cancellation came in time.
-        drop(self.door().cancel_job(job, false).await);
-        self.end_of(job).await;
+        drop(self.random_client().cancel_job(job, false).await);
+        self.wait_for_job(job).await;
     }
 
-    fn machine(&mut self) -> MachineNumber {
-        MachineNumber(1 + self.dice.below(self.doors.len()))
+    fn random_machine(&mut self) -> MachineNumber {
+        MachineNumber(1 + self.rng.below(self.clients.len()))
     }
 
-    fn door(&mut self) -> Client {
-        let index = self.dice.below(self.doors.len());
-        (*self.doors[index]).clone()
+    fn random_client(&mut self) -> Client {
+        let index = self.rng.below(self.clients.len());
+        (*self.clients[index]).clone()
     }
 
-    async fn submit(&mut self, op: OpCode) -> Told {
+    async fn submit(&mut self, op: OpCode) -> SubmitOutcome {
         let marker = format!("client {} operation {}", self.number, self.n_done);
         let common = OpCommon { comment: Some(marker.clone()), ..OpCommon::default() };
         let job = NewJob { ops: vec![OpRequest { op, common }] };
         // Only master candidates accept jobs, and the set of candidates changes.
         let answers = loop {
-            let answers = self.door().submit(vec![job.clone()]).await;
+            let answers = self.random_client().submit(vec![job.clone()]).await;
             if !answers.as_ref().is_err_and(is_forbidden) {
                 break answers;
             }
-            tokio::time::sleep(NO_ANSWER_PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         };
         let reply = match answers.as_deref() {
-            Ok([Ok(job)]) => Told::Job(*job),
-            Ok([Err(_)]) => Told::Refused,
-            Ok(_) | Err(_) => Told::Nothing,
+            Ok([Ok(job)]) => SubmitOutcome::Job(*job),
+            Ok([Err(_)]) => SubmitOutcome::Refused,
+            Ok(_) | Err(_) => SubmitOutcome::NoReply,
         };
-        self.history.submitted(&marker, reply);
+        self.history.record_submission(&marker, reply);
         reply
     }
 
     /// Waits for a job to end, switching to a random machine whenever one does not reply.
-    async fn end_of(&mut self, job: JobId) -> JobStatus {
+    async fn wait_for_job(&mut self, job: JobId) -> JobStatus {
         loop {
-            let mut watch = self.door().watch(job);
+            let mut watch = self.random_client().watch(job);
             loop {
                 match watch.next(JOB_WAIT_MAX).await {
                     Ok(Some(change)) if change.status.is_final() => {
-                        self.history.ended(job, change.status);
+                        self.history.record_job_end(job, change.status);
                         return change.status;
                     }
                     Ok(Some(_)) => {}
@@ -282,14 +285,15 @@ impl Worker {
                         if error.fault().is_some_and(|fault| fault.code == FaultCode::UnknownEntity)
                         {
                             let reason = ErrorChain(&error);
-                            self.history.wrong(format!("job {job} was forgotten: {reason}"));
+                            self.history
+                                .record_violation(format!("job {job} was forgotten: {reason}"));
                             return JobStatus::Error;
                         }
                         break;
                     }
                 }
             }
-            tokio::time::sleep(NO_ANSWER_PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 }

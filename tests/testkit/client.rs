@@ -55,13 +55,16 @@ pub struct SimClient {
     network: SimNetwork,
     link: SimLink,
     id: NodeId,
-    door: NodeId,
+    entry_node: NodeId,
     acknowledged: Acknowledged,
 }
 
 impl std::fmt::Debug for SimClient {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("SimClient").field("id", &self.id).field("entry_node", &self.door).finish()
+        f.debug_struct("SimClient")
+            .field("id", &self.id)
+            .field("entry_node", &self.entry_node)
+            .finish()
     }
 }
 
@@ -75,7 +78,7 @@ impl Deref for SimClient {
 
 impl SimClient {
     /// Creates the cluster's client number `number`, which talks to `entry_node`.
-    pub(crate) fn enter(
+    pub(crate) fn new(
         network: &SimNetwork,
         seed: u64,
         number: u64,
@@ -85,7 +88,7 @@ impl SimClient {
     ) -> Self {
         let id = NodeId(derive_uuid(seed, "client", number));
         let boot = BootId(derive_uuid(seed, "client boot", number));
-        let link = network.start(id, role, boot, Arc::new(TakesNothing));
+        let link = network.start(id, role, boot, Arc::new(RejectAll));
         link.add_peer(entry_node, vec![network.addr(entry_node)]);
         let sender = link.clone();
         let transport = InProcess::new(format!("client {number}"), move |envelope| {
@@ -97,7 +100,7 @@ impl SimClient {
             derive_uuid(seed, "request", number * 1_000_000 + request)
         });
         let client = Client::with_transport(Arc::new(transport)).with_request_ids(request_ids);
-        Self { client, network: network.clone(), link, id, door: entry_node, acknowledged }
+        Self { client, network: network.clone(), link, id, entry_node, acknowledged }
     }
 
     /// The client's id on the network.
@@ -116,7 +119,7 @@ impl SimClient {
     /// # Errors
     /// [`AskError`] if the message was not delivered or its outcome is unknown.
     pub async fn send(&self, envelope: Envelope) -> Result<Bytes, AskError> {
-        self.link.ask(self.door, envelope).await
+        self.link.ask(self.entry_node, envelope).await
     }
 
     /// Submits one job per opcode, and returns the job ids.
@@ -173,24 +176,24 @@ impl SimClient {
     }
 
     /// Submits one opcode, which must succeed.
-    pub async fn done(&self, op: impl Into<OpRequest>) -> JobEnd {
+    pub async fn run_ok(&self, op: impl Into<OpRequest>) -> JobEnd {
         self.submit_and_wait(op).await.expect_success()
     }
 }
 
 /// The inbound handler of a process without actors. It rejects every message.
-pub(crate) struct TakesNothing;
+pub(crate) struct RejectAll;
 
-fn nobody(envelope: &Envelope) -> NotDelivered {
+fn no_such_actor(envelope: &Envelope) -> NotDelivered {
     NotDelivered::NoSuchActor(envelope.to.to_string())
 }
 
-impl Inbound for TakesNothing {
+impl Inbound for RejectAll {
     fn tell(&self, _from: &Peer, envelope: Envelope) -> Result<(), NotDelivered> {
-        Err(nobody(&envelope))
+        Err(no_such_actor(&envelope))
     }
 
     fn ask(&self, _from: &Peer, envelope: Envelope, answer: Responder) {
-        answer.refuse(nobody(&envelope));
+        answer.refuse(no_such_actor(&envelope));
     }
 }

@@ -36,24 +36,24 @@ use crate::ops::node_name;
 
 /// How long to wait for a condition, in virtual time. The longest waits in Gantry are a client's
 /// timeout and the retries of a node call; together they take a few minutes.
-const SOON: Duration = Duration::from_secs(20 * 60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20 * 60);
 
 /// How often conditions are checked, in virtual time.
-const LOOK: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// How long a join token is valid.
-const TOKEN_VALID: Millis = Millis(3_600_000);
+const TOKEN_LIFETIME: Millis = Millis(3_600_000);
 
 /// How long a join may take. It waits for the cluster-wide lock.
-const ADMISSION: Duration = Duration::from_secs(120);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A cluster in one process, in virtual time. The first machine is the initial Raft member.
 pub struct SimCluster {
-    pub(crate) around: SimEnvironment,
+    pub(crate) environment: SimEnvironment,
     pub(crate) machines: Vec<Machine>,
     pub(crate) monitor: Monitor,
     /// The monitor's task for each running Raft member.
-    watching: BTreeMap<MachineNumber, JoinHandle<()>>,
+    monitor_tasks: BTreeMap<MachineNumber, JoinHandle<()>>,
     acknowledged: Acknowledged,
     next_client: AtomicU64,
 }
@@ -69,7 +69,7 @@ impl SimCluster {
     }
 
     /// Like [`Self::new`], with a candidate pool of size `pool`. The first machines are the
-    /// candidates; they are Raft members once [`SimCluster::until_holders`] has returned.
+    /// candidates; they are Raft members once [`SimCluster::wait_for_raft_members`] has returned.
     ///
     /// # Panics
     /// As [`Self::new`].
@@ -91,31 +91,31 @@ impl SimCluster {
     /// As [`Self::new`].
     pub async fn build(seed: u64, n_nodes: usize, config: SimConfig, pool: u32) -> Self {
         let mut cluster = Self {
-            around: SimEnvironment::new(seed, pool, config),
+            environment: SimEnvironment::new(seed, pool, config),
             machines: Vec::new(),
             monitor: Monitor::default(),
-            watching: BTreeMap::new(),
+            monitor_tasks: BTreeMap::new(),
             acknowledged: Acknowledged::default(),
             next_client: AtomicU64::new(0),
         };
-        cluster.make_first().await;
+        cluster.bootstrap().await;
         for number in 2..=n_nodes {
             cluster.add_machine(MachineNumber(number)).await;
         }
         cluster
     }
 
-    async fn make_first(&mut self) {
-        let seed = self.around.seed;
+    async fn bootstrap(&mut self) {
+        let seed = self.environment.seed;
         let number = MachineNumber(1);
         let node = NodeUuid(derive_uuid(seed, "node", 1));
         let name = node_name(number);
-        let mut first = Machine::new(number, node, name.clone(), node, &self.around);
-        let address = self.around.network.addr(node.into()).to_string();
-        let platform = first.platform(&self.around);
+        let mut first = Machine::new(number, node, name.clone(), node, &self.environment);
+        let address = self.environment.network.addr(node.into()).to_string();
+        let platform = first.platform(&self.environment);
         let now = Timestamp(u64::try_from(platform.clock().wall_us()).unwrap_or_default());
         let mut entry = first_entry(seed, node, name, address, now);
-        entry.cluster.candidate_pool_size = self.around.candidate_pool_size;
+        entry.cluster.candidate_pool_size = self.environment.candidate_pool_size;
         first.log_parts().bootstrap(node, &platform, entry).await.expect("a new log");
         self.machines.push(first);
         self.restart(number).await;
@@ -124,13 +124,13 @@ impl SimCluster {
     /// Lets a machine join with a token, and starts it.
     async fn add_machine(&mut self, number: MachineNumber) {
         let name = node_name(number);
-        let issue = TokenIssue::new(name.clone(), TOKEN_VALID);
+        let issue = TokenIssue::new(name.clone(), TOKEN_LIFETIME);
         let issued = self.client().issue_token(&issue).await;
         let token = issued.expect("a token").token;
         let request = self.join_request(&token, number.0 as u64);
         let joined = self.join(request).await.expect("joins");
         let master = joined.master.uuid;
-        self.machines.push(Machine::new(number, joined.node, name, master, &self.around));
+        self.machines.push(Machine::new(number, joined.node, name, master, &self.environment));
         self.restart(number).await;
     }
 
@@ -142,7 +142,7 @@ impl SimCluster {
     pub async fn readd(&mut self, machine: MachineNumber) -> JoinReply {
         self.crash(machine);
         self.machine_mut(machine).lose_disks();
-        let mut issue = TokenIssue::new(node_name(machine), TOKEN_VALID);
+        let mut issue = TokenIssue::new(node_name(machine), TOKEN_LIFETIME);
         issue.readd = Some(Box::default());
         let issued = self.client().issue_token(&issue).await;
         let token = issued.expect("a token").token;
@@ -163,11 +163,12 @@ impl SimCluster {
         let hash = token.secret_hash();
         let hash: String = hash.iter().map(|byte| format!("{byte:02x}")).collect();
         let node = self.state().tokens.get(&hash).map(|token| token.node);
-        let node = node.unwrap_or_else(|| NodeUuid(derive_uuid(self.around.seed, "stranger", key)));
+        let node =
+            node.unwrap_or_else(|| NodeUuid(derive_uuid(self.environment.seed, "stranger", key)));
         Join {
             secret: token.secret().to_vec(),
-            csr: derive_bytes(self.around.seed, "key", key).to_vec(),
-            address: self.around.network.addr(node.into()).to_string(),
+            csr: derive_bytes(self.environment.seed, "key", key).to_vec(),
+            address: self.environment.network.addr(node.into()).to_string(),
             is_address_guessed: false,
             levels: STATE_LEVELS,
             existing_identity: None,
@@ -184,7 +185,7 @@ impl SimCluster {
     /// If there is no reply.
     pub async fn join(&self, request: Join) -> Result<JoinReply, Fault> {
         let joiner = self.client_as(Role::Joiner, MachineNumber(1));
-        let answer = joiner.ask(&cluster_path(), &request, ADMISSION).await.expect("an answer");
+        let answer = joiner.ask(&cluster_path(), &request, JOIN_TIMEOUT).await.expect("an answer");
         joiner.die();
         answer
     }
@@ -221,7 +222,7 @@ impl SimCluster {
 
     /// Crashes a machine's daemon, as a power cut would. Its guests keep running.
     pub fn crash(&mut self, machine: MachineNumber) {
-        if let Some(watching) = self.watching.remove(&machine) {
+        if let Some(watching) = self.monitor_tasks.remove(&machine) {
             watching.abort();
         }
         self.machine_mut(machine).crash();
@@ -244,7 +245,7 @@ impl SimCluster {
 
     /// The certificate authorities that the machine was last told to trust.
     #[must_use]
-    pub fn believed(&self, machine: MachineNumber) -> String {
+    pub fn trusted_cas(&self, machine: MachineNumber) -> String {
         self.machine(machine).trusted_bundle()
     }
 
@@ -271,7 +272,7 @@ impl SimCluster {
     ///
     /// # Panics
     /// If a component fails to start although the machine has not crashed.
-    pub async fn restart_into(&mut self, plan: CrashPlan) {
+    pub async fn restart_with_crash(&mut self, plan: CrashPlan) {
         let booted = self.boot(plan.victim, Some(plan)).await;
         if !self.is_down(plan.victim) {
             booted.expect("a machine with power starts");
@@ -299,8 +300,8 @@ impl SimCluster {
     ///
     /// # Panics
     /// On timeout.
-    pub async fn until_holders(&mut self, n_voters: usize, n_learners: usize) {
-        let deadline = Instant::now() + SOON;
+    pub async fn wait_for_raft_members(&mut self, n_voters: usize, n_learners: usize) {
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
             let running = self.machines.iter().filter(|machine| !machine.is_down());
             let to_restart: Vec<_> = running
@@ -323,13 +324,13 @@ impl SimCluster {
                 Instant::now() < deadline,
                 "there are not {n_voters} voters and {n_learners} more"
             );
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Whether the machine needs a restart because it has become, or stopped being, a Raft member.
     #[must_use]
-    pub fn must_change(&self, machine: MachineNumber) -> bool {
+    pub fn needs_restart(&self, machine: MachineNumber) -> bool {
         self.machine(machine).needs_role_change()
     }
 
@@ -341,12 +342,12 @@ impl SimCluster {
         self.crash(machine);
         // The tasks of the previous boot exit when they are next polled.
         tokio::time::sleep(Duration::from_millis(1)).await;
-        let environment = self.around.clone();
+        let environment = self.environment.clone();
         let raft_members: Vec<NodeId> =
             self.machines.iter().filter(|machine| machine.holds_log).map(Machine::id).collect();
         self.machine_mut(machine).boot(&environment, plan, &raft_members).await?;
         if let Some(store) = self.machine(machine).store() {
-            self.watching.insert(machine, self.monitor.follow(store));
+            self.monitor_tasks.insert(machine, self.monitor.follow(store));
         }
         Ok(())
     }
@@ -357,12 +358,12 @@ impl SimCluster {
     /// If the victim is not running.
     pub fn arm(&self, plan: CrashPlan) {
         let running = self.machine(plan.victim).running.as_ref().expect("it was started");
-        self.around.schedule.arm(plan, running.power.clone());
+        self.environment.schedule.arm(plan, running.power.clone());
     }
 
     /// Stops counting. Returns the crash points that were passed, and whether the crash happened.
     pub fn disarm(&self) -> (Vec<String>, bool) {
-        self.around.schedule.disarm()
+        self.environment.schedule.disarm()
     }
 
     pub(crate) fn machine(&self, machine: MachineNumber) -> &Machine {
@@ -378,44 +379,44 @@ impl SimCluster {
     /// The trace of all network events.
     #[must_use]
     pub fn trace(&self) -> Vec<TraceEvent> {
-        self.around.network.trace()
+        self.environment.network.trace()
     }
 
     /// A digest of the network trace.
     #[must_use]
     pub fn trace_digest(&self) -> [u8; 32] {
-        self.around.network.trace_digest()
+        self.environment.network.trace_digest()
     }
 
     /// The fake hypervisor's guests on all machines.
     #[must_use]
     pub fn guests(&self) -> &FakeWorld {
-        &self.around.guests
+        &self.environment.guests
     }
 
     /// The fake storage that holds the instances' disks.
     #[must_use]
     pub fn disks(&self) -> &FakeStore {
-        &self.around.disks
+        &self.environment.disks
     }
 
     /// The out-of-band management, which works even if the daemons are down.
     #[must_use]
     pub fn management(&self) -> &OobManagement {
-        &self.around.management
+        &self.environment.management
     }
 
     /// The machines that hold the master IP address.
     #[must_use]
-    pub fn master_ip_at(&self) -> Vec<MachineNumber> {
-        let up = self.around.addresses.up();
+    pub fn machines_with_master_ip(&self) -> Vec<MachineNumber> {
+        let up = self.environment.addresses.up();
         let machines = self.machines.iter().filter(|machine| up.contains_key(&machine.node));
         machines.map(|machine| machine.number).collect()
     }
 
     /// Removes this network interface from all machines.
     pub fn lose_interface(&self, name: &str) {
-        self.around.addresses.lose_interface(name);
+        self.environment.addresses.lose_interface(name);
     }
 
     // ---- clients --------------------------------------------------------------------------
@@ -436,10 +437,10 @@ impl SimCluster {
     #[must_use]
     pub fn client_as(&self, role: Role, entry_node: MachineNumber) -> SimClient {
         let number = self.next_client.fetch_add(1, Ordering::Relaxed);
-        let environment = &self.around;
+        let environment = &self.environment;
         let entry_node = self.machine(entry_node).id();
         let acknowledged = self.acknowledged.clone();
-        SimClient::enter(
+        SimClient::new(
             &environment.network,
             environment.seed,
             number,
@@ -460,13 +461,13 @@ impl SimCluster {
         let thief = self.client_as(role, entry_node);
         let certificate =
             PresentedCertificate { subject: self.machine(victim).id().0, revision: 1 };
-        self.around.network.set_certificate(thief.id(), certificate);
+        self.environment.network.set_certificate(thief.id(), certificate);
         thief
     }
 
     /// The revocation list that a machine has received.
     #[must_use]
-    pub fn distrust_of(&self, machine: MachineNumber) -> RevocationList {
+    pub fn revocation_list_of(&self, machine: MachineNumber) -> RevocationList {
         self.machine(machine).revocations.borrow().clone()
     }
 
@@ -516,10 +517,10 @@ impl SimCluster {
     /// # Panics
     /// If it does not become true within twenty minutes of virtual time.
     pub async fn wait_until(&self, what: &str, mut holds: impl FnMut(&Self) -> bool) {
-        let deadline = Instant::now() + SOON;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         while !holds(self) {
             assert!(Instant::now() < deadline, "never: {what}");
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 

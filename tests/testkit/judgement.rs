@@ -10,7 +10,7 @@ use crate::{SimCluster, invariants};
 
 impl SimCluster {
     /// Returns the acknowledged jobs, except those that are archived as ended.
-    async fn not_archived(&self, state: &ClusterState) -> BTreeSet<JobId> {
+    async fn unarchived_jobs(&self, state: &ClusterState) -> BTreeSet<JobId> {
         let mut current = self.acknowledged();
         for id in self.acknowledged().into_iter().filter(|id| !state.jobs.contains_key(id)) {
             match self.store().archived_job(id).await.expect("the history can be read") {
@@ -28,7 +28,7 @@ impl SimCluster {
     ///
     /// # Panics
     /// If the jobs do not end.
-    pub async fn wrongs(&self) -> Vec<String> {
+    pub async fn check_invariants(&self) -> Vec<String> {
         self.wait_until_idle().await;
         let state = self.state();
         let rows = self.client().locks().await.expect("the lock actor answers");
@@ -39,24 +39,29 @@ impl SimCluster {
         assert!(n_states > 0, "nobody watched the log");
         violations.extend(guests.violations().await.expect("a world in memory"));
         violations.extend(self.disks().violations().await.expect("a world in memory"));
-        violations.extend(invariants::exclusive_owners::in_rows(&rows));
-        violations.extend(invariants::released_locks::in_rows(&state, &rows));
+        violations.extend(invariants::exclusive_owners::check_rows(&rows));
+        violations.extend(invariants::released_locks::check_rows(&state, &rows));
         violations.extend(invariants::guest_once::check(&running));
         violations.extend(invariants::guests_as_wanted::check(&state, &running));
-        let current = self.not_archived(&state).await;
-        violations.extend(invariants::jobs_end_once::all_ended(&state, &current));
+        let current = self.unarchived_jobs(&state).await;
+        violations.extend(invariants::jobs_end_once::check_all_ended(&state, &current));
         violations.extend(invariants::disks_in_place::check(&state, &disks));
         violations.extend(invariants::replicas_in_role::check(&state, &disks));
         violations.extend(invariants::nothing_left::check(&state, &disks, &running));
         violations
     }
 
-    /// Asserts that [`Self::wrongs`] finds no violation.
+    /// Asserts that [`Self::check_invariants`] finds no violation.
     ///
     /// # Panics
     /// If an invariant is violated.
-    pub async fn assert_all_well(&self) {
-        let violations = self.wrongs().await;
-        assert!(violations.is_empty(), "seed {}:\n{}", self.around.seed, violations.join("\n"));
+    pub async fn assert_invariants(&self) {
+        let violations = self.check_invariants().await;
+        assert!(
+            violations.is_empty(),
+            "seed {}:\n{}",
+            self.environment.seed,
+            violations.join("\n")
+        );
     }
 }

@@ -24,4 +24,4 @@ pub use cluster::SimCluster;
 pub use gantry_sim::{
     CrashPlan, CrashSchedule, MachineNumber, OOB_PROGRAM, OobManagement, SimAuthority,
 };
-pub use links::guests_write;
+pub use links::simulate_guest_writes;

@@ -8,7 +8,7 @@ use gantry_storage::fake::FakeStore;
 ///
 /// # Panics
 /// When the records of the fake guests or disks cannot be accessed.
-pub async fn guests_write(guests: &FakeWorld, disks: &FakeStore) {
+pub async fn simulate_guest_writes(guests: &FakeWorld, disks: &FakeStore) {
     let running = guests.running().await.expect("a world in memory");
     for guest in running.iter().filter(|guest| guest.executes) {
         for disk in &guest.disks {

@@ -11,25 +11,25 @@ use crate::invariants::{exclusive_owners, jobs_end_once, released_locks};
 
 /// The states of all Raft members are compared at every Nth revision. Comparing all of them would
 /// take a third of the simulation's time, and states that have diverged stay different.
-const COMPARED_EVERY: u64 = 16;
+const COMPARISON_INTERVAL: u64 = 16;
 
 /// How many states are kept for comparison with slower Raft members. A member that is further
 /// behind is checked by the store itself, at its snapshots.
 const STATES_KEPT: usize = 32;
 
 #[derive(Default)]
-struct Seen {
+struct Observations {
     /// The latest states, by revision. Every Raft member must reach the same ones.
     states: BTreeMap<Revision, Snapshot>,
     ended: jobs_end_once::History,
     violations: Vec<String>,
     n_states: u64,
-    reigns: BTreeSet<MasterTerm>,
+    terms: BTreeSet<MasterTerm>,
 }
 
 /// Watches the log of a cluster across all restarts.
 #[derive(Clone, Default)]
-pub(crate) struct Monitor(Arc<Mutex<Seen>>);
+pub(crate) struct Monitor(Arc<Mutex<Observations>>);
 
 impl Monitor {
     /// Spawns a task that checks every state of `store` until it is aborted or the store stops.
@@ -39,7 +39,7 @@ impl Monitor {
         let mut revision = store.revision_watch();
         tokio::task::spawn_local(async move {
             loop {
-                monitor.look(&store);
+                monitor.check(&store);
                 if revision.changed().await.is_err() {
                     return;
                 }
@@ -47,18 +47,18 @@ impl Monitor {
         })
     }
 
-    fn look(&self, store: &Store) {
+    fn check(&self, store: &Store) {
         let state = store.snapshot();
         let mut seen = self.seen();
         seen.n_states += 1;
-        seen.reigns.insert(state.reign);
-        let mut violations = exclusive_owners::in_state(&state);
-        violations.extend(released_locks::in_state(&state));
+        seen.terms.insert(state.reign);
+        let mut violations = exclusive_owners::check_state(&state);
+        violations.extend(released_locks::check_state(&state));
         let current_revision = state.revision;
         let newest = seen.states.last_key_value().map(|(revision, _)| *revision);
         match seen.states.get(&current_revision) {
             Some(first)
-                if current_revision.0.is_multiple_of(COMPARED_EVERY) && **first != *state =>
+                if current_revision.0.is_multiple_of(COMPARISON_INTERVAL) && **first != *state =>
             {
                 violations.push("two holders of the log have different states".to_owned());
             }
@@ -84,11 +84,11 @@ impl Monitor {
     }
 
     /// The number of master terms that were seen.
-    pub(crate) fn n_reigns(&self) -> u64 {
-        u64::try_from(self.seen().reigns.len()).unwrap_or(u64::MAX)
+    pub(crate) fn n_terms(&self) -> u64 {
+        u64::try_from(self.seen().terms.len()).unwrap_or(u64::MAX)
     }
 
-    fn seen(&self) -> MutexGuard<'_, Seen> {
+    fn seen(&self) -> MutexGuard<'_, Observations> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -213,13 +213,13 @@ pub fn place_jobs(placement: JobPlacement) -> ClusterSetParams {
 
 /// Changes the size of the candidate pool.
 #[must_use]
-pub fn pool_of(size: u32) -> ClusterSetParams {
+pub fn set_pool_size(size: u32) -> ClusterSetParams {
     ClusterSetParams { candidate_pool_size: Some(size), ..ClusterSetParams::default() }
 }
 
 /// Sets how many jobs may run at the same time.
 #[must_use]
-pub fn running_jobs(max: u32) -> ClusterSetParams {
+pub fn set_max_running_jobs(max: u32) -> ClusterSetParams {
     ClusterSetParams { max_running_jobs: Some(max), ..ClusterSetParams::default() }
 }
 

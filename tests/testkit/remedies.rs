@@ -10,7 +10,7 @@ use gantry_storage::fake::FakeDisk;
 use crate::{SimCluster, ops};
 
 /// Whether a removal of this instance failed after it had deleted some of the disks.
-fn is_replica_removed(state: &ClusterState, instance: &Instance, disks: &[FakeDisk]) -> bool {
+fn is_partly_removed(state: &ClusterState, instance: &Instance, disks: &[FakeDisk]) -> bool {
     let n_replicas = 1 + usize::from(instance.secondary.is_some());
     let is_whole =
         |disk: &Disk| disks.iter().filter(|found| found.disk == disk.uuid).count() == n_replicas;
@@ -20,7 +20,7 @@ fn is_replica_removed(state: &ClusterState, instance: &Instance, disks: &[FakeDi
 
 /// Whether a migration of this instance was interrupted: a guest exists on a node other than the
 /// primary, or a disk is still in dual-primary mode.
-fn is_replica_moved(state: &ClusterState, instance: &Instance, world: &Worlds) -> bool {
+fn is_partly_migrated(state: &ClusterState, instance: &Instance, world: &WorldSnapshot) -> bool {
     let primary = state.nodes.get(&instance.primary).map(|node| world_name(node.name.as_str()));
     let is_shared = |disk: &FakeDisk| {
         let role = disk.replica.and_then(|replica| replica.role);
@@ -31,28 +31,28 @@ fn is_replica_moved(state: &ClusterState, instance: &Instance, world: &Worlds) -
 }
 
 /// A snapshot of the fake hypervisor's guests and the fake storage's disks.
-struct Worlds {
+struct WorldSnapshot {
     running: Vec<FakeGuestInfo>,
     disks: Vec<FakeDisk>,
 }
 
-impl Worlds {
+impl WorldSnapshot {
     fn guests_of(&self, instance: &Instance) -> impl Iterator<Item = &FakeGuestInfo> {
         self.running.iter().filter(|guest| guest.instance == instance.uuid)
     }
 }
 
 /// Returns the opcodes that repair an instance. The list is empty if it needs no repair.
-fn remedies(state: &ClusterState, instance: &Instance, world: &Worlds) -> Vec<OpCode> {
+fn repair_ops(state: &ClusterState, instance: &Instance, world: &WorldSnapshot) -> Vec<OpCode> {
     let name = instance.name.as_str();
     let executes = world.guests_of(instance).any(|guest| guest.executes);
     let has_guest = world.guests_of(instance).next().is_some();
-    if is_replica_removed(state, instance, &world.disks) {
+    if is_partly_removed(state, instance, &world.disks) {
         return vec![ops::remove(name).into()];
     }
     let is_up = instance.admin_state == AdminState::Up;
     let guest_repairs = if is_up && executes {
-        if is_replica_moved(state, instance, world) {
+        if is_partly_migrated(state, instance, world) {
             vec![InstanceMigrate { cleanup: true, ..ops::migrate(name) }.into()]
         } else {
             Vec::new()
@@ -92,14 +92,14 @@ impl SimCluster {
     ///
     /// # Panics
     /// When the records of the fake guests or disks cannot be read.
-    pub async fn clear_up(&self) -> Vec<String> {
+    pub async fn repair_instances(&self) -> Vec<String> {
         let running = self.guests().running().await.expect("a world in memory");
         let disks = self.disks().disks().await.expect("a world in memory");
-        let world = Worlds { running, disks };
+        let world = WorldSnapshot { running, disks };
         let state = self.state();
         let mut violations = Vec::new();
         for instance in state.instances.values() {
-            for op in remedies(&state, instance, &world) {
+            for op in repair_ops(&state, instance, &world) {
                 let end = self.client().submit_and_wait(op).await;
                 if let Some(fault) = end.fault {
                     let name = &instance.name;

@@ -13,32 +13,32 @@ use tokio::task::JoinHandle;
 use crate::{MachineNumber, SimCluster};
 
 /// How long [`SimCluster::freeze_after`] stops a daemon: longer than an election takes.
-const FROZEN: Duration = Duration::from_secs(3);
+const FREEZE_DURATION: Duration = Duration::from_secs(3);
 
 impl SimCluster {
     /// Drops all packets between two machines.
     pub fn partition(&self, first: MachineNumber, second: MachineNumber) {
-        self.around.network.partition(self.machine(first).id(), self.machine(second).id());
+        self.environment.network.partition(self.machine(first).id(), self.machine(second).id());
     }
 
     /// Drops the packets from `from` to `to`, but not those in the other direction.
     pub fn partition_one_way(&self, from: MachineNumber, to: MachineNumber) {
-        self.around.network.partition_one_way(self.machine(from).id(), self.machine(to).id());
+        self.environment.network.partition_one_way(self.machine(from).id(), self.machine(to).id());
     }
 
     /// Ends a partition.
     pub fn heal(&self, first: MachineNumber, second: MachineNumber) {
-        self.around.network.heal(self.machine(first).id(), self.machine(second).id());
+        self.environment.network.heal(self.machine(first).id(), self.machine(second).id());
     }
 
     /// Drops all packets to and from a machine.
     pub fn isolate(&self, machine: MachineNumber) {
-        self.around.network.isolate(self.machine(machine).id());
+        self.environment.network.isolate(self.machine(machine).id());
     }
 
     /// Ends a machine's isolation. Partitions remain.
     pub fn rejoin(&self, machine: MachineNumber) {
-        self.around.network.rejoin(self.machine(machine).id());
+        self.environment.network.rejoin(self.machine(machine).id());
     }
 
     /// Pauses a daemon for three seconds, starting after `after`, from a background task.
@@ -46,7 +46,7 @@ impl SimCluster {
     /// # Panics
     /// If the machine is not running.
     pub fn freeze_after(&self, machine: MachineNumber, after: Duration) -> JoinHandle<()> {
-        let network = self.around.network.clone();
+        let network = self.environment.network.clone();
         let id = self.machine(machine).id();
         let running = self.machine(machine).running.as_ref().expect("it was started");
         let sim = running.power.sim.clone();
@@ -54,7 +54,7 @@ impl SimCluster {
             tokio::time::sleep(after).await;
             sim.pause();
             network.isolate(id);
-            tokio::time::sleep(FROZEN).await;
+            tokio::time::sleep(FREEZE_DURATION).await;
             sim.resume();
             network.rejoin(id);
         })
@@ -115,14 +115,14 @@ impl SimCluster {
     }
 
     /// Cancels a crash that [`Self::crash_agent_at`] has planned.
-    pub fn spare_agent(&self, machine: MachineNumber) {
+    pub fn cancel_agent_crash(&self, machine: MachineNumber) {
         self.machine(machine).cancel_agent_crash();
     }
 
     /// The number of master terms that the monitor has seen.
     #[must_use]
-    pub fn n_reigns(&self) -> u64 {
-        self.monitor.n_reigns()
+    pub fn n_terms(&self) -> u64 {
+        self.monitor.n_terms()
     }
 
     /// Whether a running machine's store has stopped permanently because its disk failed. A service
@@ -136,7 +136,7 @@ impl SimCluster {
 
     /// Applies a pending change of the machine's Raft membership, which takes effect at its next
     /// start. Returns whether a change was pending.
-    pub fn change_if_told(&mut self, machine: MachineNumber) -> bool {
+    pub fn apply_membership_change(&mut self, machine: MachineNumber) -> bool {
         let must_change = self.machine(machine).needs_role_change();
         if must_change {
             self.machine_mut(machine).apply_role_change();

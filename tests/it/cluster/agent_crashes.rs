@@ -8,12 +8,12 @@ use super::scenario::{Operation, Scenario};
 
 const AGENT: MachineNumber = MachineNumber(2);
 
-fn crash_everywhere(operation: Operation, calls: &[&'static str]) {
-    crash_beside(operation, AGENT, calls);
+fn crash_at_every_failpoint(operation: Operation, calls: &[&'static str]) {
+    crash_with_primary(operation, AGENT, calls);
 }
 
-/// Like [`crash_everywhere`], but the instance is on `primary`, which may be another node.
-fn crash_beside(operation: Operation, primary: MachineNumber, calls: &[&'static str]) {
+/// Like [`crash_at_every_failpoint`], but the instance is on `primary`, which may be another node.
+fn crash_with_primary(operation: Operation, primary: MachineNumber, calls: &[&'static str]) {
     let scenario = Scenario::new(operation, primary);
     for call in calls {
         for at in CrashAt::ALL {
@@ -25,7 +25,7 @@ fn crash_beside(operation: Operation, primary: MachineNumber, calls: &[&'static 
                 cluster.restart(AGENT).await;
                 let end = job.await.expect("no panic");
                 let context = format!("{call} {}", at.as_str());
-                scenario.assert_right(&cluster, &end, &context).await;
+                scenario.assert_outcome(&cluster, &end, &context).await;
             });
         }
     }
@@ -33,73 +33,79 @@ fn crash_beside(operation: Operation, primary: MachineNumber, calls: &[&'static 
 
 #[test]
 fn crash_during_create() {
-    crash_everywhere(Operation::Create, &["disk.create", "disk.write-image", "instance.start"]);
+    crash_at_every_failpoint(
+        Operation::Create,
+        &["disk.create", "disk.write-image", "instance.start"],
+    );
 }
 
 #[test]
 fn crash_during_mirrored_create() {
-    crash_everywhere(Operation::CreateMirrored, &["disk.create", "disk.set-role"]);
+    crash_at_every_failpoint(Operation::CreateMirrored, &["disk.create", "disk.set-role"]);
     let calls = ["disk.create", "disk.await-sync"];
-    crash_beside(Operation::CreateMirrored, MachineNumber(1), &calls);
+    crash_with_primary(Operation::CreateMirrored, MachineNumber(1), &calls);
 }
 
 #[test]
 fn crash_during_mirrored_remove() {
-    crash_beside(Operation::RemoveMirrored, MachineNumber(1), &["disk.remove"]);
+    crash_with_primary(Operation::RemoveMirrored, MachineNumber(1), &["disk.remove"]);
 }
 
 #[test]
 fn crash_during_failover() {
-    crash_everywhere(Operation::Failover, &["instance.stop"]);
+    crash_at_every_failpoint(Operation::Failover, &["instance.stop"]);
     let calls = ["disk.set-role", "disk.await-sync", "instance.start"];
-    crash_beside(Operation::Failover, MachineNumber(1), &calls);
+    crash_with_primary(Operation::Failover, MachineNumber(1), &calls);
 }
 
 #[test]
 fn crash_during_migration() {
-    crash_everywhere(Operation::Migrate, &["disk.set-role", "instance.migrate", "instance.stop"]);
+    crash_at_every_failpoint(
+        Operation::Migrate,
+        &["disk.set-role", "instance.migrate", "instance.stop"],
+    );
     let calls = ["disk.set-role", "disk.await-sync", "instance.accept"];
-    crash_beside(Operation::Migrate, MachineNumber(1), &calls);
+    crash_with_primary(Operation::Migrate, MachineNumber(1), &calls);
 }
 
 #[test]
 fn crash_during_rolled_back_migration() {
-    crash_everywhere(Operation::MigrateInVain, &["disk.set-role", "instance.migrate"]);
+    crash_at_every_failpoint(Operation::MigrateFailing, &["disk.set-role", "instance.migrate"]);
     let calls = ["disk.set-role", "instance.accept", "instance.stop"];
-    crash_beside(Operation::MigrateInVain, MachineNumber(1), &calls);
+    crash_with_primary(Operation::MigrateFailing, MachineNumber(1), &calls);
 }
 
 #[test]
 fn crash_during_rolled_back_create() {
-    crash_everywhere(Operation::CreateInVain, &["disk.write-image", "disk.remove"]);
+    crash_at_every_failpoint(Operation::CreateFailing, &["disk.write-image", "disk.remove"]);
 }
 
 #[test]
 fn crash_during_create_that_fails_to_start() {
-    crash_everywhere(Operation::CreateUnstarted, &["instance.start", "instance.stop"]);
+    crash_at_every_failpoint(Operation::CreateUnstarted, &["instance.start", "instance.stop"]);
 }
 
 #[test]
 fn crash_during_startup() {
-    crash_everywhere(Operation::Startup, &["instance.start"]);
+    crash_at_every_failpoint(Operation::Startup, &["instance.start"]);
 }
 
 #[test]
 fn crash_during_shutdown() {
-    crash_everywhere(Operation::Shutdown, &["instance.stop"]);
+    crash_at_every_failpoint(Operation::Shutdown, &["instance.stop"]);
 }
 
 #[test]
 fn crash_during_reboot() {
-    crash_everywhere(Operation::Reboot, &["instance.reboot"]);
+    crash_at_every_failpoint(Operation::Reboot, &["instance.reboot"]);
 }
 
 #[test]
 fn crash_during_full_reboot() {
-    crash_everywhere(Operation::RebootFull, &["instance.stop", "instance.start"]);
+    crash_at_every_failpoint(Operation::RebootFull, &["instance.stop", "instance.start"]);
 }
 
 #[test]
 fn crash_during_remove() {
-    crash_everywhere(Operation::Remove, &["instance.stop", "disk.remove"]);
+    crash_at_every_failpoint(Operation::Remove, &["instance.stop", "disk.remove"]);
 }

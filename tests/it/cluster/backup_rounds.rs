@@ -8,11 +8,11 @@ use gantry_tests::{MachineNumber, SimCluster};
 use serde_json::{Value, json};
 
 async fn run(cluster: &SimCluster, fields: Value) {
-    cluster.client().done(OpRequest::from_ganeti(&fields).expect("an opcode").op).await;
+    cluster.client().run_ok(OpRequest::from_ganeti(&fields).expect("an opcode").op).await;
 }
 
 /// The successful backup and prune jobs in order: an instance name or "prune" for each.
-fn scheduled(cluster: &SimCluster) -> Vec<String> {
+fn completed_backup_jobs(cluster: &SimCluster) -> Vec<String> {
     let state = cluster.state();
     let done = state.jobs.values().filter(|job| job.status() == JobStatus::Success);
     let name = |op: &OpCode| match op {
@@ -51,7 +51,7 @@ fn a_round_backs_up_each_tagged_instance_once_even_if_the_master_restarts() {
         });
         run(&cluster, add).await;
         let first = async {
-            while scheduled(&cluster).is_empty() {
+            while completed_backup_jobs(&cluster).is_empty() {
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
         };
@@ -61,7 +61,7 @@ fn a_round_backs_up_each_tagged_instance_once_even_if_the_master_restarts() {
             cluster.restart(MachineNumber(1)).await;
             tokio::time::sleep(Duration::from_secs(60)).await;
         }
-        let mut done = scheduled(&cluster);
+        let mut done = completed_backup_jobs(&cluster);
         assert_eq!(done.pop().as_deref(), Some("prune"));
         done.sort();
         assert_eq!(done, ["web1", "web3"]);

@@ -15,25 +15,25 @@ const AGENT: MachineNumber = MachineNumber(2);
 
 /// How long the job that holds the node's lock takes. Longer than a client needs to find a leader
 /// that was restarted.
-const HOLDS_MS: u64 = 60_000;
+const HOLD_MS: u64 = 60_000;
 
 /// Submits a job that holds the lock of the second node, and `n_waiters` jobs that queue for it.
 async fn set_up(cluster: &SimCluster, n_waiters: usize) -> (JobId, Vec<JobId>) {
     let client = cluster.client();
-    let holder = client.submit_one(ops::delay_on(AGENT, HOLDS_MS)).await;
+    let holder = client.submit_one(ops::delay_on(AGENT, HOLD_MS)).await;
     cluster
         .wait_for_state("the lock is in the log", |state| state.locks.contains_key(&holder))
         .await;
     let mut waiters = Vec::new();
     for _ in 0..n_waiters {
         let waiter = client.submit_one(ops::delay_on(AGENT, 1)).await;
-        wait_until_it_waits(&client, waiter).await;
+        wait_until_blocked(&client, waiter).await;
         waiters.push(waiter);
     }
     (holder, waiters)
 }
 
-async fn wait_until_it_waits(client: &SimClient, job: JobId) {
+async fn wait_until_blocked(client: &SimClient, job: JobId) {
     for _ in 0..1_000 {
         let records = client.jobs(vec![job]).await.expect("an answer");
         if records[0].status() == JobStatus::Waiting {
@@ -45,7 +45,7 @@ async fn wait_until_it_waits(client: &SimClient, job: JobId) {
 }
 
 /// The jobs that wait for the lock of the second node, in queue order.
-async fn queue(cluster: &SimCluster) -> Vec<JobId> {
+async fn lock_queue(cluster: &SimCluster) -> Vec<JobId> {
     let rows = cluster.client().locks().await.expect("the lock actor answers");
     let name = LockName::node(cluster.node(AGENT));
     let row = rows.into_iter().find(|row| row.name == name).expect("in the table");
@@ -54,12 +54,12 @@ async fn queue(cluster: &SimCluster) -> Vec<JobId> {
 
 async fn wait_for_queue(cluster: &SimCluster, expected: &[JobId]) {
     for _ in 0..1_000 {
-        if queue(cluster).await == expected {
+        if lock_queue(cluster).await == expected {
             return;
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    panic!("the queue never is {expected:?}: {:?}", queue(cluster).await);
+    panic!("the queue never is {expected:?}: {:?}", lock_queue(cluster).await);
 }
 
 fn status(cluster: &SimCluster, job: JobId) -> JobStatus {
@@ -80,10 +80,10 @@ fn a_job_that_waits_for_locks_ends_at_once_and_leaves_the_queue() {
         );
         assert!(start.elapsed() < Duration::from_secs(1));
         assert_eq!(status(&cluster, waiters[0]), JobStatus::Canceled);
-        assert_eq!(queue(&cluster).await, waiters[1..], "its request is still in the queue");
+        assert_eq!(lock_queue(&cluster).await, waiters[1..], "its request is still in the queue");
         client.wait(holder).await.expect_success();
         client.wait(waiters[1]).await.expect_success();
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -113,7 +113,7 @@ fn a_queued_job_is_canceled_at_once_together_with_its_dependents() {
             CancelOutcome::Stopped
         );
         assert_eq!(status(&cluster, holder), JobStatus::Running);
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -142,7 +142,7 @@ fn a_running_job_is_not_stopped_but_starts_no_further_opcode() {
         let unknown =
             client.cancel_job(JobId(99), false).await.expect_err("the job does not exist");
         assert_eq!(unknown.fault().map(|fault| fault.code), Some(FaultCode::UnknownEntity));
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -167,9 +167,9 @@ fn cancel_with_crash(at: Option<usize>) -> Vec<String> {
         assert_eq!(fired, at.is_some());
         assert!(answer.is_success(), "crash {:?}: {answer:?}", points.last());
         assert_eq!(status(&cluster, waiter), JobStatus::Canceled, "crash {:?}", points.last());
-        assert_eq!(queue(&cluster).await, [], "crash {:?}", points.last());
+        assert_eq!(lock_queue(&cluster).await, [], "crash {:?}", points.last());
         client.wait(holder).await.expect_success();
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
         points
     })
 }
@@ -198,9 +198,9 @@ fn a_waiting_job_with_raised_priority_overtakes_the_others() {
         // The priority is in the Raft log, so the next leader has the same order.
         cluster.restart(LEADER).await;
         for waiter in &waiters {
-            wait_until_it_waits(&client, *waiter).await;
+            wait_until_blocked(&client, *waiter).await;
         }
-        assert_eq!(queue(&cluster).await, [waiters[2], waiters[0], waiters[1]]);
+        assert_eq!(lock_queue(&cluster).await, [waiters[2], waiters[0], waiters[1]]);
         for waiter in &waiters {
             client.wait(*waiter).await.expect_success();
         }
@@ -209,6 +209,6 @@ fn a_waiting_job_with_raised_priority_overtakes_the_others() {
         let refused =
             client.change_job_priority(waiters[2], 20).await.expect_err("invalid priority");
         assert_eq!(refused.fault().map(|fault| fault.code), Some(FaultCode::WrongInput));
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }

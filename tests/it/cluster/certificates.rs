@@ -15,14 +15,14 @@ use gantry_runtime::simulate;
 use gantry_tests::{MachineNumber, SimClient, SimCluster};
 use gantry_wire::Role;
 
-const ANSWER: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn rotate() -> ClusterRenewCrypto {
     ClusterRenewCrypto { cluster_certificate: true, ..ClusterRenewCrypto::default() }
 }
 
-async fn key_for(client: &SimClient) -> Result<ClusterKeyReply, Fault> {
-    let reply = client.ask(&cluster_path(), &ClusterKeyFetch {}, ANSWER).await;
+async fn fetch_cluster_key(client: &SimClient) -> Result<ClusterKeyReply, Fault> {
+    let reply = client.ask(&cluster_path(), &ClusterKeyFetch {}, REQUEST_TIMEOUT).await;
     reply.unwrap_or_else(|error| Err(Fault::from_ask(error.ask_error().expect("an answer"))))
 }
 
@@ -34,22 +34,26 @@ fn a_rotation_continues_without_a_down_node_and_completes_when_it_returns() {
         let old = cluster.state().trust.bundle();
         let down = MachineNumber(3);
         cluster.crash(down);
-        cluster.client().done(rotate()).await;
+        cluster.client().run_ok(rotate()).await;
         let trust = cluster.state().trust.clone();
         let retiring = trust.retiring.clone().expect("one node is off");
         assert_eq!(retiring.pending, BTreeSet::from([cluster.node(down)]));
         assert_eq!(retiring.authority.certificate, old);
         assert_ne!(trust.bundle(), old);
-        assert_eq!(cluster.believed(MachineNumber(2)), trust.bundle());
+        assert_eq!(cluster.trusted_cas(MachineNumber(2)), trust.bundle());
 
         cluster.restart(down).await;
         let master = cluster.system(down).actor_ref::<QueryTrust>(cluster_path());
-        let view = master.ask(QueryTrust {}, ANSWER).await.expect("answered").expect("not refused");
+        let view = master
+            .ask(QueryTrust {}, REQUEST_TIMEOUT)
+            .await
+            .expect("answered")
+            .expect("not refused");
         assert_eq!(view.bundle, trust.bundle());
         cluster
             .wait_for_state("the old CA is retired", |state| state.trust.retiring.is_none())
             .await;
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -68,7 +72,7 @@ fn a_rotation_survives_a_crash_of_the_leader_in_the_middle() {
         let trust = cluster.state().trust.clone();
         assert_ne!(trust.bundle(), old);
         assert!(trust.other.is_none() && trust.retiring.is_none(), "{trust:?}");
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -77,7 +81,8 @@ fn only_current_master_candidates_get_the_cluster_key() {
     simulate(async {
         let cluster = SimCluster::new(13, 2).await;
         let client = cluster.client_as(Role::Candidate, MachineNumber(1));
-        let refused = key_for(&client).await.expect_err("the client is not a node of the cluster");
+        let refused =
+            fetch_cluster_key(&client).await.expect_err("the client is not a node of the cluster");
         assert_eq!(refused.code, FaultCode::Forbidden);
 
         // As a master candidate, the client gets the key directly from the leader.
@@ -88,19 +93,19 @@ fn only_current_master_candidates_get_the_cluster_key() {
         member.master_candidate = true;
         let command = |deltas| Command::Config { reign: cluster.state().reign, deltas };
         let add = command(vec![ConfigDelta::NodeAdd(Box::new(member.clone()))]);
-        let added = cluster.store().propose(add, ANSWER).await.expect("committed");
+        let added = cluster.store().propose(add, REQUEST_TIMEOUT).await.expect("committed");
         assert_eq!(added.applied, Applied::Done);
-        let reply = key_for(&client).await.expect("it is a full candidate");
+        let reply = fetch_cluster_key(&client).await.expect("it is a full candidate");
         assert_eq!(reply.generation, KeyGeneration(1));
         assert_eq!(reply.key.len(), 32);
 
         // After a demotion it is refused, although its certificate still has the candidate role.
         let remove = command(vec![ConfigDelta::NodeRemove { node: member.uuid }]);
-        cluster.store().propose(remove, ANSWER).await.expect("committed");
+        cluster.store().propose(remove, REQUEST_TIMEOUT).await.expect("committed");
         member.master_candidate = false;
         let add = command(vec![ConfigDelta::NodeAdd(Box::new(member))]);
-        cluster.store().propose(add, ANSWER).await.expect("committed");
-        let refused = key_for(&client).await.expect_err("not a candidate any more");
+        cluster.store().propose(add, REQUEST_TIMEOUT).await.expect("committed");
+        let refused = fetch_cluster_key(&client).await.expect_err("not a candidate any more");
         assert_eq!(refused.code, FaultCode::Forbidden);
     });
 }
@@ -124,7 +129,7 @@ fn a_dry_run_keeps_the_cluster_key() {
         let old = cluster.state().trust.key_generation;
         let mut request = gantry_model::opcodes::OpRequest::from(rotate());
         request.common.dry_run = true;
-        cluster.client().done(request).await;
+        cluster.client().run_ok(request).await;
         assert_eq!(cluster.state().trust.key_generation, old);
     });
 }

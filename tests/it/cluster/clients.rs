@@ -22,7 +22,7 @@ fn a_job_continues_when_the_client_that_waits_for_it_dies() {
         cluster.wait_for_state("the job runs", is_running).await;
         client.die();
         waiter.abort();
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
         let state = cluster.state();
         let record = state.jobs.get(&job).expect("acknowledged");
         assert_eq!(record.status(), JobStatus::Success);
@@ -34,20 +34,20 @@ fn a_job_continues_when_the_client_that_waits_for_it_dies() {
 fn every_candidate_accepts_commands_for_instances_on_other_nodes() {
     simulate(async {
         let mut cluster = SimCluster::with_pool(1, 3, 3).await;
-        cluster.until_holders(3, 0).await;
+        cluster.wait_for_raft_members(3, 0).await;
         for entry_node in 1..=3 {
             let primary = MachineNumber(entry_node % 3 + 1);
             let client = cluster.client_at(MachineNumber(entry_node));
             let name = format!("web{entry_node}");
-            client.done(ops::create(&name, primary)).await;
-            client.done(ops::reboot(&name, gantry_model::opcodes::RebootType::Hard)).await;
+            client.run_ok(ops::create(&name, primary)).await;
+            client.run_ok(ops::reboot(&name, gantry_model::opcodes::RebootType::Hard)).await;
             let names = client.query(Resource::Instance, &["name"], &[]).await.expect("a table");
             assert_eq!(names.rows.len(), entry_node);
             let instance = client.instance_uuid(&name).await.expect("it exists");
             let console = client.read_console(instance, 0, Duration::ZERO).await;
             console.expect("the console of a guest on another node");
         }
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -61,7 +61,7 @@ fn a_regular_node_answers_queries_and_refers_jobs_to_the_candidates() {
         let refused = client.submit_ops([ops::delay(1)]).await.expect_err("jobs are not allowed");
         let text = format!("{refused:?}");
         assert!(text.contains("not a master candidate (use node1.example)"), "{text}");
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -78,6 +78,6 @@ fn a_client_at_another_node_outlives_a_restart_of_the_leader() {
         cluster.restart(MachineNumber(1)).await;
         let end = waiter.await.expect("no panic").expect_success();
         assert_eq!(end.job, job);
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }

@@ -6,14 +6,14 @@ use gantry_tests::{JobEnd, MachineNumber, SimCluster, ops};
 
 /// Everything observable about a run: network traffic, job results, fake backends and state.
 #[derive(Debug, PartialEq)]
-struct Seen {
+struct RunRecord {
     trace: Vec<TraceEvent>,
-    ends: Vec<JobEnd>,
-    worlds: String,
-    state: [u8; 32],
+    job_ends: Vec<JobEnd>,
+    backends: String,
+    state_hash: [u8; 32],
 }
 
-fn run(seed: u64) -> Seen {
+fn run(seed: u64) -> RunRecord {
     simulate(async move {
         let lossy =
             SimConfig { loss_per_mille: 20, duplicate_per_mille: 20, ..SimConfig::default() };
@@ -26,18 +26,18 @@ fn run(seed: u64) -> Seen {
         cluster.restart(MachineNumber(2)).await;
         jobs.push(client.submit_one(ops::shutdown("web1")).await);
         jobs.push(client.submit_one(ops::remove("web3")).await);
-        let mut ends = Vec::new();
+        let mut job_ends = Vec::new();
         for job in jobs {
-            ends.push(client.wait(job).await);
+            job_ends.push(client.wait(job).await);
         }
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
         let guests = cluster.guests().running().await.expect("an in-memory fake");
         let disks = cluster.disks().disks().await.expect("an in-memory fake");
-        Seen {
+        RunRecord {
             trace: cluster.trace(),
-            ends,
-            worlds: format!("{guests:?} {disks:?}"),
-            state: cluster.state().hash().expect("a hash"),
+            job_ends,
+            backends: format!("{guests:?} {disks:?}"),
+            state_hash: cluster.state().hash().expect("a hash"),
         }
     })
 }

@@ -19,11 +19,11 @@ fn with_reason(op: impl Into<OpRequest>, source: &str, text: &str) -> OpRequest 
     request
 }
 
-fn of_tenant(op: impl Into<OpRequest>, name: &str) -> OpRequest {
+fn as_tenant(op: impl Into<OpRequest>, name: &str) -> OpRequest {
     with_reason(with_reason(op, USER_SOURCE, name), TENANT_SOURCE, "")
 }
 
-async fn flooded(seed: u64, op: impl Into<OpRequest>, n_jobs: usize) -> SimCluster {
+async fn flooded_cluster(seed: u64, op: impl Into<OpRequest>, n_jobs: usize) -> SimCluster {
     let cluster = SimCluster::new(seed, 1).await;
     let jobs = vec![NewJob { ops: vec![op.into()] }; n_jobs];
     cluster.client().submit(jobs).await.expect("accepted");
@@ -31,35 +31,35 @@ async fn flooded(seed: u64, op: impl Into<OpRequest>, n_jobs: usize) -> SimClust
 }
 
 /// Asserts that a new job finishes while all earlier jobs are still unfinished.
-async fn assert_passes(cluster: &SimCluster, op: impl Into<OpRequest>) {
+async fn assert_overtakes(cluster: &SimCluster, op: impl Into<OpRequest>) {
     let n_unfinished = cluster.state().unfinished.len();
-    cluster.client().done(op).await;
+    cluster.client().run_ok(op).await;
     assert_eq!(cluster.state().unfinished.len(), n_unfinished);
 }
 
 #[test]
 fn jobs_that_wait_for_a_lock_occupy_no_slot() {
     simulate(async {
-        let cluster = flooded(1, ops::delay_on(FIRST, HOUR_MS), 60).await;
-        assert_passes(&cluster, ops::delay(1)).await;
+        let cluster = flooded_cluster(1, ops::delay_on(FIRST, HOUR_MS), 60).await;
+        assert_overtakes(&cluster, ops::delay(1)).await;
     });
 }
 
 #[test]
 fn a_tenant_whose_jobs_all_could_run_leaves_slots_for_others() {
     simulate(async {
-        let cluster = flooded(2, of_tenant(ops::delay(HOUR_MS), "bob"), 50).await;
-        assert_passes(&cluster, of_tenant(ops::delay(1), "eve")).await;
-        assert_passes(&cluster, ops::delay(1)).await;
+        let cluster = flooded_cluster(2, as_tenant(ops::delay(HOUR_MS), "bob"), 50).await;
+        assert_overtakes(&cluster, as_tenant(ops::delay(1), "eve")).await;
+        assert_overtakes(&cluster, ops::delay(1)).await;
     });
 }
 
 #[test]
 fn fencing_and_the_watcher_run_while_all_slots_are_taken() {
     simulate(async {
-        let cluster = flooded(3, ops::delay(HOUR_MS), 30).await;
+        let cluster = flooded_cluster(3, ops::delay(HOUR_MS), 30).await;
         for source in [FENCING_SOURCE, WATCHER] {
-            assert_passes(&cluster, with_reason(ops::delay(1), source, "")).await;
+            assert_overtakes(&cluster, with_reason(ops::delay(1), source, "")).await;
         }
     });
 }
@@ -67,8 +67,8 @@ fn fencing_and_the_watcher_run_while_all_slots_are_taken() {
 #[test]
 fn a_tenant_has_a_limit_of_unfinished_jobs() {
     simulate(async {
-        let cluster = flooded(4, of_tenant(ops::delay(HOUR_MS), "bob"), 50).await;
-        let more = vec![NewJob { ops: vec![of_tenant(ops::delay(1), "bob")] }];
+        let cluster = flooded_cluster(4, as_tenant(ops::delay(HOUR_MS), "bob"), 50).await;
+        let more = vec![NewJob { ops: vec![as_tenant(ops::delay(1), "bob")] }];
         let refused =
             cluster.client().submit(more).await.expect_err("the tenant already has 50 jobs");
         assert_eq!(refused.fault().map(|fault| fault.code), Some(FaultCode::QueueFull));
@@ -78,8 +78,9 @@ fn a_tenant_has_a_limit_of_unfinished_jobs() {
 #[test]
 fn another_user_gets_the_next_slot_before_the_rest_of_a_batch() {
     simulate(async {
-        let cluster = flooded(5, with_reason(ops::delay(5_000), USER_SOURCE, "root"), 100).await;
-        cluster.client().done(with_reason(ops::delay(1), USER_SOURCE, "alice")).await;
+        let cluster =
+            flooded_cluster(5, with_reason(ops::delay(5_000), USER_SOURCE, "root"), 100).await;
+        cluster.client().run_ok(with_reason(ops::delay(1), USER_SOURCE, "alice")).await;
         assert!(cluster.state().unfinished.len() >= 80);
     });
 }
@@ -92,7 +93,7 @@ fn a_job_that_gets_its_lock_waits_for_a_slot() {
         let holder = client.submit_one(ops::delay_on(FIRST, 10_000)).await;
         let waiter = client.submit_one(ops::delay_on(FIRST, 1)).await;
         let other = client.submit_one(ops::delay(20_000)).await;
-        client.done(ops::running_jobs(1)).await;
+        client.run_ok(ops::set_max_running_jobs(1)).await;
         for job in [holder, waiter] {
             client.wait(job).await.expect_success();
         }
@@ -101,14 +102,14 @@ fn a_job_that_gets_its_lock_waits_for_a_slot() {
 }
 
 /// Queues ten minutes of Bob's jobs on the first node. Returns a later job that needs both nodes.
-async fn convoy(cluster: &SimCluster) -> JobId {
+async fn set_up_convoy(cluster: &SimCluster) -> JobId {
     let client = cluster.client();
-    let bobs_job = NewJob { ops: vec![of_tenant(ops::delay_on(FIRST, 60_000), "bob")] };
+    let bobs_job = NewJob { ops: vec![as_tenant(ops::delay_on(FIRST, 60_000), "bob")] };
     client.submit(vec![bobs_job; 10]).await.expect("accepted");
     let mut wide = ops::delay_on(FIRST, 1);
     wide.on_nodes.extend(ops::delay_on(SECOND, 1).on_nodes);
     let job = client.submit_one(wide).await;
-    client.done(ops::delay(100)).await;
+    client.run_ok(ops::delay(100)).await;
     job
 }
 
@@ -116,11 +117,11 @@ async fn convoy(cluster: &SimCluster) -> JobId {
 fn others_overtake_a_job_that_waits_for_the_lock_of_a_tenant() {
     simulate(async {
         let cluster = SimCluster::new(7, 2).await;
-        convoy(&cluster).await;
+        set_up_convoy(&cluster).await;
         for _ in 0..3 {
-            assert_passes(&cluster, of_tenant(ops::delay_on(SECOND, 2_000), "eve")).await;
+            assert_overtakes(&cluster, as_tenant(ops::delay_on(SECOND, 2_000), "eve")).await;
         }
-        assert_passes(&cluster, ops::delay_on(SECOND, 1)).await;
+        assert_overtakes(&cluster, ops::delay_on(SECOND, 1)).await;
     });
 }
 
@@ -128,7 +129,7 @@ fn others_overtake_a_job_that_waits_for_the_lock_of_a_tenant() {
 fn an_overtaken_job_waits_for_only_one_job_of_the_tenant() {
     simulate(async {
         let cluster = SimCluster::new(8, 2).await;
-        let wide = convoy(&cluster).await;
+        let wide = set_up_convoy(&cluster).await;
         cluster.client().wait(wide).await.expect_success();
         assert_eq!(cluster.state().unfinished.len(), 9);
     });

@@ -16,13 +16,13 @@ const THIRD: MachineNumber = MachineNumber(3);
 const FOURTH: MachineNumber = MachineNumber(4);
 
 /// A node counts as dead after a minute, and the failover then takes seconds.
-const BOUND: Duration = Duration::from_secs(120);
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Three nodes. The second has out-of-band power control and runs `web1`, whose secondary is the
 /// third.
-async fn automatic(seed: u64) -> SimCluster {
+async fn with_auto_failover(seed: u64) -> SimCluster {
     let cluster = SimCluster::new(seed, 3).await;
-    make_automatic(&cluster, SECOND, THIRD).await;
+    enable_auto_failover(&cluster, SECOND, THIRD).await;
     cluster
 }
 
@@ -30,38 +30,42 @@ async fn automatic(seed: u64) -> SimCluster {
 /// the fourth.
 async fn with_voters(seed: u64, primary: MachineNumber) -> SimCluster {
     let mut cluster = SimCluster::with_pool(seed, 4, 3).await;
-    cluster.until_holders(3, 0).await;
+    cluster.wait_for_raft_members(3, 0).await;
     // Otherwise the fourth node would restart to replace a candidate that leaves the pool.
     let not_capable = NodeSetParams { master_capable: Some(false), ..ops::modify_node(FOURTH) };
-    cluster.client().done(not_capable).await;
-    make_automatic(&cluster, primary, FOURTH).await;
+    cluster.client().run_ok(not_capable).await;
+    enable_auto_failover(&cluster, primary, FOURTH).await;
     cluster
 }
 
-async fn make_automatic(cluster: &SimCluster, primary: MachineNumber, secondary: MachineNumber) {
+async fn enable_auto_failover(
+    cluster: &SimCluster,
+    primary: MachineNumber,
+    secondary: MachineNumber,
+) {
     let client = cluster.client();
     let ndparams = Some(BTreeMap::from([("oob_program".to_owned(), OOB_PROGRAM.to_owned())]));
-    client.done(NodeSetParams { ndparams, ..ops::modify_node(primary) }).await;
-    client.done(ops::mirrored(ops::create("web1", primary), secondary)).await;
+    client.run_ok(NodeSetParams { ndparams, ..ops::modify_node(primary) }).await;
+    client.run_ok(ops::mirrored(ops::create("web1", primary), secondary)).await;
     let enable = ClusterSetParams { auto_failover: Some(true), ..ClusterSetParams::default() };
-    client.done(enable).await;
+    client.run_ok(enable).await;
 }
 
-async fn runs_on(cluster: &SimCluster) -> Vec<String> {
+async fn guest_nodes(cluster: &SimCluster) -> Vec<String> {
     let running = cluster.guests().running().await.expect("an in-memory fake");
     running.into_iter().map(|guest| guest.node).collect()
 }
 
-async fn until_it_runs_on(cluster: &SimCluster, node: &str) {
-    let deadline = Instant::now() + BOUND;
-    while runs_on(cluster).await != [node] {
-        assert!(Instant::now() < deadline, "the guest runs on {:?}", runs_on(cluster).await);
+async fn wait_for_guest_on(cluster: &SimCluster, node: &str) {
+    let deadline = Instant::now() + FAILOVER_TIMEOUT;
+    while guest_nodes(cluster).await != [node] {
+        assert!(Instant::now() < deadline, "the guest runs on {:?}", guest_nodes(cluster).await);
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
 
 /// The statuses of the jobs that fencing has submitted.
-fn ends(cluster: &SimCluster) -> Vec<JobStatus> {
+fn fencing_job_statuses(cluster: &SimCluster) -> Vec<JobStatus> {
     let state = cluster.state();
     let is_fencing_job = |job: &&std::sync::Arc<gantry_model::jobs::JobRecord>| {
         job.ops[0].input.common.reason.iter().any(|reason| reason.source == FENCING_SOURCE)
@@ -72,12 +76,12 @@ fn ends(cluster: &SimCluster) -> Vec<JobStatus> {
 #[test]
 fn an_instance_fails_over_when_its_node_loses_power() {
     simulate(async {
-        let mut cluster = automatic(1).await;
+        let mut cluster = with_auto_failover(1).await;
         cluster.lose_power(SECOND, None).await;
-        until_it_runs_on(&cluster, "node3_example").await;
-        cluster.assert_all_well().await;
+        wait_for_guest_on(&cluster, "node3_example").await;
+        cluster.assert_invariants().await;
         cluster.wait_until_idle().await;
-        assert_eq!(ends(&cluster), [JobStatus::Success; 2]);
+        assert_eq!(fencing_job_statuses(&cluster), [JobStatus::Success; 2]);
         let state = cluster.state();
         let node = &state.nodes[&cluster.node(SECOND)];
         assert!(node.offline && !node.powered);
@@ -87,59 +91,59 @@ fn an_instance_fails_over_when_its_node_loses_power() {
 #[test]
 fn a_partitioned_node_is_powered_off_first() {
     simulate(async {
-        let cluster = automatic(2).await;
+        let cluster = with_auto_failover(2).await;
         cluster.isolate(SECOND);
-        until_it_runs_on(&cluster, "node3_example").await;
+        wait_for_guest_on(&cluster, "node3_example").await;
         assert!(cluster.is_down(SECOND));
         let commands = cluster.management().requests();
         assert_eq!(commands, ["power-off node2.example", "power-status node2.example"]);
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
 #[test]
 fn an_instance_stays_if_its_machine_cannot_be_proven_off() {
     simulate(async {
-        let cluster = automatic(3).await;
+        let cluster = with_auto_failover(3).await;
         cluster.management().set_unresponsive("node2.example", true);
         cluster.isolate(SECOND);
         tokio::time::sleep(Duration::from_secs(180)).await;
-        assert_eq!(runs_on(&cluster).await, ["node2_example"], "the guest keeps running");
-        let statuses = ends(&cluster);
+        assert_eq!(guest_nodes(&cluster).await, ["node2_example"], "the guest keeps running");
+        let statuses = fencing_job_statuses(&cluster);
         assert!(statuses.len() >= 4 && statuses.iter().all(|status| *status == JobStatus::Error));
         assert!(!cluster.state().nodes[&cluster.node(SECOND)].offline);
         // Once the management controller answers again, the failover proceeds.
         cluster.management().set_unresponsive("node2.example", false);
-        tokio::time::sleep(BOUND).await;
-        until_it_runs_on(&cluster, "node3_example").await;
-        cluster.assert_all_well().await;
+        tokio::time::sleep(FAILOVER_TIMEOUT).await;
+        wait_for_guest_on(&cluster, "node3_example").await;
+        cluster.assert_invariants().await;
     });
 }
 
 #[test]
 fn a_job_that_waits_for_the_dead_machine_does_not_block_the_failover() {
     simulate(async {
-        let mut cluster = automatic(4).await;
+        let mut cluster = with_auto_failover(4).await;
         let job = cluster.client().submit_one(ops::delay_on(SECOND, 3_600_000)).await;
         cluster.wait_for_state("the job runs", |state| state.locks.contains_key(&job)).await;
         cluster.lose_power(SECOND, None).await;
-        until_it_runs_on(&cluster, "node3_example").await;
+        wait_for_guest_on(&cluster, "node3_example").await;
         assert_eq!(cluster.client().wait(job).await.status, JobStatus::Error);
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
 #[test]
 fn a_node_that_restarts_quickly_is_not_fenced() {
     simulate(async {
-        let mut cluster = automatic(5).await;
+        let mut cluster = with_auto_failover(5).await;
         cluster.crash(SECOND);
         tokio::time::sleep(Duration::from_secs(30)).await;
         cluster.restart(SECOND).await;
-        tokio::time::sleep(BOUND).await;
-        assert_eq!(runs_on(&cluster).await, ["node2_example"]);
+        tokio::time::sleep(FAILOVER_TIMEOUT).await;
+        assert_eq!(guest_nodes(&cluster).await, ["node2_example"]);
         assert_eq!(cluster.management().requests(), [""; 0]);
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -148,9 +152,9 @@ fn an_instance_on_the_master_fails_over_when_that_machine_dies() {
     simulate(async {
         let mut cluster = with_voters(6, FIRST).await;
         cluster.lose_power(FIRST, None).await;
-        until_it_runs_on(&cluster, "node4_example").await;
+        wait_for_guest_on(&cluster, "node4_example").await;
         cluster.wait_until_idle().await;
-        assert_eq!(ends(&cluster), [JobStatus::Success; 2]);
+        assert_eq!(fencing_job_statuses(&cluster), [JobStatus::Success; 2]);
         assert!(cluster.state().nodes[&cluster.node(FIRST)].offline);
         assert_eq!(cluster.guests().violations().await.expect("an in-memory fake"), [""; 0]);
     });
@@ -165,7 +169,7 @@ fn the_next_master_finishes_fencing_that_a_crash_interrupted() {
         cluster.isolate(SECOND);
         cluster.wait_until("the master dies", |cluster| cluster.is_down(FIRST)).await;
         cluster.restart(FIRST).await;
-        until_it_runs_on(&cluster, "node4_example").await;
-        cluster.assert_all_well().await;
+        wait_for_guest_on(&cluster, "node4_example").await;
+        cluster.assert_invariants().await;
     });
 }

@@ -20,9 +20,9 @@ const THIRD: MachineNumber = MachineNumber(3);
 const FOURTH: MachineNumber = MachineNumber(4);
 
 /// Three voters, and a fourth node that is not a master candidate.
-async fn three_and_one(seed: u64) -> SimCluster {
+async fn three_voters_and_regular_node(seed: u64) -> SimCluster {
     let mut cluster = SimCluster::with_pool(seed, 4, 3).await;
-    cluster.until_holders(3, 0).await;
+    cluster.wait_for_raft_members(3, 0).await;
     cluster
 }
 
@@ -32,7 +32,7 @@ fn learners(cluster: &SimCluster) -> Vec<NodeUuid> {
     members.learners.into_iter().collect()
 }
 
-async fn wait_for_another(cluster: &SimCluster, old_leader: MachineNumber) -> MachineNumber {
+async fn wait_for_new_leader(cluster: &SimCluster, old_leader: MachineNumber) -> MachineNumber {
     let has_new_leader =
         |cluster: &SimCluster| cluster.leader().is_some_and(|leader| leader != old_leader);
     cluster.wait_until("another node is the leader", has_new_leader).await;
@@ -43,13 +43,13 @@ async fn wait_for_another(cluster: &SimCluster, old_leader: MachineNumber) -> Ma
 #[test]
 fn nodes_become_candidates_until_the_pool_is_full() {
     simulate(async {
-        let cluster = three_and_one(51).await;
+        let cluster = three_voters_and_regular_node(51).await;
         let state = cluster.state();
         let is_candidate = |machine| state.nodes[&cluster.node(machine)].master_candidate;
         assert!([FIRST, SECOND, THIRD].into_iter().all(is_candidate));
         assert!(!is_candidate(FOURTH));
         assert!(cluster.store_of(FOURTH).is_none());
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -57,13 +57,13 @@ fn nodes_become_candidates_until_the_pool_is_full() {
 fn with_an_even_number_of_candidates_one_is_a_learner() {
     simulate(async {
         let mut cluster = SimCluster::with_pool(52, 2, 10).await;
-        cluster.until_holders(1, 1).await;
+        cluster.wait_for_raft_members(1, 1).await;
         cluster
             .wait_until("the second node is a learner", |cluster| {
                 learners(cluster) == [cluster.node(SECOND)]
             })
             .await;
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -71,18 +71,18 @@ fn with_an_even_number_of_candidates_one_is_a_learner() {
 #[test]
 fn another_node_takes_over_when_the_leader_dies_and_no_job_is_lost() {
     simulate(async {
-        let mut cluster = three_and_one(53).await;
+        let mut cluster = three_voters_and_regular_node(53).await;
         let client = cluster.client_at(SECOND);
-        client.done(ops::create("web1", FOURTH)).await;
+        client.run_ok(ops::create("web1", FOURTH)).await;
         let running = client.submit_one(ops::delay(30_000)).await;
         cluster.crash(FIRST);
-        let leader = wait_for_another(&cluster, FIRST).await;
+        let leader = wait_for_new_leader(&cluster, FIRST).await;
         client.wait(running).await.expect_success();
-        client.done(ops::create("web2", FOURTH)).await;
+        client.run_ok(ops::create("web2", FOURTH)).await;
         let store = cluster.store_of(leader).expect("it leads");
         assert!(store.snapshot().find_instance("web1").is_ok());
         cluster.restart(FIRST).await;
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -90,12 +90,12 @@ fn another_node_takes_over_when_the_leader_dies_and_no_job_is_lost() {
 #[test]
 fn a_candidate_leaves_the_raft_group_before_it_is_removed() {
     simulate(async {
-        let mut cluster = three_and_one(54).await;
+        let mut cluster = three_voters_and_regular_node(54).await;
         let before = cluster.state().trust.key_generation;
         let client = cluster.client();
         let job = client.submit_one(ops::remove_node(THIRD)).await;
         // The fourth node replaces it.
-        cluster.until_holders(3, 0).await;
+        cluster.wait_for_raft_members(3, 0).await;
         client.wait(job).await.expect_success();
         cluster.wait_until("the node has left", |cluster| cluster.has_left(THIRD)).await;
         cluster
@@ -103,22 +103,22 @@ fn a_candidate_leaves_the_raft_group_before_it_is_removed() {
                 cluster.state().trust.key_generation > before
             })
             .await;
-        cluster.client().done(ops::create("web1", SECOND)).await;
-        cluster.assert_all_well().await;
+        cluster.client().run_ok(ops::create("web1", SECOND)).await;
+        cluster.assert_invariants().await;
     });
 }
 
 #[test]
 fn a_dead_voter_can_be_removed() {
     simulate(async {
-        let mut cluster = three_and_one(55).await;
+        let mut cluster = three_voters_and_regular_node(55).await;
         cluster.crash(THIRD);
         let client = cluster.client();
         let job = client.submit_one(ops::remove_node(THIRD)).await;
-        cluster.until_holders(3, 0).await;
+        cluster.wait_for_raft_members(3, 0).await;
         client.wait(job).await.expect_success();
         assert!(!cluster.state().nodes.contains_key(&cluster.node(THIRD)));
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -126,16 +126,16 @@ fn a_dead_voter_can_be_removed() {
 #[test]
 fn a_drained_candidate_is_no_raft_member_when_the_job_ends() {
     simulate(async {
-        let mut cluster = three_and_one(56).await;
+        let mut cluster = three_voters_and_regular_node(56).await;
         let before = cluster.state().trust.key_generation;
         let op =
             NodeSetParams { drained: Some(true), auto_promote: true, ..ops::modify_node(THIRD) };
         let client = cluster.client_at(THIRD);
         let job = client.submit_one(op).await;
         cluster
-            .wait_until("the fourth node is promoted", |cluster| cluster.must_change(FOURTH))
+            .wait_until("the fourth node is promoted", |cluster| cluster.needs_restart(FOURTH))
             .await;
-        cluster.until_holders(3, 0).await;
+        cluster.wait_for_raft_members(3, 0).await;
         let end = client.wait(job).await.expect_success();
         let lines: Vec<&str> = end.log.iter().map(|line| line.text.as_str()).collect();
         let promoted = " - INFO: Promoted nodes to master candidate role: node4.example";
@@ -145,12 +145,13 @@ fn a_drained_candidate_is_no_raft_member_when_the_job_ends() {
         assert!(!voters.contains(&cluster.node(THIRD)) && voters.contains(&cluster.node(FOURTH)));
         let rotated = |cluster: &SimCluster| cluster.state().trust.key_generation > before;
         cluster.wait_until("the key is rotated", rotated).await;
-        let is_demoted =
-            |cluster: &SimCluster| cluster.must_change(THIRD) || cluster.store_of(THIRD).is_none();
+        let is_demoted = |cluster: &SimCluster| {
+            cluster.needs_restart(THIRD) || cluster.store_of(THIRD).is_none()
+        };
         cluster.wait_until("the third node is demoted", is_demoted).await;
-        cluster.until_holders(3, 0).await;
+        cluster.wait_for_raft_members(3, 0).await;
         assert!(cluster.store_of(THIRD).is_none());
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -158,7 +159,7 @@ fn a_drained_candidate_is_no_raft_member_when_the_job_ends() {
 #[test]
 fn a_dead_voter_that_is_marked_offline_loses_its_vote_and_returns_without_the_log() {
     simulate(async {
-        let mut cluster = three_and_one(57).await;
+        let mut cluster = three_voters_and_regular_node(57).await;
         cluster.crash(THIRD);
         let offline = |offline| NodeSetParams {
             offline: Some(offline),
@@ -167,18 +168,20 @@ fn a_dead_voter_that_is_marked_offline_loses_its_vote_and_returns_without_the_lo
         };
         let client = cluster.client();
         let job = client.submit_one(offline(true)).await;
-        cluster.until_holders(3, 0).await;
+        cluster.wait_for_raft_members(3, 0).await;
         client.wait(job).await.expect_success();
         // The node cannot be marked online while it does not answer.
         let refused = client.submit_and_wait(offline(false)).await.fault.expect("refused");
         assert!(refused.message.contains("fails to report its version"), "{}", refused.message);
         cluster.restart(THIRD).await;
-        client.done(offline(false)).await;
-        cluster.wait_until("the third node is demoted", |cluster| cluster.must_change(THIRD)).await;
-        cluster.until_holders(3, 0).await;
+        client.run_ok(offline(false)).await;
+        cluster
+            .wait_until("the third node is demoted", |cluster| cluster.needs_restart(THIRD))
+            .await;
+        cluster.wait_for_raft_members(3, 0).await;
         assert!(cluster.store_of(THIRD).is_none());
-        client.done(ops::create("web1", THIRD)).await;
-        cluster.assert_all_well().await;
+        client.run_ok(ops::create("web1", THIRD)).await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -186,13 +189,13 @@ fn a_dead_voter_that_is_marked_offline_loses_its_vote_and_returns_without_the_lo
 #[test]
 fn a_larger_pool_has_more_raft_members() {
     simulate(async {
-        let mut cluster = three_and_one(58).await;
+        let mut cluster = three_voters_and_regular_node(58).await;
         let client = cluster.client();
-        let job = client.submit_one(ops::pool_of(4)).await;
-        cluster.until_holders(3, 1).await;
+        let job = client.submit_one(ops::set_pool_size(4)).await;
+        cluster.wait_for_raft_members(3, 1).await;
         client.wait(job).await.expect_success();
         assert_eq!(learners(&cluster), [cluster.node(FOURTH)]);
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -200,7 +203,7 @@ fn a_larger_pool_has_more_raft_members() {
 #[test]
 fn jobs_continue_when_the_master_hands_over() {
     simulate(async {
-        let mut cluster = three_and_one(59).await;
+        let mut cluster = three_voters_and_regular_node(59).await;
         let client = cluster.client_at(SECOND);
         let running = client.submit_one(ops::delay(30_000)).await;
         client.fail_over_master(cluster.node(THIRD)).await.expect("it takes over");
@@ -209,8 +212,8 @@ fn jobs_continue_when_the_master_hands_over() {
         client.fail_over_master(cluster.node(THIRD)).await.expect("it is the master already");
         client.fail_over_master(cluster.node(FIRST)).await.expect("and back");
         assert_eq!(cluster.leader(), Some(FIRST));
-        cluster.until_holders(3, 0).await;
-        cluster.assert_all_well().await;
+        cluster.wait_for_raft_members(3, 0).await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -218,7 +221,7 @@ fn jobs_continue_when_the_master_hands_over() {
 #[test]
 fn only_a_candidate_that_answers_becomes_the_master() {
     simulate(async {
-        let mut cluster = three_and_one(60).await;
+        let mut cluster = three_voters_and_regular_node(60).await;
         let client = cluster.client_at(SECOND);
         let refused = client.fail_over_master(cluster.node(FOURTH)).await.expect_err("refused");
         let text = &refused.fault().expect("by the master").message;
@@ -230,9 +233,9 @@ fn only_a_candidate_that_answers_becomes_the_master() {
             "node node3.example has not taken over within 20 seconds: it does not answer";
         assert_eq!(text, expected);
         assert_eq!(cluster.leader(), Some(FIRST));
-        client.done(ops::delay(10)).await;
+        client.run_ok(ops::delay(10)).await;
         cluster.restart(THIRD).await;
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -241,17 +244,17 @@ fn only_a_candidate_that_answers_becomes_the_master() {
 fn the_learner_of_two_candidates_can_become_the_master() {
     simulate(async {
         let mut cluster = SimCluster::with_pool(61, 2, 10).await;
-        cluster.until_holders(1, 1).await;
+        cluster.wait_for_raft_members(1, 1).await;
         let client = cluster.client();
         client.fail_over_master(cluster.node(SECOND)).await.expect("it takes over");
         assert_eq!(cluster.leader(), Some(SECOND));
-        cluster.until_holders(1, 1).await;
+        cluster.wait_for_raft_members(1, 1).await;
         assert_eq!(learners(&cluster), [cluster.node(FIRST)]);
         // The first node is not needed any more.
         cluster.crash(FIRST);
-        cluster.client_at(SECOND).done(ops::create("web1", SECOND)).await;
+        cluster.client_at(SECOND).run_ok(ops::create("web1", SECOND)).await;
         cluster.restart(FIRST).await;
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -262,7 +265,7 @@ fn a_founder_with_a_partial_log_does_not_become_the_leader() {
     for after in (0..8).map(|step| Duration::from_millis(5 * step)) {
         simulate(async move {
             let mut cluster = SimCluster::with_pool(62, 2, 10).await;
-            cluster.until_holders(1, 1).await;
+            cluster.wait_for_raft_members(1, 1).await;
             // More than fits into one message.
             let text = "x".repeat(16_000);
             let reason = vec![Reason { source: "test".into(), text, at_ns: 0 }];
@@ -277,26 +280,26 @@ fn a_founder_with_a_partial_log_does_not_become_the_leader() {
                 auto_promote: true,
                 ..ops::modify_node(FIRST)
             };
-            client.done(drain(true)).await;
-            cluster.until_holders(1, 0).await;
-            client.done(drain(false)).await;
+            client.run_ok(drain(true)).await;
+            cluster.wait_for_raft_members(1, 0).await;
+            client.run_ok(drain(false)).await;
             cluster
                 .wait_until("the first node is promoted again", |cluster| {
-                    cluster.must_change(FIRST)
+                    cluster.needs_restart(FIRST)
                 })
                 .await;
             let last_job = cluster.state().last_job;
             let frozen = cluster.freeze_after(SECOND, after);
-            cluster.until_holders(1, 1).await;
+            cluster.wait_for_raft_members(1, 1).await;
             frozen.await.expect("no panic");
-            cluster.until_holders(1, 1).await;
+            cluster.wait_for_raft_members(1, 1).await;
             assert_eq!(cluster.leader(), Some(SECOND), "frozen after {after:?}");
             assert!(cluster.state().last_job >= last_job);
             client
                 .fail_over_master(cluster.node(FIRST))
                 .await
                 .expect("the node has the whole log now");
-            cluster.assert_all_well().await;
+            cluster.assert_invariants().await;
         });
     }
 }
@@ -314,7 +317,7 @@ async fn submit_until(client: SimClient, should_stop: &Cell<bool>) -> Vec<JobId>
 #[test]
 fn jobs_submitted_during_a_handover_run_once() {
     simulate(async {
-        let mut cluster = three_and_one(62).await;
+        let mut cluster = three_voters_and_regular_node(62).await;
         let should_stop = Cell::new(false);
         let submit = || submit_until(cluster.client_at(SECOND), &should_stop);
         let hand_over = async {
@@ -326,7 +329,7 @@ fn jobs_submitted_during_a_handover_run_once() {
             should_stop.set(true);
         };
         let ((), first, second, third) = tokio::join!(hand_over, submit(), submit(), submit());
-        cluster.until_holders(3, 0).await;
+        cluster.wait_for_raft_members(3, 0).await;
         let acknowledged: BTreeSet<JobId> = [first, second, third].concat().into_iter().collect();
         assert!(acknowledged.len() > 100, "only {} jobs", acknowledged.len());
         cluster.wait_until_idle().await;
@@ -338,7 +341,7 @@ fn jobs_submitted_during_a_handover_run_once() {
             .difference(&acknowledged)
             .filter(|job| matches!(state.jobs[*job].ops[0].input.op, OpCode::TestDelay(_)));
         assert_eq!(unacknowledged.count(), 0);
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -347,7 +350,7 @@ fn jobs_submitted_during_a_handover_run_once() {
 #[test]
 fn a_submission_on_its_way_to_a_dead_master_does_not_wait_for_it() {
     simulate(async {
-        let cluster = three_and_one(63).await;
+        let cluster = three_voters_and_regular_node(63).await;
         let should_stop = Cell::new(false);
         let mut gap = Duration::ZERO;
         let submit = async {
@@ -372,15 +375,15 @@ fn a_submission_on_its_way_to_a_dead_master_does_not_wait_for_it() {
         for other in [SECOND, THIRD] {
             cluster.heal(FIRST, other);
         }
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
 #[test]
 fn a_master_that_has_handed_over_serves_no_stale_reads() {
     simulate(async {
-        let cluster = three_and_one(64).await;
-        cluster.client().done(ops::delay(1)).await;
+        let cluster = three_voters_and_regular_node(64).await;
+        cluster.client().run_ok(ops::delay(1)).await;
         // Slow flushes delay its vote, so it learns late that there is a new leader.
         cluster.slow_flushes(FIRST, Duration::from_millis(800));
         let client = cluster.client();
@@ -398,6 +401,6 @@ fn a_master_that_has_handed_over_serves_no_stale_reads() {
         assert!(!cluster.store_of(FIRST).expect("a Raft member").holds_lease());
         cluster.slow_flushes(FIRST, Duration::ZERO);
         drop(handover.await.expect("no panic"));
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }

@@ -17,17 +17,17 @@ const PRE: &str = "instance-start-pre.d";
 const POST: &str = "instance-start-post.d";
 
 /// Two nodes, with the stopped instance `web1` on the second.
-async fn with_stopped() -> SimCluster {
+async fn with_stopped_instance() -> SimCluster {
     let cluster = SimCluster::new(3, 2).await;
     let client = cluster.client();
-    client.done(ops::create("web1", OTHER)).await;
-    client.done(ops::shutdown("web1")).await;
+    client.run_ok(ops::create("web1", OTHER)).await;
+    client.run_ok(ops::shutdown("web1")).await;
     cluster.wait_until_idle().await;
     cluster
 }
 
 /// How often each script has run on a machine.
-fn runs(cluster: &SimCluster, machine: MachineNumber) -> BTreeMap<String, usize> {
+fn run_counts(cluster: &SimCluster, machine: MachineNumber) -> BTreeMap<String, usize> {
     let mut runs = BTreeMap::new();
     for command in cluster.scripts(machine).runs() {
         let path = command.program().display().to_string();
@@ -36,7 +36,7 @@ fn runs(cluster: &SimCluster, machine: MachineNumber) -> BTreeMap<String, usize>
     runs
 }
 
-fn once(scripts: &[&str]) -> BTreeMap<String, usize> {
+fn once_each(scripts: &[&str]) -> BTreeMap<String, usize> {
     scripts.iter().map(|script| ((*script).to_owned(), 1)).collect()
 }
 
@@ -53,7 +53,7 @@ async fn n_running(cluster: &SimCluster) -> usize {
 #[test]
 fn failed_pre_hooks_are_all_reported_and_abort_the_opcode() {
     simulate(async {
-        let cluster = with_stopped().await;
+        let cluster = with_stopped_instance().await;
         cluster.scripts(MASTER).put(PRE, "10-quota", Some("over quota"));
         cluster.scripts(OTHER).put(PRE, "10-ask", None);
         cluster.scripts(OTHER).put(PRE, "20-owner", Some(""));
@@ -71,9 +71,10 @@ fn failed_pre_hooks_are_all_reported_and_abort_the_opcode() {
         assert_eq!(fault.hooks, expected);
         assert_eq!((end.status, n_running(&cluster).await), (JobStatus::Error, 0));
         assert_eq!(cluster.state().instances, before);
-        let pre_hooks = once(&["instance-start-pre.d/10-ask", "instance-start-pre.d/20-owner"]);
-        assert_eq!(runs(&cluster, OTHER), pre_hooks, "post hooks do not run after an abort");
-        cluster.assert_all_well().await;
+        let pre_hooks =
+            once_each(&["instance-start-pre.d/10-ask", "instance-start-pre.d/20-owner"]);
+        assert_eq!(run_counts(&cluster, OTHER), pre_hooks, "post hooks do not run after an abort");
+        cluster.assert_invariants().await;
     });
 }
 
@@ -84,10 +85,10 @@ fn a_node_is_marked_offline_regardless_of_its_hooks() {
         let cluster = SimCluster::new(3, 2).await;
         cluster.scripts(OTHER).put("node-modify-pre.d", "10-stay", Some("no"));
         let offline = NodeSetParams { offline: Some(true), ..ops::modify_node(OTHER) };
-        cluster.client().done(offline).await;
+        cluster.client().run_ok(offline).await;
         assert!(cluster.state().nodes[&cluster.node(OTHER)].offline);
-        assert_eq!(runs(&cluster, OTHER), once(&[]));
-        cluster.assert_all_well().await;
+        assert_eq!(run_counts(&cluster, OTHER), once_each(&[]));
+        cluster.assert_invariants().await;
     });
 }
 
@@ -95,22 +96,22 @@ fn a_node_is_marked_offline_regardless_of_its_hooks() {
 #[test]
 fn a_failed_post_hook_is_a_warning() {
     simulate(async {
-        let cluster = with_stopped().await;
+        let cluster = with_stopped_instance().await;
         cluster.scripts(OTHER).put(POST, "10-dns", Some("no server"));
         cluster.scripts(OTHER).put(POST, "20-log", None);
         cluster.scripts(MASTER).put("config-update-post.d", "10-backup", None);
-        let end = cluster.client().done(ops::startup("web1")).await;
+        let end = cluster.client().run_ok(ops::startup("web1")).await;
         let expected = "On node2.example script instance-start-post.d/10-dns failed, output: no \
                         server";
         assert_eq!(warnings(&end), [expected]);
-        assert_eq!(runs(&cluster, MASTER), once(&["config-update-post.d/10-backup"]));
+        assert_eq!(run_counts(&cluster, MASTER), once_each(&["config-update-post.d/10-backup"]));
         let post_hooks = cluster.scripts(OTHER).runs();
         assert_eq!(post_hooks.len(), 2, "the second script still runs");
         let env_var = |name: &str| post_hooks[0].environment()[std::ffi::OsStr::new(name)].clone();
         assert_eq!(env_var("GANETI_DATA_DIR"), "/simulated/node2.example");
         assert_eq!(env_var("GANETI_HOOKS_PHASE"), "post");
         assert_eq!(env_var("GANETI_POST_INSTANCE_STATUS"), "up");
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -118,7 +119,7 @@ fn a_failed_post_hook_is_a_warning() {
 #[test]
 fn a_dry_run_runs_only_pre_hooks() {
     simulate(async {
-        let cluster = with_stopped().await;
+        let cluster = with_stopped_instance().await;
         cluster.scripts(OTHER).put(PRE, "10-ask", None);
         cluster.scripts(OTHER).put(POST, "10-log", None);
         let common = OpCommon { dry_run: true, ..OpCommon::default() };
@@ -127,16 +128,16 @@ fn a_dry_run_runs_only_pre_hooks() {
         let names: Vec<&str> = plan.ops[0].steps.iter().map(|step| step.name.as_str()).collect();
         assert_eq!(names.first(), Some(&"run hooks instance-start-pre.d: 10-ask"));
         assert_eq!(names.last(), Some(&"run hooks instance-start-post.d: 10-log"));
-        assert_eq!(runs(&cluster, OTHER), once(&[]), "a plan runs nothing");
+        assert_eq!(run_counts(&cluster, OTHER), once_each(&[]), "a plan runs nothing");
 
-        let end = cluster.client().done(dry()).await;
+        let end = cluster.client().run_ok(dry()).await;
         assert!(end.log[0].text.contains("dry-run mode requested"), "{:?}", end.log);
-        assert_eq!(runs(&cluster, OTHER), once(&["instance-start-pre.d/10-ask"]));
+        assert_eq!(run_counts(&cluster, OTHER), once_each(&["instance-start-pre.d/10-ask"]));
         assert_eq!(n_running(&cluster).await, 0);
         cluster.scripts(OTHER).put(PRE, "10-ask", Some("no"));
         let end = cluster.client().submit_and_wait(dry()).await;
         assert_eq!(end.fault.map(|fault| fault.code), Some(FaultCode::HooksAbort));
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -147,7 +148,7 @@ fn an_agent_that_dies_while_scripts_run_does_not_run_them_again() {
         [PRE, POST].into_iter().flat_map(|directory| CrashAt::ALL.map(|at| (directory, at)))
     {
         simulate(async {
-            let mut cluster = with_stopped().await;
+            let mut cluster = with_stopped_instance().await;
             cluster.scripts(OTHER).put(directory, "10-script", None);
             cluster.crash_agent_at(OTHER, CrashSpec { call: "node.run-hooks", at });
             let client = cluster.client();
@@ -160,14 +161,14 @@ fn an_agent_that_dies_while_scripts_run_does_not_run_them_again() {
             // After a crash between intent and record, the result is unknown. For a pre hook, that
             // counts as a failure.
             let lost = matches!(at, CrashAt::AfterIntent | CrashAt::AfterEffect);
-            let n_runs = runs(&cluster, OTHER).values().sum::<usize>();
+            let n_runs = run_counts(&cluster, OTHER).values().sum::<usize>();
             assert_eq!(n_runs, usize::from(at != CrashAt::AfterIntent), "{context}");
             assert_eq!(warnings(&end).len(), usize::from(lost), "{context}: {:?}", end.log);
             let refused = lost && directory == PRE;
             let code = end.fault.as_ref().map(|fault| fault.code);
             assert_eq!(code, refused.then_some(FaultCode::HooksAbort), "{context}");
             assert_eq!(n_running(&cluster).await, usize::from(!refused), "{context}");
-            cluster.assert_all_well().await;
+            cluster.assert_invariants().await;
         });
     }
 }
@@ -176,7 +177,7 @@ fn an_agent_that_dies_while_scripts_run_does_not_run_them_again() {
 /// any. Returns the failpoints that were reached.
 fn run_with_crash(at: Option<usize>) -> Vec<String> {
     simulate(async {
-        let mut cluster = with_stopped().await;
+        let mut cluster = with_stopped_instance().await;
         for directory in [PRE, POST] {
             cluster.scripts(OTHER).put(directory, "10-script", None);
         }
@@ -197,9 +198,10 @@ fn run_with_crash(at: Option<usize>) -> Vec<String> {
             }
         };
         assert_eq!(end.status, JobStatus::Success, "{:?}: {:?}", points.last(), end.fault);
-        let expected = once(&["instance-start-pre.d/10-script", "instance-start-post.d/10-script"]);
-        assert_eq!(runs(&cluster, OTHER), expected, "{:?}", points.last());
-        cluster.assert_all_well().await;
+        let expected =
+            once_each(&["instance-start-pre.d/10-script", "instance-start-post.d/10-script"]);
+        assert_eq!(run_counts(&cluster, OTHER), expected, "{:?}", points.last());
+        cluster.assert_invariants().await;
         points
     })
 }

@@ -22,7 +22,7 @@ fn run(scenario: &Scenario, at: Option<usize>) -> Vec<String> {
         if at.is_none() {
             let end = job.await.expect("no panic");
             let (points, _) = cluster.disarm();
-            scenario.assert_right(&cluster, &end, "without a crash").await;
+            scenario.assert_outcome(&cluster, &end, "without a crash").await;
             return points;
         }
         cluster.wait_until("the leader dies", |cluster| cluster.is_down(LEADER)).await;
@@ -31,12 +31,12 @@ fn run(scenario: &Scenario, at: Option<usize>) -> Vec<String> {
         cluster.restart(LEADER).await;
         let end = job.await.expect("no panic");
         let context = format!("crash {:?}", points.last());
-        scenario.assert_right(&cluster, &end, &context).await;
+        scenario.assert_outcome(&cluster, &end, &context).await;
         points
     })
 }
 
-fn crash_everywhere(operation: Operation, primary: MachineNumber) {
+fn crash_at_every_failpoint(operation: Operation, primary: MachineNumber) {
     let scenario = Scenario::new(operation, primary);
     let points = run(&scenario, None);
     // The submission, a step (two entries) and the end are log entries. Each entry has two flushes,
@@ -58,7 +58,7 @@ fn run_with_second_crash(scenario: &Scenario, first: usize, at: Option<usize>) -
         cluster.arm(plan(Some(first)));
         let job = scenario.begin(&cluster);
         cluster.wait_until("the leader dies", |cluster| cluster.is_down(LEADER)).await;
-        cluster.restart_into(plan(at)).await;
+        cluster.restart_with_crash(plan(at)).await;
         if at.is_some() {
             cluster.wait_until("the leader dies again", |cluster| cluster.is_down(LEADER)).await;
             let (points, fired) = cluster.disarm();
@@ -66,12 +66,12 @@ fn run_with_second_crash(scenario: &Scenario, first: usize, at: Option<usize>) -
             cluster.restart(LEADER).await;
             let end = job.await.expect("no panic");
             let context = format!("second crash {:?}", points.last());
-            scenario.assert_right(&cluster, &end, &context).await;
+            scenario.assert_outcome(&cluster, &end, &context).await;
             return points;
         }
         let end = job.await.expect("no panic");
         let (points, _) = cluster.disarm();
-        scenario.assert_right(&cluster, &end, "one crash").await;
+        scenario.assert_outcome(&cluster, &end, "one crash").await;
         points
     })
 }
@@ -91,105 +91,105 @@ fn crash_during_create_and_again_during_recovery() {
 
 #[test]
 fn crash_during_create_on_another_node() {
-    crash_everywhere(Operation::Create, MachineNumber(2));
+    crash_at_every_failpoint(Operation::Create, MachineNumber(2));
 }
 
 #[test]
 fn crash_during_create_on_the_leader() {
-    crash_everywhere(Operation::Create, LEADER);
+    crash_at_every_failpoint(Operation::Create, LEADER);
 }
 
 #[test]
 fn crash_during_mirrored_create() {
-    crash_everywhere(Operation::CreateMirrored, MachineNumber(2));
+    crash_at_every_failpoint(Operation::CreateMirrored, MachineNumber(2));
 }
 
 #[test]
 fn crash_during_mirrored_remove() {
-    crash_everywhere(Operation::RemoveMirrored, LEADER);
+    crash_at_every_failpoint(Operation::RemoveMirrored, LEADER);
 }
 
 #[test]
 fn crash_during_failover_from_the_leader() {
-    crash_everywhere(Operation::Failover, LEADER);
+    crash_at_every_failpoint(Operation::Failover, LEADER);
 }
 
 #[test]
 fn crash_during_failover_to_the_leader() {
-    crash_everywhere(Operation::Failover, MachineNumber(2));
+    crash_at_every_failpoint(Operation::Failover, MachineNumber(2));
 }
 
 #[test]
 fn crash_during_migration_from_the_leader() {
-    crash_everywhere(Operation::Migrate, LEADER);
+    crash_at_every_failpoint(Operation::Migrate, LEADER);
 }
 
 #[test]
 fn crash_during_migration_to_the_leader() {
-    crash_everywhere(Operation::Migrate, MachineNumber(2));
+    crash_at_every_failpoint(Operation::Migrate, MachineNumber(2));
 }
 
 #[test]
 fn crash_during_rolled_back_migration() {
-    crash_everywhere(Operation::MigrateInVain, MachineNumber(2));
+    crash_at_every_failpoint(Operation::MigrateFailing, MachineNumber(2));
 }
 
 #[test]
 fn crash_during_rolled_back_create() {
-    crash_everywhere(Operation::CreateInVain, MachineNumber(2));
+    crash_at_every_failpoint(Operation::CreateFailing, MachineNumber(2));
 }
 
 #[test]
 fn crash_during_create_that_fails_to_start() {
-    crash_everywhere(Operation::CreateUnstarted, MachineNumber(2));
+    crash_at_every_failpoint(Operation::CreateUnstarted, MachineNumber(2));
 }
 
 #[test]
 fn crash_during_startup_on_another_node() {
-    crash_everywhere(Operation::Startup, MachineNumber(2));
+    crash_at_every_failpoint(Operation::Startup, MachineNumber(2));
 }
 
 #[test]
 fn crash_during_startup_on_the_leader() {
-    crash_everywhere(Operation::Startup, LEADER);
+    crash_at_every_failpoint(Operation::Startup, LEADER);
 }
 
 #[test]
 fn crash_during_shutdown_on_another_node() {
-    crash_everywhere(Operation::Shutdown, MachineNumber(2));
+    crash_at_every_failpoint(Operation::Shutdown, MachineNumber(2));
 }
 
 #[test]
 fn crash_during_shutdown_on_the_leader() {
-    crash_everywhere(Operation::Shutdown, LEADER);
+    crash_at_every_failpoint(Operation::Shutdown, LEADER);
 }
 
 #[test]
 fn crash_during_reboot_on_another_node() {
-    crash_everywhere(Operation::Reboot, MachineNumber(2));
+    crash_at_every_failpoint(Operation::Reboot, MachineNumber(2));
 }
 
 #[test]
 fn crash_during_reboot_on_the_leader() {
-    crash_everywhere(Operation::Reboot, LEADER);
+    crash_at_every_failpoint(Operation::Reboot, LEADER);
 }
 
 #[test]
 fn crash_during_full_reboot_on_another_node() {
-    crash_everywhere(Operation::RebootFull, MachineNumber(2));
+    crash_at_every_failpoint(Operation::RebootFull, MachineNumber(2));
 }
 
 #[test]
 fn crash_during_full_reboot_on_the_leader() {
-    crash_everywhere(Operation::RebootFull, LEADER);
+    crash_at_every_failpoint(Operation::RebootFull, LEADER);
 }
 
 #[test]
 fn crash_during_remove_on_another_node() {
-    crash_everywhere(Operation::Remove, MachineNumber(2));
+    crash_at_every_failpoint(Operation::Remove, MachineNumber(2));
 }
 
 #[test]
 fn crash_during_remove_on_the_leader() {
-    crash_everywhere(Operation::Remove, LEADER);
+    crash_at_every_failpoint(Operation::Remove, LEADER);
 }

@@ -30,12 +30,12 @@ const THIRD: MachineNumber = MachineNumber(3);
 const ALL: [MachineNumber; 3] = [FIRST, SECOND, THIRD];
 
 /// Long enough for anything to be committed.
-const SOON: Duration = Duration::from_secs(60);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Three voters, all with the current version.
-async fn three_holders(seed: u64) -> SimCluster {
+async fn three_voters(seed: u64) -> SimCluster {
     let mut cluster = SimCluster::with_pool(seed, 3, 3).await;
-    cluster.until_holders(3, 0).await;
+    cluster.wait_for_raft_members(3, 0).await;
     cluster
 }
 
@@ -50,7 +50,10 @@ async fn wait_for_leader(cluster: &SimCluster) -> MachineNumber {
 }
 
 /// Waits until the level status in the cluster info satisfies `condition`, and returns it.
-async fn standing(cluster: &SimCluster, condition: impl Fn(&LevelStatus) -> bool) -> LevelStatus {
+async fn wait_for_level_status(
+    cluster: &SimCluster,
+    condition: impl Fn(&LevelStatus) -> bool,
+) -> LevelStatus {
     let client = cluster.client();
     for _ in 0..600 {
         if let Ok(info) = client.cluster().await
@@ -63,14 +66,17 @@ async fn standing(cluster: &SimCluster, condition: impl Fn(&LevelStatus) -> bool
     panic!("the level status never met the condition");
 }
 
-async fn try_trial(cluster: &SimCluster, value: u64) -> Result<Applied, ProposeError> {
+async fn propose_next_level_command(
+    cluster: &SimCluster,
+    value: u64,
+) -> Result<Applied, ProposeError> {
     let leader = wait_for_leader(cluster).await;
     let store = cluster.store_of(leader).expect("it leads");
     let reign = store.snapshot().reign;
-    store.propose(Command::Trial { reign, value }, SOON).await.map(|done| done.applied)
+    store.propose(Command::Trial { reign, value }, COMMIT_TIMEOUT).await.map(|done| done.applied)
 }
 
-async fn refused_opcode(client: &SimClient) -> Fault {
+async fn submit_next_level_opcode(client: &SimClient) -> Fault {
     let submitted = client.submit_ops([TestNext { note: "too early".into() }]).await;
     match submitted.expect_err("refused") {
         ClientError::Fault(fault) => fault,
@@ -79,7 +85,7 @@ async fn refused_opcode(client: &SimClient) -> Fault {
 }
 
 /// Counts how often the current Raft members raise the level from now on.
-fn count_rises(cluster: &SimCluster) -> Arc<AtomicU64> {
+fn count_level_raises(cluster: &SimCluster) -> Arc<AtomicU64> {
     let count = Arc::new(AtomicU64::new(0));
     for store in ALL.iter().filter_map(|machine| cluster.store_of(*machine)) {
         let count = Arc::clone(&count);
@@ -102,12 +108,14 @@ fn levels(cluster: &SimCluster) -> BTreeMap<MachineNumber, u32> {
 
 /// Upgrades a cluster node by node to the next version. Returns it and a digest of its trace.
 async fn rolling_upgrade(seed: u64) -> (SimCluster, [u8; 32]) {
-    let mut cluster = three_holders(seed).await;
+    let mut cluster = three_voters(seed).await;
     assert_eq!(cluster.state().level, STATE_LEVEL);
     upgrade(&mut cluster, SECOND).await;
     upgrade(&mut cluster, FIRST).await;
-    let blocked =
-        standing(&cluster, |status| status.newest == NEXT_LEVEL && status.held_by.len() == 1).await;
+    let blocked = wait_for_level_status(&cluster, |status| {
+        status.newest == NEXT_LEVEL && status.held_by.len() == 1
+    })
+    .await;
     assert_eq!(blocked.level, STATE_LEVEL);
     let blocker = &blocked.held_by[0];
     assert_eq!(blocker.name.as_ref(), Some(cluster.name(THIRD)));
@@ -115,12 +123,13 @@ async fn rolling_upgrade(seed: u64) -> (SimCluster, [u8; 32]) {
     assert_eq!(blocker.knows, Some(STATE_LEVELS));
 
     let client = cluster.client();
-    client.done(ops::create("web1", SECOND)).await;
-    let fault = refused_opcode(&client).await;
+    client.run_ok(ops::create("web1", SECOND)).await;
+    let fault = submit_next_level_opcode(&client).await;
     assert_eq!(fault.code, FaultCode::WrongState);
     let text = format!("OP_TEST_NEXT requires state level {NEXT_LEVEL}");
     assert!(fault.message.starts_with(&text), "{}", fault.message);
-    let error = try_trial(&cluster, 1).await.expect_err("it belongs to the next level");
+    let error =
+        propose_next_level_command(&cluster, 1).await.expect_err("it belongs to the next level");
     assert!(matches!(error, ProposeError::NotPermitted(_)), "{error}");
     tokio::time::sleep(Duration::from_secs(120)).await;
     assert!(levels(&cluster).values().all(|level| *level == STATE_LEVEL));
@@ -130,10 +139,12 @@ async fn rolling_upgrade(seed: u64) -> (SimCluster, [u8; 32]) {
             .is_some_and(|store| store.failure().is_none()))
     );
 
-    let raised = count_rises(&cluster);
+    let raised = count_level_raises(&cluster);
     upgrade(&mut cluster, THIRD).await;
-    let upgraded =
-        standing(&cluster, |status| status.level == NEXT_LEVEL && status.held_by.is_empty()).await;
+    let upgraded = wait_for_level_status(&cluster, |status| {
+        status.level == NEXT_LEVEL && status.held_by.is_empty()
+    })
+    .await;
     assert_eq!(upgraded.newest, NEXT_LEVEL);
     // Give the leader time to poll the members' levels again.
     tokio::time::sleep(Duration::from_secs(60)).await;
@@ -152,9 +163,9 @@ fn the_level_stays_while_one_member_is_old_and_rises_when_the_last_is_upgraded()
     simulate(async {
         let (cluster, _) = rolling_upgrade(11).await;
         let client = cluster.client();
-        let end = client.done(TestNext { note: "at last".into() }).await;
+        let end = client.run_ok(TestNext { note: "at last".into() }).await;
         assert_eq!(end.results, ["at last"]);
-        assert_eq!(try_trial(&cluster, 7).await, Ok(Applied::Done));
+        assert_eq!(propose_next_level_command(&cluster, 7).await, Ok(Applied::Done));
         cluster
             .wait_until("all have the field", |cluster| {
                 let trial = |machine: &MachineNumber| {
@@ -163,7 +174,7 @@ fn the_level_stays_while_one_member_is_old_and_rises_when_the_last_is_upgraded()
                 ALL.iter().all(|machine| trial(machine) == Some(7))
             })
             .await;
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -188,7 +199,7 @@ fn a_downgraded_member_refuses_to_start_and_the_others_continue() {
         );
         assert!(text.contains(&expected), "{text}");
         wait_for_leader(&cluster).await;
-        cluster.client().done(ops::create("web2", FIRST)).await;
+        cluster.client().run_ok(ops::create("web2", FIRST)).await;
         upgrade(&mut cluster, THIRD).await;
         cluster
             .wait_until("it has caught up", |cluster| {
@@ -215,11 +226,11 @@ fn envelope(message: &str, body: Bytes) -> Envelope {
 }
 
 /// Encodes a message body as a later version would.
-fn body(value: &impl Serialize) -> Bytes {
+fn encode_body(value: &impl Serialize) -> Bytes {
     gantry_wire::encode(value).expect("encodes").into()
 }
 
-fn not_understood(answer: Result<Bytes, AskError>) -> String {
+fn not_understood_reason(answer: Result<Bytes, AskError>) -> String {
     match answer {
         Err(AskError::NotDelivered(NotDelivered::NotUnderstood { reason, .. })) => reason,
         other => panic!("{other:?}"),
@@ -246,22 +257,22 @@ fn an_old_node_rejects_unknown_messages_and_opcodes_and_ignores_unknown_fields()
         let client = cluster.client();
         let long = client.submit_one(ops::delay(5_000)).await;
 
-        let message = client.send(envelope("cluster.fly", body(&7))).await;
-        assert_eq!(not_understood(message), "not in its protocol");
+        let message = client.send(envelope("cluster.fly", encode_body(&7))).await;
+        assert_eq!(not_understood_reason(message), "not in its protocol");
         let op = LaterOp { op: BTreeMap::from([("OP_FLY", BTreeMap::from([("height", 7)]))]) };
         let jobs = vec![BTreeMap::from([("ops", vec![op])])];
         let request = gantry_wire::RequestId(uuid::Uuid::from_u128(1));
-        let opcode = body(&LaterSubmit { request, jobs });
+        let opcode = encode_body(&LaterSubmit { request, jobs });
         let opcode = client.send(envelope(SubmitJobs::WIRE_NAME, opcode)).await;
-        let reason = not_understood(opcode);
+        let reason = not_understood_reason(opcode);
         assert!(reason.contains("OP_FLY"), "{reason}");
-        let field = body(&LaterQuery { with_clouds: true });
+        let field = encode_body(&LaterQuery { with_clouds: true });
         let field = client.send(envelope(QueryCluster::WIRE_NAME, field)).await;
         assert!(field.is_ok(), "an unknown field is ignored: {field:?}");
 
         client.wait(long).await.expect_success();
         client.cluster().await.expect("the same connection still works");
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 

@@ -20,7 +20,7 @@ async fn column(cluster: &SimCluster, resource: Resource, field: &str) -> Vec<St
 }
 
 /// Waits until the instance list has these values. The observed state lags behind the nodes.
-async fn shows(cluster: &SimCluster, field: &str, expected: &[&str]) {
+async fn wait_for_column(cluster: &SimCluster, field: &str, expected: &[&str]) {
     let start = tokio::time::Instant::now();
     loop {
         let actual = column(cluster, Resource::Instance, field).await;
@@ -43,29 +43,29 @@ fn an_instance_lives_from_creation_to_removal() {
     simulate(async {
         let cluster = SimCluster::new(1, 2).await;
         let client = cluster.client();
-        client.done(ops::create("web1", SECOND)).await;
+        client.run_ok(ops::create("web1", SECOND)).await;
         let running = cluster.guests().running().await.expect("an in-memory fake");
         assert_eq!(running.len(), 1);
         assert_eq!(running[0].node, "node2_example");
-        shows(&cluster, "status", &["running"]).await;
+        wait_for_column(&cluster, "status", &["running"]).await;
         assert_eq!(column(&cluster, Resource::Instance, "pnode").await, ["node2.example"]);
 
-        client.done(ops::shutdown("web1")).await;
+        client.run_ok(ops::shutdown("web1")).await;
         assert_eq!(n_running(&cluster).await, 0);
-        shows(&cluster, "status", &["ADMIN_down"]).await;
-        cluster.assert_all_well().await;
+        wait_for_column(&cluster, "status", &["ADMIN_down"]).await;
+        cluster.assert_invariants().await;
 
-        client.done(ops::startup("web1")).await;
+        client.run_ok(ops::startup("web1")).await;
         for kind in RebootType::ALL {
-            client.done(ops::reboot("web1", kind)).await;
+            client.run_ok(ops::reboot("web1", kind)).await;
             assert_eq!(n_running(&cluster).await, 1);
-            cluster.assert_all_well().await;
+            cluster.assert_invariants().await;
         }
 
-        client.done(ops::remove("web1")).await;
+        client.run_ok(ops::remove("web1")).await;
         assert_eq!(n_running(&cluster).await, 0);
         assert_eq!(column(&cluster, Resource::Instance, "name").await, [""; 0]);
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -73,7 +73,7 @@ fn an_instance_lives_from_creation_to_removal() {
 fn a_job_logs_its_progress_and_is_listed() {
     simulate(async {
         let cluster = SimCluster::new(1, 2).await;
-        let end = cluster.client().done(ops::create("web1", SECOND)).await;
+        let end = cluster.client().run_ok(ops::create("web1", SECOND)).await;
         let messages: Vec<&str> = end.log.iter().map(|line| line.text.as_str()).collect();
         let expected = [
             "* disk 0, size 64M",
@@ -97,10 +97,10 @@ fn a_job_logs_its_progress_and_is_listed() {
 fn a_duplicate_instance_name_is_refused_and_leaves_nothing() {
     simulate(async {
         let cluster = SimCluster::new(1, 2).await;
-        cluster.client().done(ops::create("web1", SECOND)).await;
+        cluster.client().run_ok(ops::create("web1", SECOND)).await;
         let again = cluster.client().submit_and_wait(ops::create("web1", MachineNumber(1))).await;
         assert_eq!(again.fault.map(|fault| fault.code), Some(FaultCode::AlreadyExists));
         assert_eq!(cluster.disks().disks().await.expect("an in-memory fake").len(), 1);
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }

@@ -16,8 +16,8 @@ use gantry_tests::{MachineNumber, SimClient, SimCluster, ops};
 async fn set_up() -> SimCluster {
     let cluster = SimCluster::new(1, 3).await;
     for (name, node) in [("web1", 2), ("web2", 3)] {
-        cluster.client().done(ops::create(name, MachineNumber(node))).await;
-        cluster.client().done(ops::shutdown(name)).await;
+        cluster.client().run_ok(ops::create(name, MachineNumber(node))).await;
+        cluster.client().run_ok(ops::shutdown(name)).await;
     }
     cluster.guests().injector().set_latency(Duration::from_secs(5));
     cluster
@@ -46,7 +46,7 @@ fn jobs_on_one_instance_run_one_after_the_other() {
         let second = client.submit_one(ops::shutdown("web1")).await;
         let spans = spans(&client, &[first, second]).await;
         assert!(spans[0].1 <= spans[1].0, "{spans:?}");
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -61,7 +61,7 @@ fn jobs_on_different_instances_run_at_the_same_time() {
             .expect("accepted");
         let spans = spans(&client, &jobs).await;
         assert!(spans[0].0 < spans[1].1 && spans[1].0 < spans[0].1, "{spans:?}");
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -76,7 +76,7 @@ fn a_node_that_keeps_a_job_waiting_is_marked_offline_by_force() {
         cluster.wait_for_state("the job runs", |state| state.locks.contains_key(&job)).await;
         let offline = |force| {
             let op = NodeSetParams { offline: Some(true), force, ..ops::modify_node(node) };
-            client.done(op)
+            client.run_ok(op)
         };
         let minute = Duration::from_secs(60);
         let unforced = tokio::time::timeout(minute, offline(false)).await;
@@ -105,7 +105,7 @@ fn the_lock_table_shows_who_holds_and_who_waits() {
             pending: vec![(LockMode::Exclusive, vec![waiter])],
         };
         assert_eq!(*row, expected);
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
         let rows = client.locks().await.expect("the lock actor answers");
         let busy: Vec<_> = rows.iter().filter(|row| !row.owners.is_empty()).collect();
         assert!(busy.is_empty(), "{busy:?}");
@@ -113,7 +113,7 @@ fn the_lock_table_shows_who_holds_and_who_waits() {
 }
 
 /// Submits a slow instance creation, and waits until it is copying the image.
-async fn copying(cluster: &SimCluster, image: &std::path::Path) -> JobId {
+async fn start_slow_create(cluster: &SimCluster, image: &std::path::Path) -> JobId {
     cluster.disks().injector().set_latency(Duration::from_secs(60));
     let op = ops::create_from_image("web3", MachineNumber(2), image);
     let job = cluster.client().submit_one(op).await;
@@ -136,7 +136,7 @@ fn a_job_that_needs_the_node_begins_while_an_instance_is_created_there() {
         for restart in [false, true] {
             let mut cluster = set_up().await;
             let client = cluster.client();
-            let creation = copying(&cluster, image.path()).await;
+            let creation = start_slow_create(&cluster, image.path()).await;
             if restart {
                 cluster.restart(MachineNumber(1)).await;
             }
@@ -147,7 +147,7 @@ fn a_job_that_needs_the_node_begins_while_an_instance_is_created_there() {
             let creation_status = state.jobs.get(&creation).expect("submitted").status();
             assert_eq!(creation_status, gantry_model::opcodes::JobStatus::Running);
             client.wait(creation).await.expect_success();
-            cluster.assert_all_well().await;
+            cluster.assert_invariants().await;
         }
     });
 }
@@ -165,7 +165,7 @@ fn a_restarted_leader_keeps_a_lock_until_its_job_has_ended() {
         cluster.restart(MachineNumber(1)).await;
         let spans = spans(&client, &[holder, waiter]).await;
         assert!(spans[0].1 <= spans[1].0, "{spans:?}");
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -190,6 +190,6 @@ fn the_locks_of_an_ended_job_are_freed_even_if_the_release_is_lost() {
         }
         let ended = tokio::time::timeout(Duration::from_secs(60), client.wait(second)).await;
         ended.expect("its locks are free").expect_success();
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }

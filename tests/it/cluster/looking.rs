@@ -16,7 +16,7 @@ use tokio::time::timeout;
 const MASTER: MachineNumber = MachineNumber(1);
 
 /// Longer than a reply takes, and shorter than any wait for a job.
-const SOON: Duration = Duration::from_secs(2);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[test]
 fn a_reader_with_many_job_waits_delays_no_other_client() {
@@ -34,7 +34,7 @@ fn a_reader_with_many_job_waits_delays_no_other_client() {
         });
         tokio::time::sleep(Duration::from_secs(1)).await;
         let client = cluster.client();
-        let listed = timeout(SOON, client.query(Resource::Node, &["name"], &[])).await;
+        let listed = timeout(REPLY_TIMEOUT, client.query(Resource::Node, &["name"], &[])).await;
         listed.expect("the master answers in time").expect("a list");
         assert!(!waits.is_finished());
         waits.abort();

@@ -21,7 +21,7 @@ fn three_hundred_jobs_at_once_get_consecutive_ids_and_all_succeed() {
         let jobs = client.submit_ops((0..300).map(|_| ops::delay(10))).await.expect("accepted");
         assert_eq!(jobs.len(), 300);
         assert!(jobs.windows(2).all(|pair| pair[1].0 == pair[0].0 + 1), "{jobs:?}");
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
         let state = cluster.state();
         for job in jobs {
             let status = state.jobs.get(&job).map(|job| job.status());
@@ -36,17 +36,17 @@ fn a_new_running_job_limit_applies_at_once_even_if_the_old_one_is_reached() {
     simulate(async {
         let cluster = SimCluster::new(1, 1).await;
         let client = cluster.client();
-        client.done(ops::running_jobs(1)).await;
+        client.run_ok(ops::set_max_running_jobs(1)).await;
         let jobs = client.submit_ops((0..3).map(|_| ops::delay(60_000))).await.expect("accepted");
         let n_running = |state: &ClusterState| {
             let started = jobs.iter().filter(|job| state.jobs[*job].start.is_some());
             started.filter(|job| state.unfinished.contains(*job)).count()
         };
         cluster.wait_for_state("one runs", |state| n_running(state) == 1).await;
-        client.done(ops::running_jobs(2)).await;
+        client.run_ok(ops::set_max_running_jobs(2)).await;
         cluster.wait_for_state("two run", |state| n_running(state) == 2).await;
         assert_eq!(cluster.state().unfinished.len(), 3, "none of them has ended");
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -54,7 +54,7 @@ fn a_new_running_job_limit_applies_at_once_even_if_the_old_one_is_reached() {
 fn jobs_submitted_during_a_leader_restart_are_created_once() {
     simulate(async {
         let mut cluster = SimCluster::with_pool(1, 3, 3).await;
-        cluster.until_holders(3, 0).await;
+        cluster.wait_for_raft_members(3, 0).await;
         cluster.wait_until_idle().await;
         let before = cluster.state().last_job;
         let submitting: Vec<_> = (0..40)
@@ -75,7 +75,7 @@ fn jobs_submitted_during_a_leader_restart_are_created_once() {
         jobs.sort();
         let expected: Vec<JobId> = (1..=40).map(|n| JobId(before.0 + n)).collect();
         assert_eq!(jobs, expected, "no job is lost or duplicated");
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -98,7 +98,7 @@ fn a_repeated_request_gets_the_same_ids_even_after_a_restart() {
         assert_eq!(submit(&cluster.client(), 1).await, first, "after its jobs have ended");
         cluster.restart(MachineNumber(1)).await;
         assert_eq!(submit(&cluster.client(), 1).await, first, "after a restart");
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
         let n_delays = cluster.state().jobs.len();
         assert_eq!(n_delays, 6, "two requests of three jobs");
     });

@@ -14,20 +14,24 @@ const FIRST: MachineNumber = MachineNumber(1);
 const OTHERS: [MachineNumber; 2] = [MachineNumber(2), MachineNumber(3)];
 
 /// By this time, the address has expired on a machine whose daemon is dead.
-const LEFT_BEHIND: Duration = Duration::from_secs(11);
+const ADDRESS_EXPIRY: Duration = Duration::from_secs(11);
 
-fn set(address: &str) -> ClusterSetParams {
+fn set_master_ip(address: &str) -> ClusterSetParams {
     let master_ip = Some(address.parse().expect("an address, or none"));
     ClusterSetParams { master_ip, ..ClusterSetParams::default() }
 }
 
 /// Three voters with a master IP.
-async fn three(seed: u64) -> SimCluster {
+async fn three_voters(seed: u64) -> SimCluster {
     let mut cluster = SimCluster::with_pool(seed, 3, 3).await;
-    cluster.until_holders(3, 0).await;
-    assert!(cluster.master_ip_at().is_empty(), "none is set");
-    cluster.client().done(set("192.0.2.250")).await;
-    assert_eq!(cluster.master_ip_at(), [FIRST], "the address is up when the job has ended");
+    cluster.wait_for_raft_members(3, 0).await;
+    assert!(cluster.machines_with_master_ip().is_empty(), "none is set");
+    cluster.client().run_ok(set_master_ip("192.0.2.250")).await;
+    assert_eq!(
+        cluster.machines_with_master_ip(),
+        [FIRST],
+        "the address is up when the job has ended"
+    );
     cluster
 }
 
@@ -35,35 +39,45 @@ async fn three(seed: u64) -> SimCluster {
 #[test]
 fn the_address_follows_when_the_master_dies() {
     simulate(async {
-        let mut cluster = three(71).await;
+        let mut cluster = three_voters(71).await;
         cluster.crash(FIRST);
         cluster
-            .wait_until("another node has the address", |cluster| cluster.master_ip_at().len() == 2)
+            .wait_until("another node has the address", |cluster| {
+                cluster.machines_with_master_ip().len() == 2
+            })
             .await;
         let leader = cluster.leader().expect("there is a leader");
         assert_ne!(leader, FIRST);
-        tokio::time::sleep(LEFT_BEHIND).await;
-        assert_eq!(cluster.master_ip_at(), [leader], "the address expires without a daemon");
+        tokio::time::sleep(ADDRESS_EXPIRY).await;
+        assert_eq!(
+            cluster.machines_with_master_ip(),
+            [leader],
+            "the address expires without a daemon"
+        );
         cluster.restart(FIRST).await;
-        cluster.assert_all_well().await;
-        assert_eq!(cluster.master_ip_at(), [leader]);
+        cluster.assert_invariants().await;
+        assert_eq!(cluster.machines_with_master_ip(), [leader]);
     });
 }
 
 #[test]
 fn a_restarted_daemon_removes_the_address_that_it_left_behind() {
     simulate(async {
-        let mut cluster = three(72).await;
+        let mut cluster = three_voters(72).await;
         cluster.crash(FIRST);
         cluster
-            .wait_until("another node has the address", |cluster| cluster.master_ip_at().len() == 2)
+            .wait_until("another node has the address", |cluster| {
+                cluster.machines_with_master_ip().len() == 2
+            })
             .await;
         cluster.restart(FIRST).await;
         let leader = cluster.leader().expect("there is a leader");
         cluster
-            .wait_until("the old address is removed", |cluster| cluster.master_ip_at() == [leader])
+            .wait_until("the old address is removed", |cluster| {
+                cluster.machines_with_master_ip() == [leader]
+            })
             .await;
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -71,13 +85,15 @@ fn a_restarted_daemon_removes_the_address_that_it_left_behind() {
 #[test]
 fn a_partitioned_master_loses_the_address_before_another_node_has_it() {
     simulate(async {
-        let cluster = three(73).await;
+        let cluster = three_voters(73).await;
         for other in OTHERS {
             cluster.partition(FIRST, other);
         }
         let mut overlap = Duration::ZERO;
-        while cluster.master_ip_at() == [FIRST] || cluster.master_ip_at().len() != 1 {
-            if cluster.master_ip_at().len() > 1 {
+        while cluster.machines_with_master_ip() == [FIRST]
+            || cluster.machines_with_master_ip().len() != 1
+        {
+            if cluster.machines_with_master_ip().len() > 1 {
                 overlap += Duration::from_millis(1);
             }
             tokio::time::sleep(Duration::from_millis(1)).await;
@@ -86,8 +102,11 @@ fn a_partitioned_master_loses_the_address_before_another_node_has_it() {
         for other in OTHERS {
             cluster.heal(FIRST, other);
         }
-        cluster.assert_all_well().await;
-        assert_eq!(cluster.master_ip_at(), [cluster.leader().expect("there is a leader")]);
+        cluster.assert_invariants().await;
+        assert_eq!(
+            cluster.machines_with_master_ip(),
+            [cluster.leader().expect("there is a leader")]
+        );
     });
 }
 
@@ -95,17 +114,17 @@ fn a_partitioned_master_loses_the_address_before_another_node_has_it() {
 #[test]
 fn jobs_deactivate_and_activate_the_address() {
     simulate(async {
-        let cluster = three(74).await;
+        let cluster = three_voters(74).await;
         let client = cluster.client();
-        client.done(ClusterDeactivateMasterIp {}).await;
-        assert!(cluster.master_ip_at().is_empty());
+        client.run_ok(ClusterDeactivateMasterIp {}).await;
+        assert!(cluster.machines_with_master_ip().is_empty());
         tokio::time::sleep(Duration::from_secs(60)).await;
-        assert!(cluster.master_ip_at().is_empty(), "it stays down");
-        client.done(ClusterActivateMasterIp {}).await;
-        assert_eq!(cluster.master_ip_at(), [FIRST]);
-        client.done(set("none")).await;
-        assert!(cluster.master_ip_at().is_empty());
-        cluster.assert_all_well().await;
+        assert!(cluster.machines_with_master_ip().is_empty(), "it stays down");
+        client.run_ok(ClusterActivateMasterIp {}).await;
+        assert_eq!(cluster.machines_with_master_ip(), [FIRST]);
+        client.run_ok(set_master_ip("none")).await;
+        assert!(cluster.machines_with_master_ip().is_empty());
+        cluster.assert_invariants().await;
     });
 }
 
@@ -113,11 +132,11 @@ fn jobs_deactivate_and_activate_the_address() {
 #[test]
 fn a_missing_interface_is_a_warning_and_shown_in_the_cluster_info() {
     simulate(async {
-        let cluster = three(75).await;
+        let cluster = three_voters(75).await;
         cluster.lose_interface("br7");
         let client = cluster.client();
         let netdev = Some("br7".to_owned());
-        let end = client.done(ClusterSetParams { master_netdev: netdev, ..Default::default() });
+        let end = client.run_ok(ClusterSetParams { master_netdev: netdev, ..Default::default() });
         let lines: Vec<String> = end.await.log.into_iter().map(|line| line.text).collect();
         assert!(lines.iter().any(|line| line.contains("no such interface")), "{lines:?}");
         let status = client.cluster().await.expect("an answer").master_ip;
@@ -125,14 +144,19 @@ fn a_missing_interface_is_a_warning_and_shown_in_the_cluster_info() {
         let refused = client.submit_and_wait(ClusterActivateMasterIp {}).await;
         assert_eq!(refused.status, JobStatus::Error);
         let netdev = Some("br0".to_owned());
-        client.done(ClusterSetParams { master_netdev: netdev, ..Default::default() }).await;
-        assert_eq!(cluster.master_ip_at(), [FIRST]);
-        cluster.assert_all_well().await;
+        client.run_ok(ClusterSetParams { master_netdev: netdev, ..Default::default() }).await;
+        assert_eq!(cluster.machines_with_master_ip(), [FIRST]);
+        cluster.assert_invariants().await;
     });
 }
 
 /// The value of the environment variable `name` in each run of a hook on a machine.
-fn told(cluster: &SimCluster, machine: MachineNumber, hook: &str, name: &str) -> Vec<String> {
+fn hook_env_values(
+    cluster: &SimCluster,
+    machine: MachineNumber,
+    hook: &str,
+    name: &str,
+) -> Vec<String> {
     let runs = cluster.scripts(machine).runs();
     let hook_runs = runs.iter().filter(|run| run.program().starts_with(format!("/fake/{hook}.d")));
     let value = |run: &Command| run.environment().get(OsStr::new(name)).cloned();
@@ -143,7 +167,7 @@ fn told(cluster: &SimCluster, machine: MachineNumber, hook: &str, name: &str) ->
 #[test]
 fn hooks_run_on_the_old_and_the_new_master() {
     simulate(async {
-        let cluster = three(76).await;
+        let cluster = three_voters(76).await;
         let hooks = ["master-ip-turnup", "master-ip-turndown", "master-failover"];
         for machine in [&[FIRST], &OTHERS[..]].concat() {
             for hook in hooks {
@@ -153,23 +177,25 @@ fn hooks_run_on_the_old_and_the_new_master() {
             }
         }
         cluster.isolate(FIRST);
-        let has_moved =
-            |cluster: &SimCluster| cluster.master_ip_at().iter().any(|machine| *machine != FIRST);
+        let has_moved = |cluster: &SimCluster| {
+            cluster.machines_with_master_ip().iter().any(|machine| *machine != FIRST)
+        };
         cluster.wait_until("another has the address", has_moved).await;
-        tokio::time::sleep(LEFT_BEHIND).await;
-        let new_master = cluster.master_ip_at()[0];
+        tokio::time::sleep(ADDRESS_EXPIRY).await;
+        let new_master = cluster.machines_with_master_ip()[0];
         for phase in ["pre", "post"] {
             let addresses = |machine, hook: &str| {
-                told(&cluster, machine, &format!("{hook}-{phase}"), "GANETI_MASTER_IP")
+                hook_env_values(&cluster, machine, &format!("{hook}-{phase}"), "GANETI_MASTER_IP")
             };
             assert_eq!(addresses(FIRST, "master-ip-turndown"), ["192.0.2.250"]);
             assert_eq!(addresses(new_master, "master-ip-turnup"), ["192.0.2.250"]);
             assert_eq!(addresses(new_master, "master-ip-turndown"), [""; 0]);
         }
-        let former = told(&cluster, new_master, "master-failover-post", "GANETI_OLD_MASTER");
+        let former =
+            hook_env_values(&cluster, new_master, "master-failover-post", "GANETI_OLD_MASTER");
         assert_eq!(former, ["node1.example"]);
         cluster.rejoin(FIRST);
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -177,11 +203,11 @@ fn hooks_run_on_the_old_and_the_new_master() {
 fn a_failed_pre_hook_keeps_the_address_down() {
     simulate(async {
         let mut cluster = SimCluster::with_pool(77, 3, 3).await;
-        cluster.until_holders(3, 0).await;
+        cluster.wait_for_raft_members(3, 0).await;
         cluster.scripts(FIRST).put("master-ip-turnup-pre.d", "10-no", Some("not here"));
-        let end = cluster.client().done(set("192.0.2.250")).await;
+        let end = cluster.client().run_ok(set_master_ip("192.0.2.250")).await;
         assert!(end.log.iter().any(|line| line.text.contains("hooks execution failed")));
-        assert!(cluster.master_ip_at().is_empty());
-        cluster.assert_all_well().await;
+        assert!(cluster.machines_with_master_ip().is_empty());
+        cluster.assert_invariants().await;
     });
 }

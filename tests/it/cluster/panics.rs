@@ -9,7 +9,7 @@ use gantry_tests::{MachineNumber, SimCluster, ops};
 use super::roles::every_opcode;
 
 /// How many calls of a stage succeed before the panic: none, or enough for the job to have started.
-const GOOD: [u32; 2] = [0, 2];
+const CALLS_BEFORE_PANIC: [u32; 2] = [0, 2];
 
 #[test]
 fn a_unit_that_panics_at_any_stage_leaves_no_job_and_no_lock() {
@@ -20,10 +20,10 @@ fn a_unit_that_panics_at_any_stage_leaves_no_job_and_no_lock() {
             let cluster = SimCluster::new(1, 2).await;
             let client = cluster.client();
             for (stage, n_good_calls) in
-                UNIT_STAGES.iter().flat_map(|stage| GOOD.map(|n| (*stage, n)))
+                UNIT_STAGES.iter().flat_map(|stage| CALLS_BEFORE_PANIC.map(|n| (*stage, n)))
             {
                 if client.instance_uuid("web1").await.is_err() {
-                    client.done(ops::create("web1", MachineNumber(2))).await;
+                    client.run_ok(ops::create("web1", MachineNumber(2))).await;
                 }
                 inject_unit_panic(Some((stage, n_good_calls)));
                 let end = client.submit_and_wait(op.clone()).await;
@@ -32,7 +32,7 @@ fn a_unit_that_panics_at_any_stage_leaves_no_job_and_no_lock() {
                 assert!(n_good_calls > 0 || end.status == JobStatus::Error, "{context}");
                 cluster.wait_until_idle().await;
                 assert!(client.locks().await.expect("rows").is_empty(), "{context}");
-                client.done(ops::delay(1)).await;
+                client.run_ok(ops::delay(1)).await;
             }
         });
     }

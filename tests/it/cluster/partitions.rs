@@ -33,7 +33,7 @@ fn a_job_waits_for_a_call_in_flight_reports_that_and_does_not_repeat_it() {
         let end = waiter.await.expect("no panic").expect_success();
         assert!(!end.waited_for.is_empty(), "the job reported its wait");
         assert!(end.waited_for.iter().any(|text| text != "locks"), "{:?}", end.waited_for);
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -46,10 +46,10 @@ fn a_job_for_an_unreachable_node_fails_and_leaves_nothing() {
         assert_eq!(end.status, JobStatus::Error);
         let fault = end.fault.expect("a reason").one_line();
         assert!(fault.contains("node2.example"), "{fault}");
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
         cluster.heal(LEADER, AGENT);
-        cluster.client().done(ops::create("web1", AGENT)).await;
-        cluster.assert_all_well().await;
+        cluster.client().run_ok(ops::create("web1", AGENT)).await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -73,6 +73,6 @@ fn a_restarted_leader_keeps_waiting_for_an_unreachable_node() {
         assert!(state.locks.contains_key(&job), "it keeps its locks");
         cluster.heal(LEADER, AGENT);
         cluster.client().wait(job).await.expect_success();
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }

@@ -17,8 +17,8 @@ fn a_plan_predicts_the_job_and_changes_nothing() {
     simulate(async {
         let cluster = SimCluster::new(1, 2).await;
         let client = cluster.client();
-        client.done(ops::create("web1", MachineNumber(2))).await;
-        client.done(ops::shutdown("web1")).await;
+        client.run_ok(ops::create("web1", MachineNumber(2))).await;
+        client.run_ok(ops::shutdown("web1")).await;
         cluster.wait_until_idle().await;
         let before = cluster.state().instances.clone();
         let last_job = cluster.state().last_job;
@@ -37,14 +37,14 @@ fn a_plan_predicts_the_job_and_changes_nothing() {
         let fields: Vec<&str> = op.changes.iter().map(|change| change.field.as_str()).collect();
         assert_eq!(fields, ["admin_state", "run_epoch"]);
 
-        client.done(ops::startup("web1")).await;
+        client.run_ok(ops::startup("web1")).await;
         cluster.wait_until_idle().await;
         for change in &op.changes {
             let instance = cluster.state().instances.values().next().expect("there").clone();
             let now = serde_json::to_value(instance.as_ref()).expect("encodes");
             assert_eq!(now[&change.field], change.after, "{}", change.field);
         }
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -55,7 +55,7 @@ fn the_plan_of_an_invalid_job_is_refused() {
         let refused = cluster.client().plan(job(ops::startup("web9"))).await;
         let refused = format!("{:?}", refused.expect_err("there is no such instance"));
         assert!(refused.contains("Instance 'web9' not known"), "{refused}");
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -66,8 +66,8 @@ fn a_reader_plans_only_with_what_is_in_the_configuration() {
         let cluster = SimCluster::new(1, 2).await;
         let node = MachineNumber(2);
         let client = cluster.client();
-        client.done(ops::create("web1", node)).await;
-        client.done(ops::shutdown("web1")).await;
+        client.run_ok(ops::create("web1", node)).await;
+        client.run_ok(ops::shutdown("web1")).await;
         let mut hvparams = RawHvParams::default();
         hvparams.insert("migration_mode".into(), ParamRef::Text("non-live").to_value());
         let with_hvparams = InstanceStartup { hvparams, ..ops::startup("web1") };
@@ -84,6 +84,6 @@ fn a_reader_plans_only_with_what_is_in_the_configuration() {
                 client.plan(job(op)).await.expect("an administrator may");
             }
         }
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }

@@ -14,10 +14,10 @@ const FIRST: MachineNumber = MachineNumber(1);
 const SECOND: MachineNumber = MachineNumber(2);
 
 /// Two nodes, of which the second has out-of-band power control.
-async fn with_switch(seed: u64) -> SimCluster {
+async fn with_oob_node(seed: u64) -> SimCluster {
     let cluster = SimCluster::new(seed, 2).await;
     let ndparams = Some(BTreeMap::from([("oob_program".to_owned(), OOB_PROGRAM.to_owned())]));
-    cluster.client().done(NodeSetParams { ndparams, ..ops::modify_node(SECOND) }).await;
+    cluster.client().run_ok(NodeSetParams { ndparams, ..ops::modify_node(SECOND) }).await;
     cluster
 }
 
@@ -25,7 +25,7 @@ fn power(action: OobAction) -> OobCommand {
     OobCommand::new(action, vec![ops::node_name(SECOND)])
 }
 
-async fn powered(cluster: &SimCluster) -> Vec<Cell> {
+async fn query_powered(cluster: &SimCluster) -> Vec<Cell> {
     let table = cluster.client().query(Resource::Node, &["powered"], &[]).await.expect("a table");
     table.rows.into_iter().map(|mut row| row.remove(0)).collect()
 }
@@ -34,21 +34,21 @@ async fn powered(cluster: &SimCluster) -> Vec<Cell> {
 #[test]
 fn powering_a_node_off_stops_its_guests_and_is_recorded() {
     simulate(async {
-        let cluster = with_switch(1).await;
-        cluster.client().done(ops::create("web1", SECOND)).await;
-        assert_eq!(powered(&cluster).await, [Cell::Unavailable, Cell::Value(json!(true))]);
+        let cluster = with_oob_node(1).await;
+        cluster.client().run_ok(ops::create("web1", SECOND)).await;
+        assert_eq!(query_powered(&cluster).await, [Cell::Unavailable, Cell::Value(json!(true))]);
         let offline =
             NodeSetParams { offline: Some(true), force: true, ..ops::modify_node(SECOND) };
-        cluster.client().done(offline).await;
-        let off = cluster.client().done(power(OobAction::PowerOff)).await;
+        cluster.client().run_ok(offline).await;
+        let off = cluster.client().run_ok(power(OobAction::PowerOff)).await;
         assert_eq!(off.results, [json!([[[0, "node2.example"], [0, null]]])]);
         assert!(cluster.is_down(SECOND));
         assert_eq!(cluster.guests().running().await.expect("an in-memory fake").len(), 0);
-        assert_eq!(powered(&cluster).await, [Cell::Unavailable, Cell::Value(json!(false))]);
-        let status = cluster.client().done(power(OobAction::PowerStatus)).await;
+        assert_eq!(query_powered(&cluster).await, [Cell::Unavailable, Cell::Value(json!(false))]);
+        let status = cluster.client().run_ok(power(OobAction::PowerStatus)).await;
         assert_eq!(status.results, [json!([[[0, "node2.example"], [0, {"powered": false}]]])]);
         cluster.management().set_unresponsive("node2.example", true);
-        let silent = cluster.client().done(power(OobAction::PowerStatus)).await;
+        let silent = cluster.client().run_ok(power(OobAction::PowerStatus)).await;
         assert_eq!(silent.results, [json!([[[0, "node2.example"], [2, null]]])]);
     });
 }
@@ -57,7 +57,7 @@ fn powering_a_node_off_stops_its_guests_and_is_recorded() {
 fn a_master_crash_does_not_repeat_the_power_off() {
     for at in [CrashAt::AfterIntent, CrashAt::AfterEffect] {
         simulate(async move {
-            let mut cluster = with_switch(2).await;
+            let mut cluster = with_oob_node(2).await;
             cluster.crash_agent_at(FIRST, CrashSpec { call: "node.oob", at });
             let op = OobCommand { ignore_status: true, ..power(OobAction::PowerOff) };
             let job = cluster.client().submit_one(op).await;

@@ -25,7 +25,7 @@ fn create(name: &str) -> InstanceCreate {
     }
 }
 
-fn is_hidden(what: &str, text: &str) {
+fn assert_hidden(what: &str, text: &str) {
     assert!(!text.contains(VALUE), "{what} shows it: {text}");
 }
 
@@ -38,18 +38,18 @@ fn no_query_shows_a_private_parameter() {
         let plan = client.plan(NewJob { ops: vec![create("web1").into()] }).await.expect("planned");
         let plan = serde_json::to_string(&plan).expect("encodes");
         assert!(plan.contains("osparams_private"), "{plan}");
-        is_hidden("the plan", &plan);
+        assert_hidden("the plan", &plan);
         let job = client.submit_one(create("web1")).await;
         let queued = client.jobs(vec![job]).await.expect("answered");
-        is_hidden("an unfinished job", &serde_json::to_string(&queued).expect("encodes"));
+        assert_hidden("an unfinished job", &serde_json::to_string(&queued).expect("encodes"));
         client.wait(job).await.expect_success();
         let ended = client.jobs(vec![job]).await.expect("answered");
-        is_hidden("a job that has ended", &serde_json::to_string(&ended).expect("encodes"));
+        assert_hidden("a job that has ended", &serde_json::to_string(&ended).expect("encodes"));
         for resource in [Resource::Instance, Resource::Job] {
             let table = client.query(resource, &[], &[]).await.expect("answered");
-            is_hidden(resource.as_str(), &serde_json::to_string(&table).expect("encodes"));
+            assert_hidden(resource.as_str(), &serde_json::to_string(&table).expect("encodes"));
         }
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -64,11 +64,11 @@ fn a_private_parameter_stays_with_the_instance_and_not_with_the_job() {
         let state = cluster.state();
         let instance = state.find_instance("web1").expect("it is there");
         assert!(instance.osparams_private.contains("key"));
-        is_hidden("the instance", &serde_json::to_string(&**instance).expect("encodes"));
+        assert_hidden("the instance", &serde_json::to_string(&**instance).expect("encodes"));
         let record = state.jobs.get(&job).expect("submitted");
-        is_hidden("the record", &serde_json::to_string(&**record).expect("encodes"));
+        assert_hidden("the record", &serde_json::to_string(&**record).expect("encodes"));
         assert_eq!(PrivateParams::default().reveal("key"), None);
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -86,13 +86,13 @@ fn a_secret_parameter_is_kept_sealed_until_its_job_ends() {
         let name = op.secret().expect("it is sealed");
         assert!(waiting.secrets.contains_key(name));
         let OpCode::InstanceCreate(op) = op else { panic!("another opcode") };
-        is_hidden("the queue", &serde_json::to_string(op).expect("encodes"));
+        assert_hidden("the queue", &serde_json::to_string(op).expect("encodes"));
         client.wait(job).await.expect_success();
         let state = cluster.state();
         assert!(!state.secrets.contains_key(name));
         let web1 = state.find_instance("web1").expect("it is there");
         assert!(!serde_json::to_string(&**web1).expect("encodes").contains("pass"));
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -110,7 +110,7 @@ fn a_job_that_names_a_secret_of_the_cluster_is_refused() {
         let error = cluster.client().submit_ops([theft]).await.expect_err("refused");
         let ClientError::Fault(fault) = error else { panic!("not by the leader: {error}") };
         assert!(fault.message.contains("refers to the secret"), "{fault:?}");
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -118,7 +118,7 @@ fn a_job_that_names_a_secret_of_the_cluster_is_refused() {
 fn a_job_with_the_sealed_parameter_of_another_instance_is_refused() {
     simulate(async {
         let cluster = SimCluster::new(1, 2).await;
-        cluster.client().done(create("web1")).await;
+        cluster.client().run_ok(create("web1")).await;
         let state = cluster.state();
         let osparams_private =
             state.find_instance("web1").expect("exists").osparams_private.clone();

@@ -24,8 +24,8 @@ fn role(cluster: &SimCluster, machine: MachineNumber) -> NodeRole {
 fn a_readded_voter_votes_only_after_it_has_received_the_log() {
     simulate(async {
         let mut cluster = SimCluster::with_pool(71, 3, 3).await;
-        cluster.until_holders(3, 0).await;
-        cluster.client().done(ops::create("web1", THIRD)).await;
+        cluster.wait_for_raft_members(3, 0).await;
+        cluster.client().run_ok(ops::create("web1", THIRD)).await;
         let serial = cluster.state().nodes[&cluster.node(THIRD)].serial;
         let joined = cluster.readd(THIRD).await;
         assert!(joined.is_raft_member && joined.node == cluster.node(THIRD));
@@ -37,13 +37,13 @@ fn a_readded_voter_votes_only_after_it_has_received_the_log() {
             !members.voters.iter().any(contains_third) && !members.learners.contains(&joined.node)
         );
         cluster.restart(THIRD).await;
-        cluster.until_holders(3, 0).await;
+        cluster.wait_for_raft_members(3, 0).await;
         assert!(cluster.state().nodes[&cluster.node(THIRD)].serial > serial);
         // Its vote counts again: there is still a majority while another voter is down.
         cluster.crash(SECOND);
-        cluster.client().done(ops::create("web2", THIRD)).await;
+        cluster.client().run_ok(ops::create("web2", THIRD)).await;
         cluster.restart(SECOND).await;
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -53,10 +53,10 @@ fn a_readded_node_is_online_and_keeps_its_instances() {
     simulate(async {
         let mut cluster = SimCluster::with_pool(72, 4, 1).await;
         let client = cluster.client();
-        client.done(ops::create("web1", FOURTH)).await;
+        client.run_ok(ops::create("web1", FOURTH)).await;
         cluster.crash(FOURTH);
         let offline = NodeSetParams { offline: Some(true), ..ops::modify_node(FOURTH) };
-        client.done(offline).await;
+        client.run_ok(offline).await;
         assert_eq!(role(&cluster, FOURTH), NodeRole::Offline);
         let joined = cluster.readd(FOURTH).await;
         assert_eq!((joined.is_raft_member, role(&cluster, FOURTH)), (false, NodeRole::Regular));
@@ -64,8 +64,8 @@ fn a_readded_node_is_online_and_keeps_its_instances() {
         let state = cluster.state();
         let instance = state.find_instance("web1").expect("it is still there");
         assert_eq!(instance.primary, cluster.node(FOURTH));
-        client.done(ops::shutdown("web1")).await;
-        cluster.assert_all_well().await;
+        client.run_ok(ops::shutdown("web1")).await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -85,13 +85,13 @@ fn readd_rejects_the_master_unknown_nodes_and_invalid_changes() {
         assert_eq!(master.message, "Cannot readd the master node");
         let unknown = readd_error(THIRD, NodeChange::default()).await;
         assert_eq!(unknown.code, FaultCode::UnknownEntity);
-        cluster.client().done(ops::create("web1", SECOND)).await;
+        cluster.client().run_ok(ops::create("web1", SECOND)).await;
         let incapable = NodeChange { vm_capable: Some(false), ..NodeChange::default() };
         let in_use = readd_error(SECOND, incapable).await;
         assert!(in_use.message.contains("already holds instances"), "{}", in_use.message);
         assert_eq!(cluster.state().tokens.len(), n_tokens);
         cluster.restart(SECOND).await;
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -117,12 +117,12 @@ fn a_state_directory_cannot_be_used_to_join_as_another_node() {
             assert_eq!(fault.code, FaultCode::Forbidden, "{fault:?}");
         }
         assert_eq!(cluster.state().nodes.len(), 2);
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
 /// Submits a job and crashes the third node while the job runs there.
-async fn with_orphan(cluster: &mut SimCluster) -> JobId {
+async fn crash_during_job(cluster: &mut SimCluster) -> JobId {
     let job = cluster.client().submit_one(ops::delay_on(THIRD, 3_000)).await;
     let holds_locks = |state: &ClusterState| state.locks.contains_key(&job);
     cluster.wait_for_state("the node works on it", holds_locks).await;
@@ -134,11 +134,11 @@ async fn with_orphan(cluster: &mut SimCluster) -> JobId {
 fn a_node_that_crashed_during_a_job_can_be_marked_offline() {
     simulate(async {
         let mut cluster = SimCluster::with_pool(74, 3, 1).await;
-        let job = with_orphan(&mut cluster).await;
+        let job = crash_during_job(&mut cluster).await;
         let client = cluster.client();
-        client.done(NodeSetParams { offline: Some(true), ..ops::modify_node(THIRD) }).await;
+        client.run_ok(NodeSetParams { offline: Some(true), ..ops::modify_node(THIRD) }).await;
         assert_eq!(client.wait(job).await.status, JobStatus::Error);
-        client.done(ops::create("web1", SECOND)).await;
+        client.run_ok(ops::create("web1", SECOND)).await;
     });
 }
 
@@ -146,13 +146,13 @@ fn a_node_that_crashed_during_a_job_can_be_marked_offline() {
 fn a_node_that_crashed_during_a_job_can_be_readded() {
     simulate(async {
         let mut cluster = SimCluster::with_pool(75, 3, 1).await;
-        let job = with_orphan(&mut cluster).await;
+        let job = crash_during_job(&mut cluster).await;
         cluster.readd(THIRD).await;
         cluster.restart(THIRD).await;
         let client = cluster.client();
         assert_eq!(client.wait(job).await.status, JobStatus::Error);
-        client.done(ops::create("web1", THIRD)).await;
-        cluster.assert_all_well().await;
+        client.run_ok(ops::create("web1", THIRD)).await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -167,7 +167,7 @@ fn a_join_behind_a_long_job_times_out_and_blocks_no_other_job() {
         let token = client.issue_token(&request).await.expect("a token").token;
         let fault = cluster.join(cluster.join_request(&token, 7)).await.expect_err("it waits");
         assert_eq!(fault.code, FaultCode::TempInsufficientResources, "{fault:?}");
-        client.done(ops::delay(1)).await;
+        client.run_ok(ops::delay(1)).await;
         client.wait(long).await.expect_success();
         cluster.join(cluster.join_request(&token, 8)).await.expect("the token is good still");
     });

@@ -13,7 +13,7 @@ const FIRST: MachineNumber = MachineNumber(1);
 const SECOND: MachineNumber = MachineNumber(2);
 
 /// An instance with 20 GiB of memory. Each node has 48 GiB free, so two of these fit.
-fn large(name: &str) -> InstanceCreate {
+fn create_large(name: &str) -> InstanceCreate {
     let mut op = ops::create(name, SECOND);
     op.beparams.minmem = Some(20 * 1024);
     op.beparams.maxmem = Some(20 * 1024);
@@ -21,7 +21,7 @@ fn large(name: &str) -> InstanceCreate {
 }
 
 /// Returns the free memory of both nodes, in MiB.
-async fn free(cluster: &SimCluster) -> Vec<Cell> {
+async fn free_memory(cluster: &SimCluster) -> Vec<Cell> {
     let table = cluster.client().query(Resource::Node, &["mfree"], &[]).await.expect("a table");
     table.rows.into_iter().flatten().collect()
 }
@@ -32,15 +32,15 @@ fn a_node_does_not_overcommit_its_memory() {
     simulate(async {
         let cluster = SimCluster::new(1, 2).await;
         for name in ["web1", "web2"] {
-            cluster.client().done(large(name)).await;
+            cluster.client().run_ok(create_large(name)).await;
         }
-        let end = cluster.client().submit_and_wait(large("web3")).await;
+        let end = cluster.client().submit_and_wait(create_large("web3")).await;
         assert_eq!(end.status, JobStatus::Error);
         let fault = end.fault.expect("it says why");
         assert_eq!(fault.code, FaultCode::InsufficientResources, "{fault:?}");
-        assert_eq!(free(&cluster).await[1], Cell::Value(json!(8 * 1024)));
-        cluster.client().done(ops::shutdown("web1")).await;
-        cluster.client().done(large("web3")).await;
+        assert_eq!(free_memory(&cluster).await[1], Cell::Value(json!(8 * 1024)));
+        cluster.client().run_ok(ops::shutdown("web1")).await;
+        cluster.client().run_ok(create_large("web3")).await;
         let end = cluster.client().submit_and_wait(ops::startup("web1")).await;
         assert_eq!(end.status, JobStatus::Error);
     });
@@ -57,7 +57,10 @@ fn a_new_master_lists_the_nodes_that_have_not_reported_yet() {
         while !unheard().await.is_empty() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        assert_eq!(free(&cluster).await, [json!(48 * 1024), json!(48 * 1024)].map(Cell::Value));
+        assert_eq!(
+            free_memory(&cluster).await,
+            [json!(48 * 1024), json!(48 * 1024)].map(Cell::Value)
+        );
 
         cluster.crash(SECOND);
         cluster.crash(FIRST);
@@ -74,7 +77,7 @@ fn a_new_master_lists_the_nodes_that_have_not_reported_yet() {
 fn a_new_master_shows_the_last_known_status_and_its_age() {
     simulate(async {
         let mut cluster = SimCluster::new(2, 2).await;
-        cluster.client().done(ops::create("web1", SECOND)).await;
+        cluster.client().run_ok(ops::create("web1", SECOND)).await;
         tokio::time::sleep(Duration::from_secs(2)).await;
         cluster.crash(SECOND);
         cluster.crash(FIRST);

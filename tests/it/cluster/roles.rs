@@ -125,8 +125,8 @@ fn every_message(cluster: &SimCluster, instance: InstanceUuid, job: JobId) -> Ve
         entry::<ReadLocalConsole>(&local_path()),
         entry::<WriteLocalConsole>(&local_path()),
     ];
-    let more = messages_to_a_machine(cluster).into_iter().chain(messages_of_a_merge(cluster));
-    let more = more.chain(messages_of_the_gateway(&node, &guest));
+    let more = machine_messages(cluster).into_iter().chain(merge_messages(cluster));
+    let more = more.chain(gateway_messages(&node, &guest));
     entries.into_iter().chain(reports(&to)).chain(more).collect()
 }
 
@@ -134,7 +134,7 @@ fn reports(to: &ActorPath) -> [Entry; 3] {
     [entry::<Report>(to), entry::<ReportLocal>(to), entry::<ReportReplicas>(to)]
 }
 
-fn messages_of_the_gateway(node: &ActorPath, guest: &ActorPath) -> [Entry; 8] {
+fn gateway_messages(node: &ActorPath, guest: &ActorPath) -> [Entry; 8] {
     [
         entry::<QueryStamp>(&cluster_path()),
         entry::<QueryUsage>(node),
@@ -147,7 +147,7 @@ fn messages_of_the_gateway(node: &ActorPath, guest: &ActorPath) -> [Entry; 8] {
     ]
 }
 
-fn messages_of_a_merge(cluster: &SimCluster) -> [Entry; 4] {
+fn merge_messages(cluster: &SimCluster) -> [Entry; 4] {
     let to = cluster_path();
     let node = node_path(cluster.node(MachineNumber(2)));
     [
@@ -159,7 +159,7 @@ fn messages_of_a_merge(cluster: &SimCluster) -> [Entry; 4] {
 }
 
 /// Messages that act on a machine directly, without a job.
-fn messages_to_a_machine(cluster: &SimCluster) -> Vec<Entry> {
+fn machine_messages(cluster: &SimCluster) -> Vec<Entry> {
     let node = node_path(cluster.node(MachineNumber(2)));
     vec![
         entry::<RunShell>(&node),
@@ -170,7 +170,7 @@ fn messages_to_a_machine(cluster: &SimCluster) -> Vec<Entry> {
 }
 
 /// Messages between Raft members. Other nodes do not run these actors.
-fn messages_of_the_log() -> Vec<Entry> {
+fn raft_member_messages() -> Vec<Entry> {
     let job_host = job_host_path();
     vec![
         entry::<RaftRequest>(&ActorPath::new("/raft").expect("a valid path")),
@@ -181,11 +181,12 @@ fn messages_of_the_log() -> Vec<Entry> {
 
 /// The roles of the keys that a thief can copy from a master candidate: the node's own keys and
 /// those of its operators.
-const STOLEN: [Role; 5] = [Role::Candidate, Role::Node, Role::Admin, Role::Reader, Role::Console];
+const STOLEN_ROLES: [Role; 5] =
+    [Role::Candidate, Role::Node, Role::Admin, Role::Reader, Role::Console];
 
 /// Checks that every message sent with a revoked certificate is rejected.
 async fn check_stolen(cluster: &SimCluster, from: MachineNumber, entries: &[Entry]) {
-    for role in STOLEN {
+    for role in STOLEN_ROLES {
         for entry_node in [MachineNumber(1), MachineNumber(2), MachineNumber(4)] {
             let thief = cluster.client_with_stolen_keys(role, from, entry_node);
             for entry in entries.iter().filter(|entry| entry.access != Access::Join) {
@@ -212,7 +213,12 @@ fn envelope(entry: &Entry) -> Envelope {
     Envelope::new(entry.to.clone(), entry.name.to_owned().into(), Bytes::new(), 5_000)
 }
 
-async fn check(cluster: &SimCluster, role: Role, entry_node: MachineNumber, entries: &[Entry]) {
+async fn check_access(
+    cluster: &SimCluster,
+    role: Role,
+    entry_node: MachineNumber,
+    entries: &[Entry],
+) {
     let client = cluster.client_as(role, entry_node);
     for entry in entries {
         let answer = client.send(envelope(entry)).await;
@@ -239,7 +245,7 @@ async fn check(cluster: &SimCluster, role: Role, entry_node: MachineNumber, entr
 fn every_message_is_forbidden_exactly_to_the_roles_without_access() {
     simulate(async {
         let cluster = SimCluster::new(1, 2).await;
-        cluster.client().done(ops::create("web1", MachineNumber(2))).await;
+        cluster.client().run_ok(ops::create("web1", MachineNumber(2))).await;
         let instance = cluster.client().instance_uuid("web1").await.expect("it exists");
         cluster.wait_until_idle().await;
         // This job runs until the test ends, so that a job actor exists.
@@ -251,12 +257,12 @@ fn every_message_is_forbidden_exactly_to_the_roles_without_access() {
         let before = cluster.state();
         for role in [Role::Reader, Role::Console, Role::Joiner, Role::Admin, Role::Lapsed] {
             for entry_node in [MachineNumber(1), MachineNumber(2)] {
-                check(&cluster, role, entry_node, &entries).await;
+                check_access(&cluster, role, entry_node, &entries).await;
             }
-            check(&cluster, role, MachineNumber(1), &messages_of_the_log()).await;
+            check_access(&cluster, role, MachineNumber(1), &raft_member_messages()).await;
         }
         assert_eq!(*cluster.state(), *before, "nothing of it had an effect");
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -264,17 +270,17 @@ fn every_message_is_forbidden_exactly_to_the_roles_without_access() {
 fn keys_copied_from_a_removed_node_are_rejected_by_every_node() {
     simulate(async {
         let mut cluster = SimCluster::with_pool(1, 4, 3).await;
-        cluster.until_holders(3, 0).await;
+        cluster.wait_for_raft_members(3, 0).await;
         let removed = MachineNumber(3);
         let remaining = MachineNumber(2);
-        cluster.client().done(ops::create("web1", remaining)).await;
+        cluster.client().run_ok(ops::create("web1", remaining)).await;
         let instance = cluster.client().instance_uuid("web1").await.expect("it exists");
-        cluster.client().done(ops::remove_node(removed)).await;
+        cluster.client().run_ok(ops::remove_node(removed)).await;
         let job = cluster.client().submit_one(ops::delay_on(remaining, 600_000)).await;
         cluster.wait_for_state("it acts", |state| state.locks.contains_key(&job)).await;
         let revoked = HolderUuid(cluster.node(removed).0);
         let knows_revocation = |cluster: &SimCluster| {
-            cluster.distrust_of(MachineNumber(4)).revoked.contains_key(&revoked)
+            cluster.revocation_list_of(MachineNumber(4)).revoked.contains_key(&revoked)
         };
         cluster.wait_until("a node without the log is told", knows_revocation).await;
         let entries = every_message(&cluster, instance, job);
@@ -295,7 +301,7 @@ fn keys_copied_from_a_removed_node_are_rejected_by_every_node() {
 fn a_reader_can_query_but_cannot_change_anything() {
     simulate(async {
         let cluster = SimCluster::new(1, 2).await;
-        let job = cluster.client().done(ops::create("web1", MachineNumber(2))).await.job;
+        let job = cluster.client().run_ok(ops::create("web1", MachineNumber(2))).await.job;
         for entry_node in [MachineNumber(1), MachineNumber(2)] {
             let reader = cluster.client_as(Role::Reader, entry_node);
             let before = cluster.state().revision;
@@ -316,7 +322,7 @@ fn a_reader_can_query_but_cannot_change_anything() {
             reader.locks().await.expect_err("jobs wait for the one that it asks");
             assert_eq!(cluster.state().revision, before);
         }
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -358,7 +364,7 @@ pub(super) fn every_opcode() -> Vec<OpCode> {
     };
     opcodes_as_json()
         .into_iter()
-        .chain(opcodes_of_networks())
+        .chain(network_opcodes())
         .map(parse)
         .chain(opcodes_as_structs())
         .collect()
@@ -432,7 +438,7 @@ fn opcodes_as_json() -> Vec<(&'static str, Value)> {
     ]
 }
 
-fn opcodes_of_networks() -> Vec<(&'static str, Value)> {
+fn network_opcodes() -> Vec<(&'static str, Value)> {
     let in_group = json!({ "network_name": "net1", "group_name": "default" });
     let mut connect = in_group.clone();
     connect["network_mode"] = json!("bridged");
@@ -500,7 +506,7 @@ fn opcodes_as_structs() -> Vec<OpCode> {
         }
         .into(),
         OobCommand::new(OobAction::PowerStatus, Vec::new()).into(),
-        ops::pool_of(2).into(),
+        ops::set_pool_size(2).into(),
         ClusterActivateMasterIp {}.into(),
         ClusterDeactivateMasterIp {}.into(),
         ops::create("web2", machine).into(),
@@ -527,7 +533,7 @@ fn readers_and_joiners_cannot_submit_any_opcode() {
     assert_eq!(tried, defined, "an opcode that is added must be added above, too");
     simulate(async {
         let cluster = SimCluster::new(1, 2).await;
-        cluster.client().done(ops::create("web1", MachineNumber(2))).await;
+        cluster.client().run_ok(ops::create("web1", MachineNumber(2))).await;
         let before = cluster.state();
         for role in [Role::Reader, Role::Joiner] {
             for entry_node in [MachineNumber(1), MachineNumber(2)] {
@@ -544,7 +550,7 @@ fn readers_and_joiners_cannot_submit_any_opcode() {
         }
         let now = cluster.state();
         assert_eq!(now.jobs.len(), before.jobs.len(), "none of them is a job");
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 

@@ -22,7 +22,7 @@ pub(crate) enum Operation {
     /// Creates an instance whose disk has a replica on each machine.
     CreateMirrored,
     /// A creation that is rolled back because the image cannot be copied.
-    CreateInVain,
+    CreateFailing,
     /// A creation whose guest fails to start. The instance still exists afterwards.
     CreateUnstarted,
     Startup,
@@ -39,7 +39,7 @@ pub(crate) enum Operation {
     /// A live migration to the other machine.
     Migrate,
     /// A migration whose transfer fails. The guest keeps running on the source.
-    MigrateInVain,
+    MigrateFailing,
 }
 
 impl Operation {
@@ -51,7 +51,7 @@ impl Operation {
                 | Self::RemoveMirrored
                 | Self::Failover
                 | Self::Migrate
-                | Self::MigrateInVain
+                | Self::MigrateFailing
         )
     }
 }
@@ -60,21 +60,21 @@ impl Operation {
 pub(crate) struct Scenario {
     pub(crate) operation: Operation,
     /// The instance's primary node. The first machine is also the leader.
-    pub(crate) on: MachineNumber,
+    pub(crate) primary: MachineNumber,
     image: Arc<NamedTempFile>,
 }
 
 impl Scenario {
-    pub(crate) fn new(operation: Operation, on: MachineNumber) -> Self {
+    pub(crate) fn new(operation: Operation, primary: MachineNumber) -> Self {
         let image = NamedTempFile::new().expect("a temporary file");
         std::fs::write(image.path(), gantry_storage::conformance::bootable(1, 512))
             .expect("written");
-        Self { operation, on, image: Arc::new(image) }
+        Self { operation, primary, image: Arc::new(image) }
     }
 
     fn create(&self) -> OpRequest {
         let image: &Path = self.image.path();
-        let op = ops::create_from_image("web1", self.on, image);
+        let op = ops::create_from_image("web1", self.primary, image);
         if self.operation.is_mirrored() {
             ops::mirrored(op, self.other()).into()
         } else {
@@ -84,12 +84,12 @@ impl Scenario {
 
     /// The machine that is not the instance's primary node.
     pub(crate) fn other(&self) -> MachineNumber {
-        MachineNumber(3 - self.on.0)
+        MachineNumber(3 - self.primary.0)
     }
 
     /// Whether all effects of the operation happen on `machine`.
     pub(crate) fn is_only_on(&self, machine: MachineNumber) -> bool {
-        self.on == machine && !self.operation.is_mirrored()
+        self.primary == machine && !self.operation.is_mirrored()
     }
 
     /// Builds a two-node cluster that is ready for the operation.
@@ -97,7 +97,7 @@ impl Scenario {
         let cluster = SimCluster::new(SEED, 2).await;
         let setup_ops: Vec<OpRequest> = match self.operation {
             Operation::Create | Operation::CreateMirrored => vec![],
-            Operation::CreateInVain => {
+            Operation::CreateFailing => {
                 cluster.disks().injector().fail_next(FakeStoreEffect::WriteImage, u32::MAX);
                 vec![]
             }
@@ -113,13 +113,13 @@ impl Scenario {
             | Operation::RemoveMirrored
             | Operation::Failover
             | Operation::Migrate => vec![self.create()],
-            Operation::MigrateInVain => {
+            Operation::MigrateFailing => {
                 cluster.guests().injector().fail_next(FakeEffect::Transfer, u32::MAX);
                 vec![self.create()]
             }
         };
         for op in setup_ops {
-            cluster.client().done(op).await;
+            cluster.client().run_ok(op).await;
         }
         cluster
     }
@@ -128,7 +128,7 @@ impl Scenario {
         match self.operation {
             Operation::Create
             | Operation::CreateMirrored
-            | Operation::CreateInVain
+            | Operation::CreateFailing
             | Operation::CreateUnstarted => self.create(),
             Operation::Startup => ops::startup("web1").into(),
             Operation::Shutdown => ops::shutdown("web1").into(),
@@ -136,7 +136,7 @@ impl Scenario {
             Operation::RebootFull => ops::reboot("web1", RebootType::Full).into(),
             Operation::Remove | Operation::RemoveMirrored => ops::remove("web1").into(),
             Operation::Failover => ops::failover("web1").into(),
-            Operation::Migrate | Operation::MigrateInVain => ops::migrate("web1").into(),
+            Operation::Migrate | Operation::MigrateFailing => ops::migrate("web1").into(),
         }
     }
 
@@ -148,7 +148,7 @@ impl Scenario {
     }
 
     /// Asserts that the job, the instance, its guest and its disks are in the expected final state.
-    pub(crate) async fn assert_right(&self, cluster: &SimCluster, end: &JobEnd, context: &str) {
+    pub(crate) async fn assert_outcome(&self, cluster: &SimCluster, end: &JobEnd, context: &str) {
         let (expected, n_instances, n_running) = match self.operation {
             Operation::Create
             | Operation::CreateMirrored
@@ -157,9 +157,9 @@ impl Scenario {
             | Operation::RebootFull
             | Operation::Failover
             | Operation::Migrate => (JobStatus::Success, 1, 1),
-            Operation::MigrateInVain => (JobStatus::Error, 1, 1),
+            Operation::MigrateFailing => (JobStatus::Error, 1, 1),
             Operation::Shutdown => (JobStatus::Success, 1, 0),
-            Operation::CreateInVain => (JobStatus::Error, 0, 0),
+            Operation::CreateFailing => (JobStatus::Error, 0, 0),
             Operation::CreateUnstarted => (JobStatus::Error, 1, 0),
             Operation::Remove | Operation::RemoveMirrored => (JobStatus::Success, 0, 0),
         };
@@ -169,11 +169,11 @@ impl Scenario {
             let state = cluster.state();
             let admin_states = state.instances.values().map(|instance| instance.admin_state);
             assert_eq!(admin_states.collect::<Vec<_>>(), [AdminState::Up], "{context}");
-            cluster.client().done(ops::shutdown("web1")).await;
+            cluster.client().run_ok(ops::shutdown("web1")).await;
         }
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
         let moves = matches!(self.operation, Operation::Failover | Operation::Migrate);
-        let primary = cluster.node(if moves { self.other() } else { self.on });
+        let primary = cluster.node(if moves { self.other() } else { self.primary });
         let state = cluster.state();
         assert!(state.instances.values().all(|instance| instance.primary == primary), "{context}");
         assert_eq!(state.instances.len(), n_instances, "{context}");

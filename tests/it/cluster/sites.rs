@@ -24,14 +24,14 @@ async fn three_sites(seed: u64) -> SimCluster {
     let [latency_min, latency_max] = [10, 40].map(Duration::from_millis);
     let network = SimConfig { latency_min, latency_max, loss_per_mille: 5, ..SimConfig::default() };
     let mut cluster = SimCluster::build(seed, 7, network, 7).await;
-    cluster.until_holders(5, 2).await;
+    cluster.wait_for_raft_members(5, 2).await;
     for site in [1, 2] {
         let name = format!("site{site}");
         let client = cluster.client();
         let nodes = Vec::from_iter(machines(site).map(ops::node_name));
-        client.done(op(&json!({ "OP_ID": "OP_GROUP_ADD", "group_name": name }))).await;
+        client.run_ok(op(&json!({ "OP_ID": "OP_GROUP_ADD", "group_name": name }))).await;
         let assign = "OP_GROUP_ASSIGN_NODES";
-        client.done(op(&json!({ "OP_ID": assign, "group_name": name, "nodes": nodes }))).await;
+        client.run_ok(op(&json!({ "OP_ID": assign, "group_name": name, "nodes": nodes }))).await;
     }
     let remote_nodes =
         BTreeSet::from_iter(machines(1).chain(machines(2)).map(|machine| cluster.node(machine)));
@@ -53,7 +53,7 @@ fn any_site_can_be_cut_off_while_its_guests_keep_running() {
                 || machines(lost).flat_map(|inside| others().map(move |outside| (inside, outside)));
             let lost_machine = machines(lost).next().expect("one");
             let surviving_machine = others().next().expect("one");
-            cluster.client().done(ops::create("far", lost_machine)).await;
+            cluster.client().run_ok(ops::create("far", lost_machine)).await;
             links().for_each(|(inside, outside)| cluster.partition(inside, outside));
             let has_new_master = |cluster: &SimCluster| {
                 others().any(|machine| {
@@ -61,7 +61,10 @@ fn any_site_can_be_cut_off_while_its_guests_keep_running() {
                 })
             };
             cluster.wait_until("another site has the master", has_new_master).await;
-            cluster.client_at(surviving_machine).done(ops::create("near", surviving_machine)).await;
+            cluster
+                .client_at(surviving_machine)
+                .run_ok(ops::create("near", surviving_machine))
+                .await;
             links().for_each(|(inside, outside)| cluster.heal(inside, outside));
             // Until then the old master may still believe that it leads.
             let has_both = |cluster: &SimCluster| {
@@ -69,7 +72,7 @@ fn any_site_can_be_cut_off_while_its_guests_keep_running() {
                 stores.all(|store| store.snapshot().instances.len() == 2)
             };
             cluster.wait_until("the site has caught up", has_both).await;
-            cluster.assert_all_well().await;
+            cluster.assert_invariants().await;
             let state = cluster.state();
             assert!(
                 state.instances.values().all(|instance| instance.run_epoch.0 == 1),

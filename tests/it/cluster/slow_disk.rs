@@ -7,10 +7,10 @@ use gantry_runtime::simulate;
 use gantry_tests::{MachineNumber, SimCluster, ops};
 
 /// The normal duration of a flush. It is longer than the interval at which conditions are polled.
-const USUAL: Duration = Duration::from_millis(20);
+const NORMAL_FLUSH: Duration = Duration::from_millis(20);
 
 /// The duration of a flush while the disk stalls. It exceeds the commit timeout.
-const STALL: Duration = Duration::from_secs(45);
+const STALLED_FLUSH: Duration = Duration::from_secs(45);
 
 /// A commit that times out still takes effect, even the one that ends the job. The job actor tries
 /// to place the job again, and then finds that it has ended.
@@ -22,7 +22,7 @@ fn a_job_releases_its_locks_when_its_final_commit_times_out() {
         let client = cluster.client();
         let job = client.submit_one(ops::delay_on(leader, 5_000)).await;
         cluster.wait_for_state("it holds its lock", |state| state.locks.contains_key(&job)).await;
-        cluster.slow_flushes(leader, STALL);
+        cluster.slow_flushes(leader, STALLED_FLUSH);
         cluster.wait_for_state("it has ended", |state| !state.unfinished.contains(&job)).await;
         // The final commit times out after 30 s and its flush takes longer, so the actor is still
         // trying to place the job.
@@ -33,9 +33,9 @@ fn a_job_releases_its_locks_when_its_final_commit_times_out() {
         cluster.wait_until("its actor finds out", |cluster| !has_actor(cluster)).await;
         let held = client.locks().await.expect("an answer");
         assert!(held.iter().all(|row| row.owners.is_empty()), "{held:?}");
-        cluster.slow_flushes(leader, USUAL);
-        client.done(ops::delay_on(leader, 10)).await;
-        cluster.assert_all_well().await;
+        cluster.slow_flushes(leader, NORMAL_FLUSH);
+        client.run_ok(ops::delay_on(leader, 10)).await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -47,7 +47,7 @@ fn jobs_continue_and_end_once_when_commits_are_late() {
         // Delay each log entry in turn, from the first one after the submission to past the job's
         // last one.
         for n_entries in 1..12 {
-            cluster.slow_flushes(leader, USUAL);
+            cluster.slow_flushes(leader, NORMAL_FLUSH);
             let client = cluster.client();
             let name = format!("web{n_entries}");
             let late_after = cluster.state().revision.0 + n_entries;
@@ -61,11 +61,11 @@ fn jobs_continue_and_end_once_when_commits_are_late() {
                     state.revision.0 >= late_after || (created && ended)
                 })
                 .await;
-            cluster.slow_flushes(leader, STALL);
-            tokio::time::sleep(STALL * 3).await;
-            cluster.slow_flushes(leader, USUAL);
+            cluster.slow_flushes(leader, STALLED_FLUSH);
+            tokio::time::sleep(STALLED_FLUSH * 3).await;
+            cluster.slow_flushes(leader, NORMAL_FLUSH);
             job.await.expect("no panic").expect_success();
-            cluster.assert_all_well().await;
+            cluster.assert_invariants().await;
         }
     });
 }
@@ -77,9 +77,9 @@ fn a_raft_member_with_a_slow_disk_restarts_after_a_crash_at_any_time() {
             let second = MachineNumber(2);
             let crash_after = Duration::from_millis(crash_after_ms);
             let mut cluster = SimCluster::with_pool(74, 3, 3).await;
-            cluster.until_holders(3, 0).await;
+            cluster.wait_for_raft_members(3, 0).await;
             let client = cluster.client();
-            client.done(ops::delay(1)).await;
+            client.run_ok(ops::delay(1)).await;
             cluster.slow_flushes(second, Duration::from_millis(50));
             let jobs = client.submit_ops((0..40).map(|_| ops::delay(1))).await.expect("accepted");
             tokio::time::sleep(crash_after).await;
@@ -89,7 +89,7 @@ fn a_raft_member_with_a_slow_disk_restarts_after_a_crash_at_any_time() {
             for job in jobs {
                 client.wait(job).await.expect_success();
             }
-            cluster.assert_all_well().await;
+            cluster.assert_invariants().await;
         });
     }
 }

@@ -16,15 +16,15 @@ const THIRD: MachineNumber = MachineNumber(3);
 const ALL: [MachineNumber; 3] = [FIRST, SECOND, THIRD];
 
 /// Builds a cluster of three master candidates that take turns running jobs.
-async fn spread(seed: u64) -> SimCluster {
+async fn cluster_with_spread_jobs(seed: u64) -> SimCluster {
     let mut cluster = SimCluster::with_pool(seed, 3, 3).await;
-    cluster.until_holders(3, 0).await;
-    cluster.client().done(ops::place_jobs(JobPlacement::Spread)).await;
+    cluster.wait_for_raft_members(3, 0).await;
+    cluster.client().run_ok(ops::place_jobs(JobPlacement::Spread)).await;
     cluster
 }
 
 /// Returns the jobs that `machine` runs on behalf of the master.
-fn hosted(cluster: &SimCluster, machine: MachineNumber) -> BTreeSet<JobId> {
+fn hosted_jobs(cluster: &SimCluster, machine: MachineNumber) -> BTreeSet<JobId> {
     let actors = cluster.system(machine).actors().into_iter();
     let job_actors = actors.filter(|actor| actor.path.kind() == "hosted-job");
     let id = |path: &str| path.split('/').nth(2).and_then(|id| id.parse().ok()).map(JobId);
@@ -32,7 +32,7 @@ fn hosted(cluster: &SimCluster, machine: MachineNumber) -> BTreeSet<JobId> {
 }
 
 /// Starts one delay job per machine and waits until all of them are running.
-async fn long_jobs(cluster: &SimCluster, duration_ms: u64) -> Vec<JobId> {
+async fn start_long_jobs(cluster: &SimCluster, duration_ms: u64) -> Vec<JobId> {
     let client = cluster.client();
     let mut jobs = Vec::new();
     for _ in ALL {
@@ -45,14 +45,14 @@ async fn long_jobs(cluster: &SimCluster, duration_ms: u64) -> Vec<JobId> {
 }
 
 fn host_of(cluster: &SimCluster, job: JobId) -> Option<MachineNumber> {
-    ALL.into_iter().find(|machine| hosted(cluster, *machine).contains(&job))
+    ALL.into_iter().find(|machine| hosted_jobs(cluster, *machine).contains(&job))
 }
 
 #[test]
 fn candidates_take_turns_with_jobs_and_leave_nothing_behind() {
     simulate(async {
-        let cluster = spread(701).await;
-        let jobs = long_jobs(&cluster, 5_000).await;
+        let cluster = cluster_with_spread_jobs(701).await;
+        let jobs = start_long_jobs(&cluster, 5_000).await;
         let hosts: Vec<_> = jobs.iter().map(|job| host_of(&cluster, *job)).collect();
         let leader = cluster.leader().expect("somebody leads");
         let remote_hosts: BTreeSet<_> = hosts.iter().flatten().copied().collect();
@@ -62,32 +62,32 @@ fn candidates_take_turns_with_jobs_and_leave_nothing_behind() {
             assert_eq!(cluster.client().wait(job).await.status, JobStatus::Success);
         }
         let nothing_is_left = |cluster: &SimCluster| {
-            ALL.into_iter().all(|machine| hosted(cluster, machine).is_empty())
+            ALL.into_iter().all(|machine| hosted_jobs(cluster, machine).is_empty())
         };
         cluster.wait_until("nothing is left of them", nothing_is_left).await;
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
 #[test]
 fn jobs_on_other_nodes_see_what_was_done_under_their_locks_before() {
     simulate(async {
-        let cluster = spread(702).await;
+        let cluster = cluster_with_spread_jobs(702).await;
         let client = cluster.client();
         // Each job succeeds only if it sees the result of the previous one, which ran elsewhere.
         for _ in 0..4 {
-            client.done(ops::create("web1", SECOND)).await;
-            client.done(ops::remove("web1")).await;
+            client.run_ok(ops::create("web1", SECOND)).await;
+            client.run_ok(ops::remove("web1")).await;
         }
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
 #[test]
 fn a_job_resumes_and_runs_once_when_its_host_crashes() {
     simulate(async {
-        let mut cluster = spread(703).await;
-        let jobs = long_jobs(&cluster, 20_000).await;
+        let mut cluster = cluster_with_spread_jobs(703).await;
+        let jobs = start_long_jobs(&cluster, 20_000).await;
         let leader = cluster.leader().expect("somebody leads");
         let lost = jobs
             .iter()
@@ -101,15 +101,15 @@ fn a_job_resumes_and_runs_once_when_its_host_crashes() {
         }
         assert!(cluster.state().jobs[&lost].attempt > gantry_model::ids::JobAttempt(1));
         cluster.restart(host).await;
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
 #[test]
 fn a_new_master_resumes_jobs_that_ran_on_other_nodes() {
     simulate(async {
-        let mut cluster = spread(704).await;
-        let jobs = long_jobs(&cluster, 20_000).await;
+        let mut cluster = cluster_with_spread_jobs(704).await;
+        let jobs = start_long_jobs(&cluster, 20_000).await;
         let leader = cluster.leader().expect("somebody leads");
         cluster.crash(leader);
         let other = ALL.into_iter().find(|machine| *machine != leader).expect("three machines");
@@ -117,14 +117,14 @@ fn a_new_master_resumes_jobs_that_ran_on_other_nodes() {
             assert_eq!(cluster.client_at(other).wait(job).await.status, JobStatus::Success);
         }
         cluster.restart(leader).await;
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
 #[test]
 fn a_job_that_waits_for_locks_elsewhere_can_be_canceled() {
     simulate(async {
-        let cluster = spread(705).await;
+        let cluster = cluster_with_spread_jobs(705).await;
         let client = cluster.client();
         let lock_owner = client.submit_one(ops::delay_on(THIRD, 60_000)).await;
         cluster.wait_for_state("it acts", |state| state.locks.contains_key(&lock_owner)).await;
@@ -139,6 +139,6 @@ fn a_job_that_waits_for_locks_elsewhere_can_be_canceled() {
         assert_eq!(n_remote, 2, "the master has one of three");
         client.cancel_job(lock_owner, false).await.expect("an answer");
         cluster.wait_until_idle().await;
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }

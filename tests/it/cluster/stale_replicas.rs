@@ -11,25 +11,25 @@ use gantry_model::opcodes::{
 };
 use gantry_runtime::simulate;
 use gantry_storage::fake::FakeLink;
-use gantry_tests::{MachineNumber, OOB_PROGRAM, SimCluster, guests_write, ops};
+use gantry_tests::{MachineNumber, OOB_PROGRAM, SimCluster, ops, simulate_guest_writes};
 
 const FIRST: MachineNumber = MachineNumber(1);
 const SECOND: MachineNumber = MachineNumber(2);
 const THIRD: MachineNumber = MachineNumber(3);
 
-async fn mirrored(seed: u64) -> SimCluster {
+async fn mirrored_cluster(seed: u64) -> SimCluster {
     let cluster = SimCluster::new(seed, 3).await;
-    cluster.client().done(ops::mirrored(ops::create("web1", SECOND), THIRD)).await;
+    cluster.client().run_ok(ops::mirrored(ops::create("web1", SECOND), THIRD)).await;
     cluster
 }
 
-async fn fenced(seed: u64) -> SimCluster {
-    let cluster = mirrored(seed).await;
+async fn fenced_cluster(seed: u64) -> SimCluster {
+    let cluster = mirrored_cluster(seed).await;
     let ndparams = Some(BTreeMap::from([("oob_program".to_owned(), OOB_PROGRAM.to_owned())]));
-    cluster.client().done(NodeSetParams { ndparams, ..ops::modify_node(SECOND) }).await;
+    cluster.client().run_ok(NodeSetParams { ndparams, ..ops::modify_node(SECOND) }).await;
     cluster
         .client()
-        .done(ClusterSetParams { auto_failover: Some(true), ..Default::default() })
+        .run_ok(ClusterSetParams { auto_failover: Some(true), ..Default::default() })
         .await;
     cluster
 }
@@ -41,7 +41,7 @@ async fn set_link(cluster: &SimCluster, link: FakeLink) {
 
 /// Lets the guest write, and returns the nodes whose replica has writes that its peer lacks.
 async fn write(cluster: &SimCluster) -> Vec<String> {
-    guests_write(cluster.guests(), cluster.disks()).await;
+    simulate_guest_writes(cluster.guests(), cluster.disks()).await;
     let disks = cluster.disks().disks().await.expect("a world in memory").into_iter();
     disks
         .filter(|disk| disk.replica.is_some_and(|replica| replica.is_ahead))
@@ -64,7 +64,11 @@ async fn wait_for_record(cluster: &SimCluster, expected: Option<(MachineNumber, 
 async fn set_offline(cluster: &SimCluster, machine: MachineNumber, is_offline: bool) {
     cluster
         .client()
-        .done(NodeSetParams { offline: Some(is_offline), force: true, ..ops::modify_node(machine) })
+        .run_ok(NodeSetParams {
+            offline: Some(is_offline),
+            force: true,
+            ..ops::modify_node(machine)
+        })
         .await;
 }
 
@@ -92,20 +96,20 @@ fn resolve(keep: MachineNumber) -> InstanceResolveSplitBrain {
 /// The primary node has written without its peer and then crashed. The secondary node was isolated
 /// and does not know that it is stale.
 async fn with_stale_secondary(seed: u64) -> SimCluster {
-    let mut cluster = mirrored(seed).await;
+    let mut cluster = mirrored_cluster(seed).await;
     cluster.isolate(THIRD);
     set_link(&cluster, FakeLink::Cut).await;
     assert_eq!(write(&cluster).await, ["node2_example"]);
     wait_for_record(&cluster, Some((THIRD, StaleReason::Behind))).await;
     lose_primary(&mut cluster).await;
     cluster.rejoin(THIRD);
-    cluster.client().done(ops::delay_on(THIRD, 1)).await;
+    cluster.client().run_ok(ops::delay_on(THIRD, 1)).await;
     cluster
 }
 
 async fn with_split_brain(seed: u64) -> SimCluster {
     let mut cluster = with_stale_secondary(seed).await;
-    cluster.client().done(forced_failover()).await;
+    cluster.client().run_ok(forced_failover()).await;
     assert_eq!(write(&cluster).await.len(), 2);
     cluster.restart(SECOND).await;
     set_offline(&cluster, SECOND, false).await;
@@ -124,21 +128,21 @@ fn a_failover_to_a_replica_that_was_cut_off_is_refused() {
 #[test]
 fn a_replica_that_has_caught_up_takes_over_without_force() {
     simulate(async {
-        let mut cluster = mirrored(2).await;
+        let mut cluster = mirrored_cluster(2).await;
         set_link(&cluster, FakeLink::Cut).await;
         write(&cluster).await;
         wait_for_record(&cluster, Some((THIRD, StaleReason::Behind))).await;
         set_link(&cluster, FakeLink::Up).await;
         wait_for_record(&cluster, None).await;
         lose_primary(&mut cluster).await;
-        cluster.client().done(ops::failover("web1")).await;
+        cluster.client().run_ok(ops::failover("web1")).await;
     });
 }
 
 #[test]
 fn an_unattended_failover_is_refused_without_fencing() {
     simulate(async {
-        let mut cluster = mirrored(3).await;
+        let mut cluster = mirrored_cluster(3).await;
         lose_primary(&mut cluster).await;
         let automatic = InstanceFailover { unattended: true, ..ops::failover("web1") };
         assert_refused(&cluster, automatic, "Gantry cannot tell").await;
@@ -148,7 +152,7 @@ fn an_unattended_failover_is_refused_without_fencing() {
 #[test]
 fn a_replica_that_was_never_filled_cannot_be_forced() {
     simulate(async {
-        let mut cluster = mirrored(4).await;
+        let mut cluster = mirrored_cluster(4).await;
         cluster.disks().set_syncs_paused(true);
         cluster
             .client()
@@ -163,7 +167,7 @@ fn a_replica_that_was_never_filled_cannot_be_forced() {
 #[test]
 fn an_isolated_primary_with_fencing_writes_nothing_that_a_failover_would_lose() {
     simulate(async {
-        let cluster = fenced(5).await;
+        let cluster = fenced_cluster(5).await;
         cluster.isolate(SECOND);
         set_link(&cluster, FakeLink::Cut).await;
         assert!(write(&cluster).await.is_empty());
@@ -176,8 +180,8 @@ fn an_isolated_primary_with_fencing_writes_nothing_that_a_failover_would_lose() 
 #[test]
 fn a_fenced_guest_continues_while_no_job_can_run() {
     simulate(async {
-        let cluster = fenced(6).await;
-        cluster.client().done(ops::running_jobs(1)).await;
+        let cluster = fenced_cluster(6).await;
+        cluster.client().run_ok(ops::set_max_running_jobs(1)).await;
         cluster.client().submit_one(ops::delay_on(SECOND, 3_600_000)).await;
         set_link(&cluster, FakeLink::Cut).await;
         assert!(write(&cluster).await.is_empty());
@@ -200,7 +204,7 @@ fn no_job_deletes_a_side_of_a_split_brain() {
             )
             .await;
         }
-        cluster.client().done(ops::shutdown("web1")).await;
+        cluster.client().run_ok(ops::shutdown("web1")).await;
         assert_refused(&cluster, ops::convert("web1", None), "resolve-split-brain").await;
     });
 }
@@ -209,7 +213,7 @@ fn no_job_deletes_a_side_of_a_split_brain() {
 fn a_new_replica_does_not_overwrite_an_old_copy_with_writes_of_its_own() {
     simulate(async {
         let mut cluster = with_stale_secondary(8).await;
-        cluster.client().done(forced_failover()).await;
+        cluster.client().run_ok(forced_failover()).await;
         // The fake has one link for all replicas, so the copy fails after the node has changed.
         cluster
             .client()
@@ -226,7 +230,7 @@ fn a_new_replica_does_not_overwrite_an_old_copy_with_writes_of_its_own() {
 fn a_split_brain_is_resolved_for_the_running_guest() {
     simulate(async {
         let cluster = with_split_brain(9).await;
-        cluster.client().done(resolve(THIRD)).await;
+        cluster.client().run_ok(resolve(THIRD)).await;
         assert!(write(&cluster).await.is_empty());
         wait_for_record(&cluster, None).await;
     });
@@ -237,8 +241,8 @@ fn the_secondary_side_of_a_split_brain_is_kept_once_the_guest_has_stopped() {
     simulate(async {
         let cluster = with_split_brain(10).await;
         assert_refused(&cluster, resolve(SECOND), "shut it down first").await;
-        cluster.client().done(ops::shutdown("web1")).await;
-        cluster.client().done(resolve(SECOND)).await;
+        cluster.client().run_ok(ops::shutdown("web1")).await;
+        cluster.client().run_ok(resolve(SECOND)).await;
         wait_for_record(&cluster, None).await;
     });
 }

@@ -37,7 +37,7 @@ fn relative_dependencies_count_rejected_jobs_too() {
         let state = cluster.state();
         let record = state.jobs.get(&third).expect("submitted");
         assert_eq!(record.ops[0].input.common.depends[0].job, first);
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -54,7 +54,7 @@ fn only_three_priorities_can_be_submitted() {
             let answer = &answers.expect("answered")[0];
             assert_eq!(answer.is_ok(), PRIORITIES_SUBMITTED.contains(&priority), "{priority}");
         }
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -92,7 +92,7 @@ fn a_name_and_an_id_that_disagree_are_refused() {
         assert_eq!(fault.code, FaultCode::ResourceNotUnique);
         let text = format!("does not match the expected UUID '{id_2}' for node '{name_1}'");
         assert!(fault.message.contains(&text), "{}", fault.message);
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -114,7 +114,7 @@ fn an_id_is_compared_again_when_the_job_runs() {
         let fault = client.wait(ids[1]).await.fault.expect("it fails");
         assert_eq!((fault.code, fault.prerequisite), (FaultCode::ResourceNotUnique, true));
         assert!(fault.message.contains("The instances UUID"), "{}", fault.message);
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -126,7 +126,7 @@ fn a_job_committed_after_its_submission_failed_never_starts() {
         let first = MachineNumber(1);
         let others = [MachineNumber(2), MachineNumber(3)];
         let mut cluster = SimCluster::with_pool(91, 3, 3).await;
-        cluster.until_holders(3, 0).await;
+        cluster.wait_for_raft_members(3, 0).await;
         let last = cluster.state().last_job;
         for other in others {
             cluster.crash(other);
@@ -143,6 +143,6 @@ fn a_job_committed_after_its_submission_failed_never_starts() {
         let job = state.jobs.get(&state.last_job).expect("on record");
         assert_eq!((job.status(), job.start), (JobStatus::Canceled, None));
         assert!(state.instances.is_empty());
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }

@@ -26,7 +26,7 @@ fn user_down_survives_restarts_of_the_node_and_the_leader() {
     simulate(async {
         let mut cluster = SimCluster::new(1, 2).await;
         let client = cluster.client();
-        client.done(ops::create("web1", MachineNumber(2))).await;
+        client.run_ok(ops::create("web1", MachineNumber(2))).await;
         let instance = client.instance_uuid("web1").await.expect("it exists");
         let has_cause =
             |expected| move |state: &ClusterState| cause(state, instance) == Some(expected);
@@ -43,10 +43,10 @@ fn user_down_survives_restarts_of_the_node_and_the_leader() {
             assert_eq!(status(&cluster).await, "USER_down", "after a crash of {machine:?}");
         }
         assert_eq!(cluster.state().guests[&instance].last.revision, revision);
-        cluster.client().done(ops::startup("web1")).await;
+        cluster.client().run_ok(ops::startup("web1")).await;
         cluster.wait_for_state("it runs again", has_cause(TransitionCause::Started)).await;
         assert_eq!(status(&cluster).await, "running");
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -55,7 +55,7 @@ fn only_transitions_are_logged_and_a_crash_differs_from_a_stop() {
     simulate(async {
         let cluster = SimCluster::new(1, 1).await;
         let client = cluster.client();
-        client.done(ops::create("web1", MachineNumber(1))).await;
+        client.run_ok(ops::create("web1", MachineNumber(1))).await;
         let instance = client.instance_uuid("web1").await.expect("it exists");
         let has_cause =
             |expected| move |state: &ClusterState| cause(state, instance) == Some(expected);
@@ -65,10 +65,10 @@ fn only_transitions_are_logged_and_a_crash_differs_from_a_stop() {
         assert_eq!(cluster.state().revision, before, "samples are not written");
         cluster.guests().crash_guest(instance).await.expect("dies");
         cluster.wait_for_state("it died", has_cause(TransitionCause::Died)).await;
-        client.done(ops::startup("web1")).await;
+        client.run_ok(ops::startup("web1")).await;
         cluster.wait_for_state("it runs", has_cause(TransitionCause::Started)).await;
-        client.done(ops::shutdown("web1")).await;
+        client.run_ok(ops::shutdown("web1")).await;
         cluster.wait_for_state("it was stopped", has_cause(TransitionCause::Stopped)).await;
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }

@@ -14,7 +14,7 @@ const THIRD: MachineNumber = MachineNumber(3);
 /// `web1` runs on the second of three machines, and has its replicas on the third.
 async fn with_web1() -> SimCluster {
     let cluster = SimCluster::new(1, 3).await;
-    cluster.client().done(ops::mirrored(ops::create("web1", SECOND), THIRD)).await;
+    cluster.client().run_ok(ops::mirrored(ops::create("web1", SECOND), THIRD)).await;
     tokio::time::sleep(Duration::from_secs(30)).await;
     cluster
 }
@@ -40,13 +40,13 @@ fn jobs_that_succeed_never_cause_an_error() {
         let cluster = with_web1().await;
         let client = cluster.client();
         let jobs = async {
-            client.done(ops::migrate("web1")).await;
-            client.done(ops::failover("web1")).await;
-            client.done(ops::grow("web1")).await;
-            client.done(ops::shutdown("web1")).await;
-            client.done(ops::startup("web1")).await;
-            client.done(ops::create("web2", THIRD)).await;
-            client.done(ops::remove("web1")).await;
+            client.run_ok(ops::migrate("web1")).await;
+            client.run_ok(ops::failover("web1")).await;
+            client.run_ok(ops::grow("web1")).await;
+            client.run_ok(ops::shutdown("web1")).await;
+            client.run_ok(ops::startup("web1")).await;
+            client.run_ok(ops::create("web2", THIRD)).await;
+            client.run_ok(ops::remove("web1")).await;
         };
         let poll_findings = async {
             loop {
@@ -71,7 +71,7 @@ fn a_finding_is_dated_in_the_background_and_cleared_by_its_repair() {
         let now = client.health(None).await.expect("the master answers").now;
         let since = finding(&cluster, Code::InstanceDown).await.since.expect("it is dated");
         assert!(now.seconds() - since.seconds() >= 580, "{since:?} {now:?}");
-        client.done(ops::startup("web1")).await;
+        client.run_ok(ops::startup("web1")).await;
         assert_eq!(findings(&cluster).await, []);
     });
 }
@@ -85,7 +85,7 @@ fn a_dead_node_is_reported_and_then_the_job_that_took_it_offline() {
         tokio::time::sleep(Duration::from_secs(60)).await;
         assert_eq!(finding(&cluster, Code::NodeRpc).await.object, cluster.name(THIRD).as_str());
         let offline = NodeSetParams { offline: Some(true), force: true, ..ops::modify_node(THIRD) };
-        cluster.client().done(offline).await;
+        cluster.client().run_ok(offline).await;
         let cause = finding(&cluster, Code::InstanceBadNode).await.cause;
         assert!(cause.as_ref().is_some_and(|cause| cause.contains("NODE_SET_PARAMS")), "{cause:?}");
     });
@@ -124,7 +124,7 @@ fn a_failing_verify_hook_is_an_error() {
             skip_checks: Vec::new(),
         };
         let verify_log = async || {
-            let log = cluster.client().done(op.clone()).await.log;
+            let log = cluster.client().run_ok(op.clone()).await.log;
             log.into_iter().map(|line| line.text).collect::<Vec<_>>().join("\n")
         };
         assert!(!verify_log().await.contains("ERROR"));

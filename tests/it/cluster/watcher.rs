@@ -10,20 +10,20 @@ const FIRST: MachineNumber = MachineNumber(1);
 const SECOND: MachineNumber = MachineNumber(2);
 
 /// Longer than the watcher's delay before it restarts an instance that it has restarted once.
-const LONG: Duration = Duration::from_secs(120);
+const LONGER_THAN_RESTART_DELAY: Duration = Duration::from_secs(120);
 
 async fn with_web1(seed: u64, machine: MachineNumber) -> SimCluster {
     let cluster = SimCluster::new(seed, 2).await;
-    cluster.client().done(ops::create("web1", machine)).await;
+    cluster.client().run_ok(ops::create("web1", machine)).await;
     cluster
 }
 
-async fn runs(cluster: &SimCluster) -> bool {
+async fn is_guest_running(cluster: &SimCluster) -> bool {
     !cluster.guests().running().await.expect("a world in memory").is_empty()
 }
 
-async fn wait_until_it_runs(cluster: &SimCluster) {
-    while !runs(cluster).await {
+async fn wait_until_guest_runs(cluster: &SimCluster) {
+    while !is_guest_running(cluster).await {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
@@ -35,11 +35,11 @@ fn a_guest_that_dies_is_started_again() {
         let cluster = with_web1(1, SECOND).await;
         let instance = cluster.client().instance_uuid("web1").await.expect("it exists");
         cluster.guests().crash_guest(instance).await.expect("dies");
-        wait_until_it_runs(&cluster).await;
+        wait_until_guest_runs(&cluster).await;
         let state = cluster.state();
         let job = state.jobs.values().next_back().expect("there are some");
         assert_eq!(job.ops[0].input.common.reason[0].source, "gnt:watcher");
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -55,8 +55,8 @@ fn guests_restart_after_a_cluster_wide_power_failure() {
         for machine in [FIRST, SECOND] {
             cluster.restart(machine).await;
         }
-        wait_until_it_runs(&cluster).await;
-        cluster.assert_all_well().await;
+        wait_until_guest_runs(&cluster).await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -70,12 +70,12 @@ fn a_paused_watcher_starts_nothing_and_stopped_instances_stay_down() {
         let until = client.pause_watcher(Some(Millis(3_600_000))).await.expect("a pause");
         assert!(until.is_some());
         cluster.guests().crash_guest(instance).await.expect("dies");
-        tokio::time::sleep(LONG).await;
-        assert!(!runs(&cluster).await);
+        tokio::time::sleep(LONGER_THAN_RESTART_DELAY).await;
+        assert!(!is_guest_running(&cluster).await);
         assert_eq!(client.pause_watcher(None).await.expect("no pause"), None);
-        wait_until_it_runs(&cluster).await;
-        client.done(ops::shutdown("web1")).await;
-        tokio::time::sleep(LONG).await;
-        assert!(!runs(&cluster).await);
+        wait_until_guest_runs(&cluster).await;
+        client.run_ok(ops::shutdown("web1")).await;
+        tokio::time::sleep(LONGER_THAN_RESTART_DELAY).await;
+        assert!(!is_guest_running(&cluster).await);
     });
 }

@@ -14,7 +14,7 @@ async fn two_and_a_witness(seed: u64) -> SimCluster {
     let mut cluster = SimCluster::with_pool(seed, 3, 2).await;
     let client = cluster.client();
     let job = client.submit_one(ops::witness(WITNESS)).await;
-    cluster.until_holders(3, 0).await;
+    cluster.wait_for_raft_members(3, 0).await;
     client.wait(job).await.expect_success();
     cluster
 }
@@ -28,13 +28,13 @@ fn master_of(cluster: &SimCluster) -> Option<MachineNumber> {
 fn one_of_two_candidates_keeps_a_quorum_with_the_witness() {
     simulate(async {
         let mut cluster = two_and_a_witness(501).await;
-        cluster.client().done(ops::create("web1", SECOND)).await;
+        cluster.client().run_ok(ops::create("web1", SECOND)).await;
         cluster.crash(FIRST);
         let second_is_master = |cluster: &SimCluster| master_of(cluster) == Some(SECOND);
         cluster.wait_until("the other candidate is the master", second_is_master).await;
-        cluster.client_at(SECOND).done(ops::create("web2", SECOND)).await;
+        cluster.client_at(SECOND).run_ok(ops::create("web2", SECOND)).await;
         cluster.restart(FIRST).await;
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -49,9 +49,9 @@ fn an_elected_witness_transfers_leadership_and_never_becomes_master() {
         let candidate_leads =
             |cluster: &SimCluster| cluster.leader().is_some_and(|leader| leader != WITNESS);
         cluster.wait_until("a candidate leads", candidate_leads).await;
-        cluster.client().done(ops::create("web1", SECOND)).await;
+        cluster.client().run_ok(ops::create("web1", SECOND)).await;
         assert_ne!(cluster.state().master, Some(witness));
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }
 
@@ -60,8 +60,8 @@ fn the_cluster_works_while_the_witness_is_down() {
     simulate(async {
         let mut cluster = two_and_a_witness(503).await;
         cluster.crash(WITNESS);
-        cluster.client().done(ops::create("web1", SECOND)).await;
+        cluster.client().run_ok(ops::create("web1", SECOND)).await;
         cluster.restart(WITNESS).await;
-        cluster.assert_all_well().await;
+        cluster.assert_invariants().await;
     });
 }

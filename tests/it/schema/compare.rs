@@ -53,13 +53,13 @@ impl fmt::Display for Incompatibility {
 /// Lists the incompatibilities between the old and the new version of `format`. The list is empty
 /// if only annotations changed or optional fields were added.
 pub(super) fn compare(old: &Value, new: &Value, format: &str) -> Vec<Incompatibility> {
-    let mut walk = Walk { old, new, seen: BTreeSet::new(), found: Vec::new() };
-    walk.schema("$", &old["formats"][format]["schema"], &new["formats"][format]["schema"]);
-    walk.found
+    let mut walk = Comparison { old, new, seen: BTreeSet::new(), incompatibilities: Vec::new() };
+    walk.compare_schemas("$", &old["formats"][format]["schema"], &new["formats"][format]["schema"]);
+    walk.incompatibilities
 }
 
 /// Keywords that do not affect validation.
-const WORDS: [&str; 9] = [
+const ANNOTATION_KEYWORDS: [&str; 9] = [
     "$schema",
     "$defs",
     "$comment",
@@ -72,7 +72,7 @@ const WORDS: [&str; 9] = [
 ];
 
 /// Keywords that are compared structurally, not by equality.
-const WALKED: [&str; 11] = [
+const STRUCTURAL_KEYWORDS: [&str; 11] = [
     "type",
     "properties",
     "required",
@@ -86,20 +86,20 @@ const WALKED: [&str; 11] = [
     "$ref",
 ];
 
-struct Walk<'a> {
+struct Comparison<'a> {
     old: &'a Value,
     new: &'a Value,
     /// Pairs of definitions that have been compared, or are being compared further up.
     seen: BTreeSet<(String, String)>,
-    found: Vec<Incompatibility>,
+    incompatibilities: Vec<Incompatibility>,
 }
 
-impl<'a> Walk<'a> {
-    fn note(&mut self, path: &str, change: Change) {
-        self.found.push(Incompatibility { path: path.to_owned(), change });
+impl<'a> Comparison<'a> {
+    fn report(&mut self, path: &str, change: Change) {
+        self.incompatibilities.push(Incompatibility { path: path.to_owned(), change });
     }
 
-    fn schema(&mut self, path: &str, old: &'a Value, new: &'a Value) {
+    fn compare_schemas(&mut self, path: &str, old: &'a Value, new: &'a Value) {
         let old_name = reference(old);
         let new_name = reference(new);
         if let (Some(old_name), Some(new_name)) = (old_name, new_name)
@@ -110,42 +110,52 @@ impl<'a> Walk<'a> {
         let old = resolve(self.old, old);
         let new = resolve(self.new, new);
         match (old, new) {
-            (Value::Object(old), Value::Object(new)) => self.object(path, old, new),
+            (Value::Object(old), Value::Object(new)) => self.compare_objects(path, old, new),
             (old, new) if old == new => {}
-            _ => self.note(path, Change::TypeChanged),
+            _ => self.report(path, Change::TypeChanged),
         }
     }
 
-    fn object(&mut self, path: &str, old: &'a Map<String, Value>, new: &'a Map<String, Value>) {
+    fn compare_objects(
+        &mut self,
+        path: &str,
+        old: &'a Map<String, Value>,
+        new: &'a Map<String, Value>,
+    ) {
         let old_variants = self.variants(true, old);
         let new_variants = self.variants(false, new);
         match (old_variants, new_variants) {
-            (Some(old), Some(new)) => return self.variant_lists(path, &old, &new),
+            (Some(old), Some(new)) => return self.compare_variants(path, &old, &new),
             (None, None) => {}
-            _ => return self.note(path, Change::TypeChanged),
+            _ => return self.report(path, Change::TypeChanged),
         }
         if types(old) != types(new) {
-            return self.note(path, Change::TypeChanged);
+            return self.report(path, Change::TypeChanged);
         }
-        self.fields(path, old, new);
-        self.list(path, "anyOf", old, new);
-        self.list(path, "prefixItems", old, new);
-        self.part(path, "items", "[]", old, new);
-        self.part(path, "additionalProperties", "{}", old, new);
+        self.compare_fields(path, old, new);
+        self.compare_lists(path, "anyOf", old, new);
+        self.compare_lists(path, "prefixItems", old, new);
+        self.compare_subschemas(path, "items", "[]", old, new);
+        self.compare_subschemas(path, "additionalProperties", "{}", old, new);
         let constraints = |schema: &Map<String, Value>| -> BTreeMap<String, Value> {
             schema
                 .iter()
-                .filter(|(key, _)| !WORDS.contains(&key.as_str()))
-                .filter(|(key, _)| !WALKED.contains(&key.as_str()))
+                .filter(|(key, _)| !ANNOTATION_KEYWORDS.contains(&key.as_str()))
+                .filter(|(key, _)| !STRUCTURAL_KEYWORDS.contains(&key.as_str()))
                 .map(|(key, value)| (key.clone(), value.clone()))
                 .collect()
         };
         if constraints(old) != constraints(new) {
-            self.note(path, Change::ConstraintChanged);
+            self.report(path, Change::ConstraintChanged);
         }
     }
 
-    fn fields(&mut self, path: &str, old: &'a Map<String, Value>, new: &'a Map<String, Value>) {
+    fn compare_fields(
+        &mut self,
+        path: &str,
+        old: &'a Map<String, Value>,
+        new: &'a Map<String, Value>,
+    ) {
         let old_fields = properties(old);
         let new_fields = properties(new);
         let old_required = required(old);
@@ -153,22 +163,22 @@ impl<'a> Walk<'a> {
         for (name, old_field) in &old_fields {
             let field_path = format!("{path}.{name}");
             let Some(new_field) = new_fields.get(name) else {
-                self.note(&field_path, Change::FieldRemoved);
+                self.report(&field_path, Change::FieldRemoved);
                 continue;
             };
             if new_required.contains(name) && !old_required.contains(name) {
-                self.note(&field_path, Change::BecameRequired);
+                self.report(&field_path, Change::BecameRequired);
             }
-            self.schema(&field_path, old_field, new_field);
+            self.compare_schemas(&field_path, old_field, new_field);
         }
         for name in new_fields.keys().filter(|name| !old_fields.contains_key(*name)) {
             if new_required.contains(name) {
-                self.note(&format!("{path}.{name}"), Change::RequiredFieldAdded);
+                self.report(&format!("{path}.{name}"), Change::RequiredFieldAdded);
             }
         }
     }
 
-    fn list(
+    fn compare_lists(
         &mut self,
         path: &str,
         key: &str,
@@ -179,14 +189,14 @@ impl<'a> Walk<'a> {
             (None, None) => {}
             (Some(Value::Array(old)), Some(Value::Array(new))) if old.len() == new.len() => {
                 for (i, (old, new)) in old.iter().zip(new).enumerate() {
-                    self.schema(&format!("{path}.{i}"), old, new);
+                    self.compare_schemas(&format!("{path}.{i}"), old, new);
                 }
             }
-            _ => self.note(path, Change::TypeChanged),
+            _ => self.report(path, Change::TypeChanged),
         }
     }
 
-    fn part(
+    fn compare_subschemas(
         &mut self,
         path: &str,
         key: &str,
@@ -196,23 +206,23 @@ impl<'a> Walk<'a> {
     ) {
         match (old.get(key), new.get(key)) {
             (None, None) => {}
-            (Some(old), Some(new)) => self.schema(&format!("{path}{suffix}"), old, new),
-            _ => self.note(path, Change::TypeChanged),
+            (Some(old), Some(new)) => self.compare_schemas(&format!("{path}{suffix}"), old, new),
+            _ => self.report(path, Change::TypeChanged),
         }
     }
 
-    fn variant_lists(&mut self, path: &str, old: &Variants<'a>, new: &Variants<'a>) {
+    fn compare_variants(&mut self, path: &str, old: &Variants<'a>, new: &Variants<'a>) {
         for (name, old_variant) in old {
             let variant_path = format!("{path}.{name}");
             match (old_variant, new.get(name)) {
-                (_, None) => self.note(&variant_path, Change::VariantRemoved),
+                (_, None) => self.report(&variant_path, Change::VariantRemoved),
                 (None, Some(None)) => {}
-                (Some(old), Some(Some(new))) => self.schema(&variant_path, old, new),
-                _ => self.note(&variant_path, Change::TypeChanged),
+                (Some(old), Some(Some(new))) => self.compare_schemas(&variant_path, old, new),
+                _ => self.report(&variant_path, Change::TypeChanged),
             }
         }
         for name in new.keys().filter(|name| !old.contains_key(*name)) {
-            self.note(&format!("{path}.{name}"), Change::VariantAdded);
+            self.report(&format!("{path}.{name}"), Change::VariantAdded);
         }
     }
 

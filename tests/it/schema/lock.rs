@@ -12,10 +12,10 @@ use super::compare::compare;
 pub(super) const BLESS_VARIABLE: &str = "GANTRY_BLESS";
 
 /// The lock file with the current formats.
-pub(super) const CURRENT: &str = "formats.json";
+pub(super) const CURRENT_FILE: &str = "formats.json";
 
 /// The lock file with the formats of the latest release. It does not exist before the first one.
-pub(super) const RELEASED: &str = "released.json";
+pub(super) const RELEASED_FILE: &str = "released.json";
 
 /// Maximum length of a line in a lock file, in bytes. With it, most fields get their own line.
 const LINE_BYTES_MAX: usize = 100;
@@ -38,24 +38,24 @@ impl Formats {
     /// Returns one document with all formats, in which each named type is defined once.
     pub(super) fn document(mut self) -> Value {
         let mut types = self.generator.take_definitions(true);
-        types.values_mut().for_each(strip_words);
+        types.values_mut().for_each(strip_annotations);
         json!({ "formats": self.formats, "$defs": types })
     }
 }
 
 /// Removes titles and descriptions: a better comment does not change a format.
-fn strip_words(schema: &mut Value) {
+fn strip_annotations(schema: &mut Value) {
     let Some(schema) = schema.as_object_mut() else { return };
     schema.remove("title");
     schema.remove("description");
     for (key, value) in schema {
         match (key.as_str(), value) {
             // The keys are field names, which may be the same as a keyword.
-            ("properties", Value::Object(named)) => named.values_mut().for_each(strip_words),
+            ("properties", Value::Object(named)) => named.values_mut().for_each(strip_annotations),
             ("oneOf" | "anyOf" | "allOf" | "prefixItems", Value::Array(list)) => {
-                list.iter_mut().for_each(strip_words);
+                list.iter_mut().for_each(strip_annotations);
             }
-            ("items" | "additionalProperties", value) => strip_words(value),
+            ("items" | "additionalProperties", value) => strip_annotations(value),
             _ => {}
         }
     }
@@ -64,10 +64,10 @@ fn strip_words(schema: &mut Value) {
 /// Compares `formats` with the lock files in `dir`. With `bless`, updates the current lock file,
 /// unless the formats are incompatible with the latest release.
 pub(super) fn verify(dir: &Path, formats: &Value, bless: bool) -> Result<(), String> {
-    if let Some(released) = read(&dir.join(RELEASED))? {
+    if let Some(released) = read(&dir.join(RELEASED_FILE))? {
         check_released(&released, formats)?;
     }
-    let path = dir.join(CURRENT);
+    let path = dir.join(CURRENT_FILE);
     if read(&path)?.as_ref() == Some(formats) {
         return Ok(());
     }
@@ -132,7 +132,7 @@ fn write(value: &Value, indent: usize, text: &mut String) {
         _ => Vec::new(),
     };
     if parts.is_empty() || column + one_line.len() < LINE_BYTES_MAX {
-        text.push_str(&whole);
+        text.push_str(&one_line);
         return;
     }
     let (open, close) = if value.is_array() { ('[', ']') } else { ('{', '}') };

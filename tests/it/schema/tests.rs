@@ -6,14 +6,14 @@ use schemars::JsonSchema;
 use serde_json::Value;
 
 use super::compare::{Change, compare};
-use super::lock::{CURRENT, Formats, RELEASED, verify};
+use super::lock::{CURRENT_FILE, Formats, RELEASED_FILE, verify};
 
-fn of<T: JsonSchema>(version: u32) -> Value {
+fn formats_of<T: JsonSchema>(version: u32) -> Value {
     Formats::default().with::<T>("test", version).document()
 }
 
 fn changes<A: JsonSchema, B: JsonSchema>() -> Vec<(String, Change)> {
-    let found = compare(&of::<A>(1), &of::<B>(1), "test");
+    let found = compare(&formats_of::<A>(1), &formats_of::<B>(1), "test");
     found
         .into_iter()
         .map(|incompatibility| (incompatibility.path, incompatibility.change))
@@ -144,7 +144,7 @@ fn doc_comments_are_not_locked() {
         /// A field with the name of a keyword.
         description: String,
     }
-    let schema = &of::<Documented>(1)["$defs"]["Documented"];
+    let schema = &formats_of::<Documented>(1)["$defs"]["Documented"];
     assert!(schema["properties"]["description"]["type"].is_string(), "{schema}");
     assert!(!schema.to_string().contains("keyword") && !schema.to_string().contains("words"));
 }
@@ -152,7 +152,7 @@ fn doc_comments_are_not_locked() {
 #[test]
 fn before_a_release_every_change_only_has_to_be_blessed() {
     let dir = tempfile::tempdir().expect("a directory");
-    for formats in [of::<base::Outer>(1), of::<required_field_added::Outer>(1)] {
+    for formats in [formats_of::<base::Outer>(1), formats_of::<required_field_added::Outer>(1)] {
         let error = verify(dir.path(), &formats, false).expect_err("not blessed");
         assert!(error.contains("GANTRY_BLESS=1"), "{error}");
         verify(dir.path(), &formats, true).expect("written");
@@ -163,24 +163,27 @@ fn before_a_release_every_change_only_has_to_be_blessed() {
 #[test]
 fn after_a_release_an_incompatible_change_needs_a_higher_version() {
     let dir = tempfile::tempdir().expect("a directory");
-    verify(dir.path(), &of::<base::Outer>(2), true).expect("written");
-    fs::copy(dir.path().join(CURRENT), dir.path().join(RELEASED)).expect("released");
+    verify(dir.path(), &formats_of::<base::Outer>(2), true).expect("written");
+    fs::copy(dir.path().join(CURRENT_FILE), dir.path().join(RELEASED_FILE)).expect("released");
 
-    verify(dir.path(), &of::<optional_field_added::Outer>(2), true).expect("compatible");
-    let result = verify(dir.path(), &of::<required_field_added::Outer>(2), true);
+    verify(dir.path(), &formats_of::<optional_field_added::Outer>(2), true).expect("compatible");
+    let result = verify(dir.path(), &formats_of::<required_field_added::Outer>(2), true);
     let error = result.expect_err("even if it is blessed");
     assert!(error.contains("$.inner.must: required field added"), "{error}");
-    verify(dir.path(), &of::<optional_field_added::Outer>(2), false).expect("nothing was written");
-    verify(dir.path(), &of::<required_field_added::Outer>(3), true).expect("another version");
-    let error = verify(dir.path(), &of::<base::Outer>(1), true).expect_err("a lower version");
+    verify(dir.path(), &formats_of::<optional_field_added::Outer>(2), false)
+        .expect("nothing was written");
+    verify(dir.path(), &formats_of::<required_field_added::Outer>(3), true)
+        .expect("another version");
+    let error =
+        verify(dir.path(), &formats_of::<base::Outer>(1), true).expect_err("a lower version");
     assert!(error.contains("was released with version"), "{error}");
 }
 
 #[test]
 fn a_field_has_a_line_of_its_own() {
     let dir = tempfile::tempdir().expect("a directory");
-    verify(dir.path(), &of::<base::Outer>(1), true).expect("written");
-    let text = fs::read_to_string(dir.path().join(CURRENT)).expect("there");
+    verify(dir.path(), &formats_of::<base::Outer>(1), true).expect("written");
+    let text = fs::read_to_string(dir.path().join(CURRENT_FILE)).expect("there");
     assert!(text.lines().all(|line| line.len() <= 100), "{text}");
     assert!(text.contains("\n    \"inner\": {\"$ref\":\"#/$defs/Inner\"},\n"), "{text}");
 }

@@ -4,7 +4,7 @@ use gantry_engine::state::ClusterState;
 use gantry_model::config::DiskTemplate;
 use gantry_storage::fake::FakeDisk;
 
-use super::name_in_worlds;
+use super::fake_node_name;
 
 /// Checks the invariant. It only holds once all jobs have ended.
 #[must_use]
@@ -15,7 +15,7 @@ pub fn check(state: &ClusterState, disks: &[FakeDisk]) -> Vec<String> {
     for (instance, node) in
         instances.flat_map(|instance| instance.nodes().map(move |node| (instance, node)))
     {
-        let node = name_in_worlds(state, node);
+        let node = fake_node_name(state, node);
         for disk in &instance.disks {
             let found = disks.iter().find(|found| found.disk == disk.uuid && found.node == node);
             let name = format!("disk {} of {}", disk.index, instance.name);

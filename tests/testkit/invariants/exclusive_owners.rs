@@ -8,7 +8,7 @@ use gantry_model::jobs::locks::{LockMember, LockMode, LockName, LockRow};
 
 /// Checks the locks in the cluster state. This holds at every revision.
 #[must_use]
-pub fn in_state(state: &ClusterState) -> Vec<String> {
+pub fn check_state(state: &ClusterState) -> Vec<String> {
     let held = state
         .locks
         .iter()
@@ -18,7 +18,7 @@ pub fn in_state(state: &ClusterState) -> Vec<String> {
 
 /// Checks the rows of the lock table that users see.
 #[must_use]
-pub fn in_rows(rows: &[LockRow]) -> Vec<String> {
+pub fn check_rows(rows: &[LockRow]) -> Vec<String> {
     let held = rows.iter().flat_map(|row| {
         let mode = row.mode.unwrap_or(LockMode::Shared);
         row.owners.iter().map(move |job| (row.name.clone(), mode, *job))
@@ -65,10 +65,10 @@ mod tests {
     fn conflicts_are_found_between_owners_and_between_a_set_and_its_member() {
         let name = LockName::instance(&crate::ops::instance_name("web1"));
         let set = LockName::set(name.level);
-        assert!(in_rows(&[row(name.clone(), LockMode::Shared, &[1, 2])]).is_empty());
-        assert_eq!(in_rows(&[row(name.clone(), LockMode::Exclusive, &[1, 2])]).len(), 1);
+        assert!(check_rows(&[row(name.clone(), LockMode::Shared, &[1, 2])]).is_empty());
+        assert_eq!(check_rows(&[row(name.clone(), LockMode::Exclusive, &[1, 2])]).len(), 1);
         let set_and_member =
             [row(set, LockMode::Exclusive, &[1]), row(name, LockMode::Shared, &[2])];
-        assert_eq!(in_rows(&set_and_member).len(), 1);
+        assert_eq!(check_rows(&set_and_member).len(), 1);
     }
 }

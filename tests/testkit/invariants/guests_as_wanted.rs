@@ -5,7 +5,7 @@ use gantry_engine::state::ClusterState;
 use gantry_hv::fake::FakeGuestInfo;
 use gantry_model::config::AdminState;
 
-use super::name_in_worlds;
+use super::fake_node_name;
 
 /// Checks the invariant. It only holds once all jobs have ended, and if no guest has stopped on its
 /// own.
@@ -15,7 +15,7 @@ pub fn check(state: &ClusterState, running: &[FakeGuestInfo]) -> Vec<String> {
     for instance in state.instances.values() {
         let found: Vec<_> =
             running.iter().filter(|guest| guest.instance == instance.uuid).collect();
-        let node = name_in_worlds(state, instance.primary);
+        let node = fake_node_name(state, instance.primary);
         let name = &instance.name;
         match (instance.admin_state, found.as_slice()) {
             (AdminState::Up, [guest]) if guest.node == node => {

@@ -40,7 +40,7 @@ impl History {
 
 /// Checks that every acknowledged job exists and has ended. Call it once the cluster is idle.
 #[must_use]
-pub fn all_ended(state: &ClusterState, acknowledged: &BTreeSet<JobId>) -> Vec<String> {
+pub fn check_all_ended(state: &ClusterState, acknowledged: &BTreeSet<JobId>) -> Vec<String> {
     let mut violations = Vec::new();
     for id in acknowledged {
         match state.jobs.get(id) {

@@ -17,6 +17,6 @@ use gantry_model::ids::NodeUuid;
 use gantry_sim::world_name;
 
 /// The node's name in the fake hypervisor and storage.
-fn name_in_worlds(state: &ClusterState, node: NodeUuid) -> String {
+fn fake_node_name(state: &ClusterState, node: NodeUuid) -> String {
     state.nodes.get(&node).map(|node| world_name(node.name.as_str())).unwrap_or_default()
 }

@@ -5,7 +5,7 @@ use gantry_engine::state::ClusterState;
 use gantry_hv::fake::FakeGuestInfo;
 use gantry_storage::fake::FakeDisk;
 
-use super::name_in_worlds;
+use super::fake_node_name;
 
 /// Checks the invariant. It only holds once all jobs have ended.
 #[must_use]
@@ -14,9 +14,9 @@ pub fn check(state: &ClusterState, disks: &[FakeDisk], running: &[FakeGuestInfo]
     for found in disks {
         let is_configured = state.instances.values().any(|instance| {
             instance.disks.iter().any(|disk| disk.uuid == found.disk)
-                && instance.nodes().any(|node| name_in_worlds(state, node) == found.node)
+                && instance.nodes().any(|node| fake_node_name(state, node) == found.node)
         });
-        if !is_configured && !was_said(state, found) {
+        if !is_configured && !was_reported(state, found) {
             violations.push(format!("a disk is left: {found:?}"));
         }
     }
@@ -29,7 +29,7 @@ pub fn check(state: &ClusterState, disks: &[FakeDisk], running: &[FakeGuestInfo]
 }
 
 /// Whether a job names the disk as one that it could not remove.
-fn was_said(state: &ClusterState, disk: &FakeDisk) -> bool {
+fn was_reported(state: &ClusterState, disk: &FakeDisk) -> bool {
     let name = disk.disk.to_string();
     let ops = || state.jobs.values().flat_map(|job| &job.ops);
     let lines = ops().flat_map(|op| &op.log).map(|line| &line.text);

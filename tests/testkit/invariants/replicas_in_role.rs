@@ -5,7 +5,7 @@ use gantry_engine::state::ClusterState;
 use gantry_model::config::MirrorRole;
 use gantry_storage::fake::FakeDisk;
 
-use super::name_in_worlds;
+use super::fake_node_name;
 
 /// Checks the invariant. It only holds once all jobs have ended.
 #[must_use]
@@ -19,7 +19,7 @@ pub fn check(state: &ClusterState, disks: &[FakeDisk]) -> Vec<String> {
             .find(|instance| instance.disks.iter().any(|disk| disk.uuid == found.disk));
         // A different invariant reports orphaned disks.
         let Some(instance) = owner else { continue };
-        let is_on_primary = name_in_worlds(state, instance.primary) == found.node;
+        let is_on_primary = fake_node_name(state, instance.primary) == found.node;
         let is_valid = match replica.role {
             Some(MirrorRole::Primary) => is_on_primary && replica.in_sync,
             Some(MirrorRole::Shared) => false,
