@@ -74,7 +74,7 @@ fn a_continuation_inherits_the_delivery_of_its_message() {
         let system = system();
         let (probe, log) = probe(&system, "/probe/1", SpawnOptions::default());
         let actor_log = log.clone();
-        let fence = Fence { reign: 7, attempt: 1 };
+        let fence = Fence { term: 7, attempt: 1 };
         let options = AskOptions {
             fence: Some(fence),
             request: Some(RequestId(Uuid::from_u128(5))),

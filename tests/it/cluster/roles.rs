@@ -235,7 +235,7 @@ async fn check_access(
         // The second machine is not a master candidate, so it forwards with read access only.
         let is_privileged = matches!(role, Role::Admin | Role::Console);
         let effective_role = if is_forwarded && is_privileged { Role::Reader } else { role };
-        let is_allowed = effective_role.may(entry.access) && !entry.access.is_for_this_machine();
+        let is_allowed = effective_role.may(entry.access) && !entry.access.is_local_only();
         assert_eq!(forbidden, !is_allowed, "{context}");
         assert_eq!(understood, !is_allowed, "{context}");
     }

@@ -15,7 +15,7 @@ const REPORT_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// Maximum size of a query, enough for a few thousand names. A lower limit rejects long lists of
 /// names; a higher one lets a reader stall the master.
-const QUESTION_BYTES_MAX: usize = 256 * 1024;
+const QUERY_BYTES_MAX: usize = 256 * 1024;
 
 /// The role of a peer, normally taken from its certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -58,17 +58,17 @@ pub enum Access {
     /// Messages between master candidates, and their calls to any node.
     Consensus,
     /// Querying the local node without the master: readers and above, on that machine only.
-    ReadHere,
+    ReadLocal,
     /// A local override, which acts on the node without the master: admins, on that machine only.
-    OperateHere,
+    OperateLocal,
 }
 
 impl Access {
     /// Whether such a message is accepted only from a local process, which the kernel
     /// authenticates. No certificate grants this access.
     #[must_use]
-    pub fn is_for_this_machine(self) -> bool {
-        matches!(self, Self::ReadHere | Self::OperateHere)
+    pub fn is_local_only(self) -> bool {
+        matches!(self, Self::ReadLocal | Self::OperateLocal)
     }
 
     /// Whether a client may send such a message to any node, not only to a master candidate: it
@@ -102,8 +102,8 @@ impl Role {
             Access::Operate => matches!(self, Self::Candidate | Self::Admin),
             Access::Peer => matches!(self, Self::Candidate | Self::Node),
             Access::Consensus => self == Self::Candidate,
-            Access::ReadHere => matches!(self, Self::Admin | Self::Reader | Self::Console),
-            Access::OperateHere => self == Self::Admin,
+            Access::ReadLocal => matches!(self, Self::Admin | Self::Reader | Self::Console),
+            Access::OperateLocal => self == Self::Admin,
         }
     }
 
@@ -114,7 +114,7 @@ impl Role {
         match access {
             _ if self.may(Access::Operate) => usize::MAX,
             Access::Peer => REPORT_BYTES_MAX,
-            _ => QUESTION_BYTES_MAX,
+            _ => QUERY_BYTES_MAX,
         }
     }
 
@@ -158,15 +158,15 @@ mod tests {
         Access::Operate,
         Access::Peer,
         Access::Consensus,
-        Access::ReadHere,
-        Access::OperateHere,
+        Access::ReadLocal,
+        Access::OperateLocal,
     ];
 
     #[test]
     fn readers_can_read_but_not_change_anything() {
         assert!(Role::Reader.may(Access::Read));
-        assert!(Role::Reader.may(Access::ReadHere));
-        for access in [Access::Operate, Access::Peer, Access::Consensus, Access::OperateHere] {
+        assert!(Role::Reader.may(Access::ReadLocal));
+        for access in [Access::Operate, Access::Peer, Access::Consensus, Access::OperateLocal] {
             assert!(!Role::Reader.may(access) && !Role::Console.may(access), "{access:?}");
         }
     }
@@ -182,9 +182,9 @@ mod tests {
     #[test]
     fn nodes_may_not_send_local_messages() {
         for role in [Role::Candidate, Role::Node, Role::Lapsed] {
-            assert!(!role.may(Access::ReadHere) && !role.may(Access::OperateHere), "{role}");
+            assert!(!role.may(Access::ReadLocal) && !role.may(Access::OperateLocal), "{role}");
         }
-        assert!(Role::Admin.may(Access::OperateHere));
+        assert!(Role::Admin.may(Access::OperateLocal));
     }
 
     /// Otherwise root on such a node could control all other nodes.
@@ -203,8 +203,8 @@ mod tests {
 
     #[test]
     fn read_only_roles_have_size_limits() {
-        assert_eq!(Role::Reader.body_bytes_max(Access::Plan), QUESTION_BYTES_MAX);
-        assert_eq!(Role::Node.body_bytes_max(Access::Read), QUESTION_BYTES_MAX);
+        assert_eq!(Role::Reader.body_bytes_max(Access::Plan), QUERY_BYTES_MAX);
+        assert_eq!(Role::Node.body_bytes_max(Access::Read), QUERY_BYTES_MAX);
         assert_eq!(Role::Node.body_bytes_max(Access::Peer), REPORT_BYTES_MAX);
         assert_eq!(Role::Admin.body_bytes_max(Access::Plan), usize::MAX);
     }

@@ -35,11 +35,11 @@ pub const EMPTY_CONTAINERS_MAX: usize = 100_000;
 
 /// Size of the encoding buffer that each thread keeps. Larger values allocate twice; a higher limit
 /// costs memory in every thread that has ever encoded a large value.
-const SCRATCH_BYTES_KEPT: usize = 16 * 1024;
+const SCRATCH_BYTES_MAX: usize = 16 * 1024;
 
 /// Initial capacity for an encoded value, enough for most messages. A lower value causes several
 /// reallocations per message; a higher one wastes memory.
-const ENCODED_BYTES_USUAL: usize = 128;
+const INITIAL_CAPACITY_BYTES: usize = 128;
 
 /// An error from encoding or decoding.
 #[derive(Debug, thiserror::Error)]
@@ -79,7 +79,7 @@ pub enum CodecError {
     },
     /// Valid MessagePack, but not of the expected type.
     #[error("not a {expected}")]
-    WrongShape {
+    WrongType {
         /// Name of the Rust type.
         expected: &'static str,
         /// The decoder's error.
@@ -100,12 +100,12 @@ pub enum CodecError {
 /// again for each output type.
 struct Output<'a> {
     buffer: Vec<u8>,
-    rest: Option<&'a mut dyn Write>,
+    writer: Option<&'a mut dyn Write>,
 }
 
 impl Output<'_> {
-    fn empty(&mut self) -> io::Result<()> {
-        let Some(writer) = &mut self.rest else { return Ok(()) };
+    fn drain(&mut self) -> io::Result<()> {
+        let Some(writer) = &mut self.writer else { return Ok(()) };
         writer.write_all(&self.buffer)?;
         self.buffer.clear();
         Ok(())
@@ -115,8 +115,8 @@ impl Output<'_> {
 impl Write for Output<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.buffer.extend_from_slice(bytes);
-        if self.rest.is_some() && self.buffer.len() >= SCRATCH_BYTES_KEPT {
-            self.empty()?;
+        if self.writer.is_some() && self.buffer.len() >= SCRATCH_BYTES_MAX {
+            self.drain()?;
         }
         Ok(bytes.len())
     }
@@ -136,7 +136,7 @@ fn write_into<T: Serialize + ?Sized>(output: &mut Output<'_>, value: &T) -> Resu
 /// [`CodecError::TooLarge`] if the result exceeds [`FRAME_BYTES_MAX`], which no peer would accept;
 /// [`CodecError::Encode`] if serialization fails.
 pub fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, CodecError> {
-    let mut output = Output { buffer: Vec::with_capacity(ENCODED_BYTES_USUAL), rest: None };
+    let mut output = Output { buffer: Vec::with_capacity(INITIAL_CAPACITY_BYTES), writer: None };
     write_into(&mut output, value)?;
     match output.buffer.len() {
         bytes if bytes > FRAME_BYTES_MAX => Err(CodecError::TooLarge { bytes }),
@@ -153,13 +153,13 @@ pub fn encode_bytes<T: Serialize + ?Sized>(value: &T) -> Result<Bytes, CodecErro
         static SCRATCH: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
     }
     // Take the buffer rather than borrow it, because serializing a value may encode another one.
-    let mut output = Output { buffer: SCRATCH.take(), rest: None };
+    let mut output = Output { buffer: SCRATCH.take(), writer: None };
     output.buffer.clear();
     let encoded = write_into(&mut output, value).and_then(|()| match output.buffer.len() {
         bytes if bytes > FRAME_BYTES_MAX => Err(CodecError::TooLarge { bytes }),
         _ => Ok(Bytes::copy_from_slice(&output.buffer)),
     });
-    if output.buffer.capacity() <= SCRATCH_BYTES_KEPT {
+    if output.buffer.capacity() <= SCRATCH_BYTES_MAX {
         SCRATCH.set(output.buffer);
     }
     encoded
@@ -173,28 +173,28 @@ pub fn encode_to<T: Serialize + ?Sized>(
     value: &T,
     writer: &mut dyn Write,
 ) -> Result<(), CodecError> {
-    let mut output = Output { buffer: Vec::new(), rest: Some(writer) };
+    let mut output = Output { buffer: Vec::new(), writer: Some(writer) };
     write_into(&mut output, value)?;
-    output.empty().map_err(CodecError::Write)
+    output.drain().map_err(CodecError::Write)
 }
 
 /// Decodes one value that fills `bytes` exactly.
 ///
 /// # Errors
-/// [`CodecError::WrongShape`] if the value is not a `T`; another [`CodecError`] if the input is
+/// [`CodecError::WrongType`] if the value is not a `T`; another [`CodecError`] if the input is
 /// malformed, exceeds a limit or has trailing bytes.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     if bytes.len() > FRAME_BYTES_MAX {
         return Err(CodecError::TooLarge { bytes: bytes.len() });
     }
-    check_shape(bytes)?;
+    check_structure(bytes)?;
     T::deserialize(&mut read::Reader::new(bytes))
-        .map_err(|source| CodecError::WrongShape { expected: std::any::type_name::<T>(), source })
+        .map_err(|source| CodecError::WrongType { expected: std::any::type_name::<T>(), source })
 }
 
 /// Checks the structure and the limits of one value without decoding it.
-fn check_shape(bytes: &[u8]) -> Result<(), CodecError> {
-    let mut scanner = Walk { bytes, at: 0 };
+fn check_structure(bytes: &[u8]) -> Result<(), CodecError> {
+    let mut scanner = Scanner { bytes, position: 0 };
     // Elements still to read at each open level. A fixed array avoids allocating.
     let mut remaining = [0_u64; DEPTH_MAX];
     let mut depth = 0;
@@ -205,7 +205,7 @@ fn check_shape(bytes: &[u8]) -> Result<(), CodecError> {
         if n_elements > ELEMENTS_MAX {
             return Err(CodecError::TooManyElements);
         }
-        let (n_children, is_container) = scanner.element()?;
+        let (n_children, is_container) = scanner.skip_element()?;
         if n_children == 0 && is_container {
             n_empty += 1;
             if n_empty > EMPTY_CONTAINERS_MAX {
@@ -231,56 +231,58 @@ fn check_shape(bytes: &[u8]) -> Result<(), CodecError> {
             break;
         }
     }
-    match bytes.len() - scanner.at {
+    match bytes.len() - scanner.position {
         0 => Ok(()),
         rest => Err(CodecError::Trailing { bytes: rest }),
     }
 }
 
-struct Walk<'a> {
+struct Scanner<'a> {
     bytes: &'a [u8],
-    at: usize,
+    position: usize,
 }
 
-impl Walk<'_> {
+impl Scanner<'_> {
     /// Skips one marker and its payload. Returns the number of child elements and whether the
     /// element is a container.
-    fn element(&mut self) -> Result<(u64, bool), CodecError> {
-        let marker = self.number(1)? as u8;
+    fn skip_element(&mut self) -> Result<(u64, bool), CodecError> {
+        let marker = self.read_number(1)? as u8;
         let (skip, children) = match marker {
             0x00..=0x7f | 0xe0..=0xff | 0xc0 | 0xc2 | 0xc3 => (0, 0),
             0x80..=0x8f => (0, 2 * u64::from(marker & 0x0f)),
             0x90..=0x9f => (0, u64::from(marker & 0x0f)),
             0xa0..=0xbf => (u64::from(marker & 0x1f), 0),
-            0xc4 | 0xd9 => (self.number(1)?, 0),
-            0xc5 | 0xda => (self.number(2)?, 0),
-            0xc6 | 0xdb => (self.number(4)?, 0),
+            0xc4 | 0xd9 => (self.read_number(1)?, 0),
+            0xc5 | 0xda => (self.read_number(2)?, 0),
+            0xc6 | 0xdb => (self.read_number(4)?, 0),
             0xcc | 0xd0 => (1, 0),
             0xcd | 0xd1 => (2, 0),
             0xca | 0xce | 0xd2 => (4, 0),
             0xcb | 0xcf | 0xd3 => (8, 0),
-            0xdc => (0, self.number(2)?),
-            0xdd => (0, self.number(4)?),
-            0xde => (0, 2 * self.number(2)?),
-            0xdf => (0, 2 * self.number(4)?),
+            0xdc => (0, self.read_number(2)?),
+            0xdd => (0, self.read_number(4)?),
+            0xde => (0, 2 * self.read_number(2)?),
+            0xdf => (0, 2 * self.read_number(4)?),
             _ => return Err(CodecError::BadMarker { marker }),
         };
         self.skip(skip)?;
         Ok((children, matches!(marker, 0x80..=0x9f | 0xdc..=0xdf)))
     }
 
-    fn number(&mut self, n_bytes: usize) -> Result<u64, CodecError> {
-        let start = self.at;
+    fn read_number(&mut self, n_bytes: usize) -> Result<u64, CodecError> {
+        let start = self.position;
         self.skip(n_bytes as u64)?;
-        Ok(self.bytes[start..self.at].iter().fold(0, |value, byte| value << 8 | u64::from(*byte)))
+        Ok(self.bytes[start..self.position]
+            .iter()
+            .fold(0, |value, byte| value << 8 | u64::from(*byte)))
     }
 
     fn skip(&mut self, n_bytes: u64) -> Result<(), CodecError> {
-        let left = (self.bytes.len() - self.at) as u64;
+        let left = (self.bytes.len() - self.position) as u64;
         if n_bytes > left {
             return Err(CodecError::Truncated { bytes: self.bytes.len() });
         }
-        self.at += n_bytes as usize;
+        self.position += n_bytes as usize;
         Ok(())
     }
 }
@@ -300,7 +302,7 @@ mod tests {
         let value: Vec<String> = (0..5_000).map(|n| format!("element {n}")).collect();
         let mut pieces = Vec::new();
         encode_to(&value, &mut pieces).expect("written");
-        assert!(pieces.len() > 2 * SCRATCH_BYTES_KEPT);
+        assert!(pieces.len() > 2 * SCRATCH_BYTES_MAX);
         assert_eq!(pieces, encode(&value).expect("encodes"));
     }
 

@@ -86,7 +86,7 @@ pub struct TraceContext {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fence {
     /// The sender's master term: the log index of its takeover entry.
-    pub reign: u64,
+    pub term: u64,
     /// The number of times that the sending job has been placed.
     pub attempt: u64,
 }

@@ -16,8 +16,8 @@ pub struct WireName(Text);
 
 #[derive(Clone)]
 enum Text {
-    Known(&'static str),
-    Told(Arc<str>),
+    Static(&'static str),
+    Owned(Arc<str>),
 }
 
 impl WireName {
@@ -25,8 +25,8 @@ impl WireName {
     #[must_use]
     pub fn as_str(&self) -> &str {
         match &self.0 {
-            Text::Known(text) => text,
-            Text::Told(text) => text,
+            Text::Static(text) => text,
+            Text::Owned(text) => text,
         }
     }
 }
@@ -40,13 +40,13 @@ impl Deref for WireName {
 
 impl From<&'static str> for WireName {
     fn from(text: &'static str) -> Self {
-        Self(Text::Known(text))
+        Self(Text::Static(text))
     }
 }
 
 impl From<String> for WireName {
     fn from(text: String) -> Self {
-        Self(Text::Told(text.into()))
+        Self(Text::Owned(text.into()))
     }
 }
 

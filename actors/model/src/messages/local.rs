@@ -1,8 +1,8 @@
 //! Messages to `/local`, the actor for local overrides. It controls the guests of its own machine
 //! when no master can, and reports its actions to the master afterwards.
 //!
-//! The actor accepts messages only from processes on the same machine (`Access::ReadHere`,
-//! `Access::OperateHere`), and gives no access to other machines.
+//! The actor accepts messages only from processes on the same machine (`Access::ReadLocal`,
+//! `Access::OperateLocal`), and gives no access to other machines.
 
 use serde::{Deserialize, Serialize};
 
@@ -174,11 +174,11 @@ pub struct LocalReportAck {
 pub struct ConfirmMaster {}
 
 super::messages! {
-    QueryLocalGuests = "local.query-guests", ReadHere, Result<LocalGuests, Fault>;
-    StopLocally = "local.stop", OperateHere, Result<Vec<String>, Fault>;
-    StartLocally = "local.start", OperateHere, Result<Vec<String>, Fault>;
-    ReadLocalConsole = "local.read-console", OperateHere, Result<ConsoleChunk, Fault>;
-    WriteLocalConsole = "local.write-console", OperateHere, Result<(), Fault>;
+    QueryLocalGuests = "local.query-guests", ReadLocal, Result<LocalGuests, Fault>;
+    StopLocally = "local.stop", OperateLocal, Result<Vec<String>, Fault>;
+    StartLocally = "local.start", OperateLocal, Result<Vec<String>, Fault>;
+    ReadLocalConsole = "local.read-console", OperateLocal, Result<ConsoleChunk, Fault>;
+    WriteLocalConsole = "local.write-console", OperateLocal, Result<(), Fault>;
     ReportLocal = "cluster.report-local", Peer, Result<LocalReportAck, Fault>;
     ConfirmMaster = "cluster.confirm-master", Read, Result<NodeName, Fault>;
 }

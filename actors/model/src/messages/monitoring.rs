@@ -98,6 +98,6 @@ super::messages! {
     QueryStamp = "cluster.query-stamp", Read, Result<ChangeStamp, Fault>;
     QueryUsage = "node.query-usage", Read, Result<NodeUsage, Fault>;
     QueryUsageHistory = "node.query-usage-history", Read, Result<Vec<UsagePoint>, Fault>;
-    QueryThisNode = "local.query-node", ReadHere, Result<(NodeUuid, NodeName), Fault>;
-    QueryVolumeDetails = "local.query-volumes", ReadHere, Result<Vec<VolumeDetails>, Fault>;
+    QueryThisNode = "local.query-node", ReadLocal, Result<(NodeUuid, NodeName), Fault>;
+    QueryVolumeDetails = "local.query-volumes", ReadLocal, Result<Vec<VolumeDetails>, Fault>;
 }

@@ -89,7 +89,7 @@ impl Dispatcher {
                 message: envelope.message.to_string(),
                 reason: "not in its protocol".into(),
             })?;
-        if access.is_for_this_machine() && from.local_user.is_none() {
+        if access.is_local_only() && from.local_user.is_none() {
             return Err(NotDelivered::Forbidden {
                 role: format!("{role} of another machine"),
                 message: envelope.message.to_string(),

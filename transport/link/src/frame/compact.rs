@@ -172,7 +172,7 @@ fn put_extras(extras: u8, envelope: &Envelope, out: &mut BytesMut) {
         out.put_slice(request.0.as_bytes());
     }
     if let Some(fence) = &envelope.fence {
-        put_number(fence.reign, out);
+        put_number(fence.term, out);
         put_number(fence.attempt, out);
     }
     if let Some(incarnation) = &envelope.incarnation {
@@ -264,8 +264,8 @@ fn take_extras(envelope: &mut Envelope, frame: &mut Bytes) -> Result<(), Compact
         envelope.request = Some(RequestId(take_uuid(frame, "request")?));
     }
     if bits & HAS_FENCE != 0 {
-        let reign = take_number(frame, "fence")?;
-        envelope.fence = Some(Fence { reign, attempt: take_number(frame, "fence")? });
+        let term = take_number(frame, "fence")?;
+        envelope.fence = Some(Fence { term, attempt: take_number(frame, "fence")? });
     }
     if bits & HAS_INCARNATION != 0 {
         envelope.incarnation = Some(IncarnationId(take_number(frame, "incarnation")?));
@@ -393,7 +393,7 @@ mod tests {
                     parent: SpanId(parent),
                 }),
                 request: request.map(|request| RequestId(Uuid::from_u128(request))),
-                fence: fence.map(|(reign, attempt)| Fence { reign, attempt }),
+                fence: fence.map(|(term, attempt)| Fence { term, attempt }),
                 incarnation: incarnation.map(IncarnationId),
                 origin: origin.map(|number| Role::ALL[number]),
                 hops,

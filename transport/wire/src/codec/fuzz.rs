@@ -57,7 +57,7 @@ fn any_bytes_are_refused_or_a_message_that_comes_back() {
 fn any_bytes_are_refused_or_a_value_within_the_limits() {
     bolero::check!().for_each(|bytes: &[u8]| {
         // Input that fails the check could overflow the decoder's stack.
-        if check_shape(bytes).is_ok() {
+        if check_structure(bytes).is_ok() {
             let read = rmp_serde::from_slice::<serde::de::IgnoredAny>(bytes);
             assert!(read.is_ok(), "the check accepted what the decoder rejects: {read:?}");
         }

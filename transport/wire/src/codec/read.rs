@@ -5,7 +5,7 @@
 //! generated for `gantry-commands`. Here, non-generic code parses the bytes, and each type accepts
 //! only what the encoder writes for it.
 //!
-//! Only [`decode`](super::decode) may use this module, after `check_shape` has limited the depth
+//! Only [`decode`](super::decode) may use this module, after `check_structure` has limited the depth
 //! and the element count. Positional records, extension types and integers wider than 64 bits are
 //! not supported.
 
@@ -40,7 +40,7 @@ enum Element<'de> {
 
 impl Element<'_> {
     #[cold]
-    fn is_not(self, expected: &dyn Expected) -> ReadError {
+    fn type_error(self, expected: &dyn Expected) -> ReadError {
         let found = match self {
             Self::Nil => Unexpected::Unit,
             Self::Bool(value) => Unexpected::Bool(value),
@@ -142,14 +142,14 @@ impl<'de> Reader<'de> {
     fn text_value<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value, ReadError> {
         match self.element()? {
             Element::Text(value) => visitor.visit_borrowed_str(value),
-            other => Err(other.is_not(&visitor)),
+            other => Err(other.type_error(&visitor)),
         }
     }
 
     fn bytes_value<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value, ReadError> {
         match self.element()? {
             Element::Bytes(value) => visitor.visit_borrowed_bytes(value),
-            other => Err(other.is_not(&visitor)),
+            other => Err(other.type_error(&visitor)),
         }
     }
 
@@ -158,21 +158,21 @@ impl<'de> Reader<'de> {
             Element::Unsigned(value) => visitor.visit_u64(value),
             Element::Signed(value) => visitor.visit_i64(value),
             Element::Float(value) => visitor.visit_f64(value),
-            other => Err(other.is_not(&visitor)),
+            other => Err(other.type_error(&visitor)),
         }
     }
 
     fn list<V: Visitor<'de>>(&mut self, n: usize, visitor: V) -> Result<V::Value, ReadError> {
         let mut elements = Elements { reader: self, n_left: n };
         let value = visitor.visit_seq(&mut elements)?;
-        elements.are_all_read()?;
+        elements.ensure_all_read()?;
         Ok(value)
     }
 
     fn map<V: Visitor<'de>>(&mut self, n: usize, visitor: V) -> Result<V::Value, ReadError> {
         let mut elements = Elements { reader: self, n_left: n };
         let value = visitor.visit_map(&mut elements)?;
-        elements.are_all_read()?;
+        elements.ensure_all_read()?;
         Ok(value)
     }
 }
@@ -211,21 +211,21 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
         match self.element()? {
             Element::Bool(value) => visitor.visit_bool(value),
-            other => Err(other.is_not(&visitor)),
+            other => Err(other.type_error(&visitor)),
         }
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
         match self.element()? {
             Element::List(n) => self.list(n, visitor),
-            other => Err(other.is_not(&visitor)),
+            other => Err(other.type_error(&visitor)),
         }
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
         match self.element()? {
             Element::Map(n) => self.map(n, visitor),
-            other => Err(other.is_not(&visitor)),
+            other => Err(other.type_error(&visitor)),
         }
     }
 
@@ -257,7 +257,7 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
         match self.element()? {
             // The encoder writes a struct without fields as an empty list.
             Element::Nil | Element::List(0) => visitor.visit_unit(),
-            other => Err(other.is_not(&visitor)),
+            other => Err(other.type_error(&visitor)),
         }
     }
 
@@ -333,7 +333,7 @@ struct Elements<'a, 'de> {
 }
 
 impl Elements<'_, '_> {
-    fn are_all_read(&self) -> Result<(), ReadError> {
+    fn ensure_all_read(&self) -> Result<(), ReadError> {
         match self.n_left {
             0 => Ok(()),
             n => Err(ReadError(format!("{n} elements too many").into())),
