@@ -14,10 +14,10 @@ use serde_json::{Value, json};
 use tokio::net::UnixListener;
 
 use crate::child::{children_cpu_us, command};
-use crate::daemon_rig::block_on;
+use crate::daemon_fixture::block_on;
 use crate::guests::{GuestCluster, IMAGE, Monitor};
 use crate::harness::{Budget, Figure, Options};
-use crate::voters_rig::VoterCluster;
+use crate::voters_fixture::VoterCluster;
 
 const FIRST_MIB: u64 = 1024;
 

@@ -3,7 +3,7 @@
 //! The change is a shutdown or a start of one fake guest, each of which updates the instance in the
 //! configuration. A no-op job is measured for comparison.
 
-use crate::daemon_rig::{DaemonFixture, block_on, no_op, shutdown_op, startup_op};
+use crate::daemon_fixture::{DaemonFixture, block_on, no_op, shutdown_op, startup_op};
 use crate::harness::{Budget, Figure, Options, median};
 
 const INSTANCES: usize = 1_000;

@@ -12,9 +12,9 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use crate::child::{children_cpu_us, command};
-use crate::daemon_rig::{block_on, free_address};
+use crate::daemon_fixture::{block_on, free_address};
 use crate::harness::{Budget, Figure, Options};
-use crate::voters_rig::VoterCluster;
+use crate::voters_fixture::VoterCluster;
 
 const SOCAT: &str = "/usr/bin/socat";
 const DISK_MIB: u64 = 1000;

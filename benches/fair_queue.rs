@@ -6,7 +6,7 @@ use gantry_model::opcodes::{NewJob, OpRequest, TestDelay};
 use gantry_model::reasons::Reason;
 use gantry_model::units::Millis;
 
-use crate::daemon_rig::{DaemonFixture, NODE, block_on, no_op};
+use crate::daemon_fixture::{DaemonFixture, NODE, block_on, no_op};
 use crate::harness::{Budget, Figure, Options, median};
 
 const N_WAITING: usize = 1_000;

@@ -10,7 +10,7 @@ use anyhow::{Context as _, bail};
 use tokio::time::Instant;
 
 use crate::child::{children_cpu_us, command};
-use crate::daemon_rig::{Cost, DaemonFixture, block_on};
+use crate::daemon_fixture::{Cost, DaemonFixture, block_on};
 use crate::harness::{Figure, Options};
 
 /// Environment variable with a space-separated prefix for each Ganeti command.

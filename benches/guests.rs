@@ -19,9 +19,9 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::time::{Instant, timeout};
 
 use crate::child::command;
-use crate::daemon_rig::block_on;
+use crate::daemon_fixture::block_on;
 use crate::harness::{Budget, Figure, Options};
-use crate::voters_rig::VoterCluster;
+use crate::voters_fixture::VoterCluster;
 
 const QEMU: &str = "/usr/bin/qemu-system-x86_64";
 pub(crate) const IMAGE: &[u8] = include_bytes!("../hv/guest/tiny.img");
@@ -166,7 +166,7 @@ async fn measure_downtime(
     let mut ours = Vec::new();
     let mut theirs = Vec::new();
     for number in 0..n_passes {
-        let mut migrate = command(&crate::daemon_rig::gantry_binary()?);
+        let mut migrate = command(&crate::daemon_fixture::gantry_binary()?);
         migrate.args(["instance", "migrate", "-f", "-n", cluster.0.name((number + 1) % 2), "web"]);
         let mut job =
             migrate.arg("--state-dir").arg(cluster.0.state_dir(0)).stdout(Stdio::null()).spawn()?;

@@ -3,7 +3,7 @@
 //! It uses a real daemon on a real disk. Each job is made durable when it is submitted, when it
 //! starts and when it ends. The job itself waits for one millisecond.
 
-use crate::daemon_rig::{DaemonFixture, block_on, no_op};
+use crate::daemon_fixture::{DaemonFixture, block_on, no_op};
 use crate::fsync_floor::FsyncFloor;
 use crate::harness::{Budget, Figure, Options, median, percentile};
 

@@ -6,7 +6,9 @@
 use gantry_model::opcodes::ClusterSetParams;
 use gantry_model::params::BackendOverrides;
 
-use crate::daemon_rig::{DaemonFixture, block_on, instance_name, no_op, shutdown_op, startup_op};
+use crate::daemon_fixture::{
+    DaemonFixture, block_on, instance_name, no_op, shutdown_op, startup_op,
+};
 use crate::harness::{Budget, Figure, Options, median, percentile};
 
 const INSTANCES: usize = 20_000;

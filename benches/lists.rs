@@ -1,6 +1,6 @@
 //! Measures the cost of read-only commands and the memory of the daemon that answers them.
 
-use crate::daemon_rig::{Cost, DaemonFixture, block_on, instance_name};
+use crate::daemon_fixture::{Cost, DaemonFixture, block_on, instance_name};
 use crate::harness::{Budget, Figure, Options, median};
 
 const INSTANCES: usize = 1_000;

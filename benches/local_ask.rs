@@ -1,7 +1,7 @@
 //! Measures the cost of an `ask` to an actor on the same thread.
 
 use crate::harness::{Budget, Figure, Options, time_per_op_ns};
-use crate::local_rig::{ASK_TIMEOUT, Add, PlainAdd, Receivers, on_one_thread};
+use crate::local_fixture::{ASK_TIMEOUT, Add, PlainAdd, Receivers, on_one_thread};
 
 /// Short enough that a pass is rarely interrupted.
 const ASKS: usize = 5_000;

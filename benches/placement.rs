@@ -11,9 +11,9 @@ use tempfile::TempDir;
 use tokio::time::Instant;
 
 use crate::child::{children_cpu_us, command};
-use crate::daemon_rig::gantry_binary;
+use crate::daemon_fixture::gantry_binary;
+use crate::generated_cluster::generate_cluster;
 use crate::harness::{Budget, Figure, Options};
-use crate::made_cluster::generate_cluster;
 
 const HBAL: &str = "/usr/bin/hbal";
 const HSPACE: &str = "/usr/bin/hspace";

@@ -28,7 +28,7 @@ use gantry_store::{
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use crate::daemon_rig::{bench_dir, block_on};
+use crate::daemon_fixture::{bench_dir, block_on};
 use crate::harness::{Figure, Options, median, percentile};
 
 const INSTANCES: usize = 20_000;

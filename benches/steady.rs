@@ -15,10 +15,10 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow};
 use tokio::time::Instant;
 
-use crate::daemon_rig::block_on;
+use crate::daemon_fixture::block_on;
 use crate::harness::{Budget, Figure, Options, percentile};
 use crate::submitters::{Submitters, longest_gap_ms};
-use crate::voters_rig::VoterCluster;
+use crate::voters_fixture::VoterCluster;
 
 const VOTERS: usize = 3;
 const SUBMITTERS: usize = 16;

@@ -12,7 +12,7 @@ use gantry_model::opcodes::NewJob;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use crate::daemon_rig::no_op;
+use crate::daemon_fixture::no_op;
 
 /// The delay after the queue was full. A few hundred jobs finish in this time.
 const QUEUE_FULL_DELAY: Duration = Duration::from_millis(100);

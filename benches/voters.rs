@@ -7,10 +7,10 @@
 use gantry_model::config::JobPlacement;
 use gantry_model::opcodes::{ClusterSetParams, OpCode};
 
-use crate::daemon_rig::{block_on, no_op};
+use crate::daemon_fixture::{block_on, no_op};
 use crate::harness::{Figure, Options, median};
 use crate::timed_jobs::{many_jobs_ms, one_job_ms};
-use crate::voters_rig::VoterCluster;
+use crate::voters_fixture::VoterCluster;
 
 /// The number of voters, and where jobs run.
 const CLUSTERS: [(usize, JobPlacement); 4] = [

@@ -22,8 +22,8 @@ use gantry_model::config::MirrorRole::Secondary;
 use gantry_model::config::Volume;
 use gantry_model::units::MiB;
 
-use crate::busy::DeviceLock;
 use crate::contract::Storage;
+use crate::device_lock::DeviceLock;
 use crate::error::{StorageError, check_range};
 use crate::image::{ImageFile, ImageFormat, Target};
 

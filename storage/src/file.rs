@@ -28,10 +28,10 @@ use gantry_model::units::MiB;
 use gantry_model::verify::{HealthCheck, HealthReport};
 
 use self::directory::Directory;
-use crate::busy::DeviceLock;
 use crate::contract::grow::Grow;
 use crate::contract::rename::Rename;
 use crate::contract::{AllocatedSpace, Capabilities, DiskInfo, DiskIntent, PoolSpace, Storage};
+use crate::device_lock::DeviceLock;
 use crate::error::StorageError;
 use crate::file::allowed_paths::AllowedPaths;
 use crate::file::shared_marker::SharedMarker;

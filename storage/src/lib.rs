@@ -20,11 +20,11 @@
 #![warn(missing_docs)]
 
 mod blockdev;
-mod busy;
 #[cfg(any(test, feature = "testing"))]
 pub mod conformance;
 mod content;
 mod contract;
+mod device_lock;
 mod diskless;
 mod drbd;
 mod error;

@@ -4,7 +4,7 @@
 use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
 use std::path::PathBuf;
 
-use crate::rig::{Cluster, Output, eventually};
+use crate::fixture::{Cluster, Output, eventually};
 
 const ADD: &str = "instance add -t file -s 4M --no-start -H fake -n node1.t web1.t";
 

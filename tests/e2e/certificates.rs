@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::rig::{Cluster, eventually};
+use crate::fixture::{Cluster, eventually};
 
 fn ca_certificate(cluster: &Cluster) -> String {
     let info = cluster.json(&["cluster", "info"]);

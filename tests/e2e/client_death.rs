@@ -1,6 +1,6 @@
 //! Tests that a job keeps running if the client that waits for it dies.
 
-use crate::rig::{Cluster, eventually, require_qemu};
+use crate::fixture::{Cluster, eventually, require_qemu};
 
 #[test]
 #[ignore = "needs QEMU"]

@@ -8,7 +8,7 @@ use gantry_host::Pool;
 use gantry_hv::fake::FakeWorld;
 use gantry_storage::fake::FakeStore;
 
-use crate::rig::{Cluster, LaunchOptions, Output, Program, eventually, require_qemu};
+use crate::fixture::{Cluster, LaunchOptions, Output, Program, eventually, require_qemu};
 
 /// A test fails after this many commits. No command here needs even half as many.
 const COMMITS_MAX: u64 = 60;

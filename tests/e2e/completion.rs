@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 
-use crate::rig::{Cluster, GANTRY, Program, path_str};
+use crate::fixture::{Cluster, GANTRY, Program, path_str};
 
 /// Partial command lines and their completions, sorted because each shell has its own order.
 const EXPECTED: &[(&str, &[&str])] = &[

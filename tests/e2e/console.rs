@@ -1,6 +1,6 @@
 //! Helpers that read a guest's serial console through `gantry instance console`.
 
-use crate::rig::{Cluster, Program, eventually};
+use crate::fixture::{Cluster, Program, eventually};
 
 /// Opens the console through `node`, types `keys` and keeps reading.
 pub(crate) fn open(cluster: &Cluster, node: usize, name: &str, keys: &str) -> Program {

@@ -1,7 +1,7 @@
 //! Crashes the daemon of a single-node cluster at every failpoint of every node call of an instance
 //! operation, and restarts it. The client keeps waiting and gets the result of its job.
 
-use crate::rig::{Cluster, LaunchOptions, eventually, require_qemu};
+use crate::fixture::{Cluster, LaunchOptions, eventually, require_qemu};
 
 const NAME: &str = "web1.t";
 

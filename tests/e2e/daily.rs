@@ -3,7 +3,7 @@
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use crate::rig::{Cluster, Output, eventually, path_str};
+use crate::fixture::{Cluster, Output, eventually, path_str};
 
 fn run(cluster: &Cluster, line: &str) -> Output {
     cluster.gantry(&line.split(' ').collect::<Vec<_>>())

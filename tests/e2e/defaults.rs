@@ -1,6 +1,6 @@
 //! Tests of the cluster's default parameters, which nodes check with a guest that is never started.
 
-use crate::rig::{Cluster, require_qemu};
+use crate::fixture::{Cluster, require_qemu};
 
 #[test]
 #[ignore = "needs QEMU and root"]

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::os::unix::fs::PermissionsExt;
 
-use crate::rig::{GANTRY, Program, TestDir, eventually, path_str};
+use crate::fixture::{GANTRY, Program, TestDir, eventually, path_str};
 
 #[test]
 fn the_demo_runs_to_its_end_as_an_ordinary_user() {

@@ -5,8 +5,8 @@ use std::os::unix::fs::FileExt as _;
 use gantry_lab::{DiskModel, Shell, setting};
 
 use crate::backup::{disk_path, read_disk};
+use crate::fixture::{Cluster, GANTRY, path_str};
 use crate::repository::with_instance;
-use crate::rig::{Cluster, GANTRY, path_str};
 
 #[test]
 fn random_operations_keep_every_byte() {

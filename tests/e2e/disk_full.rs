@@ -3,7 +3,7 @@
 use std::io::Write as _;
 use std::path::Path;
 
-use crate::rig::{Cluster, LaunchOptions, Program, eventually, is_root, path_str};
+use crate::fixture::{Cluster, LaunchOptions, Program, eventually, is_root, path_str};
 
 /// Launch options that ignore `SIGXFSZ`, so that exceeding the file size limit is an I/O error, as
 /// on a full disk, and does not kill the daemon. `extra_args` extends the wrapper command.

@@ -1,7 +1,7 @@
 //! Tests that a running guest sees the new size after `instance grow-disk`.
 
 use crate::console;
-use crate::rig::{Cluster, require_qemu};
+use crate::fixture::{Cluster, require_qemu};
 
 const NAME: &str = "web1.t";
 

@@ -1,7 +1,7 @@
 //! Tests of guests that exit or die, and of guests that outlive their daemon.
 
 use crate::console;
-use crate::rig::{Cluster, eventually, require_qemu};
+use crate::fixture::{Cluster, eventually, require_qemu};
 
 const NAME: &str = "web1.t";
 

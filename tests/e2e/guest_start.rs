@@ -3,7 +3,7 @@
 use std::os::unix::fs::PermissionsExt;
 
 use crate::console;
-use crate::rig::{Cluster, eventually, require_qemu};
+use crate::fixture::{Cluster, eventually, require_qemu};
 
 const NAME: &str = "web1.t";
 

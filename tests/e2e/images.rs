@@ -7,7 +7,7 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::PathBuf;
 
 use crate::backup::{disk_path, read_disk, run};
-use crate::rig::{Cluster, Output, eventually};
+use crate::fixture::{Cluster, Output, eventually};
 
 const ADD: &str = "instance add -t file -s 4M --no-start -H fake --no-nics";
 
@@ -132,7 +132,7 @@ fn a_published_image_is_downloaded_only_for_the_first_instance() {
 #[test]
 #[ignore = "needs QEMU"]
 fn a_compressed_qcow2_image_is_converted() {
-    crate::rig::require_qemu();
+    crate::fixture::require_qemu();
     let cluster = Cluster::with_nodes(1);
     let raw = cluster.dir.join("tiny");
     std::fs::write(&raw, image()).expect("written");

@@ -2,7 +2,7 @@
 
 use gantry_link::identity::{JoinEndpoint, JoinToken};
 
-use crate::rig::{Cluster, eventually};
+use crate::fixture::{Cluster, eventually};
 
 /// An attacker redirects the join request from the master to a regular node. That node could use
 /// the secret to join instead of the new machine.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::rig::{Cluster, Output, eventually};
+use crate::fixture::{Cluster, Output, eventually};
 
 const N_DELAYS: usize = 50;
 const N_INSTANCES: usize = 5;
@@ -76,7 +76,7 @@ fn kill_under_load(seed: u64) {
             (acknowledged.lock().expect("no panic").len() >= n_before).then_some(())
         });
         daemon.kill();
-        daemon = cluster.launch(1, &crate::rig::LaunchOptions::default());
+        daemon = cluster.launch(1, &crate::fixture::LaunchOptions::default());
     });
     cluster.nodes[0].daemon = Some(daemon);
 

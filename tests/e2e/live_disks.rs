@@ -7,7 +7,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use crate::console;
-use crate::rig::{Cluster, LaunchOptions, Output, eventually, require_qemu};
+use crate::fixture::{Cluster, LaunchOptions, Output, eventually, require_qemu};
 
 const WRITER: &[u8] = include_bytes!("../../hv/guest/writer.img");
 

@@ -2,7 +2,7 @@
 
 use std::os::unix::fs::PermissionsExt;
 
-use crate::rig::{Cluster, LaunchOptions, is_root};
+use crate::fixture::{Cluster, LaunchOptions, is_root};
 
 /// The ID of an unprivileged user and group: `nobody` and `nogroup` on Debian.
 const NOBODY: u32 = 65_534;

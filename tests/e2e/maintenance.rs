@@ -2,7 +2,7 @@
 
 use std::os::unix::fs::MetadataExt as _;
 
-use crate::rig::{Cluster, GANTRY, LaunchOptions, eventually, path_str};
+use crate::fixture::{Cluster, GANTRY, LaunchOptions, eventually, path_str};
 
 /// Starts two instances on node 2: `shared`, which can migrate, and `local`, which cannot.
 fn with_guests(cluster: Cluster) -> Cluster {

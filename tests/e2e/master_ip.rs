@@ -1,7 +1,7 @@
 //! Tests the master IP with three real daemons in network namespaces. External clients reach the
 //! current master at that address, and no other machine has it.
 
-use crate::rig::{Cluster, Machines, eventually};
+use crate::fixture::{Cluster, Machines, eventually};
 
 const N_NODES: usize = 3;
 

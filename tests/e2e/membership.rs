@@ -1,6 +1,6 @@
 //! Tests of adding and removing nodes, and of destroying a cluster.
 
-use crate::rig::{Cluster, Program, eventually};
+use crate::fixture::{Cluster, Program, eventually};
 
 // covers: C7 C106 C116
 #[test]

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use crate::rig::{Cluster, Output, eventually, path_str, require_qemu};
+use crate::fixture::{Cluster, Output, eventually, path_str, require_qemu};
 
 /// The old cluster has three voters, `east1.t` to `east3.t`, and the regular node `east4.t`.
 struct ClusterPair {

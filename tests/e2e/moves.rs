@@ -2,7 +2,7 @@
 
 use std::os::unix::fs::FileExt as _;
 
-use crate::rig::{Cluster, LaunchOptions};
+use crate::fixture::{Cluster, LaunchOptions};
 
 const MOVE: [&str; 6] = ["instance", "move", "-f", "-n", "node3.t", "web1.t"];
 

@@ -3,7 +3,7 @@
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use crate::rig::{Cluster, Output, eventually};
+use crate::fixture::{Cluster, Output, eventually};
 
 const ADD: &str = "instance add -t file -s 4M --no-start --no-nics -H fake web1.t";
 

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 
-use crate::rig::Cluster;
+use crate::fixture::Cluster;
 
 /// A helper script that records its arguments and reads its output and exit code from two files.
 struct OobHelper {

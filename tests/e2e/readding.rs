@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::rig::{Cluster, LaunchOptions, eventually};
+use crate::fixture::{Cluster, LaunchOptions, eventually};
 
 fn wait_for_voters(cluster: &Cluster, n_voters: usize) {
     eventually("all vote", || {

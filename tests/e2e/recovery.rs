@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::rig::{Cluster, LaunchOptions, eventually, path_str};
+use crate::fixture::{Cluster, LaunchOptions, eventually, path_str};
 
 fn add_fake_instance(cluster: &Cluster, name: &str, node: &str) {
     let fake = ["-H", "fake", "-t", "diskless", "-o", "noop", "--no-nics", "-n", node, name];

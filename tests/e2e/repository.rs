@@ -5,7 +5,7 @@ use std::os::unix::fs::FileExt as _;
 
 use crate::backup::{disk_path, read_disk, run};
 use crate::console;
-use crate::rig::{Cluster, LaunchOptions, eventually, path_str, require_qemu};
+use crate::fixture::{Cluster, LaunchOptions, eventually, path_str, require_qemu};
 
 pub(crate) fn add_repository(cluster: &Cluster, name: &str, location: &std::path::Path) {
     let key = location.with_extension("key");

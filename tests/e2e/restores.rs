@@ -1,8 +1,8 @@
 //! Tests of what a restore or an import may change, and which input it trusts.
 
 use crate::backup::{disk_path, read_disk, run};
+use crate::fixture::{Cluster, path_str, require_qemu};
 use crate::repository::{add_repository, back_up, with_instance};
-use crate::rig::{Cluster, path_str, require_qemu};
 
 fn list_fields(cluster: &Cluster, fields: &str, instance: &str) -> String {
     let line = format!("instance list --no-headers --separator=| -o {fields} {instance}");

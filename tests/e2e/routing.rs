@@ -2,7 +2,7 @@
 //! all nodes.
 
 use crate::console;
-use crate::rig::{Cluster, require_qemu};
+use crate::fixture::{Cluster, require_qemu};
 
 // covers: C60 C62 C70
 #[test]

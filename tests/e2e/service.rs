@@ -2,7 +2,7 @@
 
 use std::os::unix::net::UnixDatagram;
 
-use crate::rig::{Cluster, LaunchOptions, TIMEOUT};
+use crate::fixture::{Cluster, LaunchOptions, TIMEOUT};
 
 /// A fake service manager that receives the daemon's `sd_notify` messages.
 struct ServiceManager {

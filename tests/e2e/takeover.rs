@@ -1,7 +1,7 @@
 //! Tests of master failover among three real voters. The tests look up the master, because on a
 //! busy machine it is not always the first node.
 
-use crate::rig::{Cluster, eventually};
+use crate::fixture::{Cluster, eventually};
 
 // covers: Q20 C14
 #[test]

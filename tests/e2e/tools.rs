@@ -6,7 +6,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use crate::rig::{Cluster, Output, Program, eventually, path_str, require_qemu};
+use crate::fixture::{Cluster, Output, Program, eventually, path_str, require_qemu};
 
 const SMALL: &str = "--mem-size 32 --vcpu-count 1 --disk-size 4M --disk-growth 4M --no-nics";
 

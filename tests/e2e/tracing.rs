@@ -1,6 +1,6 @@
 //! Tests that one trace ID follows a command from the command line down to the guest's QMP monitor.
 
-use crate::rig::{Cluster, LaunchOptions, Output, require_qemu};
+use crate::fixture::{Cluster, LaunchOptions, Output, require_qemu};
 
 /// Parses the trace ID that a command with `-d` has printed.
 fn parse_trace_id(output: &Output) -> String {

@@ -1,6 +1,6 @@
 //! Tests that `cluster verify` finds real faults, and that its advice or `harep` repairs them.
 
-use crate::rig::{Cluster, eventually};
+use crate::fixture::{Cluster, eventually};
 
 /// Runs the last command that the finding with this code suggests, and verifies the cluster again.
 fn follow_advice(cluster: &Cluster, code: &str) {

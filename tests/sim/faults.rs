@@ -18,7 +18,7 @@ use gantry_store::Store;
 use gantry_wire::ErrorChain;
 use tokio::time::Instant;
 
-use super::shape::RunConfig;
+use super::config::RunConfig;
 use crate::{CrashPlan, MachineNumber, SimClient, SimCluster, ops, simulate_guest_writes};
 
 /// Shortest and longest duration of a fault.

@@ -9,18 +9,18 @@
 //! The `simulate` program runs many seeds, and the ordinary tests run a few. No real sockets,
 //! threads, files or clocks are used.
 
+mod config;
 mod faults;
+mod guard_scenarios;
 mod history;
 mod panics;
 mod regressions;
 mod report;
 mod run;
-mod shape;
-mod stories;
 mod workload;
 
 pub use faults::FaultKind;
+pub use guard_scenarios::{GUARD_SCENARIOS, GuardScenario};
 pub use regressions::{GUARD_SEEDS, REGRESSIONS};
 pub use report::{Outcome, Totals};
 pub use run::run;
-pub use stories::{GUARD_SCENARIOS, GuardScenario};

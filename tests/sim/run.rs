@@ -15,11 +15,11 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+use super::config::RunConfig;
 use super::faults::FaultInjector;
 use super::history::History;
 use super::panics;
 use super::report::Outcome;
-use super::shape::RunConfig;
 use super::workload::Worker;
 use crate::{MachineNumber, SimCluster, ops};
 
@@ -100,7 +100,7 @@ async fn simulation(seed: u64) -> Outcome {
         histories: u64::try_from(history.len()).unwrap_or(u64::MAX),
         takeovers: injector.cluster.n_terms(),
         violations,
-        digest: trouble.cluster.trace_digest(),
+        digest: injector.cluster.trace_digest(),
     }
 }
 
@@ -172,5 +172,5 @@ async fn check_master_reachable(cluster: &SimCluster, n_nodes: usize) -> Vec<Str
             violations.push(format!("machine {} does not reach the master: {reason}", machine.0));
         }
     }
-    wrong
+    violations
 }

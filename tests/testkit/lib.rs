@@ -6,22 +6,22 @@
 //! and no certificates: the simulated network trusts each peer's role. Use the testkit inside
 //! [`gantry_runtime::simulate`].
 
+mod checks;
 mod client;
 mod cluster;
 mod configuration;
+mod faults;
+mod guest_writes;
 pub mod invariants;
-mod judgement;
-mod links;
 mod monitor;
 pub mod ops;
-mod remedies;
+mod repair;
 #[path = "../sim/mod.rs"]
 pub mod sim;
-mod trouble;
 
 pub use client::{JobEnd, SimClient};
 pub use cluster::SimCluster;
 pub use gantry_sim::{
     CrashPlan, CrashSchedule, MachineNumber, OOB_PROGRAM, OobManagement, SimAuthority,
 };
-pub use links::simulate_guest_writes;
+pub use guest_writes::simulate_guest_writes;

@@ -14,7 +14,7 @@ pub mod host_shutdown;
 mod init;
 mod join;
 pub mod local_access;
-mod log_end;
+mod log_monitor;
 mod log_parts;
 pub mod logging;
 mod membership;

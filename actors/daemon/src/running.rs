@@ -32,7 +32,7 @@ use crate::metrics::{MetricsServer, Sources};
 use crate::renewal::run_renewal;
 use crate::signer::Keyring;
 use crate::state_dir::{NodeFile, StateDir};
-use crate::{backends, log_end, logging};
+use crate::{backends, log_monitor, logging};
 
 /// How long a node keeps answering after it has left or the cluster was destroyed, so that the
 /// client that waits for the job sees it finish.
@@ -131,7 +131,8 @@ impl StartingNode {
         if let (Some(crash_at), Some(store)) = (self.crash_at, assembly.store()) {
             crash_at.install(store);
         }
-        let log_failed = log_end::spawn_monitor(assembly, state_dir.clone(), self.restart.clone());
+        let log_failed =
+            log_monitor::spawn_monitor(assembly, state_dir.clone(), self.restart.clone());
         let system = assembly.system();
         let link = start_link(state_dir, &file, certificates, system, *boot, self.listen).await?;
         certificates.connect(assembly.system().clone(), link.clone());

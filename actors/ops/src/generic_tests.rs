@@ -19,10 +19,10 @@ use gantry_model::rpc::report::GuestState;
 use gantry_model::tags::TagOwner;
 use gantry_model::units::Millis;
 
-use super::rig::{
+use super::samples::{self, Sample};
+use crate::fixture::{
     FakeNodes, Fixture, NOW, all_steps, completed_record, lock_stages, run_to_end, web1,
 };
-use super::samples::{self, Sample};
 
 fn plan_of(sample: &Sample) -> PlanRecord {
     let plan = sample.fixture.check(&sample.op);

@@ -11,6 +11,8 @@
 mod backup;
 mod cluster;
 #[cfg(test)]
+pub(crate) mod fixture;
+#[cfg(test)]
 mod generic_tests;
 mod group;
 mod hooks;
@@ -23,8 +25,6 @@ mod os;
 pub mod projection;
 mod read_only;
 mod repository;
-#[cfg(test)]
-pub(crate) mod rig;
 #[cfg(test)]
 mod samples;
 mod steps;

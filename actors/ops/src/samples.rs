@@ -31,7 +31,7 @@ use gantry_model::storage_units::StorageKind;
 use gantry_model::tags::TagObject;
 use gantry_model::units::{MiB, Millis};
 
-use super::rig::{Fixture, all_steps, instance, join_token, node_id, node_name, web1};
+use crate::fixture::{Fixture, all_steps, instance, join_token, node_id, node_name, web1};
 
 /// An opcode and the cluster to run it on.
 pub(super) struct Sample {

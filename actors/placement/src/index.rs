@@ -9,13 +9,13 @@ macro_rules! index {
         impl $name {
             /// The index as a `usize`.
             #[must_use]
-            pub fn at(self) -> usize {
+            pub fn index(self) -> usize {
                 self.0 as usize
             }
 
             /// Wraps a list index. The parsers limit list lengths, so the value fits in a `u32`.
             #[must_use]
-            pub fn of(index: usize) -> Self {
+            pub fn new(index: usize) -> Self {
                 Self(u32::try_from(index).unwrap_or(u32::MAX))
             }
         }

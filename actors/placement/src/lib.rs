@@ -56,8 +56,6 @@ pub mod allocate;
 pub mod balance;
 pub mod cluster;
 pub mod description;
-#[cfg(test)]
-mod dice;
 pub mod evacuate;
 mod failure;
 pub mod fill;
@@ -78,6 +76,8 @@ pub mod simulated;
 pub mod sizes;
 pub mod squeeze;
 pub mod tags;
+#[cfg(test)]
+mod test_clusters;
 pub mod text;
 pub mod utilisation;
 pub use failure::FailMode;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use gantry_runtime::{AskOptions, SpawnOptions, simulate};
 use gantry_wire::{AskError, NotDelivered};
 
-use crate::rig::*;
+use crate::fixture::*;
 
 #[test]
 fn tells_and_asks_are_handled_in_the_order_sent() {

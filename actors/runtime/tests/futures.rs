@@ -6,7 +6,7 @@ use gantry_runtime::{AskOptions, SpawnOptions, System, simulate};
 use gantry_wire::{Fence, RequestId};
 use uuid::Uuid;
 
-use crate::rig::*;
+use crate::fixture::*;
 
 async fn notes(system: &System) -> Vec<String> {
     system.actor_ref::<Notes>(path("/probe/1")).ask(Notes, SECOND).await.expect("an answer")

@@ -2,7 +2,7 @@
 
 use gantry_runtime::{Escalation, SpawnOptions, Supervision, Thread, simulate};
 
-use crate::rig::*;
+use crate::fixture::*;
 
 #[test]
 fn actors_are_listed_with_their_counters() {

@@ -6,7 +6,7 @@ use gantry_runtime::{MailboxLimits, SpawnOptions, simulate};
 use gantry_wire::NotDelivered;
 use tokio::sync::oneshot;
 
-use crate::rig::*;
+use crate::fixture::*;
 
 fn bounded(messages: usize, bytes: usize) -> SpawnOptions {
     SpawnOptions { mailbox: MailboxLimits { messages, bytes }, ..SpawnOptions::default() }

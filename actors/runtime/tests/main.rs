@@ -1,6 +1,7 @@
 //! Tests of the runtime's guarantees. They use simulated nodes unless real threads matter.
 
 mod asks;
+mod fixture;
 mod futures;
 mod introspection;
 mod mailboxes;
@@ -9,7 +10,6 @@ mod one_thread;
 mod passivation;
 mod platforms;
 mod remote;
-mod rig;
 mod supervision;
 mod threads;
 mod watching;

@@ -13,7 +13,7 @@ use gantry_wire::{Access, ActorPath, BootId, NodeId, Role};
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use crate::rig::*;
+use crate::fixture::*;
 
 /// Starts boot number `boot` of node `n` (1 to 3), with a probe actor.
 fn start(net: &SimNetwork, seed: u64, n: u64, boot: u64, log: &EventLog) -> System {

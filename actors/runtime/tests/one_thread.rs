@@ -6,7 +6,7 @@ use std::time::Duration;
 use gantry_runtime::{QuickNode, SpawnOptions, Thread};
 use gantry_wire::AskError;
 
-use crate::rig::*;
+use crate::fixture::*;
 
 /// Timeout for waiting on another thread. Only a failing test waits this long.
 const TIMEOUT: Duration = Duration::from_secs(120);

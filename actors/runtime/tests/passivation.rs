@@ -7,7 +7,7 @@ use std::time::Duration;
 use gantry_runtime::{SpawnOptions, System, simulate};
 use gantry_wire::{AskError, NotDelivered};
 
-use crate::rig::*;
+use crate::fixture::*;
 
 fn virtual_probes(system: &System, idle: Duration) -> (EventLog, Arc<AtomicUsize>) {
     let log = EventLog::default();

@@ -6,7 +6,7 @@ use gantry_runtime::{BlockingClass, Platform, SpawnOptions, simulate};
 use gantry_wire::{AskError, Role};
 use tokio::time::Instant;
 
-use crate::rig::*;
+use crate::fixture::*;
 
 #[test]
 fn a_crashed_node_does_nothing_more() {

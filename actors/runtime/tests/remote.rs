@@ -8,7 +8,7 @@ use gantry_runtime::{
 };
 use gantry_wire::{ActorPath, AskError, IncarnationId, NodeId, NotDelivered, Role};
 
-use crate::rig::*;
+use crate::fixture::*;
 
 /// A router with a fixed table of paths.
 struct TableRouter(BTreeMap<&'static str, NodeId>);

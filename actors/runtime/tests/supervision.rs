@@ -11,7 +11,7 @@ use gantry_wire::NotDelivered;
 use tokio::sync::broadcast;
 use tokio::time::Instant;
 
-use crate::rig::*;
+use crate::fixture::*;
 
 fn supervised(supervision: Supervision) -> SpawnOptions {
     SpawnOptions { supervision, ..SpawnOptions::default() }

@@ -9,7 +9,7 @@ use gantry_runtime::{
 };
 use gantry_wire::AskError;
 
-use crate::rig::*;
+use crate::fixture::*;
 
 /// Timeout for waiting on another thread. Only a failing test waits this long.
 const TIMEOUT: Duration = Duration::from_secs(120);

@@ -10,7 +10,7 @@ use gantry_runtime::{
 use gantry_wire::{ActorPath, BootId, NodeId, Role};
 use uuid::Uuid;
 
-use crate::rig::*;
+use crate::fixture::*;
 
 struct FixedRouter(NodeId);
 

@@ -11,7 +11,7 @@ use gantry_model::levels::Levels;
 use gantry_model::units::Timestamp;
 
 use crate::disk::Disk;
-use crate::forms::{RaftReply, RaftRequest};
+use crate::formats::{RaftReply, RaftRequest};
 
 /// Maximum bytes of entries in one append request. A lower value costs round trips while a follower
 /// catches up; a higher one lets a single request delay heartbeats on a slow link.

@@ -17,13 +17,13 @@ use gantry_model::levels::Levels;
 use gantry_model::units::Timestamp;
 
 use crate::config::StoreConfig;
+use crate::disk::generation_file::GenerationFile;
 use crate::disk::level_file::LevelFile;
-use crate::disk::lineage_file::GenerationFile;
 use crate::disk::log_file::{LogFile, LogWrite};
 use crate::disk::snapshot_file::SnapshotFile;
 use crate::disk::{Disk, DiskError, HistoryFiles, snapshot_codec};
 use crate::error::OpenError;
-use crate::forms::{
+use crate::formats::{
     LogIdRepr, MembershipAt, MembershipRepr, RecordPayload, SnapshotHeader, VoteRepr,
 };
 use crate::level::decode_entry;

@@ -35,7 +35,7 @@ use crate::bridges::default_nic_params;
 use crate::cluster_address;
 use crate::demo::{DemoOptions, demo};
 use crate::doctor::{Host, run_checks};
-use crate::own_address::{choose_address, validate_address};
+use crate::node_address::{choose_address, validate_address};
 
 /// For tests: names a failpoint in a node call or a commit at which the daemon kills itself
 /// ([`gantry_daemon::failpoints`]).

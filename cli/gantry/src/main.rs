@@ -8,7 +8,7 @@ mod doctor;
 mod extract;
 mod gateway;
 mod machine;
-mod own_address;
+mod node_address;
 mod tools;
 
 use std::io::IsTerminal;

@@ -7,7 +7,7 @@ use gantry_framework::error::CommandError;
 use gantry_placement::balance::BalanceOptions;
 use gantry_placement::cluster::{N1Rules, PrepareOptions};
 
-use super::outcome::error;
+use crate::output::error;
 
 /// How much is said.
 #[derive(Clone, Copy, Debug, Default, clap::Args)]

@@ -8,7 +8,7 @@ use gantry_placement::balance::Step;
 use gantry_placement::cluster::{Cluster, Move};
 use gantry_placement::index::NodeIdx;
 
-use super::outcome::{file_error, print_line, print_text};
+use crate::output::{file_error, print_line, print_text};
 
 /// Header of the script that `-CFILE` writes.
 const SCRIPT_HEADER: &str = "#!/bin/sh

@@ -15,10 +15,10 @@ use tokio::io::AsyncReadExt as _;
 
 use super::arguments::{RulesArg, VerbosityArgs};
 use super::monitoring::MonitoringArgs;
-use super::outcome::error;
-use super::saved::save;
 use super::source::{KVM_NODE_MEMORY_MIB, prepare, read_bytes, read_text};
 use super::tables::show_nodes;
+use crate::dump::save;
+use crate::output::error;
 
 /// Answer an allocation request
 ///

@@ -13,8 +13,8 @@ use serde_json::{Map, Value, json};
 
 use super::arguments::{LimitArgs, MoveArgs, StopArgs, UtilisationArgs, VerbosityArgs};
 use super::keys::{YesNo, print_keys};
-use super::outcome::{print_line, print_text, reject_arguments};
 use super::source::{SourceArgs, prepare};
+use crate::output::{print_line, print_text, reject_arguments};
 
 /// Check whether a cluster is healthy, and whether balancing would help
 ///
@@ -146,7 +146,7 @@ fn stats_to_json(cluster: &Cluster, groups: &[GroupStats]) -> Value {
         let counts = COUNTS.iter().zip(counts);
         let mut object: Map<String, Value> =
             counts.map(|((key, _), count)| (key.to_lowercase(), json!(count))).collect();
-        let name = &cluster.description.groups[group.at()].name;
+        let name = &cluster.description.groups[group.index()].name;
         object.extend([("name".to_owned(), json!(name)), ("score".to_owned(), json!(score))]);
         Value::Object(object)
     };
@@ -155,7 +155,7 @@ fn stats_to_json(cluster: &Cluster, groups: &[GroupStats]) -> Value {
 
 fn rebalance(cluster: &Cluster, mut layout: Layout, options: &BalanceOptions) -> Layout {
     for index in 0..cluster.description.groups.len() {
-        let nodes = cluster.nodes_of(GroupIdx::of(index));
+        let nodes = cluster.nodes_of(GroupIdx::new(index));
         let mut steepest = SteepestDescent::new(cluster, layout, &nodes, options);
         while steepest.step().is_some() {}
         layout = steepest.layout;
@@ -172,7 +172,7 @@ struct Report {
 
 impl Report {
     fn count(&self, cluster: &Cluster, layout: &Layout) -> Vec<GroupStats> {
-        let groups = (0..cluster.description.groups.len()).map(GroupIdx::of);
+        let groups = (0..cluster.description.groups.len()).map(GroupIdx::new);
         let groups = groups.map(|group| (group, cluster.nodes_of(group)));
         let groups = groups.filter(|(_, nodes)| !nodes.is_empty());
         groups.map(|(group, nodes)| self.count_group(cluster, layout, group, &nodes)).collect()
@@ -212,7 +212,7 @@ impl Report {
         needs_rebalance: bool,
     ) -> Result<(), CommandError> {
         for GroupStats { group, counts, score } in groups {
-            let name = &cluster.description.groups[group.at()].name;
+            let name = &cluster.description.groups[group.index()].name;
             let last = (("SCORE", "Group score"), format_fixed(*score, 8));
             let key = format!("GROUP_{}", group.0);
             let title = format!("Statistics for group {name}");

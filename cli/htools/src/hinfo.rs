@@ -11,9 +11,9 @@ use serde_json::{Map, Value, json};
 
 use super::arguments::VerbosityArgs;
 use super::monitoring::MonitoringArgs;
-use super::outcome::{print_line, print_text, reject_arguments};
 use super::source::{SourceArgs, prepare};
 use super::tables::{metrics, show_instances, show_nodes, table};
+use crate::output::{print_line, print_text, reject_arguments};
 
 /// Show how well a cluster is balanced
 ///
@@ -167,7 +167,7 @@ fn print_groups(
     let mut rows = Vec::new();
     let mut all_happy = true;
     for (index, group) in cluster.description.groups.iter().enumerate() {
-        let nodes = cluster.nodes_of(GroupIdx::of(index));
+        let nodes = cluster.nodes_of(GroupIdx::new(index));
         if nodes.is_empty() {
             continue;
         }

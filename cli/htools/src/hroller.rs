@@ -15,9 +15,9 @@ use gantry_placement::text::DuplicateNames;
 use serde_json::json;
 
 use super::arguments::VerbosityArgs;
-use super::outcome::{error, print_line, reject_arguments};
-use super::saved::save;
 use super::source::{SourceArgs, prepare};
+use crate::dump::save;
+use crate::output::{error, print_line, reject_arguments};
 
 /// Find out which nodes can be rebooted at the same time
 ///

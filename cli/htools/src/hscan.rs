@@ -16,9 +16,9 @@ use serde_json::{Value, json};
 
 use super::arguments::VerbosityArgs;
 use super::http::{TrustArgs, strip_credentials};
-use super::outcome::{error, file_error, print_line, print_text};
 use super::source::{KVM_NODE_MEMORY_MIB, load_remote};
 use super::tables::node_table;
+use crate::output::{error, file_error, print_line, print_text};
 
 /// Save clusters to files that the other tools can read
 ///
@@ -89,7 +89,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let mut written = Vec::new();
     let mut n_failed = 0;
     if args.clusters.is_empty() {
-        let description = super::own::describe(ctx).await?;
+        let description = crate::local_cluster::describe(ctx).await?;
         written.push(save_cluster(ctx, &args, LOCAL, width, description, 0)?);
     }
     for address in &args.clusters {

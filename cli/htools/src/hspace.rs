@@ -18,12 +18,12 @@ use gantry_placement::text::DuplicateNames;
 
 use super::arguments::{LimitArgs, VerbosityArgs};
 use super::keys::YesNo;
-use super::outcome::{error, reject_arguments};
-use super::picture::Chart;
-use super::saved::save;
 use super::source::{SourceArgs, prepare};
 use super::space_report::{AllocationMode, SpaceReport};
 use super::tables::show_nodes;
+use crate::chart::Chart;
+use crate::dump::save;
+use crate::output::{error, reject_arguments};
 
 /// Find out how many more instances fit
 ///
@@ -281,7 +281,7 @@ impl Allocation {
             Vec::new()
         };
         if args.verbosity.level() > 3 && !at_risk.is_empty() {
-            let name = |group: &GroupIdx| cluster.description.groups[group.at()].name.as_str();
+            let name = |group: &GroupIdx| cluster.description.groups[group.index()].name.as_str();
             let names: Vec<&str> = at_risk.iter().map(name).collect();
             ctx.warn(&format!("Bad groups: {names:?}"))?;
         }
@@ -318,7 +318,7 @@ impl Allocation {
 /// Marks groups as unallocable.
 fn mark_unallocable(cluster: &mut Cluster, groups: Vec<GroupIdx>) {
     for group in groups {
-        cluster.description.groups[group.at()].alloc_policy = AllocPolicy::Unallocable;
+        cluster.description.groups[group.index()].alloc_policy = AllocPolicy::Unallocable;
     }
 }
 

@@ -17,9 +17,9 @@ use serde_json::json;
 
 use super::arguments::VerbosityArgs;
 use super::commands::{Job, format_move, format_script, job_sets, write_commands};
-use super::outcome::{error, print_line, reject_arguments};
-use super::saved::save;
 use super::source::{SourceArgs, prepare};
+use crate::dump::save;
+use crate::output::{error, print_line, reject_arguments};
 
 /// Find out which nodes can be switched off to save power, or must be switched on
 ///

@@ -3,7 +3,7 @@
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 
-use super::outcome::print_text;
+use crate::output::print_text;
 
 /// Quotes a value for the shell if necessary.
 fn shell_quote(value: &str) -> String {

@@ -5,8 +5,10 @@
 //! input and output.
 
 mod arguments;
+mod chart;
 mod commands;
 mod completions;
+mod dump;
 mod getopt;
 mod hail;
 mod harep;
@@ -19,15 +21,13 @@ mod hspace;
 mod hsqueeze;
 mod http;
 mod keys;
+mod local_cluster;
 mod monitoring;
-mod outcome;
-mod own;
-mod picture;
-mod saved;
+mod output;
+mod reboot_planner;
 mod source;
 mod space_report;
 mod tables;
-mod together;
 
 pub use completions::completions;
 use gantry_framework::context::Context;
@@ -35,8 +35,8 @@ use gantry_framework::error::CommandError;
 pub use getopt::rewrite_short_options;
 pub use hbal::propose_moves;
 pub use http::get as http_get;
-pub use own::wait_for_node_reports;
-pub use together::RebootPlanner;
+pub use local_cluster::wait_for_node_reports;
+pub use reboot_planner::RebootPlanner;
 
 /// Tools that look at where instances are.
 #[derive(Clone, Debug, clap::Subcommand)]

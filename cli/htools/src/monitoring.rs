@@ -12,8 +12,8 @@ use gantry_placement::monitoring::{Collector, Report, read, read_file};
 
 use super::http::get;
 use super::keys::YesNo;
-use super::outcome::error;
 use super::source::read_bytes;
+use crate::output::error;
 
 /// Where monitoring daemons listen.
 const PORT: u16 = 1815;

@@ -13,7 +13,7 @@ use gantry_wire::ErrorChain;
 
 use super::arguments::RulesArg;
 use super::http::{GetError, TrustArgs};
-use super::outcome::{error, file_error};
+use crate::output::{error, file_error};
 
 /// Maximum size of an input file. A cluster of 10,000 nodes and 200,000 instances takes 20 MiB.
 const FILE_BYTES_MAX: u64 = 1 << 30;
@@ -130,7 +130,7 @@ impl SourceArgs {
                 .map_err(|reason| failed(&ErrorChain(&reason)));
         }
         if self.is_local() {
-            return super::own::describe(ctx).await;
+            return crate::local_cluster::describe(ctx).await;
         }
         if !simulate.is_empty() {
             // The last `--simulate` option describes the first group.

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::hspace::Size;
 use super::keys::print_keys;
-use super::outcome::print_text;
+use crate::output::print_text;
 
 /// Prefix of the machine-readable keys.
 const PREFIX: &str = "HTS";

@@ -6,11 +6,11 @@
 //! guests behave like the [tiny guest](crate::test_guest), except that they do not tick. The
 //! backend reads only tokio's clock and spawns no tasks.
 
+mod external_events;
 mod hotplug;
 mod hypervisor;
 mod migration;
 mod resize;
-mod steering;
 mod world;
 
 pub use hypervisor::FakeHypervisor;

@@ -344,7 +344,9 @@ impl KvmHypervisor {
                 }
                 RunState::FinishMigrate => sleep_or_time_out(instance, started).await?,
                 _ => {
-                    return self.with_guest(instance, async |guest| guest.execute(Cont).await).await;
+                    return self
+                        .with_guest(instance, async |guest| guest.execute(Cont).await)
+                        .await;
                 }
             }
         }

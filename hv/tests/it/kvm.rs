@@ -18,7 +18,7 @@ use gantry_model::rpc::calls::{InstanceStart, Recovery};
 use gantry_model::rpc::report::GuestState;
 use uuid::Uuid;
 
-use crate::kvm_bench::KvmFixture;
+use crate::kvm_fixture::KvmFixture;
 use crate::kvm_guest::{TEST_TIMEOUT, boot, with_params};
 
 fn run_dir(fixture: &KvmFixture, instance: InstanceUuid) -> PathBuf {

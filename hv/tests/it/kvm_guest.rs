@@ -9,7 +9,7 @@ use gantry_model::config::GuestSpec;
 use gantry_model::params::KvmParams;
 use tokio::io::AsyncReadExt;
 
-use crate::kvm_bench::KvmFixture;
+use crate::kvm_fixture::KvmFixture;
 
 /// The timeout for anything that a test waits for. Only a failing test reaches it.
 pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(180);

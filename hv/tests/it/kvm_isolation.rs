@@ -16,7 +16,7 @@ use gantry_model::ids::DiskUuid;
 use gantry_model::params::{KvmParams, SecurityModel};
 use serde_json::json;
 
-use crate::kvm_bench::KvmFixture;
+use crate::kvm_fixture::KvmFixture;
 use crate::kvm_guest::{TEST_TIMEOUT, boot, with_params};
 
 fn fixture() -> KvmFixture {

@@ -15,7 +15,7 @@ use gantry_model::units::MiB;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 
-use crate::kvm_bench::KvmFixture;
+use crate::kvm_fixture::KvmFixture;
 use crate::kvm_guest::{boot, with_params};
 
 #[tokio::test]

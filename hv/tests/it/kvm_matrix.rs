@@ -26,7 +26,7 @@ use gantry_model::params::{
 use gantry_model::units::MiB;
 use uuid::Uuid;
 
-use crate::kvm_bench::KvmFixture;
+use crate::kvm_fixture::KvmFixture;
 use crate::kvm_guest::{boot, with_params};
 use crate::kvm_media;
 

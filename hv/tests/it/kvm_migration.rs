@@ -18,7 +18,7 @@ use tokio::io::AsyncReadExt;
 use tokio::net::UnixListener;
 use tokio::sync::watch;
 
-use crate::kvm_bench::KvmFixture;
+use crate::kvm_fixture::KvmFixture;
 use crate::kvm_guest::{TEST_TIMEOUT, boot, with_params};
 
 struct KvmPair([KvmFixture; 2]);

@@ -14,7 +14,7 @@ use gantry_model::ids::NicUuid;
 use gantry_model::params::KvmParams;
 use uuid::Uuid;
 
-use crate::kvm_bench::KvmFixture;
+use crate::kvm_fixture::KvmFixture;
 
 /// An environment variable that is set in the process inside the namespace.
 const INSIDE: &str = "GANTRY_TEST_NETNS";

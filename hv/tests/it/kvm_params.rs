@@ -9,7 +9,7 @@ use gantry_model::params::{
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
 
-use crate::kvm_bench::KvmFixture;
+use crate::kvm_fixture::KvmFixture;
 use crate::kvm_guest::{boot, with_params};
 
 /// Modifies the parameters for one test case.

@@ -21,7 +21,7 @@ use tokio::net::UnixStream;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::kvm_bench::KvmFixture;
+use crate::kvm_fixture::KvmFixture;
 use crate::kvm_guest::{TEST_TIMEOUT, with_params};
 
 /// The delay per chunk once the budget is spent, until the guest has started on the target.

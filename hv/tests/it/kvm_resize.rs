@@ -12,7 +12,7 @@ use gantry_model::units::MiB;
 use tokio::io::AsyncReadExt;
 use uuid::Uuid;
 
-use crate::kvm_bench::KvmFixture;
+use crate::kvm_fixture::KvmFixture;
 
 /// A guest that prints the size of its disk (`hv/guest/sizes.S`).
 const SIZES_IMAGE: &[u8] = include_bytes!("../../guest/sizes.img");

@@ -14,9 +14,9 @@
 mod create;
 mod directory;
 mod error;
-mod lend;
 mod map;
 mod nbd;
+mod nbd_server;
 mod prune;
 mod reader;
 mod repository;
@@ -31,8 +31,8 @@ mod verify;
 
 pub use create::{BackupMetadata, BaseBackup, CreateOperation, DiskSource};
 pub use error::BackupError;
-pub use lend::BackupNbdServer;
 pub use nbd::NbdSource;
+pub use nbd_server::BackupNbdServer;
 pub use prune::PruneOperation;
 pub use reader::Reader;
 pub use repository::Archive;

@@ -9,8 +9,8 @@ mod filter;
 mod groups;
 mod health;
 pub(crate) mod report;
+mod setup;
 mod snapshot;
-mod strap;
 mod thin;
 pub(crate) mod tools;
 
@@ -28,7 +28,7 @@ use gantry_model::rpc::calls::{CallOutcome, DiskCreate, DiskRename, Recovery};
 use tokio::time::Instant;
 
 use self::report::LogicalVolume;
-pub use self::strap::{create_group, machine_disks};
+pub use self::setup::{create_group, machine_disks};
 pub use self::thin::ThinStorage;
 use self::tools::{LvmTools, VolumeName};
 use crate::contract::grow::Grow;

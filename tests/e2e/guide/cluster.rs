@@ -1,7 +1,7 @@
 //! Tests for the sections "Cluster operations" and "Tags handling" of Ganeti's admin guide.
 
 use super::Shell;
-use crate::rig::Cluster;
+use crate::fixture::Cluster;
 
 // covers: S161 S162 S163
 #[test]

@@ -4,7 +4,7 @@
 use serde_json::json;
 
 use super::Shell;
-use crate::rig::{Cluster, eventually, require_qemu};
+use crate::fixture::{Cluster, eventually, require_qemu};
 
 // covers: S46 S48 S50 S51 S52 S55 S56
 #[test]

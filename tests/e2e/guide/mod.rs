@@ -11,7 +11,7 @@ mod nodes;
 
 use std::ffi::OsString;
 
-use crate::rig::{Cluster, GANTRY, Output, Program, path_str};
+use crate::fixture::{Cluster, GANTRY, Output, Program, path_str};
 
 /// A shell for a cluster, with the `gnt-*` links in its `PATH` and "y" on its standard input.
 struct Shell {

@@ -1,7 +1,7 @@
 //! Tests for the section "Network Management" of Ganeti's admin guide.
 
 use super::Shell;
-use crate::rig::Cluster;
+use crate::fixture::Cluster;
 
 const NIC: &str = "nic.ip/1,nic.mode/1,nic.link/1,nic.network.name/1";
 

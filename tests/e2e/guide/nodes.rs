@@ -2,7 +2,7 @@
 
 use super::Shell;
 use super::instances::with_guest;
-use crate::rig::{Cluster, eventually, require_qemu};
+use crate::fixture::{Cluster, eventually, require_qemu};
 
 /// Joins the new node with the token that `gnt-node add` has printed.
 fn join(shell: &mut Shell, node: usize, printed: &str) {

@@ -14,7 +14,7 @@ mod tests;
 use std::path::Path;
 
 use gantry_engine::state::{ClusterState, Entry, HistoryRecord, STATE_LEVEL};
-use gantry_store::forms::{
+use gantry_store::formats::{
     HISTORY_VERSION, LOG_VERSION, LogRecord, RaftReply, RaftRequest, SNAPSHOT_VERSION,
     SegmentHeader, SegmentSeal, SnapshotHeader, SnapshotItem, VoteRepr, WIRE_VERSION,
 };

@@ -6,9 +6,9 @@
 pub mod disks_in_place;
 pub mod exclusive_owners;
 pub mod guest_once;
-pub mod guests_as_wanted;
+pub mod guests_match_config;
 pub mod jobs_end_once;
-pub mod nothing_left;
+pub mod no_orphans;
 pub mod released_locks;
 pub mod replicas_in_role;
 

@@ -26,7 +26,7 @@ use gantry_wire::{ActorPath, Envelope, Message, RequestId, SpanId, TraceContext,
 use uuid::Uuid;
 
 use crate::endpoint::explain_missing_daemon;
-use crate::patience::Attempts;
+use crate::retry::Attempts;
 use crate::{
     ATTEMPT_TIMEOUT, ClientConfig, ClientError, JobWatch, LocalTransport, QuicTransport,
     READ_TIMEOUT, SUBMIT_TIMEOUT, Transport,

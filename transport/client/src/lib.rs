@@ -17,37 +17,37 @@
 #![doc = "```"]
 #![doc = include_str!("guide_end.md")]
 
+mod certificates;
 mod client;
-mod distrust;
 mod endpoint;
 mod error;
 mod guest;
+mod history;
 mod in_process;
-mod issue;
 mod local;
+mod local_override;
 mod merge;
 mod monitoring;
-mod past;
-mod past_master;
-mod patience;
 mod quic;
+mod retry;
+mod revocations;
 mod shell;
 mod transport;
 mod view;
 pub mod views;
 mod watch;
 
+pub use certificates::IssuedCertificate;
 pub use client::{Client, DelayCallback, RequestIdSource};
 pub use endpoint::{ADMIN_FILE, ClientConfig, ENDPOINT_FILE};
 pub use error::ClientError;
 pub use in_process::InProcess;
-pub use issue::IssuedCertificate;
 pub use local::{LocalTransport, SERVING_FILE, SOCKET_FILE};
-pub use patience::{
+pub use quic::QuicTransport;
+pub use retry::{
     ATTEMPT_TIMEOUT, BACKOFF_FIRST, BACKOFF_MAX, CONNECT_TIMEOUT, READ_TIMEOUT, SUBMIT_TIMEOUT,
     WATCH_TIMEOUT,
 };
-pub use quic::QuicTransport;
 pub use transport::Transport;
 pub use view::View;
 pub use watch::JobWatch;

@@ -25,7 +25,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::endpoint::read_credentials;
-use crate::{ClientConfig, ClientError, Transport, distrust};
+use crate::{ClientConfig, ClientError, Transport, revocations};
 
 /// The timeout for fetching the revocation list. A shorter one fails on a slow link; a longer one
 /// delays requests that work without a master, such as those for a guest's console.
@@ -81,7 +81,7 @@ impl QuicTransport {
     pub async fn connect(config: ClientConfig) -> Result<Self, ClientError> {
         let ClientConfig { addrs, credentials, trust, state_dir, connect_timeout } = config;
         let revocations = match &state_dir {
-            Some(dir) => distrust::load(dir, credentials.name().cluster)
+            Some(dir) => revocations::load(dir, credentials.name().cluster)
                 .map_err(|source| ClientError::Credentials { state_dir: dir.clone(), source })?,
             None => RevocationList::default(),
         };
@@ -222,7 +222,7 @@ impl Shared {
             return;
         }
         if let Some(dir) = &self.state_dir
-            && let Err(error) = distrust::save(dir, self.name().cluster, &latest)
+            && let Err(error) = revocations::save(dir, self.name().cluster, &latest)
         {
             tracing::warn!(%error, "could not save the list of revoked certificates");
         }

@@ -8,7 +8,7 @@ use gantry_model::messages::{JOB_WAIT_MAX, JobChange, WaitJob, cluster_path};
 use gantry_model::opcodes::JobStatus;
 use gantry_model::units::Millis;
 
-use crate::patience::Attempts;
+use crate::retry::Attempts;
 use crate::{ATTEMPT_TIMEOUT, Client, ClientError, WATCH_TIMEOUT};
 
 /// A watch on one job. Every log line is returned exactly once, because each request names the last

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use gantry_model::config::images::without_secrets;
 use serde_json::Value;
 
-use crate::answer::{ApiError, ApiResult};
+use crate::response::{ApiError, ApiResult};
 use crate::{GatewayError, lock};
 
 /// The size at which the file is rotated. With [`FILES_KEPT`], this keeps about half a million

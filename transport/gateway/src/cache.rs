@@ -10,7 +10,7 @@ use serde_json::Value;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{Instant, timeout};
 
-use crate::answer::{ApiError, ApiResult};
+use crate::response::{ApiError, ApiResult};
 
 /// Longer than any request waits. Without this timeout, a job that never ends would block all
 /// later requests.

@@ -11,9 +11,9 @@ use hyper::header::AsHeaderName;
 use hyper::upgrade::OnUpgrade;
 use serde_json::{Value, json};
 
-use crate::answer::{ApiError, ApiResult};
 use crate::auth::Caller;
 use crate::auth::rights::{Level, Subject};
+use crate::response::{ApiError, ApiResult};
 use crate::routes::{ArgumentKind, Route};
 use crate::{Gateway, tables};
 

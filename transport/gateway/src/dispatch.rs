@@ -13,12 +13,12 @@ use tokio::time::timeout;
 use tracing::Instrument as _;
 use uuid::Uuid;
 
-use crate::answer::{ApiError, ApiResult, HttpResponse, JSON, ResponseExt as _};
 use crate::auth::Caller;
 use crate::auth::oidc::is_secure;
 use crate::auth::rights::Level;
 use crate::auth::users::REALM;
 use crate::call::{self, Call};
+use crate::response::{ApiError, ApiResult, HttpResponse, JSON, ResponseExt as _};
 use crate::routes::{Action, Permission, ROUTES, Route, is_version_3};
 use crate::server::Peer;
 use crate::{Gateway, web};

@@ -8,7 +8,6 @@
 
 #![warn(missing_docs)]
 
-mod answer;
 mod audit;
 mod auth;
 mod cache;
@@ -20,6 +19,7 @@ mod files;
 mod metrics;
 mod outage;
 mod outbound;
+mod response;
 mod routes;
 mod server;
 mod submit;

@@ -16,8 +16,9 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 use serde_json::Value;
 
-use crate::answer::{self, ApiError, ApiResult};
 use crate::call::Call;
+use crate::response;
+use crate::response::{ApiError, ApiResult};
 use crate::tables::{self, text};
 use crate::v3::usage::NodeWithUsage;
 
@@ -181,5 +182,5 @@ pub(crate) async fn show(call: Call) -> ApiResult {
         encode(&mut page, &registry).map(|()| page)
     };
     let page = tokio::task::spawn_blocking(render).await.map_err(ApiError::internal)?;
-    Ok(answer::bytes(OPENMETRICS_MEDIA_TYPE, page.map_err(ApiError::internal)?))
+    Ok(response::bytes(OPENMETRICS_MEDIA_TYPE, page.map_err(ApiError::internal)?))
 }

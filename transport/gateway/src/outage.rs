@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use crate::Gateway;
-use crate::answer::{ApiError, ApiResult};
+use crate::response::{ApiError, ApiResult};
 
 /// A lower value rejects requests during an election. With a higher one, Prometheus times out
 /// first.

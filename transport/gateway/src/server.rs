@@ -19,7 +19,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use crate::answer::HttpResponse;
+use crate::response::HttpResponse;
 use crate::tls::Tls;
 use crate::{Gateway, GatewayError, lock};
 

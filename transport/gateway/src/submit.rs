@@ -12,9 +12,10 @@ use hyper::StatusCode;
 use hyper::header::{IF_MATCH, LOCATION};
 use serde_json::{Value, json};
 
-use crate::answer::{self, ApiError, ApiResult, ResponseExt as _};
 use crate::auth::rights::{Level, Scope};
 use crate::call::Call;
+use crate::response;
+use crate::response::{ApiError, ApiResult, ResponseExt as _};
 use crate::routes::{Fields, JobTemplate};
 
 /// The fields that a user without write access may set. Hypervisor parameters would give that user
@@ -220,9 +221,9 @@ pub(crate) async fn submit(call: &Call, mut ops: Vec<OpRequest>) -> ApiResult {
     let submission = async { Ok(json!(submit_one(&call.client, ops).await?)) };
     let job = call.change(details, submission).await?;
     if !call.route.is_version_3() {
-        return Ok(answer::python_json(&job));
+        return Ok(response::python_json(&job));
     }
-    let response = answer::bytes(answer::JSON, format!("{}\n", json!({ "job": job })));
+    let response = response::bytes(response::JSON, format!("{}\n", json!({ "job": job })));
     Ok(response.with_status(StatusCode::ACCEPTED).with_header(LOCATION, &format!("/3/jobs/{job}")))
 }
 

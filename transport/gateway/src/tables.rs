@@ -15,8 +15,8 @@ use gantry_model::units::{Millis, Timestamp};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::answer::{ApiError, ApiResult};
 use crate::auth::rights::Subject;
+use crate::response::{ApiError, ApiResult};
 
 /// Formats a timestamp as RFC 3339, in UTC.
 pub(crate) fn format_time(at: Timestamp) -> Value {

@@ -90,7 +90,7 @@ fn export_loop(spans: &Receiver<Value>, url: &str, headers: &str, resource: &Val
             Value::from_iter([first].into_iter().chain(spans.try_iter().take(QUEUED_SPANS_MAX)));
         let scopes = json!([{ "scope": { "name": "gantry" }, "spans": batch }]);
         let body = json!({ "resourceSpans": [{ "resource": resource, "scopeSpans": scopes }] });
-        let mut request = agent.post(url).content_type(crate::answer::JSON);
+        let mut request = agent.post(url).content_type(crate::response::JSON);
         for (name, value) in headers.split(',').filter_map(|pair| pair.split_once('=')) {
             let value = percent_encoding::percent_decode_str(value.trim()).decode_utf8_lossy();
             request = request.header(name.trim(), &*value);

@@ -6,7 +6,8 @@ use bytes::Bytes;
 use hyper::header::{self, HeaderName};
 use hyper::{Method, Request, StatusCode};
 
-use crate::answer::{self, HttpResponse, ResponseExt as _};
+use crate::response;
+use crate::response::{HttpResponse, ResponseExt as _};
 
 /// Nothing is loaded from other origins, and no other site may frame the page. The terminal needs
 /// inline styles, and the VNC viewer draws images from data URLs.
@@ -58,7 +59,7 @@ pub(crate) fn serve_file<B>(request: &Request<B>) -> Option<HttpResponse> {
     }
     // Clients other than browsers get Ganeti's response for `/`.
     if path == "/ui" || (path == "/" && accepts(header::ACCEPT, "text/html")) {
-        return Some(answer::empty(StatusCode::SEE_OTHER).with_header(header::LOCATION, "/ui/"));
+        return Some(response::empty(StatusCode::SEE_OTHER).with_header(header::LOCATION, "/ui/"));
     }
     let name =
         Some(path.strip_prefix("/ui/")?).filter(|name| !name.is_empty()).unwrap_or("index.html");
@@ -74,9 +75,10 @@ pub(crate) fn serve_file<B>(request: &Request<B>) -> Option<HttpResponse> {
     let (tag, gzipped) = prepared.get_or_init(|| (tag(), gzip(content)));
     let response = crate::v3::respond_if_modified(headers, tag, || {
         if accepts(header::ACCEPT_ENCODING, "gzip") {
-            answer::bytes(media_type, gzipped.clone()).with_header(header::CONTENT_ENCODING, "gzip")
+            response::bytes(media_type, gzipped.clone())
+                .with_header(header::CONTENT_ENCODING, "gzip")
         } else {
-            answer::bytes(media_type, *content)
+            response::bytes(media_type, *content)
         }
     });
     Some(

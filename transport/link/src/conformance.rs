@@ -19,9 +19,9 @@ use gantry_wire::{ActorPath, AskError, BootId, Envelope, FRAME_BYTES_MAX, NodeId
 use tokio::sync::{broadcast, watch};
 use tokio::time::{Instant, timeout};
 
-use crate::answer::Responder;
 use crate::contract::{Certainty, Inbound, Link, Peer, PeerEvent};
 use crate::hello::{FEATURES, protocol_version};
+use crate::responder::Responder;
 
 /// The timeout for anything that should finish quickly. Only a failing test waits this long.
 const TEST_TIMEOUT: Duration = Duration::from_secs(120);

@@ -18,8 +18,8 @@ use tokio::sync::broadcast;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use crate::answer::Responder;
 use crate::bulk::{BulkAcceptor, BulkError, BulkOpen, BulkRate, BulkStream};
+use crate::responder::Responder;
 
 /// The other end of a connection, as identified by its certificate and its hello.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -10,8 +10,7 @@
 #![warn(missing_docs)]
 #![doc = include_str!("guide.md")]
 
-mod answer;
-mod asking;
+mod ask;
 mod bulk;
 #[cfg(any(test, feature = "testing"))]
 pub mod conformance;
@@ -21,11 +20,11 @@ mod hello;
 pub mod identity;
 mod limits;
 pub mod local;
+mod log_throttle;
 pub mod quic;
+mod responder;
 pub mod sim;
-mod tally;
 
-pub use answer::Responder;
 pub use bulk::{
     BULK_FEATURE, BULK_RATE_DEFAULT, BulkAcceptor, BulkError, BulkOpen, BulkRate, BulkRateError,
     BulkReader, BulkRefusal, BulkStream, BulkWriter,
@@ -35,4 +34,5 @@ pub use contract::{
     TrafficCounts,
 };
 pub use hello::protocol_version;
-pub use tally::LogThrottle;
+pub use log_throttle::LogThrottle;
+pub use responder::Responder;

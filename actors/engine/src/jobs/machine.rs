@@ -9,7 +9,7 @@ use gantry_model::messages::WaitReason;
 use gantry_model::opcodes::{JobStatus, OpRequest};
 use gantry_model::units::{Millis, Timestamp};
 
-use super::join::BatchStart;
+use super::batch::BatchStart;
 use super::protocol::{JobEffect, JobEvent, LockStage, NextStep, RETRY_DELAY_MIN};
 use crate::state::JobFact;
 

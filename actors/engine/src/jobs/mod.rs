@@ -21,18 +21,18 @@
 //! The master's job actor drives the machine. The machine does not interpret locks or plans, and
 //! does not know how calls are transported.
 
-mod acting;
+mod batch;
 mod convoy;
+mod early_release;
+mod execute;
 mod filters;
-mod join;
 mod machine;
-mod narrow;
 mod protocol;
-mod refused;
+mod rejection;
 mod resume;
+mod rollback;
 mod scheduler;
 mod slots;
-mod unwind;
 
 pub use convoy::Convoys;
 pub use machine::JobMachine;

@@ -1,17 +1,17 @@
 //! Tests of the job machine against a real cluster state, a real lock table and fake nodes.
 
+mod batch;
 mod canceling;
 mod crashes;
 mod driver;
-mod joining;
+mod early_release;
+mod fake_nodes;
 mod model_check;
-mod narrowing;
+mod normal_path;
 mod outcomes;
 mod properties;
-mod refusals;
+mod rejections;
 mod resuming;
+mod rollback;
 mod scheduling;
 mod script;
-mod unwinding;
-mod whole;
-mod world;

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use gantry_model::ids::JobId;
 
-use super::cells::QueuePriority;
+use super::index::QueuePriority;
 use super::table::{LockTable, StepEffects, locks_to_acquire};
 
 impl LockTable {

@@ -59,8 +59,8 @@
 //! one lock, and is checked again only when that blocker releases or downgrades the lock or falls
 //! behind in the queue. In a long queue for one lock, each release therefore wakes only one job.
 
-mod cells;
 mod event;
+mod index;
 mod inherit;
 mod order;
 mod queue;

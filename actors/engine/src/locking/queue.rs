@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use gantry_model::ids::{JobAttempt, JobId};
 use gantry_model::jobs::locks::{LockMember, LockMode, LockName};
 
-use super::cells::QueuePriority;
 use super::event::{LockEffect, LockError};
+use super::index::QueuePriority;
 use super::order::{self, RequestItem};
 use super::table::{LockTable, PendingRequest, StepEffects, locks_to_acquire};
 

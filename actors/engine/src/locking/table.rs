@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use gantry_model::ids::{JobAttempt, JobId};
 use gantry_model::jobs::locks::{LockChange, LockMode, LockName, LockRow};
 
-use super::cells::{LockIndex, QueuePriority};
 use super::event::{LockEffect, LockError, LockEvent};
+use super::index::{LockIndex, QueuePriority};
 use super::order::{self, HeldLocks, RequestItem};
 
 /// The holders and waiters of all locks. The module documentation explains the rules.

@@ -7,29 +7,29 @@
 mod cluster;
 mod filter;
 mod group;
-mod homes;
 mod instance;
+mod instances_by_node;
 mod job;
 mod job_filter;
 mod lock;
 mod network;
 mod nice_sort;
 mod node;
+mod observed;
 mod page;
-mod picture;
-mod sightings;
+mod status_changes;
 mod table;
 mod tags;
 
 pub use filter::{CompareAs, CompiledFilter, FilterField};
-pub use homes::InstancesByNode;
 pub use instance::{
     InstanceProblems, console_info, disconnected_instances, down_instances, instance_problems,
 };
+pub use instances_by_node::InstancesByNode;
 pub use nice_sort::nice_key;
+pub use observed::{ObservedNode, ObservedState};
 pub use page::NAMED_ROWS_MAX;
-pub use picture::{ObservedNode, ObservedState};
-pub use sightings::StatusChanges;
+pub use status_changes::StatusChanges;
 pub use table::{LiveData, Names, QueryParams, fields, query_config, table};
 pub use tags::search_tags;
 

@@ -13,10 +13,10 @@ use gantry_model::rpc::report::{NodeInfo, PoolReport};
 use gantry_model::units::MiB;
 use serde_json::{Value, json};
 
-use super::homes::NodeInstances;
+use super::instances_by_node::NodeInstances;
 use super::nice_sort::nice_rank;
+use super::observed::ObservedNode;
 use super::page::{Row, Rows, last_key};
-use super::picture::ObservedNode;
 use super::table::{
     Column, Columns, LiveData, Names, column, count, flag, list, number, sorted_names, text,
 };

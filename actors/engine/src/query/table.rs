@@ -15,10 +15,10 @@ use gantry_model::query::{
 };
 
 use super::filter::{CompareAs, CompiledFilter, FilterField};
-use super::homes::InstancesByNode;
+use super::instances_by_node::InstancesByNode;
 use super::nice_sort::nice_key;
+use super::observed::ObservedState;
 use super::page::{Page, Row, Rows};
-use super::picture::ObservedState;
 use super::{cluster, group, instance, job, job_filter, lock, network, node};
 use crate::state::ClusterState;
 

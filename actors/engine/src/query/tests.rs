@@ -1,11 +1,11 @@
 //! Tests of queries and of the observed state.
 
 mod columns;
-mod filter_meaning;
+mod filter_properties;
 mod filters;
+mod fixture;
+mod observed;
 mod pages;
-mod pictures;
-mod sightings;
+mod status_changes;
 mod statuses;
 mod tag_search;
-mod view;

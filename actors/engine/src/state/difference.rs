@@ -13,7 +13,7 @@ use imbl::OrdMap;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-use super::past::OldValues;
+use super::config_history::OldValues;
 use super::{ChangeRecord, ClusterState};
 
 /// Fields that jobs use internally. The history leaves them out.

@@ -12,7 +12,7 @@ use gantry_model::units::Timestamp;
 use serde_json::{Value, json};
 
 use super::apply::end_unfinished_ops;
-use super::touch::canceled_fault;
+use super::job_control::canceled_fault;
 use super::{ClusterState, JobEntry, JobFact};
 
 impl ClusterState {

@@ -12,28 +12,28 @@
 mod apply;
 mod command;
 mod config;
+mod config_history;
 mod detached;
 mod difference;
 mod fencing;
 mod find;
 mod groups;
 mod history;
-mod holders;
 mod images;
+mod job_control;
 mod journal;
 pub mod level;
-mod merging;
+mod membership;
+mod merge;
 mod networks;
-mod past;
 mod pool;
-mod reconnecting;
+mod reconnect;
 mod recovery;
 mod replica_sets;
 mod replication;
 mod repositories;
 mod submitter;
 mod tags;
-mod touch;
 mod transitions;
 mod trust;
 mod watcher;
@@ -44,6 +44,7 @@ use std::io::Write;
 use std::sync::Arc;
 
 pub use command::{Applied, Command, ENTRY_BYTES_MAX, Entry, InitCluster, JobEntry, JobFact};
+pub use config_history::{ChangeRecord, author_of};
 pub use fencing::{FENCING_SOURCE, Fencing, FencingEffect, MISSED_POLLS_MAX};
 pub use find::not_known;
 pub(crate) use find::{not_found, unknown};
@@ -67,14 +68,13 @@ use gantry_wire::{CodecError, RequestId};
 pub use history::{
     EmittedRecord, HISTORY_RECORD_BYTES_MAX, HistoryEvent, HistoryHead, HistoryRecord,
 };
-pub use holders::{Membership, MembershipRequests, MembershipStep, VOTERS_MAX, n_voters};
 use imbl::{OrdMap, OrdSet};
 pub use level::{LevelTooLow, STATE_LEVEL, STATE_LEVEL_LOWEST, STATE_LEVELS};
 #[cfg(feature = "next-version")]
 pub use level::{NEXT_LEVEL, NEXT_LEVELS};
-pub use past::{ChangeRecord, author_of};
+pub use membership::{Membership, MembershipRequests, MembershipStep, VOTERS_MAX, n_voters};
 pub use pool::PoolStatus;
-pub use reconnecting::ReconnectScheduler;
+pub use reconnect::ReconnectScheduler;
 pub use recovery::{RECOVERY_ID_GAP, next_generation};
 pub use repositories::BackupScheduler;
 use serde::{Deserialize, Serialize};

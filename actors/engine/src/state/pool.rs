@@ -1,6 +1,6 @@
 //! The master candidate pool: its target size, and which nodes to promote.
 //!
-//! Logical units that change nodes call these pure functions. [`super::holders`] turns the
+//! Logical units that change nodes call these pure functions. [`super::membership`] turns the
 //! resulting flags into Raft membership.
 
 use std::collections::BTreeSet;

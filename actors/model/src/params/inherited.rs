@@ -209,7 +209,7 @@ macro_rules! inherited_params {
 
             /// These values, and those of `parent` for the parameters that are not set here.
             #[must_use]
-            pub fn over(&self, parent: &Self) -> Self {
+            pub fn apply_to(&self, parent: &Self) -> Self {
                 Self { $($field: self.$field.as_ref().or(parent.$field.as_ref()).cloned(),)* }
             }
 

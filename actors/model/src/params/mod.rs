@@ -8,12 +8,12 @@ mod choices;
 mod container;
 mod cpu_mask;
 mod fake;
-mod given;
 mod hypervisor;
 mod inherited;
 mod kvm;
 mod kvm_rules;
 mod private;
+mod raw;
 #[cfg(feature = "schema")]
 mod schema;
 mod secret;
@@ -31,7 +31,6 @@ pub use choices::{
 pub use container::{ChrootParams, LxcParams};
 pub use cpu_mask::{CPU_MAX, CpuMask, CpuSet, NotACpuMask};
 pub use fake::FakeParams;
-pub use given::RawHvParams;
 pub use hypervisor::{
     DefaultsChange, HvOverrides, HvParams, HypervisorDefaults, HypervisorKind, HypervisorParams,
     KvmOverrides,
@@ -42,6 +41,7 @@ pub use inherited::{
 pub(crate) use inherited::{inherited_params, parse_override};
 pub use kvm::{CLUSTER_ONLY, KVM_VCPUS_MAX, KvmParams};
 pub use private::{PrivateParams, PrivateValue, REDACTED};
+pub use raw::RawHvParams;
 pub use secret::SecretParams;
 pub use set::{Overrides, ParamSpec, ParameterSet};
 pub use value::{

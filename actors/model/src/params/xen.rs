@@ -232,7 +232,7 @@ mod tests {
             let check = |value| {
                 let mut overrides = HvOverrides::none(kind);
                 overrides.set(name, value)?;
-                overrides.over(&HypervisorDefaults::default()).check(2)
+                overrides.apply_to(&HypervisorDefaults::default()).check(2)
             };
             assert_eq!(check(valid), Ok(()), "{kind} {name}");
             assert!(check(invalid).expect_err(invalid).to_string().contains(name), "{kind} {name}");

@@ -7,7 +7,7 @@
 
 #[cfg(test)]
 mod fuzz;
-mod serial;
+mod serialization;
 #[cfg(test)]
 mod tests;
 

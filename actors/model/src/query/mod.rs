@@ -1,9 +1,10 @@
 //! Queries and the tables that answer them.
 
+mod enums;
 mod filter;
 mod pattern;
-mod words;
 
+pub use enums::{DiskHealth, DisplayedRole, InstanceStatus};
 pub use filter::{
     Comparison, FILTER_DEPTH_MAX, FILTER_NODES_MAX, FILTER_PATTERNS_MAX, FILTER_TEXT_BYTES_MAX,
     Filter, FilterLimit, FilterValue,
@@ -12,7 +13,6 @@ pub use pattern::{
     PATTERN_BYTES_MAX, PATTERN_DEPTH_MAX, PATTERN_MEMORY_BYTES_MAX, Pattern, PatternError,
 };
 use serde::{Deserialize, Serialize};
-pub use words::{DiskHealth, DisplayedRole, InstanceStatus};
 
 /// The kind of object that a query lists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

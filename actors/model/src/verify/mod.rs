@@ -3,7 +3,7 @@
 //! The checks themselves are in the logical units of that command.
 
 mod codes;
-mod wording;
+mod format;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 pub use self::codes::{Code, ObjectType, Section};
-pub use self::wording::{ReportOptions, SkippableCheck};
+pub use self::format::{ReportOptions, SkippableCheck};
 use crate::config::Volume;
 use crate::config::disks::DiskTemplate;
 use crate::config::os::OsDefinition;

@@ -3,14 +3,14 @@
 //! [`NodeEnv`](crate::env::NodeEnv) holds these tables, so they must not depend on it or on the
 //! handlers that use them.
 
-pub(crate) mod arrivals;
 pub(crate) mod backups;
 pub(crate) mod cross_cluster;
-pub(crate) mod departures;
 pub(crate) mod downloads;
 pub(crate) mod grants;
-pub(crate) mod loans;
+pub(crate) mod incoming_migrations;
 pub(crate) mod metadata;
+pub(crate) mod nbd_exports;
 pub(crate) mod offers;
+pub(crate) mod outgoing_migrations;
 pub(crate) mod replicas;
 pub(crate) mod stops;

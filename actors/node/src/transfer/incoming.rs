@@ -16,7 +16,7 @@ use gantry_wire::{Access, ErrorChain};
 use tokio::io::AsyncWriteExt;
 
 use crate::env::NodeEnv;
-use crate::tables::arrivals::{IncomingGuest, IncomingMigration};
+use crate::tables::incoming_migrations::{IncomingGuest, IncomingMigration};
 use crate::transfer::tunnel::{Tunnels, post_copy, tunnel};
 
 /// The bulk stream for the memory of a migrating guest.

@@ -1,7 +1,7 @@
 //! Sends the memory of a migrating guest to its target node.
 //!
 //! A migration may take hours, so its call returns periodically to report progress. Between two
-//! calls the future is parked in [`crate::tables::departures`]. Dropping the future closes the
+//! calls the future is parked in [`crate::tables::outgoing_migrations`]. Dropping the future closes the
 //! connection and ends the migration, and the guest stays here. Only a post-copy connection
 //! outlives the future, because the guest needs it between calls too.
 
@@ -22,8 +22,8 @@ use tokio::sync::oneshot;
 use crate::bulk::connect;
 use crate::env::NodeEnv;
 use crate::faults::{guest_fault, migration_unsupported};
-use crate::tables::arrivals::IncomingGuest;
-use crate::tables::departures::MigrationFuture;
+use crate::tables::incoming_migrations::IncomingGuest;
+use crate::tables::outgoing_migrations::MigrationFuture;
 use crate::transfer::incoming::{GuestMemory, GuestPages};
 use crate::transfer::tunnel::{Tunnels, post_copy};
 

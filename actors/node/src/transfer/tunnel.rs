@@ -14,7 +14,7 @@ use tokio::net::UnixStream;
 
 use crate::bulk::connect;
 use crate::env::NodeEnv;
-use crate::tables::arrivals::IncomingGuest;
+use crate::tables::incoming_migrations::IncomingGuest;
 use crate::tasks::TaskSpawner;
 
 /// How many bytes are read from a hypervisor at once. Lower costs more system calls.

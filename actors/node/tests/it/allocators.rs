@@ -10,7 +10,7 @@ use gantry_model::rpc::calls::node_path;
 use gantry_model::rpc::facts::{Fact, FactQuery};
 use gantry_storage::StorageRegistry;
 
-use crate::bench::{Leader, NODE};
+use crate::fixture::{Leader, NODE};
 use crate::real::Agent;
 
 fn install_allocator(state_dir: &Path, name: &str, text: &str) {

@@ -7,8 +7,8 @@ use gantry_runtime::simulate;
 use gantry_storage::conformance::new_disk;
 use uuid::Uuid;
 
-use crate::bench::*;
 use crate::every_call::prepare_repository;
+use crate::fixture::*;
 
 #[test]
 fn a_restore_does_not_resume_a_lost_jobs_restore() {

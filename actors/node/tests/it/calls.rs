@@ -17,10 +17,10 @@ use gantry_storage::conformance::new_disk;
 use gantry_wire::AskError;
 use tokio::time::Instant;
 
-use crate::bench::{
+use crate::every_call::every_call;
+use crate::fixture::{
     Fixture, NODE, WEB1, disk, eventually, message, reboot, resent, start, step, stop,
 };
-use crate::every_call::every_call;
 
 #[test]
 fn a_repeated_call_returns_the_recorded_result() {

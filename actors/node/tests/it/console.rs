@@ -9,7 +9,7 @@ use gantry_model::units::Millis;
 use gantry_runtime::simulate;
 use tokio::time::Instant;
 
-use crate::bench::{Fixture, Node, WEB1, message, start, stop};
+use crate::fixture::{Fixture, Node, WEB1, message, start, stop};
 
 async fn read(node: &Node, offset: u64, wait_ms: u64) -> ConsoleChunk {
     let read = ReadConsole { offset, wait: Millis(wait_ms) };

@@ -21,10 +21,10 @@ use gantry_storage::conformance::{bootable, new_disk};
 use gantry_storage::fake::{FakeReplica, FakeStorage, FakeStoreEffect};
 use gantry_wire::AskError;
 
-use crate::bench::{
+use crate::every_call::every_call;
+use crate::fixture::{
     Fixture, NODE, Node, disk, message, migrate, replica, resent, spec, start, step,
 };
-use crate::every_call::every_call;
 
 async fn start_and_grow(fixture: &Fixture, node: &Node, grown: &Volume) {
     let spec = GuestSpec { disks: vec![disk(fixture)], ..spec(1) };

@@ -8,8 +8,8 @@ use gantry_node::{CrashAt, CrashPoints};
 use gantry_runtime::simulate;
 use gantry_wire::AskError;
 
-use crate::bench::{Fixture, message, start, stop};
 use crate::faulty::FaultyDisk;
+use crate::fixture::{Fixture, message, start, stop};
 
 fn faulty_fixture() -> (Fixture, FaultyDisk) {
     let disk = FaultyDisk::default();

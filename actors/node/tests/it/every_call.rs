@@ -10,7 +10,7 @@ use gantry_model::units::{MiB, Millis, Timestamp};
 use gantry_storage::conformance::new_disk;
 use uuid::Uuid;
 
-use crate::bench::*;
+use crate::fixture::*;
 use crate::oob::oob;
 
 /// Another disk of the same size, to copy from.

@@ -10,7 +10,7 @@ use gantry_model::units::MiB;
 use gantry_runtime::simulate;
 use gantry_storage::conformance::new_disk;
 
-use crate::bench::{Fixture, NODE, Node, WEB1, disk, message, spec, start};
+use crate::fixture::{Fixture, NODE, Node, WEB1, disk, message, spec, start};
 
 async fn ask(node: &Node, query: FactQuery) -> Fact {
     let gather = GatherFacts { queries: vec![query] };

@@ -8,7 +8,7 @@ use gantry_model::rpc::calls::{InstanceStart, instance_path};
 use gantry_model::rpc::report::GuestState;
 use gantry_runtime::simulate;
 
-use crate::bench::{Fixture, WEB1, eventually, message, spec, start, stop};
+use crate::fixture::{Fixture, WEB1, eventually, message, spec, start, stop};
 
 #[test]
 fn guests_outlive_the_agent_and_are_adopted() {

@@ -10,7 +10,7 @@ use gantry_model::hooks::HookPhase;
 use gantry_model::rpc::calls::{CallAnswer, CallOutcome};
 use gantry_storage::StorageRegistry;
 
-use crate::bench::{Leader, hooks};
+use crate::fixture::{Leader, hooks};
 use crate::real::Agent;
 
 fn write_script(dir: &Path, relative_path: &str, text: &str) {

@@ -11,7 +11,7 @@ use gantry_model::units::{Millis, Timestamp};
 use gantry_node::journal::{Journal, JournalError};
 use gantry_runtime::simulate;
 
-use crate::bench::{Fixture, Node, WEB1, disk, eventually, message, spec, start, stop};
+use crate::fixture::{Fixture, Node, WEB1, disk, eventually, message, spec, start, stop};
 
 async fn list(node: &Node) -> LocalGuests {
     node.ask(local_path(), QueryLocalGuests { check_master: true }).await.expect("listed")

@@ -3,7 +3,6 @@
 
 mod allocators;
 mod backups;
-mod bench;
 mod calls;
 mod console;
 mod crashes;
@@ -11,6 +10,7 @@ mod disk_trouble;
 mod every_call;
 mod facts;
 mod faulty;
+mod fixture;
 mod guests;
 mod hooks;
 mod journal;
@@ -20,4 +20,4 @@ mod qemu;
 mod real;
 mod replicas;
 mod reports;
-mod starting;
+mod startup;

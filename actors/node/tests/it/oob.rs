@@ -13,7 +13,7 @@ use gantry_model::units::Millis;
 use gantry_node::{CrashAt, CrashPoints, CrashSpec};
 use gantry_runtime::simulate;
 
-use crate::bench::{Fixture, message, resent};
+use crate::fixture::{Fixture, message, resent};
 
 /// A fake BMC together with its out-of-band helper. Clones share their state.
 #[derive(Clone, Default)]

@@ -20,7 +20,7 @@ use gantry_node::PlatformBlocking;
 use gantry_storage::conformance::new_disk;
 use gantry_storage::{FileStorage, StorageRegistry};
 
-use crate::bench::{Fixture, Leader, WEB1, disk, spec};
+use crate::fixture::{Fixture, Leader, WEB1, disk, spec};
 use crate::real::{Agent, TIMEOUT};
 
 /// A state directory. Dropping it kills the QEMU process that uses it.

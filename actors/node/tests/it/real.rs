@@ -14,7 +14,7 @@ use gantry_runtime::{Platform, RealConfig, SpawnOptions, System, SystemConfig};
 use gantry_storage::{Content, StorageRegistry};
 use gantry_wire::{ActorPath, BootId, Message};
 
-use crate::bench::{FakeMembership, Leader, NODE, WEB1, message};
+use crate::fixture::{FakeMembership, Leader, NODE, WEB1, message};
 
 /// The timeout of every operation. It is generous: an emulated boot takes less than a second.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);

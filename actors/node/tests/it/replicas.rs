@@ -8,7 +8,7 @@ use gantry_storage::conformance::new_disk;
 use gantry_storage::fake::FakeStorage;
 use gantry_storage::{Mirror, Storage};
 
-use crate::bench::{Fixture, NODE, Node, message, replica, spec};
+use crate::fixture::{Fixture, NODE, Node, message, replica, spec};
 
 /// Boots a node that has one replica of a disk. Also returns the storage of the other replica.
 async fn with_replicas(fixture: &Fixture) -> (Node, FakeStorage) {

@@ -10,7 +10,7 @@ use gantry_model::rpc::report::ReportEvent;
 use gantry_runtime::{SpawnOptions, simulate};
 use gantry_storage::conformance::new_disk;
 
-use crate::bench::{Fixture, WEB1, disk, eventually, message, start};
+use crate::fixture::{Fixture, WEB1, disk, eventually, message, start};
 
 #[test]
 fn a_new_leader_gets_a_full_report_without_asking() {

@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::{ExportLocation, find_exports, remove_export_step};
-use crate::node::asked::{QueriedNodes, find_online};
+use crate::node::listing::{QueriedNodes, find_online};
 use crate::os::{HelperGuest, OsScripts, has_scripts};
 use crate::steps::disk_damage::{check_intact, check_not_reverting};
 use crate::steps::exports::{compression_level, config};

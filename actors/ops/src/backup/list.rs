@@ -9,7 +9,7 @@ use gantry_model::opcodes::{BackupQuery, ExportEntry};
 use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use serde::{Deserialize, Serialize};
 
-use crate::node::asked::{QueriedNodes, warning_steps};
+use crate::node::listing::{QueriedNodes, warning_steps};
 use crate::{LogicalUnit, one_stage};
 
 /// The exports that the nodes have reported.

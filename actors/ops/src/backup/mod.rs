@@ -20,7 +20,7 @@ use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::rpc::calls::NodeExport;
 use gantry_model::rpc::facts::{Facts, TypedQuery};
 
-use super::node::asked::QueriedNodes;
+use crate::node::listing::QueriedNodes;
 
 type ExportLocation = (NodeUuid, NodeName);
 

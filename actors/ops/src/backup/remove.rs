@@ -11,7 +11,7 @@ use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::units::Millis;
 
 use super::{find_exports, remove_export_step};
-use crate::node::asked::{QueriedNodes, warning_steps};
+use crate::node::listing::{QueriedNodes, warning_steps};
 use crate::{LogicalUnit, one_stage};
 
 impl LogicalUnit for BackupRemove {

@@ -5,7 +5,7 @@ use gantry_model::jobs::steps::StepAction;
 use gantry_model::rpc::calls::{NodeCall, NodeExport};
 use serde_json::json;
 
-use crate::rig::{Fixture, all_steps};
+use crate::fixture::{Fixture, all_steps};
 use crate::samples::backups::with_repository;
 use crate::samples::disks::with_drbd;
 use crate::samples::exports::{
@@ -70,8 +70,10 @@ fn an_import_recreates_the_same_instance() {
         let disks: Vec<_> =
             instance.disks.iter().map(|disk| (disk.size, disk.mode, disk.name.clone())).collect();
         let nics: Vec<_> = instance.nics.iter().map(|nic| (nic.mac.clone(), nic.ip)).collect();
-        let params =
-            (instance.hvparams.over(&cluster.hvparams), instance.beparams.over(&cluster.beparams));
+        let params = (
+            instance.hvparams.apply_to(&cluster.hvparams),
+            instance.beparams.apply_to(&cluster.beparams),
+        );
         (disks, nics, params, instance.os.clone(), instance.tags.clone())
     };
     assert_eq!(summary(&fixture), summary(&before));
@@ -87,7 +89,7 @@ fn an_import_locks_only_its_instance_while_it_copies() {
     let op = import(json!({}));
     let planned = all_steps(&op, &with_export().check(&op).expect("accepted"));
     let before = planned.iter().take_while(|step| !step.name.starts_with("import disk"));
-    let instance_lock = (LockName::instance(&crate::rig::web1()), LockMode::Exclusive);
+    let instance_lock = (LockName::instance(&crate::fixture::web1()), LockMode::Exclusive);
     let kept = before.filter_map(|step| step.keeps.clone()).last();
     assert_eq!(kept, Some(vec![(LockName::bgl(), LockMode::Shared), instance_lock]));
 }

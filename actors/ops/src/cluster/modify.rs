@@ -3,12 +3,12 @@
 //! It computes the new cluster configuration and stores it as a whole, so a new setting needs only
 //! one line in [`settings`].
 
-mod automatic;
+mod auto_failover;
 mod defaults;
 mod guests;
+mod node_checks;
 mod settings;
 mod storage;
-mod usable;
 
 use std::collections::BTreeSet;
 
@@ -85,7 +85,7 @@ impl LogicalUnit for ClusterSetParams {
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let cluster = master_ip::cluster(state)?;
-        let mut queries = usable::queries(self, state);
+        let mut queries = node_checks::queries(self, state);
         queries.extend(storage::queries(state, cluster, &settings::apply(self, cluster)?));
         Ok(queries)
     }
@@ -100,9 +100,9 @@ impl LogicalUnit for ClusterSetParams {
         }
         lines.extend(storage::check(state, facts, cluster, &new)?);
         lines.extend(defaults::apply(self, state, cluster, &mut new)?);
-        lines.extend(usable::check(self, state, facts)?);
+        lines.extend(node_checks::check(self, state, facts)?);
         if self.auto_failover == Some(true) {
-            lines.extend(automatic::check(state)?);
+            lines.extend(auto_failover::check(state)?);
         }
         let mut promoted = Promotions::default();
         if let Some(size) = self.candidate_pool_size {
@@ -119,7 +119,7 @@ impl LogicalUnit for ClusterSetParams {
         other_deltas.extend(guests::change_communication_network(self, state, &mut new)?);
         let changes_master_ip = master_ip.is_some();
         let replica_nodes = if self.auto_failover.is_some() {
-            automatic::writer_nodes(state)
+            auto_failover::writer_nodes(state)
         } else {
             BTreeSet::new()
         };

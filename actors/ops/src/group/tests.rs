@@ -4,7 +4,7 @@ use gantry_model::errors::FaultCode;
 use gantry_model::opcodes::{InstanceCreate, OpCode};
 use serde_json::{Value, json};
 
-use crate::rig::{Fixture, node_id, node_name};
+use crate::fixture::{Fixture, node_id, node_name};
 use crate::samples::model::{assign, op, with_rack};
 use crate::samples::{create, with_mirrored, without_nodes};
 

@@ -11,7 +11,7 @@ use gantry_model::rpc::facts::Fact;
 use serde_json::json;
 
 use super::*;
-use crate::rig::{Fixture, node_id, node_name, run_to_end};
+use crate::fixture::{Fixture, node_id, node_name, run_to_end};
 use crate::samples;
 
 /// Summarizes steps as `DIRECTORY NODE` for each hook run, and one `-` for the opcode's own steps.

@@ -14,7 +14,7 @@ use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::units::{MiB, Millis};
 
 use super::NewImage;
-use crate::node::asked::find_online;
+use crate::node::listing::find_online;
 use crate::{LogicalUnit, one_stage, require_answer, wrong_input, wrong_state};
 
 fn check_source_field(field: &str, location: &str) -> Result<(), Fault> {

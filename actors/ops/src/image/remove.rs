@@ -14,7 +14,7 @@ use gantry_model::opcodes::ImageRemove;
 use gantry_model::rpc::calls::{ImageAction, NodeImage};
 use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 
-use crate::node::asked::QueriedNodes;
+use crate::node::listing::QueriedNodes;
 use crate::steps::imaging::find_image;
 use crate::{LogicalUnit, format_names, one_stage};
 

@@ -3,7 +3,7 @@
 use gantry_model::opcodes::OpCode;
 use serde_json::json;
 
-use crate::rig::{Fixture, all_steps, web1};
+use crate::fixture::{Fixture, all_steps, web1};
 use crate::samples::images::{add, install, with_image};
 use crate::samples::model::op;
 use crate::steps::guest;

@@ -4,11 +4,11 @@ mod content;
 mod disks;
 mod import;
 mod live;
+mod log_lines;
 mod mirrored;
 mod nics;
-mod placing;
+mod placement;
 mod sizes;
-mod words;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,11 +33,11 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::disks::{check_disk, check_disk_size, create_disk};
 use self::import::{Import, is_import};
+use self::log_lines::opening_lines;
 pub(crate) use self::mirrored::create_replica;
 use self::mirrored::{check_secondary, checked_secondary, find_secondary};
 use self::nics::{check_arguments, network_port, new_nics, reserve_addresses};
 pub(crate) use self::sizes::check_sizes;
-use self::words::opening_lines;
 use super::checks::communication;
 use super::checks::name::NameCheck;
 use super::checks::nics::{address_locks, keep_locks, network_locks};
@@ -109,7 +109,7 @@ impl LogicalUnit for InstanceCreate {
         let networks =
             networks.into_iter().chain(communication::lock(state, self.instance_communication));
         if self.pnode.is_none() {
-            let mut locks = placing::locks(self, stage, state);
+            let mut locks = placement::locks(self, stage, state);
             let networks = networks.filter(|_| stage > 0);
             locks.changes.extend(networks.map(|(name, mode)| (name, LockChange::Hold(mode))));
             return Ok(locks);
@@ -317,7 +317,7 @@ fn check_values(op: &InstanceCreate) -> Result<(), Fault> {
 fn queries(op: &InstanceCreate, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
     let mut queries = Vec::from_iter(name_check(op).query(state));
     if op.pnode.is_none() {
-        queries.extend(placing::facts(op, state)?);
+        queries.extend(placement::facts(op, state)?);
         return Ok(queries);
     }
     let node = find_node(op, state)?;
@@ -344,7 +344,7 @@ fn last_queries(
     facts: &Facts,
 ) -> Vec<(NodeUuid, FactQuery)> {
     if op.pnode.is_none() {
-        let choice = || placing::allocator_request(op, state, facts);
+        let choice = || placement::allocator_request(op, state, facts);
         let allocator_queries = allocator::external_query(op.iallocator.as_ref(), state, choice);
         if !allocator_queries.is_empty() {
             return allocator_queries;
@@ -367,7 +367,7 @@ fn build_plan(op: &InstanceCreate, state: &ClusterState, facts: &Facts) -> Resul
         return Err(Fault::new(FaultCode::AlreadyExists, text));
     }
     if op.pnode.is_none() {
-        let choice = placing::allocator_request(op, state, facts)?;
+        let choice = placement::allocator_request(op, state, facts)?;
         let selected = choice.select_nodes()?;
         let pnode = selected.first().cloned();
         let snode = selected.get(1).cloned();

@@ -7,7 +7,7 @@ use gantry_model::rpc::calls::NodeCall;
 use gantry_model::units::MiB;
 use serde_json::json;
 
-use crate::rig::{Fixture, all_steps};
+use crate::fixture::{Fixture, all_steps};
 use crate::samples::model::modify;
 use crate::samples::{failover, migrate, startup, with_mirrored};
 

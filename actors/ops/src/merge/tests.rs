@@ -11,7 +11,7 @@ use gantry_model::params::{HvOverrides, HypervisorKind};
 use uuid::Uuid;
 
 use super::*;
-use crate::rig::{Fixture, NOW, instance, node, node_id};
+use crate::fixture::{Fixture, NOW, instance, node, node_id};
 
 const DB1: InstanceUuid = InstanceUuid(Uuid::from_u128(0xdb1));
 

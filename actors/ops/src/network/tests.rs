@@ -4,7 +4,7 @@ use gantry_model::errors::FaultCode;
 use gantry_model::opcodes::{InstanceCreate, InstanceFailover, OpCode};
 use serde_json::{Value, json};
 
-use crate::rig::{Fixture, all_steps, node_name};
+use crate::fixture::{Fixture, all_steps, node_name};
 use crate::samples::model::{assign, connect, op, with_network, with_nics, with_rack};
 use crate::samples::{create, diskless, failover, remove};
 use crate::steps::guest;

@@ -14,12 +14,9 @@ use gantry_model::opcodes::NodeAdd;
 use gantry_model::rpc::facts::Facts;
 use serde::{Deserialize, Serialize};
 
-pub use self::again::check_readd;
+use self::readd::ReaddPlan;
+pub use self::readd::check_readd;
 use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, big_lock};
-
-mod again;
-
-use self::again::ReaddPlan;
 
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
@@ -237,5 +234,6 @@ fn check_secondary(state: &ClusterState, new: &Node) -> Result<(), Fault> {
     Err(Fault::new(FaultCode::WrongInput, text))
 }
 
+mod readd;
 #[cfg(test)]
 mod tests;

@@ -13,7 +13,7 @@ use gantry_model::storage_units::{StorageKind, StorageUnit};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::asked::{QueriedNodes, check_fields, warning_steps};
+use super::listing::{QueriedNodes, check_fields, warning_steps};
 use crate::LogicalUnit;
 use crate::steps::guest;
 

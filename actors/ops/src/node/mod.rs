@@ -1,15 +1,15 @@
 //! Logical units for nodes.
 
 mod add;
-pub(super) mod asked;
 mod evacuate;
 mod list_storage;
+pub(super) mod listing;
 mod migrate;
 mod modify;
 mod modify_storage;
 mod power;
 mod powercycle;
-mod promoted;
+mod promotions;
 mod remove;
 mod repair_storage;
 mod restricted_command;
@@ -21,7 +21,7 @@ use gantry_engine::state::{ClusterState, not_known};
 use gantry_model::config::Node;
 use gantry_model::errors::Fault;
 use gantry_model::names::NodeName;
-pub(crate) use promoted::Promotions;
+pub(crate) use promotions::Promotions;
 
 /// Looks up a node by name. Fails with `UnknownEntity` if there is none.
 pub(super) fn find<'a>(state: &'a ClusterState, name: &NodeName) -> Result<&'a Node, Fault> {

@@ -4,7 +4,7 @@
 //! membership. The opcode waits for that, so that the operator knows when the node can be switched
 //! off.
 
-mod returned;
+mod guests;
 mod role;
 mod secondary;
 
@@ -26,10 +26,11 @@ use gantry_model::opcodes::{NodeSetParams, ParameterChange};
 use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use serde::{Deserialize, Serialize};
 
-use self::returned::StaleGuest;
+use self::guests::StaleGuest;
 use self::role::{ChangeRequest, might_demote};
 use super::add::{check_address, check_not_taken};
-use super::promoted::{self, Promotions};
+use super::promotions;
+use super::promotions::Promotions;
 use crate::steps::parameters::merged_states;
 use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, one_stage, require_answer};
 
@@ -93,7 +94,7 @@ impl LogicalUnit for NodeSetParams {
         };
         let nodes = levels.map(|name| (name, LockMode::Exclusive)).into_iter();
         let comes_back = ChangeRequest { op: self, state, node }.brings_online();
-        let instance_locks = returned::locks(state, node).filter(|_| comes_back);
+        let instance_locks = guests::locks(state, node).filter(|_| comes_back);
         Ok(one_stage(instance_locks.chain(nodes)))
     }
 
@@ -114,7 +115,7 @@ impl LogicalUnit for NodeSetParams {
     fn more_facts(&self, state: &ClusterState, facts: &Facts) -> Vec<(NodeUuid, FactQuery)> {
         let Ok(node) = find(self, state) else { return Vec::new() };
         if (ChangeRequest { op: self, state, node }).brings_online() {
-            returned::more_facts(state, facts, node)
+            guests::more_facts(state, facts, node)
         } else {
             Vec::new()
         }
@@ -128,7 +129,7 @@ impl LogicalUnit for NodeSetParams {
         let (new, mut log_lines) = case.new_role();
         let mut stale_guests = Vec::new();
         if case.must_be_idle() {
-            returned::check_idle(state, facts, node)?;
+            guests::check_idle(state, facts, node)?;
         }
         if case.brings_online() {
             require_answer(facts, node, &TypedQuery::node()).map_err(|fault| {
@@ -138,7 +139,7 @@ impl LogicalUnit for NodeSetParams {
                 );
                 Fault::new(FaultCode::WrongState, text)
             })?;
-            stale_guests = returned::stale_guests(state, facts, node)?;
+            stale_guests = guests::stale_guests(state, facts, node)?;
         }
         log_lines.extend(secondary::check(self, state, node)?);
         let promoted = if self.auto_promote && might_demote(self) {
@@ -205,11 +206,11 @@ impl LogicalUnit for NodeSetParams {
         deltas.extend(plan.promoted.deltas());
         let lines = (!plan.log_lines.is_empty()).then(|| plan.log_lines.join("\n"));
         let modify = Step::new(format!("modify node {name}"), StepAction::Config(deltas));
-        let mut steps = returned::steps(node, name, &plan.stale_guests);
+        let mut steps = guests::steps(node, name, &plan.stale_guests);
         steps.push(modify.with_optional_message(lines).settles());
         if plan.changes_membership {
             let is_member = plan.is_raft_member || plan.change.role == Some(NodeRole::Candidate);
-            steps.push(promoted::await_membership_step(node, name.as_str(), is_member));
+            steps.push(promotions::await_membership_step(node, name.as_str(), is_member));
         } else if plan.comes_online {
             let name = format!("wait for node {name} to take its role");
             steps.push(

@@ -13,7 +13,7 @@ use gantry_model::rpc::facts::Facts;
 use gantry_model::storage_units::StorageKind;
 use serde::{Deserialize, Serialize};
 
-use super::asked::find_online;
+use super::listing::find_online;
 use crate::{LogicalUnit, one_stage};
 
 /// The only field that can be changed.

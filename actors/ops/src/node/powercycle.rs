@@ -50,7 +50,7 @@ impl LogicalUnit for NodePowercycle {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rig::{Fixture, node_name};
+    use crate::fixture::{Fixture, node_name};
 
     // covers: O28
     #[test]

@@ -13,7 +13,7 @@ use gantry_model::rpc::calls::NodeLeave;
 use gantry_model::rpc::facts::Facts;
 use serde::{Deserialize, Serialize};
 
-use super::promoted::Promotions;
+use super::promotions::Promotions;
 use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, big_lock};
 
 /// The node to remove, and the effects of its removal.

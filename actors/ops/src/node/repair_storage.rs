@@ -20,7 +20,7 @@ use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::storage_units::StorageKind;
 use serde::{Deserialize, Serialize};
 
-use super::asked::find_online;
+use super::listing::find_online;
 use super::volumes::owning_instance;
 use crate::steps::disk_damage;
 use crate::steps::mirror::Replicas;

@@ -14,7 +14,7 @@ use gantry_model::storage_units::VolumeReport;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::asked::{QueriedNodes, check_fields};
+use super::listing::{QueriedNodes, check_fields};
 use crate::LogicalUnit;
 
 /// The result of the query.
@@ -81,7 +81,7 @@ impl LogicalUnit for NodeQueryvols {
     }
 
     fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
-        super::asked::warning_steps(&plan.node_errors)
+        super::listing::warning_steps(&plan.node_errors)
     }
 
     fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {

@@ -15,7 +15,7 @@ use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::node::asked::{QueriedNodes, check_fields, warning_steps};
+use crate::node::listing::{QueriedNodes, check_fields, warning_steps};
 use crate::steps::guest;
 use crate::{LogicalUnit, one_stage};
 

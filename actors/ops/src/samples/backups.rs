@@ -10,7 +10,7 @@ use super::Sample;
 use super::disks::{with_drbd, with_stopped};
 use super::exports::{import, with_export, with_kvm};
 use super::model::op;
-use crate::rig::Fixture;
+use crate::fixture::Fixture;
 
 fn add_repository(overrides: Value) -> OpCode {
     let mut fields =

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::model::{modify, op};
 use super::{Sample, create, create_mirrored, shutdown, with_mirrored_down};
-use crate::rig::{Fixture, node_id};
+use crate::fixture::{Fixture, node_id};
 
 pub(crate) fn replace(mut fields: Value) -> OpCode {
     fields["instance_name"] = json!("web1");

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::disks::{with_drbd, with_stopped};
 use super::model::op;
 use super::{Sample, create};
-use crate::rig::Fixture;
+use crate::fixture::Fixture;
 
 fn with_fields(name: &str, mut fields: Value, overrides: Value) -> OpCode {
     fields["instance_name"] = json!("web1");

@@ -10,7 +10,7 @@ use serde_json::json;
 use super::disks::with_stopped;
 use super::model::op;
 use super::{Sample, create};
-use crate::rig::Fixture;
+use crate::fixture::Fixture;
 
 /// A node's answer to a call that stores or captures an image.
 pub(crate) fn answer(call: &NodeCall) -> Option<CallAnswer> {

@@ -5,7 +5,7 @@ use gantry_model::opcodes::{InstanceCreate, OpCode, OpRequest};
 use serde_json::{Value, json};
 
 use super::{Sample, create, diskless, with_mirrored, with_mirrored_down};
-use crate::rig::Fixture;
+use crate::fixture::Fixture;
 
 /// The opcode `OP_<name>` with these fields.
 pub(crate) fn op(name: &str, mut fields: Value) -> OpCode {

@@ -122,7 +122,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::rig::Fixture;
+    use crate::fixture::Fixture;
     use crate::samples::create;
     use crate::samples::model::{modify, op};
 

@@ -115,7 +115,7 @@ pub(crate) fn violations(
     cluster: &Cluster,
     instance: &Instance,
 ) -> Vec<String> {
-    let beparams = instance.beparams.over(&cluster.beparams);
+    let beparams = instance.beparams.apply_to(&cluster.beparams);
     // With exclusive storage, the actual spindles of the disks count instead of `spindle_use`.
     let spindles = instance.disks.iter().filter_map(|disk| disk.location.spindles());
     policy.violations(&InstanceResources {
@@ -143,7 +143,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::rig::Fixture;
+    use crate::fixture::Fixture;
     use crate::samples::{create, failover, migrate, with_mirrored};
 
     // covers: P2 P6 P7

@@ -75,7 +75,7 @@ mod tests {
     use gantry_model::jobs::steps::STEPS_MAX;
 
     use super::*;
-    use crate::rig::{Fixture, all_steps};
+    use crate::fixture::{Fixture, all_steps};
     use crate::samples::create;
 
     // covers: D59

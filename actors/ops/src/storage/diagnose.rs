@@ -14,7 +14,7 @@ use gantry_model::storage_units::ProviderReport;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use crate::node::asked::{QueriedNodes, check_fields, warning_steps};
+use crate::node::listing::{QueriedNodes, check_fields, warning_steps};
 use crate::{LogicalUnit, one_stage};
 
 /// The result of the query.
@@ -122,7 +122,7 @@ impl LogicalUnit for ExtStorageDiagnose {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rig::{Fixture, node_id};
+    use crate::fixture::{Fixture, node_id};
 
     // covers: O58 X60
     #[test]

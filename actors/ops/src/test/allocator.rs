@@ -158,7 +158,7 @@ mod tests {
     use crate::samples::with_mirrored;
 
     fn run_allocator(
-        mut fixture: crate::rig::Fixture,
+        mut fixture: crate::fixture::Fixture,
         direction: &str,
         mode: &str,
         name: &str,

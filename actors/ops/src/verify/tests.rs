@@ -12,7 +12,7 @@ use gantry_model::units::{MiB, Timestamp};
 use gantry_model::verify::HealthReport;
 use serde_json::{Value, json};
 
-use crate::rig::{FakeNodes, Fixture, NOW, all_steps, node_id};
+use crate::fixture::{FakeNodes, Fixture, NOW, all_steps, node_id};
 use crate::samples::disks::{with_drbd, with_stopped};
 use crate::samples::model::op;
 use crate::samples::with_unfinished_migration;

@@ -5,7 +5,7 @@
 //! which is authoritative.
 
 use super::BalanceOptions;
-use super::copies::MirroredMoves;
+use super::mirrored::MirroredMoves;
 use crate::cluster::{Cluster, Demand, Layout, Load, Move, Placement};
 use crate::index::{InstanceIdx, NodeIdx};
 use crate::score::{
@@ -98,7 +98,7 @@ impl<'a, const N: usize> MovingInstance<'a, N> {
         let node = old.primary;
         let capacity = cluster.capacity(node);
         let mut primary_load_after = *layout.load(node);
-        let n_conflicts = layout.node_instances[node.at()].n_conflicts(demand, 1);
+        let n_conflicts = layout.node_instances[node.index()].n_conflicts(demand, 1);
         primary_load_after.remove_primary(capacity, demand, n_conflicts, 0);
         let footprint = Footprint::new(demand);
         Self {
@@ -125,7 +125,7 @@ impl<'a, const N: usize> MovingInstance<'a, N> {
     #[inline]
     pub(super) fn n_conflicts(&self, node: NodeIdx) -> i64 {
         let n_own = u32::from(node == self.old.primary);
-        self.search.layout.node_instances[node.at()].n_conflicts(self.demand, n_own)
+        self.search.layout.node_instances[node.index()].n_conflicts(self.demand, n_own)
     }
 
     /// Checks whether the instance fits on a node that it does not use yet. If so, returns the

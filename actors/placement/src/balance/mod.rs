@@ -1,8 +1,8 @@
 //! Balancing: the search for moves that lower the score of a node group.
 
 mod candidates;
-mod copies;
-mod keeper;
+mod mirrored;
+mod secondary;
 mod steepest;
 #[cfg(test)]
 mod tests;

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use super::{BalanceOptions, Candidate, MoveSearch, MoveSink};
 use crate::cluster::{Move, Placement};
-use crate::dice::{TestCluster, random_cluster};
 use crate::index::{InstanceIdx, NodeIdx};
 use crate::score::{Balance, Moments, ScoreEstimator};
+use crate::test_clusters::{TestCluster, random_cluster};
 
 /// Every offered move, with its estimated score and resulting placement.
 #[derive(Default)]

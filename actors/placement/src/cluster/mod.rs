@@ -5,9 +5,9 @@
 
 mod admission;
 mod capacity;
-mod carry;
 mod columns;
 mod demand;
+mod forced_moves;
 mod layout;
 mod load;
 mod moves;
@@ -61,25 +61,25 @@ impl Cluster {
     /// The capacity of a node.
     #[must_use]
     pub fn capacity(&self, node: NodeIdx) -> &Capacity {
-        &self.capacities[node.at()]
+        &self.capacities[node.index()]
     }
 
     /// The resources that an instance needs.
     #[must_use]
     pub fn demand(&self, instance: InstanceIdx) -> &Demand {
-        &self.demands[instance.at()]
+        &self.demands[instance.index()]
     }
 
     /// The indices of all nodes, including offline ones.
     pub fn nodes(&self) -> impl DoubleEndedIterator<Item = NodeIdx> + ExactSizeIterator + use<> {
-        (0..self.capacities.len()).map(NodeIdx::of)
+        (0..self.capacities.len()).map(NodeIdx::new)
     }
 
     /// The indices of all instances, including forthcoming ones.
     pub fn instances(
         &self,
     ) -> impl DoubleEndedIterator<Item = InstanceIdx> + ExactSizeIterator + use<> {
-        (0..self.demands.len()).map(InstanceIdx::of)
+        (0..self.demands.len()).map(InstanceIdx::new)
     }
 
     /// The nodes of a group.
@@ -90,7 +90,7 @@ impl Cluster {
 
     /// Adds an instance. It has no placement until a [`Layout`] admits it.
     pub fn add_instance(&mut self, instance: Instance) -> InstanceIdx {
-        let idx = InstanceIdx::of(self.demands.len());
+        let idx = InstanceIdx::new(self.demands.len());
         let demand = Demand::new(&instance, &mut self.tags);
         self.n_needing_all_lanes += usize::from(demand.needs_all_lanes());
         self.demands.push(demand);
@@ -100,13 +100,13 @@ impl Cluster {
 
     /// Excludes an instance from balancing.
     pub fn pin(&mut self, instance: InstanceIdx) {
-        self.demands[instance.at()].is_movable = false;
+        self.demands[instance.index()].is_movable = false;
     }
 
     /// Marks a node offline or online.
     pub fn set_offline(&mut self, node: NodeIdx, offline: bool) {
-        self.capacities[node.at()].is_offline = offline;
-        self.description.nodes[node.at()].is_offline = offline;
+        self.capacities[node.index()].is_offline = offline;
+        self.description.nodes[node.index()].is_offline = offline;
     }
 
     /// Removes the most recently added instance.
@@ -129,7 +129,7 @@ impl Cluster {
     /// The [`FailMode`] of the resource that violates the policy.
     pub fn check_policy(&self, instance: InstanceIdx, node: NodeIdx) -> Result<(), FailMode> {
         let capacity = self.capacity(node);
-        let policy = &self.description.groups[capacity.group.at()].policy;
+        let policy = &self.description.groups[capacity.group.index()].policy;
         policy.check(self.description.instance(instance), capacity.exclusive_storage)
     }
 

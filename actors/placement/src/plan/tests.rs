@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use super::{NoObserver, Plan, PlanOptions, SearchObserver, plan, schedule};
 use crate::balance::{BalanceOptions, SteepestDescent, Step};
 use crate::cluster::{Cluster, Layout, Move, N1Rules, PrepareOptions};
-use crate::dice::{TestCluster, random_cluster};
 use crate::index::NodeIdx;
 use crate::score::{Balance, score_lower_bound};
+use crate::test_clusters::{TestCluster, random_cluster};
 use crate::text::{DuplicateNames, read};
 
 const SEEDS: std::ops::Range<u64> = 0..25;

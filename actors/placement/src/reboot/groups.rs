@@ -2,8 +2,8 @@
 
 use thiserror::Error;
 
-use super::clear::{EmptiedNodes, EmptyingStrategy, InstanceClass, migrate_off};
 use super::colours::colourings;
+use super::emptying::{EmptiedNodes, EmptyingStrategy, InstanceClass, migrate_off};
 use super::{Colouring, Graph};
 use crate::cluster::{Cluster, Layout, Placement};
 use crate::index::{InstanceIdx, NodeIdx};

@@ -5,8 +5,8 @@
 //! conflicts form a graph, and each colour of that graph is a reboot group. A group is split
 //! further if its non-redundant instances do not fit on the other nodes.
 
-mod clear;
 mod colours;
+mod emptying;
 mod graph;
 mod groups;
 

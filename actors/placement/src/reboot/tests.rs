@@ -5,8 +5,8 @@ use fastrand::Rng;
 use super::colours::colourings;
 use super::*;
 use crate::cluster::{Cluster, Layout, N1Rules, PrepareOptions};
-use crate::dice::{TestCluster, random_cluster};
 use crate::index::NodeIdx;
+use crate::test_clusters::{TestCluster, random_cluster};
 use crate::text::{DuplicateNames, read};
 
 /// A graph with `n` vertices and an edge wherever `has_edge` returns true.
@@ -147,7 +147,7 @@ fn emptying_a_node_leaves_memory_for_the_failover_of_its_guests() {
     let result = reboot_groups(&cluster, &layout, &graph, scope).expect("all instances fit");
     let first = result.groups.iter().find(|group| group.nodes.contains(&nodes[0])).expect("a");
     let goes_to = |instance: usize| {
-        let is_instance = |(moved, _): &&(crate::index::InstanceIdx, _)| moved.at() == instance;
+        let is_instance = |(moved, _): &&(crate::index::InstanceIdx, _)| moved.index() == instance;
         first
             .moves
             .iter()
@@ -213,7 +213,7 @@ fn nothing_leaves_a_node_that_cannot_be_emptied() {
     let result =
         reboot_groups(&cluster, &layout, &graph, EvacuationScope::default()).expect("one by one");
     let first = result.groups.iter().find(|group| group.nodes == [nodes[0]]).expect("a, alone");
-    let moved: Vec<usize> = first.moves.iter().map(|(instance, _)| instance.at()).collect();
+    let moved: Vec<usize> = first.moves.iter().map(|(instance, _)| instance.index()).collect();
     assert_eq!(moved, [0]);
 }
 
@@ -241,7 +241,7 @@ fn shared_instances_can_migrate_while_local_instances_stay() {
         let scope = EvacuationScope { non_redundant, secondaries: false };
         let result = reboot_groups(&cluster, &layout, &graph, scope).expect("all instances fit");
         let moves = result.groups.into_iter().flat_map(|group| group.moves);
-        moves.map(|(instance, placement)| (instance.at(), placement.primary)).collect::<Vec<_>>()
+        moves.map(|(instance, placement)| (instance.index(), placement.primary)).collect::<Vec<_>>()
     };
     assert_eq!(moved(NonRedundantMoves::Shared), [(0, nodes[1])]);
     assert_eq!(moved(NonRedundantMoves::All), [(0, nodes[1]), (1, nodes[1])]);

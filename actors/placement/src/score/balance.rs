@@ -1,9 +1,9 @@
 //! The exact score of a set of nodes.
 
+use super::exclusions::ExclusionCounts;
 use super::metrics::{
     LANES, Lanes, METRICS, N_METRICS, Penalties, RESERVED, measure_all, metric_values,
 };
-use super::pairs::ExclusionCounts;
 use crate::cluster::{Change, Cluster, Demand, Layout, to_f64};
 use crate::index::{InstanceIdx, NodeIdx};
 
@@ -43,9 +43,9 @@ impl Balance {
             let capacity = cluster.capacity(node);
             let load = layout.load(node);
             balance.counts = balance.counts.plus(Penalties::for_node(capacity, load));
-            balance.row_of[node.at()] = OFFLINE;
+            balance.row_of[node.index()] = OFFLINE;
             if !capacity.is_offline {
-                balance.row_of[node.at()] = NodeIdx::of(balance.rows.len()).0;
+                balance.row_of[node.index()] = NodeIdx::new(balance.rows.len()).0;
                 balance.rows.push(measure_all(capacity, load));
             }
             for instance in layout.primaries(node) {
@@ -57,14 +57,14 @@ impl Balance {
 
     /// The row of a node, or `None` if the node is offline or not scored.
     pub(super) fn row(&self, node: NodeIdx) -> Option<usize> {
-        let row = self.row_of[node.at()];
+        let row = self.row_of[node.index()];
         (row < OFFLINE).then_some(row as usize)
     }
 
     /// The measurements of a node, or `None` if the node is offline or not scored.
     #[inline]
     pub(super) fn lanes(&self, node: NodeIdx) -> Option<&Lanes> {
-        self.rows.get(self.row_of[node.at()] as usize)
+        self.rows.get(self.row_of[node.index()] as usize)
     }
 
     /// Whether only the first lanes of each half are needed.
@@ -74,7 +74,7 @@ impl Balance {
 
     /// Whether a node is one of the scored nodes.
     pub(super) fn counts(&self, node: NodeIdx) -> bool {
-        self.row_of[node.at()] != OUTSIDE
+        self.row_of[node.index()] != OUTSIDE
     }
 
     /// The change in `location_exclusion_score` if an instance's primary node changes.
@@ -150,7 +150,8 @@ impl Balance {
                 self.rows[row] = measure_all(capacity, &load);
             }
         }
-        let from = layout.placements.get(change.instance.at()).map(|placement| placement.primary);
+        let from =
+            layout.placements.get(change.instance.index()).map(|placement| placement.primary);
         let demand = cluster.demand(change.instance);
         let surplus = self.exclusion_delta(cluster, from, change.placement.primary, demand);
         let score = self.score_with(surplus);
@@ -199,7 +200,7 @@ impl Balance {
         to: NodeIdx,
     ) {
         let demand = cluster.demand(instance);
-        if let Some(placement) = layout.placements.get(instance.at())
+        if let Some(placement) = layout.placements.get(instance.index())
             && self.counts(placement.primary)
         {
             self.exclusions.remove(cluster.capacity(placement.primary), demand);

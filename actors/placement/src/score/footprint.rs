@@ -1,7 +1,7 @@
 //! The effect on the score of adding an instance to a node or removing it.
 
+use super::estimator::{HalfDelta, ScoreEstimator};
 use super::metrics::{GUEST_HALF, Lanes, RESERVED, RESERVED_TOTAL_WEIGHT, footprint};
-use super::outlook::{HalfDelta, ScoreEstimator};
 use crate::cluster::{Capacity, Demand, to_f64};
 use crate::index::NodeIdx;
 

@@ -7,23 +7,23 @@
 //! exactly.
 
 mod balance;
-mod bound;
+mod estimator;
+mod exclusions;
 mod footprint;
-mod least;
+mod lower_bound;
 mod metrics;
-mod outlook;
-mod pairs;
+mod optimum;
 mod running;
 mod statistics;
 #[cfg(test)]
 mod tests;
 
 pub use balance::Balance;
-pub use bound::n1_optimum;
+pub(crate) use estimator::{Finalists, HalfDelta, Moments, NodeDelta, ScoreEstimator, TOLERANCE};
 pub(crate) use footprint::{Estimate, Footprint, NodeRef};
-pub use least::score_lower_bound;
+pub use lower_bound::score_lower_bound;
 pub(crate) use metrics::{ALL_LANES, Lanes, PLAIN_LANES, free_disk, free_memory, units};
 pub use metrics::{METRICS, Metric, N_METRICS};
-pub(crate) use outlook::{Finalists, HalfDelta, Moments, NodeDelta, ScoreEstimator, TOLERANCE};
+pub use optimum::n1_optimum;
 pub(crate) use running::RunningScore;
 pub(crate) use statistics::Statistics;

@@ -1,8 +1,8 @@
 //! Incremental score updates in constant time, without accumulating rounding errors.
 
 use super::Balance;
+use super::estimator::{Moments, ScoreEstimator};
 use super::metrics::{ALL_LANES, GUEST_HALF, LANES, Lanes, PLAIN_LANES, measure_all};
-use super::outlook::{Moments, ScoreEstimator};
 use crate::cluster::{Change, Cluster, Layout, to_f64};
 
 /// A sum that tracks its rounding error (Knuth's two-sum), so that adding and later subtracting a

@@ -4,7 +4,7 @@ use fastrand::Rng;
 
 use super::{Balance, RunningScore, score_lower_bound};
 use crate::cluster::{Cluster, Layout, Load, N1Rules, PrepareOptions};
-use crate::dice::{TestCluster, random_cluster, random_move};
+use crate::test_clusters::{TestCluster, random_cluster, random_move};
 
 /// Makes many random moves, including bad ones, and calls `check` after each.
 fn random_walk(seed: u64, mut check: impl FnMut(&TestCluster, &RunningScore)) -> TestCluster {

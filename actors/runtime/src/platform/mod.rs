@@ -6,11 +6,11 @@
 
 mod blocking;
 mod clock;
-mod pace;
+mod coarse_clock;
 mod random;
 mod real;
 mod sim;
-mod watch;
+mod watchdog;
 
 use std::future::Future;
 use std::panic::Location;
@@ -19,17 +19,17 @@ use std::sync::{Arc, Weak};
 use blocking::Pools;
 pub use blocking::{BlockingClass, BlockingError};
 pub use clock::Clock;
+pub(crate) use coarse_clock::{CoarseClock, Tick, tick_length};
 use futures_util::future::{AbortHandle, abortable};
-pub(crate) use pace::{CoarseClock, Tick, tick_length};
 use random::Random;
 use real::RealThreads;
 pub use real::{PlatformError, RealConfig};
 pub(crate) use sim::NodeGate;
 pub use sim::{SimNode, simulate};
 use tokio::time::Instant;
-pub use watch::STUCK_AFTER;
-pub(crate) use watch::{Heartbeat, StallListener, StallPhase, StallReport};
-use watch::{Listeners, WithHeartbeat};
+pub use watchdog::STUCK_AFTER;
+pub(crate) use watchdog::{Heartbeat, StallListener, StallPhase, StallReport};
+use watchdog::{Listeners, WithHeartbeat};
 
 use crate::names::intern;
 

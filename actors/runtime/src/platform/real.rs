@@ -6,7 +6,7 @@ use std::thread::JoinHandle;
 use super::blocking::Pools;
 use super::clock::Clock;
 use super::random::Random;
-use super::watch::{Listeners, Watchdog};
+use super::watchdog::{Listeners, Watchdog};
 use super::{Executor, ExecutorKind, Inner, Platform};
 
 /// Maximum number of worker threads, to catch typos. Actors do no heavy work themselves, so more

@@ -6,6 +6,6 @@
 
 mod obstacles;
 mod outage;
-mod twin;
+mod simulated_cluster;
 
 pub use outage::forecast;

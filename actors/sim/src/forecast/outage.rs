@@ -17,7 +17,7 @@ use gantry_model::units::Millis;
 use tokio::time::Instant;
 
 use super::obstacles;
-use super::twin::SimulatedCluster;
+use super::simulated_cluster::SimulatedCluster;
 use crate::world_name;
 
 /// How long the cluster runs without intervention: a minute until it declares a node dead, plus
@@ -185,7 +185,7 @@ async fn act_as_operator(
     }
     let defaults =
         real.cluster.as_ref().map(|cluster| cluster.beparams.clone()).unwrap_or_default();
-    let memory = |instance: &Instance| i64::from(instance.beparams.over(&defaults).maxmem);
+    let memory = |instance: &Instance| i64::from(instance.beparams.apply_to(&defaults).maxmem);
     let targets = real.nodes.values().filter(|node| {
         node.vm_capable
             && !node.offline

@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use super::checksum::{RECORD_CHECKSUM_BYTES, record_checksum};
 use super::{Disk, DiskError, unfinished};
 use crate::config::PAGE_CACHE_BYTES;
-use crate::forms::{LOG_VERSION, LogIdRepr, LogRecord, MembershipRepr, RecordPayload, VoteRepr};
+use crate::formats::{LOG_VERSION, LogIdRepr, LogRecord, MembershipRepr, RecordPayload, VoteRepr};
 use crate::level::decode_entry;
 
 const RECORDS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("records");

@@ -1,16 +1,16 @@
 //! On-disk storage: the store's files, the real disk, and a simulated disk with fault injection.
 //!
 //! This module provides durability: a committed log transaction and a replaced snapshot survive a
-//! power loss. It stores the types of [`crate::forms`] and contains no Raft logic.
+//! power loss. It stores the types of [`crate::formats`] and contains no Raft logic.
 
 pub(crate) mod checksum;
 mod dirty_pages;
 mod error;
 mod faulty;
 mod faulty_files;
+pub(crate) mod generation_file;
 mod history_files;
 pub(crate) mod level_file;
-pub(crate) mod lineage_file;
 pub(crate) mod log_file;
 pub(crate) mod partial_file;
 mod real;

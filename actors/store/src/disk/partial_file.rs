@@ -9,7 +9,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::{Disk, DiskError};
-use crate::forms::LogIdRepr;
+use crate::formats::LogIdRepr;
 
 /// Name of the file, which contains one of the two values below.
 const PARTIAL_FILE: &str = "partial";

@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 
 use super::DiskError;
 use super::checksum::file_checksum;
-use crate::forms::{HeaderPrefix, SNAPSHOT_VERSION, SnapshotHeader, SnapshotItem};
+use crate::formats::{HeaderPrefix, SNAPSHOT_VERSION, SnapshotHeader, SnapshotItem};
 use crate::level::LevelError;
 
 const MAGIC: &[u8; 8] = b"GANTRYSN";

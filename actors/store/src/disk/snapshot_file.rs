@@ -9,7 +9,7 @@ use gantry_model::levels::Levels;
 
 use super::{Disk, DiskError, snapshot_codec};
 use crate::config::SNAPSHOT_BYTES_MAX;
-use crate::forms::{LogIdRepr, SnapshotHeader};
+use crate::formats::{LogIdRepr, SnapshotHeader};
 
 const SNAPSHOT_FILE: &str = "state.snapshot";
 

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::Store;
 use crate::config::LEVELS_TIMEOUT;
 use crate::error::StoreError;
-use crate::forms::{LevelsAnswer, LevelsCall, RaftAnswer, RaftCall, RaftRequest};
+use crate::formats::{LevelsAnswer, LevelsCall, RaftAnswer, RaftCall, RaftRequest};
 
 /// Interval for polling whether a new member has the complete log. A shorter one costs messages
 /// while the member catches up; a longer one delays its promotion to voter.

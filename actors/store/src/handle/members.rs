@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::{Inner, Store};
 use crate::config::{ELECTION_TIMEOUT_MAX, HEARTBEAT_INTERVAL};
 use crate::error::StoreError;
-use crate::forms::MembershipRepr;
+use crate::formats::MembershipRepr;
 use crate::leadership::Leadership;
 use crate::raft::convert;
 use crate::raft::types::Config;

@@ -3,9 +3,9 @@
 //! The master's actors propose and read through it, and the daemon passes it the requests of peers.
 //! The engine's state machine interprets the commands.
 
+mod failpoints;
 mod levels;
 mod members;
-mod moments;
 mod propose;
 mod reading;
 
@@ -13,26 +13,26 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
+pub use failpoints::{CommitFailpoint, CommitHook};
 use gantry_model::ids::NodeUuid;
 use gantry_wire::ErrorChain;
-pub use moments::{CommitFailpoint, CommitHook};
 pub use propose::{BOOTSTRAP_TIMEOUT, Committed};
 pub use reading::Snapshot;
 use tokio::sync::watch;
 
 use crate::config::{Clock, RaftTransport, StoreConfig};
 use crate::error::{OpenError, StoreError};
-use crate::forms::{RaftAnswer, RaftReply, RaftRequest, WIRE_VERSION};
+use crate::formats::{RaftAnswer, RaftReply, RaftRequest, WIRE_VERSION};
 use crate::history::History;
 use crate::leadership::{Leadership, StoreStopReason};
-use crate::raft::comparison::Checkpoints;
 use crate::raft::context::NodeContext;
+use crate::raft::divergence::Checkpoints;
+use crate::raft::generation;
 use crate::raft::inbound::{self, IncomingSnapshot};
-use crate::raft::lineage;
 use crate::raft::log_store::LogShared;
-use crate::raft::machine::PublishedState;
 use crate::raft::node::{self, RuntimeThread};
-use crate::raft::refusal::RequestError;
+use crate::raft::request_error::RequestError;
+use crate::raft::state_machine::PublishedState;
 use crate::raft::stopper::{HaltReason, Stopper};
 use crate::raft::types::Raft;
 
@@ -198,7 +198,7 @@ impl Store {
 
     async fn check_generation(&self, request: &RaftRequest) -> Result<(), RequestError> {
         let inner = &self.inner;
-        let admitting = lineage::check_request(&inner.stopper, request.from, request.generation);
+        let admitting = generation::check_request(&inner.stopper, request.from, request.generation);
         inner.context.clone().enter(admitting).await
     }
 

@@ -13,7 +13,7 @@ use openraft::raft::ClientWriteResult;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::moments::CommitFailpoint;
+use super::failpoints::CommitFailpoint;
 use super::{Inner, Store};
 use crate::config::{ENTRY_BYTES_MAX, PROPOSE_RETRY_DELAY};
 use crate::error::{ProposeError, StoreError};

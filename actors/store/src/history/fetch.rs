@@ -15,7 +15,7 @@ use crate::config::{
     HISTORY_CHANGES_KEPT, HISTORY_FETCH_RETRY_DELAY, HISTORY_FETCH_TIMEOUT, RaftTransport,
 };
 use crate::disk::DiskError;
-use crate::forms::{HistoryAnswer, HistoryCall, RaftAnswer, RaftCall, RaftRequest};
+use crate::formats::{HistoryAnswer, HistoryCall, RaftAnswer, RaftCall, RaftRequest};
 use crate::raft::context::NodeContext;
 use crate::raft::types::Raft;
 

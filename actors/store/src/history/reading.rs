@@ -11,7 +11,7 @@ use super::opening::read;
 use super::segment::{FrameReader, NextFrame, SegmentSummary, corrupt, decode_record, file_name};
 use crate::config::{HISTORY_CHUNK_BYTES, SEGMENT_RECORDS};
 use crate::disk::DiskError;
-use crate::forms::HistoryAnswer;
+use crate::formats::HistoryAnswer;
 
 /// The result of looking up a job in the history.
 #[derive(Clone, Debug, PartialEq, Eq)]

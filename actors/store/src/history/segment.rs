@@ -16,7 +16,7 @@ use serde::Serialize;
 use super::fetch::{FillError, Mismatch};
 use crate::disk::DiskError;
 use crate::disk::checksum::{RECORD_CHECKSUM_BYTES, record_checksum};
-use crate::forms::{HISTORY_VERSION, SegmentHeader, SegmentSeal};
+use crate::formats::{HISTORY_VERSION, SegmentHeader, SegmentSeal};
 
 const MAGIC: &[u8; 8] = b"GANTRYHI";
 const END_MAGIC: &[u8; 8] = b"GANTRYHE";

@@ -10,7 +10,7 @@ use openraft::{EmptyNode, EntryPayload};
 
 use super::types::{LogEntry, LogId, Membership, Proposal, StoredMembership, Vote};
 use crate::disk::DiskError;
-use crate::forms::{LogIdRepr, LogRecord, MembershipAt, MembershipRepr, RecordPayload, VoteRepr};
+use crate::formats::{LogIdRepr, LogRecord, MembershipAt, MembershipRepr, RecordPayload, VoteRepr};
 use crate::level::decode_entry;
 
 type LeaderId = openraft::impls::leader_id_std::LeaderId<u64, NodeUuid>;

@@ -11,17 +11,17 @@ use openraft::raft::{
     VoteRequest, VoteResponse,
 };
 
-use super::comparison::Checkpoints;
 use super::context::NodeContext;
 use super::convert;
-use super::machine::snapshot_meta;
-use super::refusal::{RequestError, SnapshotTooLarge};
+use super::divergence::Checkpoints;
+use super::request_error::{RequestError, SnapshotTooLarge};
+use super::state_machine::snapshot_meta;
 use super::stopper::{HaltReason, Stopper};
 use super::types::{Config, Raft, Snapshot};
 use crate::config::{APPEND_ENTRIES_MAX, SNAPSHOT_BYTES_MAX, SNAPSHOT_CHUNK_BYTES};
 use crate::disk::checksum::file_checksum;
 use crate::disk::{DiskError, snapshot_codec};
-use crate::forms::{
+use crate::formats::{
     AppendAnswer, AppendCall, LevelsAnswer, LevelsCall, RaftAnswer, RaftCall, SnapshotAnswer,
     SnapshotCall, SnapshotId, StateHashAnswer, TransferAnswer, TransferCall, VoteAnswer, VoteCall,
     VoteRepr,
@@ -294,7 +294,7 @@ mod tests {
     use gantry_model::ids::NodeUuid;
 
     use super::*;
-    use crate::forms::LogIdRepr;
+    use crate::formats::LogIdRepr;
 
     const SNAPSHOT: &[u8] = b"a snapshot in three pieces";
 

@@ -24,7 +24,7 @@ use crate::config::{APPEND_BYTES_MAX, LOG_CACHE_BYTES};
 use crate::disk::level_file::LevelFile;
 use crate::disk::log_file::{LogFile, LogMetadata, LogWrite};
 use crate::disk::{Disk, DiskError};
-use crate::forms::{LogIdRepr, LogRecord, VoteRepr};
+use crate::formats::{LogIdRepr, LogRecord, VoteRepr};
 
 /// A flush that takes this long is logged as a warning, since every change waits for a flush. A
 /// lower value would warn about a busy disk; a higher one would miss a dying disk.

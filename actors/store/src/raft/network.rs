@@ -26,7 +26,7 @@ use crate::config::{
     TransportError,
 };
 use crate::disk::checksum::file_checksum;
-use crate::forms::{
+use crate::formats::{
     AppendAnswer, AppendCall, RaftAnswer, RaftCall, RaftRequest, SnapshotAnswer, SnapshotCall,
     SnapshotId, TransferAnswer, TransferCall, VoteAnswer, VoteCall,
 };

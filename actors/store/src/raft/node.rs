@@ -11,12 +11,12 @@ use openraft::SnapshotPolicy;
 use openraft::errors::Fatal;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::comparison::{Checkpoint, Checkpoints, DivergenceDetector};
 use super::context::NodeContext;
-use super::lineage::{GenerationTransport, stop_when_outdated};
+use super::divergence::{Checkpoint, Checkpoints, DivergenceDetector};
+use super::generation::{GenerationTransport, stop_when_outdated};
 use super::log_store::{LogShared, LogStore};
-use super::machine::{PublishedState, StateMachine, StateMachineDeps};
 use super::network::Network;
+use super::state_machine::{PublishedState, StateMachine, StateMachineDeps};
 use super::stopper::Stopper;
 use super::ticks::tick_when_needed;
 use super::types::{Config, Raft};
@@ -25,14 +25,14 @@ use crate::config::{
     APPEND_ENTRIES_MAX, DiskKind, REPLAY_TIMEOUT, RaftThread, RaftTransport, SNAPSHOT_TIMEOUT,
     StoreConfig,
 };
+use crate::disk::generation_file::GenerationFile;
 use crate::disk::level_file::LevelFile;
-use crate::disk::lineage_file::GenerationFile;
 use crate::disk::log_file::{LogFile, LogMetadata};
 use crate::disk::partial_file::PartialFile;
 use crate::disk::snapshot_file::SnapshotFile;
 use crate::disk::{DIVERGED_FILE, Disk, DiskError, RealDisk};
 use crate::error::OpenError;
-use crate::forms::SnapshotHeader;
+use crate::formats::SnapshotHeader;
 use crate::history::{Fetcher, History};
 use crate::leadership::{self, Leadership};
 use crate::level::LevelError;

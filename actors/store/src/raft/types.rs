@@ -10,8 +10,8 @@ use openraft::EmptyNode;
 use openraft::impls::leader_id_std;
 use serde::{Deserialize, Serialize};
 
-use super::machine::StateMachine;
 use super::runtime::NodeRuntime;
+use super::state_machine::StateMachine;
 
 openraft::declare_raft_types!(
     /// Standard Raft: one leader per term.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use gantry_model::ids::{MasterTerm, NodeUuid};
-use gantry_store::forms::{RaftAnswer, RaftCall, StateHashCall};
+use gantry_store::formats::{RaftAnswer, RaftCall, StateHashCall};
 use gantry_store::{Compaction, Leadership, ProposeError, RaftRequest, Store, StoreError};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};

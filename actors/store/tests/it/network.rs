@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 use gantry_engine::state::Entry;
 use gantry_model::ids::NodeUuid;
 use gantry_model::units::Timestamp;
-use gantry_store::forms::{AppendAnswer, LogRecord, RaftAnswer, RaftCall, RecordPayload};
+use gantry_store::formats::{AppendAnswer, LogRecord, RaftAnswer, RaftCall, RecordPayload};
 use gantry_store::{RaftReply, RaftRequest, RaftTransport, Store, TransportError};
 use gantry_wire::{decode, encode};
 use rand::rngs::StdRng;

@@ -255,7 +255,7 @@ async fn a_restart_of_all_at_once_keeps_everything() {
 
 #[tokio::test(start_paused = true)]
 async fn a_request_for_another_node_or_of_another_version_is_refused() {
-    use gantry_store::forms::{
+    use gantry_store::formats::{
         RaftAnswer, RaftCall, RaftRequest, VoteCall, VoteRepr, WIRE_VERSION,
     };
     let (cluster, _) = TestCluster::with_voters(1, 12, Compaction::default()).await;

@@ -7,7 +7,7 @@ use gantry_framework::jobs::run_many;
 use gantry_framework::options::JobArgs;
 use gantry_model::opcodes::OpCode;
 
-use super::chosen::{InstanceSelectionArgs, SelectedInstances, Target};
+use super::selection::{InstanceSelectionArgs, SelectedInstances, Target};
 
 /// Submits one job per selected instance. `verb` appears in the confirmation prompt.
 pub(crate) async fn submit_for_each(

@@ -18,8 +18,8 @@ use gantry_model::opcodes::{
 };
 use gantry_model::query::Resource;
 
-use super::chosen::{InstanceSelectionArgs, Target};
 use super::many::submit_for_each;
+use super::selection::{InstanceSelectionArgs, Target};
 use crate::os::hidden_parameters::private_changes;
 use crate::os::parameters::os_changes;
 

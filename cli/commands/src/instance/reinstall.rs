@@ -8,8 +8,8 @@ use gantry_framework::parse::arguments::{KeyValuesArgument, key_values_argument}
 use gantry_model::config::images::IMAGE_OS;
 use gantry_model::opcodes::InstanceReinstall;
 
-use super::chosen::InstanceSelectionArgs;
 use super::many::{confirm_all, submit_all};
+use super::selection::InstanceSelectionArgs;
 use crate::os::hidden_parameters::HiddenParameters;
 use crate::os::parameters::os_parameters;
 
@@ -97,7 +97,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, mut args: Args) -> Result<(), Com
             return Err(declined.hint("use --force to skip the question"));
         }
     }
-    let op = |target: &super::chosen::Target| {
+    let op = |target: &super::selection::Target| {
         InstanceReinstall {
             instance_name: target.name.clone(),
             os_type: args.os_type.clone(),

@@ -7,8 +7,8 @@ use gantry_framework::parse::duration::parse_duration;
 use gantry_model::opcodes::InstanceShutdown;
 use gantry_model::units::Millis;
 
-use super::chosen::InstanceSelectionArgs;
 use super::many::submit_for_each;
+use super::selection::InstanceSelectionArgs;
 
 /// Stop instances
 ///

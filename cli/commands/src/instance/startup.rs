@@ -8,8 +8,8 @@ use gantry_framework::parse::params::{backend_overrides, hypervisor_overrides};
 use gantry_model::opcodes::{InstanceStartup, OpCode};
 use gantry_model::params::RawHvParams;
 
-use super::chosen::{InstanceSelectionArgs, Target};
 use super::many::submit_for_each;
+use super::selection::{InstanceSelectionArgs, Target};
 
 /// Start instances
 ///

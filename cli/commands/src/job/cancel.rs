@@ -4,7 +4,7 @@ use futures_util::FutureExt as _;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 
-use super::chosen::{JobSelectionArgs, apply_to_selected};
+use super::selection::{JobSelectionArgs, apply_to_selected};
 
 /// Cancel jobs
 ///

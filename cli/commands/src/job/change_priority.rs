@@ -5,7 +5,7 @@ use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 use gantry_framework::options::Priority;
 
-use super::chosen::{JobSelectionArgs, apply_to_selected};
+use super::selection::{JobSelectionArgs, apply_to_selected};
 
 /// Change the priority of jobs
 ///

@@ -4,10 +4,10 @@ mod archive;
 mod autoarchive;
 mod cancel;
 mod change_priority;
-mod chosen;
 mod info;
 mod list;
 mod list_fields;
+mod selection;
 mod wait;
 mod watch;
 

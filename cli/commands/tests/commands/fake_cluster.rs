@@ -31,7 +31,7 @@ use gantry_model::units::Timestamp;
 use gantry_wire::{AskError, Envelope, Message, NotDelivered, decode, encode};
 use serde_json::{Value, json};
 
-use crate::fake_inside::{
+use crate::fake_diagnostics::{
     actors, answer_local_request, cancel, certificates, flight_records, links, state_chunk,
 };
 use crate::fake_tables::{WEB1, cluster, instances, nodes, select, without_fields};
@@ -98,7 +98,7 @@ struct State {
     /// Whether a command tried to connect.
     was_contacted: bool,
     jobs_succeed: bool,
-    /// `Some` if the cluster is the unbalanced one in [`crate::fake_uneven`]. Counts the
+    /// `Some` if the cluster is the unbalanced one in [`crate::fake_unbalanced`]. Counts the
     /// `QueryCluster` requests.
     unbalanced_queries: Option<usize>,
     unknown_fields: &'static [&'static str],
@@ -285,7 +285,7 @@ impl FakeCluster {
         self.0.lock().expect("not poisoned").jobs_succeed = true;
     }
 
-    /// Switches to the unbalanced cluster in [`crate::fake_uneven`].
+    /// Switches to the unbalanced cluster in [`crate::fake_unbalanced`].
     pub(crate) fn make_unbalanced(&self) {
         self.0.lock().expect("not poisoned").unbalanced_queries = Some(0);
     }
@@ -334,7 +334,7 @@ impl FakeCluster {
 
     fn unbalanced_answer(&self, envelope: &Envelope) -> Option<Result<Bytes, AskError>> {
         let mut state = self.0.lock().expect("not poisoned");
-        crate::fake_uneven::answer(envelope, state.unbalanced_queries.as_mut()?)
+        crate::fake_unbalanced::answer(envelope, state.unbalanced_queries.as_mut()?)
     }
 
     /// Returns `None` if the request is never answered.

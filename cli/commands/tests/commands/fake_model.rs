@@ -13,7 +13,7 @@ use gantry_model::query::Table;
 use serde_json::{from_value, json};
 use uuid::Uuid;
 
-use crate::fake_inside::locks;
+use crate::fake_diagnostics::locks;
 use crate::fake_tables::cluster;
 
 fn state() -> ClusterState {

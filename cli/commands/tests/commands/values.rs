@@ -15,7 +15,7 @@ use gantry_commands::{Program, build_command};
 use gantry_model::config::{DISK_PARAMETERS, DISK_STATE_KEYS, HV_STATE_KEYS, NodeParams};
 use gantry_model::params::{BackendParams, FakeParams, KvmParams, ParameterSet as _};
 
-use crate::refusal::error_message;
+use crate::error_format::error_message;
 use crate::samples::{FAILS, Sample, ran_as_expected, run_in_dir, samples, succeeding_session};
 
 /// Not a valid name, amount, address or keyword.
@@ -191,7 +191,7 @@ fn value_slots(samples: &[Sample]) -> Vec<ValueSlot<'_>> {
             slots.push(slot);
         }
     }
-    value_slots
+    slots
 }
 
 /// Runs the command with `value` and describes what is wrong with its response. Returns `None` if

@@ -13,7 +13,7 @@ use gantry_model::units::Millis;
 use tokio::time::Instant;
 
 use super::Printer;
-use super::stage::DemoCluster;
+use super::cluster::DemoCluster;
 
 /// How long a guest may take to boot: usually half a second, more on a busy machine.
 const BOOT_TIMEOUT: Duration = Duration::from_secs(30);

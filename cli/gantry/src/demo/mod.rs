@@ -4,17 +4,17 @@
 //! separate process and shows its output. It waits for every result that it announces, and fails
 //! if one does not occur. It needs no privileges and changes nothing outside its directory.
 
+mod cluster;
 mod guests;
-mod stage;
 mod virtual_cluster;
 mod web;
 
 use std::path::{Path, PathBuf};
 
+use cluster::DemoCluster;
 use gantry_daemon::DaemonError;
 use gantry_model::params::HypervisorKind;
 use guests::Guests;
-use stage::DemoCluster;
 pub(crate) use virtual_cluster::virtual_cluster;
 
 /// Where QEMU is on Debian.

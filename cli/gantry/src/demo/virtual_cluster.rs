@@ -7,7 +7,7 @@ use gantry_daemon::DaemonError;
 use gantry_model::params::HypervisorKind;
 
 use super::Printer;
-use super::stage::DemoCluster;
+use super::cluster::DemoCluster;
 
 /// Shared by all scripts. Finds a daemon by its command line, because a pid file could be stale.
 const PRELUDE: &str = r#"daemon() { pgrep -xf -- "$gantry daemon --state-dir $1"; }"#;

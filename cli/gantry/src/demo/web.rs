@@ -9,7 +9,7 @@ use gantry_host::{Command, CommandRunner, ProcessIdentity, RealRunner};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
-use super::stage::{DemoCluster, START_TIMEOUT};
+use super::cluster::{DemoCluster, START_TIMEOUT};
 
 pub(super) const USER: &str = "demo";
 

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep_until};
 use super::report::MoveFormatter;
 use super::{InitialState, SelectedGroup};
 use crate::arguments::{parse_non_negative, parse_positive};
-use crate::outcome::{error, print_line};
+use crate::output::{error, print_line};
 
 /// Printed when Ctrl-C ends the search.
 const INTERRUPTED: &str = "Interrupted: these are the best moves so far.";

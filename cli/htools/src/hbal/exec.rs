@@ -18,7 +18,7 @@ use super::algorithm::{Solution, is_interrupted};
 use super::report::MoveFormatter;
 use super::{Args, InitialState, SelectedGroup};
 use crate::commands::Job;
-use crate::outcome::{error, print_line};
+use crate::output::{error, print_line};
 
 /// Maximum number of searches for moves that the cluster accepts. Each search excludes the
 /// instances whose moves were rejected before, so even a second one is rare. A lower limit gives up

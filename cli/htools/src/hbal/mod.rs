@@ -25,10 +25,10 @@ pub use self::proposal::propose_moves;
 use self::report::report;
 use super::arguments::{LimitArgs, MoveArgs, StopArgs, UtilisationArgs, VerbosityArgs};
 use super::monitoring::MonitoringArgs;
-use super::outcome::{error, print_line, print_text, reject_arguments};
-use super::saved::save;
 use super::source::{SourceArgs, prepare};
 use super::tables::{metrics, show_instances, show_nodes};
+use crate::dump::save;
+use crate::output::{error, print_line, print_text, reject_arguments};
 
 /// Balance the instances of a group across its nodes
 ///
@@ -209,7 +209,7 @@ fn choose_group(
             group
         }
         None => {
-            let with_nodes = (0..groups.len()).map(GroupIdx::of);
+            let with_nodes = (0..groups.len()).map(GroupIdx::new);
             let with_nodes: Vec<GroupIdx> =
                 with_nodes.filter(|&group| !cluster.nodes_of(group).is_empty()).collect();
             match with_nodes.as_slice() {
@@ -218,7 +218,7 @@ fn choose_group(
                 several => {
                     ctx.warn("Found multiple node groups:")?;
                     for group in several {
-                        ctx.warn(&format!("  {}", groups[group.at()].name))?;
+                        ctx.warn(&format!("  {}", groups[group.index()].name))?;
                     }
                     return Err(error("Aborting.").hint("name one of them with -G"));
                 }
@@ -230,7 +230,7 @@ fn choose_group(
         cluster.capacity(primary).group == selected
     };
     Ok(SelectedGroup {
-        name: groups[selected.at()].name.clone(),
+        name: groups[selected.index()].name.clone(),
         nodes: cluster.nodes_of(selected),
         instances: cluster.instances().filter(is_in_group).collect(),
     })

@@ -16,8 +16,8 @@ use gantry_placement::score::Balance;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::outcome::error;
-use crate::own::describe_with;
+use crate::local_cluster::describe_with;
+use crate::output::error;
 
 /// A client is waiting, so after this time the search returns the best moves so far.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);

@@ -13,10 +13,10 @@ use serde_json::{Value, json};
 
 use super::algorithm::Solution;
 use super::{Args, InitialState, SelectedGroup};
+use crate::chart::Chart;
 use crate::commands::{Job, format_move, format_script, job_sets, write_commands};
-use crate::outcome::{print_line, print_text};
-use crate::picture::Chart;
-use crate::saved::save;
+use crate::dump::save;
+use crate::output::{print_line, print_text};
 use crate::tables::{metrics, show_instances, show_nodes};
 
 /// Formats moves in aligned columns.

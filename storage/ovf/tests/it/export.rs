@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::rig::{Fixture, config_in, content, names_in};
+use crate::fixture::{Fixture, config_in, content, names_in};
 
 const CONFIG: &str = "\
 [export]\nversion = 0\nos = noop\nos_label = debian+stable

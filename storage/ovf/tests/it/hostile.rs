@@ -1,7 +1,7 @@
 //! Tests that damaged packages, and packages that refer to outside files, are rejected without
 //! leaving anything behind.
 
-use crate::rig::{Fixture, descriptor};
+use crate::fixture::{Fixture, descriptor};
 
 const IMPORT: &str = "import @in/vm.ovf";
 

@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt;
 
 use gantry_model::config::exports::ExportConfig;
 
-use crate::rig::{Fixture, config_in, content, names_in};
+use crate::fixture::{Fixture, config_in, content, names_in};
 
 #[track_caller]
 fn check(config: &ExportConfig, section: &str, pairs: &str) {

@@ -2,6 +2,6 @@
 #![cfg(test)]
 
 mod export;
+mod fixture;
 mod hostile;
 mod import;
-mod rig;

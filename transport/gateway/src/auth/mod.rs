@@ -23,8 +23,8 @@ use self::oidc::{Grant, Oidc};
 use self::rights::{Level, Rights};
 use self::throttle::Throttle;
 use self::users::{Password, Users};
-use crate::answer::{ApiError, ApiResult};
 use crate::files::WatchedFile;
+use crate::response::{ApiError, ApiResult};
 use crate::server::rate_limit_address;
 use crate::{GatewayError, Options, lock, sha256};
 

@@ -14,7 +14,7 @@ use tokio::sync::{Mutex, OnceCell};
 use tokio::time::Instant;
 
 use crate::GatewayError;
-use crate::answer::{ApiError, ApiResult};
+use crate::response::{ApiError, ApiResult};
 
 /// How long a confirmation by the provider is cached. A lower value causes more requests; a higher
 /// value delays revocations.

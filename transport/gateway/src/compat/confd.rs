@@ -18,8 +18,8 @@ use tokio::net::UdpSocket;
 use tokio::sync::Semaphore;
 
 use super::{Configuration, query_rows};
-use crate::answer::{ApiError, ApiResult};
 use crate::files::WatchedFile;
+use crate::response::{ApiError, ApiResult};
 use crate::tables::{self, equals, items, text};
 use crate::{Gateway, GatewayError};
 

@@ -20,7 +20,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::Semaphore;
 
-use crate::answer::{ApiError, ApiResult};
+use crate::response::{ApiError, ApiResult};
 use crate::tables::{self, items, text};
 use crate::{Gateway, GatewayError, files};
 

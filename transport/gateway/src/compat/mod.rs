@@ -18,7 +18,7 @@ use gantry_model::query::Resource;
 use serde_json::{Value, json};
 
 use crate::Gateway;
-use crate::answer::ApiResult;
+use crate::response::ApiResult;
 use crate::tables::{self, text};
 
 /// A snapshot of the cluster and its nodes. Instances are queried on demand.

@@ -17,10 +17,10 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::kernel::{self, BAD, GOOD, UNKNOWN};
 use super::query_rows;
-use crate::answer::{self, ApiError, ApiResult, HttpResponse, JSON, ResponseExt as _};
 use crate::cache::TtlCache;
+use crate::response::{ApiError, ApiResult, HttpResponse, JSON, ResponseExt as _};
 use crate::tables::{equals, items, text};
-use crate::{Gateway, GatewayError, lock};
+use crate::{Gateway, GatewayError, lock, response};
 
 /// The CPU load is averaged over this period, as in Ganeti.
 const LOAD_WINDOW: Duration = Duration::from_secs(600);
@@ -265,8 +265,8 @@ impl Agent {
             _ => None,
         };
         let text = "Unable to produce a report for the requested resource";
-        let unknown = || answer::bytes("text/plain", text).with_status(StatusCode::NOT_FOUND);
-        body.map_or_else(unknown, |body| answer::bytes(JSON, body.to_string()))
+        let unknown = || response::bytes("text/plain", text).with_status(StatusCode::NOT_FOUND);
+        body.map_or_else(unknown, |body| response::bytes(JSON, body.to_string()))
     }
 
     async fn run_background_tasks(&self) {

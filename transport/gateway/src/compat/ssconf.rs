@@ -10,7 +10,7 @@ use gantry_model::query::Resource;
 use serde_json::Value;
 
 use super::{Configuration, query_rows};
-use crate::answer::{ApiError, ApiResult};
+use crate::response::{ApiError, ApiResult};
 use crate::tables::{items, text};
 use crate::{Gateway, GatewayError, files};
 

@@ -11,10 +11,10 @@ use std::sync::LazyLock;
 use futures_util::future::BoxFuture;
 use serde_json::{Map, Value};
 
-use crate::answer::ApiResult;
 use crate::auth::rights::Level;
 use crate::call::Call;
-use crate::v3::shapes::Schema;
+use crate::response::ApiResult;
+use crate::v3::schema::Schema;
 
 pub(crate) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
     [v2::ALL, v3::ALL].into_iter().flatten().flat_map(|routes| routes()).collect()

@@ -4,7 +4,7 @@ use gantry_model::query::Resource::{Group, Instance, Network, Node};
 
 use super::{Argument, ArgumentKind, Permission, REASON, Route, argument, job, route};
 use crate::auth::rights::Level;
-use crate::v3::shapes::Schema;
+use crate::v3::schema::Schema;
 use crate::v3::{cluster, console, events, jobs, lists, openapi, session, usage};
 
 pub(super) const ALL: &[fn() -> Vec<Route>] = &[

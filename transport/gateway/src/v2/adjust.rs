@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use crate::answer::{ApiError, ApiResult};
 use crate::call::Call;
+use crate::response::{ApiError, ApiResult};
 use crate::routes::Fields;
 use crate::submit::{body_fields, build_opcode, rename, submit};
 use crate::tables::text;

@@ -6,8 +6,8 @@ use gantry_model::compat;
 use gantry_model::opcodes::OsDiagnose;
 use serde_json::{Value, json};
 
-use crate::answer::{ApiError, ApiResult, python_json};
 use crate::call::Call;
+use crate::response::{ApiError, ApiResult, python_json};
 use crate::tables::{self, items, text};
 
 /// Listing OS definitions runs a job on all nodes, and anyone may request it. A higher value

@@ -7,12 +7,12 @@ use gantry_model::query::Resource;
 use serde_json::{Value, json};
 
 use super::objects::{keys, write_object};
-use crate::answer::{self, ApiError, ApiResult, JSON, python_json};
 use crate::auth::rights::Level;
 use crate::call::Call;
+use crate::response::{ApiError, ApiResult, JSON, python_json};
 use crate::submit::body_fields;
-use crate::tables;
 use crate::v3::jobs::visible_job;
+use crate::{response, tables};
 
 /// As in Ganeti.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -34,7 +34,7 @@ pub(crate) async fn show(call: Call) -> ApiResult {
         write_object(&mut out, &keys, &object);
     }
     out.push(b'\n');
-    Ok(answer::bytes(JSON, out))
+    Ok(response::bytes(JSON, out))
 }
 
 /// Cancels the job. Returns `[success, message]`, as in Ganeti.

@@ -9,9 +9,10 @@ use gantry_model::messages::QueryTable;
 use gantry_model::query::Resource;
 use serde_json::{Value, json};
 
-use crate::answer::{self, ApiError, ApiResult, JSON, python_json, write_python_json};
 use crate::auth::rights::Level;
 use crate::call::Call;
+use crate::response;
+use crate::response::{ApiError, ApiResult, JSON, python_json, write_python_json};
 use crate::tables::{self, table_query, text};
 
 const INSTANCE_KEYS: &str = "name admin_state os pnode snodes disk_template nic.ips nic.macs nic.modes \
@@ -139,7 +140,7 @@ fn links(resource: Resource, mut ids: Vec<Value>) -> ApiResult {
 
 pub(crate) async fn list(call: Call, resource: Resource) -> ApiResult {
     if call.flag("bulk") {
-        return Ok(answer::bytes(JSON, render_bulk(&call.client, resource, None).await?));
+        return Ok(response::bytes(JSON, render_bulk(&call.client, resource, None).await?));
     }
     let key = match resource {
         Resource::Job => "id",
@@ -173,7 +174,7 @@ pub(crate) async fn instances(call: Call) -> ApiResult {
             let still_visible =
                 BTreeSet::from_iter(visible_instances().await?.map(|subject| subject.uuid));
             if only.is_subset(&still_visible) {
-                return Ok(answer::bytes(JSON, body));
+                return Ok(response::bytes(JSON, body));
             }
             only = &only & &still_visible;
         }
@@ -183,7 +184,7 @@ pub(crate) async fn instances(call: Call) -> ApiResult {
     }
     let body =
         call.gateway.caches.instances.current(client, render_bulk(client, resource, None)).await?;
-    Ok(answer::bytes(JSON, body))
+    Ok(response::bytes(JSON, body))
 }
 
 pub(crate) async fn show(call: Call, resource: Resource) -> ApiResult {
@@ -197,7 +198,7 @@ pub(crate) async fn show(call: Call, resource: Resource) -> ApiResult {
     let mut out = Vec::new();
     write_object(&mut out, &keys, &object);
     out.push(b'\n');
-    Ok(answer::bytes(JSON, out))
+    Ok(response::bytes(JSON, out))
 }
 
 pub(crate) async fn tags(call: Call, resource: Resource) -> ApiResult {

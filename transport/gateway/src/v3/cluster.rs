@@ -7,8 +7,8 @@ use gantry_model::query::Resource;
 use gantry_model::verify::{Finding, VerifyReportPart};
 use serde_json::{Value, json};
 
-use crate::answer::{ApiError, ApiResult};
 use crate::call::Call;
+use crate::response::{ApiError, ApiResult};
 use crate::tables::{self, format_time, text};
 
 pub(crate) async fn show(call: Call) -> ApiResult {

@@ -21,10 +21,11 @@ use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 
-use crate::answer::{self, ApiError, ApiResult, ResponseExt as _};
 use crate::auth::RECHECK_INTERVAL;
 use crate::auth::rights::Level;
 use crate::call::{Call, authorize};
+use crate::response;
+use crate::response::{ApiError, ApiResult, ResponseExt as _};
 
 /// The GUID for the `Sec-WebSocket-Accept` header, from RFC 6455.
 const WEBSOCKET_GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
@@ -107,7 +108,7 @@ async fn open(mut call: Call, is_display: bool) -> ApiResult {
         };
         let _best_effort = tokio::time::timeout(RECHECK_INTERVAL, close).await;
     });
-    Ok(answer::empty(StatusCode::SWITCHING_PROTOCOLS)
+    Ok(response::empty(StatusCode::SWITCHING_PROTOCOLS)
         .with_header(CONNECTION, "Upgrade")
         .with_header(UPGRADE, "websocket")
         .with_header(

@@ -18,12 +18,12 @@ use serde_json::{Value, json};
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{sleep, timeout};
 
-use crate::answer::{self, ApiError, ApiResult};
 use crate::auth::rights::{Level, Subject};
 use crate::auth::{Caller, RECHECK_INTERVAL};
 use crate::call::Call;
+use crate::response::{ApiError, ApiResult};
 use crate::tables::{self, equals, format_time, lenient, text};
-use crate::{Gateway, lock};
+use crate::{Gateway, lock, response};
 
 /// The delay between polls. A lower value wakes every stream more often while the cluster is busy.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -482,7 +482,7 @@ pub(crate) async fn follow(call: Call) -> ApiResult {
     let rest = futures_util::stream::unfold(reader, |mut reader| async {
         Some((reader.next_chunk().await?, reader))
     });
-    Ok(answer::events(futures_util::StreamExt::chain(first, rest)))
+    Ok(response::events(futures_util::StreamExt::chain(first, rest)))
 }
 
 #[cfg(test)]

@@ -16,12 +16,12 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use super::events::{KEEP_ALIVE, frame};
-use crate::answer::{self, ApiError, ApiResult};
 use crate::auth::RECHECK_INTERVAL;
 use crate::auth::rights::Level;
 use crate::call::Call;
+use crate::response::{ApiError, ApiResult};
 use crate::tables::{self, format_time, items, table_query, text};
-use crate::{Gateway, lock, submit};
+use crate::{Gateway, lock, response, submit};
 
 /// The master sends no notifications for steps, so a followed job is polled this often.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -237,7 +237,7 @@ pub(crate) async fn follow(call: Call) -> ApiResult {
     let job = visible_job(&call, Level::Read).await?;
     // Status 204 tells a browser to stop reconnecting.
     if call.header("last-event-id") == Some("end") {
-        return Ok(answer::empty(hyper::StatusCode::NO_CONTENT));
+        return Ok(response::empty(hyper::StatusCode::NO_CONTENT));
     }
     let is_own = user_of(&job) == Some(&call.caller.author());
     let permit = call.gateway.access.stream_permit(&call.caller)?;
@@ -253,5 +253,5 @@ pub(crate) async fn follow(call: Call) -> ApiResult {
         let caller = gateway.access.revalidate(caller).await.ok()?;
         (is_own || caller.rights.has(Level::Read)).then_some((chunk, state))
     });
-    Ok(answer::events(futures_util::StreamExt::chain(futures_util::stream::iter([first]), rest)))
+    Ok(response::events(futures_util::StreamExt::chain(futures_util::stream::iter([first]), rest)))
 }

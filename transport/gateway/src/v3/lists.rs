@@ -8,9 +8,9 @@ use gantry_model::query::{
 use gantry_model::units::Timestamp;
 use serde_json::{Value, json};
 
-use crate::answer::{ApiError, ApiResult};
 use crate::auth::rights::Level;
 use crate::call::Call;
+use crate::response::{ApiError, ApiResult};
 use crate::tables::{self, equals, lenient, table_query, text};
 
 /// A higher limit would allow pages of several megabytes.

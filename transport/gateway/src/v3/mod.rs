@@ -8,16 +8,17 @@ pub(crate) mod events;
 pub(crate) mod jobs;
 pub(crate) mod lists;
 pub(crate) mod openapi;
+pub(crate) mod schema;
 pub(crate) mod session;
-pub(crate) mod shapes;
 pub(crate) mod usage;
 
 use hyper::header::{ETAG, IF_NONE_MATCH};
 use hyper::{HeaderMap, StatusCode};
 use serde_json::Value;
 
-use crate::answer::{self, HttpResponse, JSON, ResponseExt as _};
 use crate::call::Call;
+use crate::response;
+use crate::response::{HttpResponse, JSON, ResponseExt as _};
 
 pub(crate) fn json(call: &Call, value: &Value) -> HttpResponse {
     json_with_etag(call, "", value)
@@ -27,10 +28,10 @@ pub(crate) fn json(call: &Call, value: &Value) -> HttpResponse {
 fn json_with_etag(call: &Call, prefix: &str, value: &Value) -> HttpResponse {
     let body = format!("{value}\n");
     if call.route.method != "GET" {
-        return answer::bytes(JSON, body);
+        return response::bytes(JSON, body);
     }
     let tag = format!("\"{prefix}{}\"", gantry_wire::hex(&crate::sha256(&[body.as_bytes()])[..12]));
-    respond_if_modified(&call.headers, &tag, || answer::bytes(JSON, body))
+    respond_if_modified(&call.headers, &tag, || response::bytes(JSON, body))
 }
 
 pub(crate) fn respond_if_modified(
@@ -41,7 +42,7 @@ pub(crate) fn respond_if_modified(
     let client_tags =
         headers.get(IF_NONE_MATCH).and_then(|value| value.to_str().ok()).unwrap_or_default();
     if client_tags.split(',').any(|value| value.trim().trim_start_matches("W/") == tag) {
-        answer::empty(StatusCode::NOT_MODIFIED).with_header(ETAG, tag)
+        response::empty(StatusCode::NOT_MODIFIED).with_header(ETAG, tag)
     } else {
         respond().with_header(ETAG, tag)
     }

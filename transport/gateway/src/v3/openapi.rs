@@ -5,9 +5,10 @@ use gantry_model::opcodes::{FieldDescription, OpCode};
 use gantry_model::query::{FieldDef, FieldKind, Resource};
 use serde_json::{Value, json};
 
-use super::shapes::{self, Schema, type_schema};
-use crate::answer::{ApiResult, JSON};
+use super::schema;
+use super::schema::{Schema, type_schema};
 use crate::call::Call;
+use crate::response::{ApiResult, JSON};
 use crate::routes::{Action, ArgumentKind, JobTemplate, Permission, ROUTES, Route};
 
 fn sample_schema(sample: &Value) -> Value {
@@ -182,11 +183,11 @@ fn table_schema(resource: Resource, fields: &[FieldDef]) -> Value {
 }
 
 pub(crate) async fn show(call: Call) -> ApiResult {
-    let mut schemas = Value::from_iter(shapes::named_schemas());
+    let mut schemas = Value::from_iter(schema::named_schemas());
     let mut paths = json!({});
     for resource in [Resource::Instance, Resource::Node, Resource::Group, Resource::Network] {
         let fields = call.client.fields(resource, &[]).await?.fields;
-        schemas[shapes::schema_name(resource)] = table_schema(resource, &fields);
+        schemas[schema::schema_name(resource)] = table_schema(resource, &fields);
     }
     for route in ROUTES.iter() {
         paths[route.path][route.method.to_lowercase()] = operation(route);

@@ -4,11 +4,12 @@ use hyper::StatusCode;
 use hyper::header::{LOCATION, SET_COOKIE};
 use serde_json::json;
 
-use crate::answer::{self, ApiError, ApiResult, HttpResponse, ResponseExt as _};
 use crate::auth::oidc::Oidc;
 use crate::auth::rights::Level;
 use crate::auth::{Caller, cookie};
 use crate::call::Call;
+use crate::response;
+use crate::response::{ApiError, ApiResult, HttpResponse, ResponseExt as _};
 
 /// Holds the secret of a pending OIDC login. It is `SameSite=Lax`, because the browser must send
 /// it with the provider's redirect.
@@ -24,7 +25,7 @@ fn session_response(call: &Call, caller: Option<&Caller>) -> HttpResponse {
         "instances": level(|caller| caller.rights.highest()),
         "has_oidc": call.gateway.access.oidc.is_some(),
     });
-    answer::bytes(answer::JSON, format!("{document}\n"))
+    response::bytes(response::JSON, format!("{document}\n"))
 }
 
 pub(crate) async fn show(call: Call) -> ApiResult {
@@ -67,7 +68,7 @@ pub(crate) async fn open(mut call: Call) -> ApiResult {
 
 pub(crate) async fn close(call: Call) -> ApiResult {
     let cookie = call.gateway.access.close_session(&call.headers);
-    Ok(answer::empty(StatusCode::NO_CONTENT).with_header(SET_COOKIE, &cookie))
+    Ok(response::empty(StatusCode::NO_CONTENT).with_header(SET_COOKIE, &cookie))
 }
 
 fn provider(call: &Call) -> ApiResult<&Oidc> {
@@ -76,7 +77,7 @@ fn provider(call: &Call) -> ApiResult<&Oidc> {
 }
 
 fn redirect(location: &str) -> HttpResponse {
-    answer::empty(StatusCode::SEE_OTHER).with_header(LOCATION, location)
+    response::empty(StatusCode::SEE_OTHER).with_header(LOCATION, location)
 }
 
 pub(crate) async fn start(call: Call) -> ApiResult {

@@ -10,8 +10,8 @@ use gantry_model::messages::{NodeUsage, Period, QueryUsageHistory, UsagePoint};
 use gantry_model::query::Resource;
 use serde_json::{Value, json};
 
-use crate::answer::{ApiError, ApiResult};
 use crate::call::Call;
+use crate::response::{ApiError, ApiResult};
 use crate::tables::{self, format_time, items, text};
 
 /// Nodes measure every 30 s, so querying them more often gains little.

@@ -18,7 +18,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
 use super::fits_socket_address;
-use crate::asking::{AskResult, AskTracker, DeadlineState, WaitingAsk, deadline_of};
+use crate::ask::{AskResult, AskTracker, DeadlineState, WaitingAsk, deadline_of};
 use crate::frame::{
     FRAME_BYTES_MAX, Frame, FrameReader, FrameWriter, UNAUTHENTICATED_FRAME_BYTES_MAX,
 };

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::seats::{ConnectionLimiter, ConnectionPermit};
+use super::permits::{ConnectionLimiter, ConnectionPermit};
 use super::serving::serve;
 use super::{LocalCredentials, LocalGate, fits_socket_address};
 use crate::contract::Inbound;

@@ -10,7 +10,7 @@
 
 mod client;
 mod listener;
-mod seats;
+mod permits;
 mod serving;
 
 use std::path::Path;

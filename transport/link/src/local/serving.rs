@@ -15,9 +15,8 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::LocalCredentials;
 use super::listener::Shared;
-use super::seats::{ConnectionPermit, SMALL_FRAME_BYTES};
-use crate::answer::{ReplySink, Responder, Stage, abandon_ask, expire};
-use crate::asking::{AskResult, deadline_of};
+use super::permits::{ConnectionPermit, SMALL_FRAME_BYTES};
+use crate::ask::{AskResult, deadline_of};
 use crate::contract::{Peer, PresentedCertificate};
 use crate::frame::{
     FRAME_BYTES_MAX, Frame, FrameError, FrameReader, UNAUTHENTICATED_FRAME_BYTES_MAX,
@@ -30,6 +29,7 @@ use crate::limits::{
     ASK_GRACE, DEADLINE_TICK, HELLO_TIMEOUT, INBOUND_ASKS_PER_PEER_MAX, READ_CHUNK_BYTES,
     REPLY_QUEUE_BYTES_MAX,
 };
+use crate::responder::{ReplySink, Responder, Stage, abandon_ask, expire};
 
 /// Timeout from the first to the last byte of a frame. Sending 16 MiB locally takes milliseconds. A
 /// lower value disconnects commands on a machine that swaps; a higher one lets a stalled command

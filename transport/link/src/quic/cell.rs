@@ -12,9 +12,9 @@ use gantry_wire::{AskError, BootId, Envelope, NodeId, NotDelivered, Role};
 use tokio::sync::{broadcast, oneshot};
 use tokio::time::Instant;
 
-use super::rivalry::{TieBreak, Verdict};
 use super::session::Session;
-use crate::asking::{AskResult, AskTracker, DeadlineState, remaining_ms};
+use super::tie_break::{TieBreak, Verdict};
+use crate::ask::{AskResult, AskTracker, DeadlineState, remaining_ms};
 use crate::contract::{Certainty, PeerEvent};
 use crate::frame::Lane;
 use crate::hello::{AcceptedDial, Hello};

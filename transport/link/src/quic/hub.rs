@@ -13,14 +13,14 @@ use tokio::time::{Instant, interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
+use super::admission::AdmissionControl;
 use super::cell::{PeerCell, unreachable_error};
 use super::close_code::CloseCode;
-use super::door::AdmissionControl;
 use super::handshake::{DialError, Rejection, dial};
 use super::inbound_asks::InboundAsks;
 use super::lane::{accept_lanes, dial_lane};
-use super::places::{Claim, Slot, SlotPool, claims_for_addr};
 use super::session::Session;
+use super::slots::{Claim, Slot, SlotPool, claims_for_addr};
 use super::socket::{Purpose, transport_config};
 use super::tasks::Tasks;
 use super::tls::Tls;

@@ -7,10 +7,10 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use super::session::Session;
-use crate::answer::{ReplySink, Responder, Stage, abandon_ask, expire};
-use crate::asking::AskResult;
+use crate::ask::AskResult;
 use crate::frame::Lane;
 use crate::limits::{ASK_GRACE, DEADLINE_TICK, DEADLINE_TICKS_IDLE, INBOUND_ASKS_PER_PEER_MAX};
+use crate::responder::{ReplySink, Responder, Stage, abandon_ask, expire};
 
 /// The stream on which an ask arrived.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -15,7 +15,7 @@ use super::close_code::CloseCode;
 use super::hub::Hub;
 use super::inbound_asks::{InboundAsks, Origin};
 use super::session::Session;
-use crate::asking::deadline_of;
+use crate::ask::deadline_of;
 use crate::frame::{
     FRAME_BYTES_MAX, Frame, FrameError, FrameReader, FrameWriter, Lane,
     UNAUTHENTICATED_FRAME_BYTES_MAX,

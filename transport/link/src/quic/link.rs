@@ -11,9 +11,9 @@ use tokio::runtime::Handle;
 use tokio::sync::{broadcast, oneshot, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use super::admission::accept_loop;
 use super::bulk;
 use super::close_code::CloseCode;
-use super::door::accept_loop;
 use super::handshake::DialError;
 use super::hub::{Hub, HubParts, dial_any, server_config, sweep};
 use super::renewal::peer_cert_chain;
@@ -21,8 +21,7 @@ use super::session::Session;
 use super::socket::{bind, endpoint_config};
 use super::tasks::{LinkRuntime, Tasks};
 use super::tls::{Tls, TlsError};
-use crate::answer::Responder;
-use crate::asking::{AskResult, WaitingAsk, deadline_of};
+use crate::ask::{AskResult, WaitingAsk, deadline_of};
 use crate::bulk::{BulkAcceptor, BulkError, BulkOpen, BulkRate, BulkStream};
 use crate::contract::{Inbound, Link, Peer, PeerEvent, PeerTraffic};
 use crate::frame::Lane;
@@ -31,6 +30,7 @@ use crate::identity::{
     ClusterUuid, Credentials, EndpointKeys, Fingerprint, IdentityError, JoinToken, Trust,
 };
 use crate::limits::{EVENTS_BUFFERED, PeerLimits};
+use crate::responder::Responder;
 
 const THREAD_NAME: &str = "gantry-net";
 

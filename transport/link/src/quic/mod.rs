@@ -7,21 +7,21 @@
 //! methods of [`QuicLink`] may be called from any thread. The link neither interprets nor
 //! authorizes messages.
 
+mod admission;
 mod bulk;
 mod cell;
 mod close_code;
-mod door;
 mod handshake;
 mod hub;
 mod inbound_asks;
 mod lane;
 mod link;
-mod places;
 mod renewal;
-mod rivalry;
 mod session;
+mod slots;
 mod socket;
 mod tasks;
+mod tie_break;
 mod tls;
 mod transfers;
 

@@ -12,9 +12,9 @@ use tokio_util::task::TaskTracker;
 
 use super::close_code::CloseCode;
 use super::inbound_asks::{InboundAsks, Origin};
-use super::places::Slot;
+use super::slots::Slot;
 use super::tls::Tls;
-use crate::asking::AskResult;
+use crate::ask::AskResult;
 use crate::contract::{Peer, PeerTraffic, TrafficCounts};
 use crate::frame::{Lane, append_reply_bounded};
 use crate::limits::{REFUSED_MESSAGES_MAX, REPLY_QUEUE_BYTES_MAX, UNAUTHENTICATED_MESSAGES_MAX};

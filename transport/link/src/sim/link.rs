@@ -12,9 +12,9 @@ use tokio::time::{Instant, sleep_until};
 
 use super::SimNetwork;
 use super::bulk::{self, BulkEnd};
-use super::end::{Process, QueuedMessage};
+use super::process::{Process, QueuedMessage};
 use super::world::{CloseReason, World};
-use crate::asking::{AskResult, AskTracker, DeadlineState, WaitingAsk, deadline_of};
+use crate::ask::{AskResult, AskTracker, DeadlineState, WaitingAsk, deadline_of};
 use crate::bulk::{BulkAcceptor, BulkError, BulkOpen, BulkRate, BulkStream};
 use crate::contract::{Link, Peer, PeerEvent, PeerTraffic};
 use crate::frame::Lane;

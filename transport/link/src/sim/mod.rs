@@ -9,9 +9,9 @@
 //! not model bandwidth, certificates (roles are taken on trust) or clock skew.
 
 mod bulk;
-mod dice;
-mod end;
 mod link;
+mod process;
+mod rng;
 mod trace;
 mod world;
 
@@ -20,19 +20,19 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-pub use dice::SimRng;
 use gantry_wire::{AskError, BootId, NodeId, Role};
 pub use link::SimLink;
+pub use rng::SimRng;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep_until};
 pub use trace::{TRACE_EVENTS_MAX, TraceEvent, TraceKind};
 
-use self::end::Process;
+use self::process::Process;
 use self::world::{Call, ReplyRoute, World};
-use crate::answer::{ReplySink, Responder, Stage, abandon_ask, expire};
-use crate::asking::deadline_of;
+use crate::ask::deadline_of;
 use crate::contract::{Inbound, PresentedCertificate};
 use crate::limits::{ASK_GRACE, PEER_IDLE_TIMEOUT};
+use crate::responder::{ReplySink, Responder, Stage, abandon_ask, expire};
 
 /// How the simulated network behaves.
 #[derive(Clone, Debug)]

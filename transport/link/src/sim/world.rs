@@ -17,10 +17,10 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::SimConfig;
-use super::dice::SimRng;
-use super::end::Process;
+use super::process::Process;
+use super::rng::SimRng;
 use super::trace::{Trace, TraceEvent, TraceKind};
-use crate::asking::{AskResult, remaining_ms};
+use crate::ask::{AskResult, remaining_ms};
 use crate::contract::{Certainty, Inbound, Peer, PresentedCertificate};
 use crate::frame::Lane;
 use crate::limits::FRAME_OVERHEAD_BYTES_MAX;

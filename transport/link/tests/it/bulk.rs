@@ -14,8 +14,8 @@ use tokio::net::UdpSocket;
 use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
-use crate::rig::raw::{self, Greeting, RawFrame};
-use crate::rig::{ASK_DEADLINE_MS, QuicFixture, TEST_TIMEOUT, loopback, new_boot};
+use crate::fixture::raw::{self, Greeting, RawFrame};
+use crate::fixture::{ASK_DEADLINE_MS, QuicFixture, TEST_TIMEOUT, loopback, new_boot};
 
 const BULK_DONE_CODE: u64 = 11;
 

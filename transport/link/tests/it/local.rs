@@ -17,7 +17,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Notify;
 use uuid::Uuid;
 
-use crate::rig::{ASK_DEADLINE_MS, TEST_TIMEOUT, new_boot};
+use crate::fixture::{ASK_DEADLINE_MS, TEST_TIMEOUT, new_boot};
 
 /// Echoes asks, except for a few special bodies.
 #[derive(Default)]

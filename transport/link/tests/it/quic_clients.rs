@@ -13,7 +13,7 @@ use gantry_link::{Link, PeerEvent};
 use gantry_wire::{AskError, NodeId, NotDelivered, Role};
 use uuid::Uuid;
 
-use crate::rig::{ASK_DEADLINE_MS, QuicFixture, new_boot, now_unix_s};
+use crate::fixture::{ASK_DEADLINE_MS, QuicFixture, new_boot, now_unix_s};
 
 fn client(identity: LinkIdentity, inbound: Arc<Recorder>) -> QuicLink {
     QuicLink::client(identity, new_boot(), inbound).expect("starts")
@@ -147,7 +147,7 @@ async fn connect_falls_back_to_the_next_address() {
     let fixture = QuicFixture::new();
     let node = fixture.start_node(0, Recorder::new());
     let command = client(admin_identity(&fixture), Recorder::new());
-    let addrs = vec![crate::rig::loopback(9), node.local_addr()];
+    let addrs = vec![crate::fixture::loopback(9), node.local_addr()];
     assert_eq!(command.connect(addrs).await.expect("the second").node, QuicFixture::node_id(0));
     assert!(command.connect(Vec::new()).await.is_err());
 }
@@ -158,7 +158,7 @@ async fn a_command_accepts_no_connections() {
     let node = fixture.start_node(0, Recorder::new());
     let command_inbound = Recorder::new();
     let command = client(admin_identity(&fixture), command_inbound.clone());
-    let addr = crate::rig::loopback(command.local_addr().port());
+    let addr = crate::fixture::loopback(command.local_addr().port());
     node.add_peer(command.this_node(), vec![addr]);
     let outcome = node.ask(command.this_node(), envelope("/echo", "", 700)).await;
     let unreachable =

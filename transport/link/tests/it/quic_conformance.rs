@@ -2,5 +2,5 @@
 
 #[tokio::test]
 async fn the_quic_link_passes_the_suite() {
-    gantry_link::conformance::check(&crate::rig::QuicFixture::new()).await;
+    gantry_link::conformance::check(&crate::fixture::QuicFixture::new()).await;
 }

@@ -11,8 +11,8 @@ use gantry_wire::{AskError, BootId, Envelope, NodeId, NotDelivered, Role};
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
-use crate::rig::raw::{self, Greeting, RawFrame, RawLane};
-use crate::rig::{ASK_DEADLINE_MS, QuicFixture, TEST_TIMEOUT, new_boot, now_unix_s};
+use crate::fixture::raw::{self, Greeting, RawFrame, RawLane};
+use crate::fixture::{ASK_DEADLINE_MS, QuicFixture, TEST_TIMEOUT, new_boot, now_unix_s};
 
 const HELLO_TIMEOUT_CODE: u64 = 5;
 const HELLO_REFUSED_CODE: u64 = 6;

@@ -1,8 +1,8 @@
 //! Crashes the leader before and after every effect, and checks that no work is lost or repeated.
 
 use super::driver::{Crash, Driver, Outcome};
+use super::fake_nodes::NetworkFault;
 use super::script::{OpScript, add, create, mark, write};
-use super::world::NetworkFault;
 
 struct Scenario {
     name: &'static str,

@@ -13,8 +13,8 @@ use gantry_model::rpc::calls::CallOutcome;
 use gantry_model::rpc::facts::Facts;
 
 use super::super::{CallEnd, JobEffect, JobEvent, JobMachine, LockStage, NextStep};
+use super::fake_nodes::FakeNodes;
 use super::script::OpScript;
-use super::world::FakeNodes;
 use crate::locking::{LockEffect, LockEvent, LockTable};
 use crate::state::tests::sample::{Log, node_id, plan};
 use crate::state::{Applied, Command, JobFact};

@@ -7,8 +7,8 @@ use gantry_model::opcodes::JobStatus;
 
 use super::super::{CallEnd, JobEffect, JobEvent, RETRY_DELAY_MAX};
 use super::driver::Driver;
+use super::fake_nodes::NetworkFault;
 use super::script::{await_raft_member, create, wait, write};
-use super::world::NetworkFault;
 
 #[test]
 fn a_call_with_an_unknown_outcome_is_resent_with_the_same_id() {

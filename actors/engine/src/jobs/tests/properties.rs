@@ -9,8 +9,8 @@ use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
 
 use super::driver::{Crash, Driver};
+use super::fake_nodes::NetworkFault;
 use super::script::{OpScript, add, create, mark, mark_action, wait, write};
-use super::world::NetworkFault;
 
 const CASES: u32 = 1_500;
 const OPS_MAX: usize = 3;

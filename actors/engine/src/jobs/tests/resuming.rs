@@ -7,8 +7,8 @@ use gantry_model::opcodes::JobStatus;
 
 use super::super::{CallEnd, JobEffect, JobEvent};
 use super::driver::Driver;
+use super::fake_nodes::NetworkFault;
 use super::script::{OpScript, add, await_raft_member, create, wait, write};
-use super::world::NetworkFault;
 use crate::state::JobFact;
 
 fn diverged(driver: &Driver) -> bool {

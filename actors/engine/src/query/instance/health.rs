@@ -9,8 +9,8 @@ use gantry_model::ids::InstanceUuid;
 use gantry_model::query::{Cell, DiskHealth, FieldKind};
 use serde_json::json;
 
-use super::super::picture::ObservedState;
 use super::super::table::{Column, column, list, text};
+use crate::query::observed::ObservedState;
 use crate::state::ClusterState;
 
 /// Returns each disk with its problem, if any. Returns `None` if the primary node is not connected.

@@ -5,10 +5,10 @@
 //! another way. The parameters of hypervisors that are not implemented yet have columns without
 //! values, as in a Ganeti cluster on which those hypervisors are not enabled.
 
+mod devices;
 mod health;
 mod params;
-mod parts;
-mod standing;
+mod status;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,16 +20,22 @@ use gantry_model::ids::{InstanceUuid, NodeUuid};
 use gantry_model::query::{InstanceStatus, TableCursor};
 
 pub use self::health::disconnected_instances;
-pub use self::standing::console_info;
-use super::homes::InstancesByNode;
+pub use self::status::console_info;
+use super::instances_by_node::InstancesByNode;
 use super::nice_sort::nice_rank;
+use super::observed::ObservedState;
 use super::page::{Row, Rows, last_key};
-use super::picture::ObservedState;
 use super::table::{Columns, LiveData, Names};
 use crate::state::{ClusterState, not_found};
 
 pub(super) const COLUMNS: Columns<Instance> = Columns {
-    tables: &[standing::COLUMNS, parts::COLUMNS, parts::BY_INDEX, params::COLUMNS, health::COLUMNS],
+    tables: &[
+        status::COLUMNS,
+        devices::COLUMNS,
+        devices::BY_INDEX,
+        params::COLUMNS,
+        health::COLUMNS,
+    ],
     aliases: &[
         ("vcpus", "be/vcpus"),
         ("be/memory", "be/maxmem"),
@@ -57,7 +63,7 @@ pub fn down_instances(state: &ClusterState, observed: &ObservedState) -> BTreeSe
         cluster: None,
         instances_by_node: &by_node,
     };
-    let is_down = |instance: &&Arc<Instance>| standing::is_down(state, live, instance);
+    let is_down = |instance: &&Arc<Instance>| status::is_down(state, live, instance);
     state.instances.values().filter(is_down).map(|instance| instance.uuid).collect()
 }
 
@@ -94,13 +100,13 @@ pub fn instance_problems<'a>(
     let status = if observed.awaits_first_report(instance.primary) {
         None
     } else {
-        standing::status(state, live, instance)
+        status::status(state, live, instance)
     };
     let troubles = health::disk_problems(state, observed, instance).into_iter().flatten();
     InstanceProblems {
         is_down: status == Some(InstanceStatus::ErrorDown),
         is_unexpectedly_up: status == Some(InstanceStatus::ErrorUp),
-        wrong_nodes: standing::wrong_nodes(state, live, instance).collect(),
+        wrong_nodes: status::wrong_nodes(state, live, instance).collect(),
         disk_problems: troubles.filter_map(|(disk, trouble)| Some((disk, trouble?))).collect(),
     }
 }

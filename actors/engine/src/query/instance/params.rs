@@ -13,8 +13,8 @@ use crate::state::ClusterState;
 /// Returns the effective backend parameters of an instance.
 pub(super) fn beparams(state: &ClusterState, instance: &Instance) -> BackendParams {
     match &state.cluster {
-        Some(cluster) => instance.beparams.over(&cluster.beparams),
-        None => instance.beparams.over(&BackendParams::default()),
+        Some(cluster) => instance.beparams.apply_to(&cluster.beparams),
+        None => instance.beparams.apply_to(&BackendParams::default()),
     }
 }
 
@@ -22,7 +22,7 @@ pub(super) fn beparams(state: &ClusterState, instance: &Instance) -> BackendPara
 pub(super) fn hvparams(state: &ClusterState, instance: &Instance) -> HvParams {
     match &state.cluster {
         Some(cluster) => cluster.hvparams_of(instance),
-        None => instance.hvparams.over(&HypervisorDefaults::default()),
+        None => instance.hvparams.apply_to(&HypervisorDefaults::default()),
     }
 }
 

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::super::fields;
-use super::view::{Fixture, guest};
+use super::fixture::{Fixture, guest};
 use crate::state::JobFact;
 use crate::state::tests::sample::{
     began, disk, group, instance, instance_id, new_job, node, node_id,

@@ -11,7 +11,7 @@ use gantry_model::rpc::report::GuestState;
 use gantry_model::units::Timestamp;
 use serde_json::{Value, json};
 
-use super::view::{Fixture, guest};
+use super::fixture::{Fixture, guest};
 use crate::state::tests::sample::{disk, instance, new_job, node, node_id};
 
 /// web1 is running, web2 and web10.example are not, and node4 is offline.

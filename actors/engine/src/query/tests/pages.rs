@@ -9,7 +9,7 @@ use serde_json::json;
 use uuid::Uuid;
 
 use super::super::{NAMED_ROWS_MAX, QueryParams};
-use super::view::Fixture;
+use super::fixture::Fixture;
 use crate::state::tests::sample::instance;
 
 fn numbered_instance(number: u128) -> Instance {

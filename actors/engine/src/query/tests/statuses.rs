@@ -6,7 +6,7 @@ use gantry_model::params::{HvOverrides, HypervisorKind};
 use gantry_model::query::{Cell, Resource};
 use gantry_model::rpc::report::GuestState;
 
-use super::view::{Fixture, guest, unreadable};
+use super::fixture::{Fixture, guest, unreadable};
 use crate::state::tests::sample::{instance, instance_id, node, node_id};
 
 /// Instance 1 has node 2 as its primary, which has not reported yet.

@@ -1,5 +1,7 @@
 //! Tests of the replicated state, and a sample cluster that other tests of this crate share.
 
+mod config_history;
+mod membership;
 mod replica_model;
 pub(crate) mod sample;
 
@@ -8,10 +10,8 @@ mod difference;
 mod fencing;
 mod find;
 mod history;
-mod holders;
 mod jobs;
 mod level;
-mod past;
 mod replicas;
 mod secrets;
 mod tags;

@@ -80,8 +80,8 @@ macro_rules! disk_overrides {
         impl DiskOverrides {
             /// These values, and those of `parent` for the parameters that are not set here.
             #[must_use]
-            pub fn over(&self, parent: &Self) -> Self {
-                Self { $($template: self.$template.over(&parent.$template),)* }
+            pub fn apply_to(&self, parent: &Self) -> Self {
+                Self { $($template: self.$template.apply_to(&parent.$template),)* }
             }
 
             /// The overrides of each template that has any.

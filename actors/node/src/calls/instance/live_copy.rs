@@ -26,7 +26,7 @@ use crate::calls::exports::dump;
 use crate::calls::{CallHandler, disk};
 use crate::env::NodeEnv;
 use crate::faults::{disk_fault, guest_fault};
-use crate::tables::arrivals::IncomingGuest;
+use crate::tables::incoming_migrations::IncomingGuest;
 use crate::transfer::incoming::GuestDisk;
 use crate::transfer::tunnel::{Failure, Tunnels, tunnel};
 

@@ -28,7 +28,7 @@ use crate::bulk::connect;
 use crate::calls::disk::transfer::{Failure, on_thread};
 use crate::calls::exports::dump::Canceled;
 use crate::env::NodeEnv;
-use crate::tables::arrivals::IncomingGuest;
+use crate::tables::incoming_migrations::IncomingGuest;
 
 /// How many bytes are read at once. Lower costs more round trips, higher more memory.
 const CHUNK_BYTES: u64 = 8 << 20;

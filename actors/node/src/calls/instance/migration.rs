@@ -20,7 +20,7 @@ use crate::calls::CallHandler;
 use crate::calls::disk::mirror;
 use crate::env::NodeEnv;
 use crate::faults::{disk_fault, guest_fault, migration_unsupported};
-use crate::tables::arrivals::{IncomingDisks, IncomingMigration};
+use crate::tables::incoming_migrations::{IncomingDisks, IncomingMigration};
 use crate::transfer::outgoing;
 use crate::transfer::tunnel::post_copy;
 

@@ -5,7 +5,7 @@ use gantry_model::errors::FaultCode;
 use gantry_model::opcodes::ClusterDestroy;
 use serde_json::json;
 
-use crate::rig::{Fixture, instance, node_id};
+use crate::fixture::{Fixture, instance, node_id};
 
 // covers: O2 L1
 #[test]

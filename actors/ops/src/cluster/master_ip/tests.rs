@@ -4,7 +4,7 @@ use gantry_model::config::{MasterIp, MasterIpChoice};
 use gantry_model::errors::FaultCode;
 use gantry_model::opcodes::{ClusterActivateMasterIp, ClusterDeactivateMasterIp, ClusterSetParams};
 
-use crate::rig::{Fixture, all_steps, node_id};
+use crate::fixture::{Fixture, all_steps, node_id};
 use crate::samples::with_master_ip;
 
 fn desired_master_ip(fixture: &Fixture) -> Option<MasterIp> {

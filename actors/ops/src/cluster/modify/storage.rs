@@ -8,7 +8,7 @@ use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
 use gantry_model::rpc::facts::{Fact, FactQuery, Facts, TypedQuery};
 
-use super::usable::online_hosts;
+use super::node_checks::online_hosts;
 use crate::{format_names, require_answer, wrong_input, wrong_state};
 
 /// Returns the templates that are newly enabled or get another pool, each with its pool.

@@ -8,7 +8,7 @@ use gantry_model::opcodes::{ClusterSetParams, InstanceCreate, NicRequest};
 use gantry_model::params::{BackendOverrides, DefaultsChange, HypervisorKind, KvmOverrides};
 use gantry_model::rpc::facts::Fact;
 
-use crate::rig::{Fixture, all_steps, node_id, node_name};
+use crate::fixture::{Fixture, all_steps, node_id, node_name};
 use crate::samples::{
     auto_failover, create, create_mirrored, failover, set_pool_size, with_oob_helper,
 };

@@ -10,7 +10,7 @@ use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::steps::{StepAction, StepRecord, StepResult};
 use gantry_model::opcodes::{ClusterRenewCrypto, OpCode};
 
-use crate::rig::{Fixture, node_id};
+use crate::fixture::{Fixture, node_id};
 use crate::samples::{renew_ca, renew_nodes};
 
 /// Runs all steps of `op`. Calls to the `unreachable` nodes fail.
@@ -104,7 +104,7 @@ fn a_rotation_that_fails_before_retiring_the_old_ca_is_rolled_back() {
     let before = Fixture::with_ca();
     let op = OpCode::from(renew_ca());
     let plan = before.check(&op).expect("it is not refused");
-    let steps = crate::rig::all_steps(&op, &plan);
+    let steps = crate::fixture::all_steps(&op, &plan);
     let retires = |action: &StepAction| match action {
         StepAction::Config(deltas) => deltas.iter().any(|delta| {
             matches!(delta, ConfigDelta::Trust(change)

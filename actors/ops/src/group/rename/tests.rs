@@ -5,7 +5,7 @@ use gantry_model::names::GroupName;
 use gantry_model::opcodes::GroupRename;
 use serde_json::json;
 
-use crate::rig::Fixture;
+use crate::fixture::Fixture;
 use crate::samples::rename_group;
 
 fn parse_name(name: &str) -> GroupName {

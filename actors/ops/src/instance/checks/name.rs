@@ -61,7 +61,7 @@ mod tests {
     use gantry_model::opcodes::InstanceCreate;
     use serde_json::json;
 
-    use crate::rig::Fixture;
+    use crate::fixture::Fixture;
     use crate::samples::create;
     use crate::samples::model::{op, with_nics};
 

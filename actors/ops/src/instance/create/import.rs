@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Plan, disks, kept_locks, live};
 use crate::instance::checks::nics::all_addresses_lock;
-use crate::node::asked::{QueriedNodes, find_online};
+use crate::node::listing::{QueriedNodes, find_online};
 use crate::repository::{RepositoryTask, parse_backup_id};
 use crate::steps::disk_sizes::reads_as_zeros;
 use crate::steps::exports::{compression_level, config};

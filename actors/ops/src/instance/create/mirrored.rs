@@ -83,7 +83,7 @@ mod tests {
     use gantry_model::config::{DiskTemplate, MirrorRole};
 
     use super::*;
-    use crate::rig::{Fixture, node_id, node_name};
+    use crate::fixture::{Fixture, node_id, node_name};
     use crate::samples::{create, create_mirrored};
 
     // covers: C205 I1 O31
@@ -154,7 +154,7 @@ mod tests {
         let op = InstanceCreate { snode: Some(node_name(3)), ..create() };
         let mut fixture = Fixture::new();
         let plan = fixture.check(&op.clone().into()).expect("not refused");
-        let first = crate::rig::all_steps(&op.clone().into(), &plan).remove(0);
+        let first = crate::fixture::all_steps(&op.clone().into(), &plan).remove(0);
         assert!(first.says.expect("it says so").starts_with(SECONDARY_IGNORED));
         fixture.run(op);
         assert_eq!(fixture.instance().secondary, None);

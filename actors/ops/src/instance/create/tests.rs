@@ -16,7 +16,7 @@ use serde_json::json;
 
 use super::sizes::{MEMORY_MAX, VCPUS_MAX};
 use super::{DISK_SIZE_MAX, DISKS_MAX};
-use crate::rig::{Fixture, all_steps, node_id, node_name};
+use crate::fixture::{Fixture, all_steps, node_id, node_name};
 use crate::samples::create;
 
 fn argument_error(change: impl FnOnce(&mut InstanceCreate)) -> String {
@@ -125,7 +125,7 @@ fn with_os() -> InstanceCreate {
 fn os_is_installed_after_the_image_without_node_locks() {
     let fixture = Fixture::new();
     let op = with_os().into();
-    let steps = crate::rig::all_steps(&op, &fixture.check(&op).expect("accepted"));
+    let steps = crate::fixture::all_steps(&op, &fixture.check(&op).expect("accepted"));
     let index = steps.iter().position(|step| step.name.contains("create script")).expect("runs");
     assert_eq!(steps[index - 1].name, "copy an image onto disk 0");
     assert_eq!(steps[index].keeps.as_ref().map(Vec::len), Some(2), "the cluster and the instance");
@@ -536,7 +536,7 @@ fn concurrent_diskless_creations_cannot_overcommit_memory() {
         op.into()
     };
     assert!(fixture.locks(large("a")).concat().contains(&"node-res/node2 Hold(Shared)".to_owned()));
-    let late = crate::rig::all_steps(&large("b"), &fixture.check(&large("b")).expect("fits"));
+    let late = crate::fixture::all_steps(&large("b"), &fixture.check(&large("b")).expect("fits"));
     fixture.run(large("a"));
     let fault = fixture.execute(&late[0].act).expect_err("the memory is taken");
     assert_eq!(fault.code, FaultCode::InsufficientResources, "{fault}");

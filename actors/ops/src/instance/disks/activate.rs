@@ -166,7 +166,7 @@ mod tests {
     use gantry_model::units::Timestamp;
 
     use super::*;
-    use crate::rig::{node_id, web1};
+    use crate::fixture::{node_id, web1};
     use crate::samples::disks::with_drbd;
 
     // covers: O44 I24

@@ -6,7 +6,7 @@ use gantry_model::opcodes::OpCode;
 use gantry_model::rpc::facts::Fact;
 
 use super::*;
-use crate::rig::{Fixture, all_steps, node_id, node_name};
+use crate::fixture::{Fixture, all_steps, node_id, node_name};
 use crate::samples::{failover, with_dead_node, with_mirrored, with_mirrored_down};
 
 fn job_log(fixture: &Fixture, op: InstanceFailover) -> String {

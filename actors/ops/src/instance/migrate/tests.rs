@@ -9,7 +9,7 @@ use gantry_model::rpc::facts::{CompatibleVersions, Fact};
 use gantry_model::rpc::report::{GuestReport, GuestState};
 
 use super::*;
-use crate::rig::{Fixture, all_steps, node_id};
+use crate::fixture::{Fixture, all_steps, node_id};
 use crate::samples::{
     migrate, startup, with_mirrored, with_mirrored_down, with_unfinished_migration,
 };

@@ -7,7 +7,7 @@ use gantry_model::jobs::steps::{StepRecord, StepResult};
 use gantry_model::rpc::facts::Fact;
 use serde_json::json;
 
-use crate::rig::{Fixture, all_steps, node_id};
+use crate::fixture::{Fixture, all_steps, node_id};
 use crate::samples::model::{modify, op, with_detached, with_movable, with_network};
 use crate::samples::{remove, remove_node, startup, with_mirrored_down};
 use crate::wrong_state;

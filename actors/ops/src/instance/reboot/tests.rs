@@ -10,7 +10,7 @@ use gantry_model::rpc::facts::Fact;
 use gantry_model::rpc::report::GuestState;
 use gantry_model::units::{MiB, Millis};
 
-use crate::rig::{Fixture, all_steps, instance, instance_id};
+use crate::fixture::{Fixture, all_steps, instance, instance_id};
 use crate::samples::{reboot, with_mirrored_down, with_unfinished_migration, with_user_down};
 
 // covers: O38

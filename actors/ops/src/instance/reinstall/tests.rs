@@ -10,7 +10,7 @@ use gantry_model::params::PrivateParams;
 use gantry_model::rpc::report::GuestState;
 use gantry_model::units::MiB;
 
-use crate::rig::{Fixture, all_steps, instance};
+use crate::fixture::{Fixture, all_steps, instance};
 use crate::samples::reinstall;
 
 fn reinstall_error(fixture: &Fixture) -> (FaultCode, String) {

@@ -5,7 +5,7 @@ use gantry_model::errors::FaultCode;
 use gantry_model::opcodes::InstanceRemove;
 use gantry_model::units::Millis;
 
-use crate::rig::{Fixture, all_steps, node_id};
+use crate::fixture::{Fixture, all_steps, node_id};
 use crate::samples::{remove, with_unfinished_migration};
 use crate::steps::guest::SHUTDOWN_TIMEOUT_MAX;
 

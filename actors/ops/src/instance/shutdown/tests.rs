@@ -5,7 +5,7 @@ use gantry_model::errors::FaultCode;
 use gantry_model::opcodes::InstanceShutdown;
 use gantry_model::units::Millis;
 
-use crate::rig::{Fixture, node_id};
+use crate::fixture::{Fixture, node_id};
 use crate::samples::{shutdown, with_former_node, with_offline_node, with_unfinished_migration};
 
 // covers: O37

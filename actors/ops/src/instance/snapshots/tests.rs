@@ -6,7 +6,7 @@ use gantry_model::jobs::steps::{StepRecord, StepResult};
 use gantry_model::opcodes::OpCode;
 use serde_json::json;
 
-use crate::rig::{Fixture, all_steps, completed_record};
+use crate::fixture::{Fixture, all_steps, completed_record};
 use crate::samples::disks::{convert, snapshot_op, with_snapshot, with_stopped};
 use crate::samples::model::{modify, op};
 use crate::samples::startup;

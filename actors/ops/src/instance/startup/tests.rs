@@ -9,7 +9,7 @@ use gantry_model::rpc::facts::Fact;
 use gantry_model::rpc::report::GuestState;
 use gantry_model::units::MiB;
 
-use crate::rig::{Fixture, instance, instance_id};
+use crate::fixture::{Fixture, instance, instance_id};
 use crate::samples::{startup, with_former_node, with_offline_node, with_user_down};
 
 // covers: O36 L28

@@ -10,7 +10,7 @@ use gantry_model::errors::FaultCode;
 use gantry_model::opcodes::NodeAdd;
 
 use super::check_join_options;
-use crate::rig::{Fixture, NOW, join_token, node, node_id, node_name};
+use crate::fixture::{Fixture, NOW, join_token, node, node_id, node_name};
 use crate::samples::{add_node, with_token};
 
 fn with_changed_token(change: impl FnOnce(&mut JoinTokenRecord)) -> Fixture {

@@ -9,7 +9,7 @@ use gantry_model::params::InheritedOverrides;
 use gantry_model::rpc::facts::Fact;
 use serde_json::json;
 
-use crate::rig::{Fixture, all_steps, node_id};
+use crate::fixture::{Fixture, all_steps, node_id};
 use crate::samples::{modify_node, set_pool_size};
 
 fn role(fixture: &Fixture, number: u8) -> NodeRole {

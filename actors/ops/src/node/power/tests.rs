@@ -9,7 +9,7 @@ use gantry_model::rpc::calls::{CallWithAnswer, NodeOob};
 use gantry_model::units::Millis;
 use serde_json::{Value, json};
 
-use crate::rig::{Fixture, completed_record, node_id, node_name};
+use crate::fixture::{Fixture, completed_record, node_id, node_name};
 use crate::samples::{
     confirmed_power_off, modify_node, oob, with_oob_helper, with_unreachable_nodes,
 };

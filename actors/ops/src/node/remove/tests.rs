@@ -2,7 +2,7 @@
 
 use gantry_model::errors::FaultCode;
 
-use crate::rig::{Fixture, all_steps, node_id, node_name};
+use crate::fixture::{Fixture, all_steps, node_id, node_name};
 use crate::samples::{add_node, remove_node, set_pool_size, with_token};
 
 // covers: O21 L1

@@ -11,7 +11,7 @@ use gantry_model::storage_units::{StorageKind, StorageUnit, VolumeReport};
 use gantry_model::units::MiB;
 use serde_json::{Value, json};
 
-use crate::rig::{Fixture, all_steps, node_id, node_name, run_to_end};
+use crate::fixture::{Fixture, all_steps, node_id, node_name, run_to_end};
 use crate::samples::{create, repair_storage, with_volumes};
 
 fn volume(device: &str, name: &str, partial: bool) -> VolumeReport {

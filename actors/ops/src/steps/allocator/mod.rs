@@ -8,8 +8,8 @@
 //! This module only builds the query for an external program; the master's node agent runs it.
 
 mod answer;
+mod batch;
 mod description;
-mod many;
 mod request;
 pub(crate) mod risks;
 
@@ -251,7 +251,7 @@ impl AllocationRequest<'_> {
         let groups = self.state.groups.keys().enumerate();
         groups
             .filter(|(_, group)| has_one_node(group))
-            .map(|(index, _)| GroupIdx::of(index))
+            .map(|(index, _)| GroupIdx::new(index))
             .collect()
     }
 
@@ -375,7 +375,7 @@ impl AllocationRequest<'_> {
                     ops.iter().map(|op| self.describe_instance(op, self.candidates_for(op)));
                 Ok(Request::MultiAllocate(instances.collect()))
             }
-            RequestKind::Evacuate(evacuation) => many::evacuation_request(evacuation, description),
+            RequestKind::Evacuate(evacuation) => batch::evacuation_request(evacuation, description),
             RequestKind::Relocate(instance) => {
                 let idx = instance_index(description, instance)?;
                 let described = description.instance(idx);
@@ -383,7 +383,7 @@ impl AllocationRequest<'_> {
                 let from = described.secondary.unwrap_or(described.primary);
                 // A relocation request can exclude nodes only by marking them offline.
                 for (index, node) in description.nodes.iter_mut().enumerate() {
-                    let is_current = [primary, from].contains(&NodeIdx::of(index));
+                    let is_current = [primary, from].contains(&NodeIdx::new(index));
                     node.is_offline |= !is_current && !self.candidates.contains(&node.name);
                 }
                 Ok(Request::Relocate { instance: idx, n_nodes: 1, from: vec![from] })
@@ -396,7 +396,7 @@ impl AllocationRequest<'_> {
 fn instance_index(description: &Description, instance: &Instance) -> Result<InstanceIdx, Fault> {
     let name = instance.name.as_str();
     let found = description.instances.binary_search_by(|entry| entry.name.as_str().cmp(name));
-    found.map(InstanceIdx::of).map_err(|_| {
+    found.map(InstanceIdx::new).map_err(|_| {
         Fault::new(FaultCode::InternalError, format!("instance {name} is not in the description"))
     })
 }

@@ -11,7 +11,7 @@ use gantry_placement::request::AllocatorInput;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::rig::{Fixture, node_id};
+use crate::fixture::{Fixture, node_id};
 use crate::samples::{create, create_mirrored, failover, without_nodes};
 
 /// Node 3 has the most free memory and node 1 the least; `web1` is on node 2.
@@ -75,7 +75,7 @@ fn node_is_described_with_its_resources_and_committed_memory() {
     let document = parse_json(&external_input(&fixture, second_instance(create())));
     let instance = fixture.instance().clone();
     let cluster = fixture.state.cluster.clone().expect("there is one");
-    let memory = instance.beparams.over(&cluster.beparams).maxmem;
+    let memory = instance.beparams.apply_to(&cluster.beparams).maxmem;
     let node = &document["nodes"]["node2"];
     for (key, value) in [
         ("offline", json!(false)),

@@ -4,7 +4,7 @@ use gantry_model::errors::FaultCode;
 use gantry_model::opcodes::OpCode;
 use serde_json::json;
 
-use crate::rig::{Fixture, node_id};
+use crate::fixture::{Fixture, node_id};
 use crate::samples::model::{batch, op, with_movable, with_rack};
 use crate::samples::{shutdown, with_mirrored};
 

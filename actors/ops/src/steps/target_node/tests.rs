@@ -9,7 +9,7 @@ use gantry_model::rpc::report::NodeInfo;
 use gantry_model::units::MiB;
 
 use super::*;
-use crate::rig::{Fixture, all_steps, node_id};
+use crate::fixture::{Fixture, all_steps, node_id};
 use crate::samples::{create, failover, migrate, startup, with_mirrored};
 
 /// `web1` runs on node 2 with shared disks. Node 3 has more free memory than node 1.

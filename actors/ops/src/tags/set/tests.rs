@@ -5,7 +5,7 @@ use gantry_model::names::{GroupName, InstanceName};
 use gantry_model::opcodes::TagsSet;
 use gantry_model::tags::{TAGS_MAX, TagObject};
 
-use crate::rig::{Fixture, node_name, web1};
+use crate::fixture::{Fixture, node_name, web1};
 use crate::samples::set_tags;
 
 fn add_tags_to(object: TagObject) -> TagsSet {

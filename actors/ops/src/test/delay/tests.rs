@@ -6,7 +6,7 @@ use gantry_model::opcodes::{DELAY_MAX, OpCode, TestDelay};
 use gantry_model::rpc::calls::{CallAnswer, NodeCall};
 use gantry_model::units::Millis;
 
-use crate::rig::{Fixture, all_steps, node_id, node_name, run_to_end};
+use crate::fixture::{Fixture, all_steps, node_id, node_name, run_to_end};
 use crate::samples::delay;
 
 fn argument_error(op: TestDelay) -> String {

@@ -8,7 +8,7 @@ use gantry_model::units::Timestamp;
 use uuid::Uuid;
 
 use super::*;
-use crate::forms::{LogIdRepr, MembershipAt};
+use crate::formats::{LogIdRepr, MembershipAt};
 
 /// Encodes a snapshot of an empty cluster with the given state level and disk templates.
 fn snapshot(level: u32, templates: &[DiskTemplate]) -> Bytes {

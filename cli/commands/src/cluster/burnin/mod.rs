@@ -1,8 +1,8 @@
 //! `gantry cluster burnin`, also available as `burnin`.
 
 mod args;
-mod course;
 mod phases;
+mod runner;
 
 pub(crate) use args::Args;
-pub(crate) use course::run;
+pub(crate) use runner::run;

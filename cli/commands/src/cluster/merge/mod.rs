@@ -3,8 +3,8 @@
 //! No guest runs twice, even if this command is interrupted: the old cluster is retired, with all
 //! its guests stopped, before this cluster imports them. After that, tags record the progress.
 
-mod arrival;
-mod departure;
+mod handover;
+mod join;
 
 use std::path::PathBuf;
 
@@ -116,7 +116,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     // Take the cluster's id from the certificate, because the other cluster may no longer exist.
     let tags = MergeTags::for_cluster(ctx.machine.cluster_of_certificate(&args.other)?);
     if ctx.client().await?.cluster().await?.cluster.tags.contains(&tags.added) {
-        let pending = arrival::pending_names(ctx, &tags).await?;
+        let pending = join::pending_names(ctx, &tags).await?;
         ctx.set_document(json!({ "left": pending }));
         if pending.is_empty() {
             return ctx.print_line("That cluster has already been merged into this one.");
@@ -127,7 +127,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         ))?;
     } else {
         let mut other = args.destination(None);
-        let result = departure::take_over(ctx, &mut other, &args, &tags).await;
+        let result = handover::take_over(ctx, &mut other, &args, &tags).await;
         other.close().await;
         result?;
     }
@@ -136,8 +136,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     }
     ctx.hint_if_interrupted = Some(RESUME_HINT.to_owned());
     let nodes =
-        arrival::move_nodes(ctx, &args, &tags).await.map_err(|error| error.hint(RESUME_HINT))?;
-    let started = arrival::start_instances(ctx, args.restart, &tags).await?;
+        join::move_nodes(ctx, &args, &tags).await.map_err(|error| error.hint(RESUME_HINT))?;
+    let started = join::start_instances(ctx, args.restart, &tags).await?;
     ctx.set_document(json!({ "nodes": nodes, "started": started }));
     ctx.print_line("The clusters are merged. Check the result with `gnt-cluster verify`.")
 }

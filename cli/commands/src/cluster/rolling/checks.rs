@@ -12,7 +12,7 @@ use gantry_model::opcodes::ClusterVerifyGroup;
 use gantry_model::verify::Code;
 use tokio::time::{Instant, sleep};
 
-use super::members::{RollingNode, join_names, query_nodes};
+use super::progress::{RollingNode, join_names, query_nodes};
 use super::rounds::n_spare_voters;
 
 /// The interval between checks. Each health check runs a job.

@@ -17,7 +17,7 @@ use super::checks::{await_health, await_quorum, check_health, hand_over};
 use super::guests::{
     check_all_migrate, evacuate, list_unmigratable, query_guests, restore_guests, resynchronise,
 };
-use super::members::{
+use super::progress::{
     PendingTask, Position, Progress, RollingNode, Stage, join_names, query_nodes,
 };
 use super::rounds::RoundRules;

@@ -14,7 +14,7 @@ use gantry_model::query::{InstanceStatus, Resource};
 use gantry_model::tags::TagObject;
 use serde::Deserialize;
 
-use super::members::RollingNode;
+use super::progress::RollingNode;
 
 /// Tags an instance that was migrated for maintenance. The id of its original node follows.
 const MOVED_TAG: &str = "gantry:maintain:moved:";

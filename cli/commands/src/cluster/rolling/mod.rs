@@ -7,7 +7,7 @@
 mod checks;
 mod driver;
 mod guests;
-mod members;
+mod progress;
 mod rounds;
 mod steps;
 

@@ -11,7 +11,7 @@ use gantry_model::names::NodeName;
 use gantry_model::units::Millis;
 use tokio::time::{Instant, sleep};
 
-use super::members::{RollingNode, Stage, join_names};
+use super::progress::{RollingNode, Stage, join_names};
 
 /// The poll interval starts short, because many commands finish at once, and then doubles.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(50);

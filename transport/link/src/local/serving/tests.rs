@@ -58,7 +58,7 @@ async fn stalled_frames_use_bounded_memory_and_do_not_block_other_commands() {
     .expect("listens");
     let mut stalled: FuturesUnordered<_> = (0..N_STALLED).map(|_| begin_frame(&path)).collect();
     let mut taken = Vec::new();
-    while taken.len() < crate::local::seats::LARGE_FRAMES_MAX {
+    while taken.len() < crate::local::permits::LARGE_FRAMES_MAX {
         taken.extend(stalled.next().await);
     }
     // These connections hold all large-frame permits, so the remaining ones cannot proceed.

@@ -9,7 +9,7 @@ use super::{
 use crate::contract::{Certainty, PeerEvent};
 use crate::frame::Lane;
 use crate::limits::{BACKOFF_INITIAL, BACKOFF_MAX};
-use crate::sim::end::Process;
+use crate::sim::process::Process;
 use crate::sim::trace::TraceKind;
 
 impl World {

@@ -7,7 +7,7 @@ use gantry_model::opcodes::{DiskRequest, InstanceCreate};
 use gantry_model::rpc::calls::{Allocation, CallWithAnswer, DiskCreate, NodeCall};
 use gantry_model::units::MiB;
 
-use crate::rig::{Fixture, completed_record, node_id};
+use crate::fixture::{Fixture, completed_record, node_id};
 use crate::samples::{adopt, create, with_volumes};
 
 fn plain() -> InstanceCreate {
@@ -57,7 +57,7 @@ fn adopted_volumes_keep_their_size_and_are_neither_wiped_nor_lost() {
     assert_eq!(fixture.step_names(adopt())[..3], names);
     let op = adopt().into();
     let plan = fixture.check(&op).expect("not refused");
-    let first = crate::rig::all_steps(&op, &plan).swap_remove(0);
+    let first = crate::fixture::all_steps(&op, &plan).swap_remove(0);
     fixture.execute(&first.act).expect("adopted");
     assert!(fixture.nodes.volumes.len() < before.len());
     fixture.execute(first.undo.as_ref().expect("can be rolled back")).expect("released");

@@ -7,7 +7,7 @@ use gantry_model::names::InstanceName;
 use gantry_model::params::{FakeParams, KvmParams};
 
 use super::*;
-use crate::rig::{Fixture, web1};
+use crate::fixture::{Fixture, web1};
 use crate::samples::create;
 
 fn create_with(nics: Vec<NicRequest>) -> InstanceCreate {
@@ -87,11 +87,11 @@ fn kvm_guest_gets_a_unique_network_port() {
     let port = network_port(&state, &kvm, &facts).expect("free").expect("one");
     assert!((PORT_FIRST..=PORT_LAST).contains(&port));
     assert_eq!(network_port(&state, &FakeParams::default().into(), &facts), Ok(None));
-    state.network_ports.insert(port, crate::rig::instance_id());
+    state.network_ports.insert(port, crate::fixture::instance_id());
     let next = network_port(&state, &kvm, &facts).expect("free").expect("one");
     assert_ne!(next, port);
     for port in PORT_FIRST..=PORT_LAST {
-        state.network_ports.insert(port, crate::rig::instance_id());
+        state.network_ports.insert(port, crate::fixture::instance_id());
     }
     assert_eq!(network_port(&state, &kvm, &facts), Ok(None), "it has no display");
     let vnc = KvmParams { vnc_bind_address: "0.0.0.0".into(), ..KvmParams::default() };

@@ -7,7 +7,7 @@ use gantry_model::jobs::steps::{Step, StepAction};
 use gantry_model::opcodes::{InstanceGrowDisk, OpCode, RebootType};
 use gantry_model::units::MiB;
 
-use crate::rig::{Fixture, all_steps, instance, node_id};
+use crate::fixture::{Fixture, all_steps, instance, node_id};
 use crate::samples::{grow, reboot, startup, with_mirrored};
 
 /// Returns disk 1 of `web1`, which has 1024 MiB unless it is mirrored.

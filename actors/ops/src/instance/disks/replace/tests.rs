@@ -6,7 +6,7 @@ use gantry_model::opcodes::OpCode;
 use gantry_model::rpc::calls::ReplicaChange;
 use serde_json::{Value, json};
 
-use crate::rig::{Fixture, all_steps, node_id};
+use crate::fixture::{Fixture, all_steps, node_id};
 use crate::samples::disks::{replace, with_drbd};
 
 fn mode(mode: &str) -> OpCode {

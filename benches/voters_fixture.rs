@@ -1,0 +1,193 @@
+//! A fixture that runs a cluster of voters: real `gantry` daemons on a real disk, on loopback.
+
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Stdio};
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use gantry_client::{Client, ClientConfig};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use serde_json::Value;
+use tempfile::TempDir;
+use tokio::time::Instant;
+
+use crate::child::command;
+use crate::daemon_fixture::{bench_dir, free_address, gantry_binary};
+use crate::harness::read;
+
+/// Time for a daemon to start, or for all members to become voters, even on a slow disk.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+struct Member {
+    name: String,
+    state: PathBuf,
+    address: String,
+    daemon: Option<Child>,
+}
+
+/// A running cluster, whose daemons are killed on drop. Members are numbered from 0.
+pub(crate) struct VoterCluster {
+    members: Vec<Member>,
+    binary: PathBuf,
+    /// Declared last, so that the directory is removed after the daemons have exited.
+    dir: TempDir,
+}
+
+impl VoterCluster {
+    /// Starts a cluster of `n` voters.
+    pub(crate) async fn start(n: usize) -> anyhow::Result<Self> {
+        let mut cluster = Self { members: Vec::new(), binary: gantry_binary()?, dir: bench_dir()? };
+        for number in 0..n {
+            let name = format!("node{number}.bench");
+            let state = cluster.dir.path().join(&name);
+            cluster.members.push(Member { name, state, address: free_address()?, daemon: None });
+            cluster.init_member(number)?;
+            cluster.restart(number).await?;
+        }
+        let client = cluster.client_at(0).await?;
+        cluster.wait_for_voters(&client).await?;
+        Ok(cluster)
+    }
+
+    /// Returns the directory that holds the state of all members.
+    pub(crate) fn dir(&self) -> &Path {
+        self.dir.path()
+    }
+
+    /// Returns the total CPU time of all daemons.
+    pub(crate) fn cpu_us(&self) -> anyhow::Result<f64> {
+        let daemons = self.members.iter().filter_map(|member| member.daemon.as_ref());
+        daemons.map(|daemon| crate::child::cpu_us(daemon.id())).sum()
+    }
+
+    /// The state directory of a member.
+    pub(crate) fn state_dir(&self, number: usize) -> &Path {
+        &self.members[number].state
+    }
+
+    /// The resident memory of a member's daemon.
+    pub(crate) fn resident_kib(&self, number: usize) -> anyhow::Result<u64> {
+        crate::child::resident_kib(
+            self.members[number].daemon.as_ref().context("it has no daemon")?.id(),
+        )
+    }
+
+    pub(crate) fn gantry(&self, number: usize, args: &[&str]) -> anyhow::Result<String> {
+        let state = &self.members[number].state;
+        let output = command(&self.binary).args(args).arg("--state-dir").arg(state).output()?;
+        if !output.status.success() {
+            bail!("gantry {args:?} failed: {}", String::from_utf8_lossy(&output.stderr));
+        }
+        Ok(String::from_utf8(output.stdout)?)
+    }
+
+    /// Creates a member's state: member 0 initializes the cluster, and the others join it.
+    fn init_member(&self, number: usize) -> anyhow::Result<()> {
+        let Member { name, address, .. } = &self.members[number];
+        if number == 0 {
+            let args = ["cluster", "init", "--node-name", name, "--address", address];
+            let args =
+                [&args[..], &["--enabled-hypervisors", "fake,kvm", "-B", "memory=128"]].concat();
+            let files = format!("--file-storage-dir={}/disks", self.dir.path().display());
+            let shared = format!("--shared-file-storage-dir={}/shared", self.dir.path().display());
+            let templates = "--enabled-disk-templates=diskless,file,sharedfile";
+            let storage_args = [templates, &files, &shared, "cluster.bench"];
+            return self.gantry(0, &[&args[..], &storage_args].concat()).map(drop);
+        }
+        let issued = self.gantry(0, &["node", "add", "--json", name])?;
+        let issued: Value = serde_json::from_str(&issued)?;
+        let token = issued["token"].as_str().context("no token in the answer")?;
+        self.gantry(number, &["join", "--address", address, token]).map(drop)
+    }
+
+    /// Starts the daemon of a member and waits until it answers.
+    pub(crate) async fn restart(&mut self, number: usize) -> anyhow::Result<()> {
+        let log = self.dir.path().join(format!("{number}.log"));
+        let member = &mut self.members[number];
+        // A killed daemon leaves its endpoint file behind.
+        let endpoint = member.state.join(gantry_client::ENDPOINT_FILE);
+        if endpoint.exists() {
+            std::fs::remove_file(&endpoint)?;
+        }
+        let daemon = command(&self.binary)
+            .args(["daemon", "--state-dir"])
+            .arg(&member.state)
+            .env("MALLOC_ARENA_MAX", "1")
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(File::options().create(true).append(true).open(&log)?)
+            .spawn()
+            .context("start gantry daemon")?;
+        member.daemon = Some(daemon);
+        let deadline = Instant::now() + START_TIMEOUT;
+        while !endpoint.exists() {
+            if Instant::now() > deadline {
+                bail!("the daemon did not start: {}", read(&log)?);
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        self.client_at(number).await.map(drop)
+    }
+
+    /// Connects to a member with the operator's certificate.
+    pub(crate) async fn client_at(&self, number: usize) -> anyhow::Result<Client> {
+        let address = &self.members[number].address;
+        let config = ClientConfig::discover(&self.members[0].state, Some(address)).await?;
+        Client::connect(config).await.context("connect to the daemon")
+    }
+
+    /// Returns the number of the member that is the master.
+    pub(crate) async fn master(&self, client: &Client) -> anyhow::Result<usize> {
+        let name = client.cluster().await?.master.name.to_string();
+        let index = self.members.iter().position(|member| member.name == name);
+        index.with_context(|| format!("{name} is no member"))
+    }
+
+    pub(crate) fn name(&self, number: usize) -> &str {
+        &self.members[number].name
+    }
+
+    /// Returns the member after `number`, wrapping around.
+    pub(crate) fn next_member(&self, number: usize) -> usize {
+        (number + 1) % self.members.len()
+    }
+
+    /// Waits until all members are voters.
+    pub(crate) async fn wait_for_voters(&self, client: &Client) -> anyhow::Result<()> {
+        let deadline = Instant::now() + START_TIMEOUT;
+        while client.cluster().await?.holders.voters.len() != self.members.len() {
+            if Instant::now() > deadline {
+                bail!("not all members vote");
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    /// Sends a signal to the daemon of a member.
+    pub(crate) fn signal(&self, number: usize, signal: Signal) -> anyhow::Result<()> {
+        let daemon = self.members[number].daemon.as_ref().context("it has no daemon")?;
+        Ok(kill(Pid::from_raw(i32::try_from(daemon.id())?), signal)?)
+    }
+
+    /// Kills the daemon of a member with `SIGKILL`.
+    pub(crate) fn kill(&mut self, number: usize) -> anyhow::Result<()> {
+        let mut daemon = self.members[number].daemon.take().context("it has no daemon")?;
+        daemon.kill()?;
+        daemon.wait()?;
+        Ok(())
+    }
+}
+
+impl Drop for VoterCluster {
+    fn drop(&mut self) {
+        for number in 0..self.members.len() {
+            if self.members[number].daemon.is_some() && self.kill(number).is_err() {
+                debug_assert!(false, "cannot kill the daemon of member {number}");
+            }
+        }
+    }
+}
