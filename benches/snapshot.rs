@@ -97,7 +97,7 @@ async fn time_changes(
 }
 
 async fn commit(store: &Store, term: MasterTerm, deltas: Vec<ConfigDelta>) -> anyhow::Result<()> {
-    match store.propose(Command::Config { reign: term, deltas }, TIMEOUT).await?.applied {
+    match store.propose(Command::Config { term, deltas }, TIMEOUT).await?.applied {
         Applied::Refused(fault) => bail!("the change was refused: {fault:?}"),
         _ => Ok(()),
     }

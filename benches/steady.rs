@@ -51,7 +51,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
         let changed = f64::from(u8::from(before != after));
         let figure = |label: &str, unit, value| Figure::without_peer(label, unit, value);
         Ok(vec![
-            Figure::without_peer(format!("another reign within {seconds} s"), "", changed)
+            Figure::without_peer(format!("another master term within {seconds} s"), "", changed)
                 .budget(Budget::Max(0.0)),
             figure("jobs acknowledged", "jobs/s", acks.len() as f64 / elapsed_s),
             figure("submit to acknowledged, p50", "ms", percentile(&latencies, 50)),

@@ -40,7 +40,7 @@ struct Args {
     /// Tell what happens, in virtual time; RUST_LOG chooses what
     #[arg(long, requires = "seed")]
     trace: bool,
-    /// Take a guard away, to see what it prevents: reign, fsync, intent, quorum, lease,
+    /// Disable a safeguard, to see what it prevents: master-term, fsync, intent, quorum, lease,
     /// lock-release
     #[arg(long, value_name = "GUARD", value_parser = parse_guard)]
     without: Option<Guard>,

@@ -51,7 +51,7 @@ impl Monitor {
         let state = store.snapshot();
         let mut seen = self.seen();
         seen.n_states += 1;
-        seen.terms.insert(state.reign);
+        seen.terms.insert(state.term);
         let mut violations = exclusive_owners::check_state(&state);
         violations.extend(released_locks::check_state(&state));
         let current_revision = state.revision;

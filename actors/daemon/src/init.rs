@@ -126,7 +126,7 @@ pub async fn init(state_dir: &StateDir, options: InitOptions) -> Result<NodeFile
         journal_in_use: false,
         master: node,
         master_address: options.address,
-        distrust: RevocationList::default(),
+        revocations: RevocationList::default(),
     };
     state_dir.write_storage_paths(&file)?;
     state_dir.install_first_log()?;

@@ -113,7 +113,7 @@ pub async fn join(
         journal_in_use: state_dir.has_journal(),
         master: master.uuid,
         master_address: master.address,
-        distrust: revocations,
+        revocations,
     };
     state_dir.write_storage_paths(&file)?;
     state_dir.save_node(&file)?;

@@ -56,7 +56,7 @@ impl NodeMembership {
             leave,
             certificates,
             master: watch::Sender::new(file.master),
-            revocations: watch::Sender::new(file.distrust.clone()),
+            revocations: watch::Sender::new(file.revocations.clone()),
             keyring,
             restart,
             next_cluster: watch::Sender::new(None),
@@ -89,18 +89,20 @@ impl NodeMembership {
             self.state_dir.save_node(&file).map_err(failed)?;
         }
         self.certificates.register_address(master, &address).await;
-        if (file.master, &file.master_address, &file.distrust) != (master, &address, &revocations) {
+        if (file.master, &file.master_address, &file.revocations)
+            != (master, &address, &revocations)
+        {
             file.master = master;
             file.master_address = address;
-            file.distrust = revocations;
+            file.revocations = revocations;
             self.state_dir.save_node(&file).map_err(failed)?;
-            self.revocations.send_replace(file.distrust.clone());
+            self.revocations.send_replace(file.revocations.clone());
             // A Raft member gets revocations from the log, which may be more recent.
             if self.keyring.is_none() {
-                self.certificates.set_revoked(&file.distrust.revoked);
+                self.certificates.set_revoked(&file.revocations.revoked);
             }
         }
-        if file.distrust.revoked.contains_key(&file.node.into()) {
+        if file.revocations.revoked.contains_key(&file.node.into()) {
             // If this node is a candidate again, it may become the master and must be trusted. The
             // master repeats its message until the node has the cluster key, which requires a new
             // certificate.

@@ -227,7 +227,7 @@ pub async fn import(
         journal_in_use: state_dir.has_journal(),
         master: node.uuid,
         master_address: address,
-        distrust: RevocationList::default(),
+        revocations: RevocationList::default(),
     };
     state_dir.write_storage_paths(&file)?;
     state_dir.install_first_log()?;

@@ -140,11 +140,11 @@ pub(crate) fn is_revoked(revoked: &BTreeMap<HolderUuid, Revision>, peer: &Peer) 
 }
 
 /// The effective role of a peer, on a node that has only the master's revocation list.
-fn effective_role_without_log(distrust: &RevocationList, from: &Peer) -> Role {
-    if is_revoked(&distrust.revoked, from) {
+fn effective_role_without_log(revocations: &RevocationList, from: &Peer) -> Role {
+    if is_revoked(&revocations.revoked, from) {
         return Role::Joiner;
     }
-    let is_witness = distrust.witnesses.contains(&NodeUuid::from(from.node));
+    let is_witness = revocations.witnesses.contains(&NodeUuid::from(from.node));
     if is_witness && from.role == Role::Candidate { Role::Node } else { from.role }
 }
 

@@ -136,7 +136,7 @@ impl StartingNode {
         let system = assembly.system();
         let link = start_link(state_dir, &file, certificates, system, *boot, self.listen).await?;
         certificates.connect(assembly.system().clone(), link.clone());
-        certificates.set_revoked(&file.distrust.revoked);
+        certificates.set_revoked(&file.revocations.revoked);
         assembly.connect(link.clone());
         let stop_renewal =
             spawn_certificate_tasks(certificates, keyring, assembly, &link, platform);

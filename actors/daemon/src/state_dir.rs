@@ -123,7 +123,7 @@ pub struct NodeFile {
     /// Where the master listens.
     pub master_address: String,
     /// The revocation list last received from the master.
-    pub distrust: RevocationList,
+    pub revocations: RevocationList,
 }
 
 impl NodeFile {

@@ -33,17 +33,17 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut apply = |command| {
         let entry = Entry { at: NOW, command };
         state.apply(state.revision.next(), &entry);
-        state.reign
+        state.term
     };
     apply(Command::Init(Box::new(init()?)));
-    let reign = apply(Command::TakeOver { node: NODE });
+    let term = apply(Command::TakeOver { node: NODE });
     for number in 0..N_INSTANCES {
         let deltas = vec![ConfigDelta::InstanceAdd(Box::new(instance(number)?))];
-        apply(Command::Config { reign, deltas });
+        apply(Command::Config { term, deltas });
     }
     let jobs = vec![NewJob { ops: vec![OpRequest::from(TestDelay::default())] }; N_JOBS];
     apply(Command::Submit {
-        reign,
+        term,
         request: RequestId(Uuid::from_u128(7)),
         jobs,
         secrets: BTreeMap::new(),

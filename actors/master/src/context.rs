@@ -200,7 +200,7 @@ impl MasterContext {
     /// Changes secrets or certificate authorities outside of any job.
     pub(crate) async fn change_trust(&self, changes: Vec<TrustChange>) -> Result<(), Fault> {
         let deltas = changes.into_iter().map(|change| ConfigDelta::Trust(Box::new(change)));
-        let command = Command::Config { reign: self.term, deltas: deltas.collect() };
+        let command = Command::Config { term: self.term, deltas: deltas.collect() };
         self.commit(command).await.map(|_| ())
     }
 

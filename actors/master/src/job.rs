@@ -190,7 +190,7 @@ impl JobActor {
             return;
         }
         let context = self.context.clone();
-        let command = Command::Place { reign: context.term, job: self.id };
+        let command = Command::Place { term: context.term, job: self.id };
         ctx.spawn_then(
             async move {
                 tokio::time::sleep(PLACEMENT_DELAY).await;

@@ -60,12 +60,12 @@ impl Master {
         config: MasterConfig,
     ) -> Result<Self, StartError> {
         let former = store.snapshot().master;
-        let reign = store.take_over(COMMIT_TIMEOUT).await.map_err(StartError::TakeOver)?;
-        tracing::info!(term = %reign, "this node is now the master");
+        let term = store.take_over(COMMIT_TIMEOUT).await.map_err(StartError::TakeOver)?;
+        tracing::info!(term = %term, "this node is now the master");
         let context = MasterContext {
             system: system.clone(),
             store: store.clone(),
-            term: reign,
+            term,
             config,
             requests: SharedRequests::default(),
             keyless: Arc::default(),
@@ -90,7 +90,7 @@ impl Master {
         }
         let shutdown = watch::Sender::new(false);
         reconcilers::start_all(&context, former, &shutdown);
-        Ok(Self { system, store, term: reign, context, shutdown })
+        Ok(Self { system, store, term, context, shutdown })
     }
 
     /// The id of this master term.

@@ -29,7 +29,7 @@ impl Guard {
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
-            Self::MasterTerm => "reign",
+            Self::MasterTerm => "master-term",
             Self::Fsync => "fsync",
             Self::Intent => "intent",
             Self::Quorum => "quorum",

@@ -86,9 +86,9 @@ async fn answer(env: Arc<NodeEnv>, query: FactQuery, known_guests: Guests) -> Fa
         FactQuery::FreeSpace { template, pool, enough } => {
             storage_free_space(&env, *template, pool, *enough).await
         }
-        FactQuery::HealthCheck(checkup) => {
+        FactQuery::HealthCheck(request) => {
             // Boxed, because every query's future would otherwise be as large as this rare one.
-            let found = Box::pin(crate::health_check::examine(&env, checkup)).await;
+            let found = Box::pin(crate::health_check::examine(&env, request)).await;
             Ok(Fact::HealthReport(Box::new(found)))
         }
         FactQuery::StorageUnits(kind) => storage_units(&env, *kind).await,
@@ -108,10 +108,10 @@ async fn answer(env: Arc<NodeEnv>, query: FactQuery, known_guests: Guests) -> Fa
             Ok(query_repository(&env, repository, list).await)
         }
         FactQuery::PrunePreview { repository, selection } => {
-            let victims = selection.clone();
+            let selection = selection.clone();
             let keep = repository.keep;
             let list =
-                move |archive: Archive| archive.preview_prune(&victims, keep).map(Fact::Backups);
+                move |archive: Archive| archive.preview_prune(&selection, keep).map(Fact::Backups);
             Ok(query_repository(&env, repository, list).await)
         }
         FactQuery::Backup { repository, instance, id } => {

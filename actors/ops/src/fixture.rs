@@ -304,7 +304,7 @@ impl Fixture {
         let uuid = node.uuid;
         let init = InitCluster { cluster: cluster(), group, node, level: STATE_LEVEL };
         assert_eq!(self.apply(Command::Init(Box::new(init))), Applied::Done);
-        assert!(matches!(self.apply(Command::TakeOver { node: uuid }), Applied::Reign(_)));
+        assert!(matches!(self.apply(Command::TakeOver { node: uuid }), Applied::MasterTerm(_)));
     }
 
     fn apply(&mut self, command: Command) -> Applied {
@@ -312,7 +312,7 @@ impl Fixture {
     }
 
     pub(crate) fn apply_config(&mut self, deltas: &[ConfigDelta]) -> Result<(), Fault> {
-        let command = Command::Config { reign: self.state.reign, deltas: deltas.to_vec() };
+        let command = Command::Config { term: self.state.term, deltas: deltas.to_vec() };
         match self.apply(command) {
             Applied::Refused(fault) => Err(fault),
             _ => Ok(()),
@@ -322,7 +322,7 @@ impl Fixture {
     /// Makes another node the master.
     pub(super) fn take_over(&mut self, number: u8) {
         let applied = self.apply(Command::TakeOver { node: node_id(number) });
-        assert!(matches!(applied, Applied::Reign(_)));
+        assert!(matches!(applied, Applied::MasterTerm(_)));
     }
 
     /// Modifies the cluster object directly, without an opcode.
@@ -411,7 +411,7 @@ impl Fixture {
                 })
             }
             FactQuery::CanRun(_) => self.can_run.clone(),
-            FactQuery::HealthCheck(checkup) => self.nodes.check_health(node, checkup),
+            FactQuery::HealthCheck(request) => self.nodes.check_health(node, request),
             FactQuery::StorageUnits(_) => Fact::StorageUnits(Vec::new()),
             FactQuery::Providers => Fact::Providers(Vec::new()),
             FactQuery::OsDefinitions => Fact::OsDefinitions(vec![debian()]),
@@ -502,7 +502,7 @@ impl Fixture {
             }
             StepAction::Config(deltas) => self.apply_config(deltas),
             StepAction::Wait { .. }
-            | StepAction::AwaitHolder { .. }
+            | StepAction::AwaitMembership { .. }
             | StepAction::AwaitMasterIp => Ok(()),
         }
     }

@@ -248,7 +248,7 @@ fn an_instance_is_changed_only_under_its_exclusive_lock() {
                     )
                 }),
                 StepAction::Wait { .. }
-                | StepAction::AwaitHolder { .. }
+                | StepAction::AwaitMembership { .. }
                 | StepAction::AwaitMasterIp => false,
             };
             let lock = LockName::instance(&web1());
@@ -288,8 +288,8 @@ fn every_call_that_creates_something_has_an_undo() {
                         | ImageAction::Capture { .. }
                 ),
                 NodeCall::NodeExport(call) => {
-                    use NodeExport::{Begin, Offer, OfferAbroad};
-                    matches!(call, Begin { .. } | Offer { .. } | OfferAbroad { .. })
+                    use NodeExport::{Begin, Offer, OfferCrossCluster};
+                    matches!(call, Begin { .. } | Offer { .. } | OfferCrossCluster { .. })
                 }
                 NodeCall::DiskCreate(_) | NodeCall::DiskRename(_) | NodeCall::InstanceAccept(_) => {
                     true

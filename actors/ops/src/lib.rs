@@ -285,7 +285,7 @@ pub fn replay(op: &OpCode, plan: &PlanRecord, steps: &[StepRecord]) -> Result<()
 /// Whether two steps do the same thing. Log messages are ignored, because another version of Gantry
 /// may word them differently.
 fn is_same_step(derived: &Step, journalled: &Step) -> bool {
-    let without_message = |step: &Step| Step { says: None, ..step.clone() };
+    let without_message = |step: &Step| Step { log_message: None, ..step.clone() };
     without_message(derived) == without_message(journalled)
 }
 

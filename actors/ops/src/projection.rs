@@ -15,7 +15,7 @@ pub fn apply_action(
     at: Timestamp,
 ) -> Result<(), Fault> {
     let StepAction::Config(deltas) = act else { return Ok(()) };
-    let command = Command::Config { reign: state.reign, deltas: deltas.clone() };
+    let command = Command::Config { term: state.term, deltas: deltas.clone() };
     match state.apply(state.revision.next(), &Entry { at, command }) {
         Applied::Refused(fault) => Err(fault),
         _ => Ok(()),

@@ -118,7 +118,7 @@ async fn run(dir: &Path) -> Result<(), Box<dyn std::error::Error>> {
 
 async fn submit(store: &Store, term: MasterTerm, request: u128) -> Result<(), String> {
     let command = Command::Submit {
-        reign: term,
+        term,
         request: RequestId(Uuid::from_u128(request)),
         jobs: vec![NewJob { ops: vec![OpRequest::from(TestDelay::default())] }],
         secrets: std::collections::BTreeMap::new(),

@@ -230,14 +230,14 @@ impl<'a> Resource<'a> {
     }
 
     async fn run(&self, attempt: &'static str, command: Command) -> Result<String, StorageError> {
-        let (status, said) = match self.runner.run(command.timeout(COMMAND_TIMEOUT)).await {
+        let (status, stderr) = match self.runner.run(command.timeout(COMMAND_TIMEOUT)).await {
             Ok(output) => return Ok(output.text()),
             Err(CommandError::Failed { status, stderr_tail, .. }) => (status.code(), stderr_tail),
             Err(other) => (None, other.to_string()),
         };
-        let said = said.split_whitespace().collect::<Vec<_>>().join(" ");
+        let stderr = stderr.split_whitespace().collect::<Vec<_>>().join(" ");
         let secret = Some(self.link.shared_secret()).filter(|secret| !secret.is_empty());
-        let stderr = secret.map_or(said.clone(), |secret| said.replace(secret, "SECRET"));
+        let stderr = secret.map_or(stderr.clone(), |secret| stderr.replace(secret, "SECRET"));
         Err(StorageError::Drbd { attempt, disk: self.disk.uuid, status, stderr })
     }
 
@@ -348,8 +348,8 @@ impl<'a> Resource<'a> {
             }
             Some(minor) if minor == self.link.minor => {}
             Some(other) => {
-                let said = format!("it runs as /dev/drbd{other}, not as /dev/drbd{}", self.minor);
-                return Err(self.error("use", said));
+                let stderr = format!("it runs as /dev/drbd{other}, not as /dev/drbd{}", self.minor);
+                return Err(self.error("use", stderr));
             }
         }
         Ok(status)

@@ -91,7 +91,7 @@ fn only_current_master_candidates_get_the_cluster_key() {
         member.uuid = client.id().into();
         member.name = NodeName::new("candidate2").expect("valid");
         member.master_candidate = true;
-        let command = |deltas| Command::Config { reign: cluster.state().reign, deltas };
+        let command = |deltas| Command::Config { term: cluster.state().term, deltas };
         let add = command(vec![ConfigDelta::NodeAdd(Box::new(member.clone()))]);
         let added = cluster.store().propose(add, REQUEST_TIMEOUT).await.expect("committed");
         assert_eq!(added.applied, Applied::Done);

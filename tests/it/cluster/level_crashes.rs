@@ -33,7 +33,7 @@ async fn assert_at_next_level(cluster: &SimCluster) {
             tokio::time::sleep(COMMIT_TIMEOUT / 100).await;
             continue;
         };
-        let command = Command::Trial { reign: store.snapshot().reign, value: 3 };
+        let command = Command::Trial { term: store.snapshot().term, value: 3 };
         if store
             .propose(command, COMMIT_TIMEOUT)
             .await

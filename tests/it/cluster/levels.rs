@@ -72,8 +72,8 @@ async fn propose_next_level_command(
 ) -> Result<Applied, ProposeError> {
     let leader = wait_for_leader(cluster).await;
     let store = cluster.store_of(leader).expect("it leads");
-    let reign = store.snapshot().reign;
-    store.propose(Command::Trial { reign, value }, COMMIT_TIMEOUT).await.map(|done| done.applied)
+    let term = store.snapshot().term;
+    store.propose(Command::Trial { term, value }, COMMIT_TIMEOUT).await.map(|done| done.applied)
 }
 
 async fn submit_next_level_opcode(client: &SimClient) -> Fault {

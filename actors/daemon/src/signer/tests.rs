@@ -56,7 +56,7 @@ impl Fixture {
 
     fn apply_changes(&mut self, changes: Vec<TrustChange>) {
         let deltas = changes.into_iter().map(|change| ConfigDelta::Trust(Box::new(change)));
-        let command = Command::Config { reign: self.state.reign, deltas: deltas.collect() };
+        let command = Command::Config { term: self.state.term, deltas: deltas.collect() };
         let applied = apply(&mut self.state, command);
         assert_eq!(applied, Applied::Done);
     }

@@ -33,7 +33,7 @@ impl JobMachine {
                 [call].into_iter().chain(abort).collect()
             }
             Some(StepAction::Wait { duration }) => vec![JobEffect::Wait(*duration)],
-            Some(StepAction::AwaitHolder { node, in_service }) => {
+            Some(StepAction::AwaitMembership { node, in_service }) => {
                 vec![
                     JobEffect::SetWaitReason(self.step_wait_reason(seq)),
                     JobEffect::AwaitRaftMember { node: *node, in_service: *in_service },
@@ -95,7 +95,7 @@ impl JobMachine {
             act,
             Some(
                 StepAction::Call { .. }
-                    | StepAction::AwaitHolder { .. }
+                    | StepAction::AwaitMembership { .. }
                     | StepAction::AwaitMasterIp
             )
         )

@@ -112,7 +112,7 @@ impl JobMachine {
             exec: op.and_then(|op| op.exec).unwrap_or_default(),
             plan: op.and_then(|op| op.plan.clone()),
             steps: op.map(|op| op.steps.clone()).unwrap_or_default(),
-            rollback_cause: op.and_then(|op| op.unwinding.clone()),
+            rollback_cause: op.and_then(|op| op.rolling_back.clone()),
             diverged: None,
             pending: Vec::new(),
             committing: Vec::new(),
@@ -359,7 +359,7 @@ impl JobMachine {
         let op_idx = self.op_number();
         let seq = u32::try_from(self.steps.len()).unwrap_or(u32::MAX);
         self.open_batch();
-        for line in step.says.iter().flat_map(|text| text.lines()) {
+        for line in step.log_message.iter().flat_map(|text| text.lines()) {
             self.log(LogKind::Message, line.to_owned(), now);
         }
         if let Some(socket) = &step.waits_at {

@@ -100,7 +100,7 @@ impl JobMachine {
             StepAction::Call { node, .. } => Some((direction, u32::try_from(seq).ok()?, *node)),
             StepAction::Config(_)
             | StepAction::Wait { .. }
-            | StepAction::AwaitHolder { .. }
+            | StepAction::AwaitMembership { .. }
             | StepAction::AwaitMasterIp => None,
         }
     }

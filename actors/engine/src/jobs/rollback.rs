@@ -13,7 +13,7 @@ use crate::state::JobFact;
 impl JobMachine {
     pub(super) fn begin_rollback(&mut self, fault: Fault) -> Vec<JobEffect> {
         let op_idx = self.op_number();
-        self.pending.push(JobFact::Unwinding { op_idx, fault: fault.clone() });
+        self.pending.push(JobFact::RollingBack { op_idx, fault: fault.clone() });
         self.rollback_cause = Some(fault);
         self.commit(AfterCommit::Undo)
     }

@@ -43,54 +43,54 @@ impl ClusterState {
             Command::TakeOver { node } => {
                 self.with_history(None, entry.at, out, |state| state.take_over(*node))
             }
-            Command::Submit { reign, request, jobs, secrets } => self
-                .check_term(*reign)
+            Command::Submit { term, request, jobs, secrets } => self
+                .check_term(*term)
                 .and_then(|()| self.submit(*request, jobs, secrets, entry.at, out)),
-            Command::Archive { reign, jobs } => {
-                self.check_term(*reign).and_then(|()| self.archive(jobs, entry.at, out))
+            Command::Archive { term, jobs } => {
+                self.check_term(*term).and_then(|()| self.archive(jobs, entry.at, out))
             }
             Command::Job(job_entry) => self
-                .check_term(job_entry.reign)
+                .check_term(job_entry.term)
                 .and_then(|()| self.journal_with_history(job_entry, entry.at, out))
                 .map(|()| Applied::Done),
-            Command::Place { reign, job } => self.check_term(*reign).map(|()| {
+            Command::Place { term, job } => self.check_term(*term).map(|()| {
                 // The job may have ended after this entry was proposed, and that is final.
                 if self.unfinished.contains(job) {
                     self.change_job(*job, |job| job.attempt = job.attempt.next());
                 }
                 Applied::Done
             }),
-            Command::Config { reign, deltas } => self
-                .check_term(*reign)
+            Command::Config { term, deltas } => self
+                .check_term(*term)
                 .and_then(|()| {
                     let change = |state: &mut Self| state.change_config(deltas, entry.at);
                     self.with_history(None, entry.at, out, change)
                 })
                 .map(|()| Applied::Done),
-            Command::Transitions { reign, seen } => self
-                .check_term(*reign)
+            Command::Transitions { term, seen } => self
+                .check_term(*term)
                 .and_then(|()| self.record_transitions(seen, entry.at, out))
                 .map(|()| Applied::Done),
             #[cfg(feature = "next-version")]
-            Command::Trial { reign, value } => self.check_term(*reign).map(|()| {
+            Command::Trial { term, value } => self.check_term(*term).map(|()| {
                 self.trial = *value;
                 Applied::Done
             }),
-            Command::RaiseLevel { reign, to } => {
-                self.check_term(*reign).and_then(|()| self.raise_level(*to))
+            Command::RaiseLevel { term, to } => {
+                self.check_term(*term).and_then(|()| self.raise_level(*to))
             }
-            Command::Cancel { reign, job } => self
-                .check_term(*reign)
+            Command::Cancel { term, job } => self
+                .check_term(*term)
                 .and_then(|()| self.cancel(*job, entry.at))
                 .map(|()| Applied::Done),
-            Command::Acknowledge { reign, jobs } => {
-                self.check_term(*reign).map(|()| self.acknowledge(jobs))
+            Command::Acknowledge { term, jobs } => {
+                self.check_term(*term).map(|()| self.acknowledge(jobs))
             }
-            Command::Expire { reign, jobs } => {
-                self.check_term(*reign).map(|()| self.expire(jobs, entry.at))
+            Command::Expire { term, jobs } => {
+                self.check_term(*term).map(|()| self.expire(jobs, entry.at))
             }
-            Command::ChangePriority { reign, job, priority } => self
-                .check_term(*reign)
+            Command::ChangePriority { term, job, priority } => self
+                .check_term(*term)
                 .and_then(|()| self.change_priority(*job, *priority))
                 .map(|()| Applied::Done),
         };
@@ -123,8 +123,8 @@ impl ClusterState {
     }
 
     fn check_term(&self, term: MasterTerm) -> Result<(), Fault> {
-        if term != self.reign {
-            let text = format!("reign {term} is over, the current one is {}", self.reign);
+        if term != self.term {
+            let text = format!("master term {term} is over, the current one is {}", self.term);
             return Err(Fault::new(FaultCode::StaleToken, text));
         }
         Ok(())
@@ -159,12 +159,12 @@ impl ClusterState {
         if self.cluster.is_none() {
             return Err(Fault::new(FaultCode::WrongState, "there is no cluster"));
         }
-        self.reign = MasterTerm(self.revision.0);
+        self.term = MasterTerm(self.revision.0);
         self.master = Some(node);
         for id in self.unfinished.clone() {
             self.change_job(id, |job| job.attempt = job.attempt.next());
         }
-        Ok(Applied::Reign(self.reign))
+        Ok(Applied::MasterTerm(self.term))
     }
 
     fn submit(
@@ -280,7 +280,7 @@ impl ClusterState {
                     *params = params.redacted().into();
                 }
                 op.steps = Vec::new();
-                op.unwinding = None;
+                op.rolling_back = None;
             }
         }
         self.unfinished.remove(&id);
@@ -326,7 +326,7 @@ fn queued_op(id: JobId, input: &OpRequest) -> OpRecord {
         end: None,
         plan: None,
         steps: Vec::new(),
-        unwinding: None,
+        rolling_back: None,
         priority: None,
     }
 }

@@ -50,7 +50,7 @@ pub enum Command {
     },
     /// Submits jobs.
     Submit {
-        reign: MasterTerm,
+        term: MasterTerm,
         /// Makes the submission idempotent: a repeated request gets the same job IDs.
         #[cfg_attr(feature = "schema", schemars(with = "String"))]
         request: RequestId,
@@ -63,22 +63,22 @@ pub enum Command {
     Job(Box<JobEntry>),
     /// Starts a new attempt of a job whose actor failed. Entries that the old attempt proposed and
     /// that are not applied yet become invalid.
-    Place { reign: MasterTerm, job: JobId },
+    Place { term: MasterTerm, job: JobId },
     /// Changes the configuration outside of a job, for example for join tokens.
     Config {
-        reign: MasterTerm,
+        term: MasterTerm,
         /// The changes, which are applied atomically.
         deltas: Vec<ConfigDelta>,
     },
     /// Moves finished jobs from the state to the history.
     Archive {
-        reign: MasterTerm,
+        term: MasterTerm,
         /// Unfinished jobs in this list are ignored.
         jobs: Vec<JobId>,
     },
     /// Records observed status changes of guests.
     Transitions {
-        reign: MasterTerm,
+        term: MasterTerm,
         /// Observations that change nothing when they are applied are ignored.
         seen: Vec<GuestObservation>,
     },
@@ -86,26 +86,26 @@ pub enum Command {
     #[cfg(feature = "next-version")]
     #[cfg_attr(feature = "schema", schemars(skip))]
     Trial {
-        reign: MasterTerm,
+        term: MasterTerm,
         /// The new value of [`ClusterState::trial`](super::ClusterState::trial).
         value: u64,
     },
     /// Raises the state level, which enables its commands. Every Raft member supports that level.
     RaiseLevel {
-        reign: MasterTerm,
+        term: MasterTerm,
         /// The level after the current one.
         to: u32,
     },
     /// Asks a job to cancel.
-    Cancel { reign: MasterTerm, job: JobId },
+    Cancel { term: MasterTerm, job: JobId },
     /// Records that the clients that submitted these jobs are about to receive their IDs.
-    Acknowledge { reign: MasterTerm, jobs: Vec<JobId> },
+    Acknowledge { term: MasterTerm, jobs: Vec<JobId> },
     /// Gives up on submissions whose clients never asked for the result again. The jobs that were
     /// neither acknowledged nor started end as canceled.
-    Expire { reign: MasterTerm, jobs: Vec<JobId> },
+    Expire { term: MasterTerm, jobs: Vec<JobId> },
     /// Changes the priority of a job's opcodes that have not started.
     ChangePriority {
-        reign: MasterTerm,
+        term: MasterTerm,
         job: JobId,
         /// The new priority; lower values go first.
         priority: i8,
@@ -131,7 +131,7 @@ pub struct InitCluster {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct JobEntry {
     /// The master term in which the entry was proposed.
-    pub reign: MasterTerm,
+    pub term: MasterTerm,
     pub job: JobId,
     /// The attempt that proposed the entry.
     pub attempt: JobAttempt,
@@ -176,7 +176,7 @@ pub enum JobFact {
     /// The call of a step has ended.
     StepEnded { op_idx: u32, seq: u32, result: StepResult },
     /// The rollback of the opcode's steps starts.
-    Unwinding { op_idx: u32, fault: Fault },
+    RollingBack { op_idx: u32, fault: Fault },
     /// The undo action of a step has finished or failed. If it is a configuration change, this
     /// entry applies it, unless `result` is a failure.
     UndoEnded { op_idx: u32, seq: u32, result: StepResult },
@@ -197,7 +197,7 @@ pub enum Applied {
     /// The entry was applied and has no result.
     Done,
     /// A new master term has started.
-    Reign(MasterTerm),
+    MasterTerm(MasterTerm),
     /// The ids of jobs that were submitted or archived, in order.
     Jobs(Vec<JobId>),
     /// A precondition did not hold; nothing has changed.

@@ -88,8 +88,8 @@ impl ClusterState {
                 step_mut(job, *op_idx, *seq)?.result = Some(result.clone());
                 Ok(())
             }),
-            JobFact::Unwinding { op_idx, fault } => self.with_job(entry, |job| {
-                op_mut(job, *op_idx)?.unwinding = Some(fault.clone());
+            JobFact::RollingBack { op_idx, fault } => self.with_job(entry, |job| {
+                op_mut(job, *op_idx)?.rolling_back = Some(fault.clone());
                 Ok(())
             }),
             JobFact::UndoEnded { op_idx, seq, result } => {
@@ -191,7 +191,7 @@ impl ClusterState {
             Some(
                 StepAction::Call { .. }
                 | StepAction::Wait { .. }
-                | StepAction::AwaitHolder { .. }
+                | StepAction::AwaitMembership { .. }
                 | StepAction::AwaitMasterIp,
             )
             | None => Ok(()),

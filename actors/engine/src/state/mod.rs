@@ -112,7 +112,7 @@ pub struct ClusterState {
     /// Log index of the last applied entry.
     pub revision: Revision,
     /// The current master term: the log index of the last takeover.
-    pub reign: MasterTerm,
+    pub term: MasterTerm,
     /// The node that last took over as master.
     pub master: Option<NodeUuid>,
     /// The cluster; `None` before its first entry.

@@ -20,7 +20,7 @@ impl ClusterActor {
             let (jobs, ends) = rounds.step(&context.state(), context.now());
             if !ends.is_empty() {
                 let deltas = ends.into_iter().map(ConfigDelta::Repository).collect();
-                let command = Command::Config { reign: context.term, deltas };
+                let command = Command::Config { term: context.term, deltas };
                 // If the commit fails, the next poll repeats it.
                 ctx.spawn_then(
                     async move { context.commit_for_client(command).await },

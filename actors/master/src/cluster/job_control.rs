@@ -45,7 +45,7 @@ impl Handler<CancelJob> for ClusterActor {
             return;
         }
         let context = self.context.clone();
-        let command = Command::Cancel { reign: context.term, job };
+        let command = Command::Cancel { term: context.term, job };
         ctx.spawn_then(
             async move { context.commit_for_client(command).await },
             move |actor, committed, ctx| match committed {
@@ -81,7 +81,7 @@ impl Handler<ChangeJobPriority> for ClusterActor {
             return;
         }
         let context = self.context.clone();
-        let command = Command::ChangePriority { reign: context.term, job, priority };
+        let command = Command::ChangePriority { term: context.term, job, priority };
         ctx.spawn_then(
             async move { context.commit_for_client(command).await },
             move |actor, changed, _| {

@@ -175,7 +175,7 @@ async fn issue_token(
     let replaces =
         same_node.any(|old| old.redeemed_by.is_none() && !old.has_expired(context.now()));
     let deltas = vec![ConfigDelta::TokenIssue(record)];
-    context.commit_for_client(Command::Config { reign: context.term, deltas }).await?;
+    context.commit_for_client(Command::Config { term: context.term, deltas }).await?;
     Ok(TokenIssued { token: token.to_string(), expires, address, replaces })
 }
 

@@ -62,7 +62,7 @@ async fn raise_level(context: MasterContext) -> LevelStatus {
         let LevelDecision::Raise { to } = decide_level(state.level, &supported) else {
             return compute_level_status(&state, &supported);
         };
-        match context.commit(Command::RaiseLevel { reign: context.term, to }).await {
+        match context.commit(Command::RaiseLevel { term: context.term, to }).await {
             Ok(_) => tracing::info!(to, "the state level was raised"),
             Err(fault) => {
                 tracing::warn!(to, fault = fault.one_line(), "the state level was not raised");

@@ -89,7 +89,7 @@ impl Handler<Merge> for ClusterActor {
 }
 
 async fn commit(context: MasterContext, deltas: Vec<ConfigDelta>) -> Result<(), Fault> {
-    context.commit_for_client(Command::Config { reign: context.term, deltas }).await.map(drop)
+    context.commit_for_client(Command::Config { term: context.term, deltas }).await.map(drop)
 }
 
 /// The two clusters seal with different keys, so they compare and exchange the plain values.

@@ -280,7 +280,7 @@ fn plan_locks(op: &OpCode, state: &ClusterState) -> Result<Vec<Vec<PlannedLock>>
 fn action_node(act: &StepAction) -> Option<NodeUuid> {
     match act {
         StepAction::Call { node, .. } => Some(*node),
-        StepAction::AwaitHolder { node, .. } => Some(*node),
+        StepAction::AwaitMembership { node, .. } => Some(*node),
         StepAction::Config(_) | StepAction::Wait { .. } | StepAction::AwaitMasterIp => None,
     }
 }
@@ -289,9 +289,9 @@ fn action_name(act: &StepAction) -> String {
     match act {
         StepAction::Call { call, .. } => call.wire_name().to_owned(),
         StepAction::Config(_) => "configuration".to_owned(),
-        StepAction::Wait { .. } | StepAction::AwaitHolder { .. } | StepAction::AwaitMasterIp => {
-            "wait".to_owned()
-        }
+        StepAction::Wait { .. }
+        | StepAction::AwaitMembership { .. }
+        | StepAction::AwaitMasterIp => "wait".to_owned(),
     }
 }
 

@@ -99,12 +99,12 @@ impl ClusterActor {
         };
         let shows_nodes = matches!(message.resource, Resource::Instance | Resource::Node);
         let caveat = shows_nodes.then(|| self.caveat(&state)).flatten();
-        let picture = Arc::clone(&self.observed);
+        let observed = Arc::clone(&self.observed);
         let inputs = TableInputs {
             caveat,
             state,
             past: None,
-            picture,
+            observed,
             jobs,
             cluster,
             archived: Vec::new(),
@@ -130,7 +130,7 @@ struct TableInputs {
     state: Snapshot,
     /// The earlier configuration that is shown instead.
     past: Option<ClusterState>,
-    picture: Arc<ObservedState>,
+    observed: Arc<ObservedState>,
     jobs: BTreeMap<JobId, JobStatus>,
     cluster: Option<ClusterInfo>,
     archived: Vec<JobRecord>,
@@ -154,7 +154,7 @@ impl TableInputs {
             self.cluster = self.cluster.map(|info| with_past_config(info, &past));
             self.past = Some(past);
             self.caveat = Some(note);
-            self.picture = Arc::new(ObservedState::historical());
+            self.observed = Arc::new(ObservedState::historical());
         }
         match message.resource {
             Resource::Job => self.archived = archived_jobs(context, message).await?,
@@ -171,7 +171,7 @@ impl TableInputs {
 
     fn table(&self, message: &QueryTable) -> Result<Table, Fault> {
         let live = LiveData {
-            observed: &self.picture,
+            observed: &self.observed,
             jobs: &self.jobs,
             archived: &self.archived,
             locks: &self.locks,
@@ -468,7 +468,7 @@ impl ClusterActor {
                 cluster: cluster.as_ref().clone(),
                 master: master.as_ref().clone(),
                 groups: state.groups.values().map(|group| group.as_ref().clone()).collect(),
-                term: state.reign,
+                term: state.term,
                 revision: state.revision,
                 software_version: self.context.config.software_version.clone(),
                 architecture: std::env::consts::ARCH.to_owned(),

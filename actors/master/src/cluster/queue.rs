@@ -37,7 +37,7 @@ impl Handler<ChangeQueue> for ClusterActor {
             ChangeQueue::RemoveFilter(filter) => ConfigDelta::FilterRemove { filter },
         };
         let context = self.context.clone();
-        let command = Command::Config { reign: context.term, deltas: vec![delta] };
+        let command = Command::Config { term: context.term, deltas: vec![delta] };
         let changing = async move { context.commit_for_client(command).await.map(drop) };
         ctx.spawn_then(changing, |actor, changed, ctx| {
             actor.scheduler.filters_changed(&actor.context.state());

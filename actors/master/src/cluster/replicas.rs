@@ -39,7 +39,7 @@ impl Handler<ReportReplicas> for ClusterActor {
             }
             // Applying the entry checks everything again.
             if !deltas.is_empty() {
-                context.commit(Command::Config { reign: context.term, deltas }).await?;
+                context.commit(Command::Config { term: context.term, deltas }).await?;
             }
             let state = context.state();
             Ok(ReplicaReportAck {

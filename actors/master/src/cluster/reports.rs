@@ -39,7 +39,7 @@ impl Handler<QueryStamp> for ClusterActor {
         let state = self.context.verified_state();
         let reports = self.observed_version;
         reply.send(state.map(|state| ChangeStamp {
-            term: state.reign,
+            term: state.term,
             revision: state.revision,
             reports,
         }));

@@ -76,12 +76,12 @@ impl ClusterActor {
             return;
         }
         let context = self.context.clone();
-        let reign = context.term;
+        let term = context.term;
         let submitting = async move {
             let mut jobs = jobs;
             drop_satisfied_dependencies(&context, &mut jobs).await;
             let secrets = seal(&context, request, &mut jobs).await?;
-            context.commit_for_client(Command::Submit { reign, request, jobs, secrets }).await
+            context.commit_for_client(Command::Submit { term, request, jobs, secrets }).await
         };
         ctx.spawn_then(submitting, move |actor, applied, ctx| {
             let ids = match applied {
@@ -93,7 +93,7 @@ impl ClusterActor {
                 Err(fault) => return then(actor, Err(fault), ctx),
             };
             let context = actor.context.clone();
-            let acknowledge = Command::Acknowledge { reign, jobs: ids.clone() };
+            let acknowledge = Command::Acknowledge { term, jobs: ids.clone() };
             let acknowledging = async move { context.commit_for_client(acknowledge).await };
             ctx.spawn_then(acknowledging, move |actor, acknowledged, ctx| {
                 if let Err(fault) = acknowledged {
@@ -190,17 +190,17 @@ async fn end_unanswered_jobs(
     late: Vec<JobId>,
     due: Vec<JobId>,
 ) -> Vec<JobId> {
-    let reign = context.term;
+    let term = context.term;
     let mut ended = Vec::new();
     if !due.is_empty() {
         tracing::warn!(?due, "these jobs were never acknowledged to a client and will not start");
-        if let Ok(Applied::Jobs(ids)) = context.commit(Command::Expire { reign, jobs: due }).await {
+        if let Ok(Applied::Jobs(ids)) = context.commit(Command::Expire { term, jobs: due }).await {
             ended = ids;
         }
     }
     for job in late {
         tracing::warn!(%job, "its client was told that the submission failed; it will not start");
-        if context.commit(Command::Cancel { reign, job }).await.is_ok() {
+        if context.commit(Command::Cancel { term, job }).await.is_ok() {
             ended.push(job);
         }
     }

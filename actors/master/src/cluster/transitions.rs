@@ -29,7 +29,7 @@ impl ClusterActor {
             self.is_writing_transitions = false;
             return self.schedule_transition_write(ctx);
         }
-        let command = Command::Transitions { reign: context.term, seen: seen.clone() };
+        let command = Command::Transitions { term: context.term, seen: seen.clone() };
         ctx.spawn_then(async move { context.commit(command).await }, move |actor, done, ctx| {
             match done {
                 Ok(_) => log_guest_deaths(&actor.context.state(), &seen),

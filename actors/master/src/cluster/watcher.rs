@@ -79,7 +79,7 @@ impl Handler<PauseWatcher> for ClusterActor {
         let pause = message.pause.unwrap_or(Millis(0));
         let change = ClusterChange { watcher_pause: Some(pause), ..ClusterChange::default() };
         let delta = ConfigDelta::ClusterChange { expected: None, change };
-        let command = Command::Config { reign: context.term, deltas: vec![delta] };
+        let command = Command::Config { term: context.term, deltas: vec![delta] };
         let pausing = async move {
             context.commit_for_client(command).await?;
             Ok(context.state().watcher_pause(context.now()))

@@ -49,7 +49,7 @@ pub struct HostJob {
     /// The placement to run.
     pub attempt: JobAttempt,
     /// The master term in which the job was placed.
-    pub reign: MasterTerm,
+    pub term: MasterTerm,
     pub master: NodeUuid,
     /// A revision that includes this placement.
     pub revision: Revision,
@@ -224,7 +224,7 @@ impl Handler<HostJob> for JobHost {
         reply: Reply<Result<(), Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        let HostJob { job, attempt, reign: term, master, revision } = message;
+        let HostJob { job, attempt, term, master, revision } = message;
         let context = MasterContext {
             system: self.system.clone(),
             store: self.store.clone(),

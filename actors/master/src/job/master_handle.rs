@@ -129,7 +129,7 @@ impl MasterHandle {
             Self::Local { cluster, .. } => {
                 let cluster = cluster.clone();
                 Box::pin(async move {
-                    let entry = JobEntry { reign: context.term, job, attempt, facts };
+                    let entry = JobEntry { term: context.term, job, attempt, facts };
                     let committed = context.commit(Command::Job(Box::new(entry))).await;
                     let _ignored = cluster.act(move |cluster, ctx| cluster.job_updated(job, ctx));
                     committed.map(drop)

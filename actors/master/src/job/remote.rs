@@ -27,9 +27,9 @@ impl JobActor {
     ) {
         let job = self.id;
         let attempt = self.attempt;
-        let reign = self.context.term;
+        let term = self.context.term;
         let master = self.context.config.node;
-        let message = HostJob { job, attempt, reign, master, revision };
+        let message = HostJob { job, attempt, term, master, revision };
         let parent = SpanId(job.0);
         let options = AskOptions {
             trace: self.trace.map(|trace| TraceContext { trace, parent }),

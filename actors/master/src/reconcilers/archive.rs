@@ -76,7 +76,7 @@ pub(crate) async fn archive_batch(
     context: &MasterContext,
     jobs: Vec<JobId>,
 ) -> Result<Vec<JobId>, Fault> {
-    match context.commit_for_client(Command::Archive { reign: context.term, jobs }).await? {
+    match context.commit_for_client(Command::Archive { term: context.term, jobs }).await? {
         Applied::Jobs(archived) => Ok(archived),
         other => {
             let text = format!("the log answered {other:?} to archiving");

@@ -286,12 +286,12 @@ impl MembershipReconciler {
         self.last_requests
             .retain(|node, _| state.nodes.get(node).is_some_and(|node| !node.offline));
         let Some(master) = state.nodes.get(&leader) else { return };
-        let distrust = state.revocation_list();
+        let revocations = state.revocation_list();
         // All nodes share one `Arc`, so the list is compared once and not for each node.
-        if *self.revocations != distrust {
-            self.revocations = Arc::new(distrust);
+        if *self.revocations != revocations {
+            self.revocations = Arc::new(revocations);
         }
-        let distrust = Arc::clone(&self.revocations);
+        let revocations = Arc::clone(&self.revocations);
         let mut pending = FuturesUnordered::new();
         // A node that is leaving the cluster discards its state anyway.
         let should_poll = |node: &&Arc<Node>| {
@@ -301,7 +301,7 @@ impl MembershipReconciler {
             // A current Raft member must not be told to discard the log.
             let hold = wanted.contains(&node.uuid) || members.contains(&node.uuid);
             let has_current_data = self.last_requests.get(&node.uuid).is_some_and(|last| {
-                Arc::ptr_eq(&last.revocations, &distrust) && last.address == node.address
+                Arc::ptr_eq(&last.revocations, &revocations) && last.address == node.address
             });
             if has_current_data && self.is_up_to_date(node, hold, members, state) {
                 continue;
@@ -312,7 +312,7 @@ impl MembershipReconciler {
                 address: master.address.clone(),
                 own_address: node.address.clone(),
                 is_raft_member: hold,
-                revocations: distrust.as_ref().clone(),
+                revocations: revocations.as_ref().clone(),
             };
             let system = &self.context.system;
             let uuid = node.uuid;
@@ -331,7 +331,7 @@ impl MembershipReconciler {
             );
             let reply = self.read_answer(node, answer).await;
             let reply = reply.filter(|reply| !reply.is_restarting);
-            let revocations = Arc::clone(&distrust);
+            let revocations = Arc::clone(&revocations);
             let answered_at = Instant::now();
             self.last_requests.insert(
                 node,

@@ -98,7 +98,7 @@ pub struct OpRecord {
     /// The steps started so far; erased when the job ends.
     pub steps: Vec<StepRecord>,
     /// While the steps are being rolled back, the fault that caused the rollback.
-    pub unwinding: Option<Fault>,
+    pub rolling_back: Option<Fault>,
     /// The new priority, if it was changed after submission. `input` keeps the original one.
     pub priority: Option<i8>,
 }
@@ -196,7 +196,7 @@ impl JobRecord {
     #[must_use]
     pub fn awaits_guest(&self) -> bool {
         let running = self.ops.iter().find(|op| op.status == JobStatus::Running);
-        let last = running.filter(|op| op.unwinding.is_none()).and_then(|op| op.steps.last());
+        let last = running.filter(|op| op.rolling_back.is_none()).and_then(|op| op.steps.last());
         let action = last.filter(|last| last.result.is_none()).map(|last| &last.step.act);
         action.is_some_and(|action| action.awaits_guest().is_some() || action.is_polled())
     }

@@ -59,7 +59,7 @@ pub enum StepAction {
     Wait { duration: Millis },
     /// Waits on the leader until the node's Raft membership matches its flags, so that an operator
     /// can power off a candidate as soon as it has been taken out of use. It has no effect.
-    AwaitHolder {
+    AwaitMembership {
         node: NodeUuid,
         /// Also wait until the node has restarted in its role, and reports again.
         in_service: bool,
@@ -136,7 +136,7 @@ impl StepAction {
                 Self::Config(deltas.iter().map(ConfigDelta::redacted).collect())
             }
             Self::Call { node, call } => Self::call(*node, call.redacted()),
-            other @ (Self::Wait { .. } | Self::AwaitHolder { .. } | Self::AwaitMasterIp) => {
+            other @ (Self::Wait { .. } | Self::AwaitMembership { .. } | Self::AwaitMasterIp) => {
                 other.clone()
             }
         }
@@ -157,7 +157,7 @@ pub struct Step {
     /// Whether the opcode continues if the step fails. The failure becomes a warning.
     pub may_fail: bool,
     /// One or more lines that are added to the job's log when the step starts.
-    pub says: Option<String>,
+    pub log_message: Option<String>,
     /// The only locks that the opcode holds from the start of this step on; `None` changes nothing.
     /// They must already be held, in the same or a stronger mode. Other jobs get the released locks
     /// once the start of the step is in the log.
@@ -183,7 +183,7 @@ impl Step {
             undo: None,
             undo_if_canceled: false,
             may_fail: false,
-            says: None,
+            log_message: None,
             keeps: None,
             settles: false,
             waits_at: None,
@@ -226,7 +226,7 @@ impl Step {
     /// Sets or clears the line that is added to the job's log when the step starts.
     #[must_use]
     pub fn with_optional_message(mut self, line: Option<String>) -> Self {
-        self.says = line;
+        self.log_message = line;
         self
     }
 

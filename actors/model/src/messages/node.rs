@@ -244,7 +244,7 @@ pub struct StallRow {
 
 super::messages! {
     CallNode = "node.call", Consensus, Result<CallOutcome, Fault>;
-    InstallTerm = "node.install-reign", Consensus, Result<TermInstalled, Fault>;
+    InstallTerm = "node.install-term", Consensus, Result<TermInstalled, Fault>;
     FollowMaster = "node.follow-master", Consensus, Result<MembershipStatus, Fault>;
     LeaveCluster = "node.depart", Consensus, Result<(), Fault>;
     SelfFence = "node.stand-down", Consensus, Result<Vec<String>, Fault>;

@@ -267,7 +267,7 @@ impl<T> From<TypedQuery<T>> for FactQuery {
 
 /// Declares typed queries. A row has the form
 /// `function(parameters) -> Answer = query, pattern => answer;`.
-macro_rules! questions {
+macro_rules! typed_queries {
     ($($(#[$doc:meta])* $name:ident($($field:ident: $ty:ty),*) -> $answer:ty
         = $query:expr, $fact:pat => $read:expr;)*) => {
         $(impl TypedQuery<$answer> {
@@ -283,7 +283,7 @@ macro_rules! questions {
     };
 }
 
-questions! {
+typed_queries! {
     /// [`FactQuery::Node`].
     node() -> NodeInfo = FactQuery::Node, Fact::Node(info) => info;
     /// [`FactQuery::Guest`].

@@ -283,7 +283,7 @@ impl Handler<InstallTerm> for NodeActor {
             }
             let answer = match installed {
                 Ok(results) => Ok(TermInstalled { results }),
-                Err(error) => Err(error.fault(&format!("install reign {term}"))),
+                Err(error) => Err(error.fault(&format!("install master term {term}"))),
             };
             reply.send(answer);
         });
@@ -339,7 +339,7 @@ impl Handler<LeaveCluster> for NodeActor {
 pub(super) async fn accept_term(env: &NodeEnv, term: MasterTerm) -> Result<(), Fault> {
     let install = move |journal: &crate::journal::Journal| journal.install_term(term, &[]);
     let installed = env.journal("record the new master", install).await;
-    installed.map_err(|error| error.fault(&format!("follow the master of reign {term}")))?;
+    installed.map_err(|error| error.fault(&format!("follow the master of term {term}")))?;
     Ok(())
 }
 

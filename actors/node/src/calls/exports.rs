@@ -58,8 +58,9 @@ fn change(exports: &Exports, call: &NodeExport) -> io::Result<Vec<String>> {
         }
         NodeExport::Abandon { name, .. } => exports.abandon(name)?,
         NodeExport::Remove { name, except } => exports.remove(name, except.as_deref())?,
-        NodeExport::Offer { .. } | NodeExport::OfferAbroad { .. } | NodeExport::Withdraw { .. } => {
-        }
+        NodeExport::Offer { .. }
+        | NodeExport::OfferCrossCluster { .. }
+        | NodeExport::Withdraw { .. } => {}
     }
     Ok(Vec::new())
 }
@@ -73,7 +74,7 @@ impl CallHandler for NodeExport {
             Self::Offer { path, stamp, instance, to } => {
                 env.grants.lock().insert(instance, (to, Grant::Read { path, stamp }));
             }
-            Self::OfferAbroad { instance, secret, config, disks } => {
+            Self::OfferCrossCluster { instance, secret, config, disks } => {
                 env.cross_cluster_offers.add(instance, &secret, *config, disks);
             }
             Self::Finish { instance, .. }

@@ -12,7 +12,7 @@ use gantry_wire::CodecError;
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum JournalError {
     /// This node has seen a newer master term.
-    #[error("reign {given} is over, this node has seen reign {seen}")]
+    #[error("master term {given} is over, this node has seen term {seen}")]
     StaleTerm {
         /// The sender's term.
         given: MasterTerm,

@@ -17,7 +17,7 @@ pub(super) const FORMAT: u64 = 1;
 /// Key of the format number in `meta`.
 pub(super) const META_FORMAT: &str = "format";
 /// Key of the highest master term in `meta`.
-pub(super) const META_TERM: &str = "reign";
+pub(super) const META_TERM: &str = "term";
 /// Key of the first job that is not settled in `meta`.
 pub(super) const META_SETTLED_BELOW: &str = "settled-below";
 /// Key of the highest revision in `meta`.

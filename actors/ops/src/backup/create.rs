@@ -46,7 +46,7 @@ fn choose_live_source(
         return Ok((BackupSource::Guest(kind), instance.volumes(node.uuid)));
     }
     if instance.disk_template.features().tracks_changes {
-        return Ok((BackupSource::Marks(kind), instance.volumes(node.uuid)));
+        return Ok((BackupSource::Checkpoints(kind), instance.volumes(node.uuid)));
     }
     let Some(pairs) = snapshot_pairs(instance) else {
         let kind = if is_passthrough { "SCSI passthrough".to_owned() } else { kind.to_string() };
@@ -137,7 +137,7 @@ impl LogicalUnit for BackupCreate {
             StepAction::call(instance.primary, call)
         };
         match source {
-            BackupSource::Guest(_) | BackupSource::Marks(_) => task.steps(done),
+            BackupSource::Guest(_) | BackupSource::Checkpoints(_) => task.steps(done),
             BackupSource::Disks => {
                 Replicas::on_node(instance, instance.primary).while_primary(task.steps(done))
             }

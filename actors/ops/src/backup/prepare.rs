@@ -114,7 +114,8 @@ impl LogicalUnit for BackupPrepare {
         let offline = Step::new("mark it offline", set(AdminState::Offline, Some(instance.serial)));
         let offline = mark(offline.undone_by(set(AdminState::Down, None)));
         let secret = self.offer.clone();
-        let offer = NodeExport::OfferAbroad { instance: instance.uuid, secret, config, disks };
+        let offer =
+            NodeExport::OfferCrossCluster { instance: instance.uuid, secret, config, disks };
         let offer =
             Step::new("offer the instance", StepAction::call(node, offer)).undone_by(withdraw);
         [offline, replicas.single_primary_steps(), vec![offer]].concat()

@@ -145,7 +145,7 @@ fn the_preview_of_a_running_instance_offers_no_disk_and_changes_no_replica() {
         panic!("{planned:?}")
     };
     assert!(matches!(&**call,
-        NodeCall::NodeExport(NodeExport::OfferAbroad { disks, .. }) if disks.is_empty()));
+        NodeCall::NodeExport(NodeExport::OfferCrossCluster { disks, .. }) if disks.is_empty()));
 }
 
 #[test]

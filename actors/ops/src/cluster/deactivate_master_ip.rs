@@ -21,7 +21,7 @@ impl LogicalUnit for ClusterDeactivateMasterIp {
 
     /// As in Ganeti, the next master brings the address up again.
     fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<Plan, Fault> {
-        master_ip::plan_switch(state, Some(state.reign))
+        master_ip::plan_switch(state, Some(state.term))
     }
 
     fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {

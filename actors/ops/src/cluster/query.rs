@@ -22,7 +22,7 @@ impl ReadOnlyOpcode for Query {
             cluster: guest::cluster(state)?.as_ref().clone(),
             master: master(state)?.as_ref().clone(),
             groups: Vec::new(),
-            term: state.reign,
+            term: state.term,
             revision: state.revision,
             software_version: env!("CARGO_PKG_VERSION").to_owned(),
             architecture: std::env::consts::ARCH.to_owned(),

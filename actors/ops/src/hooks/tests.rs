@@ -389,7 +389,7 @@ fn a_denial_is_shown_as_in_ganeti() {
         end: None,
         plan: None,
         steps: Vec::new(),
-        unwinding: None,
+        rolling_back: None,
         priority: None,
     };
     let scripts = json!([["node1", "instance-start-pre.d/10-ask", "no owner"]]);

@@ -214,13 +214,14 @@ impl LogicalUnit for InstanceCreate {
         let mut add_step = add_to_config(plan, &sized);
         match steps.first_mut() {
             Some(first) => {
-                first.says = Some(opening_lines(self, plan));
+                first.log_message = Some(opening_lines(self, plan));
                 first.keeps = (has_networks || !plan.selected_nodes.is_empty() || is_import(self))
                     .then(|| locks_after_selection(&instance.name, instance.nodes()));
             }
             None => {
-                add_step.says =
-                    add_step.says.map(|message| format!("{}\n{message}", opening_lines(self, plan)))
+                add_step.log_message = add_step
+                    .log_message
+                    .map(|message| format!("{}\n{message}", opening_lines(self, plan)))
             }
         }
         if plan.wipes_disks {
@@ -274,8 +275,8 @@ fn last_steps(
     if let Some(secondary) = instance.secondary.filter(|_| op.wait_for_sync) {
         steps = Replicas::on_node(instance, secondary).await_full_sync(instance, done);
         if !op.live {
-            add_step.says = add_step
-                .says
+            add_step.log_message = add_step
+                .log_message
                 .map(|message| format!("{}\n{message}", mirrored::in_sync_message(instance)));
         }
     }

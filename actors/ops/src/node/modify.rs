@@ -214,7 +214,7 @@ impl LogicalUnit for NodeSetParams {
         } else if plan.comes_online {
             let name = format!("wait for node {name} to take its role");
             steps.push(
-                Step::new(name, StepAction::AwaitHolder { node, in_service: true }).may_fail(),
+                Step::new(name, StepAction::AwaitMembership { node, in_service: true }).may_fail(),
             );
         }
         steps.extend(plan.promoted.steps());

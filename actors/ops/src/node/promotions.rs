@@ -96,5 +96,5 @@ pub(crate) fn await_membership_step(node: NodeUuid, name: &str, is_member: bool)
     } else {
         format!("remove the log from node {name}")
     };
-    Step::new(name, StepAction::AwaitHolder { node, in_service: true }).may_fail()
+    Step::new(name, StepAction::AwaitMembership { node, in_service: true }).may_fail()
 }

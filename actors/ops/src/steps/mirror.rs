@@ -142,7 +142,7 @@ impl Replicas {
         }
         if let Some(first) = steps.first_mut() {
             let name = &instance.name;
-            first.says = Some(format!(" - INFO: Waiting for instance {name} to sync disks"));
+            first.log_message = Some(format!(" - INFO: Waiting for instance {name} to sync disks"));
             first.keeps = Some(vec![
                 (LockName::bgl(), LockMode::Shared),
                 (LockName::instance(name), LockMode::Exclusive),

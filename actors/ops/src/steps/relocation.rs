@@ -397,8 +397,8 @@ impl StepBuilder {
 
     pub(crate) fn add(&mut self, mut step: Step) {
         if !self.lines.is_empty() {
-            self.lines.extend(step.says.take());
-            step.says = Some(self.lines.join("\n"));
+            self.lines.extend(step.log_message.take());
+            step.log_message = Some(self.lines.join("\n"));
             self.lines.clear();
         }
         self.steps.push(step);

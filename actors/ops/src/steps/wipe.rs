@@ -29,7 +29,7 @@ pub(crate) fn wipe_disks(disks: impl Iterator<Item = Volume>, node: &Node) -> Ve
     let mut steps: Vec<Step> =
         disks.flat_map(|disk| wipe_chunks(&disk, MiB(0), node.uuid)).collect();
     if let Some(first) = steps.first_mut() {
-        first.says = Some("* wiping instance disks...".into());
+        first.log_message = Some("* wiping instance disks...".into());
     }
     steps
 }

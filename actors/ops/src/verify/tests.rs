@@ -27,7 +27,7 @@ fn group_opcode(name: &str) -> OpCode {
 /// Runs `op` and returns the severity, code and object of each finding.
 fn findings_of(fixture: &Fixture, op: &OpCode) -> Vec<String> {
     let steps = all_steps(op, &fixture.check(op).expect("it is never refused"));
-    let text = steps[0].says.clone().expect("it reports");
+    let text = steps[0].log_message.clone().expect("it reports");
     let findings = text.lines().filter_map(|line| line.strip_prefix("  - "));
     let short = |line: &str| {
         let parts: Vec<&str> = line.splitn(5, ':').collect();
@@ -164,7 +164,7 @@ fn a_node_fails_n1_if_its_secondary_has_no_memory() {
 // covers: V41
 #[test]
 fn an_exclusion_tag_conflict_is_reported() {
-    let add_twin = |fixture: &mut Fixture| {
+    let add_conflicting_tag = |fixture: &mut Fixture| {
         fixture.change_cluster(|cluster| cluster.tags.push("htools:iextags:service".into()));
         let name = "web2".parse().expect("valid");
         fixture.run(gantry_model::opcodes::InstanceCreate {
@@ -176,7 +176,7 @@ fn an_exclusion_tag_conflict_is_reported() {
             Arc::make_mut(instance).tags.push("service:web".into());
         }
     };
-    assert_eq!(findings_after(add_twin), ["WARNING EEXTAGS node2"]);
+    assert_eq!(findings_after(add_conflicting_tag), ["WARNING EEXTAGS node2"]);
 }
 
 // covers: V3 V17 V31 V33
@@ -311,7 +311,9 @@ fn an_unfinished_migration_gets_the_advice_to_clean_up_not_to_stop() {
     let mut fixture = with_unfinished_migration();
     let op = group_opcode("CLUSTER_VERIFY_GROUP");
     fixture.nodes.guest_nodes.values_mut().for_each(|node| *node = node_id(3));
-    let output =
-        all_steps(&op, &fixture.check(&op).expect("checked")).remove(0).says.expect("it reports");
+    let output = all_steps(&op, &fixture.check(&op).expect("checked"))
+        .remove(0)
+        .log_message
+        .expect("it reports");
     assert!(output.contains("migrate --cleanup") && !output.contains("local stop"), "{output}");
 }

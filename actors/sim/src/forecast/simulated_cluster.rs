@@ -209,7 +209,7 @@ impl SimulatedCluster {
 
     async fn change_config(&self, deltas: Vec<ConfigDelta>) -> Result<(), DaemonError> {
         let store = self.store().ok_or_else(|| internal_error("there is no master"))?;
-        let command = Command::Config { reign: store.snapshot().reign, deltas };
+        let command = Command::Config { term: store.snapshot().term, deltas };
         let attempted = "copy the configuration";
         match store
             .propose(command, SETUP_TIMEOUT)

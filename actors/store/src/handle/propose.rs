@@ -85,10 +85,10 @@ impl Store {
             .await
             .map_err(|source| StoreError::Propose { what: "the takeover", source })?;
         match committed.applied {
-            Applied::Reign(term) => Ok(term),
+            Applied::MasterTerm(term) => Ok(term),
             Applied::Refused(fault) => Err(StoreError::Refused(fault)),
             Applied::Done | Applied::Jobs(_) => {
-                let text = "a takeover was answered with something other than a reign";
+                let text = "a takeover was answered with something other than a term";
                 Err(StoreError::Refused(Fault::new(FaultCode::InternalError, text)))
             }
         }

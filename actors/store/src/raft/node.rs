@@ -189,9 +189,9 @@ async fn start_on_current_runtime(
     let raft_config = raft_config(&config)?;
     let Files { disk, level_file, partial, log, snapshots, snapshot, history } =
         open_files(&config)?;
-    let lineage =
+    let generation =
         GenerationFile::open(disk.clone()).map_err(|source| open_error(&config, source))?;
-    let generation = Arc::new(lineage);
+    let generation = Arc::new(generation);
     let outdated = Arc::new(watch::Sender::new(None));
     let stopping = outdated.subscribe();
     let inner = config.transport.clone();

@@ -57,10 +57,10 @@ pub(crate) fn init(this: NodeUuid) -> InitCluster {
 }
 
 /// A command that submits one job under the request ID `request`.
-pub(crate) fn submit(reign: MasterTerm, request: u128) -> Command {
+pub(crate) fn submit(term: MasterTerm, request: u128) -> Command {
     let delay = TestDelay { duration: Millis(1).into(), ..TestDelay::default() };
     Command::Submit {
-        reign,
+        term,
         request: RequestId(Uuid::from_u128(request)),
         jobs: vec![NewJob { ops: vec![OpRequest::from(delay)] }],
         secrets: std::collections::BTreeMap::new(),

@@ -12,10 +12,10 @@ use crate::fixtures::{TIMEOUT, bootstrap, error_chain, node, simulated_config, s
 const FREQUENT_SNAPSHOTS: Compaction = Compaction { snapshot_interval: 40, keep: 5 };
 
 /// Submits, cancels and archives a job. Returns `None` if a proposal fails.
-async fn archive_one(store: &Store, reign: MasterTerm, request: u128) -> Option<JobId> {
-    let job = submit_one(store, reign, request).await.ok()?;
-    store.propose(Command::Cancel { reign, job }, TIMEOUT).await.ok()?;
-    let command = Command::Archive { reign, jobs: vec![job] };
+async fn archive_one(store: &Store, term: MasterTerm, request: u128) -> Option<JobId> {
+    let job = submit_one(store, term, request).await.ok()?;
+    store.propose(Command::Cancel { term, job }, TIMEOUT).await.ok()?;
+    let command = Command::Archive { term, jobs: vec![job] };
     let archived = store.propose(command, TIMEOUT).await.ok()?;
     assert_eq!(archived.applied, Applied::Jobs(vec![job]));
     Some(job)

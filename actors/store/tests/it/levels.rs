@@ -36,9 +36,9 @@ async fn mixed_cluster(seed: u64) -> (TestCluster, MasterTerm, Store) {
     (cluster, term, leader)
 }
 
-async fn raise_level(store: &Store, reign: MasterTerm) -> Committed {
+async fn raise_level(store: &Store, term: MasterTerm) -> Committed {
     let to = store.snapshot().level + 1;
-    store.propose(Command::RaiseLevel { reign, to }, TIMEOUT).await.expect("committed")
+    store.propose(Command::RaiseLevel { term, to }, TIMEOUT).await.expect("committed")
 }
 
 async fn wait_until_stopped(store: &Store) {
@@ -139,8 +139,8 @@ async fn unknown_entry_stops_the_member_and_is_never_skipped() {
 #[tokio::test(start_paused = true)]
 async fn entry_of_a_newer_level_is_treated_as_unknown() {
     let disk = FaultyDisk::in_memory();
-    let (store, reign) = bootstrap(simulated_config(&disk)).await;
-    let command = Command::ChangePriority { reign, job: JobId(1), priority: 1 };
+    let (store, term) = bootstrap(simulated_config(&disk)).await;
+    let command = Command::ChangePriority { term, job: JobId(1), priority: 1 };
     store.propose(command, TIMEOUT).await.expect("committed, and refused: there is no such job");
     store.shutdown().await.expect("ends");
     // Reset the level file, so that only the entry itself reveals the unsupported level.

@@ -612,7 +612,7 @@ fn job_record(id: JobId, input: &OpRequest) -> JobRecord {
             end: at(3_625_796),
             plan: None,
             steps: Vec::new(),
-            unwinding: None,
+            rolling_back: None,
             priority: None,
         }],
         received: NOW,

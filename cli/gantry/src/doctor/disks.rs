@@ -222,7 +222,7 @@ pub(super) fn node_with_files_in(dir: &str) -> gantry_daemon::NodeFile {
         journal_in_use: true,
         master: NodeUuid(Uuid::from_u128(2)),
         master_address: "127.0.0.1:1811".to_owned(),
-        distrust: gantry_model::config::trust::RevocationList::default(),
+        revocations: gantry_model::config::trust::RevocationList::default(),
     }
 }
 

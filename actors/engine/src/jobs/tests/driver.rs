@@ -345,7 +345,7 @@ impl Driver {
             }
             JobEffect::Abandon(_) => {
                 self.n_abandoned += 1;
-                self.log.apply(Command::Place { reign: self.log.term(), job: self.job });
+                self.log.apply(Command::Place { term: self.log.term(), job: self.job });
                 self.place();
                 None
             }
@@ -356,7 +356,7 @@ impl Driver {
         let Command::Job(mut entry) = self.log.job_command(self.job, facts) else {
             unreachable!("job_command returns Command::Job");
         };
-        entry.reign = self.term;
+        entry.term = self.term;
         entry.attempt = self.attempt;
         if self.entry_bytes_max > 0 {
             let bytes = gantry_wire::encode(&entry).expect("encodes").len();
@@ -412,7 +412,7 @@ impl Driver {
     fn check_intent(&self, step: StepId) {
         let op = &self.record().ops[step.op_idx as usize];
         let record = op.steps.get(step.seq as usize).expect("a call whose step is not in the log");
-        assert_eq!(op.unwinding.is_some(), step.direction == Direction::Undo, "{step}");
+        assert_eq!(op.rolling_back.is_some(), step.direction == Direction::Undo, "{step}");
         if step.direction == Direction::Undo {
             assert!(record.undone.is_none(), "{step}: already rolled back");
         }

@@ -78,7 +78,7 @@ impl FakeNodes {
             Some(NetworkFault::ReplyLost) | None => {}
         }
         if term < self.term || self.fenced_steps.contains(&name) {
-            return CallEnd::Failed(Fault::new(FaultCode::StaleToken, "an old reign"));
+            return CallEnd::Failed(Fault::new(FaultCode::StaleToken, "an old term"));
         }
         if !self.results.contains_key(&step) {
             let result = self.execute(step, &name, call);
@@ -123,7 +123,7 @@ impl FakeNodes {
             return Err(Fault::new(FaultCode::NotDelivered, "not connected"));
         }
         if term < self.term {
-            return Err(Fault::new(FaultCode::StaleToken, "an old reign"));
+            return Err(Fault::new(FaultCode::StaleToken, "an old term"));
         }
         self.term = term;
         Ok(self.results.get(&step).cloned())

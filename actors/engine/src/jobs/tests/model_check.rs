@@ -76,8 +76,8 @@ fn job_steps(job: usize) -> Vec<Step> {
         1 => vec![(lock(1), LockMode::Shared), (lock(3), LockMode::Exclusive)],
         _ => vec![(lock(2), LockMode::Shared)],
     };
-    let first = Step { says: None, ..create(u32::try_from(job * 2).expect("small")) };
-    let second = Step { says: None, ..create(u32::try_from(job * 2 + 1).expect("small")) };
+    let first = Step { log_message: None, ..create(u32::try_from(job * 2).expect("small")) };
+    let second = Step { log_message: None, ..create(u32::try_from(job * 2 + 1).expect("small")) };
     vec![first, Step { keeps: Some(keeps), ..second }]
 }
 
@@ -190,7 +190,7 @@ impl ModelState {
         }
         let mut world = Self {
             disabled_guard,
-            first_term: log.state.reign,
+            first_term: log.state.term,
             log: log.state,
             table: LockTable::default(),
             actors: vec![Actor::default(); N_JOBS],
@@ -305,7 +305,7 @@ impl ModelState {
                 self.queue_lock_answers(effects, Some(job));
             }
             JobEffect::Commit(facts) => {
-                let committed = self.commit(job, self.log.reign, attempt, facts);
+                let committed = self.commit(job, self.log.term, attempt, facts);
                 self.feed(job, JobEvent::Committed(committed));
             }
             JobEffect::Call { step, .. } => {
@@ -321,8 +321,8 @@ impl ModelState {
             }
             JobEffect::Ended => self.actors[job].machine = None,
             JobEffect::Abandon(_) => {
-                let reign = self.log.reign;
-                self.apply(Command::Place { reign, job: id(job) });
+                let term = self.log.term;
+                self.apply(Command::Place { term, job: id(job) });
                 self.place(job);
             }
             other => self.record_violation(format!("job {job} wants {other:?}")),
@@ -332,11 +332,11 @@ impl ModelState {
     fn commit(
         &mut self,
         job: usize,
-        reign: MasterTerm,
+        term: MasterTerm,
         attempt: JobAttempt,
         facts: Vec<JobFact>,
     ) -> Result<(), Fault> {
-        let entry = JobEntry { reign, job: id(job), attempt, facts };
+        let entry = JobEntry { term, job: id(job), attempt, facts };
         match self.apply(Command::Job(Box::new(entry))) {
             Applied::Refused(fault) => Err(fault),
             _ => Ok(()),
@@ -361,7 +361,7 @@ impl ModelState {
         let record = self.log.jobs.get(&step.job).expect("submitted");
         let op = &record.ops[0];
         let begun = op.steps.get(step.seq as usize).is_some();
-        let is_rolling_back = op.unwinding.is_some();
+        let is_rolling_back = op.rolling_back.is_some();
         let is_right_direction = is_rolling_back == (step.direction == Direction::Undo);
         let has_ended = record.status().is_final();
         let held = self.log.locks.get(&step.job).map(|held| held.to_vec()).unwrap_or_default();
@@ -483,8 +483,8 @@ impl Model for JobModel {
             }
             Action::Cancel(job) => {
                 world.canceled = true;
-                let reign = world.log.reign;
-                let applied = world.apply(Command::Cancel { reign, job: id(job) });
+                let term = world.log.term;
+                let applied = world.apply(Command::Cancel { term, job: id(job) });
                 world.actors[job].has_pending_cancel = applied == Applied::Done;
             }
             Action::NotifyCancel(job) => {

@@ -13,7 +13,7 @@ use crate::state::tests::sample::{new_job, plan};
 use crate::state::{Command, ENTRY_BYTES_MAX};
 
 fn stale_token() -> Fault {
-    Fault::new(FaultCode::StaleToken, "an old reign")
+    Fault::new(FaultCode::StaleToken, "an old term")
 }
 
 #[test]
@@ -269,7 +269,7 @@ fn a_job_placed_again_while_its_old_actor_lives_runs_once() {
     let mut driver = Driver::with_steps([create(0), create(1)]);
     driver.run_until_call();
     // Place the job again, so that the log rejects the old actor's entries.
-    driver.log.apply(Command::Place { reign: driver.log.term(), job: driver.job });
+    driver.log.apply(Command::Place { term: driver.log.term(), job: driver.job });
     driver.feed(JobEvent::CallEnded(CallEnd::Done(Default::default())));
     driver.run();
     driver.check_ended();

@@ -189,7 +189,7 @@ fn a_diverged_replay_in_the_second_opcode_keeps_the_first() {
 fn a_failure_rolls_back_even_if_the_rollback_was_not_committed() {
     let mut driver = Driver::with_steps([create(0)]);
     driver.world.fail_step("1.0.0");
-    driver.run_until_commit(|fact| matches!(fact, JobFact::Unwinding { .. }));
+    driver.run_until_commit(|fact| matches!(fact, JobFact::RollingBack { .. }));
     driver.crash();
     driver.run();
     driver.check_ended();

@@ -108,7 +108,7 @@ fn no_rollback_starts_if_no_step_has_an_undo() {
     driver.world.fail_step("1.0.1");
     driver.run();
     driver.check_ended();
-    assert!(!driver.facts().iter().any(|fact| matches!(fact, JobFact::Unwinding { .. })));
+    assert!(!driver.facts().iter().any(|fact| matches!(fact, JobFact::RollingBack { .. })));
     assert_eq!(driver.record().status(), JobStatus::Error);
 }
 

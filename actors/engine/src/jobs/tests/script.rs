@@ -110,7 +110,7 @@ pub(super) fn stop(number: u8) -> Step {
 pub(super) fn await_raft_member() -> Step {
     step(
         "give the log to node 2".into(),
-        StepAction::AwaitHolder { node: node_id(2), in_service: true },
+        StepAction::AwaitMembership { node: node_id(2), in_service: true },
         None,
     )
     .may_fail()

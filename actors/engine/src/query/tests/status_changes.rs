@@ -45,7 +45,7 @@ impl Fixture {
     /// Commits the pending status changes.
     fn commit(&mut self) {
         let seen = self.changes.take(&self.log.state, &self.observed, Timestamp(5));
-        let command = Command::Transitions { reign: self.log.term(), seen };
+        let command = Command::Transitions { term: self.log.term(), seen };
         assert_eq!(self.log.apply(command), Applied::Done);
     }
 

@@ -18,7 +18,7 @@ fn add_finished_job(log: &mut Log) -> JobId {
 }
 
 fn archive(log: &mut Log, jobs: &[JobId]) -> Applied {
-    log.apply(Command::Archive { reign: log.term(), jobs: jobs.to_vec() })
+    log.apply(Command::Archive { term: log.term(), jobs: jobs.to_vec() })
 }
 
 // covers: Q36 S226

@@ -51,7 +51,7 @@ fn finished_job_gets_no_new_attempt() {
     let job = log.submit(new_job(1));
     log.apply(log.cancel_command(job));
     let before = record(&log, job).clone();
-    log.apply(Command::Place { reign: log.term(), job });
+    log.apply(Command::Place { term: log.term(), job });
     assert_eq!(*record(&log, job), before);
 }
 
@@ -165,7 +165,7 @@ fn new_attempt_rejects_entries_of_the_old_attempt() {
     let mut log = Log::new();
     let job = log.submit(new_job(1));
     let late = log.job_command(job, vec![began(0)]);
-    log.apply(Command::Place { reign: log.term(), job });
+    log.apply(Command::Place { term: log.term(), job });
     let fault = log.assert_rejected(late);
     assert_eq!(fault.code, FaultCode::StaleToken);
     assert_eq!(fault.message, "job 1: attempt 1 is over, the current one is 2");
@@ -243,7 +243,7 @@ fn a_job_that_has_ended_holds_no_locks_and_keeps_no_plan() {
     log.apply_facts(job, vec![ended(0, JobStatus::Success)]);
     assert!(log.state.locks.is_empty());
     let op = &record(&log, job).ops[0];
-    assert!(op.plan.is_none() && op.steps.is_empty() && op.unwinding.is_none());
+    assert!(op.plan.is_none() && op.steps.is_empty() && op.rolling_back.is_none());
     assert_eq!(record(&log, job).start, Some(Timestamp(5)));
 }
 
@@ -292,7 +292,7 @@ fn fact_about_an_unknown_job_opcode_or_step_is_rejected() {
     let entry = log.job_command(job, vec![began(0), fact]);
     assert_eq!(log.assert_rejected(entry).message, "job 1 has no step 0.0");
     let attempt = JobAttempt(1);
-    let entry = JobEntry { reign: log.term(), job: JobId(9), attempt, facts: Vec::new() };
+    let entry = JobEntry { term: log.term(), job: JobId(9), attempt, facts: Vec::new() };
     let fault = log.assert_rejected(Command::Job(Box::new(entry)));
     assert_eq!(fault.message, "job 9 does not exist");
 }
@@ -302,7 +302,7 @@ fn start_rollback(log: &mut Log) -> JobId {
     let job = log.submit(new_job(1));
     let begin = JobFact::StepBegan { op_idx: 0, seq: 0, step: add_instance() };
     let fault = Fault::new(FaultCode::WrongState, "no");
-    log.apply_facts(job, vec![began(0), begin, JobFact::Unwinding { op_idx: 0, fault }]);
+    log.apply_facts(job, vec![began(0), begin, JobFact::RollingBack { op_idx: 0, fault }]);
     assert_eq!(record(log, job).ops[0].steps[0].result, Some(done()));
     assert!(log.state.instances.contains_key(&instance_id(1)));
     job
@@ -370,10 +370,10 @@ fn all_jobs_below_the_lowest_unfinished_one_are_settled() {
 fn only_unacknowledged_queued_jobs_expire() {
     let mut log = Log::new();
     let [acknowledged, running, unacknowledged] = [1, 2, 3].map(|_| log.submit(new_job(1)));
-    log.apply(Command::Acknowledge { reign: log.term(), jobs: vec![acknowledged] });
+    log.apply(Command::Acknowledge { term: log.term(), jobs: vec![acknowledged] });
     log.apply_facts(running, vec![began(0)]);
     let expire = Command::Expire {
-        reign: log.term(),
+        term: log.term(),
         jobs: vec![acknowledged, running, unacknowledged, JobId(99)],
     };
     assert_eq!(log.apply(expire), Applied::Jobs(vec![unacknowledged]));

@@ -12,7 +12,7 @@ use crate::state::level::{LevelDecision, decide_level};
 use crate::state::{Applied, ClusterState, Command, Entry, InitCluster, STATE_LEVEL};
 
 fn raise(log: &Log, to: u32) -> Command {
-    Command::RaiseLevel { reign: log.term(), to }
+    Command::RaiseLevel { term: log.term(), to }
 }
 
 fn at_level(level: u32) -> Log {
@@ -42,7 +42,7 @@ fn former_master_cannot_raise_the_level() {
 #[test]
 fn a_level_does_not_rise_before_there_is_a_cluster() {
     let mut log = Log::default();
-    let fault = log.assert_rejected(Command::RaiseLevel { reign: MasterTerm(0), to: 1 });
+    let fault = log.assert_rejected(Command::RaiseLevel { term: MasterTerm(0), to: 1 });
     assert_eq!(fault.message, "there is no cluster");
 }
 
@@ -51,7 +51,7 @@ fn a_level_does_not_rise_before_there_is_a_cluster() {
 fn command_of_a_higher_level_is_rejected_with_an_upgrade_hint() {
     use crate::state::NEXT_LEVEL;
     let mut log = at_level(STATE_LEVEL);
-    let command = Command::Trial { reign: log.term(), value: 3 };
+    let command = Command::Trial { term: log.term(), value: 3 };
     let error = log.state.check_level(&command).expect_err("too early");
     assert_eq!((error.required, error.level), (NEXT_LEVEL, STATE_LEVEL));
     let fault = log.assert_rejected(command.clone());

@@ -99,7 +99,7 @@ fn any_fact() -> impl Strategy<Value = JobFact> {
         ),
         (op_idx.clone(), seq.clone(), any_result())
             .prop_map(|(op_idx, seq, result)| JobFact::StepEnded { op_idx, seq, result }),
-        op_idx.clone().prop_map(move |op_idx| JobFact::Unwinding { op_idx, fault: fault() }),
+        op_idx.clone().prop_map(move |op_idx| JobFact::RollingBack { op_idx, fault: fault() }),
         (op_idx.clone(), seq, any_result()).prop_map(|(op_idx, seq, result)| JobFact::UndoEnded {
             op_idx,
             seq,
@@ -138,32 +138,32 @@ fn any_guest_report() -> impl Strategy<Value = GuestObservation> {
 
 /// A command, and whether it belongs to the current master term and job attempt.
 fn any_command() -> impl Strategy<Value = (Command, bool)> {
-    let reign = MasterTerm(0);
+    let term = MasterTerm(0);
     let attempt = JobAttempt(0);
     let job = (1..6_u64).prop_map(JobId);
     let command = prop_oneof![
         1 => (1..4_u8).prop_map(|number| Command::TakeOver { node: node_id(number) }),
         4 => (0..6_u64, vec(1..4_usize, 0..3)).prop_map(move |(request, jobs)| Command::Submit {
-            reign,
+            term,
             request: request_id(request),
             jobs: jobs.into_iter().map(new_job).collect(),
             secrets: std::collections::BTreeMap::new(),
         }),
         12 => (job.clone(), vec(any_fact(), 1..5)).prop_map(move |(job, facts)| {
-            Command::Job(Box::new(JobEntry { reign, job, attempt, facts }))
+            Command::Job(Box::new(JobEntry { term, job, attempt, facts }))
         }),
-        1 => job.clone().prop_map(move |job| Command::Place { reign, job }),
-        4 => vec(any_delta(), 1..3).prop_map(move |deltas| Command::Config { reign, deltas }),
-        2 => job.clone().prop_map(move |job| Command::Cancel { reign, job }),
+        1 => job.clone().prop_map(move |job| Command::Place { term, job }),
+        4 => vec(any_delta(), 1..3).prop_map(move |deltas| Command::Config { term, deltas }),
+        2 => job.clone().prop_map(move |job| Command::Cancel { term, job }),
         1 => (job.clone(), -20..20_i8).prop_map(move |(job, priority)| Command::ChangePriority {
-            reign,
+            term,
             job,
             priority,
         }),
-        2 => vec(job, 0..4).prop_map(move |jobs| Command::Archive { reign, jobs }),
+        2 => vec(job, 0..4).prop_map(move |jobs| Command::Archive { term, jobs }),
         1 => (STATE_LEVEL..STATE_LEVEL + 3)
-            .prop_map(move |to| Command::RaiseLevel { reign, to }),
-        2 => vec(any_guest_report(), 0..4).prop_map(move |seen| Command::Transitions { reign, seen }),
+            .prop_map(move |to| Command::RaiseLevel { term, to }),
+        2 => vec(any_guest_report(), 0..4).prop_map(move |seen| Command::Transitions { term, seen }),
     ];
     (command, prop::bool::weighted(0.95))
 }
@@ -171,25 +171,25 @@ fn any_command() -> impl Strategy<Value = (Command, bool)> {
 /// Sets the command's master term, or its job attempt, to the current or the previous value.
 fn with_fencing_tokens(state: &ClusterState, mut command: Command, is_current: bool) -> Command {
     let lag = u64::from(!is_current);
-    let term = MasterTerm(state.reign.0 - lag);
+    let lagging_term = MasterTerm(state.term.0 - lag);
     match &mut command {
-        Command::Submit { reign, .. }
-        | Command::Place { reign, .. }
-        | Command::Config { reign, .. }
-        | Command::Cancel { reign, .. }
-        | Command::ChangePriority { reign, .. }
-        | Command::Transitions { reign, .. }
-        | Command::RaiseLevel { reign, .. }
-        | Command::Acknowledge { reign, .. }
-        | Command::Expire { reign, .. }
-        | Command::Archive { reign, .. } => *reign = term,
+        Command::Submit { term, .. }
+        | Command::Place { term, .. }
+        | Command::Config { term, .. }
+        | Command::Cancel { term, .. }
+        | Command::ChangePriority { term, .. }
+        | Command::Transitions { term, .. }
+        | Command::RaiseLevel { term, .. }
+        | Command::Acknowledge { term, .. }
+        | Command::Expire { term, .. }
+        | Command::Archive { term, .. } => *term = lagging_term,
         Command::Job(entry) => {
-            entry.reign = state.reign;
+            entry.term = state.term;
             let known = state.jobs.get(&entry.job).map_or(JobAttempt(1), |job| job.attempt);
             entry.attempt = JobAttempt(known.0 - lag);
         }
         #[cfg(feature = "next-version")]
-        Command::Trial { reign, .. } => *reign = term,
+        Command::Trial { term, .. } => *term = lagging_term,
         Command::Init(_) | Command::TakeOver { .. } => {}
     }
     command

@@ -202,18 +202,18 @@ impl Log {
     }
 
     pub(crate) fn term(&self) -> MasterTerm {
-        self.state.reign
+        self.state.term
     }
 
     pub(crate) fn take_over(&mut self) -> MasterTerm {
         match self.apply(Command::TakeOver { node: node_id(1) }) {
-            Applied::Reign(term) => term,
+            Applied::MasterTerm(term) => term,
             other => panic!("the takeover failed: {other:?}"),
         }
     }
 
     pub(crate) fn config_command(&self, deltas: Vec<ConfigDelta>) -> Command {
-        Command::Config { reign: self.term(), deltas }
+        Command::Config { term: self.term(), deltas }
     }
 
     /// Changes the configuration.
@@ -223,7 +223,7 @@ impl Log {
 
     pub(crate) fn submit_command(&self, request: u64, jobs: Vec<NewJob>) -> Command {
         Command::Submit {
-            reign: self.term(),
+            term: self.term(),
             request: request_id(request),
             jobs,
             secrets: BTreeMap::new(),
@@ -242,7 +242,7 @@ impl Log {
     /// A job entry for the job's current attempt.
     pub(crate) fn job_command(&self, job: JobId, facts: Vec<JobFact>) -> Command {
         let attempt = self.state.jobs.get(&job).expect("submitted").attempt;
-        Command::Job(Box::new(JobEntry { reign: self.term(), job, attempt, facts }))
+        Command::Job(Box::new(JobEntry { term: self.term(), job, attempt, facts }))
     }
 
     /// Applies facts to a job, and asserts that they are accepted.
@@ -251,10 +251,10 @@ impl Log {
     }
 
     pub(crate) fn priority_command(&self, job: JobId, priority: i8) -> Command {
-        Command::ChangePriority { reign: self.term(), job, priority }
+        Command::ChangePriority { term: self.term(), job, priority }
     }
 
     pub(crate) fn cancel_command(&self, job: JobId) -> Command {
-        Command::Cancel { reign: self.term(), job }
+        Command::Cancel { term: self.term(), job }
     }
 }

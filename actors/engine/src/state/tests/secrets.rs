@@ -48,7 +48,7 @@ fn job_with_secret(secret: &SecretName) -> NewJob {
 fn submission(log: &Log, request: u64, generation: u64) -> (SecretName, Command) {
     let name = SecretName::parameters(request_id(request), 0, 0);
     let command = Command::Submit {
-        reign: log.term(),
+        term: log.term(),
         request: request_id(request),
         jobs: vec![job_with_secret(&name)],
         secrets: BTreeMap::from([(name.clone(), sealed(generation))]),

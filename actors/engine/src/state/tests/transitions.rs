@@ -42,7 +42,7 @@ fn ended(is_ordered: bool) -> GuestObservation {
 
 fn report(log: &mut Log, reports: Vec<GuestObservation>) -> Option<TransitionCause> {
     let before = log.state.last_transition(instance_id(1)).copied();
-    let command = Command::Transitions { reign: log.term(), seen: reports };
+    let command = Command::Transitions { term: log.term(), seen: reports };
     assert_eq!(log.apply(command), Applied::Done);
     let after = log.state.last_transition(instance_id(1)).copied();
     after.filter(|after| before.as_ref() != Some(after)).map(|after| after.cause)
@@ -125,7 +125,7 @@ fn reports_from_other_nodes_or_about_unknown_instances_are_ignored() {
     assert_eq!(report(&mut log, vec![wrong_node, unknown_instance]), None);
     assert!(log.state.guests.is_empty());
     let many = vec![seen(None); TRANSITIONS_MAX + 1];
-    log.assert_rejected(Command::Transitions { reign: log.term(), seen: many });
+    log.assert_rejected(Command::Transitions { term: log.term(), seen: many });
 }
 
 #[test]

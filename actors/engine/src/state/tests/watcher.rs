@@ -62,8 +62,8 @@ fn crash_guest(log: &mut Log, epoch: u64) {
         let end = guest.is_none().then_some(GuestEnd { signal: None, is_ordered: false });
         let seen =
             GuestObservation { node_booted: Timestamp(0), instance, node, guest, end, at: log.now };
-        let reign = log.state.reign;
-        log.apply(Command::Transitions { reign, seen: vec![seen] });
+        let term = log.state.term;
+        log.apply(Command::Transitions { term, seen: vec![seen] });
     }
 }
 

@@ -76,7 +76,7 @@ pub enum LvmNameError {
     #[error("is too long for LVM")]
     TooLong,
     #[error("is too long: the names of its volumes would exceed LVM's limit")]
-    NoRoomForVolumes,
+    VolumeNamesTooLong,
 }
 
 /// Checks that LVM accepts a volume with this name.
@@ -103,12 +103,12 @@ pub fn check_volume_name(name: &str) -> Result<(), LvmNameError> {
 /// Checks that a volume group with this name can store instance disks.
 ///
 /// # Errors
-/// The errors of [`check_volume_name`], and [`LvmNameError::NoRoomForVolumes`] if the name is too
+/// The errors of [`check_volume_name`], and [`LvmNameError::VolumeNamesTooLong`] if the name is too
 /// long to be combined with the generated volume names.
 pub fn check_group_name(name: &str) -> Result<(), LvmNameError> {
     check_volume_name(name)?;
     if escaped_length(name) + VOLUME_NAME_CHARS_MAX > COMBINED_NAME_CHARS_MAX {
-        return Err(LvmNameError::NoRoomForVolumes);
+        return Err(LvmNameError::VolumeNamesTooLong);
     }
     Ok(())
 }

@@ -116,7 +116,7 @@ pub enum BackupSource {
     /// The hypervisor preserves the data that the guest overwrites (fleecing).
     Guest(HypervisorKind),
     /// The guest runs, and the storage creates checkpoints, which are persistent snapshots.
-    Marks(HypervisorKind),
+    Checkpoints(HypervisorKind),
 }
 
 impl BackupSource {

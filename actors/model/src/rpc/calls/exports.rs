@@ -37,9 +37,9 @@ pub struct InstanceDump {
     /// makes a raw copy.
     pub script: Option<Box<InstanceRunOsScript>>,
     /// The node that stores the export.
-    pub keeper: NodeUuid,
+    pub export_node: NodeUuid,
     /// The address of that node's daemon, as `host:port`.
-    pub keeper_address: String,
+    pub export_node_address: String,
     /// The [handshake](crate::config::exports::HANDSHAKE_KEYS), if the dump comes from another cluster.
     pub foreign: Option<PrivateParams>,
     /// The name of the file in the export.
@@ -76,7 +76,7 @@ pub enum NodeExport {
     Offer { path: String, stamp: u64, instance: InstanceUuid, to: NodeUuid },
     /// Offers a stopped instance to other clusters. Anyone who knows the secret can read its disks
     /// until it is started.
-    OfferAbroad {
+    OfferCrossCluster {
         instance: InstanceUuid,
         secret: PrivateParams,
         config: Box<ExportConfig>,

@@ -52,7 +52,7 @@ impl NodeCall {
         }
         match self {
             Self::NodeExport(NodeExport::Finish { config, .. }) => visit(&mut config.private),
-            Self::NodeExport(NodeExport::OfferAbroad { secret, config, .. }) => {
+            Self::NodeExport(NodeExport::OfferCrossCluster { secret, config, .. }) => {
                 visit(secret);
                 visit(&mut config.private);
             }
@@ -122,7 +122,9 @@ impl NodeCall {
                 let script_disks = call.script.iter_mut().flat_map(|(script, _)| &mut script.disks);
                 script_disks.chain(&mut call.spec.disks).collect()
             }
-            Self::NodeExport(NodeExport::OfferAbroad { disks, .. }) => disks.iter_mut().collect(),
+            Self::NodeExport(NodeExport::OfferCrossCluster { disks, .. }) => {
+                disks.iter_mut().collect()
+            }
             Self::InstanceCapture(call) => {
                 call.disks.iter_mut().flat_map(|(disk, snapshot)| [disk, snapshot]).collect()
             }

@@ -210,11 +210,11 @@ pub(crate) async fn begin(
     warnings.extend(base.warning.clone());
     let mut capture = new.reads.capture();
     let mut sources = Vec::new();
-    if let BackupSource::Guest(kind) | BackupSource::Marks(kind) = new.reads {
+    if let BackupSource::Guest(kind) | BackupSource::Checkpoints(kind) = new.reads {
         let hypervisor = hypervisor(env, kind, ATTEMPTED).map_err(to_failure)?;
         let frozen;
         (frozen, sources) = match new.reads {
-            BackupSource::Marks(_) => {
+            BackupSource::Checkpoints(_) => {
                 open_checkpoint_sources(env, &*hypervisor, new, &base, warnings).await?
             }
             _ => {
@@ -247,7 +247,7 @@ pub(crate) async fn release(env: &NodeEnv, action: &BackupAction, is_done: bool)
     let disks = match action {
         BackupAction::Create(new) => {
             are_snapshots = new.reads == BackupSource::Snapshots;
-            if let BackupSource::Guest(kind) | BackupSource::Marks(kind) = new.reads {
+            if let BackupSource::Guest(kind) | BackupSource::Checkpoints(kind) = new.reads {
                 let files = scratch_files(env, new.instance.0);
                 let close = async {
                     release_guest(&*env.hypervisors.get(kind)?, new.instance, &[]).await?;
@@ -259,7 +259,7 @@ pub(crate) async fn release(env: &NodeEnv, action: &BackupAction, is_done: bool)
                 let released = checkpoints::release(env, new, disk, is_done).await;
                 warnings.extend(released.err().map(|error| ErrorChain(&*error).to_string()));
             }
-            let is_opened = !matches!(new.reads, BackupSource::Marks(_));
+            let is_opened = !matches!(new.reads, BackupSource::Checkpoints(_));
             new.disks.iter().filter(|_| is_opened).map(|(_, disk)| disk).collect()
         }
         BackupAction::Restore { disk, .. } => vec![&**disk],

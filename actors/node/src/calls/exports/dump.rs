@@ -237,14 +237,15 @@ async fn export(
 ) -> Result<(), Failure> {
     let dump = dump_file(call, true);
     let control = TransferControl::for_call(env, call);
-    if call.keeper == env.node {
+    if call.export_node == env.node {
         let sink =
             Sink::Local(DumpWriter::new(open(env, env.node, &dump).await?, DumpTarget::File));
         return copy_dump(env, Source::Local(DumpReader::new(from, bytes_max, 0)), sink, control)
             .await;
     }
     let mut stream =
-        connect::<DumpFile>(env.link.get(), call.keeper, &call.keeper_address, &dump).await?;
+        connect::<DumpFile>(env.link.get(), call.export_node, &call.export_node_address, &dump)
+            .await?;
     let source = Source::Local(DumpReader::new(from, bytes_max, call.compression));
     match copy_dump(env, source, Sink::Stream(&mut stream), control).await {
         Ok(()) => tokio::select! {
@@ -279,12 +280,13 @@ async fn import(env: &NodeEnv, call: &InstanceDump, to: DumpWriter) -> Result<()
         return copy_dump(env, Source::Stream(&mut stream, Some(first)), Sink::Local(to), control)
             .await;
     }
-    if call.keeper == env.node {
+    if call.export_node == env.node {
         let source = Source::Local(DumpReader::new(open(env, env.node, &dump).await?, u64::MAX, 0));
         return copy_dump(env, source, Sink::Local(to), control).await;
     }
     let mut stream =
-        connect::<DumpFile>(env.link.get(), call.keeper, &call.keeper_address, &dump).await?;
+        connect::<DumpFile>(env.link.get(), call.export_node, &call.export_node_address, &dump)
+            .await?;
     let first = read_status(&mut stream).await??;
     copy_dump(env, Source::Stream(&mut stream, Some(first)), Sink::Local(to), control).await
 }

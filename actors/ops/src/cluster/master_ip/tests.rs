@@ -9,7 +9,7 @@ use crate::samples::with_master_ip;
 
 fn desired_master_ip(fixture: &Fixture) -> Option<MasterIp> {
     let cluster = fixture.state.cluster.as_ref().expect("there is one");
-    cluster.settings.desired_master_ip(fixture.state.reign)
+    cluster.settings.desired_master_ip(fixture.state.term)
 }
 
 fn set_ip_opcode(text: &str) -> ClusterSetParams {
@@ -58,7 +58,7 @@ fn changing_the_settings_moves_the_master_ip() {
     let steps = all_steps(&op.clone().into(), &plan);
     let message = "Changing the master IP from 192.0.2.250 to 192.0.2.251\n\
                 Changing master_netdev from none to br1\nChanging master IP netmask to 24";
-    assert_eq!(steps[0].says.as_deref(), Some(message));
+    assert_eq!(steps[0].log_message.as_deref(), Some(message));
     assert!(steps[1].name == "move the master IP" && steps[1].may_fail, "{steps:?}");
     fixture.run(op);
     let expected = MasterIp {

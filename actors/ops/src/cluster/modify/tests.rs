@@ -36,7 +36,7 @@ fn a_larger_pool_is_filled_at_once() {
     let op = set_pool_size(2).into();
     let steps = all_steps(&op, &fixture.check(&op).expect("not refused"));
     let message = " - INFO: Promoted nodes to master candidate role: node2";
-    assert_eq!(steps[0].says.as_deref(), Some(message));
+    assert_eq!(steps[0].log_message.as_deref(), Some(message));
     fixture.run(set_pool_size(2));
     let candidates = fixture.state.nodes.values().filter(|node| node.master_candidate);
     let names: Vec<&str> = candidates.map(|node| node.name.as_str()).collect();
@@ -52,7 +52,7 @@ fn shrinking_the_pool_demotes_no_node() {
     let op = set_pool_size(1).into();
     let steps = all_steps(&op, &fixture.check(&op).expect("not refused"));
     let message = " - INFO: Note: more nodes are candidates (3) than desired (1)";
-    assert_eq!((steps.len(), steps[0].says.as_deref()), (1, Some(message)));
+    assert_eq!((steps.len(), steps[0].log_message.as_deref()), (1, Some(message)));
     fixture.run(set_pool_size(1));
     assert!(fixture.state.nodes.values().all(|node| node.master_candidate));
 }
@@ -125,7 +125,7 @@ fn auto_failover_needs_three_nodes_and_an_oob_program() {
     let lines = |fixture: &Fixture| {
         let op = auto_failover(true).into();
         let steps = all_steps(&op, &fixture.check(&op).expect("not refused"));
-        steps[0].says.clone()
+        steps[0].log_message.clone()
     };
     assert_eq!(lines(&fixture), None, "it is on node 2");
     fixture.run(failover());
@@ -199,7 +199,7 @@ fn instances_that_violate_a_new_policy_cause_a_warning() {
         PolicyChange { minmax: Some(vec![bounds]), std: std.into(), ..Default::default() };
     let op = ClusterSetParams { ipolicy: Some(ipolicy), ..ClusterSetParams::default() }.into();
     let steps = all_steps(&op, &fixture.check(&op).expect("not refused"));
-    let message = steps[0].says.as_deref().expect("a warning");
+    let message = steps[0].log_message.as_deref().expect("a warning");
     assert!(message.starts_with(" - WARNING: After the ipolicy change the following"), "{message}");
 }
 
@@ -226,7 +226,8 @@ fn unusable_defaults_are_refused_only_if_every_node_rejects_them() {
     assert!(text.starts_with(prefix), "{text}");
     fixture.unreachable.insert(node_id(3));
     let op = op.into();
-    let message = all_steps(&op, &fixture.check(&op).expect("one may have it"))[0].says.clone();
+    let message =
+        all_steps(&op, &fixture.check(&op).expect("one may have it"))[0].log_message.clone();
     let message = message.expect("warnings");
     let warning = " - WARNING: Guests with these defaults cannot start: node node1: there is no";
     assert!(message.starts_with(warning), "{message}");

@@ -112,7 +112,7 @@ fn a_rotation_that_fails_before_retiring_the_old_ca_is_rolled_back() {
         }),
         StepAction::Call { .. }
         | StepAction::Wait { .. }
-        | StepAction::AwaitHolder { .. }
+        | StepAction::AwaitMembership { .. }
         | StepAction::AwaitMasterIp => false,
     };
     let end = steps.iter().position(|step| retires(&step.act)).expect("it ends");

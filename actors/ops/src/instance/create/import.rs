@@ -383,8 +383,8 @@ impl Import {
                 direction: DumpDirection::Import { is_blank: plan.is_blank(disk, done) },
                 script: script
                     .and_then(|scripts| scripts.dump_call(OsScript::Import, volume, &volumes)),
-                keeper: source_node,
-                keeper_address: self.source.address.clone(),
+                export_node: source_node,
+                export_node_address: self.source.address.clone(),
                 foreign: self.handshake.clone(),
                 file,
                 compression: self.compression,

@@ -155,7 +155,7 @@ mod tests {
         let mut fixture = Fixture::new();
         let plan = fixture.check(&op.clone().into()).expect("not refused");
         let first = crate::fixture::all_steps(&op.clone().into(), &plan).remove(0);
-        assert!(first.says.expect("it says so").starts_with(SECONDARY_IGNORED));
+        assert!(first.log_message.expect("it says so").starts_with(SECONDARY_IGNORED));
         fixture.run(op);
         assert_eq!(fixture.instance().secondary, None);
         assert_eq!(fixture.instance().disk_template, DiskTemplate::File);

@@ -410,7 +410,7 @@ fn log_lines(fixture: &Fixture, op: InstanceCreate) -> Vec<String> {
     let op = op.into();
     let plan = fixture.check(&op).expect("not refused");
     let steps = all_steps(&op, &plan).into_iter();
-    let texts = steps.filter_map(|step| step.says);
+    let texts = steps.filter_map(|step| step.log_message);
     texts.flat_map(|text| text.lines().map(str::to_owned).collect::<Vec<_>>()).collect()
 }
 

@@ -90,7 +90,7 @@ impl LogicalUnit for InstanceActivateDisks {
             plan.lagging.iter().flat_map(|behind| behind.change_steps(&ReplicaChange::Outdate));
         let mut steps: Vec<Step> = outdate_steps.map(Step::may_fail).collect();
         if let Some(first) = steps.first_mut().filter(|_| !self.wait_for_sync) {
-            first.says = Some(NOT_CONNECTED.to_owned());
+            first.log_message = Some(NOT_CONNECTED.to_owned());
         }
         steps.extend(
             Replicas::on_node(instance, instance.primary).change_steps(&ReplicaChange::Connect),

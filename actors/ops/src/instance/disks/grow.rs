@@ -188,7 +188,7 @@ impl LogicalUnit for InstanceGrowDisk {
             );
         }
         if let Some(first) = steps.first_mut() {
-            first.says = Some(opening_lines(plan));
+            first.log_message = Some(opening_lines(plan));
         }
         steps
     }

@@ -116,21 +116,21 @@ impl LogicalUnit for InstanceResolveSplitBrain {
 
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
         let [survivors, _] = Replicas::on_node(&plan.instance, plan.survivor).split(&plan.disks);
-        let [victims, _] = Replicas::on_node(&plan.instance, plan.victim).split(&plan.disks);
+        let [discarded, _] = Replicas::on_node(&plan.instance, plan.victim).split(&plan.disks);
         let record = StepAction::Config(
             survivors.update_deltas(&ReplicaUpdate::Resolve { keep: plan.survivor }),
         );
 
         // This fails while a disk is mounted.
-        let mut steps = victims.demote_steps();
+        let mut steps = discarded.demote_steps();
         steps.push(
             Step::new("record which replicas are kept", record)
                 .with_message(&plan.warning)
                 .settles(),
         );
-        steps.extend(victims.change_steps(&ReplicaChange::Discard));
+        steps.extend(discarded.change_steps(&ReplicaChange::Discard));
         steps.extend(survivors.change_steps(&ReplicaChange::Connect));
-        steps.extend(victims.await_full_sync(&plan.instance, done));
+        steps.extend(discarded.await_full_sync(&plan.instance, done));
         steps.extend(survivors.report_step());
         steps
     }

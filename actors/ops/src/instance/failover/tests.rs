@@ -13,7 +13,7 @@ fn job_log(fixture: &Fixture, op: InstanceFailover) -> String {
     let op = OpCode::from(op);
     let plan = fixture.check(&op).expect("not refused");
     let lines: Vec<String> =
-        all_steps(&op, &plan).into_iter().filter_map(|step| step.says).collect();
+        all_steps(&op, &plan).into_iter().filter_map(|step| step.log_message).collect();
     lines.join("\n")
 }
 

@@ -18,7 +18,7 @@ fn job_log(fixture: &Fixture, op: InstanceMigrate) -> String {
     let op = OpCode::from(op);
     let plan = fixture.check(&op).expect("not refused");
     let lines: Vec<String> =
-        all_steps(&op, &plan).into_iter().filter_map(|step| step.says).collect();
+        all_steps(&op, &plan).into_iter().filter_map(|step| step.log_message).collect();
     lines.join("\n")
 }
 
@@ -182,7 +182,7 @@ fn long_transfer_is_polled_in_several_steps() {
         let n_done = steps.iter().rposition(is_transfer).expect("there is one") + 1;
         // Later steps log nothing, because the node's answer carries the progress.
         let first = "* migrating instance to node3\n* starting memory transfer";
-        assert_eq!(steps[n_done - 1].says.as_deref(), (n_reports == 0).then_some(first));
+        assert_eq!(steps[n_done - 1].log_message.as_deref(), (n_reports == 0).then_some(first));
         let result = |step: &Step| {
             let answer = is_transfer(step)
                 .then_some(CallAnswer::Sending(MigrationInProgress { is_behind: false }));

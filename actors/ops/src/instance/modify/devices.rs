@@ -82,7 +82,7 @@ pub(super) fn change_nics(
     let defaults = guest::defaults(state, plan.old.primary)?;
     let instance = Some(plan.old.uuid);
     let conflicts_check = op.conflicts_check;
-    let wiring = NicBuilder { state, facts, defaults, instance, conflicts_check };
+    let builder = NicBuilder { state, facts, defaults, instance, conflicts_check };
     let communication_change = op
         .instance_communication
         .map(|enabled| communication::nic_change(state, &plan.old, enabled));
@@ -103,7 +103,7 @@ pub(super) fn change_nics(
             plan.report_change(format!("NIC/{index}"), "remove");
             continue;
         }
-        let nic = wiring.build(number, &change.values, old.as_ref(), &plan.new.nics);
+        let nic = builder.build(number, &change.values, old.as_ref(), &plan.new.nics);
         let nic = nic.map_err(|fault| with_nic_context(index, fault))?;
         let params = defaults.nic_parameters(&nic);
         let network = nic.network.and_then(|id| state.name_of(id.0));

@@ -61,7 +61,7 @@ const IMAGING: &str = " - INFO: Imaging disk '0' for instance 'web1' on node 'no
 fn log_lines(fixture: &Fixture, op: InstanceReinstall) -> Vec<String> {
     let op = op.into();
     let plan = fixture.check(&op).expect("not refused");
-    let texts = all_steps(&op, &plan).into_iter().filter_map(|step| step.says);
+    let texts = all_steps(&op, &plan).into_iter().filter_map(|step| step.log_message);
     texts.flat_map(|text| text.lines().map(str::to_owned).collect::<Vec<_>>()).collect()
 }
 

@@ -82,7 +82,7 @@ fn ignore_failures_applies_only_to_node_calls() {
 fn successful_removal_logs_nothing() {
     let fixture = Fixture::with_running();
     let plan = fixture.check(&remove().into()).expect("not refused");
-    assert!(all_steps(&remove().into(), &plan).iter().all(|step| step.says.is_none()));
+    assert!(all_steps(&remove().into(), &plan).iter().all(|step| step.log_message.is_none()));
 }
 
 #[test]

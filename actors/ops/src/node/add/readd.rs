@@ -80,7 +80,7 @@ impl ReaddPlan {
         // Wait even if the node has no Raft role, because it may have lost it only a moment ago.
         steps.push(Step::new(
             format!("remove the log from node {name}"),
-            StepAction::AwaitHolder { node, in_service: false },
+            StepAction::AwaitMembership { node, in_service: false },
         ));
         let mut lines = vec![
             format!("* adding node {name} to the cluster again"),

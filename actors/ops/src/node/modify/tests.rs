@@ -32,7 +32,7 @@ fn with_spare_candidate() -> Fixture {
 
 fn first_log_message(fixture: &Fixture, op: NodeSetParams) -> Option<String> {
     let op = op.into();
-    all_steps(&op, &fixture.check(&op).expect("not refused"))[0].says.clone()
+    all_steps(&op, &fixture.check(&op).expect("not refused"))[0].log_message.clone()
 }
 
 fn offline(number: u8) -> NodeSetParams {

@@ -59,7 +59,7 @@ fn another_node_is_promoted_to_replace_a_removed_candidate() {
     fixture.run(set_pool_size(2));
     let op = remove_node(2).into();
     let steps = all_steps(&op, &fixture.check(&op).expect("not refused"));
-    let message = steps[1].says.as_deref().expect("it says something");
+    let message = steps[1].log_message.as_deref().expect("it says something");
     assert!(
         message.ends_with(" - INFO: Promoted nodes to master candidate role: node3"),
         "{message}"

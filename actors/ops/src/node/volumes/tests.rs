@@ -86,7 +86,7 @@ fn unreachable_node_causes_a_warning() {
     let op = NodeQueryvols { output_fields: vec!["node".into()], nodes: vec![] }.into();
     let plan = fixture.check(&op).expect("not refused");
     let messages: Vec<String> =
-        all_steps(&op, &plan).into_iter().filter_map(|step| step.says).collect();
+        all_steps(&op, &plan).into_iter().filter_map(|step| step.log_message).collect();
     assert_eq!(messages, [" - WARNING: Can't get storage data from node node2: no route"]);
 }
 

@@ -29,7 +29,8 @@ fn with_shared_disks() -> Fixture {
 
 fn first_line(fixture: &Fixture, op: &OpCode) -> String {
     let plan = fixture.check(op).expect("it can go somewhere");
-    let message = all_steps(op, &plan).into_iter().find_map(|step| step.says).expect("it speaks");
+    let message =
+        all_steps(op, &plan).into_iter().find_map(|step| step.log_message).expect("it speaks");
     message.lines().next().unwrap_or_default().to_owned()
 }
 

@@ -69,7 +69,7 @@ fn every_round_waits_on_the_master_and_then_on_each_node() {
     let kinds: Vec<bool> =
         steps.iter().map(|step| matches!(step.act, StepAction::Wait { .. })).collect();
     assert_eq!(kinds[..3], [true, false, false]);
-    let messages: Vec<&str> = steps.iter().filter_map(|step| step.says.as_deref()).collect();
+    let messages: Vec<&str> = steps.iter().filter_map(|step| step.log_message.as_deref()).collect();
     let round = |number| format!("Test delay iteration {number}/2");
     assert_eq!(messages, [round(0), round(1), round(2)]);
     assert_eq!(steps[0].name, "wait on the master, round 0");
@@ -81,11 +81,11 @@ fn single_round_logs_no_iteration_number() {
     let op = TestDelay { repeat: 0, ..delay() }.into();
     let steps = all_steps(&op, &Fixture::new().check(&op).expect("not refused"));
     assert_eq!(steps.len(), 3);
-    assert!(steps.iter().all(|step| step.says.is_none()));
+    assert!(steps.iter().all(|step| step.log_message.is_none()));
     let op = TestDelay { on_master: false, ..delay() }.into();
     let steps = all_steps(&op, &Fixture::new().check(&op).expect("not refused"));
     assert_eq!(steps.len(), 6);
-    assert!(steps[0].says.is_some(), "the first node says it");
+    assert!(steps[0].log_message.is_some(), "the first node says it");
 }
 
 /// A cluster with a master, and an interruptible delay.

@@ -91,7 +91,7 @@ struct Fixture {
 impl Fixture {
     fn new() -> Self {
         let platform = Platform::simulated(1);
-        let pulse = platform.control().heartbeat().clone();
+        let heartbeat = platform.control().heartbeat().clone();
         let config = SystemConfig { node: NodeId(Uuid::nil()), boot: BootId(Uuid::nil()) };
         let system = System::new(platform.clone(), config);
         let path = ActorPath::new("/counter").expect("a path");
@@ -102,7 +102,7 @@ impl Fixture {
         let mailbox = Arc::new(Mailbox::new(facts, Arc::new(Counter::protocol())));
         let lifetime =
             LifecyclePolicy { supervision: Supervision::default(), passivate_after: None };
-        let core = Core::new(mailbox.clone(), system, || Counter, lifetime, pulse);
+        let core = Core::new(mailbox.clone(), system, || Counter, lifetime, heartbeat);
         let flag = Arc::new(WakeFlag(AtomicBool::new(true)));
         Self { core, mailbox, flag, sent: 0, handled: Arc::default() }
     }

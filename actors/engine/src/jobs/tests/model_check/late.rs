@@ -50,11 +50,11 @@ impl ModelState {
             }
             LateMessage::Entry { job, attempt, facts } => {
                 // Without the guard, the entry is treated as one from the current actor.
-                let (reign, attempt) = match self.disabled_guard {
-                    Some(Guard::LogFencing) => (self.log.reign, self.attempt(job)),
+                let (term, attempt) = match self.disabled_guard {
+                    Some(Guard::LogFencing) => (self.log.term, self.attempt(job)),
                     _ => (self.first_term, attempt),
                 };
-                let is_accepted = self.commit(job, reign, attempt, facts).is_ok();
+                let is_accepted = self.commit(job, term, attempt, facts).is_ok();
                 if is_accepted && self.disabled_guard.is_none() {
                     self.record_violation(format!(
                         "an entry of the old leader counts for job {job}"

@@ -27,7 +27,7 @@ fn emptiest_node_is_chosen_and_logged() {
     let mut fixture = with_uneven_memory();
     let op = without_nodes(create()).into();
     let plan = fixture.check(&op).expect("there is room");
-    let message = all_steps(&op, &plan).remove(0).says.expect("the choice is logged");
+    let message = all_steps(&op, &plan).remove(0).log_message.expect("the choice is logged");
     let text = " - INFO: Selected nodes for instance web1 via iallocator hail: node3";
     assert_eq!(message.lines().next(), Some(text));
     fixture.run(op);
@@ -149,7 +149,7 @@ fn external_allocator_is_used_when_named_or_default() {
     assert!(matches!(query, FactQuery::Allocator { program, .. } if program == "theirs"));
     let op = named.into();
     let plan = fixture.check(&op).expect("there is room");
-    let message = all_steps(&op, &plan).remove(0).says.expect("the choice is logged");
+    let message = all_steps(&op, &plan).remove(0).log_message.expect("the choice is logged");
     let text = " - INFO: Selected nodes for instance web1 via iallocator ours: node2";
     assert_eq!(message.lines().next(), Some(text));
     fixture.run(op);

@@ -218,7 +218,7 @@ fn policy_is_checked_only_for_the_new_size() {
     assert!(text.contains("disk-size/1 value 2048") && !text.contains("nic-count"), "{text}");
     assert!(fixture.check(&grow_to(1500).into()).is_ok());
     let ignoring = InstanceGrowDisk { ignore_ipolicy: true, ..grow() };
-    let message = steps(&fixture, ignoring).remove(0).says.expect("a warning");
+    let message = steps(&fixture, ignoring).remove(0).log_message.expect("a warning");
     assert!(
         message.starts_with(" - WARNING: the instance policy does not allow this"),
         "{message}"
