@@ -86,9 +86,9 @@ fn measure(invocation: &Invocation) -> anyhow::Result<()> {
     }
     report.end()?;
     if invocation.json {
-        println!("{}", report.to_json())
+        println!("{}", report.to_json());
     } else {
-        println!("{}", report.format_load())
+        println!("{}", report.format_load());
     }
     outcome.context("not every question was answered")
 }

@@ -375,7 +375,7 @@ impl JobActor {
         tracing::warn!(job = %self.id, trace, fault = fault.one_line(), "placement abandoned");
         match self.master {
             MasterHandle::Local { .. } if fault.code == FaultCode::StaleToken => {
-                self.place_again(ctx)
+                self.place_again(ctx);
             }
             // This is a bug, so do not retry as fast as the log can reject it.
             MasterHandle::Local { .. } => self.retry_placement_later(fault, ctx),

@@ -61,9 +61,9 @@ impl DelaySockets {
         let accepted = timeout_at(end, listener.accept()).await;
         let Ok(accepted) = accepted else {
             if socket.keep {
-                self.put(socket.path.clone(), listener)
+                self.put(socket.path.clone(), listener);
             } else {
-                unbind(&socket.path)
+                unbind(&socket.path);
             }
             return Ok(CallOutcome::default());
         };
@@ -78,9 +78,9 @@ impl DelaySockets {
             notes.push(format!("Interrupted, time spent waiting: {waited}"));
         }
         if socket.keep && !interrupted {
-            self.put(socket.path.clone(), listener)
+            self.put(socket.path.clone(), listener);
         } else {
-            unbind(&socket.path)
+            unbind(&socket.path);
         }
         Ok(CallOutcome { notes, ..NodeDelay::outcome(interrupted) })
     }

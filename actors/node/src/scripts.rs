@@ -312,7 +312,7 @@ mod tests {
             put(&commands_dir.join(name), mode);
         }
         let set = |mode| {
-            std::fs::set_permissions(&commands_dir, Permissions::from_mode(mode)).expect("set")
+            std::fs::set_permissions(&commands_dir, Permissions::from_mode(mode)).expect("set");
         };
         set(0o755);
         assert_eq!(scripts.restricted("good"), Ok(commands_dir.join("good")));

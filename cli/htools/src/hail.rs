@@ -124,9 +124,9 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let answer = answer(&mut cluster, &mut layout, &request, &options);
     let text = serde_json::to_string(&answer).map_err(error)?;
     if ctx.json() {
-        ctx.set_document(serde_json::to_value(&answer).map_err(error)?)
+        ctx.set_document(serde_json::to_value(&answer).map_err(error)?);
     } else {
-        ctx.print(&format!("{text}\n"))?
+        ctx.print(&format!("{text}\n"))?;
     }
     show_nodes(ctx, fields, "Final cluster", &cluster, &layout, &nodes)?;
     if args.save.is_some() {

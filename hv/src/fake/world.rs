@@ -531,7 +531,7 @@ impl LockedWorld<'_, '_> {
             b'r' => self.reset(node, instance, None),
             b'i' => {
                 let changed = self.update_guest(node, instance, |guest| {
-                    guest.ignores_power_button = !guest.ignores_power_button
+                    guest.ignores_power_button = !guest.ignores_power_button;
                 })?;
                 if let Some(guest) = changed {
                     self.print_to_console(

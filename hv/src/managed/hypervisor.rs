@@ -94,7 +94,7 @@ impl Managed {
         if !guests.is_empty() {
             match self.core.driver.observe(&guests).await {
                 Ok(observed) => {
-                    states.extend(guests.iter().map(|guest| guest.instance()).zip(observed))
+                    states.extend(guests.iter().map(|guest| guest.instance()).zip(observed));
                 }
                 Err(error) => {
                     let unreadable = |instance| {

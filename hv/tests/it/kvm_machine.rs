@@ -156,7 +156,7 @@ async fn a_one_time_password_opens_the_display_once() {
     let (spec, disks) = fixture.guest();
     let directory = fixture.base().to_string_lossy().into_owned();
     let spec = with_params(spec, |params| {
-        (params.vnc_bind_address, params.one_time_password) = (directory, true)
+        (params.vnc_bind_address, params.one_time_password) = (directory, true);
     });
     boot(&fixture, &spec, &disks).await;
     assert!(log_in(&fixture, &spec, "\0\0\0\0\0\0\0\0").await.is_none(), "locked at first");
@@ -184,7 +184,7 @@ async fn spice_answers_and_gives_tickets_only_if_it_was_started_for_them() {
         let (spec, disks) = fixture.guest();
         let directory = fixture.base().to_string_lossy().into_owned();
         let spec = with_params(spec, |params| {
-            (params.spice_bind, params.one_time_password) = (directory, wants_tickets)
+            (params.spice_bind, params.one_time_password) = (directory, wants_tickets);
         });
         boot(&fixture, &spec, &disks).await;
         let socket = fixture.base().join(format!("{}.spice", spec.name));

@@ -114,7 +114,7 @@ async fn an_isolated_guest_migrates_with_a_floppy_and_a_cd() {
         path.to_string_lossy().into_owned()
     });
     let spec = with_params(spec, |params| {
-        (params.floppy_image_path, params.cdrom_image_path) = (floppy, cd)
+        (params.floppy_image_path, params.cdrom_image_path) = (floppy, cd);
     });
     boot(&pair.0[0], &spec, &disks).await;
     let [old, new] = pair.hypervisors();

@@ -178,7 +178,7 @@ impl Network {
             match words[..] {
                 ["_peer_node_id", _] => network.has_peer = true,
                 ["_this_host", family, address] => {
-                    network.endpoints[0] = format!("{family}:{address}")
+                    network.endpoints[0] = format!("{family}:{address}");
                 }
                 ["_remote_host", family, address] => {
                     network.endpoints[1] = format!("{family}:{address}");
@@ -186,7 +186,7 @@ impl Network {
                 ["_this_host", ..] => side = 0,
                 ["_remote_host", ..] => side = 1,
                 ["address", family, address] => {
-                    network.endpoints[side] = format!("{family}:{address}")
+                    network.endpoints[side] = format!("{family}:{address}");
                 }
                 [name, value] if value != "{" && name != "node-id" => {
                     network.options.insert(format!("--{name}={}", value.trim_matches('"')));

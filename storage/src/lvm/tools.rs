@@ -409,7 +409,7 @@ impl LvmTools {
             match self.run("lvremove", ["-y", &name.to_string()]).await {
                 Ok(_) => return Ok(()),
                 Err(error) if output_contains(&error, "in use") => {
-                    tokio::time::sleep(REMOVE_RETRY_DELAY).await
+                    tokio::time::sleep(REMOVE_RETRY_DELAY).await;
                 }
                 Err(error) => return Err(lvm_error("remove", &name)(error)),
             }

@@ -83,12 +83,12 @@ impl ClusterState {
             ConfigDelta::JobsSubmit(jobs) => self.submit_follow_ups(jobs, at),
             ConfigDelta::ClusterSet { expected, cluster } => {
                 self.change_cluster(Some(*expected), at, |current| {
-                    replace_settings(current, cluster)
+                    replace_settings(current, cluster);
                 })
             }
             ConfigDelta::ClusterChange { expected, change } => {
                 self.change_cluster(*expected, at, |cluster| {
-                    apply_cluster_change(cluster, change, at)
+                    apply_cluster_change(cluster, change, at);
                 })
             }
             ConfigDelta::TokenIssue(token) => self.issue_token(token, at),

@@ -236,7 +236,7 @@ impl ReplicaSet {
         let peer = self.peer_of(node).ok_or(Rejection::NotWriter)?;
         match (handover, self.stale_on(node)) {
             (Handover::Forced, Some(own)) => {
-                self.mark_stale(peer, StaleReason::Diverged, own.since)
+                self.mark_stale(peer, StaleReason::Diverged, own.since);
             }
             (Handover::InSync | Handover::WithoutPeer, Some(own)) => {
                 return Err(Rejection::Stale(own));

@@ -220,7 +220,7 @@ impl Fact {
             }
             Self::Guests(guests) => shorten_guests(guests),
             Self::CanRun { warnings: lines } | Self::CallOutput { lines, .. } => {
-                budget.fit_texts(lines)
+                budget.fit_texts(lines);
             }
             Self::StorageUnits(units) => {
                 units.truncate(VOLUMES_MAX);

@@ -200,7 +200,7 @@ fn a_live_restore_needs_a_disk() {
 fn kvm_refuses_a_read_only_disk_before_it_is_created() {
     let mut fixture = with_export();
     fixture.change_cluster(|cluster| {
-        cluster.enabled_hypervisors.push(gantry_model::params::HypervisorKind::Kvm)
+        cluster.enabled_hypervisors.push(gantry_model::params::HypervisorKind::Kvm);
     });
     fixture
         .nodes

@@ -221,7 +221,7 @@ impl LogicalUnit for InstanceCreate {
             None => {
                 add_step.log_message = add_step
                     .log_message
-                    .map(|message| format!("{}\n{message}", opening_lines(self, plan)))
+                    .map(|message| format!("{}\n{message}", opening_lines(self, plan)));
             }
         }
         if plan.wipes_disks {

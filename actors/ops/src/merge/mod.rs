@@ -129,7 +129,7 @@ impl MergePlanner<'_> {
         } else {
             self.report
                 .warnings
-                .push(format!("{text}; its instances and nodes will inherit this cluster's"))
+                .push(format!("{text}; its instances and nodes will inherit this cluster's"));
         }
     }
 

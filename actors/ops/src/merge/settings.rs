@@ -44,7 +44,7 @@ impl MergePlanner<'_> {
             match self.state.os_private.get(os) {
                 Some(own) if own == parameters => {}
                 Some(_) => {
-                    self.report_difference(format!("the private parameters of OS {os} differ"))
+                    self.report_difference(format!("the private parameters of OS {os} differ"));
                 }
                 None => {
                     self.report.warnings.push(format!("OS {os} will get its private parameters"));

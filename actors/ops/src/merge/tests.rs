@@ -128,7 +128,7 @@ fn each_obstacle_is_one_conflict() {
         ),
         (
             |request| {
-                request.inventory.instances[0].hvparams = HvOverrides::none(HypervisorKind::Lxc)
+                request.inventory.instances[0].hvparams = HvOverrides::none(HypervisorKind::Lxc);
             },
             "lxc",
         ),

@@ -64,7 +64,7 @@ fn check_connection(scope: &Scope<'_>, node: &Node, findings: &mut Findings) {
             findings.warning(Code::NodeRpc, name, "it has not answered yet".to_owned(), fix);
         }
         None => {
-            findings.error(Code::NodeRpc, name, "it is not connected to the master".into(), fix)
+            findings.error(Code::NodeRpc, name, "it is not connected to the master".into(), fix);
         }
     }
 }

@@ -86,7 +86,7 @@ fn guests_that_contradict_the_configuration_are_reported() {
         ["ERROR EINSTANCEWRONGNODE web1"]
     );
     let elsewhere = |fixture: &mut Fixture| {
-        fixture.nodes.guest_nodes.values_mut().for_each(|node| *node = node_id(1))
+        fixture.nodes.guest_nodes.values_mut().for_each(|node| *node = node_id(1));
     };
     assert_eq!(findings_after(elsewhere), ["ERROR EINSTANCEWRONGNODE web1"]);
     let forgotten = |fixture: &mut Fixture| fixture.state.instances.clear();
@@ -123,7 +123,7 @@ fn a_dead_node_is_one_error_and_its_guests_are_not_reported_down() {
 #[test]
 fn an_instance_that_does_not_fit_its_group_is_reported() {
     let moved = |fixture: &mut Fixture| {
-        fixture.change_node(3, |node| node.group = GroupUuid(uuid::Uuid::max()))
+        fixture.change_node(3, |node| node.group = GroupUuid(uuid::Uuid::max()));
     };
     assert!(findings_after(moved).contains(&"WARNING EINSTANCESPLITGROUPS web1".to_owned()));
     let policy = InstancePolicy::without_bounds(vec![DiskTemplate::Diskless]);
@@ -230,7 +230,7 @@ fn a_reserved_pattern_must_match_the_whole_name_of_a_volume() {
     let with = |pattern: &str| {
         findings_after(|fixture| {
             edit_health_report(fixture, 1, |report| {
-                report.unknown_volumes.push("vg0/swap1".into())
+                report.unknown_volumes.push("vg0/swap1".into());
             });
             fixture.run(op("CLUSTER_SET_PARAMS", json!({ "reserved_lvs": [pattern] })));
         })
@@ -243,7 +243,7 @@ fn a_reserved_pattern_must_match_the_whole_name_of_a_volume() {
 #[test]
 fn a_node_that_rejects_the_health_check_is_reported() {
     let refuses = |fixture: &mut Fixture| {
-        fixture.fact_override = Some(Fact::No { reason: "no /proc".into() })
+        fixture.fact_override = Some(Fact::No { reason: "no /proc".into() });
     };
     assert_eq!(findings_after(refuses).len(), 3);
 }

@@ -43,9 +43,9 @@ impl<'a> MoveSearch<'a> {
     /// Offers all moves of an instance.
     pub(crate) fn offer_all(&'a self, instance: InstanceIdx, sink: &mut impl MoveSink) {
         if self.estimator.balance().is_plain() {
-            self.offer_moves::<PLAIN_LANES>(instance, sink)
+            self.offer_moves::<PLAIN_LANES>(instance, sink);
         } else {
-            self.offer_moves::<ALL_LANES>(instance, sink)
+            self.offer_moves::<ALL_LANES>(instance, sink);
         }
     }
 

@@ -223,9 +223,9 @@ impl Dispatcher {
                 () = moved => Err(AskError::Unknown("the receiver lives elsewhere now".into())),
             };
             if gate.is_some_and(|gate| gate.is_crashed()) {
-                answer.discard()
+                answer.discard();
             } else {
-                answer.send(result)
+                answer.send(result);
             }
         });
     }

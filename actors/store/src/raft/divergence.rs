@@ -167,7 +167,7 @@ impl DivergenceDetector {
                 Verdict::Agreed { differ } => self.log_diverged_peers(&current, &differ),
                 Verdict::Diverged { others } => return self.stop(&current, &others).await,
                 Verdict::Undecided { .. } if Instant::now() < current.deadline => {
-                    pending = Some(current)
+                    pending = Some(current);
                 }
                 Verdict::Undecided { differ } => self.log_diverged_peers(&current, &differ),
             }

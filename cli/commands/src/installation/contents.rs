@@ -48,7 +48,7 @@ pub(crate) fn files(
     for link in LINKS {
         // Relative links also work below another root.
         if link.is_placement_tool() {
-            add(Directory::Programs, link.name(), Content::Link(GANTRY.into()))
+            add(Directory::Programs, link.name(), Content::Link(GANTRY.into()));
         } else {
             let target = Path::new("../bin").join(GANTRY);
             add(Directory::AdminPrograms, link.name(), Content::Link(target));

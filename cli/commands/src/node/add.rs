@@ -145,9 +145,9 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     ctx.print_line(&format!("Token for node {name}, valid until {expires}:"))?;
     ctx.print_line(&format!("\n  {}\n", issued.token))?;
     if args.readd {
-        ctx.print_line(&format!("Run on {name}, as root, while no daemon runs there:"))?
+        ctx.print_line(&format!("Run on {name}, as root, while no daemon runs there:"))?;
     } else {
-        ctx.print_line(&format!("Run on {name}, as root:"))?
+        ctx.print_line(&format!("Run on {name}, as root:"))?;
     }
     ctx.print_line(&format!("\n  {join}\n  systemctl enable --now gantry\n"))?;
     ctx.print_line("--address IP:PORT chooses its address. Without systemd, run `gantry daemon`.")?;

@@ -79,7 +79,7 @@ fn record_typed_name(ctx: &mut Context<'_>, object: &TagObject) {
     match object {
         TagObject::Node(name) => ctx.record_typed_names(Resource::Node, &[name.to_string()]),
         TagObject::Instance(name) => {
-            ctx.record_typed_names(Resource::Instance, &[name.to_string()])
+            ctx.record_typed_names(Resource::Instance, &[name.to_string()]);
         }
         TagObject::Nodegroup(name) => ctx.record_typed_names(Resource::Group, &[name.to_string()]),
         TagObject::Network(name) => ctx.record_typed_names(Resource::Network, &[name.to_string()]),

@@ -47,7 +47,7 @@ impl Root {
             for entry in dir.read_dir().expect("a directory") {
                 let path = entry.expect("an entry").path();
                 if path.is_dir() {
-                    pending.push(path)
+                    pending.push(path);
                 } else {
                     let path = path.strip_prefix(&self.path).expect("below the root");
                     files.push(path.display().to_string());

@@ -63,7 +63,7 @@ fn format_plan(plan: &JobPlan) -> Vec<String> {
 fn push_section(lines: &mut Vec<String>, title: &str, items: impl Iterator<Item = String>) {
     let items: Vec<String> = items.map(|item| format!("    - {item}")).collect();
     if items.is_empty() {
-        lines.push(format!("  {title}: none"))
+        lines.push(format!("  {title}: none"));
     } else {
         lines.push(format!("  {title}:"));
         lines.extend(items);

@@ -47,9 +47,9 @@ impl StatusLine {
     /// Completes when the line should be redrawn, or never if it is disabled.
     pub(super) async fn wait_until_due(&self) {
         if self.is_enabled {
-            sleep_until(self.next_redraw).await
+            sleep_until(self.next_redraw).await;
         } else {
-            std::future::pending().await
+            std::future::pending::<()>().await;
         }
     }
 

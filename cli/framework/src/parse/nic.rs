@@ -66,7 +66,7 @@ pub(super) fn nic_values(subject: &str, pairs: KeyValues) -> Result<NicRequest, 
             "ip" => request.ip = Some(parse_ip(&value)?),
             "name" => request.name = Some(parse_name(&value)?.unwrap_or(value)),
             "mode" => {
-                request.mode = Some(overrides.mode.map_or(OrDefault::Default, OrDefault::Own))
+                request.mode = Some(overrides.mode.map_or(OrDefault::Default, OrDefault::Own));
             }
             "link" => request.link = or_default(&overrides.link),
             "vlan" => request.vlan = or_default(&overrides.vlan),

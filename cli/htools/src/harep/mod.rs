@@ -229,7 +229,7 @@ impl Repairer<'_, '_> {
                 }
             }
             Policy::Suspended => {
-                self.ctx.print_line(&format!("Not repairing {name}: it is suspended"))?
+                self.ctx.print_line(&format!("Not repairing {name}: it is suspended"))?;
             }
             Policy::NotEnabled => {
                 self.ctx.print_line(&format!("Not repairing {name}: no tag allows it"))?;

@@ -336,7 +336,7 @@ pub(crate) async fn close_image(guest: &AttachedGuest, node: &str) -> Result<(),
         }
         match guest.execute(BlockdevDel { node_name: node }).await {
             Err(_) if started.elapsed() < UNPLUG_RETRY_INTERVAL => {
-                tokio::time::sleep(POLL_INTERVAL).await
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
             closed => return closed,
         }

@@ -195,7 +195,7 @@ fn read_hardware(envelope: Element<'_>, machine: &mut Machine) -> Result<(), Des
         let quantity = item.text("VirtualQuantity");
         match item.text("ResourceType") {
             PROCESSOR => {
-                backend.extend(explicit_value(quantity).map(|value| ("vcpus".to_owned(), value)))
+                backend.extend(explicit_value(quantity).map(|value| ("vcpus".to_owned(), value)));
             }
             MEMORY => {
                 let units = Some(item.text("AllocationUnits")).filter(|value| !value.is_empty());

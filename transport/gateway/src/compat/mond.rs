@@ -231,7 +231,7 @@ impl Agent {
         let name = COLLECTORS[index];
         let collect = async move {
             let log_failure = |error: &ApiError| {
-                tracing::warn!(name, reason = error.text, "a collector has failed")
+                tracing::warn!(name, reason = error.text, "a collector has failed");
             };
             agent.collect(name).await.inspect_err(log_failure)
         };

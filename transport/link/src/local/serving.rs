@@ -296,9 +296,9 @@ impl Session {
         }
         drop(state);
         if is_accepted {
-            self.shared.inbound.ask(&self.peer, envelope, Responder::new(ask))
+            self.shared.inbound.ask(&self.peer, envelope, Responder::new(ask));
         } else {
-            self.wake.notify_one()
+            self.wake.notify_one();
         }
     }
 

@@ -506,9 +506,9 @@ async fn close_gracefully(hub: Arc<Hub>, grace: Duration) {
     // A peer that misses the close packet still has the goodbye frame and will time out.
     let closed = async {
         if endpoint.open_connections() > sessions.len() {
-            endpoint.wait_idle().await
+            endpoint.wait_idle().await;
         } else {
-            wait_for_close_packets(&sessions).await
+            wait_for_close_packets(&sessions).await;
         }
     };
     drop(timeout(linger, closed).await);

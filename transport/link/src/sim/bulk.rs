@@ -70,7 +70,7 @@ impl TransferEnds {
             match self.path_state() {
                 PathState::Clear { latency } => return Ok(latency),
                 PathState::Stalled { again } if since.elapsed() < BULK_IDLE_TIMEOUT => {
-                    sleep(again).await
+                    sleep(again).await;
                 }
                 PathState::Stalled { .. } => {
                     return Err(cut_error("nothing came from it for too long"));

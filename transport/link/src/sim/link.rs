@@ -87,9 +87,9 @@ impl SimLink {
             let process = world.processes.get_mut(&from).expect("checked to be alive");
             process.enqueue(to, QueuedMessage { ask, lane, envelope, deadline }, now)?;
             if is_up {
-                world.flush(from, to, now)
+                world.flush(from, to, now);
             } else {
-                world.ensure_dialing(from, to, now)
+                world.ensure_dialing(from, to, now);
             }
             Ok(output)
         };

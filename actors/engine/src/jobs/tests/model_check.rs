@@ -246,7 +246,7 @@ impl ModelState {
                         events.push_back(JobEvent::LocksDeclared(Ok(lock_stage(job, stage))));
                     }
                     JobEffect::DeclareFacts { .. } => {
-                        events.push_back(JobEvent::FactsDeclared(Ok(Vec::new())))
+                        events.push_back(JobEvent::FactsDeclared(Ok(Vec::new())));
                     }
                     JobEffect::Gather(_) => events.push_back(JobEvent::Gathered(Facts::default())),
                     JobEffect::Check { .. } => events.push_back(JobEvent::Checked(Ok(plan()))),
@@ -466,9 +466,9 @@ impl Model for JobModel {
         actions.extend((0..world.late.len()).map(Action::Late));
         if !world.taken_over && (0..N_JOBS).any(|job| !world.has_ended(job)) {
             if self.has_late_message {
-                actions.extend((0..N_JOBS).map(|job| Action::TakeOver(Some(job))))
+                actions.extend((0..N_JOBS).map(|job| Action::TakeOver(Some(job))));
             } else {
-                actions.push(Action::TakeOver(None))
+                actions.push(Action::TakeOver(None));
             }
         }
     }

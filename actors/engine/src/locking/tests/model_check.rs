@@ -151,7 +151,7 @@ fn step(state: &mut State, event: LockEvent) {
                         owner.next += 1;
                     }
                     None => {
-                        state.unexpected_effect = Some(format!("{attempt} of {job} is granted"))
+                        state.unexpected_effect = Some(format!("{attempt} of {job} is granted"));
                     }
                 }
             }

@@ -126,7 +126,7 @@ impl NodeActor {
                 Ok(report) => actor.apply_poll(kind, instance, report, ctx),
                 // The next event or the next listing polls the guest again.
                 Err(error) => {
-                    actor.report_unreadable(unreadable_guest(instance, kind, &error), ctx)
+                    actor.report_unreadable(unreadable_guest(instance, kind, &error), ctx);
                 }
             }
             if again {

@@ -251,7 +251,7 @@ fn source_guest_is_not_resumed_once_the_target_guest_has_run() {
         fixture.nodes.inactive_guests.insert((node_id(3), instance.uuid), new);
         match state {
             GuestState::Paused => {
-                assert!(job_log(&fixture, cleanup()).contains("running on: node3"))
+                assert!(job_log(&fixture, cleanup()).contains("running on: node3"));
             }
             _ => assert!(
                 fixture.check_error(cleanup()).1.contains("'gnt-instance startup' starts it")

@@ -166,9 +166,9 @@ pub(super) fn change(
     let Some(mut new) = converted_instance(op, state)? else { return Ok(()) };
     plan.switches_disks = is_live(plan, new.disk_template);
     if plan.switches_disks {
-        guest::check_not_running_elsewhere(state, facts, &plan.old, None)?
+        guest::check_not_running_elsewhere(state, facts, &plan.old, None)?;
     } else {
-        guest::check_stopped(state, facts, &plan.old, "change its disk template")?
+        guest::check_stopped(state, facts, &plan.old, "change its disk template")?;
     }
     check_finished(&plan.old)?;
     if let Some(secondary) = guest::online_secondary(state, &plan.old) {

@@ -355,7 +355,7 @@ async fn prepare_and_run_step(
             step: number,
         };
         update_progress(ctx, std::slice::from_ref(node), |progress| {
-            progress.position = progress.position.max(next)
+            progress.position = progress.position.max(next);
         })
         .await?;
     }
