@@ -106,7 +106,7 @@ pub enum ConfigDelta {
         change: ClusterChange,
     },
     /// A join token is issued.
-    TokenIssue(JoinTokenRecord),
+    TokenIssue(Box<JoinTokenRecord>),
     /// A join token is used by the holder of a key. Refused if another key has used it.
     TokenRedeem {
         /// SHA-256 of the secret.

@@ -274,7 +274,7 @@ pub(super) fn with_token_for_candidate() -> Fixture {
     fixture.change_node(2, |node| node.master_candidate = true);
     let NodeAdd { node_name, node_uuid, readd, .. } = readd_node();
     let token = JoinTokenRecord { node_name, node: node_uuid, readd, ..join_token() };
-    fixture.apply_config(&[ConfigDelta::TokenIssue(token)]).expect("a new token");
+    fixture.apply_config(&[ConfigDelta::TokenIssue(Box::new(token))]).expect("a new token");
     fixture
 }
 
@@ -382,7 +382,7 @@ pub(super) fn renew_nodes() -> ClusterRenewCrypto {
 
 pub(super) fn with_token() -> Fixture {
     let mut fixture = Fixture::new();
-    fixture.apply_config(&[ConfigDelta::TokenIssue(join_token())]).expect("a new token");
+    fixture.apply_config(&[ConfigDelta::TokenIssue(Box::new(join_token()))]).expect("a new token");
     fixture
 }
 

@@ -174,7 +174,7 @@ async fn issue_token(
     let mut same_node = state.tokens.values().filter(|old| old.node_name == record.node_name);
     let replaces =
         same_node.any(|old| old.redeemed_by.is_none() && !old.has_expired(context.now()));
-    let deltas = vec![ConfigDelta::TokenIssue(record)];
+    let deltas = vec![ConfigDelta::TokenIssue(Box::new(record))];
     context.commit_for_client(Command::Config { term: context.term, deltas }).await?;
     Ok(TokenIssued { token: token.to_string(), expires, address, replaces })
 }

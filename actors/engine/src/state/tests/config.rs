@@ -125,7 +125,7 @@ fn node_with_instances_cannot_be_removed() {
 fn token_is_valid_until_it_expires() {
     let mut log = Log::new();
     let expires = Timestamp(log.now.0 + 2);
-    log.apply_config(vec![ConfigDelta::TokenIssue(token("secret", expires))]);
+    log.apply_config(vec![ConfigDelta::TokenIssue(Box::new(token("secret", expires)))]);
     log.apply_config(vec![redeem("key")]);
     assert_eq!(log.now, expires);
     let (code, text) = assert_rejected(&mut log, redeem("key"));
@@ -135,7 +135,7 @@ fn token_is_valid_until_it_expires() {
 #[test]
 fn token_can_be_reused_only_with_the_same_key() {
     let mut log = Log::new();
-    log.apply_config(vec![ConfigDelta::TokenIssue(token("secret", LATER))]);
+    log.apply_config(vec![ConfigDelta::TokenIssue(Box::new(token("secret", LATER)))]);
     log.apply_config(vec![redeem("key")]);
     log.apply_config(vec![redeem("key")]);
     assert_eq!(
@@ -157,12 +157,12 @@ fn new_token_evicts_expired_tokens_and_tokens_for_the_same_name() {
     let issue_for_other_node = |secret: &str, expires| {
         let mut token = token(secret, expires);
         token.node_name = node(8).name;
-        ConfigDelta::TokenIssue(token)
+        ConfigDelta::TokenIssue(Box::new(token))
     };
     let soon = Timestamp(log.now.0 + 1);
     log.apply_config(vec![issue_for_other_node("expired", soon)]);
-    log.apply_config(vec![ConfigDelta::TokenIssue(token("same name", LATER))]);
-    log.apply_config(vec![ConfigDelta::TokenIssue(token("secret", LATER))]);
+    log.apply_config(vec![ConfigDelta::TokenIssue(Box::new(token("same name", LATER)))]);
+    log.apply_config(vec![ConfigDelta::TokenIssue(Box::new(token("secret", LATER)))]);
     assert_eq!(log.state.tokens.keys().collect::<Vec<_>>(), ["secret"]);
     log.apply_config(vec![issue_for_other_node("other", LATER)]);
     assert_eq!(log.state.tokens.len(), 2);
@@ -172,7 +172,8 @@ fn new_token_evicts_expired_tokens_and_tokens_for_the_same_name() {
 fn a_token_for_a_name_that_is_taken_is_refused() {
     let mut log = Log::new();
     log.apply_config(vec![add_node(node(9))]);
-    let (code, _) = assert_rejected(&mut log, ConfigDelta::TokenIssue(token("secret", LATER)));
+    let (code, _) =
+        assert_rejected(&mut log, ConfigDelta::TokenIssue(Box::new(token("secret", LATER))));
     assert_eq!(code, FaultCode::AlreadyExists);
 }
 
@@ -180,7 +181,7 @@ fn a_token_for_a_name_that_is_taken_is_refused() {
 #[test]
 fn a_node_that_was_removed_cannot_come_back_with_its_old_token() {
     let mut log = Log::new();
-    log.apply_config(vec![ConfigDelta::TokenIssue(token("secret", LATER))]);
+    log.apply_config(vec![ConfigDelta::TokenIssue(Box::new(token("secret", LATER)))]);
     log.apply_config(vec![redeem("key"), add_node(node(9))]);
     log.apply_config(vec![ConfigDelta::NodeRemove { node: node_id(9) }]);
     assert_eq!(assert_rejected(&mut log, redeem("key")).0, FaultCode::Forbidden);
@@ -194,7 +195,7 @@ fn token_is_invalidated_when_a_node_it_was_shown_to_is_no_longer_a_candidate() {
     };
     let issue = || {
         let shown_to = [node_id(1), node_id(3)].into();
-        ConfigDelta::TokenIssue(JoinTokenRecord { shown_to, ..token("secret", LATER) })
+        ConfigDelta::TokenIssue(Box::new(JoinTokenRecord { shown_to, ..token("secret", LATER) }))
     };
     let mut log = Log::new();
     assert_eq!(assert_rejected(&mut log, issue()).0, FaultCode::WrongState);

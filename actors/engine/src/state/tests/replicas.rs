@@ -41,7 +41,7 @@ fn any_delta() -> impl Strategy<Value = ConfigDelta> {
         1 => number.clone().prop_map(|number| ConfigDelta::NodeAdd(Box::new(node(number)))),
         1 => number.clone().prop_map(|number| ConfigDelta::NodeRemove { node: node_id(number) }),
         1 => ("[ab]", 1_000..1_060_u64)
-            .prop_map(|(secret, at)| ConfigDelta::TokenIssue(token(&secret, Timestamp(at)))),
+            .prop_map(|(secret, at)| ConfigDelta::TokenIssue(Box::new(token(&secret, Timestamp(at))))),
         1 => ("[ab]", "[xy]").prop_map(|(secret_hash, key_hash)| {
             ConfigDelta::TokenRedeem { secret_hash, key_hash }
         }),

@@ -222,7 +222,7 @@ fn old_ca_is_forgotten_at_once_without_pending_nodes() {
 #[test]
 fn retiring_a_ca_invalidates_unused_join_tokens() {
     let mut log = with_switched_ca();
-    log.apply_config(vec![ConfigDelta::TokenIssue(token("secret", Timestamp(9_000)))]);
+    log.apply_config(vec![ConfigDelta::TokenIssue(Box::new(token("secret", Timestamp(9_000))))]);
     assert_eq!(log.state.tokens.len(), 1);
     log.apply_config(delta(retire(&[])));
     assert_eq!(log.state.tokens.len(), 0);

@@ -157,7 +157,7 @@ mod tests {
         let readd = op.readd.clone();
         let token =
             JoinTokenRecord { node_name: node_name(2), node: node_id(2), readd, ..join_token() };
-        fixture.apply_config(&[ConfigDelta::TokenIssue(token)]).expect("a new token");
+        fixture.apply_config(&[ConfigDelta::TokenIssue(Box::new(token))]).expect("a new token");
         (fixture, op)
     }
 

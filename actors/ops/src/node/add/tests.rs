@@ -17,7 +17,7 @@ fn with_changed_token(change: impl FnOnce(&mut JoinTokenRecord)) -> Fixture {
     let mut fixture = Fixture::new();
     let mut token = join_token();
     change(&mut token);
-    fixture.apply_config(&[ConfigDelta::TokenIssue(token)]).expect("a new token");
+    fixture.apply_config(&[ConfigDelta::TokenIssue(Box::new(token))]).expect("a new token");
     fixture
 }
 
