@@ -6,7 +6,7 @@ use std::task::{Poll, ready};
 
 use tokio::io::{AsyncRead, ReadBuf};
 
-/// The most bytes that one read returns.
+/// The maximum number of bytes that one read returns.
 pub(crate) const READ_BYTES: usize = 4096;
 
 /// Passes the next bytes to `consume`. Returns false at the end of the stream. The buffer is not

@@ -3,7 +3,8 @@
 //!
 //! The interface cannot report whether a volume exists, so a volume that cannot be attached counts
 //! as missing. A lookup therefore attaches the volume, and detaches it again unless it was already
-//! attached. A marker file for each attached volume records that across daemon restarts.
+//! attached. Each attached volume has a marker file, so that a restarted daemon still knows which
+//! volumes are attached.
 
 use std::io;
 use std::path::{Path, PathBuf};

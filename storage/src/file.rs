@@ -70,7 +70,7 @@ impl FileStorage {
     }
 
     /// Stores disks in a directory that every node mounts at this path. The backend does not
-    /// arbitrate access to a disk: the guests' run epochs do that.
+    /// arbitrate access to a disk: the guests' run epochs decide which node may use it.
     ///
     /// # Errors
     /// [`StorageError::PathNotAllowed`] if the path is not absolute or contains `.` or `..`.

@@ -27,7 +27,7 @@ const RETRY_DELAY_MIN: Duration = Duration::from_millis(200);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(300);
 
 /// How often a daemon checks whether its certificate has expired, as it can when the clock jumps.
-/// Higher keeps the node out of the cluster for longer.
+/// A higher value keeps the node out of the cluster for longer.
 const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(20);
 
 /// Failed renewals are logged as warnings once less than this remains of the certificate's

@@ -27,7 +27,8 @@ use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::{AccessFlags, Pid, access};
 use serde::{Deserialize, Serialize};
 
-/// How often to check whether a process has exited. Lower causes more wakeups; higher delays stops.
+/// How often to check whether a process has exited. A lower value causes more wakeups; a higher one
+/// delays stops.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// An error from inspecting or signalling a process.

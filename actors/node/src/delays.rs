@@ -20,8 +20,8 @@ use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 
 /// How long a listener waits for its delay, which starts within milliseconds once its job is in the
-/// Raft log. Lower makes a slow master's delay bind its socket again; higher only keeps unused
-/// sockets, such as those from `--plan`, for longer.
+/// Raft log. A lower value makes a slow master's delay bind its socket again; a higher one only
+/// keeps unused sockets, such as those from `--plan`, for longer.
 const UNUSED_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Only the owner may enter a socket's directory.

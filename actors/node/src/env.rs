@@ -40,12 +40,13 @@ use crate::tables::stops::Stops;
 use crate::tasks::TaskSpawner;
 
 /// How long a node call waits for a slot in the disk pool. A flush takes milliseconds and is shared
-/// by several calls, so only a hung disk exceeds this. Lower fails jobs on a brief disk stall;
-/// higher makes them wait longer for a broken disk.
+/// by several calls, so only a hung disk exceeds this. A lower value fails jobs on a brief disk
+/// stall; a higher one makes them wait longer for a broken disk.
 const DISK_POOL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long a quick check waits for a slot in its pool. Such checks take microseconds. Lower would
-/// lose measurements on a busy node; higher only delays results that are stale anyway.
+/// How long a quick check waits for a slot in its pool. Such checks take microseconds. A lower
+/// value would lose measurements on a busy node; a higher one only delays results that are stale
+/// anyway.
 const QUICK_POOL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Shared by the actors of one node. It must not hold the `System`, which owns it through the

@@ -30,7 +30,8 @@ use crate::faults::{disk_fault, guest_fault, migration_unsupported};
 /// A snapshot of the node's guests. Every job asks for them, so the reports are shared.
 pub(crate) type Guests = Arc<[Arc<GuestReport>]>;
 
-/// A fact that takes longer is logged. Most take milliseconds; lower logs every slow run of LVM.
+/// How long collecting a fact may take before it is logged as slow. Most take milliseconds; a lower
+/// value logs every slow run of LVM.
 const SLOW_THRESHOLD: Duration = Duration::from_secs(5);
 
 /// The node times out this long before the caller, so that the caller learns what was too slow.
@@ -150,7 +151,8 @@ fn no(reason: impl Into<String>) -> Fact {
     Fact::No { reason: reason.into() }
 }
 
-/// The port at which Ganeti probes an address, and the timeout. Lower misses slow machines.
+/// The port at which Ganeti probes an address, and the timeout. A shorter timeout misses slow
+/// machines.
 const PROBED_PORT: u16 = 1811;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 

@@ -13,8 +13,8 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::search_paths::MASTER_IP_SCRIPTS;
 
 /// How long the script may take. It talks to the kernel, and perhaps to a switch or a cloud API;
-/// Ganeti's own script pings for two seconds. Lower fails a slow script; higher reports a hung one
-/// later.
+/// Ganeti's own script pings for two seconds. A lower value fails a slow script; a higher one
+/// reports a hung one later.
 const SCRIPT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Adds the master IP to this machine, and removes it. Call one method at a time; each is

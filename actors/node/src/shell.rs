@@ -8,7 +8,8 @@ use gantry_model::rpc::calls::ProgramResult;
 
 use crate::env::NodeEnv;
 
-/// The most output in an answer. Lower truncates long listings; higher may not fit in a message.
+/// The maximum size of the output in an answer. A lower value truncates long listings; a higher one
+/// may not fit in a message.
 const OUTPUT_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// Runs its arguments with stderr merged into stdout, and appends the exit status.

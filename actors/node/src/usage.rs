@@ -12,11 +12,12 @@ const SECOND_US: u64 = 1_000_000;
 const HOUR_US: u64 = 3_600 * SECOND_US;
 const DAY_US: u64 = 24 * HOUR_US;
 
-/// The interval between the day's points, and the window of the average load. Lower takes more
-/// memory than the current 8 KiB per guest.
+/// The interval between the day's points, and the window of the average load. A lower value takes
+/// more memory than the current 8 KiB per guest.
 const COARSE_US: u64 = 600 * SECOND_US;
 
-/// The most guests that are tracked. Beyond that, guests that have left are forgotten early.
+/// The maximum number of guests that are tracked. Beyond that, guests that have left are forgotten
+/// early.
 const GUESTS_MAX: usize = 2_000;
 
 /// The measurements of the machine or of one guest.

@@ -88,7 +88,7 @@ fn concurrent_tells_are_neither_lost_nor_duplicated() {
         }
         std::thread::yield_now();
     };
-    // The extra turn is `started`.
+    // The actor takes one turn per accepted message, plus one for its `started` hook.
     assert_eq!(handled, accepted as u64 + 1);
 }
 

@@ -30,8 +30,8 @@ const TOKEN_PREFIX: &str = "gantry-join-";
 /// Logs the start and end of one command.
 pub struct CommandLog {
     command_line: String,
-    /// Whether the first line was written. There is no log yet when a command that creates the
-    /// cluster starts.
+    /// Whether the command's start has been logged. A command that creates the cluster starts
+    /// before the log file exists.
     is_start_logged: bool,
 }
 

@@ -35,7 +35,8 @@ pub(super) fn cgroup(guest: &Guest) -> Cgroup {
     Cgroup::new(cgroup_name(guest))
 }
 
-/// The leaf cgroup for the program of [`launch`]. A cgroup with children cannot hold processes.
+/// The leaf cgroup for the program that [`launch`] starts. A cgroup with children cannot hold
+/// processes.
 pub(super) fn main_cgroup(guest: &Guest) -> Cgroup {
     Cgroup::new(format!("{}/main", cgroup_name(guest)))
 }
@@ -123,13 +124,13 @@ pub(super) async fn launch(
     config.run("start a container", command).await.map(drop)
 }
 
-/// The exit code of the program of [`launch`], once it has ended.
+/// The exit code of the program that [`launch`] started, once that program has ended.
 pub(super) fn exit_code(guest: &Guest) -> Option<u8> {
     std::fs::read_to_string(guest.dir.join("status")).ok()?.trim().parse().ok()
 }
 
 /// Returns the state of each guest. Once a guest has no processes left, `classify_exit` interprets
-/// the exit code of the program of [`launch`].
+/// the exit code of the program that [`launch`] started.
 pub(super) async fn observe(
     guests: &[Arc<Guest>],
     classify_exit: fn(u8) -> DriverState,

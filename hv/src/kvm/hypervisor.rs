@@ -69,7 +69,8 @@ pub struct KvmConfig {
     pub runner: Arc<dyn CommandRunner>,
     /// Runs blocking file I/O.
     pub blocking: Arc<dyn Blocking>,
-    /// A script that connects NICs and gets Ganeti's environment. Without one, Gantry does that.
+    /// A script that connects NICs and gets Ganeti's environment. Without one, Gantry connects the
+    /// NICs itself.
     pub network_script: Option<PathBuf>,
 }
 

@@ -5,7 +5,7 @@
 //! is written ahead of each change. Taking a guest's lock reconciles the record with reality.
 //!
 //! When a guest reboots, the daemon recreates it. A background process of the hypervisor must not
-//! do that, because it could bring the guest back after we have reported it as gone.
+//! recreate the guest, because it could bring the guest back after we have reported it as gone.
 
 mod driver;
 mod hypervisor;

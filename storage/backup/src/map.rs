@@ -9,8 +9,8 @@ use crate::seal::BlobId;
 /// a higher one finds fewer duplicates.
 pub(crate) const BLOB_BYTES: u64 = 1 << 20;
 
-/// How many extents a map may have beyond one per MiB before the disk is read in full again. A
-/// higher value costs memory.
+/// The maximum number of extents that a map may have in addition to one per MiB. If a map has more,
+/// the disk is read in full again. A higher value costs memory.
 const SMALL_EXTENTS_MAX: u64 = 1 << 21;
 
 const EXTENT_BYTES: usize = 20;

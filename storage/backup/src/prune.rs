@@ -1,7 +1,8 @@
 //! Removes backups, and then the blobs that no backup needs.
 //!
 //! *Invariant: if an expiring backup can be restored, so can the latest backup of its instance.*
-//! To check that, it is enough to read the latest backup's blobs that the expiring ones lack.
+//! To check this invariant, it is enough to read the latest backup's blobs that the expiring ones
+//! lack.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;

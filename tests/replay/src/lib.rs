@@ -6,7 +6,7 @@
 //! there. `GANTRY_BLESS=1 cargo xtask lab recordings` does that for all backends.
 //!
 //! A replay shows that a backend still sends the commands that worked, and still understands their
-//! output. It moves no data and boots no guest; the lab's scenarios do that.
+//! output. It moves no data and boots no guest; the lab's scenarios cover both.
 
 mod recording;
 mod session;

@@ -35,8 +35,8 @@ pub(crate) fn make_directory(directory: &Path, mode: u32) -> Result<(), GatewayE
         .map_err(GatewayError::file(directory))
 }
 
-/// Replaces a file atomically. If root writes the file, it gets the owner of its directory, so
-/// that the gateway can read it.
+/// Replaces a file atomically. If root writes the file, the directory's owner becomes the file's
+/// owner, so that the gateway can read the file.
 pub(crate) fn replace(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
     let directory = path.parent().unwrap_or(Path::new("."));
     let mut file = tempfile::NamedTempFile::new_in(directory)?;

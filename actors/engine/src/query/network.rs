@@ -11,8 +11,8 @@ use super::page::{Row, Rows, last_key};
 use super::table::{Column, Columns, Names, column, count, list, number, sorted_names, text};
 use crate::state::{ClusterState, not_found};
 
-/// The most addresses that are listed individually: a /16, Ganeti's largest network. A larger
-/// subnet has no map, and a longer list of reservations is shown as ranges.
+/// The maximum number of addresses that are listed individually: a /16, Ganeti's largest network. A
+/// larger subnet has no map, and a longer list of reservations is shown as ranges.
 const LISTED_ADDRESSES_MAX: u64 = 65_536;
 
 /// The cost of computing a network's map, relative to one value of an ordinary column.

@@ -17,7 +17,8 @@ use uuid::Uuid;
 
 use super::ClusterState;
 
-/// The most candidates that an error lists for an ambiguous name, to keep the message readable.
+/// The maximum number of candidates that an error lists for an ambiguous name, to keep the message
+/// readable.
 const CANDIDATES_MAX: usize = 5;
 
 impl ClusterState {

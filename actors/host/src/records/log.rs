@@ -29,8 +29,8 @@ const HEADER_BYTES: usize = 12;
 /// Smaller files are never compacted. This avoids rewriting a small store again and again.
 const COMPACT_BYTES_MIN: u64 = 1024 * 1024;
 
-/// A file is compacted when it exceeds this multiple of its live data. Lower rewrites more often;
-/// higher makes a new process read more.
+/// A file is compacted when it exceeds this multiple of its live data. A lower value rewrites more
+/// often; a higher one makes a new process read more.
 const WASTE_FACTOR: u64 = 4;
 
 /// A file must grow by its size divided by this before it is checked for compaction again. The

@@ -1,8 +1,9 @@
 //! Tracks which replica of a mirrored disk is current.
 //!
-//! A disconnected replica cannot know which writes it misses, so the Raft log records that. Nodes
-//! report what they see, and ask for permission before they use a replica without its peer. At most
-//! one of the two replicas is ever recorded as stale, so the other one can always be used.
+//! A disconnected replica cannot know which writes it misses, so the Raft log records which replica
+//! is out of date. Nodes report what they see, and ask for permission before they use a replica
+//! without its peer. At most one of the two replicas is ever recorded as stale, so the other one
+//! can always be used.
 
 use serde::{Deserialize, Serialize};
 

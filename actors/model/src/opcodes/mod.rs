@@ -486,7 +486,7 @@ impl OpCode {
 
     /// Removes private and secret values, for views and for finished jobs.
     pub fn redact(&mut self) {
-        // Nested secrets are refused, but a gateway records a request before it knows that.
+        // Nested secrets are refused, but a gateway records a request before it is validated.
         if let Self::InstanceMultiAlloc(batch) = self {
             for secret in batch.instances.iter_mut().map(|create| &mut create.osparams_secret) {
                 *secret = secret.redacted().into();

@@ -46,7 +46,8 @@ const PREFETCHED: &str = "prefetched";
 /// The contents of a compressed file, if they still have to be converted.
 const INNER: &str = "inner";
 
-/// How often free space is checked. Higher lets a fast download use up the reserve between checks.
+/// How often free space is checked. A higher value lets a fast download use up the reserve between
+/// checks.
 const SPACE_CHECK_INTERVAL: std::time::Duration = std::time::Duration::from_millis(200);
 
 /// The bulk stream that sends an image to another node, in dump format.
@@ -287,7 +288,8 @@ async fn fetch(
     Err(warnings.join("; ").into())
 }
 
-/// Returns an error once the file system is nearly full. Neither curl nor other nodes check that.
+/// Returns an error once the file system is nearly full. Neither curl nor other nodes check the
+/// free space.
 async fn watch_space(env: &NodeEnv, image: ImageUuid) -> Result<(), Failure> {
     loop {
         tokio::time::sleep(SPACE_CHECK_INTERVAL).await;

@@ -15,9 +15,9 @@ use tracing::Instrument as _;
 use super::flow::{CallEnd, perform};
 use crate::env::NodeEnv;
 
-/// The most calls that may wait at one actor. The master sends one call at a time per job, and
-/// locks keep most jobs apart, so a guest has one or two, and a node has one per running job. Lower
-/// refuses valid calls; higher lets a faulty master exhaust memory.
+/// The maximum number of calls that may wait at one actor. The master sends one call at a time per
+/// job, and locks keep most jobs apart, so a guest has one or two, and a node has one per running
+/// job. A lower value refuses valid calls; a higher one lets a faulty master exhaust memory.
 pub(crate) const CALLS_WAITING_MAX: usize = 256;
 
 /// The answer to a call.

@@ -16,17 +16,19 @@ use tokio::time::Instant;
 use super::ConsoleRing;
 use crate::faults::guest_fault;
 
-/// The most input in one message; a pasted screen fits. Lower would split it. Higher would let one
-/// message occupy a guest that reads one character at a time for minutes.
+/// The maximum size of the input in one message; a pasted screen fits. A lower value would split
+/// it. A higher one would let one message occupy a guest that reads one character at a time for
+/// minutes.
 pub(crate) const INPUT_BYTES_MAX: usize = 16 * 1024;
 
-/// The most input messages that may wait for a guest. Their senders wait too, so this is about how
-/// many people type at once. Lower would refuse them; higher would type into the wrong prompt.
+/// The maximum number of input messages that may wait for a guest. Their senders wait too, so this
+/// is about how many people type at once. A lower value would refuse them; a higher one would type
+/// into the wrong prompt.
 const INPUTS_WAITING_MAX: usize = 16;
 
 /// The first and the longest delay before a closed stream is reopened. A stream closes when the
-/// guest exits, which is reported a moment later, or when its process is replaced. Lower retries in
-/// vain; higher loses the first lines of a restarted guest.
+/// guest exits, which is reported a moment later, or when its process is replaced. A lower value
+/// retries in vain; a higher one loses the first lines of a restarted guest.
 const REOPEN_DELAY_FIRST: Duration = Duration::from_millis(50);
 const REOPEN_DELAY_MAX: Duration = Duration::from_secs(2);
 

@@ -4,8 +4,9 @@ use std::collections::VecDeque;
 
 use gantry_model::messages::ConsoleChunk;
 
-/// How much of a guest's output is kept. A boot that ends in a panic prints less. Lower loses the
-/// start of such a boot for a late reader; higher costs more memory for each guest that prints.
+/// How much of a guest's output is kept. A boot that ends in a panic prints less. A lower value
+/// loses the start of such a boot for a late reader; a higher one costs more memory for each guest
+/// that prints.
 pub const CONSOLE_RING_BYTES: usize = 64 * 1024;
 
 /// The last bytes of a console. Offsets count all bytes since the guest was adopted.

@@ -18,25 +18,28 @@ use gantry_model::ids::InstanceUuid;
 use gantry_model::messages::ReportAck;
 use gantry_model::rpc::report::{GuestReport, NodeInfo, ReportEvent, UnreadableGuest};
 
-/// The most events that may wait for the master. Beyond this they are dropped, and a full report is
-/// sent instead. Starting 1,000 guests makes about 3,000 events. Lower sends full reports during
-/// ordinary bursts; higher costs memory (about 300 bytes each) while there is no master.
+/// The maximum number of events that may wait for the master. Beyond this they are dropped, and a
+/// full report is sent instead. Starting 1,000 guests makes about 3,000 events. A lower value sends
+/// full reports during ordinary bursts; a higher one costs memory (about 300 bytes each) while
+/// there is no master.
 pub const QUEUE_EVENTS_MAX: usize = 4096;
 
-/// The most events in one report, about 150 KiB. Lower means more round trips after a burst; higher
-/// makes the master's actor spend longer on one message.
+/// The maximum number of events in one report, about 150 KiB. A lower value means more round trips
+/// after a burst; a higher one makes the master's actor spend longer on one message.
 pub const BATCH_EVENTS_MAX: usize = 512;
 
-/// The first delay after a failed report. A leader election takes about a second. Lower retries
-/// many times during it; higher leaves the new master without observed state for longer.
+/// The first delay after a failed report. A leader election takes about a second. A lower value
+/// retries many times during it; a higher one leaves the new master without observed state for
+/// longer.
 pub const BACKOFF_FIRST: Duration = Duration::from_millis(100);
 
-/// The longest delay between attempts. Lower keeps every node busy while there is no quorum; higher
-/// leaves the observed state stale for longer after the quorum is back.
+/// The longest delay between attempts. A lower value keeps every node busy while there is no
+/// quorum; a higher one leaves the observed state stale for longer after the quorum is back.
 pub const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
 /// How long to wait after the master answers that this node is not in the cluster. The node may be
-/// added again at any time. Lower only retries more often; higher delays its first report.
+/// added again at any time. A lower value only retries more often; a higher one delays its first
+/// report.
 pub const NOT_A_MEMBER_DELAY: Duration = Duration::from_secs(30);
 
 /// An input of the feed.

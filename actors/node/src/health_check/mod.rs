@@ -20,8 +20,8 @@ use gantry_wire::ErrorChain;
 
 use crate::env::NodeEnv;
 
-/// How many disks are checked at once. Lower takes too long with Ceph, which runs a program for
-/// each disk; higher uses up the threads that jobs need.
+/// How many disks are checked at once. A lower value takes too long with Ceph, which runs a program
+/// for each disk; a higher one uses up the threads that jobs need.
 const DISKS_AT_ONCE: usize = 4;
 
 /// How long the storage checks may take. The master waits a little longer.

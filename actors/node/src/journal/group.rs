@@ -14,8 +14,9 @@ use super::open::{Medium, begin_write};
 use super::rules::RuleError;
 use super::tables::Tables;
 
-/// The most writers in one flush. A batch costs one page allocation and one fsync. Lower means more
-/// flushes under load; higher makes the first writer of a batch wait longer for the last.
+/// The maximum number of writers in one flush. A batch costs one page allocation and one fsync. A
+/// lower value means more flushes under load; a higher one makes the first writer of a batch wait
+/// longer for the last.
 const BATCH_MAX: usize = 256;
 
 /// One writer's part of a transaction. It stores its own result until the commit has ended.

@@ -10,7 +10,7 @@ use super::JournalError;
 use super::tables::{FORMAT, META_FORMAT, Tables};
 
 /// The size of the page cache. It holds the steps of unsettled jobs, a few hundred kilobytes on a
-/// busy node. Lower makes lookups read the disk; higher wastes memory on every node.
+/// busy node. A lower value makes lookups read the disk; a higher one wastes memory on every node.
 const CACHE_BYTES: usize = 1024 * 1024;
 
 /// Where a journal is kept.

@@ -9,8 +9,8 @@ use gantry_model::config::os::{
 };
 use gantry_wire::ErrorChain;
 
-/// The most definitions that are read, and the size limit of a list file. Everything goes into one
-/// answer to the master, and real lists have only a few lines.
+/// The maximum number of definitions that are read, and the size limit of a list file. Everything
+/// goes into one answer to the master, and real lists have only a few lines.
 const DEFINITIONS_MAX: usize = 256;
 const LIST_BYTES_MAX: u64 = 16 * 1024;
 

@@ -26,7 +26,7 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
 /// How long the master may take to commit one report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a call waits for permission. Lower fails jobs during an election.
+/// How long a call waits for permission. A lower value fails jobs during an election.
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 

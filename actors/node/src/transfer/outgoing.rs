@@ -27,15 +27,15 @@ use crate::tables::outgoing_migrations::MigrationFuture;
 use crate::transfer::incoming::{GuestMemory, GuestPages};
 use crate::transfer::tunnel::{Tunnels, post_copy};
 
-/// How many bytes are read from a hypervisor at once. Lower costs more system calls; higher costs
-/// more memory per migration.
+/// How many bytes are read from a hypervisor at once. A lower value costs more system calls; a
+/// higher one costs more memory per migration.
 const CHUNK_BYTES: usize = 64 * 1024;
 
 /// How long the target node may take to report why it rejects a guest; its hypervisor has to exit
-/// first. Higher delays the report of a failure when the node sends no reason.
+/// first. A higher value delays the report of a failure when the node sends no reason.
 const REASON_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The most bytes of that reason that are read.
+/// The maximum number of bytes that are read of the target node's reason for a rejection.
 const REASON_BYTES_MAX: usize = 4096;
 
 /// Starts or continues a migration. Returns its progress if it is still running.

@@ -17,7 +17,7 @@ use crate::env::NodeEnv;
 use crate::tables::incoming_migrations::IncomingGuest;
 use crate::tasks::TaskSpawner;
 
-/// How many bytes are read from a hypervisor at once. Lower costs more system calls.
+/// How many bytes are read from a hypervisor at once. A lower value costs more system calls.
 const CHUNK_BYTES: usize = 128 * 1024;
 
 pub(crate) type Failure = Box<dyn Error + Send + Sync>;

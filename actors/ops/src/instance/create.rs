@@ -79,7 +79,8 @@ pub struct Plan {
     may_start: bool,
     /// The existing volumes that become the disks; empty if new disks are created.
     adopted: Vec<DiskLocation>,
-    /// The most memory that may be promised to the node's other instances if this one is to start.
+    /// The maximum amount of memory that may be promised to the node's other instances if this one
+    /// is to start.
     memory_limit: Option<MiB>,
     /// Whether the new disks are wiped.
     wipes_disks: bool,

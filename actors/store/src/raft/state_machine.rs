@@ -28,8 +28,8 @@ use crate::formats::SnapshotHeader;
 use crate::history::History;
 use crate::level::LevelError;
 
-/// How long a snapshot is postponed if it does not fit on the disk. Lower measures the state more
-/// often, higher lets the log grow although there is enough free space again.
+/// How long a snapshot is postponed if it does not fit on the disk. A lower value measures the
+/// state more often; a higher one lets the log grow although there is enough free space again.
 const SNAPSHOT_RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// The applied state as readers see it.

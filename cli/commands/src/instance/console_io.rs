@@ -19,7 +19,8 @@ pub(super) const ESCAPE: u8 = 0x1d;
 /// higher one exceeds the time that a connection stays open without a reply.
 const READ_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The most input that one message carries. Longer pastes are split so that the echo is prompt.
+/// The maximum amount of input that one message carries. Longer pastes are split so that the echo
+/// is prompt.
 const INPUT_BYTES_MAX: usize = 4096;
 
 /// How a connection ended.

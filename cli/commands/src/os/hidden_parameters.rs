@@ -13,7 +13,8 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 use super::parameters::{os_changes, os_parameters};
 
-/// The most that is read from a parameter file. It is more than a job may carry.
+/// The maximum number of bytes that are read from a parameter file. It is more than a job may
+/// carry.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 #[derive(Clone, Debug, clap::Args)]

@@ -33,7 +33,7 @@ pub(crate) struct Args {
     token: String,
 }
 
-/// The most that is read as a token: several times the length of a real one.
+/// The maximum number of bytes that are read as a token: several times the length of a real one.
 const TOKEN_BYTES_MAX: u64 = 4096;
 
 async fn read_token(ctx: &mut Context<'_>) -> Result<String, CommandError> {

@@ -35,8 +35,8 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 /// The delay between attempts to reconnect. The guest may hang meanwhile.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// The most time that one iteration counts towards [`STALL_TIMEOUT`]. The future is not polled while
-/// the master is away, and that time says nothing about the other node.
+/// The maximum time that one iteration counts towards [`STALL_TIMEOUT`]. The future is not polled
+/// while the master is away, and that time says nothing about the other node.
 const STALL_INCREMENT_MAX: Duration = Duration::from_secs(10);
 
 /// Returns the status of the guest's migration.

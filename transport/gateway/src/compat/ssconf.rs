@@ -14,7 +14,8 @@ use crate::response::{ApiError, ApiResult};
 use crate::tables::{items, text};
 use crate::{Gateway, GatewayError, files};
 
-/// Each poll is a small query from every node to the master. A higher value delays updates.
+/// The interval between polls for changes. Each poll is a small query from every node to the
+/// master. A higher value delays updates.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The delay between polls is this multiple of the last poll's duration, which limits the load

@@ -36,7 +36,7 @@ const PING_INTERVAL_MS: u64 = 20_000;
 /// Size limit for a frame from the client. Large frames come from pasted text.
 const FRAME_BYTES_MAX: usize = 256 * 1024;
 
-/// The most input that a node accepts in one message.
+/// The maximum amount of input that a node accepts in one message.
 const INPUT_BYTES_MAX: usize = 16 * 1024;
 
 type Socket = WebSocketStream<TokioIo<hyper::upgrade::Upgraded>>;

@@ -193,7 +193,8 @@ pub struct DiskFetch {
 }
 
 impl DiskWriteImage {
-    /// If the image is downloaded: the instance whose actor does that, so that it can be canceled.
+    /// The instance whose actor downloads the image, so that the download can be canceled. Returns
+    /// `None` if the image is not downloaded.
     pub(crate) fn downloading_instance(&self) -> Option<crate::ids::InstanceUuid> {
         crate::config::images::is_download(&self.image).then_some(self.disk.instance)
     }

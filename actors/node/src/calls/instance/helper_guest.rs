@@ -32,7 +32,7 @@ use crate::tables::metadata::GuestMetadata;
 
 const ATTEMPTED: &str = "run the helper guest";
 
-/// How often the guest is checked. Higher delays cancellation.
+/// How often the guest is checked. A higher value delays cancellation.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Packing is quick, because an OS definition has only a few files.

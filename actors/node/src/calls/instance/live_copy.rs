@@ -30,7 +30,7 @@ use crate::tables::incoming_migrations::IncomingGuest;
 use crate::transfer::incoming::GuestDisk;
 use crate::transfer::tunnel::{Failure, Tunnels, tunnel};
 
-/// How often the hypervisor is polled for progress. Higher delays the end of every copy.
+/// How often the hypervisor is polled for progress. A higher value delays the end of every copy.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 const ATTEMPTED: &str = "copy the disks of the running guest";

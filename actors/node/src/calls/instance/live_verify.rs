@@ -30,11 +30,12 @@ use crate::calls::exports::dump::Canceled;
 use crate::env::NodeEnv;
 use crate::tables::incoming_migrations::IncomingGuest;
 
-/// How many bytes are read at once. Lower costs more round trips, higher more memory.
+/// How many bytes are read at once. A lower value costs more round trips; a higher one costs more
+/// memory.
 const CHUNK_BYTES: u64 = 8 << 20;
 
-/// How many chunks may wait to be read again. Higher can pause the guest for longer; lower waits
-/// for the copy more often.
+/// How many chunks may wait to be read again. A higher value can pause the guest for longer; a
+/// lower one waits for the copy more often.
 const PENDING_CHUNKS_MAX: usize = 16;
 
 /// How many times differing blocks are read again before the guest is paused, and the interval.

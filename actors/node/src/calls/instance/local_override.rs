@@ -23,8 +23,8 @@ use crate::env::NodeEnv;
 use crate::faults::guest_fault;
 use crate::journal::LastStart;
 
-/// How long a start may take. Attaching disks and creating interfaces takes seconds. Lower fails on
-/// a busy machine; higher keeps the operator waiting during an emergency.
+/// How long a start may take. Attaching disks and creating interfaces takes seconds. A lower value
+/// fails on a busy machine; a higher one keeps the operator waiting during an emergency.
 pub(crate) const LOCAL_START_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The requested action.

@@ -17,9 +17,10 @@ use crate::calls::CallHandler;
 use crate::env::{NodeEnv, pool_fault};
 use crate::scripts::Script;
 
-/// The most script output that one call adds to the job log; every failure is still listed. Each
-/// script yields at most 4 KiB, so a lower limit would cut off the output of just two scripts. A
-/// higher one would let a directory of failing scripts fill the log, which is kept for weeks.
+/// The maximum amount of script output that one call adds to the job log; every failure is still
+/// listed. Each script yields at most 4 KiB, so a lower limit would cut off the output of just two
+/// scripts. A higher one would let a directory of failing scripts fill the log, which is kept for
+/// weeks.
 const OUTPUT_BYTES_MAX: usize = 16 * 1024;
 
 /// The `PATH` of hook scripts, as in Ganeti.
