@@ -1,7 +1,8 @@
 //! Conformance tests that every hypervisor must pass.
 //!
-//! A backend implements [`Fixture`] and calls [`conformance_tests!`](crate::conformance_tests), which
-//! generates one test per case. Guests are [tiny guests](crate::test_guest) or behave like them.
+//! A backend implements [`Fixture`] and calls [`conformance_tests!`](crate::conformance_tests),
+//! which generates one test per case. Guests are [tiny guests](crate::test_guest) or behave like
+//! them.
 
 mod changes;
 pub mod migration;

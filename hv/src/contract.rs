@@ -194,8 +194,8 @@ pub trait Hypervisor: Send + Sync + 'static {
     /// kills it immediately. Returns when the guest is gone.
     ///
     /// # Errors
-    /// [`HvError::StopCanceled`] if the stop was canceled, and other variants if the guest could not
-    /// be killed. The guest is still running then.
+    /// [`HvError::StopCanceled`] if the stop was canceled, and other variants if the guest could
+    /// not be killed. The guest is still running then.
     fn stop(
         &self,
         instance: InstanceUuid,

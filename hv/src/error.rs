@@ -123,9 +123,9 @@ pub enum HvError {
     },
     /// After the switch to post-copy, this node cannot send the guest's remaining memory.
     #[error(
-        "the guest waits for a part of its memory that is still on its old node ({reason}); when both \
-         nodes reach each other, run `gnt-instance migrate --cleanup`. If one has crashed, shut \
-         the instance down and start it again"
+        "the guest waits for a part of its memory that is still on its old node ({reason}); when \
+         both nodes reach each other, run `gnt-instance migrate --cleanup`. If one has crashed, \
+         shut the instance down and start it again"
     )]
     RestNotSent { reason: String },
     /// An outgoing guest has disappeared without a record of whether it migrated.
@@ -228,8 +228,8 @@ pub enum HvError {
     Switching,
     /// The agent in a guest has not thawed its file systems.
     #[error(
-        "the file systems of the guest may still be frozen ({reason}); run `fsfreeze --unfreeze` in \
-         it, or reboot it"
+        "the file systems of the guest may still be frozen ({reason}); run `fsfreeze --unfreeze` \
+         in it, or reboot it"
     )]
     NotThawed { reason: String },
     /// The guest has no console.

@@ -1,7 +1,8 @@
 //! A deadline for a guest's shutdown that can be moved up while the shutdown is in progress.
 //!
-//! The hypervisor that stops a guest holds the [`ShutdownDeadline`]. The caller holds the [`DeadlineHandle`] and uses
-//! it to shorten the wait, or to cancel it if the guest should no longer be stopped.
+//! The hypervisor that stops a guest holds the [`ShutdownDeadline`]. The caller holds the
+//! [`DeadlineHandle`] and uses it to shorten the wait, or to cancel it if the guest should no
+//! longer be stopped.
 
 use std::time::Duration;
 

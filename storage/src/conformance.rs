@@ -1,9 +1,10 @@
 //! The conformance suite that every storage backend must pass.
 //!
-//! A backend implements [`StorageFixture`] and calls [`conformance_tests!`](crate::conformance_tests), which
-//! generates one test per case. Disk content is only checked for backends that store real data.
-//! Optional capabilities have their own suites: [`growth_tests!`](crate::growth_tests),
-//! [`rename_tests!`](crate::rename_tests), [`snapshot_tests!`](crate::snapshot_tests).
+//! A backend implements [`StorageFixture`] and calls
+//! [`conformance_tests!`](crate::conformance_tests), which generates one test per case. Disk
+//! content is only checked for backends that store real data. Optional capabilities have their own
+//! suites: [`growth_tests!`](crate::growth_tests), [`rename_tests!`](crate::rename_tests),
+//! [`snapshot_tests!`](crate::snapshot_tests).
 
 pub mod growth;
 pub mod mirror;

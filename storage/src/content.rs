@@ -52,8 +52,8 @@ impl Content {
     ///
     /// # Errors
     /// Before anything is written: `NotFound` for a missing disk, `BadImage` for a missing image,
-    /// `ImageTooLarge`, and [`StorageError::UnsupportedImage`] for an image that has an unknown format or
-    /// refers to other files. A damaged image may fail after a partial write.
+    /// `ImageTooLarge`, and [`StorageError::UnsupportedImage`] for an image that has an unknown
+    /// format or refers to other files. A damaged image may fail after a partial write.
     pub async fn write_image(
         &self,
         storage: &dyn Storage,

@@ -212,8 +212,8 @@ pub enum StorageError {
     NoSnapshots(DiskTemplate),
     /// Exclusive storage does not have enough empty physical volumes for the disk.
     #[error(
-        "the disk needs {required} empty device(s) with {size_each} in volume group {group}, which has \
-         {available}"
+        "the disk needs {required} empty device(s) with {size_each} in volume group {group}, which \
+         has {available}"
     )]
     NoSpindles { group: String, required: u32, size_each: MiB, available: usize },
     /// A snapshot is in the configuration but not in the storage.

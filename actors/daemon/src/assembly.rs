@@ -96,7 +96,8 @@ impl Assembly {
     /// until [`Assembly::connect`] is called.
     ///
     /// # Errors
-    /// [`DaemonError::Component`] if the journal or the log cannot be opened, or an actor cannot start.
+    /// [`DaemonError::Component`] if the journal or the log cannot be opened, or an actor cannot
+    /// start.
     pub async fn start(parts: NodeParts) -> Result<Self, DaemonError> {
         let NodeParts { platform, node, boot, master, candidate, node_config, leave, revocations } =
             parts;

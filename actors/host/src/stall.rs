@@ -1,8 +1,8 @@
 //! A timeout on lack of progress rather than on total duration.
 //!
 //! [`unless_stalled`] watches a future. Any code that the future calls, even through
-//! [`run_blocking`](crate::run_blocking), reports progress with [`report_progress`], so backends need not pass
-//! a handle around. The amount of progress is not measured.
+//! [`run_blocking`](crate::run_blocking), reports progress with [`report_progress`], so backends
+//! need not pass a handle around. The amount of progress is not measured.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -2,7 +2,8 @@
 //! detects the resulting failure.
 //!
 //! Without the feature `sabotage`, which only `gantry-tests` enables, every guard is a
-//! compile-time `true`. With it, guards stay enabled except on a thread that is inside [`with_disabled`].
+//! compile-time `true`. With it, guards stay enabled except on a thread that is inside
+//! [`with_disabled`].
 
 /// A safety mechanism that a simulation can disable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

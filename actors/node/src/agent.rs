@@ -104,9 +104,9 @@ impl NodeAgent {
     /// Adopts the running guests, and then starts accepting calls.
     ///
     /// # Errors
-    /// [`StartError::Adopt`] or [`StartError::AdoptTimedOut`] if the guests cannot be listed, because
-    /// a node must not operate without knowing them. [`StartError::Spawn`] if an actor cannot
-    /// start.
+    /// [`StartError::Adopt`] or [`StartError::AdoptTimedOut`] if the guests cannot be listed,
+    /// because a node must not operate without knowing them. [`StartError::Spawn`] if an actor
+    /// cannot start.
     pub async fn start(
         system: &System,
         config: NodeConfig,

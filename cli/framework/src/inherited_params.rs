@@ -82,8 +82,8 @@ pub fn single_node_parameters(
     node_overrides(&reject_global_parameters(values)?)
 }
 
-/// Parses changes to the parameters of one node. Unlike [`single_node_parameters`], it keeps the value
-/// `default`, which resets a parameter to the inherited value.
+/// Parses changes to the parameters of one node. Unlike [`single_node_parameters`], it keeps the
+/// value `default`, which resets a parameter to the inherited value.
 ///
 /// # Errors
 /// As for [`single_node_parameters`].

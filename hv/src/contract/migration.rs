@@ -2,8 +2,8 @@
 //!
 //! 1. The target node accepts a guest with a higher epoch. The guest exists there but does not
 //!    execute. The result is the [`Endpoint`] that receives its memory.
-//! 2. The source node sends its guest through a [`MigrationChannel`] to that endpoint. Afterwards the guest
-//!    is stopped on the source and has not started on the target.
+//! 2. The source node sends its guest through a [`MigrationChannel`] to that endpoint. Afterwards
+//!    the guest is stopped on the source and has not started on the target.
 //! 3. The target node resumes the guest. Only the target's result counts, because the source may
 //!    report success even though the target could not use the data.
 //!
@@ -128,8 +128,8 @@ pub trait LiveMigration: Send + Sync {
     /// future is dropped, the guest stays here.
     ///
     /// # Errors
-    /// [`HvError::MigrationCanceled`] if canceled, or another variant such as [`HvError::NotSent`]. The guest
-    /// is then still executing here, or does so after [`LiveMigration::resume`].
+    /// [`HvError::MigrationCanceled`] if canceled, or another variant such as [`HvError::NotSent`].
+    /// The guest is then still executing here, or does so after [`LiveMigration::resume`].
     fn migrate<'a>(
         &'a self,
         migration: OutgoingMigration,

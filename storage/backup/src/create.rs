@@ -103,7 +103,8 @@ pub struct DiskSource {
     pub uuid: DiskUuid,
     /// Reads the disk's content.
     pub source: Box<dyn Source>,
-    /// Whether the source yields only the ranges that changed since [`BaseBackup::incremental_base`].
+    /// Whether the source yields only the ranges that changed since
+    /// [`BaseBackup::incremental_base`].
     pub is_incremental: bool,
 }
 

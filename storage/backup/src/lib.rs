@@ -6,8 +6,8 @@
 //! never depends on another one. *Invariant: a header is written after all its blobs are durable,
 //! and removed before any of them.*
 //!
-//! Long operations implement [`BackupOperation`], and the caller advances them step by step. All calls block
-//! their thread. This crate knows nothing about guests, volumes or cluster locks.
+//! Long operations implement [`BackupOperation`], and the caller advances them step by step. All
+//! calls block their thread. This crate knows nothing about guests, volumes or cluster locks.
 
 #![warn(missing_docs)]
 

@@ -3,8 +3,8 @@
 //! - A checkpoint is a snapshot that lasts from one backup to the next. It does not appear in the
 //!   configuration.
 //! - Removing a disk also removes its checkpoints.
-//! - Every range that [`DiskCheckpoints::changed_ranges`] omits is identical in both checkpoints, no matter what
-//!   happened to the disk in between.
+//! - Every range that [`DiskCheckpoints::changed_ranges`] omits is identical in both checkpoints,
+//!   no matter what happened to the disk in between.
 
 use std::ops::Range;
 use std::path::PathBuf;

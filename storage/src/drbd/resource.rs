@@ -117,8 +117,8 @@ pub(super) async fn load(runner: &dyn CommandRunner, helper: &str) -> Result<(),
     if actual != expected {
         return Err(unusable_error(format!(
             "its usermode helper is {actual} instead of {expected}; write that into \
-             {MODULE_DIR}/parameters/usermode_helper, and `options drbd usermode_helper={expected}` \
-             into /etc/modprobe.d/drbd.conf"
+             {MODULE_DIR}/parameters/usermode_helper, and `options drbd \
+             usermode_helper={expected}` into /etc/modprobe.d/drbd.conf"
         )));
     }
     Ok(())
@@ -160,8 +160,8 @@ pub(super) async fn check_health(
     let expected = check.drbd_helper.as_deref().unwrap_or(HELPER);
     if actual != expected && (actual != DEFAULT_HELPER || !running.is_empty()) {
         let fix = format!(
-            "run `printf {expected} >{MODULE_DIR}/parameters/usermode_helper` there, and put `options \
-             drbd usermode_helper={expected}` into /etc/modprobe.d/drbd.conf"
+            "run `printf {expected} >{MODULE_DIR}/parameters/usermode_helper` there, and put \
+             `options drbd usermode_helper={expected}` into /etc/modprobe.d/drbd.conf"
         );
         report(Code::NodeDrbdHelper, format!("DRBD's usermode helper is {actual}"), &fix);
     }

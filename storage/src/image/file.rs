@@ -29,8 +29,8 @@ impl ImageFile {
     /// Opens an image and determines its format and size. Blocks the thread.
     ///
     /// # Errors
-    /// [`StorageError::BadImage`] if the file cannot be read, and [`StorageError::UnsupportedImage`] if
-    /// it is not allowed or is not a supported image.
+    /// [`StorageError::BadImage`] if the file cannot be read, and
+    /// [`StorageError::UnsupportedImage`] if it is not allowed or is not a supported image.
     pub fn open(path: &Path, images: &ImagePaths) -> Result<Self, StorageError> {
         let image = Self::open_without_size(path, images)?;
         Ok(Self { disk_bytes: image.find_disk_bytes()?, ..image })

@@ -1,8 +1,8 @@
 //! The conformance suite that every [`Link`] implementation must pass.
 //!
-//! [`check`] panics at the first violated guarantee. An implementation supplies a [`LinkFixture`] that
-//! starts and kills nodes, and the suite generates the traffic. The suite uses only tokio's clock,
-//! so it runs both in real time and in a paused runtime. Time limits are checked only with
+//! [`check`] panics at the first violated guarantee. An implementation supplies a [`LinkFixture`]
+//! that starts and kills nodes, and the suite generates the traffic. The suite uses only tokio's
+//! clock, so it runs both in real time and in a paused runtime. Time limits are checked only with
 //! simulated time, because in real time they depend on the machine's load.
 
 mod bulk;

@@ -155,7 +155,8 @@ pub enum JobEffect {
     /// Tell a node to stop waiting for a guest to shut down. The step's call then ends; until it
     /// does, repeat this by sending [`JobEvent::Cancel`] again.
     AbortGuestShutdown { step: StepId, node: NodeUuid, instance: InstanceUuid },
-    /// Send the current master term to a node with an open step; answer [`JobEvent::TermInstalled`].
+    /// Send the current master term to a node with an open step; answer
+    /// [`JobEvent::TermInstalled`].
     InstallTerm { node: NodeUuid, step: StepId },
     /// Wait; answer [`JobEvent::Elapsed`].
     Wait(Millis),

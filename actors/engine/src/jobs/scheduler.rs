@@ -78,7 +78,8 @@ impl Scheduler {
         self.running.block(job);
     }
 
-    /// Records that a job has its lock. It may continue once [`Scheduler::resume_unblocked`] returns it.
+    /// Records that a job has its lock. It may continue once [`Scheduler::resume_unblocked`]
+    /// returns it.
     pub fn mark_unblocked(&mut self, job: JobId) {
         self.unblocked.insert(job);
     }

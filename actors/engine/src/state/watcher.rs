@@ -170,7 +170,8 @@ fn started_by_watcher(job: &JobRecord) -> Option<&InstanceName> {
     first.common.reason.iter().any(|reason| reason.source == WATCHER).then_some(&op.instance_name)
 }
 
-/// The most recent restarts in `ends` after which the instance did not stay up for [`STABLE_UPTIME`].
+/// The most recent restarts in `ends` after which the instance did not stay up for
+/// [`STABLE_UPTIME`].
 fn recent_attempts(ends: &[Timestamp], died: Timestamp) -> &[Timestamp] {
     let mut next = died;
     let counts = |end: &&Timestamp| {

@@ -1,8 +1,8 @@
 //! Adopts and reaps orphans: the children of programs that have exited.
 //!
 //! A guest is such an orphan, because QEMU daemonizes. As its parent, we learn which signal killed
-//! it ([`ProcessIdentity::take_exit_signal`]). After the daemon restarts, the guest's parent is init,
-//! and the signal stays unknown.
+//! it ([`ProcessIdentity::take_exit_signal`]). After the daemon restarts, the guest's parent is
+//! init, and the signal stays unknown.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -55,8 +55,8 @@ pub struct HostJob {
     pub revision: Revision,
 }
 
-/// Tells `/job-host` that the log has a change to a hosted job, as [`JobControlChanged`] does on the
-/// master.
+/// Tells `/job-host` that the log has a change to a hosted job, as [`JobControlChanged`] does on
+/// the master.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostedJobChanged {
     pub job: JobId,

@@ -23,9 +23,9 @@ use crate::job::secrets;
 /// each job that needs the node.
 const DOWN_NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Replaces [`DOWN_NODE_TIMEOUT`] when a job queries many nodes and rarely needs all of them, as for
-/// allocation or hooks. A lower value misses a node that has just reconnected; a higher one delays
-/// every job that waits for the locks of all nodes.
+/// Replaces [`DOWN_NODE_TIMEOUT`] when a job queries many nodes and rarely needs all of them, as
+/// for allocation or hooks. A lower value misses a node that has just reconnected; a higher one
+/// delays every job that waits for the locks of all nodes.
 const DOWN_NODE_BROADCAST_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The number of queried nodes from which [`DOWN_NODE_BROADCAST_TIMEOUT`] applies.

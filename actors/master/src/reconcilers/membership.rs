@@ -2,9 +2,9 @@
 //!
 //! Candidates become learners and then voters, and are removed when they are demoted. One task per
 //! master term checks every second, polls the nodes whose status is unknown, and executes the step
-//! that [`ClusterState::next_membership_step`] returns. It persists nothing: the next leader only needs
-//! the Raft membership and the nodes' replies. It also announces the master to nodes that are not
-//! Raft members. Node flags are changed by jobs, not here.
+//! that [`ClusterState::next_membership_step`] returns. It persists nothing: the next leader only
+//! needs the Raft membership and the nodes' replies. It also announces the master to nodes that are
+//! not Raft members. Node flags are changed by jobs, not here.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError};

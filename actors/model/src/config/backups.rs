@@ -143,7 +143,8 @@ pub struct S3Location<'a> {
     pub prefix: &'a str,
 }
 
-/// Text that is not a [`RepositoryLocation`]. The error omits the text, which may contain a password.
+/// Text that is not a [`RepositoryLocation`]. The error omits the text, which may contain a
+/// password.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("place must be an absolute path, or s3:https://HOST[:PORT]/BUCKET[/PREFIX]")]
 pub struct InvalidRepositoryLocation;
@@ -152,7 +153,8 @@ impl<'a> RepositoryLocation<'a> {
     /// Parses a repository location.
     ///
     /// # Errors
-    /// [`InvalidRepositoryLocation`] if the text is neither an absolute path nor the URL of a bucket.
+    /// [`InvalidRepositoryLocation`] if the text is neither an absolute path nor the URL of a
+    /// bucket.
     pub fn parse(text: &'a str) -> Result<Self, InvalidRepositoryLocation> {
         let is_plain = |part: &str| {
             let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);

@@ -191,8 +191,8 @@ impl JobRecord {
         JobStatus::from_opcodes(self.ops.iter().map(|op| op.status))
     }
 
-    /// Whether the job is waiting for a guest (see [`StepAction::awaits_guest`]) or for a long transfer.
-    /// Canceling the job ends that wait.
+    /// Whether the job is waiting for a guest (see [`StepAction::awaits_guest`]) or for a long
+    /// transfer. Canceling the job ends that wait.
     #[must_use]
     pub fn awaits_guest(&self) -> bool {
         let running = self.ops.iter().find(|op| op.status == JobStatus::Running);

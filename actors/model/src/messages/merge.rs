@@ -1,7 +1,8 @@
 //! Messages that merge one cluster into another.
 //!
 //! The old cluster hands everything over, the new one adds it, and then each node joins the new
-//! one. These steps are not jobs, because readers can see jobs and [`ClusterInventory`] contains secrets.
+//! one. These steps are not jobs, because readers can see jobs and [`ClusterInventory`] contains
+//! secrets.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
 //! Sends the memory of a migrating guest to its target node.
 //!
 //! A migration may take hours, so its call returns periodically to report progress. Between two
-//! calls the future is parked in [`crate::tables::outgoing_migrations`]. Dropping the future closes the
-//! connection and ends the migration, and the guest stays here. Only a post-copy connection
+//! calls the future is parked in [`crate::tables::outgoing_migrations`]. Dropping the future closes
+//! the connection and ends the migration, and the guest stays here. Only a post-copy connection
 //! outlives the future, because the guest needs it between calls too.
 
 use std::sync::{Arc, Mutex, PoisonError};

@@ -312,8 +312,8 @@ pub(crate) fn check(
 }
 
 /// Ganeti's job log line for a stopped instance.
-const MEMORY_NOT_CHECKED: &str = " - INFO: Not checking memory on the secondary node as instance will not \
-                         be started";
+const MEMORY_NOT_CHECKED: &str = " - INFO: Not checking memory on the secondary node as instance \
+                         will not be started";
 
 /// The disks whose inactive primary replica has lost its storage, if the target can replace them.
 fn lost_while_inactive(

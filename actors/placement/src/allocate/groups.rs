@@ -33,8 +33,8 @@ impl AllocationRequest {
     /// Finds a placement for the instance.
     ///
     /// # Errors
-    /// Without a requested group, [`AllocateError::NoPlacement`] if the instance fits in no group, or
-    /// [`AllocateError::NoAllowedGroup`] if no group has nodes. With one,
+    /// Without a requested group, [`AllocateError::NoPlacement`] if the instance fits in no group,
+    /// or [`AllocateError::NoAllowedGroup`] if no group has nodes. With one,
     /// [`AllocateError::UnknownGroup`], [`AllocateError::NotConnected`],
     /// [`AllocateError::NoOnlineNodes`] or [`AllocateError::TooFewOnlineNodes`].
     pub fn allocate(

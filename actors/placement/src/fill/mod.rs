@@ -49,7 +49,8 @@ impl FillResult {
         self.failures.add(FailMode::N1, 1);
     }
 
-    /// The failure count for each reason. After [`Self::mark_not_redundant`], only [`FailMode::N1`] is listed.
+    /// The failure count for each reason. After [`Self::mark_not_redundant`], only [`FailMode::N1`]
+    /// is listed.
     #[must_use]
     pub fn reasons(&self) -> Vec<(FailMode, usize)> {
         let is_refused = self.is_not_redundant;

@@ -1,7 +1,7 @@
 //! Cost-aware balancing: a good score with little copying.
 //!
-//! Steepest descent ([`SteepestDescent`]) copies many disks for its gain. This planner uses ruin and
-//! recreate instead: it drops some moves of the best plan and searches for new ones, at first
+//! Steepest descent ([`SteepestDescent`]) copies many disks for its gain. This planner uses ruin
+//! and recreate instead: it drops some moves of the best plan and searches for new ones, at first
 //! accepting only a high gain per GiB transferred. Every move in a plan is feasible and lowers the
 //! score, so execution can stop at any point. In small groups, steepest descent also runs, and its
 //! score is the target that the plan must reach.

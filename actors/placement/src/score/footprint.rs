@@ -51,8 +51,8 @@ impl Footprint {
     }
 }
 
-/// A first-order estimate of the rise in the score. It is much faster than [`ScoreEstimator::score`] and
-/// good enough to shortlist nodes.
+/// A first-order estimate of the rise in the score. It is much faster than
+/// [`ScoreEstimator::score`] and good enough to shortlist nodes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Estimate {
     /// The rise caused by the disks and the memory reserve.

@@ -60,7 +60,8 @@ impl TurnClock {
         self.cached = None;
     }
 
-    /// Like [`TurnClock::invalidate`], but keeps a reading from the current tick if turns are short.
+    /// Like [`TurnClock::invalidate`], but keeps a reading from the current tick if turns are
+    /// short.
     pub(crate) fn resume(&mut self) {
         let usable = self
             .cached

@@ -1,9 +1,9 @@
 //! The watchdog thread, which reports actors and tasks that block their thread.
 //!
-//! Each thread that runs actors has a [`Heartbeat`], which its actors and tasks update with two plain
-//! stores per turn. The watchdog reads all heartbeats several times per second. If a thread stays
-//! in the same turn for [`STUCK_AFTER`], the watchdog reports that to the log and to the registered
-//! systems. It also checks blocking work and looks for lost wake-ups.
+//! Each thread that runs actors has a [`Heartbeat`], which its actors and tasks update with two
+//! plain stores per turn. The watchdog reads all heartbeats several times per second. If a thread
+//! stays in the same turn for [`STUCK_AFTER`], the watchdog reports that to the log and to the
+//! registered systems. It also checks blocking work and looks for lost wake-ups.
 //!
 //! The watchdog only reports a stall, because a thread cannot be killed. Simulated nodes have no
 //! watchdog, because their turns take no time.

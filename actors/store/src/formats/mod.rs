@@ -20,8 +20,8 @@ pub use wire::{
 /// Version of the log file: its tables and [`LogRecord`]. A file of another version is refused.
 pub const LOG_VERSION: u32 = 1;
 
-/// Version of the snapshot file: its layout, and [`SnapshotHeader`] up to the state level. The schema
-/// of the state and the items depends on that level, which a reader checks first.
+/// Version of the snapshot file: its layout, and [`SnapshotHeader`] up to the state level. The
+/// schema of the state and the items depends on that level, which a reader checks first.
 pub const SNAPSHOT_VERSION: u32 = 1;
 
 /// Version of a segment of the history: its layout, [`SegmentHeader`], [`SegmentSeal`] and the

@@ -19,8 +19,8 @@ use crate::raft::convert;
 use crate::raft::types::Config;
 
 /// Longest time since its last response for a member to be eligible as leader. Members answer every
-/// [`HEARTBEAT_INTERVAL`], so one that misses several is down or partitioned. A lower value would reject a
-/// member whose disk was briefly slow.
+/// [`HEARTBEAT_INTERVAL`], so one that misses several is down or partitioned. A lower value would
+/// reject a member whose disk was briefly slow.
 const TRANSFER_SILENCE_TIMEOUT: Duration = ELECTION_TIMEOUT_MAX;
 
 /// How long a new learner may be unresponsive while it catches up. No other membership change can
@@ -59,9 +59,9 @@ impl Store {
     /// Adds `node` as a learner and waits until it has caught up.
     ///
     /// # Errors
-    /// `NotLeader`; `MemberLevel` if the node does not support the current state level; `NotEligible` or
-    /// `Timeout` if it stops answering or does not catch up in time. The node may have been added
-    /// despite the error.
+    /// `NotLeader`; `MemberLevel` if the node does not support the current state level;
+    /// `NotEligible` or `Timeout` if it stops answering or does not catch up in time. The node may
+    /// have been added despite the error.
     pub async fn add_learner(&self, node: NodeUuid, timeout: Duration) -> Result<(), StoreError> {
         let deadline = Instant::now() + timeout;
         self.check_new_member(node).await?;
@@ -95,8 +95,8 @@ impl Store {
     /// learners.
     ///
     /// # Errors
-    /// `NotLeader`; `NotEligible` or `Membership` if a new voter is not a caught-up learner; `Timeout`
-    /// if no quorum answers in time, in which case the change may still take effect.
+    /// `NotLeader`; `NotEligible` or `Membership` if a new voter is not a caught-up learner;
+    /// `Timeout` if no quorum answers in time, in which case the change may still take effect.
     pub async fn change_voters(
         &self,
         voters: BTreeSet<NodeUuid>,
@@ -188,7 +188,8 @@ impl Store {
     /// Transfers leadership to another voter and waits until it is the leader.
     ///
     /// # Errors
-    /// `NotLeader`; `NotEligible` if `to` is not eligible; `Timeout` if it does not take over in time.
+    /// `NotLeader`; `NotEligible` if `to` is not eligible; `Timeout` if it does not take over in
+    /// time.
     pub async fn transfer_leadership(
         &self,
         to: NodeUuid,

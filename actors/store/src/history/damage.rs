@@ -107,8 +107,8 @@ impl SegmentAssembler {
         (self.until.count > self.from).then_some(&self.until)
     }
 
-    /// Adds a chunk that starts at `begin` and ends at [`SegmentAssembler::next_end`]. Records that precede the
-    /// segment are dropped.
+    /// Adds a chunk that starts at `begin` and ends at [`SegmentAssembler::next_end`]. Records that
+    /// precede the segment are dropped.
     pub(super) fn add_chunk(&mut self, begin: HistoryHead, records: &[Bytes]) {
         let n_preceding = self.from.saturating_sub(begin.count);
         let in_segment = records.iter().skip(usize::try_from(n_preceding).unwrap_or(usize::MAX));

@@ -1,8 +1,8 @@
 //! Recovery generation checks on Raft messages.
 //!
-//! [`GenerationTransport`] wraps the transport: it adds this log's generation to every request and checks the
-//! generation of every reply. [`check_request`] checks incoming requests. The member with the older
-//! generation stops, because the cluster was recovered without it.
+//! [`GenerationTransport`] wraps the transport: it adds this log's generation to every request and
+//! checks the generation of every reply. [`check_request`] checks incoming requests. The member
+//! with the older generation stops, because the cluster was recovered without it.
 
 use std::sync::Arc;
 use std::time::Duration;

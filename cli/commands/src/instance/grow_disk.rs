@@ -8,8 +8,8 @@ use gantry_model::names::InstanceName;
 use gantry_model::opcodes::InstanceGrowDisk;
 use gantry_model::units::MiB;
 
-const MAY_HAVE_GROWN_HINT: &str = "the disk may have its new size already; to repeat this safely, give \
-                              the whole size with --absolute";
+const MAY_HAVE_GROWN_HINT: &str = "the disk may have its new size already; to repeat this safely, \
+                              give the whole size with --absolute";
 
 #[derive(Debug, thiserror::Error)]
 #[error("expected the number of the disk, as in `instance info`")]

@@ -11,9 +11,9 @@ use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 
 /// What the operator must check before instances are started on a recovered cluster.
-const CHECK_INSTANCES_NOTE: &str = "Instances are not started automatically until you run `gantry cluster \
-                          watcher continue`. First start the daemons of all nodes and look at \
-                          `gantry instance list`: a recently moved instance may be running on a \
+const CHECK_INSTANCES_NOTE: &str = "Instances are not started automatically until you run `gantry \
+                          cluster watcher continue`. First start the daemons of all nodes and look \
+                          at `gantry instance list`: a recently moved instance may be running on a \
                           different node than recorded (ERROR_wrongnode). Job numbers jump ahead, \
                           so that no number of a lost job is used again.";
 
@@ -21,8 +21,8 @@ const MORE_CANDIDATES_NOTE: &str =
     "Then make other nodes master candidates: gantry node modify --master-candidate yes NAME";
 
 /// Tells the operator that old copies of the cluster key become outdated.
-const NEW_KEY_NOTE: &str = "The first start creates a new cluster key. Back it up again: the old copy \
-                       cannot decrypt later exports";
+const NEW_KEY_NOTE: &str = "The first start creates a new cluster key. Back it up again: the old \
+                       copy cannot decrypt later exports";
 
 /// Commands on the state of the cluster as a whole.
 #[derive(Clone, Debug, clap::Subcommand)]

@@ -146,8 +146,9 @@ impl KvmHypervisor {
         Ok(RunAs { options, isolation, note, _reservation: reservation })
     }
 
-    /// Reserves an id from [`AUTO_UID_RANGE`], unless the daemon's user namespace lacks them. The search
-    /// starts at a random id, because other daemons on this machine do not see our reservations.
+    /// Reserves an id from [`AUTO_UID_RANGE`], unless the daemon's user namespace lacks them. The
+    /// search starts at a random id, because other daemons on this machine do not see our
+    /// reservations.
     async fn reserve_auto_user(
         &self,
         dir: &RunDir,

@@ -347,7 +347,8 @@ impl Access {
         let no_provider = || ApiError::unauthorized("this gateway has no OIDC provider");
         let oidc = self.oidc.as_ref().ok_or_else(no_provider)?;
         let check = async |_permit| Ok(Self::caller_from_grant(oidc.accept(token).await?));
-        // `authenticate_password` rejects names with a colon, so a password is never mistaken for a token.
+        // `authenticate_password` rejects names with a colon, so a password is never mistaken for a
+        // token.
         self.verify(&format!(":{token}"), "", from, check).await
     }
 

@@ -1,8 +1,8 @@
 //! Login through OpenID Connect: the code flow with PKCE for browsers, and bearer tokens.
 //!
 //! The gateway asks the provider whether a token is valid, so a revocation takes effect within
-//! [`CONFIRMATION_TTL`]. Signatures are not checked: ID tokens are accepted only from the provider's
-//! token endpoint over TLS, which OpenID Connect Core 3.1.3.7 allows as an alternative.
+//! [`CONFIRMATION_TTL`]. Signatures are not checked: ID tokens are accepted only from the
+//! provider's token endpoint over TLS, which OpenID Connect Core 3.1.3.7 allows as an alternative.
 
 use std::path::Path;
 use std::time::Duration;

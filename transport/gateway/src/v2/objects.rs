@@ -15,13 +15,13 @@ use crate::response;
 use crate::response::{ApiError, ApiResult, JSON, python_json, write_python_json};
 use crate::tables::{self, table_query, text};
 
-const INSTANCE_KEYS: &str = "name admin_state os pnode snodes disk_template nic.ips nic.macs nic.modes \
-    nic.uuids nic.names nic.links nic.networks nic.networks.names nic.bridges network_port \
-    disk.sizes disk.spindles disk_usage disk.uuids disk.names beparams hvparams oper_state \
-    oper_ram oper_vcpus status custom_hvparams custom_beparams custom_nicparams custom_osparams \
-    ctime mtime uuid serial_no tags";
-const NODE_KEYS: &str = "name offline master_candidate drained dtotal dfree sptotal spfree mtotal mnode \
-    mfree pinst_cnt sinst_cnt ctotal cnos cnodes csockets pip sip role pinst_list sinst_list \
+const INSTANCE_KEYS: &str = "name admin_state os pnode snodes disk_template nic.ips nic.macs \
+    nic.modes nic.uuids nic.names nic.links nic.networks nic.networks.names nic.bridges \
+    network_port disk.sizes disk.spindles disk_usage disk.uuids disk.names beparams hvparams \
+    oper_state oper_ram oper_vcpus status custom_hvparams custom_beparams custom_nicparams \
+    custom_osparams ctime mtime uuid serial_no tags";
+const NODE_KEYS: &str = "name offline master_candidate drained dtotal dfree sptotal spfree mtotal \
+    mnode mfree pinst_cnt sinst_cnt ctotal cnos cnodes csockets pip sip role pinst_list sinst_list \
     master_capable vm_capable ndparams group.uuid ctime mtime uuid serial_no tags";
 const GROUP_KEYS: &str = "alloc_policy name node_cnt node_list ipolicy custom_ipolicy diskparams \
     custom_diskparams ndparams custom_ndparams ctime mtime uuid serial_no tags";

@@ -64,8 +64,8 @@ impl BulkWriter {
     /// Sends bytes, as fast as the link's rate and the other end allow.
     ///
     /// # Errors
-    /// [`BulkError::Interrupted`] if the transfer was interrupted, [`BulkError::Idle`] if the other end
-    /// stops reading, [`BulkError::Finished`] after [`BulkWriter::finish`].
+    /// [`BulkError::Interrupted`] if the transfer was interrupted, [`BulkError::Idle`] if the other
+    /// end stops reading, [`BulkError::Finished`] after [`BulkWriter::finish`].
     pub async fn write(&mut self, mut bytes: Bytes) -> Result<(), BulkError> {
         if self.is_finished {
             return Err(BulkError::Finished);
@@ -82,8 +82,8 @@ impl BulkWriter {
     /// instead aborts the transfer, and the other end's reader fails.
     ///
     /// # Errors
-    /// [`BulkError::Interrupted`] if the transfer was interrupted, [`BulkError::Idle`] if the data does not
-    /// arrive in time, [`BulkError::Finished`] on a second call.
+    /// [`BulkError::Interrupted`] if the transfer was interrupted, [`BulkError::Idle`] if the data
+    /// does not arrive in time, [`BulkError::Finished`] on a second call.
     pub async fn finish(&mut self) -> Result<(), BulkError> {
         if std::mem::replace(&mut self.is_finished, true) {
             return Err(BulkError::Finished);
@@ -108,8 +108,8 @@ impl BulkReader {
     /// Returns the next bytes, or `None` once the other end has finished and everything is read.
     ///
     /// # Errors
-    /// [`BulkError::Interrupted`] if the transfer was interrupted, [`BulkError::Idle`] if no data arrives
-    /// in time.
+    /// [`BulkError::Interrupted`] if the transfer was interrupted, [`BulkError::Idle`] if no data
+    /// arrives in time.
     pub async fn read(&mut self) -> Result<Option<Bytes>, BulkError> {
         with_stall_timeout(self.read_without_timeout()).await
     }

@@ -106,8 +106,8 @@ impl IdentityDir {
     /// Opens the directory, and creates it if it does not exist.
     ///
     /// # Errors
-    /// [`IdentityError::File`] if it cannot be created, [`IdentityError::InsecurePermissions`] if other
-    /// users can read or write it.
+    /// [`IdentityError::File`] if it cannot be created, [`IdentityError::InsecurePermissions`] if
+    /// other users can read or write it.
     pub fn open(path: impl Into<PathBuf>) -> Result<Self, IdentityError> {
         let path = path.into();
         let fail = |action, source| IdentityError::File { action, path: path.clone(), source };

@@ -2,10 +2,10 @@
 //! one costs CPU time and memory.
 //!
 //! Known nodes, recognized by their source address, have a reserved pool of slots. All other peers
-//! share a second pool, divided fairly by source address ([`SlotPool`]). Once a pool is partly full,
-//! a peer must first validate its address with a QUIC retry, which costs the peer a round trip and
-//! us nothing. If no slot is available, the attempt is ignored. The peer retransmits shortly
-//! afterwards, so it gets in as soon as a slot is free.
+//! share a second pool, divided fairly by source address ([`SlotPool`]). Once a pool is partly
+//! full, a peer must first validate its address with a QUIC retry, which costs the peer a round
+//! trip and us nothing. If no slot is available, the attempt is ignored. The peer retransmits
+//! shortly afterwards, so it gets in as soon as a slot is free.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -5,9 +5,9 @@
 //! generated for `gantry-commands`. Here, non-generic code parses the bytes, and each type accepts
 //! only what the encoder writes for it.
 //!
-//! Only [`decode`](super::decode) may use this module, after `check_structure` has limited the depth
-//! and the element count. Positional records, extension types and integers wider than 64 bits are
-//! not supported.
+//! Only [`decode`](super::decode) may use this module, after `check_structure` has limited the
+//! depth and the element count. Positional records, extension types and integers wider than 64 bits
+//! are not supported.
 
 use std::fmt;
 

@@ -40,7 +40,8 @@ pub struct InstanceDump {
     pub export_node: NodeUuid,
     /// The address of that node's daemon, as `host:port`.
     pub export_node_address: String,
-    /// The [handshake](crate::config::exports::HANDSHAKE_KEYS), if the dump comes from another cluster.
+    /// The [handshake](crate::config::exports::HANDSHAKE_KEYS), if the dump comes from another
+    /// cluster.
     pub foreign: Option<PrivateParams>,
     /// The name of the file in the export.
     pub file: String,

@@ -332,7 +332,8 @@ pub struct CallOutcome {
     pub answer: Option<CallAnswer>,
 }
 
-/// The stored form of all answers. [`CallWithAnswer`] writes and reads it with the type of each call.
+/// The stored form of all answers. [`CallWithAnswer`] writes and reads it with the type of each
+/// call.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub enum CallAnswer {
