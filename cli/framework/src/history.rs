@@ -12,7 +12,7 @@ use crate::error::CommandError;
 use crate::jobs::change_line;
 use crate::output::time::format_time;
 
-/// Which configuration is shown.
+/// Options that select a past configuration to show.
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub struct AtArgs {
     /// Show the configuration as it was before this change; `gantry history` lists the changes

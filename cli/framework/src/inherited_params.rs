@@ -91,7 +91,7 @@ pub fn node_parameter_changes(args: &KeyValuesArgument) -> Result<ParamTexts, Co
     reject_global_parameters(parse_changes("node parameter", NodeParams::SPECS, &args.0)?)
 }
 
-/// Changes of what the nodes and disks of the cluster or of a group inherit.
+/// Options that change the parameters that nodes and disks inherit from the cluster or a group.
 #[derive(Clone, Debug, clap::Args)]
 pub struct InheritedArgs {
     /// Node parameters, for example oob_program=/usr/local/bin/oob; `default` removes a value

@@ -69,7 +69,7 @@ pub enum Choice {
     No,
 }
 
-/// Whether to wait for a job (§S).
+/// Options that control whether a job is submitted and whether the command waits for it.
 #[derive(Clone, Copy, Debug, Default, clap::Args)]
 pub struct SubmitArgs {
     /// Submit the job and return without waiting for it
@@ -85,7 +85,7 @@ pub struct SubmitArgs {
     pub ignores_drain: bool,
 }
 
-/// Whether to act (§D).
+/// The `--dry-run` option.
 #[derive(Clone, Copy, Debug, Default, clap::Args)]
 pub struct DryRunArgs {
     /// Check whether the job can be done, but do not do it
@@ -93,7 +93,7 @@ pub struct DryRunArgs {
     pub dry_run: bool,
 }
 
-/// How urgent it is (§P).
+/// The `--priority` option.
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub struct PriorityArgs {
     /// Priority of the job
@@ -101,16 +101,16 @@ pub struct PriorityArgs {
     pub priority: Priority,
 }
 
-/// All three.
+/// The submission, dry-run and priority options of a command that submits a job.
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub struct JobArgs {
-    /// §S
+    /// Whether to submit the job and wait for it.
     #[command(flatten)]
     pub submit: SubmitArgs,
-    /// §D
+    /// Whether to only check the job.
     #[command(flatten)]
     pub dry_run: DryRunArgs,
-    /// §P
+    /// The job's priority.
     #[command(flatten)]
     pub priority: PriorityArgs,
 }
@@ -137,7 +137,7 @@ impl JobArgs {
     }
 }
 
-/// How a list is written (§L).
+/// Options that control the output of a list command.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct ListArgs {
     /// Do not print the header line
@@ -157,7 +157,7 @@ pub struct ListArgs {
     pub verbose: bool,
 }
 
-/// Which rows are listed: names, or a filter.
+/// Options that select the rows of a list, by name or with a filter.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct FilterArgs {
     /// Treat the argument as a filter, even if it could be a name
@@ -171,7 +171,7 @@ pub struct FilterArgs {
     pub force_filter: bool,
 }
 
-/// How numbers are written in what is shown of one thing.
+/// The option that prints the numbers in an object's details as Roman numerals.
 #[derive(Clone, Copy, Debug, Default, clap::Args)]
 pub struct RomanArgs {
     /// Print integers as Roman numerals
@@ -187,7 +187,7 @@ impl RomanArgs {
     }
 }
 
-/// How a list of something else than objects is written (§H).
+/// Formatting options for tables that do not list cluster objects.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct HeaderArgs {
     /// Do not print the header line
@@ -208,7 +208,7 @@ pub struct FieldsArgs {
     pub headers: HeaderArgs,
 }
 
-/// In which unit sizes are written.
+/// The option that selects the unit for sizes.
 #[derive(Clone, Copy, Debug, Default, clap::Args)]
 pub struct UnitsArgs {
     /// Unit of sizes: MiB (m), GiB (g), TiB (t), or the best one for each size (h)

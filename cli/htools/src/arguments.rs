@@ -9,7 +9,7 @@ use gantry_placement::cluster::{N1Rules, PrepareOptions};
 
 use crate::output::error;
 
-/// How much is said.
+/// Options that control how verbose the output is.
 #[derive(Clone, Copy, Debug, Default, clap::Args)]
 pub(super) struct VerbosityArgs {
     /// Print more; can be repeated up to five times
@@ -27,7 +27,7 @@ impl VerbosityArgs {
     }
 }
 
-/// Which nodes and instances take part, and within which limits.
+/// Options that select the nodes and instances to consider, and set resource limits.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(super) struct LimitArgs {
     /// Treat this node as offline; can be repeated
@@ -41,7 +41,7 @@ pub(super) struct LimitArgs {
     min_disk: f64,
 }
 
-/// How instances may move.
+/// Options that restrict how instances may be moved.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(super) struct MoveArgs {
     /// Only move instances away from offline nodes
@@ -67,7 +67,7 @@ pub(super) struct MoveArgs {
     exclusion_tags: Vec<String>,
 }
 
-/// What instances use.
+/// Options that supply or ignore the load of instances.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(super) struct UtilisationArgs {
     /// Read the load of instances from this file: name, CPU, memory, disk, network
@@ -78,7 +78,7 @@ pub(super) struct UtilisationArgs {
     pub(super) ignore_dynu: bool,
 }
 
-/// When a balance is good enough.
+/// Options that decide when balancing stops.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct StopArgs {
     /// Maximum number of moves, or of instances to place

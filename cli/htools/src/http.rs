@@ -25,7 +25,7 @@ const DOCUMENT_BYTES_MAX: u64 = 1 << 30;
 const SYSTEM_CA_BUNDLES: [&str; 2] =
     ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt"];
 
-/// Which servers are trusted.
+/// Options that decide which servers are trusted.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct TrustArgs {
     /// With -m: file with the authority of the server's certificate (default: the system's)

@@ -21,7 +21,7 @@ const PORT: u16 = 1815;
 /// Maximum number of parallel requests. Daemons reply in milliseconds, so more would not help.
 const PARALLEL_REQUESTS_MAX: usize = 32;
 
-/// Whether to ask them.
+/// Options for reading load data from the monitoring daemons.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(super) struct MonitoringArgs {
     /// Ask the monitoring daemons of Ganeti's nodes for the CPU load

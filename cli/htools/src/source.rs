@@ -27,7 +27,7 @@ pub(super) const HEADING: &str = "Where the cluster comes from";
 /// Display order that moves a rarely used option to the end of `--help`.
 const DISPLAY_LAST: usize = 1000;
 
-/// Sources that all tools have.
+/// Options for the data sources that all tools support.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(super) struct SourceArgs {
     /// Read the cluster from this file, as written by --save and hscan

@@ -6,7 +6,7 @@ use gantry_framework::options::{ALLOCATOR_NAME, is_allocator};
 use gantry_framework::parse::ParseError;
 use gantry_framework::parse::arguments::{KeyValuesArgument, key_values_argument};
 
-/// Who chooses nodes that nobody names.
+/// Options that select the allocator, which chooses nodes when the user names none.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct AllocatorArgs {
     /// Default allocator for new and moved instances: hail (built in) or an external program

@@ -6,7 +6,7 @@ use gantry_framework::parse::number::whole_number;
 use gantry_model::config::MasterIpChoice;
 use gantry_model::params::is_interface;
 
-/// How the address is set up; what it is, each command says itself.
+/// Options for setting up the master IP. Each command has its own option for the address.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct MasterIpArgs {
     /// Network interface for the master IP; the default is the interface with a route to this

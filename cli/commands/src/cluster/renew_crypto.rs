@@ -43,7 +43,7 @@ pub(crate) struct Args {
     job: JobArgs,
 }
 
-/// Options of Ganeti's command for what does not exist here. Each is refused with its reason.
+/// Ganeti options that Gantry does not support. Each is rejected with an explanation.
 #[derive(Clone, Debug, clap::Args)]
 struct UnsupportedArgs {
     /// Refused, with the reason

@@ -20,7 +20,7 @@ pub(crate) struct Args {
     rule: RuleArgs,
 }
 
-/// What a rule consists of.
+/// Options that define a job filter rule.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct RuleArgs {
     /// Rules with lower numbers are tried first

@@ -29,7 +29,7 @@ pub(crate) struct Args {
     job: JobArgs,
 }
 
-/// What a group can set.
+/// Options for the settings of a node group.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct SettingsArgs {
     /// Whether allocators put new instances here: first, only if no other group has room, or never

@@ -12,7 +12,7 @@ use crate::installation::unit;
 /// The prefix for software that an administrator installs by hand (FHS 4.9).
 const LOCAL: &str = "/usr/local";
 
-/// Where to install.
+/// Options that choose where Gantry is installed.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct LayoutArgs {
     /// Directory that contains `bin`, `share` and so on

@@ -70,7 +70,7 @@ pub(crate) struct Args {
     new: NewInstanceArgs,
 }
 
-/// What `add` and `import` share.
+/// Options that `add` and `import` share.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct NewInstanceArgs {
     /// Name of the instance
@@ -177,7 +177,7 @@ pub(crate) struct NewInstanceArgs {
     job: JobArgs,
 }
 
-/// Checks of a new name.
+/// Options that control how a new instance name is checked.
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub(super) struct NameCheckArgs {
     /// Refuse a name that does not resolve on the master
@@ -207,7 +207,7 @@ impl NameCheckArgs {
     }
 }
 
-/// Options of what is not there yet: known, so that whoever uses them is told why and what to do.
+/// Options for unsupported features. They are parsed so that the error can explain what to do.
 #[derive(Clone, Debug, clap::Args)]
 struct UnsupportedArgs {
     /// Refused: comes with forthcoming instances

@@ -31,7 +31,7 @@ const MODES: [&str; 10] = [
     "sec_node_tags",
 ];
 
-/// The instances meant.
+/// Arguments that select the instances to act on.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct InstanceSelectionArgs {
     /// Names of instances or nodes, or tags, depending on the options

@@ -31,7 +31,7 @@ pub(crate) struct Args {
     list: ListArgs,
 }
 
-/// Which states are wanted; several add up.
+/// Options that select jobs by status. A job is listed if it matches any of them.
 #[derive(Clone, Copy, Debug, clap::Args)]
 struct StatusArgs {
     /// Only list jobs that have not started yet or are being canceled

@@ -18,7 +18,7 @@ use serde_json::json;
 use super::list::DEFAULT_FIELDS;
 use super::{is_unknown, job_argument};
 
-/// The jobs meant.
+/// Arguments that select the jobs to act on.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct JobSelectionArgs {
     /// Job numbers

@@ -32,7 +32,7 @@ impl RepositoryCommand {
     }
 }
 
-/// The repository of a command on backups.
+/// The argument that selects the repository for a backup command.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct RepositoryArg {
     /// Repository; needed only if the cluster has several

@@ -22,7 +22,7 @@ use tokio::io::AsyncReadExt as _;
 /// The maximum size of a `--from` file: the most tags that an object can have, with line endings.
 const LIST_BYTES_MAX: usize = TAGS_MAX * (TAG_BYTES_MAX + 2);
 
-/// Which tags, and how the job is submitted.
+/// The tags to change, and the options for submitting the job.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct TagsArgs {
     /// Tags; letters, digits and .+*/:@-_ are allowed

@@ -36,7 +36,7 @@ enum Algorithm {
 /// Heading of these options in `--help`.
 const HEADING: &str = "How the moves are found";
 
-/// How the search for moves goes.
+/// Options that tune the search for moves.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct AlgorithmArgs {
     /// How to choose the moves

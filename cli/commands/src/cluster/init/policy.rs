@@ -36,7 +36,7 @@ pub(in crate::cluster) struct PolicyChangeArgs {
     ipolicy_spindle_ratio: Option<Ratio>,
 }
 
-/// The policy of a new cluster.
+/// Options that set the instance policy of a cluster.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(super) struct PolicyArgs {
     #[command(flatten)]
@@ -58,7 +58,7 @@ pub(super) struct PolicyArgs {
     specs_nic_count: Option<String>,
 }
 
-/// The limits in which a node group differs from the cluster.
+/// Options that override the cluster's instance policy for a node group.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct GroupPolicyArgs {
     /// Smallest and largest allowed instance, as in `gantry cluster modify`, or `default`

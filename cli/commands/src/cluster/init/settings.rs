@@ -35,7 +35,7 @@ macro_rules! later {
 /// The default volume group, as in Ganeti.
 const VG_DEFAULT: &str = "xenvg";
 
-/// What has no place among the other options.
+/// Miscellaneous cluster settings.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct SettingsArgs {
     /// IP address that always leads to the master; the default is the address of the cluster's
