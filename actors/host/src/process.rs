@@ -93,7 +93,7 @@ impl ProcessIdentity {
     }
 
     /// Reaps the process and returns the signal that killed it. This works only once, and only in
-    /// its parent: see [`Orphans`](crate::Orphans).
+    /// its parent: see [`OrphanReaper`](crate::OrphanReaper).
     #[must_use]
     pub fn take_exit_signal(&self) -> Option<i32> {
         // A zombie's pid cannot be reused until its parent has waited for it.

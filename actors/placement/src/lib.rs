@@ -35,7 +35,7 @@
 //! The results are those of Ganeti 3.1, including bugs whose output scripts may depend on: `hcheck`
 //! counts offline nodes as instances with an offline secondary, and after rebalancing it repeats
 //! its earlier verdict on whether rebalancing is needed. Ganeti 3.0 evaluates N+1 differently in
-//! the initial layout ([`cluster::Rules`]). Gantry differs in these points:
+//! the initial layout ([`cluster::N1Rules`]). Gantry differs in these points:
 //!
 //! - Ganeti's `hroller` treats instances on shared storage as if only their own node could run
 //!   them.

@@ -6,7 +6,7 @@
 //! this library, and tests run commands in process against their own cluster.
 //!
 //! Commands are clients, and depend on neither the runtime nor the engine. Actions on the local
-//! machine go through the [`gantry_framework::machine::StateMachine`] that the binary passes in.
+//! machine go through the [`gantry_framework::machine::Machine`] that the binary passes in.
 
 mod app;
 mod arity;

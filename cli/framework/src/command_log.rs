@@ -4,7 +4,7 @@
 //! trace ID, which identifies the command in the logs of all nodes. Secret option values, join
 //! tokens, and the credentials and query strings of URLs are redacted.
 //!
-//! [`Machine`](crate::machine::StateMachine) writes the file.
+//! [`Machine`](crate::machine::Machine) writes the file.
 
 use std::ffi::OsString;
 

@@ -1,6 +1,6 @@
 //! The reply path of an ask that arrived over a link.
 //!
-//! The [`Inbound`](crate::Inbound) receives an [`Responder`] together with the message. It tracks
+//! The [`Inbound`](crate::Inbound) receives a [`Responder`] together with the message. It tracks
 //! how far the message has progressed, so the reported outcome is correct no matter what ends the
 //! ask first: the handler, the deadline or a shutdown. Asks have no task or timer of their own; the
 //! link checks all deadlines together.
