@@ -1,7 +1,7 @@
 //! Fault injection: the simulation disables one safety mechanism at a time and checks that it
 //! detects the resulting failure.
 //!
-//! Without the feature `sabotage`, which only `gantry-tests` enables, every guard is a
+//! Without the feature `fault-injection`, which only `gantry-tests` enables, every guard is a
 //! compile-time `true`. With it, guards stay enabled except on a thread that is inside
 //! [`with_disabled`].
 
@@ -40,20 +40,20 @@ impl Guard {
     }
 }
 
-#[cfg(feature = "sabotage")]
+#[cfg(feature = "fault-injection")]
 thread_local! {
     static DISABLED_GUARD: std::cell::Cell<Option<Guard>> = const { std::cell::Cell::new(None) };
 }
 
 /// Whether `guard` is enabled on this thread.
-#[cfg(feature = "sabotage")]
+#[cfg(feature = "fault-injection")]
 #[must_use]
 pub fn is_enabled(guard: Guard) -> bool {
     DISABLED_GUARD.get() != Some(guard)
 }
 
 /// Whether a guard is enabled. Always true in this build.
-#[cfg(not(feature = "sabotage"))]
+#[cfg(not(feature = "fault-injection"))]
 #[must_use]
 #[inline(always)]
 pub const fn is_enabled(_: Guard) -> bool {
@@ -61,7 +61,7 @@ pub const fn is_enabled(_: Guard) -> bool {
 }
 
 /// Calls `run` with `guard` disabled on this thread. `None` leaves all guards enabled.
-#[cfg(feature = "sabotage")]
+#[cfg(feature = "fault-injection")]
 pub fn with_disabled<T>(guard: Option<Guard>, run: impl FnOnce() -> T) -> T {
     let before = DISABLED_GUARD.replace(guard);
     let outcome = run();
@@ -72,7 +72,7 @@ pub fn with_disabled<T>(guard: Option<Guard>, run: impl FnOnce() -> T) -> T {
 /// The stages of a logical unit, in order. A panic can be injected into each.
 pub const UNIT_STAGES: [&str; 4] = ["locks", "facts", "check", "next"];
 
-#[cfg(feature = "sabotage")]
+#[cfg(feature = "fault-injection")]
 thread_local! {
     /// The stage that panics, and the number of calls that still succeed before it does.
     static PANICS: std::cell::Cell<Option<(&'static str, u32)>> =
@@ -81,7 +81,7 @@ thread_local! {
 
 /// Makes logical units on this thread panic at a stage, after N successful calls there. `None` ends
 /// this.
-#[cfg(feature = "sabotage")]
+#[cfg(feature = "fault-injection")]
 pub fn inject_unit_panic(at: Option<(&'static str, u32)>) {
     PANICS.set(at);
 }
@@ -90,16 +90,16 @@ pub fn inject_unit_panic(at: Option<(&'static str, u32)>) {
 ///
 /// # Panics
 /// After [`inject_unit_panic`].
-#[cfg(feature = "sabotage")]
+#[cfg(feature = "fault-injection")]
 pub fn maybe_panic(stage: &str) {
     match PANICS.get() {
-        Some((at, 0)) if at == stage => panic!("sabotaged"),
+        Some((at, 0)) if at == stage => panic!("injected panic"),
         Some((at, left)) if at == stage => PANICS.set(Some((at, left - 1))),
         _ => {}
     }
 }
 
 /// Does nothing in this build.
-#[cfg(not(feature = "sabotage"))]
+#[cfg(not(feature = "fault-injection"))]
 #[inline(always)]
 pub const fn maybe_panic(_: &str) {}
