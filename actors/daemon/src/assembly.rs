@@ -365,7 +365,8 @@ impl MasterSupervisor {
             tokio::select! {
                 biased;
                 () = wait_until_set(&mut stop) => break,
-                () = wait_for_master_actor_failure(&mut events, &self.system), if master.is_some() => {
+                () = wait_for_master_actor_failure(&mut events, &self.system),
+                    if master.is_some() => {
                     tracing::error!(
                         "an actor of the master failed too often: giving up the master role"
                     );

@@ -85,8 +85,8 @@ pub async fn join(
             }
             (_, error) => error,
         })?;
-    let JoinReply { cluster, node, node_name, address, chain, master, is_raft_member, revocations } =
-        joined;
+    let is_raft_member = joined.is_raft_member;
+    let JoinReply { cluster, node, node_name, address, chain, master, revocations, .. } = joined;
     state_dir.check_outside(&cluster.shared_file_storage_dir)?;
     let credentials = key.with_chain(chain).map_err(failed)?;
     check_certificate_subject(&credentials, node)?;

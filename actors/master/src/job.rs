@@ -235,7 +235,12 @@ impl JobActor {
         if let MasterHandle::Local { cluster, .. } = &self.master
             && let Err(error) = cluster.act(move |cluster, ctx| cluster.job_ended(id, ctx))
         {
-            tracing::debug!(job = %id, trace = self.trace_field(), %error, "the cluster actor is gone");
+            tracing::debug!(
+                job = %id,
+                trace = self.trace_field(),
+                %error,
+                "the cluster actor is gone"
+            );
         }
         self.report_end_to_host(Ok(()));
         ctx.stop();

@@ -7,7 +7,7 @@
 //! The master's actors propose and read. The daemon opens the store, passes requests from peers to
 //! [`Store::handle`], and implements [`RaftTransport`] for requests to peers. The engine interprets
 //! the commands, and the link checks who may send a request. No openraft type appears in the API,
-//! on disk or on the wire; [`forms`] defines the serialized types.
+//! on disk or on the wire; [`formats`] defines the serialized types.
 
 mod config;
 pub mod disk;

@@ -166,7 +166,8 @@ pub(crate) async fn extract(args: ExtractArgs) -> Result<(BackupId, Vec<String>)
     let servers = disks.into_iter().map(|(listener, disk)| serve_disk(listener, disk));
     let result = tokio::select! {
         biased;
-        result = RealRunner.run(guestfish_command(&args, dir.path(), lengths.len(), temporary)) => result,
+        result = RealRunner.run(guestfish_command(&args, dir.path(), lengths.len(), temporary))
+            => result,
         Err(error) = try_join_all(servers) => return Err(backup_error(error)),
     };
     let read_error = shared.lock().unwrap_or_else(PoisonError::into_inner).1.take();

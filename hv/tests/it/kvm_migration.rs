@@ -141,7 +141,10 @@ async fn a_failed_incoming_migration_reports_qemus_error_and_the_source_resumes(
     }
     let error = target.resume(spec.instance, other.epoch).await.expect_err("another machine");
     assert!(
-        matches!(&error, HvError::NotArrived { reason, .. } if !reason.contains("without a message")),
+        matches!(
+            &error,
+            HvError::NotArrived { reason, .. } if !reason.contains("without a message")
+        ),
         "{error}"
     );
     assert_eq!(new.query(spec.instance).await.expect("asks"), None);

@@ -175,7 +175,8 @@ async fn route_request(
         ("GET", Action::Handle(_)) => tokio::select! {
             biased;
             result = handler.instrument(span) => result,
-            error = gateway.outage.wait_for_outage(), if route.permission != Permission::Nothing => Err(error),
+            error = gateway.outage.wait_for_outage(),
+                if route.permission != Permission::Nothing => Err(error),
         },
         _ => tokio::spawn(handler.instrument(span)).await.map_err(ApiError::internal)?,
     };

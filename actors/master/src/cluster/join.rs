@@ -199,7 +199,8 @@ impl Handler<Join> for ClusterActor {
         if let Err(fault) = check_lengths(&message) {
             return reply.send(Err(fault));
         }
-        let Join { secret, csr, address, is_address_guessed, levels, existing_identity, cpu_level } =
+        let cpu_level = message.cpu_level;
+        let Join { secret, csr, address, is_address_guessed, levels, existing_identity, .. } =
             message;
         let state = self.context.state();
         let secret_hash = hex(&Sha256::digest(&secret));

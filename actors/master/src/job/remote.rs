@@ -57,7 +57,12 @@ impl JobActor {
         let job_host = self.context.system.remote::<HostedJobChanged>(host.into(), job_host_path());
         if let Err(error) = job_host.tell(message) {
             // The job then returns to the master, which sees the change.
-            tracing::debug!(%job, trace = self.trace_field(), %error, "could not notify the job's host");
+            tracing::debug!(
+                %job,
+                trace = self.trace_field(),
+                %error,
+                "could not notify the job's host"
+            );
         }
     }
 

@@ -50,7 +50,7 @@ impl OutgoingMigrations {
                 self.end(instance);
                 return sent.map(|()| None);
             }
-            Ok(()) = progress.wait_for(|sent| sent.should_switch).map(|result| result.map(drop)) => {}
+            Ok(()) = progress.wait_for(|sent| sent.should_switch).map(|seen| seen.map(drop)) => {}
             () = tokio::time::sleep(call.report_after.into()) => {}
         }
         let park = |migration: &mut ActiveMigration| migration.future = Some(work);

@@ -168,7 +168,7 @@ fn notes(scope: &Scope<'_>) -> Vec<String> {
     counts.into_iter().filter(|(n, _)| *n > 0).map(|(n, text)| format!("{n} {text}")).collect()
 }
 
-/// Keeps at most [`FINDINGS_PER_CODE_MAX`] errors and as many warnings per code, and counts the
+/// Keeps at most `FINDINGS_PER_CODE_MAX` errors and as many warnings per code, and counts the
 /// rest in a note.
 pub fn truncate_findings(part: &mut VerifyReportPart) {
     let mut counts = BTreeMap::<(Code, bool), usize>::new();

@@ -23,7 +23,8 @@ fn extract_commands(page: &str) -> Vec<String> {
 fn every_command_in_the_documentation_parses() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let pages = std::fs::read_dir(root.join("docs")).expect("the manual");
-    let pages = pages.map(|page| page.expect("a page").path()).chain([root.join("README.md")]);
+    let pages = pages.map(|page| page.expect("a page").path()).filter(|path| path.is_file());
+    let pages = pages.chain([root.join("README.md")]);
     let mut n_commands = 0;
     let mut failures = Vec::new();
     for path in pages {

@@ -71,7 +71,8 @@ fn search(description: Description, group: &str) -> Result<Value, CommandError> 
         "score": steps.last().map_or(initial, |step| step.score),
         "copied_mib": cost.copied_mib,
         "migrated_mib": cost.migrated_mib,
-        "moves": steps.iter().map(|step| move_to_json(&cluster, step)).collect::<Result<Value, _>>()?,
+        "moves":
+            steps.iter().map(|step| move_to_json(&cluster, step)).collect::<Result<Value, _>>()?,
     }))
 }
 

@@ -96,7 +96,8 @@ fn responses(route: &Route) -> Value {
 fn parameters(route: &Route) -> Value {
     let parameter = |location: &str, name: &str, kind: &str, doc: &str| {
         json!({
-            "in": location, "name": name, "required": location == "path", "schema": type_schema(kind),
+            "in": location, "name": name, "required": location == "path",
+            "schema": type_schema(kind),
             "description": doc,
         })
     };

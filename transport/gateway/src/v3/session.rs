@@ -97,7 +97,11 @@ pub(crate) async fn callback(mut call: Call) -> ApiResult {
     let response = match log_in(&mut call, caller).await {
         Ok(cookie) => redirect("/ui/").with_header(SET_COOKIE, &cookie),
         Err(error) => {
-            tracing::warn!(address = %call.client_address, reason = error.text, "an OIDC login has failed");
+            tracing::warn!(
+                address = %call.client_address,
+                reason = error.text,
+                "an OIDC login has failed"
+            );
             redirect(&format!("/ui/?failed={}", error.code))
         }
     };

@@ -218,7 +218,7 @@ fn status_fault(state: &ClusterState, live: LiveData<'_>, instance: &Instance) -
 pub(super) fn is_down(state: &ClusterState, live: LiveData<'_>, instance: &Instance) -> bool {
     let has_ended = |report: &GuestReport| report.state.has_ended();
     if instance.admin_state != AdminState::Up
-        || !matches!(guest_report(state, live, instance), Ok(report) if report.is_none_or(has_ended))
+        || !guest_report(state, live, instance).is_ok_and(|report| report.is_none_or(has_ended))
     {
         return false;
     }

@@ -41,7 +41,8 @@ fn any_delta() -> impl Strategy<Value = ConfigDelta> {
         1 => number.clone().prop_map(|number| ConfigDelta::NodeAdd(Box::new(node(number)))),
         1 => number.clone().prop_map(|number| ConfigDelta::NodeRemove { node: node_id(number) }),
         1 => ("[ab]", 1_000..1_060_u64)
-            .prop_map(|(secret, at)| ConfigDelta::TokenIssue(Box::new(token(&secret, Timestamp(at))))),
+            .prop_map(|(secret, at)| Box::new(token(&secret, Timestamp(at))))
+            .prop_map(ConfigDelta::TokenIssue),
         1 => ("[ab]", "[xy]").prop_map(|(secret_hash, key_hash)| {
             ConfigDelta::TokenRedeem { secret_hash, key_hash }
         }),
@@ -163,7 +164,8 @@ fn any_command() -> impl Strategy<Value = (Command, bool)> {
         2 => vec(job, 0..4).prop_map(move |jobs| Command::Archive { term, jobs }),
         1 => (STATE_LEVEL..STATE_LEVEL + 3)
             .prop_map(move |to| Command::RaiseLevel { term, to }),
-        2 => vec(any_guest_report(), 0..4).prop_map(move |seen| Command::Transitions { term, seen }),
+        2 => vec(any_guest_report(), 0..4).prop_map(move |seen|
+            Command::Transitions { term, seen }),
     ];
     (command, prop::bool::weighted(0.95))
 }

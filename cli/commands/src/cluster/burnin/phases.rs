@@ -249,7 +249,10 @@ impl Setup {
     }
 
     fn fail_over(&self, instance: &TestInstance) -> Ops {
-        let fields = json!({ "target_node": self.target(instance)?, "shutdown_timeout": self.shutdown_timeout_s() });
+        let fields = json!({
+            "target_node": self.target(instance)?,
+            "shutdown_timeout": self.shutdown_timeout_s(),
+        });
         Ok(vec![op("INSTANCE_FAILOVER", &instance.name, fields)])
     }
 
