@@ -7,7 +7,7 @@ use gantry_host::{Pool, run_blocking};
 use crate::error::HvError;
 
 /// Runs `work` on the blocking pool. `attempt` is the verb for the error message.
-pub(crate) async fn on_path<T: Send + 'static>(
+pub(crate) async fn run_path_io<T: Send + 'static>(
     attempt: &'static str,
     path: PathBuf,
     work: impl FnOnce(&Path) -> std::io::Result<T> + Send + 'static,

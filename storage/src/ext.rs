@@ -180,7 +180,10 @@ impl ExtStorage {
         result.map_err(|source| StorageError::NoThread { attempt: "use a provider", source })
     }
 
-    async fn scripts<'a>(&'a self, disk: &'a Volume) -> Result<Scripts<'a>, StorageError> {
+    async fn lock_and_load_scripts<'a>(
+        &'a self,
+        disk: &'a Volume,
+    ) -> Result<Scripts<'a>, StorageError> {
         let DiskLocation::Ext { provider, name, parameters, label, .. } = &disk.location else {
             return Err(StorageError::wrong_template(DiskTemplate::Ext, disk));
         };
@@ -416,7 +419,7 @@ impl Storage for ExtStorage {
     ) -> BoxFuture<'a, Result<AllocatedSpace, StorageError>> {
         Box::pin(async {
             let disk = &new.disk;
-            let scripts = self.scripts(&new.disk).await?;
+            let scripts = self.lock_and_load_scripts(&new.disk).await?;
             scripts.check_parameters()?;
             if scripts.find().await?.is_none() {
                 scripts.run("create", &[("VOL_SIZE", disk.size.0.to_string())]).await?;
@@ -429,7 +432,7 @@ impl Storage for ExtStorage {
 
     fn remove<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
         Box::pin(async {
-            let scripts = self.scripts(disk).await?;
+            let scripts = self.lock_and_load_scripts(disk).await?;
             scripts.detach().await?;
             match scripts.run("remove", &[]).await {
                 Err(_) if scripts.find().await?.is_none() => Ok(()),
@@ -442,12 +445,12 @@ impl Storage for ExtStorage {
         &'a self,
         disk: &'a Volume,
     ) -> BoxFuture<'a, Result<Option<DiskInfo>, StorageError>> {
-        Box::pin(async { self.scripts(disk).await?.find().await })
+        Box::pin(async { self.lock_and_load_scripts(disk).await?.find().await })
     }
 
     fn attach<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Device, StorageError>> {
         Box::pin(async {
-            let scripts = self.scripts(disk).await?;
+            let scripts = self.lock_and_load_scripts(disk).await?;
             let reason = format!(
                 "provider {} offers no block device, so only a guest with access=userspace can use \
                  its volumes",
@@ -469,7 +472,7 @@ impl Storage for ExtStorage {
             return self.attach(disk);
         }
         Box::pin(async {
-            let scripts = self.scripts(disk).await?;
+            let scripts = self.lock_and_load_scripts(disk).await?;
             scripts.open(|attached| scripts.image(attached.uri.as_deref()).map(Device::Rbd)).await
         })
     }
@@ -479,7 +482,7 @@ impl Storage for ExtStorage {
         disk: &'a Volume,
     ) -> BoxFuture<'a, Result<Device, StorageError>> {
         Box::pin(async {
-            match self.scripts(disk).await?.device_or_image().await? {
+            match self.lock_and_load_scripts(disk).await?.device_or_image().await? {
                 Device::Rbd(image) => crate::rbd::map_read_only(&*self.runner, &image).await,
                 device => Ok(device),
             }
@@ -488,7 +491,7 @@ impl Storage for ExtStorage {
 
     fn detach_reader<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
         Box::pin(async {
-            match self.scripts(disk).await?.device_or_image().await? {
+            match self.lock_and_load_scripts(disk).await?.device_or_image().await? {
                 Device::Rbd(image) => crate::rbd::unmap(&*self.runner, &image).await,
                 _ => Ok(()),
             }
@@ -500,7 +503,7 @@ impl Storage for ExtStorage {
     }
 
     fn detach<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
-        Box::pin(async { self.scripts(disk).await?.detach().await })
+        Box::pin(async { self.lock_and_load_scripts(disk).await?.detach().await })
     }
 
     fn recover<'a>(&'a self, intent: DiskIntent<'a>) -> BoxFuture<'a, Recovery> {
@@ -511,7 +514,7 @@ impl Storage for ExtStorage {
 impl Grow for ExtStorage {
     fn grow<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<AllocatedSpace, StorageError>> {
         Box::pin(async {
-            let scripts = self.scripts(disk).await?;
+            let scripts = self.lock_and_load_scripts(disk).await?;
             let old_size = scripts.size().await?.filter(|bytes| *bytes < disk.size.bytes());
             if let Some(old) = old_size {
                 let sizes = [("VOL_SIZE", old >> 20), ("VOL_NEW_SIZE", disk.size.0)];
@@ -537,7 +540,7 @@ impl Snapshot for ExtStorage {
             if self.find(&snapshot).await?.is_none() {
                 let size = disk.size.0.to_string();
                 let variables = [("VOL_SNAPSHOT_NAME", name.clone()), ("VOL_SNAPSHOT_SIZE", size)];
-                self.scripts(disk).await?.run("snapshot", &variables).await?;
+                self.lock_and_load_scripts(disk).await?.run("snapshot", &variables).await?;
             }
             Ok(snapshot)
         })
@@ -549,7 +552,7 @@ impl Rename for ExtStorage {
     fn rename<'a>(&'a self, rename: &'a DiskRename) -> BoxFuture<'a, Result<(), StorageError>> {
         Box::pin(async {
             let Some(owner) = &rename.owner else { return Ok(()) };
-            self.scripts(&rename.disk).await?.set_owner(owner).await
+            self.lock_and_load_scripts(&rename.disk).await?.set_owner(owner).await
         })
     }
 }

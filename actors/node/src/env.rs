@@ -194,7 +194,7 @@ impl NodeEnv {
     }
 
     /// Runs blocking work that writes and flushes a file.
-    pub(crate) async fn on_disk<T: Send + 'static>(
+    pub(crate) async fn run_on_disk_pool<T: Send + 'static>(
         &self,
         name: &'static str,
         work: impl FnOnce() -> T + Send + 'static,
@@ -202,15 +202,15 @@ impl NodeEnv {
         self.blocking(BlockingClass::Disk, name, DISK_POOL_TIMEOUT, work).await
     }
 
-    /// Like [`Self::on_disk`], for work on one path. An I/O error becomes an `EnvironmentError`.
-    pub(crate) async fn on_path<T: Send + 'static>(
+    /// Like [`Self::run_on_disk_pool`], for work on one path. An I/O error becomes an `EnvironmentError`.
+    pub(crate) async fn run_path_io<T: Send + 'static>(
         &self,
         attempted: &'static str,
         path: &std::path::Path,
         work: impl FnOnce(&std::path::Path) -> std::io::Result<T> + Send + 'static,
     ) -> Result<T, Fault> {
         let path = path.to_owned();
-        let result = self.on_disk(attempted, move || work(&path)).await;
+        let result = self.run_on_disk_pool(attempted, move || work(&path)).await;
         let result = result.map_err(|error| pool_fault(&error, attempted))?;
         result.map_err(|error| Fault::from_error(FaultCode::EnvironmentError, attempted, &error))
     }

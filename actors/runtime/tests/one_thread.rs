@@ -14,7 +14,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 /// A timeout that is meant to expire.
 const SHORT_TIMEOUT: Duration = Duration::from_millis(100);
 
-fn on_thread(thread: Thread) -> SpawnOptions {
+fn options_for_thread(thread: Thread) -> SpawnOptions {
     SpawnOptions { thread, ..SpawnOptions::default() }
 }
 
@@ -37,8 +37,9 @@ async fn retry_until(what: &str, check: impl AsyncFn() -> bool) {
 async fn a_busy_actor_does_not_block_the_network() {
     let dir = tempfile::tempdir().expect("a directory");
     let (client, server) = start_pair(&dir.path().join("nodes"));
-    let (busy, _) = probe(&server.system, "/probe/busy", on_thread(Thread::Worker(0)));
-    let (_control, _) = probe(&server.system, "/probe/control", on_thread(Thread::Control));
+    let (busy, _) = probe(&server.system, "/probe/busy", options_for_thread(Thread::Worker(0)));
+    let (_control, _) =
+        probe(&server.system, "/probe/control", options_for_thread(Thread::Control));
     let (release, released) = mpsc::channel::<()>();
     busy.act(move |_, _| {
         let _released = released.recv_timeout(TIMEOUT);
@@ -67,7 +68,7 @@ async fn a_busy_actor_does_not_block_the_network() {
 async fn all_four_outcomes_arrive_over_quic() {
     let dir = tempfile::tempdir().expect("a directory");
     let (client, server) = start_pair(&dir.path().join("nodes"));
-    let (_probe, _) = probe(&server.system, "/probe/1", on_thread(Thread::Control));
+    let (_probe, _) = probe(&server.system, "/probe/1", options_for_thread(Thread::Control));
     let node = QuickNode::node_id(2);
     let done = client.system.remote::<Note>(node, path("/probe/1")).ask(note("x"), TIMEOUT).await;
     assert_eq!(done, Ok(1));

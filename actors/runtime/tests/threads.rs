@@ -19,7 +19,7 @@ fn real_system(workers: usize) -> System {
     system_on(Platform::real(config).expect("threads"), 1)
 }
 
-fn on_thread(thread: Thread) -> SpawnOptions {
+fn options_for_thread(thread: Thread) -> SpawnOptions {
     SpawnOptions { thread, ..SpawnOptions::default() }
 }
 
@@ -36,7 +36,7 @@ fn thread_of(probe: &ProbeRef) -> std::thread::ThreadId {
 #[test]
 fn actors_run_on_the_threads_that_they_were_given() {
     let system = real_system(2);
-    let probe = |at: &str, thread| probe(&system, at, on_thread(thread)).0;
+    let probe = |at: &str, thread| probe(&system, at, options_for_thread(thread)).0;
     let control = thread_of(&probe("/probe/c", Thread::Control));
     let first = thread_of(&probe("/probe/0", Thread::Worker(0)));
     let second = thread_of(&probe("/probe/1", Thread::Worker(1)));
@@ -50,7 +50,7 @@ fn actors_run_on_the_threads_that_they_were_given() {
 #[tokio::test]
 async fn asks_cross_threads() {
     let system = real_system(2);
-    let (probe, _) = probe(&system, "/probe/1", on_thread(Thread::Worker(1)));
+    let (probe, _) = probe(&system, "/probe/1", options_for_thread(Thread::Worker(1)));
     for n in 1..=1000 {
         assert_eq!(probe.to::<Note>().ask(note("x"), TIMEOUT).await, Ok(n));
     }
@@ -219,7 +219,7 @@ fn wait_for_stall(
 #[test]
 fn a_handler_that_blocks_its_thread_is_reported_while_it_runs() {
     let system = real_system(1);
-    let (probe, _) = probe(&system, "/probe/1", on_thread(Thread::Worker(0)));
+    let (probe, _) = probe(&system, "/probe/1", options_for_thread(Thread::Worker(0)));
     let mut events = system.events();
     let (release, released) = mpsc::channel::<()>();
     let block = move |_: &mut Probe, _: &mut gantry_runtime::Context<Probe>| {
@@ -251,7 +251,7 @@ fn a_handler_that_blocks_its_thread_is_reported_while_it_runs() {
 #[test]
 fn a_future_that_blocks_its_thread_is_reported() {
     let system = real_system(1);
-    let (probe, _) = probe(&system, "/probe/1", on_thread(Thread::Control));
+    let (probe, _) = probe(&system, "/probe/1", options_for_thread(Thread::Control));
     let mut events = system.events();
     let (release, released) = mpsc::channel::<()>();
     let block = move |_: &mut Probe, ctx: &mut gantry_runtime::Context<Probe>| {

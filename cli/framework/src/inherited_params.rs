@@ -14,7 +14,7 @@ use gantry_model::config::{
 use gantry_model::params::{InheritedOverrides, InheritedSpec, PARAMETER_DEFAULT};
 
 use crate::error::{CommandError, CommandErrorKind, Failure};
-use crate::parse::arguments::{KeyValuesArgument, key_values_argument};
+use crate::parse::arguments::{KeyValuesArgument, parse_key_values_argument};
 use crate::parse::keyval::{KeyValue, KeyValues, parse_named_key_values};
 use crate::parse::params::hypervisor;
 
@@ -95,7 +95,7 @@ pub fn node_parameter_changes(args: &KeyValuesArgument) -> Result<ParamTexts, Co
 #[derive(Clone, Debug, clap::Args)]
 pub struct InheritedArgs {
     /// Node parameters, for example oob_program=/usr/local/bin/oob; `default` removes a value
-    #[arg(long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
+    #[arg(long, value_name = "KEY=VALUE,...", value_parser = parse_key_values_argument)]
     node_parameters: Option<KeyValuesArgument>,
     /// Parameters for new disks of a template, for example plain:stripes=2
     #[arg(short = 'D', long, value_name = "TEMPLATE:KEY=VALUE,...",

@@ -258,7 +258,7 @@ impl ListArgs {
 ///
 /// # Errors
 /// If `text` is not a size greater than 0.
-pub fn size_argument(text: &str) -> Result<MiB, ParseError> {
+pub fn parse_size_argument(text: &str) -> Result<MiB, ParseError> {
     crate::parse::disk::disk_size(text)
 }
 
@@ -289,7 +289,7 @@ impl Allocator {
 ///
 /// # Errors
 /// If `text` is neither `.` nor a valid program name.
-pub fn allocator_argument(text: &str) -> Result<Allocator, ParseError> {
+pub fn parse_allocator(text: &str) -> Result<Allocator, ParseError> {
     match text {
         "." => Ok(Allocator::Default),
         name if is_allocator(name) => Ok(Allocator::Named(name.to_owned())),

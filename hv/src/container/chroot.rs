@@ -10,8 +10,8 @@ use gantry_model::params::{HvParams, HypervisorKind};
 use gantry_model::units::MiB;
 
 use super::sandbox;
-use super::sandbox::{cgroup, main_cgroup, on_cgroup, start_failed};
-use crate::blocking::on_path;
+use super::sandbox::{build_start_error, cgroup, main_cgroup, run_cgroup_io};
+use crate::blocking::run_path_io;
 use crate::error::HvError;
 use crate::managed::{Driver, DriverFeatures, DriverState, Guest, ManagedConfig, poll_until};
 use crate::nic::reject_vlans;
@@ -43,7 +43,7 @@ impl Chroot {
         sandbox::launch(&self.config, guest, start).await?;
         let poll = || {
             let guest = guest.clone();
-            on_path("read", guest.dir.clone(), move |_| Ok(sandbox::exit_code(&guest)))
+            run_path_io("read", guest.dir.clone(), move |_| Ok(sandbox::exit_code(&guest)))
         };
         let reason = match poll_until(SCRIPT_TIMEOUT, poll).await? {
             Some(0) => return Ok(()),
@@ -54,12 +54,12 @@ impl Chroot {
                 format!("`{script} start` has not returned; it must start its services and exit")
             }
         };
-        Err(start_failed(guest, &reason).await)
+        Err(build_start_error(guest, &reason).await)
     }
 
     /// Runs the init script with `stop`, then sends SIGTERM to the remaining processes.
     async fn stop(&self, guest: &Guest) -> Result<(), HvError> {
-        let pids = || on_cgroup("read", main_cgroup(guest), |cgroup| cgroup.pids());
+        let pids = || run_cgroup_io("read", main_cgroup(guest), |cgroup| cgroup.pids());
         let Some(pid) = pids().await?.first().copied() else { return Ok(()) };
         // Run the script in the guest's cgroup, so that it is killed with the guest if it hangs.
         let join = r#"echo $$ >"$0/cgroup.procs" && exec nsenter --mount --target "$@""#;

@@ -18,9 +18,9 @@ use tokio::net::UnixStream;
 use tokio::sync::OnceCell;
 
 use super::sandbox;
-use super::sandbox::{cgroup, cgroup_name, on_cgroup, start_failed};
+use super::sandbox::{build_start_error, cgroup, cgroup_name, run_cgroup_io};
 use super::veth::{self, Veths};
-use crate::blocking::on_path;
+use crate::blocking::run_path_io;
 use crate::console::ConsoleHub;
 use crate::error::{HvError, invalid};
 use crate::managed::{
@@ -163,8 +163,9 @@ impl Lxc {
         let startup_timeout = Duration::from_secs(seconds.into());
         let poll = || async {
             let owned_guest = guest.clone();
-            let status =
-                on_path("read", guest.dir.clone(), move |_| Ok(sandbox::exit_code(&owned_guest)));
+            let status = run_path_io("read", guest.dir.clone(), move |_| {
+                Ok(sandbox::exit_code(&owned_guest))
+            });
             if status.await?.is_some() {
                 return Ok(Some(false));
             }
@@ -180,7 +181,7 @@ impl Lxc {
             }
             None => format!("the container does not run after {seconds} s (startup_timeout)"),
         };
-        Err(start_failed(guest, &reason).await)
+        Err(build_start_error(guest, &reason).await)
     }
 }
 
@@ -189,7 +190,8 @@ impl Lxc {
 async fn pump_console(guest: Arc<Guest>, hub: Arc<ConsoleHub>) {
     let mut log = ConsoleLog { path: guest.dir.join("console"), offset: 0 };
     loop {
-        let is_gone = on_cgroup("read", cgroup(&guest), |cgroup| Ok(!cgroup.path().exists())).await;
+        let is_gone =
+            run_cgroup_io("read", cgroup(&guest), |cgroup| Ok(!cgroup.path().exists())).await;
         log.forward_output(&hub).await;
         if is_gone.unwrap_or(true) {
             return;
@@ -250,7 +252,7 @@ struct ConsoleLog {
 impl ConsoleLog {
     async fn forward_output(&mut self, hub: &ConsoleHub) {
         let offset = self.offset;
-        let read = on_path("read", self.path.clone(), move |path| {
+        let read = run_path_io("read", self.path.clone(), move |path| {
             let mut file = std::fs::File::open(path)?;
             let mut bytes = Vec::new();
             // LXC truncates the log when it is full.
@@ -307,7 +309,8 @@ impl Driver for Lxc {
                 }
             }
             let file = config_file(guest, params);
-            on_path("write", guest.dir.join("config"), |path| std::fs::write(path, file)).await?;
+            run_path_io("write", guest.dir.join("config"), |path| std::fs::write(path, file))
+                .await?;
             let controllers = LxcParams::items(&params.extra_cgroups).map(str::to_owned).collect();
             sandbox::create(guest, controllers).await
         })

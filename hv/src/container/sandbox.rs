@@ -11,7 +11,7 @@ use gantry_host::{Cgroup, Command, has_loop_device, tail};
 use gantry_model::config::DiskMode;
 use gantry_model::units::MiB;
 
-use crate::blocking::on_path;
+use crate::blocking::run_path_io;
 use crate::error::{HvError, invalid};
 use crate::managed::{DriverState, Guest, ManagedConfig, SHELL, poll_until};
 
@@ -42,12 +42,12 @@ pub(super) fn main_cgroup(guest: &Guest) -> Cgroup {
 }
 
 /// Runs `work` on the blocking pool. `attempt` is the verb for the error message.
-pub(super) async fn on_cgroup<T: Send + 'static>(
+pub(super) async fn run_cgroup_io<T: Send + 'static>(
     attempt: &'static str,
     cgroup: Cgroup,
     work: impl FnOnce(&Cgroup) -> io::Result<T> + Send + 'static,
 ) -> Result<T, HvError> {
-    on_path(attempt, cgroup.path().to_owned(), move |_| work(&cgroup)).await
+    run_path_io(attempt, cgroup.path().to_owned(), move |_| work(&cgroup)).await
 }
 
 /// Checks that this node can run containers.
@@ -69,7 +69,7 @@ pub(super) fn check_node(config: &ManagedConfig) -> Result<(), HvError> {
 
 /// Clears the files of the previous run, and creates the cgroup with its limits.
 pub(super) async fn create(guest: &Guest, extra_controllers: Vec<String>) -> Result<(), HvError> {
-    on_path("prepare", guest.dir.clone(), |dir| {
+    run_path_io("prepare", guest.dir.clone(), |dir| {
         for name in ["status", "log", "console"] {
             durable::remove(&dir.join(name))?;
         }
@@ -79,7 +79,7 @@ pub(super) async fn create(guest: &Guest, extra_controllers: Vec<String>) -> Res
     let leaf = main_cgroup(guest);
     let memory = guest.memory.bytes().to_string();
     let cpu = format!("{} {CPU_PERIOD_US}", u64::from(guest.spec.vcpus) * CPU_PERIOD_US);
-    on_cgroup("create", cgroup(guest), move |cgroup| {
+    run_cgroup_io("create", cgroup(guest), move |cgroup| {
         leaf.create(&[&CONTROLLERS.map(str::to_owned)[..], &extra_controllers].concat())?;
         cgroup.set("memory.max", &memory)?;
         cgroup.set("cpu.max", &cpu)?;
@@ -113,7 +113,7 @@ pub(super) async fn launch(
         Command::new("/usr/bin/setsid")
     };
     let script = guest.dir.join("enter");
-    on_path("write", script.clone(), |path| durable::write(path, include_bytes!("enter.sh")))
+    run_path_io("write", script.clone(), |path| durable::write(path, include_bytes!("enter.sh")))
         .await?;
     let command = command
         .args(["--fork", "/usr/bin/unshare", "--mount", "--propagation=slave", SHELL])
@@ -142,13 +142,13 @@ pub(super) async fn observe(
         _ if !guest.dir.join(MOUNTED_MARKER).exists() => Ok(DriverState::NeverRan),
         _ => Ok(exit_code(guest).map_or(DriverState::Absent, classify_exit)),
     };
-    on_cgroup("read", Cgroup::new("gantry"), move |_| guests.iter().map(observe_one).collect())
+    run_cgroup_io("read", Cgroup::new("gantry"), move |_| guests.iter().map(observe_one).collect())
         .await
 }
 
 /// The error for a failed start, including the end of the guest's log.
-pub(super) async fn start_failed(guest: &Guest, reason: &str) -> HvError {
-    let log = on_path("read", guest.dir.join("log"), |path| std::fs::read(path)).await;
+pub(super) async fn build_start_error(guest: &Guest, reason: &str) -> HvError {
+    let log = run_path_io("read", guest.dir.join("log"), |path| std::fs::read(path)).await;
     HvError::Unexpected {
         reason: format!("{reason}; its log ends: {:?}", tail(&log.unwrap_or_default())),
     }
@@ -159,20 +159,21 @@ pub(super) async fn destroy(guest: &Guest) -> Result<(), HvError> {
     let name = &guest.spec.name;
     let disk = &guest.disks[0];
     let marker = guest.dir.join(MOUNTED_MARKER);
-    let is_gone =
-        || on_cgroup("remove", cgroup(guest), |cgroup| Ok(cgroup.kill_and_remove()?.then_some(())));
+    let is_gone = || {
+        run_cgroup_io("remove", cgroup(guest), |cgroup| Ok(cgroup.kill_and_remove()?.then_some(())))
+    };
     let reason = format!("processes of instance {name} are still there after they were killed");
     poll_until(DESTROY_TIMEOUT, is_gone).await?.ok_or(HvError::Unexpected { reason })?;
-    if !on_path("look for", marker.clone(), Path::try_exists).await? {
+    if !run_path_io("look for", marker.clone(), Path::try_exists).await? {
         return Ok(());
     }
-    let is_free = || on_path("open", disk.clone(), |disk| Ok((!is_in_use(disk)).then_some(())));
+    let is_free = || run_path_io("open", disk.clone(), |disk| Ok((!is_in_use(disk)).then_some(())));
     let reason = format!(
         "the disk of instance {name} is still mounted; end the programs that have entered it from \
          the node"
     );
     poll_until(DESTROY_TIMEOUT, is_free).await?.ok_or(HvError::Unexpected { reason })?;
-    on_path("remove", marker, durable::remove).await
+    run_path_io("remove", marker, durable::remove).await
 }
 
 /// Whether the disk is still mounted. The kernel unmounts it asynchronously after the last exit.
@@ -183,7 +184,7 @@ fn is_in_use(disk: &Path) -> bool {
 
 /// Sets the memory limit. Refuses one below the current usage, which would trigger the OOM killer.
 pub(super) async fn set_memory(guest: &Guest, limit: MiB) -> Result<(), HvError> {
-    let result = on_cgroup("limit", cgroup(guest), move |cgroup| {
+    let result = run_cgroup_io("limit", cgroup(guest), move |cgroup| {
         let used = cgroup.used_memory_bytes()?;
         if used >= limit.bytes() {
             return Ok(Some(MiB::from_bytes_floor(used)));

@@ -9,7 +9,7 @@ use gantry_host::net::netlink::Netlink;
 use gantry_model::config::{Nic, NicMode};
 use tokio::sync::Mutex;
 
-use crate::blocking::on_path;
+use crate::blocking::run_path_io;
 use crate::error::HvError;
 use crate::managed::Guest;
 use crate::nic::{NicSetup, netlink_error};
@@ -43,12 +43,13 @@ impl Veths {
             let _guard = self.connecting.lock().await;
             let record = guest.dir.join(&name);
             let sysfs = format!("/sys/class/net/{name}/ifindex");
-            let Some(current) = on_path("read", sysfs.into(), durable::read).await? else {
+            let Some(current) = run_path_io("read", sysfs.into(), durable::read).await? else {
                 continue;
             };
-            if on_path("read", record.clone(), durable::read).await?.as_ref() != Some(&current) {
+            if run_path_io("read", record.clone(), durable::read).await?.as_ref() != Some(&current)
+            {
                 self.nic_setup().connect(&name, &guest.spec, index, nic).await?;
-                on_path("write", record, |path| std::fs::write(path, current)).await?;
+                run_path_io("write", record, |path| std::fs::write(path, current)).await?;
             }
         }
         Ok(())
@@ -61,7 +62,7 @@ impl Veths {
             let _guard = self.connecting.lock().await;
             delete(&name).await.map_err(netlink_error("remove", &name))?;
             self.nic_setup().disconnect(&name, nic).await?;
-            on_path("remove", guest.dir.join(&name), durable::remove).await?;
+            run_path_io("remove", guest.dir.join(&name), durable::remove).await?;
         }
         Ok(())
     }

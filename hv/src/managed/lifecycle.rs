@@ -19,7 +19,7 @@ use super::driver::{Driver, DriverState, SentGuard};
 use super::migration::IncomingMigration;
 use super::record::{self, Guest, Phase};
 use super::{BASE_POLL_INTERVAL, ManagedConfig};
-use crate::blocking::on_path;
+use crate::blocking::run_path_io;
 use crate::console::ConsoleHub;
 use crate::contract::epoch::ENDED_GUESTS_MAX;
 use crate::contract::{Device, EVENT_CAPACITY, GuestChange, HvEvent, StoppedBy};
@@ -97,7 +97,7 @@ impl Core {
     async fn load(&self) -> Result<&String, HvError> {
         let load_once = || async {
             let prune = |root: &std::path::Path| record::prune_exited(root, ENDED_GUESTS_MAX);
-            if let Err(error) = on_path("clean up", self.root(), prune).await {
+            if let Err(error) = run_path_io("clean up", self.root(), prune).await {
                 tracing::warn!(error = %ErrorChain(&error), "could not forget old guests");
             }
             for instance in record::instances_with_witness(&self.root()).await? {
@@ -106,7 +106,7 @@ impl Core {
             for (instance, guest) in record::read_all(self.root()).await? {
                 self.slots().entry(instance).or_default().guest = guest.map(Arc::new);
             }
-            on_path("read", "/proc/self".into(), |_| {
+            run_path_io("read", "/proc/self".into(), |_| {
                 let daemon =
                     ProcessIdentity::from_pid(std::process::id()).map_err(std::io::Error::other)?;
                 Ok(daemon.ok_or(std::io::ErrorKind::NotFound)?.boot_id)
@@ -119,7 +119,7 @@ impl Core {
     /// Returns false if this hypervisor has never been used on this node.
     pub(super) async fn has_had_guests(&self) -> bool {
         let is_watching = !self.watcher.lock().unwrap_or_else(PoisonError::into_inner).is_empty();
-        let root_exists = || on_path("look for", self.root(), std::path::Path::try_exists);
+        let root_exists = || run_path_io("look for", self.root(), std::path::Path::try_exists);
         is_watching
             || self.had_directory.get_or_try_init(root_exists).await.is_ok_and(|exists| *exists)
     }

@@ -19,7 +19,7 @@ use super::driver::{Driver, DriverState, Migrator};
 use super::hypervisor::{Managed, check_epoch};
 use super::lifecycle::GuestLock;
 use super::record::{self, Guest, Phase, RECEIVED_FILE};
-use crate::blocking::on_path;
+use crate::blocking::run_path_io;
 use crate::contract::epoch::{outcome_for_other_epoch, unknown_outcome};
 use crate::contract::migration::{
     Endpoint, LiveMigration, MigrationChannel, MigrationIntent, OutgoingMigration,
@@ -82,7 +82,7 @@ impl IncomingMigration {
                 drop(listener);
                 stage_sender.send_replace(Stage::Receiving);
                 migrator(&*driver)?.receive(&guest, stream).await?;
-                on_path("write", guest.dir.join(RECEIVED_FILE), |path| std::fs::write(path, ""))
+                run_path_io("write", guest.dir.join(RECEIVED_FILE), |path| std::fs::write(path, ""))
                     .await
             };
             let result =
@@ -136,7 +136,7 @@ impl Managed {
         }
         let guest =
             locked.record_start(self.core.plan(spec, disks, Phase::Arriving).await?).await?;
-        let listening = on_path("listen on", socket.clone(), |path| {
+        let listening = run_path_io("listen on", socket.clone(), |path| {
             durable::remove(&path.with_file_name(RECEIVED_FILE))?;
             durable::remove(path)?;
             UnixListener::bind(path)
@@ -224,10 +224,12 @@ impl Managed {
         let instance = guest.instance();
         let mut received = match &mut locked.live.incoming {
             Some(incoming) => incoming.wait().await,
-            None => match on_path("read", guest.dir.join(RECEIVED_FILE), durable::read).await? {
-                Some(_) => Ok(()),
-                None => Err(IncomingError::DaemonRestarted),
-            },
+            None => {
+                match run_path_io("read", guest.dir.join(RECEIVED_FILE), durable::read).await? {
+                    Some(_) => Ok(()),
+                    None => Err(IncomingError::DaemonRestarted),
+                }
+            }
         };
         if received.is_ok() && self.core.observe(guest).await? != DriverState::Paused {
             received = Err(IncomingError::Disappeared);

@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::blocking::on_path;
+use crate::blocking::run_path_io;
 use crate::error::HvError;
 
 const RECORD_FILE: &str = "record";
@@ -86,7 +86,7 @@ impl Guest {
 
     pub(super) async fn save(&self) -> Result<(), HvError> {
         let bytes = serde_json::to_vec(self);
-        on_path("write", self.dir.clone(), |dir| {
+        run_path_io("write", self.dir.clone(), |dir| {
             durable::create_dir(dir)?;
             durable::write(&dir.join(RECORD_FILE), &bytes?)
         })
@@ -95,7 +95,7 @@ impl Guest {
 
     pub(super) async fn save_witness(&self) -> Result<(), HvError> {
         let bytes = serde_json::to_vec(self);
-        on_path("write", witness_dir(&self.dir), |dir| {
+        run_path_io("write", witness_dir(&self.dir), |dir| {
             std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
             durable::write(&dir.join(RECORD_FILE), &bytes?)
         })
@@ -103,7 +103,7 @@ impl Guest {
     }
 
     pub(super) async fn remove_witness(&self) -> Result<(), HvError> {
-        on_path("remove", witness_dir(&self.dir), gantry_host::fs::durable::remove_dir).await
+        run_path_io("remove", witness_dir(&self.dir), gantry_host::fs::durable::remove_dir).await
     }
 
     /// Records the guest's exit. The driver's logs are kept.
@@ -111,7 +111,7 @@ impl Guest {
         let epoch = self.spec.epoch;
         let executed = self.may_have_executed();
         let bytes = serde_json::to_vec(&ExitRecord { epoch, executed, detail: detail.to_owned() });
-        on_path("write", self.dir.clone(), move |dir| {
+        run_path_io("write", self.dir.clone(), move |dir| {
             durable::write(&dir.join(EXIT_FILE), &bytes?)?;
             std::fs::write(dir.join(LAST_OUTPUT_FILE), output)?;
             durable::remove(&dir.join(RECEIVED_FILE))?;
@@ -171,16 +171,16 @@ fn read<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
 }
 
 pub(super) async fn read_guest(dir: PathBuf) -> Result<Option<Guest>, HvError> {
-    let guest = on_path("read", dir.join(RECORD_FILE), read::<Guest>).await?;
+    let guest = run_path_io("read", dir.join(RECORD_FILE), read::<Guest>).await?;
     Ok(guest.map(|guest| Guest { dir, ..guest }))
 }
 
 pub(super) async fn read_exit(dir: &Path) -> Result<Option<ExitRecord>, HvError> {
-    on_path("read", dir.join(EXIT_FILE), read).await
+    run_path_io("read", dir.join(EXIT_FILE), read).await
 }
 
 pub(super) async fn last_output(dir: &Path) -> Vec<u8> {
-    on_path("read", dir.join(LAST_OUTPUT_FILE), |path| std::fs::read(path))
+    run_path_io("read", dir.join(LAST_OUTPUT_FILE), |path| std::fs::read(path))
         .await
         .unwrap_or_default()
 }
@@ -189,7 +189,7 @@ pub(super) async fn last_output(dir: &Path) -> Vec<u8> {
 pub(super) async fn read_all(
     root: PathBuf,
 ) -> Result<BTreeMap<InstanceUuid, Option<Guest>>, HvError> {
-    on_path("list", root, |root| {
+    run_path_io("list", root, |root| {
         let mut guests = BTreeMap::new();
         let entries = match std::fs::read_dir(root) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(guests),

@@ -12,7 +12,7 @@ use gantry_host::{Command, CommandError, CommandRunner};
 use gantry_model::config::{GuestSpec, Nic, NicMode, Vlans};
 
 pub(crate) use self::bridged::tag_uplinks;
-use crate::blocking::on_path;
+use crate::blocking::run_path_io;
 use crate::error::{HvError, invalid};
 
 /// Where iproute2's `ip` may be installed.
@@ -204,10 +204,10 @@ impl NicSetup<'_> {
 /// Stops the node from forwarding packets that arrive on this interface.
 async fn isolate(tap: &str) -> Result<(), HvError> {
     let setting = |family, name| PathBuf::from(format!("/proc/sys/net/{family}/conf/{tap}/{name}"));
-    on_path("write", setting("ipv4", "forwarding"), |path| std::fs::write(path, "0")).await?;
+    run_path_io("write", setting("ipv4", "forwarding"), |path| std::fs::write(path, "0")).await?;
     // A kernel without IPv6 has no such file.
     let disable = |path: &Path| if path.exists() { std::fs::write(path, "1") } else { Ok(()) };
-    on_path("write", setting("ipv6", "disable_ipv6"), disable).await
+    run_path_io("write", setting("ipv6", "disable_ipv6"), disable).await
 }
 
 /// The environment of a network script, with Ganeti's names.

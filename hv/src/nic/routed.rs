@@ -6,7 +6,7 @@ use gantry_host::net::netlink::{Link, MAIN_TABLE, Netlink, routing_table};
 use gantry_model::config::{GuestSpec, Nic};
 
 use super::{link_of, netlink_error};
-use crate::blocking::on_path;
+use crate::blocking::run_path_io;
 use crate::error::{HvError, invalid};
 
 /// Sysctls that make the node a proxy for the guest's gateway and neighbours, without the usual
@@ -64,7 +64,7 @@ pub(super) async fn connect(
     }
     for [group, name, value] in if ip.is_ipv4() { IPV4_SETTINGS } else { IPV6_SETTINGS } {
         let path = PathBuf::from(format!("/proc/sys/net/{group}/{tap}/{name}"));
-        on_path("write", path, move |path| std::fs::write(path, value)).await?;
+        run_path_io("write", path, move |path| std::fs::write(path, value)).await?;
     }
     // Unlike ARP, neighbour discovery is only proxied for the addresses in a list.
     let network =

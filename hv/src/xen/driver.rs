@@ -21,7 +21,7 @@ use tokio::sync::OnceCell;
 use super::config::{self, ConfigInputs, text_param};
 use super::nic_files;
 use super::xl::{self, Domain, Info};
-use crate::blocking::on_path;
+use crate::blocking::run_path_io;
 use crate::console::ConsoleHub;
 use crate::error::{HvError, invalid};
 use crate::managed::{
@@ -163,13 +163,14 @@ impl Xen {
             }
         }
         let spec = spec.clone();
-        on_path("check", self.config.base.clone(), move |base| Ok(check_files(&spec, base))).await?
+        run_path_io("check", self.config.base.clone(), move |base| Ok(check_files(&spec, base)))
+            .await?
     }
 
     /// Writes the configuration of the domain and what its scripts need.
     pub(super) async fn write_files(&self, guest: &Guest) -> Result<(), HvError> {
         let guest = guest.clone();
-        on_path("write", config_path(&guest), move |path| {
+        run_path_io("write", config_path(&guest), move |path| {
             let block_script = guest.dir.join("block");
             durable::write(&block_script, include_bytes!("block.sh"))?;
             std::fs::set_permissions(&block_script, PermissionsExt::from_mode(0o700))?;
@@ -220,7 +221,7 @@ impl Xen {
             // `xl` only reports that QEMU has exited; the reason is in QEMU's log.
             Err(HvError::Tool { source, .. }) if self.kind == HypervisorKind::XenHvm => {
                 let log = format!("/var/log/xen/qemu-dm-{}.log", guest.spec.name);
-                let log = on_path("read", log.into(), |path| std::fs::read(path)).await;
+                let log = run_path_io("read", log.into(), |path| std::fs::read(path)).await;
                 let log_tail = gantry_host::tail(&log.unwrap_or_default());
                 Err(HvError::StartFailed {
                     instance: guest.instance(),
@@ -238,7 +239,7 @@ impl Xen {
         }
         // An `xl` left over from an earlier daemon could create the domain after the check below.
         let kill_creators = || async {
-            let n_creators = on_path("end the users of", config_path(guest), |path| {
+            let n_creators = run_path_io("end the users of", config_path(guest), |path| {
                 let creators =
                     find_by_arguments(&[&path.to_string_lossy()]).map_err(io::Error::other)?;
                 for process in &creators {
@@ -269,7 +270,7 @@ impl Xen {
         for file in guest.disks.iter().filter(|path| !path.starts_with("/dev")) {
             self.config.for_each_loop_device(file, "--detach").await?;
         }
-        on_path("remove", nic_files::dir(&guest.spec), durable::remove_dir).await
+        run_path_io("remove", nic_files::dir(&guest.spec), durable::remove_dir).await
     }
 
     async fn unpause(&self, guest: &Guest) -> Result<(), HvError> {
@@ -320,7 +321,7 @@ impl Xen {
             poll_until(GUEST_TIMEOUT / 12, poll).await?.ok_or_else(|| HvError::Unexpected {
                 reason: "Xen offers no terminal for it; check that xenconsoled runs".to_owned(),
             })?;
-        on_path("open", path.into(), Terminal::open).await
+        run_path_io("open", path.into(), Terminal::open).await
     }
 
     async fn node_resources(&self, kernel: &KernelView) -> Result<Resources, HvError> {

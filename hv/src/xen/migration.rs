@@ -19,7 +19,7 @@ use tokio::net::UnixStream;
 use super::config::{is_pv, text_param};
 use super::driver::{Xen, config_path, xl_program};
 use super::stream::ImageParser;
-use crate::blocking::on_path;
+use crate::blocking::run_path_io;
 use crate::contract::migration::{OutgoingMigration, Progress};
 use crate::error::{HvError, invalid};
 use crate::managed::{Guest, Migrator, SHELL, SentGuard};
@@ -176,7 +176,7 @@ impl Xen {
             return Err(match error {
                 SendError::XlStopped => {
                     let log =
-                        on_path("read", guest.dir.join(LOG), |path| std::fs::read(path)).await;
+                        run_path_io("read", guest.dir.join(LOG), |path| std::fs::read(path)).await;
                     failed(format!("{error}: {:?}", gantry_host::tail(&log.unwrap_or_default())))
                 }
                 SendError::Canceled => HvError::MigrationCanceled { instance },

@@ -99,7 +99,7 @@ impl Scheduler {
     }
 
     /// Matches all jobs again after the filters have changed.
-    pub fn filters_changed(&mut self, state: &ClusterState) {
+    pub fn reapply_filters(&mut self, state: &ClusterState) {
         for (job, cached) in &mut self.filter_decisions {
             if let Some(record) = state.jobs.get(job) {
                 *cached = evaluate_filters(state, record);

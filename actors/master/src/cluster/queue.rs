@@ -40,7 +40,7 @@ impl Handler<ChangeQueue> for ClusterActor {
         let command = Command::Config { term: context.term, deltas: vec![delta] };
         let changing = async move { context.commit_for_client(command).await.map(drop) };
         ctx.spawn_then(changing, |actor, changed, ctx| {
-            actor.scheduler.filters_changed(&actor.context.state());
+            actor.scheduler.reapply_filters(&actor.context.state());
             reply.send(changed);
             actor.start_jobs(ctx);
         });

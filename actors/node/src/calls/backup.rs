@@ -36,7 +36,7 @@ fn task_key(call: &NodeBackup) -> Uuid {
     call.instance().map_or(call.work, |instance| instance.0)
 }
 
-pub(super) async fn on_thread<T: Send + 'static>(
+pub(super) async fn run_repository_io<T: Send + 'static>(
     env: &NodeEnv,
     work: impl FnOnce() -> Result<T, BackupError> + Send + 'static,
 ) -> Result<T, Failure> {
@@ -50,7 +50,7 @@ pub(crate) async fn query_repository(
     query: impl FnOnce(Archive) -> Result<Fact, BackupError> + Send + 'static,
 ) -> Fact {
     let repository = repository.clone();
-    let answer = on_thread(env, move || query(Archive::open(&repository)?)).await;
+    let answer = run_repository_io(env, move || query(Archive::open(&repository)?)).await;
     answer.unwrap_or_else(|error| Fact::No { reason: ErrorChain(&*error).to_string() })
 }
 
@@ -64,18 +64,18 @@ async fn begin(
     let keep = call.repository.keep;
     let open = async || {
         let repository = call.repository.clone();
-        on_thread(env, move || Archive::open(&repository)).await
+        run_repository_io(env, move || Archive::open(&repository)).await
     };
     Ok(Some(match call.action.clone() {
         BackupAction::Prepare => {
-            let is_new = on_thread(env, move || Archive::create(&repository)).await?;
+            let is_new = run_repository_io(env, move || Archive::create(&repository)).await?;
             let note =
                 if is_new { "Created a new repository" } else { "The key opens the repository" };
             outcome.notes.push(note.to_owned());
             return Ok(None);
         }
         BackupAction::ChangeKey(new_key) => {
-            on_thread(env, move || Archive::change_key(&repository, &new_key)).await?;
+            run_repository_io(env, move || Archive::change_key(&repository, &new_key)).await?;
             return Ok(None);
         }
         BackupAction::Create(new) => {
@@ -86,7 +86,7 @@ async fn begin(
             let target = open_disk(env, &disk, true).await?;
             let start =
                 move || RestoreOperation::new(archive, &instance, id, &from, target, is_blank);
-            Box::new(on_thread(env, start).await?)
+            Box::new(run_repository_io(env, start).await?)
         }
         BackupAction::Live(live) => {
             let LiveStage::Fill { index, is_blank } = live.stage else { return Ok(None) };
@@ -96,18 +96,23 @@ async fn begin(
             let start = move || {
                 RestoreOperation::new(archive, &live.name, live.id, &from, target, is_blank)
             };
-            Box::new(on_thread(env, start).await?)
+            Box::new(run_repository_io(env, start).await?)
         }
         BackupAction::Verify { instance, id, disks } => {
             let archive = open().await?;
             Box::new(
-                on_thread(env, move || VerifyOperation::new(archive, instance.as_ref(), id, disks))
-                    .await?,
+                run_repository_io(env, move || {
+                    VerifyOperation::new(archive, instance.as_ref(), id, disks)
+                })
+                .await?,
             )
         }
         BackupAction::Prune(selection) => {
             let archive = open().await?;
-            Box::new(on_thread(env, move || PruneOperation::new(archive, &selection, keep)).await?)
+            Box::new(
+                run_repository_io(env, move || PruneOperation::new(archive, &selection, keep))
+                    .await?,
+            )
         }
     }))
 }
@@ -148,7 +153,7 @@ async fn advance(
         }
         let parked = env.backups.lock().remove(&task_key(call));
         let (id, mut work) = parked.ok_or(Canceled)?;
-        let (progress, work) = on_thread(env, move || Ok((work.step(), work))).await?;
+        let (progress, work) = run_repository_io(env, move || Ok((work.step(), work))).await?;
         env.backups.lock().insert(task_key(call), (id, work));
         gantry_host::stall::report_progress();
         match progress? {
@@ -169,7 +174,7 @@ async fn end(env: &NodeEnv, call: &NodeBackup, is_done: bool) -> Vec<String> {
         Some((_, mut work)) => work.abandon(),
         None => Ok(()),
     };
-    let abandoned = on_thread(env, abandon).await;
+    let abandoned = run_repository_io(env, abandon).await;
     let mut warnings = release(env, &call.action, is_done).await;
     warnings.extend(abandoned.err().map(|error| ErrorChain(&*error).to_string()));
     warnings

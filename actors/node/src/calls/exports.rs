@@ -17,7 +17,7 @@ use gantry_wire::ErrorChain;
 
 use super::CallHandler;
 use super::disk::recover_by_repeating;
-use super::disk::transfer::{Failure, on_thread};
+use super::disk::transfer::{Failure, run_disk_io};
 use crate::env::{NodeEnv, pool_fault};
 use crate::storage::exports::Exports;
 use crate::tables::grants::{DumpFile, Grant};
@@ -30,7 +30,7 @@ pub(super) async fn open(env: &NodeEnv, peer: NodeUuid, dump: &DumpFile) -> Resu
         Grant::Write(name) => exports.create_dump(&name, &file),
         Grant::Read { path, stamp } => exports.open_dump(&path, stamp, &file),
     };
-    on_thread(env, open).await
+    run_disk_io(env, open).await
 }
 
 /// Lists the exports, or reads the one in `path`.
@@ -91,7 +91,7 @@ impl CallHandler for NodeExport {
             Fault::new(FaultCode::EnvironmentError, ErrorChain(&*error).to_string())
                 .context("change the directory of exports")
         };
-        on_thread(env, move || change(&exports, &call))
+        run_disk_io(env, move || change(&exports, &call))
             .map(move |result| result.map(CallOutcome::with_notes).map_err(to_fault))
             .boxed()
     }

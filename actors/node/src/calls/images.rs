@@ -26,7 +26,7 @@ use gantry_storage::{DumpReader, DumpTarget, DumpWriter, ImageFile};
 use gantry_wire::{Access, ErrorChain};
 
 use super::CallHandler;
-use super::disk::transfer::{Failure, device_of, on_thread};
+use super::disk::transfer::{Failure, device_of, run_disk_io};
 use super::disk::{await_closed, ensure_not_in_use, recover_by_repeating, storage_of};
 use super::exports::dump::{
     Canceled, DUMP_TIMEOUT, Sink, Source, TransferControl, copy_dump, read_status, send_status,
@@ -64,7 +64,7 @@ pub(crate) async fn serve(env: Arc<NodeEnv>, image: ImageUuid, mut stream: BulkS
     let path = ImageFiles::new(&env.state_dir, image).copy_path();
     let stream = &mut stream;
     let served = async {
-        let opened = on_thread(&env, move || File::open(path)).await;
+        let opened = run_disk_io(&env, move || File::open(path)).await;
         send_status(stream, opened.as_ref().err()).await?;
         let Ok(file) = opened else { return Ok(stream.writer.finish().await?) };
         let source = Source::Local(DumpReader::new(file, u64::MAX, 0));
@@ -83,13 +83,13 @@ async fn store_first_copy(
     make: impl Future<Output = Result<CallOutcome, Failure>>,
 ) -> Result<CallOutcome, Failure> {
     let copy = files.copy_path();
-    let existing = on_thread(env, move || ImageFiles::content(&copy)).await?;
+    let existing = run_disk_io(env, move || ImageFiles::content(&copy)).await?;
     let outcome = if existing.is_none() { make.await? } else { CallOutcome::default() };
     let keep = move || {
         let content = existing.map_or_else(|| files.commit(NEW, None), Ok)?;
         files.remove(false).map(|()| content)
     };
-    let answer = NodeImage::outcome(ImageAnswer::Stored(on_thread(env, keep).await?)).answer;
+    let answer = NodeImage::outcome(ImageAnswer::Stored(run_disk_io(env, keep).await?)).answer;
     Ok(CallOutcome { answer, ..outcome })
 }
 
@@ -101,7 +101,7 @@ async fn store(
     let (path, notes) = download::verify(env, &files, source).await?;
     let [new, inner] = [NEW, INNER].map(|name| files.path(name));
     let create = move || Ok((files.create(NEW)?, files.create(INNER)?));
-    let (raw, unpacked) = on_thread(env, create).await?;
+    let (raw, unpacked) = run_disk_io(env, create).await?;
     // Errors name our local file, which means nothing to the user, so `explain` replaces the name.
     let [local_path, local_inner] = [&path, &inner].map(|path| path.display().to_string());
     let convert = move || {
@@ -136,14 +136,14 @@ pub(super) async fn with_raw_image<T>(
     let files = ImageFiles::new(&env.state_dir, image);
     let run = async {
         let prefetched = files.path(PREFETCHED);
-        if on_thread(env, move || prefetched.try_exists()).await? {
+        if run_disk_io(env, move || prefetched.try_exists()).await? {
             return work(files.path(PREFETCHED)).await;
         }
         make_raw(env, image, location, instance).await?;
         work(files.path(NEW)).await
     };
     let result = run.await;
-    let removed = on_thread(env, move || files.remove(true)).await;
+    let removed = run_disk_io(env, move || files.remove(true)).await;
     result.and_then(|value| removed.map(|()| value))
 }
 
@@ -199,11 +199,11 @@ async fn prefetch(
     };
     let fetched = async {
         make_raw(env, image, url, instance).await?;
-        on_thread(env, keep).await
+        run_disk_io(env, keep).await
     };
     let fetched = fetched.await;
     if fetched.is_err() {
-        on_thread(env, move || files.remove(true)).await?;
+        run_disk_io(env, move || files.remove(true)).await?;
     }
     fetched
 }
@@ -213,14 +213,14 @@ async fn capture(env: &NodeEnv, files: ImageFiles, disk: &Volume) -> Result<Call
     let device = device_of(&*storage, disk).await?;
     let copied = async {
         let (from, to) =
-            on_thread(env, move || Ok((File::open(device)?, files.create(NEW)?))).await?;
+            run_disk_io(env, move || Ok((File::open(device)?, files.create(NEW)?))).await?;
         let source = Source::Local(DumpReader::new(from, u64::MAX, 0));
         let copy = to.try_clone()?;
         let sink = Sink::Local(DumpWriter::new(to, DumpTarget::File));
         copy_dump(env, source, sink, env.stops.deadline(disk.instance, DUMP_TIMEOUT).into())
             .await?;
         // The size of an image is a whole number of MiB.
-        on_thread(env, move || {
+        run_disk_io(env, move || {
             copy.set_len(copy.metadata()?.len().next_multiple_of(MiB(1).bytes()))?;
             copy.sync_all()
         })
@@ -245,7 +245,7 @@ async fn fetch(
     let part = instance.to_string();
     let copy = files.copy_path();
     let bytes = content.size.bytes();
-    if on_thread(env, move || Ok(copy.metadata().is_ok_and(|metadata| metadata.len() == bytes)))
+    if run_disk_io(env, move || Ok(copy.metadata().is_ok_and(|metadata| metadata.len() == bytes)))
         .await?
     {
         return Ok(CallOutcome::default());
@@ -257,7 +257,7 @@ async fn fetch(
             let first = read_status(&mut stream).await??;
             let new_files = files.clone();
             let name = part.clone();
-            let file = on_thread(env, move || {
+            let file = run_disk_io(env, move || {
                 new_files.create(&name).and_then(|file| file.set_len(bytes).map(|()| file))
             });
             let sink = DumpWriter::new(file.await?, DumpTarget::Disk { bytes, is_blank: true });
@@ -272,7 +272,7 @@ async fn fetch(
             let files = files.clone();
             let name = part.clone();
             let content = content.clone();
-            on_thread(env, move || files.commit(&name, Some(&content))).await
+            run_disk_io(env, move || files.commit(&name, Some(&content))).await
         };
         let Err(error) = fetched.await else {
             return Ok(CallOutcome { warnings, ..CallOutcome::default() });
@@ -294,7 +294,7 @@ async fn watch_space(env: &NodeEnv, image: ImageUuid) -> Result<(), Failure> {
     loop {
         tokio::time::sleep(SPACE_CHECK_INTERVAL).await;
         let files = ImageFiles::new(&env.state_dir, image);
-        on_thread(env, move || files.check_reserve()).await?;
+        run_disk_io(env, move || files.check_reserve()).await?;
     }
 }
 
@@ -330,7 +330,7 @@ async fn perform(env: &NodeEnv, call: &NodeImage) -> Result<CallOutcome, Failure
         }
         ImageAction::Remove => {
             env.downloads.end(image);
-            on_thread(env, move || files.remove(true).map(|()| CallOutcome::default())).await
+            run_disk_io(env, move || files.remove(true).map(|()| CallOutcome::default())).await
         }
     }
 }
@@ -365,7 +365,7 @@ impl CallHandler for NodeImage {
             // A partial copy must not keep the file system full.
             if let (Err(_), ImageAction::Fetch { instance, .. }) = (&result, &self.action) {
                 let part = ImageFiles::new(&env.state_dir, self.image).path(&instance.to_string());
-                let removed = on_thread(env, move || durable::remove(&part)).await;
+                let removed = run_disk_io(env, move || durable::remove(&part)).await;
                 removed.map_err(|error| transfer_fault(&error, attempted))?;
             }
             result.map_err(|error| transfer_fault(&error, attempted))

@@ -90,7 +90,7 @@ async fn refuse_mounted(env: &NodeEnv, spec: &GuestSpec, devices: &[Device]) -> 
         let open =
             move || std::fs::File::options().read(true).custom_flags(nix::libc::O_EXCL).open(path);
         let attempted = format!("start instance {}", spec.name);
-        let opened = env.on_disk("open a disk", open).await;
+        let opened = env.run_on_disk_pool("open a disk", open).await;
         let opened = opened.map_err(|error| pool_fault(&error, &attempted))?;
         // The hypervisor reports any other failure.
         if opened.is_err_and(|error| error.kind() == std::io::ErrorKind::ResourceBusy) {

@@ -225,7 +225,7 @@ async fn run(
 ) -> Result<(), Fault> {
     let log = log_path(call, env);
     let mut n_shown = 0;
-    env.on_path(USE_LOG, &log, remove_old_logs).await?;
+    env.run_path_io(USE_LOG, &log, remove_old_logs).await?;
     let variables = variables(call, definition, paths, pipe.as_ref());
     let command = command(call, definition, &log).only_env(variables);
     let code = match call.script {
@@ -240,13 +240,13 @@ async fn run(
     if failure.is_some() {
         await_exit(env, &log).await;
     }
-    env.on_path(USE_LOG, &log, truncate_log).await?;
+    env.run_path_io(USE_LOG, &log, truncate_log).await?;
     let script = call.script.as_str();
     let os = &call.os;
     let Some((code, failure)) = failure else {
         show_output(call, env, &mut n_shown, true).await;
         if call.secret.names().next().is_some() {
-            env.on_path(USE_LOG, &log, gantry_host::fs::durable::remove).await?;
+            env.run_path_io(USE_LOG, &log, gantry_host::fs::durable::remove).await?;
         }
         return Ok(());
     };
@@ -262,7 +262,7 @@ async fn read_output(call: &InstanceRunOsScript, env: &NodeEnv, from: u64) -> (u
     if hidden_params(call).names().next().is_some() {
         return (from, Vec::new());
     }
-    env.on_path(USE_LOG, &log_path(call, env), move |log| tail(log, from))
+    env.run_path_io(USE_LOG, &log_path(call, env), move |log| tail(log, from))
         .await
         .unwrap_or((from, Vec::new()))
 }
@@ -314,7 +314,7 @@ async fn watch(
                 disks.iter().map(|disk| write_marker(disk)).collect::<Vec<_>>(),
             ))
         };
-        let current = env.on_path(USE_LOG, log, poll).await.ok();
+        let current = env.run_path_io(USE_LOG, log, poll).await.ok();
         if current.as_ref().is_some_and(|(bytes, _)| *bytes > LOG_BYTES_MAX) {
             let reason = format!("was killed, because it printed more than {LOG_BYTES_MAX} bytes");
             return (FaultCode::EnvironmentError, reason);

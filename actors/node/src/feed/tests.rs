@@ -53,14 +53,14 @@ fn listed(guests: Vec<GuestReport>, unreadable: Vec<UnreadableGuest>) -> FeedEve
 }
 
 /// The only report among the effects.
-fn sent(effects: &[FeedEffect]) -> (u64, u64, &[ReportEvent]) {
+fn expect_report(effects: &[FeedEffect]) -> (u64, u64, &[ReportEvent]) {
     match effects {
         [FeedEffect::Send { attempt, first, events }] => (*attempt, *first, events),
         other => panic!("expected one report: {other:?}"),
     }
 }
 
-fn waits(effects: &[FeedEffect]) -> (u64, Duration) {
+fn expect_wait(effects: &[FeedEffect]) -> (u64, Duration) {
     match effects {
         [FeedEffect::Wake { timer, after }] => (*timer, *after),
         other => panic!("expected a wait: {other:?}"),
@@ -75,7 +75,7 @@ fn next(attempt: u64, next: u64) -> FeedEvent {
 fn acknowledged_feed() -> FeedState {
     let mut feed = FeedState::new(info(1), vec![guest(1, 1)], vec![], 0);
     let effects = feed.step(FeedEvent::Reconnected);
-    let (attempt, ..) = sent(&effects);
+    let (attempt, ..) = expect_report(&effects);
     assert!(feed.step(next(attempt, 1)).is_empty());
     feed
 }
@@ -83,9 +83,9 @@ fn acknowledged_feed() -> FeedState {
 #[test]
 fn a_new_master_does_not_wait_for_the_answer_of_the_old_one() {
     let mut feed = FeedState::new(info(1), Vec::new(), Vec::new(), 0);
-    assert_eq!(sent(&feed.step(FeedEvent::Reconnected)).0, 1);
+    assert_eq!(expect_report(&feed.step(FeedEvent::Reconnected)).0, 1);
     let effects = feed.step(FeedEvent::NewMaster);
-    assert!(matches!(sent(&effects), (2, _, [ReportEvent::Full { .. }])), "{effects:?}");
+    assert!(matches!(expect_report(&effects), (2, _, [ReportEvent::Full { .. }])), "{effects:?}");
 }
 
 #[test]
@@ -93,19 +93,19 @@ fn the_first_report_is_full_and_has_number_zero() {
     let mut feed = FeedState::new(info(1), vec![guest(1, 1)], vec![], 0);
     let effects = feed.step(FeedEvent::Info(info(2)));
     let full = ReportEvent::Full { info: info(2), guests: vec![guest(1, 1)], unreadable: vec![] };
-    assert_eq!(sent(&effects), (1, 0, &[full][..]));
+    assert_eq!(expect_report(&effects), (1, 0, &[full][..]));
 }
 
 #[test]
 fn one_report_is_in_flight_at_a_time_and_later_events_are_batched() {
     let mut feed = acknowledged_feed();
     let first = feed.step(FeedEvent::Guest(guest(2, 1)));
-    assert_eq!(sent(&first), (2, 1, &[ReportEvent::Guest(guest(2, 1))][..]));
+    assert_eq!(expect_report(&first), (2, 1, &[ReportEvent::Guest(guest(2, 1))][..]));
     assert!(feed.step(FeedEvent::Gone(instance(1), None)).is_empty());
     assert!(feed.step(FeedEvent::Guest(guest(3, 1))).is_empty());
     let rest = feed.step(next(2, 2));
     let events = [gone(1), ReportEvent::Guest(guest(3, 1))];
-    assert_eq!(sent(&rest), (3, 2, &events[..]));
+    assert_eq!(expect_report(&rest), (3, 2, &events[..]));
 }
 
 #[test]
@@ -121,7 +121,7 @@ fn a_listing_is_reported_as_a_difference() {
     let mut feed = acknowledged_feed();
     let effects = feed.step(listed(vec![guest(2, 1)], vec![]));
     let events = [gone(1), ReportEvent::Guest(guest(2, 1))];
-    assert_eq!(sent(&effects).2, events);
+    assert_eq!(expect_report(&effects).2, events);
 }
 
 #[test]
@@ -133,12 +133,12 @@ fn an_unreadable_guest_is_kept_and_named_in_one_full_report() {
     };
     let mut feed = acknowledged_feed();
     let effects = feed.step(listed(vec![], vec![unreadable(1)]));
-    assert_eq!(sent(&effects), (2, 1, &[full(vec![unreadable(1)])][..]));
+    assert_eq!(expect_report(&effects), (2, 1, &[full(vec![unreadable(1)])][..]));
     assert!(feed.step(next(2, 2)).is_empty());
     assert!(feed.step(FeedEvent::Unreadable(unreadable(1))).is_empty(), "that is known");
     assert!(feed.step(listed(vec![], vec![unreadable(1)])).is_empty(), "that is known");
     let effects = feed.step(FeedEvent::Guest(guest(1, 1)));
-    assert_eq!(sent(&effects).2, [full(vec![])], "it can be read again");
+    assert_eq!(expect_report(&effects).2, [full(vec![])], "it can be read again");
 }
 
 #[test]
@@ -147,10 +147,10 @@ fn a_failed_report_is_sent_again_unchanged_after_a_growing_wait() {
     let mut effects = feed.step(FeedEvent::Guest(guest(2, 1)));
     let mut last = Duration::ZERO;
     for _ in 0..10 {
-        let (attempt, first, events) = sent(&effects);
+        let (attempt, first, events) = expect_report(&effects);
         assert_eq!((first, events), (1, &[ReportEvent::Guest(guest(2, 1))][..]));
         let failed = feed.step(FeedEvent::Failed { attempt });
-        let (timer, after) = waits(&failed);
+        let (timer, after) = expect_wait(&failed);
         assert!(after >= last && after <= BACKOFF_MAX, "{after:?} after {last:?}");
         last = after;
         effects = feed.step(FeedEvent::Woke { timer });
@@ -166,10 +166,10 @@ fn answers_to_older_attempts_and_old_timers_are_ignored() {
     assert!(feed.step(FeedEvent::Failed { attempt: 1 }).is_empty());
     assert!(feed.step(FeedEvent::Woke { timer: 77 }).is_empty());
     let effects = feed.step(FeedEvent::Failed { attempt: 2 });
-    let (timer, _) = waits(&effects);
+    let (timer, _) = expect_wait(&effects);
     assert!(feed.step(next(2, 2)).is_empty());
     assert!(feed.step(FeedEvent::Woke { timer: timer - 1 }).is_empty());
-    assert_eq!(sent(&feed.step(FeedEvent::Woke { timer })).1, 1);
+    assert_eq!(expect_report(&feed.step(FeedEvent::Woke { timer })).1, 1);
 }
 
 #[test]
@@ -179,7 +179,7 @@ fn a_leader_without_observed_state_gets_a_full_report() {
     let effects = feed.step(FeedEvent::Answered { attempt: 2, ack: ReportAck::Full });
     let guests = vec![guest(1, 1), guest(2, 1)];
     let full = ReportEvent::Full { info: info(1), guests, unreadable: vec![] };
-    assert_eq!(sent(&effects), (3, 2, &[full][..]));
+    assert_eq!(expect_report(&effects), (3, 2, &[full][..]));
 }
 
 #[test]
@@ -188,7 +188,7 @@ fn a_leader_that_asks_for_dropped_or_unsent_events_gets_a_full_report() {
         let mut feed = acknowledged_feed();
         feed.step(FeedEvent::Guest(guest(2, 1)));
         let effects = feed.step(next(2, wanted));
-        assert!(matches!(sent(&effects).2, [ReportEvent::Full { .. }]), "{wanted}");
+        assert!(matches!(expect_report(&effects).2, [ReportEvent::Full { .. }]), "{wanted}");
     }
 }
 
@@ -196,11 +196,11 @@ fn a_leader_that_asks_for_dropped_or_unsent_events_gets_a_full_report() {
 fn a_leader_that_accepts_nothing_is_not_flooded() {
     let mut feed = acknowledged_feed();
     feed.step(FeedEvent::Guest(guest(2, 1)));
-    assert_eq!(waits(&feed.step(next(2, 1))).1, BACKOFF_FIRST);
+    assert_eq!(expect_wait(&feed.step(next(2, 1))).1, BACKOFF_FIRST);
     let mut feed = FeedState::new(info(1), vec![], vec![], 0);
     feed.step(FeedEvent::Reconnected);
     let effects = feed.step(FeedEvent::Answered { attempt: 1, ack: ReportAck::Full });
-    assert_eq!(waits(&effects).1, BACKOFF_FIRST);
+    assert_eq!(expect_wait(&effects).1, BACKOFF_FIRST);
 }
 
 #[test]
@@ -208,11 +208,11 @@ fn a_node_that_is_not_a_member_waits_before_retrying() {
     let mut feed = acknowledged_feed();
     feed.step(FeedEvent::Guest(guest(2, 1)));
     let effects = feed.step(FeedEvent::Answered { attempt: 2, ack: ReportAck::NotAMember });
-    let (timer, after) = waits(&effects);
+    let (timer, after) = expect_wait(&effects);
     assert_eq!(after, NOT_A_MEMBER_DELAY);
     assert!(feed.step(FeedEvent::Info(info(3))).is_empty());
     let effects = feed.step(FeedEvent::Woke { timer });
-    assert!(matches!(sent(&effects).2, [ReportEvent::Full { .. }]));
+    assert!(matches!(expect_report(&effects).2, [ReportEvent::Full { .. }]));
 }
 
 #[test]
@@ -220,9 +220,9 @@ fn a_reconnect_ends_a_wait_with_a_full_report() {
     let mut feed = acknowledged_feed();
     feed.step(FeedEvent::Guest(guest(2, 1)));
     let effects = feed.step(FeedEvent::Failed { attempt: 2 });
-    let (timer, _) = waits(&effects);
+    let (timer, _) = expect_wait(&effects);
     let effects = feed.step(FeedEvent::Reconnected);
-    assert!(matches!(sent(&effects).2, [ReportEvent::Full { .. }]));
+    assert!(matches!(expect_report(&effects).2, [ReportEvent::Full { .. }]));
     assert!(feed.step(FeedEvent::Woke { timer }).is_empty());
 }
 
@@ -231,26 +231,26 @@ fn measurements_without_a_leader_do_not_pile_up() {
     let mut feed = acknowledged_feed();
     feed.step(FeedEvent::Guest(guest(2, 1)));
     let effects = feed.step(FeedEvent::Failed { attempt: 2 });
-    let (timer, _) = waits(&effects);
+    let (timer, _) = expect_wait(&effects);
     for memory_free in 0..1_000 {
         assert!(feed.step(FeedEvent::Info(info(memory_free))).is_empty());
     }
     let effects = feed.step(FeedEvent::Woke { timer });
     let events = [ReportEvent::Guest(guest(2, 1)), ReportEvent::Info(info(999))];
-    assert_eq!(sent(&effects).2, events);
+    assert_eq!(expect_report(&effects).2, events);
 }
 
 #[test]
 fn a_sent_event_never_changes_under_its_number() {
     let mut feed = acknowledged_feed();
     let effects = feed.step(FeedEvent::Info(info(5)));
-    assert_eq!(sent(&effects), (2, 1, &[ReportEvent::Info(info(5))][..]));
+    assert_eq!(expect_report(&effects), (2, 1, &[ReportEvent::Info(info(5))][..]));
     assert!(feed.step(FeedEvent::Info(info(6))).is_empty());
     let effects = feed.step(FeedEvent::Failed { attempt: 2 });
-    let (timer, _) = waits(&effects);
+    let (timer, _) = expect_wait(&effects);
     let effects = feed.step(FeedEvent::Woke { timer });
     let events = [ReportEvent::Info(info(5)), ReportEvent::Info(info(6))];
-    assert_eq!(sent(&effects), (3, 1, &events[..]));
+    assert_eq!(expect_report(&effects), (3, 1, &events[..]));
 }
 
 #[test]
@@ -261,7 +261,9 @@ fn an_overflow_becomes_a_full_report() {
         assert!(feed.step(FeedEvent::Guest(guest(3, epoch))).is_empty());
     }
     let effects = feed.step(next(2, 2));
-    assert!(matches!(sent(&effects).2, [ReportEvent::Full { guests, .. }] if guests.len() == 3));
+    assert!(
+        matches!(expect_report(&effects).2, [ReportEvent::Full { guests, .. }] if guests.len() == 3)
+    );
 }
 
 #[test]
@@ -272,9 +274,9 @@ fn a_burst_is_sent_in_batches() {
         feed.step(FeedEvent::Guest(guest(3, epoch)));
     }
     let effects = feed.step(next(2, 2));
-    assert_eq!(sent(&effects).2.len(), BATCH_EVENTS_MAX);
+    assert_eq!(expect_report(&effects).2.len(), BATCH_EVENTS_MAX);
     let effects = feed.step(next(3, 2 + BATCH_EVENTS_MAX as u64));
-    assert_eq!(sent(&effects).2.len(), 5);
+    assert_eq!(expect_report(&effects).2.len(), 5);
 }
 
 /// A model of the cluster actor. It applies events in order, once each, and asks for missing ones.

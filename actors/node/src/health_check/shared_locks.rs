@@ -30,7 +30,7 @@ pub(super) async fn examine(env: &NodeEnv, check: &HealthCheck, findings: &mut H
         Ok((file_locks::locked_bytes(&file)?, file))
     };
     let marker = SharedMarker::path_in(Path::new(directory));
-    match env.on_path("lock a file in the shared directory", &marker, test).await {
+    match env.run_path_io("lock a file in the shared directory", &marker, test).await {
         Ok((seen, file)) => {
             findings.lock_test = Some(LockTest { time: env.now(), seen });
             tokio::spawn(async move {

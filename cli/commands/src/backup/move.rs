@@ -13,9 +13,9 @@ use gantry_framework::context::{Context, OtherCluster};
 use gantry_framework::error::CommandError;
 use gantry_framework::full_names;
 use gantry_framework::jobs::{JobEnd, run_job};
-use gantry_framework::options::{Allocator, OpOptions, SubmitArgs, allocator_argument};
+use gantry_framework::options::{Allocator, OpOptions, SubmitArgs, parse_allocator};
 use gantry_framework::parse::arguments::{
-    KeyValuesArgument, address_argument, key_values_argument,
+    KeyValuesArgument, parse_address, parse_key_values_argument,
 };
 use gantry_framework::parse::duration::parse_duration;
 use gantry_framework::parse::keyval::{KeyValues, parse_named_key_values};
@@ -60,7 +60,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "DIR")]
     to: PathBuf,
     /// Address of a master candidate of the other cluster, if that directory has none
-    #[arg(long, value_name = "HOST:PORT", value_parser = address_argument)]
+    #[arg(long, value_name = "HOST:PORT", value_parser = parse_address)]
     to_endpoint: Option<String>,
     /// New name of the instance
     #[arg(long, value_name = "NAME")]
@@ -76,7 +76,7 @@ pub(crate) struct Args {
     dest_disk_template: Option<DiskTemplate>,
     /// Allocator that chooses the nodes
     #[arg(short = 'I', long, value_name = "NAME", conflicts_with = "dest_primary_node",
-        value_parser = allocator_argument)]
+        value_parser = parse_allocator)]
     iallocator: Option<Allocator>,
     /// Replace all its interfaces, as in `gantry instance add`
     #[arg(long, value_name = "N:KEY=VALUE,...", value_parser = parse_nic)]
@@ -86,10 +86,10 @@ pub(crate) struct Args {
         value_parser = parse_named_key_values)]
     hypervisor_parameters: Option<(String, KeyValues)>,
     /// Backend parameters that change
-    #[arg(short = 'B', long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
+    #[arg(short = 'B', long, value_name = "KEY=VALUE,...", value_parser = parse_key_values_argument)]
     backend_parameters: Option<KeyValuesArgument>,
     /// OS parameters that change
-    #[arg(short = 'O', long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
+    #[arg(short = 'O', long, value_name = "KEY=VALUE,...", value_parser = parse_key_values_argument)]
     os_parameters: Option<KeyValuesArgument>,
     /// Private OS parameters that change, or that the other cluster asks you to repeat
     #[arg(long, value_name = "KEY=VALUE,...")]

@@ -4,7 +4,7 @@ use gantry_framework::error::CommandError;
 use gantry_framework::inherited_params::{ParamTexts, value_text};
 use gantry_framework::options::{ALLOCATOR_NAME, is_allocator};
 use gantry_framework::parse::ParseError;
-use gantry_framework::parse::arguments::{KeyValuesArgument, key_values_argument};
+use gantry_framework::parse::arguments::{KeyValuesArgument, parse_key_values_argument};
 
 /// Options that select the allocator, which chooses nodes when the user names none.
 #[derive(Clone, Debug, clap::Args)]
@@ -13,7 +13,7 @@ pub(super) struct AllocatorArgs {
     #[arg(short = 'I', long, value_name = "NAME", value_parser = allocator_name)]
     default_iallocator: Option<String>,
     /// Default options for allocators: KEY=VALUE, or KEY alone
-    #[arg(long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
+    #[arg(long, value_name = "KEY=VALUE,...", value_parser = parse_key_values_argument)]
     default_iallocator_params: Option<KeyValuesArgument>,
 }
 

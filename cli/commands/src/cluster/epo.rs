@@ -20,7 +20,7 @@ use gantry_model::units::{MiB, Millis};
 use serde::Deserialize;
 use tokio::time::Instant;
 
-use crate::node::{power_delay, show_power};
+use crate::node::{parse_power_delay, show_power};
 
 /// Keeps the watcher from restarting the stopped instances for longer than any outage. Users cannot
 /// enter this exact duration, so it also identifies the pause as set by this command.
@@ -62,7 +62,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "TIME", default_value = "120", value_parser = parse_duration)]
     shutdown_timeout: Millis,
     /// Number of seconds to wait after switching on a node
-    #[arg(long, value_name = "SECONDS", default_value = "2.0", value_parser = power_delay)]
+    #[arg(long, value_name = "SECONDS", default_value = "2.0", value_parser = parse_power_delay)]
     power_delay: Millis,
 }
 

@@ -10,7 +10,7 @@ use gantry_framework::error::CommandError;
 use gantry_framework::machine::InitArgs;
 use gantry_framework::parse::ParseError;
 use gantry_framework::parse::arguments::{
-    KeyValuesArgument, address_argument, hypervisor_help, key_values_argument,
+    KeyValuesArgument, hypervisor_help, parse_address, parse_key_values_argument,
 };
 use gantry_framework::parse::keyval::{KeyValues, parse_named_key_values};
 use gantry_framework::parse::nic::nic_overrides;
@@ -43,7 +43,7 @@ pub(crate) struct Args {
     ///
     /// The default is the address of the host's name, with port 1811. The daemon listens on this
     /// port on all addresses of the machine, unless `gantry daemon --listen` names one.
-    #[arg(long, value_name = "HOST:PORT", value_parser = address_argument)]
+    #[arg(long, value_name = "HOST:PORT", value_parser = parse_address)]
     address: Option<String>,
     /// Hypervisors to enable; the first is the default for new instances
     #[arg(long, value_name = "NAMES", value_delimiter = ',', default_value = "kvm")]
@@ -66,15 +66,15 @@ pub(crate) struct Args {
     /// Default parameters of network interfaces: mode=, link=, vlan=
     ///
     /// The default link is a bridge of this machine, if there is one.
-    #[arg(short = 'N', long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
+    #[arg(short = 'N', long, value_name = "KEY=VALUE,...", value_parser = parse_key_values_argument)]
     nic_parameters: Option<KeyValuesArgument>,
     /// First three bytes of generated MAC addresses
     #[arg(short, long, value_name = "XX:XX:XX", default_value = "aa:00:00",
-        value_parser = mac_prefix_argument)]
+        value_parser = parse_mac_prefix)]
     mac_prefix: String,
     /// Number of master candidates: nodes that store the cluster's state
     #[arg(short = 'C', long, value_name = "N", default_value_t = 10,
-        value_parser = pool_size_argument)]
+        value_parser = parse_pool_size)]
     candidate_pool_size: u32,
     /// Default hypervisor parameters, for example kvm:acpi=false
     #[arg(short = 'H', long, value_name = "HV:KEY=VALUE,...",
@@ -82,7 +82,7 @@ pub(crate) struct Args {
             "Default hypervisor parameters, for example kvm:acpi=false"))]
     hypervisor_parameters: Vec<(String, KeyValues)>,
     /// Default backend parameters, for example maxmem=1G,vcpus=2
-    #[arg(short = 'B', long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
+    #[arg(short = 'B', long, value_name = "KEY=VALUE,...", value_parser = parse_key_values_argument)]
     backend_parameters: Option<KeyValuesArgument>,
     #[command(flatten)]
     settings: SettingsArgs,
@@ -91,12 +91,12 @@ pub(crate) struct Args {
 }
 
 /// Parses the candidate pool size for clap.
-pub(crate) fn pool_size_argument(text: &str) -> Result<u32, ParseError> {
+pub(crate) fn parse_pool_size(text: &str) -> Result<u32, ParseError> {
     let size = text.parse().ok().filter(|size| *size > 0);
     size.ok_or_else(|| ParseError::new("size", text, "a whole number of nodes (1 or more)"))
 }
 
-fn mac_prefix_argument(text: &str) -> Result<String, ParseError> {
+fn parse_mac_prefix(text: &str) -> Result<String, ParseError> {
     let expected = "three hexadecimal bytes separated by colons, with an even first byte";
     let invalid = || ParseError::new("MAC prefix", text, expected);
     let bytes: Vec<u8> = text
@@ -220,18 +220,18 @@ mod tests {
     #[test]
     fn addresses_have_a_host_and_a_port() {
         for good in ["192.0.2.1:1811", "node1.example:1", "[::1]:65535"] {
-            assert!(address_argument(good).is_ok(), "{good}");
+            assert!(parse_address(good).is_ok(), "{good}");
         }
         for bad in ["", "node1", ":1811", "node1:", "node1:0", "node1:65536", "node1:x"] {
-            assert!(address_argument(bad).is_err(), "{bad}");
+            assert!(parse_address(bad).is_err(), "{bad}");
         }
     }
 
     #[test]
     fn mac_prefix_must_be_three_bytes_and_unicast() {
-        assert_eq!(mac_prefix_argument("AA:00:0f").as_deref(), Ok("aa:00:0f"));
+        assert_eq!(parse_mac_prefix("AA:00:0f").as_deref(), Ok("aa:00:0f"));
         for bad in ["", "aa", "aa:00", "aa:00:00:00", "ab:00:00", "aa:0:00", "aa:+1:00", "gg:0:0"] {
-            assert!(mac_prefix_argument(bad).is_err(), "{bad}");
+            assert!(parse_mac_prefix(bad).is_err(), "{bad}");
         }
     }
 

@@ -9,7 +9,7 @@ use gantry_model::units::Millis;
 use gantry_model::verify::Code;
 
 use super::rolling::{GuestPolicy, RollingTask, Step, abort, run_rolling};
-use super::verify::code_argument;
+use super::verify::parse_error_code;
 
 /// Run a command on nodes, each while it is out of service
 ///
@@ -46,7 +46,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = parse_duration)]
     timeout: Millis,
     /// Continue although verify reports an error with this code; can be repeated
-    #[arg(short = 'I', long, value_name = "CODE", value_parser = code_argument)]
+    #[arg(short = 'I', long, value_name = "CODE", value_parser = parse_error_code)]
     ignore_errors: Vec<Code>,
     /// End an unfinished maintenance or upgrade, and bring the guests back
     #[arg(long)]

@@ -11,7 +11,7 @@ use gantry_model::params::is_interface;
 pub(crate) struct MasterIpArgs {
     /// Network interface for the master IP; the default is the interface with a route to this
     /// address
-    #[arg(long, value_name = "NETDEV", value_parser = interface_argument)]
+    #[arg(long, value_name = "NETDEV", value_parser = parse_interface)]
     pub(crate) master_netdev: Option<String>,
     /// Prefix length of the master IP; the default is 32, or 128 for IPv6
     #[arg(long, value_name = "BITS",
@@ -23,7 +23,7 @@ pub(crate) struct MasterIpArgs {
     pub(crate) use_external_mip_script: Option<Choice>,
 }
 
-fn interface_argument(text: &str) -> Result<String, ParseError> {
+fn parse_interface(text: &str) -> Result<String, ParseError> {
     if is_interface(text) {
         Ok(text.to_owned())
     } else {
@@ -32,6 +32,6 @@ fn interface_argument(text: &str) -> Result<String, ParseError> {
 }
 
 /// Parses an IP address or `none` for clap.
-pub(crate) fn master_ip_argument(text: &str) -> Result<MasterIpChoice, ParseError> {
+pub(crate) fn parse_master_ip(text: &str) -> Result<MasterIpChoice, ParseError> {
     text.parse().map_err(|_| ParseError::new("address", text, "an IP address, or none"))
 }

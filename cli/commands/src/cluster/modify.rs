@@ -5,7 +5,9 @@ use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 use gantry_framework::jobs::run_one;
 use gantry_framework::options::{Choice, JobArgs};
 use gantry_framework::parse::ParseError;
-use gantry_framework::parse::arguments::{KeyValuesArgument, hypervisor_help, key_values_argument};
+use gantry_framework::parse::arguments::{
+    KeyValuesArgument, hypervisor_help, parse_key_values_argument,
+};
 use gantry_framework::parse::keyval::{KeyValue, KeyValues, parse_named_key_values};
 use gantry_framework::parse::nic::nic_overrides;
 use gantry_framework::parse::params::{backend_overrides, hypervisor_overrides};
@@ -14,10 +16,10 @@ use gantry_model::opcodes::ClusterSetParams;
 use gantry_model::params::DefaultsChange;
 
 use super::allocators::AllocatorArgs;
+use super::init::parse_pool_size;
 use super::init::policy::PolicyChangeArgs;
-use super::init::pool_size_argument;
 use super::init::settings::SettingChangeArgs;
-use super::master_ip::{MasterIpArgs, master_ip_argument};
+use super::master_ip::{MasterIpArgs, parse_master_ip};
 
 /// Change the settings of the cluster
 ///
@@ -39,22 +41,22 @@ use super::master_ip::{MasterIpArgs, master_ip_argument};
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
     /// Number of master candidates: nodes that store the cluster's state
-    #[arg(short = 'C', long, value_name = "N", value_parser = pool_size_argument)]
+    #[arg(short = 'C', long, value_name = "N", value_parser = parse_pool_size)]
     candidate_pool_size: Option<u32>,
     /// Maximum number of jobs that run at the same time
-    #[arg(long, value_name = "N", value_parser = jobs_argument)]
+    #[arg(long, value_name = "N", value_parser = parse_job_count)]
     max_running_jobs: Option<u32>,
     /// Maximum number of unfinished jobs of an API user without the right write
     #[arg(long, value_name = "N")]
     max_jobs_per_user: Option<u32>,
     /// Stored for Ganeti's scripts, and otherwise ignored: Gantry tracks every running job
-    #[arg(long, value_name = "N", value_parser = jobs_argument)]
+    #[arg(long, value_name = "N", value_parser = parse_job_count)]
     max_tracked_jobs: Option<u32>,
     /// Automatically restart instances elsewhere when their node is confirmed dead
     #[arg(long, value_name = "yes|no", hide_possible_values = true)]
     auto_failover: Option<Choice>,
     /// IP address that always leads to the master
-    #[arg(long, value_name = "ADDRESS|none", value_parser = master_ip_argument)]
+    #[arg(long, value_name = "ADDRESS|none", value_parser = parse_master_ip)]
     master_ip: Option<MasterIpChoice>,
     /// Where jobs run: on the master, or spread over the master candidates
     #[arg(long, value_name = "master|spread", hide_possible_values = true)]
@@ -64,7 +66,7 @@ pub(crate) struct Args {
     #[command(flatten)]
     allocators: AllocatorArgs,
     /// Default parameters of network interfaces: mode=, link=, vlan=
-    #[arg(short = 'N', long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
+    #[arg(short = 'N', long, value_name = "KEY=VALUE,...", value_parser = parse_key_values_argument)]
     nic_parameters: Option<KeyValuesArgument>,
     /// Default hypervisor parameters, for example kvm:kernel_path=/boot/guest
     #[arg(short = 'H', long, value_name = "HV:KEY=VALUE,...",
@@ -72,7 +74,7 @@ pub(crate) struct Args {
             "Default hypervisor parameters, for example kvm:kernel_path=/boot/guest"))]
     hypervisor_parameters: Vec<(String, KeyValues)>,
     /// Default backend parameters, for example maxmem=1G,vcpus=2
-    #[arg(short = 'B', long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
+    #[arg(short = 'B', long, value_name = "KEY=VALUE,...", value_parser = parse_key_values_argument)]
     backend_parameters: Option<KeyValuesArgument>,
     #[command(flatten)]
     policy: PolicyChangeArgs,
@@ -91,7 +93,7 @@ enum PlacementArg {
     Spread,
 }
 
-fn jobs_argument(text: &str) -> Result<u32, ParseError> {
+fn parse_job_count(text: &str) -> Result<u32, ParseError> {
     let jobs = text.parse().ok().filter(|jobs| *jobs > 0);
     jobs.ok_or_else(|| ParseError::new("number", text, "a whole number of jobs (1 or more)"))
 }

@@ -10,7 +10,7 @@ use gantry_model::units::Millis;
 use gantry_model::verify::Code;
 
 use super::rolling::{GuestPolicy, RollingTask, Step, run_rolling};
-use super::verify::code_argument;
+use super::verify::parse_error_code;
 
 /// The binary is held in memory. A build with debug information takes a few hundred MiB.
 const PROGRAM_BYTES_MAX: u64 = 1 << 30;
@@ -49,7 +49,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "TIME", default_value = "5m", value_parser = parse_duration)]
     timeout: Millis,
     /// Continue although verify reports an error with this code; can be repeated
-    #[arg(short = 'I', long, value_name = "CODE", value_parser = code_argument)]
+    #[arg(short = 'I', long, value_name = "CODE", value_parser = parse_error_code)]
     ignore_errors: Vec<Code>,
     /// Ignored: the same command always continues an unfinished upgrade
     #[arg(long)]

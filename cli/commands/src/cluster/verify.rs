@@ -31,7 +31,7 @@ pub(crate) struct Args {
     #[arg(long)]
     error_codes: bool,
     /// Report errors with this code, such as ENODEN1, as warnings; can be repeated
-    #[arg(short = 'I', long, value_name = "CODE", value_parser = code_argument)]
+    #[arg(short = 'I', long, value_name = "CODE", value_parser = parse_error_code)]
     ignore_errors: Vec<Code>,
     /// Do not check whether each node could fail
     #[arg(long)]
@@ -58,7 +58,7 @@ pub(crate) struct Args {
 #[error("it is no error code; --error-codes shows the code of each finding")]
 pub(super) struct UnknownCode;
 
-pub(super) fn code_argument(word: &str) -> Result<Code, UnknownCode> {
+pub(super) fn parse_error_code(word: &str) -> Result<Code, UnknownCode> {
     Code::from_word(word).ok_or(UnknownCode)
 }
 

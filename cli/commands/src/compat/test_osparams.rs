@@ -4,7 +4,7 @@ use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::jobs::run_one;
 use gantry_framework::options::JobArgs;
-use gantry_framework::parse::arguments::{KeyValuesArgument, key_values_argument};
+use gantry_framework::parse::arguments::{KeyValuesArgument, parse_key_values_argument};
 use gantry_model::opcodes::TestOsParams;
 use gantry_model::params::PrivateParams;
 
@@ -18,7 +18,7 @@ use crate::os::parameters::os_parameters;
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
     /// The parameters
-    #[arg(long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
+    #[arg(long, value_name = "KEY=VALUE,...", value_parser = parse_key_values_argument)]
     os_parameters_secret: KeyValuesArgument,
     #[command(flatten)]
     job: JobArgs,

@@ -3,7 +3,7 @@
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::jobs::run_op;
-use gantry_framework::options::{Allocator, JobArgs, allocator_argument, size_argument};
+use gantry_framework::options::{Allocator, JobArgs, parse_allocator, parse_size_argument};
 use gantry_framework::parse::number::whole_number;
 use gantry_framework::parse::template::parse_template;
 use gantry_model::config::DiskTemplate;
@@ -31,14 +31,14 @@ pub(crate) struct Args {
         value_parser = ["allocate", "multi-allocate", "relocate", "node-evacuate", "change-group"])]
     mode: String,
     /// Allocator: hail (built in) or a program on the master
-    #[arg(short = 'I', long, value_name = "NAME", value_parser = allocator_argument)]
+    #[arg(short = 'I', long, value_name = "NAME", value_parser = parse_allocator)]
     iallocator: Option<Allocator>,
     /// Memory size
-    #[arg(long, value_name = "SIZE", default_value = "128", value_parser = size_argument)]
+    #[arg(long, value_name = "SIZE", default_value = "128", value_parser = parse_size_argument)]
     memory: MiB,
     /// Sizes of the disks
     #[arg(long, value_name = "SIZE,...", default_value = "4096,4096", value_delimiter = ',',
-        value_parser = size_argument)]
+        value_parser = parse_size_argument)]
     disks: Vec<MiB>,
     /// Disk template; the default is the first enabled one
     #[arg(short = 't', long, value_name = "NAME", value_parser = parse_template)]

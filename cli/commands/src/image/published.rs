@@ -16,7 +16,7 @@ pub(crate) struct PublishedArgs {
     /// Where image:debian-12 or image:debian-13 is fetched if the cluster lacks it
     ///
     /// The default is `https://cloud.debian.org/images/cloud`. The checksum comes from there too.
-    #[arg(long, value_name = "URL", value_parser = url_argument)]
+    #[arg(long, value_name = "URL", value_parser = parse_url)]
     image_mirror: Option<String>,
 }
 
@@ -24,7 +24,7 @@ pub(crate) struct PublishedArgs {
 #[error("it must be an http or https URL")]
 struct NotAnHttpUrl;
 
-fn url_argument(text: &str) -> Result<String, NotAnHttpUrl> {
+fn parse_url(text: &str) -> Result<String, NotAnHttpUrl> {
     is_download(text).then(|| text.to_owned()).ok_or(NotAnHttpUrl)
 }
 

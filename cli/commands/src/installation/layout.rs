@@ -16,7 +16,7 @@ const LOCAL: &str = "/usr/local";
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct LayoutArgs {
     /// Directory that contains `bin`, `share` and so on
-    #[arg(long, value_name = "DIR", default_value = LOCAL, value_parser = prefix_argument)]
+    #[arg(long, value_name = "DIR", default_value = LOCAL, value_parser = parse_prefix)]
     prefix: PathBuf,
     /// Use this directory as the root of the file system, for example to build a package
     #[arg(long, value_name = "DIR", default_value = "/")]
@@ -58,7 +58,7 @@ impl Directory {
 }
 
 /// The directories of one installation. Paths are as the installed system sees them, so pass them
-/// through [`on_disk`](Self::on_disk) before accessing a file.
+/// through [`path_under_root`](Self::path_under_root) before accessing a file.
 #[derive(Clone, Debug)]
 pub(crate) struct Layout {
     prefix: PathBuf,
@@ -89,7 +89,7 @@ impl Layout {
     }
 
     /// Maps a path of the installed system to its actual location below the root.
-    pub(crate) fn on_disk(&self, path: &Path) -> PathBuf {
+    pub(crate) fn path_under_root(&self, path: &Path) -> PathBuf {
         self.root.join(path.strip_prefix("/").unwrap_or(path))
     }
 
@@ -136,7 +136,7 @@ impl Layout {
 }
 
 /// Parses `--prefix`. The path must be absolute, because links and units contain it.
-fn prefix_argument(text: &str) -> Result<PathBuf, ParseError> {
+fn parse_prefix(text: &str) -> Result<PathBuf, ParseError> {
     let path = Path::new(text);
     let is_plain = |part| matches!(part, Component::RootDir | Component::Normal(_));
     if !path.is_absolute() || !path.components().all(is_plain) || text.contains(char::is_control) {
@@ -152,9 +152,9 @@ mod tests {
 
     #[test]
     fn a_prefix_is_an_absolute_path() {
-        assert_eq!(prefix_argument("/opt//gantry/"), Ok(PathBuf::from("/opt/gantry")));
+        assert_eq!(parse_prefix("/opt//gantry/"), Ok(PathBuf::from("/opt/gantry")));
         for bad in ["", "gantry", "./gantry", "/opt/../gantry", "/opt/a\nb"] {
-            prefix_argument(bad).expect_err(bad);
+            parse_prefix(bad).expect_err(bad);
         }
     }
 

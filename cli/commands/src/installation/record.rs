@@ -38,7 +38,7 @@ impl Record {
     /// Returns `Failure::File` if the record cannot be read, and an argument error if it lists a
     /// path outside the installation.
     pub(crate) fn read(layout: &Layout) -> Result<Option<Self>, CommandError> {
-        let file = layout.on_disk(&Self::path(layout));
+        let file = layout.path_under_root(&Self::path(layout));
         let text = match std::fs::read_to_string(&file) {
             Err(error)
                 if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) =>
@@ -84,6 +84,6 @@ impl Record {
         let files = self.files.iter().map(|path| format!("{}\n", path.display()));
         let lines = std::iter::once(HEADER.to_owned()).chain(directories).chain(files);
         let content = Content::Text(lines.collect::<String>().into());
-        write_atomically(&layout.on_disk(&Self::path(layout)), &content, Path::new(""))
+        write_atomically(&layout.path_under_root(&Self::path(layout)), &content, Path::new(""))
     }
 }

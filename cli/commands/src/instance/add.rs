@@ -3,9 +3,11 @@
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::jobs::run_job;
-use gantry_framework::options::{Allocator, Choice, JobArgs, allocator_argument, size_argument};
+use gantry_framework::options::{Allocator, Choice, JobArgs, parse_allocator, parse_size_argument};
 use gantry_framework::output::time::format_log_time;
-use gantry_framework::parse::arguments::{KeyValuesArgument, hypervisor_help, key_values_argument};
+use gantry_framework::parse::arguments::{
+    KeyValuesArgument, hypervisor_help, parse_key_values_argument,
+};
 use gantry_framework::parse::disk::{DiskOption, collect_disks, parse_disk};
 use gantry_framework::parse::duration::parse_duration;
 use gantry_framework::parse::keyval::{KeyValues, parse_named_key_values};
@@ -81,7 +83,7 @@ pub(crate) struct NewInstanceArgs {
     #[arg(short = 't', long, value_name = "NAME", value_parser = parse_template)]
     disk_template: Option<DiskTemplate>,
     /// Create one disk of this size, for example 512, 1.5G or 2T
-    #[arg(short = 's', long, value_name = "SIZE", value_parser = size_argument)]
+    #[arg(short = 's', long, value_name = "SIZE", value_parser = parse_size_argument)]
     os_size: Option<MiB>,
     /// Create disk N with size=SIZE and, optionally, mode=ro|rw, name=TEXT and vg=GROUP
     ///
@@ -104,13 +106,13 @@ pub(crate) struct NewInstanceArgs {
     /// in /etc/gantry/iallocators or in one of Ganeti's directories; allocators written for Ganeti
     /// work.
     #[arg(short = 'I', long, value_name = "NAME", conflicts_with = "node",
-        value_parser = allocator_argument)]
+        value_parser = parse_allocator)]
     iallocator: Option<Allocator>,
     /// Node group in which the allocator chooses; the default is any group
     #[arg(short = 'g', long, value_name = "GROUP", conflicts_with = "node")]
     node_group: Option<GroupName>,
     /// OS parameters, as in `gantry os info`
-    #[arg(short = 'O', long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
+    #[arg(short = 'O', long, value_name = "KEY=VALUE,...", value_parser = parse_key_values_argument)]
     os_parameters: Option<KeyValuesArgument>,
     #[command(flatten)]
     hidden: HiddenParameters,
@@ -120,7 +122,7 @@ pub(crate) struct NewInstanceArgs {
         long_help = hypervisor_help("Hypervisor and its parameters"))]
     hypervisor_parameters: Option<(String, KeyValues)>,
     /// Backend parameters, for example memory=1G,vcpus=2
-    #[arg(short = 'B', long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
+    #[arg(short = 'B', long, value_name = "KEY=VALUE,...", value_parser = parse_key_values_argument)]
     backend_parameters: Option<KeyValuesArgument>,
     /// Tags of the instance
     #[arg(long, value_name = "TAG,...", value_delimiter = ',')]

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 use gantry_framework::jobs::{follow_submitted, run_one};
-use gantry_framework::options::{Allocator, JobArgs, allocator_argument};
+use gantry_framework::options::{Allocator, JobArgs, parse_allocator};
 use gantry_model::opcodes::{InstanceMultiAlloc, OpRequest};
 use serde_json::{Value, json};
 
@@ -27,7 +27,7 @@ pub(crate) struct Args {
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// Allocator that chooses the nodes: hail (built in) or a program on the master
-    #[arg(short = 'I', long, value_name = "NAME", value_parser = allocator_argument)]
+    #[arg(short = 'I', long, value_name = "NAME", value_parser = parse_allocator)]
     iallocator: Option<Allocator>,
     #[command(flatten)]
     job: JobArgs,

@@ -3,7 +3,7 @@
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::jobs::run_with_follow_ups;
-use gantry_framework::options::{Allocator, JobArgs, allocator_argument};
+use gantry_framework::options::{Allocator, JobArgs, parse_allocator};
 use gantry_model::names::{GroupName, InstanceName};
 use gantry_model::opcodes::InstanceChangeGroup;
 
@@ -22,7 +22,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "GROUP")]
     to: Vec<GroupName>,
     /// Allocator that chooses the node: hail (built in) or a program on the master
-    #[arg(short = 'I', long, value_name = "NAME", value_parser = allocator_argument)]
+    #[arg(short = 'I', long, value_name = "NAME", value_parser = parse_allocator)]
     iallocator: Option<Allocator>,
     /// Ignored: it only concerns replicas of disks
     #[arg(long)]

@@ -3,7 +3,7 @@
 use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, Failure};
 use gantry_framework::jobs::run_one;
-use gantry_framework::options::{JobArgs, size_argument};
+use gantry_framework::options::{JobArgs, parse_size_argument};
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::InstanceGrowDisk;
 use gantry_model::units::MiB;
@@ -15,7 +15,7 @@ const MAY_HAVE_GROWN_HINT: &str = "the disk may have its new size already; to re
 #[error("expected the number of the disk, as in `instance info`")]
 struct NotADiskNumber;
 
-fn disk_argument(text: &str) -> Result<u32, NotADiskNumber> {
+fn parse_disk_index(text: &str) -> Result<u32, NotADiskNumber> {
     text.parse().map_err(|_| NotADiskNumber)
 }
 
@@ -31,10 +31,10 @@ pub(crate) struct Args {
     #[arg(value_name = "INSTANCE")]
     instance_name: InstanceName,
     /// Number of the disk, from 0
-    #[arg(value_name = "DISK", value_parser = disk_argument)]
+    #[arg(value_name = "DISK", value_parser = parse_disk_index)]
     disk: u32,
     /// Size to add, in MiB or with the unit m, g or t
-    #[arg(value_name = "AMOUNT", value_parser = size_argument)]
+    #[arg(value_name = "AMOUNT", value_parser = parse_size_argument)]
     amount: MiB,
     /// Take AMOUNT as the new size of the disk
     #[arg(long)]

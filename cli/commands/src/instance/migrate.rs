@@ -7,7 +7,7 @@ use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::full_names;
 use gantry_framework::jobs::run_one;
-use gantry_framework::options::{Allocator, JobArgs, allocator_argument};
+use gantry_framework::options::{Allocator, JobArgs, parse_allocator};
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::opcodes::InstanceMigrate;
 use gantry_model::params::MigrationMode;
@@ -57,7 +57,7 @@ pub(crate) struct Args {
     #[arg(long)]
     no_runtime_changes: bool,
     /// Allocator that chooses the target node: hail (built in) or a program on the master
-    #[arg(short = 'I', long, value_name = "NAME", value_parser = allocator_argument)]
+    #[arg(short = 'I', long, value_name = "NAME", value_parser = parse_allocator)]
     iallocator: Option<Allocator>,
     #[command(flatten)]
     job: JobArgs,

@@ -22,7 +22,7 @@ pub(crate) struct Args {
     /// Restart type: `hard` shuts the guest down and starts it with the current parameters, `full`
     /// also sets up its disks again, `soft` resets it at once without asking it
     #[arg(short = 't', long = "type", value_name = "TYPE", default_value = "hard",
-        value_parser = type_argument)]
+        value_parser = parse_reboot_type)]
     reboot_type: RebootType,
     /// Time for the guest to shut down before it is killed; 0 kills it at once. Not used by `soft`
     #[arg(long, value_name = "TIME", default_value = "120", value_parser = parse_duration)]
@@ -38,7 +38,7 @@ pub(crate) struct Args {
 #[error("unknown type; valid types: {}", RebootType::ALL.map(RebootType::as_str).join(", "))]
 struct UnknownRebootType;
 
-fn type_argument(text: &str) -> Result<RebootType, UnknownRebootType> {
+fn parse_reboot_type(text: &str) -> Result<RebootType, UnknownRebootType> {
     RebootType::ALL.into_iter().find(|kind| kind.as_str() == text).ok_or(UnknownRebootType)
 }
 

@@ -3,7 +3,7 @@
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::jobs::run_one;
-use gantry_framework::options::{Allocator, JobArgs, allocator_argument};
+use gantry_framework::options::{Allocator, JobArgs, parse_allocator};
 use gantry_framework::parse::disk::parse_recreated_disk;
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::opcodes::{InstanceRecreateDisks, RecreatedDisk};
@@ -26,7 +26,7 @@ pub(crate) struct Args {
     #[arg(short = 'n', long = "node", value_name = "PRIMARY[:SECONDARY]", value_delimiter = ':')]
     nodes: Vec<NodeName>,
     /// Let an allocator choose the nodes: hail (built in) or a program on the master
-    #[arg(short = 'I', long, value_name = "NAME", value_parser = allocator_argument)]
+    #[arg(short = 'I', long, value_name = "NAME", value_parser = parse_allocator)]
     iallocator: Option<Allocator>,
     #[command(flatten)]
     job: JobArgs,

@@ -4,7 +4,7 @@ use gantry_framework::confirm::{confirm, select};
 use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 use gantry_framework::options::{JobArgs, Priority, PriorityArgs};
-use gantry_framework::parse::arguments::{KeyValuesArgument, key_values_argument};
+use gantry_framework::parse::arguments::{KeyValuesArgument, parse_key_values_argument};
 use gantry_model::config::images::IMAGE_OS;
 use gantry_model::opcodes::InstanceReinstall;
 
@@ -40,7 +40,7 @@ pub(crate) struct Args {
     #[arg(long, conflicts_with = "os_type")]
     select_os: bool,
     /// OS parameters that change; os-image=PATH names the image, and KEY=default removes one
-    #[arg(short = 'O', long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
+    #[arg(short = 'O', long, value_name = "KEY=VALUE,...", value_parser = parse_key_values_argument)]
     os_parameters: Option<KeyValuesArgument>,
     #[command(flatten)]
     hidden: HiddenParameters,

@@ -8,7 +8,7 @@ use gantry_framework::options::JobArgs;
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::InstanceRemoveSnapshot;
 
-use super::snapshot::name_argument;
+use super::snapshot::parse_snapshot_name;
 
 /// Remove a snapshot of an instance
 ///
@@ -19,7 +19,7 @@ pub(crate) struct Args {
     #[arg(value_name = "INSTANCE")]
     instance_name: InstanceName,
     /// Name of the snapshot
-    #[arg(value_name = "SNAPSHOT", value_parser = name_argument)]
+    #[arg(value_name = "SNAPSHOT", value_parser = parse_snapshot_name)]
     snapshot_name: String,
     /// Do not ask for confirmation
     #[arg(short, long)]

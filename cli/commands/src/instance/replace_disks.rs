@@ -3,7 +3,7 @@
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::jobs::run_one;
-use gantry_framework::options::{Allocator, JobArgs, allocator_argument};
+use gantry_framework::options::{Allocator, JobArgs, parse_allocator};
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::opcodes::{InstanceReplaceDisks, ReplaceMode};
 
@@ -31,7 +31,7 @@ pub(crate) struct Args {
     #[arg(short = 'n', long, value_name = "NODE")]
     new_secondary: Option<NodeName>,
     /// Let an allocator choose a new secondary node: hail (built in) or a program on the master
-    #[arg(short = 'I', long, value_name = "NAME", value_parser = allocator_argument)]
+    #[arg(short = 'I', long, value_name = "NAME", value_parser = parse_allocator)]
     iallocator: Option<Allocator>,
     /// Numbers of the disks for -p and -s; the default is all
     #[arg(long, value_name = "N,...", value_delimiter = ',',

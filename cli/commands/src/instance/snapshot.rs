@@ -8,7 +8,7 @@ use gantry_model::config::{InvalidSnapshotName, check_snapshot_name};
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::InstanceTakeSnapshot;
 
-pub(super) fn name_argument(text: &str) -> Result<String, InvalidSnapshotName> {
+pub(super) fn parse_snapshot_name(text: &str) -> Result<String, InvalidSnapshotName> {
     check_snapshot_name(text).map(|()| text.to_owned())
 }
 
@@ -24,7 +24,7 @@ pub(crate) struct Args {
     #[arg(value_name = "INSTANCE")]
     instance_name: InstanceName,
     /// Name of the snapshot; the default is snap1, snap2 and so on
-    #[arg(value_name = "SNAPSHOT", value_parser = name_argument)]
+    #[arg(value_name = "SNAPSHOT", value_parser = parse_snapshot_name)]
     snapshot_name: Option<String>,
     #[command(flatten)]
     job: JobArgs,

@@ -3,7 +3,7 @@
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::options::JobArgs;
-use gantry_framework::parse::arguments::{KeyValuesArgument, key_values_argument};
+use gantry_framework::parse::arguments::{KeyValuesArgument, parse_key_values_argument};
 use gantry_framework::parse::params::{backend_overrides, hypervisor_overrides};
 use gantry_model::opcodes::{InstanceStartup, OpCode};
 use gantry_model::params::RawHvParams;
@@ -24,10 +24,10 @@ pub(crate) struct Args {
     #[arg(short, long)]
     force: bool,
     /// Hypervisor parameters for this run only, for example acpi=false
-    #[arg(short = 'H', long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
+    #[arg(short = 'H', long, value_name = "KEY=VALUE,...", value_parser = parse_key_values_argument)]
     hypervisor_parameters: Option<KeyValuesArgument>,
     /// Backend parameters for this run only, for example memory=1G
-    #[arg(short = 'B', long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
+    #[arg(short = 'B', long, value_name = "KEY=VALUE,...", value_parser = parse_key_values_argument)]
     backend_parameters: Option<KeyValuesArgument>,
     /// If the node is offline, only record that the instance should run
     #[arg(long)]

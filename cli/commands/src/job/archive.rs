@@ -5,7 +5,7 @@ use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 use gantry_model::ids::JobId;
 use serde_json::json;
 
-use super::job_argument;
+use super::parse_job_id;
 
 /// Archive jobs that have ended
 ///
@@ -15,7 +15,7 @@ use super::job_argument;
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
     /// Job numbers
-    #[arg(value_name = "JOB", required = true, value_parser = job_argument)]
+    #[arg(value_name = "JOB", required = true, value_parser = parse_job_id)]
     jobs: Vec<JobId>,
 }
 

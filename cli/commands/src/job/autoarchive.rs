@@ -14,7 +14,7 @@ use serde_json::json;
 pub(crate) struct Args {
     /// Minimum time since the end of the job, for example 90, 5m, 6h, 1d or 1w; `all` archives all
     /// jobs that have ended
-    #[arg(value_name = "TIME|all", value_parser = age_argument)]
+    #[arg(value_name = "TIME|all", value_parser = parse_age)]
     age: Age,
 }
 
@@ -24,7 +24,7 @@ enum Age {
     AtLeast(Millis),
 }
 
-fn age_argument(text: &str) -> Result<Age, ParseError> {
+fn parse_age(text: &str) -> Result<Age, ParseError> {
     match text {
         "all" => Ok(Age::All),
         text => parse_duration(text).map(Age::AtLeast),

@@ -15,7 +15,7 @@ use gantry_model::units::Timestamp;
 use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 
-use super::{is_unknown, job_argument};
+use super::{is_unknown, parse_job_id};
 
 /// Show all details of jobs
 ///
@@ -23,7 +23,7 @@ use super::{is_unknown, job_argument};
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
     /// Job numbers
-    #[arg(value_name = "JOB", required = true, value_parser = job_argument)]
+    #[arg(value_name = "JOB", required = true, value_parser = parse_job_id)]
     jobs: Vec<JobId>,
 }
 

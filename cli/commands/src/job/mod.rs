@@ -51,7 +51,7 @@ impl JobCommand {
 }
 
 /// Parses a job number for clap.
-fn job_argument(text: &str) -> Result<JobId, ParseError> {
+fn parse_job_id(text: &str) -> Result<JobId, ParseError> {
     text.parse().map_err(|_| ParseError::new("job", text, "the number of a job"))
 }
 

@@ -16,13 +16,13 @@ use gantry_model::query::Resource;
 use serde_json::json;
 
 use super::list::DEFAULT_FIELDS;
-use super::{is_unknown, job_argument};
+use super::{is_unknown, parse_job_id};
 
 /// Arguments that select the jobs to act on.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct JobSelectionArgs {
     /// Job numbers
-    #[arg(value_name = "JOB", value_parser = job_argument)]
+    #[arg(value_name = "JOB", value_parser = parse_job_id)]
     jobs: Vec<JobId>,
     /// Select jobs that have not started yet or are being canceled
     #[arg(long, group = "state")]

@@ -4,7 +4,7 @@ use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_model::ids::JobId;
 
-use super::{follow_to_end, job_argument};
+use super::{follow_to_end, parse_job_id};
 
 /// Wait until a job ends, without printing its log
 ///
@@ -14,7 +14,7 @@ use super::{follow_to_end, job_argument};
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
     /// Job number
-    #[arg(value_name = "JOB", value_parser = job_argument)]
+    #[arg(value_name = "JOB", value_parser = parse_job_id)]
     job: JobId,
 }
 

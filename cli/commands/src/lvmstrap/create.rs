@@ -21,7 +21,7 @@ const SIZE_MIN: MiB = MiB(1024);
 pub(crate) struct Args {
     /// Name of the volume group
     #[arg(short = 'g', long, value_name = "VG", default_value = "xenvg",
-        value_parser = group_argument)]
+        value_parser = parse_group_name)]
     vg_name: String,
     /// Disks to use, for example sdb,sdc
     #[arg(
@@ -46,7 +46,7 @@ pub(crate) struct Args {
     force: bool,
 }
 
-fn group_argument(text: &str) -> Result<String, ParseError> {
+fn parse_group_name(text: &str) -> Result<String, ParseError> {
     let invalid = |_| ParseError::new("volume group", text, "a name that LVM accepts");
     check_group_name(text).map(|()| text.to_owned()).map_err(invalid)
 }

@@ -4,7 +4,7 @@ use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::jobs::run_job;
 use gantry_framework::options::JobArgs;
-use gantry_framework::parse::arguments::{KeyValuesArgument, key_values_argument};
+use gantry_framework::parse::arguments::{KeyValuesArgument, parse_key_values_argument};
 use gantry_framework::parse::nic::nic_overrides;
 use gantry_model::config::NicMode;
 use gantry_model::names::{GroupName, NetworkName};
@@ -24,7 +24,7 @@ pub(crate) struct Args {
     #[arg(value_name = "GROUP")]
     groups: Vec<GroupName>,
     /// How the nodes reach the network: mode=, link=, vlan=; the defaults are the cluster's
-    #[arg(short = 'N', long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
+    #[arg(short = 'N', long, value_name = "KEY=VALUE,...", value_parser = parse_key_values_argument)]
     nic_parameters: Option<KeyValuesArgument>,
     /// Connect it even if interfaces outside the network have addresses in its subnet
     #[arg(long)]

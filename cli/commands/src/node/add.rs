@@ -10,7 +10,7 @@ use gantry_framework::inherited_params::{
 use gantry_framework::options::{Choice, Priority};
 use gantry_framework::output::time::format_time;
 use gantry_framework::parse::ParseError;
-use gantry_framework::parse::arguments::{KeyValuesArgument, key_values_argument};
+use gantry_framework::parse::arguments::{KeyValuesArgument, parse_key_values_argument};
 use gantry_framework::parse::duration::parse_duration;
 use gantry_framework::parse::keyval::{KeyValues, parse_named_key_values};
 use gantry_framework::spelling::nearest;
@@ -43,7 +43,7 @@ pub(crate) struct Args {
     /// Name of the new node
     node_name: NodeName,
     /// How long the token is valid
-    #[arg(long, value_name = "TIME", default_value = "1h", value_parser = valid_argument)]
+    #[arg(long, value_name = "TIME", default_value = "1h", value_parser = parse_validity)]
     valid: Millis,
     /// Node group (name or UUID); required if there is more than one
     #[arg(short = 'g', long, value_name = "GROUP")]
@@ -61,7 +61,7 @@ pub(crate) struct Args {
     #[arg(short, long, value_name = "ADDRESS")]
     secondary_ip: Option<String>,
     /// Node parameters, for example exclusive_storage or oob_program
-    #[arg(long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
+    #[arg(long, value_name = "KEY=VALUE,...", value_parser = parse_key_values_argument)]
     node_parameters: Option<KeyValuesArgument>,
     /// Resources that the hypervisor itself uses (not implemented yet)
     #[arg(long, value_name = "HV:KEY=VALUE,...", value_parser = parse_named_key_values)]
@@ -90,7 +90,7 @@ pub(crate) struct Args {
 }
 
 /// Parses `--valid`. Zero is rejected, because the token would already have expired when printed.
-fn valid_argument(text: &str) -> Result<Millis, ParseError> {
+fn parse_validity(text: &str) -> Result<Millis, ParseError> {
     let invalid = || ParseError::time(text, "more than 0");
     parse_duration(text).and_then(|time| if time.0 > 0 { Ok(time) } else { Err(invalid()) })
 }

@@ -5,7 +5,7 @@ use gantry_framework::confirm::confirm_or_abort;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::jobs::run_with_follow_ups;
-use gantry_framework::options::{Allocator, JobArgs, allocator_argument};
+use gantry_framework::options::{Allocator, JobArgs, parse_allocator};
 use gantry_model::names::NodeName;
 use gantry_model::opcodes::{EvacuationMode, NodeEvacuate};
 use gantry_model::query::Resource;
@@ -33,7 +33,7 @@ pub(crate) struct Args {
     #[arg(short, long, conflicts_with = "primary_only")]
     secondary_only: bool,
     /// Allocator that chooses the nodes: hail (built in) or a program on the master
-    #[arg(short = 'I', long, value_name = "NAME", value_parser = allocator_argument)]
+    #[arg(short = 'I', long, value_name = "NAME", value_parser = parse_allocator)]
     iallocator: Option<Allocator>,
     /// Move all secondary replicas to this node; implies --secondary-only
     #[arg(short = 'n', long, value_name = "NODE")]

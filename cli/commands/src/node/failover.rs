@@ -4,7 +4,7 @@ use gantry_framework::confirm::confirm_or_abort;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::jobs::run_many;
-use gantry_framework::options::{Allocator, JobArgs, allocator_argument};
+use gantry_framework::options::{Allocator, JobArgs, parse_allocator};
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::opcodes::{InstanceFailover, SHUTDOWN_TIMEOUT};
 use serde_json::json;
@@ -29,7 +29,7 @@ pub(crate) struct Args {
     #[arg(long)]
     ignore_consistency: bool,
     /// Allocator that chooses the nodes: hail (built in) or a program on the master
-    #[arg(short = 'I', long, value_name = "NAME", value_parser = allocator_argument)]
+    #[arg(short = 'I', long, value_name = "NAME", value_parser = parse_allocator)]
     iallocator: Option<Allocator>,
     #[command(flatten)]
     job: JobArgs,

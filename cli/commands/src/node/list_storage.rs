@@ -19,14 +19,14 @@ pub(crate) struct Args {
     /// Type of storage: file, sharedfile, lvm-vg or lvm-pv
     ///
     /// The default is the storage of the cluster's default disk template.
-    #[arg(short = 't', long, value_name = "TYPE", value_parser = storage_kind_argument)]
+    #[arg(short = 't', long, value_name = "TYPE", value_parser = parse_storage_kind)]
     storage_type: Option<StorageKind>,
     #[command(flatten)]
     on_nodes: OnNodesArgs,
 }
 
 /// Parses a storage type for clap.
-pub(super) fn storage_kind_argument(text: &str) -> Result<StorageKind, ParseError> {
+pub(super) fn parse_storage_kind(text: &str) -> Result<StorageKind, ParseError> {
     let invalid = || ParseError::new("storage type", text, "file, sharedfile, lvm-vg or lvm-pv");
     StorageKind::from_word(text).ok_or_else(invalid)
 }

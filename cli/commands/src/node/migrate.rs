@@ -4,7 +4,7 @@ use gantry_framework::confirm::confirm_or_abort;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::jobs::run_with_follow_ups;
-use gantry_framework::options::{Allocator, JobArgs, allocator_argument};
+use gantry_framework::options::{Allocator, JobArgs, parse_allocator};
 use gantry_model::names::NodeName;
 use gantry_model::opcodes::NodeMigrate;
 use gantry_model::params::MigrationMode;
@@ -35,7 +35,7 @@ pub(crate) struct Args {
     #[arg(short = 'n', long, value_name = "NODE", conflicts_with = "iallocator")]
     target_node: Option<NodeName>,
     /// Allocator that chooses the nodes: hail (built in) or a program on the master
-    #[arg(short = 'I', long, value_name = "NAME", value_parser = allocator_argument)]
+    #[arg(short = 'I', long, value_name = "NAME", value_parser = parse_allocator)]
     iallocator: Option<Allocator>,
     /// Move instances even if this violates the instance policy
     #[arg(long)]

@@ -27,7 +27,7 @@ use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 pub(crate) use maintain::HOME_TAG_PREFIX;
 pub(crate) use out_of_band::print_reports as show_power;
-pub(crate) use power::delay_argument as power_delay;
+pub(crate) use power::parse_power_delay;
 
 /// Commands on nodes.
 #[derive(Clone, Debug, clap::Subcommand)]

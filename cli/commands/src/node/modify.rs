@@ -8,7 +8,7 @@ use gantry_framework::inherited_params::{
 use gantry_framework::jobs::run_modify;
 use gantry_framework::options::{Choice, JobArgs};
 use gantry_framework::parse::arguments::{
-    KeyValuesArgument, address_argument, key_values_argument,
+    KeyValuesArgument, parse_address, parse_key_values_argument,
 };
 use gantry_framework::parse::keyval::{KeyValues, parse_named_key_values};
 use gantry_model::names::NodeName;
@@ -53,13 +53,13 @@ pub(crate) struct Args {
     ///
     /// If the address of a machine changes, its node reconnects to the others automatically. This
     /// option tells the others the new address.
-    #[arg(long, value_name = "HOST:PORT", value_parser = address_argument)]
+    #[arg(long, value_name = "HOST:PORT", value_parser = parse_address)]
     address: Option<String>,
     /// IP address for disk replication
     #[arg(short, long, value_name = "ADDRESS")]
     secondary_ip: Option<String>,
     /// Node parameters; `default` restores the group's value
-    #[arg(long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
+    #[arg(long, value_name = "KEY=VALUE,...", value_parser = parse_key_values_argument)]
     node_parameters: Option<KeyValuesArgument>,
     /// Record whether the machine of the node is powered; requires the node parameter `oob_program`
     #[arg(long, value_name = "yes|no", hide_possible_values = true)]

@@ -10,7 +10,7 @@ use gantry_model::names::NodeName;
 use gantry_model::opcodes::NodeModifyStorage;
 use gantry_model::storage_units::StorageKind;
 
-use super::list_storage::storage_kind_argument;
+use super::list_storage::parse_storage_kind;
 
 /// Allow or forbid new data on a device that LVM uses
 ///
@@ -21,7 +21,7 @@ pub(crate) struct Args {
     #[arg(value_name = "NODE")]
     node_name: NodeName,
     /// Type of storage; only lvm-pv can be changed
-    #[arg(value_name = "TYPE", value_parser = storage_kind_argument)]
+    #[arg(value_name = "TYPE", value_parser = parse_storage_kind)]
     storage_type: StorageKind,
     /// Device
     #[arg(value_name = "DEVICE")]

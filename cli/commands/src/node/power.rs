@@ -56,7 +56,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "TIME", default_value = "60", value_parser = parse_duration)]
     oob_timeout: Millis,
     /// Number of seconds to wait after switching on a node
-    #[arg(long, value_name = "SECONDS", default_value = "2.0", value_parser = delay_argument)]
+    #[arg(long, value_name = "SECONDS", default_value = "2.0", value_parser = parse_power_delay)]
     power_delay: Millis,
     #[command(flatten)]
     headers: HeaderArgs,
@@ -67,7 +67,7 @@ pub(crate) struct Args {
 }
 
 /// Parses a delay in seconds, which may be fractional or zero.
-pub(crate) fn delay_argument(text: &str) -> Result<Millis, ParseError> {
+pub(crate) fn parse_power_delay(text: &str) -> Result<Millis, ParseError> {
     if text.parse() == Ok(0.0) { Ok(Millis(0)) } else { parse_seconds(text) }
 }
 
@@ -134,8 +134,8 @@ mod tests {
 
     #[test]
     fn the_delay_may_be_zero() {
-        assert_eq!(delay_argument("0"), Ok(Millis(0)));
-        assert_eq!(delay_argument("0.5"), Ok(Millis(500)));
-        assert!(delay_argument("soon").is_err());
+        assert_eq!(parse_power_delay("0"), Ok(Millis(0)));
+        assert_eq!(parse_power_delay("0.5"), Ok(Millis(500)));
+        assert!(parse_power_delay("soon").is_err());
     }
 }

@@ -9,7 +9,7 @@ use gantry_model::names::NodeName;
 use gantry_model::opcodes::RepairNodeStorage;
 use gantry_model::storage_units::StorageKind;
 
-use super::list_storage::storage_kind_argument;
+use super::list_storage::parse_storage_kind;
 
 /// Remove missing devices from an LVM volume group
 ///
@@ -23,7 +23,7 @@ pub(crate) struct Args {
     #[arg(value_name = "NODE")]
     node_name: NodeName,
     /// Type of storage; only lvm-vg can be repaired
-    #[arg(value_name = "TYPE", value_parser = storage_kind_argument)]
+    #[arg(value_name = "TYPE", value_parser = parse_storage_kind)]
     storage_type: StorageKind,
     /// Volume group
     #[arg(value_name = "VG")]

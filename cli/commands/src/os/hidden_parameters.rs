@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
-use gantry_framework::parse::arguments::{KeyValuesArgument, key_values_argument};
+use gantry_framework::parse::arguments::{KeyValuesArgument, parse_key_values_argument};
 use gantry_model::params::PrivateParams;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
@@ -71,7 +71,7 @@ fn parse(
     given: Option<&str>,
     read: ParameterParser,
 ) -> Result<BTreeMap<String, String>, CommandError> {
-    let pairs = given.map(key_values_argument).transpose().ok();
+    let pairs = given.map(parse_key_values_argument).transpose().ok();
     pairs.and_then(|pairs| read(pairs.as_ref()).ok()).ok_or_else(|| {
         let text = format!("--os-parameters-{kind} must be KEY=VALUE,... with each key once");
         CommandError::argument(text).hint("write a comma in a value as \\,")

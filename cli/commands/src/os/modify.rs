@@ -7,7 +7,7 @@ use gantry_framework::error::CommandError;
 use gantry_framework::inherited_params::value_text;
 use gantry_framework::jobs::run_one;
 use gantry_framework::options::{Choice, JobArgs};
-use gantry_framework::parse::arguments::{KeyValuesArgument, key_values_argument};
+use gantry_framework::parse::arguments::{KeyValuesArgument, parse_key_values_argument};
 use gantry_framework::parse::keyval::{KeyValue, KeyValues, parse_named_key_values};
 use gantry_framework::parse::params::hypervisor_changes;
 use gantry_model::config::os::ListChange;
@@ -30,7 +30,7 @@ pub(crate) struct Args {
         value_parser = parse_named_key_values)]
     hypervisor_parameters: Vec<(String, KeyValues)>,
     /// Defaults of its parameters; the value `default` removes one
-    #[arg(short = 'O', long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
+    #[arg(short = 'O', long, value_name = "KEY=VALUE,...", value_parser = parse_key_values_argument)]
     os_parameters: Option<KeyValuesArgument>,
     /// The same for parameters that are never displayed
     #[arg(long, value_name = "KEY=VALUE,...")]

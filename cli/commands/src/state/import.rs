@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::machine::ImportArgs;
-use gantry_framework::parse::arguments::address_argument;
+use gantry_framework::parse::arguments::parse_address;
 use gantry_model::names::NodeName;
 use serde_json::json;
 
@@ -33,7 +33,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "NAME")]
     node_name: Option<NodeName>,
     /// Address at which the other nodes reach this one; the default is the node's old address
-    #[arg(long, value_name = "HOST:PORT", value_parser = address_argument)]
+    #[arg(long, value_name = "HOST:PORT", value_parser = parse_address)]
     address: Option<String>,
     /// File written by `gantry state export`
     file: PathBuf,

@@ -51,14 +51,14 @@ pub(crate) fn run(
     // Written before the files, so that an interrupted installation can be repeated or removed.
     let combined = Record { files: new.files.union(&old.files).cloned().collect(), ..new.clone() };
     for directory in &new.directories {
-        create_dir(&layout.on_disk(directory))?;
+        create_dir(&layout.path_under_root(directory))?;
     }
     combined.write(&layout)?;
     for file in &files {
-        write_atomically(&layout.on_disk(&file.path), &file.content, &program)?;
+        write_atomically(&layout.path_under_root(&file.path), &file.content, &program)?;
     }
     for path in old.files.difference(&new.files) {
-        remove(&layout.on_disk(path))?;
+        remove(&layout.path_under_root(path))?;
     }
     new.write(&layout)?;
     let paths: Vec<String> = new.files.iter().map(|path| path.display().to_string()).collect();
@@ -80,7 +80,7 @@ fn check_no_conflicts(
     let program = program.canonicalize().map_err(file_error("find", program))?;
     let new = files.iter().filter(|file| !old.files.contains(&file.path));
     let mut conflicts = new.filter_map(|file| {
-        let path = layout.on_disk(&file.path);
+        let path = layout.path_under_root(&file.path);
         let is_own = file.content == Content::Program
             && path.canonicalize().is_ok_and(|existing| existing == program);
         (path.symlink_metadata().is_ok() && !is_own).then_some(path)
@@ -103,8 +103,8 @@ fn missing_directories(layout: &Layout) -> Result<BTreeSet<PathBuf>, CommandErro
     let mut missing = BTreeSet::new();
     for directory in Directory::ALL {
         let path = layout.path(directory);
-        check_writable(&layout.on_disk(&path))?;
-        let is_missing = |path: &&Path| !layout.on_disk(path).exists();
+        check_writable(&layout.path_under_root(&path))?;
+        let is_missing = |path: &&Path| !layout.path_under_root(path).exists();
         missing.extend(path.ancestors().filter(is_missing).map(Path::to_owned));
     }
     Ok(missing)
@@ -113,7 +113,7 @@ fn missing_directories(layout: &Layout) -> Result<BTreeSet<PathBuf>, CommandErro
 /// Returns the closing message: what was installed, and the next steps.
 fn summary_lines(layout: &Layout, is_upgrade: bool) -> Vec<String> {
     let version = env!("CARGO_PKG_VERSION");
-    let prefix = layout.on_disk(layout.prefix());
+    let prefix = layout.path_under_root(layout.prefix());
     let done = format!("Gantry {version} is installed in {}.", prefix.display());
     if layout.is_staged() {
         return vec![done];

@@ -3,7 +3,7 @@
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::machine::JoinArgs;
-use gantry_framework::parse::arguments::address_argument;
+use gantry_framework::parse::arguments::parse_address;
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 
@@ -25,7 +25,7 @@ pub(crate) struct Args {
     /// The default is the node's previous address, or the address of its name with port 1811. The
     /// daemon listens on this port on all addresses of the machine, unless `gantry daemon --listen`
     /// names one.
-    #[arg(long, value_name = "HOST:PORT", value_parser = address_argument)]
+    #[arg(long, value_name = "HOST:PORT", value_parser = parse_address)]
     address: Option<String>,
     /// Token that `gantry node add` printed; `-` reads it from standard input
     ///

@@ -26,25 +26,25 @@ pub(crate) struct Args {
 
 pub(crate) fn run(ctx: &mut Context<'_>, args: &Args) -> Result<(), CommandError> {
     let layout = Layout::new(&args.layout)?;
-    let prefix = layout.on_disk(layout.prefix()).display().to_string();
+    let prefix = layout.path_under_root(layout.prefix()).display().to_string();
     let Some(record) = Record::read(&layout)? else {
         ctx.set_document(json!({"files": []}));
         return ctx.print_line(&format!("Nothing was installed in {prefix} by `gantry install`."));
     };
-    let enabled = std::fs::read_link(layout.on_disk(Path::new(ENABLED_SYMLINK)));
+    let enabled = std::fs::read_link(layout.path_under_root(Path::new(ENABLED_SYMLINK)));
     if enabled.is_ok_and(|unit| unit == layout.unit()) {
         return Err(CommandError::argument("the service gantry is enabled")
             .hint("stop the daemon with `systemctl disable --now gantry`; guests keep running"));
     }
     for directory in record.files.iter().filter_map(|path| path.parent()) {
-        check_writable(&layout.on_disk(directory))?;
+        check_writable(&layout.path_under_root(directory))?;
     }
     for path in &record.files {
-        remove(&layout.on_disk(path))?;
+        remove(&layout.path_under_root(path))?;
     }
-    remove(&layout.on_disk(&Record::path(&layout)))?;
+    remove(&layout.path_under_root(&Record::path(&layout)))?;
     for directory in record.directories.iter().rev() {
-        remove_empty_dir(&layout.on_disk(directory))?;
+        remove_empty_dir(&layout.path_under_root(directory))?;
     }
     let paths: Vec<String> = record.files.iter().map(|path| path.display().to_string()).collect();
     ctx.set_document(json!({"files": paths}));

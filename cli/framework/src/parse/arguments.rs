@@ -20,12 +20,12 @@ pub fn hypervisor_help(summary: &str) -> String {
 }
 
 /// Parses a key=value list for clap.
-pub fn key_values_argument(text: &str) -> Result<KeyValuesArgument, ParseError> {
+pub fn parse_key_values_argument(text: &str) -> Result<KeyValuesArgument, ParseError> {
     parse_key_values(text).map(KeyValuesArgument)
 }
 
 /// Parses `host:port` for clap. It does not check that the host exists.
-pub fn address_argument(text: &str) -> Result<String, ParseError> {
+pub fn parse_address(text: &str) -> Result<String, ParseError> {
     let invalid = || ParseError::new("address", text, "HOST:PORT with a port from 1 to 65535");
     let (host, port) = text.rsplit_once(':').ok_or_else(invalid)?;
     match port.parse::<u16>() {

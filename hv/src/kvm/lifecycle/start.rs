@@ -202,13 +202,13 @@ impl KvmHypervisor {
             Err(CommandError::NotFound { program }) => {
                 return Err(HvError::ProgramMissing { program, package: QEMU_PACKAGE });
             }
-            Err(source) => return Err(self.start_failed(dir, Some(source)).await),
+            Err(source) => return Err(self.build_start_error(dir, Some(source)).await),
         }
         let mark = record.marker;
         let Some(process) =
             self.in_run_dir(dir, move |dir| dir.find_launched_process(mark)).await?
         else {
-            return Err(self.start_failed(dir, None).await);
+            return Err(self.build_start_error(dir, None).await);
         };
         let monitor = connect_monitor(dir).await?;
         // Connect before the guest begins, so that none of its output is lost.
@@ -252,7 +252,7 @@ impl KvmHypervisor {
         }
     }
 
-    async fn start_failed(&self, dir: &RunDir, source: Option<CommandError>) -> HvError {
+    async fn build_start_error(&self, dir: &RunDir, source: Option<CommandError>) -> HvError {
         let log_tail = self.in_run_dir(dir, |dir| Ok(dir.log_tail())).await.unwrap_or_default();
         let instance = dir.instance();
         let is_locked = |output: &str| output.contains("Is another process using the image");

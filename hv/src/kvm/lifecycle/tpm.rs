@@ -36,7 +36,7 @@ cp -R "$loop" "$0/state"; chown --reference="$0" "$0/state"; chmod 600 "$0/state
 shift; exec 4<"$0" "$@""#;
 
 /// Returns the `--log` argument, which also identifies the swtpm process of a guest.
-fn log_argument(record: &GuestRecord) -> String {
+fn format_log_option(record: &GuestRecord) -> String {
     format!("file=/proc/self/fd/4/{}.log", record.spec.instance)
 }
 
@@ -84,7 +84,7 @@ impl KvmHypervisor {
             .args(["socket", "--tpm2", "--daemon", "--terminate", "--runas", &user.to_string()])
             .args(["--tpmstate", "backend-uri=file:///proc/self/fd/4/state"])
             .args(["--ctrl", "type=unixio,path=/proc/self/fd/4/c,mode=0600"])
-            .args(["--log", &log_argument(record)])
+            .args(["--log", &format_log_option(record)])
             .env(MARKER_ENV_VAR, record.marker.to_string())
             .timeout(SWTPM_TIMEOUT);
         let started = self.config.runner.run(self.config.scopes.wrap(command, record, "tpm")).await;
@@ -113,7 +113,7 @@ async fn find_processes(
     record: &GuestRecord,
 ) -> Result<Vec<ProcessIdentity>, HvError> {
     let instance = dir.instance();
-    let log = log_argument(record);
+    let log = format_log_option(record);
     let mark = record.marker.to_string();
     let find = move |_: &RunDir| {
         let to_error = |source| HvError::Process { attempt: "find the TPM of", instance, source };

@@ -287,7 +287,7 @@ impl Queue {
             reason: Vec::new(),
         };
         self.log.apply_config(vec![ConfigDelta::FilterSet(Box::new(filter))]);
-        self.scheduler.filters_changed(&self.log.state);
+        self.scheduler.reapply_filters(&self.log.state);
     }
 }
 

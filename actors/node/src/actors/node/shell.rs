@@ -40,7 +40,7 @@ impl Handler<PutFile> for NodeActor {
         let env = Arc::clone(&self.env);
         let attempted = format!("write {}", chunk.path);
         let writing = async move {
-            let written = env.on_disk("store a file", move || put(&chunk)).await;
+            let written = env.run_on_disk_pool("store a file", move || put(&chunk)).await;
             let written = written.map_err(|error| pool_fault(&error, &attempted))?;
             written
                 .map_err(|error| Fault::from_error(FaultCode::EnvironmentError, &attempted, &error))

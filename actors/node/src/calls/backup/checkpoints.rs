@@ -14,7 +14,7 @@ use gantry_storage::{DiskCheckpoints, Storage};
 use gantry_wire::ErrorChain;
 
 use super::sources::open_disk;
-use crate::calls::disk::transfer::{Failure, on_thread};
+use crate::calls::disk::transfer::{Failure, run_disk_io};
 use crate::env::NodeEnv;
 
 fn prefix(series: u32) -> String {
@@ -99,7 +99,7 @@ impl<'a> CheckpointedDisk<'a> {
             open_disk(env, disk, false).await?
         } else {
             let device = checkpoints.open_checkpoint(disk, &checkpoint).await?;
-            on_thread(env, move || File::open(device)).await?
+            run_disk_io(env, move || File::open(device)).await?
         };
         let length = file.length()?;
         let Some((previous, _)) = since.filter(|(_, bytes)| *bytes == length) else {

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::sources::{check_scratch, scratch_files};
 use crate::calls::backup;
-use crate::calls::disk::transfer::{Failure, on_thread};
+use crate::calls::disk::transfer::{Failure, run_disk_io};
 use crate::calls::exports::dump::{Canceled, DUMP_TIMEOUT};
 use crate::calls::instance::migration::as_progress;
 use crate::env::NodeEnv;
@@ -45,7 +45,7 @@ pub(crate) async fn export_backup(
         let from = from.clone();
         let start =
             move || BackupNbdServer::start(Archive::open(&repository)?, &name, id, &from, listener);
-        exports.push(backup::on_thread(env, start).await?);
+        exports.push(backup::run_repository_io(env, start).await?);
     }
     env.nbd_exports.lock().insert(live.instance, exports);
     Ok(())
@@ -55,7 +55,7 @@ pub(crate) async fn add_overlays(env: &NodeEnv, live: &LiveRestore) -> Result<()
     let hypervisor = env.hypervisors.get(live.hypervisor)?;
     let files = scratch_files(env, live.instance.0);
     let scratch = files.path("scratch");
-    on_thread(env, move || files.create("scratch")).await?;
+    run_disk_io(env, move || files.create("scratch")).await?;
     check_scratch(env).await?;
     for (_, disk) in &live.disks {
         hypervisor.overlays()?.insert_overlay(live.instance, disk.uuid, &scratch).await?;

@@ -19,7 +19,7 @@ use gantry_wire::ErrorChain;
 use super::checkpoints;
 use super::checkpoints::CheckpointedDisk;
 use crate::calls::backup;
-use crate::calls::disk::transfer::{Failure, device_of, on_thread};
+use crate::calls::disk::transfer::{Failure, device_of, run_disk_io};
 use crate::calls::disk::{await_closed, used_by};
 use crate::calls::instance::live_copy::release_guest;
 use crate::calls::instance::{detach_all, hypervisor};
@@ -50,7 +50,7 @@ fn reads_guest(action: &BackupAction) -> bool {
 
 pub(crate) async fn check_scratch(env: &NodeEnv) -> Result<(), Failure> {
     let files = scratch_files(env, uuid::Uuid::nil());
-    let checked = on_thread(env, move || files.check_reserve()).await;
+    let checked = run_disk_io(env, move || files.check_reserve()).await;
     checked
         .map_err(|error| format!("there is no room for what the guest overwrites: {error}").into())
 }
@@ -62,7 +62,7 @@ pub(crate) async fn open_disk(env: &NodeEnv, disk: &Volume, writes: bool) -> Res
         // Another node may have written to the disk since this node last read it.
         gantry_host::fs::sparse::drop_cache(&file).map(|()| file)
     };
-    on_thread(env, open).await
+    run_disk_io(env, open).await
 }
 
 /// Quiesces the guest while the fleecing images are opened and the firmware's disks are read. After
@@ -81,7 +81,7 @@ async fn capture(
         gantry_host::fs::sparse::drop_cache(&file)?;
         file.take(FIRMWARE_BYTES_MAX).read_to_end(&mut content).map(|_| content)
     };
-    let reading = env.on_disk("read the firmware's disks", move || {
+    let reading = env.run_on_disk_pool("read the firmware's disks", move || {
         firmware.into_iter().map(read).collect::<std::io::Result<_>>()
     });
     let contents = reading.await??;
@@ -117,7 +117,7 @@ async fn open_fleecing_sources(
     let files = scratch_files(env, new.instance.0);
     let scratch = files.path("scratch");
     let mark = new.id.to_string();
-    on_thread(env, move || files.create("scratch")).await?;
+    run_disk_io(env, move || files.create("scratch")).await?;
     let request = FleecingRequest { series, checkpoint: &mark, scratch: &scratch, disks: &fleeced };
     let (ids, firmware): (Vec<_>, _) = firmware.into_iter().unzip();
     let (frozen, images, contents) = capture(env, hypervisor, new, &request, firmware).await?;
@@ -129,7 +129,7 @@ async fn open_fleecing_sources(
         let is_incremental = bitmap.is_some();
         let connect = move || NbdSource::connect(&socket, &disk.to_string(), bitmap.as_deref());
         let source =
-            Box::new(on_thread(env, connect).await?.with_aligned_reads(images.piece_bytes));
+            Box::new(run_disk_io(env, connect).await?.with_aligned_reads(images.piece_bytes));
         sources.push(DiskSource { uuid: disk, source, is_incremental });
     }
     sources.sort_by_key(|source| new.disks.iter().position(|(uuid, _)| *uuid == source.uuid));
@@ -206,7 +206,9 @@ pub(crate) async fn begin(
         let base = (!archive.has(&name, id)?).then(|| BaseBackup::find(&archive, &name, id, full));
         Ok(base.transpose()?.map(|base| (archive, base)))
     };
-    let Some((archive, base)) = backup::on_thread(env, find).await? else { return Ok(None) };
+    let Some((archive, base)) = backup::run_repository_io(env, find).await? else {
+        return Ok(None);
+    };
     warnings.extend(base.warning.clone());
     let mut capture = new.reads.capture();
     let mut sources = Vec::new();
@@ -237,7 +239,7 @@ pub(crate) async fn begin(
     let metadata = BackupMetadata { uuid: new.instance, instance: new.name.clone(), id, capture };
     let config = new.config.clone();
     let create = move || CreateOperation::new(archive, base, metadata, config, sources);
-    Ok(Some(Box::new(backup::on_thread(env, create).await?)))
+    Ok(Some(Box::new(backup::run_repository_io(env, create).await?)))
 }
 
 /// Closes the fleecing images, and detaches the disks that no guest uses. Returns warnings.
@@ -251,7 +253,7 @@ pub(crate) async fn release(env: &NodeEnv, action: &BackupAction, is_done: bool)
                 let files = scratch_files(env, new.instance.0);
                 let close = async {
                     release_guest(&*env.hypervisors.get(kind)?, new.instance, &[]).await?;
-                    on_thread(env, move || files.remove(true)).await
+                    run_disk_io(env, move || files.remove(true)).await
                 };
                 warnings.extend(close.await.err().map(|error| ErrorChain(&*error).to_string()));
             }

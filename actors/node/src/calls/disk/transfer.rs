@@ -59,7 +59,7 @@ pub(crate) async fn device_of(
     }
 }
 
-pub(crate) async fn on_thread<T: Send + 'static>(
+pub(crate) async fn run_disk_io<T: Send + 'static>(
     env: &NodeEnv,
     work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
 ) -> Result<T, Failure> {
@@ -99,11 +99,11 @@ pub(crate) async fn send_part(
 ) {
     let send = async {
         let mut reader =
-            on_thread(&env, move || RangeReader::open(&device, part.bytes, part.compression))
+            run_disk_io(&env, move || RangeReader::open(&device, part.bytes, part.compression))
                 .await?;
         loop {
             let (returned_reader, frame) =
-                on_thread(&env, move || reader.next_frame().map(|frame| (reader, frame))).await?;
+                run_disk_io(&env, move || reader.next_frame().map(|frame| (reader, frame))).await?;
             let Some(frame) = frame else { return Ok::<_, Failure>(stream.writer.finish().await?) };
             stream.writer.write(frame).await?;
             reader = returned_reader;
@@ -137,7 +137,7 @@ async fn fetch(env: &NodeEnv, call: &DiskFetch, device: PathBuf) -> Result<u64, 
     let mut stream =
         connect::<DiskPart>(env.link.get(), call.source, &call.source_address, &part).await?;
     let is_blank = call.is_blank;
-    let mut writer = on_thread(env, move || RangeWriter::open(&device, bytes, is_blank)).await?;
+    let mut writer = run_disk_io(env, move || RangeWriter::open(&device, bytes, is_blank)).await?;
     let mut has_ended = false;
     while !has_ended {
         let mut batch = Vec::new();
@@ -148,9 +148,9 @@ async fn fetch(env: &NodeEnv, call: &DiskFetch, device: PathBuf) -> Result<u64, 
             }
             Ok(writer)
         };
-        writer = on_thread(env, write).await?;
+        writer = run_disk_io(env, write).await?;
     }
-    on_thread(env, move || writer.finish()).await
+    run_disk_io(env, move || writer.finish()).await
 }
 
 impl CallHandler for DiskFetch {

@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use super::dump::{Sink, Source, TransferControl, copy_dump, read_status, send_status};
 use crate::calls::backup::sources::open_disk;
 use crate::calls::disk::ensure_not_in_use;
-use crate::calls::disk::transfer::{Failure, on_thread};
+use crate::calls::disk::transfer::{Failure, run_disk_io};
 use crate::env::NodeEnv;
 
 /// The header of a bulk stream, which selects what the source cluster sends.
@@ -45,7 +45,7 @@ impl BulkKind for CrossClusterRequest {
 async fn open(env: &NodeEnv, disk: &Volume) -> Result<(File, u64), Failure> {
     ensure_not_in_use(env, disk, "read a disk").await.map_err(|fault| fault.one_line())?;
     let mut file = open_disk(env, disk, false).await?;
-    on_thread(env, move || {
+    run_disk_io(env, move || {
         let length = file.seek(SeekFrom::End(0))?;
         file.rewind().map(|()| (file, length))
     })

@@ -31,7 +31,7 @@ use gantry_wire::ErrorChain;
 use super::open;
 use crate::bulk::connect;
 use crate::call_output::Reporter;
-use crate::calls::disk::transfer::{Failure, device_of, next_batch, on_thread};
+use crate::calls::disk::transfer::{Failure, device_of, next_batch, run_disk_io};
 use crate::calls::disk::{
     await_closed, disk_label, ensure_not_in_use, recover_by_repeating, storage_of,
 };
@@ -114,7 +114,7 @@ pub(crate) async fn copy_dump(
         source = match source {
             Source::Local(mut reader) => {
                 let read = move || reader.next_frame().map(|frame| (reader, frame));
-                let (reader, frame) = on_thread(env, read).await?;
+                let (reader, frame) = run_disk_io(env, read).await?;
                 has_ended = frame.is_none();
                 batch.extend(frame);
                 Source::Local(reader)
@@ -129,7 +129,7 @@ pub(crate) async fn copy_dump(
             Sink::Local(mut writer) => {
                 let write =
                     move || batch.iter().try_for_each(|bytes| writer.write(bytes)).map(|()| writer);
-                Sink::Local(on_thread(env, write).await?)
+                Sink::Local(run_disk_io(env, write).await?)
             }
             Sink::Stream(stream) => {
                 for bytes in batch {
@@ -148,7 +148,7 @@ pub(crate) async fn copy_dump(
         }
     }
     match sink {
-        Sink::Local(writer) => on_thread(env, move || writer.finish().map(drop)).await,
+        Sink::Local(writer) => run_disk_io(env, move || writer.finish().map(drop)).await,
         Sink::Stream(stream) => Ok(stream.writer.finish().await?),
     }
 }
@@ -312,7 +312,7 @@ async fn dump_raw(
         device_of(&*storage, &call.disk).await.map_err(|error| disk_fault(&error, attempted))?;
     let transfer = async {
         let writes = matches!(call.direction, DumpDirection::Import { .. });
-        let file = on_thread(env, move || File::options().read(true).write(writes).open(device));
+        let file = run_disk_io(env, move || File::options().read(true).write(writes).open(device));
         match call.direction {
             DumpDirection::Import { is_blank } => {
                 let target = DumpTarget::Disk { bytes, is_blank };

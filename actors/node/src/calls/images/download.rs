@@ -13,7 +13,7 @@ use gantry_model::ids::ImageUuid;
 use gantry_model::rpc::progress::{Activity, Progress};
 use gantry_storage::{find_checksum, verify_checksum};
 
-use crate::calls::disk::transfer::{Failure, on_thread};
+use crate::calls::disk::transfer::{Failure, run_disk_io};
 use crate::env::NodeEnv;
 use crate::storage::images::{ImageFiles, open_allowed};
 use crate::tables::downloads::{Download, DownloadError, explain_failure};
@@ -106,7 +106,7 @@ pub(crate) async fn wait(
             env.downloads.end(image);
             Ok(result.map(|()| None)?)
         }
-        Err(_) => on_thread(env, move || Ok(Some(progress(&files)))).await,
+        Err(_) => run_disk_io(env, move || Ok(Some(progress(&files)))).await,
     }
 }
 
@@ -135,7 +135,7 @@ pub(crate) async fn verify(
         let location = location.cloned();
         let files = files.clone();
         let allowed = env.content.images().clone();
-        on_thread(env, move || {
+        run_disk_io(env, move || {
             location.map(|location| locate(&location, &files, part, &allowed)).transpose()
         })
         .await
@@ -157,7 +157,7 @@ pub(crate) async fn verify(
     }
     let mut expected = Vec::from_iter(source.checksum.clone());
     if let Some(list) = list {
-        let list = on_thread(env, move || read_text(&list)).await?;
+        let list = run_disk_io(env, move || read_text(&list)).await?;
         let name = file_name(&source.image);
         let missing = || format!("the list of checksums has no SHA-256 or SHA-512 of {name}");
         expected.push(find_checksum(&list, name).ok_or_else(missing)?.to_owned());
@@ -168,6 +168,6 @@ pub(crate) async fn verify(
     let path = image.clone();
     let check =
         move || expected.iter().try_for_each(|sum| verify_checksum(&File::open(&path)?, sum));
-    on_thread(env, check).await?;
+    run_disk_io(env, check).await?;
     Ok((image, notes))
 }

@@ -22,7 +22,7 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::time::Instant;
 
 use super::{attach_all, detach_all, hypervisor, refuse_second_guest};
-use crate::calls::disk::transfer::{Failure, on_thread};
+use crate::calls::disk::transfer::{Failure, run_disk_io};
 use crate::calls::exports::dump::{Canceled, DUMP_TIMEOUT, transfer_fault};
 use crate::calls::{CallHandler, images, os_script};
 use crate::env::NodeEnv;
@@ -78,7 +78,7 @@ async fn pack(
         std::os::unix::fs::symlink(target, dir.join("os"))?;
         std::fs::write(dir.join("environment"), text)
     };
-    on_thread(env, fill).await?;
+    run_disk_io(env, fill).await?;
     let package = image_files(env, spec).path("package");
     let tar = Command::new("/bin/tar").args(["--dereference", "-czf"]).arg(&package);
     let tar = tar.args(["./environment", "./os"]).env("PATH", "/usr/bin:/bin").cwd(&staging_dir);
@@ -194,7 +194,7 @@ async fn clean_up(env: &NodeEnv, spec: &GuestSpec) -> Result<Vec<String>, Failur
     env.resources_changed.notify_one();
     let files = image_files(env, spec);
     let dir = package_dir(env, spec);
-    on_thread(env, move || remove_dir(&dir).and_then(|()| files.remove(true))).await?;
+    run_disk_io(env, move || remove_dir(&dir).and_then(|()| files.remove(true))).await?;
     Ok(detach_all(env, &spec.disks).await)
 }
 

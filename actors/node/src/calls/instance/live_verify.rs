@@ -25,7 +25,7 @@ use gantry_wire::{Access, ErrorChain};
 use serde::{Deserialize, Serialize};
 
 use crate::bulk::connect;
-use crate::calls::disk::transfer::{Failure, on_thread};
+use crate::calls::disk::transfer::{Failure, run_disk_io};
 use crate::calls::exports::dump::Canceled;
 use crate::env::NodeEnv;
 use crate::tables::incoming_migrations::IncomingGuest;
@@ -99,7 +99,7 @@ async fn read_checksums(
     device: PathBuf,
     bytes: Range<u64>,
 ) -> Result<Vec<u32>, Failure> {
-    on_thread(env, move || block_checksums(&device, bytes)).await
+    run_disk_io(env, move || block_checksums(&device, bytes)).await
 }
 
 async fn fetch_checksums(

@@ -1,7 +1,7 @@
 //! The options of `burnin`, which match Ganeti's.
 
-use gantry_framework::options::{Allocator, allocator_argument, size_argument};
-use gantry_framework::parse::arguments::{KeyValuesArgument, key_values_argument};
+use gantry_framework::options::{Allocator, parse_allocator, parse_size_argument};
+use gantry_framework::parse::arguments::{KeyValuesArgument, parse_key_values_argument};
 use gantry_framework::parse::duration::parse_duration;
 use gantry_framework::parse::keyval::{KeyValues, parse_named_key_values};
 use gantry_framework::parse::size::parse_size;
@@ -28,7 +28,7 @@ pub(crate) struct Args {
     #[arg(short, long, value_name = "OS", required_unless_present = "os_parameters")]
     pub(super) os: Option<String>,
     /// OS parameters
-    #[arg(short = 'O', long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
+    #[arg(short = 'O', long, value_name = "KEY=VALUE,...", value_parser = parse_key_values_argument)]
     pub(super) os_parameters: Option<KeyValuesArgument>,
     /// Hypervisor and its parameters
     #[arg(short = 'H', long, value_name = "HV[:KEY=VALUE,...]",
@@ -39,24 +39,24 @@ pub(crate) struct Args {
         value_parser = parse_template)]
     pub(super) disk_template: DiskTemplate,
     /// For the template ext: provider=NAME and its parameters
-    #[arg(short = 'e', long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
+    #[arg(short = 'e', long, value_name = "KEY=VALUE,...", value_parser = parse_key_values_argument)]
     pub(super) ext_params: Option<KeyValuesArgument>,
     /// Size of each disk
     #[arg(long, value_name = "SIZE,...", value_delimiter = ',', default_value = "1G",
-        value_parser = size_argument)]
+        value_parser = parse_size_argument)]
     pub(super) disk_size: Vec<MiB>,
     /// Amount by which each disk grows; 0 leaves it as it is
     #[arg(long, value_name = "SIZE,...", value_delimiter = ',', default_value = "128M",
         value_parser = parse_size)]
     pub(super) disk_growth: Vec<MiB>,
     /// Memory of each instance; overrides the next two options
-    #[arg(long, value_name = "SIZE", value_parser = size_argument)]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size_argument)]
     pub(super) mem_size: Option<MiB>,
     /// Most memory of each instance
-    #[arg(long, value_name = "SIZE", default_value = "256M", value_parser = size_argument)]
+    #[arg(long, value_name = "SIZE", default_value = "256M", value_parser = parse_size_argument)]
     pub(super) maxmem_size: MiB,
     /// Least memory of each instance
-    #[arg(long, value_name = "SIZE", default_value = "128M", value_parser = size_argument)]
+    #[arg(long, value_name = "SIZE", default_value = "128M", value_parser = parse_size_argument)]
     pub(super) minmem_size: MiB,
     /// Virtual processors of each instance
     #[arg(long, value_name = "NUMBER", default_value = "3",
@@ -66,7 +66,7 @@ pub(crate) struct Args {
     #[arg(short, long, value_name = "NODE,...", value_delimiter = ',')]
     pub(super) nodes: Vec<NodeName>,
     /// Let this allocator choose the nodes of new instances
-    #[arg(short = 'I', long, value_name = "NAME", value_parser = allocator_argument,
+    #[arg(short = 'I', long, value_name = "NAME", value_parser = parse_allocator,
         conflicts_with = "nodes")]
     pub(super) iallocator: Option<Allocator>,
     /// Work on all instances at the same time
@@ -77,7 +77,7 @@ pub(crate) struct Args {
     pub(super) rename: Option<InstanceName>,
     /// Kinds of reboots: soft, hard and full
     #[arg(long, value_name = "TYPE,...", value_delimiter = ',', default_value = "soft,hard,full",
-        value_parser = reboot_argument)]
+        value_parser = parse_reboot_type)]
     pub(super) reboot_types: Vec<RebootType>,
     /// Time for a guest to shut down before it is killed
     #[arg(long, value_name = "TIME", default_value = "120", value_parser = parse_duration)]
@@ -154,7 +154,7 @@ pub(crate) struct Args {
 #[error("the types are soft, hard and full")]
 struct UnknownRebootType;
 
-fn reboot_argument(word: &str) -> Result<RebootType, UnknownRebootType> {
+fn parse_reboot_type(word: &str) -> Result<RebootType, UnknownRebootType> {
     let known = RebootType::ALL.into_iter().find(|kind| kind.as_str() == word);
     known.ok_or(UnknownRebootType)
 }

@@ -29,10 +29,10 @@ pub(in crate::cluster) struct PolicyChangeArgs {
     #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = parse_template)]
     ipolicy_disk_templates: Vec<DiskTemplate>,
     /// Maximum number of virtual CPUs per physical CPU of a node
-    #[arg(long, value_name = "RATIO", value_parser = ratio_argument)]
+    #[arg(long, value_name = "RATIO", value_parser = parse_ratio)]
     ipolicy_vcpu_ratio: Option<Ratio>,
     /// Maximum number of instances per spindle of a node
-    #[arg(long, value_name = "RATIO", value_parser = ratio_argument)]
+    #[arg(long, value_name = "RATIO", value_parser = parse_ratio)]
     ipolicy_spindle_ratio: Option<Ratio>,
 }
 
@@ -83,7 +83,7 @@ fn or_default<T, E>(
 }
 
 fn ratio_or_default(text: &str) -> Result<OrDefault<Ratio>, ParseError> {
-    or_default(text, ratio_argument)
+    or_default(text, parse_ratio)
 }
 
 impl GroupPolicyArgs {
@@ -107,7 +107,7 @@ impl GroupPolicyArgs {
     }
 }
 
-fn ratio_argument(text: &str) -> Result<Ratio, ParseError> {
+fn parse_ratio(text: &str) -> Result<Ratio, ParseError> {
     let expected = "a number with at most three decimals";
     Ratio::parse_decimal(text).ok_or_else(|| ParseError::new("ratio", text, expected))
 }

@@ -10,7 +10,7 @@ use gantry_framework::inherited_params::{
 };
 use gantry_framework::options::Choice;
 use gantry_framework::parse::ParseError;
-use gantry_framework::parse::arguments::{KeyValuesArgument, key_values_argument};
+use gantry_framework::parse::arguments::{KeyValuesArgument, parse_key_values_argument};
 use gantry_framework::parse::keyval::{KeyValues, parse_named_key_values};
 use gantry_framework::parse::number::whole_number;
 use gantry_framework::parse::params::hypervisor;
@@ -23,7 +23,7 @@ use gantry_model::opcodes::ClusterSetParams;
 use gantry_model::params::is_normalized_abs_path;
 
 use crate::cluster::allocators::AllocatorArgs;
-use crate::cluster::master_ip::{MasterIpArgs, master_ip_argument};
+use crate::cluster::master_ip::{MasterIpArgs, parse_master_ip};
 
 /// Marks the help text of an option whose value is stored but has no effect.
 macro_rules! later {
@@ -40,7 +40,7 @@ const VG_DEFAULT: &str = "xenvg";
 pub(super) struct SettingsArgs {
     /// IP address that always leads to the master; the default is the address of the cluster's
     /// name, if it has one
-    #[arg(long, value_name = "ADDRESS|none", value_parser = master_ip_argument)]
+    #[arg(long, value_name = "ADDRESS|none", value_parser = parse_master_ip)]
     pub(super) master_ip: Option<MasterIpChoice>,
     #[command(flatten)]
     address: MasterIpArgs,
@@ -57,7 +57,7 @@ pub(super) struct SettingsArgs {
     /// LVM volume group for the disks of template `plain`; the default is xenvg
     ///
     /// It must exist on every node that runs such instances.
-    #[arg(long, value_name = "VG", value_parser = volume_group_argument)]
+    #[arg(long, value_name = "VG", value_parser = parse_volume_group)]
     vg_name: Option<String>,
     /// Do not use LVM (the default)
     #[arg(long, conflicts_with = "vg_name")]
@@ -69,7 +69,7 @@ pub(super) struct SettingsArgs {
     )]
     drbd_usermode_helper: Option<String>,
     #[arg(long, value_name = "DIR", default_value = gantry_model::config::disks::GLUSTER_DIRECTORY,
-        value_parser = directory_argument, help = "Directory for the mount points of \
+        value_parser = parse_directory, help = "Directory for the mount points of \
         Gluster volumes")]
     gluster_storage_dir: String,
     #[arg(
@@ -81,7 +81,7 @@ pub(super) struct SettingsArgs {
     maintain_node_health: Option<Choice>,
     /// User ids for kvm guests whose security_model is `pool`; only ids with an account on the node
     /// are used
-    #[arg(long, value_name = "ID,ID-ID,...", value_parser = uid_pool_argument)]
+    #[arg(long, value_name = "ID,ID-ID,...", value_parser = parse_uid_pool)]
     uid_pool: Option<UidPool>,
     #[command(flatten)]
     allocators: AllocatorArgs,
@@ -91,7 +91,7 @@ pub(super) struct SettingsArgs {
     /// Treat a guest that powers itself off as shut down by its user, not as failed
     #[arg(long, value_name = "yes|no", hide_possible_values = true)]
     user_shutdown: Option<Choice>,
-    #[arg(long, value_name = "KEY=VALUE,...", value_parser = key_values_argument,
+    #[arg(long, value_name = "KEY=VALUE,...", value_parser = parse_key_values_argument,
         help = "Default node parameters")]
     node_parameters: Option<KeyValuesArgument>,
     #[arg(short = 'D', long, value_name = "TEMPLATE:KEY=VALUE,...",
@@ -104,13 +104,13 @@ pub(super) struct SettingsArgs {
     #[arg(long, value_name = "TYPE/NAME:KEY=VALUE,...", value_parser = parse_named_key_values,
         help = later!("Resources that the storage itself uses on a node"))]
     disk_state: Vec<(String, KeyValues)>,
-    #[arg(long, value_name = "IMAGE", value_parser = image_argument,
+    #[arg(long, value_name = "IMAGE", value_parser = parse_image,
         help = "Image of the guest that runs untrusted OS scripts: a path or a URL")]
     install_image: Option<String>,
-    #[arg(long, value_name = "IMAGE", value_parser = image_argument,
+    #[arg(long, value_name = "IMAGE", value_parser = parse_image,
         help = "Image of the guest that zeroes free space for exports: a path or a URL")]
     zeroing_image: Option<String>,
-    #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = program_name_argument,
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = parse_program_name,
         help = "Values that `instance move --compress` may have")]
     compression_tools: Vec<String>,
     /// Ignored: Gantry never changes /etc/hosts
@@ -141,19 +141,19 @@ pub(in crate::cluster) struct SettingChangeArgs {
     #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = parse_template)]
     enabled_disk_templates: Vec<DiskTemplate>,
     /// LVM volume group for new disks of template `plain`; it must exist on every node
-    #[arg(long, value_name = "VG", value_parser = volume_group_argument)]
+    #[arg(long, value_name = "VG", value_parser = parse_volume_group)]
     vg_name: Option<String>,
     /// First three bytes of new MAC addresses
     #[arg(short, long, value_name = "PREFIX")]
     mac_prefix: Option<MacPrefix>,
     /// Replace the user ids for kvm guests whose security_model is `pool`
-    #[arg(long, value_name = "ID,ID-ID,...", value_parser = uid_pool_argument)]
+    #[arg(long, value_name = "ID,ID-ID,...", value_parser = parse_uid_pool)]
     uid_pool: Option<UidPool>,
     /// Add user ids to that pool
-    #[arg(long, value_name = "ID,ID-ID,...", value_parser = uid_pool_argument)]
+    #[arg(long, value_name = "ID,ID-ID,...", value_parser = parse_uid_pool)]
     add_uids: Option<UidPool>,
     /// Remove user ids from that pool
-    #[arg(long, value_name = "ID,ID-ID,...", value_parser = uid_pool_argument)]
+    #[arg(long, value_name = "ID,ID-ID,...", value_parser = parse_uid_pool)]
     remove_uids: Option<UidPool>,
     /// Overwrite new disks before an instance can read them
     #[arg(long, value_name = "yes|no", hide_possible_values = true)]
@@ -172,10 +172,10 @@ pub(in crate::cluster) struct SettingChangeArgs {
     )]
     maintain_node_health: Option<Choice>,
     /// Directory for new disks of template `file`; each node must list it in file-storage-paths
-    #[arg(long, value_name = "DIR", value_parser = directory_argument)]
+    #[arg(long, value_name = "DIR", value_parser = parse_directory)]
     file_storage_dir: Option<String>,
     /// Directory for new disks of template `sharedfile`; it must be listed in the same way
-    #[arg(long, value_name = "DIR", value_parser = directory_argument)]
+    #[arg(long, value_name = "DIR", value_parser = parse_directory)]
     shared_file_storage_dir: Option<String>,
     #[arg(
         long,
@@ -183,19 +183,19 @@ pub(in crate::cluster) struct SettingChangeArgs {
         help = "Program that DRBD's module must have as its helper (default: /bin/true)"
     )]
     drbd_usermode_helper: Option<String>,
-    #[arg(long, value_name = "DIR", value_parser = directory_argument,
+    #[arg(long, value_name = "DIR", value_parser = parse_directory,
         help = "Directory for the mount points of Gluster volumes")]
     gluster_storage_dir: Option<String>,
     /// Network of the metadata service; it is created and connected to all groups. Empty is none
     #[arg(long, value_name = "NAME")]
     instance_communication_network: Option<String>,
-    #[arg(long, value_name = "IMAGE", value_parser = image_argument,
+    #[arg(long, value_name = "IMAGE", value_parser = parse_image,
         help = "Image of the guest that runs untrusted OS scripts: a path or a URL")]
     install_image: Option<String>,
-    #[arg(long, value_name = "IMAGE", value_parser = image_argument,
+    #[arg(long, value_name = "IMAGE", value_parser = parse_image,
         help = "Image of the guest that zeroes free space for exports: a path or a URL")]
     zeroing_image: Option<String>,
-    #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = program_name_argument,
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = parse_program_name,
         help = "Values that `instance move --compress` may have")]
     compression_tools: Vec<String>,
     #[arg(
@@ -288,7 +288,7 @@ fn compression_tools(input: &[String]) -> Vec<String> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct UidPool(Vec<(u32, u32)>);
 
-fn directory_argument(text: &str) -> Result<String, ParseError> {
+fn parse_directory(text: &str) -> Result<String, ParseError> {
     if is_normalized_abs_path(text) {
         Ok(text.to_owned())
     } else {
@@ -297,7 +297,7 @@ fn directory_argument(text: &str) -> Result<String, ParseError> {
 }
 
 /// Parses a volume group name. An empty name means no volume group.
-fn volume_group_argument(text: &str) -> Result<String, ParseError> {
+fn parse_volume_group(text: &str) -> Result<String, ParseError> {
     if text.is_empty() || check_group_name(text).is_ok() {
         Ok(text.to_owned())
     } else {
@@ -305,7 +305,7 @@ fn volume_group_argument(text: &str) -> Result<String, ParseError> {
     }
 }
 
-fn image_argument(text: &str) -> Result<String, ParseError> {
+fn parse_image(text: &str) -> Result<String, ParseError> {
     if text.is_empty()
         || is_normalized_abs_path(text)
         || gantry_model::config::images::is_download(text)
@@ -316,7 +316,7 @@ fn image_argument(text: &str) -> Result<String, ParseError> {
     }
 }
 
-fn program_name_argument(text: &str) -> Result<String, ParseError> {
+fn parse_program_name(text: &str) -> Result<String, ParseError> {
     let plain = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
     if text.len() <= 64 && !text.starts_with(['-', '.']) && text.chars().all(plain) {
         Ok(text.to_owned())
@@ -325,7 +325,7 @@ fn program_name_argument(text: &str) -> Result<String, ParseError> {
     }
 }
 
-fn uid_pool_argument(text: &str) -> Result<UidPool, ParseError> {
+fn parse_uid_pool(text: &str) -> Result<UidPool, ParseError> {
     let invalid = || ParseError::new("uid pool", text, "a list of ids such as 1000-5000,8000");
     let mut ranges = Vec::new();
     for range in text.split(',').filter(|range| !range.is_empty()) {

@@ -12,7 +12,7 @@ use clap::ValueEnum;
 use gantry_framework::context::{Context, OtherCluster};
 use gantry_framework::error::CommandError;
 use gantry_framework::output::join_names;
-use gantry_framework::parse::arguments::address_argument;
+use gantry_framework::parse::arguments::parse_address;
 use gantry_framework::parse::duration::parse_duration;
 use gantry_model::messages::{GroupConflictPolicy, MergeTags};
 use gantry_model::units::Millis;
@@ -33,7 +33,7 @@ pub(crate) struct Args {
     #[arg(value_name = "DIR")]
     other: PathBuf,
     /// Address of a master candidate of the other cluster
-    #[arg(long, value_name = "HOST:PORT", value_parser = address_argument)]
+    #[arg(long, value_name = "HOST:PORT", value_parser = parse_address)]
     other_endpoint: Option<String>,
     /// What to do with node groups of the same name; by default they are a conflict
     #[arg(long, value_name = "STRATEGY")]
