@@ -237,24 +237,41 @@ impl Scripts<'_> {
         }
     }
 
-    /// Returns whether the volume was marked as attached. Updates the marker if `new` is `Some`.
-    async fn update_marker(&self, new: Option<bool>) -> Result<bool, StorageError> {
+    async fn is_marked_attached(&self) -> Result<bool, StorageError> {
+        self.access_marker(Path::try_exists).await
+    }
+
+    async fn mark_attached(&self) -> Result<(), StorageError> {
         let marker_dir = self.storage.marker_dir.clone();
-        let attempt = "update";
-        let path = marker_dir.join(self.disk.uuid.to_string());
-        let update = move |path: &PathBuf| -> io::Result<bool> {
-            let old = path.try_exists()?;
-            match new.filter(|new| *new != old) {
-                Some(true) => {
-                    std::fs::create_dir_all(marker_dir).and_then(|()| std::fs::write(path, ""))?;
-                }
-                Some(false) => std::fs::remove_file(path)?,
-                None => {}
+        self.access_marker(move |path| {
+            if !path.try_exists()? {
+                std::fs::create_dir_all(marker_dir)?;
+                std::fs::write(path, "")?;
             }
-            Ok(old)
-        };
+            Ok(())
+        })
+        .await
+    }
+
+    async fn mark_detached(&self) -> Result<(), StorageError> {
+        self.access_marker(|path| {
+            if path.try_exists()? {
+                std::fs::remove_file(path)?;
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    /// Calls `access` with the path of the volume's marker file, on the blocking pool.
+    async fn access_marker<T: Send + 'static>(
+        &self,
+        access: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
+    ) -> Result<T, StorageError> {
+        let attempt = "update";
+        let path = self.storage.marker_dir.join(self.disk.uuid.to_string());
         let work =
-            move || update(&path).map_err(|source| StorageError::Io { attempt, path, source });
+            move || access(&path).map_err(|source| StorageError::Io { attempt, path, source });
         self.storage.run_blocking(work).await?
     }
 
@@ -321,7 +338,7 @@ impl Scripts<'_> {
         choose: impl FnOnce(AttachOutput) -> Result<Device, StorageError>,
     ) -> Result<Device, StorageError> {
         let attached = self.attach().await?;
-        self.update_marker(Some(true)).await?;
+        self.mark_attached().await?;
         check_min_size(self.disk, Some(attached.info.size_bytes))?;
         let device = choose(attached)?;
         // A migration opens the volume on two nodes, and this call cannot know whether one follows.
@@ -332,7 +349,7 @@ impl Scripts<'_> {
     /// Inspects the volume, and leaves it attached only if it was attached before.
     async fn inspect(&self) -> Result<Option<AttachOutput>, StorageError> {
         let Some(mut attached) = self.try_attach().await? else { return Ok(None) };
-        attached.info.in_use = self.update_marker(None).await?;
+        attached.info.in_use = self.is_marked_attached().await?;
         if !attached.info.in_use {
             self.run("detach", &[]).await?;
         }
@@ -364,11 +381,11 @@ impl Scripts<'_> {
     }
 
     async fn detach(&self) -> Result<(), StorageError> {
-        if self.update_marker(None).await? {
+        if self.is_marked_attached().await? {
             self.run("close", &[]).await?;
             self.run("detach", &[]).await?;
         }
-        self.update_marker(Some(false)).await.map(drop)
+        self.mark_detached().await
     }
 
     async fn set_owner(&self, owner: &InstanceName) -> Result<(), StorageError> {

@@ -410,7 +410,7 @@ impl DiskFile {
             let size = MiB(added.div_ceil(MIB_BYTES));
             return Err(StorageError::NoSpace { path, size, source: None });
         }
-        let mut file = self.open_disk(true)?;
+        let mut file = self.open_writable()?;
         durable::extend(&mut file, self.size_bytes)
             .map_err(self.no_space_or("extend", &self.path))?;
         Ok(AllocatedSpace { size_bytes: self.actual_bytes()?, reads_as_zeros: true })
@@ -422,7 +422,7 @@ impl DiskFile {
             return Ok(false);
         }
         // The new size may only be in memory.
-        let file = self.open_disk(true)?;
+        let file = self.open_writable()?;
         file.sync_all().map(|()| true).map_err(io_error("flush", &self.path))
     }
 
@@ -520,9 +520,13 @@ impl DiskFile {
         }
     }
 
-    fn open_disk(&self, write: bool) -> Result<File, StorageError> {
+    fn open_read_only(&self) -> Result<File, StorageError> {
+        File::open(&self.path).map_err(io_error("open", &self.path))
+    }
+
+    fn open_writable(&self) -> Result<File, StorageError> {
         let mut options = OpenOptions::new();
-        options.read(true).write(write);
+        options.read(true).write(true);
         options.open(&self.path).map_err(io_error("open", &self.path))
     }
 

@@ -22,7 +22,7 @@ impl Fence for FileStorage {
             let started = Instant::now();
             let is_unlocked = || {
                 self.with_file("look for locks", disk, |file| {
-                    file_locks::is_unlocked(file.open_disk(true)?)
+                    file_locks::is_unlocked(file.open_writable()?)
                         .map_err(io_error("lock", &file.path))
                 })
             };

@@ -59,7 +59,7 @@ impl DiskFile {
     /// copied, and `None` if a reflink has completed the snapshot.
     fn begin_snapshot(&self, id: SnapshotUuid) -> Result<Option<(File, File)>, StorageError> {
         let bytes = self.actual_bytes()?;
-        let disk = self.open_disk(false)?;
+        let disk = self.open_read_only()?;
         let path = self.snapshot_path(id);
         let to_error = || self.no_space_or("create", &path);
         let file = durable::create_dir(&self.snapshot_dir()).and_then(|()| create(&path));

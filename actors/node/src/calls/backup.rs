@@ -20,7 +20,7 @@ use gantry_model::rpc::calls::{
 };
 use gantry_model::rpc::facts::Fact;
 use gantry_wire::ErrorChain;
-use sources::{check_scratch, open_disk, release, uses_scratch};
+use sources::{check_scratch, open_disk_writable, release, uses_scratch};
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -83,7 +83,7 @@ async fn begin(
         }
         BackupAction::Restore { instance, id, from, disk, is_blank } => {
             let archive = open().await?;
-            let target = open_disk(env, &disk, true).await?;
+            let target = open_disk_writable(env, &disk).await?;
             let start =
                 move || RestoreOperation::new(archive, &instance, id, &from, target, is_blank);
             Box::new(run_repository_io(env, start).await?)
@@ -92,7 +92,7 @@ async fn begin(
             let LiveStage::Fill { index, is_blank } = live.stage else { return Ok(None) };
             let (from, disk) = live.disks.get(index).cloned().ok_or("there is no such disk")?;
             let archive = open().await?;
-            let target = open_disk(env, &disk, true).await?;
+            let target = open_disk_writable(env, &disk).await?;
             let start = move || {
                 RestoreOperation::new(archive, &live.name, live.id, &from, target, is_blank)
             };
@@ -168,7 +168,7 @@ async fn advance(
 }
 
 /// Releases the task's resources, whether it has succeeded or not. Returns warnings.
-async fn end(env: &NodeEnv, call: &NodeBackup, is_done: bool) -> Vec<String> {
+async fn release_task(env: &NodeEnv, call: &NodeBackup, is_done: bool) -> Vec<String> {
     let parked = env.backups.lock().remove(&task_key(call));
     let abandon = move || match parked {
         Some((_, mut work)) => work.abandon(),
@@ -203,12 +203,13 @@ async fn act(env: &NodeEnv, call: &NodeBackup) -> Result<CallOutcome, Fault> {
             Ok(None) => {}
             Err(error) => {
                 // The rollback repeats the cleanup and reports its warnings.
-                let _warnings = end(env, call, false).await;
+                let is_done = false;
+                let _warnings = release_task(env, call, is_done).await;
                 return Err(transfer_fault(&error, &attempted));
             }
         }
     }
-    outcome.warnings.extend(end(env, call, call.report_after.is_some()).await);
+    outcome.warnings.extend(release_task(env, call, call.report_after.is_some()).await);
     Ok(outcome)
 }
 

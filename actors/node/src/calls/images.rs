@@ -87,13 +87,13 @@ async fn store_first_copy(
     let outcome = if existing.is_none() { make.await? } else { CallOutcome::default() };
     let keep = move || {
         let content = existing.map_or_else(|| files.commit(NEW, None), Ok)?;
-        files.remove(false).map(|()| content)
+        files.remove_temporary().map(|()| content)
     };
     let answer = NodeImage::outcome(ImageAnswer::Stored(run_disk_io(env, keep).await?)).answer;
     Ok(CallOutcome { answer, ..outcome })
 }
 
-async fn store(
+async fn verify_and_convert(
     env: &NodeEnv,
     files: ImageFiles,
     source: &ImageSource,
@@ -143,7 +143,7 @@ pub(super) async fn with_raw_image<T>(
         work(files.path(NEW)).await
     };
     let result = run.await;
-    let removed = run_disk_io(env, move || files.remove(true)).await;
+    let removed = run_disk_io(env, move || files.remove_all()).await;
     result.and_then(|value| removed.map(|()| value))
 }
 
@@ -169,7 +169,7 @@ async fn make_raw(
             // curl aborts a download that stalls.
             gantry_host::stall::report_progress();
         }
-        store(env, ImageFiles::new(&env.state_dir, image), &source).await.map(drop)
+        verify_and_convert(env, ImageFiles::new(&env.state_dir, image), &source).await.map(drop)
     };
     let result = tokio::select! {
         biased;
@@ -203,7 +203,7 @@ async fn prefetch(
     };
     let fetched = fetched.await;
     if fetched.is_err() {
-        run_disk_io(env, move || files.remove(true)).await?;
+        run_disk_io(env, move || files.remove_all()).await?;
     }
     fetched
 }
@@ -315,7 +315,7 @@ async fn perform(env: &NodeEnv, call: &NodeImage) -> Result<CallOutcome, Failure
             Ok(CallOutcome::default())
         }
         ImageAction::Store { source } => {
-            store_first_copy(env, files.clone(), store(env, files, source)).await
+            store_first_copy(env, files.clone(), verify_and_convert(env, files, source)).await
         }
         ImageAction::Capture { disk } => {
             store_first_copy(env, files.clone(), capture(env, files, disk)).await
@@ -330,7 +330,7 @@ async fn perform(env: &NodeEnv, call: &NodeImage) -> Result<CallOutcome, Failure
         }
         ImageAction::Remove => {
             env.downloads.end(image);
-            run_disk_io(env, move || files.remove(true).map(|()| CallOutcome::default())).await
+            run_disk_io(env, move || files.remove_all().map(|()| CallOutcome::default())).await
         }
     }
 }

@@ -84,8 +84,17 @@ impl ImageFiles {
         durable::rename(&self.path(part), &self.copy_path()).map(|()| content)
     }
 
-    /// Removes the image's files. The complete copy is removed only if `with_copy` is set.
-    pub(crate) fn remove(&self, with_copy: bool) -> io::Result<()> {
+    /// Removes all files of the image, including the complete copy.
+    pub(crate) fn remove_all(&self) -> io::Result<()> {
+        self.remove_matching(|_| true)
+    }
+
+    /// Removes all files of the image except the complete copy.
+    pub(crate) fn remove_temporary(&self) -> io::Result<()> {
+        self.remove_matching(|path| path != self.copy_path().as_path())
+    }
+
+    fn remove_matching(&self, should_remove: impl Fn(&Path) -> bool) -> io::Result<()> {
         let entries = match std::fs::read_dir(&self.dir) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
             entries => entries?,
@@ -93,7 +102,7 @@ impl ImageFiles {
         for entry in entries {
             let entry = entry?;
             let is_ours = entry.file_name().to_string_lossy().starts_with(&self.image.to_string());
-            if is_ours && (with_copy || entry.path() != self.copy_path()) {
+            if is_ours && should_remove(&entry.path()) {
                 durable::remove(&entry.path())?;
             }
         }

@@ -44,9 +44,17 @@ impl SnapshotPlan {
         StepAction::call(instance.primary, call)
     }
 
-    /// Returns the step that stores `updated` in the configuration, or removes the snapshot from it
-    /// if `updated` is `None`.
-    pub(crate) fn record(&self, updated: Option<Snapshot>) -> Step {
+    /// Returns the step that stores `updated` in the configuration.
+    pub(crate) fn record(&self, updated: Snapshot) -> Step {
+        self.store_or_remove(Some(updated))
+    }
+
+    /// Returns the step that removes the snapshot from the configuration.
+    pub(crate) fn forget(&self) -> Step {
+        self.store_or_remove(None)
+    }
+
+    fn store_or_remove(&self, updated: Option<Snapshot>) -> Step {
         let mut snapshots = self.instance.snapshots.clone();
         let index = snapshots.iter().position(|snapshot| snapshot.uuid == self.snapshot.uuid);
         let verb = if updated.is_some() { "record" } else { "forget" };
@@ -64,7 +72,7 @@ impl SnapshotPlan {
     }
 
     pub(crate) fn mark(&self, state: SnapshotState) -> Step {
-        self.record(Some(Snapshot { state, ..self.snapshot.clone() }))
+        self.record(Snapshot { state, ..self.snapshot.clone() })
     }
 }
 

@@ -13,7 +13,7 @@ use gantry_model::rpc::calls::{BackupSource, NewBackup};
 use gantry_storage::{DiskCheckpoints, Storage};
 use gantry_wire::ErrorChain;
 
-use super::sources::open_disk;
+use super::sources::open_disk_read_only;
 use crate::calls::disk::transfer::{Failure, run_disk_io};
 use crate::env::NodeEnv;
 
@@ -96,7 +96,7 @@ impl<'a> CheckpointedDisk<'a> {
         let storage = env.storage.get(disk.template())?;
         let checkpoints = checkpoints_of(&*storage)?;
         let mut file = if new.reads == BackupSource::Disks {
-            open_disk(env, disk, false).await?
+            open_disk_read_only(env, disk).await?
         } else {
             let device = checkpoints.open_checkpoint(disk, &checkpoint).await?;
             run_disk_io(env, move || File::open(device)).await?

@@ -55,7 +55,15 @@ pub(crate) async fn check_scratch(env: &NodeEnv) -> Result<(), Failure> {
         .map_err(|error| format!("there is no room for what the guest overwrites: {error}").into())
 }
 
-pub(crate) async fn open_disk(env: &NodeEnv, disk: &Volume, writes: bool) -> Result<File, Failure> {
+pub(crate) async fn open_disk_read_only(env: &NodeEnv, disk: &Volume) -> Result<File, Failure> {
+    open_disk(env, disk, false).await
+}
+
+pub(super) async fn open_disk_writable(env: &NodeEnv, disk: &Volume) -> Result<File, Failure> {
+    open_disk(env, disk, true).await
+}
+
+async fn open_disk(env: &NodeEnv, disk: &Volume, writes: bool) -> Result<File, Failure> {
     let device = device_of(&*env.storage.get(disk.template())?, disk).await?;
     let open = move || {
         let file = File::options().read(true).write(writes).open(device)?;
@@ -105,13 +113,13 @@ async fn open_fleecing_sources(
         |uuid, source: Box<dyn Source>| DiskSource { uuid, source, is_incremental: false };
     for (uuid, disk) in &new.disks {
         if disk.firmware.is_some() {
-            firmware.push((*uuid, open_disk(env, disk, false).await?));
+            firmware.push((*uuid, open_disk_read_only(env, disk).await?));
         } else if used_by(env, disk, ATTEMPTED).await.map_err(to_failure)?.is_some() {
             let since = base.incremental_base(*uuid).map(|(id, bytes)| (id.to_string(), bytes));
             fleeced.push(FleecingDisk { disk: *uuid, since });
         } else {
             // The disk was added without hotplug, so the guest does not use it.
-            sources.push(full_source(*uuid, Box::new(open_disk(env, disk, false).await?)));
+            sources.push(full_source(*uuid, Box::new(open_disk_read_only(env, disk).await?)));
         }
     }
     let files = scratch_files(env, new.instance.0);
@@ -188,7 +196,7 @@ async fn open_idle_source(
         warnings.push(format!("All of disk {} is read: {}", disk.index, ErrorChain(&*error)));
     }
     let length_max = if new.has_padding { disk.size.bytes() } else { u64::MAX };
-    let source = Box::new(FilePrefix(open_disk(env, disk, false).await?, length_max));
+    let source = Box::new(FilePrefix(open_disk_read_only(env, disk).await?, length_max));
     Ok(DiskSource { uuid, source, is_incremental: false })
 }
 
@@ -253,7 +261,7 @@ pub(crate) async fn release(env: &NodeEnv, action: &BackupAction, is_done: bool)
                 let files = scratch_files(env, new.instance.0);
                 let close = async {
                     release_guest(&*env.hypervisors.get(kind)?, new.instance, &[]).await?;
-                    run_disk_io(env, move || files.remove(true)).await
+                    run_disk_io(env, move || files.remove_all()).await
                 };
                 warnings.extend(close.await.err().map(|error| ErrorChain(&*error).to_string()));
             }

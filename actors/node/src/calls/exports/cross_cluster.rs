@@ -20,7 +20,7 @@ use gantry_wire::{Access, BootId, ErrorChain, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::dump::{Sink, Source, TransferControl, copy_dump, read_status, send_status};
-use crate::calls::backup::sources::open_disk;
+use crate::calls::backup::sources::open_disk_read_only;
 use crate::calls::disk::ensure_not_in_use;
 use crate::calls::disk::transfer::{Failure, run_disk_io};
 use crate::env::NodeEnv;
@@ -44,7 +44,7 @@ impl BulkKind for CrossClusterRequest {
 /// guest may have used all of it.
 async fn open(env: &NodeEnv, disk: &Volume) -> Result<(File, u64), Failure> {
     ensure_not_in_use(env, disk, "read a disk").await.map_err(|fault| fault.one_line())?;
-    let mut file = open_disk(env, disk, false).await?;
+    let mut file = open_disk_read_only(env, disk).await?;
     run_disk_io(env, move || {
         let length = file.seek(SeekFrom::End(0))?;
         file.rewind().map(|()| (file, length))

@@ -194,7 +194,7 @@ async fn clean_up(env: &NodeEnv, spec: &GuestSpec) -> Result<Vec<String>, Failur
     env.resources_changed.notify_one();
     let files = image_files(env, spec);
     let dir = package_dir(env, spec);
-    run_disk_io(env, move || remove_dir(&dir).and_then(|()| files.remove(true))).await?;
+    run_disk_io(env, move || remove_dir(&dir).and_then(|()| files.remove_all())).await?;
     Ok(detach_all(env, &spec.disks).await)
 }
 

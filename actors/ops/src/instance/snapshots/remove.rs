@@ -37,6 +37,6 @@ impl LogicalUnit for InstanceRemoveSnapshot {
         let name = format!("remove snapshot {}", plan.snapshot.name);
         let remove = Step::new(name, plan.call(SnapshotAction::Remove));
         let mark = plan.mark(SnapshotState::Incomplete);
-        vec![mark, remove.may_fail_if(self.ignore_failures), plan.record(None)]
+        vec![mark, remove.may_fail_if(self.ignore_failures), plan.forget()]
     }
 }

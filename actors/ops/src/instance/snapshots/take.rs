@@ -99,19 +99,16 @@ impl LogicalUnit for InstanceTakeSnapshot {
         let take = Step::new(format!("take snapshot {name}"), plan.call(SnapshotAction::Take));
         let remove = plan.call(SnapshotAction::Remove);
         let mut steps = vec![
-            plan.mark(SnapshotState::Incomplete).undone_if_canceled(plan.record(None).act),
+            plan.mark(SnapshotState::Incomplete).undone_if_canceled(plan.forget().act),
             take.may_fail().undone_if_canceled(remove.clone()),
         ];
         if take_record(done).is_some_and(StepRecord::has_failed) {
-            steps.extend([
-                Step::new(format!("clean up snapshot {name}"), remove),
-                plan.record(None),
-            ]);
+            steps.extend([Step::new(format!("clean up snapshot {name}"), remove), plan.forget()]);
         } else {
             let capture =
                 take_record(done).and_then(StepRecord::answer::<InstanceSnapshot>).copied();
             let ready = Snapshot { state: SnapshotState::Ready, capture, ..plan.snapshot.clone() };
-            steps.push(plan.record(Some(ready)));
+            steps.push(plan.record(ready));
         }
         steps
     }
