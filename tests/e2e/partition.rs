@@ -25,13 +25,13 @@ fn submit(
     cluster: &Cluster,
     node: usize,
     should_stop: &AtomicBool,
-    under_way: &AtomicBool,
+    has_submitted: &AtomicBool,
 ) -> Vec<u64> {
     let mut jobs = Vec::new();
     while !should_stop.load(Ordering::Relaxed) || jobs.len() < JOBS_PER_CLIENT_MIN {
         jobs.push(parse_job_id(&cluster.spawn_on(node, &SUBMIT).wait()));
         if jobs.len() >= JOBS_PER_CLIENT_MIN {
-            under_way.store(true, Ordering::Relaxed);
+            has_submitted.store(true, Ordering::Relaxed);
         }
     }
     jobs
@@ -48,18 +48,18 @@ fn a_partitioned_master_is_replaced_and_rejoins_as_a_follower() {
     let others = cluster.nodes_except(old);
     let before: BTreeSet<u64> = cluster.jobs().into_iter().map(|(job, _)| job).collect();
     let should_stop = AtomicBool::new(false);
-    let under_way = AtomicBool::new(false);
+    let has_submitted = AtomicBool::new(false);
 
     let (acknowledged, pending) = std::thread::scope(|scope| {
         let clients = [others[0], others[1]].map(|node| {
             scope.spawn({
                 let cluster = &cluster;
                 let should_stop = &should_stop;
-                let under_way = &under_way;
-                move || submit(cluster, node, should_stop, under_way)
+                let has_submitted = &has_submitted;
+                move || submit(cluster, node, should_stop, has_submitted)
             })
         });
-        eventually("jobs are submitted", || under_way.load(Ordering::Relaxed).then_some(()));
+        eventually("jobs are submitted", || has_submitted.load(Ordering::Relaxed).then_some(()));
         machines.disconnect(old);
         // The old master still accepts the request, but must not acknowledge a job that the other
         // nodes do not know.

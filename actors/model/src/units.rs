@@ -141,8 +141,8 @@ impl Timestamp {
     /// [`CLOCK_SKEW_MAX`] in the future: a wrong clock recorded it, so its real age is unknown.
     #[must_use]
     pub fn has_passed(self, duration: Millis, now: Self) -> bool {
-        let is_over = self.0.saturating_add(duration.0.saturating_mul(1000)) <= now.0;
-        is_over || self.0 > now.0.saturating_add(CLOCK_SKEW_MAX.0 * 1000)
+        let has_elapsed = self.0.saturating_add(duration.0.saturating_mul(1000)) <= now.0;
+        has_elapsed || self.0 > now.0.saturating_add(CLOCK_SKEW_MAX.0 * 1000)
     }
 
     /// The microseconds from `earlier` to `self`, saturating at 0.

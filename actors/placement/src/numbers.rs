@@ -67,11 +67,11 @@ pub fn format_fixed(value: f64, n_decimals: usize) -> String {
     }
     let sign = sign_of(value);
     let (mut digits, exponent) = decimal_digits(value.abs());
-    let n_whole = usize::try_from(exponent.max(0)).unwrap_or_default();
+    let n_integer_digits = usize::try_from(exponent.max(0)).unwrap_or_default();
     let n_zeros = usize::try_from((-exponent).max(0)).unwrap_or_default();
     digits.splice(0..0, std::iter::repeat_n(0, n_zeros));
-    let (carried, digits) = round(digits, n_whole + n_decimals);
-    let (whole, decimals) = digits.split_at(n_whole + usize::from(carried));
+    let (carried, digits) = round(digits, n_integer_digits + n_decimals);
+    let (whole, decimals) = digits.split_at(n_integer_digits + usize::from(carried));
     let whole = if whole.is_empty() { "0".to_owned() } else { digits_to_string(whole) };
     match decimals {
         [] => format!("{sign}{whole}"),

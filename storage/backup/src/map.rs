@@ -58,9 +58,9 @@ pub(crate) struct DiskMap {
 impl DiskMap {
     /// Whether small changes have left too many extents, or blobs that are mostly overwritten.
     pub(crate) fn is_fragmented(&self, disk_bytes: u64) -> bool {
-        let n_whole = disk_bytes.div_ceil(BLOB_BYTES);
-        self.extents.len() as u64 > n_whole + SMALL_EXTENTS_MAX
-            || self.blobs.len() as u64 > 2 * n_whole + 16
+        let n_full_blobs = disk_bytes.div_ceil(BLOB_BYTES);
+        self.extents.len() as u64 > n_full_blobs + SMALL_EXTENTS_MAX
+            || self.blobs.len() as u64 > 2 * n_full_blobs + 16
     }
 
     /// Replaces the `changed` ranges, which must be sorted, with the extents of `new`.

@@ -33,7 +33,7 @@ use crate::env::NodeEnv;
 /// The key of the call's task in `env.backups`. An instance has at most one task, so a new task
 /// replaces the one that a lost job has left behind.
 fn task_key(call: &NodeBackup) -> Uuid {
-    call.instance().map_or(call.work, |instance| instance.0)
+    call.instance().map_or(call.task_id, |instance| instance.0)
 }
 
 pub(super) async fn run_repository_io<T: Send + 'static>(
@@ -139,10 +139,10 @@ async fn advance(
         }
     }
     let mut deadline = call.instance().map(|instance| env.stops.deadline(instance, DUMP_TIMEOUT));
-    if env.backups.lock().get(&task_key(call)).is_none_or(|(id, _)| *id != call.work) {
+    if env.backups.lock().get(&task_key(call)).is_none_or(|(id, _)| *id != call.task_id) {
         let _replaced = env.backups.lock().remove(&task_key(call));
         let Some(work) = begin(env, call, outcome).await? else { return Ok(None) };
-        env.backups.lock().insert(task_key(call), (call.work, work));
+        env.backups.lock().insert(task_key(call), (call.task_id, work));
     }
     loop {
         if deadline.as_mut().is_some_and(|deadline| deadline.state() == DeadlineState::Canceled) {

@@ -16,8 +16,8 @@ fn a_restore_does_not_resume_a_lost_jobs_restore() {
         let fixture = Fixture::new();
         let node = fixture.boot().await;
         let disk = disk(&fixture);
-        let call = |work, action, time| NodeBackup {
-            work: Uuid::from_u128(work),
+        let call = |task_id, action, time| NodeBackup {
+            task_id: Uuid::from_u128(task_id),
             action,
             report_after: Some(Millis(time)),
             ..prepare_repository(&fixture)

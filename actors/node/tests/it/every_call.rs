@@ -152,7 +152,7 @@ pub(crate) fn prepare_repository(fixture: &Fixture) -> gantry_model::rpc::calls:
     let secrets = [("key".into(), "5e".repeat(32))].into_iter().collect();
     let name = "main".parse().expect("a name");
     gantry_model::rpc::calls::NodeBackup {
-        work: WEB1.0,
+        task_id: WEB1.0,
         repository: Box::new(gantry_model::config::backups::Repository::new(
             name, location, secrets,
         )),

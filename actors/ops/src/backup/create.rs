@@ -117,10 +117,10 @@ impl LogicalUnit for BackupCreate {
         };
         let message = format!("Backing up instance {} to repository {}", new.name, repository.name);
         let action = BackupAction::Create(Box::new(new));
-        let work_id = guest::derive_uuid(facts, "work", 0);
+        let task_id = guest::derive_uuid(facts, "work", 0);
         let task = RepositoryTask::new(
             node.uuid,
-            work_id,
+            task_id,
             repository,
             action,
             "back up the disks".into(),

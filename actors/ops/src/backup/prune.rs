@@ -71,14 +71,14 @@ impl LogicalUnit for BackupPrune {
             PruneSelection::Instance(_) | PruneSelection::Expired => {}
         }
         let node = master(state)?.uuid;
-        let work_id = guest::derive_uuid(facts, "work", 0);
+        let task_id = guest::derive_uuid(facts, "work", 0);
         let name = format_names(found).map_or("free unused space".to_owned(), |ids| {
             format!("remove {} backup(s): {ids}", found.len())
         });
         let message = format!("Pruning repository {}", repository.name);
         Ok(RepositoryTask::new(
             node,
-            work_id,
+            task_id,
             repository,
             BackupAction::Prune(selection),
             name,

@@ -142,11 +142,11 @@ impl LogicalUnit for BackupRestoreDisks {
         let pairs = match_disks(self, instance, backup)?;
         let disks = pairs.iter().map(|(_, from)| from.clone()).collect();
         let verify = BackupAction::Verify { instance: Some(source.clone()), id: Some(id), disks };
-        let work_id = guest::derive_uuid(facts, "verify", 0);
+        let task_id = guest::derive_uuid(facts, "verify", 0);
         let step_name = "verify the backup".to_owned();
         let message = format!("Verifying backup {id}");
         let verify =
-            RepositoryTask::new(node.uuid, work_id, repository, verify, step_name, message);
+            RepositoryTask::new(node.uuid, task_id, repository, verify, step_name, message);
         let restore = |(disk, from): (Volume, String)| {
             let instance = source.clone();
             let index = disk.index;

@@ -32,11 +32,11 @@ impl LogicalUnit for BackupVerify {
         let action =
             BackupAction::Verify { instance: self.instance_name.clone(), id, disks: vec![] };
         let node = master(state)?.uuid;
-        let work_id = guest::derive_uuid(facts, "work", 0);
+        let task_id = guest::derive_uuid(facts, "work", 0);
         let message = format!("Verifying backups in repository {}", repository.name);
         Ok(RepositoryTask::new(
             node,
-            work_id,
+            task_id,
             repository,
             action,
             "verify the backups".to_owned(),

@@ -127,20 +127,20 @@ impl LogicalUnit for RepositorySet {
             new.done_until = facts.now;
         }
         let node = master(state)?.uuid;
-        let work_id = guest::derive_uuid(facts, "work", 0);
+        let task_id = guest::derive_uuid(facts, "work", 0);
         if has_key && self.place.is_none() {
             let name = "change the key".to_owned();
             let message = format!("Changing the key of {}", new.place);
             let old = Repository { key: old_key, ..new.clone() };
             let action = BackupAction::ChangeKey(new.key.clone());
-            let task = RepositoryTask::new(node, work_id, &old, action, name, message);
+            let task = RepositoryTask::new(node, task_id, &old, action, name, message);
             return Ok((new, Some(task)));
         }
         let name = "open the repository".to_owned();
         let message = format!("Opening {}", new.place);
         let access_changes = self.region.is_some() || self.secrets.names().next().is_some();
         let task = access_changes.then(|| {
-            RepositoryTask::new(node, work_id, &new, BackupAction::Prepare, name, message)
+            RepositoryTask::new(node, task_id, &new, BackupAction::Prepare, name, message)
         });
         Ok((new, task))
     }

@@ -75,18 +75,18 @@ pub struct RepositoryTask {
 }
 
 impl RepositoryTask {
-    /// `work_id` must be unique across jobs, or this task would resume another job's operation.
+    /// `task_id` must be unique across jobs, or this task would resume another job's operation.
     /// `name` names the steps, and `message` is written to the job log.
     pub(super) fn new(
         node: NodeUuid,
-        work_id: Uuid,
+        task_id: Uuid,
         repository: &Repository,
         action: BackupAction,
         name: String,
         message: String,
     ) -> Self {
         let repository = Box::new(repository.clone());
-        let call = NodeBackup { work: work_id, repository, action, report_after: None };
+        let call = NodeBackup { task_id, repository, action, report_after: None };
         Self { node, name, message, call }
     }
 
@@ -103,7 +103,8 @@ impl RepositoryTask {
         };
         let is_own = |record: &&StepRecord| {
             matches!(&record.step.act, StepAction::Call { call, .. }
-                if matches!(&**call, NodeCall::NodeBackup(backup) if backup.work == self.call.work))
+                if matches!(&**call, NodeCall::NodeBackup(backup)
+                    if backup.task_id == self.call.task_id))
         };
         let reports = done.iter().filter(is_own).filter_map(StepRecord::answer::<NodeBackup>);
         let first = step(0)

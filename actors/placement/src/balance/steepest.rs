@@ -77,9 +77,9 @@ impl<'a> SteepestDescent<'a> {
 
     /// Makes the best move. Returns `None` if no move is worthwhile or the move limit is reached.
     pub fn step(&mut self) -> Option<Step> {
-        let is_over = self.options.n_moves_max.is_some_and(|max| self.n_moves >= max);
+        let is_finished = self.options.n_moves_max.is_some_and(|max| self.n_moves >= max);
         // A NaN score also ends the search, because no move can improve it.
-        if is_over
+        if is_finished
             || self.score.partial_cmp(&self.target_score) != Some(std::cmp::Ordering::Greater)
         {
             return None;

@@ -115,9 +115,9 @@ impl<'a> Searcher<'a> {
         let n_steps_max = self.options.n_moves_max.unwrap_or(usize::MAX);
         for index in 0..self.order.len() {
             let should_poll = index.is_multiple_of(VISITS_PER_STOP_CHECK);
-            let is_over =
+            let is_finished =
                 self.state.steps.len() >= n_steps_max || self.state.score() <= target_score;
-            if is_over || (should_poll && observer.should_stop()) {
+            if is_finished || (should_poll && observer.should_stop()) {
                 return;
             }
             self.n_visits += 1;

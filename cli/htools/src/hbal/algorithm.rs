@@ -170,28 +170,28 @@ impl AlgorithmArgs {
             let plan = plan(&cluster, &layout, &nodes, &options, &*watcher);
             (plan.steps, plan.layout)
         });
-        let mut is_cut = false;
+        let mut is_interrupted = false;
         let stop = || control.stop_requested.store(true, Ordering::Relaxed);
         let deadline = self.time_limit.map(|limit| Instant::now() + Duration::from_millis(limit.0));
         let shows_progress = ctx.io.stderr_is_terminal && !ctx.json();
         let mut next_update = Instant::now() + STATUS_INTERVAL;
         loop {
-            let is_over = control.should_stop();
+            let is_stopping = control.should_stop();
             tokio::select! {
                 biased;
                 result = &mut search => {
                     ctx.clear_status()?;
-                    let result = result.map(|(steps, layout)| (steps, layout, is_cut));
+                    let result = result.map(|(steps, layout)| (steps, layout, is_interrupted));
                     return result
                         .map_err(|reason| error(format_args!("the search failed: {reason}")));
                 }
-                () = &mut ctx.io.interrupt, if !is_cut => {
+                () = &mut ctx.io.interrupt, if !is_interrupted => {
                     stop();
-                    is_cut = true;
+                    is_interrupted = true;
                     ctx.warn(INTERRUPTED)?;
                 }
                 () = sleep_until(deadline.unwrap_or(next_update)),
-                    if deadline.is_some() && !is_over => stop(),
+                    if deadline.is_some() && !is_stopping => stop(),
                 () = sleep_until(next_update), if shows_progress => {
                     let percent = control.permille.load(Ordering::Relaxed) / 10;
                     ctx.show_status(&format!("looking for moves: {percent} %"))?;

@@ -215,14 +215,14 @@ async fn poll_while_followed(
         tables::await_job(&gateway.client, job.id, job.status(), job.log_serial(), POLL_INTERVAL)
             .await;
         let latest = gateway.client.jobs(vec![job.id]).await.ok().and_then(|mut jobs| jobs.pop());
-        let is_over = latest.as_ref().is_none_or(|latest| latest.status().is_final());
+        let has_ended = latest.as_ref().is_none_or(|latest| latest.status().is_final());
         if let Some(latest) = latest.filter(|latest| *latest != job) {
             job = latest;
             sender.send_replace(event(&job));
         }
         {
             let mut followed = lock(&gateway.jobs.0);
-            if is_over || sender.is_closed() {
+            if has_ended || sender.is_closed() {
                 followed.remove(&job.id);
                 return;
             }

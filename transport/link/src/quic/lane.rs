@@ -67,10 +67,10 @@ pub(super) async fn dial_lane(
         let first_frame = Frame::Lane(lane).to_bytes().expect("a number can be encoded").into();
         let reader = FrameReader::new(FRAME_BYTES_MAX);
         run.run(send, recv, reader, first_frame).await;
-        let is_over = session.stop.is_cancelled()
+        let has_ended = session.stop.is_cancelled()
             || session.connection.close_reason().is_some()
             || session.goodbye_seen.load(Ordering::Relaxed);
-        if is_over {
+        if has_ended {
             return;
         }
         sleep(LANE_REOPEN_DELAY).await;

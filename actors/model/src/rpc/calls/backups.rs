@@ -18,7 +18,7 @@ use crate::units::Millis;
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NodeBackup {
     /// The unique id of the task. An earlier job that did the same had a different id.
-    pub work: Uuid,
+    pub task_id: Uuid,
     pub repository: Box<Repository>,
     pub action: BackupAction,
     /// How long to run before returning the progress. `None` abandons the task.

@@ -19,7 +19,7 @@ use crate::actors::NodeActor;
 use crate::env::NodeEnv;
 use crate::shell::shell;
 
-const ATTEMPTED: &str = "run the command";
+const ERROR_CONTEXT: &str = "run the command";
 
 const RUNS: &str = "runs";
 /// The file with the id of the boot in which the run started.
@@ -64,7 +64,7 @@ async fn run_once(env: &NodeEnv, request: RunOnce) -> Result<RunProgress, Fault>
     let _guard = env.run_once_lock.lock().await;
     let dir = env.state_dir.join(RUNS).join(request.run.to_string());
     if let Some(spec) = request.shell
-        && env.run_path_io(ATTEMPTED, &dir, begin).await?
+        && env.run_path_io(ERROR_CONTEXT, &dir, begin).await?
     {
         tracing::info!(command = spec.command, "starting a command for an administrator");
         let seconds = spec.timeout.0.div_ceil(1000).max(1).to_string();
@@ -77,12 +77,12 @@ async fn run_once(env: &NodeEnv, request: RunOnce) -> Result<RunProgress, Fault>
                 let record = move |dir: &Path| {
                     durable::write(&dir.join(PROCESS), &serde_json::to_vec(&process)?)
                 };
-                env.run_path_io(ATTEMPTED, &dir, record).await?;
+                env.run_path_io(ERROR_CONTEXT, &dir, record).await?;
             }
             Err(error) => tracing::info!(%error, "the command is not running"),
         }
     }
-    env.run_path_io(ATTEMPTED, &dir, progress).await
+    env.run_path_io(ERROR_CONTEXT, &dir, progress).await
 }
 
 fn current_boot_id() -> io::Result<String> {

@@ -26,7 +26,7 @@ use crate::calls::instance::{detach_all, hypervisor};
 use crate::env::NodeEnv;
 use crate::storage::images::ImageFiles;
 
-const ATTEMPTED: &str = "reach the guest";
+const ERROR_CONTEXT: &str = "reach the guest";
 
 /// Limit for the firmware's disks, which are read into memory. They have only a few MiB.
 const FIRMWARE_BYTES_MAX: u64 = 64 << 20;
@@ -114,7 +114,7 @@ async fn open_fleecing_sources(
     for (uuid, disk) in &new.disks {
         if disk.firmware.is_some() {
             firmware.push((*uuid, open_disk_read_only(env, disk).await?));
-        } else if used_by(env, disk, ATTEMPTED).await.map_err(to_failure)?.is_some() {
+        } else if used_by(env, disk, ERROR_CONTEXT).await.map_err(to_failure)?.is_some() {
             let since = base.incremental_base(*uuid).map(|(id, bytes)| (id.to_string(), bytes));
             fleeced.push(FleecingDisk { disk: *uuid, since });
         } else {
@@ -221,7 +221,7 @@ pub(crate) async fn begin(
     let mut capture = new.reads.capture();
     let mut sources = Vec::new();
     if let BackupSource::Guest(kind) | BackupSource::Checkpoints(kind) = new.reads {
-        let hypervisor = hypervisor(env, kind, ATTEMPTED).map_err(to_failure)?;
+        let hypervisor = hypervisor(env, kind, ERROR_CONTEXT).map_err(to_failure)?;
         let frozen;
         (frozen, sources) = match new.reads {
             BackupSource::Checkpoints(_) => {
@@ -277,7 +277,7 @@ pub(crate) async fn release(env: &NodeEnv, action: &BackupAction, is_done: bool)
     };
     let is_running = reads_guest(action);
     for disk in disks.into_iter().filter(|disk| !(is_running && disk.firmware.is_some())) {
-        if are_snapshots || matches!(used_by(env, disk, ATTEMPTED).await, Ok(None)) {
+        if are_snapshots || matches!(used_by(env, disk, ERROR_CONTEXT).await, Ok(None)) {
             if let Ok(storage) = env.storage.get(disk.template()) {
                 // If the disk stays open, detaching it reports the error.
                 let _open = await_closed(&*storage, disk).await;

@@ -30,7 +30,7 @@ use crate::metadata;
 use crate::storage::images::ImageFiles;
 use crate::tables::metadata::GuestMetadata;
 
-const ATTEMPTED: &str = "run the helper guest";
+const ERROR_CONTEXT: &str = "run the helper guest";
 
 /// How often the guest is checked. A higher value delays cancellation.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -201,8 +201,8 @@ async fn clean_up(env: &NodeEnv, spec: &GuestSpec) -> Result<Vec<String>, Failur
 async fn run_helper(env: &NodeEnv, call: &InstanceRunHelper) -> Result<CallOutcome, Fault> {
     let spec = &call.spec;
     let mut has_booted = false;
-    let hypervisor = &*hypervisor(env, spec.hvparams.kind(), ATTEMPTED)?;
-    refuse_second_guest(env, spec, ATTEMPTED).await?;
+    let hypervisor = &*hypervisor(env, spec.hvparams.kind(), ERROR_CONTEXT)?;
+    refuse_second_guest(env, spec, ERROR_CONTEXT).await?;
     let run = async |image| {
         has_booted = true;
         boot(env, hypervisor, call, image).await
@@ -214,9 +214,9 @@ async fn run_helper(env: &NodeEnv, call: &InstanceRunHelper) -> Result<CallOutco
     match result.and(cleanup) {
         Ok(warnings) => Ok(CallOutcome { warnings, ..CallOutcome::with_notes(notes) }),
         Err(error) => {
-            let code = transfer_fault(&error, ATTEMPTED).code;
+            let code = transfer_fault(&error, ERROR_CONTEXT).code;
             let message = [vec![gantry_wire::ErrorChain(&*error).to_string()], notes].concat();
-            Err(Fault::new(code, message.join("\n")).context(ATTEMPTED))
+            Err(Fault::new(code, message.join("\n")).context(ERROR_CONTEXT))
         }
     }
 }

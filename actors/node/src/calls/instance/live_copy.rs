@@ -33,7 +33,7 @@ use crate::transfer::tunnel::{Failure, Tunnels, tunnel};
 /// How often the hypervisor is polled for progress. A higher value delays the end of every copy.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-const ATTEMPTED: &str = "copy the disks of the running guest";
+const ERROR_CONTEXT: &str = "copy the disks of the running guest";
 const VERIFY: &str = "read the disks and their copies";
 
 /// Connects a disk stream from the guest's source node to the hypervisor that accepted the guest.
@@ -62,7 +62,7 @@ pub(crate) async fn await_copies(
     instance: InstanceUuid,
     mut deadline: ShutdownDeadline,
 ) -> Result<Option<Progress>, Fault> {
-    let to_fault = |error| guest_fault(&error, ATTEMPTED);
+    let to_fault = |error| guest_fault(&error, ERROR_CONTEXT);
     let mut last = Progress::default();
     let copies = hypervisor.live_copy().map_err(to_fault)?;
     while let Some(progress) = copies.progress(instance).await.map_err(to_fault)? {
@@ -87,7 +87,7 @@ async fn begin(
     call: &InstanceCopyDisks,
     to: Option<&CopyDestination>,
 ) -> Result<(), Fault> {
-    let to_fault = |error| guest_fault(&error, ATTEMPTED);
+    let to_fault = |error| guest_fault(&error, ERROR_CONTEXT);
     let copies = hypervisor.live_copy().map_err(to_fault)?;
     let mut disk_copies = Vec::new();
     let tunnel = to.map(|to| Tunnel(env, call.instance, to));
@@ -95,8 +95,9 @@ async fn begin(
         let target = match &tunnel {
             Some(tunnel) => CopyTarget::Remote(tunnel),
             None => {
-                let device =
-                    attach(env, copy, None).await.map_err(|error| disk_fault(&error, ATTEMPTED))?;
+                let device = attach(env, copy, None)
+                    .await
+                    .map_err(|error| disk_fault(&error, ERROR_CONTEXT))?;
                 CopyTarget::Disk(copy, device)
             }
         };
@@ -160,8 +161,8 @@ impl CallHandler for InstanceCopyDisks {
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let instance = self.instance;
-            let to_fault = |error| guest_fault(&error, ATTEMPTED);
-            let hypervisor = &*hypervisor(env, self.hypervisor, ATTEMPTED)?;
+            let to_fault = |error| guest_fault(&error, ERROR_CONTEXT);
+            let hypervisor = &*hypervisor(env, self.hypervisor, ERROR_CONTEXT)?;
             match &self.stage {
                 CopyStage::Run { to, report_after } => {
                     begin(env, hypervisor, self, to.as_ref()).await?;
