@@ -190,7 +190,7 @@ impl JobActor {
             return;
         }
         let context = self.context.clone();
-        let command = Command::Place { term: context.term, job: self.id };
+        let command = Command::RestartJob { term: context.term, job: self.id };
         ctx.spawn_then(
             async move {
                 tokio::time::sleep(PLACEMENT_DELAY).await;
@@ -480,7 +480,7 @@ impl JobActor {
             step,
             term: context.term,
             attempt: self.attempt,
-            settled_below: state.settled_below(),
+            oldest_unfinished_job: state.oldest_unfinished_job(),
             revision: state.revision,
             call,
         };

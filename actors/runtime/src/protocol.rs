@@ -12,7 +12,7 @@ use crate::cell::MessageEntry;
 use crate::delivery::Headers;
 use crate::mailbox::{EnqueueError, Mailbox};
 use crate::names::{NameId, intern};
-use crate::platform::NodeGate;
+use crate::platform::NodeRunState;
 use crate::reference::Port;
 use crate::reply::{RemoteTarget, Reply};
 
@@ -24,7 +24,7 @@ pub struct Protocol<A: Actor> {
 /// The reply channel of a remote ask. It stays here until a mailbox has accepted the message.
 pub(crate) struct RemoteAsker {
     pub(crate) answer: Option<Responder>,
-    pub(crate) gate: Option<Arc<NodeGate>>,
+    pub(crate) run_state: Option<Arc<NodeRunState>>,
 }
 
 /// Why an encoded message could not be queued.
@@ -166,8 +166,8 @@ fn ask_encoded<A: Handler<M>, M: Message>(
 ) -> Result<(), DeliveryError> {
     let message: M = mailbox.decode(body)?;
     let Some(answer) = asker.answer.take() else { return Ok(()) };
-    let gate = asker.gate.clone();
-    let reply = Reply::remote(RemoteTarget { answer, encode: M::reply_to_wire, gate });
+    let run_state = asker.run_state.clone();
+    let reply = Reply::remote(RemoteTarget { answer, encode: M::reply_to_wire, run_state });
     let entry = Box::new(MessageEntry { message, reply, headers, name });
     mailbox.push(entry).map_err(|(error, entry)| {
         asker.answer = entry.reply.into_answer();

@@ -17,7 +17,7 @@ use gantry_link::Responder;
 use gantry_wire::{AskError, CodecError, ErrorChain, NotDelivered};
 use tokio::time::{Instant, Sleep};
 
-use crate::platform::NodeGate;
+use crate::platform::NodeRunState;
 
 const QUEUED: u8 = 0;
 const STARTED: u8 = 1;
@@ -83,13 +83,13 @@ pub(crate) struct RemoteTarget<R> {
     pub(crate) answer: Responder,
     pub(crate) encode: fn(&R) -> Result<Bytes, CodecError>,
     /// Set in simulations. A crashed node must send nothing, not even errors for dropped replies.
-    pub(crate) gate: Option<Arc<NodeGate>>,
+    pub(crate) run_state: Option<Arc<NodeRunState>>,
 }
 
 impl<R> RemoteTarget<R> {
     fn send(self, result: Result<R, AskError>) {
-        let Self { answer, encode, gate } = self;
-        if gate.is_some_and(|gate| gate.is_crashed()) {
+        let Self { answer, encode, run_state } = self;
+        if run_state.is_some_and(|run_state| run_state.is_crashed()) {
             return answer.discard();
         }
         let encoded = result.and_then(|value| {

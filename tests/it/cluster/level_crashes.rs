@@ -33,14 +33,14 @@ async fn assert_at_next_level(cluster: &SimCluster) {
             tokio::time::sleep(COMMIT_TIMEOUT / 100).await;
             continue;
         };
-        let command = Command::Trial { term: store.snapshot().term, value: 3 };
+        let command = Command::NextVersionTest { term: store.snapshot().term, value: 3 };
         if store
             .propose(command, COMMIT_TIMEOUT)
             .await
             .is_ok_and(|done| done.applied == Applied::Done)
         {
             let state = store.snapshot();
-            assert_eq!((state.level, state.trial), (NEXT_LEVEL, 3));
+            assert_eq!((state.level, state.next_version_value), (NEXT_LEVEL, 3));
             return;
         }
         tokio::time::sleep(COMMIT_TIMEOUT / 100).await;

@@ -73,7 +73,10 @@ async fn propose_next_level_command(
     let leader = wait_for_leader(cluster).await;
     let store = cluster.store_of(leader).expect("it leads");
     let term = store.snapshot().term;
-    store.propose(Command::Trial { term, value }, COMMIT_TIMEOUT).await.map(|done| done.applied)
+    store
+        .propose(Command::NextVersionTest { term, value }, COMMIT_TIMEOUT)
+        .await
+        .map(|done| done.applied)
 }
 
 async fn submit_next_level_opcode(client: &SimClient) -> Fault {
@@ -168,10 +171,10 @@ fn the_level_stays_while_one_member_is_old_and_rises_when_the_last_is_upgraded()
         assert_eq!(propose_next_level_command(&cluster, 7).await, Ok(Applied::Done));
         cluster
             .wait_until("all have the field", |cluster| {
-                let trial = |machine: &MachineNumber| {
-                    cluster.store_of(*machine).map(|store| store.snapshot().trial)
+                let next_version_value = |machine: &MachineNumber| {
+                    cluster.store_of(*machine).map(|store| store.snapshot().next_version_value)
                 };
-                ALL.iter().all(|machine| trial(machine) == Some(7))
+                ALL.iter().all(|machine| next_version_value(machine) == Some(7))
             })
             .await;
         cluster.assert_invariants().await;

@@ -13,7 +13,7 @@ use gantry_model::messages::WaitReason;
 use gantry_model::opcodes::{JobStatus, OpCode};
 
 use super::filters::{FilterDecision, RateBucket, evaluate_filters};
-use super::slots::{Lane, Slots};
+use super::slots::{QueueKey, Slots};
 use crate::state::ClusterState;
 
 /// Whether a queued job may begin.
@@ -31,7 +31,7 @@ pub enum Readiness {
 pub struct Scheduler {
     /// Jobs that [`Scheduler::next`] has not examined yet.
     incoming: BTreeSet<(i8, JobId)>,
-    queued: BTreeMap<Lane, BTreeSet<(i8, JobId)>>,
+    queued: BTreeMap<QueueKey, BTreeSet<(i8, JobId)>>,
     priorities: BTreeMap<JobId, i8>,
     running: Slots,
     /// Jobs that have been granted their locks and need a slot again.
@@ -88,10 +88,12 @@ impl Scheduler {
     /// [`Scheduler::next`], because they hold locks.
     pub fn resume_unblocked(&mut self, running_max: usize) -> Vec<JobId> {
         let gets_slot = |job: &JobId| {
-            let Some(lane) = self.running.blocked_lane(*job).cloned() else { return true };
-            let is_free = self.running.is_free_for(&lane, running_max);
+            let Some(queue_key) = self.running.blocked_queue_key(*job).cloned() else {
+                return true;
+            };
+            let is_free = self.running.is_free_for(&queue_key, running_max);
             if is_free {
-                self.running.occupy(*job, lane);
+                self.running.occupy(*job, queue_key);
             }
             is_free
         };
@@ -167,18 +169,18 @@ impl Scheduler {
                     FilterDecision::Allowed(_) => is_unlimited(state, record),
                 }
             });
-            let lane = Lane::for_job(state.jobs.get(&job).map(AsRef::as_ref));
+            let queue_key = QueueKey::for_job(state.jobs.get(&job).map(AsRef::as_ref));
             if starts_now {
-                self.running.occupy(job, lane);
+                self.running.occupy(job, queue_key);
                 started.push(job);
             } else {
-                self.queued.entry(lane).or_default().insert((priority, job));
+                self.queued.entry(queue_key).or_default().insert((priority, job));
             }
         }
         self.queued.retain(|_, queue| !queue.is_empty());
-        while let Some((lane, priority, job)) = self.choose(state, running_max) {
-            self.queued.entry(lane.clone()).or_default().remove(&(priority, job));
-            self.running.occupy(job, lane);
+        while let Some((queue_key, priority, job)) = self.choose(state, running_max) {
+            self.queued.entry(queue_key.clone()).or_default().remove(&(priority, job));
+            self.running.occupy(job, queue_key);
             started.push(job);
         }
         for job in &started {
@@ -187,23 +189,23 @@ impl Scheduler {
         started
     }
 
-    /// The queued job that gets the next slot, with its lane and priority.
-    fn choose(&self, state: &ClusterState, running_max: usize) -> Option<(Lane, i8, JobId)> {
+    /// The queued job that gets the next slot, with its queue key and priority.
+    fn choose(&self, state: &ClusterState, running_max: usize) -> Option<(QueueKey, i8, JobId)> {
         let is_ready = |job: JobId| {
             let waits = state.jobs.get(&job).is_some_and(|record| {
                 matches!(check_dependencies(state, record), Readiness::WaitsFor(_))
             });
             !waits && self.passes_filters(job)
         };
-        let open_lanes =
-            self.queued.iter().filter(|(lane, _)| self.running.admits(lane, running_max));
-        let heads = open_lanes.filter_map(|(lane, queue)| {
-            Some((lane, *queue.iter().find(|(_, job)| is_ready(*job))?))
+        let open_queues =
+            self.queued.iter().filter(|(queue_key, _)| self.running.admits(queue_key, running_max));
+        let heads = open_queues.filter_map(|(queue_key, queue)| {
+            Some((queue_key, *queue.iter().find(|(_, job)| is_ready(*job))?))
         });
-        let (lane, (priority, job)) = heads.min_by_key(|(lane, (priority, job))| {
-            (*priority, self.running.n_occupied_by(lane), *job)
+        let (queue_key, (priority, job)) = heads.min_by_key(|(queue_key, (priority, job))| {
+            (*priority, self.running.n_occupied_by(queue_key), *job)
         })?;
-        Some((lane.clone(), priority, job))
+        Some((queue_key.clone(), priority, job))
     }
 
     /// The number of jobs that have begun and not ended.

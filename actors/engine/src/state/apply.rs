@@ -53,7 +53,7 @@ impl ClusterState {
                 .check_term(job_entry.term)
                 .and_then(|()| self.journal_with_history(job_entry, entry.at, out))
                 .map(|()| Applied::Done),
-            Command::Place { term, job } => self.check_term(*term).map(|()| {
+            Command::RestartJob { term, job } => self.check_term(*term).map(|()| {
                 // The job may have ended after this entry was proposed, and that is final.
                 if self.unfinished.contains(job) {
                     self.change_job(*job, |job| job.attempt = job.attempt.next());
@@ -72,8 +72,8 @@ impl ClusterState {
                 .and_then(|()| self.record_transitions(seen, entry.at, out))
                 .map(|()| Applied::Done),
             #[cfg(feature = "next-version")]
-            Command::Trial { term, value } => self.check_term(*term).map(|()| {
-                self.trial = *value;
+            Command::NextVersionTest { term, value } => self.check_term(*term).map(|()| {
+                self.next_version_value = *value;
                 Applied::Done
             }),
             Command::RaiseLevel { term, to } => {

@@ -63,7 +63,7 @@ pub enum Command {
     Job(Box<JobEntry>),
     /// Starts a new attempt of a job whose actor failed. Entries that the old attempt proposed and
     /// that are not applied yet become invalid.
-    Place { term: MasterTerm, job: JobId },
+    RestartJob { term: MasterTerm, job: JobId },
     /// Changes the configuration outside of a job, for example for join tokens.
     Config {
         term: MasterTerm,
@@ -85,9 +85,9 @@ pub enum Command {
     /// A command that only the next version knows, for testing upgrades.
     #[cfg(feature = "next-version")]
     #[cfg_attr(feature = "schema", schemars(skip))]
-    Trial {
+    NextVersionTest {
         term: MasterTerm,
-        /// The new value of [`ClusterState::trial`](super::ClusterState::trial).
+        /// The new value of [`super::ClusterState::next_version_value`].
         value: u64,
     },
     /// Raises the state level, which enables its commands. Every Raft member supports that level.

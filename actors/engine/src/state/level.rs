@@ -72,7 +72,7 @@ impl Command {
             Self::TakeOver { .. } => "a takeover",
             Self::Submit { .. } => "a submission",
             Self::Job(_) => "the progress of a job",
-            Self::Place { .. } => "placing a job",
+            Self::RestartJob { .. } => "placing a job",
             Self::Config { .. } => "a change of the configuration",
             Self::Archive { .. } => "archiving jobs",
             Self::Transitions { .. } => "recording guest state changes",
@@ -82,7 +82,7 @@ impl Command {
             Self::ChangePriority { .. } => "changing the priority of a job",
             Self::RaiseLevel { .. } => "raising the state level",
             #[cfg(feature = "next-version")]
-            Self::Trial { .. } => "a trial",
+            Self::NextVersionTest { .. } => "a trial",
         }
     }
 
@@ -92,7 +92,7 @@ impl Command {
     pub fn level(&self) -> u32 {
         match self {
             #[cfg(feature = "next-version")]
-            Self::Trial { .. } => NEXT_LEVEL,
+            Self::NextVersionTest { .. } => NEXT_LEVEL,
             Self::Submit { jobs, .. } => {
                 let ops = jobs.iter().flat_map(|job| &job.ops);
                 ops.map(|request| request.op.level()).max().unwrap_or(LEVEL_FIRST)

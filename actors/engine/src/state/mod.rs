@@ -175,7 +175,7 @@ pub struct ClusterState {
     #[cfg(feature = "next-version")]
     #[serde(default, skip_serializing_if = "is_zero")]
     #[cfg_attr(feature = "schema", schemars(skip))]
-    pub trial: u64,
+    pub next_version_value: u64,
     /// The recovery generation: 0 for a new cluster. Every recovery gets a different number, even
     /// if it starts from the same state.
     pub generation: u64,
@@ -224,7 +224,7 @@ impl ClusterState {
 
     /// The lowest id of an unfinished job, or the next id. All jobs below it have ended.
     #[must_use]
-    pub fn settled_below(&self) -> JobId {
+    pub fn oldest_unfinished_job(&self) -> JobId {
         self.unfinished.get_min().copied().unwrap_or_else(|| self.last_job.next())
     }
 

@@ -24,7 +24,7 @@ pub struct CallNode {
     /// Refused if older than the highest attempt that the node has seen for this job.
     pub attempt: JobAttempt,
     /// All jobs with a lower ID are settled, so the node may delete their journal entries.
-    pub settled_below: JobId,
+    pub oldest_unfinished_job: JobId,
     /// The leader's log position. A Raft member does not vote for a node whose log is shorter.
     pub revision: Revision,
     pub call: NodeCall,

@@ -133,7 +133,9 @@ async fn advance(
         }
         live_restore::export_backup(env, &call.repository, live).await?;
         match live.stage {
-            LiveStage::Cover => return live_restore::add_overlays(env, live).await.map(|()| None),
+            LiveStage::AddOverlays => {
+                return live_restore::add_overlays(env, live).await.map(|()| None);
+            }
             LiveStage::Merge => return live_restore::merge(env, live, time_slice).await,
             LiveStage::Fill { .. } | LiveStage::End => {}
         }

@@ -95,10 +95,10 @@ impl Journal {
     pub fn begin(&self, call: &CallNode, now: Timestamp) -> Result<Begin, JournalError> {
         let encoded = tables::encode("intent", call)?;
         let step = call.step;
-        let settled_below = call.settled_below.min(call.step.job);
+        let oldest_unfinished_job = call.oldest_unfinished_job.min(call.step.job);
         let call = call.clone();
         let begin = self.disk.submit(move |tables| rules::begin(tables, &call, &encoded, now))?;
-        self.forget_below(settled_below);
+        self.forget_below(oldest_unfinished_job);
         self.with_begun(|begun| begun.insert(step_key(step)));
         Ok(begin)
     }
@@ -134,13 +134,13 @@ impl Journal {
         self.disk.submit(move |tables| rules::install_term(tables, term, &steps))
     }
 
-    /// Deletes all records of jobs below `settled_below`, and refuses these jobs from now on.
+    /// Deletes all records of jobs below `oldest_unfinished_job`, and refuses these jobs from now on.
     ///
     /// # Errors
     /// `Disk` if the file cannot be written.
-    pub fn prune(&self, settled_below: JobId) -> Result<(), JournalError> {
-        self.disk.submit(move |tables| rules::prune(tables, settled_below))?;
-        self.forget_below(settled_below);
+    pub fn prune(&self, oldest_unfinished_job: JobId) -> Result<(), JournalError> {
+        self.disk.submit(move |tables| rules::prune(tables, oldest_unfinished_job))?;
+        self.forget_below(oldest_unfinished_job);
         Ok(())
     }
 

@@ -120,8 +120,8 @@ pub(super) fn begin(
     }
     raise_tokens(tables, call.term, call.attempt, call.step.job)?;
     record_revision(tables, call.revision)?;
-    // The sender's own job is not settled, whatever `settled_below` says.
-    prune(tables, call.settled_below.min(call.step.job))?;
+    // The sender's own job is not settled, whatever `oldest_unfinished_job` says.
+    prune(tables, call.oldest_unfinished_job.min(call.step.job))?;
     if begin == Begin::New {
         tables.intents.insert(key, encoded)?;
         tables.changed = true;
@@ -202,10 +202,13 @@ pub(super) fn revision(tables: &mut Tables<'_>) -> Result<Revision, RuleError> {
     Ok(Revision(tables.meta(META_REVISION)?.max(tables.meta(META_TERM)?)))
 }
 
-pub(super) fn prune(tables: &mut Tables<'_>, settled_below: JobId) -> Result<(), RuleError> {
-    if settled_below.0 > tables.meta(META_SETTLED_BELOW)? {
-        tables.set_meta(META_SETTLED_BELOW, settled_below.0)?;
-        tables.forget_below(settled_below)?;
+pub(super) fn prune(
+    tables: &mut Tables<'_>,
+    oldest_unfinished_job: JobId,
+) -> Result<(), RuleError> {
+    if oldest_unfinished_job.0 > tables.meta(META_SETTLED_BELOW)? {
+        tables.set_meta(META_SETTLED_BELOW, oldest_unfinished_job.0)?;
+        tables.forget_below(oldest_unfinished_job)?;
     }
     Ok(())
 }

@@ -121,7 +121,7 @@ fn settled_jobs_are_forgotten() {
         node.call_ok(&old).await;
         let mut later = message(1, NodeDelay::new(Millis(1)));
         later.step.job = JobId(2);
-        later.settled_below = JobId(2);
+        later.oldest_unfinished_job = JobId(2);
         node.call_ok(&later).await;
         assert_eq!(node.call_err(&old).await.code, FaultCode::StaleToken);
     });

@@ -454,7 +454,7 @@ pub(crate) fn message(seq: u32, call: impl Into<NodeCall>) -> CallNode {
         step: step(seq),
         term: MasterTerm(1),
         attempt: JobAttempt(1),
-        settled_below: JobId(0),
+        oldest_unfinished_job: JobId(0),
         revision: Revision(0),
         call: call.into(),
     }

@@ -26,7 +26,7 @@ fn delay(step: StepId, ms: u64) -> CallNode {
         step,
         term: MasterTerm(5),
         attempt: JobAttempt(1),
-        settled_below: JobId(0),
+        oldest_unfinished_job: JobId(0),
         revision: Revision(0),
         call: NodeCall::NodeDelay(NodeDelay::new(Millis(ms))),
     }
@@ -191,7 +191,7 @@ fn settled_jobs_are_forgotten_and_never_begin_again() {
     for job in 1..=3 {
         journal.begin(&delay(step(job, 0), 10), NOW).expect("new");
     }
-    let later = CallNode { settled_below: JobId(3), ..delay(step(3, 1), 10) };
+    let later = CallNode { oldest_unfinished_job: JobId(3), ..delay(step(3, 1), 10) };
     journal.begin(&later, NOW).expect("new");
     assert!(!journal.may_have_begun(step(1, 0)) && journal.may_have_begun(step(3, 0)));
     let open: Vec<_> =
@@ -220,7 +220,7 @@ fn the_highest_seen_revision_is_recorded() {
 #[test]
 fn no_call_can_settle_its_own_job() {
     let (_dir, journal) = open_journal();
-    let call = CallNode { settled_below: JobId(99), ..delay(step(3, 0), 10) };
+    let call = CallNode { oldest_unfinished_job: JobId(99), ..delay(step(3, 0), 10) };
     journal.begin(&call, NOW).expect("new");
     assert_eq!(journal.begin(&call, NOW).expect("open"), Begin::Open(Box::new(call.clone())));
 }

@@ -6,7 +6,8 @@ use crate::cluster::{Change, Demand, Load, PeerMemoryColumn, Placement};
 use crate::failure::FailMode;
 use crate::index::{InstanceIdx, NodeIdx};
 use crate::score::{
-    ALL_LANES, Balance, Moments, NodeDelta, PLAIN_LANES, ScoreEstimator, Statistics,
+    Balance, DISTINCT_LANES_PER_HALF, LANES_PER_HALF, Moments, NodeDelta, ScoreEstimator,
+    Statistics,
 };
 
 /// The data that is computed once per instance, before the node pairs are tried.
@@ -31,9 +32,19 @@ impl Allocator<'_> {
         secondaries: &[NodeIdx],
     ) -> Attempts<f64> {
         if balance.is_plain() {
-            self.attempt_pairs_with_lanes::<PLAIN_LANES>(balance, instance, primaries, secondaries)
+            self.attempt_pairs_with_lanes::<DISTINCT_LANES_PER_HALF>(
+                balance,
+                instance,
+                primaries,
+                secondaries,
+            )
         } else {
-            self.attempt_pairs_with_lanes::<ALL_LANES>(balance, instance, primaries, secondaries)
+            self.attempt_pairs_with_lanes::<LANES_PER_HALF>(
+                balance,
+                instance,
+                primaries,
+                secondaries,
+            )
         }
     }
 

@@ -9,7 +9,8 @@ use super::mirrored::MirroredMoves;
 use crate::cluster::{Cluster, Demand, Layout, Load, Move, Placement};
 use crate::index::{InstanceIdx, NodeIdx};
 use crate::score::{
-    ALL_LANES, Finalists, Footprint, HalfDelta, NodeRef, PLAIN_LANES, ScoreEstimator,
+    DISTINCT_LANES_PER_HALF, Finalists, Footprint, HalfDelta, LANES_PER_HALF, NodeRef,
+    ScoreEstimator,
 };
 
 /// An instance and one of its moves.
@@ -43,9 +44,9 @@ impl<'a> MoveSearch<'a> {
     /// Offers all moves of an instance.
     pub(crate) fn offer_all(&'a self, instance: InstanceIdx, sink: &mut impl MoveSink) {
         if self.estimator.balance().is_plain() {
-            self.offer_moves::<PLAIN_LANES>(instance, sink);
+            self.offer_moves::<DISTINCT_LANES_PER_HALF>(instance, sink);
         } else {
-            self.offer_moves::<ALL_LANES>(instance, sink);
+            self.offer_moves::<LANES_PER_HALF>(instance, sink);
         }
     }
 

@@ -6,7 +6,9 @@
 use super::cost::Cost;
 use crate::cluster::{Cluster, Demand, Layout, Move, to_f64};
 use crate::index::{InstanceIdx, NodeIdx};
-use crate::score::{ALL_LANES, Estimate, Footprint, NodeRef, PLAIN_LANES, ScoreEstimator};
+use crate::score::{
+    DISTINCT_LANES_PER_HALF, Estimate, Footprint, LANES_PER_HALF, NodeRef, ScoreEstimator,
+};
 
 /// The number of nodes shortlisted for the disks alone, and again for the disks and the guest.
 const SHORTLIST_LEN: usize = 3;
@@ -56,9 +58,9 @@ impl Shortlister<'_> {
             return true;
         }
         if self.estimator.balance().is_plain() {
-            self.estimate::<PLAIN_LANES>(targets, shortlist)
+            self.estimate::<DISTINCT_LANES_PER_HALF>(targets, shortlist)
         } else {
-            self.estimate::<ALL_LANES>(targets, shortlist)
+            self.estimate::<LANES_PER_HALF>(targets, shortlist)
         }
     }
 

@@ -2,8 +2,8 @@
 
 use super::Balance;
 use super::metrics::{
-    ALL_LANES, GUEST_HALF, Lanes, PLAIN_LANES, PLAIN_WEIGHTS, Penalties, RESERVED,
-    RESERVED_TOTAL_WEIGHT, WEIGHTS, measure,
+    DISTINCT_LANES_PER_HALF, FIRST_GUEST_LANE, LANES_PER_HALF, Lanes, PLAIN_WEIGHTS, Penalties,
+    RESERVED, RESERVED_TOTAL_WEIGHT, WEIGHTS, measure,
 };
 use crate::cluster::{Capacity, Change, Cluster, Layout, Load, to_f64};
 use crate::index::NodeIdx;
@@ -98,9 +98,9 @@ impl<'a> ScoreEstimator<'a> {
     /// The score without any change.
     pub(crate) fn current_score(&self) -> f64 {
         if self.balance.is_plain {
-            self.score::<PLAIN_LANES>(&[], 0)
+            self.score::<DISTINCT_LANES_PER_HALF>(&[], 0)
         } else {
-            self.score::<ALL_LANES>(&[], 0)
+            self.score::<LANES_PER_HALF>(&[], 0)
         }
     }
 
@@ -111,9 +111,9 @@ impl<'a> ScoreEstimator<'a> {
     /// Estimates the score after a change.
     pub(crate) fn score_after(&self, cluster: &Cluster, layout: &Layout, change: &Change) -> f64 {
         if self.balance.is_plain {
-            self.score_with::<PLAIN_LANES>(cluster, layout, change)
+            self.score_with::<DISTINCT_LANES_PER_HALF>(cluster, layout, change)
         } else {
-            self.score_with::<ALL_LANES>(cluster, layout, change)
+            self.score_with::<LANES_PER_HALF>(cluster, layout, change)
         }
     }
 
@@ -157,7 +157,7 @@ impl<'a> ScoreEstimator<'a> {
                 &std::array::from_fn(|index| new[half + index] - old[half + index]),
             )
         };
-        NodeDelta { disks: half_delta(0), guests: half_delta(GUEST_HALF), penalty }
+        NodeDelta { disks: half_delta(0), guests: half_delta(FIRST_GUEST_LANE), penalty }
     }
 
     /// The change in penalties if a node's load changes from `old` to `new`.
@@ -241,12 +241,12 @@ impl<'a> ScoreEstimator<'a> {
     /// The guest half of the score.
     #[inline]
     pub(crate) fn guest_score<const N: usize>(&self, half_delta: &HalfDelta<N>) -> f64 {
-        self.deviations(GUEST_HALF, half_delta)
+        self.deviations(FIRST_GUEST_LANE, half_delta)
     }
 
     #[inline]
     fn deviations<const N: usize>(&self, half: usize, half_delta: &HalfDelta<N>) -> f64 {
-        let weights = if N > PLAIN_LANES { &WEIGHTS } else { &PLAIN_WEIGHTS };
+        let weights = if N > DISTINCT_LANES_PER_HALF { &WEIGHTS } else { &PLAIN_WEIGHTS };
         let variances = &self.moments.variances;
         let terms: [f64; N] = std::array::from_fn(|index| {
             let mean = half_delta.sums[index] * self.share;

@@ -1,7 +1,7 @@
 //! The effect on the score of adding an instance to a node or removing it.
 
 use super::estimator::{HalfDelta, ScoreEstimator};
-use super::metrics::{GUEST_HALF, Lanes, RESERVED, RESERVED_TOTAL_WEIGHT, footprint};
+use super::metrics::{FIRST_GUEST_LANE, Lanes, RESERVED, RESERVED_TOTAL_WEIGHT, footprint};
 use crate::cluster::{Capacity, Demand, to_f64};
 use crate::index::NodeIdx;
 
@@ -47,7 +47,7 @@ impl Footprint {
         node: NodeRef<'_>,
         is_added: bool,
     ) -> HalfDelta<N> {
-        half_delta(estimator, node, GUEST_HALF, &self.shared_spindles, is_added)
+        half_delta(estimator, node, FIRST_GUEST_LANE, &self.shared_spindles, is_added)
     }
 }
 
@@ -96,7 +96,7 @@ impl Footprint {
                 old,
                 capacity,
                 &self.shared_spindles,
-                GUEST_HALF,
+                FIRST_GUEST_LANE,
                 sign,
             ),
         }

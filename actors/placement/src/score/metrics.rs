@@ -64,14 +64,14 @@ pub(crate) const RESERVED_TOTAL_WEIGHT: f64 = 0.25;
 pub(crate) const LANES: usize = 16;
 
 /// The first lane of the guest half.
-pub(crate) const GUEST_HALF: usize = 8;
+pub(crate) const FIRST_GUEST_LANE: usize = 8;
 
 /// The number of distinct lanes per half in most clusters. Without forthcoming instances, planned
 /// usage equals real usage; without load measurements, every load equals the instance count.
-pub(crate) const PLAIN_LANES: usize = 4;
+pub(crate) const DISTINCT_LANES_PER_HALF: usize = 4;
 
 /// The number of lanes per half.
-pub(crate) const ALL_LANES: usize = 8;
+pub(crate) const LANES_PER_HALF: usize = 8;
 
 const DISK: usize = 0;
 const DISK_LOAD: usize = 1;
@@ -80,13 +80,13 @@ const SPINDLES: usize = 2;
 pub(crate) const RESERVED: usize = 3;
 const PLANNED_DISK: usize = 4;
 const PLANNED_SPINDLES: usize = 5;
-const MEMORY: usize = GUEST_HALF;
-const VCPUS: usize = GUEST_HALF + 1;
-const CPU_LOAD: usize = GUEST_HALF + 2;
-const PLANNED_MEMORY: usize = GUEST_HALF + 3;
-const MEMORY_LOAD: usize = GUEST_HALF + 4;
-const NETWORK_LOAD: usize = GUEST_HALF + 5;
-const PLANNED_VCPUS: usize = GUEST_HALF + 6;
+const MEMORY: usize = FIRST_GUEST_LANE;
+const VCPUS: usize = FIRST_GUEST_LANE + 1;
+const CPU_LOAD: usize = FIRST_GUEST_LANE + 2;
+const PLANNED_MEMORY: usize = FIRST_GUEST_LANE + 3;
+const MEMORY_LOAD: usize = FIRST_GUEST_LANE + 4;
+const NETWORK_LOAD: usize = FIRST_GUEST_LANE + 5;
+const PLANNED_VCPUS: usize = FIRST_GUEST_LANE + 6;
 
 /// One value per lane, such as the measurements of a node.
 pub(crate) type Lanes = [f64; LANES];
@@ -166,7 +166,7 @@ pub(crate) fn measure<const N: usize>(capacity: &Capacity, load: &Load) -> Lanes
     lanes[MEMORY] = free_memory(capacity, load);
     lanes[PLANNED_MEMORY] = to_f64(load.planned_free_memory_mib) / total;
     [lanes[CPU_LOAD], _, lanes[DISK_LOAD], _] = load.utilisation;
-    if N > PLAIN_LANES {
+    if N > DISTINCT_LANES_PER_HALF {
         (lanes[PLANNED_DISK], lanes[PLANNED_VCPUS], lanes[PLANNED_SPINDLES]) =
             resource_ratios(capacity, &load.planned);
         [_, lanes[MEMORY_LOAD], _, lanes[NETWORK_LOAD]] = load.utilisation;
@@ -176,7 +176,7 @@ pub(crate) fn measure<const N: usize>(capacity: &Capacity, load: &Load) -> Lanes
 
 /// Measures all lanes for a node.
 pub(crate) fn measure_all(capacity: &Capacity, load: &Load) -> Lanes {
-    measure::<ALL_LANES>(capacity, load)
+    measure::<LANES_PER_HALF>(capacity, load)
 }
 
 /// The factor for each lane that converts an instance's footprint into a change on this node.

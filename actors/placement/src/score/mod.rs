@@ -22,7 +22,9 @@ pub use balance::Balance;
 pub(crate) use estimator::{Finalists, HalfDelta, Moments, NodeDelta, ScoreEstimator, TOLERANCE};
 pub(crate) use footprint::{Estimate, Footprint, NodeRef};
 pub use lower_bound::score_lower_bound;
-pub(crate) use metrics::{ALL_LANES, Lanes, PLAIN_LANES, free_disk, free_memory, units};
+pub(crate) use metrics::{
+    DISTINCT_LANES_PER_HALF, LANES_PER_HALF, Lanes, free_disk, free_memory, units,
+};
 pub use metrics::{METRICS, Metric, N_METRICS};
 pub use optimum::n1_optimum;
 pub(crate) use running::RunningScore;

@@ -2,7 +2,9 @@
 
 use super::Balance;
 use super::estimator::{Moments, ScoreEstimator};
-use super::metrics::{ALL_LANES, GUEST_HALF, LANES, Lanes, PLAIN_LANES, measure_all};
+use super::metrics::{
+    DISTINCT_LANES_PER_HALF, FIRST_GUEST_LANE, LANES, LANES_PER_HALF, Lanes, measure_all,
+};
 use crate::cluster::{Change, Cluster, Layout, to_f64};
 
 /// A sum that tracks its rounding error (Knuth's two-sum), so that adding and later subtracting a
@@ -67,8 +69,8 @@ impl RunningScore {
 
     /// The lanes that do not duplicate other lanes.
     fn lanes(&self) -> impl Iterator<Item = usize> + use<> {
-        let n = if self.balance.is_plain { PLAIN_LANES } else { ALL_LANES };
-        (0..n).chain(GUEST_HALF..GUEST_HALF + n)
+        let n = if self.balance.is_plain { DISTINCT_LANES_PER_HALF } else { LANES_PER_HALF };
+        (0..n).chain(FIRST_GUEST_LANE..FIRST_GUEST_LANE + n)
     }
 
     fn refresh(&mut self) {

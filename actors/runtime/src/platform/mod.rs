@@ -24,7 +24,7 @@ use futures_util::future::{AbortHandle, abortable};
 use random::Random;
 use real::RealThreads;
 pub use real::{PlatformError, RealConfig};
-pub(crate) use sim::NodeGate;
+pub(crate) use sim::NodeRunState;
 pub use sim::{SimNode, simulate};
 use tokio::time::Instant;
 pub use watchdog::STUCK_AFTER;
@@ -84,7 +84,7 @@ struct Inner {
     listeners: Arc<Listeners>,
     /// The threads stop when the last handle is dropped.
     threads: Option<RealThreads>,
-    gate: Option<Arc<NodeGate>>,
+    run_state: Option<Arc<NodeRunState>>,
 }
 
 impl std::fmt::Debug for Platform {
@@ -117,7 +117,7 @@ impl Platform {
     /// Whether this is a simulated platform.
     #[must_use]
     pub fn is_simulated(&self) -> bool {
-        self.inner.gate.is_some()
+        self.inner.run_state.is_some()
     }
 
     pub(crate) fn coarse_clock(&self) -> CoarseClock {
@@ -202,8 +202,8 @@ impl Platform {
     }
 
     /// Returns the run state of a simulated node, or `None` on a real platform.
-    pub(crate) fn gate(&self) -> Option<Arc<NodeGate>> {
-        self.inner.gate.clone()
+    pub(crate) fn run_state(&self) -> Option<Arc<NodeRunState>> {
+        self.inner.run_state.clone()
     }
 
     /// Registers `listener` for the watchdog's reports.

@@ -136,7 +136,7 @@ impl Platform {
             pools,
             listeners,
             threads: Some(threads),
-            gate: None,
+            run_state: None,
         };
         Ok(Self { inner: Arc::new(inner) })
     }

@@ -24,12 +24,12 @@ const PAUSED: u8 = 1;
 const CRASHED: u8 = 2;
 
 /// Whether a node is running, paused or crashed. Shared by its platform, handle and task group.
-pub(crate) struct NodeGate {
+pub(crate) struct NodeRunState {
     state: AtomicU8,
     waker: Mutex<Option<Waker>>,
 }
 
-impl NodeGate {
+impl NodeRunState {
     pub(crate) fn is_crashed(&self) -> bool {
         self.state.load(Ordering::Acquire) == CRASHED
     }
@@ -50,7 +50,7 @@ impl NodeGate {
 /// A handle to crash or pause a simulated node and to set its wall clock.
 #[derive(Clone)]
 pub struct SimNode {
-    gate: Arc<NodeGate>,
+    run_state: Arc<NodeRunState>,
     clock: Clock,
 }
 
@@ -64,24 +64,24 @@ impl SimNode {
     /// Cuts the power: only destructors run on the node afterwards. Also disconnect the node from
     /// the simulated network, which otherwise keeps delivering to it.
     pub fn crash(&self) {
-        self.gate.set(CRASHED);
+        self.run_state.set(CRASHED);
     }
 
     /// Stops scheduling the node, like a paused virtual machine or a process in a debugger. Its
     /// timers fire late when it resumes.
     pub fn pause(&self) {
-        self.gate.set(PAUSED);
+        self.run_state.set(PAUSED);
     }
 
     /// Resumes a paused node.
     pub fn resume(&self) {
-        self.gate.set(RUNNING);
+        self.run_state.set(RUNNING);
     }
 
     /// Whether the node has crashed.
     #[must_use]
     pub fn is_crashed(&self) -> bool {
-        self.gate.is_crashed()
+        self.run_state.is_crashed()
     }
 
     /// Moves the wall clock by `offset_us` microseconds. The monotonic clock is not affected.
@@ -97,11 +97,12 @@ impl Platform {
     /// If called outside a `LocalSet` with a paused clock. Use [`simulate`].
     #[must_use]
     pub fn simulated(seed: u64) -> Self {
-        let gate = Arc::new(NodeGate { state: AtomicU8::new(RUNNING), waker: Mutex::new(None) });
+        let run_state =
+            Arc::new(NodeRunState { state: AtomicU8::new(RUNNING), waker: Mutex::new(None) });
         let (jobs, queue) = mpsc::unbounded_channel();
         let node = LocalSet::new();
         node.spawn_local(run_jobs(queue));
-        tokio::task::spawn_local(NodeGroup { node: Some(node), gate: gate.clone() });
+        tokio::task::spawn_local(NodeTasks { node: Some(node), run_state: run_state.clone() });
         let inner = Inner {
             control: Executor::new(ExecutorKind::Simulated(jobs)),
             workers: Vec::new(),
@@ -110,7 +111,7 @@ impl Platform {
             pools: Pools::simulated(),
             listeners: Arc::default(),
             threads: None,
-            gate: Some(gate),
+            run_state: Some(run_state),
         };
         Self { inner: Arc::new(inner) }
     }
@@ -118,8 +119,8 @@ impl Platform {
     /// Returns the control handle of a simulated node, or `None` on a real platform.
     #[must_use]
     pub fn sim_node(&self) -> Option<SimNode> {
-        let gate = self.inner.gate.clone()?;
-        Some(SimNode { gate, clock: self.inner.clock.clone() })
+        let run_state = self.inner.run_state.clone()?;
+        Some(SimNode { run_state, clock: self.inner.clock.clone() })
     }
 }
 
@@ -132,18 +133,19 @@ async fn run_jobs(mut queue: mpsc::UnboundedReceiver<Job>) {
 }
 
 /// All tasks of one node, as one future.
-struct NodeGroup {
+struct NodeTasks {
     node: Option<LocalSet>,
-    gate: Arc<NodeGate>,
+    run_state: Arc<NodeRunState>,
 }
 
-impl Future for NodeGroup {
+impl Future for NodeTasks {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let this = self.get_mut();
-        *this.gate.waker.lock().unwrap_or_else(PoisonError::into_inner) = Some(cx.waker().clone());
-        match this.gate.state.load(Ordering::Acquire) {
+        *this.run_state.waker.lock().unwrap_or_else(PoisonError::into_inner) =
+            Some(cx.waker().clone());
+        match this.run_state.state.load(Ordering::Acquire) {
             CRASHED => {
                 this.node = None;
                 Poll::Ready(())

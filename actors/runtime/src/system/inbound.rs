@@ -214,7 +214,7 @@ impl Dispatcher {
         moved: impl Future<Output = ()> + Send + 'static,
         answer: Responder,
     ) {
-        let gate = self.system.platform().gate();
+        let run_state = self.system.platform().run_state();
         let _started = answer.begin();
         self.system.spawn_task(async move {
             let result = tokio::select! {
@@ -222,7 +222,7 @@ impl Dispatcher {
                 result = forwarded => result,
                 () = moved => Err(AskError::Unknown("the receiver lives elsewhere now".into())),
             };
-            if gate.is_some_and(|gate| gate.is_crashed()) {
+            if run_state.is_some_and(|run_state| run_state.is_crashed()) {
                 answer.discard();
             } else {
                 answer.send(result);
@@ -259,8 +259,8 @@ impl Inbound for Dispatcher {
     }
 
     fn ask(&self, from: &Peer, envelope: Envelope, answer: Responder) {
-        let gate = self.system.platform().gate();
-        let mut asker = RemoteAsker { answer: Some(answer), gate };
+        let run_state = self.system.platform().run_state();
+        let mut asker = RemoteAsker { answer: Some(answer), run_state };
         let deliver = |envelope| self.try_ask(from, envelope, &mut asker);
         let result = self.report_rejection(from, envelope, deliver);
         if let (Err(error), Some(answer)) = (result, asker.answer) {

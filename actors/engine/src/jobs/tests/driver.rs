@@ -345,7 +345,7 @@ impl Driver {
             }
             JobEffect::Abandon(_) => {
                 self.n_abandoned += 1;
-                self.log.apply(Command::Place { term: self.log.term(), job: self.job });
+                self.log.apply(Command::RestartJob { term: self.log.term(), job: self.job });
                 self.place();
                 None
             }

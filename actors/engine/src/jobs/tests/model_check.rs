@@ -322,7 +322,7 @@ impl ModelState {
             JobEffect::Ended => self.actors[job].machine = None,
             JobEffect::Abandon(_) => {
                 let term = self.log.term;
-                self.apply(Command::Place { term, job: id(job) });
+                self.apply(Command::RestartJob { term, job: id(job) });
                 self.place(job);
             }
             other => self.record_violation(format!("job {job} wants {other:?}")),

@@ -268,8 +268,8 @@ fn a_node_with_a_later_master_term_ends_the_attempt() {
 fn a_job_placed_again_while_its_old_actor_lives_runs_once() {
     let mut driver = Driver::with_steps([create(0), create(1)]);
     driver.run_until_call();
-    // Place the job again, so that the log rejects the old actor's entries.
-    driver.log.apply(Command::Place { term: driver.log.term(), job: driver.job });
+    // Restart the job, so that the log rejects the old actor's entries.
+    driver.log.apply(Command::RestartJob { term: driver.log.term(), job: driver.job });
     driver.feed(JobEvent::CallEnded(CallEnd::Done(Default::default())));
     driver.run();
     driver.check_ended();

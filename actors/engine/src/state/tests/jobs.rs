@@ -51,7 +51,7 @@ fn finished_job_gets_no_new_attempt() {
     let job = log.submit(new_job(1));
     log.apply(log.cancel_command(job));
     let before = record(&log, job).clone();
-    log.apply(Command::Place { term: log.term(), job });
+    log.apply(Command::RestartJob { term: log.term(), job });
     assert_eq!(*record(&log, job), before);
 }
 
@@ -165,7 +165,7 @@ fn new_attempt_rejects_entries_of_the_old_attempt() {
     let mut log = Log::new();
     let job = log.submit(new_job(1));
     let late = log.job_command(job, vec![began(0)]);
-    log.apply(Command::Place { term: log.term(), job });
+    log.apply(Command::RestartJob { term: log.term(), job });
     let fault = log.assert_rejected(late);
     assert_eq!(fault.code, FaultCode::StaleToken);
     assert_eq!(fault.message, "job 1: attempt 1 is over, the current one is 2");
@@ -356,13 +356,13 @@ fn the_job_that_destroyed_the_cluster_may_still_end() {
 #[test]
 fn all_jobs_below_the_lowest_unfinished_one_are_settled() {
     let mut log = Log::new();
-    assert_eq!(log.state.settled_below(), JobId(1));
+    assert_eq!(log.state.oldest_unfinished_job(), JobId(1));
     let first = log.submit(new_job(1));
     let second = log.submit(new_job(1));
     log.apply(log.cancel_command(second));
-    assert_eq!(log.state.settled_below(), first);
+    assert_eq!(log.state.oldest_unfinished_job(), first);
     log.apply(log.cancel_command(first));
-    assert_eq!(log.state.settled_below(), JobId(3));
+    assert_eq!(log.state.oldest_unfinished_job(), JobId(3));
 }
 
 /// A job whose client never received its id must not start.

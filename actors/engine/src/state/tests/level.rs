@@ -51,7 +51,7 @@ fn a_level_does_not_rise_before_there_is_a_cluster() {
 fn command_of_a_higher_level_is_rejected_with_an_upgrade_hint() {
     use crate::state::NEXT_LEVEL;
     let mut log = at_level(STATE_LEVEL);
-    let command = Command::Trial { term: log.term(), value: 3 };
+    let command = Command::NextVersionTest { term: log.term(), value: 3 };
     let error = log.state.check_level(&command).expect_err("too early");
     assert_eq!((error.required, error.level), (NEXT_LEVEL, STATE_LEVEL));
     let fault = log.assert_rejected(command.clone());

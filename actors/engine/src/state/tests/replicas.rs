@@ -153,7 +153,7 @@ fn any_command() -> impl Strategy<Value = (Command, bool)> {
         12 => (job.clone(), vec(any_fact(), 1..5)).prop_map(move |(job, facts)| {
             Command::Job(Box::new(JobEntry { term, job, attempt, facts }))
         }),
-        1 => job.clone().prop_map(move |job| Command::Place { term, job }),
+        1 => job.clone().prop_map(move |job| Command::RestartJob { term, job }),
         4 => vec(any_delta(), 1..3).prop_map(move |deltas| Command::Config { term, deltas }),
         2 => job.clone().prop_map(move |job| Command::Cancel { term, job }),
         1 => (job.clone(), -20..20_i8).prop_map(move |(job, priority)| Command::ChangePriority {
@@ -176,7 +176,7 @@ fn with_fencing_tokens(state: &ClusterState, mut command: Command, is_current: b
     let lagging_term = MasterTerm(state.term.0 - lag);
     match &mut command {
         Command::Submit { term, .. }
-        | Command::Place { term, .. }
+        | Command::RestartJob { term, .. }
         | Command::Config { term, .. }
         | Command::Cancel { term, .. }
         | Command::ChangePriority { term, .. }
@@ -191,7 +191,7 @@ fn with_fencing_tokens(state: &ClusterState, mut command: Command, is_current: b
             entry.attempt = JobAttempt(known.0 - lag);
         }
         #[cfg(feature = "next-version")]
-        Command::Trial { term, .. } => *term = lagging_term,
+        Command::NextVersionTest { term, .. } => *term = lagging_term,
         Command::Init(_) | Command::TakeOver { .. } => {}
     }
     command

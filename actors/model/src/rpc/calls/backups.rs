@@ -74,7 +74,7 @@ pub struct LiveRestore {
 #[serde(rename_all = "snake_case")]
 pub enum LiveStage {
     /// Attaches overlays to a guest that has not started executing yet.
-    Cover,
+    AddOverlays,
     /// Restores one of the disks.
     Fill { index: usize, is_blank: bool },
     /// Copies the overlays onto the disks, and switches the guest to the disks.

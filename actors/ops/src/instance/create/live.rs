@@ -80,7 +80,7 @@ pub(super) fn steps(
         guest::start_step(&plan.spec, &plan.node, true),
     ];
     let message = format!("* starting instance from backup {id}...");
-    steps.extend(task(1, LiveStage::Cover, ["connect the guest to its backup", &message]));
+    steps.extend(task(1, LiveStage::AddOverlays, ["connect the guest to its backup", &message]));
     steps.push(guest::resume_step(&plan.spec, &plan.node));
     for (index, (_, disk)) in live_disks.iter().enumerate() {
         let is_blank = plan.is_blank(disk, done);
