@@ -202,7 +202,8 @@ impl NodeEnv {
         self.blocking(BlockingClass::Disk, name, DISK_POOL_TIMEOUT, work).await
     }
 
-    /// Like [`Self::run_on_disk_pool`], for work on one path. An I/O error becomes an `EnvironmentError`.
+    /// Like [`Self::run_on_disk_pool`], for work on one path. An I/O error becomes an
+    /// `EnvironmentError`.
     pub(crate) async fn run_path_io<T: Send + 'static>(
         &self,
         attempted: &'static str,

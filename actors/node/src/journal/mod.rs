@@ -134,7 +134,8 @@ impl Journal {
         self.disk.submit(move |tables| rules::install_term(tables, term, &steps))
     }
 
-    /// Deletes all records of jobs below `oldest_unfinished_job`, and refuses these jobs from now on.
+    /// Deletes all records of jobs below `oldest_unfinished_job`, and refuses these jobs from now
+    /// on.
     ///
     /// # Errors
     /// `Disk` if the file cannot be written.

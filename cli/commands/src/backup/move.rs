@@ -86,10 +86,12 @@ pub(crate) struct Args {
         value_parser = parse_named_key_values)]
     hypervisor_parameters: Option<(String, KeyValues)>,
     /// Backend parameters that change
-    #[arg(short = 'B', long, value_name = "KEY=VALUE,...", value_parser = parse_key_values_argument)]
+    #[arg(short = 'B', long, value_name = "KEY=VALUE,...",
+        value_parser = parse_key_values_argument)]
     backend_parameters: Option<KeyValuesArgument>,
     /// OS parameters that change
-    #[arg(short = 'O', long, value_name = "KEY=VALUE,...", value_parser = parse_key_values_argument)]
+    #[arg(short = 'O', long, value_name = "KEY=VALUE,...",
+        value_parser = parse_key_values_argument)]
     os_parameters: Option<KeyValuesArgument>,
     /// Private OS parameters that change, or that the other cluster asks you to repeat
     #[arg(long, value_name = "KEY=VALUE,...")]

@@ -66,7 +66,8 @@ pub(crate) struct Args {
     /// Default parameters of network interfaces: mode=, link=, vlan=
     ///
     /// The default link is a bridge of this machine, if there is one.
-    #[arg(short = 'N', long, value_name = "KEY=VALUE,...", value_parser = parse_key_values_argument)]
+    #[arg(short = 'N', long, value_name = "KEY=VALUE,...",
+        value_parser = parse_key_values_argument)]
     nic_parameters: Option<KeyValuesArgument>,
     /// First three bytes of generated MAC addresses
     #[arg(short, long, value_name = "XX:XX:XX", default_value = "aa:00:00",
@@ -82,7 +83,8 @@ pub(crate) struct Args {
             "Default hypervisor parameters, for example kvm:acpi=false"))]
     hypervisor_parameters: Vec<(String, KeyValues)>,
     /// Default backend parameters, for example maxmem=1G,vcpus=2
-    #[arg(short = 'B', long, value_name = "KEY=VALUE,...", value_parser = parse_key_values_argument)]
+    #[arg(short = 'B', long, value_name = "KEY=VALUE,...",
+        value_parser = parse_key_values_argument)]
     backend_parameters: Option<KeyValuesArgument>,
     #[command(flatten)]
     settings: SettingsArgs,

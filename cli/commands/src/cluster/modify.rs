@@ -66,7 +66,8 @@ pub(crate) struct Args {
     #[command(flatten)]
     allocators: AllocatorArgs,
     /// Default parameters of network interfaces: mode=, link=, vlan=
-    #[arg(short = 'N', long, value_name = "KEY=VALUE,...", value_parser = parse_key_values_argument)]
+    #[arg(short = 'N', long, value_name = "KEY=VALUE,...",
+        value_parser = parse_key_values_argument)]
     nic_parameters: Option<KeyValuesArgument>,
     /// Default hypervisor parameters, for example kvm:kernel_path=/boot/guest
     #[arg(short = 'H', long, value_name = "HV:KEY=VALUE,...",
@@ -74,7 +75,8 @@ pub(crate) struct Args {
             "Default hypervisor parameters, for example kvm:kernel_path=/boot/guest"))]
     hypervisor_parameters: Vec<(String, KeyValues)>,
     /// Default backend parameters, for example maxmem=1G,vcpus=2
-    #[arg(short = 'B', long, value_name = "KEY=VALUE,...", value_parser = parse_key_values_argument)]
+    #[arg(short = 'B', long, value_name = "KEY=VALUE,...",
+        value_parser = parse_key_values_argument)]
     backend_parameters: Option<KeyValuesArgument>,
     #[command(flatten)]
     policy: PolicyChangeArgs,

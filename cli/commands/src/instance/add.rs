@@ -112,7 +112,8 @@ pub(crate) struct NewInstanceArgs {
     #[arg(short = 'g', long, value_name = "GROUP", conflicts_with = "node")]
     node_group: Option<GroupName>,
     /// OS parameters, as in `gantry os info`
-    #[arg(short = 'O', long, value_name = "KEY=VALUE,...", value_parser = parse_key_values_argument)]
+    #[arg(short = 'O', long, value_name = "KEY=VALUE,...",
+        value_parser = parse_key_values_argument)]
     os_parameters: Option<KeyValuesArgument>,
     #[command(flatten)]
     hidden: HiddenParameters,
@@ -122,7 +123,8 @@ pub(crate) struct NewInstanceArgs {
         long_help = hypervisor_help("Hypervisor and its parameters"))]
     hypervisor_parameters: Option<(String, KeyValues)>,
     /// Backend parameters, for example memory=1G,vcpus=2
-    #[arg(short = 'B', long, value_name = "KEY=VALUE,...", value_parser = parse_key_values_argument)]
+    #[arg(short = 'B', long, value_name = "KEY=VALUE,...",
+        value_parser = parse_key_values_argument)]
     backend_parameters: Option<KeyValuesArgument>,
     /// Tags of the instance
     #[arg(long, value_name = "TAG,...", value_delimiter = ',')]

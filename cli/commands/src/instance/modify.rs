@@ -47,10 +47,12 @@ pub(crate) struct Args {
     #[arg(long)]
     force_multiple: bool,
     /// Backend parameters, for example memory=1G,vcpus=2
-    #[arg(short = 'B', long, value_name = "KEY=VALUE,...", value_parser = parse_key_values_argument)]
+    #[arg(short = 'B', long, value_name = "KEY=VALUE,...",
+        value_parser = parse_key_values_argument)]
     backend_parameters: Option<KeyValuesArgument>,
     /// Hypervisor parameters, for example boot_order=cdrom
-    #[arg(short = 'H', long, value_name = "KEY=VALUE,...", value_parser = parse_key_values_argument)]
+    #[arg(short = 'H', long, value_name = "KEY=VALUE,...",
+        value_parser = parse_key_values_argument)]
     hypervisor_parameters: Option<KeyValuesArgument>,
     /// Change a disk: add:size=SIZE, N:add,size=SIZE, N:modify,KEY=VALUE, N:remove or remove
     ///
@@ -72,7 +74,8 @@ pub(crate) struct Args {
     #[arg(short, long, value_name = "NAME")]
     os_type: Option<String>,
     /// OS parameters; -KEY removes one
-    #[arg(short = 'O', long, value_name = "KEY=VALUE,...", value_parser = parse_key_values_argument)]
+    #[arg(short = 'O', long, value_name = "KEY=VALUE,...",
+        value_parser = parse_key_values_argument)]
     os_parameters: Option<KeyValuesArgument>,
     /// OS parameters that are never displayed
     #[arg(long, value_name = "KEY=VALUE,...")]

@@ -40,7 +40,8 @@ pub(crate) struct Args {
     #[arg(long, conflicts_with = "os_type")]
     select_os: bool,
     /// OS parameters that change; os-image=PATH names the image, and KEY=default removes one
-    #[arg(short = 'O', long, value_name = "KEY=VALUE,...", value_parser = parse_key_values_argument)]
+    #[arg(short = 'O', long, value_name = "KEY=VALUE,...",
+        value_parser = parse_key_values_argument)]
     os_parameters: Option<KeyValuesArgument>,
     #[command(flatten)]
     hidden: HiddenParameters,

@@ -24,10 +24,12 @@ pub(crate) struct Args {
     #[arg(short, long)]
     force: bool,
     /// Hypervisor parameters for this run only, for example acpi=false
-    #[arg(short = 'H', long, value_name = "KEY=VALUE,...", value_parser = parse_key_values_argument)]
+    #[arg(short = 'H', long, value_name = "KEY=VALUE,...",
+        value_parser = parse_key_values_argument)]
     hypervisor_parameters: Option<KeyValuesArgument>,
     /// Backend parameters for this run only, for example memory=1G
-    #[arg(short = 'B', long, value_name = "KEY=VALUE,...", value_parser = parse_key_values_argument)]
+    #[arg(short = 'B', long, value_name = "KEY=VALUE,...",
+        value_parser = parse_key_values_argument)]
     backend_parameters: Option<KeyValuesArgument>,
     /// If the node is offline, only record that the instance should run
     #[arg(long)]

@@ -24,7 +24,8 @@ pub(crate) struct Args {
     #[arg(value_name = "GROUP")]
     groups: Vec<GroupName>,
     /// How the nodes reach the network: mode=, link=, vlan=; the defaults are the cluster's
-    #[arg(short = 'N', long, value_name = "KEY=VALUE,...", value_parser = parse_key_values_argument)]
+    #[arg(short = 'N', long, value_name = "KEY=VALUE,...",
+        value_parser = parse_key_values_argument)]
     nic_parameters: Option<KeyValuesArgument>,
     /// Connect it even if interfaces outside the network have addresses in its subnet
     #[arg(long)]

@@ -30,7 +30,8 @@ pub(crate) struct Args {
         value_parser = parse_named_key_values)]
     hypervisor_parameters: Vec<(String, KeyValues)>,
     /// Defaults of its parameters; the value `default` removes one
-    #[arg(short = 'O', long, value_name = "KEY=VALUE,...", value_parser = parse_key_values_argument)]
+    #[arg(short = 'O', long, value_name = "KEY=VALUE,...",
+        value_parser = parse_key_values_argument)]
     os_parameters: Option<KeyValuesArgument>,
     /// The same for parameters that are never displayed
     #[arg(long, value_name = "KEY=VALUE,...")]

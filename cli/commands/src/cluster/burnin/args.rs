@@ -28,7 +28,8 @@ pub(crate) struct Args {
     #[arg(short, long, value_name = "OS", required_unless_present = "os_parameters")]
     pub(super) os: Option<String>,
     /// OS parameters
-    #[arg(short = 'O', long, value_name = "KEY=VALUE,...", value_parser = parse_key_values_argument)]
+    #[arg(short = 'O', long, value_name = "KEY=VALUE,...",
+        value_parser = parse_key_values_argument)]
     pub(super) os_parameters: Option<KeyValuesArgument>,
     /// Hypervisor and its parameters
     #[arg(short = 'H', long, value_name = "HV[:KEY=VALUE,...]",
@@ -39,7 +40,8 @@ pub(crate) struct Args {
         value_parser = parse_template)]
     pub(super) disk_template: DiskTemplate,
     /// For the template ext: provider=NAME and its parameters
-    #[arg(short = 'e', long, value_name = "KEY=VALUE,...", value_parser = parse_key_values_argument)]
+    #[arg(short = 'e', long, value_name = "KEY=VALUE,...",
+        value_parser = parse_key_values_argument)]
     pub(super) ext_params: Option<KeyValuesArgument>,
     /// Size of each disk
     #[arg(long, value_name = "SIZE,...", value_delimiter = ',', default_value = "1G",
