@@ -170,7 +170,7 @@ impl AlgorithmArgs {
             let plan = plan(&cluster, &layout, &nodes, &options, &*watcher);
             (plan.steps, plan.layout)
         });
-        let mut is_interrupted = false;
+        let mut was_interrupted = false;
         let stop = || control.stop_requested.store(true, Ordering::Relaxed);
         let deadline = self.time_limit.map(|limit| Instant::now() + Duration::from_millis(limit.0));
         let shows_progress = ctx.io.stderr_is_terminal && !ctx.json();
@@ -181,13 +181,13 @@ impl AlgorithmArgs {
                 biased;
                 result = &mut search => {
                     ctx.clear_status()?;
-                    let result = result.map(|(steps, layout)| (steps, layout, is_interrupted));
+                    let result = result.map(|(steps, layout)| (steps, layout, was_interrupted));
                     return result
                         .map_err(|reason| error(format_args!("the search failed: {reason}")));
                 }
-                () = &mut ctx.io.interrupt, if !is_interrupted => {
+                () = &mut ctx.io.interrupt, if !was_interrupted => {
                     stop();
-                    is_interrupted = true;
+                    was_interrupted = true;
                     ctx.warn(INTERRUPTED)?;
                 }
                 () = sleep_until(deadline.unwrap_or(next_update)),
