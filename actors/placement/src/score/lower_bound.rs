@@ -50,10 +50,10 @@ impl InstanceCounts {
     fn lower_bound(&self, weight: f64, stranded_weight: f64) -> f64 {
         let n_nodes = self.fixed.len() as i128;
         let mut heap: BinaryHeap<Reverse<i64>> = self.fixed.iter().copied().map(Reverse).collect();
-        let mut sum: i128 = self.fixed.iter().map(|&n| i128::from(n)).sum();
+        let fixed_sum: i128 = self.fixed.iter().map(|&n| i128::from(n)).sum();
         let mut squares: i128 = self.fixed.iter().map(|&n| i128::from(n) * i128::from(n)).sum();
         let mut lowest = f64::INFINITY;
-        for n_placed in 0..=self.n_movable + self.n_stranded {
+        for (n_placed, sum) in (0..=self.n_movable + self.n_stranded).zip(fixed_sum..) {
             if n_placed >= self.n_movable {
                 let n_remaining = to_f64(self.n_movable + self.n_stranded - n_placed);
                 let spread = saturating_to_f64(n_nodes * squares - sum * sum);
@@ -63,8 +63,7 @@ impl InstanceCounts {
             // Put the next instance on the node that has the fewest.
             let Some(Reverse(n)) = heap.pop() else { break };
             heap.push(Reverse(n + 1));
-            sum += 1;
-            squares = squares + 2 * i128::from(n) + 1;
+            squares += 2 * i128::from(n) + 1;
         }
         lowest
     }
