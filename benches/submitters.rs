@@ -1,7 +1,7 @@
 //! Load generators that submit jobs continuously.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::bail;
@@ -9,6 +9,7 @@ use gantry_client::Client;
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::JobId;
 use gantry_model::opcodes::NewJob;
+use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -48,7 +49,7 @@ impl Submitters {
         for task in self.tasks {
             task.await??;
         }
-        Ok(std::mem::take(&mut *self.acks.lock().unwrap_or_else(PoisonError::into_inner)))
+        Ok(std::mem::take(&mut *self.acks.lock()))
     }
 }
 
@@ -69,7 +70,7 @@ async fn submit(
         };
         let [Ok(job)] = ids.as_slice() else { bail!("the job was refused: {ids:?}") };
         let ack = Ack { submitted_at, acked_at: Instant::now(), job: *job };
-        acks.lock().unwrap_or_else(PoisonError::into_inner).push(ack);
+        acks.lock().push(ack);
     }
     Ok(())
 }

@@ -5,7 +5,8 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::{Condvar, Mutex, PoisonError};
+
+use parking_lot::{Condvar, Mutex};
 
 static PATHS: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
 static RELEASED: Condvar = Condvar::new();
@@ -16,16 +17,16 @@ pub(crate) struct DeviceLock(PathBuf);
 impl DeviceLock {
     /// Blocks the thread until the device is free, and locks it.
     pub(crate) fn acquire(path: &Path) -> Self {
-        let paths = PATHS.lock().unwrap_or_else(PoisonError::into_inner);
-        let free = RELEASED.wait_while(paths, |paths| paths.contains(path));
-        free.unwrap_or_else(PoisonError::into_inner).insert(path.to_owned());
+        let mut paths = PATHS.lock();
+        RELEASED.wait_while(&mut paths, |paths| paths.contains(path));
+        paths.insert(path.to_owned());
         Self(path.to_owned())
     }
 }
 
 impl Drop for DeviceLock {
     fn drop(&mut self) {
-        PATHS.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.0);
+        PATHS.lock().remove(&self.0);
         RELEASED.notify_all();
     }
 }

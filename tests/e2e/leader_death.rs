@@ -2,8 +2,9 @@
 //! exactly once.
 
 use std::collections::BTreeSet;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
+
+use parking_lot::Mutex;
 
 use crate::fixture::{Cluster, Output, eventually};
 
@@ -56,7 +57,7 @@ fn submit_all(cluster: &Cluster, next: &AtomicUsize, acknowledged: &Mutex<Vec<u6
             let submitted = cluster.spawn(1, &args).wait();
             (!submitted.stderr.contains("no daemon answers")).then_some(submitted)
         });
-        acknowledged.lock().expect("no panic").push(parse_job_id(&submitted));
+        acknowledged.lock().push(parse_job_id(&submitted));
     }
 }
 
@@ -73,14 +74,14 @@ fn kill_under_load(seed: u64) {
         }
         // Kill the daemon when `n_before` jobs are acknowledged and others are still in flight.
         eventually("some jobs are acknowledged", || {
-            (acknowledged.lock().expect("no panic").len() >= n_before).then_some(())
+            (acknowledged.lock().len() >= n_before).then_some(())
         });
         daemon.kill();
         daemon = cluster.launch(1, &crate::fixture::LaunchOptions::default());
     });
     cluster.nodes[0].daemon = Some(daemon);
 
-    let acknowledged = acknowledged.into_inner().expect("no panic");
+    let acknowledged = acknowledged.into_inner();
     let expected: BTreeSet<u64> = acknowledged.iter().copied().collect();
     assert_eq!(expected.len(), N_DELAYS + N_INSTANCES, "seed {seed}: a job ID was used twice");
     let is_final = |status: &str| ["success", "error", "canceled"].contains(&status);

@@ -5,12 +5,12 @@
 //! measurements are always printed.
 
 use std::collections::BTreeSet;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use parking_lot::Mutex;
 
 use crate::fixture::{Cluster, Machines, eventually, now_us, print_uncaptured, require_qemu};
 
@@ -45,7 +45,7 @@ fn submit(cluster: &Cluster, node: usize, should_stop: &AtomicBool, acks: &Acks)
     while !should_stop.load(Ordering::Relaxed) {
         let output = cluster.spawn_on(node, &SUBMIT).wait();
         let job = output.success().trim().parse().expect("a job ID");
-        acks.lock().expect("no panic").push((now_us(), job));
+        acks.lock().push((now_us(), job));
     }
 }
 
@@ -61,7 +61,7 @@ fn force_takeover(cluster: &mut Cluster, failure: MasterFailure) -> (Duration, B
     let others = cluster.nodes_except(old);
     let should_stop = AtomicBool::new(false);
     let acks = Acks::default();
-    let n_acks = || acks.lock().expect("no panic").len();
+    let n_acks = || acks.lock().len();
     let failed_at_us = std::thread::scope(|scope| {
         for node in &others[..N_CLIENTS] {
             let cluster = &*cluster;
@@ -95,7 +95,7 @@ fn force_takeover(cluster: &mut Cluster, failure: MasterFailure) -> (Duration, B
         MasterFailure::Partitioned => cluster.machines.as_ref().expect("made").connect(old),
     }
     cluster.wait_for_master(old, others[0]);
-    let mut acks = acks.into_inner().expect("no panic");
+    let mut acks = acks.into_inner();
     acks.sort_unstable();
     let gaps =
         acks.windows(2).filter(|pair| pair[1].0 > failed_at_us).map(|pair| pair[1].0 - pair[0].0);

@@ -5,12 +5,13 @@
 //! configuration must match the prediction.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::AdminState;
 use gantry_model::ids::JobId;
 use gantry_model::opcodes::JobStatus;
+use parking_lot::{Mutex, MutexGuard};
 
 /// What a client believes about a property of an instance.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -55,7 +56,7 @@ pub(super) struct History(Arc<Mutex<Records>>);
 
 impl History {
     fn records(&self) -> MutexGuard<'_, Records> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(super) fn record_submission(&self, marker: &str, reply: SubmitOutcome) {

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
 use clap::Parser;
 use gantry_model::fault_injection::Guard;
 use gantry_tests::sim::{self, Totals};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
@@ -155,11 +155,11 @@ fn find_violations(runner: &Runner, stop_at_first: bool) -> BTreeMap<Guard, Stri
     let found = Mutex::new(BTreeMap::new());
     runner.run(|without, run| {
         let (Some(guard), Some(first)) = (without, run.violations.first()) else { return false };
-        let mut found = found.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut found = found.lock();
         found.entry(guard).or_insert_with(|| format!("with seed {}: {first}", run.seed));
         stop_at_first
     });
-    found.into_inner().unwrap_or_else(PoisonError::into_inner)
+    found.into_inner()
 }
 
 /// Runs the seeds. Returns whether there were no violations.
@@ -175,14 +175,14 @@ fn explore(args: &Args) -> io::Result<bool> {
     let begun = Instant::now();
     let totals = Mutex::new(Totals::default());
     runner.run(|_, run| {
-        let mut totals = totals.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut totals = totals.lock();
         totals.add(run);
         totals.violations += u64::from(is_idle(run));
         drop(totals);
         // Stop if stdout is closed.
         print_outcome(run).is_err()
     });
-    let totals = totals.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let totals = totals.into_inner();
     let speed = totals.simulated.as_secs_f64() / begun.elapsed().as_secs_f64();
     let mut out = io::stdout().lock();
     writeln!(out, "simulated time per second: {speed:.0} s on {} threads", runner.threads)?;

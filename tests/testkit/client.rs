@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 use std::ops::Deref;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use gantry_client::{Client, ClientError, InProcess};
@@ -16,6 +16,7 @@ use gantry_model::messages::JOB_WAIT_MAX;
 use gantry_model::opcodes::{JobStatus, NewJob, OpRequest};
 use gantry_sim::derive_uuid;
 use gantry_wire::{AskError, BootId, Envelope, NodeId, NotDelivered, Role};
+use parking_lot::Mutex;
 use serde_json::Value;
 
 /// The ids of the jobs whose submission was acknowledged to a client.
@@ -134,7 +135,7 @@ impl SimClient {
         let answers = self.client.submit(jobs).await?;
         let ids: Vec<JobId> =
             answers.into_iter().collect::<Result<_, _>>().map_err(ClientError::Fault)?;
-        self.acknowledged.lock().unwrap_or_else(PoisonError::into_inner).extend(&ids);
+        self.acknowledged.lock().extend(&ids);
         Ok(ids)
     }
 

@@ -1,7 +1,6 @@
 //! A simulated cluster: its machines, network and clients.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::PoisonError;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -509,7 +508,7 @@ impl SimCluster {
     /// The ids of all jobs whose submission was acknowledged to a testkit client.
     #[must_use]
     pub fn acknowledged(&self) -> BTreeSet<JobId> {
-        self.acknowledged.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.acknowledged.lock().clone()
     }
 
     /// Waits for a condition.

@@ -1,10 +1,11 @@
 //! Checks invariants on every state that a Raft member publishes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use gantry_model::ids::{MasterTerm, Revision};
 use gantry_store::{Snapshot, Store};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::task::JoinHandle;
 
 use crate::invariants::{exclusive_owners, jobs_end_once, released_locks};
@@ -89,6 +90,6 @@ impl Monitor {
     }
 
     fn seen(&self) -> MutexGuard<'_, Observations> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -30,6 +30,7 @@ use gantry_model::units::Timestamp;
 use gantry_runtime::{BlockingClass, Platform, System};
 use gantry_store::Store;
 use gantry_wire::{NodeId, Role};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use uuid::Uuid;
 
@@ -137,7 +138,7 @@ impl Certificates {
             Some(trust) => trust,
             None => Trust::from_credentials(&credentials),
         };
-        let retiring = self.retiring.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let retiring = self.retiring.lock().clone();
         let trust = match retiring {
             Some((authority, nodes)) => trust.with_retiring(&authority, nodes)?,
             None => trust,
@@ -187,7 +188,7 @@ impl Certificates {
             return Ok(());
         }
         let _changing = self.change_lock.lock().await;
-        *self.retiring.lock().unwrap_or_else(PoisonError::into_inner) = retiring;
+        *self.retiring.lock() = retiring;
         self.store_trust(bundle).await?;
         self.reload_link_identity().await
     }

@@ -8,7 +8,7 @@ use std::error::Error;
 use std::fs::File;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -16,6 +16,7 @@ use gantry_host::accounts::{self, Account};
 use gantry_link::local::{GateError, LocalConfig, LocalCredentials, LocalGate, LocalListener};
 use gantry_runtime::{BlockingClass, Platform, System};
 use gantry_wire::{ErrorChain, Role};
+use parking_lot::Mutex;
 use tokio::sync::{AcquireError, Semaphore};
 use tokio::time::Instant;
 
@@ -220,7 +221,7 @@ impl GroupGate {
             return decision;
         }
         let decision = self.look_up_role(peer).await.map_err(Arc::new);
-        let mut cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = self.cache.lock();
         if cache.len() >= CACHE_ENTRIES_MAX {
             cache.clear();
         }
@@ -229,7 +230,7 @@ impl GroupGate {
     }
 
     fn cached_decision(&self, peer: LocalCredentials) -> Option<AccessDecision> {
-        let cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        let cache = self.cache.lock();
         let (cached_at, decision) = cache.get(&(peer.uid, peer.gid))?;
         (cached_at.elapsed() < CACHE_TTL).then(|| decision.clone())
     }

@@ -4,11 +4,11 @@
 //! `journalctl -p warning` works. The timestamp is then omitted, because the journal adds its own.
 
 use std::os::fd::AsFd;
-use std::sync::{PoisonError, RwLock};
 use std::{fmt, io};
 
 use gantry_model::ids::replace_uuids;
 use gantry_store::Snapshot;
+use parking_lot::RwLock;
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::format::{self, FormatEvent, FormatFields, Writer};
@@ -78,7 +78,7 @@ static NAME_SOURCE: RwLock<Option<Snapshot>> = RwLock::new(None);
 
 /// Makes log lines use the node and instance names in `state`.
 pub(crate) fn set_name_source(state: Snapshot) {
-    *NAME_SOURCE.write().unwrap_or_else(PoisonError::into_inner) = Some(state);
+    *NAME_SOURCE.write() = Some(state);
 }
 
 /// A writer that replaces IDs with names.
@@ -87,7 +87,7 @@ struct NameWriter<W>(W);
 impl<W: io::Write> io::Write for NameWriter<W> {
     /// Always writes all of `line`, which is one event.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        let snapshot = NAME_SOURCE.read().unwrap_or_else(PoisonError::into_inner).clone();
+        let snapshot = NAME_SOURCE.read().clone();
         let name = |id| snapshot.as_ref().and_then(|state| state.name_of(id));
         self.0.write_all(replace_uuids(&String::from_utf8_lossy(line), name).as_bytes())?;
         Ok(line.len())
@@ -150,8 +150,9 @@ fn priority(level: Level) -> u8 {
 mod tests {
     use std::io::Write;
     use std::os::unix::fs::MetadataExt;
-    use std::sync::{Arc, Mutex};
+    use std::sync::Arc;
 
+    use parking_lot::Mutex;
     use uuid::Uuid;
 
     use super::*;
@@ -161,7 +162,7 @@ mod tests {
 
     impl Write for Journal {
         fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-            self.0.lock().expect("not poisoned").write(bytes)
+            self.0.lock().write(bytes)
         }
 
         fn flush(&mut self) -> std::io::Result<()> {
@@ -181,7 +182,7 @@ mod tests {
             tracing::info!("node is up");
             tracing::debug!("a turn");
         });
-        let text = journal.0.lock().expect("not poisoned").clone();
+        let text = journal.0.lock().clone();
         let text = String::from_utf8(text).expect("text");
         let expected = "<3>ERROR the disk is gone\n<4> WARN went on n=1\n\
                         <6> INFO node is up\n<7>DEBUG a turn\n";
@@ -201,7 +202,7 @@ mod tests {
                 tracing::error!(target: "openraft::core::raft_core", "cannot write");
             },
         );
-        assert_eq!(*journal.0.lock().expect("not poisoned"), b"<3>ERROR cannot write\n");
+        assert_eq!(*journal.0.lock(), b"<3>ERROR cannot write\n");
     }
 
     #[test]

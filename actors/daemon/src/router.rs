@@ -1,7 +1,7 @@
 //! Routes actor paths to nodes and determines the effective role of peers.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, OnceLock, PoisonError, RwLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use gantry_link::{Link, Peer};
 use gantry_model::config::trust::RevocationList;
@@ -10,6 +10,7 @@ use gantry_model::ids::{HolderUuid, InstanceUuid, NodeUuid, Revision};
 use gantry_runtime::{Location, Router};
 use gantry_store::Store;
 use gantry_wire::{ActorPath, Role};
+use parking_lot::RwLock;
 use tokio::sync::{Notify, watch};
 
 /// Maximum number of master candidates named in a message; enough to find one that is up.
@@ -76,7 +77,7 @@ impl ClusterRouter {
 
     /// Records the current master; `None` if it is unknown.
     pub(crate) fn set_master(&self, master: Option<NodeUuid>) {
-        let mut known = self.master.write().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.master.write();
         let has_changed = std::mem::replace(&mut *known, master) != master;
         drop(known);
         if has_changed {
@@ -87,15 +88,13 @@ impl ClusterRouter {
     /// Locates the master. If the connection to it is lost, requests forwarded for a peer fail
     /// immediately, while this node's own messages wait for a new connection.
     fn master(&self, from: Option<&Peer>) -> Location {
-        let Some(master) = *self.master.read().unwrap_or_else(PoisonError::into_inner) else {
+        let Some(master) = *self.master.read() else {
             return Location::Unknown(self.no_master_reason());
         };
-        let was_reached =
-            *self.connected_master.read().unwrap_or_else(PoisonError::into_inner) == Some(master);
+        let was_reached = *self.connected_master.read() == Some(master);
         if self.is_connected(master) {
             if !was_reached {
-                *self.connected_master.write().unwrap_or_else(PoisonError::into_inner) =
-                    Some(master);
+                *self.connected_master.write() = Some(master);
             }
         } else if (was_reached || self.store.is_some()) && from.is_some() {
             // The master connects to the Raft members, so they need not dial it.

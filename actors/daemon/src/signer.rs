@@ -5,7 +5,6 @@
 //! decides when something is sealed, signed or sent to another node.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
 use gantry_engine::state::ClusterState;
 use gantry_link::identity::{
@@ -19,6 +18,7 @@ use gantry_model::messages::ClusterKeyReply;
 use gantry_model::names::SecretName;
 use gantry_runtime::Platform;
 use gantry_wire::Role;
+use parking_lot::Mutex;
 use uuid::Uuid;
 
 /// The cluster keys of one master candidate.
@@ -47,7 +47,7 @@ impl Keyring {
     /// The generation of the newest stored cluster key.
     #[must_use]
     pub fn newest_generation(&self) -> Option<KeyGeneration> {
-        let keys = self.keys.lock().unwrap_or_else(PoisonError::into_inner);
+        let keys = self.keys.lock();
         keys.keys().next_back().copied().map(KeyGeneration)
     }
 
@@ -68,7 +68,7 @@ impl Keyring {
         &self,
         change: impl FnOnce(&mut BTreeMap<u64, ClusterKey>),
     ) -> Result<(), SignError> {
-        let mut keys = self.keys.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut keys = self.keys.lock();
         let mut changed = keys.clone();
         change(&mut changed);
         if *keys != changed {
@@ -79,7 +79,7 @@ impl Keyring {
     }
 
     fn key(&self, generation: KeyGeneration) -> Result<ClusterKey, SignError> {
-        let keys = self.keys.lock().unwrap_or_else(PoisonError::into_inner);
+        let keys = self.keys.lock();
         keys.get(&generation.0).cloned().ok_or_else(|| SignError {
             reason: format!("this node does not have the cluster key of generation {generation}"),
         })

@@ -3,8 +3,10 @@
 //! The fake backends ship with the product. The simulation, tests and the demo control them here.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 /// A point within an effect at which a crash can be injected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -106,7 +108,7 @@ impl<E: Copy + Ord> Injector<E> {
     }
 
     fn with_state<R>(&self, f: impl FnOnce(&mut State<E>) -> R) -> R {
-        f(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
+        f(&mut self.state.lock())
     }
 }
 

@@ -13,9 +13,9 @@ mod log;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
 use log::{Change, LogFile};
+use parking_lot::Mutex;
 
 use crate::fs::durable;
 use crate::fs::durable::FileLock;
@@ -60,7 +60,7 @@ impl RecordStore {
         &self,
         work: impl FnOnce(&mut Records<'_>) -> io::Result<R>,
     ) -> io::Result<R> {
-        let mut content = self.content.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut content = self.content.lock();
         let Some(directory) = &self.directory else {
             return work(&mut Records { records: &mut content.records, changes: None });
         };

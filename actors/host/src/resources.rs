@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 /// Why a resource could not be measured.
 #[derive(Debug, thiserror::Error)]
@@ -71,7 +72,7 @@ impl NodeResources {
         // Not every kernel and container has these.
         let text = |path| std::fs::read_to_string(path).unwrap_or_default();
         // Reading /proc/cpuinfo queries every processor, and every job measures its node, so cache.
-        let mut cache = TOPOLOGY.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = TOPOLOGY.lock();
         let topology = cache.take().filter(|cached| cached.cpus == measured.cpus);
         let topology = cache.insert(topology.unwrap_or_else(|| Self {
             boot_id: boot_id(&text("/proc/sys/kernel/random/boot_id")),

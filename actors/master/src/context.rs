@@ -1,7 +1,7 @@
 //! The context that all actors of a master share: the log, the clock, the keys and the master term.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use gantry_engine::state::{Applied, ClusterState, Command};
@@ -15,6 +15,7 @@ use gantry_model::units::Timestamp;
 use gantry_runtime::{BlockingClass, System};
 use gantry_store::{ProposeError, Snapshot, Store};
 use gantry_wire::{NodeId, Role};
+use parking_lot::Mutex;
 use uuid::Uuid;
 
 use crate::down_nodes::DownNodes;

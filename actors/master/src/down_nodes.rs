@@ -5,10 +5,11 @@
 //! events here, and jobs read them. A node that hosts jobs for the master has no such information.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use gantry_wire::{BootId, NodeId};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// How long a node may be disconnected before it counts as down. A daemon restarts in about a
@@ -41,8 +42,7 @@ impl DownNodes {
     /// Records that a node's connection has closed.
     pub(crate) fn record_disconnect(&self, node: NodeId) {
         if let Some(tracker) = &self.0 {
-            let mut disconnects =
-                tracker.disconnected_at.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut disconnects = tracker.disconnected_at.lock();
             disconnects.insert(node, Instant::now());
         }
     }
@@ -50,23 +50,20 @@ impl DownNodes {
     /// Records that the observed state has a report from this boot of the node's daemon.
     pub(crate) fn record_report(&self, node: NodeId, boot: BootId) {
         if let Some(tracker) = &self.0 {
-            tracker.reported.lock().unwrap_or_else(PoisonError::into_inner).insert(node, boot);
+            tracker.reported.lock().insert(node, boot);
         }
     }
 
     /// Records that the observed state shows a node as disconnected.
     pub(crate) fn forget_report(&self, node: NodeId) {
         if let Some(tracker) = &self.0 {
-            tracker.reported.lock().unwrap_or_else(PoisonError::into_inner).remove(&node);
+            tracker.reported.lock().remove(&node);
         }
     }
 
     /// Until this is true, lists show the node as down even if it is connected.
     pub(crate) fn has_reported(&self, node: NodeId, boot: BootId) -> bool {
-        self.0.as_ref().is_some_and(|tracker| {
-            tracker.reported.lock().unwrap_or_else(PoisonError::into_inner).get(&node)
-                == Some(&boot)
-        })
+        self.0.as_ref().is_some_and(|tracker| tracker.reported.lock().get(&node) == Some(&boot))
     }
 
     /// Whether a currently disconnected node has used up its grace period.
@@ -77,7 +74,7 @@ impl DownNodes {
     /// How much longer a currently disconnected node may take to reconnect, if that is known.
     pub(crate) fn remaining_grace(&self, node: NodeId) -> Option<Duration> {
         let tracker = self.0.as_ref()?;
-        let disconnects = tracker.disconnected_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let disconnects = tracker.disconnected_at.lock();
         Some(
             DOWN_AFTER
                 .saturating_sub(disconnects.get(&node).unwrap_or(&tracker.started_at).elapsed()),

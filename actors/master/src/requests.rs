@@ -4,7 +4,7 @@
 //! only for one master term and must be repeated to the next leader.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use gantry_engine::state::{ClusterState, MembershipRequests, n_voters};
@@ -12,6 +12,7 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
 use gantry_model::messages::MASTER_FAILOVER_TIMEOUT;
 use gantry_store::{Leadership, StoreError};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -40,7 +41,7 @@ pub(crate) struct SharedRequests {
 
 impl SharedRequests {
     pub(crate) fn snapshot(&self) -> MembershipRequests {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.pending.lock().clone()
     }
 
     /// Completes when the requests change or a job wakes the reconciler.
@@ -50,12 +51,12 @@ impl SharedRequests {
 
     /// Publishes for waiting jobs whether each node has reported that it holds the log.
     pub(crate) fn publish_roles(&self, holds_log: BTreeMap<NodeUuid, bool>) {
-        *self.confirmed.lock().unwrap_or_else(PoisonError::into_inner) = holds_log;
+        *self.confirmed.lock() = holds_log;
     }
 
     /// Publishes the role of one node. `None` means that it has not answered.
     pub(crate) fn publish_role(&self, node: NodeUuid, holds_log: Option<bool>) {
-        let mut confirmed = self.confirmed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut confirmed = self.confirmed.lock();
         match holds_log {
             Some(holds_log) => confirmed.insert(node, holds_log),
             None => confirmed.remove(&node),
@@ -63,11 +64,11 @@ impl SharedRequests {
     }
 
     fn has_confirmed(&self, node: NodeUuid, holds_log: bool) -> bool {
-        self.confirmed.lock().unwrap_or_else(PoisonError::into_inner).get(&node) == Some(&holds_log)
+        self.confirmed.lock().get(&node) == Some(&holds_log)
     }
 
     fn change(&self, change: impl FnOnce(&mut MembershipRequests)) {
-        change(&mut self.pending.lock().unwrap_or_else(PoisonError::into_inner));
+        change(&mut self.pending.lock());
         self.changed.notify_waiters();
     }
 }

@@ -3,11 +3,11 @@
 //! The lines are only informational. They are not journaled, and are gone if a reply is lost.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use gantry_model::ids::InstanceUuid;
 use gantry_model::rpc::progress::Progress;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 /// Maximum number of lines between two fetches. The cluster keeps a job's log for weeks.
@@ -30,7 +30,7 @@ pub(crate) struct CallOutput(Mutex<BTreeMap<InstanceUuid, PendingOutput>>);
 
 impl CallOutput {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<InstanceUuid, PendingOutput>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Appends a line, and drops the oldest one if there are too many.

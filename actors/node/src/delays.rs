@@ -9,11 +9,11 @@ use std::collections::BTreeMap;
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::rpc::calls::{CallOutcome, CallWithAnswer, DelaySocket, NodeDelay};
+use parking_lot::Mutex;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::UnixListener;
 use tokio::time::{Instant, timeout_at};
@@ -99,8 +99,8 @@ impl DelaySockets {
         });
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, IdleListener>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, BTreeMap<String, IdleListener>> {
+        self.0.lock()
     }
 }
 

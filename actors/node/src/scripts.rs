@@ -10,7 +10,7 @@ use std::ffi::OsStr;
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -22,6 +22,7 @@ use gantry_model::search_paths::{
     DEFAULT_STATE_DIR, HOOKS_SEARCH_PATH, IALLOCATOR_SEARCH_PATH, OS_SEARCH_PATH,
     RESTRICTED_SEARCH_PATH, is_program_name,
 };
+use parking_lot::{Mutex, MutexGuard};
 
 /// The hooks directory in the state directory, for a daemon with a non-default state directory.
 const HOOKS_SUBDIR: &str = "hooks";
@@ -184,7 +185,7 @@ impl FakeScripts {
     }
 
     fn record(&self) -> MutexGuard<'_, FakeRecord> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

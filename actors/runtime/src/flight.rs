@@ -3,10 +3,11 @@
 //! Only the actor's thread writes records, but any thread can read them. Writes are single-word
 //! stores without a lock, so a reader discards the records that were overwritten while it read.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
-use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::names::NameId;
@@ -156,7 +157,7 @@ impl FlightRecorder {
     pub(crate) fn record_stall(&self, stall: Stall, is_new: bool) {
         let first = || Box::new(Mutex::new(StallHistory { count: 0, last: stall }));
         let stalls = self.stalls.get_or_init(first);
-        let mut stalls = stalls.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut stalls = stalls.lock();
         stalls.count += u32::from(is_new);
         stalls.last = stall;
     }
@@ -164,7 +165,7 @@ impl FlightRecorder {
     /// Returns the number of stalled turns and the most recent one.
     pub(crate) fn stalls(&self) -> (u32, Option<Stall>) {
         let Some(stalls) = self.stalls.get() else { return (0, None) };
-        let stalls = stalls.lock().unwrap_or_else(PoisonError::into_inner);
+        let stalls = stalls.lock();
         (stalls.count, Some(stalls.last))
     }
 

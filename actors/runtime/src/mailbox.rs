@@ -5,11 +5,12 @@
 //! whether the actor must be woken. A message counts against the limits until it *starts*. The
 //! actor publishes how many messages and bytes it has started in two atomics that only it writes.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 
 use gantry_wire::{ActorPath, IncarnationId, NotDelivered};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use crate::actor::Actor;
@@ -222,7 +223,7 @@ impl<A: Actor> Mailbox<A> {
     }
 
     fn lock(&self) -> MutexGuard<'_, Queue<A>> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.lock()
     }
 
     /// Queues an entry, or returns it with the reason for the rejection.

@@ -4,7 +4,8 @@
 //! per message. The ids are only used for diagnostics and never leave the process.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 /// The id of an interned name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +40,7 @@ impl NameId {
     }
 
     pub(crate) fn as_str(self) -> &'static str {
-        let table = TABLE.lock().unwrap_or_else(PoisonError::into_inner);
+        let table = TABLE.lock();
         let fixed = PREDEFINED.get(usize::from(self.0)).copied();
         fixed
             .or_else(|| table.names.get(usize::from(self.0) - PREDEFINED.len()).copied())
@@ -64,7 +65,7 @@ static TABLE: Mutex<Table> = Mutex::new(Table { names: Vec::new(), ids: BTreeMap
 
 /// Returns the id of `name`, which stays the same for the lifetime of the process.
 pub(crate) fn intern(name: &'static str) -> NameId {
-    let mut table = TABLE.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut table = TABLE.lock();
     if let Some(id) = table.ids.get(name) {
         return *id;
     }

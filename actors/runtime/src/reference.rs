@@ -1,10 +1,11 @@
 //! Actor references: [`LocalRef`] for an actor in this process, [`ActorRef`] for one on any node.
 
 use std::any::Any;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use gantry_wire::{ActorPath, AskError, Envelope, ErrorChain, Message, NodeId, NotDelivered};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::actor::{Actor, Handler};
@@ -298,7 +299,7 @@ impl<M: Message> PathTarget<M> {
         mut entry: Box<MessageEntry<M>>,
         options: &AskOptions,
     ) -> Result<SendOutcome<M>, NotDelivered> {
-        let cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let cached = self.cached.lock().clone();
         if let Some(port) = cached {
             match post(&port, entry, options) {
                 Ok(()) => return Ok(SendOutcome::Queued),
@@ -310,7 +311,7 @@ impl<M: Message> PathTarget<M> {
             Route::Node(node) => Ok(SendOutcome::remote(node, &self.system, *entry)),
             Route::Local(port) => {
                 let posted = post(&port, entry, options);
-                *self.cached.lock().unwrap_or_else(PoisonError::into_inner) = Some(port);
+                *self.cached.lock() = Some(port);
                 posted.map_err(|(error, _)| error.into_not_delivered(&self.path))?;
                 Ok(SendOutcome::Queued)
             }

@@ -7,14 +7,15 @@
 use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use gantry_link::Responder;
 use gantry_wire::{AskError, CodecError, ErrorChain, NotDelivered};
+use parking_lot::Mutex;
 use tokio::time::{Instant, Sleep};
 
 use crate::platform::NodeRunState;
@@ -50,7 +51,7 @@ impl<R> Slot<R> {
 
     fn resolve(&self, answer: Result<R, AskError>) {
         let waker = {
-            let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut state = self.state.lock();
             state.answer = Some(answer);
             state.waker.take()
         };
@@ -398,7 +399,7 @@ impl<R> LocalAsk<R> {
     }
 
     fn take_or_register(&self, cx: &Context<'_>) -> Option<Result<R, AskError>> {
-        let mut state = self.slot.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.slot.state.lock();
         if let Some(answer) = state.answer.take() {
             return Some(answer);
         }
@@ -415,7 +416,7 @@ impl<R> LocalAsk<R> {
         if self.slot.advance(QUEUED, ENDED) {
             return Err(AskError::NotStarted("its deadline passed in the queue".into()));
         }
-        let mut state = self.slot.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.slot.state.lock();
         let timed_out = || Err(AskError::Unknown("no answer before the deadline".into()));
         state.answer.take().unwrap_or_else(timed_out)
     }

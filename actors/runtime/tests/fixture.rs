@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,6 +17,7 @@ use gantry_runtime::{
 use gantry_wire::{
     Access, ActorPath, AskError, BootId, Envelope, Message, NodeId, NotDelivered, Role,
 };
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::broadcast;
 use uuid::Uuid;
@@ -111,11 +112,11 @@ impl Probe {
 }
 
 pub(crate) fn entries(log: &EventLog) -> Vec<String> {
-    log.lock().expect("no test panics while it holds this").clone()
+    log.lock().clone()
 }
 
 pub(crate) fn log_event(log: &EventLog, entry: impl Into<String>) {
-    log.lock().expect("no test panics while it holds this").push(entry.into());
+    log.lock().push(entry.into());
 }
 
 impl Actor for Probe {
@@ -244,7 +245,7 @@ impl Loopback {
         let events = broadcast::Sender::new(64);
         let attached =
             LoopbackNode { inbound: system.inbound(), peer: peer.clone(), events: events.clone() };
-        self.nodes.lock().expect("lock").insert(system.node(), attached);
+        self.nodes.lock().insert(system.node(), attached);
         let link = Arc::new(LoopbackLink { net: self.clone(), peer, events });
         system.attach(link.clone());
         link
@@ -252,7 +253,7 @@ impl Loopback {
 
     /// Removes a node and notifies the other nodes.
     pub(crate) fn down(&self, node: NodeId, certainty: Certainty) {
-        let mut nodes = self.nodes.lock().expect("lock");
+        let mut nodes = self.nodes.lock();
         let gone = nodes.remove(&node).expect("a node that joined");
         let event = PeerEvent::Down {
             node,
@@ -266,7 +267,7 @@ impl Loopback {
     }
 
     fn inbound(&self, node: NodeId) -> Result<Arc<dyn Inbound>, NotDelivered> {
-        let nodes = self.nodes.lock().expect("lock");
+        let nodes = self.nodes.lock();
         let unreachable = || NotDelivered::Unreachable {
             node: node.to_string(),
             reason: "not in the loopback".into(),
@@ -330,7 +331,7 @@ impl Link for LoopbackLink {
     }
 
     fn peers(&self) -> Vec<Peer> {
-        let nodes = self.net.nodes.lock().expect("lock");
+        let nodes = self.net.nodes.lock();
         nodes.values().map(|attached| attached.peer.clone()).collect()
     }
 

@@ -137,14 +137,14 @@ async fn a_full_pool_rejects_work_and_queued_work_times_out() {
     let platform = Platform::real(RealConfig { workers: 0, ..RealConfig::default() });
     let platform = platform.expect("threads");
     let (release, wait) = mpsc::channel::<()>();
-    let wait = std::sync::Arc::new(std::sync::Mutex::new(wait));
+    let wait = std::sync::Arc::new(parking_lot::Mutex::new(wait));
     let class = BlockingClass::Quick;
     let deadline = |wait| platform.clock().now() + wait;
     let run = |deadline| {
         let platform = platform.clone();
         let wait = wait.clone();
         tokio::spawn(async move {
-            let work = move || wait.lock().expect("lock").recv_timeout(TIMEOUT).is_ok();
+            let work = move || wait.lock().recv_timeout(TIMEOUT).is_ok();
             platform.blocking(class, "wait", "/test", deadline, work).await
         })
     };

@@ -1,7 +1,7 @@
 //! The simulated master IP: which machines have it configured, independently of their daemons.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -9,6 +9,7 @@ use gantry_model::config::MasterIp;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
 use gantry_node::MasterAddress;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// The master IP on all machines. The address expires unless it is renewed in time, even on a
@@ -25,7 +26,7 @@ struct AddressState {
 
 impl Addresses {
     fn with<T>(&self, f: impl FnOnce(&mut AddressState) -> T) -> T {
-        f(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        f(&mut self.0.lock())
     }
 
     /// Returns the machines that currently have the address.

@@ -1,8 +1,9 @@
 //! Numbered crash points: a test runs once to count them, then once more to crash at each.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use gantry_host::{CrashPoint, HookAction};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::disk::DiskUse;
 use super::machine::MachineNumber;
@@ -91,6 +92,6 @@ impl CrashSchedule {
     }
 
     fn armed(&self) -> MutexGuard<'_, Option<ArmedPlan>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

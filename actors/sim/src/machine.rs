@@ -1,8 +1,8 @@
 //! A simulated machine: its persistent state, and its daemon while that is running.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -28,6 +28,7 @@ use gantry_storage::{Content, DisklessStorage, StorageRegistry};
 use gantry_store::disk::{Disk, FaultyDisk};
 use gantry_store::{DiskKind, RaftThread, Store};
 use gantry_wire::{BootId, NodeId, Role};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -251,7 +252,7 @@ impl Machine {
         self.log_in_use = self.holds_log;
         let running = self.running.insert(RunningDaemon { assembly, power, left });
         let link: Arc<dyn Link> = Arc::new(link);
-        *self.link.lock().unwrap_or_else(PoisonError::into_inner) = Some(link.clone());
+        *self.link.lock() = Some(link.clone());
         running.assembly.connect(link);
         Ok(())
     }
@@ -307,7 +308,7 @@ impl Machine {
     fn crash_points(&self, power: PowerSwitch) -> CrashPoints {
         let planned = self.agent_crash.clone();
         CrashPoints::new(move |at, call| {
-            let mut planned = planned.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut planned = planned.lock();
             if *planned != Some(CrashSpec { call, at }) {
                 return HookAction::Continue;
             }
@@ -326,11 +327,11 @@ impl Machine {
     }
 
     pub fn crash_agent_at(&self, spec: CrashSpec) {
-        *self.agent_crash.lock().unwrap_or_else(PoisonError::into_inner) = Some(spec);
+        *self.agent_crash.lock() = Some(spec);
     }
 
     pub fn cancel_agent_crash(&self) {
-        *self.agent_crash.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.agent_crash.lock() = None;
     }
 
     /// Whether the machine must restart because it was told to join or leave the Raft group.
@@ -382,7 +383,7 @@ impl Machine {
 
     /// Returns the CA bundle that the machine was last told to trust.
     pub fn trusted_bundle(&self) -> String {
-        self.trusted_bundle.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.trusted_bundle.lock().clone()
     }
 
     pub fn is_forgotten(&self) -> bool {
@@ -414,7 +415,7 @@ impl Membership for SimMembership {
     }
 
     fn trust<'a>(&'a self, bundle: &'a str) -> BoxFuture<'a, Result<(), Fault>> {
-        *self.trusted_bundle.lock().unwrap_or_else(PoisonError::into_inner) = bundle.to_owned();
+        *self.trusted_bundle.lock() = bundle.to_owned();
         Box::pin(std::future::ready(Ok(())))
     }
 
@@ -434,7 +435,7 @@ impl Membership for SimMembership {
     /// Every Raft member has the key at once, because the fake CA derives it from the generation.
     fn follow_master(&self, order: FollowMaster) -> BoxFuture<'_, Result<MembershipStatus, Fault>> {
         let FollowMaster { master, address, is_raft_member, revocations, .. } = order;
-        let link = self.link.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let link = self.link.lock().clone();
         if let (Some(link), Ok(address)) = (link, address.parse()) {
             link.add_peer(master.into(), vec![address]);
         }

@@ -5,13 +5,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use gantry_host::{Command, CommandError, CommandRunner, ExitStatus, Output, ProcessIdentity};
 use gantry_hv::fake::FakeWorld;
 use gantry_storage::fake::FakeStore;
+use parking_lot::Mutex;
 
 use super::power::PowerSwitch;
 
@@ -59,7 +60,7 @@ impl OobManagement {
     }
 
     fn with<T>(&self, f: impl FnOnce(&mut Machines) -> T) -> T {
-        f(&mut self.machines.lock().unwrap_or_else(PoisonError::into_inner))
+        f(&mut self.machines.lock())
     }
 
     /// Returns the requests to the helper, such as `power-off node2.example`.

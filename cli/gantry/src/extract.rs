@@ -6,7 +6,7 @@
 use std::error::Error;
 use std::io::{self, ErrorKind};
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
@@ -15,6 +15,7 @@ use gantry_framework::machine::{ExtractArgs, Extraction, MachineError, MachineEr
 use gantry_host::nbd::{self, Export};
 use gantry_host::{Command, CommandError, CommandRunner as _, RealRunner};
 use gantry_model::config::backups::BackupId;
+use parking_lot::Mutex;
 use tokio::net::UnixListener;
 
 const GUESTFISH: &str = "/usr/bin/guestfish";
@@ -45,8 +46,7 @@ impl Export for Disk {
     }
 
     fn read(&self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
-        let (reader, first_error) =
-            &mut *self.shared.lock().unwrap_or_else(PoisonError::into_inner);
+        let (reader, first_error) = &mut *self.shared.lock();
         reader.read(self.index, offset, bytes).map_err(|error| {
             first_error.get_or_insert(error);
             ErrorKind::InvalidData.into()
@@ -170,7 +170,7 @@ pub(crate) async fn extract(args: ExtractArgs) -> Result<(BackupId, Vec<String>)
             => result,
         Err(error) = try_join_all(servers) => return Err(backup_error(error)),
     };
-    let read_error = shared.lock().unwrap_or_else(PoisonError::into_inner).1.take();
+    let read_error = shared.lock().1.take();
     if let Some(error) = read_error {
         return Err(backup_error(error));
     }

@@ -1,7 +1,7 @@
 //! The fake hypervisor of one node, backed by the shared [`FakeWorld`].
 
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use gantry_model::config::GuestSpec;
@@ -10,6 +10,7 @@ use gantry_model::ids::{InstanceUuid, RunEpoch};
 use gantry_model::params::{HvParams, HypervisorKind};
 use gantry_model::rpc::calls::{CallOutcome, InstanceStart, Recovery};
 use gantry_model::rpc::report::{GuestReport, GuestState};
+use parking_lot::Mutex;
 use tokio::sync::broadcast;
 use uuid::Uuid;
 

@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use gantry_host::{Blocking, Injector, Inline, RecordStore, Records, run_blocking};
 use gantry_model::config::GuestSpec;
 use gantry_model::ids::{DiskUuid, InstanceUuid, RunEpoch};
 use gantry_model::units::MiB;
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::broadcast;
@@ -130,15 +131,15 @@ pub(super) struct Subscription {
 
 impl Subscription {
     pub(super) fn attach(&self, instance: InstanceUuid) -> bool {
-        self.attached.lock().unwrap_or_else(PoisonError::into_inner).insert(instance)
+        self.attached.lock().insert(instance)
     }
 
     fn detach(&self, instance: InstanceUuid) -> bool {
-        self.attached.lock().unwrap_or_else(PoisonError::into_inner).remove(&instance)
+        self.attached.lock().remove(&instance)
     }
 
     fn is_attached(&self, instance: InstanceUuid) -> bool {
-        self.attached.lock().unwrap_or_else(PoisonError::into_inner).contains(&instance)
+        self.attached.lock().contains(&instance)
     }
 
     pub(super) fn push(&self, instance: InstanceUuid, epoch: RunEpoch, change: GuestChange) {
@@ -243,24 +244,24 @@ impl FakeWorld {
     }
 
     pub(super) fn subscribe(&self, node: &str, watch: &Arc<Subscription>) {
-        let mut watches = self.inner.watches.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut watches = self.inner.watches.lock();
         watches.insert(node.to_owned(), Arc::downgrade(watch));
     }
 
     /// Stops sending events to a node, because its agent is gone.
     pub(super) fn unsubscribe(&self, node: &str) {
-        self.inner.watches.lock().unwrap_or_else(PoisonError::into_inner).remove(node);
+        self.inner.watches.lock().remove(node);
     }
 
     fn subscription(&self, node: &str) -> Option<Arc<Subscription>> {
-        let watches = self.inner.watches.lock().unwrap_or_else(PoisonError::into_inner);
+        let watches = self.inner.watches.lock();
         watches.get(node)?.upgrade()
     }
 
     /// Returns the console of a guest. As with a real guest, output from before this process saw
     /// the guest is lost.
     pub(super) fn console(&self, node: &str, instance: InstanceUuid) -> Arc<ConsoleHub> {
-        let mut consoles = self.inner.consoles.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut consoles = self.inner.consoles.lock();
         let hub = consoles.entry((node.to_owned(), instance)).or_insert_with(|| {
             // A strong reference would form a cycle.
             let world = Arc::downgrade(&self.inner);
@@ -404,7 +405,7 @@ impl LockedWorld<'_, '_> {
     pub(super) fn put_guest(&mut self, node: &str, guest: FakeGuest) -> io::Result<()> {
         let instance = guest.spec.instance;
         self.put(&guest_key(node, instance), &guest)?;
-        let mut consoles = self.world.inner.consoles.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut consoles = self.world.inner.consoles.lock();
         consoles.remove(&(node.to_owned(), instance));
         Ok(())
     }
@@ -576,7 +577,7 @@ impl LockedWorld<'_, '_> {
         if let Some(watch) = watcher {
             watch.detach(instance);
         }
-        let mut consoles = self.world.inner.consoles.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut consoles = self.world.inner.consoles.lock();
         if let Some(hub) = consoles.remove(&(node.to_owned(), instance)) {
             hub.close();
         }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use futures_util::StreamExt;
@@ -13,6 +13,7 @@ use gantry_model::ids::InstanceUuid;
 use gantry_model::params::{HypervisorKind, KvmParams};
 use gantry_model::rpc::calls::Recovery;
 use gantry_model::rpc::report::{GuestReport, GuestState};
+use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, OnceCell, broadcast};
 use uuid::Uuid;
 
@@ -148,13 +149,13 @@ impl KvmHypervisor {
     }
 
     pub(super) fn slot(&self, instance: InstanceUuid) -> Slot {
-        let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slots = self.slots.lock();
         Arc::clone(slots.entry(instance).or_default())
     }
 
     /// Forgets the locks of guests that are neither running nor being handled.
     fn forget_idle_slots(&self) {
-        let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slots = self.slots.lock();
         slots.retain(|_, slot| {
             Arc::strong_count(slot) > 1 || slot.try_lock().map_or(true, |slot| slot.is_some())
         });
@@ -335,7 +336,7 @@ impl KvmHypervisor {
         let mut instances: BTreeSet<InstanceUuid> = dirs.iter().map(RunDir::instance).collect();
         // A guest whose directory is lost must not be listed as down.
         instances.extend(self.scan_processes_once().await?);
-        instances.extend(self.slots.lock().unwrap_or_else(PoisonError::into_inner).keys());
+        instances.extend(self.slots.lock().keys());
         let queries = futures_util::stream::iter(instances)
             .map(|instance| async move { (instance, self.list_one(instance).await) })
             .buffered(CONCURRENT_QUERIES_MAX);

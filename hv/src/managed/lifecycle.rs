@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use gantry_host::ProcessIdentity;
@@ -11,6 +11,7 @@ use gantry_model::ids::InstanceUuid;
 use gantry_model::params::RebootBehavior;
 use gantry_model::rpc::report::{GuestReport, GuestState};
 use gantry_wire::ErrorChain;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Mutex as AsyncMutex, OnceCell, OwnedMutexGuard, broadcast};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -89,7 +90,7 @@ impl Core {
     }
 
     fn slots(&self) -> MutexGuard<'_, BTreeMap<InstanceUuid, Slot>> {
-        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
+        self.slots.lock()
     }
 
     /// Reads the records once and returns the boot id. Later queries then cost nothing on a node
@@ -118,7 +119,7 @@ impl Core {
 
     /// Returns false if this hypervisor has never been used on this node.
     pub(super) async fn has_had_guests(&self) -> bool {
-        let is_watching = !self.watcher.lock().unwrap_or_else(PoisonError::into_inner).is_empty();
+        let is_watching = !self.watcher.lock().is_empty();
         let root_exists = || run_path_io("look for", self.root(), std::path::Path::try_exists);
         is_watching
             || self.had_directory.get_or_try_init(root_exists).await.is_ok_and(|exists| *exists)
@@ -304,7 +305,7 @@ impl Core {
     }
 
     fn ensure_watcher(self: &Arc<Self>) {
-        let mut watcher = self.watcher.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut watcher = self.watcher.lock();
         if watcher.is_empty() {
             watcher.spawn(watch(Arc::downgrade(self)));
         }

@@ -6,7 +6,6 @@
 use std::collections::{HashSet, VecDeque};
 use std::io;
 use std::ops::Range;
-use std::sync::{Mutex, PoisonError};
 
 use gantry_model::config::CaptureMode;
 use gantry_model::config::backups::{BackupId, DISK_SIZE_MAX};
@@ -14,6 +13,7 @@ use gantry_model::config::exports::ExportConfig;
 use gantry_model::ids::{DiskUuid, InstanceUuid};
 use gantry_model::names::InstanceName;
 use gantry_model::rpc::progress::Activity;
+use parking_lot::Mutex;
 
 use crate::error::{BackupError, io_error};
 use crate::map::{BLOB_BYTES, DiskMap, Extent};
@@ -264,7 +264,7 @@ impl CreateOperation {
     fn store_blob(&self, content: &[u8]) -> Result<(BlobId, u64), BackupError> {
         let id = self.archive.keys.id_of(content);
         let name = blob_name(&id);
-        let is_new = self.known.lock().unwrap_or_else(PoisonError::into_inner).insert(id);
+        let is_new = self.known.lock().insert(id);
         let has = || self.archive.store.has(&name).map_err(io_error("look for", &name));
         let is_needed = is_new && (self.rewrites || !has()?);
         Ok((id, if is_needed { self.archive.put(&name, content)? } else { 0 }))

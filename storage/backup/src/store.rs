@@ -1,7 +1,8 @@
 //! The interface to the storage that holds a repository's objects.
 
 use std::io;
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 /// The maximum size of an object. The header of an instance with the largest disks takes 1 MiB.
 pub(crate) const OBJECT_BYTES_MAX: u64 = 8 << 20;
@@ -46,11 +47,11 @@ pub(crate) struct BufferPool(Mutex<Vec<Vec<u8>>>);
 impl BufferPool {
     /// Returns a buffer with arbitrary length and content.
     pub(crate) fn take(&self) -> Vec<u8> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).pop().unwrap_or_default()
+        self.0.lock().pop().unwrap_or_default()
     }
 
     pub(crate) fn recycle(&self, buffer: Vec<u8>) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(buffer);
+        self.0.lock().push(buffer);
     }
 }
 
@@ -61,7 +62,7 @@ pub(crate) fn in_parallel<I: Iterator + Send, T: Send, E: Send>(
     work: impl Fn(I::Item) -> Result<T, E> + Sync,
 ) -> Result<Vec<T>, E> {
     let items = Mutex::new(Some(items));
-    let lock = || items.lock().unwrap_or_else(PoisonError::into_inner);
+    let lock = || items.lock();
     let worker = || {
         let results: Result<Vec<T>, E> =
             std::iter::from_fn(|| lock().as_mut()?.next()).map(&work).collect();

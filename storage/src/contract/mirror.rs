@@ -13,7 +13,7 @@
 //! - A replica that is in use keeps its role through every [`ReplicaChange`], and its guest keeps
 //!   running.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use gantry_model::config::replicas::ReplicaStatus;
@@ -21,6 +21,7 @@ use gantry_model::config::{MirrorRole, MirrorState, Volume};
 use gantry_model::errors::Fault;
 use gantry_model::ids::DiskUuid;
 use gantry_model::rpc::calls::ReplicaChange;
+use parking_lot::Mutex;
 
 use crate::error::StorageError;
 
@@ -41,11 +42,11 @@ pub(crate) struct ArbiterSlot(Mutex<Option<Arc<dyn Arbiter>>>);
 
 impl ArbiterSlot {
     pub(crate) fn set(&self, arbiter: Arc<dyn Arbiter>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(arbiter);
+        *self.0.lock() = Some(arbiter);
     }
 
     pub(crate) async fn permit(&self, disk: DiskUuid) -> Result<(), StorageError> {
-        let arbiter = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let arbiter = self.0.lock().clone();
         let Some(arbiter) = arbiter else { return Ok(()) };
         arbiter.permit(disk).await.map_err(|fault| StorageError::NotPermitted(Box::new(fault)))
     }

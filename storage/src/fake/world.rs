@@ -2,13 +2,14 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use gantry_host::{Blocking, Injector, Inline, RecordStore, Records, run_blocking};
 use gantry_model::config::Replica;
 use gantry_model::ids::DiskUuid;
 use gantry_model::units::MiB;
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -111,7 +112,7 @@ impl FakeStore {
 
     /// Sets the capacity of every node. Affects only this process.
     pub fn set_capacity(&self, capacity: MiB) {
-        *self.inner.capacity.lock().unwrap_or_else(PoisonError::into_inner) = capacity;
+        *self.inner.capacity.lock() = capacity;
     }
 
     /// Pauses or resumes all resyncs. Affects only this process.
@@ -153,7 +154,7 @@ impl FakeStore {
     }
 
     pub(super) fn capacity(&self) -> MiB {
-        *self.inner.capacity.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.inner.capacity.lock()
     }
 
     pub(super) fn blocking(&self) -> &dyn Blocking {

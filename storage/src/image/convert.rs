@@ -7,12 +7,12 @@ use std::os::unix::fs::FileExt;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use gantry_host::nbd::{self, Export};
 use gantry_host::{BulkWriter, Command, CommandError, ProgressReporter, SandboxedChild};
 use gantry_model::units::MiB;
+use parking_lot::Mutex;
 
 use super::file::ImageFile;
 use super::format::{ImageFormat, ImageProblem};
@@ -191,8 +191,7 @@ impl ImageFile {
             let disk_result = serve(&target, &disk_export, &progress);
             (image_result.join(), disk_result)
         });
-        if let Some(error) = disk_export.error.into_inner().unwrap_or_else(PoisonError::into_inner)
-        {
+        if let Some(error) = disk_export.error.into_inner() {
             return Err(disk.write_error()(error));
         }
         if image_export.is_truncated.into_inner() {
@@ -301,7 +300,7 @@ impl DiskExport<'_> {
     fn record_error(&self, written: io::Result<()>) -> io::Result<()> {
         written.map_err(|error| {
             let kind = error.kind();
-            let mut first = self.error.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut first = self.error.lock();
             first.get_or_insert(error);
             kind.into()
         })

@@ -1,6 +1,6 @@
 //! Detects volumes that have lost a device or whose thin pool is nearly full.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use gantry_model::config::disks::DiskProblem;
@@ -23,7 +23,7 @@ pub(super) type Listing = (Instant, Arc<Vec<LogicalVolume>>);
 impl LvmStorage {
     /// Lists all volumes of the node, from the cache if it is recent enough.
     pub(super) async fn cached_volumes(&self) -> Result<Arc<Vec<LogicalVolume>>, StorageError> {
-        let cached = self.volume_cache.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let cached = self.volume_cache.lock().clone();
         if let Some((listed_at, volumes)) = cached {
             let has_thin = volumes.iter().any(LogicalVolume::is_thin_pool);
             if listed_at.elapsed() < if has_thin { THIN_AGE_MAX } else { POOLS_AGE_MAX } {
@@ -31,13 +31,12 @@ impl LvmStorage {
             }
         }
         let volumes = Arc::new(self.tools.volumes_with_health().await?);
-        *self.volume_cache.lock().unwrap_or_else(PoisonError::into_inner) =
-            Some((Instant::now(), Arc::clone(&volumes)));
+        *self.volume_cache.lock() = Some((Instant::now(), Arc::clone(&volumes)));
         Ok(volumes)
     }
 
     pub(super) fn invalidate_volumes(&self) {
-        *self.volume_cache.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.volume_cache.lock() = None;
     }
 }
 

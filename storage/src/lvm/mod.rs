@@ -15,7 +15,7 @@ mod thin;
 pub(crate) mod tools;
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -25,6 +25,7 @@ use gantry_model::config::{DiskLocation, DiskTemplate, Volume};
 use gantry_model::errors::Fault;
 use gantry_model::ids::DiskUuid;
 use gantry_model::rpc::calls::{CallOutcome, DiskCreate, DiskRename, Recovery};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use self::report::LogicalVolume;
@@ -73,14 +74,14 @@ impl LvmStorage {
     }
 
     fn cached_pools(&self) -> Option<Vec<(String, PoolSpace)>> {
-        let pools = self.pools.lock().unwrap_or_else(PoisonError::into_inner);
+        let pools = self.pools.lock();
         let fresh = pools.as_ref().filter(|cached| cached.measured_at.elapsed() < POOLS_AGE_MAX);
         fresh.map(|cached| cached.pools.clone())
     }
 
     pub(crate) fn set_cached_pools(&self, pools: Option<Vec<(String, PoolSpace)>>) {
         let pools = pools.map(|pools| CachedPools { measured_at: Instant::now(), pools });
-        *self.pools.lock().unwrap_or_else(PoisonError::into_inner) = pools;
+        *self.pools.lock() = pools;
     }
 
     /// Returns a disk's volume, which must exist and be large enough.

@@ -2,12 +2,13 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use gantry_host::{
     Command, CommandError, CommandRunner, ExitStatus, Output, ProcessIdentity, RealRunner,
 };
+use parking_lot::{Mutex, MutexGuard};
 use tempfile::TempDir;
 
 use crate::recording::{Call, Observation, Recording};
@@ -95,7 +96,7 @@ impl Session {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("no other thread has left the recording")
+        self.state.lock()
     }
 
     fn generalize(&self, text: &str) -> String {

@@ -1,7 +1,7 @@
 //! [`Client`] and its requests for jobs, queries and consoles.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use gantry_model::errors::Fault;
@@ -23,6 +23,7 @@ use gantry_model::rpc::calls::{instance_path, node_path};
 use gantry_model::rpc::facts::ALLOCATOR_TIMEOUT;
 use gantry_model::units::{Millis, Timestamp};
 use gantry_wire::{ActorPath, Envelope, Message, RequestId, SpanId, TraceContext, TraceId};
+use parking_lot::Mutex;
 use uuid::Uuid;
 
 use crate::endpoint::explain_missing_daemon;
@@ -51,7 +52,7 @@ impl RequestCounter {
     }
 
     fn advance(&self, by: u16) -> RequestId {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         let (base, last) = state.unwrap_or_else(|| ((self.new_base)(), 0));
         // When the numbers run out, start a new base and with it a new trace.
         let (base, number) = match last.checked_add(by) {

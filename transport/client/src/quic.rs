@@ -5,7 +5,7 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -21,6 +21,7 @@ use gantry_model::messages::{QueryRevocationList, cluster_path};
 use gantry_wire::{
     Access, AskError, BootId, CodecError, Envelope, ErrorChain, Message, NodeId, NotDelivered, Role,
 };
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -141,21 +142,21 @@ fn format_addrs(addrs: &[SocketAddr]) -> String {
 impl Shared {
     /// The peer as of its latest handshake. Its role may have changed since the first one.
     fn node(&self) -> Peer {
-        let current = self.node.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let current = self.node.lock().clone();
         let mut connected = self.link().peers().into_iter();
         connected.find(|peer| peer.node == current.node).unwrap_or(current)
     }
 
     fn name(&self) -> PeerName {
-        self.credentials.lock().unwrap_or_else(PoisonError::into_inner).name()
+        self.credentials.lock().name()
     }
 
     fn link(&self) -> Arc<QuicLink> {
-        self.link.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.link.lock().clone()
     }
 
     fn revoked_error(&self, envelope: &Envelope) -> NotDelivered {
-        let role = self.credentials.lock().unwrap_or_else(PoisonError::into_inner).name().role;
+        let role = self.credentials.lock().name().role;
         let role = format!("{role} with a revoked certificate");
         let message = envelope.message.to_string();
         NotDelivered::Forbidden { role, message }
@@ -166,7 +167,7 @@ impl Shared {
         match dial(&self.link(), &self.addrs, self.connect_timeout).await {
             Ok(found) => {
                 tracing::debug!(from = %lost, to = %found.node, "asking another node");
-                *self.node.lock().unwrap_or_else(PoisonError::into_inner) = found;
+                *self.node.lock() = found;
             }
             Err(error) => tracing::debug!(from = %lost, %error, "no other node answers"),
         }
@@ -236,7 +237,7 @@ impl Shared {
             Ok(found) => found,
             Err(error) => return tracing::debug!(%error, "could not reload the credentials"),
         };
-        let used = self.credentials.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let used = self.credentials.lock().clone();
         if credentials.chain() == used.chain() {
             return;
         }
@@ -248,9 +249,9 @@ impl Shared {
         };
         match dialed {
             Ok((link, node)) => {
-                *self.node.lock().unwrap_or_else(PoisonError::into_inner) = node;
-                *self.link.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(link);
-                let mut used = self.credentials.lock().unwrap_or_else(PoisonError::into_inner);
+                *self.node.lock() = node;
+                *self.link.lock() = Arc::new(link);
+                let mut used = self.credentials.lock();
                 *used = credentials;
                 tracing::debug!("connected with renewed credentials");
             }

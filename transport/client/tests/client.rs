@@ -1,7 +1,7 @@
 //! Tests of the client against a scripted cluster in the same process, on a paused clock.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,6 +19,7 @@ use gantry_model::opcodes::{JobStatus, NewJob, TestDelay};
 use gantry_model::query::{Cell, FieldDef, Filter, Resource, Table};
 use gantry_model::units::Timestamp;
 use gantry_wire::{AskError, Envelope, Message, NotDelivered, decode, encode};
+use parking_lot::Mutex;
 
 type Answer = Result<Bytes, AskError>;
 
@@ -37,8 +38,8 @@ impl Script {
     fn client(&self) -> Client {
         let script = self.clone();
         let transport = InProcess::new("script", move |envelope| {
-            script.requests.lock().expect("not poisoned").push(envelope);
-            let answer = script.answers.lock().expect("not poisoned").pop_front();
+            script.requests.lock().push(envelope);
+            let answer = script.answers.lock().pop_front();
             async move {
                 match answer {
                     Some(answer) => answer,
@@ -51,12 +52,12 @@ impl Script {
     }
 
     fn requests<M: Message>(&self) -> Vec<M> {
-        let asked = self.requests.lock().expect("not poisoned");
+        let asked = self.requests.lock();
         asked.iter().map(|envelope| decode(&envelope.body).expect("decodes")).collect()
     }
 
     fn n_remaining(&self) -> usize {
-        self.answers.lock().expect("not poisoned").len()
+        self.answers.lock().len()
     }
 }
 
@@ -104,7 +105,7 @@ async fn a_submission_is_retried_with_the_same_request_id() {
     let requests = script.requests::<SubmitJobs>();
     assert_eq!(requests.len(), 4);
     assert!(requests.iter().all(|message| message.request == requests[0].request));
-    let envelopes = script.requests.lock().expect("not poisoned");
+    let envelopes = script.requests.lock();
     assert!(envelopes.iter().all(|envelope| envelope.request == Some(requests[0].request)));
 }
 

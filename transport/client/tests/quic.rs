@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use gantry_client::{ADMIN_FILE, Client, ClientConfig, ClientError, ENDPOINT_FILE};
@@ -17,6 +17,7 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{HolderUuid, JobId, Revision};
 use gantry_model::messages::{ArchiveJobs, QueryCluster, QueryRevocationList};
 use gantry_wire::{AskError, BootId, Envelope, ErrorChain, Message, NotDelivered, Role, encode};
+use parking_lot::Mutex;
 use uuid::Uuid;
 
 /// A fake daemon that records the requests. It serves its revocation list, and rejects every other
@@ -33,7 +34,7 @@ impl Inbound for FakeDaemon {
     }
 
     fn ask(&self, from: &Peer, envelope: Envelope, answer: Responder) {
-        self.received.lock().expect("not poisoned").push(envelope.message.to_string());
+        self.received.lock().push(envelope.message.to_string());
         if &*envelope.message == QueryRevocationList::WIRE_NAME {
             let reply: <QueryRevocationList as Message>::Reply = Ok(self.revocations.clone());
             return answer.send(Ok(encode(&reply).expect("encodes").into()));
@@ -178,7 +179,7 @@ async fn change_through(
     let change_error = client.archive(vec![JobId(1)]).await.expect_err("refused");
     client.close(Duration::from_secs(1)).await;
     server.close(Duration::from_secs(1)).await;
-    let received = std::mem::take(&mut *inbound.received.lock().expect("not poisoned"));
+    let received = std::mem::take(&mut *inbound.received.lock());
     (ErrorChain(&change_error).to_string(), received)
 }
 

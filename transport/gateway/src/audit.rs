@@ -3,13 +3,14 @@
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use gantry_model::config::images::without_secrets;
+use parking_lot::Mutex;
 use serde_json::Value;
 
+use crate::GatewayError;
 use crate::response::{ApiError, ApiResult};
-use crate::{GatewayError, lock};
 
 /// The size at which the file is rotated. With [`FILES_KEPT`], this keeps about half a million
 /// changes; a larger size could fill a node's disk.
@@ -78,7 +79,7 @@ async fn write(file: &Arc<Mutex<PathBuf>>, mut entry: Value, is_durable: bool) -
     entry["time"] = crate::tables::format_time(crate::now());
     let file = Arc::clone(file);
     let line = format!("{entry}\n");
-    let writing = move || append(&lock(&file), line.as_bytes(), is_durable);
+    let writing = move || append(&file.lock(), line.as_bytes(), is_durable);
     let written = tokio::task::spawn_blocking(writing).await.map_err(io::Error::other).flatten();
     written.inspect_err(|error| tracing::error!(%error, %entry, "cannot write the audit log"))
 }

@@ -4,11 +4,12 @@ use std::fs::Permissions;
 use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use parking_lot::Mutex;
 
-use crate::{GatewayError, lock};
+use crate::GatewayError;
 
 /// Creates the directory, sets a restrictive umask and raises the open file limit.
 pub(crate) fn prepare(directory: &Path) -> Result<(), GatewayError> {
@@ -74,7 +75,7 @@ impl<T> WatchedFile<T> {
         let version = metadata.map(|metadata| {
             (metadata.ino(), metadata.len(), metadata.ctime(), metadata.ctime_nsec())
         });
-        let mut cached = lock(&self.cached);
+        let mut cached = self.cached.lock();
         if let Some((_, value)) =
             cached.as_ref().filter(|(cached_version, _)| *cached_version == version)
         {

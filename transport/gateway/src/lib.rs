@@ -144,11 +144,6 @@ pub fn now() -> gantry_model::units::Timestamp {
     gantry_model::units::Timestamp(jiff::Timestamp::now().as_microsecond().unsigned_abs())
 }
 
-/// Ignores poisoning: every update is a single step, so the data stays consistent after a panic.
-fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
-}
-
 fn sha256(parts: &[&[u8]]) -> [u8; 32] {
     let mut hasher = ring::digest::Context::new(&ring::digest::SHA256);
     for part in parts {

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::Request;
@@ -12,6 +12,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use nix::sys::socket::{setsockopt, sockopt};
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
@@ -21,7 +22,7 @@ use tokio_rustls::server::TlsStream;
 
 use crate::response::HttpResponse;
 use crate::tls::Tls;
-use crate::{Gateway, GatewayError, lock};
+use crate::{Gateway, GatewayError};
 
 /// Total connections, at about 40 KiB each. A lower value rejects event streams.
 const CONNECTIONS_MAX: usize = 16_384;
@@ -65,7 +66,7 @@ pub(crate) struct Peer {
 
 impl Peer {
     fn admit(address: IpAddr, unauthenticated: &UnauthenticatedCounts) -> Option<Self> {
-        let mut counts = lock(unauthenticated);
+        let mut counts = unauthenticated.lock();
         let count = counts.entry(rate_limit_address(address)).or_default();
         *count = Some(*count + 1).filter(|count| *count <= UNAUTHENTICATED_MAX)?;
         Some(Self {
@@ -75,8 +76,8 @@ impl Peer {
     }
 
     pub(crate) fn mark_authenticated(&self) {
-        let Some(unauthenticated) = lock(&self.counted_in).take() else { return };
-        let mut counts = lock(&unauthenticated);
+        let Some(unauthenticated) = self.counted_in.lock().take() else { return };
+        let mut counts = unauthenticated.lock();
         let site = rate_limit_address(self.address);
         match counts.get_mut(&site) {
             Some(count) if *count > 1 => *count -= 1,
@@ -213,6 +214,6 @@ mod tests {
         peers[0].mark_authenticated();
         assert!(admit("2001:db8::1".into()).is_some());
         drop(peers);
-        assert!(lock(&unauthenticated).is_empty());
+        assert!(unauthenticated.lock().is_empty());
     }
 }

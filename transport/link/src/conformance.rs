@@ -9,8 +9,10 @@ mod bulk;
 
 use std::future::Future;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 pub use bulk::{TransferReceiver, accept_transfers};
 use bytes::Bytes;
@@ -110,7 +112,7 @@ impl Recorder {
     /// The bodies of all asks so far, in order of arrival.
     #[must_use]
     pub fn asks(&self) -> Vec<Bytes> {
-        self.asks.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.asks.lock().clone()
     }
 
     /// Waits until `n_tells` tells have arrived.
@@ -130,14 +132,14 @@ impl Inbound for Recorder {
     }
 
     fn ask(&self, _from: &Peer, envelope: Envelope, responder: Responder) {
-        self.asks.lock().unwrap_or_else(PoisonError::into_inner).push(envelope.body.clone());
+        self.asks.lock().push(envelope.body.clone());
         match envelope.to.kind() {
             "echo" => responder.send(Ok(envelope.body)),
             "huge" => responder.send(Ok(Bytes::from(vec![0; FRAME_BYTES_MAX + 1]))),
             kind @ ("never" | "queued") => {
                 // A started ask has a different outcome than a queued one.
                 let _started = kind == "never" && responder.begin();
-                self.unanswered.lock().unwrap_or_else(PoisonError::into_inner).push(responder);
+                self.unanswered.lock().push(responder);
             }
             "dropped" => drop(responder),
             _ => responder.refuse(NotDelivered::NoSuchActor(envelope.to.to_string())),

@@ -5,11 +5,12 @@
 //! ask first: the handler, the deadline or a shutdown. Asks have no task or timer of their own; the
 //! link checks all deadlines together.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use gantry_wire::{AskError, NotDelivered};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::ask::AskResult;
@@ -153,7 +154,7 @@ struct ChannelSink {
 
 impl ChannelSink {
     fn take(&self) -> Option<oneshot::Sender<AskResult>> {
-        self.sender.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.sender.lock().take()
     }
 }
 
@@ -190,7 +191,7 @@ mod tests {
         }
 
         fn send_result(&self, result: AskResult) {
-            self.results.lock().expect("lock").push(result);
+            self.results.lock().push(result);
         }
 
         fn discard(&self) {}
@@ -199,7 +200,7 @@ mod tests {
     fn record_results(action: impl FnOnce(&Arc<RecordingSink>, Responder)) -> Vec<AskResult> {
         let sink = Arc::new(RecordingSink::default());
         action(&sink, Responder::new(sink.clone()));
-        sink.results.lock().expect("lock").clone()
+        sink.results.lock().clone()
     }
 
     #[test]

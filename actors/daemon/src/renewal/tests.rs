@@ -1,10 +1,9 @@
 //! Tests of the certificate renewal schedule.
 
-use std::sync::Mutex;
-
 use futures_util::FutureExt;
 use gantry_model::errors::FaultCode;
 use gantry_runtime::simulate;
+use parking_lot::Mutex;
 
 use super::*;
 
@@ -60,7 +59,7 @@ impl FakeNode {
     }
 
     fn with_state<T>(&self, action: impl FnOnce(&mut State) -> T) -> T {
-        action(&mut self.state.lock().expect("no panic inside"))
+        action(&mut self.state.lock())
     }
 
     async fn run_for(&self, check_now: &Notify, time: Duration) {

@@ -2,9 +2,10 @@
 
 use std::collections::VecDeque;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 
 use crate::process::ProcessIdentity;
 use crate::process::command::{Command, CommandError, Output};
@@ -66,18 +67,18 @@ impl ScriptedRunner {
     /// The command lines that are still expected.
     #[must_use]
     pub fn remaining(&self) -> Vec<String> {
-        let script = self.script.lock().unwrap_or_else(PoisonError::into_inner);
+        let script = self.script.lock();
         script.iter().map(|line| line.command_line.clone()).collect()
     }
 
     fn push(&self, command_line: String, answer: ScriptedResult) {
-        let mut script = self.script.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut script = self.script.lock();
         script.push_back(ScriptLine { command_line, answer });
     }
 
     fn take(&self, command: &Command, is_daemon: bool) -> Result<ScriptedResult, CommandError> {
         let command_line = command.line();
-        let mut script = self.script.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut script = self.script.lock();
         let is_match = |line: &ScriptLine| {
             line.command_line == command_line
                 && matches!(line.answer, ScriptedResult::Daemon(_)) == is_daemon

@@ -5,7 +5,7 @@
 //! from scratch.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use gantry_engine::query::ObservedState;
@@ -24,6 +24,7 @@ use gantry_ops::verify;
 use gantry_ops::verify::{ActiveChanges, CheckDepth, Evidence, HealthCheckRecord};
 use gantry_runtime::{BlockingClass, Context, Handler, LocalRef, Reply};
 use gantry_store::Snapshot;
+use parking_lot::Mutex;
 
 use super::ClusterActor;
 use super::query_pool::is_read_only;
@@ -81,7 +82,7 @@ impl Health {
     /// Marks all examination results as stale. Called after a job has examined the nodes itself, so
     /// that its findings also appear here.
     pub(super) fn invalidate_all(&self, now: Timestamp) {
-        *lock(&self.stale_before) = Some(now);
+        *self.stale_before.lock() = Some(now);
     }
 }
 
@@ -90,10 +91,6 @@ impl Health {
 pub(super) struct PollState {
     fingerprint: (u64, usize, usize),
     n_quiet: u32,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// A cheap fingerprint that changes with the configuration, guests, connections and disk health.
@@ -159,7 +156,7 @@ impl HealthCheckRun {
         });
         let gone = |_| Fault::new(FaultCode::NotStarted, "the master is busy or has changed");
         let (state, observed) = receive.await.map_err(gone)?;
-        let health_checks = lock(&self.health.examined).clone();
+        let health_checks = self.health.examined.lock().clone();
         let (overdue, active_changes) = Default::default();
         Ok((
             state,
@@ -180,8 +177,8 @@ impl HealthCheckRun {
         let Self { context, health, .. } = self;
         let (state, evidence) = self.gather_evidence().await?;
         let now = context.now();
-        let suspects = lock(&health.suspects).clone();
-        let stale_before = lock(&health.stale_before).filter(|at| *at <= now);
+        let suspects = health.suspects.lock().clone();
+        let stale_before = health.stale_before.lock().filter(|at| *at <= now);
         let select_due = move || {
             let reaches =
                 |node| state.nodes.get(&node).is_some_and(|node| evidence.is_reachable(node));
@@ -248,8 +245,8 @@ impl HealthCheckRun {
         };
         let (mut verdict, suspects) = compute(context, check).await??;
         tracker.annotate(context, &state, &mut verdict).await;
-        *lock(&health.suspects) = suspects;
-        lock(&health.examined).retain(|node, _| state.nodes.contains_key(node));
+        *health.suspects.lock() = suspects;
+        health.examined.lock().retain(|node, _| state.nodes.contains_key(node));
         Ok(verdict)
     }
 }
@@ -285,7 +282,7 @@ async fn examine_node(
     for disk in changing.flat_map(|instance| &instance.disks) {
         examined.forget_disk(disk.uuid);
     }
-    lock(&health.examined).insert(node, Arc::new(examined));
+    health.examined.lock().insert(node, Arc::new(examined));
 }
 
 /// The nodes whose examination may have led to a finding.

@@ -6,12 +6,13 @@
 //! at a time and take turns. Clients that may change the cluster have a separate queue.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::messages::{SubmitJobs, cluster_path};
 use gantry_runtime::{BlockingClass, Delivery, Sender};
 use gantry_wire::Message as _;
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -130,7 +131,7 @@ impl Queue {
     }
 
     fn admit(self: &Arc<Self>, client: Client) -> Option<QueueSlot> {
-        let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut clients = self.clients.lock();
         let n_total: usize = clients.values().map(|entry| entry.n_queries).sum();
         let n_own = clients.get(&client).map_or(0, |entry| entry.n_queries);
         if n_total >= QUERIES_PER_QUEUE_MAX || n_own >= QUERIES_PER_CLIENT_MAX {
@@ -147,7 +148,7 @@ impl Queue {
 
 impl Drop for QueueSlot {
     fn drop(&mut self) {
-        let mut clients = self.queue.clients.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut clients = self.queue.clients.lock();
         if let Some(entry) = clients.get_mut(&self.client) {
             entry.n_queries -= 1;
             if entry.n_queries == 0 {
@@ -216,7 +217,7 @@ mod tests {
         assert!(pool.readers.admit(Client::User(2000)).is_none());
         assert!(pool.writers.admit(Client::User(0)).is_some());
         drop((greedy, others));
-        assert!(pool.readers.clients.lock().expect("not poisoned").is_empty());
+        assert!(pool.readers.clients.lock().is_empty());
     }
 
     #[tokio::test]

@@ -4,7 +4,7 @@
 //! keys are sealed with the cluster key and must be resealed when it is rotated. Each rotation also
 //! adds a data key, so that the old cluster key gives no access to values that are set later.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -78,13 +78,12 @@ impl DataKeys {
                 Ok(Arc::new(Self { generation: state.trust.key_generation, keys }))
             })
             .await?;
-        *context.data_keys.lock().unwrap_or_else(PoisonError::into_inner) =
-            Some(Arc::clone(&opened));
+        *context.data_keys.lock() = Some(Arc::clone(&opened));
         Ok(opened)
     }
 
     fn cached(context: &MasterContext) -> Option<Arc<Self>> {
-        context.data_keys.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        context.data_keys.lock().clone()
     }
 
     /// The secret of a DRBD link: 128 bits in hexadecimal. DRBD takes 63 characters at most.

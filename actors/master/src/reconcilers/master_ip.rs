@@ -6,7 +6,7 @@
 //! once if a job is waiting. Failures are logged as warnings and shown by `cluster info`. The node
 //! agent does the actual network setup.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use gantry_engine::state::ClusterState;
@@ -14,6 +14,7 @@ use gantry_model::config::MasterIp;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{NodeUuid, Revision};
 use gantry_model::messages::{HoldMasterIp, MasterIpStatus, ReleaseMasterIp, master_ip_path};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -77,11 +78,11 @@ struct HeldAddress {
 
 impl MasterIpHandle {
     fn get(&self) -> IpState {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.state.lock().clone()
     }
 
     fn set(&self, state: IpState) {
-        *self.state.lock().unwrap_or_else(PoisonError::into_inner) = state;
+        *self.state.lock() = state;
     }
 
     /// The status that `cluster info` shows.

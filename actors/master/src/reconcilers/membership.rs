@@ -7,7 +7,7 @@
 //! not Raft members. Node flags are changed by jobs, not here.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -93,7 +93,7 @@ pub(crate) fn membership_status(context: &MasterContext, state: &ClusterState) -
         *node != context.config.node && !is_responsive
     });
     let silent = names(silent.collect());
-    let keyless = context.keyless.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    let keyless = context.keyless.lock().clone();
     let voters = names(voters);
     let learners = names(learners);
     RaftMembers { silent, keyless: names(keyless), voters, learners }
@@ -259,7 +259,7 @@ impl MembershipReconciler {
         let others = candidates.filter(|(_, request)| lacks_key(request)).map(|(node, _)| *node);
         let local_node = (!has_own_key).then_some(self.context.config.node);
         let keyless = others.chain(local_node).collect();
-        *self.context.keyless.lock().unwrap_or_else(PoisonError::into_inner) = keyless;
+        *self.context.keyless.lock() = keyless;
     }
 
     /// Tells nodes that were removed while they were down to leave, once they reconnect.

@@ -1,10 +1,11 @@
 //! The registry through which the actors of a node find each other.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::OnceLock;
 
 use gantry_model::ids::InstanceUuid;
 use gantry_runtime::LocalRef;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{InstanceActor, NodeActor};
 
@@ -31,6 +32,6 @@ impl ActorRefs {
     }
 
     fn instances(&self) -> MutexGuard<'_, BTreeMap<InstanceUuid, LocalRef<InstanceActor>>> {
-        self.instances.lock().unwrap_or_else(PoisonError::into_inner)
+        self.instances.lock()
     }
 }

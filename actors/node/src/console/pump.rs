@@ -1,6 +1,6 @@
 //! Connects the hypervisor's console stream to clients that read and write through messages.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
@@ -9,6 +9,7 @@ use gantry_hv::{ConsoleStream, HvError, Hypervisor, HypervisorRegistry, read_chu
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::InstanceUuid;
 use gantry_model::messages::ConsoleChunk;
+use parking_lot::Mutex;
 use tokio::io::{AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -214,7 +215,7 @@ impl Console {
     }
 
     fn with_output<T>(&self, f: impl FnOnce(&mut Output) -> T) -> T {
-        f(&mut self.output.lock().unwrap_or_else(PoisonError::into_inner))
+        f(&mut self.output.lock())
     }
 }
 

@@ -4,9 +4,10 @@
 //! once. The other writers find their work done when they get the lock. There is no background
 //! thread, so a simulation can run this inline.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use redb::Database;
 
 use super::JournalError;
@@ -43,10 +44,6 @@ impl std::fmt::Debug for GroupCommit {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl GroupCommit {
     pub(super) fn open(medium: Medium) -> Result<Self, JournalError> {
         let db = medium.guard("open", || medium.open())?;
@@ -76,31 +73,31 @@ impl GroupCommit {
                 Err(RuleError::Refused(refusal)) => Err(refusal),
                 Err(RuleError::Database(error)) => return Err(error),
             };
-            *lock(&slot) = Some(outcome);
+            *slot.lock() = Some(outcome);
             Ok(())
         });
         let ticket =
             Arc::new(Ticket { work: Mutex::new(Some(work)), flush_result: Mutex::new(None) });
-        lock(&self.waiting).push(ticket.clone());
+        self.waiting.lock().push(ticket.clone());
         let settled = loop {
-            let mut disk = lock(&self.disk);
-            if let Some(settled) = lock(&ticket.flush_result).take() {
+            let mut disk = self.disk.lock();
+            if let Some(settled) = ticket.flush_result.lock().take() {
                 break settled;
             }
-            if lock(&ticket.work).is_none() {
+            if ticket.work.lock().is_none() {
                 break Err(JournalError::Lost);
             }
             self.flush(&mut disk);
         };
         settled?;
-        let outcome = lock(&value).take();
+        let outcome = value.lock().take();
         outcome.expect("work that was flushed has left its value")
     }
 
     /// Commits a batch of waiting work, in order of arrival.
     fn flush(&self, disk: &mut Option<Database>) {
         let batch: Vec<_> = {
-            let mut waiting = lock(&self.waiting);
+            let mut waiting = self.waiting.lock();
             let n_taken = waiting.len().min(BATCH_MAX);
             waiting.drain(..n_taken).collect()
         };
@@ -117,7 +114,7 @@ impl GroupCommit {
             }
         }
         for ticket in batch {
-            *lock(&ticket.flush_result) = Some(outcome.clone());
+            *ticket.flush_result.lock() = Some(outcome.clone());
         }
     }
 
@@ -135,7 +132,7 @@ impl GroupCommit {
             let changed = {
                 let mut tables = Tables::open(&txn)?;
                 for ticket in batch {
-                    let work = lock(&ticket.work).take();
+                    let work = ticket.work.lock().take();
                     let work = work.expect("a ticket is in one batch only");
                     work(&mut tables)?;
                 }

@@ -23,7 +23,8 @@ mod tables;
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 pub use error::JournalError;
 use gantry_model::ids::{JobAttempt, JobId, MasterTerm, Revision};
@@ -184,6 +185,6 @@ impl Journal {
     }
 
     fn with_begun<T>(&self, f: impl FnOnce(&mut BTreeSet<StepKey>) -> T) -> T {
-        f(&mut self.begun.lock().unwrap_or_else(PoisonError::into_inner))
+        f(&mut self.begun.lock())
     }
 }

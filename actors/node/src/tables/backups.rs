@@ -1,10 +1,10 @@
 //! Operations on backup repositories that are suspended between two calls.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use gantry_backup::BackupOperation;
 use gantry_model::ids::InstanceUuid;
+use parking_lot::{Mutex, MutexGuard};
 use uuid::Uuid;
 
 /// Keyed by instance, or by the operation's own ID if it has no instance. The value includes that
@@ -22,6 +22,6 @@ impl BackupOperations {
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, SuspendedOperations> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

@@ -1,13 +1,14 @@
 //! Instances that another cluster may read if it knows their secret.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use gantry_link::identity::{Fingerprint, JoinToken};
 use gantry_model::config::Volume;
 use gantry_model::config::exports::{ExportConfig, SECRET};
 use gantry_model::ids::InstanceUuid;
 use gantry_model::params::PrivateParams;
+use parking_lot::{Mutex, MutexGuard};
 
 pub(crate) struct Offer {
     secret_hash: [u8; 32],
@@ -26,7 +27,7 @@ pub(crate) struct CrossClusterOffers(Mutex<BTreeMap<InstanceUuid, Arc<Offer>>>);
 
 impl CrossClusterOffers {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<InstanceUuid, Arc<Offer>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(crate) fn add(

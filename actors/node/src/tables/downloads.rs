@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use futures_util::future::{BoxFuture, Shared};
 use gantry_host::CommandError;
 use gantry_model::ids::ImageUuid;
 use gantry_storage::StorageError;
 use gantry_wire::ErrorChain;
+use parking_lot::{Mutex, MutexGuard};
 
 /// Why an image was not downloaded.
 #[derive(Debug, thiserror::Error)]
@@ -34,7 +35,7 @@ pub(crate) struct Downloads(Mutex<BTreeMap<ImageUuid, Download>>);
 
 impl Downloads {
     pub(crate) fn lock(&self) -> MutexGuard<'_, BTreeMap<ImageUuid, Download>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(crate) fn end(&self, image: ImageUuid) {

@@ -1,12 +1,12 @@
 //! Permissions for other nodes to read or write the dumps of an export.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use gantry_model::ids::{InstanceUuid, NodeUuid};
 use gantry_model::names::InstanceName;
 use gantry_runtime::BulkKind;
 use gantry_wire::Access;
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 /// Identifies the dump that a bulk stream carries.
@@ -41,7 +41,7 @@ pub(crate) struct Grants(Mutex<BTreeMap<InstanceUuid, (NodeUuid, Grant)>>);
 
 impl Grants {
     pub(crate) fn lock(&self) -> MutexGuard<'_, BTreeMap<InstanceUuid, (NodeUuid, Grant)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(crate) fn check(&self, peer: NodeUuid, dump: &DumpFile) -> Result<Grant, NotGranted> {

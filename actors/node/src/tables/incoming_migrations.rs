@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
 
 use gantry_hv::Endpoint;
 use gantry_link::Peer;
 use gantry_model::ids::{DiskUuid, InstanceUuid, NodeUuid, RunEpoch};
 use gantry_model::params::HypervisorKind;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 /// Identifies an incoming guest in the header of a bulk stream.
@@ -109,7 +109,7 @@ impl IncomingMigrations {
     }
 
     fn with<T>(&self, f: impl FnOnce(&mut BTreeMap<InstanceUuid, IncomingMigration>) -> T) -> T {
-        f(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        f(&mut self.0.lock())
     }
 }
 

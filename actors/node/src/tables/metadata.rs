@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use gantry_model::config::GuestSpec;
 use gantry_model::config::metadata::Metadata;
 use gantry_model::params::{PrivateParams, SecretParams};
+use parking_lot::Mutex;
 
 /// The data that the metadata service serves to one guest.
 pub(crate) struct GuestMetadata {
@@ -45,7 +46,7 @@ pub(crate) struct MetadataServices(Mutex<BTreeMap<u32, Weak<GuestMetadata>>>);
 impl MetadataServices {
     /// Registers a service. Returns false if the tap device already has one.
     pub(crate) fn add(&self, index: u32, answers: &Arc<GuestMetadata>) -> bool {
-        let mut services = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut services = self.0.lock();
         services.retain(|_, answers| answers.strong_count() > 0);
         let added = Arc::downgrade(answers);
         services.entry(index).or_insert_with(|| added.clone()).ptr_eq(&added)

@@ -1,7 +1,6 @@
 //! Outgoing migrations, whose futures are parked here between two calls.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -9,6 +8,7 @@ use gantry_hv::{DeadlineHandle, OutgoingMigration, Progress};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{InstanceUuid, RunEpoch};
 use gantry_model::rpc::calls::{InstanceMigrate, MigrationStage};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 /// The future that sends a guest to its target node.
@@ -102,6 +102,6 @@ impl OutgoingMigrations {
     }
 
     fn with<T>(&self, f: impl FnOnce(&mut BTreeMap<InstanceUuid, ActiveMigration>) -> T) -> T {
-        f(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        f(&mut self.0.lock())
     }
 }

@@ -4,11 +4,11 @@
 //! here, and other requests can shorten that deadline. Nothing here acts on a guest.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use gantry_hv::{DeadlineHandle, ShutdownDeadline};
 use gantry_model::ids::InstanceUuid;
+use parking_lot::Mutex;
 
 /// At most one stop per guest, because the guest's actor runs one call at a time.
 #[derive(Default)]
@@ -49,6 +49,6 @@ impl Stops {
     }
 
     fn with<T>(&self, f: impl FnOnce(&mut BTreeMap<InstanceUuid, DeadlineHandle>) -> T) -> T {
-        f(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        f(&mut self.0.lock())
     }
 }

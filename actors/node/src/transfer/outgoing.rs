@@ -5,7 +5,7 @@
 //! the connection and ends the migration, and the guest stays here. Only a post-copy connection
 //! outlives the future, because the guest needs it between calls too.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -15,6 +15,7 @@ use gantry_link::{BulkError, BulkStream};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::rpc::calls::{InstanceMigrate, MigrationStage};
 use gantry_wire::ErrorChain;
+use parking_lot::Mutex;
 use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
 use tokio::sync::oneshot;
@@ -82,7 +83,7 @@ impl MigrationChannel for LinkChannel {
             let stream = connect::<GuestMemory>(link, node, address, &guest).await;
             let stream = stream.map_err(|error| not_sent(&error))?;
             let (ours, theirs) = UnixStream::pair().map_err(|error| not_sent(&error))?;
-            let opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner).take();
+            let opened = self.opened.lock().take();
             if let Some(opened) = opened {
                 // The receiver lives as long as this channel, so sending cannot fail.
                 let _sent = opened.send((ours, stream));

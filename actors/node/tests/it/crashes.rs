@@ -192,10 +192,7 @@ async fn assert_effect(fixture: &Fixture, call: &NodeCall) {
         NodeCall::NodeDelay(_) | NodeCall::InstanceCopyDisks(_) => {}
         NodeCall::NodeLeave(_) => assert_eq!(fixture.membership.times_forgotten(), 1),
         NodeCall::NodeTrust(call) => {
-            assert_eq!(
-                *fixture.membership.trusted_bundle.lock().expect("not poisoned"),
-                call.bundle
-            );
+            assert_eq!(*fixture.membership.trusted_bundle.lock(), call.bundle);
         }
         NodeCall::NodeRenewCertificate(_) => assert_eq!(fixture.membership.times_renewed(), 1),
         NodeCall::DiskFence(_) | NodeCall::NodeReportReplicas(_) => {}

@@ -1,9 +1,10 @@
 //! An in-memory disk that can be full, fail to flush, and lose unflushed data.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use gantry_node::journal::Medium;
+use parking_lot::Mutex;
 use redb::StorageBackend;
 
 #[derive(Debug, Default)]
@@ -31,28 +32,28 @@ impl FaultyDisk {
 
     /// Discards everything that was not flushed.
     pub(crate) fn cut_power(&self) {
-        let mut state = self.0.lock().expect("not poisoned");
+        let mut state = self.0.lock();
         state.current = state.flushed.clone();
     }
 
     /// Makes the disk refuse to grow beyond its current size; `false` lifts the limit.
     pub(crate) fn set_full(&self, full: bool) {
-        let mut state = self.0.lock().expect("not poisoned");
+        let mut state = self.0.lock();
         state.bytes_max = full.then_some(state.current.len() as u64);
     }
 
     pub(crate) fn fail_sync(&self, fails: bool) {
-        self.0.lock().expect("not poisoned").sync_fails = fails;
+        self.0.lock().sync_fails = fails;
     }
 }
 
 impl StorageBackend for FaultyDisk {
     fn len(&self) -> std::io::Result<u64> {
-        Ok(self.0.lock().expect("not poisoned").current.len() as u64)
+        Ok(self.0.lock().current.len() as u64)
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> std::io::Result<()> {
-        let state = self.0.lock().expect("not poisoned");
+        let state = self.0.lock();
         let from = offset as usize;
         let bytes = state.current.get(from..from + out.len());
         out.copy_from_slice(bytes.ok_or(std::io::ErrorKind::UnexpectedEof)?);
@@ -60,7 +61,7 @@ impl StorageBackend for FaultyDisk {
     }
 
     fn set_len(&self, len: u64) -> std::io::Result<()> {
-        let mut state = self.0.lock().expect("not poisoned");
+        let mut state = self.0.lock();
         if state.bytes_max.is_some_and(|max| len > max) {
             return Err(std::io::ErrorKind::StorageFull.into());
         }
@@ -69,7 +70,7 @@ impl StorageBackend for FaultyDisk {
     }
 
     fn sync_data(&self) -> std::io::Result<()> {
-        let mut state = self.0.lock().expect("not poisoned");
+        let mut state = self.0.lock();
         if state.sync_fails {
             return Err(std::io::Error::other("simulated: the disk is gone"));
         }
@@ -78,7 +79,7 @@ impl StorageBackend for FaultyDisk {
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> std::io::Result<()> {
-        let mut state = self.0.lock().expect("not poisoned");
+        let mut state = self.0.lock();
         let end = offset as usize + data.len();
         state
             .current

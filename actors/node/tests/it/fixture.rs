@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -40,6 +40,7 @@ use gantry_storage::conformance::bootable;
 use gantry_storage::fake::{FakeStorage, FakeStore};
 use gantry_storage::{Content, DisklessStorage, FileStorage, StorageRegistry};
 use gantry_wire::{AskError, BootId, Message};
+use parking_lot::Mutex;
 use uuid::Uuid;
 
 use crate::faulty::FaultyDisk;
@@ -274,7 +275,7 @@ impl Membership for FakeMembership {
     }
 
     fn trust<'a>(&'a self, bundle: &'a str) -> BoxFuture<'a, Result<(), Fault>> {
-        *self.trusted_bundle.lock().expect("not poisoned") = bundle.to_owned();
+        *self.trusted_bundle.lock() = bundle.to_owned();
         async { Ok(()) }.boxed()
     }
 
@@ -332,7 +333,7 @@ pub(crate) struct Leader(pub(crate) Arc<Mutex<ObservedState>>);
 
 impl Leader {
     pub(crate) fn with_state<T>(&self, access: impl FnOnce(&mut ObservedState) -> T) -> T {
-        access(&mut self.0.lock().expect("not poisoned"))
+        access(&mut self.0.lock())
     }
 
     /// The epoch of a guest in the observed state.

@@ -1,7 +1,7 @@
 //! Tests of how the out-of-band helper is called and how its output is interpreted.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use gantry_host::{Command, CommandError, CommandRunner, ExitStatus, Output, ProcessIdentity};
@@ -12,6 +12,7 @@ use gantry_model::rpc::calls::{CallAnswer, NodeOob};
 use gantry_model::units::Millis;
 use gantry_node::{CrashAt, CrashPoints, CrashSpec};
 use gantry_runtime::simulate;
+use parking_lot::Mutex;
 
 use crate::fixture::{Fixture, message, resent};
 
@@ -32,7 +33,7 @@ struct BmcState {
 
 impl FakeBmc {
     fn with<T>(&self, access: impl FnOnce(&mut BmcState) -> T) -> T {
-        access(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        access(&mut self.0.lock())
     }
 
     /// Returns whether the machine is off, and how often its power state has changed.

@@ -4,10 +4,11 @@
 //! after a latency drawn from the seed.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::runtime::Runtime;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -247,7 +248,7 @@ struct WorkGuard {
 
 impl Drop for WorkGuard {
     fn drop(&mut self) {
-        let mut running = self.watchdog.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut running = self.watchdog.running.lock();
         let _finished = running.remove(&self.id);
     }
 }
@@ -257,14 +258,14 @@ impl BlockingWatchdog {
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         let since = Instant::now();
         let entry = RunningWork { name, caller: who.to_owned(), since, warn_after: slow };
-        self.running.lock().unwrap_or_else(PoisonError::into_inner).insert(id, entry);
+        self.running.lock().insert(id, entry);
         WorkGuard { watchdog: self.clone(), id }
     }
 
     /// Logs a warning for each piece of work that is due for one, and returns their number.
     pub(super) fn check(&self) -> usize {
         let mut n_slow = 0;
-        let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut running = self.running.lock();
         let now = Instant::now();
         for work in running.values_mut() {
             let took = now.saturating_duration_since(work.since);

@@ -1,7 +1,6 @@
 //! Random numbers, seeded by the operating system or by a simulation.
 
-use std::sync::{Mutex, PoisonError};
-
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
@@ -20,7 +19,7 @@ impl Random {
     pub(super) fn next_u64(&self) -> u64 {
         match self {
             Self::Real => rand::rng().next_u64(),
-            Self::Seeded(rng) => rng.lock().unwrap_or_else(PoisonError::into_inner).next_u64(),
+            Self::Seeded(rng) => rng.lock().next_u64(),
         }
     }
 
@@ -28,7 +27,7 @@ impl Random {
         match self {
             Self::Real => rand::rng().fill_bytes(bytes),
             Self::Seeded(rng) => {
-                rng.lock().unwrap_or_else(PoisonError::into_inner).fill_bytes(bytes);
+                rng.lock().fill_bytes(bytes);
             }
         }
     }

@@ -6,11 +6,12 @@
 
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::task::LocalSet;
 
@@ -38,7 +39,7 @@ impl NodeRunState {
         // A crash is permanent.
         let unless_crashed = |state| (state != CRASHED).then_some(new_state);
         let changed = self.state.try_update(Ordering::AcqRel, Ordering::Acquire, unless_crashed);
-        let waker = self.waker.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let waker = self.waker.lock().take();
         if changed.is_ok()
             && let Some(waker) = waker
         {
@@ -143,8 +144,7 @@ impl Future for NodeTasks {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let this = self.get_mut();
-        *this.run_state.waker.lock().unwrap_or_else(PoisonError::into_inner) =
-            Some(cx.waker().clone());
+        *this.run_state.waker.lock() = Some(cx.waker().clone());
         match this.run_state.state.load(Ordering::Acquire) {
             CRASHED => {
                 this.node = None;

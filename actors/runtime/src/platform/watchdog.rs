@@ -12,10 +12,11 @@ use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::PlatformError;
@@ -211,13 +212,13 @@ pub(super) struct Listeners {
 
 impl Listeners {
     pub(super) fn add(&self, listener: Weak<dyn StallListener>) {
-        let mut listeners = self.systems.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut listeners = self.systems.lock();
         listeners.retain(|_, listener| listener.strong_count() > 0);
         listeners.insert(self.next.fetch_add(1, Ordering::Relaxed), listener);
     }
 
     fn systems(&self) -> Vec<Arc<dyn StallListener>> {
-        let listeners = self.systems.lock().unwrap_or_else(PoisonError::into_inner);
+        let listeners = self.systems.lock();
         listeners.values().filter_map(Weak::upgrade).collect()
     }
 

@@ -1,12 +1,13 @@
 //! Inbound messages from other nodes: authorization, delivery and forwarding.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use gantry_link::{Inbound, LogThrottle, Peer, Responder};
 use gantry_wire::{Access, AskError, Envelope, HOPS_MAX, NodeId, NotDelivered, Role};
+use parking_lot::Mutex;
 
 use super::{AnyActor, Destination, System, SystemEvent};
 use crate::delivery::{Delivery, Headers, Sender, instant_after};
@@ -149,7 +150,7 @@ impl Dispatcher {
         let peer = from.node;
         match reason {
             NotDelivered::Forbidden { .. } | NotDelivered::NotUnderstood { .. } => {
-                let mut throttle = self.log_throttle.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut throttle = self.log_throttle.lock();
                 let Some(n_refused) = throttle.record() else { return };
                 drop(throttle);
                 let role = from.role;

@@ -3,11 +3,12 @@
 use std::any::TypeId;
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
 use gantry_wire::ActorPath;
+use parking_lot::{RwLockReadGuard, RwLockWriteGuard};
 
 use super::directory::next_actor_id;
 use super::{ActorEvent, AnyActor, Directory, Inner, SpawnOptions, System, SystemEvent, Thread};
@@ -66,11 +67,11 @@ impl std::fmt::Display for ExitReason {
 
 impl Inner {
     pub(super) fn read_directory(&self) -> RwLockReadGuard<'_, Directory> {
-        self.directory.read().unwrap_or_else(PoisonError::into_inner)
+        self.directory.read()
     }
 
     fn write_directory(&self) -> RwLockWriteGuard<'_, Directory> {
-        self.directory.write().unwrap_or_else(PoisonError::into_inner)
+        self.directory.write()
     }
 
     fn publish(&self, event: SystemEvent) {
@@ -228,7 +229,7 @@ impl System {
             let ended = self.wait_for_exit(&metadata.path, metadata.id);
             all_stopped &= tokio::time::timeout_at(deadline, ended).await.is_ok();
         }
-        let link = self.inner.link.write().unwrap_or_else(PoisonError::into_inner).take();
+        let link = self.inner.link.write().take();
         if let Some(link) = link {
             let remaining = deadline.saturating_duration_since(self.inner.platform.clock().now());
             link.close(remaining).await;
@@ -244,10 +245,9 @@ impl System {
         let inner = &self.inner;
         inner.closing.store(true, Ordering::Release);
         // Drop the values after releasing the locks, because destructors may use the system.
-        let link = inner.link.write().unwrap_or_else(PoisonError::into_inner).take();
-        let router = inner.router.write().unwrap_or_else(PoisonError::into_inner).take();
-        let activators =
-            std::mem::take(&mut *inner.activators.write().unwrap_or_else(PoisonError::into_inner));
+        let link = inner.link.write().take();
+        let router = inner.router.write().take();
+        let activators = std::mem::take(&mut *inner.activators.write());
         let directory = std::mem::take(&mut *inner.write_directory());
         drop((link, router, activators, directory));
     }
@@ -269,7 +269,7 @@ impl System {
 
     /// Returns the protocol of `A`, which all actors of that type share.
     fn protocol_of<A: Actor>(&self) -> Arc<Protocol<A>> {
-        let mut protocols = self.inner.protocols.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut protocols = self.inner.protocols.lock();
         let protocol =
             protocols.entry(TypeId::of::<A>()).or_insert_with(|| Arc::new(A::protocol())).clone();
         drop(protocols);

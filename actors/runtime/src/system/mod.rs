@@ -9,9 +9,11 @@ mod watch;
 
 use std::any::{Any, TypeId};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
-use std::sync::{Arc, Mutex, RwLock};
 use std::time::Duration;
+
+use parking_lot::{Mutex, RwLock};
 
 pub(crate) use directory::{AnyActor, Directory};
 pub use events::{ActorEvent, ActorInfo, EVENTS_KEPT, FlightLog, NodeCertainty, SystemEvent};

@@ -1,6 +1,6 @@
 //! Routing: resolves an actor path to a local actor or to another node.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use gantry_link::{Link, Peer};
 use gantry_wire::{ActorPath, NodeId, NotDelivered, Role};
@@ -75,7 +75,7 @@ pub(crate) enum Destination {
 impl System {
     /// Sets the router. Without one, every path is local.
     pub fn set_router(&self, router: Arc<dyn Router>) {
-        *self.inner.router.write().unwrap_or_else(PoisonError::into_inner) = Some(router);
+        *self.inner.router.write() = Some(router);
     }
 
     /// Returns the current role of a peer for the actor at `path`.
@@ -96,7 +96,7 @@ impl System {
     }
 
     fn router(&self) -> Option<Arc<dyn Router>> {
-        self.inner.router.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.inner.router.read().clone()
     }
 
     /// Makes the actors of `kind` (the first path segment) virtual. If a message arrives for one
@@ -106,14 +106,14 @@ impl System {
         kind: &'static str,
         activate: impl Fn(&Self, &ActorPath) -> Result<(), NotDelivered> + Send + Sync + 'static,
     ) {
-        let mut activators = self.inner.activators.write().unwrap_or_else(PoisonError::into_inner);
+        let mut activators = self.inner.activators.write();
         activators.insert(kind, Arc::new(activate));
     }
 
     /// Returns the link if one is attached.
     #[must_use]
     pub fn link(&self) -> Option<Arc<dyn Link>> {
-        self.inner.link.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.inner.link.read().clone()
     }
 
     /// Returns the link, or `Unreachable` if none is attached.
@@ -208,7 +208,7 @@ impl System {
         if self.is_closing() {
             return Err(NotDelivered::Stopped(format!("{path}: the system is shutting down")));
         }
-        let activators = self.inner.activators.read().unwrap_or_else(PoisonError::into_inner);
+        let activators = self.inner.activators.read();
         let activate = activators.get(path.kind()).cloned();
         drop(activators);
         let error = match activate {

@@ -5,7 +5,7 @@
 //! on that node are notified, together with how certain it is that the node is gone.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use gantry_link::{Certainty, Link, PeerEvent};
@@ -167,8 +167,8 @@ impl Watches {
 }
 
 impl System {
-    fn watches(&self) -> std::sync::MutexGuard<'_, Watches> {
-        self.inner.watches.lock().unwrap_or_else(PoisonError::into_inner)
+    fn watches(&self) -> parking_lot::MutexGuard<'_, Watches> {
+        self.inner.watches.lock()
     }
 
     /// Watches the actor at `path`, locally or on the node that the router names. A watch never
@@ -258,7 +258,7 @@ impl System {
     pub fn attach(&self, link: Arc<dyn Link>) {
         // Subscribe before the link is used, so that no event is missed.
         let events = link.events();
-        *self.inner.link.write().unwrap_or_else(PoisonError::into_inner) = Some(link.clone());
+        *self.inner.link.write() = Some(link.clone());
         let options = SpawnOptions { thread: Thread::Control, ..SpawnOptions::default() };
         if let Err(error) = self.spawn(runtime_path(), options, || RuntimeActor) {
             tracing::debug!(%error, "the runtime actor lives already");

@@ -1,8 +1,8 @@
 //! The history files of a [`FaultyDisk`].
 
 use std::io;
-use std::sync::MutexGuard;
 
+use parking_lot::MutexGuard;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 

@@ -6,7 +6,9 @@
 //! recovery as soon as they talk to a member of the new generation ([`crate::raft::stopper`] then
 //! stops them). An empty log adopts the generation of the first node that sends to it.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{Disk, DiskError};
 
@@ -53,7 +55,7 @@ impl GenerationFile {
     }
 
     fn lock(&self) -> MutexGuard<'_, u64> {
-        self.generation.lock().unwrap_or_else(PoisonError::into_inner)
+        self.generation.lock()
     }
 }
 

@@ -4,7 +4,9 @@
 //! program that does not support the level thus rejects the directory without opening files that it
 //! might misread. A program also writes the file if it encounters an unsupported level and stops.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::{Disk, DiskError};
 
@@ -51,8 +53,8 @@ impl LevelFile {
         Ok(())
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, u32> {
-        self.current.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, u32> {
+        self.current.lock()
     }
 }
 

@@ -5,7 +5,6 @@
 
 use std::io;
 use std::ops::{Bound, Range};
-use std::sync::{PoisonError, RwLock};
 
 use bytes::Bytes;
 use gantry_model::fault_injection;
@@ -13,6 +12,7 @@ use gantry_model::fault_injection::Guard;
 use gantry_model::ids::NodeUuid;
 use gantry_model::levels::Levels;
 use gantry_model::units::Timestamp;
+use parking_lot::RwLock;
 use redb::{
     BackendError, Database, Durability, ReadTransaction, ReadableDatabase, ReadableTable,
     StorageBackend, TableDefinition, WriteTransaction,
@@ -196,7 +196,7 @@ impl LogFile {
     /// Closes the file once running transactions have finished. The file can then be opened again,
     /// even while this value is still alive.
     pub(crate) fn close(&self) {
-        drop(self.database.write().unwrap_or_else(PoisonError::into_inner).take());
+        drop(self.database.write().take());
     }
 
     fn transaction(
@@ -204,7 +204,7 @@ impl LogFile {
         action: &'static str,
         change: impl FnOnce(&WriteTransaction) -> Result<(), DiskError>,
     ) -> Result<(), DiskError> {
-        let database = self.database.read().unwrap_or_else(PoisonError::into_inner);
+        let database = self.database.read();
         let database = database.as_ref().ok_or(DiskError::Closed)?;
         let mut tx = database.begin_write().map_err(|e| DiskError::log(action, e))?;
         tx.set_two_phase_commit(true);
@@ -216,7 +216,7 @@ impl LogFile {
     }
 
     fn begin_read(&self) -> Result<ReadTransaction, DiskError> {
-        let database = self.database.read().unwrap_or_else(PoisonError::into_inner);
+        let database = self.database.read();
         let database = database.as_ref().ok_or(DiskError::Closed)?;
         database.begin_read().map_err(|e| DiskError::log("read", e))
     }

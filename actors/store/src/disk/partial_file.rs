@@ -6,7 +6,9 @@
 //! not promoted to voter, until it has every entry that was committed when replication began. A log
 //! that was bootstrapped on this node is complete from the start.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{Disk, DiskError};
 use crate::formats::LogIdRepr;
@@ -122,7 +124,7 @@ impl PartialFile {
     }
 
     fn lock(&self) -> MutexGuard<'_, Completeness> {
-        self.completeness.lock().unwrap_or_else(PoisonError::into_inner)
+        self.completeness.lock()
     }
 }
 

@@ -1,11 +1,12 @@
 //! The snapshot file. A store keeps only its latest snapshot.
 
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use gantry_engine::state::ClusterState;
 use gantry_model::levels::Levels;
+use parking_lot::Mutex;
 
 use super::{Disk, DiskError, snapshot_codec};
 use crate::config::SNAPSHOT_BYTES_MAX;
@@ -81,7 +82,7 @@ impl SnapshotFile {
         Ok(read.map_err(|e| DiskError::io("read", SNAPSHOT_FILE, e))?.map(Bytes::from))
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Option<LogIdRepr>> {
-        self.last_stored.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, Option<LogIdRepr>> {
+        self.last_stored.lock()
     }
 }

@@ -10,8 +10,10 @@ mod propose;
 mod reading;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 pub use failpoints::{CommitFailpoint, CommitHook};
 use gantry_model::ids::NodeUuid;
@@ -251,8 +253,7 @@ impl Inner {
         self.context.abort();
         self.leadership.send_replace(Leadership::Stopped);
         self.log.file().close();
-        let threads =
-            std::mem::take(&mut *self.threads.lock().unwrap_or_else(PoisonError::into_inner));
+        let threads = std::mem::take(&mut *self.threads.lock());
         drop(threads);
     }
 }

@@ -23,12 +23,12 @@ mod segment;
 mod tests;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use damage::Damage;
 pub(crate) use fetch::Fetcher;
 use gantry_engine::state::{EmittedRecord, HistoryHead};
 use gantry_model::units::Timestamp;
+use parking_lot::{Mutex, MutexGuard};
 pub use reading::{ArchiveLookup, ArchivedJobs, HistoryPage};
 use segment::{SegmentSummary, encode_header, file_name, push_record};
 use tokio::sync::Notify;
@@ -101,7 +101,7 @@ impl History {
 
     /// Makes all queued records durable.
     pub(crate) fn flush(&self) -> Result<(), DiskError> {
-        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writing = self.writing.lock();
         self.flush_locked()
     }
 
@@ -130,7 +130,7 @@ impl History {
 
     /// Advances to the `head` of an installed snapshot. The skipped records become a gap.
     pub(crate) fn on_snapshot_installed(&self, head: &HistoryHead) -> Result<(), DiskError> {
-        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writing = self.writing.lock();
         self.flush_locked()?;
         self.skip_to(head)
     }
@@ -177,7 +177,7 @@ impl History {
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 }
 

@@ -1,9 +1,9 @@
 //! Opening the history: torn writes are truncated and corruption is reported.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Mutex;
 
 use gantry_engine::state::HistoryHead;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::segment::{

@@ -13,13 +13,14 @@
 //! module does not find out where two states differ.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use futures_util::future::join_all;
 use gantry_engine::state::ClusterState;
 use gantry_model::ids::NodeUuid;
 use gantry_wire::hex;
 use openraft::async_runtime::WatchReceiver;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -84,7 +85,7 @@ impl Checkpoints {
     }
 
     fn hashes(&self) -> MutexGuard<'_, BTreeMap<u64, String>> {
-        self.hashes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.hashes.lock()
     }
 }
 

@@ -1,6 +1,6 @@
 //! Handling of requests from other Raft members.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -10,6 +10,7 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest,
     VoteRequest, VoteResponse,
 };
+use parking_lot::{Mutex, MutexGuard};
 
 use super::context::NodeContext;
 use super::convert;
@@ -285,7 +286,7 @@ impl IncomingSnapshot {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<SnapshotBuffer>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -5,11 +5,12 @@
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::Arc;
 use std::task::{Poll, Waker};
 
 use openraft::async_runtime::watch::{RecvError, SendError};
 use openraft::async_runtime::{Watch, WatchReceiver, WatchSender};
+use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
 
 /// The watch channel implementation for openraft.
 #[derive(Debug)]
@@ -32,11 +33,11 @@ struct Watchers {
 
 impl<T> Shared<T> {
     fn watchers(&self) -> MutexGuard<'_, Watchers> {
-        self.watchers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.watchers.lock()
     }
 
     fn read(&self) -> Ref<'_, T> {
-        Ref(self.value.read().unwrap_or_else(PoisonError::into_inner))
+        Ref(self.value.read())
     }
 
     fn receiver(self: &Arc<Self>, seen: Option<u64>) -> Receiver<T> {
@@ -142,7 +143,7 @@ impl<T: Send + Sync> WatchSender<OrderedWatch, T> for Sender<T> {
     where
         F: FnOnce(&mut T) -> bool,
     {
-        let mut value = self.0.value.write().unwrap_or_else(PoisonError::into_inner);
+        let mut value = self.0.value.write();
         if !modify(&mut value) {
             return false;
         }
@@ -208,7 +209,7 @@ mod tests {
                 let order = order.clone();
                 tokio::spawn(async move {
                     receiver.changed().await.expect("the sender lives");
-                    order.lock().expect("no panic").push(i);
+                    order.lock().push(i);
                 })
             })
             .collect();
@@ -217,7 +218,7 @@ mod tests {
         for watcher in watching {
             watcher.await.expect("ends");
         }
-        assert_eq!(*order.lock().expect("no panic"), (0..20).collect::<Vec<_>>());
+        assert_eq!(*order.lock(), (0..20).collect::<Vec<_>>());
     }
 
     #[tokio::test]

@@ -1,7 +1,7 @@
 //! A simulated network in virtual time, with seeded delays, partitions and a message trace.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -11,6 +11,7 @@ use gantry_model::units::Timestamp;
 use gantry_store::formats::{AppendAnswer, LogRecord, RaftAnswer, RaftCall, RecordPayload};
 use gantry_store::{RaftReply, RaftRequest, RaftTransport, Store, TransportError};
 use gantry_wire::{decode, encode};
+use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde::Serialize;
@@ -115,7 +116,7 @@ impl Network {
     }
 
     fn state(&self) -> MutexGuard<'_, NetworkState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn add_trace(&self, from: NodeUuid, to: NodeUuid, what: &str) {

@@ -160,7 +160,7 @@ async fn each_machine_error_kind_has_its_exit_code() {
         (MachineErrorKind::NodeSetup, 12),
     ] {
         let session = Session::new();
-        *session.machine.fail.lock().expect("not poisoned") = Some(kind);
+        *session.machine.fail.lock() = Some(kind);
         let output = session.run("gantry daemon").await;
         assert_eq!(output.code.0, code, "{kind:?}");
         for part in ["use /srv/state", "it is full of eels", "Hint: empty it"] {

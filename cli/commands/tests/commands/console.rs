@@ -16,11 +16,7 @@ async fn terminal_input_goes_to_the_guest_until_the_escape_key() {
         "{}",
         output.stderr
     );
-    assert_eq!(
-        *session.raw_mode_counts.lock().expect("not poisoned"),
-        (1, 1),
-        "raw mode entered and left"
-    );
+    assert_eq!(*session.raw_mode_counts.lock(), (1, 1), "raw mode entered and left");
 }
 
 // covers: C62
@@ -32,7 +28,7 @@ async fn without_a_terminal_output_continues_after_end_of_input() {
     let output = session.run("gnt-instance console web1").await;
     assert_eq!(output.code.0, 0, "{}", output.stderr);
     assert_eq!(output.stdout, "# bye\r\n");
-    assert_eq!(*session.raw_mode_counts.lock().expect("not poisoned"), (0, 0));
+    assert_eq!(*session.raw_mode_counts.lock(), (0, 0));
 }
 
 #[tokio::test(start_paused = true)]

@@ -165,7 +165,7 @@ async fn error_messages_match_snapshot() {
     }
     check_snapshot("refused", &text);
     assert!(session.cluster.submitted().is_empty(), "{:?}", session.cluster.submitted());
-    assert!(session.machine.calls.lock().expect("not poisoned").is_empty());
+    assert!(session.machine.calls.lock().is_empty());
 }
 
 #[tokio::test(start_paused = true)]

@@ -148,7 +148,7 @@ async fn usage_error(sample: &Sample, words: Vec<OsString>) -> String {
     let session = succeeding_session();
     let output = run_in_dir(&session, words).await;
     assert!(!session.cluster.was_contacted(), "{}", sample.name());
-    assert!(session.machine.calls.lock().expect("not poisoned").is_empty(), "{}", sample.name());
+    assert!(session.machine.calls.lock().is_empty(), "{}", sample.name());
     let message = error_message(&output)
         .unwrap_or_else(|problem| panic!("{}: {problem}: {output:?}", sample.name()));
     message.to_owned()

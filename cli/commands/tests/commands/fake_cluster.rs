@@ -1,7 +1,7 @@
 //! A fake cluster that gives scripted replies to every message over the in-process transport.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -29,6 +29,7 @@ use gantry_model::rpc::calls::ProgramResult;
 use gantry_model::tags::check_tags;
 use gantry_model::units::Timestamp;
 use gantry_wire::{AskError, Envelope, Message, NotDelivered, decode, encode};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::fake_diagnostics::{
@@ -254,72 +255,71 @@ impl FakeCluster {
 
     /// One opcode per submitted job, in submission order.
     pub(crate) fn submitted(&self) -> Vec<OpRequest> {
-        self.0.lock().expect("not poisoned").submitted.values().cloned().collect()
+        self.0.lock().submitted.values().cloned().collect()
     }
 
     /// All opcodes of all submitted jobs, in submission order.
     pub(crate) fn opcodes(&self) -> Vec<OpRequest> {
-        self.0.lock().expect("not poisoned").opcodes.clone()
+        self.0.lock().opcodes.clone()
     }
 
     pub(crate) fn token_request(&self) -> Option<TokenIssue> {
-        self.0.lock().expect("not poisoned").token_request.clone()
+        self.0.lock().token_request.clone()
     }
 
     /// Makes all further messages fail with `failure`.
     pub(crate) fn inject_failure(&self, failure: InjectedFailure) {
-        self.0.lock().expect("not poisoned").failure = Some(failure);
+        self.0.lock().failure = Some(failure);
     }
 
     /// Whether a command tried to connect.
     pub(crate) fn was_contacted(&self) -> bool {
-        self.0.lock().expect("not poisoned").was_contacted
+        self.0.lock().was_contacted
     }
 
     pub(crate) fn mark_contacted(&self) {
-        self.0.lock().expect("not poisoned").was_contacted = true;
+        self.0.lock().was_contacted = true;
     }
 
     /// Makes all further jobs succeed, even if their script fails them.
     pub(crate) fn make_jobs_succeed(&self) {
-        self.0.lock().expect("not poisoned").jobs_succeed = true;
+        self.0.lock().jobs_succeed = true;
     }
 
     /// Switches to the unbalanced cluster in [`crate::fake_unbalanced`].
     pub(crate) fn make_unbalanced(&self) {
-        self.0.lock().expect("not poisoned").unbalanced_queries = Some(0);
+        self.0.lock().unbalanced_queries = Some(0);
     }
 
     /// Hides these node and instance fields, like an older master that does not know them.
     pub(crate) fn hide_fields(&self, fields: &'static [&'static str]) {
-        self.0.lock().expect("not poisoned").unknown_fields = fields;
+        self.0.lock().unknown_fields = fields;
     }
 
     pub(crate) fn fill_queue(&self) {
-        self.0.lock().expect("not poisoned").queue_is_full = true;
+        self.0.lock().queue_is_full = true;
     }
 
     /// Makes the master reachable from the local node.
     pub(crate) fn make_master_reachable(&self) {
-        self.0.lock().expect("not poisoned").has_master = true;
+        self.0.lock().has_master = true;
     }
 
     /// Queues output on the console of web1. `closed` closes the console after this chunk.
     pub(crate) fn push_console_output(&self, offset: u64, text: &str, closed: bool) {
         let chunk = ConsoleChunk { offset, bytes: text.as_bytes().to_vec(), closed };
-        self.0.lock().expect("not poisoned").console.push_back(chunk);
+        self.0.lock().console.push_back(chunk);
     }
 
     /// The input that the console has received.
     pub(crate) fn console_input(&self) -> String {
-        String::from_utf8(self.0.lock().expect("not poisoned").console_input.clone())
-            .expect("UTF-8")
+        String::from_utf8(self.0.lock().console_input.clone()).expect("UTF-8")
     }
 
     /// How long to delay the reply. Only `WaitJob` is delayed, and only once a `TestDelay` of 2.5
     /// seconds has been submitted, which stands in for a slow job.
     fn reply_delay(&self, envelope: &Envelope) -> Duration {
-        let state = self.0.lock().expect("not poisoned");
+        let state = self.0.lock();
         let is_slow = |request: &OpRequest| match &request.op {
             OpCode::TestDelay(op) => op.duration.0.0 == 2_500,
             _ => false,
@@ -333,13 +333,13 @@ impl FakeCluster {
     }
 
     fn unbalanced_answer(&self, envelope: &Envelope) -> Option<Result<Bytes, AskError>> {
-        let mut state = self.0.lock().expect("not poisoned");
+        let mut state = self.0.lock();
         crate::fake_unbalanced::answer(envelope, state.unbalanced_queries.as_mut()?)
     }
 
     /// Returns `None` if the request is never answered.
     fn answer(&self, envelope: &Envelope) -> Option<Result<Bytes, AskError>> {
-        let mut state = self.0.lock().expect("not poisoned");
+        let mut state = self.0.lock();
         let body = &envelope.body;
         let path = envelope.to.as_str();
         if let Some(failure) = state.failure {

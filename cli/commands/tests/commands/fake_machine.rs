@@ -2,7 +2,6 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
@@ -21,6 +20,7 @@ use gantry_model::ids::{ClusterUuid, Revision};
 use gantry_model::names::{ClusterName, NodeName};
 use gantry_model::storage_units::{DiskUse, MachineDisk};
 use gantry_model::units::{MiB, Timestamp};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
@@ -38,8 +38,8 @@ impl FakeMachine {
         call: String,
         value: T,
     ) -> BoxFuture<'static, Result<T, MachineError>> {
-        self.calls.lock().expect("not poisoned").push(call);
-        let result = match self.fail.lock().expect("not poisoned").take() {
+        self.calls.lock().push(call);
+        let result = match self.fail.lock().take() {
             None => Ok(value),
             Some(kind) => Err(MachineError {
                 kind,
@@ -52,7 +52,7 @@ impl FakeMachine {
     }
 
     pub(crate) fn last_call(&self) -> String {
-        self.calls.lock().expect("not poisoned").last().cloned().unwrap_or_default()
+        self.calls.lock().last().cloned().unwrap_or_default()
     }
 }
 
@@ -303,7 +303,7 @@ impl Machine for FakeMachine {
     }
 
     fn log_command(&self, _state_dir: &Path, line: &str) -> io::Result<bool> {
-        self.logged.lock().expect("not poisoned").push_str(line);
+        self.logged.lock().push_str(line);
         Ok(true)
     }
 

@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::fmt::Write as _;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
@@ -13,6 +13,7 @@ use gantry_client::{Client, ClientError};
 use gantry_commands::{Connect, ExitCode, Io, Terminal, run};
 use gantry_model::units::Timestamp;
 use jiff::tz::TimeZone;
+use parking_lot::Mutex;
 use tokio::io::AsyncRead;
 
 use crate::fake_cluster::FakeCluster;
@@ -27,7 +28,7 @@ pub(crate) struct SharedBuffer(Arc<Mutex<Vec<u8>>>);
 
 impl io::Write for SharedBuffer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.lock().expect("not poisoned").extend_from_slice(bytes);
+        self.0.lock().extend_from_slice(bytes);
         Ok(bytes.len())
     }
 
@@ -38,7 +39,7 @@ impl io::Write for SharedBuffer {
 
 impl SharedBuffer {
     pub(crate) fn text(&self) -> String {
-        String::from_utf8(self.0.lock().expect("not poisoned").clone()).expect("UTF-8")
+        String::from_utf8(self.0.lock().clone()).expect("UTF-8")
     }
 }
 
@@ -85,14 +86,14 @@ struct CountingGuard(Arc<Mutex<(u32, u32)>>);
 
 impl Terminal for CountingTerminal {
     fn raw(&self) -> io::Result<Box<dyn Send>> {
-        self.0.lock().expect("not poisoned").0 += 1;
+        self.0.lock().0 += 1;
         Ok(Box::new(CountingGuard(self.0.clone())))
     }
 }
 
 impl Drop for CountingGuard {
     fn drop(&mut self) {
-        self.0.lock().expect("not poisoned").1 += 1;
+        self.0.lock().1 += 1;
     }
 }
 

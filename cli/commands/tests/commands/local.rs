@@ -63,7 +63,7 @@ async fn groups_are_created_only_after_a_confirmation() {
     assert_ne!(session.run("users-setup").await.code.0, 0);
     assert_eq!(session.machine.last_call(), "");
     assert_eq!(session.run("users-setup --yes-do-it").await.code.0, 0);
-    let calls = session.machine.calls.lock().expect("not poisoned").clone();
+    let calls = session.machine.calls.lock().clone();
     assert_eq!(calls[..3], ["gantry-admin", "gantry-rdonly", "gantry-console"]);
     assert_eq!(calls[3..], ["gantry-gateway in gantry-admin"]);
 }

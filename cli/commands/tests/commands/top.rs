@@ -14,7 +14,7 @@ async fn machine_commands() {
         "gantry daemon --listen 127.0.0.1:5000 -d",
     ];
     session.check("top", &lines).await;
-    let calls = session.machine.calls.lock().expect("not poisoned").join("\n");
+    let calls = session.machine.calls.lock().join("\n");
     check_snapshot("top-args", &format!("{calls}\n"));
 }
 
@@ -128,7 +128,7 @@ async fn commands_and_exit_codes_are_logged_except_for_completion() {
     let _output = session.run("gantry doctor").await;
     let _output = session.run("gnt-instance info nosuch").await;
     let _output = session.run("gantry complete -- gnt-instance list").await;
-    let logged = session.machine.logged.lock().expect("not poisoned").clone();
+    let logged = session.machine.logged.lock().clone();
     let mut lines = Vec::new();
     for line in logged.lines() {
         lines.push(match line.split_once(", trace ") {

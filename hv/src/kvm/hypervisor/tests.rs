@@ -62,7 +62,7 @@ async fn oldest_exit_records_are_pruned() {
     assert_eq!(remaining.len(), ENDED_GUESTS_MAX);
     let newest = InstanceUuid(Uuid::from_u128(n_guests - 1));
     assert!(remaining.iter().any(|dir| dir.instance() == newest));
-    assert!(hv.slots.lock().expect("not poisoned").is_empty(), "nor are their locks kept");
+    assert!(hv.slots.lock().is_empty(), "nor are their locks kept");
 }
 
 #[test]

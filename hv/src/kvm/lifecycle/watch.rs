@@ -2,13 +2,14 @@
 
 use std::os::fd::OwnedFd;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use gantry_host::{Blocking, CommandRunner, ProcessIdentity};
 use gantry_model::ids::InstanceUuid;
 use gantry_model::rpc::report::{GuestReport, GuestState};
+use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt;
 use tokio::net::UnixStream;
 use tokio::sync::{Notify, broadcast, mpsc, watch};
@@ -67,7 +68,7 @@ struct Shared {
 
 impl Shared {
     fn record(&self) -> Arc<GuestRecord> {
-        Arc::clone(&self.record.lock().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.record.lock())
     }
 }
 
@@ -180,7 +181,7 @@ impl AttachedGuest {
 
     /// Replaces the in-memory copy of the record.
     pub(crate) fn set_record(&self, record: GuestRecord) {
-        *self.shared.record.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(record);
+        *self.shared.record.lock() = Arc::new(record);
     }
 
     pub(crate) fn process(&self) -> &ProcessIdentity {
@@ -276,7 +277,7 @@ impl AttachedGuest {
     }
 
     fn monitor(&self) -> Result<QmpClient, QmpError> {
-        let monitor = self.shared.monitor.lock().unwrap_or_else(PoisonError::into_inner);
+        let monitor = self.shared.monitor.lock();
         let unconnected = || QmpError::Closed { reason: "not connected now".into() };
         monitor.clone().ok_or_else(unconnected)
     }
@@ -353,7 +354,7 @@ impl Watcher {
     }
 
     fn set_monitor(&self, client: Option<QmpClient>) {
-        *self.shared.monitor.lock().unwrap_or_else(PoisonError::into_inner) = client;
+        *self.shared.monitor.lock() = client;
     }
 
     /// Corrects the guest's clock, which stands still during a pause or a migration.
@@ -367,7 +368,7 @@ impl Watcher {
     }
 
     fn viewer_connected(&self, protocol: DisplayProtocol) {
-        let monitor = self.shared.monitor.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let monitor = self.shared.monitor.lock().clone();
         // Only once, because each further connection would extend the life of a SPICE password.
         if self.shared.has_ticket.swap(false, Ordering::Relaxed)
             && let Some(monitor) = monitor

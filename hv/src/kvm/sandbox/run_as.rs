@@ -10,12 +10,13 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use gantry_host::accounts::{self, Account};
 use gantry_model::config::GuestSpec;
 use gantry_model::ids::InstanceUuid;
 use gantry_model::params::{KvmParams, SecurityModel, is_url};
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -89,7 +90,7 @@ impl Drop for Reservation {
 }
 
 fn lock(reserved: &ReservedUids) -> MutexGuard<'_, BTreeSet<u32>> {
-    reserved.lock().unwrap_or_else(PoisonError::into_inner)
+    reserved.lock()
 }
 
 impl KvmHypervisor {

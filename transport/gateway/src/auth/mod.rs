@@ -10,12 +10,13 @@ pub(crate) mod users;
 
 use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine as _;
 use hyper::HeaderMap;
 use hyper::header::{AUTHORIZATION, COOKIE};
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
@@ -26,7 +27,7 @@ use self::users::{Password, Users};
 use crate::files::WatchedFile;
 use crate::response::{ApiError, ApiResult};
 use crate::server::rate_limit_address;
-use crate::{GatewayError, Options, lock, sha256};
+use crate::{GatewayError, Options, sha256};
 
 /// Browsers accept a cookie with the `__Host-` prefix only over HTTPS and only for this exact host.
 pub(crate) const SESSION_COOKIE: &str = "__Host-gantry";
@@ -121,7 +122,7 @@ struct PendingGuard<'a>(&'a Mutex<HashSet<[u8; 32]>>, [u8; 32]);
 
 impl Drop for PendingGuard<'_> {
     fn drop(&mut self) {
-        lock(self.0).remove(&self.1);
+        self.0.lock().remove(&self.1);
     }
 }
 
@@ -187,7 +188,7 @@ impl Access {
         }
         let key = cookie(headers, SESSION_COOKIE).map(|token| sha256(&[token.as_bytes()]));
         let caller =
-            key.and_then(|key| lock(&self.sessions).get(&key).map(|(_, caller)| caller.clone()));
+            key.and_then(|key| self.sessions.lock().get(&key).map(|(_, caller)| caller.clone()));
         self.revalidate(&caller.unwrap_or_else(Caller::anonymous)).await
     }
 
@@ -195,7 +196,7 @@ impl Access {
     pub(crate) async fn revalidate(&self, caller: &Caller) -> ApiResult<Caller> {
         let ended = || ApiError::unauthorized("the login has ended; log in again");
         let is_open =
-            |key| lock(&self.sessions).get(key).is_some_and(|(expiry, _)| *expiry > Instant::now());
+            |key| self.sessions.lock().get(key).is_some_and(|(expiry, _)| *expiry > Instant::now());
         if !caller.session.as_ref().is_none_or(is_open) {
             return Err(ended());
         }
@@ -254,7 +255,7 @@ impl Access {
     ) -> ApiResult<Caller> {
         let key = sha256(&[name.as_bytes(), secret.as_bytes()]);
         let find_cached = async || {
-            let caller = lock(&self.verified).get(&key).cloned();
+            let caller = self.verified.lock().get(&key).cloned();
             match caller {
                 Some(caller) => match self.revalidate(&caller).await {
                     Err(error) if error.code == "unauthorized" => Ok(None),
@@ -271,7 +272,7 @@ impl Access {
         // The guess stays counted if the client disconnects, because the delay has told it that the
         // credentials are not cached. Concurrent requests with the same credentials count once.
         let pending_guard =
-            lock(&self.pending).insert(key).then(|| PendingGuard(&self.pending, key));
+            self.pending.lock().insert(key).then(|| PendingGuard(&self.pending, key));
         let counted = match pending_guard {
             Some(_) => Some(refund_guess),
             None => {
@@ -298,7 +299,7 @@ impl Access {
         let caller = check(permit).await?;
         refund_guess();
         {
-            let mut verified = lock(&self.verified);
+            let mut verified = self.verified.lock();
             if verified.len() >= VERIFIED_MAX {
                 verified.clear();
             }
@@ -373,7 +374,7 @@ impl Access {
         let token = crate::random_secret();
         let now = Instant::now();
         let key = sha256(&[token.as_bytes()]);
-        let mut sessions = lock(&self.sessions);
+        let mut sessions = self.sessions.lock();
         sessions.retain(|_, (expiry, _)| *expiry > now);
         let user_sessions = || sessions.iter().filter(|(_, (_, owner))| owner.name == caller.name);
         let oldest = user_sessions().min_by_key(|(_, (expiry, _))| *expiry).map(|(key, _)| *key);
@@ -388,7 +389,7 @@ impl Access {
     /// Ends the request's session and returns the `Set-Cookie` value that deletes the cookie.
     pub(crate) fn close_session(&self, headers: &HeaderMap) -> String {
         if let Some(token) = cookie(headers, SESSION_COOKIE) {
-            lock(&self.sessions).remove(&sha256(&[token.as_bytes()]));
+            self.sessions.lock().remove(&sha256(&[token.as_bytes()]));
         }
         format!("{SESSION_COOKIE}=; Path=/; Secure; HttpOnly; SameSite=Strict; Max-Age=0")
     }
@@ -432,7 +433,7 @@ impl Access {
             requests: Arc::new(Semaphore::new(n_requests)),
             streams: Arc::new(Semaphore::new(n_streams)),
         };
-        pick(lock(&self.permits).entry((caller.name.clone(), is_trusted)).or_insert_with(new))
+        pick(self.permits.lock().entry((caller.name.clone(), is_trusted)).or_insert_with(new))
     }
 
     /// Waits until the user is below the limit of concurrent requests.

@@ -2,12 +2,10 @@
 
 use std::collections::HashMap;
 use std::hash::Hash;
-use std::sync::Mutex;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
-
-use crate::lock;
 
 /// Limit for keys whose bucket is not full. Further keys are rejected, because evicting a key
 /// would let an attacker reset its limit.
@@ -28,7 +26,7 @@ impl<K: Eq + Hash + Clone> Throttle<K> {
 
     /// Takes a token for `key`. Returns `false` if the limit is reached.
     pub(crate) fn take(&self, key: &K) -> bool {
-        let mut buckets = lock(&self.free_at);
+        let mut buckets = self.free_at.lock();
         let now = Instant::now();
         if buckets.len() == buckets.capacity() || buckets.len() >= KEYS_MAX {
             buckets.retain(|_, free_at| *free_at > now);
@@ -45,7 +43,7 @@ impl<K: Eq + Hash + Clone> Throttle<K> {
 
     /// Undoes a [`Throttle::take`].
     pub(crate) fn refund(&self, key: &K) {
-        if let Some(free_at) = lock(&self.free_at).get_mut(key) {
+        if let Some(free_at) = self.free_at.lock().get_mut(key) {
             *free_at -= self.interval;
         }
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use gantry_client::{ATTEMPT_TIMEOUT, Client};
@@ -11,6 +11,7 @@ use gantry_model::messages::{QueryThisNode, QueryVolumeDetails, local_path};
 use gantry_model::params::HypervisorKind;
 use gantry_model::query::Resource;
 use hyper::StatusCode;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::time::{Instant, sleep, timeout};
@@ -20,7 +21,7 @@ use super::query_rows;
 use crate::cache::TtlCache;
 use crate::response::{ApiError, ApiResult, HttpResponse, JSON, ResponseExt as _};
 use crate::tables::{equals, items, text};
-use crate::{Gateway, GatewayError, lock, response};
+use crate::{Gateway, GatewayError, response};
 
 /// The CPU load is averaged over this period, as in Ganeti.
 const LOAD_WINDOW: Duration = Duration::from_secs(600);
@@ -70,16 +71,16 @@ impl Agent {
         if let Ok(Ok(info)) = timeout(MASTER_TIMEOUT, self.client.cluster()).await {
             let is_xen = |kind: &_| matches!(kind, HypervisorKind::XenPvm | HypervisorKind::XenHvm);
             let has_xen = info.cluster.enabled_hypervisors.iter().any(is_xen);
-            *lock(&self.settings) = (info.cluster.settings, has_xen);
+            *self.settings.lock() = (info.cluster.settings, has_xen);
         }
     }
 
     fn interval(&self, name: &str) -> Duration {
-        Duration::from_secs(lock(&self.settings).0.collector(name).interval_s.into())
+        Duration::from_secs(self.settings.lock().0.collector(name).interval_s.into())
     }
 
     fn active_collectors(&self) -> Vec<&'static str> {
-        let (settings, has_xen) = &*lock(&self.settings);
+        let (settings, has_xen) = &*self.settings.lock();
         let is_active = |name: &&str| {
             settings.collector(name).active && (*has_xen || *name != "inst-status-xen")
         };
@@ -89,7 +90,7 @@ impl Agent {
     async fn sample(&self) {
         let busy = kernel::busy_ticks(&read_or_empty("/proc/stat").await);
         let now = Instant::now();
-        let mut samples = lock(&self.ticks);
+        let mut samples = self.ticks.lock();
         samples.push_back((now, busy));
         while samples.len() > 2 && samples.front().is_some_and(|(at, _)| now - *at > LOAD_WINDOW) {
             samples.pop_front();
@@ -97,7 +98,7 @@ impl Agent {
     }
 
     fn cpu_load(&self) -> Value {
-        let samples = lock(&self.ticks);
+        let samples = self.ticks.lock();
         let loads = samples.front().zip(samples.back()).map(|((then, old), (now, new))| {
             let ticks = ((*now - *then).as_secs_f64() * 100.0).max(1.0);
             Vec::from_iter(

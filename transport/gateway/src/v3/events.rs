@@ -5,7 +5,7 @@
 //! has restarted.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use gantry_model::ids::JobId;
 use gantry_model::jobs::plan::ChangedObject;
 use gantry_model::messages::{ChangeStamp, Event, EventBatch, EventCursor, EventKind};
 use gantry_model::query::{FILTER_NODES_MAX, Filter, Resource};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{sleep, timeout};
@@ -23,7 +24,7 @@ use crate::auth::{Caller, RECHECK_INTERVAL};
 use crate::call::Call;
 use crate::response::{ApiError, ApiResult};
 use crate::tables::{self, equals, format_time, lenient, text};
-use crate::{Gateway, lock, response};
+use crate::{Gateway, response};
 
 /// The delay between polls. A lower value wakes every stream more often while the cluster is busy.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -309,7 +310,7 @@ fn node_item((name, event): (&String, &&str)) -> Item {
 
 impl Hub {
     fn latest(&self) -> Option<EventCursor> {
-        lock(&self.buffer).batches.back().map(|batch| batch.cursor.clone())
+        self.buffer.lock().batches.back().map(|batch| batch.cursor.clone())
     }
 
     /// Polls the master once, and adds a batch if the cluster has changed since `known`.
@@ -323,7 +324,7 @@ impl Hub {
         let event =
             |row: &Value| if row["mtotal"].is_null() { "disconnected" } else { "connected" };
         let nodes = BTreeMap::from_iter(rows.map(|row| (text(&row["name"]), event(&row))));
-        let mut buffer = lock(&self.buffer);
+        let mut buffer = self.buffer.lock();
         let differs = |(name, now): &(&String, &&str)| {
             buffer.nodes.get(*name).is_some_and(|before| before != *now)
         };
@@ -406,7 +407,7 @@ impl Reader {
 
     /// Takes the hub's next batch. Returns `Err` if the stream's cursor is not in the hub's buffer.
     fn take_batch(&mut self) -> Result<Option<Arc<Batch>>, ()> {
-        let buffer = lock(&self.gateway.events.buffer);
+        let buffer = self.gateway.events.buffer.lock();
         let find_by_cursor = || {
             buffer
                 .batches
@@ -468,7 +469,7 @@ pub(crate) async fn follow(call: Call) -> ApiResult {
     let hub = &call.gateway.events;
     // The master's history omits node connections, so a resuming client gets every node's state.
     let (cursor, next, nodes) = {
-        let buffer = lock(&hub.buffer);
+        let buffer = hub.buffer.lock();
         let latest = buffer.batches.back().map(|batch| batch.cursor.clone()).unwrap_or_default();
         match resume_from {
             Some(cursor) => (cursor, None, Vec::from_iter(buffer.nodes.iter().map(node_item))),

@@ -1,7 +1,7 @@
 //! Version 3 handlers for jobs. A user without cluster-wide rights sees only their own jobs.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,6 +12,7 @@ use gantry_model::jobs::{JobRecord, OpRecord};
 use gantry_model::messages::USER_SOURCE;
 use gantry_model::query::{Cell, Resource};
 use gantry_model::units::Timestamp;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
@@ -21,7 +22,7 @@ use crate::auth::rights::Level;
 use crate::call::Call;
 use crate::response::{ApiError, ApiResult};
 use crate::tables::{self, format_time, items, table_query, text};
-use crate::{Gateway, lock, response, submit};
+use crate::{Gateway, response, submit};
 
 /// The master sends no notifications for steps, so a followed job is polled this often.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -191,7 +192,7 @@ impl FollowedJobs {
         if job.status().is_final() {
             return Ok(watch::channel(event(&job)).1);
         }
-        let mut followed = lock(&gateway.jobs.0);
+        let mut followed = gateway.jobs.0.lock();
         if followed.len() >= FOLLOWED_MAX && !followed.contains_key(&job.id) {
             return Err(ApiError::too_many_requests(
                 "too many jobs are being followed; use /3/events",
@@ -221,7 +222,7 @@ async fn poll_while_followed(
             sender.send_replace(event(&job));
         }
         {
-            let mut followed = lock(&gateway.jobs.0);
+            let mut followed = gateway.jobs.0.lock();
             if has_ended || sender.is_closed() {
                 followed.remove(&job.id);
                 return;

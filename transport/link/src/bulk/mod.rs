@@ -11,10 +11,11 @@ mod rate;
 mod stream;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use gantry_wire::{Access, ErrorChain, WireName};
+use parking_lot::RwLock;
 pub(crate) use rate::RateLimiter;
 pub use rate::{BULK_RATE_DEFAULT, BulkRate, BulkRateError};
 pub use stream::{BulkReader, BulkStream, BulkWriter};
@@ -142,7 +143,7 @@ pub(crate) struct Acceptors(Arc<RwLock<BTreeMap<String, Arc<dyn BulkAcceptor>>>>
 
 impl Acceptors {
     pub(crate) fn set(&self, kind: &str, acceptor: Arc<dyn BulkAcceptor>) {
-        let mut acceptors = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut acceptors = self.0.write();
         acceptors.insert(kind.to_owned(), acceptor);
     }
 
@@ -152,7 +153,7 @@ impl Acceptors {
         from: &Peer,
         open: &BulkOpen,
     ) -> Result<Arc<dyn BulkAcceptor>, BulkRefusal> {
-        let acceptors = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let acceptors = self.0.read();
         let kind = || open.kind.to_string();
         let acceptor = acceptors
             .get(open.kind.as_str())

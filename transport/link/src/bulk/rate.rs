@@ -1,9 +1,9 @@
 //! Rate limit for bulk data: a token bucket that all of a link's transfers share.
 
 use std::num::NonZeroU64;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
 use crate::limits::{BULK_CHUNK_BYTES, BULK_STALL_TIMEOUT};
@@ -89,13 +89,13 @@ impl RateLimiter {
     }
 
     pub(crate) fn set(&self, rate: BulkRate) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).rate = rate;
+        self.0.lock().rate = rate;
     }
 
     /// Waits until `bytes` may be sent.
     pub(crate) async fn take(&self, bytes: usize) {
         let now = Instant::now();
-        let at = self.0.lock().unwrap_or_else(PoisonError::into_inner).reserve(bytes, now);
+        let at = self.0.lock().reserve(bytes, now);
         if at > now {
             sleep_until(at).await;
         }

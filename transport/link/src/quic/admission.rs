@@ -9,9 +9,10 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use gantry_wire::NodeId;
+use parking_lot::{Mutex, MutexGuard};
 use quinn::Endpoint;
 use tokio::time::{Instant, sleep_until};
 
@@ -59,7 +60,7 @@ impl AdmissionControl {
     }
 
     fn known(&self) -> MutexGuard<'_, BTreeMap<SocketAddr, NodeId>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 
     /// Decides how to handle a connection attempt from `from`.
@@ -78,7 +79,7 @@ impl AdmissionControl {
     }
 
     fn log_ignored(&self, from: SocketAddr) {
-        let mut ignored = self.ignored.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ignored = self.ignored.lock();
         if let Some(attempts) = ignored.record() {
             tracing::warn!(
                 %from,

@@ -6,9 +6,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use gantry_wire::{AskError, BootId, Envelope, NodeId, NotDelivered, Role};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{broadcast, oneshot};
 use tokio::time::Instant;
 
@@ -100,8 +101,7 @@ impl PeerCell {
     }
 
     fn lock(&self) -> MutexGuard<'_, PeerState> {
-        // No code under this lock can leave the state inconsistent, so poisoning is harmless.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub(super) fn set_addrs(&self, addrs: Vec<SocketAddr>) {

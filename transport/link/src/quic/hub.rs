@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
 use gantry_wire::{BootId, Envelope, NodeId, NotDelivered, Role};
+use parking_lot::{Mutex, RwLock};
 use quinn::{ConnectionError, Endpoint};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, broadcast};
 use tokio::time::{Instant, interval, sleep, timeout};
@@ -122,13 +123,13 @@ impl Hub {
     // ---- parts ----------------------------------------------------------------------------
 
     pub(super) fn endpoint(&self) -> Option<Endpoint> {
-        self.endpoint.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.endpoint.lock().clone()
     }
 
     /// Releases the socket during shutdown, so that remaining references to the link do not keep
     /// the port bound.
     pub(super) fn release_socket(&self) {
-        drop(self.endpoint.lock().unwrap_or_else(PoisonError::into_inner).take());
+        drop(self.endpoint.lock().take());
         for cell in self.all_cells() {
             cell.drop_session();
         }
@@ -145,7 +146,7 @@ impl Hub {
 
     /// The current TLS settings.
     pub(super) fn tls(&self) -> Arc<Tls> {
-        self.tls.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.tls.lock().clone()
     }
 
     /// Replaces the TLS settings for future handshakes.
@@ -153,7 +154,7 @@ impl Hub {
         if let (Some(endpoint), Some(server)) = (self.endpoint(), &tls.server) {
             endpoint.set_server_config(Some(server_config(server.clone())));
         }
-        *self.tls.lock().unwrap_or_else(PoisonError::into_inner) = tls;
+        *self.tls.lock() = tls;
     }
 
     pub(super) fn next_session(&self) -> u64 {
@@ -167,14 +168,14 @@ impl Hub {
     // ---- cells ----------------------------------------------------------------------------
 
     pub(super) fn cell(&self, node: NodeId) -> Option<Arc<PeerCell>> {
-        self.cells.read().unwrap_or_else(PoisonError::into_inner).get(&node).cloned()
+        self.cells.read().get(&node).cloned()
     }
 
     pub(super) fn get_or_create_cell(&self, node: NodeId) -> Arc<PeerCell> {
         if let Some(cell) = self.cell(node) {
             return cell;
         }
-        let mut cells = self.cells.write().unwrap_or_else(PoisonError::into_inner);
+        let mut cells = self.cells.write();
         let make = || PeerCell::new(node, self.node, self.boot, self.events.clone());
         cells.entry(node).or_insert_with(|| Arc::new(make())).clone()
     }
@@ -186,20 +187,20 @@ impl Hub {
     }
 
     pub(super) fn all_cells(&self) -> Vec<Arc<PeerCell>> {
-        let cells = self.cells.read().unwrap_or_else(PoisonError::into_inner);
+        let cells = self.cells.read();
         cells.values().cloned().collect()
     }
 
     pub(super) fn forget(&self, node: NodeId) -> Option<Arc<PeerCell>> {
         self.admission.set_node_addrs(node, &[]);
-        self.cells.write().unwrap_or_else(PoisonError::into_inner).remove(&node)
+        self.cells.write().remove(&node)
     }
 
     /// Removes the unused cell of a peer whose id is temporary. A node's cell is kept, because the
     /// node's next boot proves that the previous one is gone.
     pub(super) fn remove_if_temporary(&self, cell: &PeerCell, role: Role) {
         let is_node = matches!(role, Role::Candidate | Role::Node | Role::Lapsed);
-        let mut cells = self.cells.write().unwrap_or_else(PoisonError::into_inner);
+        let mut cells = self.cells.write();
         if !is_node && cell.is_unused() {
             cells.remove(&cell.node);
         }

@@ -1,8 +1,9 @@
 //! Tracks a peer's inbound asks and enforces their deadlines.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use gantry_wire::{AskError, NotDelivered};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
@@ -70,7 +71,7 @@ const IDLE_SLOTS_MAX: usize = 64;
 
 impl InboundAsks {
     fn lock(&self) -> MutexGuard<'_, AskSlots> {
-        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
+        self.slots.lock()
     }
 
     /// Registers an ask. If the table is full, sends an error reply and returns `None`.

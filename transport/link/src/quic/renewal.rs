@@ -5,8 +5,8 @@
 //! is checked again when it completes, so that no connection escapes the check.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use quinn::{Connection, ConnectionError};
@@ -93,7 +93,7 @@ impl QuicLink {
     /// can renew it; the inbound handler decides what they may send.
     pub fn refuse_revoked(&self, revoked: BTreeMap<Uuid, u64>) {
         let hub = self.hub();
-        *hub.revoked.lock().unwrap_or_else(PoisonError::into_inner) = revoked;
+        *hub.revoked.lock() = revoked;
         for session in hub.sessions() {
             if hub.is_revoked(&session.connection) {
                 let peer = session.peer.node;
@@ -153,7 +153,7 @@ impl Hub {
             return false;
         };
         let certificate = certificate_info(&name, &chain);
-        let revoked = self.revoked.lock().unwrap_or_else(PoisonError::into_inner);
+        let revoked = self.revoked.lock();
         revoked
             .get(&certificate.subject)
             .is_some_and(|valid_from| certificate.revision < *valid_from)

@@ -1,10 +1,11 @@
 //! A session: a connection that has completed the hello exchange, and the state its tasks share.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::BytesMut;
 use gantry_wire::{AskError, NotDelivered, Role};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -91,7 +92,7 @@ impl Session {
     }
 
     fn stream(&self, lane: Lane) -> MutexGuard<'_, LaneStream> {
-        self.lanes[lane.index()].stream.lock().unwrap_or_else(PoisonError::into_inner)
+        self.lanes[lane.index()].stream.lock()
     }
 
     /// The connection's traffic counters.

@@ -7,9 +7,10 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use gantry_wire::NodeId;
+use parking_lot::{Mutex, MutexGuard};
 use uuid::Uuid;
 
 /// An identity to which a slot is charged.
@@ -82,7 +83,7 @@ impl SlotPool {
     }
 
     fn lock(&self) -> MutexGuard<'_, Usage> {
-        self.usage.lock().unwrap_or_else(PoisonError::into_inner)
+        self.usage.lock()
     }
 }
 

@@ -6,9 +6,10 @@
 use std::future::Future;
 use std::net::UdpSocket;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
+use parking_lot::Mutex;
 use quinn::{AsyncTimer, AsyncUdpSocket, TokioRuntime};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
@@ -32,7 +33,7 @@ impl Tasks {
 
     /// Runs `task` on the link's runtime until it completes or the link shuts down.
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let mut set = self.set.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut set = self.set.lock();
         if let Some(set) = set.as_mut() {
             // Reap finished tasks. A panic has already been reported where it happened.
             while set.try_join_next().is_some() {}
@@ -43,7 +44,7 @@ impl Tasks {
     /// Aborts all tasks; dropping the last one closes the socket. No task is polled again, so
     /// nothing more is sent to any peer.
     pub(super) async fn shutdown(&self) {
-        let set = self.set.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let set = self.set.lock().take();
         if let Some(mut set) = set {
             set.shutdown().await;
         }

@@ -1,7 +1,9 @@
 //! A registry of a link's bulk connections, so that shutdown and credential changes can close them.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::Mutex;
 
 use super::close_code::CloseCode;
 use super::tls::Tls;
@@ -45,7 +47,7 @@ struct Registry {
 impl Transfers {
     /// Registers a connection and returns the id with which to unregister it.
     pub(super) fn register(&self, connection: Arc<BulkConnection>) -> u64 {
-        let mut registry = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut registry = self.0.lock();
         registry.last_id += 1;
         let id = registry.last_id;
         registry.connections.insert(id, connection);
@@ -53,12 +55,12 @@ impl Transfers {
     }
 
     pub(super) fn unregister(&self, id: u64) {
-        let mut registry = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut registry = self.0.lock();
         drop(registry.connections.remove(&id));
     }
 
     pub(super) fn all(&self) -> Vec<Arc<BulkConnection>> {
-        let registry = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let registry = self.0.lock();
         registry.connections.values().cloned().collect()
     }
 

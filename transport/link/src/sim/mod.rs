@@ -16,12 +16,13 @@ mod trace;
 mod world;
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use gantry_wire::{AskError, BootId, NodeId, Role};
 pub use link::SimLink;
+use parking_lot::Mutex;
 pub use rng::SimRng;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep_until};
@@ -178,7 +179,7 @@ impl SimNetwork {
     }
 
     fn with_world<T>(&self, action: impl FnOnce(&mut World, Instant) -> T) -> T {
-        let mut world = self.0.world.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut world = self.0.world.lock();
         let before = world.next_event_time();
         let result = action(&mut world, Instant::now());
         if world.next_event_time() != before {
@@ -204,7 +205,7 @@ impl SimAsk {
     }
 
     fn take(&self) -> Option<ReplyRoute> {
-        self.route.lock().unwrap_or_else(PoisonError::into_inner).take().map(|(route, _)| route)
+        self.route.lock().take().map(|(route, _)| route)
     }
 }
 

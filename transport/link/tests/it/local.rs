@@ -2,7 +2,7 @@
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -13,6 +13,7 @@ use gantry_link::local::{
 };
 use gantry_link::{Inbound, Peer, Responder};
 use gantry_wire::{ActorPath, AskError, BootId, Envelope, NodeId, NotDelivered, Role};
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Notify;
 use uuid::Uuid;
@@ -37,10 +38,10 @@ impl Inbound for Echo {
             b"who am I" => answer.send(Ok(from.role.as_str().into())),
             b"keep" => {
                 let _in_time = answer.begin();
-                self.unanswered.lock().expect("lock").push(answer);
+                self.unanswered.lock().push(answer);
                 self.ask_started.notify_one();
             }
-            b"queue" => self.unanswered.lock().expect("lock").push(answer),
+            b"queue" => self.unanswered.lock().push(answer),
             _ => answer.send(Ok(envelope.body)),
         }
     }

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -12,6 +12,7 @@ use gantry_link::conformance::{LinkFixture, Recorder, await_event, check, envelo
 use gantry_link::sim::{SimConfig, SimLink, SimNetwork, TraceKind};
 use gantry_link::{Certainty, Inbound, Link, PeerEvent};
 use gantry_wire::{AskError, BootId, NodeId, NotDelivered, Role};
+use parking_lot::Mutex;
 use tokio::time::sleep;
 use uuid::Uuid;
 
@@ -38,7 +39,7 @@ impl SimFixture {
     fn start_node(&self, n: usize, inbound: Arc<dyn Inbound>) -> Arc<SimLink> {
         let boot = boot(self.boots.fetch_add(1, Ordering::Relaxed));
         let link = Arc::new(self.network.start(id(n), Role::Node, boot, inbound));
-        self.running.lock().expect("lock").insert(n, link.clone());
+        self.running.lock().insert(n, link.clone());
         link
     }
 
