@@ -108,6 +108,7 @@ fn takes_secret(option: &str) -> bool {
 }
 
 /// Quotes a word for the shell and escapes control characters.
+// Not shlex: it keeps line breaks, and an entry of the log must be one line.
 fn shell_quote(word: &str) -> String {
     let is_plain = |c: char| c.is_alphanumeric() || "_@%+=:,./-".contains(c);
     if !word.is_empty() && word.chars().all(is_plain) {

@@ -2,15 +2,17 @@
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
+use gantry_framework::parse::words::shell_word;
 
 use crate::output::print_text;
 
 /// Quotes a value for the shell if necessary.
+// Not shlex: Ganeti's htools quote other values, for example those with a `-`.
 fn shell_quote(value: &str) -> String {
     if value.chars().all(|c| c.is_alphanumeric() || c == '.') {
         value.to_owned()
     } else {
-        format!("'{value}'")
+        shell_word(value)
     }
 }
 
@@ -34,4 +36,16 @@ pub(super) enum YesNo {
     Yes,
     /// Disable
     No,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_value_cannot_end_its_quotes() {
+        assert_eq!(shell_quote("1.5"), "1.5");
+        assert_eq!(shell_quote("a b"), "'a b'");
+        assert_eq!(shell_quote("it's"), r"'it'\''s'");
+    }
 }

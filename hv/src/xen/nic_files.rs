@@ -29,6 +29,7 @@ pub(super) fn write(spec: &GuestSpec, dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
+// Not shlex: values in these files are always in single quotes.
 fn assignment(name: &str, value: &str) -> String {
     format!("{name}='{}'\n", value.replace('\'', r"'\''"))
 }

@@ -136,6 +136,7 @@ impl Command {
 }
 
 /// Quotes a word for a shell, if necessary.
+// Not shlex: it also quotes words with `=`, which would change the lines that tests compare.
 fn shell_quote(word: &OsStr) -> String {
     let word = word.to_string_lossy();
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_./=:,+@%".contains(c);

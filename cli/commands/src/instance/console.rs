@@ -195,6 +195,7 @@ fn command_line(ctx: &Context<'_>, name: &InstanceName) -> Vec<String> {
     words
 }
 
+// Not shlex: the printed command uses only single quotes, as Ganeti's does.
 fn shell_quote(text: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./:,+@%=[]".contains(&byte);
     if !text.is_empty() && text.bytes().all(is_plain) && !text.contains(['[', ']']) {

@@ -12,6 +12,7 @@ pub enum WordsError {
 }
 
 /// Quotes a word for the shell.
+// Not shlex: Ganeti's formats need single quotes even where shlex uses none or double quotes.
 pub fn shell_word(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))
 }
@@ -20,6 +21,7 @@ pub fn shell_word(word: &str) -> String {
 ///
 /// # Errors
 /// A [`WordsError`] if a quote is not closed or the line ends with a backslash.
+// Not shlex: as in Ganeti, `#` starts no comment, so that `--separator #` works.
 pub fn split_words(line: &str) -> Result<Vec<String>, WordsError> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;
