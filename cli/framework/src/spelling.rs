@@ -26,19 +26,8 @@ fn abbreviations(name: &str) -> impl Iterator<Item = &str> {
 
 /// The Levenshtein distance: the number of substitutions, insertions and deletions.
 fn edit_distance(a: &str, b: &str) -> usize {
-    let a: Vec<char> = a.chars().take(NAME_CHARS_MAX).collect();
-    let b: Vec<char> = b.chars().take(NAME_CHARS_MAX).collect();
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, from) in a.iter().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, to) in b.iter().enumerate() {
-            let changed = diagonal + usize::from(from != to);
-            diagonal = row[j + 1];
-            row[j + 1] = changed.min(row[j] + 1).min(diagonal + 1);
-        }
-    }
-    row[b.len()]
+    let truncate = |name: &str| name.chars().take(NAME_CHARS_MAX).collect::<String>();
+    strsim::levenshtein(&truncate(a), &truncate(b))
 }
 
 #[cfg(test)]
