@@ -24,7 +24,7 @@ use gantry_sim::{
 };
 use gantry_storage::fake::FakeStore;
 use gantry_store::{Leadership, Snapshot, Store};
-use gantry_wire::{NodeId, Role};
+use gantry_wire::{NodeId, Role, hex};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -159,8 +159,7 @@ impl SimCluster {
     #[must_use]
     pub fn join_request(&self, token: &str, key: u64) -> Join {
         let token: JoinToken = token.parse().expect("a token");
-        let hash = token.secret_hash();
-        let hash: String = hash.iter().map(|byte| format!("{byte:02x}")).collect();
+        let hash = hex(&token.secret_hash());
         let node = self.state().tokens.get(&hash).map(|token| token.node);
         let node =
             node.unwrap_or_else(|| NodeUuid(derive_uuid(self.environment.seed, "stranger", key)));

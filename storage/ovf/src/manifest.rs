@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::Path;
 
+use data_encoding::HEXLOWER;
 use ring::digest::{self, Algorithm};
 
 use crate::error::OvfError;
@@ -75,14 +76,7 @@ fn checksum(dir: &Path, name: &str, algorithm: &'static Algorithm) -> Result<Str
     let mut chunk = vec![0; CHUNK_BYTES];
     loop {
         match file.read(&mut chunk).map_err(OvfError::io("read", Path::new(name)))? {
-            0 => {
-                return Ok(sum
-                    .finish()
-                    .as_ref()
-                    .iter()
-                    .map(|byte| format!("{byte:02x}"))
-                    .collect());
-            }
+            0 => return Ok(HEXLOWER.encode(sum.finish().as_ref())),
             n_bytes => sum.update(&chunk[..n_bytes]),
         }
     }

@@ -6,6 +6,7 @@ use std::os::unix::fs::FileExt;
 
 use gantry_host::stall;
 use gantry_model::config::images::is_checksum;
+use gantry_wire::hex;
 use sha2::{Digest, Sha256, Sha512};
 
 /// Smaller chunks need more system calls; larger ones no longer fit into the CPU cache.
@@ -18,7 +19,7 @@ fn digest<D: Digest>(file: &File) -> io::Result<String> {
     loop {
         let n_bytes = file.read_at(&mut chunk, offset)?;
         if n_bytes == 0 {
-            return Ok(hasher.finalize().iter().map(|byte| format!("{byte:02x}")).collect());
+            return Ok(hex(&hasher.finalize()));
         }
         hasher.update(&chunk[..n_bytes]);
         offset += n_bytes as u64;

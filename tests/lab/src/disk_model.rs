@@ -1,7 +1,6 @@
 //! Applies random operations to an instance's disks and compares every byte with a model.
 
-use std::fmt::Write as _;
-
+use data_encoding::HEXLOWER;
 use fastrand::Rng;
 use sha2::{Digest, Sha256};
 
@@ -241,8 +240,5 @@ impl<'a> DiskModel<'a> {
 }
 
 fn sha256(bytes: &[u8]) -> String {
-    Sha256::digest(bytes).iter().fold(String::new(), |mut text, byte| {
-        write!(text, "{byte:02x}").expect("a string grows");
-        text
-    })
+    HEXLOWER.encode(&Sha256::digest(bytes))
 }

@@ -14,6 +14,7 @@ use gantry_model::errors::FaultDetail;
 use gantry_model::names::RepositoryName;
 use gantry_model::opcodes::RepositorySet;
 use gantry_model::params::SecretParams;
+use gantry_wire::hex;
 
 use super::settings::{Settings, read_secret};
 
@@ -43,7 +44,7 @@ pub(crate) struct Args {
 fn generate_key(path: Option<&Path>) -> io::Result<String> {
     let mut bytes = [0; 32];
     File::open("/dev/urandom")?.read_exact(&mut bytes)?;
-    let key = bytes.map(|byte| format!("{byte:02x}")).concat();
+    let key = hex(&bytes);
     if let Some(path) = path {
         let mut file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
         writeln!(file, "{key}").and_then(|()| file.sync_all())?;

@@ -12,7 +12,7 @@ use std::io::{ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use gantry_wire::{ErrorChain, Role};
+use gantry_wire::{ErrorChain, Role, hex};
 
 use super::token::from_hex;
 use super::{CertificateAuthority, ClusterKey, ClusterUuid, Credentials, IdentityError, Trust};
@@ -57,7 +57,6 @@ impl EndpointKeys {
     }
 
     fn to_text(&self) -> String {
-        let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
         format!("reset {}\nconnection-id {}\n", hex(&self.reset), hex(&self.connection_id))
     }
 

@@ -56,7 +56,7 @@ impl std::str::FromStr for Fingerprint {
 
 impl std::fmt::Display for Fingerprint {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        f.write_str(&gantry_wire::hex(&self.0))
     }
 }
 

@@ -6,6 +6,7 @@
 //!
 //! The cipher is ChaCha20-Poly1305. A key seals few secrets, so random 96-bit nonces are safe.
 
+use gantry_wire::hex;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 use subtle::ConstantTimeEq;
 
@@ -101,7 +102,7 @@ impl ClusterKey {
     }
 
     pub(super) fn to_hex(&self) -> String {
-        self.0.iter().map(|byte| format!("{byte:02x}")).collect()
+        hex(&self.0)
     }
 
     pub(super) fn parse_hex(digits: &str) -> Option<Self> {

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::str::FromStr;
 
-use gantry_wire::NodeId;
+use gantry_wire::{NodeId, hex};
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 use uuid::Uuid;
@@ -115,7 +115,7 @@ impl std::fmt::Display for JoinToken {
         let sum = checksum(&bytes);
         bytes.extend(sum);
         f.write_str(PREFIX)?;
-        bytes.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        f.write_str(&hex(&bytes))
     }
 }
 

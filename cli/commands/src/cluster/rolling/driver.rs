@@ -10,6 +10,7 @@ use gantry_framework::target_nodes::{NodesArgs, failure_reason};
 use gantry_htools::RebootPlanner;
 use gantry_model::units::Millis;
 use gantry_model::verify::Code;
+use gantry_wire::hex;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
@@ -67,7 +68,7 @@ impl RollingTask {
             hasher.update([0]);
         }
         hasher.update(self.program.as_deref().unwrap_or_default());
-        hasher.finalize()[..4].iter().map(|byte| format!("{byte:02x}")).collect()
+        hex(&hasher.finalize()[..4])
     }
 }
 
