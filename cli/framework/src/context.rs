@@ -26,7 +26,7 @@ pub const CLIENT_CLOSE_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Maximum length of the status line. A longer line would wrap on an 80-column terminal, and a
 /// wrapped line cannot be cleared.
-const STATUS_CHARS_MAX: usize = 78;
+const STATUS_CHARS_MAX: u16 = 78;
 
 /// Moves the cursor to the first column and clears the line (ECMA-48, EL).
 const CLEAR_LINE: &str = "\r\x1b[K";
@@ -292,12 +292,21 @@ impl<'a> Context<'a> {
         Ok(())
     }
 
+    /// How many characters fit in the status line. The last column stays empty, because some
+    /// terminals wrap as soon as it is written.
+    pub(crate) fn status_width(&self) -> u16 {
+        match self.io.terminal.columns() {
+            Some(columns) => columns.saturating_sub(1).min(STATUS_CHARS_MAX),
+            None => STATUS_CHARS_MAX,
+        }
+    }
+
     /// Shows a status line on stderr, replacing the previous one. Any other output clears it first.
     ///
     /// # Errors
     /// `Failure::Stream` if the write fails.
     pub fn show_status(&mut self, text: &str) -> Result<(), CommandError> {
-        let text: String = text.chars().take(STATUS_CHARS_MAX).collect();
+        let text: String = text.chars().take(usize::from(self.status_width())).collect();
         write!(self.io.stderr, "{CLEAR_LINE}{text}")?;
         self.io.stderr.flush()?;
         self.status_is_shown = true;

@@ -1,4 +1,4 @@
-//! Raw terminal mode for guest consoles.
+//! Raw terminal mode for guest consoles, and the terminal's width for the status line.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -12,6 +12,10 @@ pub trait Terminal: Send + Sync {
     /// # Errors
     /// If stdin is not a terminal.
     fn raw(&self) -> io::Result<Box<dyn Send>>;
+
+    /// The number of columns of the terminal on stderr. `None` if stderr is not a terminal or does
+    /// not know its size, like a serial line.
+    fn columns(&self) -> Option<u16>;
 }
 
 /// The terminal attached to stdin.
@@ -29,6 +33,11 @@ impl Terminal for RealTerminal {
         cfmakeraw(&mut raw);
         tcsetattr(stdin.as_fd(), SetArg::TCSANOW, &raw)?;
         Ok(Box::new(RawModeGuard(saved)))
+    }
+
+    fn columns(&self) -> Option<u16> {
+        let size = rustix::termios::tcgetwinsize(io::stderr()).ok()?;
+        (size.ws_col > 0).then_some(size.ws_col)
     }
 }
 

@@ -26,6 +26,7 @@ use gantry_model::names::InstanceName;
 use gantry_model::opcodes::{InstanceCreate, JobStatus, NewJob, OpCode, OpRequest};
 use gantry_model::query::{Cell, FieldKind, Resource, Table};
 use gantry_model::rpc::calls::ProgramResult;
+use gantry_model::rpc::progress::{Activity, Progress};
 use gantry_model::tags::check_tags;
 use gantry_model::units::Timestamp;
 use gantry_wire::{AskError, Envelope, Message, NotDelivered, decode, encode};
@@ -132,6 +133,15 @@ fn job_change(status: JobStatus, log: &[(LogKind, &str)], first_serial: u64) -> 
     JobChange { status, log: lines.collect(), fault: None, results: Vec::new(), waits_for: None }
 }
 
+/// A report that `done_gib` of 4 GiB of memory have been migrated.
+fn migration_report(done_gib: u64, serial: u64) -> JobChange {
+    let progress = Progress::new(Activity::Migration, done_gib << 30, 4 << 30);
+    let text = progress.to_string();
+    let mut change = job_change(JobStatus::Running, &[(LogKind::Message, text.as_str())], serial);
+    change.log[0].progress = Some(Box::new(progress));
+    change
+}
+
 /// A job that failed its prerequisite check.
 fn prerequisite_failure(fault: Fault) -> JobChange {
     failed_job(Fault { prerequisite: true, ..fault })
@@ -213,6 +223,13 @@ fn script(op: &OpRequest) -> VecDeque<JobChange> {
             // This job never finishes.
             return VecDeque::new();
         }
+        // A delay of 4.25 seconds stands in for a job that reports progress.
+        OpCode::TestDelay(op) if op.duration.0.0 == 4_250 => vec![
+            migration_report(1, 1),
+            migration_report(2, 2),
+            job_change(JobStatus::Running, &[(LogKind::Message, "* switching over")], 3),
+            success(),
+        ],
         OpCode::NodeRemove(_) => {
             vec![prerequisite_failure(Fault::new(
                 FaultCode::WrongState,

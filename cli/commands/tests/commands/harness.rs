@@ -73,6 +73,7 @@ pub(crate) struct Session {
     pub(crate) machine: Arc<FakeMachine>,
     pub(crate) stdin: Vec<u8>,
     pub(crate) stdin_is_terminal: bool,
+    pub(crate) stdout_is_terminal: bool,
     pub(crate) stderr_is_terminal: bool,
     pub(crate) env: BTreeMap<String, String>,
     pub(crate) interrupted: bool,
@@ -88,6 +89,10 @@ impl Terminal for CountingTerminal {
     fn raw(&self) -> io::Result<Box<dyn Send>> {
         self.0.lock().0 += 1;
         Ok(Box::new(CountingGuard(self.0.clone())))
+    }
+
+    fn columns(&self) -> Option<u16> {
+        Some(80)
     }
 }
 
@@ -135,6 +140,7 @@ impl Session {
             machine: Arc::new(FakeMachine::default()),
             stdin: Vec::new(),
             stdin_is_terminal: false,
+            stdout_is_terminal: false,
             stderr_is_terminal: false,
             env: BTreeMap::new(),
             interrupted: false,
@@ -188,7 +194,7 @@ impl Session {
             stderr: Box::new(stderr.clone()),
             stdin,
             stdin_is_terminal: self.stdin_is_terminal,
-            stdout_is_terminal: false,
+            stdout_is_terminal: self.stdout_is_terminal,
             stderr_is_terminal: self.stderr_is_terminal,
             env: self.env.iter().map(|(name, value)| (name.into(), value.into())).collect(),
             // A small file, because `gantry install` copies it.

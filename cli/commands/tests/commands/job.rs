@@ -179,3 +179,24 @@ async fn output_replaces_the_status_line() {
     let last = status_lines.last().copied().unwrap_or_default();
     assert!(last.starts_with("Job 104 for db1 has failed"), "{status_lines:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_bar_replaces_progress_lines_unless_stdout_is_redirected() {
+    for stdout_is_terminal in [true, false] {
+        let session = Session { stdout_is_terminal, stderr_is_terminal: true, ..Session::new() };
+        // This slows down the replies about all jobs, so that the status line is drawn.
+        let _output = session.run("gnt-debug delay --submit -n node1.example 2.5").await;
+        let output = session.run("gnt-debug delay -n node1.example 4.25").await;
+
+        let n_printed = output.stdout.matches("* memory transfer progress: ").count();
+        assert_eq!(n_printed, if stdout_is_terminal { 0 } else { 2 }, "{}", output.stdout);
+        assert!(output.stdout.contains("* switching over"), "{}", output.stdout);
+
+        let status_lines: Vec<&str> = output.stderr.split("\r\u{1b}[K").collect();
+        let bar = "Migrating memory [==========>         ] 2.00 GiB/4.00 GiB, 1.00 GiB/s, 2s left";
+        assert!(status_lines.contains(&bar), "{status_lines:?}");
+        let last_drawn = status_lines.iter().rfind(|line| !line.is_empty()).expect("a status line");
+        assert!(last_drawn.starts_with("job 102: "), "{status_lines:?}");
+        assert_eq!(status_lines.last(), Some(&""));
+    }
+}

@@ -4,6 +4,7 @@ mod many;
 mod one;
 mod plan;
 pub mod progress;
+mod progress_bar;
 mod status_line;
 
 pub use many::{

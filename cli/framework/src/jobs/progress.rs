@@ -111,7 +111,8 @@ pub fn find_blocker(locks: &[LockRow], job: JobId) -> Option<String> {
 /// Waits until a job finishes.
 ///
 /// Unless `quiet` is set, it prints the job's log lines and, after a silence, what the job is
-/// waiting for. On a terminal, a status line also shows the job's `position` in its batch.
+/// waiting for. On a terminal, a status line also shows the job's `position` in its batch, and
+/// a bar that replaces the log's progress lines unless stdout is redirected.
 ///
 /// # Errors
 /// [`Failure::Client`] if the job does not exist or the cluster does not answer, and
@@ -157,6 +158,11 @@ pub async fn follow(
         waits_for = change.waits_for.as_ref().map(WaitReason::to_string);
         if !quiet {
             for line in &change.log {
+                status_line.record(line);
+                // A pipe or a file gets every line, because scripts may read them.
+                if status_line.has_bar() && ctx.io.stdout_is_terminal {
+                    continue;
+                }
                 let time = format_log_time(line.at, &(ctx.io.time_zone)());
                 ctx.print_line(&format!("{time} {}", line_text(line)))?;
             }
@@ -170,6 +176,9 @@ pub async fn follow(
         wait = if notices.is_done() { JOB_WAIT_MAX } else { NOTICE_DELAY };
         log.extend(change.log);
         if change.status.is_final() {
+            if status_line.has_bar() {
+                ctx.clear_status()?;
+            }
             let JobChange { status, fault, results, .. } = change;
             return Ok(JobEnd { job, status, fault, results, log });
         }

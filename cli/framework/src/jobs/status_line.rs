@@ -1,14 +1,16 @@
 //! The status line that a terminal shows while a command waits for a job.
 //!
 //! [`Context`] draws the line and clears it before other output. It is disabled with `--json` and
-//! if stderr is not a terminal.
+//! if stderr is not a terminal. While the job reports progress, the line is a progress bar.
 
 use std::time::Duration;
 
 use gantry_model::ids::JobId;
+use gantry_model::jobs::LogLine;
 use gantry_model::opcodes::JobStatus;
 use tokio::time::{Instant, sleep_until};
 
+use super::progress_bar::ProgressBar;
 use crate::context::Context;
 use crate::error::CommandError;
 
@@ -34,6 +36,8 @@ pub(super) struct StatusLine {
     started: Instant,
     next_redraw: Instant,
     is_enabled: bool,
+    /// Set while the last line of the log is a progress report.
+    bar: Option<ProgressBar>,
 }
 
 impl StatusLine {
@@ -41,7 +45,24 @@ impl StatusLine {
     pub(super) fn begin(ctx: &Context<'_>, quiet: bool) -> Self {
         let started = Instant::now();
         let is_enabled = ctx.io.stderr_is_terminal && !ctx.json() && !quiet;
-        Self { started, next_redraw: started + REDRAW_INTERVAL, is_enabled }
+        Self { started, next_redraw: started + REDRAW_INTERVAL, is_enabled, bar: None }
+    }
+
+    /// Takes note of the next line of the job's log. A progress report updates the bar, and any
+    /// other line removes it.
+    pub(super) fn record(&mut self, line: &LogLine) {
+        match line.progress.as_deref() {
+            Some(progress) if self.is_enabled => match &mut self.bar {
+                Some(bar) => bar.update(*progress, line.at),
+                None => self.bar = Some(ProgressBar::new(*progress, line.at)),
+            },
+            _ => self.bar = None,
+        }
+    }
+
+    /// Whether the line that was recorded last is shown as a bar.
+    pub(super) fn has_bar(&self) -> bool {
+        self.bar.is_some()
     }
 
     /// Completes when the line should be redrawn, or never if it is disabled.
@@ -53,7 +74,7 @@ impl StatusLine {
         }
     }
 
-    /// Shows the job's current status.
+    /// Shows the job's progress bar, or else its current status.
     ///
     /// # Errors
     /// `Failure::Stream` if the write fails.
@@ -67,11 +88,15 @@ impl StatusLine {
     ) -> Result<(), CommandError> {
         let BatchPosition { nth, n_jobs } = position;
         let prefix = if n_jobs > 1 { format!("[{nth}/{n_jobs}] ") } else { String::new() };
+        self.next_redraw = Instant::now() + REDRAW_INTERVAL;
+        if let Some(bar) = &self.bar {
+            let text = bar.render(&prefix, ctx.status_width());
+            return ctx.show_status(&text);
+        }
         let status = status.map_or("submitted", |status| status.as_str());
         let suffix = waits_for.map(|reason| format!(" for {reason}")).unwrap_or_default();
         let elapsed_s = self.started.elapsed().as_secs();
         let text = format!("{prefix}job {job}: {elapsed_s} s, {status}{suffix}");
-        self.next_redraw = Instant::now() + REDRAW_INTERVAL;
         ctx.show_status(&text)
     }
 }
