@@ -125,7 +125,7 @@ pub fn check(spec: &GuestSpec) -> Result<Vec<String>, HvError> {
         return Err(invalid("machine_version", &params.machine_version, accepted));
     }
     if shell_words::split(&params.kvm_extra).is_none() {
-        let accepted = "written as in a shell, with all quotes closed";
+        let accepted = "written as in a shell, with all quotes closed and without comments";
         return Err(invalid("kvm_extra", &params.kvm_extra, accepted));
     }
     devices::check(&spec.disks, params)?;

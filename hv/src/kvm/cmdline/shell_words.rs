@@ -2,11 +2,12 @@
 //!
 //! Variables and globs are not expanded, and the text is never passed to a real shell.
 
-/// Splits `text` into words. Returns `None` for an unclosed quote or a trailing backslash.
-///
-/// As in a shell, an unquoted `#` at the start of a word begins a comment.
+/// Splits `text` into words. Returns `None` for an unclosed quote, a trailing backslash, or an
+/// unquoted `#` at the start of a word, where shlex would silently drop the rest of the line.
 pub(crate) fn split(text: &str) -> Option<Vec<String>> {
-    shlex::split(text)
+    let words = shlex::split(text)?;
+    let without_comments = shlex::split(&text.replace('#', "x"))?;
+    (words.len() == without_comments.len()).then_some(words)
 }
 
 #[cfg(test)]
@@ -28,6 +29,12 @@ mod tests {
             let expected = words.iter().map(ToString::to_string).collect::<Vec<_>>();
             assert_eq!(split(text), Some(expected), "{text}");
         }
+    }
+
+    #[test]
+    fn a_comment_is_rejected_and_not_dropped() {
+        assert_eq!(split("-name #1 -no-reboot"), None);
+        assert_eq!(split("-name '#1' a#b"), Some(vec!["-name".into(), "#1".into(), "a#b".into()]));
     }
 
     #[test]
