@@ -38,7 +38,7 @@ use crate::doctor::{Host, run_checks};
 use crate::node_address::{choose_address, validate_address};
 
 /// For tests: names a failpoint in a node call or a commit at which the daemon kills itself
-/// ([`gantry_daemon::failpoints`]).
+/// (the daemon's module `failpoints`).
 const CRASH_AT_VARIABLE: &str = "GANTRY_CRASH_AT";
 
 /// Delay before retrying a failed restart of the node. A shorter one writes more often to a failing
