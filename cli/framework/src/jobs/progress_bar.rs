@@ -4,12 +4,13 @@
 //! log lines that arrive late or all at once, so the rate comes from the timestamps of the reports.
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use gantry_model::rpc::progress::{Activity, Progress};
 use gantry_model::units::Timestamp;
 use indicatif::{BinaryBytes, HumanDuration, ProgressDrawTarget, ProgressStyle, TermLike};
+use parking_lot::Mutex;
 
 const TEMPLATE: &str = "{prefix} [{wide_bar}] {msg}";
 
@@ -68,7 +69,7 @@ impl ProgressBar {
                 .with_message(message)
                 .with_position(self.progress.done.min(total));
             bar.force_draw();
-            return screen.lock().trim_end().to_owned();
+            return screen.text.lock().trim_end().to_owned();
         }
         while !figures.is_empty() {
             let line = format!("{label}: {}", figures.join(", "));
@@ -157,12 +158,6 @@ struct CapturedLine {
     text: Arc<Mutex<String>>,
 }
 
-impl CapturedLine {
-    fn lock(&self) -> MutexGuard<'_, String> {
-        self.text.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 impl TermLike for CapturedLine {
     fn width(&self) -> u16 {
         self.width
@@ -189,7 +184,7 @@ impl TermLike for CapturedLine {
     }
 
     fn write_str(&self, text: &str) -> io::Result<()> {
-        self.lock().push_str(text);
+        self.text.lock().push_str(text);
         Ok(())
     }
 
