@@ -51,8 +51,8 @@ fn formats_match_the_lock_file() {
 #[test]
 fn the_snapshot_header_format_includes_only_the_state_level() {
     let types = &formats()["$defs"];
-    let state = &types["SnapshotHead"]["properties"]["state"];
-    assert_eq!(state["$ref"], "#/$defs/StateOfAnyLevel");
-    let state = types["StateOfAnyLevel"]["properties"].as_object().expect("fields");
+    let state = &types["SnapshotHeader"]["properties"]["state"];
+    assert_eq!(state["$ref"], "#/$defs/StatePrefix");
+    let state = types["StatePrefix"]["properties"].as_object().expect("fields");
     assert_eq!(state.keys().collect::<Vec<_>>(), ["level"]);
 }

@@ -36,7 +36,7 @@ pub(crate) struct Args {
     )]
     hosts: Vec<String>,
     /// File with one machine on each line
-    #[arg(short = 'f', long, value_name = "FILE", conflicts_with = "read_hosts")]
+    #[arg(short = 'f', long, value_name = "FILE", conflicts_with = "hosts")]
     hostfile: Option<PathBuf>,
     /// Shell command to run
     #[arg(short, long, value_name = "COMMAND", required_unless_present = "executable")]
