@@ -29,7 +29,7 @@ const DEFAULT_COLUMNS: [&str; 5] = ["name", "state", "epoch", "since", "hypervis
 /// List the guests that run on this machine or were last started here
 ///
 /// This works without a master, and also shows whether the node can reach one. The epoch counts the
-/// starts of an instance: if the cluster has a higher epoch, the guest here is outdated. `AtLeast`
+/// starts of an instance: if the cluster has a higher epoch, the guest here is outdated. `Since`
 /// is the time of the last start.
 ///
 /// Example: gantry local list

@@ -117,7 +117,7 @@ fn route<F: Future<Output = ApiResult> + Send + 'static>(
     )
 }
 
-/// Defines a route, such as `"REPLACE /path"`, that submits an opcode and requires write access.
+/// Defines a route, such as `"PUT /path"`, that submits an opcode and requires write access.
 fn job(request: &'static str, op_id: &'static str, summary: &'static str) -> Route {
     let action = Action::Job(JobTemplate { op_id, ..JobTemplate::default() });
     let route = Route::new(request, Permission::Cluster(Level::Write), summary, action);
