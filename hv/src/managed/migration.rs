@@ -1,5 +1,5 @@
-//! Live migration of managed guests. The records decide where the guest executes; a [`Migrator`]
-//! only transfers its memory.
+//! Live migration of managed guests. Each node's record of the guest determines whether that node
+//! may run it; a [`Migrator`] only transfers its memory.
 
 use std::sync::Arc;
 use std::time::Duration;

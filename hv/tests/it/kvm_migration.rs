@@ -122,7 +122,8 @@ async fn an_isolated_guest_migrates_with_a_floppy_and_a_cd() {
     read_console_until(&*new, &spec, "TICK").await;
 }
 
-// The source may not notice: it may have sent everything before the target finds the mismatch.
+// The source may not notice the failure: it may have sent everything before the target finds the
+// mismatch.
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn a_failed_incoming_migration_reports_qemus_error_and_the_source_resumes() {

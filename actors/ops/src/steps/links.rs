@@ -32,7 +32,7 @@ pub(crate) fn free_ports<'a>(
 }
 
 /// Assigns a port and a new secret to each link without a port, and updates the addresses of all
-/// links. A link that had a port before keeps its minor.
+/// links. If a port was cleared for reassignment, the DRBD minor stays the same.
 pub(crate) fn assign_links(
     state: &ClusterState,
     facts: &Facts,

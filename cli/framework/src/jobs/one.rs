@@ -99,7 +99,7 @@ pub async fn run_modify(
     options: SubmitArgs,
 ) -> Result<(), CommandError> {
     let Some(end) = run_one(ctx, request, options).await? else { return Ok(()) };
-    // The opcodes that modify nodes and groups have the same type of result.
+    // The opcodes that modify nodes and groups return the same type as `InstanceSetParams`.
     let changes = end.output::<InstanceSetParams>()?.unwrap_or_default();
     if ctx.json() || changes.is_empty() {
         return Ok(());

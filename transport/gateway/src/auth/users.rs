@@ -78,7 +78,8 @@ fn split_line(line: &str) -> Option<[&str; 3]> {
 }
 
 impl Users {
-    /// Skips invalid lines instead of rejecting the file, so that a removed user stays removed.
+    /// Skips invalid lines. Rejecting the file would keep the old one in force, including users
+    /// who were just removed.
     fn parse(text: &str) -> (Self, Vec<String>) {
         let mut users = Self::default();
         let mut problems = Vec::new();
