@@ -77,13 +77,6 @@ list_struct! {
     }
 }
 
-impl SubmittedJobs {
-    /// The ids, in the order of submission.
-    pub fn ids(&self) -> impl Iterator<Item = JobId> {
-        self.jobs.iter().map(|job| job.id)
-    }
-}
-
 /// The result of [`InstanceMultiAlloc`](super::InstanceMultiAlloc).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BatchAllocation {

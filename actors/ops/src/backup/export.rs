@@ -104,10 +104,6 @@ pub(super) fn describe_stale_replicas(
     Ok(messages)
 }
 
-fn provider(disk: &Disk) -> Option<&str> {
-    disk.location.provider()
-}
-
 /// Decides whether to take snapshots of a guest that is meant to run during the export.
 ///
 /// If snapshots are impossible, returns `false` with `long_sleep` and `WrongState` without it.
@@ -119,7 +115,7 @@ fn should_use_snapshots(
 ) -> Result<bool, Fault> {
     let mut obstacle = (snapshot_pairs(instance).is_none())
         .then(|| format!("disks of template {} cannot be captured", instance.disk_template));
-    for name in instance.disks.iter().filter_map(provider) {
+    for name in instance.disks.iter().filter_map(|disk| disk.location.provider()) {
         let provider_info = require_answer(facts, node, &TypedQuery::providers())?
             .iter()
             .find(|info| info.name == name);
@@ -226,7 +222,7 @@ impl LogicalUnit for BackupExport {
         queries.extend(runs_script(self, instance).then_some((node, FactQuery::OsDefinitions)));
         let image = HelperGuest::zeroing_image_query(state).filter(|_| self.zero_free_space);
         queries.extend(image.map(|query| (node, query.into())));
-        let has_provider = instance.disks.iter().any(|disk| provider(disk).is_some());
+        let has_provider = instance.disks.iter().any(|disk| disk.location.provider().is_some());
         queries.extend(has_provider.then_some((node, FactQuery::Providers)));
         if may_restart(self, instance) || self.zero_free_space {
             let spec = guest::spec(state, instance, state.next_epoch(instance))?;

@@ -27,14 +27,15 @@ pub(super) fn is_restored_live(disk: &Disk) -> bool {
 /// Checks that a live restore is possible. QEMU must open the disks as files or devices on the
 /// node, because the daemon writes to them too.
 pub(super) fn check(plan: &Plan) -> Result<(), Fault> {
-    let is_in_userspace = |disk: &Disk| disk.location.is_userspace();
     let problem = match &plan.spec.hvparams {
         _ if !plan.instance.disks.iter().any(is_restored_live) => "no disks",
         HvParams::Kvm(kvm) if kvm.disk_type.is_passthrough() => "SCSI passthrough",
         HvParams::Kvm(kvm) if kvm.security_model == SecurityModel::User && !kvm.use_chroot => {
             "security_model=user without use_chroot"
         }
-        HvParams::Kvm(_) if plan.instance.disks.iter().any(is_in_userspace) => "access=userspace",
+        HvParams::Kvm(_) if plan.instance.disks.iter().any(|disk| disk.location.is_userspace()) => {
+            "access=userspace"
+        }
         HvParams::Kvm(_) => return Ok(()),
         _ => "other hypervisors than kvm",
     };
