@@ -122,6 +122,6 @@ impl ClusterState {
     #[must_use]
     pub fn has_exclusive_storage(&self, node: &gantry_model::config::Node) -> bool {
         let defaults = self.defaults_in(node.group);
-        defaults.is_some_and(|defaults| defaults.node_parameters(&node.ndparams).exclusive_storage)
+        defaults.is_some_and(|defaults| defaults.has_exclusive_storage(&node.ndparams))
     }
 }

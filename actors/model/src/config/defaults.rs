@@ -39,10 +39,21 @@ impl<'a> Defaults<'a> {
     /// The out-of-band program of a node with these overrides. `!` disables an inherited one.
     #[must_use]
     pub fn oob_program(self, overrides: &'a NodeOverrides) -> Option<&'a str> {
-        let group_level = self.group.map(|group| &group.settings.ndparams);
-        let levels = [Some(overrides), group_level, Some(&self.cluster.settings.ndparams)];
-        let program = levels.into_iter().flatten().find_map(|level| level.oob_program.as_deref());
+        let program = self.node_levels(overrides).find_map(|level| level.oob_program.as_deref());
         program.filter(|program| !["", "!"].contains(program))
+    }
+
+    /// Whether a node with these overrides has exclusive storage. Unlike
+    /// [`Self::node_parameters`] it does not allocate, because `verify` asks for every instance.
+    #[must_use]
+    pub fn has_exclusive_storage(self, overrides: &'a NodeOverrides) -> bool {
+        self.node_levels(overrides).find_map(|level| level.exclusive_storage) == Some(true)
+    }
+
+    /// The levels that can set a node parameter, starting with the one that wins.
+    fn node_levels(self, overrides: &'a NodeOverrides) -> impl Iterator<Item = &'a NodeOverrides> {
+        let group_level = self.group.map(|group| &group.settings.ndparams);
+        [Some(overrides), group_level, Some(&self.cluster.settings.ndparams)].into_iter().flatten()
     }
 
     /// The disk parameters that the group or the cluster sets.

@@ -80,10 +80,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
 fn node_parameters(node: &NodeDetails, group: Option<&NodeGroup>) -> Info {
     let mut parameters = effective_parameters(&node.ndparams, &node.custom_ndparams);
     if let (Info::Map(entries), Some(group)) = (&mut parameters, group) {
-        for (_, value) in entries
-            .iter_mut()
-            .filter(|(name, _)| group.settings.ndparams.to_texts().contains_key(name))
-        {
+        let set_by_group = group.settings.ndparams.to_texts();
+        for (_, value) in entries.iter_mut().filter(|(name, _)| set_by_group.contains_key(name)) {
             if let Info::Inherited(inherited) = value {
                 *value = Info::Text(format!("default ({inherited}) from group {}", group.name));
             }
