@@ -1,6 +1,6 @@
 //! Tracks which nodes are down, so that jobs do not wait for them while holding locks.
 //!
-//! Every node in use keeps a connection to the master and reconnects by itself. A node that has
+//! Every node in use keeps a connection to the master and restores a lost one. A node that has
 //! been disconnected for a while is down or partitioned. The cluster actor records the link's
 //! events here, and jobs read them. A node that hosts jobs for the master has no such information.
 

@@ -1,6 +1,6 @@
 //! The observed state: what the nodes have reported about themselves and their guests.
 //!
-//! A node daemon numbers its events, starting anew at each boot. The observed state applies them in
+//! A node daemon numbers its events, starting over at each boot. The observed state applies them in
 //! order, asks for missing events, and asks for a full report if it does not know that boot. It
 //! only serves queries and makes no decisions.
 

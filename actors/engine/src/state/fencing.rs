@@ -57,7 +57,7 @@ pub enum FencingEffect {
         /// The jobs, in submission order.
         jobs: Vec<NewJob>,
     },
-    /// So many nodes are silent that the leader or the network is probably at fault. No node is
+    /// Too many nodes are silent, so the leader or the network is probably at fault. No node is
     /// fenced.
     TooManySilent { silent: Vec<NodeName> },
     /// A job of an earlier attempt has failed. The instances stay where they are until the retry.

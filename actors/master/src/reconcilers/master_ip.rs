@@ -42,7 +42,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(5);
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(70);
 
 /// Timeout for the former master to confirm the release. Usually it is dead or partitioned and
-/// loses the address by itself. Nothing waits for its reply.
+/// loses the address automatically. Nothing waits for its reply.
 const FORMER_MASTER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long the end of a master term waits for the release, which the node performs in any case. A
@@ -206,7 +206,7 @@ async fn release(context: &MasterContext, reconciled: Revision, timeout: Duratio
         failure.as_ref(),
         before.failure.as_ref(),
     );
-    // After a failure, the node keeps retrying by itself.
+    // After a failure, the node keeps retrying without another request.
     context.master_ip.set(IpState { held: None, failure, reconciled });
 }
 

@@ -348,7 +348,7 @@ impl CallHandler for NodeImage {
                 ImageAction::Write { disk } => ("write the image to disk 0", Some(disk)),
                 ImageAction::Remove => ("remove the image", None),
             };
-            // A prefetch monitors free space and cleans up by itself.
+            // A prefetch monitors free space and removes its own files.
             let takes_space = !matches!(
                 self.action,
                 ImageAction::Write { .. } | ImageAction::Prefetch { .. } | ImageAction::Remove

@@ -444,7 +444,7 @@ fn hook(state: &ClusterState, nodes: impl IntoIterator<Item = NodeUuid>) -> Hook
     Hook::on_nodes("instance-add", HookObject::Instance, nodes)
 }
 
-/// Checks each hypervisor parameter by itself. Conflicts between them depend on the cluster's
+/// Checks each hypervisor parameter alone. Conflicts between them depend on the cluster's
 /// defaults and are checked later.
 fn hvparams_of(op: &InstanceCreate, kind: HypervisorKind) -> Result<HvOverrides, Fault> {
     match op.hvparams.names().find(|name| CLUSTER_ONLY.contains(name)) {

@@ -42,7 +42,7 @@ inherited_params! {
         meta_barriers "meta-barriers": bool = false;
         /// Over how many physical volumes the metadata is striped.
         meta_stripes "meta-stripes": u64 = 1;
-        /// The volume group for metadata. Unless a level sets it, that of the data is used.
+        /// The volume group for metadata. By default, the data's volume group is used.
         metavg "metavg": String = "xenvg".to_owned();
         /// More options for `drbdsetup connect`.
         net_custom "net-custom": String = String::new();

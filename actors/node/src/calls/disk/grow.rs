@@ -36,7 +36,7 @@ pub(crate) async fn disk_capacity(env: &NodeEnv, disk: &Volume) -> Result<Fact, 
         && size > Some(disk.size)
         && mirror.state(disk).await.map_err(to_fault)?.role.is_none()
     {
-        // The size was that of the replica's backing volume. No guest has seen its padding.
+        // The size came from the replica's backing volume. No guest has seen its padding.
         size = Some(disk.size);
     }
     let in_use = volume.is_some_and(|volume| volume.in_use);
