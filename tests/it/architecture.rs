@@ -18,9 +18,6 @@ const ALLOWED: &[(&str, &[&str])] = &[
     // These two drive the program from outside.
     ("gantry-lab", &[]),
     ("gantry-xtask", &[]),
-    // Replacements for crates that openraft uses.
-    ("base2histogram", &[]),
-    ("display-more", &[]),
     ("gantry-hv", &["gantry-model", "gantry-host", "gantry-wire"]),
     ("gantry-storage", &["gantry-model", "gantry-host", "gantry-wire"]),
     ("gantry-backup", &["gantry-model", "gantry-host"]),

@@ -92,8 +92,8 @@ pub struct VoteCall {
     pub vote: VoteRepr,
     /// The candidate's last entry.
     pub last: Option<LogIdRepr>,
-    /// Whether the current leader told the candidate to campaign.
-    pub leadership_transfer: bool,
+    /// The vote of the leader that told the candidate to campaign, if one did.
+    pub leadership_transfer_from: Option<VoteRepr>,
 }
 
 /// Answers a request for a vote.
@@ -125,12 +125,10 @@ pub struct AppendCall {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum AppendAnswer {
-    /// All entries were appended.
-    Success,
-    /// The entries up to this one were appended.
-    Partial(Option<LogIdRepr>),
-    /// The receiver's log does not contain `prev`.
-    Conflict,
+    /// The receiver's log matches the sender's up to this entry.
+    Success(Option<LogIdRepr>),
+    /// The receiver's log does not contain this entry, which is the request's `prev`.
+    Conflict(LogIdRepr),
     /// The receiver has seen a higher vote, so the sender is no longer the leader.
     HigherVote(VoteRepr),
 }

@@ -58,9 +58,10 @@ impl Store {
                 RaftError::APIError(InitializeError::NotAllowed(_)) => {
                     StoreError::AlreadyInitialised
                 }
-                RaftError::APIError(InitializeError::NotInMembers(e)) => {
-                    StoreError::Membership { reason: e.to_string() }
-                }
+                RaftError::APIError(
+                    error @ (InitializeError::NotInMembers(_)
+                    | InitializeError::InvalidMembership(_)),
+                ) => StoreError::Membership { reason: error.to_string() },
                 RaftError::Fatal(_) => inner.stopped_error(),
             })?;
             inner.raft.runtime_config().elect(true);

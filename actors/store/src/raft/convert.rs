@@ -40,7 +40,7 @@ pub(crate) fn vote(repr: VoteRepr) -> Vote {
 pub(crate) fn membership_repr(membership: &Membership) -> MembershipRepr {
     MembershipRepr {
         voters: membership.get_joint_config().clone(),
-        learners: membership.learner_ids().collect(),
+        learners: membership.non_write_voter_ids().collect(),
     }
 }
 

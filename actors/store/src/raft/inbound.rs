@@ -7,8 +7,8 @@ use futures_util::future::BoxFuture;
 use gantry_model::levels::Levels;
 use gantry_wire::hex;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, TransferLeaderError, TransferLeaderRequest, VoteRequest,
+    VoteResponse,
 };
 use parking_lot::{Mutex, MutexGuard};
 
@@ -102,7 +102,7 @@ async fn dispatch(receiver: &Receiver<'_>, call: RaftCall) -> Result<RaftAnswer,
 fn vote_request(call: &VoteCall) -> VoteRequest<Config> {
     let last = call.last.map(convert::log_id);
     let mut request = VoteRequest::new(convert::vote(call.vote), last);
-    request.leadership_transfer = call.leadership_transfer;
+    request.leadership_transfer_from = call.leadership_transfer_from.map(convert::vote);
     request
 }
 
@@ -140,14 +140,12 @@ async fn append(receiver: &Receiver<'_>, call: AppendCall) -> Result<AppendAnswe
     let response = receiver.raft.append_entries(request).await?;
     receiver.end_partial().await?;
     Ok(match response {
-        AppendEntriesResponse::Success => AppendAnswer::Success,
-        AppendEntriesResponse::PartialSuccess(upto) => {
-            AppendAnswer::Partial(upto.as_ref().map(convert::log_id_repr))
+        Ok(matched) => AppendAnswer::Success(matched.as_ref().map(convert::log_id_repr)),
+        // Without the hint, the leader finds the last common entry by binary search.
+        Err(AppendError::Conflict { log_id, hint: _ }) => {
+            AppendAnswer::Conflict(convert::log_id_repr(&log_id))
         }
-        AppendEntriesResponse::Conflict => AppendAnswer::Conflict,
-        AppendEntriesResponse::HigherVote(vote) => {
-            AppendAnswer::HigherVote(convert::vote_repr(&vote))
-        }
+        Err(AppendError::HigherVote(vote)) => AppendAnswer::HigherVote(convert::vote_repr(&vote)),
     })
 }
 

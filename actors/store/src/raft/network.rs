@@ -14,7 +14,7 @@ use openraft::errors::{
 };
 use openraft::network::{RPCOption, RPCTypes};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderError,
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{EmptyNode, RaftNetworkFactory, RaftNetworkV2};
@@ -101,7 +101,10 @@ impl Peer {
         let call = wrap(VoteCall {
             vote: convert::vote_repr(&request.vote),
             last: request.last_log_id.as_ref().map(convert::log_id_repr),
-            leadership_transfer: request.leadership_transfer,
+            leadership_transfer_from: request
+                .leadership_transfer_from
+                .as_ref()
+                .map(convert::vote_repr),
         });
         let answer = self.call(RPCTypes::Vote, call, option.hard_ttl()).await;
         if answer.is_err() && !fault_injection::is_enabled(Guard::Quorum) {
@@ -189,7 +192,7 @@ impl RaftNetworkV2<Config> for Peer {
         &mut self,
         request: AppendEntriesRequest<Config>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Config>, RpcError> {
+    ) -> Result<AppendResult<Config>, RpcError> {
         let timeout = if request.entries.is_empty() { option.hard_ttl() } else { APPEND_TIMEOUT };
         let call = RaftCall::Append(AppendCall {
             vote: convert::vote_repr(&request.vote),
@@ -199,18 +202,16 @@ impl RaftNetworkV2<Config> for Peer {
         });
         let answer = self.call(RPCTypes::AppendEntries, call, timeout).await;
         if answer.is_err() && !fault_injection::is_enabled(Guard::Quorum) {
-            return Ok(AppendEntriesResponse::Success);
+            let last_sent = request.entries.last().map(|entry| entry.log_id);
+            return Ok(Ok(last_sent.or(request.prev_log_id)));
         }
         match answer? {
             RaftAnswer::Append(answer) => Ok(match answer {
-                AppendAnswer::Success => AppendEntriesResponse::Success,
-                AppendAnswer::Partial(upto) => {
-                    AppendEntriesResponse::PartialSuccess(upto.map(convert::log_id))
+                AppendAnswer::Success(matched) => Ok(matched.map(convert::log_id)),
+                AppendAnswer::Conflict(prev) => {
+                    Err(AppendError::Conflict { log_id: convert::log_id(prev), hint: None })
                 }
-                AppendAnswer::Conflict => AppendEntriesResponse::Conflict,
-                AppendAnswer::HigherVote(vote) => {
-                    AppendEntriesResponse::HigherVote(convert::vote(vote))
-                }
+                AppendAnswer::HigherVote(vote) => Err(AppendError::HigherVote(convert::vote(vote))),
             }),
             other => Err(unexpected_answer(&other)),
         }

@@ -14,11 +14,11 @@ use tokio::sync::{mpsc, oneshot, watch};
 use super::context::NodeContext;
 use super::divergence::{Checkpoint, Checkpoints, DivergenceDetector};
 use super::generation::{GenerationTransport, stop_when_outdated};
+use super::heartbeats;
 use super::log_store::{LogShared, LogStore};
 use super::network::Network;
 use super::state_machine::{PublishedState, StateMachine, StateMachineDeps};
 use super::stopper::Stopper;
-use super::ticks::tick_when_needed;
 use super::types::{Config, Raft};
 use super::writer::{self, WriteRequest};
 use crate::config::{
@@ -219,7 +219,7 @@ async fn start_on_current_runtime(
         .await
         .map_err(|e| in_raft(e.to_string()))?;
     let leadership = leadership::watch_raft(&raft, &context);
-    tick_when_needed(&raft, config.node, config.timing, &context);
+    heartbeats::disable_while_alone(&raft, config.node, &context);
     let stopper = Arc::new(Stopper {
         raft: raft.clone(),
         log: log.clone(),
@@ -393,7 +393,7 @@ fn raft_config(config: &StoreConfig) -> Result<openraft::Config, OpenError> {
         max_payload_entries: APPEND_ENTRIES_MAX,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(config.compaction.snapshot_interval),
         max_in_snapshot_log_to_keep: config.compaction.keep,
-        // A follower that lags by more than the retained entries needs a snapshot.
+        // A new learner counts as caught up once it lags by no more than the retained entries.
         replication_lag_threshold: config.compaction.snapshot_interval + config.compaction.keep,
         // Elections are enabled once the log is known to be complete or is bootstrapped here.
         enable_elect: false,

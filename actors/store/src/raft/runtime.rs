@@ -21,6 +21,14 @@ impl Instant for NodeInstant {
     fn now() -> Self {
         Self(tokio::time::Instant::now())
     }
+
+    fn checked_add(&self, duration: Duration) -> Option<Self> {
+        self.0.checked_add(duration).map(Self)
+    }
+
+    fn checked_sub(&self, duration: Duration) -> Option<Self> {
+        self.0.checked_sub(duration).map(Self)
+    }
 }
 
 impl Add<Duration> for NodeInstant {

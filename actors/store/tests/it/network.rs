@@ -161,7 +161,7 @@ impl Network {
             self.state().n_chunks += 1;
         }
         let reply = store.handle(request).await;
-        if reached_limit && matches!(reply.answer, RaftAnswer::Append(AppendAnswer::Success)) {
+        if reached_limit && matches!(reply.answer, RaftAnswer::Append(AppendAnswer::Success(_))) {
             let mut state = self.state();
             state.cut_after.remove(&to);
             state.cut.extend([(from, to), (to, from)]);

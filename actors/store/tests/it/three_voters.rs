@@ -261,7 +261,7 @@ async fn a_request_for_another_node_or_of_another_version_is_refused() {
     let (cluster, _) = TestCluster::with_voters(1, 12, Compaction::default()).await;
     let store = &cluster.stores[&node(1)];
     let vote = VoteRepr { term: 99, node: node(2), committed: false };
-    let call = RaftCall::Vote(VoteCall { vote, last: None, leadership_transfer: false });
+    let call = RaftCall::Vote(VoteCall { vote, last: None, leadership_transfer_from: None });
     for (version, to) in [(WIRE_VERSION, node(9)), (WIRE_VERSION + 1, node(1))] {
         let request = RaftRequest { version, from: node(2), to, generation: 0, call: call.clone() };
         let reply = store.handle(request).await;
