@@ -129,7 +129,7 @@ const BANNED: &[(&str, &[&str])] = &[
     ("gantry-gateway", &["actix", "actix-rt"]),
     ("gantry-hv", &["actix", "actix-rt"]),
     ("gantry-storage", &["actix", "actix-rt"]),
-    ("gantry-backup", &["tokio", "actix", "actix-rt"]),
+    ("gantry-backup", &["actix", "actix-rt"]),
     // Sends in actix have no bound and no deadline, so these crates go through `gantry-runtime`.
     ("gantry-store", &["actix", "actix-rt"]),
     ("gantry-master", &["actix", "actix-rt"]),

@@ -20,7 +20,7 @@ use uuid::Uuid;
 use crate::directory::Directory;
 use crate::error::{BackupError, io_error};
 use crate::map::DiskMap;
-use crate::s3::S3;
+use crate::s3::{Credentials, S3};
 use crate::seal::{BlobId, Keys};
 use crate::store::{BufferPool, Store, in_parallel};
 
@@ -131,8 +131,11 @@ impl Archive {
         let store: Box<dyn Store> = match RepositoryLocation::parse(&repository.place) {
             Ok(RepositoryLocation::Directory(path)) => Box::new(Directory(path.into())),
             Ok(RepositoryLocation::S3(place)) => {
-                let keys = [secret(ACCESS_KEY)?, secret(SECRET_KEY)?];
-                let s3 = S3::new(&place, &repository.region, keys);
+                let credentials = Credentials {
+                    access_key: secret(ACCESS_KEY)?,
+                    secret_key: secret(SECRET_KEY)?,
+                };
+                let s3 = S3::new(&place, &repository.region, credentials);
                 Box::new(s3.map_err(io_error("use", &repository.place))?)
             }
             Err(error) => return Err(BackupError::Settings(error.to_string())),

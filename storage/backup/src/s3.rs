@@ -1,207 +1,264 @@
-//! Stores a repository under a prefix of an S3 bucket. Listings must be strongly consistent, as
-//! they are in AWS and Ceph.
+//! Stores a repository under a prefix of an S3 bucket.
+//!
+//! Listings must be strongly consistent, as they are in AWS and Ceph. `object_store` builds, signs
+//! and retries the requests, and [`client`] checks each response before `object_store` sees it.
 
+mod client;
+mod error;
+mod runtime;
+#[cfg(test)]
+mod tests;
+mod xml;
+
+use std::collections::HashSet;
 use std::io;
-use std::sync::Arc;
 use std::time::Duration;
 
+use gantry_http::Trust;
+use gantry_http::reqwest::{Client, ClientBuilder, StatusCode};
 use gantry_model::config::backups::S3Location;
-use rusty_s3::actions::ListObjectsV2;
-use rusty_s3::{Bucket, Credentials, S3Action, UrlStyle};
-use ureq::http::{Response, StatusCode};
-use ureq::tls::{PemItem, RootCerts, TlsConfig};
-use ureq::{Agent, Body};
+use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::list::{PaginatedListOptions, PaginatedListStore};
+use object_store::path::Path;
+use object_store::{BackoffConfig, ListResult, ObjectStoreExt, PutPayload, RetryConfig};
 
-use crate::store::{OBJECT_BYTES_MAX, Store};
-
-/// How long a presigned URL is valid. A lower value fails if a clock is slightly off.
-const SIGNATURE_LIFETIME: Duration = Duration::from_secs(900);
+use self::client::CheckedClient;
+use self::error::S3Error;
+use self::runtime::BackgroundRuntime;
+use self::xml::Continuation;
+use crate::store::Store;
 
 /// The timeout for one object. A lower value fails on links slower than 1 Mbit/s.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(90);
+
+/// Each retry waits this long again for a server that is unreachable.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The delay before each retry. Together they outlast the restart of a gateway.
-const RETRY_DELAYS_MS: [u64; 4] = [200, 1_000, 4_000, 10_000];
+/// The retries outlast the restart of a gateway, which takes about 15 seconds. The delay is
+/// constant because `object_store` draws a growing one at random, so it may not grow at all.
+const RETRY: RetryConfig = RetryConfig {
+    backoff: BackoffConfig {
+        init_backoff: Duration::from_secs(2),
+        max_backoff: Duration::from_secs(2),
+        base: 2.0,
+    },
+    max_retries: 8,
+    // Long enough to retry after a timeout. A retry reuses the signature, which is valid for 15
+    // minutes.
+    retry_timeout: Duration::from_secs(300),
+};
 
 const N_WORKERS: usize = 8;
 
-/// Where Debian and Red Hat keep their trusted CA certificates.
-const CA_BUNDLES: [&str; 2] =
-    ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt"];
+/// The size of a page of a listing. AWS returns no more.
+const PAGE_KEYS_MAX: usize = 1_000;
 
+/// Ends a listing that a faulty server would continue forever. A directory of blobs reaches this
+/// limit in a repository of several PiB.
+const PAGES_MAX: usize = 20_000;
+
+/// The keys that sign requests.
+#[derive(Clone, Copy)]
+pub(crate) struct Credentials<'a> {
+    pub(crate) access_key: &'a str,
+    pub(crate) secret_key: &'a str,
+}
+
+/// A repository in a bucket. Any thread may use or drop it, even one that runs async tasks.
 pub(crate) struct S3 {
-    agent: Agent,
-    bucket: Bucket,
-    credentials: Credentials,
+    bucket: AmazonS3,
     /// Empty, or ending with a slash.
     prefix: String,
-}
-
-fn load_root_certs() -> io::Result<RootCerts> {
-    let pem = CA_BUNDLES.iter().find_map(|path| std::fs::read(path).ok());
-    let pem = pem.ok_or_else(|| io::Error::other("this node lacks the package ca-certificates"))?;
-    let certificates = ureq::tls::parse_pem(&pem).filter_map(|item| match item {
-        Ok(PemItem::Certificate(certificate)) => Some(certificate),
-        _ => None,
-    });
-    Ok(RootCerts::from(certificates))
-}
-
-/// Extracts only the error code, because the rest of the document may repeat the signed request.
-fn error_code(body: &[u8]) -> String {
-    let text = String::from_utf8_lossy(body);
-    let code = text.split_once("<Code>").unwrap_or_default().1;
-    code.chars().take_while(char::is_ascii_alphanumeric).take(64).collect()
+    runtime: BackgroundRuntime,
 }
 
 impl S3 {
+    /// Sends no request. Fails if the trusted CAs cannot be read.
     pub(crate) fn new(
         location: &S3Location<'_>,
         region: &str,
-        keys: [&str; 2],
+        credentials: Credentials<'_>,
     ) -> io::Result<Self> {
-        let endpoint = location.endpoint.parse().map_err(io::Error::other)?;
-        let bucket =
-            Bucket::new(endpoint, UrlStyle::Path, location.bucket.to_owned(), region.to_owned());
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let mut tls = TlsConfig::builder().unversioned_rustls_crypto_provider(provider);
-        if location.endpoint.starts_with("https:") {
-            tls = tls.root_certs(load_root_certs()?);
-        }
-        let config = Agent::config_builder()
-            .tls_config(tls.build())
-            .http_status_as_error(false)
-            .max_redirects(0)
-            .max_idle_connections_per_host(N_WORKERS)
-            .timeout_connect(Some(CONNECT_TIMEOUT))
-            .timeout_global(Some(REQUEST_TIMEOUT));
+        let client = client_builder()?.build().map_err(io::Error::other)?;
+        Self::with_client(location, region, credentials, client, RETRY)
+    }
+
+    fn with_client(
+        location: &S3Location<'_>,
+        region: &str,
+        credentials: Credentials<'_>,
+        client: Client,
+        retry: RetryConfig,
+    ) -> io::Result<Self> {
+        // Unlike `from_env`, `new` ignores the environment. With explicit keys, `object_store` does
+        // not ask a metadata service either.
+        let bucket = AmazonS3Builder::new()
+            .with_access_key_id(credentials.access_key)
+            .with_secret_access_key(credentials.secret_key)
+            .with_region(region)
+            .with_bucket_name(location.bucket)
+            .with_endpoint(location.endpoint)
+            // Otherwise even one object is removed with DeleteObjects, which some servers lack.
+            .with_disable_bulk_delete(true)
+            .with_http_connector(CheckedClient(client))
+            .with_retry(retry)
+            .build()
+            .map_err(S3Error::from)?;
         Ok(Self {
-            agent: Agent::new_with_config(config.build()),
-            bucket: bucket.map_err(io::Error::other)?,
-            credentials: Credentials::new(keys[0], keys[1]),
+            bucket,
             prefix: location.prefix.split_terminator('/').flat_map(|part| [part, "/"]).collect(),
+            runtime: BackgroundRuntime::start()?,
         })
     }
 
-    fn key(&self, name: &str) -> String {
-        format!("{}{name}", self.prefix)
+    /// `Path::from` would percent-encode some characters, and so name another object than the one
+    /// in a listing.
+    fn path(&self, name: &str) -> io::Result<Path> {
+        Path::parse(format!("{}{name}", self.prefix)).map_err(io::Error::other)
     }
 
-    /// Sends a request with retries and returns the response body; `None` if there is no such
-    /// object.
-    #[expect(clippy::disallowed_methods, reason = "all calls of this crate block their thread")]
-    fn send_with_retries(
-        send: &dyn Fn() -> Result<Response<Body>, ureq::Error>,
-    ) -> io::Result<Option<Vec<u8>>> {
-        let mut delays = RETRY_DELAYS_MS.into_iter();
-        loop {
-            let result = send().and_then(|mut response| {
-                let body =
-                    response.body_mut().with_config().limit(OBJECT_BYTES_MAX).read_to_vec()?;
-                Ok((response.status(), body))
-            });
-            let (error, is_transient) = match result {
-                Ok((status, body)) if status.is_success() => return Ok(Some(body)),
-                Ok((StatusCode::NOT_FOUND, body)) if error_code(&body) != "NoSuchBucket" => {
-                    return Ok(None);
-                }
-                Ok((status, body)) => (
-                    io::Error::other(format!("the server says {status} {}", error_code(&body))),
-                    status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS,
-                ),
-                Err(error) => {
-                    let error = error.into_io();
-                    let is_certificate = error.kind() == io::ErrorKind::InvalidData;
-                    (error, !is_certificate)
-                }
-            };
-            let delay = delays.next().filter(|_| is_transient).ok_or(error)?;
-            std::thread::sleep(Duration::from_millis(delay));
-        }
-    }
-
-    fn list_page(
+    /// Blocks until a request has succeeded or its last retry has failed.
+    fn send<T: Send + 'static>(
         &self,
+        request: impl Future<Output = object_store::Result<T>> + Send + 'static,
+    ) -> Result<T, S3Error> {
+        let result = self.runtime.run(request).ok_or(S3Error::Panicked)?;
+        result.map_err(S3Error::from)
+    }
+
+    fn list_page(&self, prefix: String, token: Option<String>) -> Result<ListResult, S3Error> {
+        let bucket = self.bucket.clone();
+        let options = PaginatedListOptions {
+            // `Path` drops a final slash. The delimiter keeps `name/` apart from the object `name`.
+            delimiter: Some("/".into()),
+            max_keys: Some(PAGE_KEYS_MAX),
+            page_token: token,
+            ..PaginatedListOptions::default()
+        };
+        let page = self.send(async move { bucket.list_paginated(Some(&prefix), options).await })?;
+        Ok(page.result)
+    }
+
+    /// Lists the names in `directory` that start with `prefix`, until it has at least `n_wanted`.
+    /// `directory` is a full key that is empty or ends with a slash.
+    fn list_names(
+        &self,
+        directory: &str,
         prefix: &str,
-        token: Option<&str>,
-    ) -> io::Result<(Vec<String>, Option<String>)> {
-        let mut action = self.bucket.list_objects_v2(Some(&self.credentials));
-        action.with_prefix(prefix);
-        if let Some(token) = token {
-            action.with_continuation_token(token);
+        n_wanted: usize,
+    ) -> Result<Vec<String>, S3Error> {
+        let mut names = Vec::new();
+        let mut seen_tokens = HashSet::new();
+        let mut token = None;
+        while names.len() < n_wanted {
+            let mut page = self.list_page(format!("{directory}{prefix}"), token.take())?;
+            names.extend(names_in_page(&page, directory)?);
+            match page.extensions.remove::<Continuation>().ok_or(S3Error::NotAListing)? {
+                Continuation::End => break,
+                Continuation::Token(next) => {
+                    record_token(&mut seen_tokens, &next)?;
+                    token = Some(next);
+                }
+            }
         }
-        let body = Self::send_with_retries(&|| {
-            self.agent.get(action.sign(SIGNATURE_LIFETIME).as_str()).call()
-        })?;
-        let body = body.ok_or_else(|| io::Error::other("the server has no such bucket"))?;
-        let page = ListObjectsV2::parse_response(&String::from_utf8_lossy(&body));
-        let page = page.map_err(io::Error::other)?;
-        Ok((
-            page.contents.into_iter().map(|object| object.key).collect(),
-            page.next_continuation_token,
-        ))
+        Ok(names)
+    }
+}
+
+fn client_builder() -> io::Result<ClientBuilder> {
+    let builder = gantry_http::client_builder(&Trust::System).map_err(io::Error::other)?;
+    Ok(builder
+        // HTTP/2 would send all parallel requests over one connection, which is slower.
+        .http1_only()
+        .pool_max_idle_per_host(N_WORKERS)
+        .connect_timeout(CONNECT_TIMEOUT)
+        .timeout(REQUEST_TIMEOUT))
+}
+
+/// Returns the keys of a page without `directory`. The names of subdirectories end with a slash.
+fn names_in_page(page: &ListResult, directory: &str) -> Result<Vec<String>, S3Error> {
+    let mut names = Vec::new();
+    for object in &page.objects {
+        let key: &str = object.location.as_ref();
+        // Web consoles create the empty object `directory/`, and `Path` drops its slash.
+        let is_directory_marker = directory.strip_suffix('/') == Some(key);
+        if !is_directory_marker {
+            // Skipping such a key could make a backup look as if it had been removed.
+            let name = key.strip_prefix(directory).ok_or(S3Error::UnrequestedKey)?;
+            names.push(name.to_owned());
+        }
+    }
+    for subdirectory in &page.common_prefixes {
+        let key: &str = subdirectory.as_ref();
+        let name = key.strip_prefix(directory).ok_or(S3Error::UnrequestedKey)?;
+        names.push(format!("{name}/"));
+    }
+    Ok(names)
+}
+
+/// Fails if the listing has returned to an earlier page or has too many pages.
+fn record_token(seen_tokens: &mut HashSet<String>, token: &str) -> Result<(), S3Error> {
+    if seen_tokens.insert(token.to_owned()) && seen_tokens.len() < PAGES_MAX {
+        Ok(())
+    } else {
+        Err(S3Error::EndlessListing)
     }
 }
 
 impl Store for S3 {
     fn create(&self) -> io::Result<bool> {
-        self.list_page(&self.prefix, None)
-            .map(|(keys, _)| keys.iter().all(|key| *key == self.prefix))
+        match self.list_names(&self.prefix, "", 1) {
+            Ok(names) => Ok(names.is_empty()),
+            Err(S3Error::UnsupportedKey(_)) => Ok(false),
+            Err(error) => Err(error.into()),
+        }
     }
 
     fn get(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
-        let key = self.key(name);
-        let action = self.bucket.get_object(Some(&self.credentials), &key);
-        Self::send_with_retries(&|| self.agent.get(action.sign(SIGNATURE_LIFETIME).as_str()).call())
+        let bucket = self.bucket.clone();
+        let path = self.path(name)?;
+        match self.send(async move { bucket.get(&path).await?.bytes().await }) {
+            Ok(bytes) => Ok(Some(Vec::from(bytes))),
+            Err(error) if error.is_missing_object() => Ok(None),
+            Err(error) => Err(error.into()),
+        }
     }
 
+    /// Reads the first byte, because the answer to HEAD has no body that could say whether the
+    /// object or the bucket is missing.
     fn has(&self, name: &str) -> io::Result<bool> {
-        let key = self.key(name);
-        let action = self.bucket.head_object(Some(&self.credentials), &key);
-        let response = Self::send_with_retries(&|| {
-            self.agent.head(action.sign(SIGNATURE_LIFETIME).as_str()).call()
-        });
-        response.map(|body| body.is_some())
+        let bucket = self.bucket.clone();
+        let path = self.path(name)?;
+        match self.send(async move { bucket.get_range(&path, 0..1).await }) {
+            Ok(_) => Ok(true),
+            // The object is empty.
+            Err(error) if error.status() == Some(StatusCode::RANGE_NOT_SATISFIABLE) => Ok(true),
+            Err(error) if error.is_missing_object() => Ok(false),
+            Err(error) => Err(error.into()),
+        }
     }
 
     fn put(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
-        let key = self.key(name);
-        let action = self.bucket.put_object(Some(&self.credentials), &key);
-        let stored = Self::send_with_retries(&|| {
-            self.agent.put(action.sign(SIGNATURE_LIFETIME).as_str()).send(bytes)
-        })?;
-        stored.map(drop).ok_or_else(|| io::Error::other("the server has no such bucket"))
+        let bucket = self.bucket.clone();
+        let path = self.path(name)?;
+        let payload = PutPayload::from(bytes.to_vec());
+        self.send(async move { bucket.put(&path, payload).await })?;
+        Ok(())
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        let key = self.key(name);
-        let action = self.bucket.delete_object(Some(&self.credentials), &key);
-        Self::send_with_retries(&|| {
-            self.agent.delete(action.sign(SIGNATURE_LIFETIME).as_str()).call()
-        })
-        .map(drop)
+        let bucket = self.bucket.clone();
+        let path = self.path(name)?;
+        match self.send(async move { bucket.delete(&path).await }) {
+            Ok(()) => Ok(()),
+            Err(error) if error.is_missing_object() => Ok(()),
+            Err(error) => Err(error.into()),
+        }
     }
 
     fn list(&self, directory: &str, prefix: &str) -> io::Result<Vec<String>> {
-        let directory = self.key(directory) + "/";
-        let mut names = Vec::new();
-        let mut token = None;
-        loop {
-            let (keys, next) = self.list_page(&format!("{directory}{prefix}"), token.as_deref())?;
-            for key in keys {
-                // Skipping such a key could make a backup look as if it had been removed.
-                let name = key.strip_prefix(&directory);
-                let unexpected =
-                    || io::Error::other("the server lists keys that were not asked for");
-                names.push(name.ok_or_else(unexpected)?.to_owned());
-            }
-            match next {
-                None => return Ok(names),
-                Some(_) if next == token => return Err(io::Error::other("the list has no end")),
-                Some(_) => token = next,
-            }
-        }
+        let directory = format!("{}{directory}/", self.prefix);
+        Ok(self.list_names(&directory, prefix, usize::MAX)?)
     }
 
     /// S3 only acknowledges writes that are durable.

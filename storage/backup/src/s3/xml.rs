@@ -1,0 +1,73 @@
+//! Reads the parts of S3's XML documents that `object_store` ignores.
+
+use roxmltree::{Document, Node, ParsingOptions};
+
+use super::error::S3Error;
+
+/// Limits the memory for a document. A full page of a listing has at most 40,000 nodes.
+const NODES_MAX: u32 = 200_000;
+
+/// The longest error code of AWS has about 50 characters.
+const CODE_CHARS_MAX: usize = 64;
+
+/// What follows a page of a listing.
+#[derive(Clone, Debug)]
+pub(super) enum Continuation {
+    End,
+    /// The token that requests the next page.
+    Token(String),
+}
+
+fn parse(text: &str) -> Option<Document<'_>> {
+    let options = ParsingOptions { nodes_limit: NODES_MAX, ..ParsingOptions::default() };
+    Document::parse_with_options(text.trim_start(), options).ok()
+}
+
+/// Returns the text of a child element, or an empty string if there is none.
+fn child_text<'a>(parent: Node<'a, '_>, name: &str) -> &'a str {
+    let child = parent.children().find(|child| child.has_tag_name(name));
+    child.and_then(|child| child.text()).unwrap_or_default().trim()
+}
+
+/// Extracts only the error code, because the rest of the document may repeat the signed request.
+/// Returns an empty string if there is no code.
+pub(super) fn read_error_code(body: &[u8]) -> String {
+    let text = String::from_utf8_lossy(body);
+    let Some(document) = parse(&text) else { return String::new() };
+    let code = child_text(document.root_element(), "Code");
+    code.chars().take_while(char::is_ascii_alphanumeric).take(CODE_CHARS_MAX).collect()
+}
+
+/// Checks that `body` is a page of a listing, and returns what follows it.
+///
+/// `object_store` takes any other XML document for an empty listing, and ignores `IsTruncated`.
+/// Either would hide backups from a prune, which would then remove their blobs.
+pub(super) fn read_continuation(body: &[u8]) -> Result<Continuation, S3Error> {
+    let text = String::from_utf8_lossy(body);
+    let document = parse(&text).ok_or(S3Error::NotAListing)?;
+    let root = document.root_element();
+    if !root.has_tag_name("ListBucketResult") {
+        return Err(S3Error::NotAListing);
+    }
+    match (child_text(root, "IsTruncated"), child_text(root, "NextContinuationToken")) {
+        ("false", _) | ("", "") => Ok(Continuation::End),
+        (_, "") => Err(S3Error::TruncatedListing),
+        (_, token) => Ok(Continuation::Token(token.to_owned())),
+    }
+}
+
+#[cfg(test)]
+mod fuzz {
+    use super::*;
+
+    #[test]
+    fn any_error_code_is_one_short_word() {
+        bolero::check!().for_each(|bytes: &[u8]| {
+            let body = [&b"<Error><Code>"[..], bytes, &b"</Code></Error>"[..]].concat();
+            let code = read_error_code(&body);
+            assert!(code.len() <= CODE_CHARS_MAX);
+            assert!(code.bytes().all(|byte| byte.is_ascii_alphanumeric()));
+            assert!(read_continuation(&body).is_err());
+        });
+    }
+}
