@@ -90,6 +90,12 @@ impl S3 {
         client: Client,
         retry: RetryConfig,
     ) -> io::Result<Self> {
+        // `object_store` adds the bucket to the path, but not to the host of a custom endpoint.
+        let endpoint = if location.is_virtual_hosted {
+            location.endpoint.replacen("://", &format!("://{}.", location.bucket), 1)
+        } else {
+            location.endpoint.to_owned()
+        };
         // Unlike `from_env`, `new` ignores the environment. With explicit keys, `object_store` does
         // not ask a metadata service either.
         let bucket = AmazonS3Builder::new()
@@ -97,7 +103,8 @@ impl S3 {
             .with_secret_access_key(credentials.secret_key)
             .with_region(region)
             .with_bucket_name(location.bucket)
-            .with_endpoint(location.endpoint)
+            .with_endpoint(endpoint)
+            .with_virtual_hosted_style_request(location.is_virtual_hosted)
             // Otherwise even one object is removed with DeleteObjects, which some servers lack.
             .with_disable_bulk_delete(true)
             .with_http_connector(CheckedClient(client))

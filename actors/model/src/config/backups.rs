@@ -141,6 +141,8 @@ pub struct S3Location<'a> {
     pub bucket: &'a str,
     /// May be empty.
     pub prefix: &'a str,
+    /// Whether the text starts with `s3-vhost:`. Requests then go to `BUCKET.HOST`.
+    pub is_virtual_hosted: bool,
 }
 
 /// Text that is not a [`RepositoryLocation`]. The error omits the text, which may contain a
@@ -161,13 +163,18 @@ impl<'a> RepositoryLocation<'a> {
             !part.trim_matches('.').is_empty() && part.chars().all(is_allowed)
         };
         let s3 = || {
-            let url = text.strip_prefix("s3:")?.trim_end_matches('/');
+            let (scheme, url) = text.trim_end_matches('/').split_once(':')?;
+            let is_virtual_hosted = match scheme {
+                "s3" => false,
+                "s3-vhost" => true,
+                _ => return None,
+            };
             let rest = url.strip_prefix("https://").or(url.strip_prefix("http://"))?;
             let (host, path) = rest.split_once('/')?;
             let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
             let endpoint = &url[..url.len() - path.len() - 1];
             (is_plain(&host.replace([':', '[', ']'], "")) && path.split('/').all(is_plain))
-                .then_some(Self::S3(S3Location { endpoint, bucket, prefix }))
+                .then_some(Self::S3(S3Location { endpoint, bucket, prefix, is_virtual_hosted }))
         };
         let location = if text.starts_with('/') { Some(Self::Directory(text)) } else { s3() };
         location
@@ -324,7 +331,12 @@ mod tests {
 
     #[test]
     fn a_location_is_a_path_or_a_bucket_without_credentials() {
-        let location = S3Location { endpoint: "http://[::1]:80", bucket: "b", prefix: "c/d" };
+        let location = S3Location {
+            endpoint: "http://[::1]:80",
+            bucket: "b",
+            prefix: "c/d",
+            is_virtual_hosted: false,
+        };
         assert_eq!(
             RepositoryLocation::parse("s3:http://[::1]:80/b/c/d/"),
             Ok(RepositoryLocation::S3(location))

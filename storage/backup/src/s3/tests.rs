@@ -191,6 +191,21 @@ fn a_write_signs_its_content_with_the_keys_of_the_repository() {
 }
 
 #[test]
+fn a_virtual_hosted_bucket_is_in_the_host_name() {
+    let server = Server::start(vec![response(200, ""), page(&["main/b/a"], LAST_PAGE)]);
+    let port = server.address.port();
+    let client = test_client().resolve("bucket.s3.example", server.address);
+    let store = open(&format!("s3-vhost:http://s3.example:{port}/bucket/main"), client, N_RETRIES);
+    store.put("b/a", b"content").expect("written");
+    assert_eq!(store.list("b", "").expect("listed"), ["a"]);
+    let lines = server.request_lines();
+    assert_eq!(lines[0], "PUT /main/b/a");
+    assert!(lines[1].starts_with("GET /?"), "{lines:?}");
+    let host = format!("host: bucket.s3.example:{port}\r\n");
+    assert!(server.requests.lock().iter().all(|request| request.contains(&host)));
+}
+
+#[test]
 fn a_write_that_a_web_page_answers_fails() {
     let server = Server::start(vec![response_with(200, "", "<html/>")]);
     assert_fails(server.store().put("a", b"content"), "ETag");
