@@ -29,6 +29,7 @@ pub mod params;
 pub mod query;
 pub mod reasons;
 pub mod rpc;
+pub mod schedule;
 pub mod search_paths;
 pub mod storage_units;
 pub mod tags;

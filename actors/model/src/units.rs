@@ -120,9 +120,13 @@ impl Timestamp {
     /// For messages, in whole seconds: `2026-12-30 09:15:00 UTC`.
     #[must_use]
     pub fn to_utc_text(self) -> String {
+        self.to_jiff().strftime("%F %T UTC").to_string()
+    }
+
+    /// For calendar arithmetic. Times after the year 9999 become the latest that jiff supports.
+    pub(crate) fn to_jiff(self) -> jiff::Timestamp {
         let micros = i64::try_from(self.0).unwrap_or(i64::MAX);
-        let time = jiff::Timestamp::from_microsecond(micros).unwrap_or(jiff::Timestamp::MAX);
-        time.strftime("%F %T UTC").to_string()
+        jiff::Timestamp::from_microsecond(micros).unwrap_or(jiff::Timestamp::MAX)
     }
 
     /// Whole seconds since 1970.
