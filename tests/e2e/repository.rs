@@ -61,6 +61,17 @@ fn another_cluster_restores_an_instance_with_nothing_but_the_key() {
 }
 
 #[test]
+fn the_list_shows_the_schedule_its_time_zone_and_the_next_run() {
+    let cluster = Cluster::with_nodes(1);
+    add_repository(&cluster, "main", &cluster.dir.join("main"));
+    let list = "repository list --no-headers --separator=| -o schedule,time_zone,next_run";
+    assert_eq!(run(&cluster, list).success(), "none|UTC|-\n");
+    run(&cluster, "repository modify --schedule @yearly --time-zone europe/berlin main").success();
+    let output = run(&cluster, list);
+    assert!(output.success().starts_with("@yearly|Europe/Berlin|2"), "{output}");
+}
+
+#[test]
 fn no_job_shows_the_key_or_a_private_parameter() {
     let cluster = with_instance(1);
     back_up(&cluster, "first");

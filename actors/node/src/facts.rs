@@ -111,8 +111,10 @@ async fn answer(env: Arc<NodeEnv>, query: FactQuery, known_guests: Guests) -> Fa
         FactQuery::PrunePreview { repository, selection } => {
             let selection = selection.clone();
             let keep = repository.keep;
-            let list =
-                move |archive: Archive| archive.preview_prune(&selection, keep).map(Fact::Backups);
+            let time_zone = repository.time_zone.clone();
+            let list = move |archive: Archive| {
+                archive.preview_prune(&selection, keep, &time_zone).map(Fact::Backups)
+            };
             Ok(query_repository(&env, repository, list).await)
         }
         FactQuery::Backup { repository, instance, id } => {

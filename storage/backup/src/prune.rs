@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use gantry_model::config::backups::{BackupId, PruneSelection, Retention};
 use gantry_model::rpc::progress::Activity;
+use gantry_model::schedule::TimeZoneName;
 use uuid::Uuid;
 
 use crate::error::{BackupError, io_error};
@@ -59,14 +60,20 @@ fn id_prefix(id: &BlobId) -> u64 {
     u64::from_le_bytes(id.as_chunks().0[0])
 }
 
-fn select_expired(mut entries: Vec<Entry>, keep: Retention) -> Vec<Entry> {
-    let of_instance = |backups: &[Entry]| {
-        let kept = keep.select_kept(backups.iter().map(|entry| entry.id));
-        backups.iter().filter(|entry| !kept.contains(&entry.id)).cloned().collect::<Vec<_>>()
-    };
+fn select_expired(
+    mut entries: Vec<Entry>,
+    keep: Retention,
+    time_zone: &TimeZoneName,
+) -> Result<Vec<Entry>, BackupError> {
     entries.sort_by(|a, b| (&a.owner, a.series).cmp(&(&b.owner, b.series)));
-    let series = entries.chunk_by(|a, b| (&a.owner, a.series) == (&b.owner, b.series));
-    series.flat_map(of_instance).collect()
+    let mut expired = Vec::new();
+    for series in entries.chunk_by(|a, b| (&a.owner, a.series) == (&b.owner, b.series)) {
+        let kept = keep
+            .select_kept(series.iter().map(|entry| entry.id), time_zone)
+            .map_err(|error| BackupError::Settings(error.to_string()))?;
+        expired.extend(series.iter().filter(|entry| !kept.contains(&entry.id)).cloned());
+    }
+    Ok(expired)
 }
 
 impl Archive {
@@ -75,9 +82,10 @@ impl Archive {
         &self,
         selection: &PruneSelection,
         keep: Retention,
+        time_zone: &TimeZoneName,
     ) -> Result<Vec<Entry>, BackupError> {
         let mut selected = match selection {
-            PruneSelection::Expired => select_expired(self.entries(None)?, keep),
+            PruneSelection::Expired => select_expired(self.entries(None)?, keep, time_zone)?,
             PruneSelection::Instance(name) => self.entries(Some(name))?,
             PruneSelection::Backups(ids) => {
                 let mut entries = self.entries(None)?;
@@ -97,14 +105,15 @@ impl Archive {
     /// The backups that a [`PruneOperation`] would remove now, unless it finds new damage.
     ///
     /// # Errors
-    /// [`BackupError::Settings`] if an id is ambiguous, and [`BackupError::Io`] if the repository
-    /// is unreachable.
+    /// [`BackupError::Settings`] if an id is ambiguous or the time zone is unknown, and
+    /// [`BackupError::Io`] if the repository is unreachable.
     pub fn preview_prune(
         &self,
         selection: &PruneSelection,
         keep: Retention,
+        time_zone: &TimeZoneName,
     ) -> Result<Vec<BackupId>, BackupError> {
-        let mut selected = self.select_for_removal(selection, keep)?;
+        let mut selected = self.select_for_removal(selection, keep, time_zone)?;
         if *selection == PruneSelection::Expired {
             let mut spared = HashSet::new();
             for entry in self.entries(None)? {
@@ -122,15 +131,16 @@ impl PruneOperation {
     /// Selects the backups and marks the repository as being pruned.
     ///
     /// # Errors
-    /// [`BackupError::Settings`] if an id is ambiguous, and [`BackupError::Io`] if the repository
-    /// is unreachable.
+    /// [`BackupError::Settings`] if an id is ambiguous or the time zone is unknown, and
+    /// [`BackupError::Io`] if the repository is unreachable.
     pub fn new(
         archive: Archive,
         selection: &PruneSelection,
         keep: Retention,
+        time_zone: &TimeZoneName,
     ) -> Result<Self, BackupError> {
         // A repeated call finds that its backups are already gone, which is not an error.
-        let to_remove = archive.select_for_removal(selection, keep)?;
+        let to_remove = archive.select_for_removal(selection, keep, time_zone)?;
         let mut prune = Self {
             marker: archive.begin_pruning()?,
             archive: Arc::new(archive),

@@ -137,7 +137,8 @@ impl Fixture {
 
     fn keep_last(&self) -> Result<String, BackupError> {
         let keep = Retention { last: 1, ..Retention::default() };
-        run(PruneOperation::new(self.open(), &PruneSelection::Expired, keep)?)
+        let zone = &self.repository.time_zone;
+        run(PruneOperation::new(self.open(), &PruneSelection::Expired, keep, zone)?)
     }
 
     fn ids(&self) -> Vec<u64> {
@@ -151,7 +152,8 @@ impl Fixture {
 
     fn forget(&self, ids: &[u64]) -> Result<String, BackupError> {
         let selection = PruneSelection::Backups(ids.iter().copied().map(BackupId).collect());
-        run(PruneOperation::new(self.open(), &selection, Retention::default())?)
+        let zone = &self.repository.time_zone;
+        run(PruneOperation::new(self.open(), &selection, Retention::default(), zone)?)
     }
 
     fn blobs(&self) -> Vec<String> {
@@ -299,8 +301,9 @@ fn an_interrupted_prune_blocks_backups_and_cannot_continue_after_the_next_prune(
     let fixture = Fixture::new();
     fixture.back_up(1, b"content");
     let selection = PruneSelection::Instance(web1());
+    let zone = &fixture.repository.time_zone;
     let interrupted =
-        PruneOperation::new(fixture.open(), &selection, Retention::default()).expect("begun");
+        PruneOperation::new(fixture.open(), &selection, Retention::default(), zone).expect("begun");
     assert!(matches!(
         BaseBackup::find(&fixture.open(), &web1(), BackupId(2), false),
         Err(BackupError::Pruning)
@@ -431,10 +434,24 @@ fn a_good_backup_does_not_expire_in_favour_of_one_with_a_bad_blob() {
 fn the_prune_preview_omits_backups_that_are_kept_because_of_damage() {
     let fixture = with_bad_latest(|archive, name| archive.store.remove(name));
     let keep = Retention { last: 1, ..Retention::default() };
-    let planned = || fixture.open().preview_prune(&PruneSelection::Expired, keep).expect("listed");
+    let zone = &fixture.repository.time_zone;
+    let planned =
+        || fixture.open().preview_prune(&PruneSelection::Expired, keep, zone).expect("listed");
     assert_eq!(planned(), [BackupId(1)]);
     fixture.verify().expect_err("the latest is damaged");
     assert_eq!(planned(), []);
+}
+
+#[test]
+fn nothing_expires_in_an_unknown_time_zone() {
+    let fixture = Fixture::new();
+    fixture.back_up(1, b"first");
+    fixture.back_up(2, b"second");
+    let keep = Retention { daily: 1, ..Retention::default() };
+    let zone = serde_json::from_str("\"Mars/Olympus\"").expect("any text");
+    let prune = PruneOperation::new(fixture.open(), &PruneSelection::Expired, keep, &zone);
+    assert!(matches!(prune, Err(BackupError::Settings(_))));
+    assert_eq!(fixture.ids(), [1, 2]);
 }
 
 #[test]

@@ -76,7 +76,7 @@ pub use membership::{Membership, MembershipRequests, MembershipStep, VOTERS_MAX,
 pub use pool::PoolStatus;
 pub use reconnect::ReconnectScheduler;
 pub use recovery::{RECOVERY_ID_GAP, next_generation};
-pub use repositories::BackupScheduler;
+pub use repositories::{BackupEffects, BackupScheduler};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 pub use submitter::Submitter;

@@ -2,6 +2,9 @@
 //!
 //! A round backs up each instance once, a few at a time, and then prunes. Only the end of a round
 //! is logged. A new master works out the remainder from the jobs, and at worst repeats a backup.
+//!
+//! Only the master evaluates schedules. The log contains the resulting times, so applying it needs
+//! no time zone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,6 +17,7 @@ use gantry_model::jobs::JobRecord;
 use gantry_model::names::{InstanceName, RepositoryName};
 use gantry_model::opcodes::{BackupCreate, BackupPrune, NewJob, OpCode, OpCommon, OpRequest};
 use gantry_model::reasons::Reason;
+use gantry_model::schedule::ScheduleError;
 use gantry_model::units::Timestamp;
 
 use super::ClusterState;
@@ -65,7 +69,22 @@ impl ClusterState {
 
 /// Tracks the backup rounds that are in progress.
 #[derive(Default)]
-pub struct BackupScheduler(BTreeMap<RepositoryName, Round>);
+pub struct BackupScheduler {
+    rounds: BTreeMap<RepositoryName, Round>,
+    /// The errors of the previous step, so that each is reported only once.
+    errors: BTreeMap<RepositoryName, ScheduleError>,
+}
+
+/// What the master must do after a step of the [`BackupScheduler`].
+#[derive(Debug, Default)]
+pub struct BackupEffects {
+    /// The jobs to submit.
+    pub jobs: Vec<NewJob>,
+    /// The changes that record the ends of rounds.
+    pub ends: Vec<RepositoryChange>,
+    /// Schedules that cannot be evaluated and have not been reported yet. They start no rounds.
+    pub new_errors: BTreeMap<RepositoryName, ScheduleError>,
+}
 
 struct Round {
     due: Timestamp,
@@ -99,30 +118,37 @@ fn is_covered(instance: &Instance, repository: &Repository) -> bool {
 }
 
 impl BackupScheduler {
-    /// Returns the jobs to submit now, and the rounds that have ended. `state` must contain all
-    /// accepted jobs from earlier calls.
-    pub fn step(
-        &mut self,
-        state: &ClusterState,
-        now: Timestamp,
-    ) -> (Vec<NewJob>, Vec<RepositoryChange>) {
-        self.0.retain(|name, round| {
+    /// Starts and continues the rounds that are due. `state` must contain all accepted jobs from
+    /// earlier calls.
+    pub fn step(&mut self, state: &ClusterState, now: Timestamp) -> BackupEffects {
+        self.rounds.retain(|name, round| {
             let repository = state.repositories.get(name);
             repository.is_some_and(|repository| {
-                !repository.schedule.is_empty() && repository.done_until < round.due
+                repository.schedule.is_some() && repository.done_until < round.due
             })
         });
-        let mut jobs = Vec::new();
-        let mut ends = Vec::new();
+        let reported = std::mem::take(&mut self.errors);
+        let mut effects = BackupEffects::default();
         for repository in state.repositories.values() {
-            let Some(due) = repository.due_round(now) else { continue };
+            let name = &repository.name;
+            let due = match repository.due_round(now) {
+                Ok(Some(due)) => due,
+                Ok(None) => continue,
+                Err(error) => {
+                    if reported.get(name) != Some(&error) {
+                        effects.new_errors.insert(name.clone(), error.clone());
+                    }
+                    self.errors.insert(name.clone(), error);
+                    continue;
+                }
+            };
             let new = || Round { due, submitted: BTreeSet::new() };
-            let round = self.0.entry(repository.name.clone()).or_insert_with(new);
-            if round.step(state, repository, &mut jobs) {
-                ends.push(RepositoryChange::RoundEnded(repository.name.clone(), round.due));
+            let round = self.rounds.entry(name.clone()).or_insert_with(new);
+            if round.step(state, repository, &mut effects.jobs) {
+                effects.ends.push(RepositoryChange::RoundEnded(name.clone(), round.due));
             }
         }
-        (jobs, ends)
+        effects
     }
 }
 

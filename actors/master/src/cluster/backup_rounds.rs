@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use gantry_engine::state::{BackupScheduler, Command};
+use gantry_engine::state::{BackupEffects, BackupScheduler, Command};
 use gantry_model::deltas::ConfigDelta;
 use gantry_runtime::Context;
 use gantry_wire::RequestId;
@@ -17,7 +17,11 @@ impl ClusterActor {
     pub(super) fn run_backup_rounds(&self, mut rounds: BackupScheduler, ctx: &mut Context<Self>) {
         ctx.after(POLL_INTERVAL, move |actor, ctx| {
             let context = actor.context.clone();
-            let (jobs, ends) = rounds.step(&context.state(), context.now());
+            let BackupEffects { jobs, ends, new_errors } =
+                rounds.step(&context.state(), context.now());
+            for (repository, error) in new_errors {
+                tracing::error!(%repository, %error, "scheduled backups cannot run");
+            }
             if !ends.is_empty() {
                 let deltas = ends.into_iter().map(ConfigDelta::Repository).collect();
                 let command = Command::Config { term: context.term, deltas };

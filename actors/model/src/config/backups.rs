@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::config::CaptureMode;
 use crate::names::{InstanceName, RepositoryName, SecretName};
 use crate::params::{PrivateParams, SecretParams};
+use crate::schedule::{Schedule, ScheduleError, TimeZoneName, UnknownTimeZone};
 use crate::units::{MiB, Timestamp};
 
 /// Maximum number of repositories. Each costs a guest up to two dirty bitmaps per disk.
@@ -28,9 +29,6 @@ pub const NODE_KEY: &str = "node_key";
 pub const ACCESS_KEY: &str = "access_key";
 /// Name of the secret that holds the S3 secret key.
 pub const SECRET_KEY: &str = "secret_key";
-
-const MINUTE_US: u64 = 60_000_000;
-const DAY_US: u64 = 1440 * MINUTE_US;
 
 /// The start time of a backup in microseconds since the Unix epoch. Displayed in hexadecimal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -73,8 +71,10 @@ pub struct Repository {
     /// Contains [`ACCESS_KEY`] and [`SECRET_KEY`] for S3. It is sealed too.
     pub credentials: SecretParams,
     pub keep: Retention,
-    /// The start times of backup rounds, in minutes after midnight UTC.
-    pub schedule: BTreeSet<u16>,
+    /// When backup rounds start.
+    pub schedule: Option<Schedule>,
+    /// The time zone of the schedule, and of the days, weeks and months of the retention.
+    pub time_zone: TimeZoneName,
     /// A round backs up the instances with this tag; `None` means all instances.
     pub tag: Option<String>,
     /// All rounds up to this time have finished.
@@ -92,7 +92,8 @@ impl Repository {
             key: secrets.clone().into(),
             credentials: secrets.into(),
             keep: Retention::default(),
-            schedule: BTreeSet::new(),
+            schedule: None,
+            time_zone: TimeZoneName::default(),
             tag: None,
             done_until: Timestamp::default(),
         }
@@ -114,13 +115,22 @@ impl Repository {
     }
 
     /// The time of the latest round, unless it has finished. Earlier missed rounds are skipped.
-    #[must_use]
-    pub fn due_round(&self, now: Timestamp) -> Option<Timestamp> {
-        let latest = |minute: &u16| {
-            let offset = u64::from(*minute) * MINUTE_US;
-            Some(Timestamp(now.0.checked_sub(offset)? / DAY_US * DAY_US + offset))
-        };
-        self.schedule.iter().filter_map(latest).max().filter(|at| *at > self.done_until)
+    ///
+    /// # Errors
+    /// If this version cannot evaluate the schedule, usually because it lacks the time zone.
+    pub fn due_round(&self, now: Timestamp) -> Result<Option<Timestamp>, ScheduleError> {
+        let Some(schedule) = &self.schedule else { return Ok(None) };
+        let latest = schedule.latest_until(now, &self.time_zone)?;
+        Ok((latest > self.done_until).then_some(latest))
+    }
+
+    /// The time of the first round after `now`; `None` if there is no schedule.
+    ///
+    /// # Errors
+    /// As for [`Self::due_round`].
+    pub fn next_round(&self, now: Timestamp) -> Result<Option<Timestamp>, ScheduleError> {
+        let Some(schedule) = &self.schedule else { return Ok(None) };
+        schedule.next_after(now.max(self.done_until), &self.time_zone).map(Some)
     }
 }
 
@@ -183,8 +193,8 @@ impl<'a> RepositoryLocation<'a> {
     }
 }
 
-/// Which backups of each instance are kept; all if every number is 0. Periods are in UTC, and
-/// count only if they have a backup, so an instance without new backups does not lose its old ones.
+/// Which backups of each instance are kept; all if every number is 0. Periods count only if
+/// they have a backup, so an instance without new backups does not lose its old ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Retention {
@@ -198,37 +208,45 @@ pub struct Retention {
     pub monthly: u32,
 }
 
-/// Converts days since the Unix epoch to a month count that starts in March of the year 0. An era
-/// is the 400 years after which the Gregorian calendar repeats.
-fn month_number(day: u64) -> u64 {
-    let era = (day + 719_468) / 146_097;
-    let day = (day + 719_468) % 146_097;
-    let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;
-    let in_year = day - (365 * year + year / 4 - year / 100);
-    (era * 400 + year) * 12 + (5 * in_year + 2) / 153
-}
-
 impl Retention {
-    /// Returns the backups of one instance that at least one rule keeps.
-    pub fn select_kept(self, backups: impl Iterator<Item = BackupId>) -> BTreeSet<BackupId> {
+    /// Returns the backups of one instance that at least one rule keeps. Days begin at midnight in
+    /// `time_zone`.
+    ///
+    /// # Errors
+    /// [`UnknownTimeZone`] if there are rules and this version does not know the time zone.
+    pub fn select_kept(
+        self,
+        backups: impl Iterator<Item = BackupId>,
+        time_zone: &TimeZoneName,
+    ) -> Result<BTreeSet<BackupId>, UnknownTimeZone> {
         let backups: BTreeSet<_> = backups.collect();
         if self == Self::default() {
-            return backups;
+            return Ok(backups);
         }
-        type Rule = (u32, fn(u64) -> u64);
-        let rules: [Rule; 4] = [
-            (self.last, |time_us| time_us),
-            (self.daily, |time_us| time_us / DAY_US),
-            (self.weekly, |time_us| (time_us / DAY_US + 3) / 7),
-            (self.monthly, |time_us| month_number(time_us / DAY_US)),
-        ];
-        let by_rule = |(count, period): Rule| {
-            let mut latest: Vec<_> = backups.iter().rev().copied().collect();
-            latest.dedup_by_key(|id| period(id.0));
-            latest.into_iter().take(count as usize)
+        let zone = time_zone.resolve()?;
+        let day = |id: BackupId| zone.to_datetime(Timestamp(id.0).to_jiff()).date();
+        let week = |id: BackupId| {
+            let date = day(id).iso_week_date();
+            (date.year(), date.week())
         };
-        rules.into_iter().flat_map(by_rule).collect()
+        let month = |id: BackupId| day(id).first_of_month();
+        let mut kept = latest_per_period(&backups, self.last, |id| id);
+        kept.extend(latest_per_period(&backups, self.daily, day));
+        kept.extend(latest_per_period(&backups, self.weekly, week));
+        kept.extend(latest_per_period(&backups, self.monthly, month));
+        Ok(kept)
     }
+}
+
+/// Returns the latest backup of each of the last `n_periods` periods that have one.
+fn latest_per_period<Period: Ord>(
+    backups: &BTreeSet<BackupId>,
+    n_periods: u32,
+    period_of: impl Fn(BackupId) -> Period,
+) -> BTreeSet<BackupId> {
+    let mut seen = BTreeSet::new();
+    let latest = backups.iter().rev().copied().filter(|id| seen.insert(period_of(*id)));
+    latest.take(n_periods as usize).collect()
 }
 
 /// Which backups a prune removes.
@@ -305,6 +323,8 @@ impl BackupInfo {
 mod tests {
     use super::*;
 
+    const DAY_US: u64 = 24 * 3600 * 1_000_000;
+
     /// 2024-03-01, a Friday after a leap day.
     const MARCH: u64 = 19_783;
 
@@ -313,6 +333,7 @@ mod tests {
         let backups =
             || (2 * (MARCH - 40)..2 * (MARCH + 4)).map(|half_day| BackupId(half_day * DAY_US / 2));
         let none = Retention::default();
+        let utc = TimeZoneName::default();
         for (keep, days) in [
             (Retention { last: 3, ..none }, vec![2, 3, 3]),
             (Retention { daily: 2, ..none }, vec![2, 3]),
@@ -320,13 +341,42 @@ mod tests {
             (Retention { monthly: 9, last: 1, ..none }, vec![-30, -1, 3]),
         ] {
             let day = |id: BackupId| (id.0 / DAY_US) as i64 - MARCH as i64;
-            assert_eq!(
-                keep.select_kept(backups()).into_iter().map(day).collect::<Vec<_>>(),
-                days,
-                "{keep:?}"
-            );
+            let kept = keep.select_kept(backups(), &utc).expect("known");
+            assert_eq!(kept.into_iter().map(day).collect::<Vec<_>>(), days, "{keep:?}");
         }
-        assert_eq!(none.select_kept(backups()).len(), backups().count());
+        assert_eq!(none.select_kept(backups(), &utc).expect("known").len(), backups().count());
+    }
+
+    /// Returns the positions of the backups that `keep` keeps in Berlin.
+    fn kept_in_berlin(keep: Retention, times: &[&str]) -> Vec<usize> {
+        let id = |text: &&str| {
+            let time: jiff::Timestamp = text.parse().expect("a time");
+            BackupId(time.as_microsecond().unsigned_abs())
+        };
+        let berlin = "Europe/Berlin".parse().expect("known");
+        let kept = keep.select_kept(times.iter().map(id), &berlin).expect("known");
+        (0..times.len()).filter(|index| kept.contains(&id(&times[*index]))).collect()
+    }
+
+    #[test]
+    fn a_daily_backup_is_not_lost_when_daylight_saving_time_begins() {
+        // Both are on 29 March in UTC.
+        let times = ["2026-03-29T01:30:00+01:00", "2026-03-30T01:30:00+02:00"];
+        assert_eq!(kept_in_berlin(Retention { daily: 7, ..Retention::default() }, &times), [0, 1]);
+    }
+
+    #[test]
+    fn weeks_and_months_begin_at_local_midnight() {
+        let none = Retention::default();
+        // The year begins on a Thursday, and the next week on 5 January.
+        let times = [
+            "2025-12-31T23:30:00+01:00",
+            "2026-01-01T00:30:00+01:00",
+            "2026-01-04T23:30:00+01:00",
+            "2026-01-05T00:30:00+01:00",
+        ];
+        assert_eq!(kept_in_berlin(Retention { weekly: 9, ..none }, &times), [2, 3]);
+        assert_eq!(kept_in_berlin(Retention { monthly: 9, ..none }, &times), [0, 3]);
     }
 
     #[test]

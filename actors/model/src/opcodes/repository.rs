@@ -25,8 +25,12 @@ opcode! {
         keep_weekly: Option<u32>,
         /// For how many months the last backup of each month is kept.
         keep_monthly: Option<u32>,
-        /// Times in UTC such as `02:30,14:30`, or `none`.
+        /// A cron expression such as `30 2 * * MON-FRI`, a shortcut such as `@daily`, times of day
+        /// such as `02:30,14:30`, or `none`.
         schedule: Option<String>,
+        /// The time zone of the schedule and the retention, such as `Europe/Berlin`. A new
+        /// repository has `UTC`.
+        time_zone: Option<String>,
         /// The schedule covers the instances with this tag; an empty one means all.
         tag: Option<String>,
     }

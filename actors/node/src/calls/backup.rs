@@ -109,10 +109,9 @@ async fn begin(
         }
         BackupAction::Prune(selection) => {
             let archive = open().await?;
-            Box::new(
-                run_repository_io(env, move || PruneOperation::new(archive, &selection, keep))
-                    .await?,
-            )
+            let time_zone = call.repository.time_zone.clone();
+            let start = move || PruneOperation::new(archive, &selection, keep, &time_zone);
+            Box::new(run_repository_io(env, start).await?)
         }
     }))
 }

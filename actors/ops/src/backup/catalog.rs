@@ -12,7 +12,7 @@ use gantry_model::opcodes::BackupCatalog;
 use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 
 use crate::repository::{find, no_backup_of_instance};
-use crate::{LogicalUnit, master, one_stage, require_answer};
+use crate::{LogicalUnit, master, one_stage, require_answer, wrong_state};
 
 impl LogicalUnit for BackupCatalog {
     type Plan = Vec<BackupInfo>;
@@ -35,12 +35,12 @@ impl LogicalUnit for BackupCatalog {
         // Without an instance only the latest backups are listed, and those never expire.
         let Some(name) = &self.instance_name else { return Ok(rows) };
         let series: BTreeSet<_> = rows.iter().map(|row| row.series).collect();
-        let kept_in_series = |series: &u64| {
-            repository
-                .keep
-                .select_kept(rows.iter().filter(|row| row.series == *series).map(|row| row.id))
-        };
-        let kept: BTreeSet<_> = series.iter().flat_map(kept_in_series).collect();
+        let mut kept = BTreeSet::new();
+        for series in series {
+            let backups = rows.iter().filter(|row| row.series == series).map(|row| row.id);
+            let selected = repository.keep.select_kept(backups, &repository.time_zone);
+            kept.extend(selected.map_err(wrong_state)?);
+        }
         let spared: BTreeSet<_> = rows
             .iter()
             .filter(|row| row.is_damaged && kept.contains(&row.id))

@@ -113,11 +113,11 @@ impl MergePlanner<'_> {
                     }
                 }
                 Some(_) => self.conflict(format!(
-                    "both clusters have a repository {name}, with different places, keys or \
-                     retention; add one again under another name"
+                    "both clusters have a repository {name}, with different places, keys, \
+                     retention or time zones; add one again under another name"
                 )),
                 None => {
-                    if !repository.schedule.is_empty() && repository.tag.is_none() {
+                    if repository.schedule.is_some() && repository.tag.is_none() {
                         let text =
                             format!("repository {name} will back up this cluster's instances too");
                         self.report.warnings.push(text);
@@ -132,7 +132,8 @@ impl MergePlanner<'_> {
 
 /// Returns the settings that determine which backups a repository can read and retains.
 fn storage_settings(repository: &Repository) -> impl PartialEq {
-    (&repository.place, &repository.key, &repository.credentials, &repository.keep)
+    let Repository { place, key, credentials, keep, time_zone, .. } = repository;
+    (place, key, credentials, keep, time_zone)
 }
 
 /// Returns the setting that says where nodes store disks of this template, as JSON.

@@ -1,6 +1,7 @@
 //! OP_REPOSITORY_SET: adds or modifies a backup repository.
 
-use std::collections::BTreeSet;
+#[cfg(test)]
+mod tests;
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
@@ -16,22 +17,23 @@ use gantry_model::opcodes::RepositorySet;
 use gantry_model::params::SecretParams;
 use gantry_model::rpc::calls::BackupAction;
 use gantry_model::rpc::facts::Facts;
+use gantry_model::schedule::{Schedule, TimeZoneName};
 use gantry_model::tags::check_tag;
 
 use super::{RepositoryTask, find};
 use crate::steps::guest;
 use crate::{LogicalUnit, master, one_stage, wrong_input};
 
-/// Parses `HH:MM,...` or `none` into minutes since midnight UTC.
-fn parse_schedule(text: &str) -> Result<BTreeSet<u16>, Fault> {
-    let minute = |time: &str| {
-        let (hour, minute) = time.split_once(':')?;
-        let hour: u16 = hour.parse().ok()?;
-        let minute: u16 = minute.parse().ok()?;
-        (hour < 24 && minute < 60).then(|| hour * 60 + minute)
-    };
-    let minutes = text.split(',').filter(|_| text != "none").map(minute).collect::<Option<_>>();
-    minutes.ok_or_else(|| wrong_input("schedule must be times in UTC such as 02:30,14:30, or none"))
+/// Parses a schedule, or `none`.
+fn parse_schedule(text: &str) -> Result<Option<Schedule>, Fault> {
+    if text == "none" {
+        return Ok(None);
+    }
+    text.parse::<Schedule>().map(Some).map_err(wrong_input)
+}
+
+fn parse_time_zone(text: &str) -> Result<TimeZoneName, Fault> {
+    text.parse::<TimeZoneName>().map_err(wrong_input)
 }
 
 /// Secret values can only be checked at submission, because they are sealed afterwards.
@@ -73,6 +75,7 @@ impl LogicalUnit for RepositorySet {
     fn check_arguments(&self) -> Result<(), Fault> {
         self.place.as_deref().map(RepositoryLocation::parse).transpose().map_err(wrong_input)?;
         self.schedule.as_deref().map(parse_schedule).transpose()?;
+        self.time_zone.as_deref().map(parse_time_zone).transpose()?;
         check_secret_values(&self.secrets)?;
         let is_region = |region: &String| {
             (1..64).contains(&region.len())
@@ -124,6 +127,12 @@ impl LogicalUnit for RepositorySet {
         new.tag = self.tag.clone().or(new.tag).filter(|tag| !tag.is_empty());
         if let Some(text) = &self.schedule {
             new.schedule = parse_schedule(text)?;
+        }
+        if let Some(text) = &self.time_zone {
+            new.time_zone = parse_time_zone(text)?;
+        }
+        if self.schedule.is_some() || self.time_zone.is_some() {
+            // Otherwise the latest past time of the new schedule would count as a missed round.
             new.done_until = facts.now;
         }
         let node = master(state)?.uuid;

@@ -42,8 +42,9 @@ pub(super) fn all() -> Vec<Sample> {
     let stopped = || with_stopped(DiskTemplate::Drbd);
     let first_disk = json!({ "instance_name": "web1", "disks": [0] });
     let live = json!({ "mode": "restore", "live": true, "hypervisor": "kvm" });
+    let scheduled = json!({ "schedule": "30 2 * * MON-FRI", "time_zone": "Europe/Berlin" });
     vec![
-        Sample { name: "add repository", op: add_repository(json!({})), fixture: Fixture::new() },
+        Sample { name: "add repository", op: add_repository(scheduled), fixture: Fixture::new() },
         named(
             "remove repository",
             op("REPOSITORY_REMOVE", json!({ "name": "main" })),

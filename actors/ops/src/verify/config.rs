@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use gantry_engine::state::ClusterState;
 use gantry_link::identity::valid_until;
+use gantry_model::config::backups::Repository;
 use gantry_model::errors::Fault;
+use gantry_model::schedule::ScheduleError;
 use gantry_model::units::Timestamp;
 use gantry_model::verify::{Code, Problem, VerifyReportPart};
 
@@ -26,6 +28,14 @@ pub(super) fn check_expiry(code: Code, subject: &str, left_s: u64, fix: String) 
         _ => format!("{subject} expires within {days} days"),
     };
     Some(Problem::new(code, text, fix).error_if(days == EXPIRY_ERROR_DAYS))
+}
+
+/// Checks that this version can evaluate a schedule and a time zone that another may have stored.
+fn check_schedule(repository: &Repository, now: Timestamp) -> Result<(), ScheduleError> {
+    // The retention needs the time zone even if there is no schedule.
+    repository.time_zone.resolve()?;
+    repository.next_round(now)?;
+    Ok(())
 }
 
 /// Runs the cluster-wide checks, whose findings belong to no node group.
@@ -59,6 +69,17 @@ pub fn check_config(
             let target = state.name_of_node(migration.target);
             let text = format!("the migration of instance {name} to {target} did not finish");
             let fix = format!("run `gnt-instance migrate --cleanup {name}`");
+            findings.error(Code::ClusterCfg, "", text, fix);
+        }
+    }
+    for repository in state.repositories.values() {
+        if let Err(error) = check_schedule(repository, now) {
+            let name = &repository.name;
+            let text =
+                format!("scheduled backups and pruning cannot run in repository {name}: {error}");
+            let fix = format!(
+                "upgrade Gantry on all nodes, or change that with `gantry repository modify {name}`"
+            );
             findings.error(Code::ClusterCfg, "", text, fix);
         }
     }

@@ -8,9 +8,12 @@ use gantry_framework::options::{ListArgs, OpOptions};
 use gantry_model::config::backups::{Repository, Retention};
 use gantry_model::opcodes::RepositoryQuery;
 use gantry_model::query::{Cell, FieldKind};
+use gantry_model::units::Timestamp;
 use serde_json::json;
 
-/// List the repositories, with their schedules in UTC and what they keep
+/// List the repositories, with their schedules and what they keep
+///
+/// NextRun is shown in the local time zone, like all times in lists.
 ///
 /// Example: gantry repository list
 #[derive(Clone, Debug, clap::Args)]
@@ -19,29 +22,53 @@ pub(crate) struct Args {
     list: ListArgs,
 }
 
-fn schedule_cell(repository: &Repository) -> Cell {
-    let format_time = |minute: &u16| format!("{:02}:{:02}", minute / 60, minute % 60);
-    let times: Vec<_> = repository.schedule.iter().map(format_time).collect();
-    Cell::Value(if times.is_empty() { json!("none") } else { json!(times.join(",")) })
+struct Row {
+    repository: Repository,
+    now: Timestamp,
 }
 
-fn retention_cell(repository: &Repository) -> Cell {
-    let Retention { last, daily, weekly, monthly } = repository.keep;
+fn schedule_cell(row: &Row) -> Cell {
+    match &row.repository.schedule {
+        Some(schedule) => Cell::Value(json!(schedule)),
+        None => Cell::Value(json!("none")),
+    }
+}
+
+fn next_run_cell(row: &Row) -> Cell {
+    match row.repository.next_round(row.now) {
+        Ok(Some(at)) => Cell::Value(json!(at)),
+        Ok(None) => Cell::Unavailable,
+        // This program may be older than the master. `gnt-cluster verify` reports real problems.
+        Err(_) => Cell::NoData,
+    }
+}
+
+fn tag_cell(row: &Row) -> Cell {
+    Cell::Value(json!(row.repository.tag.as_deref().unwrap_or_default()))
+}
+
+fn retention_cell(row: &Row) -> Cell {
+    let Retention { last, daily, weekly, monthly } = row.repository.keep;
     let counts = [("last", last), ("daily", daily), ("weekly", weekly), ("monthly", monthly)];
     let in_use = counts.into_iter().filter(|(_, count)| *count != 0);
     let rules: Vec<_> = in_use.map(|(rule, count)| format!("{rule}={count}")).collect();
     Cell::Value(if rules.is_empty() { json!("all") } else { json!(rules.join(",")) })
 }
 
-const COLUMNS: &[Column<Repository>] = &[
-    column!("name", "Repository", Text, |row| Cell::Value(json!(row.name))),
-    column!("place", "Place", Text, |row| Cell::Value(json!(row.place))),
+const COLUMNS: &[Column<Row>] = &[
+    column!("name", "Repository", Text, |row| Cell::Value(json!(row.repository.name))),
+    column!("place", "Place", Text, |row| Cell::Value(json!(row.repository.place))),
     column!("schedule", "Schedule", Text, schedule_cell),
-    column!("tag", "Tag", Text, |row| Cell::Value(json!(row.tag.as_deref().unwrap_or_default()))),
+    column!("time_zone", "TimeZone", Text, |row| Cell::Value(json!(row.repository.time_zone))),
+    column!("next_run", "NextRun", Timestamp, next_run_cell),
+    column!("tag", "Tag", Text, tag_cell),
     column!("keep", "Keep", Text, retention_cell),
 ];
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let repositories = run_query(ctx, RepositoryQuery {}, &OpOptions::default()).await?;
-    show_rows(ctx, COLUMNS, &repositories, &args.list)
+    let now = (ctx.io.now)();
+    let rows: Vec<Row> =
+        repositories.into_iter().map(|repository| Row { repository, now }).collect();
+    show_rows(ctx, COLUMNS, &rows, &args.list)
 }

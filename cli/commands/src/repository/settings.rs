@@ -17,9 +17,15 @@ pub(super) struct Settings {
     /// Region of the bucket; a new repository has us-east-1
     #[arg(long, value_name = "REGION")]
     s3_region: Option<String>,
-    /// Back up every day at these times in UTC, such as 02:30,14:30, and then prune; or none
-    #[arg(long, value_name = "TIMES")]
+    /// Back up and then prune at these times: '30 2 * * MON-FRI', @daily, 02:30,14:30, or none
+    ///
+    /// A cron expression has five fields: minute, hour, day of the month, month and day of the
+    /// week. The shortcuts are @hourly, @daily, @weekly, @monthly and @yearly.
+    #[arg(long, value_name = "SCHEDULE")]
     schedule: Option<String>,
+    /// Time zone of the schedule and the retention, such as Europe/Berlin; a new repository has UTC
+    #[arg(long, value_name = "ZONE")]
+    time_zone: Option<String>,
     /// Schedule only the instances with this tag; '' means all
     #[arg(long, value_name = "TAG")]
     tag: Option<String>,
@@ -69,6 +75,7 @@ impl Settings {
             keep_weekly: self.keep_weekly,
             keep_monthly: self.keep_monthly,
             schedule: self.schedule,
+            time_zone: self.time_zone,
             tag: self.tag,
         })
     }

@@ -5,6 +5,7 @@ mod membership;
 mod replica_model;
 pub(crate) mod sample;
 
+mod backup_rounds;
 mod config;
 mod difference;
 mod fencing;
