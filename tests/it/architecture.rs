@@ -14,13 +14,14 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("gantry-link", &["gantry-wire"]),
     ("gantry-runtime", &["gantry-link", "gantry-wire"]),
     ("gantry-host", &[]),
+    ("gantry-http", &[]),
     ("gantry-replay", &["gantry-host"]),
     // These two drive the program from outside.
     ("gantry-lab", &[]),
     ("gantry-xtask", &[]),
     ("gantry-hv", &["gantry-model", "gantry-host", "gantry-wire"]),
     ("gantry-storage", &["gantry-model", "gantry-host", "gantry-wire"]),
-    ("gantry-backup", &["gantry-model", "gantry-host"]),
+    ("gantry-backup", &["gantry-model", "gantry-host", "gantry-http"]),
     (
         "gantry-store",
         &["gantry-model", "gantry-engine", "gantry-link", "gantry-runtime", "gantry-wire"],
@@ -55,7 +56,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     ("gantry-client", &["gantry-model", "gantry-link", "gantry-wire"]),
-    ("gantry-gateway", &["gantry-model", "gantry-client", "gantry-wire"]),
+    ("gantry-gateway", &["gantry-model", "gantry-client", "gantry-http", "gantry-wire"]),
     ("gantry-ovf", &["gantry-model", "gantry-host", "gantry-storage"]),
     // A program that embeds a node must not compile the commands or the gateway.
     (

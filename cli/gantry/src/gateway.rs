@@ -20,9 +20,9 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::machine::machine_error;
 
 /// Exports traces under the name `service`, if the environment names a collector.
-pub(crate) fn trace_sink(service: &str) -> Option<TraceSink> {
-    let layer = Box::new(TraceExport::from_environment(service)?);
-    Some(TraceSink { layer, target: TRACE_TARGET })
+pub(crate) fn trace_sink(service: &str) -> Result<Option<TraceSink>, MachineError> {
+    let export = TraceExport::from_environment(service).map_err(to_machine_error)?;
+    Ok(export.map(|export| TraceSink { layer: Box::new(export), target: TRACE_TARGET }))
 }
 
 /// More threads would only take CPU time from the guests.
@@ -36,6 +36,9 @@ pub(crate) fn to_machine_error(error: GatewayError) -> MachineError {
         GatewayError::Input(_) => (MachineErrorKind::WrongInput, None),
         GatewayError::File { .. } => {
             (MachineErrorKind::Failed, Some("run it as the file's owner, or use --directory"))
+        }
+        GatewayError::HttpClient(_) => {
+            (MachineErrorKind::Failed, Some("set SSL_CERT_FILE to a PEM file of CA certificates"))
         }
         _ => (MachineErrorKind::Failed, None),
     };
@@ -126,7 +129,7 @@ fn options(args: GatewayArgs) -> Options {
 }
 
 pub(crate) async fn run(client: Client, args: GatewayArgs) -> Result<(), MachineError> {
-    gantry_daemon::logging::init(false, None, args.debug, trace_sink("gantry-gateway"));
+    gantry_daemon::logging::init(false, None, args.debug, trace_sink("gantry-gateway")?);
     if gantry_host::accounts::own_uid() == 0 {
         tracing::warn!("the gateway runs as root; a member of gantry-admin is enough");
     }

@@ -58,7 +58,7 @@ impl Machine for LocalMachine {
                 args.log_json,
                 args.log_level,
                 args.debug,
-                crate::gateway::trace_sink("gantry"),
+                crate::gateway::trace_sink("gantry")?,
             );
             run(args).await.map_err(machine_error("run the daemon"))
         })

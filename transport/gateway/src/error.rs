@@ -30,6 +30,12 @@ pub enum GatewayError {
     /// The cluster does not respond.
     #[error("cannot query the cluster")]
     Cluster(#[from] gantry_client::ClientError),
+    /// The client for the OIDC provider or the trace collector cannot use its CA file.
+    #[error("cannot set up the HTTP client")]
+    HttpClient(#[source] gantry_http::RequestError),
+    /// The system refused to create a thread.
+    #[error("cannot start the thread that exports traces")]
+    TraceThread(#[source] std::io::Error),
     /// A service has panicked.
     #[error("one of its services has ended unexpectedly")]
     ServiceEnded,

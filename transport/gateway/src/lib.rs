@@ -93,6 +93,7 @@ struct Gateway {
 /// # Errors
 /// - [`GatewayError::Input`] if the options are invalid.
 /// - [`GatewayError::File`] if a file or directory cannot be used.
+/// - [`GatewayError::HttpClient`] if OIDC is configured and the CA file is unusable.
 /// - [`GatewayError::Listen`] if an address cannot be bound.
 /// - [`GatewayError::Cluster`] if a service needs the cluster to start and cannot reach it.
 /// - [`GatewayError::ServiceEnded`] if a service panics.

@@ -6,15 +6,21 @@
 //! are not used because they would add a hundred dependencies.
 
 use std::collections::BTreeMap;
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
 
+use gantry_http::RequestError;
+use gantry_http::reqwest::Client;
+use gantry_http::reqwest::header::CONTENT_TYPE;
+use gantry_wire::ErrorChain;
 use serde_json::{Value, json};
+use tokio::sync::mpsc::{self, Receiver, Sender};
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
 use tracing_subscriber::registry::LookupSpan;
+
+use crate::GatewayError;
 
 /// The target of the spans that exist only for export. They have the level `debug`.
 pub const TARGET: &str = "gantry_trace";
@@ -26,7 +32,7 @@ const QUEUED_SPANS_MAX: usize = 4_096;
 const BATCH_DELAY: Duration = Duration::from_millis(500);
 
 /// A `tracing` layer that exports spans on its own thread.
-pub struct TraceExport(SyncSender<Value>);
+pub struct TraceExport(Sender<Value>);
 
 #[derive(Default)]
 struct Fields(BTreeMap<&'static str, String>);
@@ -59,52 +65,72 @@ impl TraceExport {
     /// Returns `None` unless `OTEL_EXPORTER_OTLP_ENDPOINT` or `OTEL_EXPORTER_OTLP_TRACES_ENDPOINT`
     /// is set.
     /// `OTEL_EXPORTER_OTLP_HEADERS` and `OTEL_SERVICE_NAME` have their usual meaning.
-    #[must_use]
-    pub fn from_environment(service: &str) -> Option<Self> {
+    ///
+    /// # Errors
+    /// [`GatewayError::HttpClient`] if a collector is named and the CA file is unusable, or
+    /// [`GatewayError::TraceThread`].
+    pub fn from_environment(service: &str) -> Result<Option<Self>, GatewayError> {
         let var = |name: &str| {
             std::env::var(format!("OTEL_{name}")).ok().filter(|value| !value.is_empty())
         };
         let traces_url = |base: String| format!("{}/v1/traces", base.trim_end_matches('/'));
-        let url = var("EXPORTER_OTLP_TRACES_ENDPOINT")
-            .or(var("EXPORTER_OTLP_ENDPOINT").map(traces_url))?;
+        let url =
+            var("EXPORTER_OTLP_TRACES_ENDPOINT").or(var("EXPORTER_OTLP_ENDPOINT").map(traces_url));
+        let Some(url) = url else { return Ok(None) };
         let headers = var("EXPORTER_OTLP_HEADERS").unwrap_or_default();
+        let client = crate::outbound::build_client().map_err(GatewayError::HttpClient)?;
+        let collector = Collector { client, url, headers };
         let host = nix::unistd::gethostname().unwrap_or_default();
         let service = var("SERVICE_NAME").unwrap_or(service.to_owned());
         let identity = [("service.name", &*service), ("host.name", &host.to_string_lossy())];
         let identity = attributes(identity.map(|(key, value)| (key.to_owned(), value)));
         let resource = json!({ "attributes": identity });
-        let (sender, spans) = sync_channel(QUEUED_SPANS_MAX);
+        let (sender, spans) = mpsc::channel(QUEUED_SPANS_MAX);
+        let export =
+            move || match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+                Ok(runtime) => runtime.block_on(export_loop(spans, &collector, &resource)),
+                Err(error) => tracing::error!(%error, "cannot start the event loop for traces"),
+            };
         let thread = std::thread::Builder::new().name("traces".into());
-        thread.spawn(move || export_loop(&spans, &url, &headers, &resource)).ok()?;
-        Some(Self(sender))
+        thread.spawn(export).map_err(GatewayError::TraceThread)?;
+        Ok(Some(Self(sender)))
     }
 }
 
-#[expect(clippy::disallowed_methods, reason = "this thread does nothing else")]
-fn export_loop(spans: &Receiver<Value>, url: &str, headers: &str, resource: &Value) {
-    let agent = crate::outbound::agent();
-    let mut has_failed = false;
-    while let Ok(first) = spans.recv() {
-        std::thread::sleep(BATCH_DELAY);
-        let batch =
-            Value::from_iter([first].into_iter().chain(spans.try_iter().take(QUEUED_SPANS_MAX)));
-        let scopes = json!([{ "scope": { "name": "gantry" }, "spans": batch }]);
-        let body = json!({ "resourceSpans": [{ "resource": resource, "scopeSpans": scopes }] });
-        let mut request = agent.post(url).content_type(crate::response::JSON);
-        for (name, value) in headers.split(',').filter_map(|pair| pair.split_once('=')) {
+/// The server that receives the traces.
+struct Collector {
+    client: Client,
+    url: String,
+    /// Pairs such as `name=value`, separated by commas, with percent-encoded values.
+    headers: String,
+}
+
+impl Collector {
+    async fn send(&self, body: String) -> Result<(), RequestError> {
+        let mut request = self.client.post(&self.url).header(CONTENT_TYPE, crate::response::JSON);
+        for (name, value) in self.headers.split(',').filter_map(|pair| pair.split_once('=')) {
             let value = percent_encoding::percent_decode_str(value.trim()).decode_utf8_lossy();
             request = request.header(name.trim(), &*value);
         }
-        let failure = match request.send(body.to_string()) {
-            Ok(response) => Some(response.status())
-                .filter(|status| !status.is_success())
-                .map(|status| status.to_string()),
-            Err(error) => Some(error.to_string()),
-        };
-        if let Some(reason) = failure.as_ref().filter(|_| !has_failed) {
+        let status = request.body(body).send().await?.status();
+        if status.is_success() { Ok(()) } else { Err(RequestError::Status(status)) }
+    }
+}
+
+async fn export_loop(mut spans: Receiver<Value>, collector: &Collector, resource: &Value) {
+    let mut has_failed = false;
+    while let Some(first) = spans.recv().await {
+        tokio::time::sleep(BATCH_DELAY).await;
+        let queued = std::iter::from_fn(|| spans.try_recv().ok()).take(QUEUED_SPANS_MAX);
+        let batch = Value::from_iter(std::iter::once(first).chain(queued));
+        let scopes = json!([{ "scope": { "name": "gantry" }, "spans": batch }]);
+        let body = json!({ "resourceSpans": [{ "resource": resource, "scopeSpans": scopes }] });
+        let result = collector.send(body.to_string()).await;
+        if !has_failed && let Err(error) = &result {
+            let reason = ErrorChain(error).to_string();
             tracing::warn!(reason, "the collector does not take traces; they are dropped");
         }
-        has_failed = failure.is_some();
+        has_failed = result.is_err();
     }
 }
 

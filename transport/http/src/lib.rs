@@ -5,6 +5,7 @@
 
 #![warn(missing_docs)]
 
+mod request;
 mod trust;
 
 use std::time::Duration;
@@ -13,6 +14,7 @@ pub use reqwest;
 use reqwest::ClientBuilder;
 use reqwest::redirect::Policy;
 
+pub use self::request::{RequestError, read_body};
 pub use self::trust::{Trust, TrustError};
 
 /// A working server accepts a connection within seconds, even on another continent.

@@ -41,7 +41,7 @@ const SESSIONS_MAX: usize = 64;
 /// Size of the cache of verified passwords and tokens. The cache is cleared when it is full.
 const VERIFIED_MAX: usize = 10_000;
 
-/// Each Argon2 hash takes 19 MiB and a CPU, and each request to the OIDC provider takes a thread.
+/// Each Argon2 hash takes 19 MiB and a CPU, and each request to the OIDC provider takes a socket.
 const CONCURRENT_VERIFICATIONS_MAX: usize = 2;
 
 /// How often an open stream checks that its user still has the required rights.

@@ -9,6 +9,10 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use gantry_http::reqwest::header::{AUTHORIZATION, CONTENT_TYPE};
+use gantry_http::reqwest::{Client, RequestBuilder};
+use gantry_http::{RequestError, read_body};
+use gantry_wire::ErrorChain;
 use serde_json::Value;
 use tokio::sync::{Mutex, OnceCell};
 use tokio::time::Instant;
@@ -22,6 +26,8 @@ const CONFIRMATION_TTL: Duration = Duration::from_secs(10);
 
 /// Size limit for the provider's responses. A user with a thousand groups needs 50 KiB.
 const RESPONSE_BYTES_MAX: u64 = 1 << 20;
+
+const FORM: &str = "application/x-www-form-urlencoded";
 
 /// The gateway's registration at an OIDC provider. The client secret is in the file `oidc-secret`.
 #[derive(Clone, Debug)]
@@ -42,7 +48,7 @@ pub(crate) struct Oidc {
     options: OidcOptions,
     /// The `Authorization` header that authenticates the gateway to the provider.
     authorization: String,
-    agent: ureq::Agent,
+    client: Client,
     discovery_document: OnceCell<Value>,
 }
 
@@ -59,6 +65,27 @@ struct Tokens {
     confirmed_until: Instant,
     /// The user name followed by each `@group`. Empty once the provider has rejected the token.
     names: Vec<String>,
+}
+
+/// Why the provider has neither accepted nor rejected a request.
+#[derive(Debug, thiserror::Error)]
+enum ProviderError {
+    #[error(transparent)]
+    Request(#[from] RequestError),
+    #[error("the response is not JSON")]
+    Json(#[from] serde_json::Error),
+}
+
+/// Returns the provider's answer, or `None` if it rejects the request.
+async fn send_request(request: RequestBuilder) -> Result<Option<Value>, ProviderError> {
+    let response = request.send().await.map_err(RequestError::from)?;
+    let status = response.status();
+    let body = read_body(response, RESPONSE_BYTES_MAX).await?;
+    match status.as_u16() {
+        200 => Ok(Some(serde_json::from_slice(&body)?)),
+        400 | 401 | 403 => Ok(None),
+        _ => Err(RequestError::Status(status).into()),
+    }
 }
 
 /// Whether the URL uses HTTPS or is local. Otherwise an attacker could impersonate the server.
@@ -136,7 +163,7 @@ impl Oidc {
         Ok(Self {
             options,
             authorization,
-            agent: crate::outbound::agent(),
+            client: crate::outbound::build_client().map_err(GatewayError::HttpClient)?,
             discovery_document: OnceCell::new(),
         })
     }
@@ -148,30 +175,15 @@ impl Oidc {
         authorization: &str,
         form: Option<String>,
     ) -> ApiResult<Option<Value>> {
-        let agent = self.agent.clone();
-        let url = url.to_owned();
-        let authorization = authorization.to_owned();
-        let send_request = move || -> Result<_, Box<dyn std::error::Error + Send + Sync>> {
-            let mut response = match form {
-                Some(form) => agent
-                    .post(&url)
-                    .header("authorization", authorization)
-                    .content_type("application/x-www-form-urlencoded")
-                    .send(form),
-                None if authorization.is_empty() => agent.get(&url).call(),
-                None => agent.get(&url).header("authorization", authorization).call(),
-            }?;
-            let body = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_to_vec()?;
-            match response.status().as_u16() {
-                200 => Ok(Some(serde_json::from_slice(&body)?)),
-                400 | 401 | 403 => Ok(None),
-                status => Err(format!("status {status} from {url}").into()),
-            }
+        let mut request = match form {
+            Some(form) => self.client.post(url).header(CONTENT_TYPE, FORM).body(form),
+            None => self.client.get(url),
         };
-        let response =
-            tokio::task::spawn_blocking(send_request).await.map_err(ApiError::internal)?;
-        response.map_err(|error| {
-            tracing::warn!(%error, "the OIDC provider does not answer");
+        if !authorization.is_empty() {
+            request = request.header(AUTHORIZATION, authorization);
+        }
+        send_request(request).await.map_err(|error| {
+            tracing::warn!(url, error = %ErrorChain(&error), "the OIDC provider does not answer");
             ApiError::unavailable("the OIDC provider does not answer")
         })
     }
