@@ -97,7 +97,14 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("gantry-framework", &["gantry-model", "gantry-client", "gantry-wire"]),
     (
         "gantry-htools",
-        &["gantry-model", "gantry-client", "gantry-framework", "gantry-placement", "gantry-wire"],
+        &[
+            "gantry-model",
+            "gantry-client",
+            "gantry-framework",
+            "gantry-http",
+            "gantry-placement",
+            "gantry-wire",
+        ],
     ),
     (
         "gantry-commands",

@@ -1,29 +1,21 @@
 //! HTTP client for a cluster's remote API.
 
-use std::io;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::task::JoinError;
-use ureq::tls::{PemItem, RootCerts, TlsConfig};
+use gantry_http::reqwest::StatusCode;
+use gantry_http::reqwest::header::HeaderMap;
+use gantry_http::{RequestError, Trust, client_builder, read_body};
+use gantry_wire::ErrorChain;
 
 /// Default port of the remote API.
 const PORT: u16 = 5080;
-
-/// A running master accepts connections within milliseconds, so a longer timeout would only delay
-/// the error.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Timeout for one request. Ganeti queries all nodes to answer it, and waits for unresponsive ones.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Maximum size of a response. A list of 200,000 instances has about 400 MiB.
 const DOCUMENT_BYTES_MAX: u64 = 1 << 30;
-
-/// The CA bundles of Debian and Red Hat.
-const SYSTEM_CA_BUNDLES: [&str; 2] =
-    ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt"];
 
 /// Options that decide which servers are trusted.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -37,49 +29,31 @@ pub(crate) struct TrustArgs {
 }
 
 impl TrustArgs {
-    fn root_certs(&self) -> io::Result<RootCerts> {
-        let pem = match self
-            .cacert
-            .clone()
-            .or_else(|| std::env::var_os("SSL_CERT_FILE").map(PathBuf::from))
-        {
-            Some(path) => std::fs::read(&path).map_err(|error| {
-                io::Error::new(error.kind(), format!("{}: {error}", path.display()))
-            })?,
-            None => SYSTEM_CA_BUNDLES
-                .iter()
-                .find_map(|path| std::fs::read(path).ok())
-                .unwrap_or_default(),
-        };
-        let certificates = ureq::tls::parse_pem(&pem).filter_map(|item| match item {
-            Ok(PemItem::Certificate(certificate)) => Some(certificate),
-            _ => None,
-        });
-        Ok(certificates.into())
+    fn into_trust(self) -> Trust {
+        if self.insecure {
+            Trust::AnyCertificate
+        } else {
+            self.cacert.map_or(Trust::System, Trust::CaFile)
+        }
     }
 }
 
-/// Why a document could not be fetched.
+/// Why a document could not be fetched. The text includes the causes, so that the hint comes last.
 #[derive(Debug, thiserror::Error)]
-pub enum GetError {
-    /// `url` contains neither the user nor the password.
-    #[error("cannot get '{url}': {problem}{}", hint(.problem))]
-    Request { url: String, problem: Box<ureq::Error> },
-    #[error(transparent)]
-    Task(#[from] JoinError),
+#[error("cannot get '{url}': {}{}", ErrorChain(.problem), hint(.problem))]
+pub struct GetError {
+    /// Contains neither the user nor the password.
+    url: String,
+    problem: RequestError,
 }
 
-fn hint(problem: &ureq::Error) -> &'static str {
-    match problem {
-        ureq::Error::Io(error)
-            if error.get_ref().is_some_and(|inner| inner.is::<rustls::Error>()) =>
-        {
-            "; name its authority with --cacert FILE, or use --insecure"
-        }
-        ureq::Error::StatusCode(401) => {
-            "; name a user in the address: https://USER:PASSWORD@HOST:5080"
-        }
-        _ => "",
+fn hint(problem: &RequestError) -> &'static str {
+    if problem.is_tls() {
+        "; name its authority with --cacert FILE, or use --insecure"
+    } else if matches!(problem, RequestError::Status(StatusCode::UNAUTHORIZED)) {
+        "; name a user in the address: https://USER:PASSWORD@HOST:5080"
+    } else {
+        ""
     }
 }
 
@@ -98,13 +72,10 @@ pub(super) async fn get_with_trust(
     } else {
         format!("https://{address}:{PORT}{path}")
     };
-    let task = tokio::task::spawn_blocking(move || {
-        fetch(&url, &trust).map_err(|problem| GetError::Request {
-            url: strip_credentials(&url),
-            problem: Box::new(problem),
-        })
-    });
-    task.await?
+    let fetched = tokio::time::timeout(TIMEOUT, fetch(&url, trust.into_trust())).await;
+    fetched
+        .unwrap_or(Err(RequestError::TimedOut))
+        .map_err(|problem| GetError { url: strip_credentials(&url), problem })
 }
 
 /// Removes the user name and password from an address, so that it can be printed.
@@ -116,19 +87,13 @@ pub(super) fn strip_credentials(address: &str) -> String {
     format!("{scheme}{separator}{}", &rest[begin..])
 }
 
-fn fetch(url: &str, trust: &TrustArgs) -> Result<Vec<u8>, ureq::Error> {
-    let tls = TlsConfig::builder()
-        .root_certs(trust.root_certs()?)
-        .disable_verification(trust.insecure)
-        .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()))
-        .build();
-    let config = ureq::Agent::config_builder()
-        .tls_config(tls)
-        .timeout_connect(Some(CONNECT_TIMEOUT))
-        .timeout_global(Some(TIMEOUT))
-        .build();
-    let mut response = ureq::Agent::new_with_config(config).get(url).call()?;
-    response.body_mut().with_config().limit(DOCUMENT_BYTES_MAX).read_to_vec()
+async fn fetch(url: &str, trust: Trust) -> Result<Vec<u8>, RequestError> {
+    let client = client_builder(&trust)?.build()?;
+    let response = gantry_http::get(&client, url, HeaderMap::new()).await?;
+    if !response.status().is_success() {
+        return Err(RequestError::Status(response.status()));
+    }
+    read_body(response, DOCUMENT_BYTES_MAX).await
 }
 
 #[cfg(test)]

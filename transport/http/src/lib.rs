@@ -5,6 +5,7 @@
 
 #![warn(missing_docs)]
 
+mod redirect;
 mod request;
 mod trust;
 
@@ -14,6 +15,7 @@ pub use reqwest;
 use reqwest::ClientBuilder;
 use reqwest::redirect::Policy;
 
+pub use self::redirect::{RedirectError, get};
 pub use self::request::{RequestError, read_body};
 pub use self::trust::{Trust, TrustError};
 

@@ -1,8 +1,11 @@
 //! Requests and responses with limits, and their errors.
 
+use std::error::Error;
+use std::io;
+
 use reqwest::{Response, StatusCode};
 
-use crate::TrustError;
+use crate::{RedirectError, TrustError};
 
 /// Why a request failed. It never contains the URL, which may have a password or a token.
 #[derive(Debug, thiserror::Error)]
@@ -13,6 +16,15 @@ pub enum RequestError {
     /// The client or the request could not be built, or no response arrived.
     #[error(transparent)]
     Send(reqwest::Error),
+    /// The URL cannot be parsed or has another scheme.
+    #[error("the address is not a valid http or https URL")]
+    InvalidUrl,
+    /// The server took longer than the caller waits.
+    #[error("the server did not respond in time")]
+    TimedOut,
+    /// A redirect was not followed.
+    #[error(transparent)]
+    Redirect(#[from] RedirectError),
     /// The response has a status that the caller does not accept.
     #[error("HTTP status {0}")]
     Status(StatusCode),
@@ -34,9 +46,23 @@ impl From<reqwest::Error> for RequestError {
 }
 
 impl RequestError {
+    /// Whether TLS failed before there was a response, usually because of the server's certificate.
+    #[must_use]
+    pub fn is_tls(&self) -> bool {
+        matches!(self, Self::Send(error) if is_caused_by_tls(error))
+    }
+
     pub(crate) fn interrupted(error: reqwest::Error) -> Self {
         Self::Interrupted(error.without_url())
     }
+}
+
+fn is_caused_by_tls(error: &(dyn Error + 'static)) -> bool {
+    // The `source` of an I/O error skips the error that it wraps.
+    if let Some(wrapped) = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
+        return is_caused_by_tls(wrapped);
+    }
+    error.is::<rustls::Error>() || error.source().is_some_and(is_caused_by_tls)
 }
 
 /// Reads the whole body of a response.
