@@ -5,6 +5,7 @@
 
 #![warn(missing_docs)]
 
+mod download;
 mod redirect;
 mod request;
 mod trust;
@@ -15,6 +16,9 @@ pub use reqwest;
 use reqwest::ClientBuilder;
 use reqwest::redirect::Policy;
 
+pub use self::download::{
+    AttemptError, Download, DownloadError, DownloadLimits, DownloadProgress, DownloadSink,
+};
 pub use self::redirect::{RedirectError, get};
 pub use self::request::{RequestError, read_body};
 pub use self::trust::{Trust, TrustError};

@@ -46,7 +46,7 @@ pub async fn get(client: &Client, url: &str, headers: HeaderMap) -> Result<Respo
     Err(RedirectError::TooMany.into())
 }
 
-fn is_http(url: &Url) -> bool {
+pub(crate) fn is_http(url: &Url) -> bool {
     matches!(url.scheme(), "http" | "https")
 }
 
