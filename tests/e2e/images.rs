@@ -14,6 +14,8 @@ const ADD: &str = "instance add -t file -s 4M --no-start -H fake --no-nics";
 /// The SHA-256 of [`image`].
 const CHECKSUM: &str = "1f7f0667ec77efa26668da84b53cee3df8b64dd70902d95d395680b28131a3d4";
 
+const ETAG: &str = "\"v1\"";
+
 /// An image that consists of a boot sector and zeros.
 fn image() -> Vec<u8> {
     let mut bytes = vec![0; 3 << 20];
@@ -25,8 +27,6 @@ struct HttpServer(TcpListener);
 
 impl HttpServer {
     fn new() -> Self {
-        // Otherwise the test would wait forever for a request.
-        assert!(PathBuf::from("/usr/bin/curl").exists(), "install the Debian package curl");
         Self(TcpListener::bind("127.0.0.1:0").expect("binds"))
     }
 
@@ -34,14 +34,34 @@ impl HttpServer {
         format!("http://{}/tiny.raw", self.0.local_addr().expect("bound"))
     }
 
+    /// Returns the next connection and the lines of its request, in lowercase.
+    fn accept(&self) -> (TcpStream, Vec<String>) {
+        let client = self.0.accept().expect("a request").0;
+        let lines = BufReader::new(&client).lines().map_while(Result::ok);
+        let head = lines.take_while(|line| !line.is_empty()).map(|line| line.to_lowercase());
+        let head = head.collect();
+        (client, head)
+    }
+
     /// Answers one request with the first bytes of the image.
     fn send(&self, n_bytes: usize) -> TcpStream {
-        let mut client = self.0.accept().expect("a request").0;
+        let (mut client, _) = self.accept();
         let image = image();
-        BufReader::new(&client).lines().map_while(Result::ok).find(String::is_empty);
-        write!(client, "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n", image.len()).expect("sent");
+        let length = image.len();
+        write!(client, "HTTP/1.1 200 OK\r\nETag: {ETAG}\r\nContent-Length: {length}\r\n\r\n")
+            .expect("sent");
         client.write_all(&image[..n_bytes]).expect("sent");
         client
+    }
+
+    /// Sends the first bytes of the image and closes the connection. If that truncates the image,
+    /// also refuses the retry, so that the download fails without further ones.
+    fn send_only(&self, n_bytes: usize) {
+        self.send(n_bytes);
+        if n_bytes < image().len() {
+            let (mut client, _) = self.accept();
+            write!(client, "HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n").expect("sent");
+        }
     }
 }
 
@@ -75,7 +95,6 @@ fn write_at(path: &PathBuf, bytes: &[u8], offset: u64) {
 }
 
 #[test]
-#[ignore = "needs curl"]
 fn an_image_is_stored_once_copied_on_demand_and_removed_everywhere() {
     let cluster = with_image(2);
     assert_eq!(
@@ -95,7 +114,6 @@ fn an_image_is_stored_once_copied_on_demand_and_removed_everywhere() {
 }
 
 #[test]
-#[ignore = "needs curl"]
 fn a_published_image_is_downloaded_only_for_the_first_instance() {
     let cluster = Cluster::with_nodes(1);
     let mirror = "--image-mirror";
@@ -148,16 +166,15 @@ fn a_compressed_qcow2_image_is_converted() {
 }
 
 #[test]
-#[ignore = "needs curl"]
 fn a_wrong_checksum_or_a_truncated_download_leaves_nothing() {
     let cluster = Cluster::with_nodes(1);
     let server = HttpServer::new();
     let wrong = "0".repeat(64);
     for (checksum, n_bytes, message) in
-        [(&*wrong, image().len(), CHECKSUM), (CHECKSUM, 1000, "curl: (18)")]
+        [(&*wrong, image().len(), CHECKSUM), (CHECKSUM, 1000, "tiny.raw: HTTP status 404")]
     {
         let job = download(&cluster, &server, checksum);
-        server.send(n_bytes);
+        server.send_only(n_bytes);
         assert!(
             run(&cluster, &format!("job watch {job}")).failure(1).contains(message),
             "{message}"
@@ -167,7 +184,26 @@ fn a_wrong_checksum_or_a_truncated_download_leaves_nothing() {
 }
 
 #[test]
-#[ignore = "needs curl"]
+fn a_broken_download_is_resumed() {
+    let cluster = Cluster::with_nodes(1);
+    let server = HttpServer::new();
+    let job = download(&cluster, &server, CHECKSUM);
+    let image = image();
+    let total = image.len();
+    let first = 3 << 19;
+    server.send(first);
+    let (mut client, request) = server.accept();
+    assert!(request.contains(&format!("range: bytes={first}-")), "{request:?}");
+    let range = format!("Content-Range: bytes {first}-{}/{total}", total - 1);
+    let length = format!("Content-Length: {}", total - first);
+    write!(client, "HTTP/1.1 206 Partial Content\r\nETag: {ETAG}\r\n{range}\r\n{length}\r\n\r\n")
+        .expect("sent");
+    client.write_all(&image[first..]).expect("sent");
+    run(&cluster, &format!("job watch {job}")).success();
+    assert!(std::fs::read(&stored_files(&cluster, 1)[0]).expect("read") == image);
+}
+
+#[test]
 fn a_slow_download_reports_its_progress_and_can_be_canceled() {
     let cluster = Cluster::with_nodes(1);
     let server = HttpServer::new();
@@ -179,12 +215,11 @@ fn a_slow_download_reports_its_progress_and_can_be_canceled() {
     let _answer = run(&cluster, &format!("job cancel {job}"));
     run(&cluster, &format!("job watch {job}")).failure(1);
     assert_eq!(cluster.jobs().last().expect("one").1, "canceled");
-    assert_eq!(std::io::read_to_string(client).unwrap_or_default(), "", "curl has ended");
+    assert_eq!(std::io::read_to_string(client).unwrap_or_default(), "", "the transfer has ended");
     assert_eq!(stored_files(&cluster, 1), [] as [PathBuf; 0]);
 }
 
 #[test]
-#[ignore = "needs curl"]
 fn the_download_of_an_os_image_reports_its_progress_and_can_be_canceled() {
     let cluster = Cluster::with_nodes(1);
     let server = HttpServer::new();
@@ -196,12 +231,11 @@ fn the_download_of_an_os_image_reports_its_progress_and_can_be_canceled() {
     eventually("a report", || info().contains("Downloaded 1 of 3 MiB").then_some(()));
     run(&cluster, &format!("job cancel {job}")).success();
     run(&cluster, &format!("job watch {job}")).failure(1);
-    assert_eq!(std::io::read_to_string(client).unwrap_or_default(), "", "curl has ended");
+    assert_eq!(std::io::read_to_string(client).unwrap_or_default(), "", "the transfer has ended");
     assert!(cluster.disk_files().is_empty() && stored_files(&cluster, 1).is_empty());
 }
 
 #[test]
-#[ignore = "needs curl"]
 fn a_download_restarts_after_a_crash_of_its_daemon() {
     let mut cluster = Cluster::with_nodes(1);
     let server = HttpServer::new();
@@ -218,7 +252,6 @@ fn a_download_restarts_after_a_crash_of_its_daemon() {
 }
 
 #[test]
-#[ignore = "needs curl"]
 fn a_damaged_copy_does_not_spread() {
     let cluster = with_image(3);
     run(&cluster, &format!("{ADD} -o image:tiny -n node2.t web1.t")).success();
@@ -244,7 +277,6 @@ fn a_template_is_copied_verbatim_even_if_it_looks_like_qcow2() {
 }
 
 #[test]
-#[ignore = "needs curl"]
 fn a_cloud_guest_is_exported_and_imported_without_its_image() {
     let cluster = with_image(1);
     run(&cluster, &format!("{ADD} -o image:tiny -O user=admin -n node1.t web1.t")).success();
@@ -273,7 +305,7 @@ fn reinstall_from_server(n_bytes: usize) -> (Cluster, Output) {
     write_at(&disk_path(&cluster, "web1.t"), b"old", (4 << 20) - 3);
     let image = format!("os-image={}", server.url());
     let client = cluster.spawn(1, &["instance", "reinstall", "-f", "-O", &image, "web1.t"]);
-    server.send(n_bytes);
+    server.send_only(n_bytes);
     // A second download would fail.
     drop(server);
     let finished = client.wait();
@@ -282,7 +314,6 @@ fn reinstall_from_server(n_bytes: usize) -> (Cluster, Output) {
 }
 
 #[test]
-#[ignore = "needs curl"]
 fn a_reinstallation_downloads_its_image_once_and_wipes_the_rest() {
     let (cluster, finished) = reinstall_from_server(image().len());
     finished.success();
@@ -290,7 +321,6 @@ fn a_reinstallation_downloads_its_image_once_and_wipes_the_rest() {
 }
 
 #[test]
-#[ignore = "needs curl"]
 fn a_reinstallation_whose_download_fails_leaves_the_disk_usable() {
     let (cluster, finished) = reinstall_from_server(1000);
     finished.failure(1);

@@ -52,6 +52,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "gantry-storage",
             "gantry-backup",
             "gantry-host",
+            "gantry-http",
             "gantry-wire",
         ],
     ),

@@ -36,6 +36,8 @@ pub struct NodeConfig {
     pub membership: Arc<dyn Membership>,
     /// Runs external programs.
     pub programs: Arc<dyn CommandRunner>,
+    /// Whether images may be downloaded. False for simulated nodes, which have no real network.
+    pub can_download: bool,
     /// Adds and removes the master IP on this machine.
     pub master_address: Arc<dyn MasterAddress>,
     /// The scripts that operators have installed.
@@ -65,6 +67,7 @@ impl NodeConfig {
             machine: Arc::new(ThisMachine),
             membership,
             programs: Arc::new(RealRunner),
+            can_download: true,
             master_address: Arc::new(MachineAddress::default()),
             scripts: Arc::new(ScriptDirectories::for_state_dir(state_dir)),
             state_dir: state_dir.to_owned(),

@@ -59,6 +59,7 @@ pub(crate) struct NodeEnv {
     pub(crate) machine: Arc<dyn Machine>,
     pub(crate) membership: Arc<dyn Membership>,
     pub(crate) programs: Arc<dyn CommandRunner>,
+    pub(crate) can_download: bool,
     pub(crate) master_address: Arc<dyn MasterAddress>,
     pub(crate) scripts: Arc<dyn Scripts>,
     pub(crate) state_dir: PathBuf,
@@ -114,7 +115,7 @@ impl NodeEnv {
     pub(crate) fn new(system: &System, config: NodeConfig, journal: Arc<Journal>) -> Arc<Self> {
         let NodeConfig { name, hypervisors, storage, machine, membership, .. } = config;
         let NodeConfig { programs, scripts, state_dir, content, .. } = config;
-        let NodeConfig { master_address, crash_points, .. } = config;
+        let NodeConfig { can_download, master_address, crash_points, .. } = config;
         Arc::new(Self {
             node: system.node().into(),
             name,
@@ -123,6 +124,7 @@ impl NodeEnv {
             machine,
             membership,
             programs,
+            can_download,
             master_address,
             scripts,
             state_dir,

@@ -296,6 +296,7 @@ impl Machine {
                 leave,
             }),
             programs: Arc::new(env.management.clone()),
+            can_download: false,
             master_address: Arc::new(env.addresses.for_machine(self.node)),
             scripts: Arc::new(self.scripts.clone()),
             state_dir: PathBuf::from(format!("/simulated/{}", self.name)),

@@ -112,7 +112,7 @@ pub fn check_image_location(location: &str) -> Result<(), ImageLocationError> {
     if location.contains(char::is_control) {
         return Err(ImageLocationError::ControlCharacter);
     }
-    // Reject `@` anywhere: a password can contain slashes, and curl accepts `https:///`.
+    // Reject `@` anywhere: a password can contain slashes, and URL parsers accept `https:///`.
     if is_download(location) && location.contains('@') {
         return Err(ImageLocationError::Password);
     }

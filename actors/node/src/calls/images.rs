@@ -166,7 +166,7 @@ async fn make_raw(
             if deadline.state() == gantry_hv::DeadlineState::Canceled {
                 return Err(Canceled.into());
             }
-            // curl aborts a download that stalls.
+            // A download has its own stall timeout.
             gantry_host::stall::report_progress();
         }
         verify_and_convert(env, ImageFiles::new(&env.state_dir, image), &source).await.map(drop)
@@ -288,8 +288,8 @@ async fn fetch(
     Err(warnings.join("; ").into())
 }
 
-/// Returns an error once the file system is nearly full. Neither curl nor other nodes check the
-/// free space.
+/// Returns an error once the file system is nearly full. Neither downloads nor other nodes check
+/// the free space.
 async fn watch_space(env: &NodeEnv, image: ImageUuid) -> Result<(), Failure> {
     loop {
         tokio::time::sleep(SPACE_CHECK_INTERVAL).await;

@@ -1,55 +1,70 @@
 //! Images that are being downloaded.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::io;
 use std::sync::Arc;
 
-use futures_util::future::{BoxFuture, Shared};
-use gantry_host::CommandError;
+use gantry_http::{DownloadProgress, RequestError};
 use gantry_model::ids::ImageUuid;
 use gantry_storage::StorageError;
-use gantry_wire::ErrorChain;
-use parking_lot::{Mutex, MutexGuard};
+use gantry_wire::NotDelivered;
+use parking_lot::Mutex;
+use tokio::sync::watch;
 
 /// Why an image was not downloaded.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum DownloadError {
+pub(crate) enum ImageDownloadError {
+    #[error("a simulated node cannot download")]
+    Simulated,
+    #[error("cannot start the download")]
+    NotStarted(#[from] NotDelivered),
+    #[error("the node agent is starting or stopping")]
+    AgentNotRunning,
+    #[error("cannot set up the HTTP client")]
+    Client(#[from] RequestError),
     #[error("cannot store it")]
     Storage(#[from] StorageError),
     #[error("cannot store it")]
     Io(#[from] io::Error),
-    #[error("{url}: {}", explain_failure(failure, "curl"))]
-    Curl {
-        /// The URL without its query, which may contain a token.
-        url: String,
-        failure: CommandError,
-    },
+    #[error(transparent)]
+    Transfer(#[from] gantry_http::DownloadError),
+    #[error("it has not finished within {days} days")]
+    TimedOut { days: u64 },
 }
 
-pub(crate) type Download = Shared<BoxFuture<'static, Result<(), Arc<DownloadError>>>>;
+/// What the task of a download publishes.
+#[derive(Clone, Default)]
+pub(crate) struct DownloadStatus {
+    /// Covers only the image, not its checksum list or signature.
+    pub(crate) progress: DownloadProgress,
+    /// `None` while the download is running.
+    pub(crate) result: Option<Result<(), Arc<ImageDownloadError>>>,
+}
 
-/// The running downloads. A download outlives the call that starts it, and is canceled when it is
-/// dropped. It starts over after a restart of the daemon.
+/// Watches a download. The download is canceled when its last handle is dropped.
+pub(crate) type DownloadHandle = watch::Receiver<DownloadStatus>;
+
+/// The running downloads. A download outlives the call that starts it. It starts over after a
+/// restart of the daemon, because a power loss may have damaged the end of the unflushed file.
 #[derive(Default)]
-pub(crate) struct Downloads(Mutex<BTreeMap<ImageUuid, Download>>);
+pub(crate) struct Downloads(Mutex<BTreeMap<ImageUuid, DownloadHandle>>);
 
 impl Downloads {
-    pub(crate) fn lock(&self) -> MutexGuard<'_, BTreeMap<ImageUuid, Download>> {
-        self.0.lock()
-    }
-
-    pub(crate) fn end(&self, image: ImageUuid) {
-        self.lock().remove(&image);
-    }
-}
-
-/// Returns the program's own error message, without its long command line.
-pub(crate) fn explain_failure(error: &CommandError, package: &str) -> String {
-    match error {
-        CommandError::Failed { stderr_tail, .. } if !stderr_tail.is_empty() => {
-            stderr_tail.lines().collect::<Vec<_>>().join("; ")
+    /// Returns the download of an image. Calls `start` if there is none.
+    pub(crate) fn get_or_start(
+        &self,
+        image: ImageUuid,
+        start: impl FnOnce() -> Result<DownloadHandle, ImageDownloadError>,
+    ) -> Result<DownloadHandle, ImageDownloadError> {
+        match self.0.lock().entry(image) {
+            Entry::Occupied(entry) => Ok(entry.get().clone()),
+            Entry::Vacant(entry) => Ok(entry.insert(start()?).clone()),
         }
-        CommandError::NotFound { .. } => format!("install the package {package} on this node"),
-        other => ErrorChain(other).to_string(),
+    }
+
+    /// Forgets a download, which cancels it once no call waits for it.
+    pub(crate) fn end(&self, image: ImageUuid) {
+        self.0.lock().remove(&image);
     }
 }

@@ -163,6 +163,7 @@ impl Fixture {
         NodeConfig {
             machine: Arc::new(FixedMachine(machine)),
             programs: Arc::new(self.management.clone()),
+            can_download: false,
             content: Content::new(Arc::new(Inline), ImagePaths::allow_all()),
             crash_points,
             scripts: Arc::new(self.scripts.clone()),

@@ -1,93 +1,149 @@
-//! Downloads a new image with curl, and verifies it before anything parses it.
+//! Downloads a new image, and verifies it before anything parses it.
 
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::{self, Read, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::FutureExt;
-use gantry_host::{BulkWriter, Command, ImagePaths};
-use gantry_model::config::images::{ImageSource, file_name, is_download, without_query};
+use gantry_host::{BulkWriter, Command, CommandError, ImagePaths};
+use gantry_http::reqwest::Client;
+use gantry_http::{Download, DownloadLimits, DownloadProgress, DownloadSink, RequestError, Trust};
+use gantry_model::config::images::{ImageSource, file_name, is_download};
 use gantry_model::ids::ImageUuid;
 use gantry_model::rpc::progress::{Activity, Progress};
-use gantry_storage::{find_checksum, verify_checksum};
+use gantry_storage::{Content, find_checksum, verify_checksum};
+use gantry_wire::ErrorChain;
+use tokio::sync::watch;
 
 use crate::calls::disk::transfer::{Failure, run_disk_io};
 use crate::env::NodeEnv;
 use crate::storage::images::{ImageFiles, open_allowed};
-use crate::tables::downloads::{Download, DownloadError, explain_failure};
+use crate::tables::downloads::{DownloadHandle, DownloadStatus, ImageDownloadError};
 
-/// Longer than any download takes. curl aborts a download that stalls.
-const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+/// Longer than any download takes. A download that stalls fails much earlier.
+const DOWNLOAD_DAYS_MAX: u64 = 7;
 
 /// Checking a large image's signature takes minutes. Must be below the call's stall timeout.
 const SIGNATURE_TIMEOUT: Duration = Duration::from_secs(9 * 60);
 
-/// Larger than any checksum list, signature or set of response headers.
+/// Larger than any checksum list or signature.
 const TEXT_BYTES_MAX: u64 = 4 << 20;
 
-const PROXY_VARIABLES: [&str; 5] =
-    ["http_proxy", "https_proxy", "no_proxy", "HTTPS_PROXY", "NO_PROXY"];
+/// How much a download collects before it writes. With a lower value, switching to the blocking
+/// pool costs more than writing; a higher one only takes memory.
+const WRITE_BUFFER_BYTES: usize = 1 << 20;
 
 const IMAGE: &str = "download";
 const CHECKSUMS: &str = "checksums";
 const SIGNATURE: &str = "signature";
-const HEADERS: &str = "headers";
 
-fn curl(url: &str, files: &ImageFiles, part: &str) -> Command {
-    let protocols = if url.starts_with("https:") { "=https" } else { "=http,https" };
-    let mut command = Command::new("/usr/bin/curl")
-        .args(["--disable", "--silent", "--show-error", "--fail", "--globoff", "--location"])
-        .args(["--proto-redir", protocols, "--connect-timeout", "30", "--speed-time", "120"])
-        .arg("--output")
-        .arg(files.path(part))
-        .timeout(DOWNLOAD_TIMEOUT);
-    command = match part {
-        IMAGE => command.arg("--dump-header").arg(files.path(HEADERS)),
-        _ => command.args(["--max-filesize".to_owned(), TEXT_BYTES_MAX.to_string()]),
-    };
-    command.inherit_env(&PROXY_VARIABLES).args(["--url", url])
+/// Writes a download to a file, on the blocking pool.
+struct FileSink {
+    content: Content,
+    file: Arc<File>,
+    buffer: Vec<u8>,
+}
+
+impl FileSink {
+    async fn with_file(
+        &self,
+        work: impl FnOnce(&File) -> io::Result<()> + Send + 'static,
+    ) -> io::Result<()> {
+        let file = Arc::clone(&self.file);
+        let result = self.content.run_blocking("write a download", move || Ok(work(&file))).await;
+        result.map_err(io::Error::other)?
+    }
+
+    async fn write_buffer(&mut self) -> io::Result<()> {
+        let buffer = std::mem::take(&mut self.buffer);
+        self.with_file(move |mut file| file.write_all(&buffer)).await
+    }
+
+    async fn finish(mut self) -> io::Result<()> {
+        self.write_buffer().await?;
+        self.with_file(File::sync_all).await
+    }
+}
+
+impl DownloadSink for FileSink {
+    /// Truncates the file instead of creating a new one, which could outlast a cancellation.
+    async fn clear(&mut self) -> io::Result<()> {
+        self.buffer.clear();
+        self.with_file(|mut file| file.set_len(0).and_then(|()| file.rewind())).await
+    }
+
+    async fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.buffer.extend_from_slice(bytes);
+        if self.buffer.len() >= WRITE_BUFFER_BYTES {
+            self.write_buffer().await?;
+        }
+        Ok(())
+    }
+}
+
+/// Reads the CA file, so it blocks. A changed file takes effect with the next download.
+fn build_client() -> Result<Client, RequestError> {
+    Ok(gantry_http::client_builder(&Trust::System)?.build()?)
 }
 
 /// Fetches the small files first, so that a mistake in their URLs shows at once.
-fn begin(env: &NodeEnv, files: &ImageFiles, source: &ImageSource) -> Download {
-    let ImageSource { image, checksums, signature, .. } = source.clone();
-    let programs = env.programs.clone();
-    let content = env.content.clone();
-    let files = files.clone();
-    let download = async move {
-        for (part, location) in
-            [(SIGNATURE, signature), (CHECKSUMS, checksums), (IMAGE, Some(image))]
-        {
-            let Some(url) = location.filter(|location| is_download(location)) else { continue };
-            let command = curl(&url, &files, part);
-            let files = files.clone();
-            let file =
-                content.run_blocking("begin a download", move || Ok(files.create(part))).await??;
-            if let Err(failure) = programs.run(command).await {
-                return Err(DownloadError::Curl { url: without_query(&url).to_owned(), failure });
+async fn download_files(
+    content: Content,
+    files: ImageFiles,
+    source: ImageSource,
+    status: &watch::Sender<DownloadStatus>,
+) -> Result<(), ImageDownloadError> {
+    let client = content.run_blocking("read the CA file", || Ok(build_client())).await??;
+    let ImageSource { image, checksums, signature, .. } = source;
+    for (part, location) in [(SIGNATURE, signature), (CHECKSUMS, checksums), (IMAGE, Some(image))] {
+        let Some(url) = location.filter(|location| is_download(location)) else { continue };
+        let files = files.clone();
+        let file =
+            content.run_blocking("begin a download", move || Ok(files.create(part))).await??;
+        let mut sink =
+            FileSink { content: content.clone(), file: Arc::new(file), buffer: Vec::new() };
+        let is_image = part == IMAGE;
+        let bytes_max = if is_image { None } else { Some(TEXT_BYTES_MAX) };
+        let limits = DownloadLimits { bytes_max, ..DownloadLimits::default() };
+        let report = |progress: DownloadProgress| {
+            if is_image {
+                status.send_modify(|status| status.progress = progress);
             }
-            content.run_blocking("flush a download", move || Ok(file.sync_all())).await??;
-        }
-        Ok::<(), DownloadError>(())
+        };
+        Download { client: &client, url: &url, limits }.run(&mut sink, report).await?;
+        sink.finish().await?;
+    }
+    Ok(())
+}
+
+/// Starts a download in a task of its own, so that it keeps running between two calls.
+fn start(
+    env: &NodeEnv,
+    image: ImageUuid,
+    source: &ImageSource,
+) -> Result<DownloadHandle, ImageDownloadError> {
+    if !env.can_download {
+        return Err(ImageDownloadError::Simulated);
+    }
+    let content = env.content.clone();
+    let files = ImageFiles::new(&env.state_dir, image);
+    let source = source.clone();
+    let (status, handle) = watch::channel(DownloadStatus::default());
+    let task = async move {
+        let timeout = Duration::from_secs(DOWNLOAD_DAYS_MAX * 24 * 60 * 60);
+        let result = tokio::select! {
+            biased;
+            () = status.closed() => return,
+            result = download_files(content, files, source, &status) => result,
+            () = tokio::time::sleep(timeout) => {
+                Err(ImageDownloadError::TimedOut { days: DOWNLOAD_DAYS_MAX })
+            }
+        };
+        status.send_modify(|status| status.result = Some(result.map_err(Arc::new)));
     };
-    download.map(|result| result.map_err(Arc::new)).boxed().shared()
-}
-
-fn read_text(path: &Path) -> io::Result<String> {
-    let mut bytes = Vec::new();
-    File::open(path)?.take(TEXT_BYTES_MAX).read_to_end(&mut bytes)?;
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
-}
-
-fn progress(files: &ImageFiles) -> Progress {
-    let done = files.path(IMAGE).metadata().map_or(0, |file| file.len());
-    let headers = read_text(&files.path(HEADERS)).unwrap_or_default().to_lowercase();
-    // After redirects, only the last response counts.
-    let mut last = headers.lines().rev().take_while(|line| !line.starts_with("http/"));
-    let total = last.find_map(|line| line.strip_prefix("content-length:")?.trim().parse().ok());
-    Progress { activity: Activity::Download, done, total, seconds_left: None }
+    env.tasks.get().ok_or(ImageDownloadError::AgentNotRunning)?.spawn(task)?;
+    Ok(handle)
 }
 
 /// Waits for a download, starting it if necessary. Returns its progress if it is still running
@@ -98,15 +154,39 @@ pub(crate) async fn wait(
     source: &ImageSource,
     timeout: Duration,
 ) -> Result<Option<Progress>, Failure> {
-    let files = ImageFiles::new(&env.state_dir, image);
-    let download =
-        env.downloads.lock().entry(image).or_insert_with(|| begin(env, &files, source)).clone();
-    match tokio::time::timeout(timeout, download).await {
-        Ok(result) => {
-            env.downloads.end(image);
-            Ok(result.map(|()| None)?)
+    let mut handle = env.downloads.get_or_start(image, || start(env, image, source))?;
+    let ended = handle.wait_for(|status| status.result.is_some());
+    let is_running = tokio::time::timeout(timeout, ended).await.is_err();
+    let status = handle.borrow().clone();
+    if is_running {
+        let DownloadProgress { done, total } = status.progress;
+        return Ok(Some(Progress {
+            activity: Activity::Download,
+            done,
+            total,
+            seconds_left: None,
+        }));
+    }
+    env.downloads.end(image);
+    // There is no result if the task was dropped together with the node's actor.
+    status.result.ok_or(ImageDownloadError::AgentNotRunning)??;
+    Ok(None)
+}
+
+fn read_text(path: &Path) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    File::open(path)?.take(TEXT_BYTES_MAX).read_to_end(&mut bytes)?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// Returns the program's own error message, without its long command line.
+fn explain_failure(error: &CommandError, package: &str) -> String {
+    match error {
+        CommandError::Failed { stderr_tail, .. } if !stderr_tail.is_empty() => {
+            stderr_tail.lines().collect::<Vec<_>>().join("; ")
         }
-        Err(_) => run_disk_io(env, move || Ok(Some(progress(&files)))).await,
+        CommandError::NotFound { .. } => format!("install the package {package} on this node"),
+        other => ErrorChain(other).to_string(),
     }
 }
 
