@@ -85,7 +85,7 @@ pub struct ImageSource {
 /// Whether a location is a URL and not a local path.
 #[must_use]
 pub fn is_download(location: &str) -> bool {
-    ["https://", "http://", "ftp://"].iter().any(|scheme| location.starts_with(scheme))
+    ["https://", "http://"].iter().any(|scheme| location.starts_with(scheme))
 }
 
 /// Why the path or URL of an image is invalid. Each message completes the sentence "it must be".
@@ -97,7 +97,7 @@ pub enum ImageLocationError {
     ControlCharacter,
     #[error("a URL without a password, because jobs and lists show it (write any other @ as %40)")]
     Password,
-    #[error("an absolute path, or an http, https or ftp URL")]
+    #[error("an absolute path, or an http or https URL")]
     NotAbsolute,
 }
 

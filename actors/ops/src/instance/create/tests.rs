@@ -101,7 +101,7 @@ fn invalid_os_arguments_are_rejected() {
     assert!(nameless.starts_with("unknown OS parameter \"dhcp\""), "{nameless}");
     assert_eq!(
         argument_error(|op| set(op, "os-image", "debian.raw")),
-        "os-image must be an absolute path, or an http, https or ftp URL"
+        "os-image must be an absolute path, or an http or https URL"
     );
     assert_eq!(
         argument_error(|op| op.no_install = true),

@@ -312,7 +312,7 @@ fn parse_image(text: &str) -> Result<String, ParseError> {
     {
         Ok(text.to_owned())
     } else {
-        Err(ParseError::new("image", text, "an absolute path, or an http, https or ftp URL"))
+        Err(ParseError::new("image", text, "an absolute path, or an http or https URL"))
     }
 }
 
