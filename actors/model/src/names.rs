@@ -167,6 +167,13 @@ impl SecretName {
     pub fn parameters(submission: RequestId, job: usize, op: usize) -> Self {
         Self(format!("submission/{submission}/{job}/{op}"))
     }
+
+    /// The name of the S3 credentials that were submitted with the repository key of this name.
+    /// They are a separate secret, so that replacing one of the two erases its old value.
+    #[must_use]
+    pub fn credentials(&self) -> Self {
+        Self(format!("{self}/credentials"))
+    }
 }
 
 impl std::fmt::Display for SecretName {

@@ -4,12 +4,16 @@
 //! sealed until their job has ended, and are then deleted.
 
 use gantry_client::ClientError;
+use gantry_master::CertificateSigner;
 use gantry_model::errors::FaultCode;
-use gantry_model::opcodes::{InstanceCreate, NewJob, OpCode};
+use gantry_model::names::SecretName;
+use gantry_model::opcodes::{InstanceCreate, NewJob, OpCode, OpRequest};
 use gantry_model::params::{PrivateParams, SecretParams};
 use gantry_model::query::Resource;
 use gantry_runtime::simulate;
+use gantry_sim::SimAuthority;
 use gantry_tests::{MachineNumber, SimCluster, ops};
+use serde_json::json;
 
 const AGENT: MachineNumber = MachineNumber(2);
 const VALUE: &str = "hunter2";
@@ -93,6 +97,36 @@ fn a_secret_parameter_is_kept_sealed_until_its_job_ends() {
         let web1 = state.find_instance("web1").expect("it is there");
         assert!(!serde_json::to_string(&**web1).expect("encodes").contains("pass"));
         cluster.assert_invariants().await;
+    });
+}
+
+#[test]
+fn the_key_and_the_credentials_of_a_repository_are_sealed_separately() {
+    simulate(async {
+        let cluster = SimCluster::new(1, 1).await;
+        let client = cluster.client();
+        // The job fails, because a directory has no credentials.
+        let add = json!({
+            "OP_ID": "OP_REPOSITORY_SET", "name": "main", "place": "/srv/backups",
+            "secrets": { "key": "5e".repeat(32), "access_key": "user", "secret_key": VALUE },
+        });
+        let add = OpRequest::from_ganeti(&add).expect("an opcode");
+        let ops = vec![ops::delay(60_000).into(), add];
+        let job = client.submit(vec![NewJob { ops }]).await.expect("answered").remove(0);
+        let job = job.expect("accepted");
+        let waiting = cluster.state();
+        let names_in = |secret: &SecretName| {
+            let bytes = SimAuthority.unseal(&waiting, secret).expect("it is stored");
+            let params: PrivateParams = gantry_wire::decode(&bytes).expect("decodes");
+            params.names().map(str::to_owned).collect::<Vec<_>>()
+        };
+        let key = waiting.jobs[&job].ops[1].input.op.secret().expect("it is sealed");
+        assert_eq!(names_in(key), ["key"]);
+        assert_eq!(names_in(&key.credentials()), ["access_key", "secret_key"]);
+        assert!(client.wait(job).await.fault.is_some());
+        let state = cluster.state();
+        assert!(!state.secrets.contains_key(key));
+        assert!(!state.secrets.contains_key(&key.credentials()));
     });
 }
 

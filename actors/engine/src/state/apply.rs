@@ -274,8 +274,12 @@ impl ClusterState {
                 op.plan = None;
                 op.input.op.redact();
                 if let Some(params) = op.input.op.secret_mut() {
-                    if let Some(name) = params.secret().filter(|name| !is_in_use(name)) {
-                        secrets.remove(name);
+                    if let Some(secret) = params.secret() {
+                        for name in [secret.clone(), secret.credentials()] {
+                            if !is_in_use(&name) {
+                                secrets.remove(&name);
+                            }
+                        }
                     }
                     *params = params.redacted().into();
                 }

@@ -4,10 +4,11 @@
 
 use std::collections::BTreeMap;
 
+use gantry_model::config::backups::{ACCESS_KEY, KEY, SECRET_KEY};
 use gantry_model::config::trust::SealedSecret;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::names::SecretName;
-use gantry_model::opcodes::NewJob;
+use gantry_model::opcodes::{NewJob, OpCode};
 use gantry_model::params::PrivateParams;
 use gantry_wire::RequestId;
 
@@ -42,9 +43,16 @@ pub(super) async fn seal(
                 seal_private(context, private).await?;
             }
             let name = SecretName::parameters(request, job_idx, op_idx);
-            if let Some(params) = op.op.secret_mut().and_then(|params| params.take(name.clone())) {
-                taken.push((name, encode_params(&params)?));
+            let Some(mut params) = op.op.secret_mut().and_then(|params| params.take(name.clone()))
+            else {
+                continue;
+            };
+            if matches!(op.op, OpCode::RepositorySet(_)) {
+                let credentials = params.clone().only(&[ACCESS_KEY, SECRET_KEY]);
+                taken.push((name.credentials(), encode_params(&credentials)?));
+                params = params.only(&[KEY]);
             }
+            taken.push((name, encode_params(&params)?));
         }
     }
     if taken.is_empty() {

@@ -51,6 +51,27 @@ fn check_secret_values(secrets: &SecretParams) -> Result<(), Fault> {
     Err(wrong_input("secrets must be key, access_key or secret_key, of at most 256 characters"))
 }
 
+/// Selects the key from an opcode's secrets.
+fn key_of(secrets: &SecretParams) -> SecretParams {
+    match secrets.clone() {
+        SecretParams::Given(values) => values.only(&[KEY]).into(),
+        SecretParams::Sealed { secret, names } => {
+            SecretParams::Sealed { secret, names: names.only(&[KEY]) }
+        }
+    }
+}
+
+/// Selects the S3 credentials from an opcode's secrets. The master has sealed them separately.
+fn credentials_of(secrets: &SecretParams) -> SecretParams {
+    let wanted = [ACCESS_KEY, SECRET_KEY];
+    match secrets.clone() {
+        SecretParams::Given(values) => values.only(&wanted).into(),
+        SecretParams::Sealed { secret, names } => {
+            SecretParams::Sealed { secret: secret.credentials(), names: names.only(&wanted) }
+        }
+    }
+}
+
 fn check_secrets(repository: &Repository) -> Result<(), Fault> {
     let is_s3 = matches!(
         RepositoryLocation::parse(&repository.place).map_err(wrong_input)?,
@@ -113,10 +134,10 @@ impl LogicalUnit for RepositorySet {
         let old_key = new.key.clone();
         let has_key = self.secrets.names().any(|name| name == KEY);
         if has_key {
-            new.key = self.secrets.clone();
+            new.key = key_of(&self.secrets);
         }
         if self.secrets.names().any(|name| name != KEY) {
-            new.credentials = self.secrets.clone();
+            new.credentials = credentials_of(&self.secrets);
         }
         check_secrets(&new)?;
         new.region = self.region.clone().unwrap_or(new.region);

@@ -6,6 +6,8 @@
 mod add;
 mod list;
 mod remove;
+#[cfg(test)]
+mod tests;
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
