@@ -26,6 +26,7 @@ use crate::error::OpenError;
 use crate::formats::{
     LogIdRepr, MembershipAt, MembershipRepr, RecordPayload, SnapshotHeader, VoteRepr,
 };
+use crate::history::{FLOOR_FILE, save_floor};
 use crate::level::decode_entry;
 use crate::raft::node::{Files, open_disk, open_error, open_files};
 
@@ -207,6 +208,9 @@ impl SavedState {
         let disk = open_disk(config)?;
         LevelFile::open(disk.clone())?.raise_to(self.state.level)?;
         GenerationFile::open(disk.clone())?.raise_to(self.state.generation)?;
+        // The new log has no other member from which missing history could be fetched.
+        let history = disk.open_history().map_err(|e| DiskError::io("open", "the history", e))?;
+        save_floor(history.as_ref(), self.state.history.count)?;
         let (snapshots, _) = SnapshotFile::open(disk.clone(), config.levels)?;
         snapshots.save(last, &snapshot_codec::encode(self.snapshot_header())?)?;
         let (file, _) = LogFile::open(disk.as_ref(), config.node, config.levels)?;
@@ -286,7 +290,8 @@ pub fn copy_history(from: &StoreConfig, to: &StoreConfig) -> Result<(), OpenErro
     };
     let listed =
         old.list().map_err(|e| open_error(from, DiskError::io("list", "the history", e)))?;
-    for (name, len) in listed {
+    // The new log has its own floor, which is at least as high.
+    for (name, len) in listed.into_iter().filter(|(name, _)| name != FLOOR_FILE) {
         copy(&name, len).map_err(|e| open_error(to, DiskError::io("copy", &name, e)))?;
     }
     Ok(())

@@ -120,10 +120,20 @@ impl Fetcher {
         }
         // Every other member's history starts after the gap, so the missing records have expired.
         let is_gone = !others.is_empty() && n_without == others.len();
-        if is_gone {
-            self.history.inner().floor = gap.until.count;
+        if !is_gone {
+            return false;
         }
-        is_gone
+        let history = self.history.clone();
+        let floor = gap.until.count;
+        match self.context.run_blocking(move || history.raise_floor(floor)).await {
+            Ok(Ok(())) => true,
+            Ok(Err(error)) => {
+                tracing::error!(error = %ErrorChain(&error), "cannot record that history expired");
+                false
+            }
+            // The store is stopping.
+            Err(_) => false,
+        }
     }
 
     /// Asks each member in turn for a damaged segment. Returns whether the segment was replaced.
@@ -201,8 +211,7 @@ impl History {
         let now = self.inner().newest();
         let has_enough = self.inner().n_changes() >= HISTORY_CHANGES_KEPT;
         if is_too_old(summary.newest, now) && has_enough {
-            self.inner().floor = summary.after.count;
-            return Ok(());
+            return self.raise_floor(summary.after.count);
         }
         let name = file_name(first);
         self.files.put(&name, bytes).map_err(|e| DiskError::io("keep", &name, e))?;

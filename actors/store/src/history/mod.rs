@@ -16,6 +16,7 @@
 
 mod damage;
 mod fetch;
+mod floor;
 mod opening;
 mod reading;
 mod segment;
@@ -26,6 +27,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use damage::Damage;
 pub(crate) use fetch::Fetcher;
+pub(crate) use floor::{FLOOR_FILE, save_floor};
 use gantry_engine::state::{EmittedRecord, HistoryHead};
 use gantry_model::units::Timestamp;
 use parking_lot::{Mutex, MutexGuard};
@@ -59,7 +61,7 @@ struct Inner {
     /// Records not yet on disk. The first has the position `durable.count`.
     pending: VecDeque<EmittedRecord>,
     pending_bytes: usize,
-    /// Records below this position have expired and are not fetched.
+    /// Records that are missing below this position have expired or are lost, and are not fetched.
     floor: u64,
     /// Unreadable segments, keyed by the position of the first record.
     damaged: BTreeMap<u64, Damage>,
@@ -170,10 +172,27 @@ impl History {
         loop {
             let oldest = self.inner().pop_expired();
             let Some(summary) = oldest else { return Ok(()) };
+            // The floor comes first, so that a crash cannot make the segment look like a gap.
+            self.save_floor_locked()?;
             let name = file_name(summary.before.count);
             self.files.remove(&name).map_err(|e| DiskError::io("remove", &name, e))?;
             tracing::info!(segment = name, records = summary.count(), "removed expired history");
         }
+    }
+
+    /// Stops fetching the records before `position`, even after a restart. Blocks.
+    fn raise_floor(&self, position: u64) -> Result<(), DiskError> {
+        let _writing = self.writing.lock();
+        {
+            let mut inner = self.inner();
+            inner.floor = inner.floor.max(position);
+        }
+        self.save_floor_locked()
+    }
+
+    fn save_floor_locked(&self) -> Result<(), DiskError> {
+        let floor = self.inner().floor;
+        save_floor(self.files.as_ref(), floor)
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
@@ -253,7 +272,8 @@ impl Inner {
         let mut until = self.durable.clone();
         for summary in self.segments.values().rev() {
             if summary.after.count < until.count {
-                return Some(Gap { from: summary.after.count.max(self.floor), until });
+                let from = summary.after.count.max(self.floor);
+                return (until.count > from).then_some(Gap { from, until });
             }
             until = summary.before.clone();
         }

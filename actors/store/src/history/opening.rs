@@ -6,6 +6,7 @@ use gantry_engine::state::HistoryHead;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::floor::{FLOOR_FILE, load_floor};
 use super::segment::{
     FrameReader, NextFrame, SegmentSummary, TRAILER_BYTES, corrupt, decode_record, decode_summary,
     file_name, parse_file_name, seal_len,
@@ -26,8 +27,13 @@ impl History {
     ) -> Result<Self, DiskError> {
         let mut segments = BTreeMap::new();
         let mut end: Option<HistoryHead> = None;
+        let mut floor = 0;
         let listed = files.list().map_err(|e| DiskError::io("list", "the history", e))?;
         for (name, len) in listed {
+            if name == FLOOR_FILE {
+                floor = load_floor(files.as_ref())?;
+                continue;
+            }
             let Some(first) = parse_file_name(&name) else {
                 return Err(DiskError::corrupt("the history", format!("{name} is not a segment")));
             };
@@ -48,7 +54,7 @@ impl History {
             durable,
             pending: VecDeque::new(),
             pending_bytes: 0,
-            floor: 0,
+            floor,
             damaged: BTreeMap::new(),
         };
         let history = Self {

@@ -182,7 +182,7 @@ impl History {
             // A replica with a gap cannot tell where the history begins.
             let lowest = inner.gap().is_none().then(|| {
                 let first = inner.segments.first_key_value().map(|(first, _)| *first);
-                first.unwrap_or(inner.durable.count)
+                first.unwrap_or(inner.durable.count).max(inner.floor)
             });
             (summary, lowest.filter(|_| inner.durable.count >= before))
         };

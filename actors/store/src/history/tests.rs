@@ -8,7 +8,7 @@ use gantry_wire::ErrorChain;
 
 use super::damage::SegmentAssembler;
 use super::fetch::FillError;
-use super::{ArchiveLookup, Gap, History, HistoryPage};
+use super::{ArchiveLookup, FLOOR_FILE, Gap, History, HistoryPage};
 use crate::config::{
     HISTORY_CHANGES_KEPT, HISTORY_RECORDS_MAX, HISTORY_RETENTION, SEGMENT_RECORDS,
 };
@@ -229,10 +229,41 @@ fn segments_expire_when_their_newest_record_is_too_old() {
     source.emit(SEGMENT_RECORDS);
     history.push(source.records_from(2 * SEGMENT_RECORDS));
     history.flush().expect("the medium works");
-    assert_eq!(disk.files().expect("the medium works").len(), 2);
+    let files = disk.files().expect("the medium works");
+    assert_eq!(files.iter().filter(|(name, _)| !name.ends_with(FLOOR_FILE)).count(), 2);
     assert_eq!(history.find(JobId(1)).expect("reads"), ArchiveLookup::Unknown);
     let kept = history.find(JobId(SEGMENT_RECORDS + 1)).expect("reads");
     assert!(matches!(kept, ArchiveLookup::Found(_)), "{kept:?}");
+}
+
+#[test]
+fn expired_records_are_not_fetched_after_a_restart() {
+    let mut source = RecordSource::with_records(SEGMENT_RECORDS);
+    source.at = Timestamp(HISTORY_RETENTION.as_micros() as u64 + 1);
+    source.emit(SEGMENT_RECORDS);
+    let disk = FaultyDisk::in_memory();
+    drop(open_filled(&disk, &source));
+    let history = open(&disk, &source.head).expect("opens");
+    assert_eq!(history.find(JobId(1)).expect("reads"), ArchiveLookup::Unknown);
+    assert_eq!(history.page_before(0, SEGMENT_RECORDS).expect("reads"), HistoryPage::Gone);
+    let answer = history.chunk_before(SEGMENT_RECORDS).expect("reads");
+    assert_eq!(answer.lowest, Some(SEGMENT_RECORDS), "other replicas can stop fetching too");
+}
+
+#[test]
+fn expired_gap_after_an_older_segment_is_not_fetched() {
+    let source = RecordSource::with_records(20);
+    let disk = FaultyDisk::in_memory();
+    let history = open(&disk, &HistoryHead::default()).expect("opens");
+    history.push(source.emitted[..10].to_vec());
+    history.on_snapshot_installed(&source.head).expect("the medium works");
+    assert_eq!(history.find(JobId(15)).expect("reads"), ArchiveLookup::BeingFetched);
+    history.raise_floor(20).expect("the medium works");
+    drop(history);
+    let history = open(&disk, &source.head).expect("opens");
+    assert_eq!(history.find(JobId(15)).expect("reads"), ArchiveLookup::Unknown);
+    assert!(matches!(history.find(JobId(5)).expect("reads"), ArchiveLookup::Found(_)));
+    assert_eq!(history.chunk_before(20).expect("reads").lowest, Some(20));
 }
 
 #[test]

@@ -4,7 +4,7 @@ use gantry_engine::state::{Applied, Command};
 use gantry_model::ids::{JobId, MasterTerm};
 use gantry_model::opcodes::JobStatus;
 use gantry_store::disk::FaultyDisk;
-use gantry_store::{ArchiveLookup, Compaction, Store, StoreConfig};
+use gantry_store::{ArchiveLookup, Compaction, SavedState, Store, StoreConfig};
 
 use crate::cluster::TestCluster;
 use crate::fixtures::{TIMEOUT, bootstrap, error_chain, node, simulated_config, submit_one};
@@ -40,6 +40,19 @@ async fn crash(store: Store, disk: &FaultyDisk) {
     store.abort();
     drop(store);
     tokio::task::yield_now().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_log_made_from_a_saved_state_does_not_wait_for_the_old_history() {
+    let old_disk = FaultyDisk::in_memory();
+    let (store, term) = bootstrap(simulated_config(&old_disk)).await;
+    let job = archive_one(&store, term, 0).await.expect("archived");
+    crash(store, &old_disk).await;
+    let saved = SavedState::read(&simulated_config(&old_disk)).expect("its log can be read");
+    let new = simulated_config(&FaultyDisk::in_memory());
+    saved.create_log(&new, None).expect("a new log");
+    let store = Store::open(new).await.expect("opens");
+    assert_eq!(store.archived_job(job).await.expect("reads"), ArchiveLookup::Unknown);
 }
 
 // covers: S226 Q36
