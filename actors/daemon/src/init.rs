@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use gantry_engine::state::{InitCluster, STATE_LEVEL};
 use gantry_host::RealRunner;
+use gantry_host::fs::durable::FileLock;
 use gantry_link::identity::{CertificateAuthority, ClusterUuid as LinkCluster};
 use gantry_model::config::trust::RevocationList;
 use gantry_model::config::{
@@ -82,22 +83,11 @@ pub async fn init(state_dir: &StateDir, options: InitOptions) -> Result<NodeFile
         return Err(DaemonError::Input("no hypervisor is enabled".into()));
     }
     state_dir.check_outside(&options.shared_file_storage_dir)?;
-    state_dir.create()?;
-    if let Some(node) = state_dir.load_node()? {
-        let text = format!(
-            "{} already belongs to cluster {} (node {})",
-            state_dir.path().display(),
-            node.cluster_name,
-            node.name
-        );
-        return Err(DaemonError::Input(text));
-    }
-    state_dir.check_no_log()?;
+    let _lock = lock_unused(state_dir)?;
     if state_dir.has_journal() {
         // An old journal would make the node reject the new cluster's calls as stale.
         return Err(StateDirError::Orphaned { path: state_dir.journal() }.into());
     }
-    let _lock = state_dir.lock()?;
     let platform = Platform::real(gantry_runtime::RealConfig::default())
         .map_err(DaemonError::context("start the threads"))?;
     let now = Timestamp(u64::try_from(platform.clock().wall_us()).unwrap_or_default());
@@ -132,6 +122,26 @@ pub async fn init(state_dir: &StateDir, options: InitOptions) -> Result<NodeFile
     state_dir.install_first_log()?;
     state_dir.save_node(&file)?;
     Ok(file)
+}
+
+/// Creates and locks the state directory of a new cluster, and checks that it has no node or log.
+/// The checks follow the lock, because until then another process can create a cluster there.
+pub(crate) fn lock_unused(state_dir: &StateDir) -> Result<FileLock, DaemonError> {
+    state_dir.create()?;
+    let lock = state_dir.lock();
+    // If a node's daemon holds the lock, naming the cluster helps more than reporting the lock.
+    if let Some(node) = state_dir.load_node()? {
+        let text = format!(
+            "{} already belongs to cluster {} (node {})",
+            state_dir.path().display(),
+            node.cluster_name,
+            node.name
+        );
+        return Err(DaemonError::Input(text));
+    }
+    let lock = lock?;
+    state_dir.check_no_log()?;
+    Ok(lock)
 }
 
 /// Checks that the secondary IP belongs to this host.
@@ -251,5 +261,22 @@ pub(crate) fn test_options() -> InitOptions {
         settings: ClusterSettings::default(),
         policy: InstancePolicy::without_bounds(vec![DiskTemplate::Diskless]),
         secondary_ip: None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_directory_is_locked_before_its_content_is_checked() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let state_dir = StateDir::new(dir.path());
+        // Another `init` has installed its log, but has not written `node.json` yet.
+        let _other = state_dir.lock().expect("is free");
+        std::fs::create_dir(state_dir.log_dir()).expect("makes");
+        std::fs::write(state_dir.log_dir().join("raft.redb"), "entries").expect("writes");
+        let error = init(&state_dir, test_options()).await.expect_err("in use");
+        assert!(matches!(error, DaemonError::StateDir(StateDirError::InUse { .. })), "{error:?}");
     }
 }

@@ -24,6 +24,7 @@ use gantry_store::{SavedState, copy_history};
 use gantry_wire::Role;
 
 use crate::error::DaemonError;
+use crate::init::lock_unused;
 use crate::log_parts::{LogParts, NoTransport};
 use crate::signer::Keyring;
 use crate::state_dir::{NodeFile, StateDir};
@@ -185,18 +186,7 @@ pub async fn import(
         return Err(DaemonError::Input("there is no cluster in the saved state".into()));
     };
     state_dir.check_outside(&cluster.shared_file_storage_dir)?;
-    state_dir.create()?;
-    if let Some(existing) = state_dir.load_node()? {
-        let text = format!(
-            "{} already belongs to cluster {} (node {})",
-            state_dir.path().display(),
-            existing.cluster_name,
-            existing.name
-        );
-        return Err(DaemonError::Input(text));
-    }
-    state_dir.check_no_log()?;
-    let _lock = state_dir.lock()?;
+    let _lock = lock_unused(state_dir)?;
     let platform = platform()?;
     issue_certificates(state_dir, &exported.state, &node, &options.cluster_key, &platform)?;
     let advice = "to test a backup, use a machine that cannot reach any of the nodes";

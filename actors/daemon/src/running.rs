@@ -166,12 +166,15 @@ impl RunningNode {
     /// - [`DaemonError::Component`] if a component cannot start.
     pub async fn start(options: NodeOptions) -> Result<Self, DaemonError> {
         let NodeOptions { state_dir, listen, groups, metrics, crash_at } = options;
-        let Some(file) = state_dir.load_node()? else {
+        let not_a_node = || DaemonError::NotANode { state_dir: state_dir.path().to_owned() };
+        if state_dir.load_node()?.is_none() {
             state_dir.finish_leaving()?;
             state_dir.check_no_log()?;
-            return Err(DaemonError::NotANode { state_dir: state_dir.path().to_owned() });
-        };
+            return Err(not_a_node());
+        }
         let lock = state_dir.lock()?;
+        // A `join` or a recovery may have replaced the file before the lock was taken.
+        let file = state_dir.load_node()?.ok_or_else(not_a_node)?;
         let file = state_dir.archive_outdated_log(file)?;
         check_log_and_journal(&state_dir, &file)?;
         let crash_at = crash_at.as_deref().map(parse_crash_point).transpose()?;
