@@ -39,10 +39,26 @@ pub fn temporary_path(path: &Path) -> io::Result<PathBuf> {
     Ok(path.with_file_name(temporary))
 }
 
-/// Renames a file and flushes the target directory.
+/// Renames a file or directory, and flushes the directories of the new and the old name.
 pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    rename_and_flush(from, to, File::sync_all)
+}
+
+fn rename_and_flush(
+    from: &Path,
+    to: &Path,
+    mut flush: impl FnMut(&File) -> io::Result<()>,
+) -> io::Result<()> {
+    // Open the old directory first: once it is empty, another thread may remove it.
+    let is_moved = parent_of(from) != parent_of(to);
+    let old_dir = is_moved.then(|| File::open(parent_of(from))).transpose()?;
     std::fs::rename(from, to)?;
-    sync_parent(to)
+    // The new name comes first, so that a crash in between cannot lose both names.
+    flush(&File::open(parent_of(to))?)?;
+    if let Some(old_dir) = old_dir {
+        flush(&old_dir)?;
+    }
+    Ok(())
 }
 
 /// Removes a file, if it exists, and flushes the directory.
@@ -80,11 +96,14 @@ pub fn create_dir(path: &Path) -> io::Result<()> {
 
 /// Flushes the directory that contains `path`.
 pub fn sync_parent(path: &Path) -> io::Result<()> {
-    let parent = match path.parent() {
+    File::open(parent_of(path))?.sync_all()
+}
+
+fn parent_of(path: &Path) -> &Path {
+    match path.parent() {
         Some(parent) if parent != Path::new("") => parent,
         _ => Path::new("."),
-    };
-    File::open(parent)?.sync_all()
+    }
 }
 
 /// Allocates `bytes` for a file, so that a full disk is detected now and not when a guest writes.
@@ -168,6 +187,8 @@ impl FileLock {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::MetadataExt;
+
     use super::*;
 
     #[test]
@@ -189,6 +210,27 @@ mod tests {
         std::fs::create_dir(temporary_path(&path).expect("named")).expect("mkdir");
         write(&path, b"two").expect_err("the way is blocked");
         assert_eq!(read(&path).expect("reads").as_deref(), Some(b"one".as_slice()));
+    }
+
+    #[test]
+    fn rename_flushes_each_directory_that_it_changes() {
+        let dir = tempfile::tempdir().expect("tempdir");
+        let path = |name: &str| dir.path().join(name);
+        let inode = |name: &str| path(name).metadata().expect("exists").ino();
+        let flushed_by = |from: &str, to: &str| {
+            let mut inodes = Vec::new();
+            let flush = |directory: &File| -> io::Result<()> {
+                inodes.push(directory.metadata()?.ino());
+                Ok(())
+            };
+            rename_and_flush(&path(from), &path(to), flush).expect("renames");
+            inodes
+        };
+        create_dir(&path("old")).expect("made");
+        create_dir(&path("new")).expect("made");
+        write(&path("old/a"), b"one").expect("writes");
+        assert_eq!(flushed_by("old/a", "old/b"), [inode("old")]);
+        assert_eq!(flushed_by("old/b", "new/b"), [inode("new"), inode("old")]);
     }
 
     #[test]
