@@ -221,8 +221,15 @@ pub trait GuestAgent: Send + Sync {
 pub enum NewDevice {
     /// A disk that is attached to the node.
     Disk(Volume, Device),
-    /// A network interface with all parameters filled in, and the variables of its network.
-    Nic(Nic, std::collections::BTreeMap<String, String>),
+    /// A network interface.
+    Nic {
+        /// With all parameters filled in.
+        nic: Nic,
+        /// The index among the instance's NICs, which need not be its position on the bus.
+        index: usize,
+        /// The variables of its network, for network scripts.
+        variables: std::collections::BTreeMap<String, String>,
+    },
 }
 
 /// A device of a running guest.

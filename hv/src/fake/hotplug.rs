@@ -60,12 +60,12 @@ impl Hotplug for FakeHypervisor {
             {
                 spec.disks.push(disk);
             }
-            NewDevice::Nic(nic, _)
+            NewDevice::Nic { nic, index, .. }
                 if spec.nics.iter().all(|existing| existing.uuid != nic.uuid) =>
             {
-                spec.nics.push(nic);
+                spec.nics.insert(index.min(spec.nics.len()), nic);
             }
-            NewDevice::Disk(..) | NewDevice::Nic(..) => {}
+            NewDevice::Disk(..) | NewDevice::Nic { .. } => {}
         }))
     }
 

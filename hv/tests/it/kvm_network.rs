@@ -8,7 +8,7 @@ use std::time::Duration;
 use gantry_host::{Command, CommandRunner, RealRunner, check_tap_support};
 use gantry_hv::conformance::Fixture;
 use gantry_hv::kvm::{KvmConfig, KvmHypervisor};
-use gantry_hv::{Hypervisor, Pause};
+use gantry_hv::{Hotplug, Hypervisor, NewDevice, Pause};
 use gantry_model::config::{GuestSpec, Nic, NicMode, NicOverrides};
 use gantry_model::ids::NicUuid;
 use gantry_model::params::KvmParams;
@@ -134,6 +134,33 @@ async fn a_script_connects_with_ganetis_environment() {
         assert!(output.lines().any(|printed| printed == line), "{line} in {output}");
     }
     assert!(output.contains(&format!("INSTANCE={}", spec.name)), "{output}");
+    hv.kill(spec.instance).await.expect("killed");
+}
+
+#[tokio::test]
+#[ignore = "needs QEMU, iproute2 and root"]
+async fn a_script_gets_the_index_of_a_hotplugged_interface() {
+    let mut fixture = KvmFixture::new();
+    if !run_in_namespace("a_script_gets_the_index_of_a_hotplugged_interface").await {
+        return;
+    }
+    use std::os::unix::fs::PermissionsExt;
+    let script = fixture.base().join("vif");
+    let output = fixture.base().join("said");
+    let text = format!("#!/bin/sh\necho $INTERFACE $INTERFACE_INDEX > {}\n", output.display());
+    std::fs::write(&script, text).expect("writes");
+    let executable = std::fs::Permissions::from_mode(0o755);
+    std::fs::set_permissions(&script, executable).expect("permitted");
+    let hv = KvmHypervisor::new(KvmConfig { network_script: Some(script), ..fixture.config() });
+    let (spec, disks) = fixture.guest();
+    let spec = with_nics(spec, vec![nic(5, NicMode::Bridged, "anything")], |_| {});
+    hv.start(&spec, &disks).await.expect("starts");
+    // It becomes the instance's first NIC, but gets the second position on the bus.
+    let first = nic(6, NicMode::Bridged, "anything");
+    let device = NewDevice::Nic { nic: first, index: 0, variables: Default::default() };
+    hv.plug(spec.instance, device).await.expect("added");
+    let output = std::fs::read_to_string(&output).expect("the script ran");
+    assert_eq!(output, "tap000000060000 0\n");
     hv.kill(spec.instance).await.expect("killed");
 }
 

@@ -133,8 +133,8 @@ fn with_device(record: &GuestRecord, new: &NewDevice) -> Result<(GuestSpec, usiz
     new_spec.places.insert(device_uuid(id), u32::try_from(position).unwrap_or(u32::MAX));
     match new {
         NewDevice::Disk(disk, _) => new_spec.disks.push(disk.clone()),
-        NewDevice::Nic(nic, variables) => {
-            new_spec.nics.push(nic.clone());
+        NewDevice::Nic { nic, index, variables } => {
+            new_spec.nics.insert(spec.nics.len().min(*index), nic.clone());
             new_spec.networks.extend(nic.network.map(|network| (network, variables.clone())));
         }
     }
@@ -144,7 +144,7 @@ fn with_device(record: &GuestRecord, new: &NewDevice) -> Result<(GuestSpec, usiz
 fn new_device_id(new: &NewDevice) -> DeviceId {
     match new {
         NewDevice::Disk(disk, _) => DeviceId::Disk(disk.uuid),
-        NewDevice::Nic(nic, _) => DeviceId::Nic(nic.uuid),
+        NewDevice::Nic { nic, .. } => DeviceId::Nic(nic.uuid),
     }
 }
 
@@ -208,7 +208,7 @@ impl KvmHypervisor {
         self.update_record(guest, |record| record.spec = spec).await?;
         let added = match &new {
             NewDevice::Disk(disk, device) => self.add_disk(guest, disk, device, position).await,
-            NewDevice::Nic(nic, _) => self.add_nic(guest, nic, position).await,
+            NewDevice::Nic { nic, index, .. } => self.add_nic(guest, nic, *index, position).await,
         };
         // QEMU may have added the device even though its reply timed out.
         if added.is_err()
@@ -225,19 +225,19 @@ impl KvmHypervisor {
         &self,
         guest: &AttachedGuest,
         nic: &Nic,
+        nic_idx: usize,
         position: usize,
     ) -> Result<(), HvError> {
         let spec = &guest.record().spec;
         let params = kvm_params(spec)?;
-        let single_nic_spec = GuestSpec { nics: vec![nic.clone()], ..spec.clone() };
         let netdev_kind = self
             .taps()
-            .plan(&single_nic_spec, params)
+            .plan(std::slice::from_ref(nic), nic_idx, params)
             .await?
             .backends
             .pop()
             .unwrap_or(NetdevBackend::Unconnected);
-        self.taps().create_tap(&guest.record(), params, position, nic, netdev_kind).await?;
+        self.taps().create_tap(&guest.record(), params, nic_idx, nic, netdev_kind).await?;
         let backend = qmp_arguments("type", &netdev(params, nic, netdev_kind, position));
         self.open_tap(guest, backend).await?;
         let device = qmp_arguments("driver", &nic_device(params, nic, netdev_kind, position));

@@ -120,7 +120,7 @@ impl KvmHypervisor {
         check_host_resources(params, &self.config.images)?;
         let probed = choose_accelerator(params, self.probed(&program).await?)?;
         self.check_machine(program.path(), probed.accelerator, spec, params).await?;
-        let mut nic_plan = self.taps().plan(spec, params).await?;
+        let mut nic_plan = self.taps().plan(&spec.nics, 0, params).await?;
         let display = self.resolve_display(spec, params).await?;
         nic_plan.notes.extend(warn_if_open(params, &display));
         Ok(Preflight { probed, nic_plan, display, warnings })

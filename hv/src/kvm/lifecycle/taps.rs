@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use gantry_host::net::netlink::Netlink;
 use gantry_host::{Command, check_tap_support, may_execute};
-use gantry_model::config::{GuestSpec, Nic};
+use gantry_model::config::Nic;
 use gantry_model::params::{KvmParams, NicType};
 use gantry_wire::ErrorChain;
 
@@ -44,20 +44,22 @@ pub(crate) fn find_network_script() -> Option<PathBuf> {
 }
 
 impl NicSetup<'_> {
-    /// Chooses a backend for each NIC of a guest, and checks that it can be connected.
+    /// Chooses a backend for each of `nics`, and checks that it can be connected. `first_idx` is
+    /// the index of the first one among the instance's NICs, for messages.
     pub(crate) async fn plan(
         &self,
-        spec: &GuestSpec,
+        nics: &[Nic],
+        first_idx: usize,
         params: &KvmParams,
     ) -> Result<NicPlan, HvError> {
-        let needs_taps = spec.nics.iter().any(|nic| nic.nicparams.mode.is_some());
+        let needs_taps = nics.iter().any(|nic| nic.nicparams.mode.is_some());
         let denied = if needs_taps { check_tap_support().err() } else { None };
         let denied = denied.map(|error| ErrorChain(&error).to_string());
         let vhost = params.nic_type == NicType::Paravirtual
             && params.vhost_net
             && Path::new(VHOST_DEVICE).exists();
         let mut plan = NicPlan::default();
-        for (nic_idx, nic) in spec.nics.iter().enumerate() {
+        for (nic_idx, nic) in (first_idx..).zip(nics) {
             plan.backends.push(match (nic.nicparams.mode, &denied) {
                 (None, _) => {
                     let mac = &nic.mac;

@@ -43,8 +43,13 @@ impl CallHandler for InstanceHotplug {
                     notes = detach_all(env, std::slice::from_ref(volume)).await;
                     Ok(())
                 }
-                Hotplug::AddNic { nic, variables, .. } => {
-                    hotplug()?.plug(instance, NewDevice::Nic(nic.clone(), variables.clone())).await
+                Hotplug::AddNic { nic, index, variables } => {
+                    let device = NewDevice::Nic {
+                        nic: nic.clone(),
+                        index: *index,
+                        variables: variables.clone(),
+                    };
+                    hotplug()?.plug(instance, device).await
                 }
                 Hotplug::RemoveNic(nic) => hotplug()?.unplug(instance, DeviceId::Nic(*nic)).await,
                 Hotplug::Vcpus(vcpus) => {
