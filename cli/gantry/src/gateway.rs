@@ -49,8 +49,12 @@ pub(crate) fn to_machine_error(error: GatewayError) -> MachineError {
 fn read_key(file: &Path) -> Result<Vec<u8>, GatewayError> {
     let mut content = Vec::new();
     let read = std::fs::File::open(file)
-        .and_then(|opened| opened.take(KEY_BYTES_MAX).read_to_end(&mut content));
+        .and_then(|opened| opened.take(KEY_BYTES_MAX + 1).read_to_end(&mut content));
     read.map_err(|error| GatewayError::Input(format!("cannot read {}: {error}", file.display())))?;
+    if content.len() as u64 > KEY_BYTES_MAX {
+        let text = format!("{} is longer than {KEY_BYTES_MAX} bytes", file.display());
+        return Err(GatewayError::Input(text));
+    }
     Ok(content)
 }
 
@@ -158,4 +162,18 @@ pub(crate) async fn run(client: Client, args: GatewayArgs) -> Result<(), Machine
     let result = runtime.spawn(gantry_gateway::run(client, options(args), stop)).await;
     runtime.shutdown_background();
     result.unwrap_or(Err(GatewayError::ServiceEnded)).map_err(to_machine_error)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_oversized_key_file_is_refused() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        file.as_file().set_len(KEY_BYTES_MAX).expect("grows");
+        assert_eq!(read_key(file.path()).expect("fits").len() as u64, KEY_BYTES_MAX);
+        file.as_file().set_len(KEY_BYTES_MAX + 1).expect("grows");
+        assert!(matches!(read_key(file.path()), Err(GatewayError::Input(_))));
+    }
 }

@@ -13,8 +13,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 use super::parameters::{os_changes, os_parameters};
 
-/// The maximum number of bytes that are read from a parameter file. It is more than a job may
-/// carry.
+/// Size limit of a parameter file. It is more than a job may carry.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 #[derive(Clone, Debug, clap::Args)]
@@ -98,7 +97,11 @@ async fn read_file(
         &mut file
     };
     let mut text = String::new();
-    input.take(FILE_BYTES_MAX).read_to_string(&mut text).await.map_err(read_error)?;
+    input.take(FILE_BYTES_MAX + 1).read_to_string(&mut text).await.map_err(read_error)?;
+    if text.len() as u64 > FILE_BYTES_MAX {
+        let message = format!("{} is longer than {FILE_BYTES_MAX} bytes", path.display());
+        return Err(CommandError::argument(message));
+    }
     let lines = text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty());
     let pairs = lines.map(|(number, line)| match line.split_once('=') {
         Some((key, value)) if !key.trim().is_empty() => {

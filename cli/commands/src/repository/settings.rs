@@ -43,13 +43,23 @@ pub(super) struct Settings {
     keep_monthly: Option<u32>,
 }
 
-/// Reads a small file and trims the surrounding whitespace.
+/// Size limit of a file with a key or with credentials, which need at most about 500 bytes.
+const SECRET_BYTES_MAX: u64 = 4096;
+
+/// Reads a file of at most [`SECRET_BYTES_MAX`] bytes and trims the surrounding whitespace.
 pub(crate) fn read_secret(option: &str, path: &Path) -> Result<String, CommandError> {
     let mut text = String::new();
-    let read = std::fs::File::open(path).and_then(|file| file.take(4096).read_to_string(&mut text));
-    read.map(|_| text.trim().to_owned()).map_err(|error| {
+    let read = std::fs::File::open(path)
+        .and_then(|file| file.take(SECRET_BYTES_MAX + 1).read_to_string(&mut text));
+    read.map_err(|error| {
         CommandError::argument(format!("{option}: cannot read {}: {error}", path.display()))
-    })
+    })?;
+    if text.len() as u64 > SECRET_BYTES_MAX {
+        let message =
+            format!("{option}: {} is longer than {SECRET_BYTES_MAX} bytes", path.display());
+        return Err(CommandError::argument(message));
+    }
+    Ok(text.trim().to_owned())
 }
 
 /// Reads the access key and the secret key from the `--s3-credentials` file.

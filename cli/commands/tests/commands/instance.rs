@@ -362,6 +362,25 @@ async fn private_and_secret_parameters_are_read_from_a_file_or_stdin() {
     assert_eq!(session.cluster.submitted(), []);
 }
 
+#[tokio::test(start_paused = true)]
+async fn an_oversized_file_with_secrets_is_refused() {
+    let dir = tempfile::tempdir().expect("tempdir");
+    let file = dir.path().join("secrets");
+    // The beginning alone would be valid for each of the options.
+    std::fs::write(&file, format!("a=b:c{}d=e\n", "\n".repeat(1 << 20))).expect("written");
+    let file = file.display();
+    for line in [
+        format!("gnt-instance reinstall -f --os-parameters-secret-from {file} web1"),
+        format!("gantry repository modify --s3-credentials {file} main"),
+        format!("gantry repository modify --new-key-file {file} main"),
+    ] {
+        let session = Session::new();
+        let stderr = session.run(&line).await.stderr;
+        assert!(stderr.contains("is longer than"), "{line}: {stderr}");
+        assert_eq!(session.cluster.submitted(), []);
+    }
+}
+
 // covers: C216
 #[tokio::test(start_paused = true)]
 async fn starting_several_instances_asks_for_confirmation() {

@@ -175,7 +175,11 @@ pub(crate) async fn wait(
 
 fn read_text(path: &Path) -> io::Result<String> {
     let mut bytes = Vec::new();
-    File::open(path)?.take(TEXT_BYTES_MAX).read_to_end(&mut bytes)?;
+    File::open(path)?.take(TEXT_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > TEXT_BYTES_MAX {
+        let text = format!("{} is longer than {TEXT_BYTES_MAX} bytes", path.display());
+        return Err(io::Error::other(text));
+    }
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
@@ -250,4 +254,18 @@ pub(crate) async fn verify(
         move || expected.iter().try_for_each(|sum| verify_checksum(&File::open(&path)?, sum));
     run_disk_io(env, check).await?;
     Ok((image, notes))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_oversized_list_of_checksums_is_refused() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        file.as_file().set_len(TEXT_BYTES_MAX).expect("grows");
+        assert_eq!(read_text(file.path()).expect("fits").len() as u64, TEXT_BYTES_MAX);
+        file.as_file().set_len(TEXT_BYTES_MAX + 1).expect("grows");
+        assert!(read_text(file.path()).is_err());
+    }
 }
