@@ -10,7 +10,7 @@ use crate::errors::{Fault, FaultDetail};
 use crate::hooks::HookFailure;
 use crate::oob::OobAnswer;
 use crate::rpc::calls::{CallAnswer, CallOutcome};
-use crate::rpc::facts::Fact;
+use crate::rpc::facts::{CompatibleVersions, Fact, MovableGuest};
 use crate::rpc::report::{GuestReport, NodeInfo, ReportEvent, UnreadableGuest};
 use crate::storage_units::VolumeReport;
 use crate::verify::{DiskDefect, HealthReport};
@@ -44,6 +44,10 @@ const POOLS_MAX: usize = 256;
 
 /// Maximum number of volumes or devices in one list: two per guest.
 const VOLUMES_MAX: usize = 2 * GUESTS_MAX;
+
+/// Maximum number of bus positions, and of DIMMs, of one guest. A guest has at most 24 and 16. A
+/// limit below that would prevent its migration; both lists are stored with the job's plan.
+const DEVICES_MAX: usize = 256;
 
 /// The suffix of a truncated text.
 const TRUNCATION_MARKER: &str = " [cut off]";
@@ -125,6 +129,9 @@ impl CallOutcome {
         if let Some(CallAnswer::Ran(program)) = &mut self.answer {
             truncate_text(&mut program.output, ANSWER_BYTES_MAX);
         }
+        if let Some(CallAnswer::Device(path)) = &mut self.answer {
+            truncate_text(path, TEXT_BYTES_MAX);
+        }
         if let Some(CallAnswer::Image(crate::rpc::calls::ImageAnswer::Stored(content))) =
             &mut self.answer
         {
@@ -148,6 +155,21 @@ impl NodeInfo {
         self.pools.truncate(POOLS_MAX);
         for pool in &mut self.pools {
             truncate_text(&mut pool.name, DETAIL_BYTES_MAX);
+        }
+    }
+}
+
+impl MovableGuest {
+    fn shorten(&mut self, budget: &mut TextBudget) {
+        truncate_text(&mut self.report.accelerator, DETAIL_BYTES_MAX);
+        budget.fit_text(&mut self.version);
+        for text in self.machine.iter_mut().chain(&mut self.non_live_reason) {
+            budget.fit_text(text);
+        }
+        match &mut self.compatible_versions {
+            CompatibleVersions::Among(versions) => budget.fit_texts(versions),
+            CompatibleVersions::Below { reason, .. } => budget.fit_text(reason),
+            CompatibleVersions::Same | CompatibleVersions::All => {}
         }
     }
 }
@@ -212,11 +234,11 @@ impl Fact {
             Self::Node(info) => info.shorten(),
             Self::Guest(Some(guest)) => truncate_text(&mut guest.accelerator, DETAIL_BYTES_MAX),
             Self::Movable(Some(guest)) => {
-                truncate_text(&mut guest.report.accelerator, DETAIL_BYTES_MAX);
-                budget.fit_text(&mut guest.version);
-                if let Some(machine) = &mut guest.machine {
-                    budget.fit_text(machine);
+                // Truncated lists would describe a different machine, so reject them instead.
+                if guest.places.len() > DEVICES_MAX || guest.dimms.len() > DEVICES_MAX {
+                    return Self::No { reason: "the guest has too many devices".into() };
                 }
+                guest.shorten(&mut budget);
             }
             Self::Guests(guests) => shorten_guests(guests),
             Self::CanRun { warnings: lines } | Self::CallOutput { lines, .. } => {
@@ -311,6 +333,11 @@ impl ReportEvent {
 mod tests {
     use super::*;
     use crate::errors::FaultCode;
+    use crate::ids::{InstanceUuid, RunEpoch};
+    use crate::names::InstanceName;
+    use crate::params::HypervisorKind;
+    use crate::rpc::report::GuestState;
+    use crate::units::MiB;
 
     fn size(value: &impl serde::Serialize) -> usize {
         gantry_wire::encode(value).expect("encodes").len()
@@ -329,6 +356,7 @@ mod tests {
         let outcomes = [
             CallOutcome::with_notes(vec![long(), long()]),
             CallOutcome::with_notes(many()),
+            CallOutcome { answer: Some(CallAnswer::Device(long())), ..CallOutcome::default() },
             CallOutcome { warnings: many(), ..CallOutcome::default() },
             CallOutcome {
                 notes: many(),
@@ -344,6 +372,55 @@ mod tests {
         assert!(size(&fault.shortened()) <= ANSWER_BYTES_MAX + SLACK_BYTES);
         let fact = Fact::No { reason: long() };
         assert!(size(&fact.shortened()) <= ANSWER_BYTES_MAX + SLACK_BYTES);
+    }
+
+    fn movable(change: impl FnOnce(&mut MovableGuest)) -> Fact {
+        let report = GuestReport {
+            instance: InstanceUuid(uuid::Uuid::nil()),
+            name: InstanceName::new("web1").expect("a name"),
+            hypervisor: HypervisorKind::Kvm,
+            state: GuestState::Running,
+            epoch: RunEpoch(1),
+            memory: MiB(1024),
+            vcpus: 1,
+            pid: None,
+            accelerator: "kvm".into(),
+            ends_on_reset: false,
+        };
+        let mut guest = MovableGuest {
+            report,
+            machine: Some("pc-q35-7.2".into()),
+            version: "7.2.0".into(),
+            compatible_versions: CompatibleVersions::All,
+            non_live_reason: None,
+            places: [(uuid::Uuid::nil(), 0)].into(),
+            dimms: vec![MiB(128)],
+            cpu_level: 2,
+        };
+        change(&mut guest);
+        Fact::Movable(Some(Box::new(guest)))
+    }
+
+    #[test]
+    fn every_part_of_a_movable_guest_is_limited() {
+        assert_eq!(movable(|_| {}).shortened(), movable(|_| {}));
+        let long = || "x".repeat(1 << 20);
+        let among = CompatibleVersions::Among(vec![String::new(); 1 << 18]);
+        let below = CompatibleVersions::Below { major: 9, reason: long() };
+        for fact in [
+            movable(|guest| guest.non_live_reason = Some(long())),
+            movable(|guest| guest.compatible_versions = among),
+            movable(|guest| guest.compatible_versions = below),
+        ] {
+            assert!(size(&fact.shortened()) <= ANSWER_BYTES_MAX + SLACK_BYTES);
+        }
+        let places = (0..=DEVICES_MAX as u128).map(|id| (uuid::Uuid::from_u128(id), 0));
+        for fact in [
+            movable(|guest| guest.places = places.collect()),
+            movable(|guest| guest.dimms = vec![MiB(128); DEVICES_MAX + 1]),
+        ] {
+            assert!(matches!(fact.shortened(), Fact::No { .. }));
+        }
     }
 
     #[test]
