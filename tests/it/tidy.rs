@@ -90,6 +90,24 @@ fn every_select_is_biased() {
     assert!(unbiased.is_empty(), "not biased:\n{}", unbiased.join("\n"));
 }
 
+/// Tests run in development builds, so only the source can show what a release does.
+#[test]
+fn a_release_ignores_the_environment_variables_of_tests() {
+    let mut unguarded = Vec::new();
+    for (name, text) in sources() {
+        if !name.contains("/src/") || name.starts_with("tests/") || name.ends_with("/tests.rs") {
+            continue;
+        }
+        for (number, line) in text.lines().enumerate() {
+            let is_for_tests = line.contains("\"GANTRY_TEST_") || line.contains("\"GANTRY_CRASH_");
+            if is_for_tests && !line.contains("cfg!(debug_assertions)") {
+                unguarded.push(format!("{name}:{}", number + 1));
+            }
+        }
+    }
+    assert!(unguarded.is_empty(), "without cfg!(debug_assertions):\n{}", unguarded.join("\n"));
+}
+
 #[test]
 fn every_module_starts_with_a_doc_comment() {
     let undocumented: Vec<String> = sources()

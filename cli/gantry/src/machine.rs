@@ -37,9 +37,11 @@ use crate::demo::{DemoOptions, demo};
 use crate::doctor::{Host, run_checks};
 use crate::node_address::{choose_address, validate_address};
 
-/// For tests: names a failpoint in a node call or a commit at which the daemon kills itself
-/// (the daemon's module `failpoints`).
-const CRASH_AT_VARIABLE: &str = "GANTRY_CRASH_AT";
+/// For tests: the failpoint in a node call or a commit at which the daemon kills itself (the
+/// daemon's module `failpoints`). A release has none.
+fn requested_crash_point() -> Option<String> {
+    std::env::var("GANTRY_CRASH_AT").ok().filter(|_| cfg!(debug_assertions))
+}
 
 /// Delay before retrying a failed restart of the node. A shorter one writes more often to a failing
 /// disk; a longer one keeps the node down longer.
@@ -184,7 +186,7 @@ async fn run(args: DaemonArgs) -> Result<(), DaemonError> {
             reader: args.reader_group,
             console: args.console_group,
         },
-        crash_at: std::env::var(CRASH_AT_VARIABLE).ok(),
+        crash_at: requested_crash_point(),
     };
     adopt_orphans();
     let mut serving = gantry_daemon::local_access::lock_serving_file(&options.state_dir);

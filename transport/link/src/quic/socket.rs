@@ -61,8 +61,8 @@ pub(super) enum Purpose {
 
 impl Purpose {
     fn idle_timeout(self) -> Duration {
-        // For the lab: an emulated Xen stops its dom0 for seconds at a time.
-        if std::env::var_os("GANTRY_TEST_SLOW_MACHINE").is_some() {
+        // For the lab: an emulated Xen stops its dom0 for seconds at a time. A release ignores it.
+        if cfg!(debug_assertions) && std::env::var_os("GANTRY_TEST_SLOW_MACHINE").is_some() {
             return Duration::from_secs(30);
         }
         match self {
