@@ -7,7 +7,7 @@ use std::net::IpAddr;
 
 use super::cpu_mask::CpuMask;
 use super::hypervisor::HypervisorParams;
-use super::kvm::{KvmParams, POST_COPY};
+use super::kvm::{KVM_VCPUS_MAX, KvmParams, POST_COPY};
 use super::set::ParameterSet;
 use super::value::ParamError;
 use crate::params::{BootDevice, DiskAio, DiskCache, Firmware, SecurityModel};
@@ -173,6 +173,10 @@ impl KvmParams {
 
     fn check_cpus(&self, vcpus: Option<u32>) -> Result<(), ParamError> {
         let Some(vcpus) = vcpus else { return Ok(()) };
+        if vcpus > KVM_VCPUS_MAX {
+            let reason = format!("is more than the {KVM_VCPUS_MAX} virtual CPUs that kvm supports");
+            return Err(conflict("vcpus", &vcpus.to_string(), reason));
+        }
         let mask = CpuMask::parse(&self.cpu_mask).ok();
         if let Some(n_sets) = mask.as_ref().and_then(CpuMask::n_sets)
             && u32::try_from(n_sets).ok() != Some(vcpus)
@@ -316,6 +320,16 @@ mod tests {
         let tls =
             check_error(|params| (params.spice_use_tls, params.spice_bind) = (true, "::1".into()));
         assert!(tls.contains("needs spice_x509_path"), "{tls}");
+    }
+
+    #[test]
+    fn more_cpus_than_qemu_supports_are_refused() {
+        let params = KvmParams::default();
+        assert_eq!(params.check(Some(KVM_VCPUS_MAX)), Ok(()));
+        assert_eq!(
+            params.check(Some(KVM_VCPUS_MAX + 1)).expect_err("refused").to_string(),
+            "parameter vcpus: \"256\" is more than the 255 virtual CPUs that kvm supports"
+        );
     }
 
     // covers: H54 H56 H57 H58

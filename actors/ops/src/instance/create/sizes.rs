@@ -3,8 +3,9 @@
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::params::BackendOverrides;
 
-/// Maximum guest memory in MiB. Both limits are those of QEMU's largest machine type.
+/// Maximum guest memory in MiB, which is that of QEMU's largest machine type.
 pub(super) const MEMORY_MAX: u32 = 16 * 1024 * 1024;
+/// The limit for all hypervisors. The parameter rules of kvm have a lower one.
 pub(super) const VCPUS_MAX: u32 = 1_024;
 
 /// Fails with `WrongInput` if a memory size or the vCPU count is out of range.
