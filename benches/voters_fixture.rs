@@ -158,7 +158,7 @@ impl VoterCluster {
     /// Waits until all members are voters.
     pub(crate) async fn wait_for_voters(&self, client: &Client) -> anyhow::Result<()> {
         let deadline = Instant::now() + START_TIMEOUT;
-        while client.cluster().await?.holders.voters.len() != self.members.len() {
+        while client.cluster().await?.raft_members.voters.len() != self.members.len() {
             if Instant::now() > deadline {
                 bail!("not all members vote");
             }

@@ -158,7 +158,7 @@ class Cluster:
         """Waits until every daemon answers and all nodes vote."""
         def all_nodes_vote(node):
             info = self.command(node, ["cluster", "info"]).document or {}
-            return len(info.get("holders", {}).get("voters", [])) == len(self.nodes)
+            return len(info.get("raft_members", {}).get("voters", [])) == len(self.nodes)
 
         for node in self.nodes:
             eventually(f"{node.name} answers that all nodes vote", lambda node=node: all_nodes_vote(node), 120)

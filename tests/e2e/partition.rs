@@ -90,7 +90,7 @@ fn a_partitioned_master_is_replaced_and_rejoins_as_a_follower() {
     assert_eq!(&after - &before, acknowledged, "no job is lost or duplicated");
     eventually("all five vote", || {
         let info = cluster.json(&["cluster", "info"]);
-        let voters = info["holders"]["voters"].as_array().expect("a list").len();
+        let voters = info["raft_members"]["voters"].as_array().expect("a list").len();
         (voters == N_NODES).then_some(())
     });
 }

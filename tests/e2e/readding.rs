@@ -7,7 +7,7 @@ use crate::fixture::{Cluster, LaunchOptions, eventually};
 fn wait_for_voters(cluster: &Cluster, n_voters: usize) {
     eventually("all vote", || {
         let info = cluster.json(&["cluster", "info"]);
-        let voters = info["holders"]["voters"].as_array().expect("a list");
+        let voters = info["raft_members"]["voters"].as_array().expect("a list");
         (voters.len() == n_voters).then_some(())
     });
 }

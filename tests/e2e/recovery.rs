@@ -17,7 +17,7 @@ fn recover_as_only_voter(cluster: &mut Cluster, node: usize) {
 
 fn voters(cluster: &Cluster) -> Vec<String> {
     let info = cluster.json(&["cluster", "info"]);
-    let voters = info["holders"]["voters"].as_array().expect("a list");
+    let voters = info["raft_members"]["voters"].as_array().expect("a list");
     voters.iter().map(|name| name.as_str().expect("a name").to_owned()).collect()
 }
 
@@ -191,7 +191,7 @@ fn an_old_voter_that_is_promoted_before_it_returns_gets_the_new_log() {
     let voters = || {
         let info = cluster.gantry_on(3, &["cluster", "info", "--json"]);
         let info: serde_json::Value = serde_json::from_str(info.success()).expect("JSON");
-        info["holders"]["voters"].as_array().map(Vec::len)
+        info["raft_members"]["voters"].as_array().map(Vec::len)
     };
     cluster.gantry_on(3, &["node", "modify", "--master-candidate", "yes", "node2.t"]).success();
     eventually("all vote again", || (voters() == Some(3)).then_some(()));

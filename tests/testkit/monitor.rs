@@ -61,7 +61,7 @@ impl Monitor {
             Some(first)
                 if current_revision.0.is_multiple_of(COMPARISON_INTERVAL) && **first != *state =>
             {
-                violations.push("two holders of the log have different states".to_owned());
+                violations.push("two Raft members have different states".to_owned());
             }
             Some(_) => {}
             // An older state adds nothing, and jobs that have ended since would look unfinished.

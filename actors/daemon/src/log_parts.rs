@@ -99,7 +99,7 @@ impl RaftTransport for NoTransport {
         _timeout: Duration,
     ) -> BoxFuture<'static, Result<RaftReply, TransportError>> {
         Box::pin(async {
-            Err(TransportError::Unreachable { reason: "this is the only holder".into() })
+            Err(TransportError::Unreachable { reason: "this is the only Raft member".into() })
         })
     }
 }

@@ -480,7 +480,10 @@ impl ClusterActor {
                     vcs: self.context.config.vcs_version.clone(),
                 },
                 level: self.level_status(&state),
-                holders: crate::reconcilers::membership::membership_status(&self.context, &state),
+                raft_members: crate::reconcilers::membership::membership_status(
+                    &self.context,
+                    &state,
+                ),
                 master_ip: self.context.master_ip.status(),
                 unreported_nodes: self.unreported_nodes(&state),
                 detached: state.detached_disks(),

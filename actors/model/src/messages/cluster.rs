@@ -292,7 +292,7 @@ pub struct ClusterInfo {
     pub versions: Versions,
     pub level: LevelStatus,
     /// The Raft members.
-    pub holders: RaftMembers,
+    pub raft_members: RaftMembers,
     pub master_ip: MasterIpStatus,
     /// The names of nodes that have not yet reported to a new master, so their resources and
     /// guests are still unknown.

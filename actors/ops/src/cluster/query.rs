@@ -32,7 +32,7 @@ impl ReadOnlyOpcode for Query {
                 ..Versions::default()
             },
             level: Default::default(),
-            holders: Default::default(),
+            raft_members: Default::default(),
             master_ip: Default::default(),
             unreported_nodes: Vec::new(),
             detached: Vec::new(),

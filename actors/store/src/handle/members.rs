@@ -129,7 +129,7 @@ impl Store {
         let changing = self.inner.raft.change_membership(removed, true);
         self.await_membership_change(
             async { changing.await.map(drop) },
-            "the removal of a holder",
+            "the removal of a Raft member",
             timeout,
         )
         .await

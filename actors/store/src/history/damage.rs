@@ -54,7 +54,7 @@ impl History {
         let Some(damage) = inner.damaged.get_mut(&first) else { return };
         if !std::mem::replace(&mut damage.is_unrecoverable, true) {
             let segment = file_name(first);
-            tracing::error!(segment, "no other holder of the log has the damaged segment");
+            tracing::error!(segment, "no other Raft member has the damaged segment");
         }
     }
 

@@ -75,7 +75,7 @@ impl Peer {
             Ok(reply) => match reply.answer {
                 // Report it as unreachable so that Raft backs off; an immediate retry would fail.
                 RaftAnswer::Refused { reason } => {
-                    tracing::debug!(%target, reason, "a holder of the log refused a request");
+                    tracing::debug!(%target, reason, "a Raft member refused a request");
                     Err(RPCError::Unreachable(Unreachable::from_string(reason)))
                 }
                 answer => Ok(answer),

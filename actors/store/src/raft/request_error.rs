@@ -22,7 +22,7 @@ pub(crate) enum RequestError {
     OlderGeneration,
     #[error("{0}")]
     GenerationNotSaved(DiskError),
-    #[error("this holder does not have the whole log yet")]
+    #[error("this Raft member does not have the whole log yet")]
     PartialLog,
     #[error("{n_entries} entries exceed {APPEND_ENTRIES_MAX}")]
     TooManyEntries { n_entries: usize },

@@ -141,7 +141,7 @@ async fn select(client: &Client, args: &Args) -> Result<Selection, CommandError>
         machines = client.list(&args.names).await?;
     }
     machines.retain(|machine| !machine.offline);
-    let voters = client.cluster().await?.holders.voters;
+    let voters = client.cluster().await?.raft_members.voters;
     let switched = machines.iter().filter(|machine| {
         let must_stay_on = machine.master || voters.contains(&machine.name.to_string());
         machine.powered.is_some_and(|powered| if args.on { !powered } else { !must_stay_on })

@@ -50,13 +50,13 @@ fn to_json(info: &ClusterInfo) -> Value {
         "cluster": info.cluster,
         "master": info.master,
         "groups": info.groups,
-        "reign": info.term,
+        "master_term": info.term,
         "revision": info.revision,
         "software_version": info.software_version,
         "architecture": info.architecture,
         "versions": info.versions,
         "level": info.level,
-        "holders": info.holders,
+        "raft_members": info.raft_members,
         "master_ip": info.master_ip,
         "detached_disks": info.detached.iter().map(|(disk, _)| disk).collect::<Vec<_>>(),
     })
@@ -100,7 +100,7 @@ fn build_info(info: &ClusterInfo, zone: &TimeZone) -> Info {
         ("Master IP", Info::text(describe_master_ip(info))),
     ]);
     // Ganeti has no such rows, so they appear only when they are relevant.
-    let RaftMembers { silent, keyless, voters, learners } = &info.holders;
+    let RaftMembers { silent, keyless, voters, learners } = &info.raft_members;
     if !keyless.is_empty() {
         rows.push(("Master candidates without cluster.key", Info::words(keyless)));
     }

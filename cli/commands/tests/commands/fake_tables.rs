@@ -465,7 +465,7 @@ pub(crate) fn cluster() -> ClusterInfo {
         versions: Versions { protocol: 1, configuration: 1, ..Versions::default() },
         level: LevelStatus { level: 4, newest: 4, held_by: Vec::new() },
         master_ip: MasterIpStatus::default(),
-        holders: RaftMembers {
+        raft_members: RaftMembers {
             keyless: Vec::new(),
             silent: Vec::new(),
             voters: vec!["node1.example".to_owned()],

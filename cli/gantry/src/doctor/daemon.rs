@@ -206,8 +206,8 @@ pub(super) async fn online_nodes(daemon: Option<&Client>) -> Vec<(String, NodeUu
 /// Checks that the other Raft members answer the master, and that there are enough voters.
 pub(super) fn raft_members(cluster: &ClusterInfo, n_online: usize) -> Finding {
     const CHECK: &str = "other nodes";
-    match cluster.holders.silent.as_slice() {
-        [] if cluster.holders.voters.len() == 1 && n_online >= 3 => warning(
+    match cluster.raft_members.silent.as_slice() {
+        [] if cluster.raft_members.voters.len() == 1 && n_online >= 3 => warning(
             CHECK,
             format!("only one of {n_online} nodes votes: no other node can replace the master"),
             "`gnt-node modify --master-candidate yes NODE`, until there are three candidates",
@@ -265,7 +265,7 @@ pub(super) async fn instances(client: &Client) -> Finding {
 /// Checks that the master candidates have the cluster key, which they need to issue certificates.
 pub(super) fn cluster_key(cluster: &ClusterInfo) -> Finding {
     const CHECK: &str = "cluster key";
-    match cluster.holders.keyless.as_slice() {
+    match cluster.raft_members.keyless.as_slice() {
         [] => ok(CHECK, "the master candidates have it"),
         keyless => failed(
             CHECK,

@@ -27,7 +27,7 @@ fn info() -> ClusterInfo {
         architecture: String::new(),
         versions: Versions::default(),
         level: LevelStatus { level: 1, newest: 1, held_by: Vec::new() },
-        holders: RaftMembers::default(),
+        raft_members: RaftMembers::default(),
         master_ip: MasterIpStatus::default(),
         unreported_nodes: Vec::new(),
         detached: Vec::new(),

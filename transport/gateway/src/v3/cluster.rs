@@ -27,7 +27,7 @@ pub(crate) async fn show(call: Call) -> ApiResult {
         "uuid": cluster.uuid,
         "version": info.software_version,
         "master": info.master.name,
-        "voters": info.holders.voters,
+        "voters": info.raft_members.voters,
         "is_queue_drained": cluster.settings.queue_drained,
         "hypervisors": cluster.enabled_hypervisors,
         "disk_templates": cluster.enabled_disk_templates,

@@ -341,7 +341,7 @@ fn every_column_of_the_cluster() {
         versions: Versions { protocol: 3, configuration: 6, os_api: 0, export: 0, vcs: "".into() },
         level: LevelStatus::default(),
         master_ip: MasterIpStatus::default(),
-        holders: RaftMembers::default(),
+        raft_members: RaftMembers::default(),
         unreported_nodes: Vec::new(),
         detached: Vec::new(),
     });

@@ -95,10 +95,10 @@ pub(super) async fn await_quorum(
     loop {
         let mut info = ctx.client().await?.cluster().await?;
         let is_leaving = |name: &String| nodes.iter().any(|node| node.name.as_str() == name);
-        info.holders.silent.retain(|name| !is_leaving(name));
-        let n_leaving = info.holders.voters.iter().filter(|name| is_leaving(name)).count();
+        info.raft_members.silent.retain(|name| !is_leaving(name));
+        let n_leaving = info.raft_members.voters.iter().filter(|name| is_leaving(name)).count();
         // A single voter has no quorum to lose: it hands over, or the cluster waits for its return.
-        if n_leaving <= n_spare_voters(&info.holders) || info.holders.voters.len() == 1 {
+        if n_leaving <= n_spare_voters(&info.raft_members) || info.raft_members.voters.len() == 1 {
             return Ok(info);
         }
         if Instant::now() >= deadline {
@@ -128,10 +128,11 @@ pub(super) async fn hand_over(
             && !node.is_offline
             && !node.progress.is_out_of_service
             && node.uuid != info.master.uuid
-            && !is_in(&info.holders.silent, node)
+            && !is_in(&info.raft_members.silent, node)
     };
-    let rank =
-        |node: &&RollingNode| (!is_in(&info.holders.voters, node), node.progress.todo.is_some());
+    let rank = |node: &&RollingNode| {
+        (!is_in(&info.raft_members.voters, node), node.progress.todo.is_some())
+    };
     let Some(next) = all_nodes.iter().filter(is_eligible).min_by_key(rank) else {
         return ctx.warn(
             "  Warning: there is no other master candidate; no job runs while this one is down",

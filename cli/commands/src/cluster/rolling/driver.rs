@@ -220,7 +220,7 @@ async fn plan<T>(
     let groups = if task.n_parallel > 1 { Some(RebootPlanner::load(ctx).await?) } else { None };
     let local_node = ctx.machine.node_name(&ctx.state_dir());
     let rules = RoundRules {
-        raft_members: &info.holders,
+        raft_members: &info.raft_members,
         master: info.master.name.as_str(),
         local_node: local_node.as_ref().map(|name| name.as_str()),
         n_max: task.n_parallel,

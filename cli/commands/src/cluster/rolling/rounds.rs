@@ -14,9 +14,10 @@ pub(super) struct RoundRules<'a> {
 }
 
 /// Returns how many more voters may be down without losing the quorum.
-pub(super) fn n_spare_voters(holders: &RaftMembers) -> usize {
-    let n_silent = holders.voters.iter().filter(|voter| holders.silent.contains(voter)).count();
-    (holders.voters.len().saturating_sub(1) / 2).saturating_sub(n_silent)
+pub(super) fn n_spare_voters(raft_members: &RaftMembers) -> usize {
+    let n_silent =
+        raft_members.voters.iter().filter(|voter| raft_members.silent.contains(voter)).count();
+    (raft_members.voters.len().saturating_sub(1) / 2).saturating_sub(n_silent)
 }
 
 impl RoundRules<'_> {
@@ -60,7 +61,7 @@ mod tests {
 
     fn rounds(nodes: &str, voters: &str, own: &str, n_max: usize) -> String {
         let voters = voters.split(' ').map(str::to_owned).collect();
-        let holders = RaftMembers { voters, ..RaftMembers::default() };
+        let raft_members = RaftMembers { voters, ..RaftMembers::default() };
         // Nodes whose names end in ! cannot be down together with others.
         let together = |names: &[&str]| {
             names
@@ -70,7 +71,7 @@ mod tests {
                 .collect()
         };
         let rules = RoundRules {
-            raft_members: &holders,
+            raft_members: &raft_members,
             master: "m",
             local_node: Some(own),
             n_max,
@@ -98,9 +99,9 @@ mod tests {
     #[test]
     fn unresponsive_voter_reduces_spare_voters() {
         let voters = ["a", "b", "c"].map(String::from).to_vec();
-        let mut holders = RaftMembers { voters, ..RaftMembers::default() };
-        assert_eq!(n_spare_voters(&holders), 1);
-        holders.silent = vec!["c".to_owned()];
-        assert_eq!(n_spare_voters(&holders), 0);
+        let mut raft_members = RaftMembers { voters, ..RaftMembers::default() };
+        assert_eq!(n_spare_voters(&raft_members), 1);
+        raft_members.silent = vec!["c".to_owned()];
+        assert_eq!(n_spare_voters(&raft_members), 0);
     }
 }
