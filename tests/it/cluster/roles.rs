@@ -255,7 +255,7 @@ fn every_message_is_forbidden_exactly_to_the_roles_without_access() {
         cluster.wait_for_state("its start is noted", is_started).await;
         let entries = every_message(&cluster, instance, job);
         let before = cluster.state();
-        for role in [Role::Reader, Role::Console, Role::Joiner, Role::Admin, Role::Lapsed] {
+        for role in [Role::Reader, Role::Console, Role::Joiner, Role::Admin, Role::RenewalOnly] {
             for entry_node in [MachineNumber(1), MachineNumber(2)] {
                 check_access(&cluster, role, entry_node, &entries).await;
             }

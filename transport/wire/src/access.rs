@@ -35,7 +35,7 @@ pub enum Role {
     Joiner,
     /// A renewal-only node: its certificate is from a retiring CA, and it may do nothing but renew
     /// that certificate. The link assigns this role; it never appears in a certificate.
-    Lapsed,
+    RenewalOnly,
 }
 
 /// The access class of a message type.
@@ -88,16 +88,16 @@ impl Role {
         Self::Reader,
         Self::Console,
         Self::Joiner,
-        Self::Lapsed,
+        Self::RenewalOnly,
     ];
 
     /// Whether a peer of this role may send a message of class `access`.
     #[must_use]
     pub fn may(self, access: Access) -> bool {
         match access {
-            Access::Join => self != Self::Lapsed,
-            Access::Renew => matches!(self, Self::Candidate | Self::Node | Self::Lapsed),
-            Access::Read | Access::Plan => !matches!(self, Self::Joiner | Self::Lapsed),
+            Access::Join => self != Self::RenewalOnly,
+            Access::Renew => matches!(self, Self::Candidate | Self::Node | Self::RenewalOnly),
+            Access::Read | Access::Plan => !matches!(self, Self::Joiner | Self::RenewalOnly),
             Access::ReadConsole => matches!(self, Self::Candidate | Self::Admin | Self::Console),
             Access::Operate => matches!(self, Self::Candidate | Self::Admin),
             Access::Peer => matches!(self, Self::Candidate | Self::Node),
@@ -128,14 +128,14 @@ impl Role {
             Self::Reader => "reader",
             Self::Console => "console",
             Self::Joiner => "joiner",
-            Self::Lapsed => "lapsed",
+            Self::RenewalOnly => "renewal-only",
         }
     }
 
     /// Parses the role in a certificate. Returns `None` unless certificates may carry that role.
     #[must_use]
     pub fn from_certificate(name: &str) -> Option<Self> {
-        let certified = |role: &Self| !matches!(role, Self::Joiner | Self::Lapsed);
+        let certified = |role: &Self| !matches!(role, Self::Joiner | Self::RenewalOnly);
         Self::ALL.into_iter().find(|role| certified(role) && role.as_str() == name)
     }
 }
@@ -181,7 +181,7 @@ mod tests {
     /// Nodes forward messages for others, and local messages must never be forwarded.
     #[test]
     fn nodes_may_not_send_local_messages() {
-        for role in [Role::Candidate, Role::Node, Role::Lapsed] {
+        for role in [Role::Candidate, Role::Node, Role::RenewalOnly] {
             assert!(!role.may(Access::ReadLocal) && !role.may(Access::OperateLocal), "{role}");
         }
         assert!(Role::Admin.may(Access::OperateLocal));
@@ -219,17 +219,17 @@ mod tests {
 
     #[test]
     fn renewal_only_node_may_only_renew() {
-        assert!(Role::Lapsed.may(Access::Renew));
+        assert!(Role::RenewalOnly.may(Access::Renew));
         for access in [Access::Join, Access::Read, Access::Operate, Access::Peer, Access::Consensus]
         {
-            assert!(!Role::Lapsed.may(access), "{access:?}");
+            assert!(!Role::RenewalOnly.may(access), "{access:?}");
         }
     }
 
     #[test]
     fn certificates_cannot_carry_the_joiner_or_renewal_only_role() {
         assert_eq!(Role::from_certificate("joiner"), None);
-        assert_eq!(Role::from_certificate("lapsed"), None);
+        assert_eq!(Role::from_certificate("renewal-only"), None);
         assert_eq!(Role::from_certificate("admin"), Some(Role::Admin));
     }
 }

@@ -261,7 +261,7 @@ impl Handler<QueryTrust> for ClusterActor {
         let state = self.context.state();
         let pending = state.trust.retiring.as_ref().map(|retiring| &retiring.pending);
         let was_pending = pending.is_some_and(|pending| pending.contains(&requester.node));
-        if requester.role == Role::Lapsed || !was_pending {
+        if requester.role == Role::RenewalOnly || !was_pending {
             return reply.send(view);
         }
         let context = self.context.clone();

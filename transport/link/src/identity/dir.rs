@@ -335,7 +335,7 @@ fn parse_cluster_key_line(line: &str) -> Option<(u64, ClusterKey)> {
 
 fn credentials_file(role: Role) -> &'static str {
     match role {
-        Role::Node | Role::Candidate | Role::Lapsed => "node.pem",
+        Role::Node | Role::Candidate | Role::RenewalOnly => "node.pem",
         Role::Admin => "admin.pem",
         Role::Reader => "reader.pem",
         Role::Console => "console.pem",

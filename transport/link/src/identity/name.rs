@@ -28,7 +28,7 @@ impl std::fmt::Display for ClusterUuid {
 pub struct PeerName {
     /// The cluster that issued the certificate.
     pub cluster: ClusterUuid,
-    /// What the holder may do. Never [`Role::Joiner`] or [`Role::Lapsed`].
+    /// What the holder may do. Never [`Role::Joiner`] or [`Role::RenewalOnly`].
     pub role: Role,
     /// The node's id; for admins and readers, the id of the certificate's owner.
     pub id: Uuid,
@@ -120,7 +120,7 @@ mod tests {
             format!("{good}/x"),
             good.replace("gantry", "spiffe"),
             good.replace("node", "joiner"),
-            good.replace("node", "lapsed"),
+            good.replace("node", "renewal-only"),
             good.replace("node", "root"),
             good.replace("00000000-0000-0000-0000-000000000009", "9"),
             good.replace(

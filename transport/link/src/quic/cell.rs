@@ -311,10 +311,11 @@ impl PeerCell {
         state.last_failure = None;
         state.probe_until = None;
         state.session = Some(session.clone());
-        if session.peer.role == Role::Lapsed {
+        if session.peer.role == Role::RenewalOnly {
             let dropped = state.refuse_queued(self.node);
             if dropped > 0 {
-                tracing::warn!(peer = %self.node, dropped, "messages to a lapsed node dropped");
+                tracing::warn!(peer = %self.node, dropped,
+                    "dropped messages to a renewal-only node");
             }
         }
         match session.peer.role {
@@ -444,7 +445,7 @@ impl PeerState {
         if self.session.is_none() && self.addrs.is_empty() {
             return Err(unreachable_error(node, "it is not known and not connected".to_owned()));
         }
-        if self.session.as_ref().is_some_and(|session| session.peer.role == Role::Lapsed) {
+        if self.session.as_ref().is_some_and(|session| session.peer.role == Role::RenewalOnly) {
             return Err(renewal_only_error(node));
         }
         let cost = queued.envelope.cost_bytes();

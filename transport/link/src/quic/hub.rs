@@ -199,7 +199,7 @@ impl Hub {
     /// Removes the unused cell of a peer whose id is temporary. A node's cell is kept, because the
     /// node's next boot proves that the previous one is gone.
     pub(super) fn remove_if_temporary(&self, cell: &PeerCell, role: Role) {
-        let is_node = matches!(role, Role::Candidate | Role::Node | Role::Lapsed);
+        let is_node = matches!(role, Role::Candidate | Role::Node | Role::RenewalOnly);
         let mut cells = self.cells.write();
         if !is_node && cell.is_unused() {
             cells.remove(&cell.node);
@@ -279,7 +279,7 @@ impl Hub {
     pub(super) fn acquire_slot(&self, peer: &Peer) -> Result<Option<Slot>, Rejection> {
         let claims = [Claim::Certificate(peer.certificate.subject)];
         let slot = match peer.role {
-            Role::Candidate | Role::Node | Role::Lapsed => return Ok(None),
+            Role::Candidate | Role::Node | Role::RenewalOnly => return Ok(None),
             Role::Admin => self.admins.try_acquire(&claims),
             Role::Reader | Role::Console => self.viewers.try_acquire(&claims),
             Role::Joiner => self.joiners.try_acquire(&claims_for_addr(peer.addr.ip())),

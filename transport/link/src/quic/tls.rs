@@ -113,7 +113,7 @@ impl Tls {
             return name.role;
         };
         // Use the system clock, as the TLS handshake does.
-        if is_trusted(trust, chain, UnixTime::now()) { name.role } else { Role::Lapsed }
+        if is_trusted(trust, chain, UnixTime::now()) { name.role } else { Role::RenewalOnly }
     }
 }
 

@@ -93,7 +93,7 @@ async fn node_that_missed_the_rotation_trusts_the_new_ca_and_is_renewal_only() {
     let stale_node = rotation.start_stale_node(1, &master);
     let echo = || stale_node.ask(QuicFixture::node_id(0), envelope("/echo", "x", ASK_DEADLINE_MS));
     assert_eq!(echo().await, Ok(Bytes::from("x")));
-    assert_eq!(peer_role(&master, 1), Some(Role::Lapsed));
+    assert_eq!(peer_role(&master, 1), Some(Role::RenewalOnly));
 
     let mut events = stale_node.events();
     let renewed = LinkIdentity::Certified {
@@ -120,7 +120,7 @@ async fn renewal_only_node_gets_replies_but_no_other_messages() {
     );
     let echo = || stale_node.ask(QuicFixture::node_id(0), envelope("/echo", "x", ASK_DEADLINE_MS));
     assert_eq!(echo().await, Ok(Bytes::from("x")));
-    assert_eq!(peer_role(&master, 1), Some(Role::Lapsed));
+    assert_eq!(peer_role(&master, 1), Some(Role::RenewalOnly));
     let tell_result =
         master.tell(QuicFixture::node_id(1), envelope("/echo", "told", ASK_DEADLINE_MS));
     let ask_result =
