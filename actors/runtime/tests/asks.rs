@@ -153,7 +153,7 @@ fn a_path_ref_delivers_only_messages_of_the_protocol() {
 struct UnknownMessage;
 
 impl gantry_wire::Message for UnknownMessage {
-    const WIRE_NAME: &'static str = "rig.stranger";
+    const WIRE_NAME: &'static str = "test.unknown";
     const ACCESS: gantry_wire::Access = gantry_wire::Access::Read;
     type Reply = ();
 }

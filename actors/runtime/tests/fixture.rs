@@ -80,16 +80,16 @@ pub(crate) struct Notes;
 pub(crate) struct Blob(pub(crate) Vec<u8>);
 
 messages! {
-    Note(Operate, "rig.note") -> u64;
-    Break(Operate, "rig.break") -> ();
-    Hold(Operate, "rig.hold") -> ();
-    Later(Operate, "rig.later") -> ();
-    Forget(Operate, "rig.forget") -> ();
-    Notes(Read, "rig.notes") -> Vec<String>;
+    Note(Operate, "test.note") -> u64;
+    Break(Operate, "test.break") -> ();
+    Hold(Operate, "test.hold") -> ();
+    Later(Operate, "test.later") -> ();
+    Forget(Operate, "test.forget") -> ();
+    Notes(Read, "test.notes") -> Vec<String>;
 }
 
 impl Message for Blob {
-    const WIRE_NAME: &'static str = "rig.blob";
+    const WIRE_NAME: &'static str = "test.blob";
     const ACCESS: Access = Access::Operate;
     type Reply = ();
     fn cost_bytes(&self) -> usize {

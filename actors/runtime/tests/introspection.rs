@@ -44,7 +44,7 @@ fn the_flight_recorder_has_the_last_turns() {
         assert_eq!(probe.to::<Later>().ask(Later(10), SECOND).await, Ok(()));
         let records = system.flight(&path("/probe/1")).expect("it lives");
         let names: Vec<_> = records.iter().map(|record| record.name).collect();
-        assert_eq!(names, ["started", "rig.note", "rig.later", "then"]);
+        assert_eq!(names, ["started", "test.note", "test.later", "then"]);
         assert!(records[2].at >= records[1].at + SECOND);
         assert_eq!(system.flight(&path("/probe/2")), None);
     });

@@ -96,12 +96,12 @@ fn the_role_decides_who_may_send_what() {
         assert_eq!(read, Ok(vec![]));
         let changed = node2.remote::<Note>(node_id(1), at()).ask(note("x"), SECOND).await;
         let forbidden =
-            NotDelivered::Forbidden { role: "reader".into(), message: "rig.note".into() };
+            NotDelivered::Forbidden { role: "reader".into(), message: "test.note".into() };
         assert_eq!(changed, Err(AskError::NotDelivered(forbidden.clone())));
         let rejected = SystemEvent::Rejected {
             from: node_id(2),
             path: at(),
-            message: "rig.note".into(),
+            message: "test.note".into(),
             reason: forbidden.to_string(),
         };
         assert_eq!(events.try_recv(), Ok(rejected));

@@ -42,7 +42,7 @@ fn a_panic_in_a_handler_leaves_ref_and_queue_alive() {
         assert_eq!(entries(&log), ["/probe/1 started", "/probe/1 started"]);
         let at = path("/probe/1");
         let failed =
-            SystemEvent::Failed { path: at.clone(), during: "rig.break", text: "boom".into() };
+            SystemEvent::Failed { path: at.clone(), during: "test.break", text: "boom".into() };
         assert_eq!(
             drain_events(&mut events),
             [failed, SystemEvent::Restarted { path: at, restarts: 1 }]

@@ -126,10 +126,10 @@ macro_rules! message {
     };
 }
 message!(HostJob = "job.host", Result<(), Fault>);
-message!(HostedJobChanged = "job.touch-hosted", ());
+message!(HostedJobChanged = "job.hosted-changed", ());
 message!(CommitHosted = "job.commit-hosted", Result<Revision, Fault>);
 message!(AcquireHosted = "job.acquire-hosted", Result<HostedLocks, Fault>);
-message!(HostedJobUpdate = "job.tell-hosted", ());
+message!(HostedJobUpdate = "job.update-hosted", ());
 
 /// The path of the actor that runs jobs for the master. Every Raft member has one.
 ///

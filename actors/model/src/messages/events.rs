@@ -106,5 +106,5 @@ pub struct EventBatch {
 
 super::messages! {
     QueryHistory = "cluster.query-history", Read, Result<EventBatch, Fault>;
-    QueryEvents = "cluster.query-news", Read, Result<EventBatch, Fault>;
+    QueryEvents = "cluster.query-events", Read, Result<EventBatch, Fault>;
 }

@@ -133,7 +133,8 @@ impl std::fmt::Debug for MoveToCluster {
 }
 
 super::messages! {
-    QueryClusterInventory = "cluster.query-holdings", Operate, Result<Box<ClusterInventory>, Fault>;
+    QueryClusterInventory = "cluster.query-inventory", Operate,
+        Result<Box<ClusterInventory>, Fault>;
     HandOver = "cluster.hand-over", Operate, Result<(), Fault>;
     Merge = "cluster.merge", Operate, Result<MergeReport, Fault>;
     MoveToCluster = "node.move-to-cluster", Operate, Result<(), Fault>;

@@ -246,13 +246,13 @@ super::messages! {
     CallNode = "node.call", Consensus, Result<CallOutcome, Fault>;
     InstallTerm = "node.install-term", Consensus, Result<TermInstalled, Fault>;
     FollowMaster = "node.follow-master", Consensus, Result<MembershipStatus, Fault>;
-    LeaveCluster = "node.depart", Consensus, Result<(), Fault>;
-    SelfFence = "node.stand-down", Consensus, Result<Vec<String>, Fault>;
+    LeaveCluster = "node.leave-cluster", Consensus, Result<(), Fault>;
+    SelfFence = "node.self-fence", Consensus, Result<Vec<String>, Fault>;
     HoldMasterIp = "node.hold-master-ip", Consensus, Result<(), Fault>;
     ReleaseMasterIp = "node.release-master-ip", Consensus, Result<(), Fault>;
     MasterHasChanged = "node.master-has-changed", Consensus, ();
     GatherFacts = "node.gather-facts", Consensus, Result<Vec<Fact>, Fault>;
-    ExpediteStop = "instance.hasten-stop", Consensus, bool;
+    ExpediteStop = "instance.expedite-stop", Consensus, bool;
     ReadConsole = "instance.read-console", ReadConsole, Result<ConsoleChunk, Fault>;
     WriteConsole = "instance.write-console", Operate, Result<(), Fault>;
     OpenDisplay = "instance.open-display", Operate, Result<OpenedDisplay, Fault>;

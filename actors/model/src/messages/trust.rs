@@ -145,7 +145,7 @@ super::messages! {
     QueryCertificates = "cluster.query-certificates", Read, Result<Vec<CertificateRow>, Fault>;
     QueryTrust = "cluster.query-trust", Renew, Result<TrustView, Fault>;
     ClusterKeyFetch = "cluster.key-fetch", Consensus, Result<ClusterKeyReply, Fault>;
-    QueryRevocationList = "cluster.query-distrust", Read, Result<RevocationList, Fault>;
+    QueryRevocationList = "cluster.query-revocation-list", Read, Result<RevocationList, Fault>;
 }
 
 #[cfg(test)]

@@ -35,7 +35,7 @@ pub(crate) struct CrossClusterRequest {
 }
 
 impl BulkKind for CrossClusterRequest {
-    const KIND: &'static str = "abroad";
+    const KIND: &'static str = "cross-cluster";
     const ACCESS: Access = Access::Join;
     type Header = Self;
 }
