@@ -208,7 +208,7 @@ fn the_master_of_an_earlier_recovery_yields_to_the_master_of_a_later_one() {
     cluster.kill(1);
     recover_as_only_voter(&mut cluster, 2);
     cluster.start_without_waiting(1);
-    let outdated = cluster.node(1).state_dir.join("log-of-before");
+    let outdated = cluster.node(1).state_dir.join("log.outdated");
     eventually("the old master sets its log aside", || outdated.exists().then_some(()));
     assert_eq!(cluster.master(2), 2);
 }

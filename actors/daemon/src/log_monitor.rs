@@ -49,7 +49,7 @@ struct Reserve {
 
 impl Reserve {
     fn in_dir(log: &Path) -> Self {
-        Self { file: log.join("reserve"), probe_file: log.join("trial") }
+        Self { file: log.join("reserve"), probe_file: log.join("probe") }
     }
 
     /// Allocates the reserve if it is missing. Requires twice its size in free space.

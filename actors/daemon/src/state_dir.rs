@@ -411,7 +411,7 @@ impl StateDir {
     /// [`StateDirError::File`] or [`StateDirError::Identity`] if a file cannot be moved or removed.
     pub fn archive_log(&self) -> Result<(), StateDirError> {
         let log = self.log_dir();
-        let aside = self.0.join("log-of-before");
+        let aside = self.0.join("log.outdated");
         if !log.exists() {
             return Ok(());
         }

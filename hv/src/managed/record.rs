@@ -25,7 +25,7 @@ const LAST_OUTPUT_FILE: &str = "last-output";
 const WITNESS_DIR: &str = "/run/gantry-guests";
 
 /// The file that is written when an incoming migration has been received completely.
-pub(super) const RECEIVED_FILE: &str = "arrived";
+pub(super) const RECEIVED_FILE: &str = "received";
 
 /// The phase of a guest's life cycle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -84,7 +84,7 @@ impl BackupNbdServer {
                 let _lost = nbd::serve(client, &disk, || ());
             }
         };
-        let thread = std::thread::Builder::new().name("gantry-lend".into());
+        let thread = std::thread::Builder::new().name("gantry-nbd".into());
         thread.spawn(serve).map_err(io_error("serve", "the backup"))?;
         Ok(Self { socket: OwnedFd::from(socket).into(), _alive: sender })
     }

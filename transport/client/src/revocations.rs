@@ -13,7 +13,7 @@ use gantry_link::identity::{ClusterUuid, IdentityError};
 use gantry_model::config::trust::RevocationList;
 use gantry_wire::ErrorChain;
 
-const FILE: &str = "distrust";
+const FILE: &str = "revocations";
 
 /// Maximum size of the file. The cluster keeps 1,000 revocations of about 60 bytes each, so a valid
 /// list fits, and an unrelated large file is not read into memory.

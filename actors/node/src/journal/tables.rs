@@ -36,7 +36,7 @@ const EPOCHS: TableDefinition<'_, u128, u64> = TableDefinition::new("epochs");
 /// master. A record takes one to two kilobytes. The master reports which instances have left.
 const STARTS: TableDefinition<'_, u128, &[u8]> = TableDefinition::new("starts");
 /// Local overrides, by number.
-const LOCAL_ACTIONS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("local-acts");
+const LOCAL_ACTIONS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("local-actions");
 /// Cluster addresses that may be configured on this machine, by purpose.
 const ADDRESSES: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("addresses");
 const INTENTS: TableDefinition<'_, StepKey, &[u8]> = TableDefinition::new("intents");

@@ -13,7 +13,7 @@ use parking_lot::{Mutex, MutexGuard};
 use super::{Disk, DiskError};
 
 /// Name of the file, which contains the generation as a decimal number.
-const GENERATION_FILE: &str = "lineage";
+const GENERATION_FILE: &str = "generation";
 
 /// The recovery generation on disk, with a cached copy.
 #[derive(Debug)]
@@ -32,7 +32,8 @@ impl GenerationFile {
             Some(bytes) => {
                 let text = String::from_utf8_lossy(&bytes).into_owned();
                 let number = text.trim().parse();
-                number.map_err(|_| DiskError::corrupt("the lineage file", format!("{text:?}")))?
+                number
+                    .map_err(|_| DiskError::corrupt("the generation file", format!("{text:?}")))?
             }
         };
         Ok(Self { disk, generation: Mutex::new(generation) })

@@ -27,7 +27,7 @@ use crate::formats::{LOG_VERSION, LogIdRepr, LogRecord, MembershipRepr, RecordPa
 use crate::level::decode_entry;
 
 const RECORDS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("records");
-const METADATA: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("marks");
+const METADATA: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("metadata");
 
 const HEADER: &str = "header";
 const VOTE: &str = "vote";
@@ -328,7 +328,7 @@ fn get_metadata<T: DeserializeOwned>(
     let Some(stored) = table.get(name).map_err(|e| DiskError::log("read", e))? else {
         return Ok(None);
     };
-    let what = format!("log mark {name}");
+    let what = format!("log metadata {name}");
     let bytes = verify_checksum(METADATA_CHECKSUM_INDEX, stored.value(), &what)?;
     gantry_wire::decode(bytes).map(Some).map_err(|e| DiskError::corrupt(what, e.to_string()))
 }
@@ -339,10 +339,10 @@ fn put_metadata<T: Serialize>(
     value: &T,
 ) -> Result<(), DiskError> {
     let bytes = gantry_wire::encode(value)
-        .map_err(|source| DiskError::Encode { what: format!("log mark {name}"), source })?;
+        .map_err(|source| DiskError::Encode { what: format!("log metadata {name}"), source })?;
     table
         .insert(name, with_checksum(METADATA_CHECKSUM_INDEX, &bytes).as_slice())
-        .map_err(|e| DiskError::log("mark", e))?;
+        .map_err(|e| DiskError::log("write metadata to", e))?;
     Ok(())
 }
 

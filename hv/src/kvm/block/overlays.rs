@@ -38,7 +38,7 @@ const RECONNECT_SECONDS: u32 = 30 * 24 * 60 * 60;
 
 /// Returns the names of an overlay's block nodes from the top down, the order for closing them.
 fn layer_names(disk: DiskUuid) -> [String; 3] {
-    ["top", "file", "lent"].map(|role| aux_node_name(role, disk))
+    ["top", "file", "nbd"].map(|role| aux_node_name(role, disk))
 }
 
 impl KvmHypervisor {
