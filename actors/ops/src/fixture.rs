@@ -494,8 +494,8 @@ impl Fixture {
     }
 
     /// Executes an action. Waits return immediately.
-    pub(super) fn execute(&mut self, act: &StepAction) -> Result<(), Fault> {
-        match act {
+    pub(super) fn execute(&mut self, action: &StepAction) -> Result<(), Fault> {
+        match action {
             StepAction::Call { node, call } => {
                 let _path_is_valid = node_path(*node);
                 self.nodes.call(*node, call)
@@ -512,7 +512,7 @@ impl Fixture {
         let op = op.into();
         let plan = self.check(&op).expect("it is refused");
         for step in all_steps(&op, &plan) {
-            self.execute(&step.act).unwrap_or_else(|fault| panic!("{}: {fault}", step.name));
+            self.execute(&step.action).unwrap_or_else(|fault| panic!("{}: {fault}", step.name));
         }
         run_to_end(&op, &plan).1
     }

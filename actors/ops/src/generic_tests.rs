@@ -134,7 +134,7 @@ fn every_prefix_of_the_journal_can_be_replayed() {
 fn a_journal_with_a_different_step_is_reported_as_diverged() {
     let changes: [fn(&mut Step); 3] = [
         |step| step.name.push('!'),
-        |step| step.act = StepAction::Wait { duration: Millis(987) },
+        |step| step.action = StepAction::Wait { duration: Millis(987) },
         |step| step.undo = Some(StepAction::Wait { duration: Millis(987) }),
     ];
     for sample in samples::all() {
@@ -234,7 +234,7 @@ fn steps_keep_only_held_locks_and_never_release_the_instance_lock() {
 fn an_instance_is_changed_only_under_its_exclusive_lock() {
     for sample in samples::all() {
         for step in all_steps(&sample.op, &plan_of(&sample)) {
-            let affects_instance = match &step.act {
+            let affects_instance = match &step.action {
                 StepAction::Call { call, .. } => call.target() != CallTarget::Node,
                 StepAction::Config(deltas) => deltas.iter().any(|delta| {
                     matches!(
@@ -276,7 +276,7 @@ fn starts_new_guest(op: &OpCode, paused: bool) -> bool {
 fn every_call_that_creates_something_has_an_undo() {
     for sample in samples::all() {
         for step in all_steps(&sample.op, &plan_of(&sample)) {
-            let StepAction::Call { call, .. } = &step.act else { continue };
+            let StepAction::Call { call, .. } = &step.action else { continue };
             let needs_undo = match call.as_ref() {
                 NodeCall::InstanceStart(call) => starts_new_guest(&sample.op, call.paused),
                 NodeCall::InstanceCapture(call) => call.take,
@@ -350,10 +350,10 @@ fn every_step_succeeds_and_calls_are_idempotent() {
         let mut fixture = sample.fixture.clone();
         for step in all_steps(&sample.op, &plan_of(&sample)) {
             let what = format!("{}: {}", sample.name, step.name);
-            fixture.execute(&step.act).unwrap_or_else(|fault| panic!("{what}: {fault}"));
-            if matches!(step.act, StepAction::Call { .. }) {
+            fixture.execute(&step.action).unwrap_or_else(|fault| panic!("{what}: {fault}"));
+            if matches!(step.action, StepAction::Call { .. }) {
                 let once = fixture.nodes.clone();
-                assert_eq!(fixture.execute(&step.act), Ok(()), "{what}");
+                assert_eq!(fixture.execute(&step.action), Ok(()), "{what}");
                 assert_eq!(fixture.nodes, once, "{what}");
             }
         }
@@ -371,13 +371,13 @@ fn an_undo_is_idempotent_and_harmless_before_its_step() {
                 let mut scratch = fixture.clone();
                 assert_eq!(scratch.execute(undo), Ok(()), "{what}: of nothing");
                 assert_eq!(scratch.nodes, before, "{what}: of nothing");
-                scratch.execute(&step.act).unwrap_or_else(|fault| panic!("{what}: {fault}"));
+                scratch.execute(&step.action).unwrap_or_else(|fault| panic!("{what}: {fault}"));
                 for _ in 0..2 {
                     assert_eq!(scratch.execute(undo), Ok(()), "{what}");
                     assert_eq!(scratch.nodes, before, "{what}");
                 }
             }
-            fixture.execute(&step.act).unwrap_or_else(|fault| panic!("{what}: {fault}"));
+            fixture.execute(&step.action).unwrap_or_else(|fault| panic!("{what}: {fault}"));
         }
     }
 }
@@ -417,12 +417,12 @@ fn n_settled(steps: &[Step], failing: usize) -> usize {
 /// the steps that are not settled.
 fn fail_and_roll_back(fixture: &mut Fixture, steps: &[Step], failing: usize, with_effect: bool) {
     for step in &steps[..failing] {
-        fixture.execute(&step.act).unwrap_or_else(|fault| panic!("{}: {fault}", step.name));
+        fixture.execute(&step.action).unwrap_or_else(|fault| panic!("{}: {fault}", step.name));
     }
     // The log rejects a failing configuration change, so it has no effect and needs no undo.
-    let is_call = matches!(steps[failing].act, StepAction::Call { .. });
+    let is_call = matches!(steps[failing].action, StepAction::Call { .. });
     if is_call && with_effect {
-        fixture.execute(&steps[failing].act).expect("it can be done");
+        fixture.execute(&steps[failing].action).expect("it can be done");
     }
     let first = n_settled(steps, failing);
     let to_undo = if is_call { &steps[first..=failing] } else { &steps[first..failing] };
@@ -454,7 +454,7 @@ fn a_migration_that_fails_before_the_guest_has_moved_leaves_everything_as_it_was
     };
     let steps = all_steps(&sample.op, &plan_of(&sample));
     let resumes = |step: &Step| {
-        matches!(&step.act, StepAction::Call { call, .. }
+        matches!(&step.action, StepAction::Call { call, .. }
         if matches!(call.as_ref(), NodeCall::InstanceResume(_)))
     };
     let resume_index = steps.iter().position(resumes).expect("the guest resumes on the target");
@@ -493,7 +493,7 @@ fn a_creation_or_a_start_that_fails_anywhere_leaves_only_what_is_settled() {
                 fail_and_roll_back(&mut fixture, &steps, failing, with_effect);
                 let mut settled = sample.fixture.clone();
                 for step in &steps[..n_settled(&steps, failing)] {
-                    settled.execute(&step.act).unwrap_or_else(|fault| panic!("{fault}"));
+                    settled.execute(&step.action).unwrap_or_else(|fault| panic!("{fault}"));
                 }
                 let mut expected = comparable_state(&settled);
                 // The remains of a guest that had shut itself down need not be restored.
@@ -538,7 +538,7 @@ fn no_view_of_a_job_or_a_change_reveals_a_disk_secret() {
         let mut fixture = sample.fixture.clone();
         let steps = all_steps(&sample.op, &plan_of(&sample));
         fixture.run(sample.op.clone());
-        let actions = steps.iter().flat_map(|step| step.undo.iter().chain([&step.act]));
+        let actions = steps.iter().flat_map(|step| step.undo.iter().chain([&step.action]));
         let changes = sample.fixture.state.differences(&fixture.state).expect("encodes");
         let shown =
             serde_json::json!([actions.map(StepAction::redacted).collect::<Vec<_>>(), changes]);

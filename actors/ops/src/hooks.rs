@@ -274,7 +274,7 @@ pub(super) fn next(
         next @ NextStep::Step(_) => return Ok(next),
     };
     let changed =
-        unit_records.iter().any(|record| matches!(record.step.act, StepAction::Config(_)));
+        unit_records.iter().any(|record| matches!(record.step.action, StepAction::Config(_)));
     let updates = plan.runs_at(HookStage::Changed).filter(|_| changed);
     match plan.runs_at(HookStage::After).chain(updates).nth(n_after) {
         Some(run) => step(run),
@@ -285,7 +285,7 @@ pub(super) fn next(
 /// Returns the logical unit's steps with the hook steps around them, if no script denies.
 pub(super) fn wrap_steps(plan: &HookPlan, unit_steps: Vec<Step>) -> Vec<Step> {
     let runs = |when| plan.runs_at(when).map(|run| plan.step(run));
-    let changes = unit_steps.iter().any(|step| matches!(step.act, StepAction::Config(_)));
+    let changes = unit_steps.iter().any(|step| matches!(step.action, StepAction::Config(_)));
     let before = runs(HookStage::Before).chain(runs(HookStage::Leaving));
     let after = runs(HookStage::After).chain(runs(HookStage::Changed).filter(|_| changes));
     before.chain(unit_steps).chain(after).collect()
@@ -293,7 +293,7 @@ pub(super) fn wrap_steps(plan: &HookPlan, unit_steps: Vec<Step>) -> Vec<Step> {
 
 /// Whether `step` runs post scripts, which follow the logical unit's own steps.
 fn is_post_step(plan: &HookPlan, step: &Step) -> bool {
-    let StepAction::Call { call, .. } = &step.act else { return false };
+    let StepAction::Call { call, .. } = &step.action else { return false };
     matches!(call.as_ref(), NodeCall::NodeRunHooks(call)
         if call.phase == HookPhase::Post && (call.hook == plan.hook || call.hook == CONFIG_UPDATE))
 }

@@ -11,10 +11,10 @@ use gantry_model::units::Timestamp;
 /// The fault with which the state machine would reject the change.
 pub fn apply_action(
     state: &mut ClusterState,
-    act: &StepAction,
+    action: &StepAction,
     at: Timestamp,
 ) -> Result<(), Fault> {
-    let StepAction::Config(deltas) = act else { return Ok(()) };
+    let StepAction::Config(deltas) = action else { return Ok(()) };
     let command = Command::Config { term: state.term, deltas: deltas.clone() };
     match state.apply(state.revision.next(), &Entry { at, command }) {
         Applied::Refused(fault) => Err(fault),
@@ -27,7 +27,7 @@ pub fn apply_action(
 pub(super) fn state_after(state: &ClusterState, steps: &[Step], at: Timestamp) -> ClusterState {
     let mut state = state.clone();
     for step in steps {
-        if apply_action(&mut state, &step.act, at).is_err() {
+        if apply_action(&mut state, &step.action, at).is_err() {
             break;
         }
     }

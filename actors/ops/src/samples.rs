@@ -185,7 +185,7 @@ pub(super) fn with_unfinished_migration() -> Fixture {
     let op = migrate().into();
     let plan = fixture.check(&op).expect("not refused");
     for step in all_steps(&op, &plan) {
-        fixture.execute(&step.act).unwrap_or_else(|fault| panic!("{}: {fault}", step.name));
+        fixture.execute(&step.action).unwrap_or_else(|fault| panic!("{}: {fault}", step.name));
         if step.name.starts_with("resume instance") {
             return fixture;
         }

@@ -39,7 +39,7 @@ fn web1(cluster: &SimCluster) -> InstanceUuid {
 
 /// The instance's status and its last local override.
 async fn query_status(cluster: &SimCluster) -> (Value, Option<Value>) {
-    let fields = ["status", "local_act"];
+    let fields = ["status", "local_action"];
     let table = cluster.client().query(Resource::Instance, &fields, &[]).await.expect("a table");
     let value = |cell: &Cell| match cell {
         Cell::Value(value) => Some(value.clone()),
@@ -53,7 +53,7 @@ async fn wait_for_status(cluster: &SimCluster, status: &str, action: &str) -> Va
     for _ in 0..10_000 {
         if let (current_status, Some(local_action)) = query_status(cluster).await
             && current_status == json!(status)
-            && local_action["act"] == json!(action)
+            && local_action["action"] == json!(action)
         {
             return local_action;
         }

@@ -32,7 +32,7 @@ fn a_plan_predicts_the_job_and_changes_nothing() {
             op.locks.iter().flatten().map(|lock| (lock.name.as_str(), lock.mode)).collect();
         assert!(locks.contains(&("instance/web1", LockMode::Exclusive)), "{locks:?}");
         assert_eq!(op.nodes, [ops::node_name(MachineNumber(2)).to_string()]);
-        let actions: Vec<&str> = op.steps.iter().map(|step| step.act.as_str()).collect();
+        let actions: Vec<&str> = op.steps.iter().map(|step| step.action.as_str()).collect();
         assert_eq!(actions, ["configuration", "instance.start"]);
         let fields: Vec<&str> = op.changes.iter().map(|change| change.field.as_str()).collect();
         assert_eq!(fields, ["admin_state", "run_epoch"]);

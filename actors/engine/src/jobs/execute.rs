@@ -27,8 +27,8 @@ impl JobMachine {
                 let step = self.step_id(direction, seq);
                 let call = JobEffect::Call { step, node: *node, call: call.clone() };
                 let abort = match direction {
-                    Direction::Act if self.cancel => self.abort_guest_shutdown(seq),
-                    Direction::Act | Direction::Undo => None,
+                    Direction::Forward if self.cancel => self.abort_guest_shutdown(seq),
+                    Direction::Forward | Direction::Undo => None,
                 };
                 [call].into_iter().chain(abort).collect()
             }
@@ -49,8 +49,8 @@ impl JobMachine {
     /// Returns the effect that aborts step `seq` if it waits for a guest to shut down. A cancel
     /// interrupts nothing else: all other calls run to completion.
     pub(super) fn abort_guest_shutdown(&self, seq: u32) -> Option<JobEffect> {
-        let (node, instance) = self.action(Direction::Act, seq)?.awaits_guest()?;
-        let step = self.step_id(Direction::Act, seq);
+        let (node, instance) = self.action(Direction::Forward, seq)?.awaits_guest()?;
+        let step = self.step_id(Direction::Forward, seq);
         Some(JobEffect::AbortGuestShutdown { step, node, instance })
     }
 
@@ -62,7 +62,7 @@ impl JobMachine {
                 answer:
                     Some(CallAnswer::Image(ImageAnswer::Downloading) | CallAnswer::Unfinished(_)),
                 ..
-            }) if self.cancel && step.act.is_polled() => Some(cancel_fault(self.id)),
+            }) if self.cancel && step.action.is_polled() => Some(cancel_fault(self.id)),
             StepResult::Done(_) => None,
             StepResult::Failed(fault) if fault.code == FaultCode::Canceled => {
                 let mut canceled = cancel_fault(self.id);
@@ -83,16 +83,16 @@ impl JobMachine {
     pub(super) fn action(&self, direction: Direction, seq: u32) -> Option<&StepAction> {
         let step = &self.steps.get(seq as usize)?.step;
         match direction {
-            Direction::Act => Some(&step.act),
+            Direction::Forward => Some(&step.action),
             Direction::Undo => step.undo.as_ref(),
         }
     }
 
     /// Whether the action ends with [`CallEnd`] rather than with a timer.
     pub(super) fn expects_answer(&self, direction: Direction, seq: u32) -> bool {
-        let act = self.action(direction, seq);
+        let action = self.action(direction, seq);
         matches!(
-            act,
+            action,
             Some(
                 StepAction::Call { .. }
                     | StepAction::AwaitMembership { .. }
@@ -121,7 +121,7 @@ impl JobMachine {
             CallEnd::Failed(fault) if fault.code == FaultCode::StaleToken => {
                 return self.on_stale_token(direction, seq, fault, now);
             }
-            CallEnd::TimedOut(fault) if direction == Direction::Act && self.may_fail(seq) => {
+            CallEnd::TimedOut(fault) if direction == Direction::Forward && self.may_fail(seq) => {
                 return self.on_executed(direction, seq, StepResult::Failed(fault), now);
             }
             CallEnd::Failed(fault) => {
@@ -129,7 +129,7 @@ impl JobMachine {
             }
             // An action that was never sent may fail right away; an undo has to be retried.
             CallEnd::NotSent(fault) | CallEnd::NodeOff(fault)
-                if direction == Direction::Act && !uncertain =>
+                if direction == Direction::Forward && !uncertain =>
             {
                 self.skip_undo(seq);
                 return self.on_executed(direction, seq, StepResult::Failed(fault), now);
@@ -142,7 +142,7 @@ impl JobMachine {
             CallEnd::NotSent(fault) => (fault, uncertain),
             CallEnd::Unknown(fault) | CallEnd::TimedOut(fault) => (fault, true),
         };
-        if direction == Direction::Act && self.should_stop_retrying(seq, pause) {
+        if direction == Direction::Forward && self.should_stop_retrying(seq, pause) {
             return self.on_executed(direction, seq, StepResult::Failed(fault), now);
         }
         let next_pause = Millis((pause.0 * 2).min(RETRY_DELAY_MAX.0));

@@ -255,7 +255,7 @@ impl JobMachine {
             }
             // Gathering is read-only, and it may be slow if it runs an allocator.
             Phase::Gathering if !self.began => self.fail(cancel_fault(self.id)),
-            Phase::Executing { direction: Direction::Act, seq, .. } => {
+            Phase::Executing { direction: Direction::Forward, seq, .. } => {
                 self.abort_guest_shutdown(seq).into_iter().collect()
             }
             _ => Vec::new(),
@@ -368,7 +368,7 @@ impl JobMachine {
         if let Err(fault) = self.plan_early_release(&step) {
             return self.fail(fault);
         }
-        let is_config = matches!(step.act, StepAction::Config(_));
+        let is_config = matches!(step.action, StepAction::Config(_));
         self.pending.push(JobFact::StepBegan { op_idx, seq, step: step.clone() });
         let result = is_config.then(|| StepResult::Done(Default::default()));
         self.steps.push(StepRecord { step, result, undone: None });
@@ -406,7 +406,7 @@ impl JobMachine {
         let mut effects: Vec<JobEffect> = self.apply_early_release().into_iter().collect();
         effects.extend(match after {
             AfterCommit::Execute { seq } => {
-                self.execute(Direction::Act, seq, RETRY_DELAY_MIN, false)
+                self.execute(Direction::Forward, seq, RETRY_DELAY_MIN, false)
             }
             AfterCommit::Decide => self.decide(),
             AfterCommit::Undo => self.undo_next(),

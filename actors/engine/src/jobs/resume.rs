@@ -40,7 +40,7 @@ impl JobMachine {
         match self.steps.last() {
             None => self.decide(),
             Some(StepRecord { result: None, .. }) => {
-                self.execute(Direction::Act, seq, RETRY_DELAY_MIN, false)
+                self.execute(Direction::Forward, seq, RETRY_DELAY_MIN, false)
             }
             Some(StepRecord { step, result: Some(result), .. }) => {
                 match self.fatal_fault(step, result) {
@@ -72,7 +72,9 @@ impl JobMachine {
             Err(fault) if fault.code == FaultCode::StaleToken => {
                 self.on_stale_token(direction, seq, fault, now)
             }
-            Err(fault) if direction == Direction::Act && self.should_stop_retrying(seq, pause) => {
+            Err(fault)
+                if direction == Direction::Forward && self.should_stop_retrying(seq, pause) =>
+            {
                 self.on_executed(direction, seq, StepResult::Failed(fault), now)
             }
             Err(fault) => {
@@ -94,7 +96,7 @@ impl JobMachine {
             (Direction::Undo, idx, record.step.undo.as_ref()?)
         } else {
             let record = self.steps.last().filter(|record| record.result.is_none())?;
-            (Direction::Act, self.steps.len() - 1, &record.step.act)
+            (Direction::Forward, self.steps.len() - 1, &record.step.action)
         };
         match action {
             StepAction::Call { node, .. } => Some((direction, u32::try_from(seq).ok()?, *node)),

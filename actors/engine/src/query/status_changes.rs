@@ -110,7 +110,7 @@ impl StatusChanges {
 fn is_being_stopped(state: &ClusterState, instance: InstanceUuid) -> bool {
     let jobs = state.unfinished.iter().filter_map(|job| state.jobs.get(job));
     let steps = jobs.flat_map(|job| &job.ops).flat_map(|op| &op.steps);
-    steps.fold(false, |stops, record| match &record.step.act {
+    steps.fold(false, |stops, record| match &record.step.action {
         StepAction::Call { call, .. } => match &**call {
             NodeCall::InstanceStop(stop) if stop.instance == instance => {
                 stops || stop.epoch.is_none()

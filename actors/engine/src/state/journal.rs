@@ -119,7 +119,7 @@ impl ClusterState {
         at: Timestamp,
     ) -> Result<(), Fault> {
         let mut result = None;
-        if let StepAction::Config(deltas) = &step.act {
+        if let StepAction::Config(deltas) = &step.action {
             let last_job = self.last_job;
             self.change_config(deltas, at)?;
             if self.last_job != last_job {

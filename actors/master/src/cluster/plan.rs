@@ -156,11 +156,11 @@ fn build_op_plan(
     let is_relevant = |query: &FactQuery| !matches!(query, FactQuery::Hooks { .. });
     let queried = facts.answers.iter().filter(|(_, query, _)| is_relevant(query));
     let queried = queried.map(|(node, _, _)| *node);
-    let changed = steps.iter().filter_map(|step| action_node(&step.act));
+    let changed = steps.iter().filter_map(|step| action_node(&step.action));
     let nodes: BTreeSet<NodeUuid> = queried.chain(changed).collect();
     let mut after = before.clone();
     for step in &steps {
-        projection::apply_action(&mut after, &step.act, facts.now).map_err(as_prerequisite)?;
+        projection::apply_action(&mut after, &step.action, facts.now).map_err(as_prerequisite)?;
     }
     let mut changes = before.differences(&after).map_err(|error| {
         Fault::from_error(FaultCode::InternalError, "compare the configuration", &error)
@@ -168,7 +168,7 @@ fn build_op_plan(
     for value in changes.iter_mut().flat_map(|change| [&mut change.before, &mut change.after]) {
         before.replace_ids_with_names(value);
     }
-    let submits = steps.iter().flat_map(|step| match step.act.redacted() {
+    let submits = steps.iter().flat_map(|step| match step.action.redacted() {
         StepAction::Config(deltas) => deltas,
         _ => Vec::new(),
     });
@@ -277,16 +277,16 @@ fn plan_locks(op: &OpCode, state: &ClusterState) -> Result<Vec<Vec<PlannedLock>>
     Err(Fault::new(FaultCode::InternalError, text))
 }
 
-fn action_node(act: &StepAction) -> Option<NodeUuid> {
-    match act {
+fn action_node(action: &StepAction) -> Option<NodeUuid> {
+    match action {
         StepAction::Call { node, .. } => Some(*node),
         StepAction::AwaitMembership { node, .. } => Some(*node),
         StepAction::Config(_) | StepAction::Wait { .. } | StepAction::AwaitMasterIp => None,
     }
 }
 
-fn action_name(act: &StepAction) -> String {
-    match act {
+fn action_name(action: &StepAction) -> String {
+    match action {
         StepAction::Call { call, .. } => call.wire_name().to_owned(),
         StepAction::Config(_) => "configuration".to_owned(),
         StepAction::Wait { .. }
@@ -298,8 +298,8 @@ fn action_name(act: &StepAction) -> String {
 fn describe_step(step: &Step, state: &ClusterState) -> PlannedStep {
     PlannedStep {
         name: step.name.clone(),
-        act: action_name(&step.act),
-        node: action_node(&step.act).map(|node| state.name_of_node(node)),
+        action: action_name(&step.action),
+        node: action_node(&step.action).map(|node| state.name_of_node(node)),
         undo: step.undo.as_ref().map(action_name),
         may_fail: step.may_fail,
     }

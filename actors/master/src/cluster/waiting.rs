@@ -199,7 +199,7 @@ impl ClusterActor {
     fn disconnected_step_node(&self, record: &JobRecord) -> Option<WaitReason> {
         let op = record.ops.iter().find(|op| op.exec.is_some() && op.end.is_none())?;
         let step = op.steps.last().filter(|step| step.result.is_none())?;
-        let StepAction::Call { node, .. } = &step.step.act else { return None };
+        let StepAction::Call { node, .. } = &step.step.action else { return None };
         let id = NodeId::from(*node);
         let link = self.context.system.link()?;
         if link.is_connected(id) || *node == self.context.config.node {

@@ -197,7 +197,7 @@ impl JobRecord {
     pub fn awaits_guest(&self) -> bool {
         let running = self.ops.iter().find(|op| op.status == JobStatus::Running);
         let last = running.filter(|op| op.rolling_back.is_none()).and_then(|op| op.steps.last());
-        let action = last.filter(|last| last.result.is_none()).map(|last| &last.step.act);
+        let action = last.filter(|last| last.result.is_none()).map(|last| &last.step.action);
         action.is_some_and(|action| action.awaits_guest().is_some() || action.is_polled())
     }
 
@@ -228,7 +228,7 @@ impl JobRecord {
             op.plan = None;
             op.input.op.redact();
             for step in &mut op.steps {
-                step.step.act = step.step.act.redacted();
+                step.step.action = step.step.action.redacted();
                 step.step.undo = step.step.undo.as_ref().map(StepAction::redacted);
             }
         }

@@ -51,10 +51,10 @@ pub struct PlannedStep {
     /// A human-readable description.
     pub name: String,
     /// The action: the name of a node call, `configuration` or `wait`.
-    pub act: String,
+    pub action: String,
     /// The name of the node, for a node call.
     pub node: Option<String>,
-    /// The action that would roll the step back if a later step failed, named like `act`.
+    /// The action that would roll the step back if a later step failed, named like `action`.
     pub undo: Option<String>,
     /// Whether the opcode would continue if the step failed.
     pub may_fail: bool,

@@ -22,9 +22,9 @@ pub const STEPS_MAX: u32 = 1_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Direction {
-    /// Forward.
-    Act,
-    /// Backward, during a rollback.
+    /// The step's action.
+    Forward,
+    /// Its undo action, during a rollback.
     Undo,
 }
 
@@ -149,7 +149,7 @@ impl StepAction {
 pub struct Step {
     /// A description such as `create disk 0`. It is displayed, and compared on replay.
     pub name: String,
-    pub act: StepAction,
+    pub action: StepAction,
     /// The action that rolls the step back; `None` if there is nothing to roll back.
     pub undo: Option<StepAction>,
     /// Whether the step is rolled back only if the opcode is canceled, and not after a failure.
@@ -179,7 +179,7 @@ impl Step {
     pub fn new(name: impl Into<String>, action: StepAction) -> Self {
         Self {
             name: name.into(),
-            act: action,
+            action,
             undo: None,
             undo_if_canceled: false,
             may_fail: false,
@@ -260,7 +260,7 @@ impl Step {
     /// Whether the step runs pre hooks, which may reject the opcode.
     #[must_use]
     pub fn is_pre_hook(&self) -> bool {
-        let StepAction::Call { call, .. } = &self.act else { return false };
+        let StepAction::Call { call, .. } = &self.action else { return false };
         matches!(call.as_ref(), NodeCall::NodeRunHooks(hooks) if hooks.phase == HookPhase::Pre)
     }
 }
@@ -307,7 +307,7 @@ impl StepRecord {
     /// The call of this step, if it is of type `C`.
     #[must_use]
     pub fn call<C: CallWithAnswer>(&self) -> Option<&C> {
-        let StepAction::Call { call, .. } = &self.step.act else { return None };
+        let StepAction::Call { call, .. } = &self.step.action else { return None };
         C::from_call(call)
     }
 

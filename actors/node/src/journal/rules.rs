@@ -244,7 +244,7 @@ fn load<T: serde::de::DeserializeOwned>(
 }
 
 fn step_from_key((job, op_idx, seq, is_undo): StepKey) -> StepId {
-    let direction = if is_undo == 0 { Direction::Act } else { Direction::Undo };
+    let direction = if is_undo == 0 { Direction::Forward } else { Direction::Undo };
     StepId { job: JobId(job), op_idx, seq, direction }
 }
 

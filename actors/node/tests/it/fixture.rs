@@ -447,7 +447,7 @@ impl ObservedState {
 }
 
 pub(crate) fn step(seq: u32) -> StepId {
-    StepId { job: JobId(1), op_idx: 0, seq, direction: Direction::Act }
+    StepId { job: JobId(1), op_idx: 0, seq, direction: Direction::Forward }
 }
 
 /// A call in master term 1, attempt 1.

@@ -18,7 +18,7 @@ use crate::faulty::FaultyDisk;
 const NOW: Timestamp = Timestamp(1_795_330_800_000_000);
 
 fn step(job: u64, seq: u32) -> StepId {
-    StepId { job: JobId(job), op_idx: 0, seq, direction: Direction::Act }
+    StepId { job: JobId(job), op_idx: 0, seq, direction: Direction::Forward }
 }
 
 fn delay(step: StepId, ms: u64) -> CallNode {

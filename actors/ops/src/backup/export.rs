@@ -360,8 +360,8 @@ impl LogicalUnit for BackupExport {
     }
 
     fn result(&self, plan: &Plan, done: &[StepRecord]) -> Result<Self::Output, Fault> {
-        let action = plan.restart.as_ref().map(|spec| guest::resume_step(spec, &plan.node).act);
-        let restart = done.iter().find(|record| Some(&record.step.act) == action.as_ref());
+        let action = plan.restart.as_ref().map(|spec| guest::resume_step(spec, &plan.node).action);
+        let restart = done.iter().find(|record| Some(&record.step.action) == action.as_ref());
         match restart.and_then(|record| record.result.clone()) {
             Some(StepResult::Failed(fault)) => {
                 Err(fault.context("restart the instance; its export is complete"))

@@ -100,7 +100,7 @@ fn the_address_of_a_running_import_is_not_given_to_another_instance() {
     let op = import(json!({}));
     let planned = all_steps(&op, &fixture.check(&op).expect("accepted"));
     for step in planned.iter().take_while(|step| !step.name.starts_with("import disk")) {
-        fixture.execute(&step.act).expect("done");
+        fixture.execute(&step.action).expect("done");
     }
     let other = json!({ "instance_name": "web2", "mode": "create", "no_install": true,
         "disk_template": "diskless", "nics": [{ "ip": "192.0.2.7" }] });
@@ -140,7 +140,7 @@ fn the_disks_of_an_instance_that_may_be_moving_are_not_restored() {
 fn the_preview_of_a_running_instance_offers_no_disk_and_changes_no_replica() {
     let planned = all_steps(&preview(), &with_drbd().check(&preview()).expect("accepted"));
     let [StepAction::Call { call, .. }] =
-        &planned.iter().map(|step| step.act.clone()).collect::<Vec<_>>()[..]
+        &planned.iter().map(|step| step.action.clone()).collect::<Vec<_>>()[..]
     else {
         panic!("{planned:?}")
     };
@@ -178,7 +178,7 @@ fn an_export_cannot_give_its_guest_the_metadata_service() {
 fn the_first_start_after_an_import_of_whole_disks_knows_the_os() {
     let op = import(json!({ "instance_communication": true }));
     let planned = all_steps(&op, &with_metadata_export().check(&op).expect("accepted"));
-    let metadata = planned.iter().find_map(|step| match &step.act {
+    let metadata = planned.iter().find_map(|step| match &step.action {
         StepAction::Call { call, .. } => match &**call {
             NodeCall::InstanceStart(start) => start.spec.metadata.clone(),
             _ => None,

@@ -223,7 +223,7 @@ fn renewal_steps(plan: &Plan, authority: &CaRecord) -> Vec<Step> {
 fn pending_nodes(plan: &Plan, done: &[StepRecord]) -> BTreeSet<NodeUuid> {
     let has_renewed = |node: &&Member| {
         done.iter().any(|record| {
-            let StepAction::Call { node: called, call } = &record.step.act else { return false };
+            let StepAction::Call { node: called, call } = &record.step.action else { return false };
             *called == node.uuid
                 && matches!(**call, NodeCall::NodeRenewCertificate(_))
                 && matches!(record.result, Some(StepResult::Done(_)))

@@ -33,7 +33,7 @@ fn summarize(steps: &[StepRecord]) -> Vec<String> {
 }
 
 fn as_hook_call(step: &Step) -> Option<(NodeUuid, &NodeRunHooks)> {
-    let StepAction::Call { node, call } = &step.act else { return None };
+    let StepAction::Call { node, call } = &step.action else { return None };
     match call.as_ref() {
         NodeCall::NodeRunHooks(call) => Some((*node, call)),
         _ => None,
@@ -403,7 +403,7 @@ fn opcodes_without_updates_config_do_not_change_the_configuration() {
         let (steps, _) = run_to_end(&sample.op, &plan);
         // Submitting jobs does not change the configuration; those jobs run the hook themselves.
         let is_change = |delta: &ConfigDelta| !matches!(delta, ConfigDelta::JobsSubmit(_));
-        let changes = steps.iter().any(|record| match &record.step.act {
+        let changes = steps.iter().any(|record| match &record.step.action {
             StepAction::Config(deltas) => deltas.iter().any(is_change),
             _ => false,
         });

@@ -13,7 +13,7 @@ fn lose_race(mut fixture: Fixture, first: OpCode, second: OpCode) -> String {
     let steps = all_steps(&first, &fixture.check(&first).expect("accepted"));
     fixture.seed += 1;
     fixture.run(second);
-    steps.iter().find_map(|step| fixture.execute(&step.act).err()).expect("it fails").message
+    steps.iter().find_map(|step| fixture.execute(&step.action).err()).expect("it fails").message
 }
 
 fn remove() -> OpCode {
@@ -38,7 +38,7 @@ fn a_change_of_the_cluster_keeps_an_image_that_was_added_meanwhile() {
     let steps = all_steps(&change, &fixture.check(&change).expect("accepted"));
     fixture.run(add());
     for step in &steps {
-        fixture.execute(&step.act).expect("done");
+        fixture.execute(&step.action).expect("done");
     }
     assert_eq!(fixture.state.images().len(), 1);
 }

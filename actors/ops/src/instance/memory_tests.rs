@@ -22,7 +22,7 @@ fn with_free_memory(mut fixture: Fixture, free: u64) -> Fixture {
 fn balloon(fixture: &Fixture, op: impl Into<OpCode>) -> Option<MiB> {
     let op = op.into();
     let steps = all_steps(&op, &fixture.check(&op).expect("not refused"));
-    let target = steps.into_iter().find_map(|step| match step.act {
+    let target = steps.into_iter().find_map(|step| match step.action {
         StepAction::Call { call, .. } => match &*call {
             NodeCall::InstanceStart(start) => Some(start.spec.balloon),
             NodeCall::InstanceAccept(accept) => Some(accept.spec.balloon),

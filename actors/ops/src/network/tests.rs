@@ -62,7 +62,7 @@ fn address_is_reserved_during_disk_creation_and_released_on_failure() {
     let mut fixture = with_network(Fixture::new());
     let op = OpCode::from(with_nics(create(), json!([pool_nic()])));
     let first = all_steps(&op, &fixture.check(&op).expect("not refused")).remove(0);
-    fixture.execute(&first.act).expect("reserved");
+    fixture.execute(&first.action).expect("reserved");
     let text = fixture.check_error(create_second(json!({ "network": "net1", "ip": "10.0.0.2" }))).1;
     assert!(text.ends_with("is in use by a new instance"), "{text}");
     fixture.execute(&first.undo.expect("it can be undone")).expect("released");

@@ -104,7 +104,7 @@ impl RepositoryTask {
             Step::new(&self.name, StepAction::call(self.node, call))
         };
         let is_own = |record: &&StepRecord| {
-            matches!(&record.step.act, StepAction::Call { call, .. }
+            matches!(&record.step.action, StepAction::Call { call, .. }
                 if matches!(&**call, NodeCall::NodeBackup(backup)
                     if backup.task_id == self.call.task_id))
         };

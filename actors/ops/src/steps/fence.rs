@@ -51,7 +51,8 @@ pub(crate) fn release_or_fence(
     let can_fence = instance.disk_template.features().fencing == Fencing::Blocklist;
     let releases = release_steps(instance).into_iter();
     let mut planned: Vec<_> = releases.map(|step| step.may_fail_if(can_fence || forced)).collect();
-    let is_release = |record: &StepRecord| planned.iter().any(|step| step.act == record.step.act);
+    let is_release =
+        |record: &StepRecord| planned.iter().any(|step| step.action == record.step.action);
     if done.iter().any(|record| record.has_failed() && is_release(record)) {
         planned.extend(steps(instance, node));
     }

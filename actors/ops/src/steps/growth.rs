@@ -52,7 +52,7 @@ impl PendingGrowths {
         for PendingGrowth { disk, node, volume, wipe_from } in &self.0 {
             let grow = StepAction::call(*node, DiskGrow { disk: volume.clone() });
             let has_failed =
-                done.iter().any(|record| record.step.act == grow && had_no_effect(record));
+                done.iter().any(|record| record.step.action == grow && had_no_effect(record));
             let message =
                 format!(" - INFO: Finishing the interrupted growth of disk {}", disk.index);
             steps.push(

@@ -89,7 +89,7 @@ impl InstallImage {
     }
 
     pub(crate) fn write_step(&self, node: NodeUuid, disk: Volume) -> Step {
-        let act = match self {
+        let write = match self {
             Self::File(path) => {
                 StepAction::call(node, DiskWriteImage { disk, image: path.clone() })
             }
@@ -98,7 +98,7 @@ impl InstallImage {
                 StepAction::call(node, NodeImage { image: *image, action })
             }
         };
-        Step::new("copy an image onto disk 0", act)
+        Step::new("copy an image onto disk 0", write)
     }
 }
 

@@ -504,7 +504,7 @@ pub(crate) fn steps(
     }));
     let mut assign = assign_step(instance, source, target, spec.epoch, *source_reachable);
     // Use the same log entry: the source may have reported unreplicated writes since the check.
-    if let StepAction::Config(deltas) = &mut assign.act {
+    if let StepAction::Config(deltas) = &mut assign.action {
         deltas.extend(handovers);
     }
     builder.add(assign);
@@ -533,8 +533,8 @@ pub(crate) fn assign_step(
         epoch,
         stopped,
     };
-    let act = guest::change_action(instance.uuid, instance.serial, change);
-    Step::new(format!("assign the instance to node {}", target.name), act).settles()
+    let action = guest::change_action(instance.uuid, instance.serial, change);
+    Step::new(format!("assign the instance to node {}", target.name), action).settles()
 }
 
 /// The step that stops the guest with this epoch, and no other.

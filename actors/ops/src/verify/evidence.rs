@@ -60,7 +60,7 @@ impl ActiveChanges {
             let mut named = op.input.op.clone();
             self.instances
                 .extend(named.referenced_names().instances.into_iter().map(|name| name.clone()));
-            self.nodes.extend(op.steps.iter().filter_map(|record| match record.step.act {
+            self.nodes.extend(op.steps.iter().filter_map(|record| match record.step.action {
                 StepAction::Call { node, .. } => Some(node),
                 _ => None,
             }));

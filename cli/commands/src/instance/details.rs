@@ -88,7 +88,7 @@ pub(super) struct LiveState {
     /// `None` if the node has not reported the guest's state.
     #[serde(rename = "oper_state")]
     pub(super) runs: Option<bool>,
-    pub(super) local_act: Option<LastLocalAction>,
+    pub(super) local_action: Option<LastLocalAction>,
     /// Newest first.
     pub(super) events: Option<Vec<GuestEvent>>,
     /// One item for each disk; `None` if the node has not reported them.
@@ -98,7 +98,7 @@ pub(super) struct LiveState {
 
 impl View for LiveState {
     const RESOURCE: Resource = Resource::Instance;
-    const OPTIONAL_FIELDS: &'static [&'static str] = &["local_act", "events", "disk.problems"];
+    const OPTIONAL_FIELDS: &'static [&'static str] = &["local_action", "events", "disk.problems"];
 }
 
 /// The last action performed on the guest with `gantry local`.
@@ -106,7 +106,7 @@ impl View for LiveState {
 pub(super) struct LastLocalAction {
     /// The node's name, or its id if it has been removed.
     pub(super) node: String,
-    #[serde(rename = "act")]
+    #[serde(rename = "action")]
     pub(super) kind: LocalActionKind,
     pub(super) at: Timestamp,
     /// The epoch of the guest that the action applied to.

@@ -146,7 +146,7 @@ fn instance_info(
         ("Modification time", Info::time(instance.mtime, zone)),
         ("State", Info::text(describe_state(instance.admin_state, live))),
     ];
-    if let Some(action) = live.and_then(|live| live.local_act.as_ref()) {
+    if let Some(action) = live.and_then(|live| live.local_action.as_ref()) {
         entries.push(("Done without the master", Info::text(describe_local_action(action, zone))));
     }
     let events = live.and_then(|live| live.events.as_deref()).unwrap_or_default();

@@ -444,9 +444,9 @@ fn pause_watcher(request: &PauseWatcher) -> Result<Bytes, AskError> {
 /// Returns the same plan for every opcode: start a guest.
 fn plan(request: &PlanJob) -> Result<Bytes, AskError> {
     let lock = |name: &str, mode| PlannedLock { name: name.to_owned(), mode };
-    let step = |name: &str, act: &str, node: Option<&str>, undo: Option<&str>| PlannedStep {
+    let step = |name: &str, action: &str, node: Option<&str>, undo: Option<&str>| PlannedStep {
         name: name.to_owned(),
-        act: act.to_owned(),
+        action: action.to_owned(),
         node: node.map(str::to_owned),
         undo: undo.map(str::to_owned),
         may_fail: node.is_some(),

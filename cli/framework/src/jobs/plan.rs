@@ -81,7 +81,7 @@ fn format_locks(op: &OpPlan) -> Vec<String> {
 }
 
 fn format_step(step: &PlannedStep) -> String {
-    let mut text = format!("{} ({}", step.name, step.act);
+    let mut text = format!("{} ({}", step.name, step.action);
     if let Some(node) = &step.node {
         text.push_str(&format!(" on {node}"));
     }

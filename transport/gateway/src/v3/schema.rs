@@ -86,7 +86,7 @@ const NAMED_SCHEMAS: [(&str, &str); 14] = [
         "summary:string locks:[]array nodes:[]string steps:[]@PlannedStep \
       changes:[]@Change submits:[]string",
     ),
-    ("PlannedStep", "name:string act:string node:string? undo:string? may_fail:boolean"),
+    ("PlannedStep", "name:string action:string node:string? undo:string? may_fail:boolean"),
     ("Change", "object:string field:string before:any after:any"),
 ];
 

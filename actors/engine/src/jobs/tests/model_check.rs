@@ -372,7 +372,7 @@ impl ModelState {
             self.record_violation(format!("step {step} acts out of turn, or without {missing:?}"));
         }
         let reversed = StepId { direction: Direction::Undo, ..step };
-        if step.direction == Direction::Act && self.effects.contains_key(&reversed) {
+        if step.direction == Direction::Forward && self.effects.contains_key(&reversed) {
             self.record_violation(format!("step {step} acts after it was rolled back"));
         }
     }
@@ -424,7 +424,7 @@ impl ModelState {
 
 /// The second step of the first job fails.
 fn step_result(step: StepId) -> StepResult {
-    if (index(step.job), step.seq, step.direction) == (0, 1, Direction::Act) {
+    if (index(step.job), step.seq, step.direction) == (0, 1, Direction::Forward) {
         StepResult::Failed(Fault::new(FaultCode::EnvironmentError, "no"))
     } else {
         StepResult::Done(CallOutcome::default())

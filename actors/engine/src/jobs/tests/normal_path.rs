@@ -14,7 +14,10 @@ fn a_job_runs_its_steps_in_order_and_returns_its_result() {
     let mut driver = Driver::new(vec![OpScript::every_kind()]);
     driver.run();
     driver.check_ended();
-    assert_eq!(driver.world.executed_steps(Direction::Act), ["1.0.0", "1.0.1", "1.0.2", "1.0.6"]);
+    assert_eq!(
+        driver.world.executed_steps(Direction::Forward),
+        ["1.0.0", "1.0.1", "1.0.2", "1.0.6"]
+    );
     assert_eq!(driver.world.executed_steps(Direction::Undo), [""; 0]);
     let outcome = driver.outcome();
     assert_eq!(outcome.ops, [(JobStatus::Success, Some("answer".into()), None)]);
@@ -106,7 +109,7 @@ fn opcodes_run_in_order() {
     driver.run();
     driver.check_ended();
     assert_eq!(driver.record().status(), JobStatus::Success);
-    assert_eq!(driver.world.executed_steps(Direction::Act), ["1.0.0", "1.2.0"]);
+    assert_eq!(driver.world.executed_steps(Direction::Forward), ["1.0.0", "1.2.0"]);
 }
 
 // covers: Q21

@@ -154,7 +154,7 @@ fn check_rollbacks(driver: &Driver, script: &[OpScript]) {
                 });
             executed.map(|step| step.seq).collect::<Vec<u32>>()
         };
-        let mut to_undo: Vec<u32> = executed_seqs(Direction::Act);
+        let mut to_undo: Vec<u32> = executed_seqs(Direction::Forward);
         to_undo.retain(|seq| {
             matches!(script.steps[*seq as usize].undo, Some(StepAction::Call { .. }))
         });

@@ -52,7 +52,7 @@ fn a_rejected_change_rolls_back_the_earlier_steps() {
     let mut driver = Driver::with_steps([create(0), add(1), create(1), mark(1, 99), create(2)]);
     driver.run();
     driver.check_ended();
-    assert_eq!(driver.world.executed_steps(Direction::Act), ["1.0.0", "1.0.2"]);
+    assert_eq!(driver.world.executed_steps(Direction::Forward), ["1.0.0", "1.0.2"]);
     assert_eq!(driver.world.executed_steps(Direction::Undo), ["1.0.2u", "1.0.0u"]);
     assert!(driver.log.state.instances.is_empty());
     let fault = driver.record().ops[0].fault.clone().expect("failed");
@@ -274,7 +274,7 @@ fn a_job_placed_again_while_its_old_actor_lives_runs_once() {
     driver.run();
     driver.check_ended();
     assert_eq!(driver.n_abandoned, 1);
-    assert_eq!(driver.world.executed_steps(Direction::Act), ["1.0.0", "1.0.1"]);
+    assert_eq!(driver.world.executed_steps(Direction::Forward), ["1.0.0", "1.0.1"]);
     assert_eq!(driver.record().status(), JobStatus::Success);
 }
 

@@ -126,7 +126,7 @@ fn local_override_cell(state: &ClusterState, live: LiveData<'_>, instance: &Inst
         state.nodes.get(&node_id).map_or_else(|| node_id.to_string(), |node| node.name.to_string());
     Cell::Value(json!({
         "node": node,
-        "act": action.kind,
+        "action": action.kind,
         "at": action.at,
         "epoch": action.epoch,
         "run_epoch": instance.run_epoch,
@@ -378,8 +378,8 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
         status_fault
     ),
     column!(
-        "local_act",
-        "Local_act",
+        "local_action",
+        "Local_action",
         Other,
         "What was last done to the guest on its node without the master",
         local_override_cell

@@ -112,7 +112,7 @@ fn columns_of_an_instance() {
         "serial_no": 1,
         "uuid": instance_id(1).to_string(),
     });
-    expected["local_act"] = json!("(unavail)");
+    expected["local_action"] = json!("(unavail)");
     expected["events"] = json!([]);
     expected["live_migration"] = json!(false);
     // The instance has no NICs, so all lists of NIC values are empty.

@@ -27,8 +27,8 @@ fn ended(op_idx: u32, status: JobStatus) -> JobFact {
     JobFact::OpEnded { op_idx, status, result: None, fault }
 }
 
-fn step(name: &str, act: StepAction, undo: Option<StepAction>) -> Step {
-    Step::new(name, act).undone_by(undo)
+fn step(name: &str, action: StepAction, undo: Option<StepAction>) -> Step {
+    Step::new(name, action).undone_by(undo)
 }
 
 fn add_instance() -> Step {

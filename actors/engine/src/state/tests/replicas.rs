@@ -93,8 +93,8 @@ fn any_fact() -> impl Strategy<Value = JobFact> {
             "said".into()
         )),
         (op_idx.clone(), seq.clone(), any_action(), proptest::option::of(any_action())).prop_map(
-            |(op_idx, seq, act, undo)| {
-                let step = Step::new("step", act).undone_by(undo);
+            |(op_idx, seq, action, undo)| {
+                let step = Step::new("step", action).undone_by(undo);
                 JobFact::StepBegan { op_idx, seq, step }
             }
         ),

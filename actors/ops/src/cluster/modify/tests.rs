@@ -107,7 +107,7 @@ fn a_concurrent_change_is_not_overwritten() {
     let op = set_pool_size(2).into();
     let steps = all_steps(&op, &fixture.check(&op).expect("not refused"));
     fixture.run(set_pool_size(3));
-    let fault = fixture.execute(&steps[0].act).expect_err("another serial");
+    let fault = fixture.execute(&steps[0].action).expect_err("another serial");
     assert_eq!((fault.code, fault.retryable), (FaultCode::WrongState, true));
     assert!(fixture.state.nodes[&node_id(3)].master_candidate, "{}", node_name(3));
 }

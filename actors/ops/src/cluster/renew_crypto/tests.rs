@@ -24,12 +24,12 @@ fn run_with_unreachable(fixture: &mut Fixture, op: ClusterRenewCrypto, unreachab
             return;
         };
         let fails =
-            matches!(&step.act, StepAction::Call { node, .. } if unreachable.contains(node));
+            matches!(&step.action, StepAction::Call { node, .. } if unreachable.contains(node));
         let result = if fails {
             assert!(step.may_fail, "{} must not fail the job", step.name);
             StepResult::Failed(Fault::new(FaultCode::NotDelivered, "no answer"))
         } else {
-            fixture.execute(&step.act).unwrap_or_else(|fault| panic!("{}: {fault}", step.name));
+            fixture.execute(&step.action).unwrap_or_else(|fault| panic!("{}: {fault}", step.name));
             StepResult::Done(Default::default())
         };
         journal.push(StepRecord { step: *step, result: Some(result), undone: None });
@@ -115,11 +115,11 @@ fn a_rotation_that_fails_before_retiring_the_old_ca_is_rolled_back() {
         | StepAction::AwaitMembership { .. }
         | StepAction::AwaitMasterIp => false,
     };
-    let end = steps.iter().position(|step| retires(&step.act)).expect("it ends");
+    let end = steps.iter().position(|step| retires(&step.action)).expect("it ends");
     for failing in 1..=end {
         let mut fixture = before.clone();
         for step in &steps[..failing] {
-            fixture.execute(&step.act).expect("it can be done");
+            fixture.execute(&step.action).expect("it can be done");
         }
         for undo in steps[..failing].iter().rev().filter_map(|step| step.undo.as_ref()) {
             fixture.execute(undo).expect("it can be rolled back");

@@ -451,7 +451,7 @@ fn each_disk_gets_its_own_file() {
         let op = op.into();
         let plan = fixture.check(&op).expect("not refused");
         let steps = all_steps(&op, &plan).into_iter();
-        let calls = steps.filter_map(|step| match step.act {
+        let calls = steps.filter_map(|step| match step.action {
             StepAction::Call { call, .. } => Some(*call),
             _ => None,
         });
@@ -483,7 +483,7 @@ fn sharedfile_disks_use_the_shared_file_storage_dir() {
     cluster.shared_file_storage_dir = "/srv/shared".into();
     let op = op.into();
     let steps = all_steps(&op, &fixture.check(&op).expect("not refused"));
-    let create = steps.into_iter().find_map(|step| match step.act {
+    let create = steps.into_iter().find_map(|step| match step.action {
         StepAction::Call { call, .. } => match *call {
             NodeCall::DiskCreate(call) => Some(call),
             _ => None,
@@ -538,6 +538,6 @@ fn concurrent_diskless_creations_cannot_overcommit_memory() {
     assert!(fixture.locks(large("a")).concat().contains(&"node-res/node2 Hold(Shared)".to_owned()));
     let late = crate::fixture::all_steps(&large("b"), &fixture.check(&large("b")).expect("fits"));
     fixture.run(large("a"));
-    let fault = fixture.execute(&late[0].act).expect_err("the memory is taken");
+    let fault = fixture.execute(&late[0].action).expect_err("the memory is taken");
     assert_eq!(fault.code, FaultCode::InsufficientResources, "{fault}");
 }

@@ -159,7 +159,7 @@ fn replicas_inactive_since_a_source_reboot_are_activated_first() {
     assert_eq!(fixture.step_names(failover()).len(), n_steps_when_active + n_disks);
     let plan = fixture.check(&failover().into()).expect("not refused");
     for step in &all_steps(&failover().into(), &plan)[..n_disks] {
-        fixture.execute(&step.act).expect("it can be done");
+        fixture.execute(&step.action).expect("it can be done");
     }
     let source_replicas = fixture.nodes.disks.iter().filter(|((node, _), _)| *node == node_id(2));
     assert!(source_replicas.into_iter().all(|(_, role)| *role == Some(MirrorRole::Secondary)));

@@ -202,7 +202,7 @@ fn cleanup_resumes_a_guest_that_was_paused_for_migration() {
     let steps = all_steps(&op, &plan);
     let n_done = steps.iter().position(|step| step.name.starts_with("resume instance"));
     for step in &steps[..n_done.expect("it continues there")] {
-        fixture.execute(&step.act).expect("done");
+        fixture.execute(&step.action).expect("done");
     }
     assert!(fixture.nodes.guests.is_empty(), "it executes nowhere");
     fixture.run(cleanup());

@@ -88,7 +88,7 @@ fn step(plan: &Plan, HotplugChange { device, change }: &HotplugChange) -> Step {
 
 fn has_failed(change: &Hotplug, done: &[StepRecord]) -> bool {
     done.iter().any(|record| {
-        let StepAction::Call { call, .. } = &record.step.act else { return false };
+        let StepAction::Call { call, .. } = &record.step.action else { return false };
         record.has_failed()
             && matches!(call.as_ref(), NodeCall::InstanceHotplug(call) if call.change == *change)
     })

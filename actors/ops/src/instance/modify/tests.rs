@@ -72,7 +72,8 @@ fn a_detached_disk_is_attached_only_once_and_only_on_its_node() {
     let steps = all_steps(&attach(), &fixture.check(&attach()).expect("planned"));
     let mut late = fixture.clone();
     late.state.detached.clear();
-    let fault = late.execute(&steps.last().expect("the change").act).expect_err("another has it");
+    let fault =
+        late.execute(&steps.last().expect("the change").action).expect_err("another has it");
     assert!(fault.message.contains("no longer detached"), "{fault}");
     fixture.run(modify(json!({ "pnode": "node3" })));
     assert!(fixture.check_error(attach()).1.starts_with("the disk is on node2"));

@@ -74,7 +74,7 @@ fn a_soft_reboot_resets_a_running_guest_in_place() {
 fn stop_calls(fixture: &Fixture, reboot_type: RebootType) -> Vec<(Millis, usize)> {
     let op = reboot(reboot_type).into();
     let plan = fixture.check(&op).expect("not refused");
-    let stop = |step: Step| match step.act {
+    let stop = |step: Step| match step.action {
         StepAction::Call { call, .. } => match *call {
             NodeCall::InstanceStop(stop) => Some((stop.timeout, stop.disks.len())),
             _ => None,

@@ -99,7 +99,7 @@ fn a_removal_that_stopped_half_way_can_be_repeated() {
     let op = remove().into();
     let plan = fixture.check(&op).expect("not refused");
     for step in &all_steps(&op, &plan)[..3] {
-        fixture.execute(&step.act).expect("it can be done");
+        fixture.execute(&step.action).expect("it can be done");
     }
     assert_eq!(fixture.instance().admin_state, AdminState::Down);
     assert_eq!(fixture.instance().primary, node_id(2));

@@ -99,7 +99,7 @@ impl LogicalUnit for InstanceTakeSnapshot {
         let take = Step::new(format!("take snapshot {name}"), plan.call(SnapshotAction::Take));
         let remove = plan.call(SnapshotAction::Remove);
         let mut steps = vec![
-            plan.mark(SnapshotState::Incomplete).undone_if_canceled(plan.forget().act),
+            plan.mark(SnapshotState::Incomplete).undone_if_canceled(plan.forget().action),
             take.may_fail().undone_if_canceled(remove.clone()),
         ];
         if take_record(done).is_some_and(StepRecord::has_failed) {

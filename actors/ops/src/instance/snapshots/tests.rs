@@ -23,7 +23,7 @@ fn names(fixture: &Fixture) -> Vec<String> {
 /// Simulates a job that ended after the given number of steps.
 fn interrupt(fixture: &mut Fixture, op: &OpCode, n_steps: usize) {
     for step in &all_steps(op, &fixture.check(op).expect("possible"))[..n_steps] {
-        fixture.execute(&step.act).expect("done");
+        fixture.execute(&step.action).expect("done");
     }
 }
 
@@ -82,7 +82,7 @@ fn a_snapshot_that_fails_is_forgotten_and_its_job_fails() {
     let fault = loop {
         match crate::next(&op, &plan, &journal) {
             Ok(gantry_engine::jobs::NextStep::Step(step)) => {
-                fixture.execute(&step.act).expect("done");
+                fixture.execute(&step.action).expect("done");
                 let failed = step.may_fail.then(|| StepResult::Failed(full.clone()));
                 let record = completed_record(*step);
                 journal.push(StepRecord { result: failed.or(record.result), ..record });

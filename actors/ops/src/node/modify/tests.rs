@@ -101,7 +101,7 @@ fn node_that_became_master_after_the_check_is_not_demoted() {
     let op = NodeSetParams { auto_promote: true, ..op }.into();
     let steps = all_steps(&op, &fixture.check(&op).expect("not refused"));
     fixture.take_over(2);
-    let fault = fixture.execute(&steps[0].act).expect_err("it is the master");
+    let fault = fixture.execute(&steps[0].action).expect_err("it is the master");
     assert_eq!(fault.message, "node node2 is the master and must remain a candidate");
     assert_eq!((role(&fixture, 2), role(&fixture, 3)), (NodeRole::Candidate, NodeRole::Regular));
 }

@@ -44,7 +44,7 @@ fn run_with_answers(
         match crate::next(op, &plan, &journal) {
             Ok(NextStep::Step(step)) => {
                 let mut record = completed_record(*step);
-                if matches!(record.step.act, StepAction::Call { .. })
+                if matches!(record.step.action, StepAction::Call { .. })
                     && let Some(answer) = answers.next()
                 {
                     record.result = Some(answer.clone());

@@ -67,7 +67,7 @@ fn every_round_waits_on_the_master_and_then_on_each_node() {
     let steps = all_steps(&op, &Fixture::new().check(&op).expect("not refused"));
     assert_eq!(steps.len(), 9);
     let kinds: Vec<bool> =
-        steps.iter().map(|step| matches!(step.act, StepAction::Wait { .. })).collect();
+        steps.iter().map(|step| matches!(step.action, StepAction::Wait { .. })).collect();
     assert_eq!(kinds[..3], [true, false, false]);
     let messages: Vec<&str> = steps.iter().filter_map(|step| step.log_message.as_deref()).collect();
     let round = |number| format!("Test delay iteration {number}/2");
@@ -104,7 +104,7 @@ fn interruptible_delay_waits_on_the_master_and_announces_its_socket_once() {
     assert_eq!(sockets, [Some("/tmp/delay/sock"), None, None]);
     let keeps: Vec<bool> = steps
         .iter()
-        .map(|step| match &step.act {
+        .map(|step| match &step.action {
             StepAction::Call { node, call } if *node == node_id(1) => match call.as_ref() {
                 NodeCall::NodeDelay(call) => call.socket.as_ref().expect("a socket").keep,
                 other => panic!("{other:?}"),

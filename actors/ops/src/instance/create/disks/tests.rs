@@ -58,7 +58,7 @@ fn adopted_volumes_keep_their_size_and_are_neither_wiped_nor_lost() {
     let op = adopt().into();
     let plan = fixture.check(&op).expect("not refused");
     let first = crate::fixture::all_steps(&op, &plan).swap_remove(0);
-    fixture.execute(&first.act).expect("adopted");
+    fixture.execute(&first.action).expect("adopted");
     assert!(fixture.nodes.volumes.len() < before.len());
     fixture.execute(first.undo.as_ref().expect("can be rolled back")).expect("released");
     assert_eq!(fixture.nodes.volumes, before);
@@ -131,7 +131,7 @@ fn disks_that_read_as_zeros_are_not_wiped() {
         crate::next(&op, &plan, &journal).expect("the plan can be read")
     {
         let mut record = completed_record(*step);
-        if let StepAction::Call { call, .. } = &record.step.act {
+        if let StepAction::Call { call, .. } = &record.step.action {
             match call.as_ref() {
                 // Only the first disk reads as zeros.
                 NodeCall::DiskCreate(create) if create.disk.index == 0 => {

@@ -98,7 +98,7 @@ fn assert_recorded(fixture: &Fixture, after: &str) {
 fn configured_size_is_never_below_the_real_size() {
     let mut fixture = with_mirrored();
     for step in steps(&fixture, grow()) {
-        fixture.execute(&step.act).expect("it can be done");
+        fixture.execute(&step.action).expect("it can be done");
         assert_recorded(&fixture, &step.name);
     }
 }
@@ -109,7 +109,7 @@ fn old_size_is_restored_if_no_replica_grew() {
     let mut fixture = with_mirrored();
     let before = disk(&fixture).size;
     let steps = steps(&fixture, grow());
-    fixture.execute(&steps[0].act).expect("it can be done");
+    fixture.execute(&steps[0].action).expect("it can be done");
     assert!(steps[1].settles, "nothing is rolled back once a replica has grown");
     fixture.execute(steps[0].undo.as_ref().expect("it can be rolled back")).expect("rolled back");
     assert_eq!(disk(&fixture).size, before);
@@ -125,7 +125,7 @@ fn repeating_the_command_finishes_an_interrupted_growth() {
         for n_done in 1..=3 {
             let mut fixture = with_mirrored();
             for step in &steps(&fixture, grow())[..n_done] {
-                fixture.execute(&step.act).expect("it can be done");
+                fixture.execute(&step.action).expect("it can be done");
             }
             fixture.run(retry.clone());
             assert_eq!(disk(&fixture).size, size, "after {n_done} steps");
@@ -138,7 +138,7 @@ fn repeating_the_command_finishes_an_interrupted_growth() {
 fn growing_to_the_current_size_leaves_the_config_unchanged() {
     let fixture = Fixture::with_running();
     let steps = steps(&fixture, grow_to(1024));
-    assert!(steps.iter().all(|step| matches!(step.act, StepAction::Call { .. })), "{steps:?}");
+    assert!(steps.iter().all(|step| matches!(step.action, StepAction::Call { .. })), "{steps:?}");
     assert_eq!(steps.len(), 2);
 }
 
@@ -251,7 +251,7 @@ fn added_space_is_wiped_before_the_guest_sees_it() {
 fn interrupt_growth(mut fixture: Fixture, n_done: usize) -> Fixture {
     fixture.change_cluster(|cluster| cluster.settings.prealloc_wipe_disks = true);
     for step in &steps(&fixture, grow_to(1026))[..n_done] {
-        fixture.execute(&step.act).expect("it can be done");
+        fixture.execute(&step.action).expect("it can be done");
     }
     fixture
 }

@@ -119,7 +119,7 @@ fn a_secondary_node_that_died_during_a_growth_is_replaced_and_the_growth_stays_o
     let fields = json!({ "instance_name": "web1", "disk": 0, "amount": 1024 });
     let grow = crate::samples::model::op("INSTANCE_GROW_DISK", fields);
     let steps = all_steps(&grow, &fixture.check(&grow).expect("planned"));
-    fixture.execute(&steps[0].act).expect("recorded");
+    fixture.execute(&steps[0].action).expect("recorded");
     fixture.unreachable.insert(node_id(3));
     fixture.change_node(3, |node| node.offline = true);
     fixture.run(to_node1(json!({})));

@@ -97,7 +97,7 @@ pub(crate) fn steps(
     let name = format!("resume instance {} on node {}", instance.name, target.name);
     let resume_action = StepAction::call(target.uuid, resume(instance, spec.epoch));
     let has_failed =
-        done.iter().any(|record| record.step.act == resume_action && record.has_failed());
+        done.iter().any(|record| record.step.action == resume_action && record.has_failed());
     script.add(Step::new(name, resume_action.clone()).may_fail());
     script.add(stop_outdated_step(instance, source.uuid, instance.run_epoch));
     if has_failed {
