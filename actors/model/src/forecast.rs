@@ -53,6 +53,6 @@ pub struct StoppedInstance {
 /// Why an instance stays down, and how to prevent that.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct Obstacle {
-    pub why: String,
+    pub reason: String,
     pub advice: String,
 }

@@ -86,7 +86,7 @@ fn movable_guest(report: gantry_model::rpc::report::GuestReport) -> Box<MovableG
         machine: None,
         version: "1.0".to_owned(),
         compatible_versions: CompatibleVersions::Same,
-        places: BTreeMap::new(),
+        positions: BTreeMap::new(),
         dimms: Vec::new(),
     })
 }
@@ -140,7 +140,7 @@ pub(super) fn join_token() -> JoinTokenRecord {
         expires: Timestamp(NOW.0 + 1),
         shown_to: BTreeSet::new(),
         redeemed_by: None,
-        terms: JoinOptions::default(),
+        join_options: JoinOptions::default(),
         readd: None,
         priority: 0,
         reason: Vec::new(),

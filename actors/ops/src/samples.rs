@@ -253,7 +253,7 @@ pub(super) fn add_node() -> NodeAdd {
         address: "192.0.2.9:1811".into(),
         secret_hash: join_token().secret_hash,
         key_hash: "key".into(),
-        terms: JoinOptions::default(),
+        join_options: JoinOptions::default(),
         readd: None,
     }
 }

@@ -135,7 +135,7 @@ impl LiveMigration for FakeHypervisor {
             Ok(guest.map(|guest| MovableGuest {
                 cpu_level: 0,
                 non_live_reason: None,
-                places: Default::default(),
+                positions: Default::default(),
                 dimms: Vec::new(),
                 report: guest_report(&guest),
                 machine: None,

@@ -99,7 +99,7 @@ impl KvmHypervisor {
         let version = format!("{major}.{minor}.{micro}");
         let spec = &attached.record().spec;
         let compatible_versions = compatible_versions(&version);
-        let places = spec.places.clone();
+        let positions = spec.positions.clone();
         let dimms = spec.dimms.clone();
         let machine = machine.map(str::to_owned);
         let cpu_level = spec.cpu_level;
@@ -110,7 +110,7 @@ impl KvmHypervisor {
             version,
             compatible_versions,
             non_live_reason: None,
-            places,
+            positions,
             dimms,
             cpu_level,
         }))

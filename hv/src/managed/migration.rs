@@ -283,7 +283,7 @@ impl LiveMigration for Managed {
                 version: self.core.driver.version().await?,
                 compatible_versions,
                 non_live_reason,
-                places: Default::default(),
+                positions: Default::default(),
                 dimms: Vec::new(),
             }))
         })

@@ -91,7 +91,7 @@ fn a_node_gets_its_join_options_and_takes_no_instance_unless_vm_capable() {
         let request = &job.ops[0].input;
         let fields = request.input_fields();
         assert_eq!((&fields["OP_ID"], &fields["priority"]), (&"OP_NODE_ADD".into(), &(-10).into()));
-        let options = &fields["terms"];
+        let options = &fields["join_options"];
         assert_eq!(
             (&options["vm_capable"], &options["ndparams"]["ssh_port"]),
             (&false.into(), &2222.into())

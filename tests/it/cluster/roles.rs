@@ -464,7 +464,7 @@ fn opcodes_as_structs() -> Vec<OpCode> {
         address: "node3.example:1811".to_owned(),
         secret_hash: "0".repeat(64),
         key_hash: "0".repeat(64),
-        terms: JoinOptions::default(),
+        join_options: JoinOptions::default(),
         readd: None,
     };
     let renew = ClusterRenewCrypto { node_certificates: true, ..ClusterRenewCrypto::default() };

@@ -51,7 +51,7 @@ const GUEST_METRICS: [Metric<Value>; 5] = [
     ("running", "Whether it runs, if its node answers", Gauge, |guest| {
         flag(guest["oper_state"].as_bool()?)
     }),
-    ("wanted", "Whether it should run", Gauge, |guest| flag(guest["admin_state"] == "up")),
+    ("admin_up", "Whether it should run", Gauge, |guest| flag(guest["admin_state"] == "up")),
     ("vcpus", "Its virtual processors", Gauge, |guest| guest["be/vcpus"].as_f64()),
     ("memory_size_bytes", "The most memory it may have", Gauge, |guest| {
         mib_to_bytes(&guest["be/maxmem"])

@@ -98,7 +98,7 @@ impl Handler<TokenIssue> for ClusterActor {
             expires,
             shown_to: BTreeSet::new(),
             redeemed_by: None,
-            terms: join_options,
+            join_options,
             readd,
             priority,
             reason,
@@ -234,7 +234,7 @@ impl Handler<Join> for ClusterActor {
                     address,
                     secret_hash,
                     key_hash,
-                    terms: token.terms.clone(),
+                    join_options: token.join_options.clone(),
                     readd: token.readd.clone(),
                     cpu_level,
                 };

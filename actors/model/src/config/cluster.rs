@@ -147,7 +147,7 @@ pub struct JoinTokenRecord {
     /// repeated, because its reply may have been lost.
     pub redeemed_by: Option<String>,
     /// The join options of the node.
-    pub terms: JoinOptions,
+    pub join_options: JoinOptions,
     /// For a node that rejoins the cluster: the settings to change. All others are kept.
     pub readd: Option<Box<NodeChange>>,
     /// Priority of the job that will add the node.

@@ -184,7 +184,7 @@ pub struct GuestSpec {
     pub networks: BTreeMap<NetworkUuid, BTreeMap<String, String>>,
     /// The bus slots of disks and NICs, by id. Empty until hotplug has changed the guest; until
     /// then, the order of the devices determines the slots.
-    pub places: BTreeMap<Uuid, u32>,
+    pub positions: BTreeMap<Uuid, u32>,
     /// The parts of `memory` that hotplug has added, in order.
     pub dimms: Vec<MiB>,
     /// The initial balloon size, if it is less than `memory`.

@@ -25,7 +25,7 @@ opcode! {
         /// SHA-256 of its certificate request, hexadecimal.
         key_hash: String,
         /// The join options from the token.
-        terms: JoinOptions,
+        join_options: JoinOptions,
         /// For a node that rejoins the cluster: what changes, as in the token.
         readd: Option<Box<NodeChange>>,
         /// The level of its processors in the x86-64 psABI; 0 for other processors.

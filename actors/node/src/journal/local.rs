@@ -255,7 +255,7 @@ impl LastStart {
             disk.index = index;
         }
         // A freshly booted guest has its devices in list order.
-        self.spec.places.clear();
+        self.spec.positions.clear();
         Some(self)
     }
 
@@ -365,7 +365,7 @@ mod tests {
             tags: Vec::new(),
             uid_pool: Vec::new(),
             networks: Default::default(),
-            places: Default::default(),
+            positions: Default::default(),
             dimms: Vec::new(),
             balloon: None,
             cpu_level: 0,

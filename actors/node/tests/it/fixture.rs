@@ -521,7 +521,7 @@ pub(crate) fn spec(epoch: u64) -> GuestSpec {
         tags: Vec::new(),
         uid_pool: Vec::new(),
         networks: Default::default(),
-        places: Default::default(),
+        positions: Default::default(),
         dimms: Vec::new(),
         balloon: None,
         cpu_level: 0,

@@ -46,7 +46,7 @@ impl LogicalUnit for NodeAdd {
         if token.node_name != self.node_name || token.node != self.node_uuid {
             return refuse("the join token is for another node");
         }
-        if token.terms != self.terms || token.readd != self.readd {
+        if token.join_options != self.join_options || token.readd != self.readd {
             return refuse("the join token was issued with different node options");
         }
         if token.has_expired(facts.now) {
@@ -65,7 +65,7 @@ impl LogicalUnit for NodeAdd {
             let again = ReaddPlan::check(self, state, change)?;
             return Ok(Plan { node: None, readd: Some(again) });
         }
-        let options = &self.terms;
+        let options = &self.join_options;
         let group = check_join_options(state, options)?;
         let uuid = self.node_uuid;
         let name = self.node_name.clone();
@@ -93,7 +93,7 @@ impl LogicalUnit for NodeAdd {
 
     fn hook_env(&self, _states: &HookStates<'_>, _plan: &Plan) -> HookEnv {
         let primary = host_of(&self.address);
-        let options = &self.terms;
+        let options = &self.join_options;
         let secondary =
             options.secondary_ip.map_or_else(|| primary.to_owned(), |ip| ip.to_string());
         HookEnv::for_target(&self.node_name)

@@ -182,7 +182,7 @@ fn spec_at(
         disks: instance.volumes(node),
         nics: instance.nics.iter().map(|nic| defaults.filled_nic(nic)).collect(),
         networks: networks.map(|network| (network.uuid, network.variables())).collect(),
-        places: Default::default(),
+        positions: Default::default(),
         dimms: Vec::new(),
         balloon: None,
         cloud_init: crate::steps::os_parameters::cloud_init(cluster, instance)?,

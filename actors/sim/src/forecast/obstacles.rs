@@ -9,7 +9,7 @@ use gantry_model::forecast::{Obstacle, Scenario};
 use gantry_model::opcodes::OpCode;
 
 fn obstacle(reason: impl Into<String>, advice: impl Into<String>) -> Obstacle {
-    Obstacle { why: reason.into(), advice: advice.into() }
+    Obstacle { reason: reason.into(), advice: advice.into() }
 }
 
 pub(super) fn no_master() -> Obstacle {

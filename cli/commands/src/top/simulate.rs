@@ -167,8 +167,8 @@ fn format_report(forecast: &Forecast) -> Vec<String> {
             by_obstacle.entry(obstacle).or_default().push(instance.name.as_str());
         }
     }
-    for (Obstacle { why, advice }, names) in by_obstacle {
-        lines.extend([String::new(), format!("{}: {why}", join_names(names))]);
+    for (Obstacle { reason, advice }, names) in by_obstacle {
+        lines.extend([String::new(), format!("{}: {reason}", join_names(names))]);
         lines.push(format!("  What to change: {advice}"));
     }
     lines

@@ -233,7 +233,7 @@ async fn instances_by_node_or_tag() {
         "gnt-instance startup --node nodd1",
         "gnt-instance shutdown --all",
     ];
-    Session::new().check("instance-chosen", &lines).await;
+    Session::new().check("instance-selection", &lines).await;
 }
 
 // covers: C75 O36

@@ -44,7 +44,7 @@ async fn add_passes_the_join_options_to_the_token_request() {
          --force-join --priority low --reason room -v node3.example",
         "gnt-node add node1.example",
     ];
-    session.check("node-add-terms", &lines).await;
+    session.check("node-add-options", &lines).await;
     let request = session.cluster.token_request().expect("a token was requested");
     let reasons: Vec<_> =
         request.reason.iter().map(|reason| (&*reason.source, &*reason.text)).collect();

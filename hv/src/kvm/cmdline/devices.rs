@@ -208,7 +208,7 @@ pub(crate) fn boot_index(params: &KvmParams, order: BootDevice, first: bool) -> 
 
 /// Returns the disks of a guest, each with its position on its bus.
 pub(crate) fn disks_with_positions(spec: &GuestSpec) -> impl Iterator<Item = (usize, &Volume)> {
-    let position = |disk: &Volume| spec.places.get(&disk.uuid.0).copied().unwrap_or(disk.index);
+    let position = |disk: &Volume| spec.positions.get(&disk.uuid.0).copied().unwrap_or(disk.index);
     spec.disks.iter().map(move |disk| (position(disk) as usize, disk))
 }
 

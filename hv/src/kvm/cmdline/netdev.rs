@@ -116,7 +116,7 @@ pub(crate) fn nic_slot(position: usize) -> usize {
 /// Returns the NICs of a guest, each with its position.
 pub(crate) fn nics_with_positions(spec: &GuestSpec) -> impl Iterator<Item = (usize, &Nic)> {
     let position_of = |(index, nic): (usize, &Nic)| {
-        spec.places.get(&nic.uuid.0).map_or(index, |position| *position as usize)
+        spec.positions.get(&nic.uuid.0).map_or(index, |position| *position as usize)
     };
     spec.nics.iter().enumerate().map(position_of).zip(&spec.nics)
 }

@@ -55,7 +55,7 @@ fn spec(n_disks: u32, params: KvmParams) -> GuestSpec {
         tags: Vec::new(),
         uid_pool: Vec::new(),
         networks: Default::default(),
-        places: Default::default(),
+        positions: Default::default(),
         dimms: Vec::new(),
         balloon: None,
         cpu_level: 0,

@@ -101,7 +101,7 @@ fn check_hotpluggable(record: &GuestRecord, device: DeviceId) -> Result<(), HvEr
 pub(crate) fn with_fixed_positions(spec: &GuestSpec) -> GuestSpec {
     let fixed =
         |(device, position)| (device_uuid(device), u32::try_from(position).unwrap_or(u32::MAX));
-    GuestSpec { places: devices_with_positions(spec).map(fixed).collect(), ..spec.clone() }
+    GuestSpec { positions: devices_with_positions(spec).map(fixed).collect(), ..spec.clone() }
 }
 
 /// Returns the lowest unused position for a new device whose PCI slot is also free.
@@ -130,7 +130,7 @@ fn with_device(record: &GuestRecord, new: &NewDevice) -> Result<(GuestSpec, usiz
     let position = free_position(spec, kvm_params(spec)?, id);
     let position =
         position.ok_or(HvError::NoHotplug { reason: "without a free slot".to_owned() })?;
-    new_spec.places.insert(device_uuid(id), u32::try_from(position).unwrap_or(u32::MAX));
+    new_spec.positions.insert(device_uuid(id), u32::try_from(position).unwrap_or(u32::MAX));
     match new {
         NewDevice::Disk(disk, _) => new_spec.disks.push(disk.clone()),
         NewDevice::Nic { nic, index, variables } => {
@@ -251,7 +251,7 @@ impl KvmHypervisor {
         device: DeviceId,
     ) -> Result<(), HvError> {
         let mut spec = with_fixed_positions(&guest.record().spec);
-        if spec.places.remove(&device_uuid(device)).is_none() {
+        if spec.positions.remove(&device_uuid(device)).is_none() {
             return Ok(());
         }
         match device {

@@ -45,10 +45,10 @@ pub(crate) fn is_same_machine(
         };
         command(&plan).line()
     };
-    let places = record.spec.places.clone();
+    let positions = record.spec.positions.clone();
     let dimms = record.spec.dimms.clone();
     let cpu_level = record.spec.cpu_level;
-    let configured = GuestSpec { places, dimms, cpu_level, ..configured.clone() };
+    let configured = GuestSpec { positions, dimms, cpu_level, ..configured.clone() };
     Ok(line(&record.spec, started) == line(&configured, &params))
 }
 

@@ -153,7 +153,7 @@ mod tests {
             tags: Vec::new(),
             uid_pool: Vec::new(),
             networks: Default::default(),
-            places: Default::default(),
+            positions: Default::default(),
             dimms: Vec::new(),
             balloon: None,
             cpu_level: 0,

@@ -133,7 +133,7 @@ pub(crate) fn token(secret_hash: &str, expires: Timestamp) -> JoinTokenRecord {
         expires,
         shown_to: BTreeSet::new(),
         redeemed_by: None,
-        terms: JoinOptions::default(),
+        join_options: JoinOptions::default(),
         readd: None,
         priority: 0,
         reason: Vec::new(),

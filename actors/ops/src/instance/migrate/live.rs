@@ -108,7 +108,7 @@ pub(super) fn check(
     )?;
     let shrinks_to = free.filter(|free| *free < used);
     let balloon = Some(shrinks_to.unwrap_or(used)).filter(|memory| *memory < spec.memory);
-    let places = movable.places.clone();
+    let positions = movable.positions.clone();
     let dimms = movable.dimms.clone();
     log_lines.extend(check_versions(op, facts, movable, source, target)?);
     let mode = op.requested_mode().unwrap_or_else(|| spec.hvparams.migration_mode());
@@ -136,7 +136,7 @@ pub(super) fn check(
         target: target.clone(),
         live: mode == MigrationMode::Live,
         leftover_epoch: find_outdated_guest(facts, instance, target)?,
-        spec: GuestSpec { hvparams, places, dimms, balloon, cpu_level, ..spec },
+        spec: GuestSpec { hvparams, positions, dimms, balloon, cpu_level, ..spec },
         shrinks_to,
         log_lines,
         uses_allocator: false,
@@ -162,7 +162,7 @@ fn check_versions(
     let (from, reason) = match &guest.compatible_versions {
         CompatibleVersions::All => return Ok(Vec::new()),
         CompatibleVersions::Same | CompatibleVersions::Among(_) => (version(source)?, None),
-        CompatibleVersions::Below { reason: why, .. } => (guest.version.clone(), Some(why)),
+        CompatibleVersions::Below { reason, .. } => (guest.version.clone(), Some(reason)),
     };
     let fits = match &guest.compatible_versions {
         CompatibleVersions::Below { major, .. } => first_number(&to).is_none_or(|to| to < *major),

@@ -35,7 +35,7 @@ impl ReaddPlan {
         state: &ClusterState,
         change: &NodeChange,
     ) -> Result<Self, Fault> {
-        let node = check_readd(state, &op.node_name, &op.terms, change)?;
+        let node = check_readd(state, &op.node_name, &op.join_options, change)?;
         let master_capable = change.master_capable.unwrap_or(node.master_capable);
         let others = state.pool_without(&BTreeSet::from([node.uuid])).current;
         let pool_size = state.cluster.as_ref().map_or(0, |cluster| cluster.candidate_pool_size);

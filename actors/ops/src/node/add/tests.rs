@@ -85,12 +85,12 @@ fn the_node_is_a_member_and_the_token_is_used() {
 #[test]
 fn a_node_is_a_candidate_if_it_may_be_one_and_the_pool_has_room() {
     let is_candidate = |mut fixture: Fixture| {
-        let terms = fixture.state.tokens["secret"].terms.clone();
-        fixture.run(NodeAdd { terms, ..add_node() });
+        let join_options = fixture.state.tokens["secret"].join_options.clone();
+        fixture.run(NodeAdd { join_options, ..add_node() });
         fixture.state.node_by_name(&node_name(9)).expect("a member").master_candidate
     };
     assert!(is_candidate(with_token()));
-    assert!(!is_candidate(with_changed_token(|token| token.terms.master_capable = false)));
+    assert!(!is_candidate(with_changed_token(|token| token.join_options.master_capable = false)));
     let mut full = with_token();
     Arc::make_mut(full.state.cluster.as_mut().expect("a cluster")).candidate_pool_size = 1;
     assert!(!is_candidate(full));
@@ -123,7 +123,7 @@ fn multi_homed(mut fixture: Fixture) -> Fixture {
 // covers: C106 P12 P16
 #[test]
 fn added_node_has_the_requested_options() {
-    let terms = JoinOptions {
+    let join_options = JoinOptions {
         group: Some(node(1).group),
         master_capable: false,
         vm_capable: false,
@@ -133,8 +133,9 @@ fn added_node_has_the_requested_options() {
         disk_state: pair("plain/xenvg", pair("disk_reserved", 10)),
         witness: true,
     };
-    let mut fixture = multi_homed(with_changed_token(|token| token.terms = terms.clone()));
-    fixture.run(NodeAdd { terms: terms.clone(), ..add_node() });
+    let mut fixture =
+        multi_homed(with_changed_token(|token| token.join_options = join_options.clone()));
+    fixture.run(NodeAdd { join_options: join_options.clone(), ..add_node() });
     let added = fixture.state.node_by_name(&node_name(9)).expect("a member").as_ref().clone();
     let actual = JoinOptions {
         group: Some(added.group),
@@ -146,7 +147,7 @@ fn added_node_has_the_requested_options() {
         disk_state: added.disk_state,
         witness: added.witness,
     };
-    assert_eq!(actual, terms);
+    assert_eq!(actual, join_options);
 }
 
 // covers: C106
@@ -156,7 +157,7 @@ fn invalid_options_are_rejected_at_token_issue_and_at_join() {
         |secondary| JoinOptions { secondary_ip: address(secondary), ..JoinOptions::default() };
     let conflict = "New node ip address(es) conflict with existing node node1";
     let group = Some(gantry_model::ids::GroupUuid(uuid::Uuid::nil()));
-    for (terms, code, text) in [
+    for (join_options, code, text) in [
         (with_secondary("198.51.100.1"), FaultCode::ResourceNotUnique, conflict),
         (with_secondary("192.0.2.1"), FaultCode::ResourceNotUnique, conflict),
         (
@@ -186,31 +187,37 @@ fn invalid_options_are_rejected_at_token_issue_and_at_join() {
             "\"exclusive_storage\" is not a node parameter",
         ),
     ] {
-        let fixture = multi_homed(with_changed_token(|token| token.terms = terms.clone()));
-        let early = check_join_options(&fixture.state, &terms).expect_err(text);
+        let fixture =
+            multi_homed(with_changed_token(|token| token.join_options = join_options.clone()));
+        let early = check_join_options(&fixture.state, &join_options).expect_err(text);
         assert_eq!((early.code, early.message.as_str()), (code, text));
-        assert_eq!(fixture.check_error(NodeAdd { terms, ..add_node() }), (code, text.into()));
+        assert_eq!(
+            fixture.check_error(NodeAdd { join_options, ..add_node() }),
+            (code, text.into())
+        );
     }
 }
 
 // covers: C106
 #[test]
 fn join_options_must_match_the_token() {
-    let terms = JoinOptions { vm_capable: false, ..JoinOptions::default() };
+    let join_options = JoinOptions { vm_capable: false, ..JoinOptions::default() };
     let text = "the join token was issued with different node options";
-    let error = with_token().check_error(NodeAdd { terms, ..add_node() });
+    let error = with_token().check_error(NodeAdd { join_options, ..add_node() });
     assert_eq!(error, (FaultCode::Forbidden, text.into()));
 }
 
 // covers: C106
 #[test]
 fn node_addresses_are_checked_at_join() {
-    let single_homed =
-        |secondary| with_changed_token(|token| token.terms.secondary_ip = address(secondary));
+    let single_homed = |secondary| {
+        with_changed_token(|token| token.join_options.secondary_ip = address(secondary))
+    };
     let text = "The master has no secondary ip but the new node has one";
     let join = |secondary| {
-        let terms = JoinOptions { secondary_ip: address(secondary), ..JoinOptions::default() };
-        NodeAdd { terms, ..add_node() }
+        let join_options =
+            JoinOptions { secondary_ip: address(secondary), ..JoinOptions::default() };
+        NodeAdd { join_options, ..add_node() }
     };
     let error = single_homed("198.51.100.9").check_error(join("198.51.100.9"));
     assert_eq!(error, (FaultCode::WrongInput, text.into()));

@@ -197,7 +197,7 @@ async fn run_phase(
         Err(reason) => {
             ctx.print_line(&format!("- {}: skipped, because {reason}", phase.title))?;
             return Ok(
-                json!({ "phase": phase.title, "result": "skipped", "why": reason.to_string() }),
+                json!({ "phase": phase.title, "result": "skipped", "reason": reason.to_string() }),
             );
         }
     };
