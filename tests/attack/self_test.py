@@ -70,7 +70,7 @@ def cases():
         ("explained error", log_findings(DISK_LINE, "full-disk"), None),
         ("error of another fault", log_findings(DISK_LINE, "kill"), "node1.t logged"),
         ("panic", log_findings("thread 'main' panicked at x.rs:1", "full-disk"), "node1.t logged"),
-        ("effect that happened twice", log_findings(" ERROR a violation in the fake world", "full-disk"), "node1.t logged"),
+        ("effect that happened twice", log_findings(" ERROR a violation in a fake backend", "full-disk"), "node1.t logged"),
     ]
 
 

@@ -17,7 +17,7 @@ STATUS = {
     YES: ("running",), NO: ("ADMIN_down",), MAYBE: ("running", "ADMIN_down", "ERROR_down", "ERROR_up"),
 }
 # Lines that must not be in a daemon's log, unless a fault explains them.
-BAD_LINE = re.compile(r" ERROR |panicked|violation in the fake world")
+BAD_LINE = re.compile(r" ERROR |panicked|violation in a fake backend")
 # Errors that a node may log if it had this kind of fault in the same round.
 EXPLAINED = {
     # The last pattern comes from openraft's heartbeat worker when Raft stops.

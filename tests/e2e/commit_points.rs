@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use gantry_host::Pool;
-use gantry_hv::fake::FakeWorld;
+use gantry_hv::fake::FakeGuestStore;
 use gantry_storage::fake::FakeStore;
 
 use crate::fixture::{Cluster, LaunchOptions, Output, Program, eventually, require_qemu};
@@ -74,7 +74,7 @@ fn assert_fake_backends(cluster: &Cluster, n_disks: usize, n_running: usize) {
         let disks = disks.expect("the fake storage");
         assert_eq!(disks.violations().await.expect("readable"), Vec::<String>::new());
         assert_eq!(disks.disks().await.expect("readable").len(), n_disks);
-        let guests = FakeWorld::in_directory(&directory.join("guests"), Arc::new(Pool));
+        let guests = FakeGuestStore::in_directory(&directory.join("guests"), Arc::new(Pool));
         let guests = guests.expect("the fake hypervisor");
         assert_eq!(guests.violations().await.expect("readable"), Vec::<String>::new());
         assert_eq!(guests.running().await.expect("readable").len(), n_running);

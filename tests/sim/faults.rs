@@ -12,7 +12,7 @@ use gantry_hv::fake::FakeEffect;
 use gantry_link::sim::SimRng;
 use gantry_model::ids::DiskUuid;
 use gantry_node::{CrashAt, CrashSpec};
-use gantry_sim::world_name;
+use gantry_sim::fake_backend_name;
 use gantry_storage::fake::{FakeLink, FakeStoreEffect};
 use gantry_store::Store;
 use gantry_wire::ErrorChain;
@@ -361,8 +361,8 @@ impl FaultInjector {
     }
 
     async fn cut_replication(&mut self, machine: MachineNumber) {
-        let node = world_name(self.cluster.name(machine).as_str());
-        let disks = self.cluster.disks().disks().await.expect("a world in memory");
+        let node = fake_backend_name(self.cluster.name(machine).as_str());
+        let disks = self.cluster.disks().disks().await.expect("a store in memory");
         for disk in disks.iter().filter(|disk| disk.node == node && disk.replica.is_some()) {
             if self.disconnected_disks.insert(disk.disk) {
                 self.set_link(disk.disk, FakeLink::Failing).await;
@@ -372,7 +372,7 @@ impl FaultInjector {
     }
 
     async fn set_link(&self, disk: DiskUuid, link: FakeLink) {
-        self.cluster.disks().set_link(disk, link).await.expect("a world in memory");
+        self.cluster.disks().set_link(disk, link).await.expect("a store in memory");
     }
 
     fn jump_clock(&mut self, machine: MachineNumber) {

@@ -33,12 +33,12 @@ impl SimCluster {
         let state = self.state();
         let rows = self.client().locks().await.expect("the lock actor answers");
         let guests = self.guests();
-        let running = guests.running().await.expect("a world in memory");
-        let disks = self.disks().disks().await.expect("a world in memory");
+        let running = guests.running().await.expect("a store in memory");
+        let disks = self.disks().disks().await.expect("a store in memory");
         let (mut violations, n_states) = self.monitor.report();
         assert!(n_states > 0, "nobody watched the log");
-        violations.extend(guests.violations().await.expect("a world in memory"));
-        violations.extend(self.disks().violations().await.expect("a world in memory"));
+        violations.extend(guests.violations().await.expect("a store in memory"));
+        violations.extend(self.disks().violations().await.expect("a store in memory"));
         violations.extend(invariants::exclusive_owners::check_rows(&rows));
         violations.extend(invariants::released_locks::check_rows(&state, &rows));
         violations.extend(invariants::guest_once::check(&running));

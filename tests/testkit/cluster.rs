@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use gantry_daemon::DaemonError;
 use gantry_engine::state::{ClusterState, STATE_LEVELS};
-use gantry_hv::fake::FakeWorld;
+use gantry_hv::fake::FakeGuestStore;
 use gantry_link::PresentedCertificate;
 use gantry_link::identity::JoinToken;
 use gantry_link::sim::{SimConfig, TraceEvent};
@@ -388,7 +388,7 @@ impl SimCluster {
 
     /// The fake hypervisor's guests on all machines.
     #[must_use]
-    pub fn guests(&self) -> &FakeWorld {
+    pub fn guests(&self) -> &FakeGuestStore {
         &self.environment.guests
     }
 

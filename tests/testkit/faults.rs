@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use gantry_node::CrashSpec;
-use gantry_sim::world_name;
+use gantry_sim::fake_backend_name;
 use gantry_store::Leadership;
 use tokio::task::JoinHandle;
 
@@ -87,9 +87,9 @@ impl SimCluster {
         }
         self.crash(machine);
         self.management().mark_powered_off(self.machine(machine).name.as_str());
-        let name = world_name(self.machine(machine).name.as_str());
-        self.guests().power_cut(&name).await.expect("a world in memory");
-        self.disks().power_cut(&name).await.expect("a world in memory");
+        let name = fake_backend_name(self.machine(machine).name.as_str());
+        self.guests().power_cut(&name).await.expect("a store in memory");
+        self.disks().power_cut(&name).await.expect("a store in memory");
     }
 
     /// Sets how long each flush of a machine's log takes.

@@ -1,6 +1,6 @@
 //! Simulated guest writes. They only matter while replicas cannot reach each other.
 
-use gantry_hv::fake::FakeWorld;
+use gantry_hv::fake::FakeGuestStore;
 use gantry_storage::fake::FakeStore;
 
 /// Makes every running guest write to its disks. The fake storage records a violation if a guest
@@ -8,11 +8,11 @@ use gantry_storage::fake::FakeStore;
 ///
 /// # Panics
 /// When the records of the fake guests or disks cannot be accessed.
-pub async fn simulate_guest_writes(guests: &FakeWorld, disks: &FakeStore) {
-    let running = guests.running().await.expect("a world in memory");
+pub async fn simulate_guest_writes(guests: &FakeGuestStore, disks: &FakeStore) {
+    let running = guests.running().await.expect("a store in memory");
     for guest in running.iter().filter(|guest| guest.executes) {
         for disk in &guest.disks {
-            disks.guest_writes(&guest.node, *disk).await.expect("a world in memory");
+            disks.guest_writes(&guest.node, *disk).await.expect("a store in memory");
         }
     }
 }

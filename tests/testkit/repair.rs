@@ -4,7 +4,7 @@ use gantry_engine::state::ClusterState;
 use gantry_hv::fake::FakeGuestInfo;
 use gantry_model::config::{AdminState, Disk, Instance, MirrorRole};
 use gantry_model::opcodes::{InstanceGrowDisk, InstanceMigrate, JobStatus, OpCode};
-use gantry_sim::world_name;
+use gantry_sim::fake_backend_name;
 use gantry_storage::fake::FakeDisk;
 
 use crate::{SimCluster, ops};
@@ -20,39 +20,48 @@ fn is_partly_removed(state: &ClusterState, instance: &Instance, disks: &[FakeDis
 
 /// Whether a migration of this instance was interrupted: a guest exists on a node other than the
 /// primary, or a disk is still in dual-primary mode.
-fn is_partly_migrated(state: &ClusterState, instance: &Instance, world: &WorldSnapshot) -> bool {
-    let primary = state.nodes.get(&instance.primary).map(|node| world_name(node.name.as_str()));
+fn is_partly_migrated(
+    state: &ClusterState,
+    instance: &Instance,
+    backends: &BackendSnapshot,
+) -> bool {
+    let primary =
+        state.nodes.get(&instance.primary).map(|node| fake_backend_name(node.name.as_str()));
     let is_shared = |disk: &FakeDisk| {
         let role = disk.replica.and_then(|replica| replica.role);
         role == Some(MirrorRole::Shared) && instance.disks.iter().any(|own| own.uuid == disk.disk)
     };
-    world.guests_of(instance).any(|guest| Some(&guest.node) != primary.as_ref())
-        || world.disks.iter().any(is_shared)
+    backends.guests_of(instance).any(|guest| Some(&guest.node) != primary.as_ref())
+        || backends.disks.iter().any(is_shared)
 }
 
 /// A snapshot of the fake hypervisor's guests and the fake storage's disks.
-struct WorldSnapshot {
+struct BackendSnapshot {
     running: Vec<FakeGuestInfo>,
     disks: Vec<FakeDisk>,
 }
 
-impl WorldSnapshot {
+impl BackendSnapshot {
     fn guests_of(&self, instance: &Instance) -> impl Iterator<Item = &FakeGuestInfo> {
         self.running.iter().filter(|guest| guest.instance == instance.uuid)
     }
 }
 
 /// Returns the opcodes that repair an instance. The list is empty if it needs no repair.
-fn repair_ops(state: &ClusterState, instance: &Instance, world: &WorldSnapshot) -> Vec<OpCode> {
+fn repair_ops(
+    state: &ClusterState,
+    instance: &Instance,
+    backends: &BackendSnapshot,
+) -> Vec<OpCode> {
     let name = instance.name.as_str();
-    let executes = world.guests_of(instance).any(|guest| guest.executes);
-    let has_guest = world.guests_of(instance).next().is_some();
-    if is_partly_removed(state, instance, &world.disks) {
+    let executes = backends.guests_of(instance).any(|guest| guest.executes);
+    let has_guest = backends.guests_of(instance).next().is_some();
+    if is_partly_removed(state, instance, &backends.disks) {
         return vec![ops::remove(name).into()];
     }
     let is_up = instance.admin_state == AdminState::Up;
     let guest_repairs = if is_up && executes {
-        if is_partly_migrated(state, instance, world) {
+        if is_partly_migrated(state, instance, backends) {
             vec![InstanceMigrate { cleanup: true, ..ops::migrate(name) }.into()]
         } else {
             Vec::new()
@@ -67,7 +76,7 @@ fn repair_ops(state: &ClusterState, instance: &Instance, world: &WorldSnapshot) 
     } else {
         Vec::new()
     };
-    finish_growth(state, instance, &world.disks).into_iter().chain(guest_repairs).collect()
+    finish_growth(state, instance, &backends.disks).into_iter().chain(guest_repairs).collect()
 }
 
 /// The command that completes a failed `grow-disk`. Without a failed job, a disk that is too small
@@ -93,13 +102,13 @@ impl SimCluster {
     /// # Panics
     /// When the records of the fake guests or disks cannot be read.
     pub async fn repair_instances(&self) -> Vec<String> {
-        let running = self.guests().running().await.expect("a world in memory");
-        let disks = self.disks().disks().await.expect("a world in memory");
-        let world = WorldSnapshot { running, disks };
+        let running = self.guests().running().await.expect("a store in memory");
+        let disks = self.disks().disks().await.expect("a store in memory");
+        let backends = BackendSnapshot { running, disks };
         let state = self.state();
         let mut violations = Vec::new();
         for instance in state.instances.values() {
-            for op in repair_ops(&state, instance, &world) {
+            for op in repair_ops(&state, instance, &backends) {
                 let end = self.client().submit_and_wait(op).await;
                 if let Some(fault) = end.fault {
                     let name = &instance.name;

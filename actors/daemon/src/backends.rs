@@ -23,12 +23,12 @@ pub fn hypervisors(
     file: &NodeFile,
 ) -> Result<HypervisorRegistry, DaemonError> {
     let kvm = KvmHypervisor::new(KvmConfig::new(state_dir.path()));
-    let world = gantry_hv::fake::FakeWorld::in_directory(
+    let guest_store = gantry_hv::fake::FakeGuestStore::in_directory(
         &state_dir.fake_dir().join("guests"),
         Arc::new(Pool),
     )
-    .map_err(DaemonError::context("open the world of the fake hypervisor"))?;
-    let fake = FakeHypervisor::new(&world, file.name.as_str());
+    .map_err(DaemonError::context("open the store of the fake hypervisor"))?;
+    let fake = FakeHypervisor::new(&guest_store, file.name.as_str());
     let config = ManagedConfig::new(state_dir.path());
     let mut hypervisors: Vec<Arc<dyn Hypervisor>> = vec![
         Arc::new(xen::pvm(config.clone())),
@@ -71,7 +71,7 @@ pub fn storage(state_dir: &StateDir, file: &NodeFile) -> Result<StorageRegistry,
         .map_err(DaemonError::context("use the file storage directory"))?
         .with_allowed_paths(allowed.clone());
     let store = FakeStore::in_directory(&state_dir.fake_dir().join("disks"), Arc::new(Pool))
-        .map_err(DaemonError::context("open the world of the fake storage"))?;
+        .map_err(DaemonError::context("open the store of the fake storage"))?;
     let fake = FakeStorage::new(&store, file.name.as_str());
     let mirrored = FakeStorage::mirrored(&store, file.name.as_str());
     let mut registry = StorageRegistry::new();

@@ -68,7 +68,7 @@ mod tests {
     use std::sync::Arc;
 
     use gantry_host::ScriptedRunner;
-    use gantry_hv::fake::{FakeHypervisor, FakeWorld};
+    use gantry_hv::fake::{FakeGuestStore, FakeHypervisor};
     use gantry_model::config::GuestSpec;
     use gantry_model::ids::{InstanceUuid, RunEpoch};
     use gantry_model::names::InstanceName;
@@ -113,7 +113,7 @@ mod tests {
 
     #[tokio::test]
     async fn all_guests_are_asked_to_shut_down() {
-        let hypervisor = Arc::new(FakeHypervisor::new(&FakeWorld::in_memory(), "node1"));
+        let hypervisor = Arc::new(FakeHypervisor::new(&FakeGuestStore::in_memory(), "node1"));
         for number in 1..=3 {
             hypervisor.start(&guest(number), &[]).await.expect("starts");
         }

@@ -18,6 +18,6 @@ pub use addresses::Addresses;
 pub use authority::SimAuthority;
 pub use crash::{CrashPlan, CrashSchedule};
 pub use machine::{Machine, MachineNumber, RunningDaemon, SimEnvironment};
-pub use management::{OOB_PROGRAM, OobManagement, world_name};
+pub use management::{OOB_PROGRAM, OobManagement, fake_backend_name};
 pub use power::PowerSwitch;
 pub use seeds::{derive_bytes, derive_seed, derive_uuid};

@@ -10,7 +10,7 @@ use gantry_daemon::{Assembly, CandidateParts, DaemonError, LogParts, NodeParts};
 use gantry_engine::state::STATE_LEVELS;
 use gantry_host::{HookAction, ImagePaths, Inline, NodeResources};
 use gantry_hv::HypervisorRegistry;
-use gantry_hv::fake::{FakeHypervisor, FakeWorld};
+use gantry_hv::fake::{FakeGuestStore, FakeHypervisor};
 use gantry_link::Link;
 use gantry_link::sim::{SimConfig, SimNetwork};
 use gantry_model::config::trust::RevocationList;
@@ -52,7 +52,7 @@ pub struct SimEnvironment {
     pub candidate_pool_size: u32,
     pub started_at: Instant,
     pub network: SimNetwork,
-    pub guests: FakeWorld,
+    pub guests: FakeGuestStore,
     pub disks: FakeStore,
     pub management: OobManagement,
     pub addresses: Addresses,
@@ -64,7 +64,7 @@ impl SimEnvironment {
     #[must_use]
     pub fn new(seed: u64, candidate_pool_size: u32, config: SimConfig) -> Self {
         let schedule = CrashSchedule::default();
-        let guests = FakeWorld::in_memory();
+        let guests = FakeGuestStore::in_memory();
         let disks = FakeStore::in_memory();
         let guest_schedule = schedule.clone();
         guests.injector().set_crash_hook(Some(Arc::new(move |effect, point| {

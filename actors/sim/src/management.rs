@@ -10,7 +10,7 @@ use std::sync::Arc;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use gantry_host::{Command, CommandError, CommandRunner, ExitStatus, Output, ProcessIdentity};
-use gantry_hv::fake::FakeWorld;
+use gantry_hv::fake::FakeGuestStore;
 use gantry_storage::fake::FakeStore;
 use parking_lot::Mutex;
 
@@ -18,7 +18,7 @@ use super::power::PowerSwitch;
 
 /// Returns the name of a node in the fake hypervisor and storage.
 #[must_use]
-pub fn world_name(name: &str) -> String {
+pub fn fake_backend_name(name: &str) -> String {
     let plain = |c: char| if c.is_ascii_alphanumeric() || c == '-' { c } else { '_' };
     name.chars().map(plain).collect()
 }
@@ -29,7 +29,7 @@ pub const OOB_PROGRAM: &str = "/usr/local/bin/oob";
 /// The management controllers of all machines. Clones share their state.
 #[derive(Clone)]
 pub struct OobManagement {
-    guests: FakeWorld,
+    guests: FakeGuestStore,
     disks: FakeStore,
     machines: Arc<Mutex<Machines>>,
 }
@@ -55,7 +55,7 @@ enum HelperError {
 }
 
 impl OobManagement {
-    pub fn new(guests: &FakeWorld, disks: &FakeStore) -> Self {
+    pub fn new(guests: &FakeGuestStore, disks: &FakeStore) -> Self {
         Self { guests: guests.clone(), disks: disks.clone(), machines: Arc::default() }
     }
 
@@ -101,9 +101,9 @@ impl OobManagement {
         if let Some(power) = self.with(|machines| machines.switches.remove(name)) {
             power.cut();
         }
-        let world = world_name(name);
-        self.guests.power_cut(&world).await.expect("a world in memory");
-        self.disks.power_cut(&world).await.expect("a world in memory");
+        let fake_name = fake_backend_name(name);
+        self.guests.power_cut(&fake_name).await.expect("a store in memory");
+        self.disks.power_cut(&fake_name).await.expect("a store in memory");
         self.mark_powered_off(name);
     }
 

@@ -39,8 +39,8 @@ pub enum MigrationIntent<'a> {
 pub enum Endpoint {
     /// A Unix socket on which the hypervisor listens.
     Socket(PathBuf),
-    /// No endpoint: both fake hypervisors share one world, so nothing has to be sent.
-    SharedWorld,
+    /// No endpoint: both fake hypervisors share one store, so nothing has to be sent.
+    SharedStore,
 }
 
 /// The source node's route to the endpoint: direct, or through the link between nodes.
@@ -57,7 +57,7 @@ impl MigrationChannel for Endpoint {
         Box::pin(async move {
             let path = match self {
                 Self::Socket(path) => path.as_path(),
-                Self::SharedWorld => Path::new(""),
+                Self::SharedStore => Path::new(""),
             };
             UnixStream::connect(path).await.map_err(|source| HvError::Io {
                 attempt: "send a guest to",

@@ -3,14 +3,14 @@
 
 use gantry_model::ids::InstanceUuid;
 
-use super::world::{FakeWorld, Shutdown};
+use super::store::{FakeGuestStore, Shutdown};
 use crate::HvError;
 
-impl FakeWorld {
+impl FakeGuestStore {
     /// Crashes the guest on every node that has it.
     ///
     /// # Errors
-    /// `Io` or `NoThread` if the world's records cannot be accessed.
+    /// `Io` or `NoThread` if the store's records cannot be accessed.
     pub async fn crash_guest(&self, instance: InstanceUuid) -> Result<(), HvError> {
         self.with_lock(move |view| {
             for node in view.nodes_with(instance)? {
@@ -24,7 +24,7 @@ impl FakeWorld {
     /// Shuts the guest down from inside, as its user would, on every node that has it.
     ///
     /// # Errors
-    /// `Io` or `NoThread` if the world's records cannot be accessed.
+    /// `Io` or `NoThread` if the store's records cannot be accessed.
     pub async fn user_shutdown(&self, instance: InstanceUuid) -> Result<(), HvError> {
         self.with_lock(move |view| {
             for node in view.nodes_with(instance)? {
@@ -38,7 +38,7 @@ impl FakeWorld {
     /// Cuts the power of a node: all its guests die, and its hypervisor gets no events.
     ///
     /// # Errors
-    /// `Io` or `NoThread` if the world's records cannot be accessed.
+    /// `Io` or `NoThread` if the store's records cannot be accessed.
     pub async fn power_cut(&self, node: &str) -> Result<(), HvError> {
         let node = node.to_owned();
         self.unsubscribe(&node);
@@ -54,7 +54,7 @@ impl FakeWorld {
     /// Sets whether the existing guests of an instance ignore their power button.
     ///
     /// # Errors
-    /// `Io` or `NoThread` if the world's records cannot be accessed.
+    /// `Io` or `NoThread` if the store's records cannot be accessed.
     pub async fn set_ignores_power_button(
         &self,
         instance: InstanceUuid,
@@ -73,7 +73,7 @@ impl FakeWorld {
     /// event.
     ///
     /// # Errors
-    /// `Io` or `NoThread` if the world's records cannot be accessed.
+    /// `Io` or `NoThread` if the store's records cannot be accessed.
     pub async fn set_unreadable(
         &self,
         instance: InstanceUuid,

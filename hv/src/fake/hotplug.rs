@@ -5,7 +5,7 @@ use gantry_model::ids::InstanceUuid;
 use gantry_model::units::MiB;
 
 use super::hypervisor::FakeHypervisor;
-use super::world::{FakeEffect, FakeGuest};
+use super::store::{FakeEffect, FakeGuest};
 use crate::contract::capabilities::{Balloon, DeviceId, Hotplug, NewDevice};
 use crate::error::HvError;
 

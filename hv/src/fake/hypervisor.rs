@@ -1,4 +1,4 @@
-//! The fake hypervisor of one node, backed by the shared [`FakeWorld`].
+//! The fake hypervisor of one node, backed by the shared [`FakeGuestStore`].
 
 use std::io;
 use std::sync::Arc;
@@ -21,8 +21,8 @@ use crate::contract::{
     Started, StoppedBy,
 };
 use crate::error::HvError;
-use crate::fake::world::{
-    FakeEffect, FakeExit, FakeGuest, FakeWorld, LockedWorld, Shutdown, Subscription,
+use crate::fake::store::{
+    FakeEffect, FakeExit, FakeGuest, FakeGuestStore, LockedStore, Shutdown, Subscription,
 };
 use crate::resources::{KernelView, Resources};
 use crate::shutdown_timeout::{DeadlineState, ShutdownDeadline};
@@ -33,30 +33,30 @@ const ACCELERATOR: &str = "fake";
 /// The version that the fake hypervisor reports.
 pub(super) const VERSION: &str = "fake hypervisor: guests are records";
 
-/// The hypervisor of one node in a [`FakeWorld`].
+/// The hypervisor of one node in a [`FakeGuestStore`].
 pub struct FakeHypervisor {
-    pub(super) world: FakeWorld,
+    pub(super) guest_store: FakeGuestStore,
     node: String,
     pub(super) watch: Arc<Subscription>,
 }
 
-/// The world's records of one instance on this node.
+/// The store's records of one instance on this node.
 pub(super) struct LocalRecords {
     pub(super) guest: Option<FakeGuest>,
     pub(super) last_exit: Option<FakeExit>,
 }
 
 impl FakeHypervisor {
-    /// Creates the hypervisor of `node`, which may be any name that is unique in the world. It
+    /// Creates the hypervisor of `node`, which may be any name that is unique in the store. It
     /// takes over the events from an earlier hypervisor of the same node.
     #[must_use]
-    pub fn new(world: &FakeWorld, node: &str) -> Self {
+    pub fn new(guest_store: &FakeGuestStore, node: &str) -> Self {
         let sanitize = |c: char| if c.is_ascii_alphanumeric() || c == '-' { c } else { '_' };
         let node: String = node.chars().map(sanitize).collect();
         let (events, _) = broadcast::channel(EVENT_CAPACITY);
         let watch = Arc::new(Subscription { events, attached: Mutex::default() });
-        world.subscribe(&node, &watch);
-        Self { world: world.clone(), node, watch }
+        guest_store.subscribe(&node, &watch);
+        Self { guest_store: guest_store.clone(), node, watch }
     }
 
     /// Reads the records of an instance. Starts watching its guest if there is one, and otherwise
@@ -65,7 +65,7 @@ impl FakeHypervisor {
         let node = self.node.clone();
         let watch = Arc::clone(&self.watch);
         let local = self
-            .world
+            .guest_store
             .with_lock(move |view| {
                 let guest = view.guest(&node, instance)?;
                 if guest.as_ref().is_some_and(|guest| guest.unreadable) {
@@ -89,19 +89,19 @@ impl FakeHypervisor {
         local.ok_or(HvError::Injected { attempt: "reading the record", instance })
     }
 
-    /// Applies one effect to the world, subject to fault injection.
+    /// Applies one effect to the store, subject to fault injection.
     pub(super) async fn apply_effect(
         &self,
         effect: FakeEffect,
         instance: InstanceUuid,
-        action: impl FnOnce(&mut LockedWorld<'_, '_>, &str) -> io::Result<()> + Send + 'static,
+        action: impl FnOnce(&mut LockedStore<'_, '_>, &str) -> io::Result<()> + Send + 'static,
     ) -> Result<(), HvError> {
-        if self.world.injector().before(effect).await {
+        if self.guest_store.injector().before(effect).await {
             return Err(HvError::Injected { attempt: describe_effect(effect), instance });
         }
         let node = self.node.clone();
-        self.world.with_lock(move |view| action(view, &node)).await?;
-        self.world.injector().after(effect).await;
+        self.guest_store.with_lock(move |view| action(view, &node)).await?;
+        self.guest_store.injector().after(effect).await;
         Ok(())
     }
 
@@ -200,7 +200,7 @@ impl FakeHypervisor {
 
     async fn list_all(&self) -> Result<Listing, HvError> {
         let node = self.node.clone();
-        let instances = self.world.with_lock(move |view| view.instances_on(&node)).await?;
+        let instances = self.guest_store.with_lock(move |view| view.instances_on(&node)).await?;
         let mut listing = Listing::default();
         for instance in instances {
             match self.lookup(instance).await {
@@ -388,7 +388,7 @@ impl Hypervisor for FakeHypervisor {
         epoch: RunEpoch,
     ) -> BoxFuture<'_, Result<(), HvError>> {
         let node = self.node.clone();
-        Box::pin(self.world.with_lock(move |view| view.allow_restart(&node, instance, epoch)))
+        Box::pin(self.guest_store.with_lock(move |view| view.allow_restart(&node, instance, epoch)))
     }
 
     fn query(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<Option<GuestReport>, HvError>> {
@@ -420,7 +420,7 @@ impl SerialConsole for FakeHypervisor {
             if self.lookup(instance).await?.guest.is_none() {
                 return Err(HvError::NotRunning { instance });
             }
-            let console = self.world.console(&self.node, instance).open();
+            let console = self.guest_store.console(&self.node, instance).open();
             Ok(Box::new(console) as Box<dyn ConsoleStream>)
         })
     }

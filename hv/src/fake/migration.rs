@@ -10,7 +10,7 @@ use gantry_model::rpc::calls::{CallOutcome, Recovery};
 use gantry_model::rpc::facts::{CompatibleVersions, MovableGuest};
 
 use super::hypervisor::{FakeHypervisor, VERSION, check_disks, check_spec, guest_report};
-use super::world::{FakeEffect, FakeGuest, LockedWorld};
+use super::store::{FakeEffect, FakeGuest, LockedStore};
 use crate::contract::epoch::{outcome_for_other_epoch, unknown_outcome};
 use crate::contract::migration::{
     Endpoint, LiveMigration, MigrationChannel, MigrationIntent, OutgoingMigration,
@@ -34,7 +34,7 @@ impl FakeHypervisor {
             (None, Some(end)) if end.epoch > requested => {
                 return Err(HvError::StaleEpoch { instance, requested, seen: end.epoch });
             }
-            (Some(_), _) => return Ok(Endpoint::SharedWorld),
+            (Some(_), _) => return Ok(Endpoint::SharedStore),
             (None, _) => {}
         }
         let spec = spec.clone();
@@ -45,7 +45,7 @@ impl FakeHypervisor {
             Ok(())
         })
         .await?;
-        Ok(Endpoint::SharedWorld)
+        Ok(Endpoint::SharedStore)
     }
 
     async fn migrate_guest(&self, mut migration: OutgoingMigration) -> Result<(), HvError> {
@@ -58,7 +58,7 @@ impl FakeHypervisor {
             return Err(HvError::MigrationCanceled { instance });
         }
         let accepted =
-            self.world.with_lock(move |view| view.migration_target(instance, epoch)).await?;
+            self.guest_store.with_lock(move |view| view.migration_target(instance, epoch)).await?;
         if accepted.is_none() {
             return Err(HvError::NotAccepted { instance, epoch });
         }
@@ -153,7 +153,7 @@ impl LiveMigration for FakeHypervisor {
         Box::pin(self.accept_guest(spec, disks))
     }
 
-    /// Nothing is sent: both nodes see the same world.
+    /// Nothing is sent: both nodes see the same store.
     fn migrate<'a>(
         &'a self,
         migration: OutgoingMigration,
@@ -179,7 +179,7 @@ impl LiveMigration for FakeHypervisor {
     }
 }
 
-impl LockedWorld<'_, '_> {
+impl LockedStore<'_, '_> {
     /// Creates a guest that waits for an incoming migration. If a guest with the same or a newer
     /// epoch exists, records a violation and proceeds.
     fn accept(&mut self, node: &str, spec: &GuestSpec) -> io::Result<()> {

@@ -5,7 +5,7 @@ use gantry_model::config::Volume;
 use gantry_model::units::MiB;
 
 use super::hypervisor::FakeHypervisor;
-use super::world::FakeEffect;
+use super::store::FakeEffect;
 use crate::contract::capabilities::DiskResize;
 use crate::error::HvError;
 

@@ -1,11 +1,11 @@
-//! Runs the conformance suite on the fake hypervisor, with its world in memory and in a directory.
+//! Runs the conformance suite on the fake hypervisor, with its store in memory and in a directory.
 
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use gantry_host::Pool;
 use gantry_hv::conformance::Fixture;
-use gantry_hv::fake::{FakeHypervisor, FakeWorld};
+use gantry_hv::fake::{FakeGuestStore, FakeHypervisor};
 use gantry_hv::{Device, Hypervisor};
 use gantry_model::config::{DiskLocation, DiskMode, GuestSpec, Volume};
 use gantry_model::ids::{DiskUuid, InstanceUuid, RunEpoch};
@@ -16,16 +16,16 @@ use gantry_model::units::MiB;
 use uuid::Uuid;
 
 struct FakeFixture {
-    open_world: Box<dyn Fn() -> FakeWorld + Send>,
-    current_world: FakeWorld,
+    open_store: Box<dyn Fn() -> FakeGuestStore + Send>,
+    current_store: FakeGuestStore,
     hypervisor: Option<Arc<dyn Hypervisor>>,
     n_guests: u32,
 }
 
 impl FakeFixture {
-    fn new(open_world: Box<dyn Fn() -> FakeWorld + Send>) -> Self {
-        let current_world = open_world();
-        let mut fixture = Self { open_world, current_world, hypervisor: None, n_guests: 0 };
+    fn new(open_store: Box<dyn Fn() -> FakeGuestStore + Send>) -> Self {
+        let current_store = open_store();
+        let mut fixture = Self { open_store, current_store, hypervisor: None, n_guests: 0 };
         fixture.restart();
         fixture
     }
@@ -79,13 +79,13 @@ impl Fixture for FakeFixture {
     }
 
     fn restart(&mut self) {
-        self.current_world = (self.open_world)();
-        self.hypervisor = Some(Arc::new(FakeHypervisor::new(&self.current_world, "node1")));
+        self.current_store = (self.open_store)();
+        self.hypervisor = Some(Arc::new(FakeHypervisor::new(&self.current_store, "node1")));
     }
 
     fn kill_externally(&mut self, report: &GuestReport) -> BoxFuture<'_, ()> {
         let instance = report.instance;
-        Box::pin(async move { self.current_world.crash_guest(instance).await.expect("dies") })
+        Box::pin(async move { self.current_store.crash_guest(instance).await.expect("dies") })
     }
 }
 
@@ -93,8 +93,8 @@ mod in_memory {
     use super::*;
 
     fn fixture() -> FakeFixture {
-        let world = FakeWorld::in_memory();
-        FakeFixture::new(Box::new(move || world.clone()))
+        let guest_store = FakeGuestStore::in_memory();
+        FakeFixture::new(Box::new(move || guest_store.clone()))
     }
 
     gantry_hv::conformance_tests!(fixture; console reset pause balloon hotplug);
@@ -103,11 +103,11 @@ mod in_memory {
 mod in_a_directory {
     use super::*;
 
-    /// Each restart reopens the world, as a new process would.
+    /// Each restart reopens the store, as a new process would.
     fn fixture() -> FakeFixture {
         let dir = tempfile::tempdir().expect("tempdir");
         FakeFixture::new(Box::new(move || {
-            FakeWorld::in_directory(dir.path(), Arc::new(Pool)).expect("made")
+            FakeGuestStore::in_directory(dir.path(), Arc::new(Pool)).expect("made")
         }))
     }
 

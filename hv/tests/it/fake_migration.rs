@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use gantry_host::{CrashPoint, HookAction};
 use gantry_hv::conformance::migration::MigrationFixture;
-use gantry_hv::fake::{FakeEffect, FakeHypervisor, FakeWorld};
+use gantry_hv::fake::{FakeEffect, FakeGuestStore, FakeHypervisor};
 use gantry_hv::{
     DeadlineHandle, Device, Endpoint, HvError, Hypervisor, LiveMigration, MigrationIntent,
     OutgoingMigration, Progress,
@@ -48,8 +48,8 @@ struct FakePair([Arc<dyn Hypervisor>; 2]);
 
 impl FakePair {
     fn new() -> Self {
-        let world = FakeWorld::in_memory();
-        Self(["node1", "node2"].map(|node| Arc::new(FakeHypervisor::new(&world, node)) as _))
+        let guest_store = FakeGuestStore::in_memory();
+        Self(["node1", "node2"].map(|node| Arc::new(FakeHypervisor::new(&guest_store, node)) as _))
     }
 }
 
@@ -66,13 +66,13 @@ impl MigrationFixture for FakePair {
 gantry_hv::migration_conformance_tests!(FakePair::new);
 
 /// Starts a guest on the first node in epoch 1 and has the second node accept it in epoch 2.
-async fn prepare_migration() -> (FakeWorld, FakeHypervisor, FakeHypervisor) {
-    let world = FakeWorld::in_memory();
-    let source = FakeHypervisor::new(&world, "node1");
-    let target = FakeHypervisor::new(&world, "node2");
+async fn prepare_migration() -> (FakeGuestStore, FakeHypervisor, FakeHypervisor) {
+    let guest_store = FakeGuestStore::in_memory();
+    let source = FakeHypervisor::new(&guest_store, "node1");
+    let target = FakeHypervisor::new(&guest_store, "node2");
     source.start(&spec(1), NO_DISKS).await.expect("starts");
     target.accept(&spec(2), NO_DISKS).await.expect("accepted");
-    (world, source, target)
+    (guest_store, source, target)
 }
 
 fn outgoing_migration() -> OutgoingMigration {
@@ -88,13 +88,13 @@ fn outgoing_migration() -> OutgoingMigration {
 }
 
 #[tokio::test]
-async fn the_world_notices_a_guest_that_executes_twice() {
-    let (world, source, target) = prepare_migration().await;
-    source.migrate(outgoing_migration(), &Endpoint::SharedWorld).await.expect("sent");
+async fn the_store_notices_a_guest_that_executes_twice() {
+    let (guest_store, source, target) = prepare_migration().await;
+    source.migrate(outgoing_migration(), &Endpoint::SharedStore).await.expect("sent");
     target.resume(spec(1).instance, RunEpoch(2)).await.expect("arrived");
-    assert_eq!(world.violations().await.expect("reads"), [""; 0]);
-    source.resume(spec(1).instance, RunEpoch(1)).await.expect("the world lets it happen");
-    assert!(!world.violations().await.expect("reads").is_empty());
+    assert_eq!(guest_store.violations().await.expect("reads"), [""; 0]);
+    source.resume(spec(1).instance, RunEpoch(1)).await.expect("the fake allows it");
+    assert!(!guest_store.violations().await.expect("reads").is_empty());
 }
 
 #[tokio::test]
@@ -102,7 +102,7 @@ async fn a_migration_fails_if_the_target_no_longer_waits() {
     let (_, source, target) = prepare_migration().await;
     target.kill(spec(1).instance).await.expect("taken back");
     let error = source
-        .migrate(outgoing_migration(), &Endpoint::SharedWorld)
+        .migrate(outgoing_migration(), &Endpoint::SharedStore)
         .await
         .expect_err("nobody waits");
     assert!(matches!(error, HvError::NotAccepted { .. }), "{error}");
@@ -112,7 +112,7 @@ async fn a_migration_fails_if_the_target_no_longer_waits() {
 
 #[tokio::test(start_paused = true)]
 async fn a_migration_whose_agent_died_is_resolved() {
-    let (world, source, _target) = prepare_migration().await;
+    let (guest_store, source, _target) = prepare_migration().await;
     let migrate = InstanceMigrate {
         instance: spec(1).instance,
         hypervisor: HypervisorKind::Fake,
@@ -126,14 +126,14 @@ async fn a_migration_whose_agent_died_is_resolved() {
         stage: gantry_model::rpc::calls::MigrationStage::Send,
     };
     let intent = MigrationIntent::Migrate(&migrate);
-    world.injector().set_crash_hook(Some(Arc::new(|effect, point| {
+    guest_store.injector().set_crash_hook(Some(Arc::new(|effect, point| {
         let is_crash_point = (effect, point) == (FakeEffect::Transfer, CrashPoint::AfterEffect);
         if is_crash_point { HookAction::Hang } else { HookAction::Continue }
     })));
-    let migration = source.migrate(outgoing_migration(), &Endpoint::SharedWorld);
+    let migration = source.migrate(outgoing_migration(), &Endpoint::SharedStore);
     let timeout = std::time::Duration::from_millis(50);
     tokio::time::timeout(timeout, migration).await.expect_err("its agent dies");
-    world.injector().set_crash_hook(None);
+    guest_store.injector().set_crash_hook(None);
     let done = Recovery::Done(CallOutcome::default());
     assert_eq!(LiveMigration::recover(&source, intent).await, done);
 }

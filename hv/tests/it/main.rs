@@ -2,7 +2,7 @@
 
 mod fake_conformance;
 mod fake_migration;
-mod fake_world;
+mod fake_store;
 mod kvm;
 mod kvm_conformance;
 mod kvm_fixture;

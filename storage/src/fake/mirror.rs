@@ -11,7 +11,7 @@ use gantry_model::config::{MirrorRole, ReplicaProblem};
 use gantry_model::ids::DiskUuid;
 use serde::{Deserialize, Serialize};
 
-use super::world::{FakeDisk, Transaction};
+use super::store::{FakeDisk, Transaction};
 use crate::contract::mirror::{ObservedReplica, Suspension};
 
 /// The link between the replicas of a disk.

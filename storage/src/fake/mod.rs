@@ -8,8 +8,8 @@
 
 mod mirror;
 mod storage;
-mod world;
+mod store;
 
 pub use mirror::{FakeLink, FakeReplica};
 pub use storage::FakeStorage;
-pub use world::{FakeDisk, FakeStore, FakeStoreEffect};
+pub use store::{FakeDisk, FakeStore, FakeStoreEffect};

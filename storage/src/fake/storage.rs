@@ -19,7 +19,7 @@ use crate::contract::{
 };
 use crate::error::{StorageError, check_range};
 use crate::fake::mirror::FakeReplica;
-use crate::fake::world::{FakeDisk, FakeStore, FakeStoreEffect, Transaction};
+use crate::fake::store::{FakeDisk, FakeStore, FakeStoreEffect, Transaction};
 use crate::image::{ImageFile, ImageFormat};
 
 /// One node's backend in a [`FakeStore`], for either plain or mirrored disks.

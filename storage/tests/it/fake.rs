@@ -101,7 +101,7 @@ impl StorageFixture for FakeFixture {
 
     fn restart(&mut self) {
         if self.in_directory {
-            let path = self.dir.path().join("world");
+            let path = self.dir.path().join("store");
             self.store = FakeStore::in_directory(&path, Arc::new(Pool)).expect("made");
         }
         self.store.injector().set_crash_hook(None);

@@ -177,9 +177,9 @@ impl Scenario {
         let state = cluster.state();
         assert!(state.instances.values().all(|instance| instance.primary == primary), "{context}");
         assert_eq!(state.instances.len(), n_instances, "{context}");
-        let running = cluster.guests().running().await.expect("a world in memory");
+        let running = cluster.guests().running().await.expect("a store in memory");
         assert_eq!(running.len(), n_running, "{context}");
-        let images = cluster.disks().disks().await.expect("a world in memory");
+        let images = cluster.disks().disks().await.expect("a store in memory");
         let n_replicas = if self.operation.is_mirrored() { 2 } else { 1 };
         assert_eq!(images.len(), n_instances * n_replicas, "{context}");
         assert!(images.iter().all(|disk| disk.image.is_some()), "{context}: {images:?}");

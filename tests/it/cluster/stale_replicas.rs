@@ -36,13 +36,13 @@ async fn fenced_cluster(seed: u64) -> SimCluster {
 
 async fn set_link(cluster: &SimCluster, link: FakeLink) {
     let disk = *cluster.state().replicas.keys().next().expect("web1 has a disk");
-    cluster.disks().set_link(disk, link).await.expect("a world in memory");
+    cluster.disks().set_link(disk, link).await.expect("a store in memory");
 }
 
 /// Lets the guest write, and returns the nodes whose replica has writes that its peer lacks.
 async fn write(cluster: &SimCluster) -> Vec<String> {
     simulate_guest_writes(cluster.guests(), cluster.disks()).await;
-    let disks = cluster.disks().disks().await.expect("a world in memory").into_iter();
+    let disks = cluster.disks().disks().await.expect("a store in memory").into_iter();
     disks
         .filter(|disk| disk.replica.is_some_and(|replica| replica.is_ahead))
         .map(|disk| disk.node)

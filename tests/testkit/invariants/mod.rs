@@ -14,9 +14,9 @@ pub mod replicas_in_role;
 
 use gantry_engine::state::ClusterState;
 use gantry_model::ids::NodeUuid;
-use gantry_sim::world_name;
+use gantry_sim::fake_backend_name;
 
 /// The node's name in the fake hypervisor and storage.
 fn fake_node_name(state: &ClusterState, node: NodeUuid) -> String {
-    state.nodes.get(&node).map(|node| world_name(node.name.as_str())).unwrap_or_default()
+    state.nodes.get(&node).map(|node| fake_backend_name(node.name.as_str())).unwrap_or_default()
 }

@@ -126,7 +126,10 @@ impl LogFile {
             rest = after;
         }
         if !rest.is_empty() {
-            tracing::info!(n_bytes = rest.len(), "a torn change of a fake world is cut off");
+            tracing::info!(
+                n_bytes = rest.len(),
+                "truncated an incomplete change of a record store"
+            );
             self.file.set_len(self.read_bytes)?;
         }
         Ok(())

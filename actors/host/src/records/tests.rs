@@ -5,7 +5,7 @@ use super::*;
 fn for_both_stores(check: impl Fn(&RecordStore)) {
     check(&RecordStore::in_memory());
     let dir = tempfile::tempdir().expect("tempdir");
-    check(&RecordStore::in_directory(&dir.path().join("world")).expect("made"));
+    check(&RecordStore::in_directory(&dir.path().join("store")).expect("made"));
 }
 
 fn put(store: &RecordStore, name: &str, bytes: &[u8]) {

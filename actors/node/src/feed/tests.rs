@@ -368,7 +368,7 @@ fn sim_event_strategy() -> impl Strategy<Value = SimEvent> {
 }
 
 /// The feed, a leader, and a network that loses, delays and reorders messages in both directions.
-struct World {
+struct Simulation {
     feed: FeedState,
     leader: Leader,
     /// Counts the restarts of the actor.
@@ -380,9 +380,9 @@ struct World {
     timer: u64,
 }
 
-impl World {
+impl Simulation {
     fn new() -> Self {
-        let mut world = Self {
+        let mut simulation = Self {
             feed: FeedState::new(info(0), vec![], vec![], 0),
             leader: Leader::default(),
             run: 0,
@@ -391,8 +391,8 @@ impl World {
             attempt: 0,
             timer: 0,
         };
-        world.feed(FeedEvent::Reconnected);
-        world
+        simulation.feed(FeedEvent::Reconnected);
+        simulation
     }
 
     fn feed(&mut self, event: FeedEvent) {
@@ -468,15 +468,15 @@ proptest! {
     fn the_leaders_observed_state_converges(
         sim_events in proptest::collection::vec(sim_event_strategy(), 0..200),
     ) {
-        let mut world = World::new();
+        let mut simulation = Simulation::new();
         for sim_event in sim_events {
-            world.apply(sim_event);
+            simulation.apply(sim_event);
         }
-        world.heal();
+        simulation.heal();
         let guests: BTreeMap<_, _> =
-            world.feed.guests().map(|guest| (guest.instance, guest.clone())).collect();
-        prop_assert_eq!(world.leader.observed, Some((info(42), guests)));
-        let unreadable: Vec<_> = world.feed.unreadable().values().cloned().collect();
-        prop_assert_eq!(world.leader.unreadable, unreadable);
+            simulation.feed.guests().map(|guest| (guest.instance, guest.clone())).collect();
+        prop_assert_eq!(simulation.leader.observed, Some((info(42), guests)));
+        let unreadable: Vec<_> = simulation.feed.unreadable().values().cloned().collect();
+        prop_assert_eq!(simulation.leader.unreadable, unreadable);
     }
 }

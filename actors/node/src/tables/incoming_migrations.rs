@@ -140,7 +140,7 @@ mod tests {
         let instance = InstanceUuid(Uuid::from_u128(3));
         let epoch = RunEpoch(2);
         let hypervisor = HypervisorKind::Fake;
-        let endpoint = Some(Endpoint::SharedWorld);
+        let endpoint = Some(Endpoint::SharedStore);
         let migrations = IncomingMigrations::default();
         let guest = IncomingGuest { instance, epoch };
         migrations.check(&peer(from), &guest).expect_err("it is not awaited yet");

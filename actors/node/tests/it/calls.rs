@@ -136,10 +136,10 @@ fn rolling_back_a_start_leaves_the_guest_of_another_start_alone() {
         let undo = InstanceStop { epoch: Some(RunEpoch(2)), ..stop(0) };
         let outcome = node.call_ok(&message(2, undo)).await;
         assert!(outcome.notes.iter().any(|note| note.contains("left alone")), "{outcome:?}");
-        assert_eq!(fixture.world.running().await.expect("world").len(), 1);
+        assert_eq!(fixture.guest_store.running().await.expect("readable").len(), 1);
         let matching = InstanceStop { epoch: Some(RunEpoch(1)), ..stop(0) };
         node.call_ok(&message(3, matching)).await;
-        assert!(fixture.world.running().await.expect("world").is_empty());
+        assert!(fixture.guest_store.running().await.expect("readable").is_empty());
     });
 }
 
@@ -177,7 +177,7 @@ fn a_guest_has_one_call_at_a_time_and_a_node_many() {
         let fixture = Fixture::new();
         let node = fixture.boot().await;
         node.call_ok(&message(1, start(1))).await;
-        fixture.world.set_ignores_power_button(WEB1, true).await.expect("set");
+        fixture.guest_store.set_ignores_power_button(WEB1, true).await.expect("set");
         let started_at = Instant::now();
         let stopped = message(2, stop(10_000));
         let again = message(3, start(2));
@@ -227,11 +227,11 @@ fn a_stalled_call_is_recovered_and_fails_with_a_timeout() {
     simulate(async {
         let fixture = Fixture::new();
         let node = fixture.boot().await;
-        fixture.world.injector().set_latency(Duration::from_secs(3600));
+        fixture.guest_store.injector().set_latency(Duration::from_secs(3600));
         let slow = message(1, start(1));
         let lost = node.call(&slow).await.expect_err("the caller times out");
         assert!(matches!(lost, AskError::Unknown(_)), "{lost:?}");
-        fixture.world.injector().set_latency(Duration::ZERO);
+        fixture.guest_store.injector().set_latency(Duration::ZERO);
         let fault = node.call_err(&slow).await;
         assert_eq!(fault.code, FaultCode::DeadlineExceeded, "{fault:?}");
         assert_eq!(fixture.running_epochs().await, []);
@@ -243,11 +243,13 @@ fn a_backend_panic_is_an_unknown_outcome_and_is_recovered() {
     simulate(async {
         let fixture = Fixture::new();
         let node = fixture.boot().await;
-        fixture.world.injector().set_crash_hook(Some(std::sync::Arc::new(|effect, point| {
-            let is_target = (effect, point) == (FakeEffect::Begin, CrashPoint::AfterEffect);
-            assert!(!is_target, "on purpose");
-            HookAction::Continue
-        })));
+        fixture.guest_store.injector().set_crash_hook(Some(std::sync::Arc::new(
+            |effect, point| {
+                let is_target = (effect, point) == (FakeEffect::Begin, CrashPoint::AfterEffect);
+                assert!(!is_target, "on purpose");
+                HookAction::Continue
+            },
+        )));
         let call = message(1, start(1));
         let lost = node.call(&call).await.expect_err("the actor failed");
         assert!(
@@ -381,7 +383,7 @@ fn a_stop_detaches_the_disks_even_if_the_guest_has_already_exited() {
             };
             assert_eq!(attached().await, [true]);
             if dies {
-                fixture.world.crash_guest(WEB1).await.expect("dies");
+                fixture.guest_store.crash_guest(WEB1).await.expect("dies");
             }
             node.call_ok(&message(3, InstanceStop { disks: vec![disk], ..stop(0) })).await;
             assert_eq!(attached().await, [false], "dies: {dies}");

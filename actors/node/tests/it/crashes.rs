@@ -100,7 +100,7 @@ async fn prepare(fixture: &Fixture, call: &NodeCall) {
         }
         NodeCall::InstanceMigrate(_) | NodeCall::InstanceResume(_) => {
             node.call_ok(&message(0, start(1))).await;
-            FakeHypervisor::new(&fixture.world, "node2")
+            FakeHypervisor::new(&fixture.guest_store, "node2")
                 .accept(&spec(2), &[])
                 .await
                 .expect("taken");
@@ -154,11 +154,11 @@ async fn assert_effect(fixture: &Fixture, call: &NodeCall) {
             assert_eq!(fixture.running_epochs().await, [RunEpoch(1)]);
         }
         NodeCall::InstanceResizeDisk(call) => {
-            let guests = fixture.world.running().await.expect("readable");
+            let guests = fixture.guest_store.running().await.expect("readable");
             assert_eq!(guests[0].disk_sizes, [call.disk.size]);
         }
         NodeCall::InstanceHotplug(_) => {
-            let guests = fixture.world.running().await.expect("readable");
+            let guests = fixture.guest_store.running().await.expect("readable");
             assert_eq!(guests[0].disk_sizes, [disk(fixture).size]);
         }
         NodeCall::NodeImage(call) => {
@@ -212,7 +212,7 @@ fn other_step() -> StepId {
 
 /// The node of each guest, and whether the guest is executing.
 async fn executing(fixture: &Fixture) -> Vec<(&'static str, bool)> {
-    let found = fixture.world.running().await.expect("readable").into_iter();
+    let found = fixture.guest_store.running().await.expect("readable").into_iter();
     let named =
         found.map(|guest| (if guest.node == "node1" { "node1" } else { "node2" }, guest.executes));
     named.collect()
@@ -412,11 +412,11 @@ fn a_start_that_crashed_inside_the_hypervisor_is_recovered() {
                 let fixture = Fixture::new();
                 let node = fixture.boot().await;
                 let call = message(1, start(1));
-                fixture.world.injector().set_crash_hook(Some(hang_at(effect, point)));
+                fixture.guest_store.injector().set_crash_hook(Some(hang_at(effect, point)));
                 let pending = node.call(&call);
                 let hangs = tokio::time::timeout(Duration::from_secs(5), pending).await;
                 hangs.expect_err("it hangs");
-                fixture.world.injector().set_crash_hook(None);
+                fixture.guest_store.injector().set_crash_hook(None);
                 node.crash().await;
                 let node = fixture.boot().await;
                 node.call_ok(&resent(&call)).await;

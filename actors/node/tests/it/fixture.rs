@@ -10,7 +10,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_host::{ImagePaths, Inline, NodeResources};
 use gantry_hv::HypervisorRegistry;
-use gantry_hv::fake::{FakeHypervisor, FakeWorld};
+use gantry_hv::fake::{FakeGuestStore, FakeHypervisor};
 use gantry_model::config::{DiskLocation, DiskMode, DiskTemplate, GuestSpec, Replica, Volume};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::hooks::{HOOKS_TIMEOUT, HookPhase};
@@ -52,7 +52,7 @@ pub(crate) const WEB1: InstanceUuid = InstanceUuid(Uuid::from_u128(0x1));
 /// The state that survives restarts of the agent.
 pub(crate) struct Fixture {
     pub(crate) dir: tempfile::TempDir,
-    pub(crate) world: FakeWorld,
+    pub(crate) guest_store: FakeGuestStore,
     pub(crate) store: FakeStore,
     /// The disk template of the instance.
     pub(crate) template: DiskTemplate,
@@ -79,7 +79,7 @@ impl Fixture {
         std::fs::write(dir.path().join("image"), bootable(b'i', 512)).expect("written");
         Self {
             dir,
-            world: FakeWorld::in_memory(),
+            guest_store: FakeGuestStore::in_memory(),
             store: FakeStore::in_memory(),
             template: DiskTemplate::File,
             membership: FakeMembership::default(),
@@ -144,8 +144,8 @@ impl Fixture {
             .with(Arc::new(shared))
             .with(Arc::new(FakeStorage::new(&self.store, "node1")))
             .with(Arc::new(FakeStorage::mirrored(&self.store, "node1")));
-        let hypervisors =
-            HypervisorRegistry::new().with(Arc::new(FakeHypervisor::new(&self.world, "node1")));
+        let hypervisors = HypervisorRegistry::new()
+            .with(Arc::new(FakeHypervisor::new(&self.guest_store, "node1")));
         let name = NodeName::new("node1.example").expect("valid");
         let machine = NodeResources {
             memory_total_bytes: 1 << 34,
@@ -174,14 +174,14 @@ impl Fixture {
 
     /// Asserts that no effect happened twice.
     pub(crate) async fn assert_no_violation(&self) {
-        let guests = self.world.violations().await.expect("readable");
+        let guests = self.guest_store.violations().await.expect("readable");
         let disks = self.store.violations().await.expect("readable");
         assert_eq!((guests, disks), (Vec::new(), Vec::new()));
     }
 
     /// The epochs of the existing guests.
     pub(crate) async fn running_epochs(&self) -> Vec<RunEpoch> {
-        let running = self.world.running().await.expect("readable");
+        let running = self.guest_store.running().await.expect("readable");
         running.iter().map(|guest| guest.epoch).collect()
     }
 }

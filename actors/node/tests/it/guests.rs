@@ -37,7 +37,7 @@ fn a_guest_that_died_while_the_agent_was_down_is_not_reported() {
         node.call_ok(&message(1, start(1))).await;
         eventually("it is reported", || fixture.leader.epoch(WEB1).is_some()).await;
         node.crash().await;
-        fixture.world.crash_guest(WEB1).await.expect("dies");
+        fixture.guest_store.crash_guest(WEB1).await.expect("dies");
         let _node = fixture.boot().await;
         eventually("it is gone", || fixture.leader.epoch(WEB1).is_none()).await;
     });
@@ -51,7 +51,7 @@ fn a_guest_with_an_unreadable_record_is_reported_as_unreadable_not_as_stopped() 
         let node = fixture.boot().await;
         node.call_ok(&message(1, start(1))).await;
         eventually("it is reported", || fixture.leader.epoch(WEB1).is_some()).await;
-        fixture.world.set_unreadable(WEB1, true).await.expect("fault is injected");
+        fixture.guest_store.set_unreadable(WEB1, true).await.expect("fault is injected");
 
         let unreadable =
             || fixture.leader.with_state(|observed| observed.unreadable.first().cloned());
@@ -78,7 +78,7 @@ fn a_guest_with_an_unreadable_record_is_reported_as_unreadable_not_as_stopped() 
         node.call_err(&message(3, start(2))).await;
         fixture.assert_no_violation().await;
 
-        fixture.world.set_unreadable(WEB1, false).await.expect("fault is cleared");
+        fixture.guest_store.set_unreadable(WEB1, false).await.expect("fault is cleared");
         eventually("it is seen again", || fixture.leader.epoch(WEB1) == Some(RunEpoch(1))).await;
         assert_eq!(unreadable(), None);
     });
@@ -91,7 +91,7 @@ fn a_guest_that_dies_is_reported_at_once() {
         let node = fixture.boot().await;
         node.call_ok(&message(1, start(1))).await;
         eventually("it is reported", || fixture.leader.epoch(WEB1).is_some()).await;
-        fixture.world.crash_guest(WEB1).await.expect("dies");
+        fixture.guest_store.crash_guest(WEB1).await.expect("dies");
         // Much shorter than the intervals of full listings and measurements.
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert_eq!(fixture.leader.epoch(WEB1), None);
@@ -105,7 +105,7 @@ fn a_user_shutdown_is_distinguished_from_a_crash() {
         let node = fixture.boot().await;
         node.call_ok(&message(1, start(1))).await;
         eventually("it is reported", || fixture.leader.epoch(WEB1).is_some()).await;
-        fixture.world.user_shutdown(WEB1).await.expect("shuts down");
+        fixture.guest_store.user_shutdown(WEB1).await.expect("shuts down");
         let state = || {
             fixture
                 .leader
@@ -117,7 +117,7 @@ fn a_user_shutdown_is_distinguished_from_a_crash() {
         assert_eq!(state(), Some(GuestState::Shutdown));
         node.call_ok(&message(2, start(2))).await;
         eventually("it runs again", || state() == Some(GuestState::Running)).await;
-        fixture.world.user_shutdown(WEB1).await.expect("shuts down");
+        fixture.guest_store.user_shutdown(WEB1).await.expect("shuts down");
         eventually("it is reported again", || state() == Some(GuestState::Shutdown)).await;
         node.call_ok(&message(3, stop(0))).await;
         eventually("a job has stopped it", || state().is_none()).await;
@@ -146,7 +146,7 @@ fn the_actor_of_a_guest_lives_as_long_as_the_guest() {
         node.call_ok(&message(1, start(1))).await;
         tokio::time::sleep(Duration::from_secs(3600)).await;
         assert!(node.system.is_live(&instance_path(WEB1)));
-        fixture.world.crash_guest(WEB1).await.expect("dies");
+        fixture.guest_store.crash_guest(WEB1).await.expect("dies");
         let ended = || !node.system.is_live(&instance_path(WEB1));
         eventually("it is passivated", ended).await;
         // The next start spawns the actor again.

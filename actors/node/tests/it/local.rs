@@ -76,7 +76,7 @@ fn a_guest_that_shut_itself_down_can_be_started_again() {
         let fixture = Fixture::new();
         let node = fixture.boot().await;
         node.call_ok(&message(1, start(1))).await;
-        fixture.world.user_shutdown(WEB1).await.expect("shuts down");
+        fixture.guest_store.user_shutdown(WEB1).await.expect("shuts down");
         start_locally(&node, false).await.expect("started");
         let state = || {
             fixture
@@ -182,7 +182,7 @@ async fn time_concurrent_stops(
     let fixture = Fixture::new();
     let node = fixture.boot().await;
     node.call_ok(&message(1, start(1))).await;
-    fixture.world.set_ignores_power_button(WEB1, true).await.expect("fault is injected");
+    fixture.guest_store.set_ignores_power_button(WEB1, true).await.expect("fault is injected");
     let begun = tokio::time::Instant::now();
     tokio::join!(first(&node), async {
         tokio::time::sleep(std::time::Duration::from_secs(5)).await;
@@ -218,7 +218,7 @@ fn a_running_call_other_than_a_stop_blocks_local_actions() {
     simulate(async {
         let fixture = Fixture::new();
         let node = fixture.boot().await;
-        fixture.world.injector().set_latency(std::time::Duration::from_secs(30));
+        fixture.guest_store.injector().set_latency(std::time::Duration::from_secs(30));
         let call = message(1, start(1));
         let (started, local_stop) = tokio::join!(node.call(&call), stop_locally(&node, false));
         started.expect("answered").expect("started");

@@ -104,7 +104,7 @@ fn the_observed_state_stays_correct_when_the_node_actor_fails() {
 
         fixture.membership.panics.store(true, Ordering::Relaxed);
         node.call(&message(2, NodeLeave {})).await.expect_err("the actor failed");
-        fixture.world.crash_guest(WEB1).await.expect("dies");
+        fixture.guest_store.crash_guest(WEB1).await.expect("dies");
         // Shorter than the measurement interval.
         tokio::time::sleep(Duration::from_secs(3)).await;
         assert_eq!(fixture.leader.epoch(WEB1), None);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use gantry_host::NodeResources;
-use gantry_hv::fake::{FakeHypervisor, FakeWorld};
+use gantry_hv::fake::{FakeGuestStore, FakeHypervisor};
 use gantry_hv::{
     Capabilities, Device, GuestIntent, HvError, HvEvent, HvFacts, Hypervisor, HypervisorRegistry,
     KernelView, Listing, Resources, ShutdownDeadline, Started, StoppedBy,
@@ -71,7 +71,7 @@ struct MinimalHypervisor {
 
 fn minimal_hypervisor(can_list: bool) -> Arc<dyn Hypervisor> {
     Arc::new(MinimalHypervisor {
-        fake: FakeHypervisor::new(&FakeWorld::in_memory(), "node1"),
+        fake: FakeHypervisor::new(&FakeGuestStore::in_memory(), "node1"),
         can_list,
     })
 }

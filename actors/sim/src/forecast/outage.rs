@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use super::obstacles;
 use super::simulated_cluster::SimulatedCluster;
-use crate::world_name;
+use crate::fake_backend_name;
 
 /// How long the cluster runs without intervention: a minute until it declares a node dead, plus
 /// time for two retries.
@@ -143,9 +143,9 @@ async fn run_unattended(
         for stopped in moved {
             let id = state.instance_names.get(&stopped.name);
             let node = primary_node(state, stopped);
-            let world_node = node.as_ref().map(|node| world_name(node.as_str()));
+            let fake_node = node.as_ref().map(|node| fake_backend_name(node.as_str()));
             let mut guests = running.iter().filter(|guest| Some(&guest.instance) == id);
-            if guests.any(|guest| guest.executes && Some(&guest.node) == world_node.as_ref()) {
+            if guests.any(|guest| guest.executes && Some(&guest.node) == fake_node.as_ref()) {
                 stopped.new_node = node;
                 stopped.after = Some(elapsed());
             }

@@ -14,7 +14,7 @@ use gantry_wire::{BootId, NodeId};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::world::{NodePair, World};
+use super::state::{NetworkState, NodePair};
 use super::{Shared, SimNetwork};
 use crate::bulk::{
     BulkError, BulkOpen, BulkRefusal, BulkSink, BulkSource, BulkStream, check_header,
@@ -58,7 +58,7 @@ fn cut_error(reason: impl Into<String>) -> BulkError {
 impl TransferEnds {
     fn path_state(&self) -> PathState {
         match self.network.upgrade().map(SimNetwork) {
-            Some(network) => network.with_world(|world, _| world.path_state(self.here, self.there)),
+            Some(network) => network.with_state(|state, _| state.path_state(self.here, self.there)),
             None => PathState::Dead { reason: "the network is gone" },
         }
     }
@@ -166,7 +166,7 @@ impl BulkSource for SimSource {
     }
 }
 
-impl World {
+impl NetworkState {
     fn path_state(&mut self, here: BulkEnd, there: BulkEnd) -> PathState {
         let is_alive = |end: BulkEnd| {
             self.processes
@@ -197,13 +197,13 @@ pub(super) async fn open(
     let node = to.to_string();
     let unreachable =
         |reason: &str| BulkError::Unreachable { node: node.clone(), reason: reason.to_owned() };
-    let boot = network.with_world(|world, _| world.processes.get(&to).map(|process| process.boot));
+    let boot = network.with_state(|state, _| state.processes.get(&to).map(|process| process.boot));
     let there = BulkEnd { node: to, boot: boot.ok_or_else(|| unreachable("nobody answers"))? };
-    let known = network.with_world(|world, _| {
+    let known = network.with_state(|state, _| {
         let peer_state =
-            world.processes.get(&here.node).and_then(|process| process.peer_states.get(&to));
+            state.processes.get(&here.node).and_then(|process| process.peer_states.get(&to));
         peer_state.is_some_and(|peer_state| !peer_state.addrs.is_empty())
-            || world.is_up(here.node, to)
+            || state.is_up(here.node, to)
     });
     if !known {
         return Err(unreachable("it is not known"));
@@ -215,9 +215,9 @@ pub(super) async fn open(
     ends.wait_until_clear().await.map_err(|error| unreachable(&error.to_string()))?;
     let (back_sink, source) = mpsc::channel(SIM_BULK_CHUNKS_MAX);
     let (sink, back_source) = mpsc::channel(SIM_BULK_CHUNKS_MAX);
-    let admitted = network.with_world(|world, _| {
-        let from = world.processes.get(&here.node)?.as_peer();
-        let process = world.processes.get(&to)?;
+    let admitted = network.with_state(|state, _| {
+        let from = state.processes.get(&here.node)?.as_peer();
+        let process = state.processes.get(&to)?;
         // The process itself holds one reference.
         let is_full = Arc::strong_count(&process.bulk_permit) > BULK_OPEN_MAX;
         let admitted = process.acceptors.admit(&from, &open).and_then(|acceptor| {
@@ -241,8 +241,8 @@ pub(super) async fn open(
         limiter,
     );
     acceptor.accept(&from, open.header, theirs);
-    let ours = network.with_world(|world, _| {
-        world.processes.get(&here.node).map(|process| process.bulk_limiter.clone())
+    let ours = network.with_state(|state, _| {
+        state.processes.get(&here.node).map(|process| process.bulk_limiter.clone())
     });
     let limiter = ours.ok_or_else(|| unreachable("this process has ended"))?;
     Ok(BulkStream::new(

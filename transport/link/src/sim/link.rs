@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep_until};
 use super::SimNetwork;
 use super::bulk::{self, BulkEnd};
 use super::process::{Process, QueuedMessage};
-use super::world::{CloseReason, World};
+use super::state::{CloseReason, NetworkState};
 use crate::ask::{AskResult, AskTracker, DeadlineState, WaitingAsk, deadline_of};
 use crate::bulk::{BulkAcceptor, BulkError, BulkOpen, BulkRate, BulkStream};
 use crate::contract::{Link, Peer, PeerEvent, PeerTraffic};
@@ -40,22 +40,25 @@ impl SimLink {
         Self { network, node, boot, events }
     }
 
-    /// Runs `action` on the world if this boot is still alive.
-    fn with_world_if_alive<T>(&self, action: impl FnOnce(&mut World, Instant) -> T) -> Option<T> {
+    /// Runs `action` on the network state if this boot is still alive.
+    fn with_state_if_alive<T>(
+        &self,
+        action: impl FnOnce(&mut NetworkState, Instant) -> T,
+    ) -> Option<T> {
         let node = self.node;
         let boot = self.boot;
-        self.network.with_world(|world, now| {
-            let is_alive = world
+        self.network.with_state(|state, now| {
+            let is_alive = state
                 .processes
                 .get(&node)
                 .is_some_and(|process| process.boot == boot && !process.closed);
-            is_alive.then(|| action(world, now))
+            is_alive.then(|| action(state, now))
         })
     }
 
     fn with_process<T>(&self, action: impl FnOnce(&mut Process) -> T) -> Option<T> {
         let node = self.node;
-        self.with_world_if_alive(|world, _| world.processes.get_mut(&node).map(action)).flatten()
+        self.with_state_if_alive(|state, _| state.processes.get_mut(&node).map(action)).flatten()
     }
 
     /// Queues a message. `begin` registers the pending ask, if the message is an ask.
@@ -63,17 +66,17 @@ impl SimLink {
         &self,
         to: NodeId,
         envelope: Envelope,
-        begin: impl FnOnce(&mut World, Instant) -> Result<(Option<u64>, T), NotDelivered>,
+        begin: impl FnOnce(&mut NetworkState, Instant) -> Result<(Option<u64>, T), NotDelivered>,
     ) -> Result<T, NotDelivered> {
         let bytes = envelope.body.len() + FRAME_OVERHEAD_BYTES_MAX;
         if bytes > FRAME_BYTES_MAX {
             return Err(NotDelivered::TooLarge { bytes, bytes_max: FRAME_BYTES_MAX });
         }
         let from = self.node;
-        let queue = |world: &mut World, now: Instant| {
-            let is_up = world.is_up(from, to);
-            let lane = Lane::for_envelope(&envelope, &world.config().control_kinds);
-            let known = world
+        let queue = |state: &mut NetworkState, now: Instant| {
+            let is_up = state.is_up(from, to);
+            let lane = Lane::for_envelope(&envelope, &state.config().control_kinds);
+            let known = state
                 .processes
                 .get(&from)
                 .and_then(|process| process.peer_states.get(&to))
@@ -82,19 +85,19 @@ impl SimLink {
                 let reason = "it is not known and not connected".to_owned();
                 return Err(NotDelivered::Unreachable { node: to.to_string(), reason });
             }
-            let (ask, output) = begin(world, now)?;
+            let (ask, output) = begin(state, now)?;
             let deadline = deadline_of(&envelope, now);
-            let process = world.processes.get_mut(&from).expect("checked to be alive");
+            let process = state.processes.get_mut(&from).expect("checked to be alive");
             process.enqueue(to, QueuedMessage { ask, lane, envelope, deadline }, now)?;
             if is_up {
-                world.flush(from, to, now);
+                state.flush(from, to, now);
             } else {
-                world.ensure_dialing(from, to, now);
+                state.ensure_dialing(from, to, now);
             }
             Ok(output)
         };
         let stopped = || NotDelivered::Stopped("the link is closed".to_owned());
-        self.with_world_if_alive(queue).ok_or_else(stopped)?
+        self.with_state_if_alive(queue).ok_or_else(stopped)?
     }
 }
 
@@ -109,8 +112,8 @@ impl Link for SimLink {
 
     fn add_peer(&self, node: NodeId, addrs: Vec<SocketAddr>) {
         let from = self.node;
-        self.with_world_if_alive(|world, _| {
-            if let Some(process) = world.processes.get_mut(&from) {
+        self.with_state_if_alive(|state, _| {
+            if let Some(process) = state.processes.get_mut(&from) {
                 process.peer_states.entry(node).or_default().addrs = addrs;
             }
         });
@@ -118,7 +121,7 @@ impl Link for SimLink {
 
     fn remove_peer(&self, node: NodeId) {
         let from = self.node;
-        self.with_world_if_alive(|world, now| world.forget(from, node, now));
+        self.with_state_if_alive(|state, now| state.forget(from, node, now));
     }
 
     fn tell(&self, to: NodeId, envelope: Envelope) -> Result<(), NotDelivered> {
@@ -128,9 +131,9 @@ impl Link for SimLink {
     fn ask(&self, to: NodeId, envelope: Envelope) -> BoxFuture<'static, AskResult> {
         let from = self.node;
         let timeout_ms = envelope.deadline_ms;
-        let queued = self.enqueue(to, envelope, |world, now| {
+        let queued = self.enqueue(to, envelope, |state, now| {
             let deadline = now + Duration::from_millis(u64::from(timeout_ms));
-            let process = world.processes.get_mut(&from).expect("checked to be alive");
+            let process = state.processes.get_mut(&from).expect("checked to be alive");
             let (id, outcome) = process.begin_ask(to, deadline)?;
             Ok((Some(id), (id, outcome, deadline)))
         });
@@ -149,7 +152,7 @@ impl Link for SimLink {
 
     fn peers(&self) -> Vec<Peer> {
         let node = self.node;
-        self.with_world_if_alive(|world, _| world.peers(node)).unwrap_or_default()
+        self.with_state_if_alive(|state, _| state.peers(node)).unwrap_or_default()
     }
 
     fn traffic(&self) -> Vec<PeerTraffic> {
@@ -179,16 +182,16 @@ impl Link for SimLink {
 
     fn close(&self, grace: Duration) -> BoxFuture<'static, ()> {
         let node = self.node;
-        let arrived = self.with_world_if_alive(|world, now| {
-            let peers: Vec<NodeId> = world.peers(node).iter().map(|peer| peer.node).collect();
-            let goodbye = |to| world.close(node, to, CloseReason::Goodbye, now);
+        let arrived = self.with_state_if_alive(|state, now| {
+            let peers: Vec<NodeId> = state.peers(node).iter().map(|peer| peer.node).collect();
+            let goodbye = |to| state.close(node, to, CloseReason::Goodbye, now);
             let arrived = peers.into_iter().filter_map(goodbye).max().unwrap_or(now);
-            if let Some(process) = world.processes.get_mut(&node) {
+            if let Some(process) = state.processes.get_mut(&node) {
                 process.stop_asks(None, "the link is closing");
                 process.closed = true;
             }
             // Allow time for the acknowledgement to come back.
-            (arrived + world.config().latency_max).min(now + grace)
+            (arrived + state.config().latency_max).min(now + grace)
         });
         let network = self.network.clone();
         let boot = self.boot;
@@ -205,7 +208,7 @@ impl AskTracker for SimLink {
     fn at_deadline(&self, id: u64) -> DeadlineState {
         let node = self.node;
         let boot = self.boot;
-        self.network.with_world(|world, _| match world.processes.get_mut(&node) {
+        self.network.with_state(|state, _| match state.processes.get_mut(&node) {
             Some(process) if process.boot == boot => process.at_deadline(id),
             _ => DeadlineState::Sent,
         })
@@ -214,9 +217,9 @@ impl AskTracker for SimLink {
     fn abandon(&self, id: u64) {
         let node = self.node;
         let boot = self.boot;
-        self.network.with_world(|world, _| {
+        self.network.with_state(|state, _| {
             if let Some(process) =
-                world.processes.get_mut(&node).filter(|process| process.boot == boot)
+                state.processes.get_mut(&node).filter(|process| process.boot == boot)
             {
                 process.abandon(id);
             }

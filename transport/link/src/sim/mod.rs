@@ -12,8 +12,8 @@ mod bulk;
 mod link;
 mod process;
 mod rng;
+mod state;
 mod trace;
-mod world;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
@@ -29,7 +29,7 @@ use tokio::time::{Instant, sleep_until};
 pub use trace::{TRACE_EVENTS_MAX, TraceEvent, TraceKind};
 
 use self::process::Process;
-use self::world::{Call, ReplyRoute, World};
+use self::state::{Call, NetworkState, ReplyRoute};
 use crate::ask::deadline_of;
 use crate::contract::{Inbound, PresentedCertificate};
 use crate::limits::{ASK_GRACE, PEER_IDLE_TIMEOUT};
@@ -71,7 +71,7 @@ impl Default for SimConfig {
 pub struct SimNetwork(Arc<Shared>);
 
 struct Shared {
-    world: Mutex<World>,
+    state: Mutex<NetworkState>,
     /// Notified when the time of the next scheduled event changes.
     changed: Arc<Notify>,
 }
@@ -91,8 +91,8 @@ impl SimNetwork {
     #[must_use]
     pub fn new(seed: u64, config: SimConfig) -> Self {
         let changed = Arc::new(Notify::new());
-        let world = Mutex::new(World::new(seed, config, Instant::now()));
-        let shared = Arc::new(Shared { world, changed: changed.clone() });
+        let state = Mutex::new(NetworkState::new(seed, config, Instant::now()));
+        let shared = Arc::new(Shared { state, changed: changed.clone() });
         drop(tokio::spawn(drive(Arc::downgrade(&shared), changed)));
         Self(shared)
     }
@@ -106,10 +106,10 @@ impl SimNetwork {
         boot: BootId,
         inbound: Arc<dyn Inbound>,
     ) -> SimLink {
-        let events = self.with_world(|world, now| {
-            let process = Process::new(node, boot, role, world.addr(node), inbound);
+        let events = self.with_state(|state, now| {
+            let process = Process::new(node, boot, role, state.addr(node), inbound);
             let events = process.events.clone();
-            world.start(process, now);
+            state.start(process, now);
             events
         });
         SimLink::new(self.clone(), node, boot, events)
@@ -117,72 +117,72 @@ impl SimNetwork {
 
     /// Sets the certificate that a process presents. The default has the newest possible revision.
     pub fn set_certificate(&self, node: NodeId, certificate: PresentedCertificate) {
-        self.with_world(|world, _| world.set_certificate(node, certificate));
+        self.with_state(|state, _| state.set_certificate(node, certificate));
     }
 
     /// The address of a node, the same at every boot.
     #[must_use]
     pub fn addr(&self, node: NodeId) -> SocketAddr {
-        self.with_world(|world, _| world.addr(node))
+        self.with_state(|state, _| state.addr(node))
     }
 
     /// Kills a process without a goodbye. Its work stops, but messages already sent still arrive.
     pub fn crash(&self, node: NodeId) {
-        self.with_world(|world, now| world.crash(node, now));
+        self.with_state(|state, now| state.crash(node, now));
     }
 
     /// Blocks traffic between two nodes in both directions.
     pub fn partition(&self, a: NodeId, b: NodeId) {
-        self.with_world(|world, now| world.partition(a, b, now));
+        self.with_state(|state, now| state.partition(a, b, now));
     }
 
     /// Blocks traffic from `from` to `to` only. Neither node can open a new connection to the
     /// other, because a handshake needs both directions.
     pub fn partition_one_way(&self, from: NodeId, to: NodeId) {
-        self.with_world(|world, now| world.partition_one_way(from, to, now));
+        self.with_state(|state, now| state.partition_one_way(from, to, now));
     }
 
     /// Ends a partition between two nodes.
     pub fn heal(&self, a: NodeId, b: NodeId) {
-        self.with_world(|world, now| world.heal(a, b, now));
+        self.with_state(|state, now| state.heal(a, b, now));
     }
 
     /// Blocks all traffic to and from a node, as with a pulled cable or a suspended process.
     pub fn isolate(&self, node: NodeId) {
-        self.with_world(|world, now| world.isolate(node, now));
+        self.with_state(|state, now| state.isolate(node, now));
     }
 
     /// Ends a node's isolation. Partitions remain in place.
     pub fn rejoin(&self, node: NodeId) {
-        self.with_world(|world, now| world.rejoin(node, now));
+        self.with_state(|state, now| state.rejoin(node, now));
     }
 
     /// The events so far, limited to the first [`TRACE_EVENTS_MAX`].
     #[must_use]
     pub fn trace(&self) -> Vec<TraceEvent> {
-        self.with_world(|world, _| world.trace.events())
+        self.with_state(|state, _| state.trace.events())
     }
 
     /// A digest of all events, without a limit. Two runs with the same seed have the same digest.
     #[must_use]
     pub fn trace_digest(&self) -> [u8; 32] {
-        self.with_world(|world, _| world.trace.digest())
+        self.with_state(|state, _| state.trace.digest())
     }
 
     /// Removes a process that has finished its graceful shutdown.
     fn remove_process(&self, node: NodeId, boot: BootId) {
-        self.with_world(|world, now| {
-            if world.processes.get(&node).is_some_and(|process| process.boot == boot) {
-                world.crash(node, now);
+        self.with_state(|state, now| {
+            if state.processes.get(&node).is_some_and(|process| process.boot == boot) {
+                state.crash(node, now);
             }
         });
     }
 
-    fn with_world<T>(&self, action: impl FnOnce(&mut World, Instant) -> T) -> T {
-        let mut world = self.0.world.lock();
-        let before = world.next_event_time();
-        let result = action(&mut world, Instant::now());
-        if world.next_event_time() != before {
+    fn with_state<T>(&self, action: impl FnOnce(&mut NetworkState, Instant) -> T) -> T {
+        let mut state = self.0.state.lock();
+        let before = state.next_event_time();
+        let result = action(&mut state, Instant::now());
+        if state.next_event_time() != before {
             self.0.changed.notify_one();
         }
         result
@@ -221,7 +221,7 @@ impl ReplySink for SimAsk {
             return;
         }
         if let Some(network) = self.network.upgrade().map(SimNetwork) {
-            network.with_world(|world, now| world.reply(route, result, now));
+            network.with_state(|state, now| state.reply(route, result, now));
         }
     }
 
@@ -235,7 +235,7 @@ async fn drive(shared: Weak<Shared>, changed: Arc<Notify>) {
     loop {
         let Some(network) = shared.upgrade().map(SimNetwork) else { return };
         let now = Instant::now();
-        let step = network.with_world(|world, _| world.step(now));
+        let step = network.with_state(|state, _| state.step(now));
         if let Some(call) = step {
             if let Some(call) = call {
                 make_call(&network, call);
@@ -245,7 +245,7 @@ async fn drive(shared: Weak<Shared>, changed: Arc<Notify>) {
             }
             continue;
         }
-        let next = network.with_world(|world, _| world.next_event_time());
+        let next = network.with_state(|state, _| state.next_event_time());
         drop(network);
         match next {
             None => changed.notified().await,

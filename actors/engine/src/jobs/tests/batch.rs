@@ -40,7 +40,7 @@ fn changes_and_the_call_after_them_begin_in_one_entry() {
 fn a_call_waits_for_the_entry_of_the_changes_before_it() {
     let mut driver = Driver::with_steps([add(1), create(0)]);
     driver.run_until(|effect| matches!(effect, JobEffect::Commit(_)));
-    assert!(driver.log.state.instances.is_empty() && driver.world.sent.is_empty());
+    assert!(driver.log.state.instances.is_empty() && driver.nodes.sent.is_empty());
 }
 
 #[test]
@@ -64,7 +64,7 @@ fn in_a_rejected_batch_the_changes_before_the_bad_one_are_applied_and_rolled_bac
         _ => None,
     });
     assert_eq!(undone.collect::<Vec<_>>(), [1, 0]);
-    assert!(driver.log.state.instances.is_empty() && driver.world.sent.is_empty());
+    assert!(driver.log.state.instances.is_empty() && driver.nodes.sent.is_empty());
     assert_eq!(driver.n_abandoned, 0);
     assert_eq!(driver.log_lines(), ["* add instance 1", "* add instance 2", "* mark instance 1"]);
 }
@@ -92,7 +92,7 @@ fn a_logical_unit_that_fails_after_a_change_rolls_it_back() {
     driver.run();
     driver.check_ended();
     assert_eq!(driver.record().status(), JobStatus::Error);
-    assert!(driver.log.state.instances.is_empty() && driver.world.sent.is_empty());
+    assert!(driver.log.state.instances.is_empty() && driver.nodes.sent.is_empty());
     assert_eq!(driver.n_abandoned, 0);
 }
 
@@ -111,7 +111,7 @@ fn a_failure_rejected_in_a_batch_still_ends_the_job() {
     driver.run();
     driver.check_ended();
     assert_eq!(driver.record().status(), JobStatus::Error);
-    assert_eq!(driver.world.executed_steps(Direction::Undo), ["1.0.0u"]);
+    assert_eq!(driver.nodes.executed_steps(Direction::Undo), ["1.0.0u"]);
     assert_eq!(driver.n_abandoned, 0);
 }
 

@@ -40,7 +40,7 @@ fn a_job_that_waits_for_locks_stops_waiting() {
     assert_eq!((driver.n_ended, driver.n_abandoned), (1, 0));
     driver.unlock_node();
     driver.check_ended();
-    assert!(driver.world.sent.is_empty());
+    assert!(driver.nodes.sent.is_empty());
 }
 
 // covers: Q34
@@ -67,7 +67,7 @@ fn a_job_that_is_canceled_between_its_locks_and_its_first_effect_does_nothing() 
         driver.run();
         driver.check_ended();
         assert_eq!(statuses(&driver), [JobStatus::Canceled], "before {effect_name}");
-        assert!(driver.world.sent.is_empty());
+        assert!(driver.nodes.sent.is_empty());
     }
 }
 
@@ -92,7 +92,7 @@ fn a_cancel_committed_before_the_first_entry_wins() {
     driver.run();
     driver.check_ended();
     assert_eq!(statuses(&driver), [JobStatus::Canceled]);
-    assert!(driver.world.sent.is_empty());
+    assert!(driver.nodes.sent.is_empty());
 }
 
 // covers: Q34
@@ -145,7 +145,7 @@ fn a_cancel_aborts_a_guest_shutdown_and_reports_what_is_left() {
         driver.run_until(|effect| matches!(effect, JobEffect::AbortGuestShutdown { .. }));
         fail_call_and_finish(&mut driver, FaultCode::Canceled);
         assert_eq!(statuses(&driver), [JobStatus::Canceled]);
-        assert!(driver.world.disks.is_empty(), "the job continued");
+        assert!(driver.nodes.disks.is_empty(), "the job continued");
         let left = driver.record().cancel_detail();
         assert_eq!(left.as_deref(), Some("stop instance 1: the guest still runs"));
     }
@@ -187,7 +187,7 @@ fn the_log_rejects_the_start_of_an_opcode_after_a_cancel() {
     driver.check_ended();
     assert_eq!(statuses(&driver), [JobStatus::Success, JobStatus::Canceled]);
     assert_eq!((driver.n_ended, driver.n_abandoned), (1, 0));
-    assert!(driver.world.sent.iter().all(|step| step.op_idx == 0));
+    assert!(driver.nodes.sent.iter().all(|step| step.op_idx == 0));
 }
 
 // covers: Q35
@@ -203,7 +203,7 @@ fn a_cancel_racing_with_the_start_stops_the_job_before_its_next_opcode() {
     let success = JobStatus::Success;
     let canceled = JobStatus::Canceled;
     assert_eq!(statuses(&driver), [success, canceled, canceled]);
-    assert!(driver.world.sent.is_empty(), "another opcode began, or the first was rolled back");
+    assert!(driver.nodes.sent.is_empty(), "another opcode began, or the first was rolled back");
 }
 
 // covers: Q35
@@ -233,7 +233,7 @@ fn a_cancel_outlives_the_leader() {
     driver.run();
     driver.check_ended();
     assert_eq!(statuses(&driver), [JobStatus::Success, JobStatus::Canceled]);
-    assert_eq!(driver.world.disks, [0].into());
+    assert_eq!(driver.nodes.disks, [0].into());
 }
 
 #[test]

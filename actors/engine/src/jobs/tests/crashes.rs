@@ -52,10 +52,10 @@ fn scenarios() -> Vec<Scenario> {
 fn run_scenario(scenario: &Scenario, crashes: &[(usize, Crash)]) -> (Outcome, usize) {
     let mut driver = Driver::new(scenario.ops.clone());
     for step in scenario.failing_steps {
-        driver.world.fail_step(step);
+        driver.nodes.fail_step(step);
     }
     for (step, faults) in scenario.network_faults {
-        driver.world.inject_faults(step, faults);
+        driver.nodes.inject_faults(step, faults);
     }
     driver.crashes = crashes.iter().copied().collect();
     driver.run();

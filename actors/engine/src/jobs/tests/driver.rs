@@ -35,7 +35,7 @@ pub(super) enum Crash {
 
 pub(super) struct Driver {
     pub(super) log: Log,
-    pub(super) world: FakeNodes,
+    pub(super) nodes: FakeNodes,
     pub(super) table: LockTable,
     pub(super) job: JobId,
     pub(super) machine: Option<JobMachine>,
@@ -76,7 +76,7 @@ impl Driver {
         let job = log.submit(NewJob { ops: ops.collect() });
         let mut driver = Self {
             log,
-            world: FakeNodes::default(),
+            nodes: FakeNodes::default(),
             table: LockTable::default(),
             job,
             machine: None,
@@ -226,7 +226,7 @@ impl Driver {
                     (instance.uuid, instance.admin_state, instance.run_epoch, instance.serial)
                 })
                 .collect(),
-            disks: self.world.disks.clone(),
+            disks: self.nodes.disks.clone(),
         }
     }
 
@@ -236,8 +236,8 @@ impl Driver {
         assert!(self.log.state.unfinished.is_empty());
         assert!(self.log.state.locks.is_empty(), "locks in the log");
         assert!(self.table.is_empty(), "locks in the table: {:?}", self.table.rows());
-        let distinct: BTreeSet<_> = self.world.executed.iter().collect();
-        assert_eq!(distinct.len(), self.world.executed.len(), "a step had its effect twice");
+        let distinct: BTreeSet<_> = self.nodes.executed.iter().collect();
+        assert_eq!(distinct.len(), self.nodes.executed.len(), "a step had its effect twice");
         let serials: BTreeSet<u64> =
             self.record().ops.iter().flat_map(|op| &op.log).map(|line| line.serial).collect();
         assert_eq!(serials.len(), self.log_lines().len(), "a serial is there twice");
@@ -308,10 +308,10 @@ impl Driver {
             JobEffect::Commit(facts) => Some(JobEvent::Committed(self.commit(facts))),
             JobEffect::Call { step, call, .. } => {
                 self.check_intent(step);
-                Some(JobEvent::CallEnded(self.world.call(self.term, step, &call)))
+                Some(JobEvent::CallEnded(self.nodes.call(self.term, step, &call)))
             }
             JobEffect::InstallTerm { step, .. } => {
-                Some(JobEvent::TermInstalled(self.world.install_term(self.term, step)))
+                Some(JobEvent::TermInstalled(self.nodes.install_term(self.term, step)))
             }
             JobEffect::Wait(pause) => {
                 self.delays_ms.push(pause.0);

@@ -103,7 +103,7 @@ fn a_crash_at_any_point_changes_neither_the_locks_nor_the_result() {
             driver.run();
             driver.check_ended();
             assert_eq!(driver.record().status(), JobStatus::Success, "{crash:?} {index}");
-            assert_eq!(driver.world.disks, [0, 1].into(), "{crash:?} {index}");
+            assert_eq!(driver.nodes.disks, [0, 1].into(), "{crash:?} {index}");
         }
     }
 }
@@ -111,7 +111,7 @@ fn a_crash_at_any_point_changes_neither_the_locks_nor_the_result() {
 #[test]
 fn a_step_is_rolled_back_without_a_lock_that_was_released() {
     let mut driver = Driver::with_steps(early_release_steps());
-    driver.world.fail_step("1.0.2");
+    driver.nodes.fail_step("1.0.2");
     driver.run_until_call();
     driver.feed(JobEvent::CallEnded(CallEnd::Done(Default::default())));
     driver.run_until_call();
@@ -119,7 +119,7 @@ fn a_step_is_rolled_back_without_a_lock_that_was_released() {
     driver.feed(JobEvent::CallEnded(CallEnd::Done(Default::default())));
     driver.run();
     assert_eq!(driver.record().status(), JobStatus::Error);
-    assert_eq!(driver.world.executed_steps(Direction::Undo), ["1.0.1u", "1.0.0u"]);
+    assert_eq!(driver.nodes.executed_steps(Direction::Undo), ["1.0.1u", "1.0.0u"]);
     let _effects = driver.table.step(LockEvent::Release { job: OTHER_JOB });
     driver.check_ended();
 }
@@ -136,7 +136,7 @@ fn a_step_cannot_keep_what_is_not_held() {
         let fault = driver.record().ops[0].fault.clone().expect("it failed");
         assert_eq!(fault.code, FaultCode::InternalError);
         assert!(fault.message.contains("which it does not hold"), "{fault}");
-        assert_eq!(driver.world.disks, [].into());
+        assert_eq!(driver.nodes.disks, [].into());
     }
 }
 
@@ -161,28 +161,28 @@ fn a_settled_step_is_not_rolled_back() {
         vec![create(0), settled, create(1), write(1)]
     };
     let mut driver = Driver::with_steps(steps());
-    driver.world.fail_step("1.0.3");
+    driver.nodes.fail_step("1.0.3");
     driver.run();
     driver.check_ended();
     assert_eq!(driver.record().status(), JobStatus::Error);
-    assert_eq!(driver.world.executed_steps(Direction::Undo), ["1.0.2u"]);
-    assert_eq!(driver.world.disks, [0].into());
+    assert_eq!(driver.nodes.executed_steps(Direction::Undo), ["1.0.2u"]);
+    assert_eq!(driver.nodes.disks, [0].into());
     assert_eq!(driver.log.state.instances.len(), 1);
     let mut before = Driver::with_steps(steps());
-    before.world.fail_step("1.0.0");
+    before.nodes.fail_step("1.0.0");
     before.run();
     before.check_ended();
-    assert_eq!(before.world.executed_steps(Direction::Undo), ["1.0.0u"]);
+    assert_eq!(before.nodes.executed_steps(Direction::Undo), ["1.0.0u"]);
 }
 
 #[test]
 fn a_call_settles_only_when_it_is_done() {
     let settled = Step { settles: true, ..create(1) };
     let mut driver = Driver::new(vec![OpScript::new([create(0), settled])]);
-    driver.world.fail_step("1.0.1");
+    driver.nodes.fail_step("1.0.1");
     driver.run();
     driver.check_ended();
-    assert_eq!(driver.world.executed_steps(Direction::Undo), ["1.0.1u", "1.0.0u"]);
+    assert_eq!(driver.nodes.executed_steps(Direction::Undo), ["1.0.1u", "1.0.0u"]);
 }
 
 #[test]
@@ -198,5 +198,5 @@ fn a_call_that_may_have_settled_is_not_rolled_back() {
     driver.run();
     driver.check_ended();
     assert_eq!(driver.record().status(), JobStatus::Error);
-    assert_eq!(driver.world.executed_steps(Direction::Undo), [""; 0]);
+    assert_eq!(driver.nodes.executed_steps(Direction::Undo), [""; 0]);
 }

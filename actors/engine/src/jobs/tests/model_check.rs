@@ -188,7 +188,7 @@ impl ModelState {
         for _ in 0..N_JOBS {
             log.submit(NewJob { ops: vec![OpRequest::from(TestDelay::default())] });
         }
-        let mut world = Self {
+        let mut state = Self {
             disabled_guard,
             first_term: log.state.term,
             log: log.state,
@@ -202,9 +202,9 @@ impl ModelState {
             violation: None,
         };
         for job in 0..N_JOBS {
-            world.place(job);
+            state.place(job);
         }
-        world
+        state
     }
 
     fn apply(&mut self, command: Command) -> Applied {
@@ -447,9 +447,9 @@ impl Model for JobModel {
         vec![ModelState::new(self.disabled_guard)]
     }
 
-    fn actions(&self, world: &ModelState, actions: &mut Vec<Action>) {
+    fn actions(&self, state: &ModelState, actions: &mut Vec<Action>) {
         for job in 0..N_JOBS {
-            let actor = &world.actors[job];
+            let actor = &state.actors[job];
             if !actor.outbox.is_empty() {
                 actions.push(Action::Send(job));
             }
@@ -459,12 +459,12 @@ impl Model for JobModel {
             if actor.has_pending_cancel {
                 actions.push(Action::NotifyCancel(job));
             }
-            if !self.has_late_message && !world.canceled && !world.has_ended(job) {
+            if !self.has_late_message && !state.canceled && !state.has_ended(job) {
                 actions.push(Action::Cancel(job));
             }
         }
-        actions.extend((0..world.late.len()).map(Action::Late));
-        if !world.taken_over && (0..N_JOBS).any(|job| !world.has_ended(job)) {
+        actions.extend((0..state.late.len()).map(Action::Late));
+        if !state.taken_over && (0..N_JOBS).any(|job| !state.has_ended(job)) {
             if self.has_late_message {
                 actions.extend((0..N_JOBS).map(|job| Action::TakeOver(Some(job))));
             } else {
@@ -473,59 +473,59 @@ impl Model for JobModel {
         }
     }
 
-    fn next_state(&self, world: &ModelState, action: Action) -> Option<ModelState> {
-        let mut world = world.clone();
+    fn next_state(&self, state: &ModelState, action: Action) -> Option<ModelState> {
+        let mut state = state.clone();
         match action {
-            Action::Send(job) => world.send(job),
+            Action::Send(job) => state.send(job),
             Action::Receive(job) => {
-                let event = world.actors[job].inbox.pop_front()?;
-                world.feed(job, event);
+                let event = state.actors[job].inbox.pop_front()?;
+                state.feed(job, event);
             }
             Action::Cancel(job) => {
-                world.canceled = true;
-                let term = world.log.term;
-                let applied = world.apply(Command::Cancel { term, job: id(job) });
-                world.actors[job].has_pending_cancel = applied == Applied::Done;
+                state.canceled = true;
+                let term = state.log.term;
+                let applied = state.apply(Command::Cancel { term, job: id(job) });
+                state.actors[job].has_pending_cancel = applied == Applied::Done;
             }
             Action::NotifyCancel(job) => {
-                world.actors[job].has_pending_cancel = false;
-                world.feed(job, JobEvent::Cancel);
+                state.actors[job].has_pending_cancel = false;
+                state.feed(job, JobEvent::Cancel);
             }
             Action::Late(position) => {
-                let late = world.late.remove(position);
-                world.deliver_late(late);
+                let late = state.late.remove(position);
+                state.deliver_late(late);
             }
-            Action::TakeOver(sender) => world.take_over(sender),
+            Action::TakeOver(sender) => state.take_over(sender),
         }
-        Some(world)
+        Some(state)
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
         let mut properties = vec![
-            Property::always(NO_TWO_OWNERS, |_, world: &ModelState| !world.has_two_owners()),
-            Property::always(EFFECTS_IN_ORDER, |_, world: &ModelState| world.violation.is_none()),
-            Property::always(ALL_END, |model: &JobModel, world: &ModelState| {
+            Property::always(NO_TWO_OWNERS, |_, state: &ModelState| !state.has_two_owners()),
+            Property::always(EFFECTS_IN_ORDER, |_, state: &ModelState| state.violation.is_none()),
+            Property::always(ALL_END, |model: &JobModel, state: &ModelState| {
                 let mut actions = Vec::new();
-                model.actions(world, &mut actions);
-                let done = (0..N_JOBS).all(|job| world.has_ended(job));
+                model.actions(state, &mut actions);
+                let done = (0..N_JOBS).all(|job| state.has_ended(job));
                 !actions.is_empty()
-                    || (done && world.table.is_empty() && world.log.locks.is_empty())
+                    || (done && state.table.is_empty() && state.log.locks.is_empty())
             }),
-            Property::sometimes("all succeed that can", |_, world: &ModelState| {
-                let status = |job| world.log.jobs.get(&id(job)).map(|record| record.status());
+            Property::sometimes("all succeed that can", |_, state: &ModelState| {
+                let status = |job| state.log.jobs.get(&id(job)).map(|record| record.status());
                 status(0) == Some(JobStatus::Error)
                     && [1, 2].into_iter().all(|job| status(job) == Some(JobStatus::Success))
             }),
             Property::sometimes(
                 "a call of the old leader arrives late",
-                |_, world: &ModelState| {
-                    world.taken_over && !world.fenced && !world.effects.is_empty()
+                |_, state: &ModelState| {
+                    state.taken_over && !state.fenced && !state.effects.is_empty()
                 },
             ),
             Property::sometimes(
                 "two upgrade one lock and one is refused",
-                |_, world: &ModelState| {
-                    world.log.jobs.values().any(|job| {
+                |_, state: &ModelState| {
+                    state.log.jobs.values().any(|job| {
                         let fault = job.ops[0].fault.as_ref();
                         fault.is_some_and(|fault| fault.message.contains("upgrade"))
                     })
@@ -535,8 +535,8 @@ impl Model for JobModel {
         properties.extend(if self.has_late_message {
             late::properties()
         } else {
-            vec![Property::sometimes("one is canceled", |_, world: &ModelState| {
-                world.log.jobs.values().any(|job| job.status() == JobStatus::Canceled)
+            vec![Property::sometimes("one is canceled", |_, state: &ModelState| {
+                state.log.jobs.values().any(|job| job.status() == JobStatus::Canceled)
             })]
         });
         properties

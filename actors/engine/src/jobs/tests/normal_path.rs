@@ -15,10 +15,10 @@ fn a_job_runs_its_steps_in_order_and_returns_its_result() {
     driver.run();
     driver.check_ended();
     assert_eq!(
-        driver.world.executed_steps(Direction::Forward),
+        driver.nodes.executed_steps(Direction::Forward),
         ["1.0.0", "1.0.1", "1.0.2", "1.0.6"]
     );
-    assert_eq!(driver.world.executed_steps(Direction::Undo), [""; 0]);
+    assert_eq!(driver.nodes.executed_steps(Direction::Undo), [""; 0]);
     let outcome = driver.outcome();
     assert_eq!(outcome.ops, [(JobStatus::Success, Some("answer".into()), None)]);
     assert!(driver.log.state.instance_by_name(&instance_name(1)).is_some());
@@ -66,7 +66,7 @@ fn a_dry_run_stops_after_the_check() {
     let mut driver = Driver::new(vec![OpScript { common, ..OpScript::every_kind() }]);
     driver.run();
     driver.check_ended();
-    assert!(driver.world.sent.is_empty());
+    assert!(driver.nodes.sent.is_empty());
     assert!(driver.log.state.instances.is_empty());
     assert_eq!(driver.outcome().ops, [(JobStatus::Success, None, None)]);
 }
@@ -109,7 +109,7 @@ fn opcodes_run_in_order() {
     driver.run();
     driver.check_ended();
     assert_eq!(driver.record().status(), JobStatus::Success);
-    assert_eq!(driver.world.executed_steps(Direction::Forward), ["1.0.0", "1.2.0"]);
+    assert_eq!(driver.nodes.executed_steps(Direction::Forward), ["1.0.0", "1.2.0"]);
 }
 
 // covers: Q21
@@ -121,11 +121,11 @@ fn a_failed_opcode_fails_later_opcodes_and_keeps_earlier_results() {
         OpScript::new([create(3)]),
     ];
     let mut driver = Driver::new(ops);
-    driver.world.fail_step("1.1.1");
+    driver.nodes.fail_step("1.1.1");
     driver.run();
     driver.check_ended();
     let statuses: Vec<_> = driver.record().ops.iter().map(|op| op.status).collect();
     assert_eq!(statuses, [JobStatus::Success, JobStatus::Error, JobStatus::Error]);
-    assert_eq!(driver.world.executed_steps(Direction::Undo), ["1.1.1u", "1.1.0u"]);
-    assert_eq!(driver.world.disks, [0].into());
+    assert_eq!(driver.nodes.executed_steps(Direction::Undo), ["1.1.1u", "1.1.0u"]);
+    assert_eq!(driver.nodes.disks, [0].into());
 }

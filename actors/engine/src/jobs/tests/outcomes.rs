@@ -14,12 +14,12 @@ use super::script::{await_raft_member, create, wait, write};
 fn a_call_with_an_unknown_outcome_is_resent_with_the_same_id() {
     for fault in [NetworkFault::RequestLost, NetworkFault::ReplyLost] {
         let mut driver = Driver::with_steps([create(0)]);
-        driver.world.inject_faults("1.0.0", &[fault; 3]);
+        driver.nodes.inject_faults("1.0.0", &[fault; 3]);
         driver.run();
         driver.check_ended();
-        let sent: Vec<String> = driver.world.sent.iter().map(ToString::to_string).collect();
+        let sent: Vec<String> = driver.nodes.sent.iter().map(ToString::to_string).collect();
         assert_eq!(sent, ["1.0.0"; 4], "{fault:?}");
-        assert_eq!(driver.world.executed.len(), 1);
+        assert_eq!(driver.nodes.executed.len(), 1);
         assert_eq!(driver.delays_ms, [100, 200, 400]);
         assert_eq!(driver.record().status(), JobStatus::Success);
     }
@@ -28,7 +28,7 @@ fn a_call_with_an_unknown_outcome_is_resent_with_the_same_id() {
 #[test]
 fn retry_delays_grow_up_to_a_limit() {
     let mut driver = Driver::with_steps([write(0)]);
-    driver.world.inject_faults("1.0.0", &[NetworkFault::RequestLost; 9]);
+    driver.nodes.inject_faults("1.0.0", &[NetworkFault::RequestLost; 9]);
     driver.run();
     assert_eq!(driver.delays_ms, [100, 200, 400, 800, 1600, 3200, 5000, 5000, 5000]);
     assert_eq!(RETRY_DELAY_MAX.0, 5000);
@@ -37,24 +37,24 @@ fn retry_delays_grow_up_to_a_limit() {
 #[test]
 fn a_call_that_may_have_arrived_is_retried_when_it_cannot_be_sent() {
     let mut driver = Driver::with_steps([create(0)]);
-    driver.world.inject_faults(
+    driver.nodes.inject_faults(
         "1.0.0",
         &[NetworkFault::ReplyLost, NetworkFault::NotSent, NetworkFault::NotSent],
     );
     driver.run();
     driver.check_ended();
     assert_eq!(driver.record().status(), JobStatus::Success);
-    assert_eq!(driver.world.executed.len(), 1);
+    assert_eq!(driver.nodes.executed.len(), 1);
 }
 
 #[test]
 fn a_call_that_fails_after_its_answer_was_lost_is_rolled_back() {
     let mut driver = Driver::with_steps([create(0)]);
-    driver.world.fail_step("1.0.0");
-    driver.world.inject_faults("1.0.0", &[NetworkFault::ReplyLost]);
+    driver.nodes.fail_step("1.0.0");
+    driver.nodes.inject_faults("1.0.0", &[NetworkFault::ReplyLost]);
     driver.run();
     driver.check_ended();
-    assert_eq!(driver.world.executed_steps(Direction::Undo), ["1.0.0u"]);
+    assert_eq!(driver.nodes.executed_steps(Direction::Undo), ["1.0.0u"]);
 }
 
 #[test]
@@ -132,9 +132,9 @@ fn a_step_that_may_fail_stops_retrying_a_dead_node() {
     let mut may_fail = create(0);
     may_fail.may_fail = true;
     let mut driver = Driver::with_steps([may_fail, create(1)]);
-    driver.world.inject_faults("1.0.0", &[NetworkFault::RequestLost; 20]);
+    driver.nodes.inject_faults("1.0.0", &[NetworkFault::RequestLost; 20]);
     driver.run();
     driver.check_ended();
     assert_eq!(driver.record().status(), JobStatus::Success);
-    assert_eq!(driver.world.sent.iter().filter(|step| step.seq == 0).count(), 7);
+    assert_eq!(driver.nodes.sent.iter().filter(|step| step.seq == 0).count(), 7);
 }

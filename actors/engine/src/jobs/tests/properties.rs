@@ -130,15 +130,15 @@ fn step_name(step: (usize, usize, bool)) -> String {
 fn run_scenario(scenario: &Scenario) -> Driver {
     let mut driver = Driver::new(script(scenario));
     for step in &scenario.failing_steps {
-        driver.world.fail_step(&step_name(*step));
+        driver.nodes.fail_step(&step_name(*step));
     }
     for (step, faults) in &scenario.network_faults {
-        driver.world.inject_faults(&step_name(*step), faults);
+        driver.nodes.inject_faults(&step_name(*step), faults);
     }
     driver.crashes = scenario.crashes.clone();
     driver.cancels = scenario.cancels.clone();
     driver.diverges = scenario.diverges;
-    driver.world.n_install_failures = scenario.n_install_failures;
+    driver.nodes.n_install_failures = scenario.n_install_failures;
     driver.run();
     driver
 }
@@ -149,7 +149,7 @@ fn check_rollbacks(driver: &Driver, script: &[OpScript]) {
     for (op_idx, (op, script)) in driver.record().ops.iter().zip(script).enumerate() {
         let executed_seqs = |direction| {
             let executed =
-                driver.world.executed.iter().filter(move |step| {
+                driver.nodes.executed.iter().filter(move |step| {
                     step.op_idx as usize == op_idx && step.direction == direction
                 });
             executed.map(|step| step.seq).collect::<Vec<u32>>()
@@ -170,7 +170,7 @@ fn check_rollbacks(driver: &Driver, script: &[OpScript]) {
 }
 
 /// Checks that exactly the instances and disks of the successful opcodes exist.
-fn check_world(driver: &Driver, scenario: &Scenario) {
+fn check_nodes(driver: &Driver, scenario: &Scenario) {
     let mut disks = BTreeSet::new();
     let mut n_instances = 0..=0;
     for (op_idx, (op, (_, kinds))) in driver.record().ops.iter().zip(&scenario.ops).enumerate() {
@@ -188,7 +188,7 @@ fn check_world(driver: &Driver, scenario: &Scenario) {
         }
     }
     // A disk may be missing only if its step may fail and the call was never sent.
-    let missing: BTreeSet<u32> = disks.difference(&driver.world.disks).copied().collect();
+    let missing: BTreeSet<u32> = disks.difference(&driver.nodes.disks).copied().collect();
     for index in &missing {
         let op_idx = (index / 10) as usize;
         let seq = (index % 10) as usize;
@@ -196,7 +196,7 @@ fn check_world(driver: &Driver, scenario: &Scenario) {
         let never_sent = faults.is_some_and(|faults| faults[0] == NetworkFault::NotSent);
         assert!(scenario.ops[op_idx].1[seq].1 && never_sent, "disk {index} is lost");
     }
-    assert!(driver.world.disks.is_subset(&disks), "left behind: {:?}", driver.world.disks);
+    assert!(driver.nodes.disks.is_subset(&disks), "left behind: {:?}", driver.nodes.disks);
     let n_actual = driver.log.state.instances.len();
     assert!(n_instances.contains(&n_actual), "{n_actual} instances, not {n_instances:?}");
 }
@@ -216,7 +216,7 @@ proptest! {
         prop_assert_eq!(driver.n_abandoned, 0);
         prop_assert!(driver.n_ended <= 1);
         check_rollbacks(&driver, &script(&scenario));
-        check_world(&driver, &scenario);
+        check_nodes(&driver, &scenario);
     }
 
     #[test]

@@ -52,8 +52,8 @@ fn a_rejected_change_rolls_back_the_earlier_steps() {
     let mut driver = Driver::with_steps([create(0), add(1), create(1), mark(1, 99), create(2)]);
     driver.run();
     driver.check_ended();
-    assert_eq!(driver.world.executed_steps(Direction::Forward), ["1.0.0", "1.0.2"]);
-    assert_eq!(driver.world.executed_steps(Direction::Undo), ["1.0.2u", "1.0.0u"]);
+    assert_eq!(driver.nodes.executed_steps(Direction::Forward), ["1.0.0", "1.0.2"]);
+    assert_eq!(driver.nodes.executed_steps(Direction::Undo), ["1.0.2u", "1.0.0u"]);
     assert!(driver.log.state.instances.is_empty());
     let fault = driver.record().ops[0].fault.clone().expect("failed");
     assert!(fault.message.ends_with("retry the operation") && fault.retryable, "{fault:?}");
@@ -78,8 +78,8 @@ fn a_call_is_not_sent_if_its_intent_is_rejected() {
     driver.run();
     driver.check_ended();
     assert_eq!(driver.n_abandoned, 0);
-    assert_eq!(driver.world.executed_steps(Direction::Undo), ["1.0.0u"]);
-    assert!(!driver.world.sent.iter().any(|step| step.seq == 1));
+    assert_eq!(driver.nodes.executed_steps(Direction::Undo), ["1.0.0u"]);
+    assert!(!driver.nodes.sent.iter().any(|step| step.seq == 1));
 }
 
 impl Driver {
@@ -102,7 +102,7 @@ fn an_opcode_with_too_many_steps_is_rolled_back() {
     driver.check_ended();
     assert_eq!(driver.n_abandoned, 0);
     assert_eq!(driver.record().status(), JobStatus::Error);
-    assert_eq!(driver.world.executed_steps(Direction::Undo), ["1.0.0u"]);
+    assert_eq!(driver.nodes.executed_steps(Direction::Undo), ["1.0.0u"]);
 }
 
 #[test]
@@ -113,7 +113,7 @@ fn a_rejected_result_fails_the_opcode() {
     driver.run();
     driver.check_ended();
     assert_eq!(driver.outcome().ops, [(JobStatus::Error, None, Some("too large".into()))]);
-    assert!(driver.world.disks.is_empty(), "not rolled back");
+    assert!(driver.nodes.disks.is_empty(), "not rolled back");
 }
 
 #[test]
@@ -128,8 +128,8 @@ fn oversized_node_output_does_not_block_the_job() {
     {
         let mut driver = Driver::with_steps([create(0), create(1), create(2)]);
         driver.entry_bytes_max = ENTRY_BYTES_MAX;
-        driver.world.fail_step("1.0.2");
-        driver.world.set_result(step, result.clone());
+        driver.nodes.fail_step("1.0.2");
+        driver.nodes.set_result(step, result.clone());
         driver.run();
         driver.check_ended();
         assert_eq!(driver.n_abandoned, 0);
@@ -146,7 +146,7 @@ fn an_oversized_plan_fails_the_opcode() {
     driver.run();
     driver.check_ended();
     assert_eq!(driver.n_abandoned, 0);
-    assert!(driver.world.sent.is_empty());
+    assert!(driver.nodes.sent.is_empty());
     let fault = driver.record().ops[0].fault.clone().expect("failed");
     assert_eq!(fault.message, "the entry is too large");
 }
@@ -154,7 +154,7 @@ fn an_oversized_plan_fails_the_opcode() {
 #[test]
 fn a_rejected_undo_record_ends_the_opcode() {
     let mut driver = Driver::with_steps([create(0), create(1)]);
-    driver.world.fail_step("1.0.1");
+    driver.nodes.fail_step("1.0.1");
     let refused = || JobEvent::Committed(Err(Fault::new(FaultCode::InternalError, "no such step")));
     driver.run_until_commit(|fact| matches!(fact, crate::state::JobFact::UndoEnded { .. }));
     driver.feed(refused());
@@ -169,8 +169,8 @@ fn a_rejected_undo_record_ends_the_opcode() {
 fn a_node_that_claims_to_follow_another_master_does_not_block_the_job() {
     for step in ["1.0.1", "1.0.0u"] {
         let mut driver = Driver::with_steps([create(0), create(1), create(2)]);
-        driver.world.fail_step("1.0.2");
-        driver.world.fence_step(step);
+        driver.nodes.fail_step("1.0.2");
+        driver.nodes.fence_step(step);
         driver.run();
         driver.check_ended();
         assert_eq!(driver.n_abandoned, 1, "the log confirms the attempt once");
@@ -187,7 +187,7 @@ fn an_abandoned_call_is_rolled_back() {
     driver.run();
     driver.check_ended();
     assert_eq!(
-        driver.world.executed_steps(Direction::Undo),
+        driver.nodes.executed_steps(Direction::Undo),
         ["1.0.0u"],
         "it may have had its effect"
     );
@@ -204,7 +204,7 @@ fn an_abandoned_call_that_may_have_settled_is_not_rolled_back() {
     driver.feed(JobEvent::CallEnded(CallEnd::Abandoned(fault)));
     driver.run();
     driver.check_ended();
-    assert_eq!(driver.world.executed_steps(Direction::Undo), [""; 0]);
+    assert_eq!(driver.nodes.executed_steps(Direction::Undo), [""; 0]);
 }
 
 /// The machine was powered off after the call had been sent once.
@@ -221,7 +221,7 @@ fn a_call_that_may_have_settled_before_power_off_is_not_rolled_back() {
     driver.feed(JobEvent::CallEnded(CallEnd::NodeOff(fault(FaultCode::NotDelivered))));
     driver.run();
     driver.check_ended();
-    assert_eq!(driver.world.executed_steps(Direction::Undo), [""; 0]);
+    assert_eq!(driver.nodes.executed_steps(Direction::Undo), [""; 0]);
 }
 
 #[test]
@@ -233,7 +233,7 @@ fn a_timed_out_call_is_resent_unless_the_step_may_fail() {
         driver.feed(JobEvent::CallEnded(CallEnd::TimedOut(fault)));
         driver.run();
         driver.check_ended();
-        assert_eq!(driver.world.sent.len(), usize::from(!may_fail), "asked again");
+        assert_eq!(driver.nodes.sent.len(), usize::from(!may_fail), "asked again");
     }
 }
 
@@ -274,7 +274,7 @@ fn a_job_placed_again_while_its_old_actor_lives_runs_once() {
     driver.run();
     driver.check_ended();
     assert_eq!(driver.n_abandoned, 1);
-    assert_eq!(driver.world.executed_steps(Direction::Forward), ["1.0.0", "1.0.1"]);
+    assert_eq!(driver.nodes.executed_steps(Direction::Forward), ["1.0.0", "1.0.1"]);
     assert_eq!(driver.record().status(), JobStatus::Success);
 }
 
@@ -288,7 +288,7 @@ fn a_job_that_ended_in_the_log_releases_its_locks() {
     driver.run();
     driver.check_ended();
     assert_eq!((driver.n_ended, driver.n_abandoned), (1, 0));
-    assert!(driver.world.sent.is_empty());
+    assert!(driver.nodes.sent.is_empty());
 }
 
 #[test]
@@ -305,7 +305,7 @@ fn a_job_that_no_longer_exists_releases_its_locks() {
 fn a_failure_does_not_affect_other_jobs() {
     let mut driver = Driver::with_steps([create(0)]);
     let other = driver.log.submit(NewJob { ..new_job(1) });
-    driver.world.fail_step("1.0.0");
+    driver.nodes.fail_step("1.0.0");
     driver.run();
     assert_eq!(other, JobId(2));
     assert!(driver.log.state.unfinished.contains(&other));

@@ -18,28 +18,28 @@ fn diverged(driver: &Driver) -> bool {
 #[test]
 fn a_node_with_an_open_call_gets_the_master_term_first() {
     let mut driver = Driver::with_steps([create(0), create(1)]);
-    driver.world.inject_faults("1.0.1", &[NetworkFault::ReplyLost]);
+    driver.nodes.inject_faults("1.0.1", &[NetworkFault::ReplyLost]);
     driver.run_until(|effect| {
         matches!(effect, JobEffect::SetWaitReason(Some(WaitReason::Retry { .. })))
     });
     driver.crash();
-    let n_sent = driver.world.sent.len();
+    let n_sent = driver.nodes.sent.len();
     let install = driver.run_until(|effect| matches!(effect, JobEffect::InstallTerm { .. }));
     assert!(matches!(install, JobEffect::InstallTerm { step, .. } if step.to_string() == "1.0.1"));
-    assert_eq!(driver.world.sent.len(), n_sent);
+    assert_eq!(driver.nodes.sent.len(), n_sent);
 }
 
 #[test]
 fn a_result_that_the_node_knows_is_taken_without_calling_again() {
     let mut driver = Driver::with_steps([create(0), write(0)]);
-    driver.world.inject_faults("1.0.0", &[NetworkFault::ReplyLost]);
+    driver.nodes.inject_faults("1.0.0", &[NetworkFault::ReplyLost]);
     driver.run_until(|effect| {
         matches!(effect, JobEffect::SetWaitReason(Some(WaitReason::Retry { .. })))
     });
     driver.crash();
     driver.run();
     driver.check_ended();
-    let sent: Vec<String> = driver.world.sent.iter().map(ToString::to_string).collect();
+    let sent: Vec<String> = driver.nodes.sent.iter().map(ToString::to_string).collect();
     assert_eq!(sent, ["1.0.0", "1.0.1"]);
 }
 
@@ -48,7 +48,7 @@ fn an_unresponsive_node_is_retried_with_backoff() {
     let mut driver = Driver::with_steps([create(0)]);
     driver.run_until_call();
     driver.crash();
-    driver.world.n_install_failures = 8;
+    driver.nodes.n_install_failures = 8;
     driver.run();
     driver.check_ended();
     assert_eq!(driver.delays_ms, [100, 200, 400, 800, 1600, 3200, 5000, 5000]);
@@ -60,7 +60,7 @@ fn a_job_keeps_its_locks_while_its_node_does_not_answer() {
     let mut driver = Driver::with_steps([create(0)]);
     driver.run_until_call();
     driver.crash();
-    driver.world.n_install_failures = 1;
+    driver.nodes.n_install_failures = 1;
     let waits = driver.run_until(|effect| matches!(effect, JobEffect::SetWaitReason(Some(_))));
     assert_eq!(
         waits,
@@ -75,7 +75,7 @@ fn a_call_that_an_old_leader_may_have_sent_is_retried() {
     let mut driver = Driver::with_steps([create(0)]);
     driver.run_until_call();
     driver.crash();
-    driver.world.inject_faults("1.0.0", &[NetworkFault::NotSent, NetworkFault::NotSent]);
+    driver.nodes.inject_faults("1.0.0", &[NetworkFault::NotSent, NetworkFault::NotSent]);
     driver.run();
     driver.check_ended();
     assert_eq!(driver.record().status(), JobStatus::Success);
@@ -93,8 +93,8 @@ fn a_job_that_has_not_begun_starts_over() {
 #[test]
 fn an_open_undo_is_resolved_first() {
     let mut driver = Driver::with_steps([create(0), create(1)]);
-    driver.world.fail_step("1.0.1");
-    driver.world.inject_faults("1.0.1u", &[NetworkFault::ReplyLost]);
+    driver.nodes.fail_step("1.0.1");
+    driver.nodes.inject_faults("1.0.1u", &[NetworkFault::ReplyLost]);
     driver.run_until(|effect| {
         matches!(effect, JobEffect::SetWaitReason(Some(WaitReason::Retry { .. })))
     });
@@ -104,20 +104,20 @@ fn an_open_undo_is_resolved_first() {
     driver.crash();
     driver.run();
     driver.check_ended();
-    assert_eq!(driver.world.executed_steps(Direction::Undo), ["1.0.1u", "1.0.0u"]);
+    assert_eq!(driver.nodes.executed_steps(Direction::Undo), ["1.0.1u", "1.0.0u"]);
 }
 
 #[test]
 fn a_rollback_never_consults_the_logical_unit() {
     let mut driver = Driver::with_steps([create(0), create(1)]);
-    driver.world.fail_step("1.0.1");
+    driver.nodes.fail_step("1.0.1");
     driver.run_until_commit(|fact| matches!(fact, JobFact::UndoEnded { .. }));
     driver.diverges = true;
     driver.crash();
     driver.run();
     driver.check_ended();
     assert!(!diverged(&driver), "the unit was asked");
-    assert!(driver.world.disks.is_empty());
+    assert!(driver.nodes.disks.is_empty());
 }
 
 #[test]
@@ -141,8 +141,8 @@ fn a_diverged_replay_rolls_back_the_journaled_steps() {
     driver.run();
     driver.check_ended();
     assert!(diverged(&driver));
-    assert_eq!(driver.world.executed_steps(Direction::Undo), ["1.0.0u"]);
-    assert!(driver.log.state.instances.is_empty() && driver.world.disks.is_empty());
+    assert_eq!(driver.nodes.executed_steps(Direction::Undo), ["1.0.0u"]);
+    assert!(driver.log.state.instances.is_empty() && driver.nodes.disks.is_empty());
 }
 
 #[test]
@@ -150,7 +150,7 @@ fn a_diverged_replay_finishes_the_open_call_before_rolling_back() {
     for faults in [&[][..], &[NetworkFault::RequestLost], &[NetworkFault::ReplyLost]] {
         // The open call has no undo, so the rollback alone would not wait for it.
         let mut driver = Driver::with_steps([create(0), write(0), create(1)]);
-        driver.world.inject_faults("1.0.1", faults);
+        driver.nodes.inject_faults("1.0.1", faults);
         driver.run_until(|effect| match effect {
             JobEffect::Call { step, .. } => step.seq == 1 && faults.is_empty(),
             JobEffect::SetWaitReason(Some(WaitReason::Retry { .. })) => true,
@@ -161,7 +161,7 @@ fn a_diverged_replay_finishes_the_open_call_before_rolling_back() {
         driver.run();
         driver.check_ended();
         assert!(diverged(&driver), "{faults:?}");
-        let executed: Vec<String> = driver.world.executed.iter().map(ToString::to_string).collect();
+        let executed: Vec<String> = driver.nodes.executed.iter().map(ToString::to_string).collect();
         assert_eq!(executed, ["1.0.0", "1.0.1", "1.0.0u"], "{faults:?}");
     }
 }
@@ -182,18 +182,18 @@ fn a_diverged_replay_in_the_second_opcode_keeps_the_first() {
     driver.check_ended();
     let statuses: Vec<_> = driver.record().ops.iter().map(|op| op.status).collect();
     assert_eq!(statuses, [JobStatus::Success, JobStatus::Error, JobStatus::Error]);
-    assert_eq!(driver.world.disks, [0].into());
+    assert_eq!(driver.nodes.disks, [0].into());
 }
 
 #[test]
 fn a_failure_rolls_back_even_if_the_rollback_was_not_committed() {
     let mut driver = Driver::with_steps([create(0)]);
-    driver.world.fail_step("1.0.0");
+    driver.nodes.fail_step("1.0.0");
     driver.run_until_commit(|fact| matches!(fact, JobFact::RollingBack { .. }));
     driver.crash();
     driver.run();
     driver.check_ended();
-    assert_eq!(driver.world.executed_steps(Direction::Undo), ["1.0.0u"]);
+    assert_eq!(driver.nodes.executed_steps(Direction::Undo), ["1.0.0u"]);
 }
 
 #[test]

@@ -26,14 +26,14 @@ fn a_failure_at_any_step_rolls_back_in_reverse_order() {
     let cases: [(u32, &[u32]); 4] = [(0, &[0]), (1, &[1, 0]), (2, &[1, 0]), (6, &[6, 3, 1, 0])];
     for (seq, to_undo) in cases {
         let mut driver = Driver::new(vec![OpScript::every_kind()]);
-        driver.world.fail_step(&format!("1.0.{seq}"));
+        driver.nodes.fail_step(&format!("1.0.{seq}"));
         driver.run();
         driver.check_ended();
         let expected: Vec<(u32, bool)> = to_undo.iter().map(|seq| (*seq, true)).collect();
         assert_eq!(undo_results(&driver), expected, "after step {seq}");
         let calls = to_undo.iter().filter(|seq| **seq != 3).map(|seq| format!("1.0.{seq}u"));
-        assert_eq!(driver.world.executed_steps(Direction::Undo), calls.collect::<Vec<_>>());
-        assert!(driver.world.disks.is_empty());
+        assert_eq!(driver.nodes.executed_steps(Direction::Undo), calls.collect::<Vec<_>>());
+        assert!(driver.nodes.disks.is_empty());
         assert!(driver.log.state.instances.is_empty());
         let fault = Some("disk full".to_owned());
         assert_eq!(driver.outcome().ops, [(JobStatus::Error, None, fault)]);
@@ -44,8 +44,8 @@ fn a_failure_at_any_step_rolls_back_in_reverse_order() {
 fn a_failed_undo_is_logged_and_the_rollback_continues() {
     for failing in [0, 1, 6] {
         let mut driver = Driver::new(vec![OpScript::every_kind()]);
-        driver.world.fail_step("1.0.6");
-        driver.world.fail_step(&format!("1.0.{failing}u"));
+        driver.nodes.fail_step("1.0.6");
+        driver.nodes.fail_step(&format!("1.0.{failing}u"));
         driver.run();
         driver.check_ended();
         let expected = [6, 3, 1, 0].map(|seq| (seq, seq != failing));
@@ -66,11 +66,11 @@ fn a_rejected_config_undo_is_logged_and_the_rollback_continues() {
     // The state machine rejects this undo action, because the instance does not exist.
     bad_undo.undo = Some(mark_action(9, None));
     let mut driver = Driver::with_steps([create(0), bad_undo, create(1)]);
-    driver.world.fail_step("1.0.2");
+    driver.nodes.fail_step("1.0.2");
     driver.run();
     driver.check_ended();
     assert_eq!(driver.n_abandoned, 0);
-    assert_eq!(driver.world.executed_steps(Direction::Undo), ["1.0.2u", "1.0.0u"]);
+    assert_eq!(driver.nodes.executed_steps(Direction::Undo), ["1.0.2u", "1.0.0u"]);
     let messages = driver.log_lines();
     let warning =
         messages.iter().find(|line| line.starts_with("could not roll back 'add instance 1'"));
@@ -82,12 +82,12 @@ fn the_failure_of_an_optional_step_is_a_warning() {
     let mut may_fail = create(0);
     may_fail.may_fail = true;
     let mut driver = Driver::with_steps([may_fail, create(1)]);
-    driver.world.fail_step("1.0.0");
+    driver.nodes.fail_step("1.0.0");
     driver.run();
     driver.check_ended();
     assert_eq!(driver.record().status(), JobStatus::Success);
     assert!(driver.log_lines().contains(&"create disk 0: disk full".to_owned()));
-    assert!(driver.world.executed_steps(Direction::Undo).is_empty());
+    assert!(driver.nodes.executed_steps(Direction::Undo).is_empty());
 }
 
 #[test]
@@ -95,17 +95,17 @@ fn a_failed_optional_step_is_rolled_back_when_a_later_step_fails() {
     let mut may_fail = create(0);
     may_fail.may_fail = true;
     let mut driver = Driver::with_steps([may_fail, create(1)]);
-    driver.world.fail_step("1.0.0");
-    driver.world.fail_step("1.0.1");
+    driver.nodes.fail_step("1.0.0");
+    driver.nodes.fail_step("1.0.1");
     driver.run();
     driver.check_ended();
-    assert_eq!(driver.world.executed_steps(Direction::Undo), ["1.0.1u", "1.0.0u"]);
+    assert_eq!(driver.nodes.executed_steps(Direction::Undo), ["1.0.1u", "1.0.0u"]);
 }
 
 #[test]
 fn no_rollback_starts_if_no_step_has_an_undo() {
     let mut driver = Driver::with_steps([wait(), write(0)]);
-    driver.world.fail_step("1.0.1");
+    driver.nodes.fail_step("1.0.1");
     driver.run();
     driver.check_ended();
     assert!(!driver.facts().iter().any(|fact| matches!(fact, JobFact::RollingBack { .. })));
@@ -115,29 +115,29 @@ fn no_rollback_starts_if_no_step_has_an_undo() {
 #[test]
 fn a_call_that_was_never_sent_is_not_rolled_back() {
     let mut driver = Driver::with_steps([create(0), create(1)]);
-    driver.world.inject_faults("1.0.1", &[NetworkFault::NotSent]);
+    driver.nodes.inject_faults("1.0.1", &[NetworkFault::NotSent]);
     driver.run();
     driver.check_ended();
-    assert_eq!(driver.world.sent.len(), 3, "one retry too many: {:?}", driver.world.sent);
-    assert_eq!(driver.world.executed_steps(Direction::Undo), ["1.0.0u"]);
+    assert_eq!(driver.nodes.sent.len(), 3, "one retry too many: {:?}", driver.nodes.sent);
+    assert_eq!(driver.nodes.executed_steps(Direction::Undo), ["1.0.0u"]);
     assert_eq!(driver.outcome().ops[0].2.as_deref(), Some("not connected"));
 }
 
 #[test]
 fn nothing_is_rolled_back_if_the_first_call_was_never_sent() {
     let mut driver = Driver::with_steps([create(0)]);
-    driver.world.inject_faults("1.0.0", &[NetworkFault::NotSent]);
+    driver.nodes.inject_faults("1.0.0", &[NetworkFault::NotSent]);
     driver.run();
     driver.check_ended();
-    assert!(driver.world.executed.is_empty());
-    assert_eq!(driver.world.sent.len(), 1);
+    assert!(driver.nodes.executed.is_empty());
+    assert_eq!(driver.nodes.sent.len(), 1);
 }
 
 #[test]
 fn an_undo_is_retried_until_it_is_delivered() {
     let mut driver = Driver::with_steps([create(0), create(1)]);
-    driver.world.fail_step("1.0.1");
-    driver.world.inject_faults(
+    driver.nodes.fail_step("1.0.1");
+    driver.nodes.inject_faults(
         "1.0.0u",
         &[
             NetworkFault::NotSent,
@@ -148,7 +148,7 @@ fn an_undo_is_retried_until_it_is_delivered() {
     );
     driver.run();
     driver.check_ended();
-    assert!(driver.world.disks.is_empty());
+    assert!(driver.nodes.disks.is_empty());
     assert_eq!(driver.delays_ms, [100, 200, 400, 800]);
 }
 
@@ -157,7 +157,7 @@ fn a_wait_as_undo_action_does_nothing() {
     let mut step = wait();
     step.undo = Some(StepAction::Wait { duration: gantry_model::units::Millis(3) });
     let mut driver = Driver::with_steps([step, write(0)]);
-    driver.world.fail_step("1.0.1");
+    driver.nodes.fail_step("1.0.1");
     driver.run();
     driver.check_ended();
     assert_eq!(undo_results(&driver), [(0, true)]);
@@ -166,7 +166,7 @@ fn a_wait_as_undo_action_does_nothing() {
 #[test]
 fn a_failed_opcode_keeps_the_fault_code_of_its_cause() {
     let mut driver = Driver::with_steps([create(0)]);
-    driver.world.fail_step("1.0.0");
+    driver.nodes.fail_step("1.0.0");
     driver.run();
     let fault = driver.record().ops[0].fault.clone().expect("failed");
     assert_eq!(fault.code, FaultCode::EnvironmentError);

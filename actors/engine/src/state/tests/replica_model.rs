@@ -53,7 +53,7 @@ struct Report {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct World {
+struct ModelState {
     log: ReplicaSet,
     replicas: [Replica; 2],
     is_link_up: bool,
@@ -82,7 +82,7 @@ struct Replication {
     checks_revisions: bool,
 }
 
-impl World {
+impl ModelState {
     fn invalidate_reports(&mut self) {
         for report in self.in_flight.iter_mut().flatten() {
             report.is_obsolete = true;
@@ -127,10 +127,10 @@ impl World {
 }
 
 impl Model for Replication {
-    type State = World;
+    type State = ModelState;
     type Action = Action;
 
-    fn init_states(&self) -> Vec<World> {
+    fn init_states(&self) -> Vec<ModelState> {
         let log = ReplicaSet {
             instance: InstanceUuid(Uuid::nil()),
             writer: node_id(0),
@@ -142,7 +142,7 @@ impl Model for Replication {
         };
         let secondary = Replica { believes_connected: true, ..Replica::default() };
         let replicas = [Replica { role: Role::Primary, ..secondary }, secondary];
-        vec![World {
+        vec![ModelState {
             log,
             replicas,
             is_link_up: true,
@@ -152,23 +152,23 @@ impl Model for Replication {
         }]
     }
 
-    fn actions(&self, world: &World, actions: &mut Vec<Action>) {
+    fn actions(&self, state: &ModelState, actions: &mut Vec<Action>) {
         let mut allow = |is_possible: bool, action| actions.extend(is_possible.then_some(action));
-        let may_fail = world.n_faults < FAULTS_MAX;
-        let are_waiting = world
+        let may_fail = state.n_faults < FAULTS_MAX;
+        let are_waiting = state
             .replicas
             .iter()
             .all(|replica| replica.role != Role::Off && !replica.believes_connected);
         let is_split =
-            world.replicas.iter().all(|replica| replica.is_ahead || replica.role == Role::Primary);
-        allow(may_fail && world.is_link_up, Action::CutLink);
+            state.replicas.iter().all(|replica| replica.is_ahead || replica.role == Role::Primary);
+        allow(may_fail && state.is_link_up, Action::CutLink);
         allow(are_waiting && !is_split, Action::Resync);
-        for (side, replica) in world.replicas.iter().enumerate() {
+        for (side, replica) in state.replicas.iter().enumerate() {
             let is_on = replica.role != Role::Off;
-            let is_writer = world.log.writer == node_id(side);
+            let is_writer = state.log.writer == node_id(side);
             allow(is_on && may_fail, Action::PowerOff(side));
             allow(!is_on, Action::Boot(side));
-            allow(replica.believes_connected && !world.is_link_up, Action::Notice(side));
+            allow(replica.believes_connected && !state.is_link_up, Action::Notice(side));
             // While a replica believes it is connected, its writes wait for the peer.
             allow(
                 replica.role == Role::Primary && !replica.believes_connected,
@@ -177,10 +177,10 @@ impl Model for Replication {
             allow(replica.is_permitted, Action::Proceed(side));
             // DRBD drops a dead peer before the node can be marked offline.
             let is_peer_dead =
-                world.replicas[1 - side].role == Role::Off && !replica.believes_connected;
+                state.replicas[1 - side].role == Role::Off && !replica.believes_connected;
             allow(is_on && !is_writer && is_peer_dead, Action::FailOver(side));
             // A new report overwrites its slot, which models a lost report.
-            for slot in 0..world.in_flight.len() {
+            for slot in 0..state.in_flight.len() {
                 allow(is_on, Action::Send { side, slot, starts: false });
                 allow(
                     is_writer && replica.role == Role::Secondary,
@@ -188,50 +188,50 @@ impl Model for Replication {
                 );
             }
         }
-        actions.extend((0..world.in_flight.len()).map(Action::Deliver));
+        actions.extend((0..state.in_flight.len()).map(Action::Deliver));
     }
 
-    fn next_state(&self, world: &World, action: Action) -> Option<World> {
-        let mut world = world.clone();
+    fn next_state(&self, state: &ModelState, action: Action) -> Option<ModelState> {
+        let mut state = state.clone();
         match action {
             Action::CutLink => {
-                world.is_link_up = false;
-                world.n_faults += 1;
+                state.is_link_up = false;
+                state.n_faults += 1;
             }
             Action::Resync => {
-                world.is_link_up = true;
+                state.is_link_up = true;
                 for side in 0..2 {
-                    let role = if world.replicas[side].role == Role::Secondary {
+                    let role = if state.replicas[side].role == Role::Secondary {
                         Role::Secondary
                     } else {
                         Role::Primary
                     };
-                    world.replicas[side] =
+                    state.replicas[side] =
                         Replica { role, believes_connected: true, ..Replica::default() };
-                    world.forget_requests(side);
+                    state.forget_requests(side);
                 }
             }
             Action::Notice(side) => {
-                let replica = &mut world.replicas[side];
+                let replica = &mut state.replicas[side];
                 replica.believes_connected = false;
                 if self.is_fenced && replica.role == Role::Primary {
                     replica.role = Role::Suspended;
                 }
                 // A promotion in progress sends a new request when it completes.
-                world.forget_requests(side);
+                state.forget_requests(side);
             }
             Action::PowerOff(side) => {
-                world.replicas[side].role = Role::Off;
-                world.replicas[side].believes_connected = false;
-                world.forget_requests(side);
-                world.is_link_up = false;
-                world.n_faults += 1;
+                state.replicas[side].role = Role::Off;
+                state.replicas[side].believes_connected = false;
+                state.forget_requests(side);
+                state.is_link_up = false;
+                state.n_faults += 1;
             }
-            Action::Boot(side) => world.replicas[side].role = Role::Secondary,
-            Action::Write(side) => world.replicas[side].is_ahead = true,
+            Action::Boot(side) => state.replicas[side].role = Role::Secondary,
+            Action::Write(side) => state.replicas[side].is_ahead = true,
             Action::Send { side, slot, starts } => {
-                let status = world.status(side, starts);
-                world.in_flight[slot] = Some(Report {
+                let status = state.status(side, starts);
+                state.in_flight[slot] = Some(Report {
                     side,
                     status,
                     is_obsolete: false,
@@ -239,34 +239,34 @@ impl Model for Replication {
                 });
             }
             Action::Deliver(slot) => {
-                let report = world.in_flight[slot].take()?;
-                world.deliver(report, self.checks_revisions);
+                let report = state.in_flight[slot].take()?;
+                state.deliver(report, self.checks_revisions);
             }
             Action::Proceed(side) => {
-                world.replicas[side].role = Role::Primary;
-                world.forget_requests(side);
+                state.replicas[side].role = Role::Primary;
+                state.forget_requests(side);
             }
             Action::FailOver(side) => {
-                world.log.hand_over(node_id(side), Handover::WithoutPeer, NOW).ok()?;
-                world.invalidate_reports();
-                world.has_failed_over = true;
+                state.log.hand_over(node_id(side), Handover::WithoutPeer, NOW).ok()?;
+                state.invalidate_reports();
+                state.has_failed_over = true;
             }
         }
-        Some(world)
+        Some(state)
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
-            Property::always(NO_LOSS, |_, world: &World| {
-                !(0..2).any(|side| world.lacks_writes(side))
+            Property::always(NO_LOSS, |_, state: &ModelState| {
+                !(0..2).any(|side| state.lacks_writes(side))
             }),
-            Property::always(COPY_KEPT, |_, world: &World| {
+            Property::always(COPY_KEPT, |_, state: &ModelState| {
                 (0..2)
-                    .filter(|side| world.lacks_writes(*side))
-                    .all(|side| world.log.own_writes_on(node_id(1 - side)).is_some())
+                    .filter(|side| state.lacks_writes(*side))
+                    .all(|side| state.log.own_writes_on(node_id(1 - side)).is_some())
             }),
-            Property::sometimes("a guest writes after a failover", |_, world: &World| {
-                world.has_failed_over && world.replicas[1].is_ahead
+            Property::sometimes("a guest writes after a failover", |_, state: &ModelState| {
+                state.has_failed_over && state.replicas[1].is_ahead
             }),
         ]
     }

@@ -77,17 +77,17 @@ impl ModelState {
 /// The situations that a check with late messages must reach.
 pub(super) fn properties() -> Vec<Property<JobModel>> {
     vec![
-        Property::sometimes("an entry of the old leader is late", |_, world: &ModelState| {
-            world.late.iter().any(|late| matches!(late, LateMessage::Entry { .. }))
+        Property::sometimes("an entry of the old leader is late", |_, state: &ModelState| {
+            state.late.iter().any(|late| matches!(late, LateMessage::Entry { .. }))
         }),
         Property::sometimes(
             "a request of a job that has ended is late",
-            |_, world: &ModelState| {
+            |_, state: &ModelState| {
                 let has_ended = |late: &LateMessage| match late {
-                    LateMessage::Locks { job, .. } => world.has_ended(*job),
+                    LateMessage::Locks { job, .. } => state.has_ended(*job),
                     LateMessage::Call(_) | LateMessage::Entry { .. } => false,
                 };
-                world.late.iter().any(has_ended)
+                state.late.iter().any(has_ended)
             },
         ),
     ]

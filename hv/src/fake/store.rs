@@ -45,7 +45,7 @@ pub enum FakeEffect {
     Resume,
 }
 
-/// A guest that exists on a node of the world.
+/// A guest that exists on one of the nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FakeGuestInfo {
     /// The name of the node that has the guest.
@@ -158,18 +158,18 @@ struct Inner {
 
 /// The state of the fake guests on all nodes. Clones share that state.
 #[derive(Clone)]
-pub struct FakeWorld {
+pub struct FakeGuestStore {
     inner: Arc<Inner>,
 }
 
-impl FakeWorld {
-    /// Creates a world in memory, for nodes that run in one process.
+impl FakeGuestStore {
+    /// Creates a store in memory, for nodes that run in one process.
     #[must_use]
     pub fn in_memory() -> Self {
         Self::with_store(RecordStore::in_memory(), Arc::new(Inline))
     }
 
-    /// Opens a world in a directory, for daemons that share a machine. Blocks. Changes by another
+    /// Opens a store in a directory, for daemons that share a machine. Blocks. Changes by another
     /// process cause no events until the guest is queried.
     ///
     /// # Errors
@@ -194,7 +194,7 @@ impl FakeWorld {
         Self { inner: Arc::new(inner) }
     }
 
-    /// Returns the fault injector for the effects on this world.
+    /// Returns the fault injector for the effects on this store.
     #[must_use]
     pub fn injector(&self) -> &Injector<FakeEffect> {
         &self.inner.injector
@@ -203,7 +203,7 @@ impl FakeWorld {
     /// Returns the recorded safety violations, oldest first.
     ///
     /// # Errors
-    /// `Io` or `NoThread` if the world's records cannot be accessed.
+    /// `Io` or `NoThread` if the store's records cannot be accessed.
     pub async fn violations(&self) -> Result<Vec<String>, HvError> {
         self.with_lock(|view| {
             let names = view.records.names("violation.")?;
@@ -215,7 +215,7 @@ impl FakeWorld {
     /// Returns all existing guests, sorted by instance and node.
     ///
     /// # Errors
-    /// `Io` or `NoThread` if the world's records cannot be accessed.
+    /// `Io` or `NoThread` if the store's records cannot be accessed.
     pub async fn running(&self) -> Result<Vec<FakeGuestInfo>, HvError> {
         self.with_lock(|view| {
             let names = view.records.names("guest.")?;
@@ -264,11 +264,11 @@ impl FakeWorld {
         let mut consoles = self.inner.consoles.lock();
         let hub = consoles.entry((node.to_owned(), instance)).or_insert_with(|| {
             // A strong reference would form a cycle.
-            let world = Arc::downgrade(&self.inner);
+            let guest_store = Arc::downgrade(&self.inner);
             let node = node.to_owned();
             ConsoleHub::with_handler(Arc::new(move |keys: &[u8]| {
-                if let Some(inner) = world.upgrade() {
-                    FakeWorld { inner }.press_keys(&node, instance, keys);
+                if let Some(inner) = guest_store.upgrade() {
+                    FakeGuestStore { inner }.press_keys(&node, instance, keys);
                 }
             }))
         });
@@ -277,7 +277,7 @@ impl FakeWorld {
 
     fn press_keys(&self, node: &str, instance: InstanceUuid, keys: &[u8]) {
         let pressed = self.inner.store.exclusive(|records| {
-            let mut view = LockedWorld { world: self, records };
+            let mut view = LockedStore { guest_store: self, records };
             keys.iter().try_for_each(|key| view.press_key(node, instance, *key))
         });
         if let Err(error) = pressed {
@@ -285,20 +285,23 @@ impl FakeWorld {
         }
     }
 
-    /// Runs `work` with exclusive access to the world.
+    /// Runs `work` with exclusive access to the store.
     pub(super) async fn with_lock<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&mut LockedWorld<'_, '_>) -> io::Result<T> + Send + 'static,
+        work: impl FnOnce(&mut LockedStore<'_, '_>) -> io::Result<T> + Send + 'static,
     ) -> Result<T, HvError> {
-        let world = self.clone();
+        let guest_store = self.clone();
         run_blocking(&*self.inner.blocking, move || {
-            world.inner.store.exclusive(|records| work(&mut LockedWorld { world: &world, records }))
+            guest_store
+                .inner
+                .store
+                .exclusive(|records| work(&mut LockedStore { guest_store: &guest_store, records }))
         })
         .await
         .map_err(|source| HvError::NoThread { source })?
         .map_err(|source| HvError::Io {
             attempt: "change",
-            path: "the fake world".into(),
+            path: "the fake guests".into(),
             source,
         })
     }
@@ -311,13 +314,13 @@ pub(super) enum Shutdown {
     ByHypervisor,
 }
 
-/// Exclusive access to the world.
-pub(super) struct LockedWorld<'w, 'r> {
-    world: &'w FakeWorld,
+/// Exclusive access to the store.
+pub(super) struct LockedStore<'w, 'r> {
+    guest_store: &'w FakeGuestStore,
     records: &'w mut Records<'r>,
 }
 
-impl LockedWorld<'_, '_> {
+impl LockedStore<'_, '_> {
     fn get<T: DeserializeOwned>(&self, name: &str) -> io::Result<Option<T>> {
         let Some(bytes) = self.records.get(name)? else { return Ok(None) };
         gantry_wire::decode(&bytes).map(Some).map_err(io::Error::other)
@@ -386,7 +389,7 @@ impl LockedWorld<'_, '_> {
 
     pub(super) fn record_violation(&mut self, text: &str) -> io::Result<()> {
         let number = self.records.names("violation.")?.len();
-        tracing::error!(text, "a violation in the fake world");
+        tracing::error!(text, "a violation in a fake backend");
         self.put(&format!("violation.{number:08}"), &text.to_owned())
     }
 
@@ -405,7 +408,7 @@ impl LockedWorld<'_, '_> {
     pub(super) fn put_guest(&mut self, node: &str, guest: FakeGuest) -> io::Result<()> {
         let instance = guest.spec.instance;
         self.put(&guest_key(node, instance), &guest)?;
-        let mut consoles = self.world.inner.consoles.lock();
+        let mut consoles = self.guest_store.inner.consoles.lock();
         consoles.remove(&(node.to_owned(), instance));
         Ok(())
     }
@@ -473,7 +476,7 @@ impl LockedWorld<'_, '_> {
             let other = newest.node;
             let later = newest.epoch;
             self.record_violation(&format!(
-                "guest {instance} goes on with epoch {epoch} on {node} after epoch {later} on \
+                "guest {instance} resumed epoch {epoch} on {node} after epoch {later} on \
                  {other}"
             ))?;
         }
@@ -489,7 +492,7 @@ impl LockedWorld<'_, '_> {
     }
 
     fn print_to_console(&self, node: &str, instance: InstanceUuid, line: &str) {
-        self.world.console(node, instance).push_output(format!("{line}\r\n").as_bytes());
+        self.guest_store.console(node, instance).push_output(format!("{line}\r\n").as_bytes());
     }
 
     pub(super) fn reset(
@@ -557,7 +560,7 @@ impl LockedWorld<'_, '_> {
         let Some(guest) = self.guest(node, instance)? else { return Ok(()) };
         let epoch = guest.spec.epoch;
         let executed = guest.started;
-        let watcher = self.world.subscription(node);
+        let watcher = self.guest_store.subscription(node);
         let reported = watcher.as_ref().is_some_and(|watch| watch.is_attached(instance));
         self.put(&exit_key(node, instance), &FakeExit { epoch, executed, reported })?;
         self.records.remove(&guest_key(node, instance))?;
@@ -577,7 +580,7 @@ impl LockedWorld<'_, '_> {
         if let Some(watch) = watcher {
             watch.detach(instance);
         }
-        let mut consoles = self.world.inner.consoles.lock();
+        let mut consoles = self.guest_store.inner.consoles.lock();
         if let Some(hub) = consoles.remove(&(node.to_owned(), instance)) {
             hub.close();
         }
@@ -592,7 +595,7 @@ impl LockedWorld<'_, '_> {
         change: GuestChange,
     ) {
         if let Some(watch) =
-            self.world.subscription(node).filter(|watch| watch.is_attached(instance))
+            self.guest_store.subscription(node).filter(|watch| watch.is_attached(instance))
         {
             watch.push(instance, epoch, change);
         }

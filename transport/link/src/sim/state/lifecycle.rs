@@ -4,7 +4,7 @@ use gantry_wire::{BootId, NodeId};
 use tokio::time::Instant;
 
 use super::{
-    CloseReason, Connection, Event, LossCause, NodePair, Packet, Payload, SideState, World,
+    CloseReason, Connection, Event, LossCause, NetworkState, NodePair, Packet, Payload, SideState,
 };
 use crate::contract::{Certainty, PeerEvent};
 use crate::frame::Lane;
@@ -12,7 +12,7 @@ use crate::limits::{BACKOFF_INITIAL, BACKOFF_MAX};
 use crate::sim::process::Process;
 use crate::sim::trace::TraceKind;
 
-impl World {
+impl NetworkState {
     // ---- connecting -----------------------------------------------------------------------
 
     /// Starts dialing unless a dial is already in progress.

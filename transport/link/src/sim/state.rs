@@ -128,7 +128,7 @@ pub(super) struct ReplyRoute {
     pub(super) killed: CancellationToken,
 }
 
-pub(super) struct World {
+pub(super) struct NetworkState {
     config: SimConfig,
     rng: SimRng,
     start: Instant,
@@ -146,7 +146,7 @@ pub(super) struct World {
     pub(super) trace: Trace,
 }
 
-impl World {
+impl NetworkState {
     pub(super) fn new(seed: u64, config: SimConfig, now: Instant) -> Self {
         Self {
             config,

@@ -192,10 +192,10 @@ impl FakeStore {
             this.inner.store.exclusive(|records| work(&mut Transaction { records, syncs_paused }))
         })
         .await
-        .map_err(|source| StorageError::NoThread { attempt: "change the fake world", source })?
+        .map_err(|source| StorageError::NoThread { attempt: "change the fake disks", source })?
         .map_err(|source| StorageError::Io {
             attempt: "change",
-            path: "the fake world".into(),
+            path: "the fake disks".into(),
             source,
         })
     }
@@ -252,7 +252,7 @@ impl Transaction<'_, '_> {
 
     pub(super) fn record_violation(&mut self, text: &str) -> io::Result<()> {
         let number = self.records.names("violation.")?.len();
-        tracing::error!(text, "a violation in the fake world");
+        tracing::error!(text, "a violation in a fake backend");
         self.put(&format!("violation.{number:08}"), &text.to_owned())
     }
 
