@@ -36,7 +36,8 @@ pub(crate) async fn run(
     let output = env.programs.run(command).await.map_err(|error| match error {
         CommandError::TimedOut { stdout_tail, .. } => {
             let seconds = timeout.as_secs();
-            to_fault(format!("the command was killed after {seconds} s; it said: {stdout_tail:?}"))
+            let text = format!("the command was killed after {seconds} s; output: {stdout_tail:?}");
+            to_fault(text)
         }
         error => Fault::from_error(FaultCode::EnvironmentError, "run the command", &error),
     })?;

@@ -230,8 +230,8 @@ pub fn next(op: &OpCode, plan: &PlanRecord, done: &[StepRecord]) -> Result<NextS
 /// `LuDiverged` if the plan cannot be decoded, `InternalError` if there are more than `STEPS_MAX`
 /// steps, or the fault of [`LogicalUnit::result`].
 pub fn planned_steps(op: &OpCode, plan: &PlanRecord) -> Result<Vec<Step>, Fault> {
-    let steps =
-        catch_unit_panic(op, "course", || on_opcode!(op, unit => unit_planned_steps(unit, plan)))?;
+    let call = || on_opcode!(op, unit => unit_planned_steps(unit, plan));
+    let steps = catch_unit_panic(op, "planned steps", call)?;
     let Some(steps) = steps else {
         let text = format!("{} has more than {STEPS_MAX} steps", op.summary());
         return Err(Fault::new(FaultCode::InternalError, text));

@@ -37,7 +37,7 @@ pub struct GlobalArgs {
     pub json: bool,
 }
 
-/// Urgency as it is typed (Q30).
+/// The priority of a job, as given on the command line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Priority {
     /// After all other jobs (10).

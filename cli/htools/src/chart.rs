@@ -63,7 +63,7 @@ impl Chart<'_> {
     ) -> Result<(), CommandError> {
         let Some(path) = path else { return Ok(()) };
         std::fs::write(path, self.draw()).map_err(|error| file_error("write", path, error))?;
-        ctx.warn(&format!("The picture has been written to file '{}'", path.display()))
+        ctx.warn(&format!("The chart has been written to file '{}'", path.display()))
     }
 
     fn row_height(&self) -> usize {

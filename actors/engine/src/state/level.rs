@@ -82,7 +82,7 @@ impl Command {
             Self::ChangePriority { .. } => "changing the priority of a job",
             Self::RaiseLevel { .. } => "raising the state level",
             #[cfg(feature = "next-version")]
-            Self::NextVersionTest { .. } => "a trial",
+            Self::NextVersionTest { .. } => "a test command",
         }
     }
 

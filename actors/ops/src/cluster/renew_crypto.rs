@@ -141,7 +141,7 @@ impl LogicalUnit for ClusterRenewCrypto {
 
 fn trust_step(plan: &Plan, node: &Member, bundle: &str, what: &str) -> Step {
     let call = |bundle: &str| StepAction::call(node.uuid, NodeTrust { bundle: bundle.to_owned() });
-    let name = format!("node {} believes {what}", node.name);
+    let name = format!("node {} trusts {what}", node.name);
     let line = plan.verbose.then(|| format!("  {name}"));
     Step::new(name, call(bundle))
         .undone_by(call(&plan.signing.certificate))

@@ -146,7 +146,7 @@ impl LogicalUnit for InstanceMultiAlloc {
                 Some(Err(reason)) => {
                     plan.jobs
                         .lines
-                        .push(format!(" - WARNING: No place for instance {name}: {reason}"));
+                        .push(format!(" - WARNING: No node can take instance {name}: {reason}"));
                     plan.failed.push(name);
                     continue;
                 }

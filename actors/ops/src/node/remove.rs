@@ -100,7 +100,7 @@ impl LogicalUnit for NodeRemove {
         let lost = plan
             .lost_disks
             .iter()
-            .map(|disk| format!(" - WARNING: Detached disk {disk} is given up"));
+            .map(|disk| format!(" - WARNING: Detached disk {disk} is abandoned"));
         let lines: Vec<String> = lines.into_iter().flatten().chain(lost).collect();
         let mut steps = vec![
             Step::new(format!("tell node {name} to leave"), leave).may_fail(),

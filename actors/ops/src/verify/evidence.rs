@@ -217,7 +217,7 @@ impl HealthCheckRecord {
             }
             _ => Err(ExaminationFailure {
                 code: Code::NodeRpc,
-                reason: "it answered another question".to_owned(),
+                reason: "it answered another query".to_owned(),
             }),
         };
         let mut disks = BTreeMap::new();

@@ -373,10 +373,10 @@ pub(super) fn check_placement(
                     ),
                 ),
                 None => (
-                    "if it fails, the other nodes have no room for its instances".to_owned(),
+                    "if it fails, the other nodes lack the capacity for its instances".to_owned(),
                     format!(
                         "run {}; if that is not enough, migrate instances so that one node has \
-                         room for the largest, or add a node",
+                         space for the largest, or add a node",
                         balance()
                     ),
                 ),

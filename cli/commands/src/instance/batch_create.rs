@@ -91,6 +91,6 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     if failed.is_empty() {
         return Ok(());
     }
-    let text = format!("Failure: there is no place for {}", failed.join(", "));
+    let text = format!("Failure: no node can take {}", failed.join(", "));
     Err(CommandError::new(CommandErrorKind::Failed, Failure::Message(text)))
 }

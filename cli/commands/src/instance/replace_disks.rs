@@ -38,7 +38,7 @@ pub(crate) struct Args {
         value_parser = gantry_framework::parse::number::whole_number::<u32>(
             0, 15, "a number from 0 to 15"))]
     disks: Vec<u32>,
-    /// Remove the old storage before the copy, for example because there is no room for both
+    /// Remove the old storage before the copy, for example because there is no space for both
     #[arg(long)]
     early_release: bool,
     /// Use the new node even if the policy of its group does not allow the instance

@@ -173,6 +173,6 @@ async fn wait_for_console_line(
             return Ok(ConsoleMatch { text: line.trim().to_owned(), seen });
         }
     }
-    let text = format!("{name} did not say {pattern:?} within {BOOT_TIMEOUT:?}; it said {seen:?}");
+    let text = format!("{name} did not print {pattern:?} within {BOOT_TIMEOUT:?}, only {seen:?}");
     Err(DaemonError::Input(text))
 }

@@ -156,7 +156,7 @@ impl KvmHypervisor {
         let nodes = guest.block_nodes().await?;
         let disk_node = current_disk_node(&record, *disk)?;
         let [filter_node, image_node, scratch] =
-            ["guard", "view", "old"].map(|role| aux_node_name(role, *disk));
+            ["cbw", "snap", "temp"].map(|role| aux_node_name(role, *disk));
         let export = BlockExportAdd {
             id: &image_node,
             node_name: &disk_node,
@@ -218,7 +218,7 @@ impl KvmHypervisor {
         for disk in record.spec.disks.iter().filter(|disk| disk.firmware.is_none()) {
             let disk_node = current_disk_node(&record, disk.uuid)?;
             let [filter_node, image_node, scratch] =
-                ["guard", "view", "old"].map(|role| aux_node_name(role, disk.uuid));
+                ["cbw", "snap", "temp"].map(|role| aux_node_name(role, disk.uuid));
             close_image(guest, &image_node).await?;
             redirect_device(guest, &filter_node, &disk_node).await?;
             close_image(guest, &filter_node).await?;

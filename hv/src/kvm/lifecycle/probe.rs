@@ -64,7 +64,7 @@ pub enum ProbeError {
     #[error("{0}")]
     Unavailable(String),
     /// QEMU runs, but the guest printed nothing in time.
-    #[error("a trial guest did not execute within {PROBE_TIMEOUT:?}")]
+    #[error("a probe guest did not execute within {PROBE_TIMEOUT:?}")]
     TooSlow,
 }
 
@@ -195,7 +195,7 @@ fn kill_orphaned_probe(output: &str) {
     let ended = find_by_arguments(&["-serial", output])
         .and_then(|found| found.iter().try_for_each(|process| process.kill().map(drop)));
     if let Err(error) = ended {
-        tracing::warn!(%error, "could not look for a former trial guest");
+        tracing::warn!(%error, "could not look for a former probe guest");
     }
 }
 
@@ -205,7 +205,7 @@ struct ProbeGuest(ProcessIdentity);
 impl Drop for ProbeGuest {
     fn drop(&mut self) {
         if let Err(error) = self.0.kill() {
-            tracing::warn!(pid = self.0.pid, %error, "could not end a trial guest");
+            tracing::warn!(pid = self.0.pid, %error, "could not end a probe guest");
         }
     }
 }

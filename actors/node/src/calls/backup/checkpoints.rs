@@ -26,7 +26,7 @@ fn checkpoint_name(new: &NewBackup, id: BackupId) -> String {
 }
 
 fn checkpoints_of(storage: &dyn Storage) -> Result<&dyn DiskCheckpoints, Failure> {
-    Ok(storage.capabilities().checkpoints.ok_or("this storage has no marks")?)
+    Ok(storage.capabilities().checkpoints.ok_or("this storage has no checkpoints")?)
 }
 
 /// Removes the checkpoints of this series except for `kept`, and those of removed repositories.

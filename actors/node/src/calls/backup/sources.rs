@@ -51,8 +51,9 @@ fn reads_guest(action: &BackupAction) -> bool {
 pub(crate) async fn check_scratch(env: &NodeEnv) -> Result<(), Failure> {
     let files = scratch_files(env, uuid::Uuid::nil());
     let checked = run_disk_io(env, move || files.check_reserve()).await;
-    checked
-        .map_err(|error| format!("there is no room for what the guest overwrites: {error}").into())
+    checked.map_err(|error| {
+        format!("there is no space for the data that the guest overwrites: {error}").into()
+    })
 }
 
 pub(crate) async fn open_disk_read_only(env: &NodeEnv, disk: &Volume) -> Result<File, Failure> {
@@ -162,7 +163,7 @@ async fn open_checkpoint_sources(
     match hypervisor.quiescer() {
         Ok(quiesce) => frozen = quiesce.quiesce(new.instance, QuiesceReason::Snapshot).await?,
         Err(_) if disks.len() > 1 => warnings.push(format!(
-            "The disks are captured at different moments, because {} cannot hold a guest",
+            "The disks are captured at different times, because {} cannot quiesce guests",
             hypervisor.kind()
         )),
         Err(_) => {}

@@ -38,7 +38,7 @@ async fn take(
         _ if is_running && call.disks.len() > 1 => {
             let kind = call.hypervisor;
             Some(format!(
-                "The disks are captured at different moments, because {kind} cannot hold a guest"
+                "The disks are captured at different times, because {kind} cannot quiesce guests"
             ))
         }
         _ => None,

@@ -158,7 +158,8 @@ fn with_allocator_request<T>(
         .filter(|node| Some(node.group) == group && space.check(facts, node).is_ok());
     let candidates: Vec<_> = fit.map(|node| node.name.to_string()).collect();
     if candidates.is_empty() {
-        return Err(wrong_state(format!("no node in the group of {} has room for it", old.name)));
+        let text = format!("no node in the group of {} has enough free space", old.name);
+        return Err(wrong_state(text));
     }
     let mut state_without_instance = state.clone();
     state_without_instance.instances.remove(&old.uuid);

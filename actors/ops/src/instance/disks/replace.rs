@@ -139,7 +139,7 @@ fn allocator_request<'a>(
     nodes.retain(|node| space.check(facts, node).is_ok());
     nodes.retain(|node| check_no_old_copy(state, facts, instance, node).is_ok());
     if nodes.is_empty() {
-        let text = "no other node of the group is usable and has room for the disks";
+        let text = "no other node of the group is usable and has enough free space for the disks";
         return Err(Fault::new(FaultCode::InsufficientResources, text));
     }
     let candidates = nodes.iter().map(|node| node.name.to_string()).collect();

@@ -31,7 +31,7 @@ pub(crate) enum PlacementError {
     /// The allocator gave this reason.
     #[error("{reason}")]
     RefusedByAllocator { reason: String },
-    #[error("the allocator found no place")]
+    #[error("the allocator found no suitable node")]
     NoReasonGiven,
 }
 
