@@ -54,7 +54,7 @@ fn now_unix_s() -> anyhow::Result<u64> {
 }
 
 pub(crate) fn serve(dir: &Path) -> anyhow::Result<()> {
-    let text = std::fs::read_to_string(dir.join(CA_FILE)).context("the authority")?;
+    let text = std::fs::read_to_string(dir.join(CA_FILE)).context("the CA")?;
     let ca = CertificateAuthority::from_pem(CLUSTER, &text)?;
     let mut roots = rustls::RootCertStore::empty();
     roots.add(ca.certificate().clone())?;

@@ -231,8 +231,7 @@ impl Certificates {
     }
 
     async fn check_and_renew(self: &Arc<Self>) -> Result<CheckOutcome, Fault> {
-        let view =
-            self.ask_master(QueryTrust {}, "fetch the cluster's trusted authorities").await?;
+        let view = self.ask_master(QueryTrust {}, "fetch the cluster's trusted CAs").await?;
         let mut outcome = CheckOutcome::UpToDate;
         {
             let _changing = self.change_lock.lock().await;
@@ -393,7 +392,7 @@ impl Certificates {
     async fn store_trust(&self, bundle: String) -> Result<bool, Fault> {
         let dir = self.dir.clone();
         let cluster = self.cluster;
-        self.run_on_disk_pool("store the cluster's authorities", move || {
+        self.run_on_disk_pool("store the cluster's CAs", move || {
             let trust = Trust::from_pem(cluster, &bundle)?;
             if dir.load_trust(cluster)?.as_ref() == Some(&trust) {
                 return Ok(false);

@@ -154,7 +154,7 @@ pub(crate) async fn join_merged_cluster(state_dir: &StateDir, token: &JoinToken,
 /// which the daemon gets from the master once it runs.
 fn restrict_to_token_ca(trust: Trust, token: &JoinToken) -> Result<Trust, DaemonError> {
     trust.restrict_to(token.authority).ok_or_else(|| {
-        let text = "the cluster does not trust the authority that the join token names";
+        let text = "the cluster does not trust the CA that the join token names";
         DaemonError::Input(text.to_owned())
     })
 }
@@ -238,7 +238,7 @@ mod tests {
     fn only_the_ca_named_in_the_token_is_trusted() {
         let cluster = LinkCluster(uuid::Uuid::from_u128(7));
         let [named, other] =
-            [1, 2].map(|at| CertificateAuthority::create(cluster, at).expect("an authority"));
+            [1, 2].map(|at| CertificateAuthority::create(cluster, at).expect("a CA"));
         let node = NodeId(uuid::Uuid::from_u128(1));
         let candidate = JoinEndpoint { node, addr: ([192, 0, 2, 1], 1811).into() };
         let token = JoinToken::new(named.fingerprint(), [7; 32], vec![candidate]).expect("a token");

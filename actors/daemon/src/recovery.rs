@@ -290,7 +290,7 @@ fn issue_certificates(
         let key = NodeKey::generate().map_err(failed)?;
         let csr = key.certificate_request().map_err(failed)?;
         let chain = keyring.sign(state, role, node.uuid.0, &csr);
-        let chain = chain.map_err(DaemonError::context("open the cluster's authority"))?;
+        let chain = chain.map_err(DaemonError::context("open the cluster's CA"))?;
         dir.save_credentials(&key.with_chain(chain).map_err(failed)?).map_err(failed)?;
     }
     let trust = Trust::from_pem(cluster, &state.trust.bundle()).map_err(failed)?;

@@ -441,7 +441,7 @@ async fn follow_trust(
         revision.borrow_and_update();
         let state = store.snapshot();
         if state.divergence().is_some() {
-            return tracing::error!("no longer tracking the authorities: the state is wrong");
+            return tracing::error!("no longer tracking the CAs: the state is wrong");
         }
         logging::set_name_source(state.clone());
         let trust = state.trust.clone();
@@ -449,10 +449,7 @@ async fn follow_trust(
             match certificates.apply_trust(&trust, state.revision).await {
                 Ok(is_applied) => applied = is_applied.then_some(trust),
                 Err(fault) => {
-                    tracing::error!(
-                        fault = fault.one_line(),
-                        "could not use the authorities from the log"
-                    );
+                    tracing::error!(fault = fault.one_line(), "could not use the CAs from the log");
                 }
             }
         }

@@ -130,9 +130,10 @@ impl Keyring {
         &self,
         state: &ClusterState,
     ) -> Result<(CertificateAuthority, CaRecord), SignError> {
-        let record = state.trust.signing.clone().ok_or_else(|| SignError {
-            reason: "the cluster has no authority in its log".to_owned(),
-        })?;
+        let record =
+            state.trust.signing.clone().ok_or_else(|| SignError {
+                reason: "the cluster has no CA in its log".to_owned(),
+            })?;
         let pem = self.open_secret(state, &SecretName::ca_key(&record.fingerprint))?;
         let pem = String::from_utf8(pem).map_err(|error| sign_error(&error))?;
         let authority = CertificateAuthority::from_pem(self.cluster, &pem);
@@ -153,7 +154,7 @@ impl CertificateSigner for Keyring {
         let stored = self.dir.load_authority(self.cluster).map_err(|error| sign_error(&error))?;
         let authority = stored.ok_or_else(|| SignError {
             reason: format!(
-                "neither the log nor {} holds the cluster's authority",
+                "neither the log nor {} holds the cluster's CA",
                 self.dir.path().display()
             ),
         })?;

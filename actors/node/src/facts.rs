@@ -144,7 +144,7 @@ async fn answer(env: Arc<NodeEnv>, query: FactQuery, known_guests: Guests) -> Fa
         FactQuery::Allocator { program, options, request } => {
             allocator::run(&env, program, options, request).await
         }
-        FactQuery::NewAuthority => Ok(no("only the leader creates authorities")),
+        FactQuery::NewAuthority => Ok(no("only the leader creates CAs")),
     };
     answer.unwrap_or_else(|fault| Fact::No { reason: fault.one_line() })
 }

@@ -271,7 +271,7 @@ impl Fixture {
         let rotate =
             TrustChange::KeyRotate { expected, secrets: BTreeMap::from([(name, sealed_secret())]) };
         for change in [rotate, TrustChange::AuthorityFound(old.clone())] {
-            fixture.apply_config(&[ConfigDelta::Trust(Box::new(change))]).expect("a new authority");
+            fixture.apply_config(&[ConfigDelta::Trust(Box::new(change))]).expect("a new CA");
         }
         let trusted = fixture.state.nodes.keys().map(|node| (*node, old.certificate.clone()));
         fixture.nodes.trusted_cas = trusted.collect();

@@ -486,7 +486,7 @@ fn cluster_samples() -> Vec<Sample> {
     two_candidates.run(set_pool_size(2));
     let demote = NodeSetParams { drained: Some(true), auto_promote: true, ..modify_node(2) };
     vec![
-        sample("renew the authority", renew_ca().into(), Fixture::with_ca()),
+        sample("renew the CA", renew_ca().into(), Fixture::with_ca()),
         sample("renew certificates", renew_nodes().into(), Fixture::with_ca()),
         sample("destroy", ClusterDestroy {}.into(), Fixture::single_node()),
         sample("add a node", add_node().into(), with_token()),

@@ -70,7 +70,7 @@ impl CertificateSigner for SimAuthority {
             return Err(SignError { reason: "the certificate request is empty".into() });
         }
         let Some(signing) = &state.trust.signing else {
-            return Err(SignError { reason: "the cluster has no authority".into() });
+            return Err(SignError { reason: "the cluster has no CA".into() });
         };
         let issuer = signing.fingerprint.as_bytes();
         let role = role.as_str().as_bytes();
@@ -79,7 +79,7 @@ impl CertificateSigner for SimAuthority {
 
     fn new_authority(&self, state: &ClusterState) -> Result<(CaRecord, SealedSecret), SignError> {
         let current = state.trust.signing.as_ref().map(|signing| signing.certificate.clone());
-        let cross = current.ok_or_else(|| SignError { reason: "there is no authority".into() })?;
+        let cross = current.ok_or_else(|| SignError { reason: "there is no CA".into() })?;
         let number = 1 + state.revision.0 as usize;
         let authority = authority_record(number, cross);
         let name = SecretName::ca_key(&authority.fingerprint);

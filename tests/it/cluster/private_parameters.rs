@@ -135,7 +135,7 @@ fn the_key_and_the_credentials_of_a_repository_are_sealed_separately() {
 fn a_job_that_names_a_secret_of_the_cluster_is_refused() {
     simulate(async {
         let cluster = SimCluster::new(1, 2).await;
-        let secret = cluster.state().secrets.keys().next().cloned().expect("the authority's key");
+        let secret = cluster.state().secrets.keys().next().cloned().expect("the CA's key");
         let names = PrivateParams::default();
         let theft = InstanceCreate {
             osparams_secret: SecretParams::Sealed { secret, names },

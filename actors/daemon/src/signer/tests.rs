@@ -31,7 +31,7 @@ impl Fixture {
             state: cluster_of_one(),
         };
         let now = fixture.platform.clock().wall().as_secs();
-        let authority = CertificateAuthority::create(CLUSTER, now).expect("an authority");
+        let authority = CertificateAuthority::create(CLUSTER, now).expect("a CA");
         fixture.identity().save_authority(&authority).expect("stored");
         fixture
     }
@@ -48,7 +48,7 @@ impl Fixture {
     fn with_ca_in_log() -> Self {
         let mut fixture = Self::new();
         let keyring = fixture.keyring();
-        let changes = keyring.bootstrap_changes(&fixture.state).expect("an authority");
+        let changes = keyring.bootstrap_changes(&fixture.state).expect("a CA");
         fixture.apply_changes(changes);
         keyring.remove_obsolete_keys(&fixture.state).expect("it can be opened");
         fixture
@@ -120,7 +120,7 @@ fn the_ca_file_is_kept_until_the_ca_is_in_the_log() {
     simulate(async {
         let fixture = Fixture::new();
         let keyring = fixture.keyring();
-        keyring.bootstrap_changes(&fixture.state).expect("an authority");
+        keyring.bootstrap_changes(&fixture.state).expect("a CA");
         keyring.remove_obsolete_keys(&fixture.state).expect_err("the log has none");
         assert!(fixture.identity().load_authority(CLUSTER).expect("readable").is_some());
     });
@@ -130,9 +130,9 @@ fn the_ca_file_is_kept_until_the_ca_is_in_the_log() {
 fn an_interrupted_ca_import_is_repeated_with_the_same_key() {
     simulate(async {
         let mut fixture = Fixture::new();
-        let lost = fixture.keyring().bootstrap_changes(&fixture.state).expect("an authority");
+        let lost = fixture.keyring().bootstrap_changes(&fixture.state).expect("a CA");
         // The daemon crashes here. Either this entry or the one after the restart may be committed.
-        let again = fixture.keyring().bootstrap_changes(&fixture.state).expect("an authority");
+        let again = fixture.keyring().bootstrap_changes(&fixture.state).expect("a CA");
         for changes in [lost, again] {
             let before = fixture.state.clone();
             fixture.apply_changes(changes);
@@ -150,7 +150,7 @@ fn the_log_contains_no_plaintext_key() {
             fixture.identity().load_authority(CLUSTER).expect("readable").expect("there").to_pem();
         let secret = pem.split("PRIVATE KEY-----\n").nth(1).expect("a key").lines().next();
         let secret = secret.expect("a line").to_owned();
-        let changes = fixture.keyring().bootstrap_changes(&fixture.state).expect("an authority");
+        let changes = fixture.keyring().bootstrap_changes(&fixture.state).expect("a CA");
         fixture.apply_changes(changes);
         let state = serde_json::to_string(&fixture.state).expect("encodes");
         assert!(!state.contains(&secret) && !state.contains("PRIVATE"), "sealed");
@@ -217,14 +217,14 @@ fn certificates_of_a_new_ca_include_the_cross_certificate() {
     simulate(async {
         let mut fixture = Fixture::with_ca_in_log();
         let keyring = fixture.keyring();
-        let (authority, secret) = keyring.new_authority(&fixture.state).expect("an authority");
+        let (authority, secret) = keyring.new_authority(&fixture.state).expect("a CA");
         let fingerprint = authority.fingerprint.clone();
         fixture.apply_changes(vec![
             TrustChange::AuthorityAdd { authority, secret },
             TrustChange::AuthoritySwitch { fingerprint: fingerprint.clone() },
         ]);
         let credentials = fixture.certify(&keyring).expect("a certificate");
-        assert_eq!(credentials.chain().len(), 3, "own, cross, authority");
+        assert_eq!(credentials.chain().len(), 3, "own, cross, CA");
         let issuer = credentials.chain().last().map(|der| Fingerprint::from_der(der).to_string());
         assert_eq!(issuer, Some(fingerprint));
     });

@@ -155,7 +155,7 @@ impl ClusterState {
 
     fn init_ca(&mut self, authority: &CaRecord) -> Result<(), Fault> {
         if self.trust.signing.is_some() {
-            return refuse(FaultCode::AlreadyExists, "the cluster already has an authority");
+            return refuse(FaultCode::AlreadyExists, "the cluster already has a CA");
         }
         self.check_ca_key(&authority.fingerprint)?;
         self.trust_mut().signing = Some(authority.clone());
@@ -167,15 +167,15 @@ impl ClusterState {
         if self.secrets.contains_key(&SecretName::ca_key(fingerprint)) {
             return Ok(());
         }
-        refuse(FaultCode::WrongState, format!("the key of authority {fingerprint} is not sealed"))
+        refuse(FaultCode::WrongState, format!("the key of CA {fingerprint} is not sealed"))
     }
 
     fn add_ca(&mut self, authority: &CaRecord, secret: &SealedSecret) -> Result<(), Fault> {
         if self.trust.signing.is_none() {
-            return refuse(FaultCode::WrongState, "the cluster has no authority yet");
+            return refuse(FaultCode::WrongState, "the cluster has no CA yet");
         }
         if self.trust.other.is_some() || self.trust.retiring.is_some() {
-            let text = "the authority is already being replaced";
+            let text = "the CA is already being replaced";
             return refuse(FaultCode::WrongState, text);
         }
         self.set_secret(&SecretName::ca_key(&authority.fingerprint), secret)?;
@@ -187,7 +187,7 @@ impl ClusterState {
     /// Also rolls back the addition of a CA, so it must succeed if the CA was never added.
     fn drop_ca(&mut self, fingerprint: &str) -> Result<(), Fault> {
         if self.trust.signing.as_ref().is_some_and(|signing| signing.fingerprint == fingerprint) {
-            return refuse(FaultCode::WrongState, "the signing authority cannot be dropped");
+            return refuse(FaultCode::WrongState, "the signing CA cannot be dropped");
         }
         if self.trust.other.as_ref().is_some_and(|other| other.fingerprint == fingerprint) {
             self.trust_mut().other = None;
@@ -199,7 +199,7 @@ impl ClusterState {
 
     fn switch_ca(&mut self, fingerprint: &str) -> Result<(), Fault> {
         if self.trust.trusted_ca(fingerprint).is_none() {
-            let text = format!("authority {fingerprint} is not known");
+            let text = format!("CA {fingerprint} is not known");
             return refuse(FaultCode::UnknownEntity, text);
         }
         self.check_ca_key(fingerprint)?;
@@ -214,7 +214,7 @@ impl ClusterState {
     fn retire_ca(&mut self, fingerprint: &str, pending: &BTreeSet<NodeUuid>) -> Result<(), Fault> {
         let old = self.trust.other.clone().filter(|other| other.fingerprint == fingerprint);
         let Some(authority) = old else {
-            let text = format!("authority {fingerprint} cannot be retired");
+            let text = format!("CA {fingerprint} cannot be retired");
             return refuse(FaultCode::WrongState, text);
         };
         let members = pending.iter().filter(|node| self.nodes.contains_key(*node));

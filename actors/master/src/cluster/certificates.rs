@@ -52,7 +52,7 @@ impl ClusterActor {
                 signing: signing.fingerprint.clone(),
                 revoked_before: trust.revoked.get(&holder).copied().unwrap_or_default(),
             }),
-            None => Err(Fault::new(FaultCode::WrongState, "the cluster has no authority")),
+            None => Err(Fault::new(FaultCode::WrongState, "the cluster has no CA")),
         }
     }
 

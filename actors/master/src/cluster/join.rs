@@ -161,10 +161,10 @@ async fn issue_token(
     let record = JoinTokenRecord { shown_to, ..record };
     let state = context.state();
     let Some(signing) = &state.trust.signing else {
-        return Err(Fault::new(FaultCode::WrongState, "the cluster has no authority"));
+        return Err(Fault::new(FaultCode::WrongState, "the cluster has no CA"));
     };
     let fingerprint: Fingerprint = signing.fingerprint.parse().map_err(|error| {
-        Fault::from_error(FaultCode::InternalError, "read the authority's fingerprint", &error)
+        Fault::from_error(FaultCode::InternalError, "read the CA's fingerprint", &error)
     })?;
     let token = JoinToken::new(fingerprint, secret, endpoints).map_err(|error| {
         Fault::from_error(FaultCode::EnvironmentError, "make a join token", &error)

@@ -250,7 +250,7 @@ fn user_supplied_input(query: &FactQuery, current: &ClusterState) -> Option<&'st
         FactQuery::Allocator { .. } | FactQuery::HasAllocator { .. } => {
             Some("a program that chooses nodes")
         }
-        FactQuery::NewAuthority => Some("a new authority"),
+        FactQuery::NewAuthority => Some("a new CA"),
         FactQuery::DelaySocket => Some("a socket"),
         FactQuery::CallOutput { .. } => Some("a running call"),
     }

@@ -239,10 +239,7 @@ pub(super) async fn rotate_key_for_authority(
 
 /// Creates a CA. This has no effect until a step stores it.
 async fn new_authority(context: &MasterContext) -> Fact {
-    match context
-        .with_signer("create a new authority", |keys, state| keys.new_authority(state))
-        .await
-    {
+    match context.with_signer("create a new CA", |keys, state| keys.new_authority(state)).await {
         Ok(authority) => Fact::NewAuthority(Box::new(authority)),
         Err(fault) => Fact::No { reason: fault.one_line() },
     }

@@ -16,20 +16,18 @@ pub(crate) async fn bootstrap(context: &MasterContext) {
     if let Err(fault) = try_bootstrap(context).await {
         tracing::error!(
             fault = fault.one_line(),
-            "the cluster's authority cannot be used; no certificates can be issued"
+            "the cluster's CA cannot be used; no certificates can be issued"
         );
     }
 }
 
 async fn try_bootstrap(context: &MasterContext) -> Result<(), Fault> {
     let changes = context
-        .with_signer("look for the cluster's authority", |keys, state| {
-            keys.bootstrap_changes(state)
-        })
+        .with_signer("look for the cluster's CA", |keys, state| keys.bootstrap_changes(state))
         .await?;
     if !changes.is_empty() {
         context.change_trust(changes).await?;
-        tracing::info!("the authority's key was sealed into the log");
+        tracing::info!("the CA's key was sealed into the log");
     }
     DataKeys::create_if_missing(context).await?;
     context

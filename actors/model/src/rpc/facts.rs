@@ -149,7 +149,7 @@ impl FactQuery {
             }
             Self::CrossClusterOffer { .. } => "query another cluster",
             Self::Image { .. } => "inspect an image",
-            Self::NewAuthority => "create an authority",
+            Self::NewAuthority => "create a CA",
             Self::DelaySocket => "create a socket",
             Self::Hooks { .. } => "list its hooks",
             Self::HasAllocator { .. } | Self::Allocator { .. } => "run an iallocator",

@@ -58,7 +58,7 @@ impl CallHandler for NodeTrust {
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let stored = env.membership.trust(&self.bundle).await;
-            stored.map_err(|fault| fault.context("store the cluster's authorities"))?;
+            stored.map_err(|fault| fault.context("store the cluster's CAs"))?;
             Ok(CallOutcome::default())
         }
         .boxed()
@@ -78,8 +78,7 @@ impl CallHandler for NodeRenewCertificate {
             if env.membership.is_renewed(&self.authority, self.issued_from).await? {
                 Ok(CallOutcome::default())
             } else {
-                let text =
-                    format!("the certificate was not issued by authority {}", self.authority);
+                let text = format!("the certificate was not issued by CA {}", self.authority);
                 Err(Fault::new(FaultCode::WrongState, text))
             }
         }

@@ -95,7 +95,7 @@ pub(crate) fn every_call(fixture: &Fixture) -> Vec<NodeCall> {
         prepare_repository(fixture).into(),
         NodeDelay::new(Millis(500)).into(),
         NodeLeave {}.into(),
-        NodeTrust { bundle: "two authorities".into() }.into(),
+        NodeTrust { bundle: "two CAs".into() }.into(),
         NodeRenewCertificate { authority: AUTHORITY.into(), issued_from: Timestamp(1) }.into(),
         oob(OobAction::PowerOff).into(),
         hooks(HookPhase::Post).into(),

@@ -93,7 +93,7 @@ impl LogicalUnit for ClusterRenewCrypto {
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
         let master = crate::master(state)?;
         let Some(signing) = state.trust.signing.clone() else {
-            return Err(Fault::new(FaultCode::WrongState, "the cluster has no authority"));
+            return Err(Fault::new(FaultCode::WrongState, "the cluster has no CA"));
         };
         let mut successor = None;
         if self.cluster_certificate {
@@ -121,7 +121,7 @@ impl LogicalUnit for ClusterRenewCrypto {
         let mut steps = vec![add_ca_step(plan, successor, secret)];
         let both = format!("{}{}", plan.signing.certificate, successor.certificate);
         let online_nodes = std::iter::once(&plan.master).chain(&plan.nodes);
-        steps.extend(online_nodes.map(|node| trust_step(plan, node, &both, "both authorities")));
+        steps.extend(online_nodes.map(|node| trust_step(plan, node, &both, "both CAs")));
         steps.push(switch_ca_step(plan, successor));
         steps.extend(renewal_steps(plan, successor));
         let pending = pending_nodes(plan, done);
@@ -132,7 +132,7 @@ impl LogicalUnit for ClusterRenewCrypto {
         let new_only = &successor.certificate;
         steps.extend(renewed.map(|node| {
             // The old CA is retired, so nothing can be rolled back any more.
-            let step = trust_step(plan, node, new_only, "only the new authority");
+            let step = trust_step(plan, node, new_only, "only the new CA");
             step.may_fail().undone_by(None)
         }));
         steps
@@ -160,14 +160,14 @@ fn member(node: &Arc<Node>) -> Member {
 /// `WrongState` if a rotation is running, or nodes still have certificates from the previous CA.
 pub fn check_can_replace_ca(state: &ClusterState) -> Result<(), Fault> {
     if state.trust.other.is_some() {
-        let text = "the authority is already being replaced";
+        let text = "the CA is already being replaced";
         return Err(Fault::new(FaultCode::WrongState, text).retry_later());
     }
     let Some(retiring) = &state.trust.retiring else { return Ok(()) };
     let names: Vec<String> =
         retiring.pending.iter().map(|node| state.name_of_node(*node)).collect();
     let text = format!(
-        "nodes still have certificates from the previous authority; start or remove them first: {}",
+        "nodes still have certificates from the previous CA; start or remove them first: {}",
         names.join(", ")
     );
     Err(Fault::new(FaultCode::WrongState, text))
@@ -186,19 +186,16 @@ fn add_ca_step(plan: &Plan, successor: &CaRecord, secret: &SealedSecret) -> Step
         [] => String::new(),
         names => format!(" (offline, will renew when they are back: {})", names.join(", ")),
     };
-    Step::new(
-        "add the new authority",
-        trust_action(TrustChange::AuthorityAdd { authority, secret }),
-    )
-    .undone_by(trust_action(TrustChange::AuthorityDrop { fingerprint }))
-    .with_message(format!("* replacing the cluster's authority{offline_note}\n{NEW_KEY_NOTICE}"))
+    Step::new("add the new CA", trust_action(TrustChange::AuthorityAdd { authority, secret }))
+        .undone_by(trust_action(TrustChange::AuthorityDrop { fingerprint }))
+        .with_message(format!("* replacing the cluster's CA{offline_note}\n{NEW_KEY_NOTICE}"))
 }
 
 fn switch_ca_step(plan: &Plan, successor: &CaRecord) -> Step {
     let to = |authority: &CaRecord| {
         trust_action(TrustChange::AuthoritySwitch { fingerprint: authority.fingerprint.clone() })
     };
-    Step::new("sign with the new authority", to(successor)).undone_by(to(&plan.signing))
+    Step::new("sign with the new CA", to(successor)).undone_by(to(&plan.signing))
 }
 
 /// The master renews last: while it has its old certificate, nodes that missed the new trust bundle
@@ -243,15 +240,15 @@ fn retire_ca_step(plan: &Plan, pending: &BTreeSet<NodeUuid>) -> Step {
         .map(|node| node.name.as_str())
         .collect();
     let line = match names.as_slice() {
-        [] => "* the old authority is no longer trusted".to_owned(),
+        [] => "* the old CA is no longer trusted".to_owned(),
         names => format!(
-            "* the old authority is only trusted for nodes that must still renew: {}",
+            "* the old CA is only trusted for nodes that must still renew: {}",
             names.join(", ")
         ),
     };
     let action =
         trust_action(TrustChange::AuthorityRetire { fingerprint, pending: pending.clone() });
-    Step::new("retire the old authority", action).settles().with_message(line)
+    Step::new("retire the old CA", action).settles().with_message(line)
 }
 
 #[cfg(test)]

@@ -129,7 +129,7 @@ fn check_host(
         findings.warning(
             Code::ClusterClientCert,
             "",
-            format!("{subject} is from the old authority"),
+            format!("{subject} is from the old CA"),
             renew(),
         );
     }

@@ -129,7 +129,7 @@ impl CertificateAuthority {
     /// # Errors
     /// [`IdentityError::Create`] if key generation or signing fails.
     pub fn create(cluster: ClusterUuid, now_unix_s: u64) -> Result<Self, IdentityError> {
-        let create = |source| IdentityError::Create { what: "the cluster's authority", source };
+        let create = |source| IdentityError::Create { what: "the cluster's CA", source };
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(create)?;
         let lifetime = CertificateLifetime::starting_at(now_unix_s, AUTHORITY_LIFETIME_DAYS);
         let params = authority_parameters(&authority_subject(cluster), lifetime, &key, now_unix_s);
@@ -265,7 +265,7 @@ impl CertificateAuthority {
         };
         let key = parsed.key.ok_or_else(|| invalid("no private key".to_owned()))?;
         let key = KeyPair::try_from(&key)
-            .map_err(|source| IdentityError::Create { what: "the authority's key", source })?;
+            .map_err(|source| IdentityError::Create { what: "the CA's key", source })?;
         let x509 = check_authority(cluster, certificate)?;
         if x509.public_key().subject_public_key.data != key.der_bytes() {
             return Err(IdentityError::KeyMismatch);
@@ -290,7 +290,7 @@ pub(super) fn check_authority(
         .map_err(|_| invalid("cannot be read".to_owned()))?;
     let subject = parsed.subject().iter_common_name().next().and_then(|cn| cn.as_str().ok());
     if subject != Some(authority_subject(cluster).as_str()) || !parsed.is_ca() {
-        return Err(invalid(format!("not the authority of cluster {cluster}")));
+        return Err(invalid(format!("not the CA of cluster {cluster}")));
     }
     Ok(parsed)
 }

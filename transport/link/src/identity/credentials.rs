@@ -218,7 +218,7 @@ impl Trust {
         let invalid = |reason: String| IdentityError::Certificate { reason };
         let parsed = PemText::parse(text).map_err(|error| invalid(error.to_string()))?;
         if parsed.certificates.is_empty() || parsed.key.is_some() {
-            return Err(invalid("not a list of authorities".to_owned()));
+            return Err(invalid("not a list of CAs".to_owned()));
         }
         for der in &parsed.certificates {
             check_authority(cluster, der)?;

@@ -541,7 +541,7 @@ impl PendingAsk {
 /// The error for messages to a renewal-only peer. Its certificate is from a retiring CA whose key
 /// may have leaked, so we answer its asks to let it renew, but send it nothing else.
 fn renewal_only_error(node: NodeId) -> NotDelivered {
-    let reason = "its certificate is of the authority that was replaced; it has to renew it first";
+    let reason = "its certificate is of the CA that was replaced; it has to renew it first";
     unreachable_error(node, reason.to_owned())
 }
 

@@ -35,7 +35,7 @@ pub enum TlsError {
     #[error("cannot set up TLS")]
     Rustls(#[source] rustls::Error),
     /// The trusted CAs are missing or unusable.
-    #[error("cannot use the cluster's authorities: {reason}")]
+    #[error("cannot use the cluster's CAs: {reason}")]
     Authorities {
         /// A description of the problem.
         reason: String,
@@ -56,7 +56,7 @@ enum WrongPeer {
     Node { found: NodeId, expected: NodeId },
     #[error("certificate has no gantry name")]
     Name(#[source] crate::identity::IdentityError),
-    #[error("no authority with fingerprint {0} in the server's chain")]
+    #[error("no CA with fingerprint {0} in the server's chain")]
     Authority(Fingerprint),
 }
 
@@ -430,7 +430,7 @@ mod tests {
     fn certificate_issued_by_a_fast_clock_stays_valid_after_the_clock_is_corrected() {
         let cluster = ClusterUuid(Uuid::from_u128(1));
         let ahead = NOW + 300 * DAY;
-        let authority = CertificateAuthority::create(cluster, ahead).expect("a new authority");
+        let authority = CertificateAuthority::create(cluster, ahead).expect("a new CA");
         let id = Uuid::from_u128(2);
         let node = authority.issue_new(Role::Node, id, ahead).expect("issues");
         let at = |seconds| UnixTime::since_unix_epoch(Duration::from_secs(seconds));

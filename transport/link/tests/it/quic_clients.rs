@@ -125,7 +125,7 @@ async fn a_joiner_refuses_a_server_with_another_authority() {
     let node = fixture.start_node(0, Recorder::new());
     let authority = Fingerprint([0; 32]);
     let joiner = client(LinkIdentity::Joiner { authority }, Recorder::new());
-    let refused = joiner.connect(vec![node.local_addr()]).await.expect_err("not that authority");
+    let refused = joiner.connect(vec![node.local_addr()]).await.expect_err("not that CA");
     let source = std::error::Error::source(&refused).map(ToString::to_string).unwrap_or_default();
     assert!(source.contains(&authority.to_string()), "{refused}: {source}");
 }

@@ -130,7 +130,7 @@ fn both_cas_are_trusted_during_a_rotation() {
     let secret = sealed(1);
     let add = TrustChange::AuthorityAdd { authority: another, secret };
     let fault = log.assert_rejected(log.config_command(delta(add)));
-    assert_eq!(fault.message, "the authority is already being replaced");
+    assert_eq!(fault.message, "the CA is already being replaced");
 }
 
 #[test]
@@ -216,7 +216,7 @@ fn old_ca_is_forgotten_at_once_without_pending_nodes() {
     log.apply_config(delta(retire(&[])));
     assert_eq!(log.state.trust.retiring, None);
     let again = log.assert_rejected(log.config_command(delta(retire(&[]))));
-    assert_eq!(again.message, "authority old cannot be retired");
+    assert_eq!(again.message, "CA old cannot be retired");
 }
 
 #[test]
