@@ -4,11 +4,11 @@ import { copyFileSync, readFileSync, readdirSync, rmSync, writeFileSync } from "
 import { build } from "esbuild";
 
 // The large libraries are loaded only by the pages that need them.
-const later = ["graphs", "serial", "display"];
-const loadLater = {
-  name: "later",
-  setup: (it) =>
-    it.onResolve({ filter: /\/later\// }, ({ path, kind }) =>
+const lazy = ["graphs", "serial", "display"];
+const loadLazily = {
+  name: "lazy",
+  setup: (bundler) =>
+    bundler.onResolve({ filter: /\/lazy\// }, ({ path, kind }) =>
       kind === "dynamic-import" ? { path: `./${path.split("/").pop()}.js`, external: true } : null,
     ),
 };
@@ -18,7 +18,7 @@ await build({
   entryPoints: [
     { in: "src/index.tsx", out: "index" },
     { in: "src/style.css", out: "index" },
-    ...later.map((name) => ({ in: `src/later/${name}.ts`, out: name })),
+    ...lazy.map((name) => ({ in: `src/lazy/${name}.ts`, out: name })),
   ],
   outdir: "dist",
   bundle: true,
@@ -26,14 +26,14 @@ await build({
   format: "esm",
   target: "es2022",
   legalComments: "none",
-  plugins: [loadLater],
+  plugins: [loadLazily],
 });
 for (const name of ["index.html", "icon.svg"]) copyFileSync(`src/${name}`, `dist/${name}`);
 
 const { dependencies } = JSON.parse(readFileSync("package.json", "utf8"));
 const notice = ([name, version]) => {
   const texts = ["", "/vendor/pako"]
-    .map((below) => `node_modules/${name}${below}`)
+    .map((subdirectory) => `node_modules/${name}${subdirectory}`)
     .flatMap((directory) => filesIn(directory).map((file) => `${directory}/${file}`))
     .filter((path) => /\/(licen[sc]e|authors)[^/]*$/i.test(path))
     .map((path) => readFileSync(path, "utf8"));

@@ -1,30 +1,30 @@
-// Every change takes the same way: a form, the plan, and then the progress of the job.
+// The dialog for all changes: a form, then the plan, then the progress of the job.
 import type { ComponentChildren as Children } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { type Plan, post } from "./api";
 import { link } from "./format";
 import { useJob } from "./live";
-import { Await, Problem } from "./parts";
+import { Await, Problem } from "./components";
 import { Progress } from "./progress";
 
 export type Action = {
-  /** On the buttons, such as "Stop". */
+  /** The label of the buttons, such as "Stop". */
   verb: string;
   title: string;
   path: string;
   body?: (form: Record<string, string>) => object;
-  /** Without one, it begins with the plan. */
+  /** Without a form, the dialog starts with the plan. */
   form?: Children;
-  /** What it does to the guests, if that is drastic. */
+  /** Describes a disruptive effect on the guests. */
   warning?: string;
 };
 
-/** It stays open when its button disappears, as "Start" does once the instance runs. */
+/** The dialog stays open when its button disappears, as "Start" does once the instance runs. */
 export function useAction() {
   const [action, setAction] = useState<Action>();
-  const button = (it: Action, isMain = false) => (
-    <button key={it.verb} class={isMain ? "main" : ""} onClick={() => setAction(it)}>
-      {it.verb}
+  const button = (choice: Action, isMain = false) => (
+    <button key={choice.verb} class={isMain ? "main" : ""} onClick={() => setAction(choice)}>
+      {choice.verb}
     </button>
   );
   return {
@@ -66,14 +66,16 @@ const PlanView = ({ plan }: { plan: Plan }) => (
           ))}
         </ol>
         {op.changes.length > 0 && <p class="quiet">Changes of the configuration:</p>}
-        <ul class="steps">{op.changes.filter((it) => it.field !== "run_epoch").map(Change)}</ul>
+        <ul class="steps">
+          {op.changes.filter((change) => change.field !== "run_epoch").map(Change)}
+        </ul>
       </section>
     ))}
   </>
 );
 
 const Running = ({ id }: { id: number }) => (
-  <Await it={useJob(id)}>{(job) => <Progress job={job} />}</Await>
+  <Await loaded={useJob(id)}>{(job) => <Progress job={job} />}</Await>
 );
 
 function Dialog({ action, close }: { action: Action; close: () => void }) {

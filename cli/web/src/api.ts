@@ -73,31 +73,33 @@ export type Plan = {
 };
 
 const LEVELS: (Level | null)[] = [null, "list", "read", "operate", "write"];
-export const allows = (has: Level | null, needs: Level) =>
-  LEVELS.indexOf(has) >= LEVELS.indexOf(needs);
+export const allows = (granted: Level | null, required: Level) =>
+  LEVELS.indexOf(granted) >= LEVELS.indexOf(required);
 
-/** Is dispatched on `window` when the session has ended. */
+/** Dispatched on `window` when the session has ended. */
 export const LOGGED_OUT = "gantry-logged-out";
 
-/** Throws an error whose message is for the user. */
+/** Throws an error with a message that can be shown to the user. */
 export async function request<T>(path: string, init: RequestInit = {}): Promise<T> {
-  const answer = await fetch(`/3/${path}`, init).catch(() => {
+  const response = await fetch(`/3/${path}`, init).catch(() => {
     throw new Error("The gateway does not answer.");
   });
-  if (answer.status === 401 && path !== "session") dispatchEvent(new Event(LOGGED_OUT));
-  const body = await answer.json().catch(() => null);
-  if (!answer.ok) throw new Error(body?.detail ?? `The gateway has answered ${answer.status}.`);
+  if (response.status === 401 && path !== "session") dispatchEvent(new Event(LOGGED_OUT));
+  const body = await response.json().catch(() => null);
+  if (!response.ok) throw new Error(body?.detail ?? `The gateway has answered ${response.status}.`);
   return body;
 }
 
-/** Requests with the same `key` make one job, so one whose answer was lost can be repeated. */
+/** Requests with the same `key` create only one job, so it is safe to retry them. */
 export function post<T>(path: string, body: object, key?: string): Promise<T> {
   const headers = { "Content-Type": "application/json", ...(key && { "Idempotency-Key": key }) };
   return request(path, { method: "POST", headers, body: JSON.stringify(body) });
 }
 
-/** `?a=1`, without the empty ones. */
-export function query(all: Record<string, string | number | null | undefined>): string {
-  const given = Object.entries(all).filter(([, value]) => value);
-  return given.length ? `?${new URLSearchParams(given.map(([a, b]) => [a, `${b}`]))}` : "";
+/** Builds a query string such as `?a=1`, and omits empty values. */
+export function query(parameters: Record<string, string | number | null | undefined>): string {
+  const nonEmpty = Object.entries(parameters).filter(([, value]) => value);
+  return nonEmpty.length
+    ? `?${new URLSearchParams(nonEmpty.map(([key, value]) => [key, `${value}`]))}`
+    : "";
 }

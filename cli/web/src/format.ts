@@ -10,7 +10,7 @@ export function bytes(amount: number): string {
 
 export const mib = (amount: number) => bytes(amount * 2 ** 20);
 
-export const moment = (time: string) =>
+export const dateTime = (time: string) =>
   new Date(time).toLocaleString(undefined, { dateStyle: "medium", timeStyle: "medium" });
 
 export function duration(from: string, to: string): string {
@@ -19,6 +19,6 @@ export function duration(from: string, to: string): string {
   return ms < 120_000 ? `${Number((ms / 1000).toFixed(1))} s` : `${Math.round(ms / 60_000)} min`;
 }
 
-/** The address of a page. */
+/** Returns the URL of a page. */
 export const link = (...parts: (string | number)[]) =>
   `#/${parts.map(encodeURIComponent).join("/")}`;

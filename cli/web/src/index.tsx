@@ -11,25 +11,25 @@ import { JobPage, Jobs } from "./pages/jobs";
 import { Login } from "./pages/login";
 import { NodePage } from "./pages/nodes";
 import { Overview } from "./pages/overview";
-import { Problem, SessionContext, Title } from "./parts";
+import { Problem, SessionContext, Title } from "./components";
 
-function page([first, name, kind]: string[], given: URLSearchParams) {
+function page([first, name, kind]: string[], params: URLSearchParams) {
   if (first === "instances" && (kind === "serial" || kind === "display")) {
     return <Console name={name} kind={kind} />;
   }
   if (first === "instances")
-    return name ? <InstancePage name={name} /> : <Instances given={given} />;
+    return name ? <InstancePage name={name} /> : <Instances params={params} />;
   if (first === "jobs") return name ? <JobPage id={name} /> : <Jobs />;
   if (first === "nodes" && name) return <NodePage name={name} />;
   if (first === "balance") return <Balance />;
   return first === "overview" ? <Overview /> : <Title text="This page does not exist" />;
 }
 
-/** A part such as `..` would lead a request to another resource. */
-function partsOf(path: string): string[] {
+/** Rejects segments such as `..`, which would direct a request to another resource. */
+function splitPath(path: string): string[] {
   try {
     const parts = path.split("/").map(decodeURIComponent);
-    return parts.some((it) => /^\.+$/.test(it)) ? ["none"] : parts;
+    return parts.some((part) => /^\.+$/.test(part)) ? ["none"] : parts;
   } catch {
     return ["none"];
   }
@@ -57,10 +57,12 @@ function Frame({ session }: { session: Session }) {
     return () => removeEventListener("hashchange", follow);
   }, []);
   const isConnected = useEvents();
-  const seesAll = allows(session.cluster, "read");
-  const sections = seesAll ? ["overview", "instances", "jobs", "balance"] : ["instances", "jobs"];
-  const [path, given] = location.hash.slice(2).split("?");
-  const parts = partsOf(path || sections[0]);
+  const canReadCluster = allows(session.cluster, "read");
+  const sections = canReadCluster
+    ? ["overview", "instances", "jobs", "balance"]
+    : ["instances", "jobs"];
+  const [path, params] = location.hash.slice(2).split("?");
+  const parts = splitPath(path || sections[0]);
   const logOut = () =>
     request("session", { method: "DELETE" }).then(
       () => location.assign("."),
@@ -73,9 +75,9 @@ function Frame({ session }: { session: Session }) {
           <img src="icon.svg" alt="" /> Gantry
         </b>
         <nav aria-label="Sections">
-          {sections.map((it) => (
-            <a class="capital" href={`#/${it}`} aria-current={parts[0] === it && "page"}>
-              {it}
+          {sections.map((section) => (
+            <a class="capital" href={`#/${section}`} aria-current={parts[0] === section && "page"}>
+              {section}
             </a>
           ))}
         </nav>
@@ -90,10 +92,10 @@ function Frame({ session }: { session: Session }) {
             Live updates are interrupted. Reconnecting…
           </p>
         )}
-        {page(parts, new URLSearchParams(given))}
+        {page(parts, new URLSearchParams(params))}
       </main>
       <footer>
-        <p id="spoken" role="status" />
+        <p id="announcement" role="status" />
         <a href="/3/openapi.json">API description</a> <a href="licenses.txt">Licenses</a>
       </footer>
     </SessionContext.Provider>
@@ -104,9 +106,10 @@ function App() {
   const [session, setSession] = useState<Session>();
   const [error, setError] = useState<string>();
   useEffect(() => {
-    const ask = () => request<Session>("session").then(setSession, (it) => setError(it.message));
-    ask();
-    addEventListener(LOGGED_OUT, ask);
+    const loadSession = () =>
+      request<Session>("session").then(setSession, (error) => setError(error.message));
+    loadSession();
+    addEventListener(LOGGED_OUT, loadSession);
   }, []);
   if (!session)
     return (
@@ -117,7 +120,7 @@ function App() {
   return session.user ? (
     <Frame session={session} />
   ) : (
-    <Login hasOidc={session.has_oidc} enter={setSession} />
+    <Login hasOidc={session.has_oidc} onLogin={setSession} />
   );
 }
 

@@ -1,48 +1,48 @@
-// Data that stay current. Events only say what to read again, so a lost one does no harm.
+// Hooks for live data. Events only trigger a reload, so losing one does no harm.
 import { useEffect, useState } from "preact/hooks";
 import { type Job, request } from "./api";
 
 type Kind = "job" | "instance" | "node" | "group" | "cluster";
 const KINDS: Kind[] = ["job", "instance", "node", "group", "cluster"];
 
-/** A busy cluster causes at most one request per view in this time. */
-const PAUSE_MS = 500;
+/** The minimum time between two requests of a view, which matters on a busy cluster. */
+const THROTTLE_MS = 500;
 /** Load and free memory change without an event. */
 const REFRESH_MS = 15_000;
 const RECONNECT_MS = 3_000;
 
-const news = new EventTarget();
+const changes = new EventTarget();
 
-/** Hidden tabs let go of their streams: a browser has only six connections for each site. */
+/** Hidden tabs close their streams, because browsers allow only six connections per site. */
 function stream(path: string, listen: (source: EventSource) => void): () => void {
   let source: EventSource | undefined;
-  const adjust = () => {
+  const syncConnection = () => {
     if (document.hidden) source?.close();
     else if (!source || source.readyState === EventSource.CLOSED) {
       listen((source = new EventSource(`/3/${path}`)));
     }
   };
-  adjust();
-  // A browser gives up after an answer such as 503.
-  const timer = setInterval(adjust, RECONNECT_MS);
-  document.addEventListener("visibilitychange", adjust);
+  syncConnection();
+  // Browsers do not reconnect after a response such as 503.
+  const timer = setInterval(syncConnection, RECONNECT_MS);
+  document.addEventListener("visibilitychange", syncConnection);
   return () => {
     clearInterval(timer);
-    document.removeEventListener("visibilitychange", adjust);
+    document.removeEventListener("visibilitychange", syncConnection);
     source?.close();
   };
 }
 
-/** Follows the cluster's events, and returns whether that works. */
+/** Subscribes to the cluster's events, and returns whether the stream is connected. */
 export function useEvents(): boolean {
   const [isConnected, setConnected] = useState(true);
   useEffect(() => {
-    const tell = (kind: Kind) => news.dispatchEvent(new Event(kind));
+    const notify = (kind: Kind) => changes.dispatchEvent(new Event(kind));
     return stream("events", (source) => {
-      for (const kind of KINDS) source.addEventListener(kind, () => tell(kind));
-      source.onopen = () => (setConnected(true), KINDS.forEach(tell));
-      // The views then learn why, and say so.
-      source.onerror = () => (setConnected(false), KINDS.forEach(tell));
+      for (const kind of KINDS) source.addEventListener(kind, () => notify(kind));
+      source.onopen = () => (setConnected(true), KINDS.forEach(notify));
+      // The views then reload, and show the error.
+      source.onerror = () => (setConnected(false), KINDS.forEach(notify));
     });
   }, []);
   return isConnected;
@@ -51,13 +51,13 @@ export function useEvents(): boolean {
 /** After a failure, `value` is the last one that could be read. */
 export type Loaded<T> = { value?: T; error?: string; path?: string };
 
-/** Reads a resource, and again after events of these kinds. With `null`, it reads only once. */
+/** Loads a resource, and reloads it after events of these kinds. `null` loads it only once. */
 export function useLive<T>(path: string | null, kinds: Kind[] | null): Loaded<T> {
   const [loaded, setLoaded] = useState<Loaded<T>>({});
   useEffect(() => {
     if (!path) return;
-    const ending = new AbortController();
-    const { signal } = ending;
+    const controller = new AbortController();
+    const { signal } = controller;
     let [isBusy, isStale] = [false, false];
     const read = async () => {
       isStale = true;
@@ -69,25 +69,25 @@ export function useLive<T>(path: string | null, kinds: Kind[] | null): Loaded<T>
           ({ message: error }) =>
             signal.aborted || setLoaded((last) => ({ ...(last.path === path && last), error })),
         );
-        await new Promise((resume) => setTimeout(resume, PAUSE_MS));
+        await new Promise((resolve) => setTimeout(resolve, THROTTLE_MS));
       }
       isBusy = false;
     };
     read();
-    for (const kind of kinds ?? []) news.addEventListener(kind, read, { signal });
+    for (const kind of kinds ?? []) changes.addEventListener(kind, read, { signal });
     const timer = setInterval(() => kinds && !document.hidden && read(), REFRESH_MS);
-    return () => (clearInterval(timer), ending.abort());
+    return () => (clearInterval(timer), controller.abort());
   }, [path]);
   return loaded;
 }
 
-/** Follows a job to its end. */
+/** Watches a job until it ends. */
 export function useJob(id: number | string): Loaded<Job> {
   const [loaded, setLoaded] = useState<Loaded<Job>>({});
   useEffect(() => {
     const stop = stream(`jobs/${id}/events`, (source) => {
       source.addEventListener("job", ({ data }) => show(JSON.parse(data)));
-      // A stream does not tell why it has failed.
+      // An EventSource does not report why it failed.
       source.onerror = () =>
         request<Job>(`jobs/${id}`).then(show, ({ message: error }) =>
           setLoaded((last) => ({ ...last, error })),

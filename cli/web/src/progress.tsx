@@ -1,7 +1,7 @@
 // A job with its steps and its log.
 import { useState } from "preact/hooks";
 import { type Job, type Op, request } from "./api";
-import { Badge, Problem, useMay } from "./parts";
+import { Badge, Problem, usePermission } from "./components";
 
 const TONES: Record<string, string> = {
   success: "good",
@@ -42,10 +42,10 @@ function Opcode({ op }: { op: Op }) {
 
 export function Progress({ job }: { job: Job }) {
   const [answer, setAnswer] = useState<string>();
-  const mayCancel = useMay("cluster", "write") && !job.ended;
+  const mayCancel = usePermission("cluster", "write") && !job.ended;
   const cancel = () =>
     request<{ text: string }>(`jobs/${job.id}`, { method: "DELETE" }).then(
-      (it) => setAnswer(it.text),
+      (result) => setAnswer(result.text),
       (error) => setAnswer(error.message),
     );
   return (

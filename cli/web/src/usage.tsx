@@ -2,7 +2,7 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 import { bytes } from "./format";
 import { useLive } from "./live";
-import { Await } from "./parts";
+import { Await } from "./components";
 
 type Point = { time: string } & Record<string, number>;
 type Chart = {
@@ -37,16 +37,22 @@ const CHARTS: Chart[] = [
 const SECONDS = { hour: 3600, day: 86_400 };
 
 function Graph({ chart, points, seconds }: { chart: Chart; points: Point[]; seconds: number }) {
-  const place = useRef<HTMLDivElement>(null);
+  const container = useRef<HTMLDivElement>(null);
   const times = points.map((point) => Date.parse(point.time) / 1000);
   const lines = Object.entries(chart.lines).map(([name, key]) => ({
     name,
     values: points.map((point) => point[key]),
   }));
   useEffect(() => {
-    const drawn = import("./later/graphs").then(({ draw }) =>
-      place.current
-        ? draw(place.current, { times, lines, seconds, text: chart.text, isBinary: chart.isBinary })
+    const drawn = import("./lazy/graphs").then(({ draw }) =>
+      container.current
+        ? draw(container.current, {
+            times,
+            lines,
+            seconds,
+            text: chart.text,
+            isBinary: chart.isBinary,
+          })
         : () => {},
     );
     return () => void drawn.then((remove) => remove());
@@ -60,7 +66,7 @@ function Graph({ chart, points, seconds }: { chart: Chart; points: Point[]; seco
       <figcaption>
         <b>{chart.name}</b> <span class="quiet">{summary.join(" · ")}</span>
       </figcaption>
-      <div ref={place} class="graph" aria-hidden="true" />
+      <div ref={container} class="graph" aria-hidden="true" />
     </figure>
   );
 }
@@ -72,13 +78,13 @@ export function Usage({ path }: { path: string }) {
     <section>
       <div class="title">
         <h2>Usage</h2>
-        {(["hour", "day"] as const).map((it) => (
-          <button aria-pressed={period === it} onClick={() => setPeriod(it)}>
-            Last {it}
+        {(["hour", "day"] as const).map((choice) => (
+          <button aria-pressed={period === choice} onClick={() => setPeriod(choice)}>
+            Last {choice}
           </button>
         ))}
       </div>
-      <Await it={usage}>
+      <Await loaded={usage}>
         {({ points }) =>
           points.length ? (
             <div class="graphs">

@@ -3,7 +3,7 @@ import { useAction } from "../action";
 import type { Cluster } from "../api";
 import { count, link, mib } from "../format";
 import { useLive } from "../live";
-import { Await, Command, Facts, Table, Title, useMay } from "../parts";
+import { Await, Command, Facts, Table, Title, usePermission } from "../components";
 import { Nodes } from "./nodes";
 
 type Move = { instance: string; from: string[]; to: string[]; score: number; ops: object[] };
@@ -11,32 +11,32 @@ type Proposal = Record<"initial_score" | "score" | "copied_mib" | "migrated_mib"
   moves: Move[];
 };
 
-/** They run in one job, one after another. `hbal` runs many at the same time. */
+/** The moves run sequentially in one job, whereas `hbal` runs many in parallel. */
 const MOVES_AT_ONCE = 10;
 
 const COLUMNS = {
-  Instance: (it: Move) => <a href={link("instances", it.instance)}>{it.instance}</a>,
-  From: (it: Move) => it.from.join(", "),
-  To: (it: Move) => it.to.join(", "),
-  "Score after it": (it: Move) => it.score.toFixed(3),
+  Instance: (move: Move) => <a href={link("instances", move.instance)}>{move.instance}</a>,
+  From: (move: Move) => move.from.join(", "),
+  To: (move: Move) => move.to.join(", "),
+  "Score after it": (move: Move) => move.score.toFixed(3),
 };
 
 function Moves({ group }: { group: string }) {
   const proposal = useLive<Proposal>(`groups/${encodeURIComponent(group)}/balance`, null);
-  const mayWrite = useMay("cluster", "write");
+  const mayWrite = usePermission("cluster", "write");
   const { button, dialog } = useAction();
-  const carryOut = (all: Move[]) => {
-    const moves = all.slice(0, MOVES_AT_ONCE);
-    const verb = `Carry out ${moves.length < all.length ? "the first " : ""}${count(moves.length, "move")}`;
-    const body = () => ({ ops: moves.flatMap((it) => it.ops) });
+  const executeButton = (proposed: Move[]) => {
+    const moves = proposed.slice(0, MOVES_AT_ONCE);
+    const verb = `Carry out ${moves.length < proposed.length ? "the first " : ""}${count(moves.length, "move")}`;
+    const body = () => ({ ops: moves.flatMap((move) => move.ops) });
     return button({ verb, title: `Balance the group ${group}`, path: "jobs", body }, true);
   };
   return (
-    <Await it={proposal}>
+    <Await loaded={proposal}>
       {({ initial_score, score, copied_mib, migrated_mib, moves }) => (
         <>
           <Facts
-            of={{
+            facts={{
               "Score now": initial_score.toFixed(3),
               "Score after the moves": score.toFixed(3),
               "Memory to migrate": mib(migrated_mib),
@@ -45,12 +45,17 @@ function Moves({ group }: { group: string }) {
           />
           <div class="title">
             <h2>Proposed moves</h2>
-            {mayWrite && moves.length > 0 && carryOut(moves)}
+            {mayWrite && moves.length > 0 && executeButton(moves)}
           </div>
           {dialog}
           {moves.length ? (
             <>
-              <Table name="Moves" rows={moves} id={(it) => moves.indexOf(it)} columns={COLUMNS} />
+              <Table
+                name="Moves"
+                rows={moves}
+                id={(move) => moves.indexOf(move)}
+                columns={COLUMNS}
+              />
               <p>
                 At the command line: <Command text={`gantry placement hbal -L -G ${group} -X`} />
               </p>
@@ -68,24 +73,24 @@ function Moves({ group }: { group: string }) {
 
 export function Balance() {
   const cluster = useLive<Cluster>("cluster", ["group"]);
-  const [chosen, choose] = useState<string>();
+  const [selected, select] = useState<string>();
   const [round, setRound] = useState(0);
-  const group = chosen ?? cluster.value?.groups[0];
+  const group = selected ?? cluster.value?.groups[0];
   return (
     <>
       <Title text="Balance">
         <label class="check">
           Node group
-          <select onChange={(event) => choose(event.currentTarget.value)}>
-            {cluster.value?.groups.map((it) => (
-              <option>{it}</option>
+          <select onChange={(event) => select(event.currentTarget.value)}>
+            {cluster.value?.groups.map((name) => (
+              <option>{name}</option>
             ))}
           </select>
         </label>
         <button onClick={() => setRound(round + 1)}>Compute again</button>
       </Title>
       <p class="quiet">The score measures how unevenly the nodes are used. Lower is better.</p>
-      <Await it={cluster}>{() => <Moves key={`${round} ${group}`} group={group!} />}</Await>
+      <Await loaded={cluster}>{() => <Moves key={`${round} ${group}`} group={group!} />}</Await>
       <h2>Nodes</h2>
       <Nodes group={group} />
     </>

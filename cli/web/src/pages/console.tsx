@@ -1,24 +1,24 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 import { link } from "../format";
-import { Problem, Title } from "../parts";
+import { Problem, Title } from "../components";
 
 type Attached = { detach: () => void; interrupt?: () => void };
 export type Attach = (
-  place: HTMLElement,
+  container: HTMLElement,
   socket: WebSocket,
-  more: { password?: string; fail: (why: string) => void },
+  options: { password?: string; fail: (reason: string) => void },
 ) => Attached;
 
 const KINDS = {
-  serial: { name: "Serial console", load: () => import("../later/serial") },
-  display: { name: "Display", load: () => import("../later/display") },
+  serial: { name: "Serial console", load: () => import("../lazy/serial") },
+  display: { name: "Display", load: () => import("../lazy/display") },
 };
 
-/** Text frames are the gateway's; the libraries get only the guest's bytes. */
+/** Text frames come from the gateway. The libraries only get the guest's binary frames. */
 function connect(
   path: string,
-  opened: (socket: WebSocket, password?: string) => void,
-  fail: (why: string) => void,
+  onOpen: (socket: WebSocket, password?: string) => void,
+  fail: (reason: string) => void,
 ) {
   const socket = new WebSocket(`${location.origin.replace("http", "ws")}/3/${path}`);
   socket.binaryType = "arraybuffer";
@@ -27,41 +27,41 @@ function connect(
     event.stopImmediatePropagation();
     const { error, password } = JSON.parse(event.data);
     if (error) fail(error);
-    else opened(socket, password);
+    else onOpen(socket, password);
   });
   socket.addEventListener("close", () => fail("The console is not connected."));
   return socket;
 }
 
 export function Console({ name, kind }: { name: string; kind: keyof typeof KINDS }) {
-  const [place, back] = [useRef<HTMLDivElement>(null), useRef<HTMLAnchorElement>(null)];
+  const [container, back] = [useRef<HTMLDivElement>(null), useRef<HTMLAnchorElement>(null)];
   const [attempt, setAttempt] = useState(0);
   const [attached, setAttached] = useState<Attached>();
   const [error, setError] = useState<string>();
   useEffect(() => {
-    let [isOver, socket, own] = [
+    let [isClosed, socket, session] = [
       false,
       undefined as WebSocket | undefined,
       undefined as Attached | undefined,
     ];
-    const fail = (why: string) => void (isOver || setError((first) => first ?? why));
+    const fail = (reason: string) => void (isClosed || setError((first) => first ?? reason));
     setError(undefined);
     KINDS[kind].load().then(
       ({ attach }) => {
-        const opened = (socket: WebSocket, password?: string) =>
-          setAttached((own = attach(place.current!, socket, { password, fail })));
-        if (!isOver)
-          socket = connect(`instances/${encodeURIComponent(name)}/${kind}`, opened, fail);
+        const onOpen = (socket: WebSocket, password?: string) =>
+          setAttached((session = attach(container.current!, socket, { password, fail })));
+        if (!isClosed)
+          socket = connect(`instances/${encodeURIComponent(name)}/${kind}`, onOpen, fail);
       },
       () => fail("The gateway does not answer."),
     );
     return () => {
-      isOver = true;
-      own?.detach();
+      isClosed = true;
+      session?.detach();
       socket?.close();
     };
   }, [attempt]);
-  // The guest gets Tab, so the keyboard needs another way out.
+  // Tab goes to the guest, so keyboard users need another key to leave the console.
   const leave = (event: KeyboardEvent) => {
     if (!event.ctrlKey || (event.key !== "]" && event.code !== "BracketRight")) return;
     event.stopPropagation();
@@ -83,7 +83,7 @@ export function Console({ name, kind }: { name: string; kind: keyof typeof KINDS
       <p class="quiet">
         Press <kbd>Ctrl</kbd>+<kbd>]</kbd> to take the keyboard out of the console.
       </p>
-      <div class="console" ref={place} onKeyDownCapture={leave} />
+      <div class="console" ref={container} onKeyDownCapture={leave} />
     </>
   );
 }

@@ -1,19 +1,19 @@
-// The form for a new instance. What it leaves out comes from the cluster's defaults.
+// The form for a new instance. All other settings come from the cluster's defaults.
 import { useState } from "preact/hooks";
 import type { Action } from "../action";
 import type { Cluster, Page } from "../api";
 import { useLive } from "../live";
-import { Problem } from "../parts";
+import { Problem } from "../components";
 import { NodeOptions } from "./nodes";
 
-const options = (all?: string[]) => all?.map((it) => <option>{it}</option>);
+const options = (names?: string[]) => names?.map((name) => <option>{name}</option>);
 
 function Form() {
   const cluster = useLive<Cluster>("cluster", null);
   const systems = useLive<{ items: string[] }>("os", null);
   const networks = useLive<Page<{ name: string }>>("networks?fields=name&limit=1000", null);
-  const [chosen, choose] = useState<string>();
-  const template = chosen ?? cluster.value?.disk_templates[0];
+  const [selected, select] = useState<string>();
+  const template = selected ?? cluster.value?.disk_templates[0];
   return (
     <>
       <label class="wide">
@@ -37,7 +37,7 @@ function Form() {
       </label>
       <label>
         Disk template
-        <select name="template" onChange={(event) => choose(event.currentTarget.value)}>
+        <select name="template" onChange={(event) => select(event.currentTarget.value)}>
           {options(cluster.value?.disk_templates)}
         </select>
       </label>
@@ -92,20 +92,20 @@ export const creation: Action = {
   title: "Create an instance",
   path: "instances",
   form: <Form />,
-  body: (it) => ({
+  body: (values) => ({
     mode: "create",
-    instance_name: it.name.trim(),
-    os_type: it.os || undefined,
-    no_install: !it.os,
-    hypervisor: it.hypervisor,
-    beparams: { vcpus: +it.cpus, minmem: +it.memory, maxmem: +it.memory },
-    disk_template: it.template,
-    disks: it.disk ? [{ size: Math.ceil(+it.disk * 1024) }] : [],
-    nics: nics(it.network),
-    pnode: it.pnode || undefined,
-    snode: it.snode || undefined,
-    tags: it.tags.split(/\s+/).filter(Boolean),
-    start: !!it.start,
+    instance_name: values.name.trim(),
+    os_type: values.os || undefined,
+    no_install: !values.os,
+    hypervisor: values.hypervisor,
+    beparams: { vcpus: +values.cpus, minmem: +values.memory, maxmem: +values.memory },
+    disk_template: values.template,
+    disks: values.disk ? [{ size: Math.ceil(+values.disk * 1024) }] : [],
+    nics: nics(values.network),
+    pnode: values.pnode || undefined,
+    snode: values.snode || undefined,
+    tags: values.tags.split(/\s+/).filter(Boolean),
+    start: !!values.start,
     name_check: false,
     ip_check: false,
   }),

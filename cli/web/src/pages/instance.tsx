@@ -2,27 +2,32 @@ import { type Action, useAction } from "../action";
 import type { Instance } from "../api";
 import { link, mib } from "../format";
 import { useLive } from "../live";
-import { Await, Facts, InstanceState, Title, useMay } from "../parts";
+import { Await, Facts, InstanceState, Title, usePermission } from "../components";
 import { Usage } from "../usage";
 import { NodeOptions } from "./nodes";
 
-const action = (path: string, it: Instance, verb: string, more?: Partial<Action>): Action => ({
+const action = (
+  path: string,
+  instance: Instance,
+  verb: string,
+  overrides?: Partial<Action>,
+): Action => ({
   verb,
-  title: `${verb} ${it.name}`,
+  title: `${verb} ${instance.name}`,
   path: `${path}/${verb.toLowerCase().replace(" ", "")}`,
-  ...more,
+  ...overrides,
 });
 
 /** A mirrored instance can only go to its secondary node. */
-const migration = (it: Instance): Partial<Action> =>
-  it.snodes.length
+const migration = (instance: Instance): Partial<Action> =>
+  instance.snodes.length
     ? {}
     : {
         form: (
           <label class="wide">
             Target node{" "}
             <select name="node">
-              <NodeOptions except={it.pnode} />
+              <NodeOptions except={instance.pnode} />
             </select>
           </label>
         ),
@@ -32,59 +37,65 @@ const migration = (it: Instance): Partial<Action> =>
 export function InstancePage({ name }: { name: string }) {
   const path = `instances/${encodeURIComponent(name)}`;
   const loaded = useLive<Instance>(path, ["instance", "node", "job"]);
-  const [mayOperate, mayWrite] = [useMay("instances", "operate"), useMay("cluster", "write")];
-  const seesNodes = useMay("cluster", "read");
+  const [mayOperate, mayWrite] = [
+    usePermission("instances", "operate"),
+    usePermission("cluster", "write"),
+  ];
+  const canReadNodes = usePermission("cluster", "read");
   const { button, dialog } = useAction();
-  const node = (name: string) => (seesNodes ? <a href={link("nodes", name)}>{name}</a> : name);
-  const buttons = (it: Instance) => {
-    const runs = it.status === "running" || it.status === "ERROR_up";
+  const node = (name: string) => (canReadNodes ? <a href={link("nodes", name)}>{name}</a> : name);
+  const buttons = (instance: Instance) => {
+    const isRunning = instance.status === "running" || instance.status === "ERROR_up";
     const warning = "Everything that runs in the guest is interrupted.";
     return [
-      !runs && button(action(path, it, "Start"), true),
-      it.status !== "ADMIN_down" && button(action(path, it, "Stop", { warning })),
-      runs &&
-        button(action(path, it, "Reboot", { warning, body: () => ({ reboot_type: "hard" }) })),
-      mayWrite && button(action(path, it, runs ? "Migrate" : "Fail over", migration(it))),
-      runs && (
+      !isRunning && button(action(path, instance, "Start"), true),
+      instance.status !== "ADMIN_down" && button(action(path, instance, "Stop", { warning })),
+      isRunning &&
+        button(
+          action(path, instance, "Reboot", { warning, body: () => ({ reboot_type: "hard" }) }),
+        ),
+      mayWrite &&
+        button(action(path, instance, isRunning ? "Migrate" : "Fail over", migration(instance))),
+      isRunning && (
         <a class="button" href={link("instances", name, "serial")}>
           Serial console
         </a>
       ),
-      runs && (
+      isRunning && (
         <a class="button" href={link("instances", name, "display")}>
           Display
         </a>
       ),
     ];
   };
-  const facts = (it: Instance) => ({
+  const facts = (instance: Instance) => ({
     State: (
       <span role="status">
-        <InstanceState status={it.status} />
+        <InstanceState status={instance.status} />
       </span>
     ),
-    Node: node(it.pnode),
-    "Secondary node": it.snodes.length > 0 && it.snodes.map(node),
-    "Node group": it["pnode.group"],
-    "Operating system": it.os,
-    Hypervisor: it.hypervisor,
-    CPUs: it["be/vcpus"],
-    Memory: mib(it["be/maxmem"]),
-    Disks: [it.disk_template, ...it["disk.sizes"].map(mib), it.disk_health]
+    Node: node(instance.pnode),
+    "Secondary node": instance.snodes.length > 0 && instance.snodes.map(node),
+    "Node group": instance["pnode.group"],
+    "Operating system": instance.os,
+    Hypervisor: instance.hypervisor,
+    CPUs: instance["be/vcpus"],
+    Memory: mib(instance["be/maxmem"]),
+    Disks: [instance.disk_template, ...instance["disk.sizes"].map(mib), instance.disk_health]
       .filter(Boolean)
       .join(", "),
-    Addresses: [...it["nic.ips"], ...it["nic.macs"]].filter(Boolean).join(", "),
-    Tags: it.tags.join(", "),
-    UUID: it.uuid,
+    Addresses: [...instance["nic.ips"], ...instance["nic.macs"]].filter(Boolean).join(", "),
+    Tags: instance.tags.join(", "),
+    UUID: instance.uuid,
   });
   return (
     <>
       <Title text={name}>{loaded.value && mayOperate && buttons(loaded.value)}</Title>
       {dialog}
-      <Await it={loaded}>
-        {(it) => (
+      <Await loaded={loaded}>
+        {(instance) => (
           <>
-            <Facts of={facts(it)} />
+            <Facts facts={facts(instance)} />
             <Usage path={path} />
           </>
         )}

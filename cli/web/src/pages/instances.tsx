@@ -3,38 +3,42 @@ import { useAction } from "../action";
 import { type Instance, type Page, query } from "../api";
 import { count, link, mib } from "../format";
 import { useLive } from "../live";
-import { Await, InstanceState, STATES, Table, Title, useMay, usePager } from "../parts";
+import { Await, InstanceState, STATES, Table, Title, usePermission, usePager } from "../components";
 import { creation } from "./create";
 
 const FIELDS = "name,status,pnode,be/maxmem,be/vcpus,disk_template,disk.sizes,nic.ips,tags";
 
 const COLUMNS = {
-  Name: (it: Instance) => <a href={link("instances", it.name)}>{it.name}</a>,
-  State: (it: Instance) => <InstanceState status={it.status} />,
-  Node: (it: Instance) => it.pnode,
-  Size: (it: Instance) => `${count(it["be/vcpus"], "CPU")}, ${mib(it["be/maxmem"])}`,
-  Disks: (it: Instance) => [it.disk_template, ...it["disk.sizes"].map(mib)].join(", "),
-  Addresses: (it: Instance) => it["nic.ips"].filter(Boolean).join(", "),
-  Tags: (it: Instance) => it.tags.join(", "),
+  Name: (instance: Instance) => <a href={link("instances", instance.name)}>{instance.name}</a>,
+  State: (instance: Instance) => <InstanceState status={instance.status} />,
+  Node: (instance: Instance) => instance.pnode,
+  Size: (instance: Instance) =>
+    `${count(instance["be/vcpus"], "CPU")}, ${mib(instance["be/maxmem"])}`,
+  Disks: (instance: Instance) =>
+    [instance.disk_template, ...instance["disk.sizes"].map(mib)].join(", "),
+  Addresses: (instance: Instance) => instance["nic.ips"].filter(Boolean).join(", "),
+  Tags: (instance: Instance) => instance.tags.join(", "),
 };
 
-/** The gateway searches and pages, so the size of the cluster does not matter here. */
-export function Instances({ given }: { given: URLSearchParams }) {
-  const [wanted, setWanted] = useState<Record<string, string>>(Object.fromEntries(given));
-  const want = (more: Record<string, string>) => {
-    setWanted({ ...wanted, ...more });
-    history.replaceState(null, "", link("instances") + query({ ...wanted, ...more }));
+/** The gateway does the searching and paging, so the size of the cluster does not matter here. */
+export function Instances({ params }: { params: URLSearchParams }) {
+  const [criteria, setCriteria] = useState<Record<string, string>>(Object.fromEntries(params));
+  const updateCriteria = (changes: Record<string, string>) => {
+    setCriteria({ ...criteria, ...changes });
+    history.replaceState(null, "", link("instances") + query({ ...criteria, ...changes }));
   };
-  const { search, status, node } = wanted;
-  const tests = Object.entries({ status, pnode: node }).filter(([, value]) => value);
-  const filter = tests.length ? JSON.stringify(["&", ...tests.map((it) => ["==", ...it])]) : null;
-  const { after, buttons } = usePager(query(wanted));
+  const { search, status, node } = criteria;
+  const conditions = Object.entries({ status, pnode: node }).filter(([, value]) => value);
+  const filter = conditions.length
+    ? JSON.stringify(["&", ...conditions.map((condition) => ["==", ...condition])])
+    : null;
+  const { after, buttons } = usePager(query(criteria));
   const path = `instances${query({ fields: FIELDS, limit: 50, search, filter, after })}`;
   const page = useLive<Page<Instance>>(path, ["instance", "node"]);
   const { button, dialog } = useAction();
   return (
     <>
-      <Title text="Instances">{useMay("cluster", "write") && button(creation, true)}</Title>
+      <Title text="Instances">{usePermission("cluster", "write") && button(creation, true)}</Title>
       {dialog}
       <search class="row">
         <label class="wide">
@@ -43,14 +47,14 @@ export function Instances({ given }: { given: URLSearchParams }) {
             type="search"
             placeholder="Name, node, tag or address"
             value={search}
-            onInput={(event) => want({ search: event.currentTarget.value })}
+            onInput={(event) => updateCriteria({ search: event.currentTarget.value })}
           />
         </label>
         <label>
           State
           <select
             value={status ?? ""}
-            onChange={(event) => want({ status: event.currentTarget.value })}
+            onChange={(event) => updateCriteria({ status: event.currentTarget.value })}
           >
             <option value="">any</option>
             {Object.entries(STATES).map(([value, [text]]) => (
@@ -59,17 +63,24 @@ export function Instances({ given }: { given: URLSearchParams }) {
           </select>
         </label>
         {node && (
-          <button onClick={() => want({ node: "" })}>Show all nodes, not only {node}</button>
+          <button onClick={() => updateCriteria({ node: "" })}>
+            Show all nodes, not only {node}
+          </button>
         )}
       </search>
-      <Await it={page}>
+      <Await loaded={page}>
         {({ items, total, next }) => (
           <>
             <p role="status" class="quiet">
               {count(total, "instance")}
             </p>
             {total > 0 && (
-              <Table name="Instances" rows={items} id={(it) => it.name} columns={COLUMNS} />
+              <Table
+                name="Instances"
+                rows={items}
+                id={(instance) => instance.name}
+                columns={COLUMNS}
+              />
             )}
             {buttons(next)}
           </>

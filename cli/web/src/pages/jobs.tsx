@@ -1,19 +1,19 @@
 import { useState } from "preact/hooks";
 import { type JobItem, type Page, query } from "../api";
-import { count, duration, link, moment } from "../format";
+import { count, dateTime, duration, link } from "../format";
 import { useJob, useLive } from "../live";
-import { Await, Facts, Table, Title, usePager } from "../parts";
+import { Await, Facts, Table, Title, usePager } from "../components";
 import { JobState, Progress } from "../progress";
 
-const took = (it: JobItem) => it.started && it.ended && duration(it.started, it.ended);
+const jobDuration = (job: JobItem) => job.started && job.ended && duration(job.started, job.ended);
 
 const COLUMNS = {
-  Job: (it: JobItem) => <a href={link("jobs", it.id)}>Job {it.id}</a>,
-  State: (it: JobItem) => <JobState status={it.status} />,
-  Operation: (it: JobItem) => it.summary,
-  User: (it: JobItem) => it.user,
-  Submitted: (it: JobItem) => moment(it.received),
-  Duration: took,
+  Job: (job: JobItem) => <a href={link("jobs", job.id)}>Job {job.id}</a>,
+  State: (job: JobItem) => <JobState status={job.status} />,
+  Operation: (job: JobItem) => job.summary,
+  User: (job: JobItem) => job.user,
+  Submitted: (job: JobItem) => dateTime(job.received),
+  Duration: jobDuration,
 };
 
 const SELECTIONS: Record<string, string[]> = {
@@ -24,27 +24,31 @@ const SELECTIONS: Record<string, string[]> = {
 
 export const JobTable = ({ items }: { items: JobItem[] }) =>
   items.length ? (
-    <Table name="Jobs" rows={items} id={(it) => it.id} columns={COLUMNS} />
+    <Table name="Jobs" rows={items} id={(job) => job.id} columns={COLUMNS} />
   ) : (
     <p class="card quiet">There are no jobs.</p>
   );
 
 export function Jobs() {
-  const [shown, show] = useState("all");
-  const tests = SELECTIONS[shown].map((status) => ["==", "status", status]);
-  const filter = tests.length ? JSON.stringify(["|", ...tests]) : null;
-  const { after, buttons } = usePager(shown);
+  const [selection, setSelection] = useState("all");
+  const conditions = SELECTIONS[selection].map((status) => ["==", "status", status]);
+  const filter = conditions.length ? JSON.stringify(["|", ...conditions]) : null;
+  const { after, buttons } = usePager(selection);
   const page = useLive<Page<JobItem>>(`jobs${query({ limit: 50, filter, after })}`, ["job"]);
   return (
     <>
       <Title text="Jobs">
-        {Object.keys(SELECTIONS).map((it) => (
-          <button class="capital" aria-pressed={shown === it} onClick={() => show(it)}>
-            {it}
+        {Object.keys(SELECTIONS).map((name) => (
+          <button
+            class="capital"
+            aria-pressed={selection === name}
+            onClick={() => setSelection(name)}
+          >
+            {name}
           </button>
         ))}
       </Title>
-      <Await it={page}>
+      <Await loaded={page}>
         {({ items, total, next }) => (
           <>
             <p class="quiet">{count(total, "job")}</p>
@@ -60,11 +64,15 @@ export function Jobs() {
 export const JobPage = ({ id }: { id: string }) => (
   <>
     <Title text={`Job ${id}`} />
-    <Await it={useJob(encodeURIComponent(id))}>
+    <Await loaded={useJob(encodeURIComponent(id))}>
       {(job) => (
         <>
           <Facts
-            of={{ User: job.user, Submitted: moment(job.received), Duration: took(job) || "–" }}
+            facts={{
+              User: job.user,
+              Submitted: dateTime(job.received),
+              Duration: jobDuration(job) || "–",
+            }}
           />
           <div class="card">
             <Progress job={job} />

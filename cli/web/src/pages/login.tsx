@@ -1,8 +1,8 @@
 import { useState } from "preact/hooks";
 import { type Session, post } from "../api";
-import { Problem } from "../parts";
+import { Problem } from "../components";
 
-/** Why a login at the provider has failed. The address has only a code, never the text. */
+/** Returns why a login at the provider failed. The URL has only a code, never the text. */
 function failure(): string | undefined {
   const code = new URLSearchParams(location.search).get("failed");
   if (!code) return undefined;
@@ -11,13 +11,19 @@ function failure(): string | undefined {
     : "The login at the provider has failed. The gateway's log has the reason.";
 }
 
-export function Login({ hasOidc, enter }: { hasOidc: boolean; enter: (it: Session) => void }) {
+export function Login({
+  hasOidc,
+  onLogin,
+}: {
+  hasOidc: boolean;
+  onLogin: (session: Session) => void;
+}) {
   const [error, setError] = useState(failure);
   const submit = (event: Event) => {
     event.preventDefault();
     setError(undefined);
     const body = Object.fromEntries(new FormData(event.target as HTMLFormElement));
-    post<Session>("session", body).then(enter, (error) => setError(error.message));
+    post<Session>("session", body).then(onLogin, (error) => setError(error.message));
   };
   return (
     <main class="login">

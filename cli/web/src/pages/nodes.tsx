@@ -1,7 +1,7 @@
 import { type Node, type Page, query } from "../api";
 import { count, link, mib } from "../format";
 import { useLive } from "../live";
-import { Await, Badge, Bar, Facts, Table, Title, usePager } from "../parts";
+import { Await, Badge, Bar, Facts, Table, Title, usePager } from "../components";
 import { Usage } from "../usage";
 
 type Loads = { items: { node: string; cpus: number | null }[] };
@@ -15,23 +15,25 @@ function State({ node }: { node: Node }) {
 
 function useColumns() {
   const loads = useLive<Loads>("usage", []).value?.items;
-  const cpus = new Map(loads?.map((it) => [it.node, it.cpus]));
+  const cpus = new Map(loads?.map((load) => [load.node, load.cpus]));
   const space = (name: string, total: number | null, free: number | null) => (
     <Bar name={name} used={total! - free!} total={total} text={mib} />
   );
   return {
-    State: (it: Node) => <State node={it} />,
-    Group: (it: Node) => it.group,
-    Instances: (it: Node) => (
-      <a href={link("instances") + query({ node: it.name })}>{count(it.pinst_cnt, "instance")}</a>
+    State: (node: Node) => <State node={node} />,
+    Group: (node: Node) => node.group,
+    Instances: (node: Node) => (
+      <a href={link("instances") + query({ node: node.name })}>
+        {count(node.pinst_cnt, "instance")}
+      </a>
     ),
-    Memory: (it: Node) => space("Memory", it.mtotal, it.mfree),
-    Disk: (it: Node) => space("Disk", it.dtotal, it.dfree),
-    CPUs: (it: Node) => (
+    Memory: (node: Node) => space("Memory", node.mtotal, node.mfree),
+    Disk: (node: Node) => space("Disk", node.dtotal, node.dfree),
+    CPUs: (node: Node) => (
       <Bar
         name="CPUs"
-        used={cpus.get(it.name)}
-        total={it.ctotal}
+        used={cpus.get(node.name)}
+        total={node.ctotal}
         text={(n) => `${+n.toFixed(1)}`}
       />
     ),
@@ -42,13 +44,13 @@ export function Nodes({ group }: { group?: string }) {
   const filter = group && JSON.stringify(["==", "group", group]);
   const { after, buttons } = usePager(group ?? "");
   const page = useLive<Page<Node>>(`nodes${query({ filter, after })}`, ["node", "instance"]);
-  const name = (it: Node) => <a href={link("nodes", it.name)}>{it.name}</a>;
+  const name = (node: Node) => <a href={link("nodes", node.name)}>{node.name}</a>;
   const columns = { Node: name, ...useColumns() };
   return (
-    <Await it={page}>
+    <Await loaded={page}>
       {({ items, next }) => (
         <>
-          <Table name="Nodes" rows={items} id={(it) => it.name} columns={columns} />
+          <Table name="Nodes" rows={items} id={(node) => node.name} columns={columns} />
           {buttons(next)}
         </>
       )}
@@ -67,10 +69,10 @@ export function NodePage({ name }: { name: string }) {
   return (
     <>
       <Title text={name} />
-      <Await it={useLive<Node>(path, ["node", "instance"])}>
+      <Await loaded={useLive<Node>(path, ["node", "instance"])}>
         {(node) => (
           <>
-            <Facts of={facts(node)} />
+            <Facts facts={facts(node)} />
             <Usage path={path} />
           </>
         )}
@@ -83,11 +85,12 @@ export function NodePage({ name }: { name: string }) {
 export function NodeOptions({ except }: { except?: string }) {
   const fields = "name,mfree,offline,drained,vm_capable";
   const nodes = useLive<Page<Node>>(`nodes${query({ fields, limit: 1000 })}`, null).value?.items;
-  const isFit = (it: Node) => it.vm_capable && !it.offline && !it.drained && it.name !== except;
+  const isUsable = (node: Node) =>
+    node.vm_capable && !node.offline && !node.drained && node.name !== except;
   return (
     <>
       <option value="">Let Gantry choose</option>
-      {nodes?.filter(isFit).map(({ name, mfree }) => (
+      {nodes?.filter(isUsable).map(({ name, mfree }) => (
         <option value={name}>
           {name}
           {mfree != null && ` (${mib(mfree)} free)`}

@@ -1,8 +1,8 @@
 import { useState } from "preact/hooks";
 import { type Cluster, type JobItem, type Page, query } from "../api";
-import { count, link, moment } from "../format";
+import { count, dateTime, link } from "../format";
 import { useLive } from "../live";
-import { Await, Badge, Command, InstanceState, Title } from "../parts";
+import { Await, Badge, Command, InstanceState, Title } from "../components";
 import { JobTable } from "./jobs";
 import { Nodes } from "./nodes";
 
@@ -10,17 +10,17 @@ type Finding = Record<"code" | "severity" | "type" | "object" | "text" | "fix", 
   Record<"since" | "cause", string | null>;
 
 /** A failed node causes one finding for each of its instances. */
-const FINDINGS_AT_FIRST = 8;
+const INITIAL_FINDINGS = 8;
 
 /** A remedy is a command, or a text with commands in backticks. */
 function Remedy({ fix }: { fix: string }) {
   if (/^(gantry|gnt-)[^`]*$/.test(fix)) return <Command text={fix} />;
-  return <>{fix.split("`").map((part, at) => (at % 2 ? <Command text={part} /> : part))}</>;
+  return <>{fix.split("`").map((part, index) => (index % 2 ? <Command text={part} /> : part))}</>;
 }
 
 function Health({ findings }: { findings: Finding[] }) {
-  const [limit, setLimit] = useState(FINDINGS_AT_FIRST);
-  const nErrors = findings.filter((it) => it.severity === "error").length;
+  const [limit, setLimit] = useState(INITIAL_FINDINGS);
+  const nErrors = findings.filter((finding) => finding.severity === "error").length;
   const summary = `${count(nErrors, "error")}, ${count(findings.length - nErrors, "warning")}`;
   const tone = nErrors ? "bad" : findings.length ? "warn" : "good";
   return (
@@ -29,23 +29,26 @@ function Health({ findings }: { findings: Finding[] }) {
         <Badge tone={tone}>{findings.length ? summary : "No problems"}</Badge>
       </p>
       <ul class="findings">
-        {findings.slice(0, limit).map((it) => (
-          <li key={it.code + it.object + it.text} class={it.severity === "error" ? "bad" : "warn"}>
+        {findings.slice(0, limit).map((finding) => (
+          <li
+            key={finding.code + finding.object + finding.text}
+            class={finding.severity === "error" ? "bad" : "warn"}
+          >
             <p>
-              {it.type === "node" || it.type === "instance" ? (
-                <a href={link(`${it.type}s`, it.object)}>{it.object}</a>
+              {finding.type === "node" || finding.type === "instance" ? (
+                <a href={link(`${finding.type}s`, finding.object)}>{finding.object}</a>
               ) : (
-                <b>{it.object || it.type}</b>
+                <b>{finding.object || finding.type}</b>
               )}
-              : {it.text}
+              : {finding.text}
             </p>
             <p>
-              Fix: <Remedy fix={it.fix} />
+              Fix: <Remedy fix={finding.fix} />
             </p>
             <p class="quiet">
-              {it.severity} {it.code}
-              {it.since && `, since ${moment(it.since)}`}
-              {it.cause && `, after ${it.cause}`}
+              {finding.severity} {finding.code}
+              {finding.since && `, since ${dateTime(finding.since)}`}
+              {finding.cause && `, after ${finding.cause}`}
             </p>
           </li>
         ))}
@@ -62,19 +65,19 @@ export function Overview() {
   return (
     <>
       <Title text="Overview" />
-      <Await it={cluster}>
-        {(it) => (
+      <Await loaded={cluster}>
+        {(info) => (
           <>
             <p class="quiet">
-              Cluster {it.name}, master {it.master}, Gantry {it.version}
+              Cluster {info.name}, master {info.master}, Gantry {info.version}
             </p>
-            {it.is_queue_drained && (
+            {info.is_queue_drained && (
               <p class="notice">
                 The queue takes no new jobs. Fix: <Command text="gantry cluster queue undrain" />
               </p>
             )}
             <div class="row">
-              {Object.entries(it.instances).map(([status, n]) => (
+              {Object.entries(info.instances).map(([status, n]) => (
                 <a class="card tile" href={link("instances") + query({ status })}>
                   <b>{count(n, "instance")}</b> <InstanceState status={status} />
                 </a>
@@ -84,11 +87,11 @@ export function Overview() {
         )}
       </Await>
       <h2>Health</h2>
-      <Await it={health}>{({ findings }) => <Health findings={findings} />}</Await>
+      <Await loaded={health}>{({ findings }) => <Health findings={findings} />}</Await>
       <h2>Nodes</h2>
       <Nodes />
       <h2>Latest jobs</h2>
-      <Await it={jobs}>{({ items }) => <JobTable items={items} />}</Await>
+      <Await loaded={jobs}>{({ items }) => <JobTable items={items} />}</Await>
     </>
   );
 }

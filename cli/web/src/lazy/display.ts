@@ -2,8 +2,8 @@
 import RFB from "@novnc/novnc";
 import type { Attach } from "../pages/console";
 
-export const attach: Attach = (place, socket, { password, fail }) => {
-  const viewer = new RFB(place, socket, { credentials: password ? { password } : {} });
+export const attach: Attach = (container, socket, { password, fail }) => {
+  const viewer = new RFB(container, socket, { credentials: password ? { password } : {} });
   viewer.scaleViewport = true;
   viewer.background = "#000";
   viewer.addEventListener("connect", () => viewer.focus());
@@ -11,7 +11,7 @@ export const attach: Attach = (place, socket, { password, fail }) => {
   viewer.addEventListener("credentialsrequired", () =>
     viewer.sendCredentials({ password: prompt("Password of the VNC display") ?? "" }),
   );
-  const canvas = place.querySelector("canvas")!;
+  const canvas = container.querySelector("canvas")!;
   Object.assign(canvas, { tabIndex: 0, role: "application", ariaLabel: "Screen of the guest" });
   return { detach: () => viewer.disconnect(), interrupt: () => viewer.sendCtrlAltDel() };
 };

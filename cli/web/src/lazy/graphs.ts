@@ -14,17 +14,18 @@ const COLORS = ["#3b82f6", "#d97706"];
 const POWERS = Array.from({ length: 50 }, (_, power) => 2 ** power);
 const AXIS = { stroke: "#7b8494", grid: { stroke: "#7b849430" }, ticks: { show: false } };
 
-/** Returns what removes it. */
+/** Draws a graph, and returns a function that removes it. */
 export function draw(
-  place: HTMLElement,
+  container: HTMLElement,
   { times, lines, seconds, text, isBinary }: Graph,
 ): () => void {
   const now = Math.max(Date.now() / 1000, ...times);
   // Times without a measurement are gaps in the line. A day has a point every five minutes.
-  const isGap = (at: number) => at > 0 && times[at] - times[at - 1] > Math.max(seconds / 100, 100);
-  const spread = <T>(all: T[], gap: (at: number) => T) =>
-    all.flatMap((value, at) => (isGap(at) ? [gap(at), value] : [value]));
-  const size = () => ({ width: place.clientWidth, height: 160 });
+  const isGap = (index: number) =>
+    index > 0 && times[index] - times[index - 1] > Math.max(seconds / 100, 100);
+  const spread = <T>(values: T[], gap: (index: number) => T) =>
+    values.flatMap((value, index) => (isGap(index) ? [gap(index), value] : [value]));
+  const size = () => ({ width: container.clientWidth, height: 160 });
   const clock = (time: number) =>
     new Date(time * 1000).toLocaleTimeString(undefined, { timeStyle: "short" });
   const options: uPlot.Options = {
@@ -32,18 +33,23 @@ export function draw(
     cursor: { drag: { x: false }, y: false },
     scales: {
       x: { range: [now - seconds, now] },
-      y: { range: (_, __, most) => [0, Math.max(most * 1.1, isBinary ? 1024 : 0.1)] },
+      y: { range: (_, __, max) => [0, Math.max(max * 1.1, isBinary ? 1024 : 0.1)] },
     },
     axes: [
-      { ...AXIS, size: 28, space: 80, values: (_, all) => all.map(clock) },
-      { ...AXIS, size: 84, ...(isBinary && { incrs: POWERS }), values: (_, all) => all.map(text) },
+      { ...AXIS, size: 28, space: 80, values: (_, values) => values.map(clock) },
+      {
+        ...AXIS,
+        size: 84,
+        ...(isBinary && { incrs: POWERS }),
+        values: (_, values) => values.map(text),
+      },
     ],
     series: [
       { value: (_, time) => (time == null ? "–" : clock(time)) },
-      ...lines.map(({ name }, at): uPlot.Series => ({
+      ...lines.map(({ name }, index): uPlot.Series => ({
         label: name,
-        stroke: COLORS[at],
-        fill: `${COLORS[at]}22`,
+        stroke: COLORS[index],
+        fill: `${COLORS[index]}22`,
         width: 2,
         points: { show: times.length < 10 },
         value: (_, value) => (value == null ? "–" : text(value)),
@@ -51,8 +57,12 @@ export function draw(
     ],
   };
   const values = lines.map(({ values }) => spread<number | null>(values, () => null));
-  const plot = new uPlot(options, [spread(times, (at) => times[at] - 1), ...values], place);
+  const plot = new uPlot(
+    options,
+    [spread(times, (index) => times[index] - 1), ...values],
+    container,
+  );
   const observer = new ResizeObserver(() => plot.setSize(size()));
-  observer.observe(place);
+  observer.observe(container);
   return () => (observer.disconnect(), plot.destroy());
 }

@@ -1,4 +1,4 @@
-// What several pages show.
+// Components that several pages share.
 import { type ComponentChildren as Children, createContext } from "preact";
 import { useContext, useEffect, useRef, useState } from "preact/hooks";
 import { type Level, type Session, allows } from "./api";
@@ -6,17 +6,17 @@ import type { Loaded } from "./live";
 
 export const SessionContext = createContext<Session>(null!);
 
-/** The gateway decides; this only leaves out what it would refuse. */
-export const useMay = (where: "cluster" | "instances", level: Level) =>
-  allows(useContext(SessionContext)[where], level);
+/** Only used to hide controls; the gateway enforces the permissions. */
+export const usePermission = (scope: "cluster" | "instances", level: Level) =>
+  allows(useContext(SessionContext)[scope], level);
 
 /** Takes the focus, so that a screen reader announces the new page. */
 export function Title({ text, children }: { text: string; children?: Children }) {
   const heading = useRef<HTMLHeadingElement>(null);
   useEffect(() => {
-    // Orca is silent about the new focus if the link that had it is gone.
+    // Orca does not announce the new focus if the previously focused link is gone.
     const isLost = document.activeElement === document.body;
-    document.getElementById("spoken")!.textContent = isLost ? `Page: ${text}` : "";
+    document.getElementById("announcement")!.textContent = isLost ? `Page: ${text}` : "";
     heading.current?.focus();
   }, []);
   useEffect(() => void (document.title = `${text} · Gantry`), [text]);
@@ -37,12 +37,18 @@ export const Problem = ({ text }: { text?: string | null }) =>
     </p>
   ) : null;
 
-export function Await<T>({ it, children }: { it: Loaded<T>; children: (value: T) => Children }) {
-  const stale = it.value ? " What follows may be out of date." : "";
+export function Await<T>({
+  loaded,
+  children,
+}: {
+  loaded: Loaded<T>;
+  children: (value: T) => Children;
+}) {
+  const stale = loaded.value ? " What follows may be out of date." : "";
   return (
     <>
-      <Problem text={it.error && it.error + stale} />
-      {it.value ? children(it.value) : !it.error && <p class="quiet">Loading…</p>}
+      <Problem text={loaded.error && loaded.error + stale} />
+      {loaded.value ? children(loaded.value) : !loaded.error && <p class="quiet">Loading…</p>}
     </>
   );
 }
@@ -69,21 +75,21 @@ export function InstanceState({ status }: { status: string | null }) {
   return <Badge tone={tone}>{text}</Badge>;
 }
 
-export function Bar(it: {
+export function Bar(props: {
   name: string;
   used?: number | null;
   total: number | null;
   text: (n: number) => string;
 }) {
-  if (it.used == null || !it.total)
-    return <span class="quiet">{it.total === 0 ? "none" : "unknown"}</span>;
-  const share = Math.min(it.used / it.total, 1);
-  const text = `${it.text(it.used)} of ${it.text(it.total)}`;
+  if (props.used == null || !props.total)
+    return <span class="quiet">{props.total === 0 ? "none" : "unknown"}</span>;
+  const share = Math.min(props.used / props.total, 1);
+  const text = `${props.text(props.used)} of ${props.text(props.total)}`;
   return (
     <div
       class="bar"
       role="meter"
-      aria-label={it.name}
+      aria-label={props.name}
       aria-valuenow={Math.round(share * 100)}
       aria-valuetext={text}
     >
@@ -109,15 +115,15 @@ export function Command({ text }: { text: string }) {
 }
 
 /** The first column names the row. On a phone, each row becomes a card. */
-export function Table<T>(it: {
+export function Table<T>(props: {
   name: string;
   rows: T[];
   id: (row: T) => string | number;
   columns: Record<string, (row: T) => Children>;
 }) {
-  const [first, ...others] = Object.entries(it.columns);
+  const [first, ...others] = Object.entries(props.columns);
   return (
-    <table aria-label={it.name}>
+    <table aria-label={props.name}>
       <thead>
         <tr>
           {[first, ...others].map(([name]) => (
@@ -126,8 +132,8 @@ export function Table<T>(it: {
         </tr>
       </thead>
       <tbody>
-        {it.rows.map((row) => (
-          <tr key={it.id(row)}>
+        {props.rows.map((row) => (
+          <tr key={props.id(row)}>
             <th scope="row">{first[1](row)}</th>
             {others.map(([name, cell]) => (
               <td data-name={name}>{cell(row)}</td>
@@ -139,9 +145,9 @@ export function Table<T>(it: {
   );
 }
 
-export const Facts = ({ of }: { of: Record<string, Children> }) => (
+export const Facts = ({ facts }: { facts: Record<string, Children> }) => (
   <dl class="card facts">
-    {Object.entries(of).map(([name, value]) => (
+    {Object.entries(facts).map(([name, value]) => (
       <div>
         <dt>{name}</dt>
         <dd>{value || "none"}</dd>
@@ -150,22 +156,22 @@ export const Facts = ({ of }: { of: Record<string, Children> }) => (
   </dl>
 );
 
-/** The page of a list, which starts again when `list` changes. */
+/** Tracks the current page of a list, and returns to the first page when `list` changes. */
 export function usePager(list: string) {
-  const [state, setState] = useState({ list, trail: [] as string[] });
-  const trail = state.list === list ? state.trail : [];
-  const go = (trail: string[]) => setState({ list, trail });
+  const [state, setState] = useState({ list, cursors: [] as string[] });
+  const cursors = state.list === list ? state.cursors : [];
+  const setCursors = (cursors: string[]) => setState({ list, cursors });
   const buttons = (next: string | null) =>
-    (next || trail.length > 0) && (
+    (next || cursors.length > 0) && (
       <nav class="row" aria-label="Pages">
-        <button aria-disabled={!trail.length} onClick={() => go(trail.slice(0, -1))}>
+        <button aria-disabled={!cursors.length} onClick={() => setCursors(cursors.slice(0, -1))}>
           Previous
         </button>
-        <span role="status">Page {trail.length + 1}</span>
-        <button aria-disabled={!next} onClick={() => next && go([...trail, next])}>
+        <span role="status">Page {cursors.length + 1}</span>
+        <button aria-disabled={!next} onClick={() => next && setCursors([...cursors, next])}>
           Next
         </button>
       </nav>
     );
-  return { after: trail.at(-1), buttons };
+  return { after: cursors.at(-1), buttons };
 }
