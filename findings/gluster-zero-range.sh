@@ -31,9 +31,9 @@ for way in --zero-range --punch-hole; do
 done
 SHELL
 # The mounts and the client end with these namespaces.
-said=$(unshare --mount --pid --fork sh -c \
+output=$(unshare --mount --pid --fork sh -c \
   'mount --bind /dev dev && mount -t proc proc proc && chroot . /bin/dash /try')
-echo "$said"
-[ "$said" = 'glusterfs 10.3
+echo "$output"
+[ "$output" = 'glusterfs 10.3
 --zero-range: exit 0, 0 of 65536 bytes are zero
 --punch-hole: exit 0, 65536 of 65536 bytes are zero' ]

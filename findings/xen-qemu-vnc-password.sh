@@ -28,5 +28,5 @@ display() { echo quit | qemu -machine none -accel qtest -nodefaults -S -monitor 
 qemu --version | grep -o 'QEMU emulator version 7\.2\.22'
 display '' >/dev/null
 echo "without a password: exit code 0"
-said=$(display ,password=on) && exit 1
-echo "with a password: $(grep -o 'Cipher backend does not support DES algorithm' <<<"$said")" | grep DES
+output=$(display ,password=on) && exit 1
+echo "with a password: $(grep -o 'Cipher backend does not support DES algorithm' <<<"$output")" | grep DES

@@ -4,15 +4,16 @@
     tests/compare/compare.py [--ganeti PREFIX] [--gantry PROGRAM] [--file F] [--section REGEX] [--only REGEX] [--verbose]
     tests/compare/compare.py --times 9            # medians of the commands marked with @, side by side
 
-Needs a running Ganeti of throw-away machines: its fake hypervisor, disk templates file and diskless, the
-Debian packages ganeti and ganeti-os-noop, no instances. PREFIX is put before each command and must lead to
-its master, for example "ssh master --" or an nsenter; without it the commands run here. Where there is no
-such cluster the script says so and ends with 0.
+Needs a running Ganeti cluster on disposable machines, with the fake hypervisor, the disk templates file and
+diskless, the Debian packages ganeti and ganeti-os-noop, and no instances. PREFIX is prepended to each command
+and must reach its master, for example "ssh master --" or an nsenter; without it the commands run locally. If
+there is no such cluster, the script says so and exits with 0.
 
-A Gantry of as many nodes, with the same names, is started in a temporary directory and ended afterwards.
-The files in FILES have the commands; one marked with = is asked for every field that the real one lists, and each of
-them is compared by itself; one marked with ~ takes away what may have been made, and is not compared. From both outputs goes what must differ (ids, times, job numbers, digits of
-measured sizes); every line that differs then has to be named in kept.txt with the reason, or the script ends with 1.
+A Gantry cluster with the same node names is started in a temporary directory and stopped afterwards.
+The commands are in the files in FILES. A command marked with = is run for every field that Ganeti lists, and
+each field is compared separately. A command marked with ~ only cleans up and is not compared. Values that
+always differ (ids, times, job IDs, digits of measured sizes) are removed from both outputs. Every line that
+still differs must be listed in kept.txt with a reason, or the script exits with 1.
 """
 
 import argparse

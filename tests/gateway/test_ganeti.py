@@ -18,12 +18,12 @@ import json, sys
 from ganeti.confd import client
 key, port, questions = open(sys.argv[1]).read(), int(sys.argv[2]), json.loads(sys.argv[3])
 answers = []
-asker = client.ConfdClient(key, ["127.0.0.1"], lambda it: answers.append(it.server_reply), port=port)
+confd = client.ConfdClient(key, ["127.0.0.1"], lambda upcall: answers.append(upcall.server_reply), port=port)
 for kind, query in questions:
     request = client.ConfdClientRequest(type=kind, query=query)
-    asker.SendRequest(request, async_=False)
-    asker.WaitForReply(request.rsalt, timeout=5)
-print(json.dumps([[it.status, it.answer] for it in answers if it]))
+    confd.SendRequest(request, async_=False)
+    confd.WaitForReply(request.rsalt, timeout=5)
+print(json.dumps([[reply.status, reply.answer] for reply in answers if reply]))
 """
 
 
@@ -182,7 +182,7 @@ class Services(ClusterTestCase):
     def test_ssconf_follows_the_cluster(self):
         self.gantry("cluster", "add-tags", "new")
         wait_until("the tag is there", lambda: (self.root / "var/lib/ganeti/ssconf_cluster_tags").read_text() == "new\n")
-        read = "from ganeti import ssconf; it = ssconf.SimpleStore(); print(it.GetNodeList(), it.GetMasterNode())"
+        read = "from ganeti import ssconf; store = ssconf.SimpleStore(); print(store.GetNodeList(), store.GetMasterNode())"
         self.assertEqual(self.python("-c", read), "['node1.demo', 'node2.demo', 'node3.demo'] node1.demo\n")
 
 

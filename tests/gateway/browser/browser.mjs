@@ -13,9 +13,9 @@ export async function open(test, options = {}) {
   const context = await browser.newContext({ ignoreHTTPSErrors: true, viewport, ...options });
   const [page, faults] = [await context.newPage(), []];
   page.on("pageerror", (error) => faults.push(error.message));
-  page.on("console", (it) => /Content Security Policy/.test(it.text()) && faults.push(it.text()));
-  const isOwn = (address) => [url, issuer, "data:"].some((it) => address.startsWith(it));
-  page.on("request", (it) => isOwn(it.url()) || faults.push(it.url()));
+  page.on("console", (line) => /Content Security Policy/.test(line.text()) && faults.push(line.text()));
+  const isOwn = (address) => [url, issuer, "data:"].some((prefix) => address.startsWith(prefix));
+  page.on("request", (request) => isOwn(request.url()) || faults.push(request.url()));
   test.after(async () => {
     await context.close();
     assert.deepEqual(faults, []);

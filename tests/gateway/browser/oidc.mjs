@@ -86,7 +86,7 @@ test("a code works only in the browser that has asked for it", async (t) => {
   await other.locator("[name=login]").waitFor();
   await other.goto(callback);
   await other.getByText("has failed").waitFor();
-  await page.context().addCookies(cookies.filter((it) => it.name === "__Host-gantry-login"));
+  await page.context().addCookies(cookies.filter((cookie) => cookie.name === "__Host-gantry-login"));
   await page.goto(callback);
   await page.getByText("Log out").waitFor();
 });
@@ -108,11 +108,11 @@ test("tokens of others are refused", async (t) => {
 test("tokens that were in use end when they expire or are revoked", async (t) => {
   const page = await open(t);
   const both = [await token("ann", { expiresIn: 4 }), await token("ann")];
-  for (const it of both) assert.equal(await status(page, it), 200);
+  for (const issued of both) assert.equal(await status(page, issued), 200);
   await both[1].revoke();
   const end = Date.now() + 20_000;
-  for (const it of both) {
-    while ((await status(page, it)) === 200) assert.ok(Date.now() < end, "it is still accepted");
-    assert.equal(await status(page, it), 401);
+  for (const issued of both) {
+    while ((await status(page, issued)) === 200) assert.ok(Date.now() < end, "it is still accepted");
+    assert.equal(await status(page, issued), 401);
   }
 });

@@ -38,7 +38,7 @@ async function examine(page, name) {
     if (directory)
       await page.screenshot({ path: `${directory}/${name}-${colorScheme}-${width}.png` });
     assert.deepEqual(
-      violations.map((it) => `${name}: ${it.id} in ${it.nodes[0].html}`),
+      violations.map((violation) => `${name}: ${violation.id} in ${violation.nodes[0].html}`),
       [],
     );
     assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), width, name);
@@ -151,7 +151,7 @@ test("an instance is created, stopped, started, rebooted and migrated", async (t
   assert.equal(field("pnode", "new"), before);
 });
 
-test("the keyboard reaches an action, and Escape takes it back", async (t) => {
+test("the keyboard reaches an action, and Escape cancels it", async (t) => {
   const page = await enter(t, "instances/web2");
   await see(page, "running");
   await page.keyboard.press("Tab");
@@ -168,7 +168,7 @@ test("a job is seen while it runs, and can be canceled while it waits", async (t
   await click(page, "unfinished");
   gantry('filter add --priority 1 --action PAUSE --predicates [["jobid",[">","id","watermark"]]]');
   const resume = () =>
-    gantry("filter list --no-headers -o uuid").replace(/.+/, (it) => gantry(`filter delete ${it}`));
+    gantry("filter list --no-headers -o uuid").replace(/.+/, (id) => gantry(`filter delete ${id}`));
   t.after(resume);
   const [first, second] = [1, 2].map(() => gantry("debug delay --submit --print-jobid 3"));
   await click(page, `Job ${first}`, "link");
@@ -202,7 +202,7 @@ test("the display shows the guest's screen", async (t) => {
   await page.waitForFunction(() => {
     const canvas = document.querySelector("canvas");
     const pixels = canvas?.width > 600 && canvas.getContext("2d").getImageData(0, 0, 600, 99).data;
-    return pixels && pixels.some((it, at) => at % 4 === 0 && it > 99);
+    return pixels && pixels.some((value, index) => index % 4 === 0 && value > 99);
   });
   await examine(page, "display");
   await click(page, "Send Ctrl+Alt+Del");
