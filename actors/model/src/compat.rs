@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::config::disks::ganeti_template_names;
+use crate::config::os::API_NEWEST;
 use crate::config::{COLLECTORS, Cluster, DISK_PARAMETERS, Node};
 use crate::messages::Fields;
 use crate::params::{BackendParams, HypervisorKind, ParamRef, ParameterSet};
@@ -88,7 +89,7 @@ pub fn cluster(cluster: &Cluster, master: &Node) -> Value {
         ("software_version", json!(version)),
         ("protocol_version", json!(VERSION)),
         ("config_version", json!(VERSION)),
-        ("os_api_version", json!(20)),
+        ("os_api_version", json!(API_NEWEST)),
         ("export_version", json!(0)),
         ("vcs_version", json!(format!("(gantry) version v{version}"))),
         ("architecture", json!([format!("{}bits", usize::BITS), std::env::consts::ARCH])),

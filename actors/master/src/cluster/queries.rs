@@ -10,6 +10,7 @@ use gantry_engine::query::{
 };
 use gantry_engine::state::ClusterState;
 use gantry_model::config::Node;
+use gantry_model::config::os::API_NEWEST;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{JobId, NodeUuid};
 use gantry_model::jobs::JobRecord;
@@ -475,7 +476,7 @@ impl ClusterActor {
                 versions: Versions {
                     protocol: gantry_link::protocol_version().into(),
                     configuration: state.level,
-                    os_api: 0,
+                    os_api: API_NEWEST,
                     export: 0,
                     vcs: self.context.config.vcs_version.clone(),
                 },

@@ -11,6 +11,9 @@ use crate::params::{HvOverrides, HypervisorDefaults};
 /// The versions of Ganeti's OS interface that Gantry supports, lowest first.
 pub const API_VERSIONS: [u32; 3] = [10, 15, 20];
 
+/// The highest version that Gantry supports, which the cluster reports as its OS API version.
+pub const API_NEWEST: u32 = API_VERSIONS[API_VERSIONS.len() - 1];
+
 /// The first version with variants.
 pub const API_WITH_VARIANTS: u32 = 15;
 

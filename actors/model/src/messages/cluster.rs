@@ -353,7 +353,7 @@ pub struct Versions {
     /// The committed state level, which determines the rules and variants that the log and the
     /// configuration may contain. It rises only when every Raft member supports the next one.
     pub configuration: u32,
-    /// The version of the OS interface.
+    /// The highest supported version of the OS interface.
     pub os_api: u32,
     /// The version of the export format.
     pub export: u32,

@@ -1,6 +1,7 @@
 //! OP_QUERY: queries the `cluster` table. As in Ganeti, clients query other tables without a job.
 
 use gantry_engine::state::ClusterState;
+use gantry_model::config::os::API_NEWEST;
 use gantry_model::errors::Fault;
 use gantry_model::messages::{ClusterInfo, Versions};
 use gantry_model::opcodes::Query;
@@ -29,6 +30,7 @@ impl ReadOnlyOpcode for Query {
             versions: Versions {
                 protocol: gantry_link::protocol_version().into(),
                 configuration: state.level,
+                os_api: API_NEWEST,
                 ..Versions::default()
             },
             level: Default::default(),

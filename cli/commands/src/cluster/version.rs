@@ -6,7 +6,8 @@
 //! - Internode protocol: the newest handshake version that the master offers to other nodes.
 //! - Configuration format: the committed level of the replicated state. It rises only when every
 //!   Raft member supports the new level.
-//! - OS api version, export interface: the master currently reports 0 for both.
+//! - OS api version: the highest supported version of ganeti-os-interface(7).
+//! - Export interface: the version of the export format, which is 0 as in Ganeti.
 //! - VCS version: `GANTRY_VCS_VERSION` at build time, or else the release.
 
 use gantry_framework::context::Context;

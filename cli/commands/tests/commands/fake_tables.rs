@@ -462,7 +462,7 @@ pub(crate) fn cluster() -> ClusterInfo {
         revision: Revision(77),
         software_version: "0.1.0".to_owned(),
         architecture: "x86_64".to_owned(),
-        versions: Versions { protocol: 1, configuration: 1, ..Versions::default() },
+        versions: Versions { protocol: 1, configuration: 1, os_api: 20, ..Versions::default() },
         level: LevelStatus { level: 4, newest: 4, held_by: Vec::new() },
         master_ip: MasterIpStatus::default(),
         raft_members: RaftMembers {
