@@ -31,7 +31,7 @@ impl ClusterState {
                 }
                 _ => Some((instance.primary, true)),
             };
-            link.parameters = defaults.disk_overrides().drbd;
+            link.parameters = defaults.disk_overrides().drbd();
             link.usermode_helper.clone_from(&defaults.cluster.settings.drbd_helper);
         }
     }

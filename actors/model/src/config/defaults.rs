@@ -6,7 +6,7 @@
 use super::{
     Cluster, InstancePolicy, Nic, NicOverrides, NicParams, NodeGroup, NodeOverrides, NodeParams,
 };
-use crate::config::disks::DiskOverrides;
+use crate::config::disks::DiskDefaults;
 use crate::ids::NetworkUuid;
 
 /// What the nodes and instances of a group inherit.
@@ -58,11 +58,10 @@ impl<'a> Defaults<'a> {
 
     /// The disk parameters that the group or the cluster sets.
     #[must_use]
-    pub fn disk_overrides(self) -> DiskOverrides {
-        let cluster_level = &self.cluster.settings.diskparams;
-        match self.group {
-            Some(group) => group.settings.diskparams.apply_to(cluster_level),
-            None => cluster_level.clone(),
+    pub fn disk_overrides(self) -> DiskDefaults<'a> {
+        DiskDefaults {
+            cluster: &self.cluster.settings.diskparams,
+            group: self.group.map(|group| &group.settings.diskparams),
         }
     }
 

@@ -201,7 +201,7 @@ pub fn drbd_size_max(metadata: MiB) -> MiB {
 }
 
 fn locate(new: &NewDisk<'_>) -> DiskLocation {
-    let metavg = new.defaults.disk_overrides().drbd.metavg;
+    let metavg = new.defaults.disk_overrides().drbd().metavg;
     DiskLocation::Drbd {
         group: new.pool.to_owned(),
         name: format!("{}.disk{}_data", new.uuid, new.index),

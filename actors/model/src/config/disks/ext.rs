@@ -41,7 +41,7 @@ fn locate(new: &NewDisk<'_>) -> DiskLocation {
         provider,
         name,
         parameters,
-        userspace: new.is_userspace(new.defaults.disk_overrides().ext.filled().access),
+        userspace: new.is_userspace(new.defaults.disk_overrides().ext().filled().access),
         label: None,
     }
 }

@@ -60,7 +60,7 @@ pub(crate) const RULES: Rules = Rules {
 
 fn locate(new: &NewDisk<'_>) -> DiskLocation {
     let NewDisk { pool, uuid, index, .. } = new;
-    let GlusterParams { host, port, volume, .. } = new.defaults.disk_overrides().gluster.filled();
+    let GlusterParams { host, port, volume, .. } = new.defaults.disk_overrides().gluster().filled();
     DiskLocation::Gluster {
         host,
         port,

@@ -34,7 +34,9 @@ pub use self::ext::{ExtOverrides, ExtParams, ExtParamsError, PROVIDER, check_ext
 pub use self::features::{Backing, Features, Fencing, Lookup};
 pub use self::gluster::{GLUSTER_DIRECTORY, GlusterAccess, GlusterOverrides, GlusterParams};
 pub use self::health::DiskProblem;
-pub use self::parameters::{DISK_PARAMETERS, DiskAccess, DiskOverrides, disk_parameters_of};
+pub use self::parameters::{
+    DISK_PARAMETERS, DiskAccess, DiskDefaults, DiskOverrides, disk_parameters_of,
+};
 pub use self::plain::{
     LvmNameError, PlainOverrides, PlainParams, check_group_name, check_volume_name,
 };

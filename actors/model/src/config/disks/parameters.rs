@@ -66,7 +66,16 @@ fn is_default<T: Default + PartialEq>(overrides: &T) -> bool {
     *overrides == T::default()
 }
 
-/// Declares [`DiskOverrides`] with one field per template. The field's name is the template's.
+/// The disk parameters that the disks in a node group inherit. The levels are combined for one
+/// template at a time, so reading a template does not copy the others.
+#[derive(Clone, Copy, Debug)]
+pub struct DiskDefaults<'a> {
+    pub(crate) cluster: &'a DiskOverrides,
+    pub(crate) group: Option<&'a DiskOverrides>,
+}
+
+/// Declares [`DiskOverrides`] with one field per template, and one method of [`DiskDefaults`] per
+/// template. Both are named after the template.
 macro_rules! disk_overrides {
     ($($template:ident: $overrides:ident,)*) => {
         /// The disk parameters that the cluster or a node group sets.
@@ -78,12 +87,6 @@ macro_rules! disk_overrides {
         )*}
 
         impl DiskOverrides {
-            /// These values, and those of `parent` for the parameters that are not set here.
-            #[must_use]
-            pub fn apply_to(&self, parent: &Self) -> Self {
-                Self { $($template: self.$template.apply_to(&parent.$template),)* }
-            }
-
             /// The overrides of each template that has any.
             pub fn iter(&self) -> impl Iterator<Item = (&'static str, &dyn InheritedOverrides)> {
                 let mut all: Vec<(&'static str, &dyn InheritedOverrides)> = Vec::new();
@@ -106,6 +109,29 @@ macro_rules! disk_overrides {
             pub fn filled_json(&self, template: &str) -> Value {
                 match template {
                     $(stringify!($template) => self.$template.filled().to_json(),)*
+                    _ => json!({}),
+                }
+            }
+        }
+
+        impl DiskDefaults<'_> {
+            $(
+                /// The parameters of this template that the group or the cluster sets.
+                #[must_use]
+                pub fn $template(self) -> $overrides {
+                    let cluster_level = &self.cluster.$template;
+                    match self.group {
+                        Some(group) => group.$template.apply_to(cluster_level),
+                        None => cluster_level.clone(),
+                    }
+                }
+            )*
+
+            /// All effective parameters of one template, as a JSON object.
+            #[must_use]
+            pub fn filled_json(self, template: &str) -> Value {
+                match template {
+                    $(stringify!($template) => self.$template().filled().to_json(),)*
                     _ => json!({}),
                 }
             }

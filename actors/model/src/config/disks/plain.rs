@@ -32,7 +32,7 @@ pub(crate) const RULES: Rules = Rules {
 };
 
 fn locate(new: &NewDisk<'_>) -> DiskLocation {
-    let params = new.defaults.disk_overrides().plain.filled();
+    let params = new.defaults.disk_overrides().plain().filled();
     DiskLocation::Plain {
         group: new.pool.to_owned(),
         name: format!("{}.disk{}", new.uuid, new.index),

@@ -34,7 +34,7 @@ pub(crate) const RULES: Rules = Rules {
 };
 
 fn locate(new: &NewDisk<'_>) -> DiskLocation {
-    let params = new.defaults.disk_overrides().rbd.filled();
+    let params = new.defaults.disk_overrides().rbd().filled();
     DiskLocation::Rbd {
         pool: params.pool,
         namespace: params.namespace,
