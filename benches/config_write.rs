@@ -8,7 +8,8 @@ use crate::harness::{Budget, Figure, Options, median};
 
 const INSTANCES: usize = 1_000;
 const REPEATS_PER_PASS: usize = 5;
-/// The cost must not depend on the cluster size. This margin covers the noise on a busy machine.
+/// The allowed ratio between the large and the small cluster. The cost must not depend on the
+/// cluster size, so the margin only covers the noise on a busy machine.
 const GROWTH_MAX: f64 = 1.25;
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {

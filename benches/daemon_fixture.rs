@@ -27,7 +27,7 @@ use crate::timed_jobs::{many_jobs_ms, one_job_ms};
 pub(crate) const NODE: &str = "node1.bench";
 /// Environment variable that sets the state's parent directory, and thus the disk to measure.
 const DIR_VARIABLE: &str = "GANTRY_BENCH_DIR";
-/// Long enough for a daemon to start on a slow disk.
+/// How long a daemon may take to start, even on a slow disk.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// Interval for checking whether the daemon has started.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -197,7 +197,7 @@ fn create_op(number: usize) -> anyhow::Result<OpRequest> {
         pnode: Some(NodeName::new(NODE)?),
         beparams: BackendOverrides { maxmem: small, minmem: small, ..BackendOverrides::default() },
         os_type: Some("noop".to_owned()),
-        // One MiB each, so that 20,000 fit. The smallest size that a policy can allow is four.
+        // Each instance has 1 MiB of memory so that 20,000 fit, but no policy allows less than 4.
         ignore_ipolicy: true,
         ..InstanceCreate::new(instance_name(number)?, DiskTemplate::Diskless)
     }))

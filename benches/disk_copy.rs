@@ -64,7 +64,7 @@ fn add_instance(cluster: &VoterCluster, name: &str, size: u64, nth: usize) -> an
     Ok(file.sync_all()?)
 }
 
-/// CPU seconds and wall seconds of our copy, and of the pipeline.
+/// Returns the CPU seconds and wall seconds of Gantry's copy and of the pipeline.
 fn run_pass(cluster: &VoterCluster, name: &str, number: usize) -> anyhow::Result<[(f64, f64); 2]> {
     let start = Instant::now();
     let before = cluster.cpu_us()?;

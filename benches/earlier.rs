@@ -31,7 +31,7 @@ const COMPARISONS: [Comparison; 2] = [
         n_passes: 3,
         budget: Budget::RatioMin(3.0),
     },
-    // One pass takes minutes, and is itself the median of seven lists.
+    // One pass is enough: it takes minutes, and its result is already the median of seven listings.
     Comparison {
         benchmark: "large",
         name_pattern: ("instance list at ", ", CPU"),

@@ -27,7 +27,7 @@ const QEMU: &str = "/usr/bin/qemu-system-x86_64";
 pub(crate) const IMAGE: &[u8] = include_bytes!("../hv/guest/tiny.img");
 const N_GUESTS: usize = 200;
 
-/// Only reached if something has failed.
+/// The timeout for waiting on a guest. It expires only if something has failed.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A cluster that stops its guests on drop, because they would outlive the daemons.

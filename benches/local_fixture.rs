@@ -14,7 +14,7 @@ use gantry_wire::{Access, ActorPath, BootId, Message, NodeId};
 use tokio::sync::{mpsc, oneshot};
 use uuid::Uuid;
 
-/// Only reached if something has failed.
+/// The timeout of each `ask`. It expires only if something has failed.
 pub(crate) const ASK_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(serde::Serialize, serde::Deserialize)]

@@ -3,7 +3,7 @@
 use crate::harness::{Budget, Figure, Options, time_per_op_ns};
 use crate::local_fixture::{ASK_TIMEOUT, Add, PlainAdd, Receivers, on_one_thread};
 
-/// Short enough that a pass is rarely interrupted.
+/// Number of `tell` calls per pass, small enough that a pass is rarely interrupted.
 const TELLS: usize = 20_000;
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {

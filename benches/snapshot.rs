@@ -38,7 +38,7 @@ const BATCH: usize = 200;
 const CHANGES: usize = 6_000;
 /// Entries between two snapshots.
 const SNAPSHOT_INTERVAL: u64 = 500;
-/// Long enough for any disk.
+/// The timeout for store operations, long enough for any disk.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const LOCAL_NODE: NodeUuid = NodeUuid(Uuid::from_u128(1));
 const GROUP: GroupUuid = GroupUuid(Uuid::from_u128(2));

@@ -22,7 +22,7 @@ use crate::voters_fixture::VoterCluster;
 
 const VOTERS: usize = 3;
 const SUBMITTERS: usize = 16;
-/// The duration of the load.
+/// The duration of the load, in seconds.
 const SECONDS: usize = 600;
 /// The size of each write of the background thread.
 const BLOCK_BYTES: usize = 4 << 20;

@@ -34,8 +34,8 @@ use crate::resources::{KernelView, Resources};
 use crate::shutdown_timeout::ShutdownDeadline;
 
 /// Capacity of the event channel. A start or stop causes three to five events, so this covers
-/// several hundred guests at once. With less, slow receivers must list the guests again after such
-/// a burst; each slot costs about 64 bytes.
+/// several hundred guests at once. With a smaller capacity, slow receivers must list the guests
+/// again after such a burst; each slot costs about 64 bytes.
 pub const EVENT_CAPACITY: usize = 4096;
 
 /// The current status of a hypervisor on this node.
@@ -145,8 +145,8 @@ pub trait Hypervisor: Send + Sync + 'static {
     /// The hypervisor's status on this node. Problems are reported in the result.
     fn node_facts(&self) -> BoxFuture<'_, HvFacts>;
 
-    /// Only [`HvFacts::version`], which every report and most jobs need. Override this if the other
-    /// facts are slow to collect.
+    /// Returns only [`HvFacts::version`], which every report and most jobs need. Override this if
+    /// the other facts are slow to collect.
     fn version(&self) -> BoxFuture<'_, String> {
         Box::pin(async { self.node_facts().await.version })
     }

@@ -53,7 +53,7 @@ pub enum HvError {
     /// The devices of this guest cannot change while it runs.
     #[error("hotplug is not possible {reason}")]
     NoHotplug {
-        /// Such as `with disk_type=ide`.
+        /// The setting that prevents hotplug, such as `with disk_type=ide`.
         reason: String,
     },
     /// The guest did not release a device on request.

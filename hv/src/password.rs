@@ -4,7 +4,7 @@ use std::path::Path;
 
 use crate::error::{HvError, invalid};
 
-/// A larger file is not a password file and was probably named by mistake.
+/// The maximum size of a password file. A larger file was probably named by mistake.
 const FILE_BYTES_MAX: u64 = 4_096;
 
 /// Returns the first line of `file`, the value of the parameter `field`, as in Ganeti. Returns

@@ -109,7 +109,7 @@ macro_rules! conformance_cases {
 
 const SIZE: MiB = MiB(2);
 
-/// Exceeds `SIZE` by more than any backend rounds up.
+/// A size that exceeds `SIZE` by more than any backend rounds up.
 const LARGER: MiB = MiB(SIZE.0 + 32);
 
 /// Builds the call that creates `disk`.

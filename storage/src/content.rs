@@ -233,8 +233,8 @@ fn copy_device(mut source: &File, mut target: &File, is_thin: bool) -> io::Resul
     Ok(())
 }
 
-/// Discarded blocks need not read as zeros, so on thin storage this reads the range and overwrites
-/// whatever is not zero.
+/// Zeroes a range. Discarded blocks need not read as zeros, so on thin storage this reads the range
+/// and overwrites whatever is not zero.
 fn wipe_device(file: &File, range: Range<u64>, is_thin: bool) -> io::Result<()> {
     let writer = BulkWriter::new(file);
     if is_thin {

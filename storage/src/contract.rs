@@ -57,8 +57,8 @@ pub struct PoolSpace {
 }
 
 impl PoolSpace {
-    /// For a backend that allocates on demand or does not report its space. A lack of space then
-    /// only shows when a disk is created.
+    /// The capacity of a backend that allocates on demand or does not report its space. A lack of
+    /// space then only shows when a disk is created.
     pub const UNLIMITED: Self = Self::new(MiB(1 << 40), MiB(1 << 40));
 
     /// The capacity of a pool without spindles.

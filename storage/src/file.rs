@@ -400,8 +400,8 @@ impl DiskFile {
         StorageError::Conflict { path, expected_bytes, actual_bytes }
     }
 
-    /// Checks the free space first. Otherwise an attempt that cannot succeed would briefly fill the
-    /// file system and stop the guests on it.
+    /// Grows the file after checking the free space. Without the check, an attempt that cannot
+    /// succeed would briefly fill the file system and stop the guests on it.
     fn grow(&self) -> Result<AllocatedSpace, StorageError> {
         let added = self.size_bytes.saturating_sub(self.actual_bytes()?);
         let parent = self.path.parent().unwrap_or(&self.base);

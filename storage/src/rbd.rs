@@ -48,7 +48,8 @@ const ROLLBACK_PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 /// How many times a command on a busy image is retried. udev briefly opens new devices, and Ceph
 /// keeps the watch of a dead client for 30 seconds.
 const BUSY_RETRIES: u32 = 40;
-/// An unmap only has to wait for udev. More retries would delay the error for a mounted device.
+/// How many times an unmap is retried. It only has to wait for udev, and more retries would delay
+/// the error for a mounted device.
 const UNMAP_RETRIES: u32 = 10;
 const BUSY_RETRY_DELAY: Duration = Duration::from_secs(1);
 
@@ -68,7 +69,7 @@ struct Image<'a> {
     namespace: &'a str,
     name: &'a str,
     user: &'a str,
-    /// Empty for Ceph's default.
+    /// The path of Ceph's configuration file. Empty for the default.
     conf: &'a str,
 }
 

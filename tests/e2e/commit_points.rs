@@ -103,7 +103,8 @@ fn crash_at_every_commit(
         }
         check(&cluster);
         if let Outcome::Survived(_) = outcome {
-            // The submission, the steps and the end are commits. With fewer, nothing was tested.
+            // The submission, each step and the job's end are commits. Fewer commits mean that
+            // nothing was tested.
             assert!(number > 3, "only {} commits were reached", number - 1);
             return;
         }

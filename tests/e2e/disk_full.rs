@@ -31,7 +31,7 @@ fn limit_file_size(cluster: &Cluster, pid: u32, bytes: &str) {
 #[ignore = "needs QEMU"]
 fn a_disk_that_cannot_be_written_is_rolled_back() {
     let mut cluster = Cluster::create();
-    // Enough for the log, too little for the image.
+    // The limit is high enough for the log, but too low for the image.
     cluster.start_with(1, &launch_ignoring_sigxfsz(&["/usr/bin/prlimit", "--fsize=33554432"]));
     let refused = cluster.add_instance_with_size("web1.t", "64M", &[]);
     let text = refused.failure(1);

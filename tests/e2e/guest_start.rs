@@ -34,7 +34,7 @@ fn assert_kept_without_a_guest(cluster: &Cluster) {
     cluster.assert_nothing_left();
 }
 
-/// The node's check has failed before anything was created.
+/// Asserts that the node's check has failed before anything was created.
 fn assert_refused_before_creation(cluster: &Cluster) {
     assert_eq!(cluster.instances(), []);
     cluster.assert_nothing_left();

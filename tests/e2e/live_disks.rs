@@ -11,7 +11,8 @@ use crate::fixture::{Cluster, LaunchOptions, Output, eventually, require_qemu};
 
 const WRITER: &[u8] = include_bytes!("../../hv/guest/writer.img");
 
-/// The guest has checked all its blocks after this many writes.
+/// The number of blocks that the guest cycles through. It has checked all of them after this many
+/// writes.
 const BLOCKS: u64 = 256;
 
 const SECOND_DISK_BYTES: u64 = 8 << 20;

@@ -50,7 +50,7 @@ fn a_token_of_another_cluster_is_reported_as_such() {
     let refused = new.join(2, &token);
     let text = refused.failure(1);
     assert!(text.contains(" CA ") || text.contains("another cluster"), "{refused}");
-    // A token that was truncated while it was copied.
+    // Use a token that was truncated while it was copied.
     let truncated = new.join(2, &token[..token.len() - 2]);
     let text = truncated.failure(1);
     assert!(text.contains("incomplete or mistyped"), "{truncated}");

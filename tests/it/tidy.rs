@@ -154,7 +154,7 @@ fn there_are_no_stubs_or_disabled_checks() {
     assert!(found.is_empty(), "{}", found.join("\n"));
 }
 
-/// Help texts, messages, and the manual.
+/// Checks help texts, messages and the manual.
 #[test]
 fn user_facing_text_is_plain_english() {
     let root = root();

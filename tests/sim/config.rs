@@ -8,8 +8,8 @@ use gantry_link::sim::{SimConfig, SimRng};
 /// quorum rules.
 const SIZES: [usize; 10] = [1, 2, 3, 3, 3, 4, 5, 5, 6, 7];
 
-/// Shortest and longest fault phase, in virtual time. In a shorter one few faults overlap; a longer
-/// one leaves time for fewer runs.
+/// Shortest and longest fault phase, in virtual time. In a shorter phase few faults overlap; a
+/// longer phase leaves time for fewer runs.
 const FAULT_PHASE: [Duration; 2] = [Duration::from_secs(60), Duration::from_secs(240)];
 
 /// Shortest and longest mean time between faults.

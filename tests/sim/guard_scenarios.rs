@@ -65,7 +65,7 @@ async fn voter_obeys_stale_removal() -> bool {
     cluster.wait_until("it votes no more", |cluster| !votes(cluster)).await;
     tokio::time::sleep(Duration::from_millis(100)).await;
     let store = cluster.store_of(first).expect("it runs");
-    // Of the four that are left, only three vote.
+    // Only three of the four remaining machines vote.
     let mut voters = store.members().voters.into_iter().flatten();
     let new_leader = voters.find(|voter| *voter != cluster.node(first)).expect("there are others");
     store.transfer_leadership(new_leader, Duration::from_secs(1)).await.expect("it can lead");

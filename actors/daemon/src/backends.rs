@@ -38,7 +38,7 @@ pub fn hypervisors(
         Arc::new(container::lxc(config.clone())),
         Arc::new(container::chroot(config)),
     ];
-    // The first one reports the node's resources, and dom0's kernel sees only its own.
+    // The first hypervisor reports the node's resources, and dom0's kernel sees only dom0's.
     if !gantry_host::is_xen_dom0(&RealRunner) {
         hypervisors.rotate_left(2);
     }

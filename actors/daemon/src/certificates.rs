@@ -45,7 +45,7 @@ const MASTER_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a file operation waits for a slot in the disk pool.
 const DISK_POOL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// In renewal order: the node's own certificate is needed to request the others.
+/// The kinds of certificates, in renewal order: the node's own is needed to request the others.
 const KINDS: [CertificateKind; 3] =
     [CertificateKind::Own, CertificateKind::Admin, CertificateKind::Reader];
 
@@ -59,9 +59,9 @@ pub(crate) struct Certificates {
     platform: Platform,
     /// Expiry of the node's own certificate, as last loaded.
     own_expiry_unix_s: AtomicU64,
-    /// Whether that certificate has the master candidate role.
+    /// Whether the node's own certificate has the master candidate role.
     own_is_candidate: AtomicBool,
-    /// The log revision at which that certificate was issued.
+    /// The log revision at which the node's own certificate was issued.
     own_revision: AtomicU64,
     network: OnceLock<NetworkHandles>,
     /// Triggers a renewal check ahead of schedule.

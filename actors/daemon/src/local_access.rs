@@ -28,10 +28,10 @@ use crate::state_dir::{NodeFile, StateDir};
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long an access decision is cached. A longer time locks out users who were just added to a
-/// group; without the cache, a process that connects in a loop would cause a lookup each time.
+/// group. Without the cache, a process that connects in a loop would cause a lookup each time.
 const CACHE_TTL: Duration = Duration::from_secs(1);
 
-/// Maximum number of cached decisions. Each takes about a line of text.
+/// Maximum number of cached decisions. Each takes about as much memory as a line of text.
 const CACHE_ENTRIES_MAX: usize = 1_000;
 
 /// Maximum number of concurrent lookups, which share their threads with other work. With fewer, one
@@ -124,8 +124,8 @@ pub(crate) async fn listen(
     }
 }
 
-/// Makes commands wait for the socket while the returned file is open. Without it they try the
-/// network, so a failure here is no reason to stop.
+/// Makes commands wait for the socket while the returned file is open. Without this lock, commands
+/// try the network instead, so a failure here is no reason to stop the daemon.
 pub fn lock_serving_file(state_dir: &StateDir) -> Option<File> {
     state_dir.load_node().ok()??;
     let path = state_dir.path().join(gantry_client::SERVING_FILE);

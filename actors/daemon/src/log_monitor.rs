@@ -34,7 +34,7 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the reserve is checked and, if it is missing, allocated.
 const RESERVE_INTERVAL: Duration = Duration::from_secs(60);
 
-/// A failure within this time after the start delays the restart, to avoid a tight restart loop.
+/// If the log fails within this time after the start, the restart is delayed to avoid a tight loop.
 const STABLE_UPTIME: Duration = Duration::from_secs(30);
 
 /// The restart delay after such an early failure.
@@ -54,7 +54,7 @@ impl Reserve {
 
     /// Allocates the reserve if it is missing. Requires twice its size in free space.
     fn allocate(&self) -> io::Result<()> {
-        // A crash may have left it empty.
+        // A crash may have left the file empty, so check its size.
         if self.file.metadata().is_ok_and(|file| file.len() >= RESERVE_BYTES) {
             return Ok(());
         }

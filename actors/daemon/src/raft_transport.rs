@@ -65,7 +65,7 @@ impl Handler<RaftRequest> for RaftActor {
         let store = self.store.clone();
         if let Sender::Peer(peer) = &ctx.delivery().from {
             if NodeUuid::from(peer.node) != message.from {
-                // No reply: this cannot happen by accident.
+                // Send no reply, because a node does not use another node's name by accident.
                 let from = message.from;
                 return tracing::warn!(
                     peer = %peer.node,

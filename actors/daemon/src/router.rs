@@ -182,8 +182,8 @@ impl Router for ClusterRouter {
             None => from.role,
             Some(config) if config.is_witness() => Role::Node,
             Some(config) if !config.should_be_raft_member() => {
-                // While it is still a Raft member it may be running a job, which never needs the
-                // `cluster` actor.
+                // While the node is still a Raft member, it may be running a job. Jobs never need
+                // the `cluster` actor.
                 let may_run_jobs = path.kind() != "cluster" && store.members().contains(node);
                 if !may_run_jobs && (is_revoked || is_master) { Role::Node } else { from.role }
             }

@@ -39,7 +39,7 @@ use crate::{backends, log_monitor, logging};
 const LEAVE_GRACE: Duration = Duration::from_secs(2);
 
 /// How long a node keeps answering before it restarts for a role change, so that its reply reaches
-/// the leader. With less, the leader has to ask again; more delays the change.
+/// the leader. With a lower value the leader has to ask again; a higher one delays the change.
 const RESTART_GRACE: Duration = Duration::from_millis(200);
 
 /// Delay before a Raft member that lacks the cluster key requests it again.

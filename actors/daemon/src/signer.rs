@@ -26,7 +26,7 @@ pub struct Keyring {
     cluster: LinkCluster,
     dir: IdentityDir,
     platform: Platform,
-    /// By generation: the current key, and the next one while a rotation is not committed yet.
+    /// The keys by generation: the current one and, until a rotation is committed, the next one.
     keys: Mutex<BTreeMap<u64, ClusterKey>>,
 }
 
@@ -202,7 +202,7 @@ impl CertificateSigner for Keyring {
         if is_rotating && !record.cross_certificate.is_empty() {
             let cross = Trust::from_pem(self.cluster, &record.cross_certificate);
             let cross = cross.map_err(|error| sign_error(&error))?.authorities;
-            // Insert it before the CA's own certificate, which comes last by convention.
+            // Insert the cross-certificate before the CA's own, which comes last by convention.
             let index = chain.len().saturating_sub(1);
             chain.splice(index..index, cross.iter().map(|der| der.to_vec()));
         }

@@ -142,7 +142,7 @@ struct VersionHeader {
 }
 
 impl StateDir {
-    /// Does not touch the disk.
+    /// Wraps `path` without accessing the disk.
     #[must_use]
     pub fn new(path: impl Into<PathBuf>) -> Self {
         Self(path.into())
@@ -183,8 +183,8 @@ impl StateDir {
         self.0.join("file-storage-paths")
     }
 
-    /// Adds the cluster's storage directories to that list when the node creates or joins a
-    /// cluster. Existing entries are kept.
+    /// Adds the cluster's storage directories to `file-storage-paths` when the node creates or
+    /// joins a cluster. Existing entries are kept.
     ///
     /// # Errors
     /// [`StateDirError::File`] if the list cannot be read or written.
@@ -360,7 +360,7 @@ impl StateDir {
         if !self.0.exists() || !self.entries()?.iter().any(has_left) {
             return Ok(());
         }
-        // Another process that holds the lock is joining a cluster here: the keys are new.
+        // If another process holds the lock, it is joining a cluster, and the keys are new.
         let _lock = match self.lock() {
             Err(StateDirError::InUse { .. }) => return Ok(()),
             lock => lock?,

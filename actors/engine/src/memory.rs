@@ -122,7 +122,8 @@ pub fn free_for(
 
 /// Returns the reserved memory, in MiB, that the guests do not have yet.
 fn outstanding_mib(reservations: impl Iterator<Item = Reservation>, info: &NodeInfo) -> u64 {
-    // Both are ordered by id, so one pass replaces a search for each of thousands of guests.
+    // Reservations and guests are both ordered by id, so one pass over them replaces a search for
+    // each of thousands of guests.
     let mut guests = info.memory_guests.iter().peekable();
     let mut guest_memory = |instance| {
         while guests.next_if(|(guest, _)| **guest < instance).is_some() {}

@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 
 use crate::{Cgroup, NodeResources, process_memory_bytes};
 
-/// `/proc` counts CPU time in hundredths of a second on all architectures that we support.
+/// The length of a clock tick in microseconds. `/proc` counts CPU time in hundredths of a second
+/// on all architectures that we support.
 const TICK_US: u64 = 10_000;
 
 /// The kernel's statistics use sectors of this size, regardless of the device's sector size.

@@ -184,7 +184,8 @@ fn read_u32_or_eof(client: &mut impl Read) -> io::Result<Option<u32>> {
     }
 }
 
-/// Includes a reset, which occurs when the client is killed with unread data in its socket.
+/// Whether the error means that the client has disconnected. This includes a reset, which occurs
+/// when the client is killed with unread data in its socket.
 fn is_disconnect(error: &io::Error) -> bool {
     matches!(
         error.kind(),

@@ -71,7 +71,8 @@ impl NodeResources {
         let measured = Self::parse(&meminfo, &stat)?;
         // Not every kernel and container has these.
         let text = |path| std::fs::read_to_string(path).unwrap_or_default();
-        // Reading /proc/cpuinfo queries every processor, and every job measures its node, so cache.
+        // Cache the topology: reading /proc/cpuinfo queries every processor, and every job
+        // measures its node.
         let mut cache = TOPOLOGY.lock();
         let topology = cache.take().filter(|cached| cached.cpus == measured.cpus);
         let topology = cache.insert(topology.unwrap_or_else(|| Self {
@@ -113,7 +114,7 @@ impl NodeResources {
 }
 
 /// The level of this machine's processors in the x86-64 psABI, from 1 to 4; 0 for other processors.
-/// Level 2 includes AES and PCLMULQDQ here and level 3 XSAVEOPT, as they do for guests.
+/// As for guests, level 2 here also requires AES and PCLMULQDQ, and level 3 requires XSAVEOPT.
 #[must_use]
 pub fn cpu_level() -> u8 {
     parse_cpu_level(&std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default())

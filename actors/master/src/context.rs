@@ -134,7 +134,7 @@ pub(crate) struct MasterContext {
     pub(crate) requests: SharedRequests,
     /// Master candidates that lack the current cluster key.
     pub(crate) keyless: Arc<Mutex<BTreeSet<NodeUuid>>>,
-    /// Decrypted at their first use, and again after a rotation.
+    /// The cached data keys. They are decrypted at their first use, and again after a rotation.
     pub(crate) data_keys: Arc<Mutex<Option<Arc<DataKeys>>>>,
     /// The status of the master IP.
     pub(crate) master_ip: MasterIpHandle,

@@ -61,7 +61,8 @@ impl DownNodes {
         }
     }
 
-    /// Until this is true, lists show the node as down even if it is connected.
+    /// Whether the observed state has a report from this boot of the node's daemon. Until it does,
+    /// lists show the node as down even if it is connected.
     pub(crate) fn has_reported(&self, node: NodeId, boot: BootId) -> bool {
         self.0.as_ref().is_some_and(|tracker| tracker.reported.lock().get(&node) == Some(&boot))
     }

@@ -1,10 +1,11 @@
 //! The job actor (`/job/<id>`), a thin shell around the job state machine.
 //!
-//! The cluster actor spawns one for each job. It owns the machine of one placement and executes its
-//! effects by calling the logical unit, the lock actor, the nodes and the log. If the actor fails,
-//! it is restarted: the job is placed again, which invalidates the failed actor's proposals, and
-//! resumes from the log. If another node runs the job ([`crate::job::hosting`]), the machine is in
-//! a job actor on that node, and the actor on the master acts as its proxy.
+//! The cluster actor spawns one for each job. It owns the state machine of one *placement*, which
+//! is one attempt to run the job. It executes the machine's effects by calling the logical unit,
+//! the lock actor, the nodes and the log. If the actor fails, it is restarted: the job is placed
+//! again, which invalidates the failed actor's proposals, and resumes from the log. If another node
+//! runs the job ([`crate::job::hosting`]), the machine is in a job actor on that node, and the
+//! actor on the master acts as its proxy.
 
 mod call_output;
 pub(crate) mod expected;

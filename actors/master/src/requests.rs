@@ -19,7 +19,8 @@ use tokio::time::Instant;
 use crate::context::MasterContext;
 use crate::reconcilers::membership::{is_raft_member, membership};
 
-/// Each poll only reads a few words of memory. A higher value needlessly delays jobs.
+/// How often a waiting job checks its condition. Each poll only reads a few words of memory. A
+/// higher value needlessly delays jobs.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Timeout for removing a leaving node from the Raft group. Changing the voters needs a majority,
@@ -129,8 +130,8 @@ fn is_down(context: &MasterContext, node: NodeUuid) -> bool {
     !context.is_connected(node.into()) && context.down_nodes.is_down(node.into())
 }
 
-/// A node restarts its actors for a new role. Until it has reported again, jobs that need it would
-/// fail, and lists would show its instances as down.
+/// Waits until a node has restarted its actors for a new role and has reported again. Until then,
+/// jobs that need the node would fail, and lists would show its instances as down.
 async fn await_restart(context: &MasterContext, node: NodeUuid) -> Result<(), Fault> {
     let is_online = context.state().nodes.get(&node).is_some_and(|node| !node.offline);
     if !is_online || node == context.config.node {
@@ -207,7 +208,7 @@ pub(crate) async fn hand_over(context: &MasterContext, to: NodeUuid) -> Result<(
     Err(Fault::new(FaultCode::EnvironmentError, text))
 }
 
-/// The error message is the same as in Ganeti.
+/// Checks that a node may become the master. The error message is the same as in Ganeti.
 fn check_may_lead(state: &ClusterState, node: NodeUuid) -> Result<(), Fault> {
     if state.may_lead(node, &MembershipRequests::default()) {
         return Ok(());

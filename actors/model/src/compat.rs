@@ -10,7 +10,7 @@ use crate::params::{BackendParams, HypervisorKind, ParamRef, ParameterSet};
 use crate::query::{Cell, FieldKind, Table};
 use crate::units::Timestamp;
 
-/// Ganeti 3.1, whose formats these are, as a protocol version number.
+/// The protocol version number of Ganeti 3.1, whose formats this module produces.
 pub const VERSION: u32 = 3_010_000;
 
 /// Converts a timestamp to fractional seconds since the Unix epoch.
@@ -31,7 +31,7 @@ pub fn value(cell: Cell, kind: FieldKind) -> Value {
     }
 }
 
-/// `{"fields": [{name, title, kind, doc}]}`.
+/// Converts field definitions to `{"fields": [{name, title, kind, doc}]}`.
 #[must_use]
 pub fn fields(Fields { fields, unknown_fields }: &Fields) -> Value {
     let definitions = fields.iter().map(|field| {
@@ -152,7 +152,7 @@ fn settings(Cluster { settings: config, .. }: &Cluster) -> [(&'static str, Value
         ("zeroing_image", json!(config.zeroing_image)),
         ("compression_tools", json!(config.compression_tools)),
         ("enabled_user_shutdown", json!(config.user_shutdown)),
-        // Nodes use certificates.
+        // Nodes authenticate with certificates, so there is no SSH setup to modify.
         ("modify_ssh_setup", json!(false)),
         ("ssh_key_type", Value::Null),
         ("ssh_key_bits", Value::Null),

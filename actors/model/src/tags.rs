@@ -29,7 +29,7 @@ pub enum TagError {
     /// The tag contains a character that is not allowed.
     #[error("tag {0:?} contains invalid characters, allowed are letters, digits and .+*/:@-_")]
     Characters(String),
-    /// An object would have more than [`TAGS_MAX`].
+    /// An object would have more than [`TAGS_MAX`] tags.
     #[error("too many tags: there would be {0}, at most {TAGS_MAX}")]
     TooMany(usize),
 }

@@ -59,7 +59,8 @@ impl From<Millis> for std::time::Duration {
 pub struct Seconds(pub Millis);
 
 impl Seconds {
-    /// One year. A longer timeout is a mistake, and an unbounded one could overflow milliseconds.
+    /// The longest accepted duration: one year. A longer timeout is a mistake, and an unbounded one
+    /// could overflow when it is converted to milliseconds.
     const MAX: f64 = 366.0 * 86_400.0;
 }
 

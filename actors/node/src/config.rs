@@ -121,7 +121,8 @@ pub trait Membership: Send + Sync + 'static {
     /// daemon's actors. Idempotent; returns how far the change has come.
     fn follow_master(&self, order: FollowMaster) -> BoxFuture<'_, Result<MembershipStatus, Fault>>;
 
-    /// Shortly stops the node, joins the cluster that issued the token, and starts the node again.
+    /// Asks the daemon to stop the node, join the cluster that issued the token, and start the node
+    /// again. Returns before that has happened.
     ///
     /// # Errors
     /// Fails if the token is not valid, and with `WrongState` if no daemon can restart this node.

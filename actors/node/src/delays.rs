@@ -24,7 +24,7 @@ use uuid::Uuid;
 /// keeps unused sockets, such as those from `--plan`, for longer.
 const UNUSED_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Only the owner may enter a socket's directory.
+/// The mode of a socket's directory, which only the owner may enter.
 const DIRECTORY_MODE: u32 = 0o700;
 
 /// The listeners that no delay has taken yet, by path.

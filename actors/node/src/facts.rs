@@ -347,9 +347,9 @@ async fn unhealthy_disks(env: &NodeEnv) -> BTreeMap<DiskUuid, DiskProblem> {
     by_disk
 }
 
-/// How long a hypervisor may take to report its version while the node starts. It has to run a
-/// program for that, once per daemon, and the node adopts guests and accepts calls meanwhile. Fact
-/// queries wait longer.
+/// How long a hypervisor may take to report its version while the node starts. The hypervisor runs
+/// a program to find its version, once per daemon, and the node adopts guests and accepts calls
+/// meanwhile. Fact queries wait longer.
 pub(crate) const STARTUP_VERSION_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// The version timeout for callers that need the complete answer and have their own deadline.

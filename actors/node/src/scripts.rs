@@ -26,11 +26,11 @@ use parking_lot::{Mutex, MutexGuard};
 
 /// The hooks directory in the state directory, for a daemon with a non-default state directory.
 const HOOKS_SUBDIR: &str = "hooks";
-/// Likewise for iallocators.
+/// The iallocators' directory in such a state directory.
 const ALLOCATORS_SUBDIR: &str = "iallocators";
-/// Likewise for restricted commands.
+/// The restricted commands' directory in such a state directory.
 const RESTRICTED_SUBDIR: &str = "restricted-commands";
-/// Likewise for OS definitions.
+/// The OS definitions' directory in such a state directory.
 const OS_SUBDIR: &str = "os";
 
 /// An executable script.

@@ -12,8 +12,8 @@ const SECOND_US: u64 = 1_000_000;
 const HOUR_US: u64 = 3_600 * SECOND_US;
 const DAY_US: u64 = 24 * HOUR_US;
 
-/// The interval between the day's points, and the window of the average load. A lower value takes
-/// more memory than the current 8 KiB per guest.
+/// The interval between the points of the one-day history, and the window of the average load. The
+/// history takes 8 KiB per guest, and a shorter interval would take more.
 const COARSE_US: u64 = 600 * SECOND_US;
 
 /// The maximum number of guests that are tracked. Beyond that, guests that have left are forgotten
@@ -24,7 +24,7 @@ const GUESTS_MAX: usize = 2_000;
 #[derive(Debug, Default)]
 struct Series {
     last: Option<(Timestamp, Counters)>,
-    /// The measurement at which the day's next point starts.
+    /// The measurement at which the next point of the one-day history starts.
     coarse: Option<(Timestamp, Counters)>,
     hour: VecDeque<UsagePoint>,
     day: VecDeque<UsagePoint>,

@@ -165,7 +165,8 @@ pub(super) fn plan_hooks<U: LogicalUnit>(
             runs.push(HookRun { when, node, node_name, scripts, time: timeout });
         }
     }
-    // A node that is offline now runs no pre scripts; one that will be offline, no post scripts.
+    // A node that is offline now runs no pre scripts, and a node that will be offline runs no post
+    // scripts.
     runs.retain(|run| run.when != HookStage::Before || is_online(state, run.node));
     if runs.is_empty() {
         return None;

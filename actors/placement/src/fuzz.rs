@@ -8,7 +8,7 @@ use crate::index::GroupIdx;
 use crate::text::{DuplicateNames, read, write};
 use crate::{rapi, redundancy, request, utilisation};
 
-/// Larger clusters take longer and exercise no other code.
+/// The largest number of instances that is fuzzed. More take longer and exercise no other code.
 const INSTANCES_MAX: usize = 64;
 
 /// Runs the algorithms on a cluster. The results are ignored; they only have to return.

@@ -176,7 +176,7 @@ struct Queue<A: Actor> {
     admitted: u64,
     admitted_bytes: u64,
     closed: Option<Arc<str>>,
-    /// The waker of the actor's task. The next field says which events wake it.
+    /// The waker of the actor's task. `wait_state` says which events wake it.
     waker: Option<Waker>,
     wait_state: WaitState,
     signals: Option<Box<Signals>>,

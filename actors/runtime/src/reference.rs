@@ -274,7 +274,7 @@ impl<M: Message> ActorRef<M> {
                 Ok(SendOutcome::Queued)
             }
             Target::Path(target) => target.send(entry, options),
-            // This is the local node, because callers have already checked `elsewhere`.
+            // This is the local node, because callers have already checked `remote_target`.
             Target::Node(target) => {
                 PathTarget::send_local(&target.system, &target.path, entry, options)
             }

@@ -28,7 +28,7 @@ fn actors_are_listed_with_their_counters() {
         assert_eq!(info.parent, Some(path("/probe")));
         assert_eq!((info.mailbox_messages, info.mailbox_bytes), (1, 1000));
         assert_eq!(info.restarts, 1);
-        // started, break, started, note, hold
+        // The five turns are `started`, `Break`, `started`, `Note` and `Hold`.
         assert_eq!(info.handled, 5);
         assert!(!info.is_down);
     });

@@ -44,7 +44,7 @@ fn messages_behind_a_running_one_still_count() {
             probe.to::<Note>().tell(note("x")).expect("not full");
         }
         tokio::time::sleep(SECOND / 20).await;
-        // The hold has started and is out of the mailbox; the two behind it are not.
+        // The `Hold` has started and has left the mailbox. The two messages behind it have not.
         assert_eq!(probe.to::<Note>().tell(note("x")), Ok(()));
         assert!(probe.to::<Note>().tell(note("x")).is_err());
     });
@@ -97,7 +97,7 @@ fn a_flooded_actor_lets_its_neighbours_run() {
     });
 }
 
-/// More messages than an actor handles in one poll.
+/// The size of a flood: more messages than an actor handles in one poll.
 const FLOOD: u64 = 200;
 
 /// Yields so that each task that is already scheduled runs exactly once.

@@ -29,7 +29,7 @@ const N_SEQUENTIAL: u128 = 500;
 const N_CONCURRENT: u128 = 1_000;
 /// Number of concurrent rounds; the median is reported.
 const N_ROUNDS: u128 = 4;
-/// Long enough for any disk.
+/// A timeout that is long enough for any disk.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 struct NoPeers;

@@ -68,7 +68,7 @@ pub enum OpenError {
     Raft { dir: PathBuf, reason: String },
 }
 
-/// Why something other than a proposal failed.
+/// Why a store operation other than a proposal failed.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// The store has already been bootstrapped.
@@ -155,7 +155,7 @@ pub enum ProposeError {
     /// Not proposed: the entry exceeds the size limit.
     #[error("an entry of {bytes} bytes exceeds the limit of {ENTRY_BYTES_MAX}")]
     TooLarge {
-        /// Its encoded size.
+        /// The size of the encoded entry.
         bytes: usize,
     },
     /// Not proposed: the command cannot be encoded.

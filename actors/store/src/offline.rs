@@ -36,11 +36,11 @@ use crate::raft::node::{Files, open_disk, open_error, open_files};
 const ENTRIES_SKIPPED: u64 = 1 << 32;
 
 /// Log indexes reserved per second of [`next_generation`], so that a later recovery starts above
-/// all entries of earlier ones. It exceeds any sustained write rate; a higher value would produce
-/// indexes that JSON cannot represent.
+/// all entries of earlier recoveries. The value exceeds any sustained write rate; a higher value
+/// would produce indexes that JSON cannot represent.
 const ENTRIES_PER_SECOND: u64 = 1 << 14;
 
-/// Entries per read, a few megabytes. Trades the number of reads against memory.
+/// Log entries per read (a few megabytes). A larger batch needs fewer reads but more memory.
 const READ_BATCH_ENTRIES: u64 = 4_096;
 
 /// What the first line of a saved state begins with.
@@ -49,7 +49,7 @@ const DOCUMENT_PREFIX: &str = "gantry state";
 /// Version of the saved state's framing. The snapshot after the first line has its own version.
 const DOCUMENT_VERSION: u32 = 1;
 
-/// Upper bound for the first line: the longest cluster name plus some text.
+/// Maximum length of a saved state's first line: the longest cluster name plus some text.
 const FIRST_LINE_MAX: usize = 1024;
 
 /// The state that results from a whole log, with the metadata needed to continue from it.

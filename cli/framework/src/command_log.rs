@@ -30,8 +30,8 @@ const TOKEN_PREFIX: &str = "gantry-join-";
 /// Logs the start and end of one command.
 pub struct CommandLog {
     command_line: String,
-    /// Whether the command's start has been logged. A command that creates the cluster starts
-    /// before the log file exists.
+    /// Whether the command's start has been logged. It has not if the command creates the cluster,
+    /// because the log file does not exist until then.
     is_start_logged: bool,
 }
 

@@ -60,7 +60,7 @@ impl Priority {
     }
 }
 
-/// Ganeti's way to say whether.
+/// The value of a yes/no option, as in Ganeti.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Choice {
     /// It is so.

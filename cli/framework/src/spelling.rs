@@ -4,7 +4,8 @@
 /// suggest unrelated names.
 const DISTANCE_MAX: usize = 3;
 
-/// Names are compared up to the maximum length of a DNS name, because the cost is quadratic.
+/// Maximum number of characters that are compared, because the cost is quadratic. It is the maximum
+/// length of a DNS name.
 const NAME_CHARS_MAX: usize = gantry_model::names::NAME_BYTES_MAX;
 
 /// Returns the closest known name, if it is close enough. The first one wins a tie.

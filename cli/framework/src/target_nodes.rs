@@ -16,7 +16,7 @@ pub struct TargetNode {
     pub name: NodeName,
 }
 
-/// Which nodes.
+/// Options that select the nodes to act on.
 #[derive(Clone, Debug, clap::Args)]
 pub struct NodesArgs {
     /// Only this node; can be repeated

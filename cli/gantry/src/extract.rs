@@ -20,10 +20,11 @@ use tokio::net::UnixListener;
 
 const GUESTFISH: &str = "/usr/bin/guestfish";
 
-/// The first call builds the libguestfs appliance, which may also have to run without KVM.
+/// Timeout for a listing. It is long because the first call builds the libguestfs appliance, which
+/// may also have to run without KVM.
 const LIST_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
-/// Long enough to copy terabytes from S3.
+/// Timeout for a copy, long enough to copy terabytes from S3.
 const COPY_TIMEOUT: Duration = Duration::from_secs(48 * 3600);
 
 /// The reader and its first error, which is kept because `guestfish` only sees a failed read.

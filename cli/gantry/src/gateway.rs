@@ -25,7 +25,7 @@ pub(crate) fn trace_sink(service: &str) -> Result<Option<TraceSink>, MachineErro
     Ok(export.map(|export| TraceSink { layer: Box::new(export), target: TRACE_TARGET }))
 }
 
-/// More threads would only take CPU time from the guests.
+/// Maximum number of gateway threads. More would only take CPU time from the guests.
 const THREADS_MAX: usize = 4;
 
 /// Size limit of a key or certificate file. A certificate chain has a few KiB.

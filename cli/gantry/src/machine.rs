@@ -348,13 +348,15 @@ async fn join_cluster(args: JoinArgs) -> Result<JoinSummary, DaemonError> {
     })
 }
 
-/// Certificates must be compared with the real time, not with a node's injected clock.
+/// Returns the system time since the Unix epoch. Certificates must be compared with the real time,
+/// not with a node's injected clock.
 #[expect(clippy::disallowed_methods, reason = "a check of this machine, no part of a node")]
 fn wall_clock() -> Duration {
     std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default()
 }
 
-/// Guests are found again by their paths, which must not depend on the working directory.
+/// Makes the state directory's path absolute. Guests are found again by their paths, which must not
+/// depend on the working directory.
 fn absolute(path: PathBuf) -> Result<PathBuf, DaemonError> {
     std::path::absolute(path).map_err(DaemonError::context("find the state directory"))
 }

@@ -27,7 +27,7 @@ use serde_json::{Map, Value, json};
 use crate::gateway;
 use crate::machine::{LocalMachine, machine_error};
 
-/// `groupadd` and `useradd` wait up to 15 seconds for their file lock.
+/// Timeout for `groupadd` and `useradd`, which wait up to 15 seconds for their file lock.
 const ACCOUNT_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Tools for LocalMachine {

@@ -182,7 +182,7 @@ impl UtilisationArgs {
     }
 }
 
-/// After which version of Ganeti the start is judged.
+/// The Ganeti version whose N+1 rules are used to evaluate the initial state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum RulesArg {
     /// Ganeti 3.0: uses the free memory that nodes report.

@@ -70,7 +70,7 @@ struct GroupStats {
     score: f64,
 }
 
-/// Before or after balancing.
+/// The phase that a report describes: before or after balancing.
 #[derive(Clone, Copy)]
 struct Phase {
     key: &'static str,
@@ -194,7 +194,7 @@ impl Report {
             cluster.failing_n1(layout, nodes).0.len() as i64,
             count(&|node| layout.load(node).n_conflicts > 0),
             offline.map(|&node| layout.load(node).n_primaries).sum(),
-            // Ganeti counts offline nodes here, whatever the name says.
+            // Ganeti counts offline nodes here, despite the name of the counter.
             count(&is_offline),
         ];
         if self.n_counts > counts.len() {

@@ -62,7 +62,7 @@ pub struct Args {
 /// Base name of the file for the local cluster.
 const LOCAL: &str = "LOCAL";
 
-/// Determines the exit code if a cluster could not be queried.
+/// The error kind, and thus the exit code, if a cluster could not be queried.
 const SCAN_FAILED: CommandErrorKind = CommandErrorKind::Usage;
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {

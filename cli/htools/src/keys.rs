@@ -29,7 +29,7 @@ pub(super) fn print_keys(
     print_text(ctx, &text)
 }
 
-/// A switch that may have `yes` or `no` behind it.
+/// The optional `yes` or `no` value of a flag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum YesNo {
     /// Enable

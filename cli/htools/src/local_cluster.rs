@@ -39,7 +39,8 @@ const NODE_FIELDS: [&str; 17] = [
     "master",
 ];
 
-/// Omits `oper_ram`, because a moved instance needs its maximum memory, not its current usage.
+/// The instance fields to query. `oper_ram` is omitted, because a moved instance needs its maximum
+/// memory, not its current usage.
 const INSTANCE_FIELDS: [&str; 13] = [
     "name",
     "disk_usage",

@@ -15,7 +15,7 @@ use super::keys::YesNo;
 use super::source::read_bytes;
 use crate::output::error;
 
-/// Where monitoring daemons listen.
+/// The port on which monitoring daemons listen.
 const PORT: u16 = 1815;
 
 /// Maximum number of parallel requests. Daemons reply in milliseconds, so more would not help.

@@ -30,10 +30,12 @@ use crate::managed::{
 use crate::nic::{find_program, tag_uplinks, vlans_of};
 use crate::socket_reader::read_chunk;
 
-/// The first version in which the cgroups of a container and of its monitor are configurable.
+/// The oldest supported LXC version: the first in which the cgroups of a container and of its
+/// monitor are configurable.
 const VERSION_MIN: u32 = 4;
 
-/// Keeps containers from loading modules and kernels, and from opening the node's files by handle.
+/// The seccomp policy. It keeps containers from loading modules and kernels, and from opening the
+/// node's files by handle.
 const SECCOMP: &str = "/usr/share/lxc/config/common.seccomp";
 
 /// The exit code of a container that has powered off: the kernel ends its init with SIGINT.
@@ -76,7 +78,7 @@ fn config_file(guest: &Guest, params: &LxcParams) -> String {
         format!("lxc.rootfs.path = dir:{dir}/root"),
         format!("lxc.cgroup.dir.monitor = {cgroup}/monitor"),
         format!("lxc.cgroup.dir.container = {cgroup}/guest"),
-        // The parent cgroup enforces the limit. This copy is visible inside the container.
+        // The parent cgroup enforces the limit. This setting makes it visible in the container.
         format!("lxc.cgroup2.memory.max = {}", spec.memory.bytes()),
         format!("lxc.console.logfile = {dir}/console"),
         "lxc.console.size = 1MB".to_owned(),

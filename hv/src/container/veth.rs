@@ -22,7 +22,8 @@ pub(super) fn name(nic: &Nic) -> Option<String> {
 
 pub(super) struct Veths {
     runner: Arc<dyn CommandRunner>,
-    /// A start and the periodic check must not both connect an interface.
+    /// Held while connecting, so that a start and the periodic check do not both connect an
+    /// interface.
     connecting: Mutex<()>,
 }
 

@@ -243,7 +243,7 @@ impl LockedStore<'_, '_> {
             guest.started = true;
         })?;
         if guest.started {
-            // The same run continues, which is a violation if a later one has begun elsewhere.
+            // The same run continues, which is a violation if a later run has begun elsewhere.
             self.check_newest(node, instance, epoch)?;
             self.send_event(node, instance, epoch, GuestChange::Resumed);
         } else {

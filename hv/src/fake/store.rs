@@ -71,7 +71,7 @@ pub(super) struct FakeGuest {
     pub(super) ignores_power_button: bool,
     /// The power button was pressed, or the hypervisor is killing the guest.
     pub(super) stop_requested: bool,
-    /// The marker of the last reset that had one.
+    /// The `mark` of the last reset that was given one.
     pub(super) reset_mark: Option<Uuid>,
     /// The guest exists, but every attempt to read its state fails.
     pub(super) unreadable: bool,

@@ -68,7 +68,8 @@ pub(super) struct GuestFsfreezeThaw;
 #[derive(Serialize)]
 struct GuestGetTime;
 
-/// Each interface is decoded separately, so that a malformed one does not hide the others.
+/// Lists the guest's interfaces. Each is decoded separately, so that a malformed interface does not
+/// hide the others.
 #[derive(Serialize)]
 struct GuestNetworkGetInterfaces;
 
@@ -104,7 +105,8 @@ pub(super) enum AgentError {
     TimedOut(Duration),
     #[error("the guest agent refused: {0}")]
     Refused(String),
-    /// Omits the parser's message, which would quote untrusted data from the guest.
+    /// The reply is malformed. The parser's message is omitted, because it would quote untrusted
+    /// data from the guest.
     #[error("the guest agent's answer to {0} is malformed")]
     Malformed(&'static str),
 }

@@ -94,7 +94,7 @@ pub(super) fn is_q35(params: &KvmParams) -> bool {
     machine_type(params).contains("q35")
 }
 
-/// Secure boot needs the system management mode of q35.
+/// Returns the machine type. Secure boot needs the system management mode of q35.
 fn machine_type(params: &KvmParams) -> &str {
     match (params.machine_version.as_str(), params.firmware) {
         ("", Firmware::UefiSecure) => "q35",

@@ -352,8 +352,9 @@ impl KvmHypervisor {
         }
     }
 
-    /// A failure is definite only if the guest has never executed here. Otherwise it may have
-    /// written to its disks, and the source must not resume with its old memory.
+    /// Resumes the guest. A failure is definite only if the guest has never executed here.
+    /// Otherwise it may have written to its disks, and the source must not resume with its old
+    /// memory.
     async fn resume_guest(&self, instance: InstanceUuid, epoch: RunEpoch) -> Result<(), HvError> {
         let error = match self.try_resume(instance, epoch).await {
             Err(error) if !matches!(error, HvError::OtherEpochRuns { .. }) => error,

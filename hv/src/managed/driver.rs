@@ -56,7 +56,7 @@ pub(crate) trait Driver: Send + Sync + 'static {
     /// Returns the hypervisor's name and version, or the reason why it cannot start guests.
     fn version(&self) -> BoxFuture<'_, Result<String, HvError>>;
 
-    /// For [`gantry_model::rpc::report::GuestReport::accelerator`].
+    /// The value for [`gantry_model::rpc::report::GuestReport::accelerator`].
     fn accelerator(&self) -> &'static str;
 
     fn resources<'a>(

@@ -39,7 +39,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// The in-memory state of a guest. Its mutex serializes all changes to the guest.
 #[derive(Default)]
 pub(super) struct RuntimeState {
-    /// Set once the guest has been adopted.
+    /// The guest's console. It is set once the guest has been adopted.
     pub(super) hub: Option<Arc<ConsoleHub>>,
     pump: JoinSet<()>,
     stop_requested: bool,
@@ -59,7 +59,7 @@ pub(super) struct Core {
     pub(super) config: ManagedConfig,
     pub(super) events: broadcast::Sender<HvEvent>,
     slots: Mutex<BTreeMap<InstanceUuid, Slot>>,
-    /// Set when the records have been read.
+    /// The host's boot id. It is set when the records have been read.
     boot_id: OnceCell<String>,
     had_directory: OnceCell<bool>,
     watcher: Mutex<JoinSet<()>>,

@@ -28,7 +28,8 @@ use crate::contract::{Device, GuestChange};
 use crate::error::HvError;
 use crate::shutdown_timeout::DeadlineState;
 
-/// Short, because the path of a socket has at most 107 bytes.
+/// The file name of the socket for an incoming migration. It is short, because the path of a socket
+/// has at most 107 bytes.
 const INCOMING_SOCKET: &str = "in";
 
 /// How long to wait for the connection. It is already open by then, so this only covers a busy

@@ -20,8 +20,9 @@ const RECORD_FILE: &str = "record";
 const EXIT_FILE: &str = "ended";
 const LAST_OUTPUT_FILE: &str = "last-output";
 
-/// The directory with a witness copy of each record, under the record's full path. Like the guests,
-/// it lasts until the next boot, so they stay known even if the state directory is lost.
+/// The directory with a second copy of each record (its "witness"), under the record's full path.
+/// Like the guests, the copies last until the next boot, so the guests stay known even if the state
+/// directory is lost.
 const WITNESS_DIR: &str = "/run/gantry-guests";
 
 /// The file that is written when an incoming migration has been received completely.
@@ -126,7 +127,8 @@ fn witness_dir(dir: &Path) -> PathBuf {
     Path::new(WITNESS_DIR).join(dir.strip_prefix("/").unwrap_or(dir))
 }
 
-/// Only root can have such guests, and nobody else may read their witnesses.
+/// Whether this process may read witnesses. Only root can have managed guests, and nobody else may
+/// read their witnesses.
 fn may_have_witnesses() -> bool {
     gantry_host::accounts::own_uid() == 0
 }

@@ -33,7 +33,7 @@ pub(crate) struct NicSetup<'a> {
     pub(crate) script: Option<&'a Path>,
 }
 
-/// Returns the first of `candidates` that is installed. The error tells to install `package`.
+/// Returns the first of `candidates` that is installed. The error advises installing `package`.
 pub(crate) fn find_program(
     runner: &dyn CommandRunner,
     candidates: &[&str],

@@ -12,7 +12,7 @@ use gantry_model::units::MiB;
 /// The port of VNC's display 0.
 const VNC_PORT_FIRST: u16 = 5_900;
 
-/// Xen insists on a hotplug script. With this one the daemon connects the interface.
+/// A hotplug script that does nothing. Xen requires a script even if the daemon connects the NIC.
 const NO_SCRIPT: &str = "/bin/true";
 
 /// Everything that the file depends on.

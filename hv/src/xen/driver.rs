@@ -34,7 +34,8 @@ use crate::resources::{KernelView, Resources};
 const XL: [&str; 2] = ["/usr/sbin/xl", "/usr/local/sbin/xl"];
 const XENSTORE: [&str; 2] = ["/usr/bin/xenstore", "/usr/local/bin/xenstore"];
 
-/// Connects interfaces instead of the daemon, with the environment of Ganeti's network scripts.
+/// A script that connects interfaces instead of the daemon. It gets the environment of Ganeti's
+/// network scripts.
 const NETWORK_SCRIPT: &str = "/etc/gantry/xen-vif-bridge";
 
 /// A custom hotplug script. Ganeti's own vif script delegates to this path.
@@ -52,13 +53,15 @@ const XEN_PATH_PREFIXES: [&str; 5] = [
 /// A file in the state directory that lists further programs that parameters may name.
 const PROGRAMS_FILE: &str = "xen-programs";
 
-/// Scrubbing the memory of a large guest takes minutes. The whole call times out after five.
+/// The timeout for creating a domain. Scrubbing the memory of a large guest takes minutes, and the
+/// whole call times out after five minutes.
 const BUILD_TIMEOUT: Duration = Duration::from_secs(240);
 
 /// How long a guest may take to reach its balloon target, get its terminal or leave suspension.
 const GUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// In MiB. `xl list` rounds, and a guest's drivers may hold a few pages more or less.
+/// How far a guest's memory may be from its balloon target. `xl list` rounds, and a guest's drivers
+/// may hold a few pages more or less.
 const BALLOON_TOLERANCE_MIB: u64 = 2;
 
 pub(super) struct Xen {
@@ -375,7 +378,8 @@ fn vnc_password(spec: &GuestSpec) -> Result<Option<String>, HvError> {
     crate::password::read("vnc_password_file", path)
 }
 
-/// Parameters must not let a user run arbitrary programs as root or read the node's files.
+/// Checks the files that parameters name. A user must not be able to run arbitrary programs as root
+/// or read the node's files.
 fn check_files(spec: &GuestSpec, base: &Path) -> Result<(), HvError> {
     let fields: &[&'static str] = match &spec.hvparams {
         HvParams::XenPvm(params) if params.use_bootloader => &["bootloader_path"],

@@ -30,11 +30,12 @@ const RECEIVER_BANNER: &[u8] = b"xl migration receiver ready, send binary domain
 
 // In these scripts $0 is `xl`, and input and output are one socket, which `xl` cannot open by name.
 const SEND_LIVE: &str = r#"exec "$0" migrate -s '' "$1" 'cat <&3 & exec cat >&3' 3<&0 <&- >&2"#;
-/// If SIGPIPE killed `xl`, nothing would end the suspension.
+/// Ignores SIGPIPE, because nothing would end the suspension if that signal killed `xl`.
 const SEND_PAUSED: &str = r#"trap '' PIPE; "$0" save -p "$1" /proc/self/fd/1 | cat"#;
 const RECEIVE: &str = r#"cat | "$0" restore -e -p "$1" /proc/self/fd/0 >&2"#;
 
-/// A guest has a minute to acknowledge its suspension, during which nothing is sent.
+/// How long a transfer may send nothing. A guest has a minute to acknowledge its suspension, during
+/// which nothing is sent.
 const STALL_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// How long to wait for `xl` to exit and log the reason after a failed transfer.

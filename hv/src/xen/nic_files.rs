@@ -9,7 +9,7 @@ use gantry_model::config::GuestSpec;
 
 use crate::nic::script_environment;
 
-/// This path is hard-coded in Ganeti's scripts.
+/// The parent directory of the NIC files. This path is hard-coded in Ganeti's scripts.
 const ROOT: &str = "/run/ganeti/xen-hypervisor/nic";
 
 pub(super) fn dir(spec: &GuestSpec) -> PathBuf {
@@ -29,7 +29,7 @@ pub(super) fn write(spec: &GuestSpec, dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-// Not shlex: values in these files are always in single quotes.
+// This does not use shlex, because values in these files are always in single quotes.
 fn assignment(name: &str, value: &str) -> String {
     format!("{name}='{}'\n", value.replace('\'', r"'\''"))
 }

@@ -4,15 +4,16 @@
 //! is in the stream, so only the framing can be trusted. Source: Xen's specifications
 //! libxl-migration-stream and libxc-migration-stream, version 2 and 3, on a little-endian machine.
 
-/// `xl`'s own header. Its last four bytes are the length of the configuration that follows.
+/// The size of `xl`'s own header. Its last four bytes are the length of the configuration that
+/// follows.
 const FILE_HEADER: usize = 48;
 const MAGIC: &[u8] = b"Xen saved domain, xl format\n";
 const LIBXL_HEADER: u64 = 16;
 
-/// The headers of the image and of the domain.
+/// The combined size of the image header and the domain header.
 const LIBXC_HEADERS: u64 = 24 + 16;
 
-/// A record header consists of a type and a length.
+/// The size of a record header, which consists of a type and a length.
 const RECORD_HEADER: usize = 8;
 const END: u32 = 0;
 const LIBXC_CONTEXT: u32 = 1;
@@ -22,7 +23,7 @@ enum Part {
     #[default]
     File,
     Libxl,
-    /// Inside a libxl stream.
+    /// The libxc stream, which is embedded in the libxl stream.
     Libxc,
     Done,
 }

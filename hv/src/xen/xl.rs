@@ -14,7 +14,7 @@ pub(super) struct Domain {
     pub(super) id: u32,
     pub(super) uuid: Uuid,
     pub(super) memory: MiB,
-    /// CPU time since its start.
+    /// The CPU time since the domain started.
     pub(super) cpu_us: u64,
     pub(super) state: DriverState,
     /// A suspended domain can be paused as well.

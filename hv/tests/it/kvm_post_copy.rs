@@ -94,7 +94,7 @@ fn outgoing_migration(incoming: &GuestSpec) -> OutgoingMigration {
     }
 }
 
-/// Checks that the guest keeps printing `BUSY`. It verifies every page between two lines.
+/// Checks that the guest keeps printing `BUSY`. The guest verifies all its pages between two lines.
 async fn assert_busy(hv: &dyn Hypervisor, spec: &GuestSpec) {
     let mut lines = BufReader::new(hv.console(spec.instance).await.expect("a console")).lines();
     for _ in 0..3 {

@@ -23,7 +23,8 @@ use crate::source::Source;
 use crate::store::{BufferPool, blob_directories, in_parallel};
 use crate::{BackupOperation, Progress, format_mib};
 
-/// Blobs per step. A higher value delays cancellation; a lower one leaves threads idle more often.
+/// The number of blobs per step. A higher value delays cancellation; a lower one leaves threads
+/// idle more often.
 const STEP_BLOBS: usize = 64;
 
 /// Changed ranges are rounded to this size, so that a source cannot grow a map without limit.
@@ -326,7 +327,7 @@ impl CreateOperation {
             return Err(error);
         }
         if self.rewrites {
-            // If the marker cannot be removed, the next backup is a full one too.
+            // If the marker cannot be removed, the next backup is also a full backup.
             let _removed = archive.store.remove(&self.entry.instance_damage_marker());
         }
         let Header { read_bytes, sent_bytes, .. } = self.header;

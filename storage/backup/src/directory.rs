@@ -64,7 +64,7 @@ impl Store for Directory {
     fn put(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
         let temporary = self.0.join(TEMP_DIR).join(uuid::Uuid::new_v4().to_string());
         let mut file = File::options().write(true).create_new(true).mode(0o600).open(&temporary)?;
-        // Blobs must leave a reserve, so that pruning still works when no more of them fit.
+        // Blobs must leave some space free, so that pruning still works when no more blobs fit.
         let reserve = if name.starts_with("blobs") { sparse::check_reserve(&file) } else { Ok(()) };
         let written = reserve.and_then(|()| file.write_all(bytes)).and_then(|()| file.sync_all());
         // Leave the node's page cache to its guests.

@@ -30,13 +30,13 @@ pub struct PruneOperation {
     archive: Arc<Archive>,
     marker: PruneMarker,
     to_remove: Vec<Entry>,
-    /// Whether the user named the backups. Otherwise they are only removed if all remaining
-    /// backups are readable.
+    /// Whether the user named the backups to remove. If not, backups are only removed if all
+    /// remaining backups are readable.
     is_explicit: bool,
     /// The series whose expired backups wait until the retained ones have been verified.
     unchecked: Vec<Series>,
     checking: Option<(VerifyOperation, Vec<Entry>)>,
-    /// Descriptions of the damage because of which expired backups are kept.
+    /// Descriptions of the damage that prevents the removal of expired backups.
     findings: Vec<String>,
     removed: Vec<BackupId>,
     /// The remaining backups whose blobs are not yet marked as used.

@@ -228,7 +228,7 @@ impl Archive {
         self.keys.open(name, object).ok_or_else(|| BackupError::Damaged(name.to_owned()))
     }
 
-    /// Returns how many bytes were sent.
+    /// Stores an object and returns how many bytes were sent.
     pub(crate) fn put(&self, name: &str, content: &[u8]) -> RepositoryResult<u64> {
         let mut buffer = self.seal_buffers.take();
         let object = self.keys.seal(name, content, &mut buffer).map_err(io_error("write", name))?;
@@ -264,7 +264,8 @@ impl Archive {
         DiskMap::decode(&parts.concat(), disk.bytes).ok_or_else(damaged)
     }
 
-    /// A marker that is missing or damaged counts as active, and is replaced by the next prune.
+    /// Reads the prune marker. A missing or damaged marker counts as active, and the next prune
+    /// replaces it.
     pub(crate) fn prune_marker(&self) -> RepositoryResult<PruneMarker> {
         match self.read(PRUNING) {
             Err(BackupError::Missing(_) | BackupError::Damaged(_)) => Ok(PruneMarker::UNWRITTEN),

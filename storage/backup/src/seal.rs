@@ -27,7 +27,7 @@ pub(crate) type BlobId = [u8; 32];
 pub(crate) struct Keys {
     blobs: [u8; 32],
     instances: [u8; 32],
-    /// New objects are encrypted with the last one.
+    /// The encryption keys. New objects are encrypted with the last key.
     objects: Vec<[u8; 32]>,
 }
 
@@ -50,7 +50,7 @@ impl Keys {
         Self { blobs: [0; 32], instances: [0; 32], objects: vec![key] }
     }
 
-    /// Adds a key, so that the earlier ones cannot decrypt new objects.
+    /// Adds a key, so that the earlier keys cannot decrypt new objects.
     pub(crate) fn rotate(&mut self) -> io::Result<()> {
         if self.objects.len() > u8::MAX.into() {
             return Err(io::Error::other("it has been changed 255 times; use a new repository"));

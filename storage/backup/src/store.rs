@@ -19,7 +19,7 @@ pub(crate) trait Store: Send + Sync {
     /// Creates or replaces an object. It is durable after the next [`Store::flush`].
     fn put(&self, name: &str, bytes: &[u8]) -> io::Result<()>;
 
-    /// Succeeds if there is no such object.
+    /// Removes an object. Succeeds if there is no such object.
     fn remove(&self, name: &str) -> io::Result<()>;
 
     /// Lists the names in `directory` that start with `prefix`, without the directory.

@@ -59,7 +59,7 @@ impl VerifyOperation {
         Ok(Self { disks, ..Self::for_entries(Arc::new(archive), waiting, HashSet::new()) })
     }
 
-    /// The blobs in `skipped` count as intact.
+    /// Prepares to verify `backups`. The blobs in `skipped` count as intact.
     pub(crate) fn for_entries(
         archive: Arc<Archive>,
         backups: Vec<Entry>,

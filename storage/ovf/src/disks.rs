@@ -35,7 +35,7 @@ pub(crate) fn to_dump(dir: &Path, disk: &Disk, path: &Path) -> Result<u64, OvfEr
     let failed = OvfError::io("write", path);
     if let Some(image) = &disk.image {
         let file = open_image(dir, image, path.parent().unwrap_or(path))?;
-        // Only its length reveals that a raw image is truncated. Capacities are rounded up to MiB.
+        // Only the length reveals that a raw image is truncated. Capacities are rounded up to MiB.
         let is_raw = write_raw(image, &file, &dump, path)?;
         let length = dump.metadata().map_err(&failed)?.len();
         let capacity = disk.capacity_bytes;

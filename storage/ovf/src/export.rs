@@ -72,7 +72,7 @@ pub(crate) fn run(args: &ExportArgs, report: Report<'_>) -> Result<PathBuf, OvfE
     files::write_text(&work_dir.join(&mf), &manifest::generate(work_dir, &listed)?)?;
     if args.ova {
         report(Event::Progress(format!("Packing {ova}")));
-        // The standard prescribes this order.
+        // The OVF standard prescribes this order of the files.
         archive::pack(work_dir, &[&[ovf, mf], &images[..]].concat(), &work_dir.join(ova))?;
     }
     if config.private.names().next().is_some() {
@@ -90,7 +90,7 @@ fn describe(args: &ExportArgs, config: &ExportConfig) -> Result<Machine, ExportE
         value.filter(|value| *value > 0).ok_or(ExportError::MissingBackendParameter { name })?;
     }
     if args.external {
-        // Other hypervisors would show them to the guest as ordinary disks.
+        // Other hypervisors would show firmware disks to the guest as ordinary disks.
         machine.disks.retain(|disk| FirmwareDisk::from_name(disk.name.as_deref()).is_none());
     } else {
         machine.check_parameters()?;

@@ -5,10 +5,11 @@ use std::time::Duration;
 use gantry_host::{Command, CommandRunner, Device};
 use gantry_model::units::MiB;
 
-/// Discarding a large range in a busy pool can take minutes.
+/// The timeout for a discard. A large range in a busy pool can take minutes.
 const TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
-/// A failure is only logged. It just wastes space, because the caller zeroes the range afterwards.
+/// Discards a range. A failure is only logged: it just wastes space, because the caller zeroes the
+/// range afterwards.
 pub(crate) async fn discard(runner: &dyn CommandRunner, device: &Device, offset: MiB, size: MiB) {
     let Device::Path(path) = device else { return };
     let command = Command::new("/sbin/blkdiscard")

@@ -24,7 +24,8 @@ use miniz_oxide::inflate::decompress_to_vec_with_limit;
 const CHUNK_BYTES: usize = 1 << 20;
 const HEADER_BYTES: usize = 8;
 
-/// With a higher limit, the last flush could take long enough to count as a stall.
+/// The maximum number of bytes between two flushes. With a higher limit, the last flush could take
+/// long enough to count as a stall.
 const UNFLUSHED_BYTES_MAX: usize = 64 << 20;
 
 static ZEROS: [u8; 4096] = [0; 4096];

@@ -27,16 +27,16 @@ use crate::error::StorageError;
 pub(super) const FENCING_ON: &str = "--fencing=resource-and-stonith";
 const FENCING_OFF: &str = "--fencing=dont-care";
 
-/// The kernel has one helper for the whole machine, so the handler is not in a state directory. It
-/// cannot be in `/run` either, because Debian mounts that with `noexec`.
+/// The path of the installed handler. The kernel has one helper for the whole machine, so the
+/// handler is not in a state directory. It cannot be in `/run`, which Debian mounts with `noexec`.
 const HANDLER: &str = "/var/lib/gantry-drbd-helper";
 const HELPER_PARAMETER: &str = "parameters/usermode_helper";
 
 /// The directory with the named pipes of waiting handlers.
 const PIPE_DIR: &str = "/run/gantry-drbd";
 
-/// Contains the path of the helper that the handler replaced. The handler calls that helper for all
-/// other events.
+/// The file with the path of the helper that the handler replaced. The handler calls that helper
+/// for all other events.
 const REPLACED_HELPER: &str = "/run/gantry-drbd/helper";
 
 /// Exit codes of the handler.

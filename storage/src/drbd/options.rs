@@ -53,7 +53,7 @@ pub(super) fn net_options(link: &DrbdLink, two_primaries: bool) -> Vec<String> {
     let policies = ["--after-sb-0pri=discard-zero-changes", "--after-sb-1pri=consensus"];
     let mut options = Vec::from(policies.map(str::to_owned));
     options.extend(split_options(&params.net_custom));
-    // Last, so that no custom option overrides them.
+    // These options come last, so that no custom option overrides them.
     options.extend([
         format!("--protocol={}", protocol.to_text()),
         format!("--allow-two-primaries={}", if two_primaries { "yes" } else { "no" }),

@@ -86,7 +86,8 @@ impl DrbdStorage {
         if status.disk == DiskState::Inconsistent && !has_source {
             return Err(StorageError::Inconsistent { disk });
         }
-        // Ask first: promoting without the peer already makes DRBD treat the replicas as diverged.
+        // Ask the arbiter first: a promotion without the peer already makes DRBD treat the replicas
+        // as diverged.
         if !force && !status.is_primary && status.disk_problem().is_some() {
             self.arbiter.permit(disk).await?;
         }

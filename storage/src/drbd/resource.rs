@@ -47,7 +47,8 @@ pub(super) const EXIT_NO_UP_TO_DATE_DISK: i32 = 17;
 /// start new handshakes continually.
 const TRANSIENT_MESSAGE: &str = "In transient state";
 
-/// Ten seconds in total. A shorter time fails on a busy node; a longer one only delays the error.
+/// How many times a change is retried during a handshake: for ten seconds in total. A shorter time
+/// fails on a busy node; a longer one only delays the error.
 const TRANSIENT_RETRIES: u32 = 50;
 const TRANSIENT_DELAY: Duration = Duration::from_millis(200);
 
@@ -310,7 +311,8 @@ impl<'a> Resource<'a> {
         load(self.runner, self.link.usermode_helper.as_deref().unwrap_or(HELPER)).await
     }
 
-    /// Does not load the module: `drbdsetup` would do that with the wrong helper.
+    /// Reads the status without loading the module, which `drbdsetup` would load with the wrong
+    /// helper.
     pub(super) async fn status(&self) -> Result<Option<Status>, StorageError> {
         if !self.runner.has_path(Path::new(MODULE_DIR)) {
             return Ok(None);

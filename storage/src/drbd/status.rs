@@ -72,7 +72,7 @@ fn parse_disk_state(word: &str) -> DiskState {
 }
 
 impl Status {
-    /// `None` if there is no such resource.
+    /// Parses the output of `drbdsetup events2`. Returns `None` if there is no such resource.
     pub(super) fn parse(events: &str) -> Option<Self> {
         let mut status = Self::default();
         let mut exists = false;

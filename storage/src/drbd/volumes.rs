@@ -237,7 +237,8 @@ impl DrbdStorage {
             Some(status) if status.disk != DiskState::Diskless => resource.detach().await?,
             Some(_) | None => {}
         }
-        // Metadata first: old metadata would claim that a new, empty data volume is up to date.
+        // Replace the metadata first: old metadata would claim that a new, empty data volume is up
+        // to date.
         for name in [resource.meta, resource.data] {
             if tools.find(name).await?.is_none_or(|found| has_tag(&found, &renewal_tag)) {
                 continue;

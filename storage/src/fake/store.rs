@@ -53,7 +53,7 @@ pub struct FakeDisk {
     pub size: MiB,
     /// Whether the creation has finished.
     pub is_complete: bool,
-    /// Whether a hypervisor may be using it.
+    /// Whether a hypervisor may be using the disk.
     pub attached: bool,
     /// The path of the image that was last written onto the disk.
     pub image: Option<String>,

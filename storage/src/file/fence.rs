@@ -11,8 +11,8 @@ use super::{FileStorage, io_error};
 use crate::contract::fence::Fence;
 use crate::error::StorageError;
 
-/// An NFS 4 server keeps locks for the lease time (90 s by default), and may need as long again to
-/// notice that the lease has expired.
+/// How long to wait for the locks to be released. An NFS 4 server keeps locks for the lease time
+/// (90 s by default), and may need as long again to notice that the lease has expired.
 const LEASE_TIMEOUT: Duration = Duration::from_secs(200);
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 

@@ -36,7 +36,8 @@ fn data_ranges(file: &File) -> impl Iterator<Item = io::Result<std::ops::Range<u
     })
 }
 
-/// A copy that cannot succeed would fill the file system and stop the guests on it.
+/// Checks that `bytes` fit. A copy that cannot succeed would fill the file system and stop the
+/// guests on it.
 fn check_free_space(path: &Path, bytes: u64) -> Result<(), StorageError> {
     let size = MiB(bytes.div_ceil(MIB_BYTES));
     if size > space_at(path)?.free {

@@ -9,7 +9,8 @@ use gantry_model::config::images::is_checksum;
 use gantry_wire::hex;
 use sha2::{Digest, Sha256, Sha512};
 
-/// Smaller chunks need more system calls; larger ones no longer fit into the CPU cache.
+/// The size of each read. Smaller chunks need more system calls; larger ones no longer fit into the
+/// CPU cache.
 const CHUNK_BYTES: usize = 256 * 1024;
 
 fn digest<D: Digest>(file: &File) -> io::Result<String> {

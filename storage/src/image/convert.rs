@@ -209,7 +209,8 @@ impl ImageFile {
 
 fn serve(client: &UnixStream, export: &dyn Export, progress: &ProgressReporter) -> io::Result<()> {
     let served = nbd::serve(client, export, || progress.report());
-    // A client that broke the protocol must not wait for a reply. This fails if it has left.
+    // A client that broke the protocol must not wait for a reply. `shutdown` fails if the client
+    // has already disconnected.
     let _gone = client.shutdown(Shutdown::Both);
     served
 }

@@ -9,11 +9,12 @@ use gantry_model::config::disks::THIN_POOL;
 use super::tools::{LvmTools, VolumeName, lvm_error};
 use crate::error::StorageError;
 
-/// Comparing a terabyte takes only seconds.
+/// The timeout for comparing two volumes. Comparing a terabyte takes only seconds.
 const DELTA_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
-/// The metadata of an active pool can only be read from its single metadata snapshot. A shell holds
-/// that snapshot, so it is released even if the daemon dies. The lock makes other readers wait.
+/// Runs `thin_delta` on the pool's metadata snapshot. An active pool has only one such snapshot,
+/// and its metadata cannot be read otherwise. A shell holds the snapshot, so it is released even if
+/// the daemon dies. The lock makes other readers wait.
 const SCRIPT: &str = r#"exec 9</dev/mapper/control && flock 9 &&
 dmsetup message "$1-tpool" 0 reserve_metadata_snap || exit
 trap 'dmsetup message "$1-tpool" 0 release_metadata_snap' EXIT
@@ -46,7 +47,8 @@ fn attribute(element: &str, name: &str) -> Option<u64> {
     element.split_once(&format!(" {name}=\""))?.1.split_once('"')?.0.parse().ok()
 }
 
-/// Returns `None` for any unknown element, because a missed change would corrupt the backup.
+/// Parses the output of `thin_delta`. Returns `None` if it has an unknown element, because a missed
+/// change would corrupt the backup.
 fn parse_delta(xml: &str) -> Option<Vec<Range<u64>>> {
     let mut elements = xml.split('<').skip(1);
     let block_bytes = attribute(elements.next()?, "data_block_size")?.checked_mul(512)?;

@@ -1,6 +1,6 @@
 //! Exclusive storage: logical volumes that have whole physical volumes to themselves.
 //!
-//! Such a volume has a stripe on each of its devices, so none of them looks empty to the next one.
+//! Such a volume has a stripe on each of its devices, so no device looks empty to a later volume.
 
 use gantry_model::config::Volume;
 use gantry_model::units::MiB;

@@ -98,7 +98,7 @@ pub(crate) const PHYSICAL_FIELDS: &str =
     "pv_name,vg_name,pv_size,pv_free,pv_used,pv_allocatable,pv_missing";
 pub(crate) const LOGICAL_FIELDS: &str = "lv_size,lv_active,lv_device_open,lv_tags,vg_extent_size,\
      origin,lv_health_status,lv_attr,lv_when_full,zero,data_percent,metadata_percent,thin_id";
-/// Requesting `devices` makes LVM print one row per segment.
+/// The fields of a segment report. Requesting `devices` makes LVM print one row per segment.
 pub(crate) const SEGMENT_FIELDS: &str = "vg_name,lv_name,lv_size,lv_health_status,devices,pool_lv";
 
 /// Parses a JSON report.

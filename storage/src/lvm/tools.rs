@@ -183,7 +183,7 @@ impl LvmTools {
         Ok(self.report("lvs", HEALTH_FIELDS, &[]).await.map_err(lvm_error("list", &"volumes"))?.lv)
     }
 
-    /// By default, a write to a full pool hangs for a minute before it fails.
+    /// Makes writes to a full pool fail at once. By default, they hang for a minute first.
     pub(crate) async fn fail_when_full(&self, pool: VolumeName<'_>) -> Result<(), StorageError> {
         match self.run("lvchange", ["-y", "--errorwhenfull", "y", &pool.to_string()]).await {
             Err(error) if output_contains(&error, "already set") => Ok(()),

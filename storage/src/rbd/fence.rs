@@ -18,13 +18,14 @@ const CEPH: &str = "/usr/bin/ceph";
 const CEPH_TIMEOUT: Duration = Duration::from_secs(120);
 const CLIENTS_KEY: &str = "gantry.clients";
 
-/// Ten years instead of Ceph's default of one hour. An entry identifies one mapping or process by a
-/// random nonce, so it blocks nothing once the node has restarted or released the image.
+/// How long a blocklist entry lasts: ten years instead of Ceph's default of one hour. An entry
+/// identifies one mapping or process by a random nonce, so it blocks nothing once the node has
+/// restarted or released the image.
 const BLOCKLIST_SECONDS: &str = "315360000";
 
 #[derive(Deserialize)]
 struct Client {
-    /// Such as `192.0.2.1:0/3107460214`.
+    /// The client's address and nonce, such as `192.0.2.1:0/3107460214`.
     address: String,
 }
 

@@ -73,7 +73,7 @@ fn the_pool_skips_the_address_of_a_node_that_is_not_reserved() {
     let node_ip = shell.list("node", "pip");
     let (prefix, last) = node_ip.rsplit_once('.').expect("IPv4");
     let next = format!("{prefix}.{}", last.parse::<u8>().expect("a number") + 1);
-    // As if the node had joined later.
+    // Simulate a node that has joined later.
     shell.run_ok(&format!("gnt-network add --no-conflicts-check --network {prefix}.0/24 lan"));
     shell.run_ok(&format!("gnt-network modify --add-pools {node_ip}-{next} lan"));
     shell.run_ok("gnt-network connect lan default");

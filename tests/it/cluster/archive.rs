@@ -69,7 +69,7 @@ fn a_job_that_has_not_ended_is_not_archived() {
     });
 }
 
-/// Longer than the interval between two checks for old jobs.
+/// How long a test waits for archiving: longer than the interval between two checks for old jobs.
 const ARCHIVE_DELAY: Duration = Duration::from_secs(6 * 60);
 
 /// Jumps the master's wall clock forward, so that the simulation need not run through that time.

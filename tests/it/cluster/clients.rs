@@ -51,7 +51,7 @@ fn every_candidate_accepts_commands_for_instances_on_other_nodes() {
     });
 }
 
-/// Otherwise root on that node would control all nodes.
+/// If a regular node accepted jobs, root on that node would control all nodes.
 #[test]
 fn a_regular_node_answers_queries_and_refers_jobs_to_the_candidates() {
     simulate(async {

@@ -176,7 +176,7 @@ fn a_guest_whose_target_dies_during_the_migration_is_restarted() {
     }
 }
 
-/// Longer than the time after which jobs stop waiting for a disconnected node.
+/// A downtime that is longer than jobs wait for a disconnected node.
 const LONG_DOWNTIME: std::time::Duration = std::time::Duration::from_secs(60);
 
 #[test]

@@ -15,7 +15,8 @@ const SECOND: MachineNumber = MachineNumber(2);
 const THIRD: MachineNumber = MachineNumber(3);
 const FOURTH: MachineNumber = MachineNumber(4);
 
-/// A node counts as dead after a minute, and the failover then takes seconds.
+/// How long an automatic failover may take. A node counts as dead after a minute, and the failover
+/// then takes seconds.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Three nodes. The second has out-of-band power control and runs `web1`, whose secondary is the

@@ -7,7 +7,7 @@ use gantry_engine::state::{Applied, Command, NEXT_LEVEL, NEXT_LEVELS, STATE_LEVE
 use gantry_runtime::simulate;
 use gantry_tests::{CrashPlan, MachineNumber, SimCluster, ops};
 
-/// Long enough for anything to be committed.
+/// A timeout that is long enough for any commit.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 const LEADER: MachineNumber = MachineNumber(1);

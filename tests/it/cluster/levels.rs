@@ -29,7 +29,7 @@ const SECOND: MachineNumber = MachineNumber(2);
 const THIRD: MachineNumber = MachineNumber(3);
 const ALL: [MachineNumber; 3] = [FIRST, SECOND, THIRD];
 
-/// Long enough for anything to be committed.
+/// A timeout that is long enough for any commit.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Three voters, all with the current version.

@@ -16,7 +16,8 @@ use serde_json::{Value, json};
 const MASTER: MachineNumber = MachineNumber(1);
 const NODE: MachineNumber = MachineNumber(2);
 
-/// Longer than the node's search for a master plus the guest's shutdown.
+/// The timeout of a local start or stop. It exceeds the node's search for a master plus the guest's
+/// shutdown.
 const LOCAL_ACTION_TIMEOUT: Duration = Duration::from_secs(60);
 
 async fn start_locally(cluster: &SimCluster, instance: InstanceUuid) -> Result<Vec<String>, Fault> {

@@ -13,7 +13,7 @@ use gantry_tests::{MachineNumber, SimCluster};
 const FIRST: MachineNumber = MachineNumber(1);
 const OTHERS: [MachineNumber; 2] = [MachineNumber(2), MachineNumber(3)];
 
-/// By this time, the address has expired on a machine whose daemon is dead.
+/// The time after which the address has expired on a machine whose daemon is dead.
 const ADDRESS_EXPIRY: Duration = Duration::from_secs(11);
 
 fn set_master_ip(address: &str) -> ClusterSetParams {

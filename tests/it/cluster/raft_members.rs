@@ -259,14 +259,14 @@ fn the_learner_of_two_candidates_can_become_the_master() {
 }
 
 /// The founding node is demoted and then receives the log again, while the master freezes partway.
-/// Wherever that truncates the log, the founder must not become the leader with its part.
+/// Wherever the transfer stops, the founder must not become the leader with its partial log.
 #[test]
 fn a_founder_with_a_partial_log_does_not_become_the_leader() {
     for after in (0..8).map(|step| Duration::from_millis(5 * step)) {
         simulate(async move {
             let mut cluster = SimCluster::with_pool(62, 2, 10).await;
             cluster.wait_for_raft_members(1, 1).await;
-            // More than fits into one message.
+            // Write more log than fits into one message.
             let text = "x".repeat(16_000);
             let reason = vec![Reason { source: "test".into(), text, at_ns: 0 }];
             let common = OpCommon { reason, ..OpCommon::default() };

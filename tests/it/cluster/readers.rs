@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 const MASTER: MachineNumber = MachineNumber(1);
 
-/// Longer than a reply takes, and shorter than any wait for a job.
+/// A timeout that is longer than a reply takes, and shorter than any wait for a job.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[test]

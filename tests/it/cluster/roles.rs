@@ -341,7 +341,8 @@ fn a_forwarded_report_fails_with_a_retryable_fault() {
     });
 }
 
-/// Otherwise an attacker could forge a node's report by sending it through that node.
+/// If another sender were accepted, an attacker could forge a node's report by sending it through
+/// that node.
 #[test]
 fn local_overrides_are_accepted_only_from_the_node_itself() {
     simulate(async {

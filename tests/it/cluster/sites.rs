@@ -9,7 +9,8 @@ use gantry_runtime::simulate;
 use gantry_tests::{MachineNumber, SimCluster, ops};
 use serde_json::{Value, json};
 
-/// The first site has enough of the early nodes to form a majority.
+/// The machine numbers of each site. The first site has enough of the early nodes to form a
+/// majority.
 const SITES: [&[usize]; 3] = [&[1, 2, 3, 4], &[5, 6], &[7]];
 
 fn machines(site: usize) -> impl Iterator<Item = MachineNumber> {

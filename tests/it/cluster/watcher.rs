@@ -9,7 +9,7 @@ use gantry_tests::{MachineNumber, SimCluster, ops};
 const FIRST: MachineNumber = MachineNumber(1);
 const SECOND: MachineNumber = MachineNumber(2);
 
-/// Longer than the watcher's delay before it restarts an instance that it has restarted once.
+/// A wait that exceeds the watcher's delay before it restarts an instance for the second time.
 const LONGER_THAN_RESTART_DELAY: Duration = Duration::from_secs(120);
 
 async fn with_web1(seed: u64, machine: MachineNumber) -> SimCluster {

@@ -17,7 +17,8 @@ const SCENARIOS_MAX: u16 = 50;
 /// Mounts the fourth disk, which `tests/lab/programs` builds.
 const MOUNT_PROGRAMS: &str = "mount -o ro /dev/vdd /opt; mount --bind /opt/usr/local /usr/local";
 
-/// Skips the kernel for Xen guests, which is large and rarely needed. `usr` has the DRBD 9 modules.
+/// Copies files from `/opt`, including the DRBD 9 modules in `usr`. It skips the kernel for Xen
+/// guests, which is large and rarely needed.
 const COPY_FILES: &str =
     "tar -C /opt -c --exclude vmlinux --exclude usr/local srv usr | tar -C / -x";
 

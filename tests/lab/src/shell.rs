@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 
 use regex::bytes::RegexBuilder;
 
-/// Long enough for the slowest commands on a busy host: Ceph's conformance suite, or a build.
+/// The timeout of each command. It is enough for the slowest ones on a busy host: Ceph's
+/// conformance suite, or a build.
 const COMMAND_TIMEOUT: &str = "45m";
 
 /// How long a condition may take to become true. Only a scenario that fails waits that long.

@@ -13,7 +13,7 @@ use tempfile::TempDir;
 
 use crate::recording::{Call, Observation, Recording};
 
-/// Replaces [`Session::directory`] in a recording.
+/// The placeholder for [`Session::directory`] in a recording.
 const DIRECTORY: &str = "$DIR";
 
 const HINT: &str = "if the change is intended, run `GANTRY_BLESS=1 cargo xtask lab recordings`";
@@ -90,7 +90,7 @@ impl Session {
     }
 
     fn new(recording: Recording, destination: Option<PathBuf>) -> Self {
-        // Not in TMPDIR, whose name might need quotes in a command line.
+        // This is not in TMPDIR, whose name might need quotes in a command line.
         let directory = tempfile::tempdir_in("/tmp").expect("a temporary directory");
         Self { destination, directory, state: Mutex::new(State { recording, n_replayed: 0 }) }
     }

@@ -486,7 +486,8 @@ impl Client {
             .and_then(flatten_reply)
     }
 
-    /// Pauses the watcher for `pause`, or resumes it if `None`. Returns when the pause ends.
+    /// Pauses the watcher for `pause`, or resumes it if `None`. Returns the time at which the pause
+    /// ends.
     ///
     /// # Errors
     /// [`ClientError::Fault`] if the change cannot be committed, and [`ClientError::Ask`] if there

@@ -11,7 +11,8 @@ use gantry_model::rpc::calls::node_path;
 use crate::ClientError;
 use crate::client::{Client, flatten_reply};
 
-/// A node replies from memory. A longer timeout would let a hung node delay a page about all nodes.
+/// The timeout of a node's reply, which comes from memory. A longer timeout would let a hung node
+/// delay a page about all nodes.
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Client {

@@ -7,8 +7,8 @@ use gantry_wire::{AskError, NotDelivered};
 
 use crate::ClientError;
 
-/// How long a daemon may take to reply to the first hello. A handshake took a second at load 15; a
-/// longer timeout only delays the error if the daemon is not running.
+/// How long a daemon may take to reply to the first hello. A handshake took a second at a load
+/// average of 15; a longer timeout only delays the error if the daemon is not running.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The timeout of one attempt. A shorter one repeats requests that a busy leader would still have

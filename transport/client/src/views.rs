@@ -145,12 +145,12 @@ impl View for NetworkView {
     const RESOURCE: Resource = Resource::Network;
 }
 
-/// A job without its logs and results, which [`Client::jobs`] returns.
+/// A job without its logs and results, which [`Client::query_jobs`] returns.
 ///
 /// The name of a job is its number. A number that the cluster does not know has no status, so
 /// asking for it fails with [`ClientError::Protocol`].
 ///
-/// [`Client::jobs`]: crate::Client::jobs
+/// [`Client::query_jobs`]: crate::Client::query_jobs
 /// [`ClientError::Protocol`]: crate::ClientError::Protocol
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[non_exhaustive]

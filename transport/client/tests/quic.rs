@@ -138,7 +138,7 @@ async fn a_client_fails_at_once_when_its_certificate_is_revoked() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn the_error_for_a_silent_port_names_the_address() {
     let cluster = Identities::new();
-    // Bound and silent, so that no other process answers there.
+    // The socket is bound but never replies, so that no other process answers at its port.
     let silent = UdpSocket::bind(loopback()).expect("bound");
     let addr = silent.local_addr().expect("bound");
     let dir = state_dir(&cluster, addr);

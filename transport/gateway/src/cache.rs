@@ -12,8 +12,8 @@ use tokio::time::{Instant, timeout};
 
 use crate::response::{ApiError, ApiResult};
 
-/// Longer than any request waits. Without this timeout, a job that never ends would block all
-/// later requests.
+/// The timeout for computing a cached value. It is longer than any request waits. Without it, a job
+/// that never ends would block all later requests.
 const COMPUTE_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(crate) struct Caches {

@@ -23,11 +23,12 @@ use crate::routes::{Action, Permission, ROUTES, Route, is_version_3};
 use crate::server::Peer;
 use crate::{Gateway, web};
 
-/// Longer than the client retries a submission, whose outcome would otherwise be unknown.
+/// The timeout for a response. It is longer than the client retries a submission, whose outcome
+/// would otherwise be unknown.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// A lower value cuts off large bodies on slow links. A higher value lets a client hold a permit
-/// by sending slowly.
+/// The timeout for receiving a request body. A lower value cuts off large bodies on slow links. A
+/// higher value lets a client hold a permit by sending slowly.
 const BODY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Body size limit for users with write access. Enough for a few thousand new instances.

@@ -14,8 +14,8 @@ use tokio::time::{Instant, sleep};
 use crate::Gateway;
 use crate::response::{ApiError, ApiResult};
 
-/// A lower value rejects requests during an election. With a higher one, Prometheus times out
-/// first.
+/// How long the master may be unreachable before that counts as an outage. A lower value rejects
+/// requests during an election. With a higher value, Prometheus times out first.
 const GRACE_PERIOD: Duration = Duration::from_secs(5);
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);

@@ -24,14 +24,15 @@ use crate::response::HttpResponse;
 use crate::tls::Tls;
 use crate::{Gateway, GatewayError};
 
-/// Total connections, at about 40 KiB each. A lower value rejects event streams.
+/// The maximum number of connections, at about 40 KiB each. A lower value rejects event streams.
 const CONNECTIONS_MAX: usize = 16_384;
 
-/// Unauthenticated connections per address. A lower value rejects busy scripts or users behind a
-/// proxy; with a higher value, fewer attackers can use up all connections.
+/// The maximum number of unauthenticated connections per address. A lower value rejects busy
+/// scripts or users behind a proxy; with a higher value, fewer attackers can use up all
+/// connections.
 const UNAUTHENTICATED_MAX: usize = 256;
 
-/// Applies to the TLS handshake, the request head, and the idle time between requests.
+/// The timeout for the TLS handshake, for the request head, and for idle time between requests.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Size limit for a request head. A filter in a URL can take a few KiB.

@@ -17,8 +17,8 @@ use crate::files::{self, WatchedFile};
 
 const FILE: &str = "rapi.pem";
 
-/// As in Ganeti. Clients pin a self-signed certificate, so a shorter validity breaks them more
-/// often.
+/// How long a self-signed certificate is valid, as in Ganeti. Clients pin such a certificate, so a
+/// shorter validity breaks them more often.
 const VALID_YEARS: i32 = 5;
 
 pub(crate) struct Tls(WatchedFile<Result<TlsAcceptor, String>>);

@@ -9,8 +9,8 @@ use hyper::{Method, Request, StatusCode};
 use crate::response;
 use crate::response::{HttpResponse, ResponseExt as _};
 
-/// Nothing is loaded from other origins, and no other site may frame the page. The terminal needs
-/// inline styles, and the VNC viewer draws images from data URLs.
+/// The Content Security Policy. Nothing is loaded from other origins, and no other site may frame
+/// the page. The terminal needs inline styles, and the VNC viewer draws images from data URLs.
 const CSP: &str = "default-src 'none'; script-src 'self'; style-src 'self' 'unsafe-inline'; \
     img-src 'self' data:; connect-src 'self'; form-action 'self'; base-uri 'none'; \
     frame-ancestors 'none'";

@@ -23,7 +23,8 @@ pub use self::redirect::{RedirectError, get};
 pub use self::request::{RequestError, read_body};
 pub use self::trust::{Trust, TrustError};
 
-/// A working server accepts a connection within seconds, even on another continent.
+/// The timeout for connecting. A working server accepts a connection within seconds, even on
+/// another continent.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Returns a builder for a client that verifies servers as `trust` says. Reads the CA file, so it

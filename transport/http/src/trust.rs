@@ -12,13 +12,13 @@ const SYSTEM_BUNDLES: [&str; 2] =
 /// Which server certificates a client accepts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Trust {
-    /// Those signed by a CA in the file that `SSL_CERT_FILE` names, or else in the system's bundle.
-    /// On a system without a bundle, only plain HTTP works.
+    /// Certificates signed by a CA in the file that `SSL_CERT_FILE` names, or else in the system's
+    /// bundle. On a system without a bundle, only plain HTTP works.
     #[default]
     System,
-    /// Those signed by a CA in this PEM file.
+    /// Certificates signed by a CA in this PEM file.
     CaFile(PathBuf),
-    /// All of them. Anyone on the network path can read and change the traffic.
+    /// Any certificate. Anyone on the network path can read and change the traffic.
     AnyCertificate,
 }
 

@@ -408,7 +408,7 @@ async fn removed_peer(pair: &Pair<'_>) {
     };
     await_event(&mut events, "a to be down at b, not gone", ended).await;
     let tell_result = pair.a.tell(pair.b_id(), envelope("/echo", "", ASK_DEADLINE_MS));
-    // b may have reconnected to check whether a is alive, in which case the tell is accepted.
+    // Node b may have reconnected to check whether node a is alive. The tell is then accepted.
     let refused = matches!(tell_result, Err(NotDelivered::Unreachable { .. }));
     assert!(refused || !pair.a.peers().is_empty(), "{tell_result:?}");
 }
@@ -440,7 +440,8 @@ async fn restart(pair: &Pair<'_>) {
     let recorder_b = Recorder::new();
     let b = pair.fixture.start(pair.b_number, recorder_b.clone()).await;
     assert_ne!(b.boot(), old);
-    // a sends nothing to b, so it must detect the restart itself or from b's first message.
+    // Node a sends nothing to node b, so it must detect the restart itself or from b's first
+    // message.
     b.add_peer(pair.a_id(), vec![pair.fixture.addr(pair.b_number - 1)]);
     b.tell(pair.a_id(), envelope("/echo", "again", ASK_DEADLINE_MS)).expect("accepted");
     let up = |event: &PeerEvent| matches!(event, PeerEvent::Up(peer) if peer.boot == b.boot());

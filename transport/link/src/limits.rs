@@ -5,9 +5,9 @@ use std::time::Duration;
 /// How long a peer may send nothing before it counts as silent. The keep-alive interval derives
 /// from this value.
 ///
-/// Below one second, a busy machine (measured at load 15 on two cores) is wrongly reported as
-/// silent. A higher value makes asks to a dead host hang longer. If only the process dies, peers
-/// notice much sooner, when it restarts.
+/// Below one second, a busy machine (measured at a load average of 15 on two cores) is wrongly
+/// reported as silent. A higher value makes asks to a dead host hang longer. If only the process
+/// dies, peers notice much sooner, when it restarts.
 pub const PEER_IDLE_TIMEOUT: Duration = Duration::from_millis(2000);
 
 /// Keep-alives per [`PEER_IDLE_TIMEOUT`]. Four may be lost or late before a peer counts as silent.
@@ -51,7 +51,8 @@ pub(crate) const ASK_GRACE: Duration = Duration::from_millis(200);
 pub(crate) const DEADLINE_TICK: Duration = Duration::from_millis(50);
 
 /// Number of consecutive deadline checks without inbound asks after which checking stops until the
-/// next ask. With fewer, every ask of a slow conversation restarts it; more wake an idle process.
+/// next ask. With a lower value, every ask of a slow conversation restarts the checks; a higher
+/// value wakes an idle process more often.
 pub(crate) const DEADLINE_TICKS_IDLE: u32 = 20;
 
 /// Maximum number of messages on a connection without a certificate. Joining takes one, plus

@@ -41,7 +41,7 @@ pub(crate) trait ReplySink: Send + Sync {
     /// Sends the outcome of the ask. Called at most once.
     fn send_result(&self, result: AskResult);
 
-    /// Discards the ask without a reply. Called at most once, instead of `put`.
+    /// Discards the ask without a reply. Called at most once, instead of `send_result`.
     fn discard(&self);
 }
 

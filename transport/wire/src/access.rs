@@ -187,7 +187,7 @@ mod tests {
         assert!(Role::Admin.may(Access::OperateLocal));
     }
 
-    /// Otherwise root on such a node could control all other nodes.
+    /// If a regular node could make changes, root on that node could control all other nodes.
     #[test]
     fn regular_node_may_only_renew_read_and_report() {
         for (access, may) in [

@@ -44,13 +44,13 @@ const INITIAL_CAPACITY_BYTES: usize = 128;
 /// An error from encoding or decoding.
 #[derive(Debug, thiserror::Error)]
 pub enum CodecError {
-    /// Longer than [`FRAME_BYTES_MAX`].
+    /// The message is longer than [`FRAME_BYTES_MAX`].
     #[error("{bytes} bytes exceed the frame limit of {FRAME_BYTES_MAX}")]
     TooLarge {
         /// The actual size in bytes.
         bytes: usize,
     },
-    /// Deeper than [`DEPTH_MAX`].
+    /// The value is nested deeper than [`DEPTH_MAX`].
     #[error("nested deeper than {DEPTH_MAX} levels")]
     TooDeep,
     /// More than [`ELEMENTS_MAX`] elements.

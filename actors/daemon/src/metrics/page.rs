@@ -38,7 +38,8 @@ struct PeerLabels {
     role: String,
 }
 
-/// Has no `instance` label, because Prometheus reserves that for the scraped address.
+/// The labels of a metric about one instance. None is called `instance`, because Prometheus
+/// reserves that label for the scraped address.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct InstanceLabels {
     name: String,
@@ -190,7 +191,8 @@ fn add_state(sources: &Sources, registry: &mut Registry) {
     add_instances(sources, store, is_leader, registry);
 }
 
-/// Only the master is connected to all nodes, so only its metrics show a dead node immediately.
+/// Adds the instance metrics. Only the master is connected to all nodes, so only its metrics show
+/// a dead node immediately.
 fn add_instances(sources: &Sources, store: &Store, is_leader: bool, registry: &mut Registry) {
     let state = store.snapshot();
     let peers = sources.system.link().map(|link| link.peers()).unwrap_or_default();

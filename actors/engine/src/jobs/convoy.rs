@@ -1,9 +1,9 @@
 //! Breaks up the lock convoys that a tenant can cause.
 //!
-//! Locks are granted in order. An administrator's job that needs many locks and waits for one that
-//! a tenant holds would block everyone from all the others. So it *yields*: while the tenant's job
-//! runs, later jobs overtake it, except those of that tenant. Each tenant can make it yield only
-//! once, so it does not starve.
+//! Locks are granted in order. An administrator's job may need many locks and wait for one that a
+//! tenant holds. It would then block every later job that needs any of its other locks. So it
+//! *yields*: while the tenant's job runs, later jobs overtake it, except that tenant's jobs. Each
+//! tenant can make it yield only once, so it does not starve.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,8 +31,8 @@ struct Waiter {
 pub struct Convoys(BTreeMap<JobId, Waiter>);
 
 impl Convoys {
-    /// Call this periodically. A job starts to yield when the same lock holder blocks it in two
-    /// consecutive calls.
+    /// Updates which jobs yield. Call this periodically: a job starts to yield when the same lock
+    /// holder blocks it in two consecutive calls.
     pub fn update(
         &mut self,
         table: &LockTable,
@@ -50,7 +50,8 @@ impl Convoys {
                 waiter.yields_for = &waiter.holders & &holders;
                 waiter.tenants.extend(waiter.yields_for.iter().map(|other| submitter(*other)));
             } else {
-                // The jobs that overtook get one interval to finish, in which no others overtake.
+                // Stop yielding once those holders are gone. Jobs that have overtaken then get
+                // one interval to finish before this job can yield again.
                 waiter.yields_for = &waiter.yields_for & &holders;
             }
             waiter.holders = holders;

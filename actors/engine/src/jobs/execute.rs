@@ -57,7 +57,7 @@ impl JobMachine {
     /// Returns the fault with which the opcode must fail after this step result, if any.
     pub(super) fn fatal_fault(&self, step: &Step, result: &StepResult) -> Option<Fault> {
         match result {
-            // The next step would only continue the same work.
+            // The job is canceled, and the next step would only poll the same unfinished work.
             StepResult::Done(CallOutcome {
                 answer:
                     Some(CallAnswer::Image(ImageAnswer::Downloading) | CallAnswer::Unfinished(_)),

@@ -46,7 +46,8 @@ pub(super) fn evaluate_filters(state: &ClusterState, job: &JobRecord) -> FilterD
     FilterDecision::Allowed(buckets)
 }
 
-/// A reason of the form `rate-limit:N:LABEL` allows at most N running jobs with that reason.
+/// Returns the rate limits in the job's reason trail. A reason of the form `rate-limit:N:LABEL`
+/// allows at most N running jobs with that reason.
 fn reason_buckets(job: &JobRecord) -> Vec<RateBucket> {
     let reasons = job.ops.iter().flat_map(|op| &op.input.common.reason);
     let buckets = reasons.filter_map(|reason| {

@@ -124,7 +124,7 @@ impl JobMachine {
 
     /// Marks this attempt as confirmed by the log after the previous one was abandoned. A node that
     /// still reports a later attempt is then wrong, and its step fails. Believing the node would
-    /// make the master place the job again and again.
+    /// make the master restart the job again and again.
     #[must_use]
     pub fn confirmed(self) -> Self {
         Self { is_confirmed: true, ..self }

@@ -12,8 +12,8 @@ use super::protocol::JobEffect;
 use crate::state::JobFact;
 
 impl JobMachine {
-    /// A stale token means that another attempt of the job has taken over. Any other rejection is a
-    /// failure of the proposed change.
+    /// Handles a rejected entry. A stale token means that another attempt of the job has taken
+    /// over. Any other rejection is a failure of the proposed change.
     pub(super) fn on_rejected(
         &mut self,
         after: AfterCommit,

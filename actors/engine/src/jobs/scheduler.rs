@@ -155,8 +155,8 @@ impl Scheduler {
     /// that can never begin, because starting them makes them fail.
     ///
     /// Jobs that began under an earlier leader come first and ignore the limit, as they may hold
-    /// locks that all others need. So does a job that only changes the limit; otherwise the limit
-    /// could not be raised once it is reached.
+    /// locks that all others need. A job that only changes the limit also ignores it; otherwise the
+    /// limit could not be raised once it is reached.
     pub fn next(&mut self, state: &ClusterState, running_max: usize) -> Vec<JobId> {
         let mut started = Vec::new();
         for (priority, job) in std::mem::take(&mut self.incoming) {

@@ -73,8 +73,9 @@ impl Slots {
         self.count(|other| *other == queue_key.submitter)
     }
 
-    /// Fencing and the watcher each have `running_max` slots of their own. Users share another
-    /// `running_max`: one tenant may use a quarter, and all tenants together must leave a quarter.
+    /// Whether a slot is free for a job of this queue. Fencing and the watcher each have
+    /// `running_max` slots of their own. Users share another `running_max`: one tenant may use a
+    /// quarter, and all tenants together must leave a quarter free.
     pub(super) fn is_free_for(&self, queue_key: &QueueKey, running_max: usize) -> bool {
         let n_tenant_jobs = self.count(|other| matches!(other, Submitter::Tenant(_)));
         let n_user_jobs =

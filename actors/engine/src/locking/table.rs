@@ -39,7 +39,7 @@ pub(super) struct PendingRequest {
     pub(super) priority: i8,
     /// The request's sort key in the wait queues. It may be inherited from another job.
     pub(super) queue_priority: QueuePriority,
-    /// One blocker and the lock on which it blocks. The request waits as long as that holds.
+    /// One blocking job and the lock on which it blocks. The request waits as long as it does so.
     pub(super) watched: Option<(JobId, LockName)>,
 }
 

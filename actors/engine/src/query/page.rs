@@ -186,7 +186,7 @@ impl<'a, T> Rows<'a, T> {
     }
 
     /// Returns the objects that rank after `last`, sorted. Ranks must be unique. `key` identifies
-    /// an object in the position of the next page.
+    /// an object in the cursor of the next page.
     pub(super) fn sorted<K: Ord + 'a>(
         objects: impl Iterator<Item = &'a T>,
         last: Option<K>,

@@ -78,7 +78,8 @@ impl StatusChanges {
         let mut changed = Vec::new();
         let mut migrating = BTreeMap::new();
         while let Some((id, end)) = self.instances.pop_first() {
-            // The target node reports the guest only once, before it becomes the primary.
+            // Keep a migrating guest marked: the target node reports it only once, before that node
+            // becomes the primary.
             let instance = state.instances.get(&id);
             if instance.is_some_and(|instance| {
                 instance.open_migration.is_some() && is_busy(state, instance)

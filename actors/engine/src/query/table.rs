@@ -370,7 +370,7 @@ pub(super) fn count(value: usize) -> Cell {
     Cell::Value(serde_json::Value::from(value))
 }
 
-/// Names in the order in which people expect them.
+/// Returns a list cell with the names in natural sort order.
 pub(super) fn sorted_names<'a>(names: impl Iterator<Item = &'a str>) -> Cell {
     let mut names: Vec<&str> = names.collect();
     names.sort_by_cached_key(|name| nice_key(name));

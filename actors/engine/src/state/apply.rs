@@ -191,7 +191,7 @@ impl ClusterState {
         Ok(Applied::Jobs(ids))
     }
 
-    /// Submits jobs on behalf of an opcode. They are acknowledged at once, as their parent job was.
+    /// Submits follow-up jobs for an opcode. They count as acknowledged, like their parent job.
     pub(super) fn submit_follow_ups(
         &mut self,
         jobs: &[NewJob],

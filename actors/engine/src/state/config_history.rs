@@ -78,7 +78,7 @@ impl ClusterState {
         }
         for instance in change.instances.iter().filter_map(|(_, old)| old.as_ref()) {
             self.instance_names.insert(instance.name.clone(), instance.uuid);
-            // An instance that is being created may have reserved the address since.
+            // Ignore a conflict: an instance that is being created may have reserved the address.
             let _taken = self.reserve(instance);
         }
     }

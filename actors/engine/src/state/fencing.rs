@@ -41,8 +41,8 @@ const SILENT_NODES_MAX: usize = 3;
 /// The delay after the first failure. It doubles with each further failure.
 const RETRY_DELAY_FIRST: Millis = Millis(60_000);
 
-/// The longest retry delay. By then an administrator has to step in, and a longer delay would keep
-/// their repair from taking effect.
+/// The longest retry delay. By then an administrator has to step in, and a longer delay would
+/// postpone the retry after the administrator has repaired the cause.
 const RETRY_DELAY_MAX: Millis = Millis(3_600_000);
 
 /// The priority of fencing jobs. It is high because users are waiting for these instances.
@@ -169,7 +169,7 @@ impl PollResult<'_> {
         let mut jobs: Vec<NewJob> = failovers.into_iter().map(failover).collect();
         if !node.offline {
             jobs.extend(self.refill_pool_job(node));
-            // All of them depend on the power-off job, which is the first of the batch.
+            // All failover jobs depend on the power-off job, which is the first of the batch.
             for (back, job) in (1..).zip(&mut jobs) {
                 let states = vec![JobStatus::Success];
                 let on_power_off = Dependency { job: JobId(0), states, back: Some(back) };

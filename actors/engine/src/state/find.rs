@@ -23,7 +23,7 @@ const CANDIDATES_MAX: usize = 5;
 
 impl ClusterState {
     /// Checks that a message from a job actor belongs to the current attempt of an unfinished job.
-    /// Messages from an older attempt, or from under an older leader, can arrive at any time.
+    /// Messages from an older attempt or an older master term can arrive at any time.
     ///
     /// # Errors
     /// `StaleToken` if it does not. The caller must then not act on the message.
@@ -37,8 +37,8 @@ impl ClusterState {
     }
 
     /// Whether jobs should stop waiting for this node if it does not answer. That is the case if it
-    /// is powered off or offline, or if an unfinished job will mark it offline or re-add it. That
-    /// job may need the locks of the waiting jobs.
+    /// is powered off or offline, or if an unfinished job will mark it offline or re-add it. Such a
+    /// job may need the locks that the waiting jobs hold.
     #[must_use]
     pub fn is_abandoned(&self, node: NodeUuid) -> bool {
         let Some(node) = self.nodes.get(&node) else { return false };

@@ -92,7 +92,7 @@ pub use self::networks::NO_NETWORK;
 pub const UNFINISHED_JOBS_MAX: usize = 5_000;
 
 /// Maximum number of finished jobs in the state; the oldest are archived first. Ganeti's queue also
-/// holds 5,000. With fewer, job lists would miss last night's jobs; with more, snapshots grow.
+/// holds 5,000. A lower limit would hide last night's jobs; a higher one makes snapshots larger.
 pub const FINISHED_JOBS_MAX: usize = 5_000;
 
 /// Maximum number of opcodes in a job, and of jobs in a submission, so that they fit into one frame

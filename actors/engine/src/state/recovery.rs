@@ -35,7 +35,8 @@ const YEAR_2020: u64 = 1_577_836_800;
 /// not run twice.
 const RECOVERY_WATCHER_PAUSE: Millis = Millis(366 * 24 * 3600 * 1000);
 
-/// The recovery generation after `former`: the seconds since 2020, but well above `former`.
+/// The recovery generation after `former`: the seconds since 2020, but at least `former` plus
+/// [`RECOVERY_ID_GAP`].
 #[must_use]
 pub fn next_generation(former: u64, now: Timestamp) -> u64 {
     now.seconds().saturating_sub(YEAR_2020).max(former + RECOVERY_ID_GAP)
@@ -123,7 +124,7 @@ impl ClusterState {
                 let instance = Arc::make_mut(instance);
                 let others = hosts.iter().copied().filter(|node| *node != instance.primary);
                 instance.unstopped = others.collect();
-                // The growth may have finished since, and a guest may have used the new space.
+                // The disk may have finished growing since, and a guest may have used the space.
                 let growths = instance.disks.iter_mut().filter_map(|disk| disk.growth.as_mut());
                 for growth in growths {
                     growth.epoch = RunEpoch(u64::MAX);

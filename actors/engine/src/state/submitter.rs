@@ -8,8 +8,8 @@ use gantry_model::opcodes::{NewJob, OpRequest};
 
 use super::{ClusterState, FENCING_SOURCE, UNFINISHED_JOBS_MAX, WATCHER};
 
-/// Extra slots in a full queue. Tenants, the watcher and fencing each get this many more than the
-/// previous class. It is the number of jobs that the watcher may submit at once.
+/// Extra queue slots for each class of submitter. Tenants, the watcher and fencing, in this order,
+/// each get this many more than the class before. The watcher may submit this many jobs at once.
 const RESERVED_JOBS: usize = super::watcher::STARTS_MAX;
 
 /// Who submitted a job, according to its reason trail. Only administrators and the gateway can

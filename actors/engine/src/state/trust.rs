@@ -184,7 +184,8 @@ impl ClusterState {
         Ok(())
     }
 
-    /// Also rolls back the addition of a CA, so it must succeed if the CA was never added.
+    /// Removes a CA that does not sign. This is also how the addition of a CA is rolled back, so it
+    /// must succeed if the CA was never added.
     fn drop_ca(&mut self, fingerprint: &str) -> Result<(), Fault> {
         if self.trust.signing.as_ref().is_some_and(|signing| signing.fingerprint == fingerprint) {
             return refuse(FaultCode::WrongState, "the signing CA cannot be dropped");

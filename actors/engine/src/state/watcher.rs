@@ -23,7 +23,8 @@ use super::ClusterState;
 /// The source in the reason trail of the watcher's jobs, as in Ganeti.
 pub const WATCHER: &str = "gnt:watcher";
 
-/// A high priority, so that these jobs do not queue behind one that waits for a whole node group.
+/// The priority of the watcher's jobs. It is high, so that they do not queue behind a job that
+/// waits for a whole node group.
 pub(super) const PRIORITY: i8 = -10;
 
 /// How long an instance must be down before it is restarted. During a move or a reinstall, a guest

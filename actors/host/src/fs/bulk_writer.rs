@@ -30,7 +30,7 @@ pub struct BulkWriter<'a> {
 }
 
 impl<'a> BulkWriter<'a> {
-    /// `file` must be open for writing.
+    /// Creates a writer for `file`, which must be open for writing.
     #[must_use]
     pub fn new(file: &'a File) -> Self {
         Self { file, unflushed_bytes: AtomicU64::new(0), is_new: false }

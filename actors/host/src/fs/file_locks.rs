@@ -12,7 +12,7 @@ use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;
 
-/// Maximum number of locks to list; more than a cluster has nodes.
+/// Maximum number of locks to list. It exceeds the number of nodes in any cluster.
 const LISTED_MAX: usize = 4_096;
 
 /// The range of offsets that this module locks or searches.

@@ -59,7 +59,7 @@ fn frame(to: Mac, from: Mac, kind: u16) -> Vec<u8> {
 /// An ARP request whose sender and target are both our own address (RFC 5944, 4.6).
 fn gratuitous_arp(mac: Mac, ip: Ipv4Addr) -> Vec<u8> {
     let mut out = frame(BROADCAST, mac, TYPE_ARP);
-    // Ethernet and IPv4, with the lengths of their addresses; a request.
+    // The ARP header: Ethernet and IPv4, the lengths of their addresses, and the opcode "request".
     out.extend([0, 1, 8, 0, 6, 4, 0, 1]);
     out.extend(mac);
     out.extend(ip.octets());
@@ -68,7 +68,7 @@ fn gratuitous_arp(mac: Mac, ip: Ipv4Addr) -> Vec<u8> {
     out
 }
 
-/// RFC 4861, 4.4 and 7.2.6.
+/// An unsolicited neighbour advertisement for our own address (RFC 4861, 4.4 and 7.2.6).
 fn neighbour_advertisement(mac: Mac, ip: Ipv6Addr) -> Vec<u8> {
     // ICMPv6 type 136, with the Override flag set.
     let mut body = vec![136, 0, 0, 0, 0x20, 0, 0, 0];

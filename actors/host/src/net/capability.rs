@@ -6,7 +6,7 @@ use std::io;
 /// The device through which taps are created.
 const TUN: &str = "/dev/net/tun";
 
-/// Lists the capabilities of this process.
+/// The file that lists the capabilities of this process.
 const STATUS: &str = "/proc/self/status";
 
 /// CAP_NET_ADMIN (capability.h).

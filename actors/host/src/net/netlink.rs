@@ -25,7 +25,8 @@ pub const MAIN_TABLE: u32 = 254;
 /// Where iproute2 keeps the names of routing tables.
 const TABLE_DIRECTORIES: [&str; 3] = ["/etc/iproute2", "/usr/share/iproute2", "/usr/lib/iproute2"];
 
-/// The kernel responds at once, unless another process holds the global RTNL lock.
+/// The timeout for a netlink request. The kernel responds at once, unless another process holds the
+/// global RTNL lock.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A network interface.
@@ -50,7 +51,7 @@ pub struct Link {
 pub enum LinkKind {
     /// A Linux bridge.
     Bridge {
-        /// Without this, the VLANs of its ports have no effect.
+        /// Whether VLAN filtering is on. Without it, the VLANs of the ports have no effect.
         filters_vlans: bool,
     },
     /// A VLAN interface, which receives all frames with this tag from its parent.
@@ -287,7 +288,7 @@ pub fn routing_table(name: &str) -> Option<u32> {
             std::fs::read_dir(format!("{directory}/rt_tables.d")).into_iter().flatten().flatten();
         drop_ins.map(|entry| entry.path()).chain([format!("{directory}/rt_tables").into()])
     });
-    // 0 means none, and 255 has the node's own addresses.
+    // Table 0 means "no table", and table 255 holds the node's own addresses.
     name.parse()
         .ok()
         .or_else(|| files.find_map(in_file))

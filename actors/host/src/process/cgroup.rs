@@ -72,7 +72,7 @@ impl Cgroup {
     pub fn kill_and_remove(&self) -> io::Result<bool> {
         if self.is_populated()? {
             return match self.set("cgroup.kill", "1") {
-                // Linux before 5.14.
+                // Linux before 5.14 has no `cgroup.kill`.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => self.kill_each(),
                 killed => killed,
             }
@@ -103,7 +103,8 @@ impl Cgroup {
     }
 }
 
-/// Removes only directories: a cgroup's files cannot be unlinked, and vanish with its directory.
+/// Removes a cgroup and its descendants. Only the directories are removed: a cgroup's files cannot
+/// be unlinked, and vanish with its directory.
 fn remove_tree(path: &Path) -> io::Result<()> {
     for entry in std::fs::read_dir(path)? {
         let entry = entry?;

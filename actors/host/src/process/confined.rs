@@ -34,7 +34,7 @@ use crate::process::runner::start_error;
 /// so no other process uses it and it owns no files.
 const SANDBOX_UID: u32 = 65_533;
 
-/// Sets the resource limits below, and then executes the program.
+/// The program that sets the resource limits below and then executes the sandboxed program.
 const PRLIMIT: &str = "/usr/bin/prlimit";
 
 /// The address space limit, which bounds the memory that a hostile image can consume. It must allow
@@ -196,7 +196,8 @@ fn run_watchdog(pid: u32, events: &Receiver<WatchdogEvent>, timeout: Duration) -
     }
 }
 
-/// Consumes the command, which closes our copies of its descriptors, so that both sides see EOF.
+/// Starts the command under Landlock. Consuming the command closes our copies of its descriptors,
+/// so that both sides see EOF.
 fn start_restricted(mut os_command: std::process::Command) -> io::Result<Child> {
     restrict()?;
     os_command.spawn()

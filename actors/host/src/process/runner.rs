@@ -17,7 +17,8 @@ use crate::process::ProcessIdentity;
 use crate::process::command::{Command, CommandError, ExitStatus, OUTPUT_BYTES_MAX, Output, tail};
 
 /// How long to keep reading after a program exits while one of its children holds the pipes open.
-/// Less could truncate a pipeline's output; more delays every command that leaves a child behind.
+/// A shorter time could truncate a pipeline's output; a longer one delays every command that leaves
+/// a child behind.
 const PIPE_GRACE: Duration = Duration::from_secs(1);
 
 /// The size of one read from a pipe: an eighth of Linux's default pipe capacity.
@@ -69,7 +70,7 @@ pub struct RealRunner;
 
 impl CommandRunner for RealRunner {
     fn run(&self, command: Command) -> BoxFuture<'_, Result<Output, CommandError>> {
-        // Only the program's name: arguments may be secret, and traces leave the machine.
+        // Trace only the program's name: arguments may be secret, and traces leave the machine.
         let name = command.program().display();
         let span = tracing::debug_span!(target: "gantry_trace", "program", %name);
         Box::pin(tracing::Instrument::instrument(run(command), span))

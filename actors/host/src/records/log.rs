@@ -26,15 +26,15 @@ const TEMPORARY_NAME: &str = ".records.new";
 /// The size of a frame header: length and checksum.
 const HEADER_BYTES: usize = 12;
 
-/// Smaller files are never compacted. This avoids rewriting a small store again and again.
+/// The minimum file size for compaction. It avoids rewriting a small store again and again.
 const COMPACT_BYTES_MIN: u64 = 1024 * 1024;
 
 /// A file is compacted when it exceeds this multiple of its live data. A lower value rewrites more
 /// often; a higher one makes a new process read more.
 const WASTE_FACTOR: u64 = 4;
 
-/// A file must grow by its size divided by this before it is checked for compaction again. The
-/// check visits all records and blocks every access, so it must be rare for a large store.
+/// A file is checked for compaction again once it has grown by `size / GROWTH_DIVISOR`. The check
+/// visits all records and blocks every access, so it must be rare for a large store.
 const GROWTH_DIVISOR: u64 = 4;
 
 /// A change to one record. `bytes` is `None` if the record was removed.

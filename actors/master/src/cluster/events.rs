@@ -27,7 +27,8 @@ struct HistoryWalker<'a> {
     /// The positions that have not been read.
     unread: std::ops::Range<u64>,
     buffered: VecDeque<HistoryRecord>,
-    /// Whether the walk stopped at records that this node lacks. After an import, they never come.
+    /// Whether the walk stopped at records that this node lacks. After a state import, the earlier
+    /// records are missing for good.
     met_gap: bool,
 }
 
@@ -178,7 +179,7 @@ async fn latest_events(
         {
             events.push(event);
         }
-        // Comparing objects takes long enough to delay jobs.
+        // Yield, because comparing objects takes long enough to delay jobs.
         tokio::task::yield_now().await;
     }
     events.reverse();
@@ -251,7 +252,8 @@ impl Handler<QueryEvents> for ClusterActor {
             let EventBatch { mut events, is_truncated, .. } =
                 latest_events(walk, None, EVENTS_MAX + 1, || true).await?;
             events.extend(job_events(&state, &after));
-            // The sort is stable, so a change stays before the end of its job, at the same time.
+            // The sort is stable, so a change stays before the end of its job if both have
+            // the same time.
             events.sort_by_key(|event| event.at);
             let n_older = events.len().saturating_sub(EVENTS_MAX);
             Ok(EventBatch {

@@ -15,8 +15,8 @@ use crate::context::MasterContext;
 /// The chunk size. Smaller chunks cost round trips; larger ones delay the connection's other users.
 const CHUNK_BYTES: usize = 1024 * 1024;
 
-/// How long a document is kept without a request; a chunk normally takes milliseconds. Less would
-/// abort exports over a bad link; more would hold the memory for a client that is gone.
+/// How long a document is kept without a request; a chunk normally takes milliseconds. A shorter
+/// time would abort exports over a bad link; a longer one holds memory for a client that is gone.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The timeout for encoding the document. A state with 20,000 instances takes a second or two.

@@ -38,16 +38,18 @@ const TICK: Duration = Duration::from_secs(5);
 /// about two percent of a core on health checks.
 const DELAY_FACTOR: u32 = 50;
 
-/// Ticks between health checks while nothing changes. More would delay noticing a repaired node.
+/// The number of ticks between health checks while nothing changes. A higher value delays noticing
+/// a repaired node.
 const QUIET_TICKS: u32 = 12;
 
-/// Maximum age of a healthy node's examination. A lower one makes LVM scan its devices more often.
+/// How long the examination of a healthy node stays valid. A lower value makes LVM scan its devices
+/// more often.
 const EXAMINED_AGE_MAX: Millis = Millis(5 * 60_000);
 
 /// Maximum age of the examination of a node with findings, for background checks.
 const SUSPECT_AGE: Millis = Millis(60_000);
 
-/// The maximum age when a read-only client asks. Such clients must not keep nodes busy.
+/// Replaces [`SUSPECT_AGE`] when a read-only client asks. Such clients must not keep nodes busy.
 const SUSPECT_AGE_FOR_READERS: Millis = Millis(10_000);
 
 /// How long a health check waits for nodes to respond. After that it uses their previous results.
@@ -302,7 +304,7 @@ fn suspect_nodes(state: &ClusterState, parts: &[VerifyReportPart]) -> BTreeSet<N
                 Code::NodeN1 | Code::ExTags => {}
                 // The node is still being examined. Asking at every check would keep it overdue.
                 Code::NodeRpc if !problem.is_error => {}
-                // These compare the nodes of a group.
+                // These checks compare the nodes of a group.
                 Code::NodeOs
                 | Code::NodeDrbdVersion
                 | Code::GroupDifferentPvSize
@@ -350,7 +352,7 @@ impl FindingTracker {
             finding.cause = cause.clone().or_else(|| guest_kill_cause(state, finding));
             self.findings.insert(key, (since, cause));
         }
-        // These were not checked, so their findings may still hold.
+        // Instances that jobs are changing were not checked, so their findings may still hold.
         let changing = ActiveChanges::default().with_running_jobs(state).instances;
         let is_changing = |object: &str| {
             object.parse().is_ok_and(|name| changing.contains::<InstanceName>(&name))

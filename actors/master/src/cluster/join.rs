@@ -30,7 +30,8 @@ use super::submit::invalid_priority_fault;
 use crate::context::{CertificateSigner, MasterContext};
 
 /// Maximum number of master candidates in a token. With fewer, one dead machine makes the token
-/// useless. With more, it is longer and expires more often: when any of them is removed or demoted.
+/// useless. With more, the token is longer and more often becomes invalid, which happens when any
+/// of its candidates is removed or demoted.
 const TOKEN_CANDIDATES_MAX: usize = 3;
 
 /// Maximum number of addresses per candidate in a token: one for each IP version.
@@ -304,8 +305,8 @@ impl ClusterActor {
     }
 }
 
-/// The sender is not authenticated yet, so oversized fields are rejected before they are hashed or
-/// stored.
+/// Rejects oversized fields before they are hashed or stored, because the sender is not
+/// authenticated yet.
 fn check_lengths(request: &Join) -> Result<(), Fault> {
     let Join { secret, csr, address, .. } = request;
     let invalid = |text| Err(Fault::new(FaultCode::WrongInput, text));
@@ -361,8 +362,9 @@ fn token_in_use_fault(by: &str, node: &NodeName) -> Fault {
     Fault::new(FaultCode::TempInsufficientResources, text).retry_later()
 }
 
-/// A job that waits for the big lock blocks all others. If the node has stopped waiting, the job is
-/// useless, and it would use up the token for a key that no longer exists.
+/// Cancels the join job if it has not started by `deadline`. A job that waits for the big lock
+/// blocks all others. If the node has stopped waiting, the job is useless, and it would use up the
+/// token for a key that no longer exists.
 fn cancel_unless_started(job: JobId, deadline: Instant, ctx: &mut Context<ClusterActor>) {
     ctx.spawn_then(tokio::time::sleep_until(deadline), move |actor, (), ctx| {
         if actor.context.state().unfinished.contains(&job) {

@@ -92,7 +92,8 @@ async fn commit(context: MasterContext, deltas: Vec<ConfigDelta>) -> Result<(), 
     context.commit_for_client(Command::Config { term: context.term, deltas }).await.map(drop)
 }
 
-/// The two clusters seal with different keys, so they compare and exchange the plain values.
+/// Returns a copy of the state with its secrets unsealed. The two clusters seal with different
+/// keys, so they compare and exchange the plain values.
 async fn state_with_unsealed_secrets(context: &MasterContext) -> Result<ClusterState, Fault> {
     let mut state = ClusterState::clone(&context.state());
     for (name, repository) in state.repositories.clone() {

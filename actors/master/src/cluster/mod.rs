@@ -83,7 +83,7 @@ pub(crate) struct ClusterActor {
     pending_grants: BTreeMap<JobId, (locks::LockReply, LocksGranted)>,
     /// Jobs that the log may have acknowledged although their clients were told of a failure.
     reported_as_failed: BTreeSet<JobId>,
-    /// Jobs whose clients had not been told of them at the previous check.
+    /// Jobs whose ids had not been sent to their clients at the previous check.
     previously_unanswered: BTreeSet<JobId>,
     /// The trace id of the command that submitted each unfinished job.
     traces: BTreeMap<JobId, TraceId>,
@@ -218,7 +218,7 @@ impl ClusterActor {
         let host = self.context.state().jobs.get(&job).and_then(|job| choose_host(&context, job));
         let trace = self.traces.get(&job).copied();
         let placed_before = Arc::default();
-        // Same thread as the cluster and lock actors: a thread hop costs more than a message.
+        // Use the thread of the cluster and lock actors: a thread hop costs more than a message.
         let options = SpawnOptions { thread: Thread::Control, ..SpawnOptions::default() };
         let spawned = ctx.system().spawn(job_path(job), options, move || {
             JobActor::new(

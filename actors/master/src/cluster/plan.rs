@@ -199,8 +199,8 @@ fn stub_side_effects(queries: Queries) -> (Vec<(NodeUuid, FactQuery, Fact)>, Que
     (sockets.into_iter().map(answer).collect(), others)
 }
 
-/// A client that may not submit jobs can query nodes only about the `current` configuration.
-/// Otherwise it could choose which programs the nodes run and which files they open.
+/// Checks that a client that may not submit jobs queries nodes only about the `current`
+/// configuration. Otherwise it could choose which programs the nodes run and which files they open.
 fn check_queries(queries: &Queries, current: &ClusterState, may_submit: bool) -> Result<(), Fault> {
     let forbidden = queries.iter().find_map(|(_, query)| user_supplied_input(query, current));
     match forbidden.filter(|_| !may_submit) {

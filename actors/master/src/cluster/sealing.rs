@@ -15,7 +15,8 @@ use gantry_wire::RequestId;
 use crate::context::MasterContext;
 use crate::keys::data_key::seal_private;
 
-/// A submitter must give values. The name of a sealed secret could refer to another user's secret.
+/// Checks that a submitted job has secret values and no names of sealed secrets. A name could refer
+/// to another user's secret.
 pub(super) fn check_no_sealed_references(job: &NewJob) -> Result<(), Fault> {
     match job.ops.iter().find_map(|op| op.op.secret()) {
         Some(name) => {

@@ -123,7 +123,8 @@ impl ClusterActor {
             };
             let (unanswered, answered): (BTreeSet<JobId>, BTreeSet<JobId>) =
                 state.unfinished.iter().copied().partition(is_unanswered);
-            // Overdue jobs were also unanswered last time. Timestamps are no use: clocks jump.
+            // A job is overdue if it was also unanswered at the previous check. Timestamps would
+            // be unreliable, because clocks jump.
             let overdue = unanswered.intersection(&actor.previously_unanswered).copied();
             let (acknowledged_late, unacknowledged) =
                 overdue.partition(|id| record(id).is_some_and(|job| job.acknowledged));
@@ -235,8 +236,8 @@ pub(super) fn complete_names(job: &mut NewJob, state: &ClusterState) -> Result<(
     Ok(())
 }
 
-/// Rejected jobs get no id, so relative dependencies must not count them. A job that depends on a
-/// rejected job is rejected too.
+/// Adjusts relative dependencies, which must not count rejected jobs because those get no id. A job
+/// that depends on a rejected job is rejected too.
 fn renumber_dependencies(jobs: &mut [NewJob], checks: &mut [Result<(), Fault>]) {
     for idx in 0..jobs.len() {
         let n_rejected_before =

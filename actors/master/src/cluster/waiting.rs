@@ -31,7 +31,8 @@ pub(super) struct Waiters {
     next_id: u64,
     n_read_only: usize,
     by_job: BTreeMap<JobId, BTreeMap<u64, Waiter>>,
-    /// When each wait expires. All share one timer: an actor with too many receives no messages.
+    /// When each wait expires. All waits share one timer, because an actor with too many timers
+    /// stops receiving messages.
     deadlines: BTreeSet<(Instant, JobId, u64)>,
     timer: Option<(Instant, TimerHandle)>,
 }

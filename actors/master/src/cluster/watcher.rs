@@ -16,7 +16,8 @@ use gantry_wire::RequestId;
 
 use super::ClusterActor;
 
-/// A lower value costs more with many instances; a higher one leaves them down for longer.
+/// How often the watcher checks the instances. A lower value costs more with many instances; a
+/// higher one leaves them down for longer.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The longest pause is a year. A longer one is probably given in the wrong unit.

@@ -63,7 +63,7 @@ fn check_in_scope(instance: &InstanceName, is_in_scope: bool) -> Result<(), Faul
     Err(Fault::new(FaultCode::Forbidden, text))
 }
 
-/// The error message is the same as in Ganeti.
+/// Checks that an object has the expected UUID. The error message is the same as in Ganeti.
 fn check_uuid<Id: PartialEq + std::fmt::Display>(
     kind: &str,
     name: &impl std::fmt::Display,

@@ -17,8 +17,8 @@ use tokio::time::Instant;
 
 use super::{JobActor, NODE_REPLY_TIMEOUT};
 
-/// How long a job waits for its locks before it expedites their holder. Free locks are granted
-/// sooner than this; a higher value needlessly delays a kill.
+/// How long a job waits for its locks before it asks the nodes to expedite a running shutdown. Free
+/// locks are granted sooner than this; a higher value needlessly delays a kill.
 const EXPEDITE_DELAY_MIN: Duration = Duration::from_millis(50);
 
 /// Maximum delay between two expedite messages. The shutdown may start long after the job began to
@@ -30,8 +30,8 @@ const EXPEDITE_DELAY_MAX: Duration = Duration::from_secs(2);
 const ABANDON_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 impl JobActor {
-    /// While the future is polled, a running shutdown of the opcode's guest gets no more time than
-    /// this opcode would allow. A kill must not have to wait for a graceful shutdown.
+    /// Returns a future that, while it is polled, limits a running shutdown of the opcode's guest
+    /// to this opcode's timeout. A kill must not have to wait for a graceful shutdown.
     pub(super) fn expedite_running_stops(&self) -> impl Future<Output = Infallible> + 'static {
         let system = self.context.system.clone();
         let target = self.machine.as_ref().and_then(|machine| {

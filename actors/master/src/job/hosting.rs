@@ -140,7 +140,8 @@ pub fn job_host_path() -> ActorPath {
     ActorPath::new("/job-host").expect("the constant is a valid path")
 }
 
-/// Each placement has its own path, because the next one may arrive while the old one is stopping.
+/// The path of the actor that runs a hosted job. Each placement has its own path, because the next
+/// one may arrive while the old one is stopping.
 fn hosted_path((job, attempt): Placement) -> ActorPath {
     let path = format!("/hosted-job/{job}/{attempt}");
     ActorPath::new(&path).expect("two numbers form a valid path")
@@ -231,7 +232,7 @@ impl Handler<HostJob> for JobHost {
             term,
             config: self.config.clone(),
             data_keys: Arc::default(),
-            // Unused here: opcodes that need them run on the master.
+            // Unused on a host: opcodes that need these requests run on the master.
             requests: SharedRequests::default(),
             keyless: Arc::default(),
             master_ip: MasterIpHandle::default(),

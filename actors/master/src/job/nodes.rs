@@ -43,8 +43,8 @@ const FORCED_OFFLINE_POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// takes tens of milliseconds.
 const RESTART_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Delay before a job reports which nodes it waits for. That must happen before a command shows the
-/// wait reason. A lower value names nodes whose daemon is merely restarting.
+/// Delay before a job reports which nodes it waits for. The report must arrive before a command
+/// shows the wait reason. A lower value names nodes whose daemon is merely restarting.
 const WAIT_NOTICE_DELAY: Duration = Duration::from_secs(2);
 
 impl JobActor {

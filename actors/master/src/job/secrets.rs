@@ -70,7 +70,8 @@ pub(crate) async fn seal_repository(
     Ok(deltas)
 }
 
-/// Unseals a repository and replaces the operator's key with the node key. Returns the former.
+/// Unseals a repository and replaces the operator's key with the node key. Returns the operator's
+/// key.
 async fn open_for_node(
     context: &MasterContext,
     repository: &mut Repository,
@@ -117,7 +118,8 @@ async fn open_private_params(context: &MasterContext, call: &mut NodeCall) -> Re
     outcomes.into_iter().collect()
 }
 
-/// This cannot fail, because a failover must not depend on the cluster key.
+/// Adds the secrets of DRBD links to a call. This cannot fail, because a failover must not depend
+/// on the cluster key.
 async fn add_link_secrets(context: &MasterContext, call: &mut NodeCall) {
     for location in call.locations_mut() {
         let Some(link) = location.link_mut() else { continue };
@@ -155,7 +157,7 @@ pub(crate) async fn open_queries(
 pub(crate) async fn receive_fact(context: &MasterContext, query: &FactQuery, fact: &mut Fact) {
     let Fact::Export(Some(found)) = fact else { return };
     if found.config.private.is_sealed() {
-        // It could be another instance's, copied from the log.
+        // A sealed value could belong to another instance, and have been copied from the log.
         *fact = Fact::No { reason: "one of its private parameters is not a string".to_owned() };
         return;
     }

@@ -34,7 +34,7 @@ struct Request {
     since: Instant,
     /// The job's own priority.
     priority: i8,
-    /// Its priority in the table; see [`Convoys`].
+    /// The request's priority in the lock table; see [`Convoys`].
     effective_priority: i8,
 }
 
@@ -50,7 +50,8 @@ pub(crate) struct LockActor {
     waiting: BTreeMap<JobId, Request>,
     /// The waiting jobs that have given up their running slot.
     blocked: BTreeSet<JobId>,
-    /// Manages the running slots. It is spawned after this actor, so each job sets this field.
+    /// The cluster actor, which manages the running slots. It is spawned after this actor, so each
+    /// job sets this field.
     pub(crate) cluster: Option<LocalRef<ClusterActor>>,
     clock: Clock,
     waits: Arc<LockWaits>,
@@ -129,7 +130,8 @@ impl LockActor {
                 changes.push((priority, *job));
             }
         }
-        // From the back of the queue, so that no job passes one that is to stay ahead of it.
+        // Apply the changes from the back of the queue, so that no job overtakes one that must
+        // stay ahead of it.
         changes.sort_unstable();
         for (priority, job) in changes.into_iter().rev() {
             let effects = self.table.step(LockEvent::ChangePriority { job, priority });

@@ -21,7 +21,8 @@ use crate::context::{COMMIT_TIMEOUT, MasterContext};
 /// [`gantry_engine::state::MISSED_POLLS_MAX`] of them.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
-/// A node answers a ping without doing any work. With a higher value, two rounds could overlap.
+/// How long a node may take to answer a ping, which needs no work. With a higher value, two rounds
+/// could overlap.
 const PING_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct FencingReconciler {

@@ -31,7 +31,8 @@ const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Interval at which the address is renewed; the node takes it down after ten seconds without a
-/// renewal. A lower value runs `ip` more often; with a higher one, one late message loses it.
+/// renewal. A lower value runs `ip` more often; with a higher one, a single late message would take
+/// the address down.
 const RENEW_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Delay after a failure. Each attempt may run the operator's script.

@@ -28,8 +28,8 @@ use super::Reconciler;
 use crate::context::{CertificateSigner, MasterContext};
 use crate::keys::cluster_key;
 
-/// An idle round only scans the nodes in memory. A higher value delays the promotion of a new
-/// candidate.
+/// Interval between rounds. An idle round only scans the nodes in memory. A higher value delays the
+/// promotion of a new candidate.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Timeout for a node to report its role. At most, it has to write a few small files.
@@ -137,7 +137,7 @@ pub(super) struct MembershipReconciler {
     last_handover: Option<Instant>,
     /// When a key rotation was last attempted.
     last_key_rotation: Option<Instant>,
-    /// Whether this node has the cluster key of that generation.
+    /// A key generation, and whether this node has the cluster key of that generation.
     own_key: Option<(KeyGeneration, bool)>,
     /// The current revocation list, which is sent to all nodes.
     revocations: Arc<RevocationList>,
@@ -407,8 +407,8 @@ impl MembershipReconciler {
             || request.answered_at.elapsed() < self.retry_delay(node, request)
     }
 
-    /// A connected node is polled again soon, even if its restart lost a reply. A disconnected one
-    /// is probably powered off.
+    /// The delay before a node is polled again. A connected node is polled again soon, even if its
+    /// restart lost a reply. A disconnected node is probably powered off.
     fn retry_delay(&self, node: &Node, request: &LastRequest) -> Duration {
         let link = self.context.system.link();
         let is_connected = link.is_some_and(|link| link.is_connected(node.uuid.into()));

@@ -12,11 +12,12 @@ use gantry_model::rpc::calls::node_path;
 use super::Reconciler;
 use crate::context::MasterContext;
 
-/// A lower value calls dead machines more often; a higher one lets a stale guest run for longer.
+/// How often the offline nodes are called. A lower value calls dead machines more often; a higher
+/// one lets a stale guest run for longer.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
-/// A message that has not arrived by then is dropped, so it cannot hit a node that has long been
-/// back online. The node finishes its work even if its reply comes too late.
+/// The timeout of a call. A message that has not arrived by then is dropped, so it cannot hit a
+/// node that has long been back online. The node finishes its work even if its reply is too late.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct NodeHealthReconciler(pub(super) MasterContext);

@@ -16,7 +16,7 @@ pub const USER_DATA: &str = "user-data";
 /// Maximum size of a parameter, as in most clouds. The parameters are sent with every guest start.
 pub const CLOUD_INIT_BYTES_MAX: usize = 64 * 1024;
 
-/// The C library uses at most this many name servers.
+/// Maximum number of name servers. The C library uses no more than this.
 const NAME_SERVERS_MAX: usize = 3;
 
 /// The OS parameters that are meant for cloud-init.
@@ -53,7 +53,8 @@ fn is_user_name(name: &str) -> bool {
     name.len() <= 32 && name.starts_with(is_first) && name.chars().all(is_other)
 }
 
-/// Options may precede the key type. A key starts with the length of its type name, hence `AAAA`.
+/// Whether a line of `authorized_keys` contains a public key. Options may precede the key type. A
+/// key starts with the length of its type name, hence `AAAA`.
 fn is_public_key(line: &str) -> bool {
     let is_type =
         |word: &str| ["ssh-", "ecdsa-", "sk-"].iter().any(|prefix| word.starts_with(prefix));

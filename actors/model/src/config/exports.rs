@@ -39,7 +39,8 @@ pub mod section {
 /// This key marks an export of raw disks. Its value is the instance's OS, which may be empty.
 pub const OS_LABEL_KEY: &str = "os_label";
 
-/// The `os` of such an export. Without one, Ganeti reports success and leaves the disks empty.
+/// The OS name in an export of raw disks. Without an OS name, Ganeti reports success and leaves the
+/// disks empty.
 pub const RAW_OS: &str = "noop";
 
 const PRIVATE_SECTION: &str = "os_private";

@@ -41,7 +41,7 @@ pub struct MasterIp {
 }
 
 impl MasterIp {
-    /// 4 or 6.
+    /// The IP version of the address: 4 or 6.
     #[must_use]
     pub fn ip_version(&self) -> u8 {
         if self.ip.is_ipv6() { 6 } else { 4 }

@@ -57,7 +57,7 @@ pub struct NodeChange {
     pub witness: Option<bool>,
     /// Whether it has power.
     pub powered: Option<bool>,
-    /// A node that is added again may have other processors.
+    /// The new CPU level. A node that is added again may have other processors.
     pub cpu_level: Option<u8>,
 }
 

@@ -136,7 +136,7 @@ impl ReplicaSet {
         copies.find(|copy| copy.node == node && copy.reason.may_have_own_writes())
     }
 
-    /// `None` if `node` has no replica.
+    /// The node with the other replica; `None` if `node` has no replica.
     #[must_use]
     pub fn peer_of(&self, node: NodeUuid) -> Option<NodeUuid> {
         if node == self.writer {

@@ -10,7 +10,7 @@ use crate::names::InstanceName;
 
 const SIGNATURE: &str = "signature";
 
-/// 32 random bytes.
+/// The operator's key for a repository: 32 random bytes.
 pub struct RepositoryKey([u8; 32]);
 
 /// The text is not a valid key. The message omits it because it may be a mistyped real key.
@@ -66,7 +66,7 @@ impl RepositoryKey {
         }
         for (section, values) in &config.sections {
             for (key, value) in values {
-                // Only the node knows how large the disks really are.
+                // Leave out the disk sizes: only the node knows how large the disks really are.
                 let is_size =
                     section == INSTANCE && key.starts_with("disk") && key.ends_with("_size");
                 if !is_size && (section != EXPORT || key != SIGNATURE) {

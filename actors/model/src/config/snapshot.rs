@@ -9,7 +9,7 @@ use crate::units::Timestamp;
 /// down LVM's commands on its node.
 pub const SNAPSHOTS_MAX: usize = 64;
 
-/// Longer names would break the layout of listings.
+/// Maximum length of a snapshot name. Longer names would break the layout of listings.
 const NAME_BYTES_MAX: usize = 64;
 
 /// The content that all disks of an instance had at one moment.

@@ -241,7 +241,7 @@ impl JobRecord {
         self.ops.iter().flat_map(|op| &op.log).map(|line| line.serial).max().unwrap_or_default()
     }
 
-    /// As in job lists: the summaries of its opcodes.
+    /// The summaries of the job's opcodes, as shown in job lists.
     #[must_use]
     pub fn summary(&self) -> String {
         let parts: Vec<String> = self.ops.iter().map(|op| op.input.op.summary()).collect();

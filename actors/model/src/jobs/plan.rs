@@ -84,7 +84,7 @@ pub enum ChangedObject {
 }
 
 impl ChangedObject {
-    /// The cluster itself is called `cluster` here.
+    /// The object's name. The cluster itself is called `cluster` here.
     #[must_use]
     pub fn name(&self) -> &str {
         match self {

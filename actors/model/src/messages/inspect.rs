@@ -26,7 +26,7 @@ pub struct FlightRow {
     pub path: String,
     /// The message or continuation.
     pub message: String,
-    /// How long it took, in nanoseconds. Zero for some turns of a burst, see the flight recorder.
+    /// How long it took, in nanoseconds. Zero for some turns of a burst; see the flight recorder.
     pub took_ns: u64,
 }
 

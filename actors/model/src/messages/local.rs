@@ -98,9 +98,9 @@ pub struct WriteLocalConsole {
     pub write: WriteConsole,
 }
 
-/// How many of the newest local overrides a node keeps. Each is typed by an operator. A lower limit
-/// could drop some during a long outage, before a master has learned of them; a higher one makes
-/// the report too long to read.
+/// How many of the newest local overrides a node keeps. An operator enters each one by hand. A
+/// lower limit could drop some during a long outage, before a master has learned of them; a higher
+/// one makes the report too long to read.
 pub const LOCAL_ACTIONS_MAX: u64 = 100;
 
 /// A start or stop of a guest without the master. The node persists it before executing it.

@@ -24,14 +24,14 @@ pub fn is_merge_tag(tag: impl AsRef<str>) -> bool {
 /// The tags that record what is left to do of a merge.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MergeTags {
-    /// On the new cluster until it has added the objects; then on each node that has not joined
-    /// yet, and on each instance that waits for the nodes.
+    /// The tag for pending work. It is on the new cluster until that has added the objects, and
+    /// then on each node that has not joined yet and on each instance that waits for the nodes.
     pub pending: String,
-    /// Also on such a node, if it is a master candidate of the old cluster.
+    /// An additional tag on a pending node that is a master candidate of the old cluster.
     pub candidate: String,
-    /// Also on such an instance, if it was running.
+    /// An additional tag on a pending instance that was running.
     pub was_up: String,
-    /// Set permanently on the new cluster once it has added the objects.
+    /// The tag that is set permanently on the new cluster once it has added the objects.
     pub added: String,
 }
 
@@ -113,7 +113,7 @@ pub struct Merge {
 /// The answer to [`Merge`], in sentences for the operator.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MergeReport {
-    /// If there are any, nothing was added.
+    /// The conflicts between the two clusters. If there are any, nothing was added.
     pub conflicts: Vec<String>,
     pub warnings: Vec<String>,
 }

@@ -18,7 +18,7 @@ pub struct ReportReplicas {
 /// The answer to [`ReportReplicas`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaReportAck {
-    /// For the next report.
+    /// The revision to send as `seen_after` in the next report.
     pub revision: Revision,
     /// Whether a primary replica must suspend writes when it loses its peer.
     pub wants_fencing: bool,

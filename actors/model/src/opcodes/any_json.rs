@@ -132,7 +132,7 @@ proptest! {
     }
 }
 
-/// Without this test, the properties could hold because no document is ever decoded.
+/// Checks that some generated documents decode. Otherwise the properties could hold vacuously.
 #[test]
 fn many_mutated_opcodes_are_valid() {
     let mut runner = proptest::test_runner::TestRunner::deterministic();

@@ -74,7 +74,7 @@ pub struct FieldDescription {
 }
 
 impl FieldDescription {
-    /// Not inlined: there are hundreds of fields, and few types.
+    /// Describes a field of type `T`. Not inlined: there are hundreds of fields but few types.
     #[inline(never)]
     pub(super) fn new<T: super::field::Field>(
         name: &'static str,

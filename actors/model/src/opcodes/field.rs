@@ -211,7 +211,7 @@ pub(super) struct Private;
 pub(super) struct Secret;
 /// Opcodes that this one submits.
 pub(super) struct Nested;
-/// Ganeti calls it `static`, which Rust reserves.
+/// A field that Ganeti calls `static`, which is a keyword in Rust.
 pub(super) struct Static;
 
 impl<T: Field> Role<T> for Plain {}

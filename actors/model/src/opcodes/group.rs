@@ -45,7 +45,7 @@ opcode! {
 }
 
 impl GroupSetParams {
-    /// Changes nothing yet.
+    /// Creates an opcode that requests no change yet.
     #[must_use]
     pub fn new(group_name: GroupName) -> Self {
         Self {

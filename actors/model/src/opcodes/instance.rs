@@ -212,7 +212,7 @@ opcode! {
 }
 
 impl InstanceCreate {
-    /// Without disks, interfaces or an OS, and with all defaults.
+    /// Creates an opcode with all defaults, and without disks, interfaces or an OS.
     #[must_use]
     pub fn new(instance_name: InstanceName, disk_template: DiskTemplate) -> Self {
         Self {
@@ -435,7 +435,7 @@ opcode! {
 }
 
 impl InstanceSetParams {
-    /// Changes nothing yet.
+    /// Creates an opcode that requests no change yet.
     #[must_use]
     pub fn new(instance_name: InstanceName) -> Self {
         Self {

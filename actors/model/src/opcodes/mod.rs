@@ -134,7 +134,7 @@ macro_rules! opcodes {
             $next($next),
         }
 
-        // A derived one is inlined, which adds 20 kB to every crate that calls it.
+        // Not derived: a derived `clone` is inlined, which adds 20 kB to every crate that calls it.
         impl Clone for OpCode {
             fn clone(&self) -> Self {
                 match self {
@@ -517,7 +517,7 @@ impl OpCode {
         self.field_refs().secret
     }
 
-    /// As in job lists: `INSTANCE_STARTUP(web1)`.
+    /// The opcode's summary as shown in job lists: `INSTANCE_STARTUP(web1)`.
     #[must_use]
     pub fn summary(&self) -> String {
         let name = self.op_id().strip_prefix("OP_").unwrap_or(self.op_id());

@@ -62,7 +62,7 @@ opcode! {
 }
 
 impl NetworkSetParams {
-    /// Changes nothing yet.
+    /// Creates an opcode that requests no change yet.
     #[must_use]
     pub fn new(network_name: NetworkName) -> Self {
         Self {

@@ -127,7 +127,7 @@ opcode! {
 }
 
 impl NodeSetParams {
-    /// Changes nothing yet.
+    /// Creates an opcode that requests no change yet.
     #[must_use]
     pub fn new(node_name: NodeName) -> Self {
         Self {

@@ -36,7 +36,7 @@ opcode! {
 }
 
 impl OobCommand {
-    /// With Ganeti's defaults.
+    /// Creates an opcode with Ganeti's defaults.
     #[must_use]
     pub fn new(command: OobAction, node_names: Vec<NodeName>) -> Self {
         Self {

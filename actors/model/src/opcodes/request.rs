@@ -111,7 +111,7 @@ impl OpRequest {
         op.redact();
         let mut fields = encode_fields(&op);
         if let Some(secret) = op.secret_params() {
-            // No opcode has two such fields.
+            // No opcode has more than one field with secret parameters.
             let field = if matches!(self.op, OpCode::RepositorySet(_)) {
                 "secrets"
             } else {

@@ -97,7 +97,8 @@ list_struct! {
 }
 
 impl ParameterChange {
-    /// Ganeti's format has no field for this information, so it is a last entry with this name.
+    /// The name of the last entry, which lists the changes that need a restart. Ganeti's format has
+    /// no field for this information.
     const NEEDS_RESTART: &str = "needs_restart";
 
     /// The entry that lists the changes which a running guest only gets at its next start.

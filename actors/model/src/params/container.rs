@@ -7,7 +7,8 @@ use super::set::{ParamSpec, ParameterSet, parameter_set};
 use super::value::ParamKind::{Number, RequiredPath, Text, Token};
 use super::value::{ParamError, ParamRef, ParamType};
 
-/// null, zero, full, random, urandom, aio, tty, console, ptmx and the pseudo-terminals.
+/// The devices that a container may use by default: null, zero, full, random, urandom, aio, tty,
+/// console, ptmx and the pseudo-terminals.
 const DEVICES: &str =
     "c 1:3 rw,c 1:5 rw,c 1:7 rw,c 1:8 rw,c 1:9 rw,c 1:10 rw,c 5:0 rw,c 5:1 rw,c 5:2 rw,c 136:* rw";
 

@@ -317,7 +317,7 @@ impl HvParams {
         self.values().into_iter().find_map(|(known, value)| (known == name).then_some(value))
     }
 
-    /// Containers cannot migrate; they report the default.
+    /// The value of `migration_mode`. Containers cannot migrate; they report the default.
     #[must_use]
     pub fn migration_mode(&self) -> MigrationMode {
         match self {

@@ -16,7 +16,8 @@ pub(super) fn conflict(name: &'static str, value: &str, conflict: impl Into<Stri
     ParamError::Conflict { name, value: value.to_owned(), conflict: conflict.into() }
 }
 
-/// Ganeti's clients read the parameter, so it exists. A changed value would have no effect.
+/// Checks that `migration_port` has its default. The parameter exists only because Ganeti's clients
+/// read it, so a changed value would have no effect.
 pub(super) fn check_migration_port(port: u32, default: u32) -> Result<(), ParamError> {
     let reason = "would have no effect: migrations use the connections between the daemons";
     if port == default {

@@ -192,7 +192,7 @@ fn check_cpus(mask: &str, cap: u32, cpuid: &str, vcpus: Option<u32>) -> Result<(
     }
 }
 
-/// Checks only the PCI addresses. Xen checks the options that follow them.
+/// Checks the PCI addresses in `pci_pass`. Xen checks the options that follow each address.
 fn check_pci(devices: &str) -> Result<(), ParamError> {
     let is_device = |device: &&str| {
         let address = device.split([',', '@']).next().unwrap_or_default();

@@ -85,7 +85,7 @@ impl Progress {
         format!("{}.{:0width$}", scaled / scale, scaled % scale, width = decimals as usize)
     }
 
-    /// Such as `1 of 3 MiB`.
+    /// Formats the amounts, such as `1 of 3 MiB`.
     fn mebibytes(&self) -> String {
         let done = self.done >> 20;
         match self.total {
@@ -94,7 +94,7 @@ impl Progress {
         }
     }
 
-    /// In Ganeti's format, such as `1h 20m 0s`.
+    /// Formats the remaining time as Ganeti does, such as `1h 20m 0s`.
     fn time_left(&self) -> String {
         let Some(mut rest) = self.seconds_left else { return "unknown".to_owned() };
         let mut parts = Vec::new();

@@ -28,7 +28,7 @@ const TEXT_BYTES_MAX: usize = 16 * 1024;
 const TEXT_COST_BYTES: usize = 32;
 
 /// Limit for a text that is stored per guest or hypervisor, such as a version. A lower limit would
-/// truncate the reason why a guest is unreadable; a higher one is multiplied by the guest count.
+/// truncate the reason why a guest is unreadable; a higher one would cost memory for every guest.
 pub(crate) const DETAIL_BYTES_MAX: usize = 2 * 1024;
 
 /// Maximum number of guests on one node. The largest test has 20,000. A lower limit would hide
@@ -235,7 +235,7 @@ impl Fact {
             Self::Guest(Some(guest)) => truncate_text(&mut guest.accelerator, DETAIL_BYTES_MAX),
             Self::Movable(Some(guest)) => {
                 // Truncated lists would describe a different machine, so reject them instead.
-                if guest.places.len() > DEVICES_MAX || guest.dimms.len() > DEVICES_MAX {
+                if guest.positions.len() > DEVICES_MAX || guest.dimms.len() > DEVICES_MAX {
                     return Self::No { reason: "the guest has too many devices".into() };
                 }
                 guest.shorten(&mut budget);
@@ -393,7 +393,7 @@ mod tests {
             version: "7.2.0".into(),
             compatible_versions: CompatibleVersions::All,
             non_live_reason: None,
-            places: [(uuid::Uuid::nil(), 0)].into(),
+            positions: [(uuid::Uuid::nil(), 0)].into(),
             dimms: vec![MiB(128)],
             cpu_level: 2,
         };
@@ -414,9 +414,9 @@ mod tests {
         ] {
             assert!(size(&fact.shortened()) <= ANSWER_BYTES_MAX + SLACK_BYTES);
         }
-        let places = (0..=DEVICES_MAX as u128).map(|id| (uuid::Uuid::from_u128(id), 0));
+        let positions = (0..=DEVICES_MAX as u128).map(|id| (uuid::Uuid::from_u128(id), 0));
         for fact in [
-            movable(|guest| guest.places = places.collect()),
+            movable(|guest| guest.positions = positions.collect()),
             movable(|guest| guest.dimms = vec![MiB(128); DEVICES_MAX + 1]),
         ] {
             assert!(matches!(fact.shortened(), Fact::No { .. }));

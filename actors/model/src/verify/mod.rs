@@ -122,7 +122,7 @@ pub struct Finding {
     pub problem: Problem,
     /// When this master first saw the problem. `None` in the results of jobs.
     pub since: Option<Timestamp>,
-    /// The last event that concerned the object before then, if it was recent.
+    /// The last event that concerned the object before the problem appeared, if it was recent.
     pub cause: Option<String>,
 }
 

@@ -36,7 +36,8 @@ use crate::faults::guest_fault;
 const READERS_MAX: usize = 64;
 
 /// How long before the caller's deadline a reply is sent. It must exceed the round trip of a slow
-/// network, or readers get a timeout instead of an empty chunk. A larger one cuts short waits.
+/// network, or readers get a timeout instead of an empty chunk. A larger margin would leave short
+/// requests no time to wait for output.
 const REPLY_MARGIN: Duration = Duration::from_millis(500);
 
 /// Timeout for querying a guest's state. A hypervisor normally answers in milliseconds; one that

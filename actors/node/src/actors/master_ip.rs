@@ -21,8 +21,8 @@ use crate::journal::Journal;
 /// it on a machine whose daemon has died while another machine already has it.
 const LEASE_DURATION: Duration = Duration::from_secs(10);
 
-/// How long the address is announced to neighbors. A crashed daemon may have left it on another
-/// machine for that long, and that machine answers for it too.
+/// How long the address is announced to neighbors. If the daemon on another machine has crashed,
+/// that machine may still have the address, and answer for it, for this long.
 const ANNOUNCE_DURATION: Duration = Duration::from_secs(12);
 
 /// Delay before retrying a failed deactivation. Each attempt logs a line and may run a script for

@@ -315,7 +315,7 @@ fn conversion_notes(image: &str, format: ImageFormat) -> Vec<String> {
 }
 
 /// The job's log reports the first chunk of a disk, and each chunk that takes at least this long,
-/// as in Ganeti. A shorter time would flood the log; a longer one would leave users without news.
+/// as in Ganeti. A shorter time would flood the log; a longer one would make the job look stuck.
 const SLOW_CHUNK_DURATION: Duration = Duration::from_secs(60);
 
 impl CallHandler for DiskWipe {

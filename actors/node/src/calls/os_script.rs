@@ -25,10 +25,12 @@ use super::instance::detach_all;
 use crate::env::{NodeEnv, pool_fault};
 use crate::faults::disk_fault;
 
-/// Ends a script that keeps printing but never finishes. A stalled script is ended much earlier.
+/// Timeout for a script that keeps printing but never finishes. A stalled script is killed much
+/// earlier.
 const SCRIPT_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// A script that prints more is stuck in a loop, and would fill the disk that holds the journal.
+/// Size limit for a script's log. A script that prints more is stuck in a loop, and would fill the
+/// disk that holds the journal.
 const LOG_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
 /// How many logs are kept.
@@ -41,7 +43,8 @@ const TAIL_LINES: usize = 20;
 /// How often a script's log and disks are checked for progress.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long a killed script may take to release its disks. A recovery may take one minute.
+/// How long a killed script may take to release its disks. This must fit into the minute that a
+/// recovery may take.
 const EXIT_TIMEOUT_SECONDS: &str = "40";
 
 pub(crate) async fn definitions(env: &NodeEnv) -> Result<Vec<OsDefinition>, Fault> {

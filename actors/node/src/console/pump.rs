@@ -23,8 +23,8 @@ use crate::faults::guest_fault;
 pub(crate) const INPUT_BYTES_MAX: usize = 16 * 1024;
 
 /// The maximum number of input messages that may wait for a guest. Their senders wait too, so this
-/// is about how many people type at once. A lower value would refuse them; a higher one would type
-/// into the wrong prompt.
+/// is about how many people can type at once. A lower value would refuse some of them; with a
+/// higher one, input could wait so long that it reaches the wrong prompt.
 const INPUTS_WAITING_MAX: usize = 16;
 
 /// The first and the longest delay before a closed stream is reopened. A stream closes when the

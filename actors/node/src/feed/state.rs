@@ -244,7 +244,8 @@ impl FeedState {
         }
     }
 
-    /// This is rare, so it has no event of its own and triggers a full report.
+    /// Marks a guest as unreadable. This is rare, so it has no event of its own and triggers a full
+    /// report.
     fn mark_unreadable(&mut self, guest: UnreadableGuest) {
         let instance = guest.instance;
         if self.unreadable.insert(instance, guest.clone()).as_ref() != Some(&guest) {

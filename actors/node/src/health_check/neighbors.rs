@@ -11,8 +11,8 @@ use gantry_wire::Access;
 use crate::bulk::connect;
 use crate::env::NodeEnv;
 
-/// How long a connection to another node may take. A lower value reports a node that is merely
-/// busy; a higher one makes `verify` stop waiting for this node.
+/// How long connecting to another node may take. A lower value would report a node that is merely
+/// busy as unreachable; with a higher one, `verify` would time out waiting for this node.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(2_500);
 
 /// A bulk stream without data. Any answer proves that both directions work.

@@ -9,8 +9,8 @@ use gantry_model::search_paths::MASTER_IP_SCRIPTS;
 use gantry_model::verify::{Code, HealthCheck, Problem};
 use nix::unistd::{AccessFlags, access};
 
-/// With less free space, the next snapshot of a large cluster's state may not fit. A higher limit
-/// would complain about small system disks.
+/// The free space that the state directory needs. With less, the next snapshot of a large cluster's
+/// state may not fit. A higher limit would complain about small system disks.
 const STATE_FREE_BYTES_MIN: u64 = 256 << 20;
 
 pub(super) fn problems(check: &HealthCheck, state_dir: &Path) -> Vec<Problem> {

@@ -12,7 +12,7 @@ use tokio::net::UdpSocket;
 const HEADER_BYTES: usize = 236;
 const COOKIE: [u8; 4] = [99, 130, 83, 99];
 
-/// Some clients drop shorter replies.
+/// Replies are padded to this length, because some clients drop shorter ones.
 const REPLY_BYTES_MIN: usize = 300;
 
 const NETMASK: u8 = 1;

@@ -30,7 +30,8 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// How many times a report is repeated at once because the log or the fencing policy has changed.
+/// The maximum number of attempts at one report. It is repeated immediately if the log or the
+/// fencing policy has changed.
 const ATTEMPTS_MAX: u32 = 5;
 
 /// Why the node reports.
@@ -194,8 +195,8 @@ async fn observe(
         let mut observed = mirror.observe().await?;
         let mut has_changed = false;
         for ObservedReplica { status, .. } in &observed {
-            // Until a master has answered, only a replica that is about to be used changes: it
-            // gets fenced, which is the safe choice.
+            // Until a master has answered, the policy is unknown. Only a replica that is about to
+            // be used is changed then: it gets fenced, which is the safe choice.
             let should_fence =
                 wants_fencing.unwrap_or(status.is_fenced || trigger == Trigger::Use(status.disk));
             let should_fence = should_fence && status.is_primary;

@@ -47,7 +47,8 @@ pub struct Plan {
     /// The OS export scripts. Without them, whole disks are copied.
     scripts: Option<OsScripts>,
     compression: u8,
-    /// Whether the guest, or its remains, must be stopped first.
+    /// Whether the guest must be stopped first. This includes a guest that has shut itself down but
+    /// that the hypervisor still has.
     stops_guest: bool,
     /// Whether the disks are read from snapshots.
     uses_snapshots: bool,

@@ -118,8 +118,9 @@ impl LogicalUnit for InstanceCreate {
         let secondary = find_secondary(self, state)?.map(|node| node.uuid);
         let nodes = std::iter::once(find_node(self, state)?.uuid).chain(secondary);
         let instance = (LockName::instance(&self.instance_name), LockMode::Exclusive);
-        // A diskless instance only takes memory, which the log checks again. So such creations on
-        // one node need not wait for each other, and can share log flushes.
+        // A diskless instance only takes memory, which is checked again when the log entry is
+        // applied. So such creations on one node need not wait for each other, and can share log
+        // flushes.
         let is_diskless = self.disk_template == DiskTemplate::Diskless;
         let mode = if is_diskless { LockMode::Shared } else { LockMode::Exclusive };
         let nodes = guest::node_locks(nodes).map(|(name, _)| (name, mode));
@@ -356,7 +357,8 @@ fn last_queries(
     plan.map(|plan| (plan.node.uuid, can_run_query(&plan.spec))).into_iter().collect()
 }
 
-/// Returns the query whether a node can run the guest, without its disks, which do not exist yet.
+/// Returns the query that asks whether a node can run the guest. It leaves out the disks, which do
+/// not exist yet.
 fn can_run_query(spec: &GuestSpec) -> FactQuery {
     TypedQuery::can_run(GuestSpec { disks: Vec::new(), ..spec.clone() }).into()
 }

@@ -370,7 +370,8 @@ fn build_plan(op: &InstanceSetParams, state: &ClusterState, facts: &Facts) -> Re
 /// Checks that the node can start the modified guest and has enough memory for it.
 fn check_on_node(plan: &Plan, state: &ClusterState, facts: &Facts) -> Result<(), Fault> {
     guest::primary(state, &plan.old)?;
-    // New ids depend on the time, so the query's spec has different ids and cannot be the key.
+    // New ids depend on the time, so the spec that was queried has different ids. Find the answer
+    // by the kind of query.
     let can_run = facts.answers.iter().find(|(_, query, _)| matches!(query, FactQuery::CanRun(_)));
     require_fact(can_run.map(|(_, _, answer)| answer), &plan.node)?;
     let old = guest::spec(state, &plan.old, plan.old.run_epoch)?;

@@ -42,7 +42,8 @@ impl MergePlanner<'_> {
         for node in &holdings.nodes {
             self.merge_node(node, groups.get(&node.group).copied().unwrap_or(node.group), &tags);
         }
-        // If a node or network was rejected, everything on it would be too, and hide the cause.
+        // If a node or network was rejected, everything on it would be rejected too, and those
+        // conflicts would hide the cause.
         let has_no_conflicts = self.report.conflicts.len() == n_conflicts;
         for image in holdings.cluster.images.iter().filter(|_| has_no_conflicts) {
             let delta = ConfigDelta::Image(ImageChange::Add(Box::new(image.clone())));

@@ -82,7 +82,8 @@ impl MergePlanner<'_> {
             instances.map(|instance| instance.disk_template).chain(detached).collect();
         for template in used {
             if template.features().pool_has_owner {
-                // A shared directory is marked with its owning cluster, so ours cannot be the same.
+                // A shared directory is marked with its owning cluster, so the two clusters cannot
+                // use the same one.
                 let text = "it has disks in its shared directory, which this cluster does not \
                             use; move those instances first, with `gnt-backup move`";
                 self.conflict(text.to_owned());

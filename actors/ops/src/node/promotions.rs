@@ -77,7 +77,7 @@ impl Promotions {
     }
 }
 
-/// Whether only one node votes. Of several witnesses, only one can.
+/// Whether only one node votes. If there are several witnesses, only one of them can vote.
 fn has_single_voter<'a>(nodes: impl Iterator<Item = &'a Node>, n_promoted: usize) -> bool {
     let mut candidates = n_promoted;
     let mut has_witness = false;

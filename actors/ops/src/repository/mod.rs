@@ -94,7 +94,8 @@ impl RepositoryTask {
 
     pub(super) fn steps(&self, done: &[StepRecord]) -> Vec<Step> {
         let step = |n_reports| {
-            // The steps can cover more than a week. A canceled job ends at its next report.
+            // The interval grows so that the steps can cover more than a week. A canceled job
+            // ends at its next report.
             let report_after = Some(Millis(match n_reports {
                 0..12 => 5_000,
                 12..120 => 30_000,

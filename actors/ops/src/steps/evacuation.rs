@@ -150,7 +150,7 @@ pub(crate) fn add_job(
         let op = InstanceReplaceDisks::to_node(instance.name.clone(), node.clone());
         (op.into(), "will get secondary replicas on")
     };
-    // Runs twice if the primary node is offline, because its disks cannot be copied.
+    // The loop runs twice if the primary node is offline, because its disks cannot be copied.
     while primary != Some(target) {
         let next = secondary.filter(|_| is_offline).unwrap_or(target);
         if secondary.is_some_and(|secondary| secondary != next) {

@@ -26,7 +26,7 @@ pub(crate) struct PendingGrowths(Vec<PendingGrowth>);
 struct PendingGrowth {
     disk: Disk,
     node: NodeUuid,
-    /// With the new size.
+    /// The disk's volume, with the new size.
     volume: Volume,
     wipe_from: Option<MiB>,
 }

@@ -278,8 +278,8 @@ pub(crate) fn check(
     let outdated_epoch = find_outdated_guest(facts, instance, target)?;
     let inactive_on_target = Replicas::on_node(instance, target.uuid).inactive(facts);
     let is_unconfirmed = !source_reachable || fence::has_lost_target(state, instance);
-    // Forcing overrides a lease that never expires. It does not skip the blocklist, because scripts
-    // often force.
+    // Forcing skips the wait for a lease that never expires. It does not skip the blocklist,
+    // because scripts often force a failover.
     let skips_lease = forced && instance.disk_template.features().fencing == Fencing::LockLease;
     let fence_steps = if is_unconfirmed && !skips_lease {
         fence::steps(instance, target.uuid)

@@ -10,7 +10,7 @@ use gantry_model::units::MiB;
 
 use crate::steps::disk_sizes::{allocated_disk, reads_as_zeros};
 
-/// A chunk is a tenth of its disk, as in Ganeti.
+/// The usual number of chunks per disk, as in Ganeti.
 const CHUNKS_PER_DISK: u64 = 10;
 
 /// The largest chunk, as in Ganeti. Smaller chunks add log entries that show little progress;

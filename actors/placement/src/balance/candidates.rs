@@ -78,8 +78,8 @@ pub(super) struct MovingInstance<'a, const N: usize> {
     pub(super) old: Placement,
     /// The location penalty of the current placement.
     misplacement: i64,
-    /// Whether soft limits are ignored because of the options. The next two flags are also set if
-    /// the primary or the secondary node, respectively, is offline.
+    /// Whether soft limits are ignored because of the options. `force_primary` and
+    /// `force_secondary` are also set if the primary or the secondary node is offline.
     pub(super) force: bool,
     pub(super) force_primary: bool,
     pub(super) force_secondary: bool,

@@ -198,7 +198,8 @@ impl<'a, const N: usize> MirroredMoves<'a, N> {
         if !goes_directly && !goes_via_secondary {
             return;
         }
-        // Leaving an offline primary by way of the secondary may exceed the target's soft limits.
+        // A guest that leaves an offline primary by way of the secondary may exceed the target's
+        // soft limits.
         let unforced = guest.check_new_primary(node, guest.force);
         let may_be_forced = guest.force_primary && !guest.force;
         let forced = || guest.check_new_primary(node, true).filter(|_| may_be_forced);

@@ -4,7 +4,7 @@ use super::candidates::MovingInstance;
 use crate::cluster::{Capacity, Load};
 use crate::index::NodeIdx;
 
-/// A node that has passed those checks for a secondary that do not depend on the primary node.
+/// A possible secondary node. It has passed the checks that do not depend on the primary node.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SecondaryCandidate {
     unallocated_mib: i64,

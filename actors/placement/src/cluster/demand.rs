@@ -58,7 +58,8 @@ impl Demand {
         }
     }
 
-    /// Whether the instance makes score lanes differ that are otherwise equal.
+    /// Whether the score needs all its lanes, because this instance makes lanes differ that would
+    /// otherwise be equal.
     pub(crate) fn needs_all_lanes(&self) -> bool {
         let [cpu, memory, _, network] = self.utilisation;
         self.is_forthcoming || cpu != memory || cpu != network

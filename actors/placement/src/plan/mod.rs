@@ -72,7 +72,8 @@ pub struct Plan {
     pub layout: Layout,
 }
 
-/// Steepest descent runs only if instances² × nodes is at most this, which takes about a second.
+/// Steepest descent runs only if instances² × nodes is at most this limit. At the limit it takes
+/// about a second.
 const STEEPEST_MAX: usize = 10_000_000;
 
 /// Plans the balancing of `nodes`, which must be in index order. If the observer stops the search,

@@ -8,8 +8,8 @@ use crate::balance::{BalanceOptions, Step};
 use crate::cluster::{Cluster, Layout, to_f64};
 use crate::index::NodeIdx;
 
-/// Up to this number of moves × nodes, each step's score is recomputed exactly, which takes under a
-/// second. The incremental scores differ in the eighth digit when they are close to zero.
+/// The limit on moves × nodes up to which each step's score is recomputed exactly, which takes
+/// under a second. The incremental scores differ in the eighth digit when they are close to zero.
 const EXACT_MAX: usize = 50_000_000;
 
 /// Sets of moves. The moves in a set share no node and can run in parallel. Each set starts when

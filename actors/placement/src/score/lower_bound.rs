@@ -188,7 +188,8 @@ impl<'a> GroupTotals<'a> {
         if self.replicas.n_stranded > 0 || weights.0 < weights.1 || weights.1 <= 0.0 {
             return even + reserve_bound;
         }
-        // The deviation of secondaries is at most that of primaries plus that of all replicas.
+        // The deviation of the secondary counts is at most the deviation of the primary counts plus
+        // the deviation of the total replica counts.
         let free = primaries / weights.0 + replicas / weights.1;
         let mut lowest = f64::INFINITY;
         let mut unevenness = 0.0;

@@ -197,7 +197,8 @@ impl<A: Actor> Core<A> {
                 Poll::Ready(()) => self.create_actor(StartReason::AfterFailure),
             },
             Phase::Up(_) => self.step_up(cx, turns_left),
-            // Not polled after it has ended; if it were, ending it again would be harmless.
+            // The core is not polled after it has ended. If it were, ending it again would be
+            // harmless.
             Phase::Ended => NextStep::End(ExitReason::Stopped("ended".into())),
         }
     }

@@ -18,13 +18,14 @@ use crate::platform::{CoarseClock, Tick, tick_length};
 /// the timestamps within a burst coarser.
 const GROUP_TURNS_MAX: u8 = 8;
 
-/// After a group that took this long, turns are measured individually again. A lower value would
-/// trigger on ordinary work; a higher one would measure long turns less accurately.
+/// The longest group that counts as short. After a longer one, turns are measured individually
+/// again. A lower value would trigger on ordinary work; a higher one would measure long turns less
+/// accurately.
 const SHORT_GROUP_NS: u64 = 400_000;
 
-/// A group that took this long is recorded as one long turn; for a shorter group the mean is
-/// recorded. A lower value would report ordinary work as long; a higher one would hide a long turn
-/// among short ones.
+/// The shortest group that counts as long. A long group is recorded as one long turn; for a shorter
+/// group the mean is recorded. A lower value would report ordinary work as long; a higher one would
+/// hide a long turn among short ones.
 const LONG_GROUP_NS: u64 = 4_000_000;
 
 const _: () = assert!(LONG_GROUP_NS >= 10 * SHORT_GROUP_NS);

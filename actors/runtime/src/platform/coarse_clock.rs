@@ -19,8 +19,9 @@ const TICK_MAX: Duration = Duration::from_millis(10);
 /// The shortest tick that can be observed, because tick ids have a resolution of 2 ms.
 const TICK_MIN: Duration = Duration::from_millis(2);
 
-/// Timeouts of at least this length may expire one tick early. With a lower value a tick could be a
-/// large part of the timeout; with a higher one ordinary asks would read the precise clock.
+/// The shortest timeout that uses the coarse clock, and so may expire one tick early. With a lower
+/// value a tick could be a large part of the timeout; with a higher one ordinary asks would read
+/// the precise clock.
 pub(crate) const COARSE_WAIT_MIN: Duration = Duration::from_secs(1);
 
 /// A cheap source of approximate time.

@@ -163,8 +163,8 @@ impl Dispatcher {
     fn try_tell(&self, from: &Peer, envelope: Envelope) -> Result<(), NotDelivered> {
         let (route, envelope) = self.route(from, envelope)?;
         match route {
-            // The target would reject it, but a tell has no reply, so the rejection would not be
-            // counted here.
+            // The target would reject the message, but a tell has no reply, so the rejection would
+            // not be counted here.
             Route::Forward(_) if envelope.origin.is_some_and(|role| !role.may(Access::Read)) => {
                 Err(NotDelivered::Forbidden {
                     role: from.role.to_string(),

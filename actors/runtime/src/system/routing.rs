@@ -23,8 +23,8 @@ pub enum Location {
 /// must answer from memory.
 pub trait Router: Send + Sync + 'static {
     /// Locates `path` for a message from the peer `from`, or from this node if `from` is `None`. A
-    /// node that knows only its own actors forwards requests from clients, but keeps messages from
-    /// other nodes, which have already routed them.
+    /// node that knows only its own actors forwards requests from clients. It handles messages from
+    /// other nodes itself, because those nodes have already routed them.
     fn locate(&self, path: &ActorPath, from: Option<&Peer>) -> Location;
 
     /// Returns a reason if the local actor at `path` must not receive messages from `from`, for

@@ -30,7 +30,7 @@ const ELECTION_TIME: Duration = Duration::from_secs(30);
 /// How long an operator waits for a job.
 const JOB_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Unoptimised builds have large futures.
+/// The stack size of the simulation's thread. Unoptimised builds have large futures.
 const STACK_BYTES: usize = 32 << 20;
 
 /// Simulates `scenario` on a separate thread, because a simulation needs its own runtime and clock.

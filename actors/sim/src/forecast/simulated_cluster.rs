@@ -26,10 +26,11 @@ use tokio::time::{Instant, sleep};
 
 use crate::{Machine, MachineNumber, OOB_PROGRAM, SimEnvironment};
 
-/// Fixed, so that the same scenario always gives the same forecast.
+/// The simulation's seed. It is fixed, so that the same scenario always gives the same forecast.
 const SEED: u64 = 1;
 
-/// In simulated time. It determines the precision of the times in the forecast.
+/// How often the simulation is polled, in simulated time. This determines the precision of the
+/// times in the forecast.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Timeout, in simulated time, for setup steps that are expected to succeed.

@@ -502,7 +502,7 @@ mod tests {
         file.close();
         let error = open_used(&disk).expect_err("the vote is missing");
         assert!(error.contains("not the vote of this node"), "{error}");
-        // Emptied, or full of zeros as after a loss of power on some file systems.
+        // The file is empty, or full of zeros as after a power loss on some file systems.
         for len in [0, 1 << 20] {
             let log = disk.open_log().expect("opens");
             log.set_len(0).expect("truncates");

@@ -14,8 +14,8 @@ use crate::config::LEVELS_TIMEOUT;
 use crate::error::StoreError;
 use crate::formats::{LevelsAnswer, LevelsCall, RaftAnswer, RaftCall, RaftRequest};
 
-/// Interval for polling whether a new member has the complete log. A shorter one costs messages
-/// while the member catches up; a longer one delays its promotion to voter.
+/// Interval for polling whether a new member has the complete log. A shorter interval sends more
+/// messages while the member catches up; a longer one delays its promotion to voter.
 const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Store {

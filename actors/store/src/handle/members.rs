@@ -18,9 +18,9 @@ use crate::leadership::Leadership;
 use crate::raft::convert;
 use crate::raft::types::Config;
 
-/// Longest time since its last response for a member to be eligible as leader. Members answer every
-/// [`HEARTBEAT_INTERVAL`], so one that misses several is down or partitioned. A lower value would
-/// reject a member whose disk was briefly slow.
+/// A member is eligible as leader only if it has responded within this time. Members answer every
+/// [`HEARTBEAT_INTERVAL`], so a member that misses several heartbeats is down or partitioned. A
+/// lower value would reject a member whose disk was briefly slow.
 const TRANSFER_SILENCE_TIMEOUT: Duration = ELECTION_TIMEOUT_MAX;
 
 /// How long a new learner may be unresponsive while it catches up. No other membership change can
@@ -28,8 +28,8 @@ const TRANSFER_SILENCE_TIMEOUT: Duration = ELECTION_TIMEOUT_MAX;
 /// voter replacement and node removal if the learner has died.
 const LEARNER_SILENCE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Most entries by which a member may lag and still be eligible as leader. Writes are blocked until
-/// it has caught up, which takes tens of milliseconds for a thousand entries.
+/// Maximum number of entries by which a member may lag and still be eligible as leader. Writes are
+/// blocked until it has caught up, which takes tens of milliseconds for a thousand entries.
 const LAG_MAX: u64 = 1_000;
 
 impl Store {

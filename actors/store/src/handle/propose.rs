@@ -211,7 +211,7 @@ impl Inner {
                 return ProposeError::Diverged { reason: reason.to_string() };
             }
             Some(HaltReason::Level(unknown)) => return ProposeError::Level(unknown.clone()),
-            // `failure` below describes these.
+            // The call to `failure` below reports these cases.
             Some(HaltReason::Outdated { .. } | HaltReason::Ahead { .. }) | None => {}
         }
         match self.failure() {

@@ -193,7 +193,7 @@ fn scan(
                 summary.add(&record, encoded);
                 summary.len = frames.offset() as u64;
             }
-            // An intact seal would have been found by `read_seal`.
+            // The segment has no intact seal, or `read_seal` would have found it.
             Ok(NextFrame::Seal | NextFrame::End) => return Ok(summary),
             Err(_) if position >= snapshot_head.count => return Ok(summary),
             Err(error) => return Err(error),

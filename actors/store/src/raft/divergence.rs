@@ -61,7 +61,7 @@ impl Checkpoints {
         if !self.is_due(index, n_members) {
             return;
         }
-        // Replay after a restart is faster than hashing.
+        // The queue can fill up, because replay after a restart is faster than hashing.
         if self.queue.try_send(Checkpoint { index, state: state.clone() }).is_err() {
             tracing::debug!(index, "skipping a state comparison: earlier ones are still running");
         }
@@ -96,7 +96,7 @@ enum Verdict {
     Agreed { differ: Vec<NodeUuid> },
     /// This node has diverged from `others`.
     Diverged { others: Vec<NodeUuid> },
-    /// Too few have answered.
+    /// Too few members have answered.
     Undecided { differ: Vec<NodeUuid> },
 }
 

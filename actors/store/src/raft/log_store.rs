@@ -65,7 +65,7 @@ struct State {
     durable_end: u64,
     /// The last committed entry, if it has not been recorded on disk yet.
     committed: Option<LogIdRepr>,
-    /// Entries up to this one are certainly committed.
+    /// Entries up to this index are known to be committed.
     committed_index: u64,
     failure: Option<String>,
 }
@@ -252,7 +252,7 @@ impl LogShared {
         }
     }
 
-    /// Why it was halted, if it was.
+    /// Why the store was halted, if it was.
     pub(crate) fn halt_reason(&self) -> Option<&HaltReason> {
         self.halt.get()
     }

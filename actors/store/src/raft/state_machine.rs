@@ -147,7 +147,7 @@ impl StateMachine {
         let snapshots = self.deps.snapshots.clone();
         let state = self.state.clone();
         let checked = self.deps.context.run_blocking(move || snapshots.has_space_for(&state)).await;
-        // If the free space is unknown, try.
+        // If the free space is unknown, try to write the snapshot anyway.
         let fits = !matches!(checked, Ok(Ok(false)));
         if !fits && self.postponed_at.is_none() {
             tracing::error!(

@@ -69,7 +69,7 @@ impl<T> Deref for Ref<'_, T> {
     }
 }
 
-/// Changes the value.
+/// The sending half of the channel.
 #[derive(Debug)]
 pub(crate) struct Sender<T>(Arc<Shared<T>>);
 
@@ -92,7 +92,7 @@ impl<T> Drop for Sender<T> {
     }
 }
 
-/// Watches the value.
+/// The receiving half of the channel.
 #[derive(Debug)]
 pub(crate) struct Receiver<T> {
     shared: Arc<Shared<T>>,

@@ -177,7 +177,7 @@ async fn partitioned_member_is_compared_after_it_reconnects() {
     let bad = node(3);
     cluster.network.isolate(bad, &cluster.ids());
     cluster.network.tamper(bad);
-    // Not enough for a snapshot to be sent instead of the entries.
+    // Few enough entries that the leader sends them, and not a snapshot.
     submit_many(&leader, term, 0..18).await;
     cluster.network.heal();
     submit_many(&leader, term, 100..110).await;

@@ -20,7 +20,7 @@ use gantry_store::{
 use gantry_wire::RequestId;
 use uuid::Uuid;
 
-/// Long enough for anything that is expected to happen.
+/// The timeout for any operation that is expected to succeed.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) fn node(number: u128) -> NodeUuid {

@@ -127,7 +127,7 @@ async fn snapshot_is_postponed_until_it_fits() {
     let disk = FaultyDisk::in_memory();
     let compaction = Compaction { snapshot_interval: 10, keep: 5 };
     let (store, term) = bootstrap(StoreConfig { compaction, ..simulated_config(&disk) }).await;
-    // Enough for the log.
+    // Leave enough free space for the log.
     disk.fill_up(Some(1_000_000));
     for request in 0..30 {
         submit_one(&store, term, request).await.expect("the log has room");

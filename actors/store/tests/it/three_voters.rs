@@ -48,7 +48,7 @@ async fn voter_rejects_candidates_that_lack_entries_it_has_acted_on() {
     for id in &others {
         cluster.kill(*id);
     }
-    // Only the leader has this one.
+    // Only the leader's log gets the next entry.
     let cut_off = cluster.stores[&leader].clone();
     let entry = cut_off.propose(submit(term, 2), Duration::from_millis(100)).await;
     assert!(matches!(entry, Err(ProposeError::Timeout { .. })), "{entry:?}");

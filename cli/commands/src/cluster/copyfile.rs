@@ -8,8 +8,8 @@ use gantry_framework::error::CommandError;
 use gantry_framework::target_nodes::{NodesArgs, fail_if_any, failure_reason};
 use serde_json::json;
 
-/// The file is read into memory once, so that all nodes get the same content. A higher limit would
-/// need more memory on this machine.
+/// The maximum size of a copied file. The file is read into memory once, so that all nodes get the
+/// same content. A higher limit would need more memory on this machine.
 const FILE_BYTES_MAX: u64 = 4 << 30;
 
 /// Copy a file to the same path on all nodes

@@ -22,8 +22,9 @@ use tokio::time::Instant;
 
 use crate::node::{parse_power_delay, show_power};
 
-/// Keeps the watcher from restarting the stopped instances for longer than any outage. Users cannot
-/// enter this exact duration, so it also identifies the pause as set by this command.
+/// How long the watcher is paused, so that it does not restart the stopped instances. This is
+/// longer than any outage. Users cannot enter this exact duration, so it also identifies a pause
+/// that this command has set.
 const WATCHER_PAUSE: Millis = Millis(7 * 24 * 3600 * 1000 + 1);
 
 /// How long machines may take to boot, as in Ganeti.
@@ -101,7 +102,7 @@ struct Guest {
     #[serde(rename = "pnode")]
     primary: NodeName,
     admin_state: AdminState,
-    /// `None` if the node has not reported the guest's state.
+    /// Whether the guest is running. `None` if the node has not reported the guest's state.
     #[serde(rename = "oper_state")]
     runs: Option<bool>,
 }

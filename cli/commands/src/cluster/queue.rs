@@ -5,7 +5,7 @@ use gantry_framework::error::CommandError;
 use gantry_model::messages::ChangeQueue;
 use serde_json::json;
 
-/// What is wanted, as it is typed.
+/// The action argument of `gantry cluster queue`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 enum QueueAction {
     /// Refuse new jobs.

@@ -12,7 +12,8 @@ use gantry_model::verify::Code;
 use super::rolling::{GuestPolicy, RollingTask, Step, run_rolling};
 use super::verify::parse_error_code;
 
-/// The binary is held in memory. A build with debug information takes a few hundred MiB.
+/// The maximum size of the new binary, which is held in memory. A build with debug information
+/// takes a few hundred MiB.
 const PROGRAM_BYTES_MAX: u64 = 1 << 30;
 
 /// Runs on each node, with `$new` set to the new binary. It checks that the new binary starts and

@@ -88,7 +88,7 @@ pub(super) async fn run_for_groups<O: Operation>(
     Ok(results)
 }
 
-/// Unless `is_healthy`, returns an error that exits with 1 and prints nothing.
+/// Unless `is_good`, returns an error that exits with 1 and prints nothing.
 pub(super) fn exit_status(is_good: bool) -> Result<(), CommandError> {
     if is_good {
         Ok(())

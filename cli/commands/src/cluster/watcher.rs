@@ -7,7 +7,7 @@ use gantry_framework::parse::duration::parse_duration;
 use gantry_model::units::{Millis, Timestamp};
 use serde_json::json;
 
-/// What is wanted, as it is typed.
+/// The action argument of `gantry cluster watcher`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 enum WatcherAction {
     /// Start no instance for some time.

@@ -5,7 +5,8 @@ use gantry_framework::error::CommandError;
 use serde_json::Value;
 use tokio::io::AsyncReadExt as _;
 
-/// Larger than any cluster's configuration. Longer input is truncated, and so fails to parse.
+/// The maximum size of the input, larger than any cluster's configuration. Longer input is
+/// truncated, and so fails to parse.
 const INPUT_BYTES_MAX: u64 = 256 << 20;
 
 /// Indent the JSON document on standard input, and sort its keys

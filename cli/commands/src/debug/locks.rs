@@ -25,7 +25,8 @@ pub(crate) struct Args {
     interval: Option<Millis>,
 }
 
-/// A shorter interval would only load the lock actor with output that nobody can read.
+/// The shortest allowed `--interval`. A shorter one would only load the lock actor to produce
+/// output that nobody can read.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {

@@ -9,7 +9,8 @@ use tokio::io::AsyncReadExt as _;
 
 use crate::installation::gateway::DirectoryArgs;
 
-/// In characters. Even the shortest password is hard to guess at the gateway's rate limit.
+/// The allowed length of a password, in characters. Even the shortest password is hard to guess at
+/// the gateway's rate limit.
 const PASSWORD_LENGTHS: std::ops::RangeInclusive<usize> = 8..=1024;
 
 /// Add a user of the remote API and the web interface, or replace one

@@ -16,8 +16,8 @@ use gantry_model::units::Millis;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-/// Short, because each command only checks a directory or renames a file, and the user waits this
-/// long for a node that is down.
+/// The timeout of a command on a node. It is short, because each command only checks a directory or
+/// renames a file, and the user waits this long for a node that is down.
 const COMMAND_TIMEOUT: Millis = Millis(15_000);
 
 const MOVE_SCRIPT: &str = r#"set -e; for file in "$from"/*; do

@@ -40,7 +40,7 @@ pub(crate) enum Directory {
     Fish,
     /// Zsh completions.
     Zsh,
-    /// The list of installed files.
+    /// The directory with the list of installed files.
     Record,
 }
 

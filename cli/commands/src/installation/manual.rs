@@ -3,7 +3,7 @@
 use clap::Command;
 use clap_mangen::Man;
 
-/// Section 8 is for administration commands, and Ganeti's pages are there too.
+/// The manual section of the pages: 8 is for administration commands, and Ganeti uses it too.
 const SECTION: &str = "8";
 
 /// Renders the pages of a program and of all its subcommands, as pairs of file name and content.

@@ -3,7 +3,7 @@
 use clap::ValueEnum;
 use gantry_framework::program::GANTRY;
 
-/// The shells that there are scripts for.
+/// The shells for which completion scripts exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Shell {
     /// Bash.

@@ -85,13 +85,13 @@ pub(super) struct LiveState {
     /// A problem with the guest that its status does not express.
     #[serde(rename = "status.fault")]
     pub(super) fault: Option<String>,
-    /// `None` if the node has not reported the guest's state.
+    /// Whether the guest is running. `None` if the node has not reported the guest's state.
     #[serde(rename = "oper_state")]
     pub(super) runs: Option<bool>,
     pub(super) local_action: Option<LastLocalAction>,
-    /// Newest first.
+    /// The guest's state changes, newest first.
     pub(super) events: Option<Vec<GuestEvent>>,
-    /// One item for each disk; `None` if the node has not reported them.
+    /// The problem of each disk, if any. `None` if the node has not reported on the disks.
     #[serde(rename = "disk.problems")]
     pub(super) disk_problems: Option<Vec<Option<String>>>,
 }

@@ -58,7 +58,7 @@ pub(crate) enum InstanceCommand {
     #[command(visible_alias = "stop")]
     Shutdown(shutdown::Args),
     Reboot(reboot::Args),
-    // Boxed for the same reason.
+    // Boxed because it is much larger than the other variants.
     Reinstall(Box<reinstall::Args>),
     GrowDisk(grow_disk::Args),
     Move(r#move::Args),

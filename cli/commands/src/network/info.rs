@@ -31,7 +31,7 @@ struct NetworkDetails {
     reserved_count: u64,
     /// One character for each address; `None` if the subnet is too large for that.
     map: Option<String>,
-    /// Separated by commas.
+    /// The reserved addresses, separated by commas.
     external_reservations: String,
     #[serde(rename = "group_list")]
     connections: Vec<Connection>,

@@ -71,7 +71,8 @@ struct InstanceSummary {
     tags: Vec<String>,
     #[serde(rename = "be/maxmem")]
     memory: MiB,
-    /// In MiB/s. There is no limit if it is 0, or if the hypervisor has no such parameter.
+    /// The migration bandwidth in MiB/s. There is no limit if it is 0, or if the hypervisor has no
+    /// such parameter.
     #[serde(rename = "hv/migration_bandwidth")]
     bandwidth: Option<u64>,
 }

@@ -15,7 +15,7 @@ use gantry_model::units::Millis;
 
 use super::out_of_band::print_reports;
 
-/// What is done, as it is typed.
+/// The action argument of `gantry node power`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 enum Power {
     /// Switch it on.

@@ -9,7 +9,7 @@ use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 use serde_json::json;
 
-/// Only the owner may read the exported files.
+/// The mode of exported files: only the owner may read them.
 const FILE_MODE: u32 = 0o600;
 
 /// Save the state of the cluster to a file
@@ -34,8 +34,8 @@ pub(crate) struct Args {
     file: PathBuf,
 }
 
-/// How often to try to read a state together with the key that sealed it. The key changes at most
-/// once per departing node, so more attempts would only hide another problem.
+/// Maximum number of attempts to read a state together with the key that sealed it. The key changes
+/// at most once per departing node, so more attempts would only hide another problem.
 const ATTEMPTS_MAX: usize = 5;
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {

@@ -51,7 +51,7 @@ pub(crate) struct Args {
     log_level: Option<LogLevel>,
 }
 
-/// The form of a log.
+/// The output format of the daemon's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 enum LogFormat {
     /// Lines of text.
@@ -60,7 +60,7 @@ enum LogFormat {
     Json,
 }
 
-/// The lowest level of a log.
+/// The minimum severity of the messages that the daemon logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 enum LogLevel {
     /// An administrator must act.

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 /// happened. A longer interval makes the display feel slow.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A kind of event, as it is typed.
+/// A kind of event that `--type` selects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 enum Kind {
     /// Jobs that are submitted or end.

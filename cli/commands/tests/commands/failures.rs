@@ -87,7 +87,7 @@ async fn every_command_reports_cluster_failures() {
     assert!(problems.is_empty(), "{}", problems.join("\n"));
 }
 
-/// Without this test, the others could pass because the samples fail anyway.
+/// Without this test, the other tests could pass merely because the samples always fail.
 #[tokio::test(start_paused = true)]
 async fn every_example_works() {
     let mut problems = Vec::new();

@@ -335,7 +335,7 @@ async fn a_private_key_is_never_submitted_or_printed() {
     assert_eq!(session.cluster.submitted(), []);
 }
 
-/// Every user of a machine can see command-line arguments.
+/// Files and stdin are offered because every user of a machine can see command-line arguments.
 #[tokio::test(start_paused = true)]
 async fn private_and_secret_parameters_are_read_from_a_file_or_stdin() {
     let dir = tempfile::tempdir().expect("tempdir");

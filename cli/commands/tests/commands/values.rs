@@ -18,13 +18,14 @@ use gantry_model::params::{BackendParams, FakeParams, KvmParams, ParameterSet as
 use crate::error_format::error_message;
 use crate::samples::{FAILS, Sample, ran_as_expected, run_in_dir, samples, succeeding_session};
 
-/// Not a valid name, amount, address or keyword.
+/// A value that is not a valid name, amount, address or keyword.
 const NONSENSE: &str = "no such!";
 
 /// Invalid amounts: negative, with an unknown unit, and too large for any integer type.
 const INVALID_AMOUNTS: [&str; 3] = ["-1", "7q", "1000000000000000000000000000000"];
 
-/// Longer than any valid name, path or number, but short enough to parse quickly.
+/// The length of an overlong value: longer than any valid name, path or number, but short enough to
+/// parse quickly.
 const LONG_BYTES: usize = 5000;
 
 /// An option or positional argument that takes a value.

@@ -195,7 +195,7 @@ impl CommandError {
     }
 }
 
-/// For a request that was rejected before a job was created.
+/// Converts the fault of a request that was rejected before a job was created.
 impl From<Fault> for CommandError {
     fn from(fault: Fault) -> Self {
         let hints = fault_hints(fault.code);
@@ -321,8 +321,8 @@ fn classify_client_error(error: &ClientError) -> (CommandErrorKind, Vec<String>)
     }
 }
 
-/// A daemon that does not understand a request cannot report its version either, so the user has
-/// to compare the versions.
+/// The hint for a request that the daemon does not understand. Such a daemon cannot report its
+/// version either, so the user has to compare the versions.
 const OTHER_VERSION_HINT: &str = "the daemon may have another version: compare `gantry --version` \
                              here and on that node";
 
@@ -386,7 +386,7 @@ impl From<ParamsError> for CommandError {
 /// Maximum number of parameters listed in a hint. More would scroll the error off the screen.
 const PARAMETERS_LISTED_MAX: usize = 12;
 
-/// An unknown parameter is often the text after an unescaped comma in a value.
+/// The hint for an unknown parameter, which is often the text after an unescaped comma in a value.
 const COMMA_HINT: &str = "; a comma in a value is written as `\\,`";
 
 /// Suggests the closest parameter name, or lists all names if there are only a few.
@@ -431,7 +431,7 @@ impl From<NicsError> for CommandError {
     }
 }
 
-/// Failed writes to stdout or stderr.
+/// Converts the error of a failed write to stdout or stderr.
 impl From<std::io::Error> for CommandError {
     fn from(source: std::io::Error) -> Self {
         let kind = match source.kind() {

@@ -18,7 +18,7 @@ use crate::options::SubmitArgs;
 use crate::output::json::fault_document;
 
 /// Submits one job per name, all at once, and waits for each in turn. If `print_ids` is set, it
-/// prints `NamedSubmissions jobs ...` first, even for a single job.
+/// prints `Submitted jobs ...` first, even for a single job.
 ///
 /// # Errors
 /// [`Failure::SomeJobs`] if any job is rejected or fails. Each failure has been printed by then.

@@ -1,7 +1,7 @@
 //! Turns the progress reports in a job's log into the text of a progress bar.
 //!
-//! indicatif only renders. Its own estimates measure when it was updated, which says nothing about
-//! log lines that arrive late or all at once, so the rate comes from the timestamps of the reports.
+//! indicatif only renders the bar. Its own estimates use the times of its updates, which are wrong
+//! if log lines arrive late or all at once, so the rate comes from the timestamps of the reports.
 
 use std::io;
 use std::sync::Arc;
@@ -14,10 +14,10 @@ use parking_lot::Mutex;
 
 const TEMPLATE: &str = "{prefix} [{wide_bar}] {msg}";
 
-/// The spaces and brackets in [`TEMPLATE`].
+/// The total width of the spaces and brackets in [`TEMPLATE`].
 const PUNCTUATION_WIDTH: usize = 4;
 
-/// A narrower bar would say too little, so it is left out.
+/// The minimum width of the bar. A narrower bar would show too little, so it is left out.
 const BAR_WIDTH_MIN: usize = 5;
 
 /// The state of the activity that a job has reported last.
@@ -119,7 +119,7 @@ impl ProgressBar {
         }
     }
 
-    /// The node's estimate, or else one from the rate.
+    /// The remaining time: the node's estimate, or else an estimate from the rate.
     fn seconds_left(&self) -> Option<u64> {
         let remaining = self.total()?.saturating_sub(self.progress.done);
         if remaining == 0 {

@@ -21,7 +21,7 @@ const REDRAW_INTERVAL: Duration = Duration::from_secs(1);
 /// A job's position in a batch, shown as `[2/3]`.
 #[derive(Clone, Copy, Debug)]
 pub struct BatchPosition {
-    /// Starts at 1.
+    /// The job's number within the batch, starting at 1.
     pub nth: usize,
     pub n_jobs: usize,
 }

@@ -55,7 +55,7 @@ pub struct InitArgs {
     pub node_name: Option<NodeName>,
     /// The first node's `host:port`. `None` uses the address of the host name and [`DEFAULT_PORT`].
     pub address: Option<String>,
-    /// The first entry is the default hypervisor.
+    /// The enabled hypervisors. The first entry is the default.
     pub enabled_hypervisors: Vec<HypervisorKind>,
     pub enabled_disk_templates: Vec<DiskTemplate>,
     /// The directory for `file` disks. `None` uses a subdirectory of the state directory.

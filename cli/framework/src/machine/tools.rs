@@ -44,7 +44,7 @@ pub struct OidcArgs {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListedUser {
     pub name: String,
-    /// `argon2`, `HA1`, `cleartext`, `oidc` or `unknown`.
+    /// How the user logs in: `argon2`, `HA1`, `cleartext`, `oidc` or `unknown`.
     pub login: &'static str,
     pub rights: String,
     /// The reason why the line is ignored, if it is.
@@ -54,9 +54,9 @@ pub struct ListedUser {
 /// A user of a gateway.
 #[derive(Clone, PartialEq, Eq)]
 pub struct GatewayUser {
-    /// `None` for a user of the OpenID Connect provider.
+    /// The password, or `None` for a user of the OpenID Connect provider.
     pub password: Option<String>,
-    /// Such as `read,operate:tag=web`.
+    /// The user's rights, such as `read,operate:tag=web`.
     pub rights: String,
 }
 
@@ -76,7 +76,7 @@ pub enum GatewayKey {
 pub struct Confd {
     /// `HOST:PORT`.
     pub address: String,
-    /// Overrides the content of `key_file`.
+    /// The HMAC key itself. It overrides the content of `key_file`.
     pub key: Option<String>,
     pub key_file: PathBuf,
 }

@@ -19,7 +19,7 @@ const SYMBOLS: [(u64, &str); 13] = [
     (1, "I"),
 ];
 
-/// There is no symbol for 5000, so 4000 and above cannot be written.
+/// The largest Roman numeral. There is no symbol for 5000, so 4000 and above cannot be written.
 const LARGEST: u64 = 3999;
 
 /// Converts a number to a Roman numeral. `None` for 0 and for numbers above 3999.

@@ -4,7 +4,7 @@
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Column {
     pub title: String,
-    /// Applies to both the header and the values.
+    /// Whether the header and the values are right-aligned.
     pub align_right: bool,
 }
 
@@ -60,7 +60,7 @@ fn widen(widths: &mut [usize], row: &[impl AsRef<str>]) {
 
 struct Layout<'a> {
     columns: &'a [Column],
-    /// In characters; 0 for a column that is not padded.
+    /// The width of each column in characters; 0 for a column that is not padded.
     widths: Vec<usize>,
     separator: &'a str,
 }

@@ -4,25 +4,25 @@ use gantry_model::units::Timestamp;
 use jiff::ZonedDateTime;
 use jiff::tz::TimeZone;
 
-/// `2026-11-22 06:07:54`.
+/// Formats a time as `2026-11-22 06:07:54`.
 #[must_use]
 pub fn format_time(at: Timestamp, zone: &TimeZone) -> String {
     format(at, zone, "%Y-%m-%d %H:%M:%S")
 }
 
-/// `2026-11-22 06:07:54.773264`.
+/// Formats a time as `2026-11-22 06:07:54.773264`.
 #[must_use]
 pub fn format_time_exact(at: Timestamp, zone: &TimeZone) -> String {
     format(at, zone, "%Y-%m-%d %H:%M:%S.%6f")
 }
 
-/// `Sun Nov 22 06:07:54 2026`, the prefix of each line in a job's log.
+/// Formats a time as `Sun Nov 22 06:07:54 2026`, the prefix of each line in a job's log.
 #[must_use]
 pub fn format_log_time(at: Timestamp, zone: &TimeZone) -> String {
     format(at, zone, "%a %b %e %H:%M:%S %Y")
 }
 
-/// `2026-11-22 06:07:54,773`, the prefix of each line in the command log.
+/// Formats a time as `2026-11-22 06:07:54,773`, the prefix of each line in the command log.
 #[must_use]
 pub fn format_command_time(at: Timestamp, zone: &TimeZone) -> String {
     format(at, zone, "%Y-%m-%d %H:%M:%S,%3f")

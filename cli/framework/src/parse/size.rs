@@ -57,7 +57,7 @@ fn split_decimal(number: &str) -> Option<(&str, &str)> {
     (has_digits && is_digits(whole) && is_digits(fraction)).then_some((whole, fraction))
 }
 
-/// As Ganeti prints sizes for people: `128M`, `1.5G`, `2.0T`; and in a given unit without suffix.
+/// The unit in which sizes are printed. As in Ganeti, only `H` adds a suffix: `128M`, `1.5G`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Unit {
     /// The best unit for each size, with its letter.

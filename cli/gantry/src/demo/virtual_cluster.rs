@@ -9,7 +9,7 @@ use gantry_model::params::HypervisorKind;
 use super::Printer;
 use super::cluster::DemoCluster;
 
-/// Shared by all scripts. Finds a daemon by its command line, because a pid file could be stale.
+/// The start of every script. It finds a daemon by its command line, as a pid file could be stale.
 const PRELUDE: &str = r#"daemon() { pgrep -xf -- "$gantry daemon --state-dir $1"; }"#;
 
 const SCRIPTS: [(&str, &str); 3] = [

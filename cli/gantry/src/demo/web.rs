@@ -17,7 +17,7 @@ pub(super) const USER: &str = "demo";
 pub(super) struct WebInterface {
     pub(super) process: ProcessIdentity,
     pub(super) address: SocketAddr,
-    /// Random, because every user of this machine can reach the address.
+    /// The demo user's password. It is random, because every local user can reach the address.
     pub(super) password: String,
 }
 

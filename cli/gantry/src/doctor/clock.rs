@@ -38,7 +38,7 @@ pub(super) async fn synchronisation(host: &Host) -> Finding {
     match host.runner.run(command).await {
         Ok(output) if output.text().trim() == "yes" => ok(CHECK, "synchronised by a time service"),
         Ok(_) => warning(CHECK, "not synchronised by a time service", install),
-        // Without systemd, there is no way to tell whether another service does.
+        // Without systemd, there is no way to tell whether another service synchronises the clock.
         Err(_) => warning(CHECK, "cannot tell whether it is synchronised", install),
     }
 }

@@ -29,7 +29,8 @@ const MASTER_TIMEOUT: Duration = Duration::from_secs(3);
 
 const DAY_S: u64 = 24 * 3600;
 
-/// Certificates are renewed automatically long before this, so less time means renewal has failed.
+/// A certificate with less remaining validity, in seconds, counts as expiring soon. Certificates
+/// are renewed automatically long before this, so less time means that renewal has failed.
 const EXPIRES_SOON_S: u64 = 30 * DAY_S;
 
 /// Advice for a machine that is not a node yet.

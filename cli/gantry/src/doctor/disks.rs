@@ -14,23 +14,23 @@ use gantry_wire::ErrorChain;
 
 use super::{Host, display_path, failed, ok, warning};
 
-/// Number of flushes to measure. Fewer would be unreliable on a disk with a cache; more would take
-/// too long on a slow disk.
+/// Number of flushes to measure. Fewer flushes would give an unreliable result on a disk with a
+/// cache; more would take too long on a slow disk.
 const N_FLUSHES: usize = 32;
 
 /// Bytes written before each flush: about one Raft log entry.
 const FLUSHED_BYTES: usize = 4096;
 
-/// Every change of the cluster waits for a few flushes. Above this latency, users notice.
+/// The flush latency above which users notice: every change of the cluster waits for a few flushes.
 const FLUSH_SLOW: Duration = Duration::from_millis(20);
 
 /// Above this latency, Raft treats the node as dead and starts elections.
 const FLUSH_TOO_SLOW: Duration = Duration::from_millis(500);
 
-/// Enough for a few days of a small cluster's log and job history.
+/// Recommended free space: enough for a few days of a small cluster's log and job history.
 const SPACE_RECOMMENDED_BYTES: u64 = 1 << 30;
 
-/// Below this the log cannot be compacted.
+/// Required free space. With less, the log cannot be compacted.
 const SPACE_REQUIRED_BYTES: u64 = 100 << 20;
 
 /// Returns `path` if it is a directory, or else its nearest existing ancestor.

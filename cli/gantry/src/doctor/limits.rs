@@ -9,7 +9,8 @@ use gantry_wire::ErrorChain;
 
 use super::{ok, warning};
 
-/// Enough open files for a few hundred guests: three per guest, and two per command.
+/// The lowest acceptable limit on open files. It is enough for a few hundred guests: the daemon
+/// needs three files per guest, and two per command.
 const FILES_MIN: u64 = 4096;
 
 /// The value of `RLIM_INFINITY`.

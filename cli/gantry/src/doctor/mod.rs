@@ -29,7 +29,7 @@ type KvmProbe = fn(&Host) -> BoxFuture<'_, Result<(), ProbeError>>;
 
 /// The machine to check.
 pub(crate) struct Host {
-    /// `/`, except in tests.
+    /// The root directory: `/`, except in tests.
     root: PathBuf,
     runner: Arc<dyn CommandRunner>,
     state_dir: StateDir,

@@ -26,7 +26,7 @@ pub(super) struct RepairCandidate<'a> {
     /// `None` if the primary node does not report.
     pub(super) disk_health: Option<DiskHealth>,
     pub(super) should_run: bool,
-    /// A reinstall needs an OS, and disks with snapshots cannot be recreated.
+    /// Whether a reinstall is possible: it needs an OS and cannot recreate disks with snapshots.
     pub(super) can_reinstall: bool,
 }
 

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use crate::local_cluster::describe_with;
 use crate::output::error;
 
-/// A client is waiting, so after this time the search returns the best moves so far.
+/// The time after which the search returns the best moves so far, because a client is waiting.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
 
 struct Deadline(Instant);

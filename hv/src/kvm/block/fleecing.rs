@@ -42,6 +42,7 @@ const SCRATCH_TIMEOUT_SECONDS: u32 = 20;
 /// The unit in which the filter copies.
 const CLUSTER_BYTES: u64 = 64 << 10;
 
+/// The first major version of QEMU whose fleecing images may be read across cluster boundaries.
 /// QEMU 7 returns data from the live disk if a read begins in a cluster that the guest has
 /// overwritten and extends into an unchanged one (`findings/qemu-snapshot-access-live-data.sh`).
 /// QEMU 8 is untested and treated like 7.

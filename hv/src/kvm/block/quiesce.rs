@@ -114,7 +114,8 @@ impl Quiesce for KvmHypervisor {
                 Err(error) => return Err(error),
             }
             let thawed = self.thaw(instance).await;
-            // Even if the thaw failed: the operator is told, and later snapshots must not wait.
+            // Record the thaw even if it failed: the operator is told about the failure, and later
+            // snapshots must not wait.
             let record_thawed = async |guest: &AttachedGuest| {
                 self.update_record(guest, |record| record.disk_ops.is_frozen = false).await
             };

@@ -14,7 +14,8 @@ use serde_json::{Value, json};
 
 use super::{LaunchPlan, escape_commas};
 
-/// Fixed, because a migration cannot change the size. JSON may escape one byte as six.
+/// The size of the image. It is fixed, because a migration cannot change it, and it allows for JSON
+/// escaping one byte as six.
 const SEED_BYTES: usize = 8 * CLOUD_INIT_BYTES_MAX;
 
 /// The sector size of a CD.

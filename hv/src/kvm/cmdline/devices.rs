@@ -20,7 +20,7 @@ pub(crate) const DISKS_MAX: usize = 16;
 /// fixed by index, so that disks do not move when a device is added.
 pub(crate) const DISK_SLOTS_END: usize = 28;
 
-/// The root bus of q35 has no hotplug, so disks and NICs are behind this bridge.
+/// The PCI bridge for disks and NICs on q35, whose root bus has no hotplug.
 const Q35_BRIDGE: &str = "pcie-pci-bridge,id=pci.1,addr=0x1e";
 
 /// Returns the `-device` properties that put a disk or NIC into this PCI slot.

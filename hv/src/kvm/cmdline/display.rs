@@ -90,7 +90,7 @@ pub(crate) fn with_display(mut command: Command, plan: &LaunchPlan<'_>) -> Comma
     } else {
         with_spice(command, params, plan.display)
     };
-    // Even without a display: the boot loaders of published images expect a card.
+    // Add a card even without a display, because the boot loaders of published images expect one.
     let card = params.vga.unwrap_or(GraphicsCard::Std).as_str();
     command = command.args(["-vga", card]);
     if params.keymap.is_empty() { command } else { command.args(["-k", &params.keymap]) }

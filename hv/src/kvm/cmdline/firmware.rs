@@ -25,7 +25,7 @@ pub(crate) const STORE_BYTES: u64 = 540_672;
 /// The offset and value of a firmware volume's signature.
 const SIGNATURE: (usize, &[u8]) = (0x28, b"_FVH");
 
-/// The header of a new store is written last, because it contains the signature.
+/// The size of a store's header. A new store's header is written last, as it has the signature.
 const HEADER_BYTES: usize = 4096;
 
 /// The last bytes of UEFI's global variable GUID, followed by the name of the platform key.

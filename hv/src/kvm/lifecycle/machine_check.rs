@@ -21,7 +21,8 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
 /// Limit on cached successful checks. A cluster has only a handful of different machines.
 const CACHED_MACHINES_MAX: usize = 256;
 
-/// QEMU creates the machine, executes nothing, and reads `quit` from its monitor.
+/// The shell command for the check. QEMU creates the machine, executes nothing, and reads `quit`
+/// from its monitor.
 const SCRIPT: &str = r#"echo quit | exec "$0" "$@""#;
 
 impl KvmHypervisor {

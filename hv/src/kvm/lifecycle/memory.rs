@@ -20,7 +20,8 @@ use crate::kvm::cmdline::memory::{DIMMS_MAX, dimm};
 use crate::kvm::hypervisor::KvmHypervisor;
 use crate::kvm::qmp::machine::{DeviceAdd, ObjectAdd, ObjectDel, QueryBalloon};
 
-/// Linux only uses added memory in whole blocks of this size, and often of 2 GiB on large guests.
+/// DIMM sizes are multiples of this. Linux only uses added memory in whole blocks of this size, and
+/// often of 2 GiB on large guests.
 const DIMM_UNIT: MiB = MiB(128);
 
 /// How long the balloon may make no progress. A lower value gives up on a guest that has to swap

@@ -28,7 +28,7 @@ const PROBE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long `qemu --version` may take.
 const VERSION_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// SeaBIOS refuses to boot from a smaller disk.
+/// The size of the probe guest's disk. SeaBIOS refuses to boot from a smaller one.
 const PROBE_DISK_BYTES: u64 = 1024 * 1024;
 
 /// The Debian package that contains QEMU.

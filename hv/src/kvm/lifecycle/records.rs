@@ -44,7 +44,8 @@ pub struct GuestRecord {
     pub paused: bool,
     /// Whether the guest receives an incoming migration instead of booting.
     pub incoming: bool,
-    /// A secret that identifies QEMU's process. Its arguments cannot, as any user can copy them.
+    /// A secret that identifies QEMU's process. Its arguments cannot identify it, because any user
+    /// can copy them.
     pub marker: Uuid,
     /// The privileges that QEMU has dropped.
     pub isolation: Isolation,
@@ -310,7 +311,8 @@ impl RunDir {
         remove_all(self.path())
     }
 
-    /// Does not sync: the exit record overrides these files, and the next start removes them again.
+    /// Removes the guest's runtime files without syncing: the exit record overrides these files,
+    /// and the next start removes them again.
     fn remove_volatile(&self) -> Result<(), HvError> {
         let sockets = [
             self.qmp_socket(),

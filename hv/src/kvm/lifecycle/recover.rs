@@ -56,8 +56,9 @@ impl KvmHypervisor {
         Ok(outcome_without_guest(spec.epoch, ended.map(|ended| (ended.epoch, ended.executed))))
     }
 
-    /// QEMU keeps no trace of a reset, so it is recorded before it is sent and after QEMU has
-    /// replied. The outcome is unknown only for the few milliseconds in between.
+    /// Recovers the outcome of a reset. QEMU keeps no trace of a reset, so it is recorded before it
+    /// is sent and after QEMU has replied. The outcome is unknown only for the few milliseconds in
+    /// between.
     async fn recover_reboot(&self, reboot: &InstanceReboot) -> Result<Recovery, HvError> {
         let instance = reboot.instance;
         if self.is_running(instance).await? {

@@ -418,7 +418,7 @@ impl Watcher {
     async fn handle_exit(self) {
         let taps = NicSetup { runner: &*self.runner, script: None };
         if let Err(error) = taps.remove_taps(&self.shared.record().spec.nics).await {
-            // The next start of the guest removes them.
+            // The next start of the guest removes the taps.
             tracing::warn!(
                 instance = %self.shared.record().spec.name,
                 %error,

@@ -4,7 +4,8 @@ use std::path::Path;
 
 use serde::Serialize;
 
-/// An option that is `None` is inherited from the parent node, or has QEMU's default.
+/// The options of a block node. An option that is `None` is inherited from the parent node, or has
+/// QEMU's default.
 #[derive(Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) struct Blockdev {
@@ -51,7 +52,8 @@ impl Blockdev {
     }
 }
 
-/// `file`, `target` and `backing` are the names of other nodes.
+/// The driver of a block node, with its options. `file`, `target` and `backing` are the names of
+/// other nodes.
 #[derive(Serialize)]
 #[serde(tag = "driver", rename_all = "kebab-case", rename_all_fields = "kebab-case")]
 pub(crate) enum BlockDriver {

@@ -86,7 +86,7 @@ pub(crate) struct ObjectDel<'a> {
 #[derive(Serialize)]
 pub(crate) struct QmpCapabilities;
 
-/// Only for properties that are strings.
+/// Reads a QOM property. Only string properties are supported.
 #[derive(Serialize)]
 pub(crate) struct QomGet<'a> {
     pub(crate) path: &'a str,
@@ -142,7 +142,7 @@ pub(crate) struct SystemPowerdown;
 #[derive(Serialize)]
 pub(crate) struct SystemReset;
 
-/// Each kind of device has its own properties, which QEMU's schema does not list.
+/// The properties of a device or netdev. Each kind has its own, which QEMU's schema does not list.
 pub(crate) type Properties = BTreeMap<String, Property>;
 
 #[derive(Serialize)]
@@ -251,7 +251,7 @@ pub(crate) enum RunState {
     Shutdown,
     Suspended,
     Watchdog,
-    /// From a newer QEMU.
+    /// A state that only a newer QEMU knows.
     #[serde(untagged)]
     Other(String),
 }

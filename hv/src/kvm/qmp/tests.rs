@@ -7,7 +7,7 @@ use tokio::net::UnixListener;
 
 use super::*;
 
-/// Long enough that only a failing test reaches it.
+/// The timeout for QMP operations, long enough that only a failing test reaches it.
 const TIMEOUT: Duration = Duration::from_secs(120);
 const GREETING: &str = r#"{"QMP": {"version": {"qemu": {"major": 99}}, "capabilities": ["new"]}}"#;
 

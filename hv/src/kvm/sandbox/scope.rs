@@ -25,12 +25,13 @@ const SYSTEMD_RUNTIME_DIR: &str = "/run/systemd/system";
 /// The program that creates scopes.
 const SYSTEMD_RUN: &str = "/usr/bin/systemd-run";
 
-/// QEMU exits, and its guest with it, if it cannot create a thread for its disks. A unit's default
-/// task limit is a share of the kernel's, which is low on a small machine.
+/// The scope property that lifts the task limit. A unit's default limit is a share of the kernel's,
+/// which is low on a small machine. QEMU exits, and its guest with it, if it cannot create a thread
+/// for its disks.
 const UNLIMITED_TASKS: &str = "TasksMax=infinity";
 
-/// At system shutdown the daemon must be stopped first, so that it can shut the guests down.
-/// systemd stops units in the reverse of their start order.
+/// The scope property that stops the daemon first at system shutdown, so that it can shut the
+/// guests down. systemd stops units in the reverse of their start order.
 const STOP_ORDER: &str = "Before=gantry.service";
 
 /// The slice of all guests, so that they can be limited together.

@@ -130,7 +130,7 @@ fn a_lost_device_is_repaired_although_an_idle_replica_is_on_it() {
 fn a_failover_waits_until_drbd_has_noticed_the_power_loss() {
     let mut pair = ReplicaPair::new();
     let block = pair.write(2).expect("all is well");
-    // Longer than the next two commands take.
+    // Set a ping timeout that is longer than the next two commands take.
     let endpoints = "$(drbdsetup show | awk '/address/ { print $3 }' | tr -d ';' | tac)";
     pair.node(3).run(&format!("drbdsetup net-options {endpoints} --ping-timeout=200"));
 

@@ -60,7 +60,7 @@ impl ReplicaPair {
     pub(super) fn write(&mut self, node: usize) -> Option<u32> {
         self.n_writes += 1;
         let number = self.n_writes;
-        // In the background, because a suspended write cannot be interrupted.
+        // Write in the background, because a suspended write cannot be interrupted.
         let script = format!(
             "{{ set +e; echo block-{number} | dd of=$(echo /dev/drbd[0-9]*) bs=512 seek={number} \
              conv=sync,nocreat,fsync oflag=direct; echo $? >/tmp/{number}; }} &>/dev/null &

@@ -137,7 +137,7 @@ impl Round<'_> {
     fn end_outage(&mut self) {
         self.bring_back(2);
         self.bring_back(3);
-        // An impatient operator. Gantry must refuse this if it would lose a write.
+        // Simulate an impatient operator. Gantry must refuse the command if it would lose a write.
         match self.rng.u8(..8) {
             0 => drop(self.try_run_on(1, "gantry instance replace-disks --on-secondary web1")),
             1 => drop(self.try_run_on(1, "gantry instance replace-disks --on-primary web1")),

@@ -32,16 +32,18 @@ use crate::{GatewayError, Options, sha256};
 /// Browsers accept a cookie with the `__Host-` prefix only over HTTPS and only for this exact host.
 pub(crate) const SESSION_COOKIE: &str = "__Host-gantry";
 
-/// One working day. A higher value leaves a forgotten browser logged in for longer.
+/// How long a session lasts: one working day. A higher value leaves a forgotten browser logged in
+/// for longer.
 const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 3_600);
 
-/// Sessions per user. A further login ends the user's oldest session.
+/// The maximum number of sessions per user. A further login ends the user's oldest session.
 const SESSIONS_MAX: usize = 64;
 
 /// Size of the cache of verified passwords and tokens. The cache is cleared when it is full.
 const VERIFIED_MAX: usize = 10_000;
 
-/// Each Argon2 hash takes 19 MiB and a CPU, and each request to the OIDC provider takes a socket.
+/// The maximum number of concurrent password or token checks. Each Argon2 hash takes 19 MiB and a
+/// CPU, and each request to the OIDC provider takes a socket.
 const CONCURRENT_VERIFICATIONS_MAX: usize = 2;
 
 /// How often an open stream checks that its user still has the required rights.
@@ -100,7 +102,8 @@ pub(crate) struct Access {
     /// Verified logins, keyed by the hash of the credentials.
     verified: Mutex<HashMap<[u8; 32], Caller>>,
     password_verifications: Arc<Semaphore>,
-    /// Separate from passwords, so that a hanging OIDC provider cannot block local users.
+    /// Limits token checks separately from password checks, so that a hanging OIDC provider cannot
+    /// block local users.
     token_verifications: Arc<Semaphore>,
     /// Hashes of credentials that await verification and are already counted as a guess.
     pending: Mutex<HashSet<[u8; 32]>>,

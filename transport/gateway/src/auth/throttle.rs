@@ -7,8 +7,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// Limit for keys whose bucket is not full. Further keys are rejected, because evicting a key
-/// would let an attacker reset its limit.
+/// The maximum number of keys whose bucket is not full. Further keys are rejected, because evicting
+/// a key would let an attacker reset its limit.
 const KEYS_MAX: usize = 100_000;
 
 /// Allows `burst` events at once, and then one event per `interval`.

@@ -78,8 +78,8 @@ fn split_line(line: &str) -> Option<[&str; 3]> {
 }
 
 impl Users {
-    /// Skips invalid lines. Rejecting the file would keep the old one in force, including users
-    /// who were just removed.
+    /// Parses the file and skips invalid lines. Rejecting the file would keep the old file in
+    /// force, including users who were just removed.
     fn parse(text: &str) -> (Self, Vec<String>) {
         let mut users = Self::default();
         let mut problems = Vec::new();

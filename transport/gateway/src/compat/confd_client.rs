@@ -11,7 +11,8 @@ use tokio::time::timeout;
 
 use super::confd::{DATAGRAM_BYTES_MAX, sign_message, verify_message};
 
-/// Datagrams can get lost, so a query is repeated. The total time equals Ganeti's timeout.
+/// How many times a query is sent, because datagrams can get lost. The total time equals Ganeti's
+/// timeout.
 const ATTEMPTS_MAX: u32 = 5;
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 

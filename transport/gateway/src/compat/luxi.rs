@@ -27,13 +27,14 @@ use crate::{Gateway, GatewayError, files};
 /// The byte that terminates each message (ETX).
 const MESSAGE_END: u8 = 3;
 
-/// Enough for a few thousand jobs.
+/// The maximum size of a message. It is enough for a few thousand jobs.
 const MESSAGE_BYTES_MAX: u64 = 16 << 20;
 
-/// Each running command uses one connection. Further connections wait for a free permit.
+/// The maximum number of connections. Each running command uses one, and further connections wait
+/// for a free permit.
 const CONNECTIONS_MAX: usize = 256;
 
-/// A command may wait this long for user input between two messages.
+/// How long a connection may be idle. A command may wait for user input between two messages.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 /// The socket is made accessible to this group, whose members have full access anyway.

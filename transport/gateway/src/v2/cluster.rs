@@ -10,8 +10,8 @@ use crate::call::Call;
 use crate::response::{ApiError, ApiResult, python_json};
 use crate::tables::{self, items, text};
 
-/// Listing OS definitions runs a job on all nodes, and anyone may request it. A higher value
-/// delays showing a newly installed definition.
+/// How long the list of OS definitions is cached. Listing them runs a job on all nodes, and anyone
+/// may request it. A higher value delays showing a newly installed definition.
 const OS_CACHE_TTL: Duration = Duration::from_secs(2);
 
 const OS_FIELDS: [&str; 8] =

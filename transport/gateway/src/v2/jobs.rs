@@ -14,7 +14,7 @@ use crate::submit::body_fields;
 use crate::v3::jobs::visible_job;
 use crate::{response, tables};
 
-/// As in Ganeti.
+/// How long a request waits for a job to change, as in Ganeti.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) async fn show(call: Call) -> ApiResult {

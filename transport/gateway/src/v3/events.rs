@@ -29,7 +29,8 @@ use crate::{Gateway, response};
 /// The delay between polls. A lower value wakes every stream more often while the cluster is busy.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Events buffered for lagging streams. Streams that lag further query the master themselves.
+/// The maximum number of events that are buffered for lagging streams. Streams that lag further
+/// query the master themselves.
 const BUFFERED_EVENTS_MAX: usize = 10_000;
 
 /// Limit for unfinished jobs in a cursor that is parsed from an event ID.

@@ -228,7 +228,7 @@ async fn poll_while_followed(
                 return;
             }
         }
-        // Otherwise a job with many short steps would be read after every step.
+        // Without this delay, a job with many short steps would be read after every step.
         tokio::time::sleep(POLL_INTERVAL / 10).await;
     }
 }

@@ -13,7 +13,7 @@ use crate::call::Call;
 use crate::response::{ApiError, ApiResult};
 use crate::tables::{self, equals, lenient, table_query, text};
 
-/// A higher limit would allow pages of several megabytes.
+/// The maximum number of rows in a page. A higher limit would allow pages of several megabytes.
 const LIMIT_MAX: u64 = 1_000;
 
 /// Limit for words in a search. The master compiles a pattern for each word.

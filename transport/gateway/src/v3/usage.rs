@@ -14,11 +14,12 @@ use crate::call::Call;
 use crate::response::{ApiError, ApiResult};
 use crate::tables::{self, format_time, items, text};
 
-/// Nodes measure every 30 s, so querying them more often gains little.
+/// How long measurements are cached. Nodes measure every 30 s, so querying them more often gains
+/// little.
 const CACHE_TTL: Duration = Duration::from_secs(5);
 
-/// With a lower value, hanging nodes delay a large cluster's response. A higher value saturates the
-/// connection to the daemon.
+/// How many nodes are queried at once. With a lower value, hanging nodes delay a large cluster's
+/// response. A higher value saturates the connection to the daemon.
 const CONCURRENT_NODES_MAX: usize = 64;
 
 /// A node's query row, and its measurements if it responds.

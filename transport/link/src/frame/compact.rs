@@ -29,9 +29,9 @@ use gantry_wire::{
 };
 use uuid::Uuid;
 
-/// Slots per stream, for paths and for names. Up to this many active receivers cost a few bytes per
-/// message; beyond that, strings are resent. A hostile peer can make us hold this many strings of
-/// [`gantry_wire::PATH_BYTES_MAX`] bytes per stream.
+/// The number of slots per stream, for paths and for names. Up to this many active receivers cost a
+/// few bytes per message; beyond that, strings are resent. A hostile peer can make us hold this
+/// many strings of [`gantry_wire::PATH_BYTES_MAX`] bytes per stream.
 const SLOTS_MAX: usize = 1024;
 
 const NEW_PATH: u8 = 1;

@@ -245,7 +245,7 @@ pub(crate) fn append_reply_bounded(
     }
 }
 
-/// The size of a reply's kind and ID.
+/// The maximum size of a reply's kind and ID.
 const REPLY_OVERHEAD_BYTES_MAX: usize = 11;
 
 /// Encodes the frames of one stream.

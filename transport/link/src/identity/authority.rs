@@ -25,9 +25,9 @@ use super::{ClusterUuid, Credentials, Fingerprint, IdentityError, NodeKey, PeerN
 /// forgot to rotate; a longer time would keep a leaked key useful.
 pub const AUTHORITY_LIFETIME_DAYS: u64 = 3650;
 
-/// The validity of all other certificates. They are renewed automatically after two thirds of it,
-/// so a node can be off for at least four months and still rejoin automatically. A shorter time
-/// would force such nodes to join again; a longer time would keep a stolen key useful.
+/// The validity of all other certificates. They are renewed automatically after two thirds of this
+/// time, so a node can be off for at least four months and still rejoin automatically. A shorter
+/// time would force such nodes to join again; a longer time would keep a stolen key useful.
 pub const LEAF_LIFETIME_DAYS: u64 = 365;
 
 /// How far a certificate's validity is backdated. A node's clock may be behind the leader's until

@@ -18,7 +18,7 @@ use crate::log_throttle::LogThrottle;
 /// submissions wait for each other; a higher one lets local users take more of the daemon's memory.
 pub(super) const LARGE_FRAMES_MAX: usize = 4;
 
-/// Maximum number of large frames per user. Below the total, so one user cannot block the others.
+/// Maximum number of large frames per user. It is below the total, so one user cannot block others.
 const LARGE_FRAMES_PER_USER_MAX: usize = LARGE_FRAMES_MAX / 2;
 
 /// Bytes of an incomplete frame that a connection may buffer without a permit. A lower limit makes

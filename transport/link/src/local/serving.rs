@@ -124,7 +124,8 @@ async fn answer_hello(
     let reply = Frame::HelloReply(reply).to_bytes().expect("a reply is small");
     write.write_all(&reply).await?;
     let peer = Peer {
-        // Derived here rather than taken from the hello, so that a command cannot pose as a node.
+        // The id is derived here rather than taken from the hello, so that a command cannot pose as
+        // a node.
         node: derived_node_id(Some(b"local"), hello.boot),
         role,
         boot: hello.boot,

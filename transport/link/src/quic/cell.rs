@@ -51,7 +51,8 @@ struct PeerState {
     /// The last boot whose connection ended, and the highest certainty reported for it.
     last_down: Option<(BootId, Certainty)>,
     dialing: bool,
-    /// Keep dialing until then even if nothing is queued, to learn whether a lost peer is alive.
+    /// The time until which dialing continues even if nothing is queued, to learn whether a lost
+    /// peer is alive.
     probe_until: Option<Instant>,
     last_failure: Option<String>,
     /// If set, no more messages are accepted for sending.

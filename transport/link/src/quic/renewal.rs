@@ -159,9 +159,9 @@ impl Hub {
             .is_some_and(|valid_from| certificate.revision < *valid_from)
     }
 
-    /// Checks whether a renewal or revocation during the handshake has invalidated a connection.
-    /// Call this after registering the connection, so that later renewals see it. `handshake_tls`
-    /// holds the settings that the handshake used. Returns the close code and message if so.
+    /// Checks whether a renewal or revocation during the handshake has invalidated a connection,
+    /// and returns the close code and message if so. Call this after registering the connection, so
+    /// that later renewals see it. `handshake_tls` holds the settings that the handshake used.
     pub(super) fn recheck_credentials(
         &self,
         connection: &Connection,

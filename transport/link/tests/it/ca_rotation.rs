@@ -160,7 +160,7 @@ async fn old_ca_is_trusted_only_for_pending_nodes() {
     let master = rotation.start_rotated_node(&[1]);
     let other = rotation.start_stale_node(2, &master);
     other.ask(QuicFixture::node_id(0), envelope("/echo", "x", 700)).await.expect_err("not pending");
-    // It is not trusted for an operator, even one with a pending node's id.
+    // The old CA is not trusted for an operator, even for one with a pending node's id.
     let admin = rotation.fixture.issue(Role::Admin, QuicFixture::node_id(1));
     let admin = LinkIdentity::certified(admin);
     let command = QuicLink::client(admin, new_boot(), Recorder::new()).expect("starts");

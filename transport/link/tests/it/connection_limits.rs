@@ -57,7 +57,7 @@ async fn half_open_connections_do_not_lock_out_a_node() {
         let node = fixture.start_node(1, Recorder::new());
         ours.add_peer(node.this_node(), vec![node.local_addr()]);
         node.add_peer(ours.this_node(), vec![ours.local_addr()]);
-        // These never send a hello. The ones beyond this machine's share wait for a slot.
+        // These connections never send a hello. Those beyond this machine's share wait for a slot.
         let dial = |_| raw::connect(&endpoint, ours.local_addr());
         let mut waiting: FuturesUnordered<_> = (0..12).map(dial).collect();
         let crowd: Vec<_> = waiting.by_ref().take(4).collect().await;

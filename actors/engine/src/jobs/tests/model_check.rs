@@ -8,9 +8,9 @@
 //! message, and it would lose both.
 //!
 //! A takeover loses everything but the log. The new leader restores its lock table from the log and
-//! places every job again. Messages that the old leader's actors were sending (a node call, a log
-//! entry or a lock request) stay in flight and arrive at any later time, or never. Their fencing
-//! tokens, the master term and the attempt, get them rejected.
+//! restarts every job. Messages that the old leader's actors were sending (a node call, a log entry
+//! or a lock request) stay in flight and arrive at any later time, or never. They are rejected
+//! because of their fencing tokens: the master term and the attempt.
 //!
 //! A check that finds nothing proves little, so `guards` repeats it with one safeguard removed at a
 //! time and expects a violation.
@@ -144,7 +144,7 @@ impl Hash for ModelState {
 
 impl PartialEq for ModelState {
     fn eq(&self, other: &Self) -> bool {
-        // The opaque values of `essence` cannot be compared, so compare the same parts one by one.
+        // The opaque values of `state_key` cannot be compared, so compare its parts one by one.
         self.log.jobs == other.log.jobs
             && self.log.locks == other.log.locks
             && self.table == other.table
@@ -382,7 +382,7 @@ impl ModelState {
         self.late = self.in_flight_messages(sender);
         self.apply(Command::TakeOver { node: node_id(1) });
         self.table = LockTable::default();
-        // Restore all locks first and then place the jobs, as the lock and cluster actors do.
+        // Restore all locks first and then restart the jobs, as the lock and cluster actors do.
         let held: Vec<_> = self.log.locks.iter().map(|(job, held)| (*job, held.to_vec())).collect();
         for (job, held) in held {
             let attempt = self.attempt(index(job));

@@ -252,7 +252,7 @@ fn a_new_leader_resumes_started_jobs_first_and_ignores_the_limit() {
     for job in &begun {
         queue.log.apply_facts(JobId(*job), vec![began(0)]);
     }
-    // If these took all slots, they might wait for the locks of jobs that never get one.
+    // If these jobs took all slots, they might wait for locks held by jobs that never get a slot.
     let high_priority: Vec<u64> = (0..3).map(|_| queue.submit(with_priority(-20))).collect();
     queue.take_over();
     assert_eq!(queue.next(2), begun);

@@ -75,7 +75,8 @@ fn dry_run_does_not_abandon_a_node() {
     }
 }
 
-/// A job without the node's lock does not block the marking, and may only check afterwards.
+/// A job that does not hold the node's lock cannot delay marking the node offline, so it may first
+/// check after that has happened.
 #[test]
 fn node_stays_abandoned_after_it_is_marked_offline() {
     let mut state = Log::new().state;

@@ -14,7 +14,7 @@ use crate::units::MiB;
 pub const PORT_FIRST: u16 = 11_000;
 /// The last port of that range.
 pub const PORT_LAST: u16 = 14_999;
-/// Replication uses ports up to this one when the normal range is full. Linux assigns higher ports
+/// The last port that replication may use when the normal range is full. Linux assigns higher ports
 /// to outgoing connections.
 pub const PORT_SPARE_LAST: u16 = 32_767;
 

@@ -105,7 +105,7 @@ fn every_field_of_every_opcode_refuses_a_value_of_another_type() {
                     let joined = *named == "OP_ID" || *named == "kind";
                     assert!(named == field || joined, "{field}: {error}");
                 }
-                // A list of objects has the right type there, and its element is refused.
+                // For this field, a list of objects has the right type, and its element is refused.
                 _ if field == "instances" && document["OP_ID"] == "OP_INSTANCE_MULTI_ALLOC" => {}
                 other => panic!("{field}: {other}"),
             }

@@ -17,7 +17,7 @@ use crate::units::Millis;
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NodeBackup {
-    /// The unique id of the task. An earlier job that did the same had a different id.
+    /// The unique id of the task. It differs even from that of an identical task of an earlier job.
     pub task_id: Uuid,
     pub repository: Box<Repository>,
     pub action: BackupAction,

@@ -41,7 +41,8 @@ done
 timeout -k 10 "$2" /bin/sh -c "$1"
 echo $? >"$3.new" && sync "$3.new" && mv "$3.new" "$3" && sync "${3%/*}""#;
 
-/// Only the tail of the output is returned, because it explains a failure. The file has the rest.
+/// How much of the end of the output is returned. The end explains a failure, and the output file
+/// has the rest.
 const OUTPUT_BYTES_MAX: u64 = 16 * 1024;
 
 /// How long run directories are kept. No maintenance stays unfinished for this long.

@@ -28,7 +28,7 @@ use crate::storage::images::ImageFiles;
 
 const ERROR_CONTEXT: &str = "reach the guest";
 
-/// Limit for the firmware's disks, which are read into memory. They have only a few MiB.
+/// Size limit for the firmware's disks, which are read into memory. They have only a few MiB.
 const FIRMWARE_BYTES_MAX: u64 = 64 << 20;
 
 fn to_failure(fault: Fault) -> Failure {

@@ -109,7 +109,7 @@ impl CallHandler for DiskChangeReplica {
             let attempted = format!("{verb} {}", disk_label(&self.disk));
             if self.change == ReplicaChange::Confirm {
                 // A replica whose storage has failed has written everything to its peer, so it
-                // passes.
+                // passes this check.
                 let trouble = state(env, &self.disk, &attempted).await?.trouble;
                 let Some(trouble) =
                     trouble.filter(|trouble| *trouble != ReplicaProblem::StorageFailed)

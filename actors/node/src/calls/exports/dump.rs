@@ -41,13 +41,13 @@ use crate::env::NodeEnv;
 use crate::faults::disk_fault;
 use crate::tables::grants::DumpFile;
 
-/// Longer than any dump takes. The call's timeout ends a dump that stalls.
+/// The deadline of a dump, longer than any dump takes. The call's timeout ends a dump that stalls.
 pub(crate) const DUMP_TIMEOUT: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
 /// How long the other node may take to report why it stopped reading.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Longer than any error message.
+/// Size limit for the status message, which is longer than any error message.
 const STATUS_BYTES_MAX: usize = 4096;
 
 /// Terminates the status message.
@@ -87,7 +87,8 @@ impl From<ShutdownDeadline> for TransferControl<'_> {
 }
 
 impl<'a> TransferControl<'a> {
-    /// For the serving node, which has no call. The transfer ends with the stream.
+    /// Creates the control for the serving node, which has no call. Its transfer ends with the
+    /// stream.
     pub(crate) fn without_call() -> Self {
         Self(DUMP_TIMEOUT.into(), None)
     }

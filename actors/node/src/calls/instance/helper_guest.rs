@@ -35,7 +35,7 @@ const ERROR_CONTEXT: &str = "run the helper guest";
 /// How often the guest is checked. A higher value delays cancellation.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Packing is quick, because an OS definition has only a few files.
+/// Timeout for packing the OS definition, which has only a few files.
 const PACK_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 fn image_files(env: &NodeEnv, spec: &GuestSpec) -> ImageFiles {

@@ -43,7 +43,7 @@ const PENDING_CHUNKS_MAX: usize = 16;
 const RETRIES_MAX: usize = 15;
 const RETRY_INTERVAL: Duration = Duration::from_millis(150);
 
-/// How long the guest stays paused if a storage or a node does not answer.
+/// The longest time for which the guest stays paused if a storage or a node does not answer.
 const PAUSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Debug, thiserror::Error)]

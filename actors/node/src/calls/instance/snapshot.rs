@@ -23,7 +23,7 @@ use crate::calls::{CallHandler, disk};
 use crate::env::NodeEnv;
 use crate::faults::{disk_fault, guest_fault};
 
-/// Longer than any copy takes. The call's timeout ends a copy that stalls.
+/// The deadline of a copy, longer than any copy takes. The call's timeout ends a copy that stalls.
 const COPY_TIMEOUT: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
 const TAKE: &str = "take the snapshot";

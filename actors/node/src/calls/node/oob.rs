@@ -12,8 +12,8 @@ use gantry_model::rpc::calls::{CallOutcome, CallWithAnswer, NodeOob, Recovery};
 use crate::calls::CallHandler;
 use crate::env::NodeEnv;
 
-/// How long the helper may take to report the power status during a recovery. Below the recovery's
-/// own timeout, so that the reported error is the helper's.
+/// How long the helper may take to report the power status during a recovery. This is less than the
+/// recovery's own timeout, so that the helper's error is the one that gets reported.
 const POWER_STATUS_TIMEOUT: Duration = Duration::from_secs(50);
 
 impl CallHandler for NodeOob {

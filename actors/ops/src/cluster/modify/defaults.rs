@@ -98,7 +98,8 @@ fn change_policy(
     if let Some(allowed) = &change.disk_templates {
         check_templates(new, allowed)?;
     } else if let Some(enabled) = &op.enabled_disk_templates {
-        // The policy allows a newly enabled template; templates that it forbade stay forbidden.
+        // The policy allows a newly enabled template. Templates that the old policy forbade stay
+        // forbidden.
         let is_allowed = |template| {
             old.policy.disk_templates.contains(template)
                 || !old.enabled_disk_templates.contains(template)

@@ -29,8 +29,8 @@ pub(crate) fn check_new_image(changes: &BTreeMap<String, String>) -> Result<(), 
     }
 }
 
-/// Returns the private parameters after a change. A removal also counts if it is given among the
-/// public parameters.
+/// Returns the private parameters after a change. A private parameter is also removed if its
+/// removal is requested among the public parameters.
 pub(crate) fn apply_private_changes<'a>(
     old: &PrivateParams,
     public: impl Iterator<Item = (&'a String, &'a String)>,

@@ -478,8 +478,9 @@ fn may_remove_old(
     Ok(obstacle.is_none())
 }
 
-/// Refers to `gnt-cluster verify` instead of naming the removal command, because only `verify`
-/// knows whether the replicas are still needed.
+/// The end of the message about replicas that stay on the old node. It refers to
+/// `gnt-cluster verify` instead of naming the removal command, because only `verify` knows whether
+/// the replicas are still needed.
 pub(crate) const KEEPS_REPLICAS: &str =
     "keeps its replicas; `gnt-cluster verify` says when they can be removed";
 

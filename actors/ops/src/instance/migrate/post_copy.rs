@@ -14,7 +14,8 @@ use crate::steps::live_copy::report_after;
 use crate::steps::relocation::StepBuilder;
 
 /// Returns how long the next call waits before it reports. If the target node's daemon restarts, it
-/// learns which node to expect only between two calls, and the source gives up after two minutes.
+/// learns which node to expect only between two calls. The source gives up after two minutes, so a
+/// call must return sooner.
 fn rest_report_after(n_reports: usize) -> Millis {
     Millis(if n_reports < 60 { 2_000 } else { 60_000 })
 }

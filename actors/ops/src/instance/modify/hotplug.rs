@@ -57,7 +57,8 @@ pub(super) fn plan_changes(plan: &Plan, state: &ClusterState) -> Result<Vec<Hotp
     if let HvParams::Kvm(params) = &old.hvparams {
         let mut add =
             |name: &str, change| plugs.push(HotplugChange { device: name.to_owned(), change });
-        // Only the node knows the limits that the guest was started with, so it reports violations.
+        // Only the node knows the limits that the guest was started with, so the node reports a
+        // request that exceeds them.
         if plan.touches("be/vcpus") && params.max_vcpus > 0 && plan.running_vcpus < new.vcpus {
             add("be/vcpus", Hotplug::Vcpus(new.vcpus));
         }

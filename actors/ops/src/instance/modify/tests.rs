@@ -208,7 +208,7 @@ fn a_volume_stays_in_place_when_it_gains_or_loses_its_replica() {
     let data = |fixture: &Fixture| fixture.instance().disks[0].location.to_string();
     let volume = data(&fixture);
     let disk = fixture.instance().disks[0].uuid;
-    // LVM has rounded it up, and the guest may have written to the end.
+    // LVM has rounded the disk up, and the guest may have written up to its end.
     fixture.nodes.sizes.insert((node_id(2), disk), gantry_model::units::MiB(1028));
     fixture.run(convert(DiskTemplate::Drbd));
     assert_eq!((data(&fixture), fixture.instance().disks[0].size.0), (volume.clone(), 1028));

@@ -114,7 +114,7 @@ impl<'a> NodeDescriber<'a> {
                 ("total_spindles", json!(spindles.unwrap_or_default().total)),
                 ("free_spindles", json!(spindles.unwrap_or_default().free)),
                 ("total_cpus", json!(info.cpus)),
-                // Unlike Ganeti, whose allocators count all of them as used by the node itself.
+                // Unlike Ganeti, whose allocators count all CPUs as used by the node itself.
                 ("reserved_cpus", json!(0)),
                 ("i_pri_memory", json!(self.maxmem_mib.get(&node.uuid).unwrap_or(&0))),
                 ("i_pri_up_memory", json!(self.committed.total(node.uuid))),

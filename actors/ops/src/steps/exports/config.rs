@@ -1,7 +1,8 @@
 //! Converts an instance to the `config.ini` of an export, and back.
 //!
-//! Ganeti rejects parameters that it does not know. Hypervisor parameters that are at their
-//! defaults, as those new in Gantry usually are, therefore go into a section that Ganeti ignores.
+//! Ganeti rejects parameters that it does not know. Hypervisor parameters that have their default
+//! values therefore go into a section that Ganeti ignores. That usually covers the parameters that
+//! only Gantry has.
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::disks::DiskKind;
@@ -111,7 +112,7 @@ fn add_devices(
             ("mac", nic.mac.clone()),
             ("ip", or_none(nic.ip)),
             ("name", or_none(nic.name.as_ref())),
-            // By name, because another cluster does not know the UUID.
+            // The network is given by name, because another cluster does not know its UUID.
             ("network", or_none(network.map(|network| &network.name))),
             ("mode", params.mode.to_string()),
             ("link", params.link),

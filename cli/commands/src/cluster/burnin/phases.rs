@@ -19,7 +19,7 @@ pub(super) struct Setup {
     pub(super) hvparams: Value,
     pub(super) osparams: Value,
     pub(super) ext_params: Value,
-    /// Routed interfaces need an address each.
+    /// Whether interfaces are routed, in which case each needs an IP address.
     pub(super) is_routed: bool,
 }
 

@@ -13,7 +13,7 @@ use gantry_model::config::{
 };
 use gantry_model::opcodes::PARAMETER_DEFAULT;
 
-/// What instances may be like.
+/// Options that change the instance policy of a cluster.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(in crate::cluster) struct PolicyChangeArgs {
     /// Smallest and largest allowed instance, as min:KEY=VALUE,.../max:KEY=VALUE,... pairs

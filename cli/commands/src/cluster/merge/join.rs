@@ -19,7 +19,8 @@ use tokio::time::{Instant, sleep};
 
 use super::{Args, Restart};
 
-/// Longer than the two minutes for which a joining node waits for the cluster lock.
+/// How long a node may take to join. It exceeds the two minutes for which a joining node waits for
+/// the cluster lock.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(140);
 const TOKEN_LIFETIME: Millis = Millis(600_000);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

@@ -16,9 +16,9 @@ use serde::Deserialize;
 
 use super::progress::RollingNode;
 
-/// Tags an instance that was migrated for maintenance. The id of its original node follows.
+/// Tag prefix for an instance that was migrated for maintenance, followed by its old node's id.
 const MOVED_TAG: &str = "gantry:maintain:moved:";
-/// Tags an instance that was stopped for maintenance. The id of its node follows.
+/// Tag prefix for an instance that was stopped for maintenance, followed by its node's id.
 const STOPPED_TAG: &str = "gantry:maintain:stopped:";
 
 #[derive(Deserialize)]

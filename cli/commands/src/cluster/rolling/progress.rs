@@ -15,9 +15,9 @@ use uuid::Uuid;
 
 /// The prefix of all node tags that a rolling task sets.
 const PREFIX: &str = "gantry:maintain:";
-/// Followed by a [`PendingTask`].
+/// The prefix of the tag that holds a [`PendingTask`].
 const TASK_TAG: &str = "gantry:maintain:todo:";
-/// Followed by a [`Position`].
+/// The prefix of the tag that holds a [`Position`].
 const POSITION_TAG: &str = "gantry:maintain:at:";
 
 #[derive(Clone, Debug)]

@@ -17,7 +17,8 @@ use super::progress::{RollingNode, Stage, join_names};
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(50);
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
-/// Added to the timeout: a timed-out command has ten seconds to exit, and the reply takes time too.
+/// Extra waiting time after a step's timeout: a timed-out command has ten seconds to exit, and the
+/// reply takes time too.
 const GRACE: Duration = Duration::from_secs(20);
 
 /// The exit status of timeout(1) when the time is up.

@@ -6,8 +6,8 @@ use super::FILTER_INPUT_BYTES_MAX;
 use super::error::FilterError;
 use super::lexer::{Lexer, Token};
 
-/// Maximum length of a token quoted in an error message. Less would hide which token is meant; more
-/// would bury the message.
+/// Maximum length of a token quoted in an error message. A lower limit would hide which token is
+/// meant; a higher one would bury the message.
 const TOKEN_CHARS_MAX: usize = 40;
 
 /// Parses a filter.

@@ -31,7 +31,7 @@ pub(super) struct Lexer<'a> {
     at: usize,
 }
 
-/// Longer operators come first, so that the longest match wins.
+/// All operators. Longer ones come first, so that the longest match wins.
 const OPERATORS: [&str; 11] = ["==", "=~", "=*", "!=", "!~", "!*", "<=", ">=", "=", "<", ">"];
 
 /// The characters that can delimit a regular expression.

@@ -1,0 +1,37 @@
+//! The summary statistics of a histogram.
+
+use std::fmt;
+
+/// The percentiles of a histogram. Each is the lower bound of the bucket that contains it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PercentileStats {
+    /// The number of recorded values.
+    pub samples: u64,
+    /// The 0.1th percentile.
+    pub p0_1: u64,
+    /// The 1st percentile.
+    pub p1: u64,
+    /// The 5th percentile.
+    pub p5: u64,
+    /// The 10th percentile.
+    pub p10: u64,
+    /// The median.
+    pub p50: u64,
+    /// The 90th percentile.
+    pub p90: u64,
+    /// The 99th percentile.
+    pub p99: u64,
+    /// The 99.9th percentile.
+    pub p99_9: u64,
+}
+
+impl fmt::Display for PercentileStats {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { samples, p0_1, p1, p5, p10, p50, p90, p99, p99_9 } = self;
+        write!(
+            f,
+            "{samples} samples, p0.1 {p0_1}, p1 {p1}, p5 {p5}, p10 {p10}, p50 {p50}, p90 {p90}, \
+             p99 {p99}, p99.9 {p99_9}"
+        )
+    }
+}
