@@ -76,7 +76,7 @@ fn measure_first_backup(fixture: &GuestCluster, n_passes: usize) -> anyhow::Resu
     fixture.run("instance remove -f web")?;
     let figure = |peer| Figure::from_passes("first backup", "MiB per CPU s", &ours, peer);
     let peers = [("restic", &restic[..]), ("borg", &borg[..])];
-    Ok(peers.map(|peer| figure(peer).budget(Budget::RatioMin(1.5))).into())
+    Ok(peers.map(|peer| figure(peer).with_budget(Budget::RatioMin(1.5))).into())
 }
 
 async fn measure_incremental_backup(
@@ -97,7 +97,7 @@ async fn measure_incremental_backup(
     let path = fixture.0.dir().join("monitor");
     let listener = UnixListener::bind(&path)?;
     let extra = format!("kvm_extra=-qmp unix:{}", path.display());
-    fixture.0.gantry(0, &["instance", "modify", "-H", &extra, "web"])?;
+    fixture.0.run_gantry(0, &["instance", "modify", "-H", &extra, "web"])?;
     fixture.run("instance startup web")?;
     let mut monitor = Monitor::accept(&listener).await?;
     add_repository(fixture, fixture.0.dir())?;
@@ -120,7 +120,7 @@ async fn measure_incremental_backup(
         let percent = rows[0][field].as_f64().context("no size")? * 100.0 / mib as f64;
         ensure!(percent > 0.5, "the changes are missing");
         let what = format!("{field} after 1 % of {mib} MiB has changed");
-        Ok(Figure::without_peer(what, "%", percent).budget(Budget::Max(3.0)))
+        Ok(Figure::without_peer(what, "%", percent).with_budget(Budget::Max(3.0)))
     };
     ["read", "sent"].into_iter().map(figure).collect()
 }

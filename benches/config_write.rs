@@ -34,9 +34,9 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
         };
         Ok(vec![
             figure(0, "ms", format!("configuration change at {n} instances, p50"))
-                .budget(Budget::RatioMax(GROWTH_MAX)),
+                .with_budget(Budget::RatioMax(GROWTH_MAX)),
             figure(1, "us", "CPU of the daemon for it".to_owned())
-                .budget(Budget::RatioMax(GROWTH_MAX)),
+                .with_budget(Budget::RatioMax(GROWTH_MAX)),
             figure(2, "ms", format!("no-op job at {n} instances, p50")),
         ])
     })
@@ -48,12 +48,12 @@ async fn run_pass(fixture: &DaemonFixture) -> anyhow::Result<[f64; 3]> {
     let mut no_ops = Vec::new();
     let before = fixture.daemon_cpu_us()?;
     for _ in 0..REPEATS_PER_PASS {
-        changes.push(fixture.one_job_ms(shutdown_op(0)?).await?);
-        changes.push(fixture.one_job_ms(startup_op(0)?).await?);
+        changes.push(fixture.time_one_job_ms(shutdown_op(0)?).await?);
+        changes.push(fixture.time_one_job_ms(startup_op(0)?).await?);
     }
     let cpu = (fixture.daemon_cpu_us()? - before) / changes.len() as f64;
     for _ in 0..REPEATS_PER_PASS {
-        no_ops.push(fixture.one_job_ms(no_op()).await?);
+        no_ops.push(fixture.time_one_job_ms(no_op()).await?);
     }
     Ok([median(&changes), cpu, median(&no_ops)])
 }

@@ -22,7 +22,7 @@ use tokio::time::Instant;
 
 use crate::child::{children_cpu_us, command, resident_kib};
 use crate::harness::read;
-use crate::timed_jobs::{many_jobs_ms, one_job_ms};
+use crate::timed_jobs::{time_many_jobs_ms, time_one_job_ms};
 
 pub(crate) const NODE: &str = "node1.bench";
 /// Environment variable that sets the state's parent directory, and thus the disk to measure.
@@ -52,9 +52,9 @@ impl DaemonFixture {
     /// Initialises a cluster and starts its daemon.
     pub(crate) async fn start() -> anyhow::Result<Self> {
         let binary = gantry_binary()?;
-        let dir = bench_dir()?;
+        let dir = create_bench_dir()?;
         let state = dir.path().join("state");
-        let address = free_address()?;
+        let address = find_free_address()?;
         let output = command(&binary)
             .args(["cluster", "init", "--state-dir"])
             .arg(&state)
@@ -123,20 +123,20 @@ impl DaemonFixture {
         Ok(Cost { cpu_ms: (children_cpu_us()? - before) / 1e3, wall_ms })
     }
 
-    /// See [`one_job_ms`].
-    pub(crate) async fn one_job_ms(&self, op: OpRequest) -> anyhow::Result<f64> {
-        one_job_ms(&self.client, op).await
+    /// See [`time_one_job_ms`].
+    pub(crate) async fn time_one_job_ms(&self, op: OpRequest) -> anyhow::Result<f64> {
+        time_one_job_ms(&self.client, op).await
     }
 
-    /// See [`many_jobs_ms`].
-    pub(crate) async fn many_jobs_ms(&self, ops: Vec<OpRequest>) -> anyhow::Result<f64> {
-        many_jobs_ms(&self.client, ops).await
+    /// See [`time_many_jobs_ms`].
+    pub(crate) async fn time_many_jobs_ms(&self, ops: Vec<OpRequest>) -> anyhow::Result<f64> {
+        time_many_jobs_ms(&self.client, ops).await
     }
 
     /// Creates and starts `n` fake diskless instances, numbered from `from`.
     pub(crate) async fn add_instances(&self, from: usize, n: usize) -> anyhow::Result<f64> {
         let ops = (from..from + n).map(create_op).collect::<anyhow::Result<_>>()?;
-        self.many_jobs_ms(ops).await
+        self.time_many_jobs_ms(ops).await
     }
 }
 
@@ -161,7 +161,7 @@ pub(crate) fn gantry_binary() -> anyhow::Result<PathBuf> {
 }
 
 /// Creates a temporary directory on the disk to measure.
-pub(crate) fn bench_dir() -> anyhow::Result<TempDir> {
+pub(crate) fn create_bench_dir() -> anyhow::Result<TempDir> {
     Ok(match std::env::var_os(DIR_VARIABLE) {
         Some(parent) => tempfile::tempdir_in(parent)?,
         None => tempfile::tempdir()?,
@@ -169,7 +169,7 @@ pub(crate) fn bench_dir() -> anyhow::Result<TempDir> {
 }
 
 /// Finds an unused loopback address.
-pub(crate) fn free_address() -> anyhow::Result<String> {
+pub(crate) fn find_free_address() -> anyhow::Result<String> {
     // The port is released again, but ephemeral ports are random, so a collision is unlikely.
     Ok(UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.to_string())
 }

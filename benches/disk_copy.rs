@@ -12,7 +12,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use crate::child::{children_cpu_us, command};
-use crate::daemon_fixture::{block_on, free_address};
+use crate::daemon_fixture::{block_on, find_free_address};
 use crate::harness::{Budget, Figure, Options};
 use crate::voters_fixture::VoterCluster;
 
@@ -29,7 +29,7 @@ const PIPELINE: &str =
 const CERTIFICATE_COMMAND: &str =
     "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=bench -keyout pem -out pem";
 
-fn shell(script: &str, dir: &Path, arguments: &[&str]) -> anyhow::Result<()> {
+fn run_shell(script: &str, dir: &Path, arguments: &[&str]) -> anyhow::Result<()> {
     let mut shell = command(Path::new("/bin/sh"));
     let output = shell.args(["-c", script, "sh"]).args(arguments).current_dir(dir).output()?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -38,7 +38,7 @@ fn shell(script: &str, dir: &Path, arguments: &[&str]) -> anyhow::Result<()> {
 
 fn disk_path(cluster: &VoterCluster, name: &str) -> anyhow::Result<PathBuf> {
     let listed =
-        cluster.gantry(0, &["instance", "list", "--json", "-o", "disk.logical_ids", name])?;
+        cluster.run_gantry(0, &["instance", "list", "--json", "-o", "disk.logical_ids", name])?;
     let listed: Value = serde_json::from_str(&listed)?;
     Ok(listed[0]["disk.logical_ids"][0][1].as_str().context("no path of the disk")?.into())
 }
@@ -47,7 +47,7 @@ fn disk_path(cluster: &VoterCluster, name: &str) -> anyhow::Result<PathBuf> {
 fn add_instance(cluster: &VoterCluster, name: &str, size: u64, nth: usize) -> anyhow::Result<()> {
     let command_line =
         format!("instance add -t file -s {size} -o noop --no-install --no-start --no-nics");
-    cluster.gantry(
+    cluster.run_gantry(
         0,
         &command_line
             .split(' ')
@@ -68,13 +68,14 @@ fn add_instance(cluster: &VoterCluster, name: &str, size: u64, nth: usize) -> an
 fn run_pass(cluster: &VoterCluster, name: &str, number: usize) -> anyhow::Result<[(f64, f64); 2]> {
     let start = Instant::now();
     let before = cluster.cpu_us()?;
-    cluster.gantry(0, &["instance", "move", "-f", "-n", cluster.name((number + 1) % 2), name])?;
+    cluster
+        .run_gantry(0, &["instance", "move", "-f", "-n", cluster.name((number + 1) % 2), name])?;
     let ours = ((cluster.cpu_us()? - before) / 1e6, start.elapsed().as_secs_f64());
     let source = disk_path(cluster, name)?.display().to_string();
-    let address = free_address()?;
+    let address = find_free_address()?;
     let start = Instant::now();
     let before = children_cpu_us()?;
-    shell(PIPELINE, cluster.dir(), &[&source, address.rsplit(':').next().unwrap_or_default()])?;
+    run_shell(PIPELINE, cluster.dir(), &[&source, address.rsplit(':').next().unwrap_or_default()])?;
     Ok([ours, ((children_cpu_us()? - before) / 1e6, start.elapsed().as_secs_f64())])
 }
 
@@ -85,7 +86,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     block_on(async {
         let cluster = VoterCluster::start(3).await?;
         let size = if options.quick { 20 } else { DISK_MIB };
-        shell(CERTIFICATE_COMMAND, cluster.dir(), &[])?;
+        run_shell(CERTIFICATE_COMMAND, cluster.dir(), &[])?;
         let measure = |name, nth, value: &dyn Fn((f64, f64)) -> f64| -> anyhow::Result<_> {
             add_instance(&cluster, name, size, nth)?;
             let passes = (0..options.passes(5)).map(|number| run_pass(&cluster, name, number));
@@ -98,6 +99,6 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
         let [ours, theirs] = measure("sparse.bench", 10, &|(_, wall)| wall * 1e3)?;
         let sparse =
             Figure::from_passes("a disk that is 10 % full", "ms", &ours, ("socat", &theirs));
-        Ok(vec![full.budget(Budget::RatioMin(2.0)), sparse.budget(Budget::RatioMax(0.2))])
+        Ok(vec![full.with_budget(Budget::RatioMin(2.0)), sparse.with_budget(Budget::RatioMax(0.2))])
     })
 }

@@ -63,7 +63,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
             ours.push(value);
         }
         let figure = Figure::from_passes(what, compared.unit, &ours, ("earlier", &theirs));
-        figures.push(figure.budget(compared.budget));
+        figures.push(figure.with_budget(compared.budget));
     }
     Ok(figures)
 }

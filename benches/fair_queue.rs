@@ -18,20 +18,20 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     block_on(async {
         let idle = DaemonFixture::start().await?;
         let flooded = DaemonFixture::start().await?;
-        flood(&flooded).await?;
+        flood_queue(&flooded).await?;
         let mut idle_ms = Vec::new();
         let mut flooded_ms = Vec::new();
         for _ in 0..options.passes(15) {
-            idle_ms.push(job_ms(&idle).await?);
-            flooded_ms.push(job_ms(&flooded).await?);
+            idle_ms.push(measure_job_ms(&idle).await?);
+            flooded_ms.push(measure_job_ms(&flooded).await?);
         }
         let what = format!("no-op job while {N_WAITING} jobs of another user wait");
         let figure = Figure::from_passes(what, "ms", &flooded_ms, ("on an idle cluster", &idle_ms));
-        Ok(vec![figure.budget(Budget::RatioMax(1.5))])
+        Ok(vec![figure.with_budget(Budget::RatioMax(1.5))])
     })
 }
 
-async fn flood(fixture: &DaemonFixture) -> anyhow::Result<()> {
+async fn flood_queue(fixture: &DaemonFixture) -> anyhow::Result<()> {
     fixture.measure_command(&["cluster", "modify", "--max-jobs-per-user", "2000"])?;
     let hold = TestDelay {
         duration: Millis(600_000).into(),
@@ -44,10 +44,10 @@ async fn flood(fixture: &DaemonFixture) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn job_ms(fixture: &DaemonFixture) -> anyhow::Result<f64> {
+async fn measure_job_ms(fixture: &DaemonFixture) -> anyhow::Result<f64> {
     let mut times = Vec::new();
     for _ in 0..N_TIMED {
-        times.push(fixture.one_job_ms(as_tenant(no_op(), "alice")).await?);
+        times.push(fixture.time_one_job_ms(as_tenant(no_op(), "alice")).await?);
     }
     Ok(median(&times))
 }

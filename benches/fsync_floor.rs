@@ -21,7 +21,7 @@ impl FsyncFloor {
     }
 
     /// One append with `fdatasync`, in milliseconds.
-    pub(crate) fn append_ms(&mut self) -> anyhow::Result<f64> {
+    pub(crate) fn time_append_ms(&mut self) -> anyhow::Result<f64> {
         let (us, done) = time_us(|| self.0.write_all(&RECORD).and_then(|()| self.0.sync_data()));
         done.context("append to the floor file")?;
         Ok(us / 1e3)

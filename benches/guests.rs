@@ -41,7 +41,7 @@ impl Drop for GuestCluster {
 
 impl GuestCluster {
     pub(crate) fn run(&self, line: &str) -> anyhow::Result<String> {
-        self.0.gantry(0, &line.split(' ').collect::<Vec<_>>())
+        self.0.run_gantry(0, &line.split(' ').collect::<Vec<_>>())
     }
 
     /// Adds an instance and returns the path of its disk, if it has one.
@@ -147,7 +147,7 @@ async fn measure_start(
         theirs.push(time_boot(disks[1], || PlainQemu::start(disks[1], &[])).await?.0);
     }
     let figure = Figure::from_passes("start of a guest", "ms", &ours[1..], ("QEMU", &theirs[1..]));
-    Ok(figure.budget(Budget::RatioMax(1.25)))
+    Ok(figure.with_budget(Budget::RatioMax(1.25)))
 }
 
 async fn measure_downtime(
@@ -158,9 +158,10 @@ async fn measure_downtime(
     let path = cluster.0.dir().join("monitor");
     let listener = UnixListener::bind(&path)?;
     let monitor = format!("unix:{}", path.display());
-    cluster
-        .0
-        .gantry(0, &["instance", "modify", "-H", &format!("kvm_extra=-qmp {monitor}"), "web"])?;
+    cluster.0.run_gantry(
+        0,
+        &["instance", "modify", "-H", &format!("kvm_extra=-qmp {monitor}"), "web"],
+    )?;
     time_boot(disks[0], || cluster.run("instance startup web")).await?;
     let mut our_source = Monitor::accept(&listener).await?;
     let mut ours = Vec::new();
@@ -190,7 +191,7 @@ async fn measure_downtime(
     }
     cluster.run("instance shutdown --timeout 0 web")?;
     let figure = Figure::from_passes("downtime of a migration", "ms", &ours, ("QEMU", &theirs));
-    Ok(figure.budget(Budget::RatioMax(1.5)))
+    Ok(figure.with_budget(Budget::RatioMax(1.5)))
 }
 
 /// Measures the daemon's memory per guest. Guests stay paused: two cores cannot emulate that many.
@@ -205,7 +206,7 @@ fn measure_memory(cluster: &GuestCluster, n_guests: usize) -> anyhow::Result<Fig
     }
     let kib_per_guest = cluster.0.resident_kib(0)?.saturating_sub(before) as f64 / n_guests as f64;
     let label = format!("daemon's memory for each of {n_guests} guests");
-    Ok(Figure::without_peer(label, "KiB", kib_per_guest).budget(Budget::Max(20.0)))
+    Ok(Figure::without_peer(label, "KiB", kib_per_guest).with_budget(Budget::Max(20.0)))
 }
 
 /// Writes an image the size of Debian's cloud image: 1 GiB of data on a 3 GiB disk.
@@ -250,7 +251,7 @@ pub(crate) fn run_from_image(options: &Options) -> anyhow::Result<Vec<Figure>> {
         }
         let figure =
             Figure::from_passes("guest from an image", "ms", &ours, ("cp and sync", &theirs));
-        Ok(vec![figure.budget(Budget::Max(1000.0))])
+        Ok(vec![figure.with_budget(Budget::Max(1000.0))])
     })
 }
 

@@ -88,7 +88,7 @@ impl Figure {
         }
     }
 
-    pub(crate) fn budget(self, budget: Budget) -> Self {
+    pub(crate) fn with_budget(self, budget: Budget) -> Self {
         Self { budget: Some(budget), ..self }
     }
 
@@ -265,9 +265,9 @@ mod tests {
         let figure =
             Figure::from_passes("x", "ns", &[20.0, 200.0, 22.0], ("peer", &[10.0, 100.0, 11.0]));
         assert_eq!(figure.ratio, Some(2.0));
-        assert_eq!(figure.clone().budget(Budget::RatioMax(2.0)).is_met(), Some(true));
-        assert_eq!(figure.clone().budget(Budget::RatioMax(1.9)).is_met(), Some(false));
-        assert_eq!(figure.budget(Budget::Max(21.0)).is_met(), Some(false));
+        assert_eq!(figure.clone().with_budget(Budget::RatioMax(2.0)).is_met(), Some(true));
+        assert_eq!(figure.clone().with_budget(Budget::RatioMax(1.9)).is_met(), Some(false));
+        assert_eq!(figure.with_budget(Budget::Max(21.0)).is_met(), Some(false));
     }
 
     #[test]

@@ -39,7 +39,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     let label = format!("idle actor, of {n}");
     Ok(vec![
         Figure::from_passes(&label, "bytes", &ours, ("plain actix", &actix))
-            .budget(Budget::Max(1536.0)),
+            .with_budget(Budget::Max(1536.0)),
         Figure::from_passes(&label, "bytes", &ours, ("raw tokio task and mpsc", &raw)),
     ])
 }

@@ -23,7 +23,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
 
 async fn measure_latency(daemon: &DaemonFixture, n: usize) -> anyhow::Result<Vec<Figure>> {
     let mut floor = FsyncFloor::start(daemon.dir())?;
-    daemon.one_job_ms(no_op()).await?;
+    daemon.time_one_job_ms(no_op()).await?;
     let mut jobs = Vec::new();
     let mut job_groups = Vec::new();
     let mut floor_groups = Vec::new();
@@ -31,11 +31,11 @@ async fn measure_latency(daemon: &DaemonFixture, n: usize) -> anyhow::Result<Vec
     for _ in 0..n.div_ceil(GROUP_SIZE) {
         let mut appends = Vec::with_capacity(GROUP_SIZE);
         for _ in 0..GROUP_SIZE {
-            appends.push(floor.append_ms()?);
+            appends.push(floor.time_append_ms()?);
         }
         let mut latencies = Vec::with_capacity(GROUP_SIZE);
         for _ in 0..GROUP_SIZE {
-            latencies.push(daemon.one_job_ms(no_op()).await?);
+            latencies.push(daemon.time_one_job_ms(no_op()).await?);
         }
         floor_groups.push(median(&appends));
         all_appends.extend(appends);
@@ -54,7 +54,7 @@ async fn measure_latency(daemon: &DaemonFixture, n: usize) -> anyhow::Result<Vec
                 floor,
             )
         }
-        .budget(Budget::Max(10.0)),
+        .with_budget(Budget::Max(10.0)),
         Figure::without_peer(format!("{label}, p99"), "ms", percentile(&jobs, 99)),
         // Each job waits for several appends, so the disk's tail latency explains the jobs'.
         Figure::without_peer("append and fdatasync, p99", "ms", percentile(&all_appends, 99)),
@@ -70,13 +70,13 @@ async fn measure_throughput(
     let mut cpu = Vec::new();
     for _ in 0..options.passes(5) {
         let before = daemon.daemon_cpu_us()?;
-        let ms = daemon.many_jobs_ms(vec![no_op(); n]).await?;
+        let ms = daemon.time_many_jobs_ms(vec![no_op(); n]).await?;
         rates.push(n as f64 * 1e3 / ms);
         cpu.push((daemon.daemon_cpu_us()? - before) / n as f64);
     }
     Ok(vec![
         Figure::without_peer(format!("no-op jobs, {n} in a batch"), "jobs/s", median(&rates))
-            .budget(Budget::Min(1_000.0)),
+            .with_budget(Budget::Min(1_000.0)),
         Figure::without_peer("CPU of the daemon for each of them", "us", median(&cpu)),
     ])
 }

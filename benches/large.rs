@@ -70,9 +70,9 @@ async fn measure_writes(
             let mut changes = Vec::new();
             let mut no_ops = Vec::new();
             for _ in 0..ROUNDS_PER_PASS {
-                changes.push(daemon.one_job_ms(shutdown_op(0)?).await?);
-                changes.push(daemon.one_job_ms(startup_op(0)?).await?);
-                no_ops.push(daemon.one_job_ms(no_op()).await?);
+                changes.push(daemon.time_one_job_ms(shutdown_op(0)?).await?);
+                changes.push(daemon.time_one_job_ms(startup_op(0)?).await?);
+                no_ops.push(daemon.time_one_job_ms(no_op()).await?);
             }
             medians[0].push(median(&changes));
             samples.extend(changes);
@@ -83,7 +83,7 @@ async fn measure_writes(
     let figure = |index: usize, label: String| {
         let peer = ("with 1 instance", empty_medians[index].as_slice());
         Figure::from_passes(label, "ms", &large_medians[index], peer)
-            .budget(Budget::RatioMax(GROWTH_MAX))
+            .with_budget(Budget::RatioMax(GROWTH_MAX))
     };
     let [empty_p99, large_p99] = change_samples.map(|changes| percentile(&changes, 99));
     Ok(vec![
@@ -104,11 +104,11 @@ async fn measure_default_change(
     for vcpus in [2, 1].into_iter().cycle().take(options.passes(20)) {
         let beparams = Some(BackendOverrides { vcpus: Some(vcpus), ..Default::default() });
         let op = ClusterSetParams { beparams, ..ClusterSetParams::default() };
-        times.push(large.one_job_ms(op.into()).await?);
+        times.push(large.time_one_job_ms(op.into()).await?);
     }
     let figure =
         Figure::without_peer(format!("change of a default at {n}, p50"), "ms", median(&times));
-    Ok(figure.budget(Budget::Max(DEFAULT_CHANGE_MS_MAX)))
+    Ok(figure.with_budget(Budget::Max(DEFAULT_CHANGE_MS_MAX)))
 }
 
 fn measure_reads(
@@ -142,7 +142,7 @@ fn measure_reads(
         let peer = ("with 1 instance", theirs.as_slice());
         figures.push(
             Figure::from_passes(format!("{label}, CPU"), "ms", &ours, peer)
-                .budget(Budget::Max(CPU_MS_MAX)),
+                .with_budget(Budget::Max(CPU_MS_MAX)),
         );
         figures.push(Figure::without_peer(format!("{label}, wall"), "ms", median(&wall)));
     }

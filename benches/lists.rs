@@ -55,7 +55,7 @@ fn measure_reads(
         let label = format!("{} {} at {n_instances}", args[0], args[1]);
         figures.push(
             Figure::from_passes(format!("{label}, CPU"), "ms", &cpu(costs), ("--version", &floor))
-                .budget(Budget::Max(CPU_MS_MAX)),
+                .with_budget(Budget::Max(CPU_MS_MAX)),
         );
         let wall: Vec<f64> = costs.iter().map(|cost| cost.wall_ms).collect();
         figures.push(Figure::without_peer(format!("{label}, wall"), "ms", median(&wall)));

@@ -1,7 +1,7 @@
 //! Measures the cost of an `ask` to an actor on the same thread.
 
 use crate::harness::{Budget, Figure, Options, time_per_op_ns};
-use crate::local_fixture::{ASK_TIMEOUT, Add, PlainAdd, Receivers, on_one_thread};
+use crate::local_fixture::{ASK_TIMEOUT, Add, PlainAdd, Receivers, run_with_receivers};
 
 /// Number of `ask` calls per pass, small enough that a pass is rarely interrupted.
 const ASKS: usize = 5_000;
@@ -9,7 +9,7 @@ const ASKS: usize = 5_000;
 pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     let n_passes = options.passes(61);
     let n = options.repeats(ASKS);
-    let [ours, actix, raw] = on_one_thread(move |receivers| async move {
+    let [ours, actix, raw] = run_with_receivers(move |receivers| async move {
         let mut samples = [const { Vec::new() }; 3];
         for _ in 0..n_passes {
             for (series, ns) in samples.iter_mut().zip(run_pass(&receivers, n).await) {
@@ -21,7 +21,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     let label = "ask one by one, same thread";
     Ok(vec![
         Figure::from_passes(label, "ns", &ours, ("plain actix", &actix))
-            .budget(Budget::RatioMax(1.3)),
+            .with_budget(Budget::RatioMax(1.3)),
         Figure::from_passes(label, "ns", &ours, ("raw tokio mpsc+oneshot", &raw)),
     ])
 }

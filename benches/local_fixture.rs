@@ -67,7 +67,7 @@ impl actix::Handler<PlainAdd> for PlainSum {
 /// A message to the raw task: the number to add, and an optional channel for the new sum.
 pub(crate) type RawAdd = (u64, Option<oneshot::Sender<u64>>);
 
-async fn raw_sum(mut queue: mpsc::UnboundedReceiver<RawAdd>) {
+async fn run_raw_sum(mut queue: mpsc::UnboundedReceiver<RawAdd>) {
     let mut sum = 0;
     while let Some((number, reply)) = queue.recv().await {
         sum += number;
@@ -92,13 +92,13 @@ impl Receivers {
         let options = SpawnOptions { mailbox, ..SpawnOptions::default() };
         let ours = system.spawn(ActorPath::new("/sum")?, options, Sum::default)?;
         let (raw, queue) = mpsc::unbounded_channel();
-        tokio::task::spawn_local(raw_sum(queue));
+        tokio::task::spawn_local(run_raw_sum(queue));
         Ok(Self { ours: ours.to::<Add>(), actix: actix::Actor::start(PlainSum::default()), raw })
     }
 }
 
 /// Runs `work` with the three receivers, on their thread.
-pub(crate) fn on_one_thread<T, F>(
+pub(crate) fn run_with_receivers<T, F>(
     work: impl FnOnce(Receivers) -> F + Send + 'static,
 ) -> anyhow::Result<T>
 where

@@ -22,13 +22,13 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     for (scenario, n_held) in [("in an empty table", 0), ("beside 20,000 held", N_HELD)] {
         let mut table = LockTable::default();
         for job in 0..n_held / SET_SIZE {
-            ensure_granted(&table.step(acquire(JobId(job + 1), job * SET_SIZE)))?;
+            ensure_granted(&table.step(acquire_event(JobId(job + 1), job * SET_SIZE)))?;
         }
         let mut grants = Vec::new();
         let mut releases = Vec::new();
         let mut maps = Vec::new();
         for _ in 0..n_passes {
-            let event = acquire(JOB, n_held);
+            let event = acquire_event(JOB, n_held);
             let (us, effects) = time_us(|| table.step(event));
             ensure_granted(&effects)?;
             grants.push(us);
@@ -46,7 +46,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
         let peer = ("a BTreeMap of as many", maps.as_slice());
         figures.push(
             Figure::from_passes(format!("1,000 locks granted {scenario}"), "us", &grants, peer)
-                .budget(Budget::Max(1_000.0)),
+                .with_budget(Budget::Max(1_000.0)),
         );
         figures.push(Figure::from_passes(
             format!("and released {scenario}"),
@@ -64,7 +64,7 @@ fn lock_name(number: u64) -> LockName {
     LockName { level: LockLevel::Node, member: LockMember::One(text) }
 }
 
-fn acquire(job: JobId, from: u64) -> LockEvent {
+fn acquire_event(job: JobId, from: u64) -> LockEvent {
     let hold = LockChange::Hold(LockMode::Exclusive);
     let changes = (from..from + SET_SIZE).map(|number| (lock_name(number), hold)).collect();
     LockEvent::Acquire { job, attempt: JobAttempt(1), priority: 0, changes }

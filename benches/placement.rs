@@ -24,14 +24,14 @@ const PEER_RULES: &str = "--rules=3.0";
 const HAIL: &str = "/usr/lib/ganeti/iallocators/hail";
 
 /// Node and instance counts of the clusters that both sides balance. hbal needs 15 s for the last.
-const SMALL: [(usize, usize); 5] = [(8, 40), (10, 50), (12, 70), (14, 60), (20, 150)];
+const SMALL_CLUSTERS: [(usize, usize); 5] = [(8, 40), (10, 50), (12, 70), (14, 60), (20, 150)];
 
 /// Clusters too large for hbal: node count, instance count and budget in seconds.
-const LARGE: [(usize, usize, f64); 3] =
+const LARGE_CLUSTERS: [(usize, usize, f64); 3] =
     [(100, 1000, 5.0), (1000, 20_000, 10.0), (10_000, 200_000, 60.0)];
 
 /// An empty cluster, for both sides to fill; hspace takes 20 s for it.
-const EMPTY: &str = "--simulate=preferred,4,500G,16G,8,12";
+const EMPTY_CLUSTER_OPTION: &str = "--simulate=preferred,4,500G,16G,8,12";
 
 /// The output and cost of one program run.
 struct Run {
@@ -81,7 +81,7 @@ impl Fixture {
         let mut scores = [Vec::new(), Vec::new()];
         let mut copied = [Vec::new(), Vec::new()];
         let mut n_different = 0.0;
-        for &(n_nodes, n_instances) in &SMALL[..options.repeats(SMALL.len())] {
+        for &(n_nodes, n_instances) in &SMALL_CLUSTERS[..options.repeats(SMALL_CLUSTERS.len())] {
             let file = self.write_cluster(n_nodes, n_instances)?;
             let peer = run_program(Path::new(HBAL), &["-t", &file, "-C"])?;
             let ours =
@@ -104,12 +104,13 @@ impl Fixture {
             same.push(ours.cpu_s * 1e3);
         }
         let compare = |label: &str, unit, ours: &[f64], peer: &[f64], max| {
-            Figure::from_passes(label, unit, ours, ("hbal", peer)).budget(Budget::RatioMax(max))
+            Figure::from_passes(label, unit, ours, ("hbal", peer))
+                .with_budget(Budget::RatioMax(max))
         };
         let last = theirs.len() - 1;
         Ok(vec![
             Figure::without_peer("clusters whose moves are not those of hbal", "", n_different)
-                .budget(Budget::Max(0.0)),
+                .with_budget(Budget::Max(0.0)),
             compare("the same moves, CPU", "ms", &same, &theirs, 0.1),
             compare("the same, largest", "ms", &same[last..], &theirs[last..], 0.02),
             compare("our moves, CPU", "ms", &cheapest, &theirs, 0.1),
@@ -133,20 +134,24 @@ impl Fixture {
             costs[1].push(run_program(Path::new(HAIL), &args)?.cpu_s * 1e3);
         }
         let hail = Figure::from_passes("hail, CPU", "ms", &costs[0], ("hail", &costs[1]));
-        let args = [EMPTY, "--machine-readable", "--disk-template", "drbd"];
+        let args = [EMPTY_CLUSTER_OPTION, "--machine-readable", "--disk-template", "drbd"];
         let ours = self.run_ours("hspace", &args)?;
         let peer = run_program(Path::new(HSPACE), &args)?;
         let ours = [ours.cpu_s * 1e3];
         let peer = [peer.cpu_s * 1e3];
         let hspace = Figure::from_passes("hspace, CPU", "ms", &ours, ("hspace", &peer));
-        Ok(vec![hail.budget(Budget::RatioMax(0.1)), hspace.budget(Budget::RatioMax(0.02))])
+        Ok(vec![
+            hail.with_budget(Budget::RatioMax(0.1)),
+            hspace.with_budget(Budget::RatioMax(0.02)),
+        ])
     }
 
     /// Compares reboot groups with hroller. Fewer groups are better.
     fn measure_reboot_groups(&self, options: &Options) -> anyhow::Result<Vec<Figure>> {
         let mut costs = [Vec::new(), Vec::new()];
         let mut groups = [Vec::new(), Vec::new()];
-        let sizes = if options.quick { &SMALL[..1] } else { &[(20, 150), (60, 600), (100, 1000)] };
+        let sizes =
+            if options.quick { &SMALL_CLUSTERS[..1] } else { &[(20, 150), (60, 600), (100, 1000)] };
         for &(n_nodes, n_instances) in sizes {
             let file = self.write_cluster(n_nodes, n_instances)?;
             for mode in [None, Some("--offline-maintenance")] {
@@ -161,7 +166,8 @@ impl Fixture {
             }
         }
         let compare = |label: &str, unit, [ours, peer]: &[Vec<f64>; 2], max| {
-            Figure::from_passes(label, unit, ours, ("hroller", peer)).budget(Budget::RatioMax(max))
+            Figure::from_passes(label, unit, ours, ("hroller", peer))
+                .with_budget(Budget::RatioMax(max))
         };
         Ok(vec![
             compare("hroller, groups of nodes", "", &groups, 1.0),
@@ -175,9 +181,9 @@ impl Fixture {
             let file = self.write_cluster(n_nodes, n_instances)?;
             let run = self.run_ours("hbal", &["-t", &file, "-q"])?;
             let label = format!("our moves, {n_nodes} nodes, {n_instances} instances");
-            Ok(Figure::without_peer(label, "s", run.wall_s).budget(Budget::Max(max_s)))
+            Ok(Figure::without_peer(label, "s", run.wall_s).with_budget(Budget::Max(max_s)))
         };
-        let mut figures: Vec<Figure> = LARGE[..options.repeats(LARGE.len())]
+        let mut figures: Vec<Figure> = LARGE_CLUSTERS[..options.repeats(LARGE_CLUSTERS.len())]
             .iter()
             .map(figure)
             .collect::<anyhow::Result<_>>()?;
@@ -185,7 +191,7 @@ impl Fixture {
         let file = self.write_cluster(n_nodes, n_instances)?;
         let run = self.run_ours("hroller", &["-t", &file, "--force"])?;
         let label = format!("hroller, {n_nodes} nodes, {n_instances} instances");
-        figures.push(Figure::without_peer(label, "s", run.wall_s).budget(Budget::Max(1.0)));
+        figures.push(Figure::without_peer(label, "s", run.wall_s).with_budget(Budget::Max(1.0)));
         Ok(figures)
     }
 }

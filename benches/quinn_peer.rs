@@ -35,7 +35,7 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
-fn runtime() -> anyhow::Result<Runtime> {
+fn build_runtime() -> anyhow::Result<Runtime> {
     Ok(tokio::runtime::Builder::new_current_thread().enable_all().build()?)
 }
 
@@ -69,7 +69,7 @@ pub(crate) fn serve(dir: &Path) -> anyhow::Result<()> {
     let config = quinn::ServerConfig::with_crypto(Arc::new(QuicServerConfig::try_from(tls)?));
     let (addr_tx, addr_rx) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
-        runtime()?.block_on(async {
+        build_runtime()?.block_on(async {
             let endpoint = Endpoint::server(config, SocketAddr::from((Ipv4Addr::LOCALHOST, 0)))?;
             addr_tx.send(endpoint.local_addr()?)?;
             let connection = endpoint.accept().await.context("endpoint closed")?.await?;
@@ -148,7 +148,7 @@ impl QuinnPeer {
             .with_client_auth_cert(chain, key)?;
         tls.alpn_protocols = vec![ALPN.to_vec()];
         let config = quinn::ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls)?));
-        let runtime = runtime()?;
+        let runtime = build_runtime()?;
         let addr = server.first_line.parse()?;
         let (endpoint, streams) = runtime.block_on(async {
             let endpoint = Endpoint::client(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)))?;
@@ -174,7 +174,7 @@ impl QuinnPeer {
     }
 
     /// Measures `n` sequential round trips, each in microseconds.
-    pub(crate) fn round_trips_us(&mut self, n: usize) -> anyhow::Result<Vec<f64>> {
+    pub(crate) fn measure_round_trips_us(&mut self, n: usize) -> anyhow::Result<Vec<f64>> {
         self.run(move |mut send, mut recv| async move {
             let mut samples = Vec::with_capacity(n);
             let mut output = Vec::new();
@@ -192,13 +192,17 @@ impl QuinnPeer {
     }
 
     /// Sends `n` requests, with at most `in_flight` outstanding.
-    pub(crate) fn pipelined(&mut self, n: usize, in_flight: usize) -> anyhow::Result<MessageCost> {
-        self.measure_cost(n, move |send, recv| pipelined(send, recv, n, in_flight))
+    pub(crate) fn measure_pipelined(
+        &mut self,
+        n: usize,
+        in_flight: usize,
+    ) -> anyhow::Result<MessageCost> {
+        self.measure_cost(n, move |send, recv| send_pipelined(send, recv, n, in_flight))
     }
 
     /// Sends `n` messages. Only the last one gets a reply.
-    pub(crate) fn one_way(&mut self, n: usize) -> anyhow::Result<MessageCost> {
-        self.measure_cost(n, move |send, recv| one_way(send, recv, n))
+    pub(crate) fn measure_one_way(&mut self, n: usize) -> anyhow::Result<MessageCost> {
+        self.measure_cost(n, move |send, recv| send_one_way(send, recv, n))
     }
 
     fn measure_cost<F>(
@@ -235,7 +239,7 @@ async fn receive(recv: &mut RecvStream, input: &mut Vec<u8>, n: usize) -> anyhow
     Ok(())
 }
 
-async fn pipelined(
+async fn send_pipelined(
     mut send: SendStream,
     mut recv: RecvStream,
     n: usize,
@@ -280,7 +284,7 @@ async fn pipelined(
     Ok(((), send, reader.await??))
 }
 
-async fn one_way(
+async fn send_one_way(
     mut send: SendStream,
     mut recv: RecvStream,
     n: usize,

@@ -128,13 +128,13 @@ fn echo_path() -> anyhow::Result<ActorPath> {
     ActorPath::new("/echo").context("a path")
 }
 
-fn on_control_thread() -> SpawnOptions {
+fn control_thread_options() -> SpawnOptions {
     SpawnOptions { thread: Thread::Control, ..SpawnOptions::default() }
 }
 
 pub(crate) fn serve(dir: &Path) -> anyhow::Result<()> {
     let node = QuickNode::start(dir, SERVER_NODE)?;
-    node.system.spawn(echo_path()?, on_control_thread(), || Echo)?;
+    node.system.spawn(echo_path()?, control_thread_options(), || Echo)?;
     print_to_parent(&node.addr.to_string())?;
     wait_for_parent();
     Ok(())
@@ -154,7 +154,8 @@ impl EchoClient {
         let server =
             PeerProcess::start(&["actor", dir.to_str().context("a path that is no text")?])?;
         node.add_peer(SERVER_NODE, server.first_line.parse()?);
-        let actor = node.system.spawn(ActorPath::new("/asker")?, on_control_thread(), || Echo)?;
+        let actor =
+            node.system.spawn(ActorPath::new("/asker")?, control_thread_options(), || Echo)?;
         let echo = node.system.remote::<Record>(QuickNode::node_id(SERVER_NODE), echo_path()?);
         Ok(Self { actor, echo, _node: node, server })
     }
@@ -178,7 +179,7 @@ impl EchoClient {
         result_rx.recv().context("the asking actor failed")?
     }
 
-    fn round_trips_us(&self, n: usize) -> anyhow::Result<Vec<f64>> {
+    fn measure_round_trips_us(&self, n: usize) -> anyhow::Result<Vec<f64>> {
         self.run(move |echo| async move {
             let mut samples = Vec::with_capacity(n);
             for number in 0..n as u64 {
@@ -208,7 +209,7 @@ impl EchoClient {
         Ok(MessageCost::from_totals(n, wall_us, client_cpu_us, server_cpu_us))
     }
 
-    fn pipelined(&self, n: usize, in_flight: usize) -> anyhow::Result<MessageCost> {
+    fn measure_pipelined(&self, n: usize, in_flight: usize) -> anyhow::Result<MessageCost> {
         self.measure_cost(n, move |echo| async move {
             // Replies arrive in request order, so it is enough to wait for the oldest. The quinn
             // baseline does not spawn a task per request either.
@@ -229,7 +230,7 @@ impl EchoClient {
         })
     }
 
-    fn one_way(&self, n: usize) -> anyhow::Result<MessageCost> {
+    fn measure_one_way(&self, n: usize) -> anyhow::Result<MessageCost> {
         self.measure_cost(n, move |echo| async move {
             let mut n_sent = 0;
             while n_sent < n {
@@ -274,11 +275,15 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     // The first pass opens connections and warms caches; it does not count.
     for pass in 0..=n_passes {
         let n = options.repeats(ROUND_TRIPS);
-        let trips = [udp.round_trips_us(n)?, quinn.round_trips_us(n)?, ours.round_trips_us(n)?];
+        let trips = [
+            udp.measure_round_trips_us(n)?,
+            quinn.measure_round_trips_us(n)?,
+            ours.measure_round_trips_us(n)?,
+        ];
         let n = options.repeats(PIPELINED);
-        let asks = [quinn.pipelined(n, IN_FLIGHT)?, ours.pipelined(n, IN_FLIGHT)?];
+        let asks = [quinn.measure_pipelined(n, IN_FLIGHT)?, ours.measure_pipelined(n, IN_FLIGHT)?];
         let n = options.repeats(ONE_WAY);
-        let tells = [quinn.one_way(n)?, ours.one_way(n)?];
+        let tells = [quinn.measure_one_way(n)?, ours.measure_one_way(n)?];
         if pass > 0 {
             for (series, samples) in p50s.iter_mut().zip(trips) {
                 series.push(median(&samples));
@@ -292,7 +297,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     let [udp, quinn, ours] = p50s;
     let mut figures = vec![
         Figure::from_passes("ask one by one, p50", "us", &ours, ("raw UDP echo", &udp))
-            .budget(Budget::RatioMax(4.5)),
+            .with_budget(Budget::RatioMax(4.5)),
         Figure::from_passes("ask one by one, p50", "us", &ours, ("plain quinn, mTLS", &quinn)),
     ];
     figures.extend(cost_figures("256 asks in flight", &our_asks, &quinn_asks, Some(1.5)));
@@ -310,7 +315,7 @@ fn cost_figures(
         Figure::from_passes(format!("{label}, {part}"), "us", ours, ("plain quinn, mTLS", quinn))
     };
     let cpu = |figure: Figure| match cpu_us_max {
-        Some(max) => figure.budget(Budget::Max(max)),
+        Some(max) => figure.with_budget(Budget::Max(max)),
         None => figure,
     };
     [

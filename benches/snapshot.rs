@@ -28,7 +28,7 @@ use gantry_store::{
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use crate::daemon_fixture::{bench_dir, block_on};
+use crate::daemon_fixture::{block_on, create_bench_dir};
 use crate::harness::{Figure, Options, median, percentile};
 
 const INSTANCES: usize = 20_000;
@@ -74,7 +74,7 @@ async fn time_changes(
     n_changes: usize,
     snapshot_every: u64,
 ) -> anyhow::Result<(Vec<f64>, tempfile::TempDir)> {
-    let dir = bench_dir()?;
+    let dir = create_bench_dir()?;
     let (store, term) = open(dir.path(), snapshot_every).await?;
     for from in (0..n).step_by(BATCH) {
         let deltas =

@@ -32,9 +32,9 @@ const BLOCKS_MAX: u64 = 256;
 pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     block_on(async {
         let cluster = VoterCluster::start(VOTERS).await?;
-        let first_client = cluster.client_at(0).await?;
-        let entry_node = cluster.next_member(cluster.master(&first_client).await?);
-        let client = cluster.client_at(entry_node).await?;
+        let first_client = cluster.connect_to(0).await?;
+        let entry_node = cluster.next_member(cluster.find_master(&first_client).await?);
+        let client = cluster.connect_to(entry_node).await?;
         let before = client.cluster().await?.term;
         let hog = DiskHog::start(cluster.dir().join("hog"))?;
         let started_at = Instant::now();
@@ -52,7 +52,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
         let figure = |label: &str, unit, value| Figure::without_peer(label, unit, value);
         Ok(vec![
             Figure::without_peer(format!("another master term within {seconds} s"), "", changed)
-                .budget(Budget::Max(0.0)),
+                .with_budget(Budget::Max(0.0)),
             figure("jobs acknowledged", "jobs/s", acks.len() as f64 / elapsed_s),
             figure("submit to acknowledged, p50", "ms", percentile(&latencies, 50)),
             figure("submit to acknowledged, p99", "ms", percentile(&latencies, 99)),

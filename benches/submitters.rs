@@ -38,7 +38,9 @@ impl Submitters {
     pub(crate) fn start(client: &Client, n: usize) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let acks = Arc::new(Mutex::new(Vec::new()));
-        let start = || tokio::spawn(submit(client.clone(), Arc::clone(&stop), Arc::clone(&acks)));
+        let start = || {
+            tokio::spawn(submit_until_stopped(client.clone(), Arc::clone(&stop), Arc::clone(&acks)))
+        };
         let tasks = (0..n).map(|_| start()).collect();
         Self { stop_flag: stop, acks, tasks }
     }
@@ -53,7 +55,7 @@ impl Submitters {
     }
 }
 
-async fn submit(
+async fn submit_until_stopped(
     client: Client,
     stop: Arc<AtomicBool>,
     acks: Arc<Mutex<Vec<Ack>>>,

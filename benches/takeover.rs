@@ -84,16 +84,17 @@ fn summarize(disruption: Disruption, passes: &[PassResult]) -> Vec<Figure> {
             "ms",
             median(&gaps),
         )
-        .budget(Budget::Max(2_000.0)),
+        .with_budget(Budget::Max(2_000.0)),
         Figure::without_peer(format!("{label}, at most"), "ms", percentile(&gaps, 100)),
         Figure::without_peer(
             format!("{label}, jobs acknowledged"),
             "jobs",
             sum(|pass| pass.n_jobs),
         ),
-        Figure::without_peer(format!("{label}, lost"), "jobs", sum(|pass| pass.lost)).budget(zero),
+        Figure::without_peer(format!("{label}, lost"), "jobs", sum(|pass| pass.lost))
+            .with_budget(zero),
         Figure::without_peer(format!("{label}, repeated"), "jobs", sum(|pass| pass.repeated))
-            .budget(zero),
+            .with_budget(zero),
     ]
 }
 
@@ -101,13 +102,13 @@ async fn run_pass(
     cluster: &mut VoterCluster,
     disruption: Disruption,
 ) -> anyhow::Result<PassResult> {
-    let first_client = cluster.client_at(0).await?;
+    let first_client = cluster.connect_to(0).await?;
     cluster.wait_for_voters(&first_client).await?;
-    let old_master = cluster.master(&first_client).await?;
+    let old_master = cluster.find_master(&first_client).await?;
     let entry_node = cluster.next_member(old_master);
     let successor = cluster.next_member(cluster.next_member(old_master));
-    let client = cluster.client_at(entry_node).await?;
-    let before = all_jobs(&client).await?;
+    let client = cluster.connect_to(entry_node).await?;
+    let before = query_all_jobs(&client).await?;
     let submitters = Submitters::start(&client, SUBMITTERS);
     tokio::time::sleep(LOAD_DURATION).await;
     let disrupted_at = Instant::now();
@@ -119,7 +120,7 @@ async fn run_pass(
             client.fail_over_master(successor).await?;
         }
     }
-    while cluster.master(&client).await? == old_master {
+    while cluster.find_master(&client).await? == old_master {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     tokio::time::sleep(LOAD_DURATION).await;
@@ -132,7 +133,7 @@ async fn run_pass(
     let jobs: BTreeSet<JobId> = acks.iter().map(|ack| ack.job).collect();
     let lost = count_unsuccessful(&client, &jobs).await?;
     let known: BTreeSet<JobId> = before.union(&jobs).copied().collect();
-    let repeated = all_jobs(&client).await?.difference(&known).count();
+    let repeated = query_all_jobs(&client).await?.difference(&known).count();
     Ok(PassResult {
         gap_ms: longest_gap_ms(&acks, disrupted_at),
         n_jobs: jobs.len(),
@@ -141,7 +142,7 @@ async fn run_pass(
     })
 }
 
-async fn all_jobs(client: &Client) -> anyhow::Result<BTreeSet<JobId>> {
+async fn query_all_jobs(client: &Client) -> anyhow::Result<BTreeSet<JobId>> {
     let table = client.query(Resource::Job, &["id"], &[]).await?;
     let ids = table.rows.iter().filter_map(|row| match row.first() {
         Some(Cell::Value(value)) => value.as_u64().map(JobId),

@@ -14,7 +14,7 @@ const WATCH_TIMEOUT: Duration = Duration::from_secs(30);
 const JOBS_PER_QUERY: usize = 500;
 
 /// Runs one job and returns the milliseconds from submission to success.
-pub(crate) async fn one_job_ms(client: &Client, op: OpRequest) -> anyhow::Result<f64> {
+pub(crate) async fn time_one_job_ms(client: &Client, op: OpRequest) -> anyhow::Result<f64> {
     let start = Instant::now();
     let ids = client.submit(vec![NewJob { ops: vec![op] }]).await?;
     let [Ok(id)] = ids.as_slice() else { bail!("the job was refused: {ids:?}") };
@@ -32,7 +32,7 @@ pub(crate) async fn one_job_ms(client: &Client, op: OpRequest) -> anyhow::Result
 }
 
 /// Submits one job per opcode in a single request. Returns the milliseconds until all succeeded.
-pub(crate) async fn many_jobs_ms(client: &Client, ops: Vec<OpRequest>) -> anyhow::Result<f64> {
+pub(crate) async fn time_many_jobs_ms(client: &Client, ops: Vec<OpRequest>) -> anyhow::Result<f64> {
     let start = Instant::now();
     let jobs = ops.into_iter().map(|op| NewJob { ops: vec![op] }).collect();
     let mut ids: Vec<JobId> = Vec::new();

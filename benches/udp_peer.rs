@@ -45,7 +45,7 @@ impl UdpPeer {
     }
 
     /// Measures `n` sequential round trips, each in microseconds.
-    pub(crate) fn round_trips_us(&self, n: usize) -> anyhow::Result<Vec<f64>> {
+    pub(crate) fn measure_round_trips_us(&self, n: usize) -> anyhow::Result<Vec<f64>> {
         let mut buffer = [0; PACKET_BYTES];
         let mut samples = Vec::with_capacity(n);
         for _ in 0..n {

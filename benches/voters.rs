@@ -9,7 +9,7 @@ use gantry_model::opcodes::{ClusterSetParams, OpCode};
 
 use crate::daemon_fixture::{block_on, no_op};
 use crate::harness::{Figure, Options, median};
-use crate::timed_jobs::{many_jobs_ms, one_job_ms};
+use crate::timed_jobs::{time_many_jobs_ms, time_one_job_ms};
 use crate::voters_fixture::VoterCluster;
 
 /// The number of voters, and where jobs run.
@@ -28,10 +28,10 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
         let mut clusters = Vec::new();
         for (n, placement) in CLUSTERS {
             let cluster = VoterCluster::start(n).await?;
-            let client = cluster.client_at(0).await?;
+            let client = cluster.connect_to(0).await?;
             let job_placement = Some(placement);
             let op = ClusterSetParams { job_placement, ..ClusterSetParams::default() };
-            one_job_ms(&client, OpCode::from(op).into()).await?;
+            time_one_job_ms(&client, OpCode::from(op).into()).await?;
             clusters.push((cluster, client));
         }
         let n_jobs = options.repeats(BATCH_SIZE);
@@ -41,10 +41,10 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
             for (index, (_, client)) in clusters.iter().enumerate() {
                 let mut samples = Vec::with_capacity(N_SEQUENTIAL_JOBS);
                 for _ in 0..N_SEQUENTIAL_JOBS {
-                    samples.push(one_job_ms(client, no_op()).await?);
+                    samples.push(time_one_job_ms(client, no_op()).await?);
                 }
                 latencies[index].push(median(&samples));
-                let ms = many_jobs_ms(client, vec![no_op(); n_jobs]).await?;
+                let ms = time_many_jobs_ms(client, vec![no_op(); n_jobs]).await?;
                 rates[index].push(n_jobs as f64 * 1e3 / ms);
             }
         }

@@ -14,7 +14,7 @@ use tempfile::TempDir;
 use tokio::time::Instant;
 
 use crate::child::command;
-use crate::daemon_fixture::{bench_dir, free_address, gantry_binary};
+use crate::daemon_fixture::{create_bench_dir, find_free_address, gantry_binary};
 use crate::harness::read;
 
 /// Time for a daemon to start, or for all members to become voters, even on a slow disk.
@@ -39,15 +39,21 @@ pub(crate) struct VoterCluster {
 impl VoterCluster {
     /// Starts a cluster of `n` voters.
     pub(crate) async fn start(n: usize) -> anyhow::Result<Self> {
-        let mut cluster = Self { members: Vec::new(), binary: gantry_binary()?, dir: bench_dir()? };
+        let mut cluster =
+            Self { members: Vec::new(), binary: gantry_binary()?, dir: create_bench_dir()? };
         for number in 0..n {
             let name = format!("node{number}.bench");
             let state = cluster.dir.path().join(&name);
-            cluster.members.push(Member { name, state, address: free_address()?, daemon: None });
+            cluster.members.push(Member {
+                name,
+                state,
+                address: find_free_address()?,
+                daemon: None,
+            });
             cluster.init_member(number)?;
             cluster.restart(number).await?;
         }
-        let client = cluster.client_at(0).await?;
+        let client = cluster.connect_to(0).await?;
         cluster.wait_for_voters(&client).await?;
         Ok(cluster)
     }
@@ -75,7 +81,7 @@ impl VoterCluster {
         )
     }
 
-    pub(crate) fn gantry(&self, number: usize, args: &[&str]) -> anyhow::Result<String> {
+    pub(crate) fn run_gantry(&self, number: usize, args: &[&str]) -> anyhow::Result<String> {
         let state = &self.members[number].state;
         let output = command(&self.binary).args(args).arg("--state-dir").arg(state).output()?;
         if !output.status.success() {
@@ -95,12 +101,12 @@ impl VoterCluster {
             let shared = format!("--shared-file-storage-dir={}/shared", self.dir.path().display());
             let templates = "--enabled-disk-templates=diskless,file,sharedfile";
             let storage_args = [templates, &files, &shared, "cluster.bench"];
-            return self.gantry(0, &[&args[..], &storage_args].concat()).map(drop);
+            return self.run_gantry(0, &[&args[..], &storage_args].concat()).map(drop);
         }
-        let issued = self.gantry(0, &["node", "add", "--json", name])?;
+        let issued = self.run_gantry(0, &["node", "add", "--json", name])?;
         let issued: Value = serde_json::from_str(&issued)?;
         let token = issued["token"].as_str().context("no token in the answer")?;
-        self.gantry(number, &["join", "--address", address, token]).map(drop)
+        self.run_gantry(number, &["join", "--address", address, token]).map(drop)
     }
 
     /// Starts the daemon of a member and waits until it answers.
@@ -129,18 +135,18 @@ impl VoterCluster {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        self.client_at(number).await.map(drop)
+        self.connect_to(number).await.map(drop)
     }
 
     /// Connects to a member with the operator's certificate.
-    pub(crate) async fn client_at(&self, number: usize) -> anyhow::Result<Client> {
+    pub(crate) async fn connect_to(&self, number: usize) -> anyhow::Result<Client> {
         let address = &self.members[number].address;
         let config = ClientConfig::discover(&self.members[0].state, Some(address)).await?;
         Client::connect(config).await.context("connect to the daemon")
     }
 
     /// Returns the number of the member that is the master.
-    pub(crate) async fn master(&self, client: &Client) -> anyhow::Result<usize> {
+    pub(crate) async fn find_master(&self, client: &Client) -> anyhow::Result<usize> {
         let name = client.cluster().await?.master.name.to_string();
         let index = self.members.iter().position(|member| member.name == name);
         index.with_context(|| format!("{name} is no member"))
