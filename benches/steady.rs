@@ -35,7 +35,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
         let first_client = cluster.connect_to(0).await?;
         let entry_node = cluster.next_member(cluster.find_master(&first_client).await?);
         let client = cluster.connect_to(entry_node).await?;
-        let before = client.cluster().await?.term;
+        let before = client.query_cluster().await?.term;
         let hog = DiskHog::start(cluster.dir().join("hog"))?;
         let started_at = Instant::now();
         let submitters = Submitters::start(&client, SUBMITTERS);
@@ -44,7 +44,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
         let acks = submitters.stop().await?;
         let elapsed_s = started_at.elapsed().as_secs_f64();
         let mib = hog.stop()?;
-        let after = client.cluster().await?.term;
+        let after = client.query_cluster().await?.term;
         let latencies: Vec<f64> =
             acks.iter().map(|ack| (ack.acked_at - ack.submitted_at).as_secs_f64() * 1e3).collect();
         // A master term is identified by the index of its first log entry.

@@ -116,7 +116,7 @@ async fn run_pass(
         Disruption::Kill => cluster.kill(old_master)?,
         Disruption::Pause => cluster.signal(old_master, Signal::SIGSTOP)?,
         Disruption::Handover => {
-            let successor = client.node_uuid(cluster.name(successor)).await?;
+            let successor = client.find_node_uuid(cluster.name(successor)).await?;
             client.fail_over_master(successor).await?;
         }
     }
@@ -158,7 +158,7 @@ async fn count_unsuccessful(client: &Client, jobs: &BTreeSet<JobId>) -> anyhow::
     loop {
         let mut n_pending = 0;
         for chunk in ids.chunks(JOBS_PER_QUERY) {
-            let records = client.jobs(chunk.to_vec()).await?;
+            let records = client.query_jobs(chunk.to_vec()).await?;
             n_pending += records.iter().filter(|job| job.status() != JobStatus::Success).count();
         }
         if n_pending == 0 || Instant::now() > deadline {

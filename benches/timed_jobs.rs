@@ -45,7 +45,7 @@ pub(crate) async fn time_many_jobs_ms(client: &Client, ops: Vec<OpRequest>) -> a
         while watch.next(WATCH_TIMEOUT).await?.is_some() {}
         let mut pending = Vec::new();
         for chunk in ids.chunks(JOBS_PER_QUERY) {
-            for job in client.jobs(chunk.to_vec()).await? {
+            for job in client.query_jobs(chunk.to_vec()).await? {
                 match job.status() {
                     JobStatus::Success => {}
                     status if status.is_final() => bail!("job {:?} ended: {job:?}", job.id),

@@ -147,7 +147,7 @@ impl VoterCluster {
 
     /// Returns the number of the member that is the master.
     pub(crate) async fn find_master(&self, client: &Client) -> anyhow::Result<usize> {
-        let name = client.cluster().await?.master.name.to_string();
+        let name = client.query_cluster().await?.master.name.to_string();
         let index = self.members.iter().position(|member| member.name == name);
         index.with_context(|| format!("{name} is no member"))
     }
@@ -164,7 +164,7 @@ impl VoterCluster {
     /// Waits until all members are voters.
     pub(crate) async fn wait_for_voters(&self, client: &Client) -> anyhow::Result<()> {
         let deadline = Instant::now() + START_TIMEOUT;
-        while client.cluster().await?.raft_members.voters.len() != self.members.len() {
+        while client.query_cluster().await?.raft_members.voters.len() != self.members.len() {
             if Instant::now() > deadline {
                 bail!("not all members vote");
             }

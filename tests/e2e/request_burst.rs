@@ -15,7 +15,7 @@ fn an_actor_answers_a_burst_of_requests_and_keeps_working() {
     runtime.expect("a runtime").block_on(async {
         let client = Client::discover(&state_dir, None).await.expect("connects");
         for _ in 0..10 {
-            for answer in join_all((0..N_REQUESTS).map(|_| client.locks())).await {
+            for answer in join_all((0..N_REQUESTS).map(|_| client.query_locks())).await {
                 answer.expect("an answer");
             }
         }

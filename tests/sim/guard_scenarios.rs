@@ -92,11 +92,11 @@ async fn partitioned_master_denies_job() -> bool {
     let client = cluster.client_at(MachineNumber(if first.0 == 2 { 3 } else { 2 }));
     let job = client.submit_one(ops::delay(1)).await;
     client.wait(job).await.expect_success();
-    let reply = cluster.client_at(first).jobs(vec![job]).await;
+    let reply = cluster.client_at(first).query_jobs(vec![job]).await;
     for other in others() {
         cluster.heal(first, other);
     }
-    cluster.client_at(first).jobs(vec![job]).await.expect("it asks the master");
+    cluster.client_at(first).query_jobs(vec![job]).await.expect("it asks the master");
     cluster.assert_invariants().await;
     // A missing reply is acceptable; a fault denies that the job exists.
     reply.expect_err("it cannot know").fault().is_some()

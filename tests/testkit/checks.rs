@@ -31,7 +31,7 @@ impl SimCluster {
     pub async fn check_invariants(&self) -> Vec<String> {
         self.wait_until_idle().await;
         let state = self.state();
-        let rows = self.client().locks().await.expect("the lock actor answers");
+        let rows = self.client().query_locks().await.expect("the lock actor answers");
         let guests = self.guests();
         let running = guests.running().await.expect("a store in memory");
         let disks = self.disks().disks().await.expect("a store in memory");

@@ -234,7 +234,7 @@ async fn check_no_master(
     let probes = state.nodes.values().map(|node| async {
         let config = ClientConfig::discover(state_dir.path(), Some(&node.address)).await.ok()?;
         let client = Client::connect(config).await.ok()?;
-        client.cluster().await.ok().map(|cluster| (node.name.clone(), cluster.master.name))
+        client.query_cluster().await.ok().map(|cluster| (node.name.clone(), cluster.master.name))
     });
     let answers = futures_util::future::join_all(
         probes.map(|answer| tokio::time::timeout(MASTER_PROBE_TIMEOUT, answer)),

@@ -34,6 +34,6 @@ pub async fn expand_instances(
     let typed: Vec<String> = typed.iter().map(ToString::to_string).collect();
     ctx.record_typed_names(Resource::Instance, &typed);
     let client = ctx.client().await?;
-    let names = client.column(Resource::Instance, "name", &typed).await;
+    let names = client.list_column(Resource::Instance, "name", &typed).await;
     names.map_err(|error| reword_unknown_instance(error, &typed, "not known"))
 }

@@ -24,7 +24,7 @@ pub async fn suggest_names(
         return error;
     }
     let (Some(client), Some((resource, typed))) = (client, typed) else { return error };
-    let Ok(names) = client.column::<String>(resource, "name", &[]).await else { return error };
+    let Ok(names) = client.list_column::<String>(resource, "name", &[]).await else { return error };
     let known: Vec<&str> = names.iter().map(String::as_str).collect();
     typed.iter().filter(|name| !known.contains(&name.as_str())).fold(error, |error, name| {
         match nearest(name, &known) {
@@ -51,7 +51,7 @@ async fn suggest_fields(
     unknown: &[String],
     error: CommandError,
 ) -> CommandError {
-    let Ok(answer) = client.fields(resource, &[]).await else { return error };
+    let Ok(answer) = client.query_fields(resource, &[]).await else { return error };
     let known: Vec<&str> = answer.fields.iter().map(|field| field.name.as_str()).collect();
     unknown.iter().fold(error, |error, name| match nearest(name, &known) {
         Some(near) => error.hint(format!("did you mean '{near}'?")),

@@ -35,7 +35,7 @@ impl NodesArgs {
         let mut group = None;
         if let Some(name) = &self.node_group {
             let typed = [name.to_string()];
-            group = client.column::<GroupName>(Resource::Group, "name", &typed).await?.pop();
+            group = client.list_column::<GroupName>(Resource::Group, "name", &typed).await?.pop();
         }
         let names: Vec<String> = self.nodes.iter().map(ToString::to_string).collect();
         ctx.record_typed_names(Resource::Node, &names);

@@ -98,7 +98,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         print_line(ctx, &format_colourings(&groups.colourings))?;
     }
     if args.source.is_local() {
-        let voters = ctx.client().await?.cluster().await?.raft_members.voters;
+        let voters = ctx.client().await?.query_cluster().await?.raft_members.voters;
         for group in &groups.groups {
             let names =
                 group.nodes.iter().map(|&node| cluster.description.node(node).name.as_str());

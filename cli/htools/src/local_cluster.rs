@@ -88,7 +88,7 @@ pub async fn wait_for_node_reports(
 ) -> Result<ClusterInfo, CommandError> {
     let deadline = Instant::now() + REPORTS_TIMEOUT;
     loop {
-        let info = client.cluster().await?;
+        let info = client.query_cluster().await?;
         if info.unreported_nodes.is_empty() {
             ctx.clear_status()?;
             return Ok(info);

@@ -29,7 +29,7 @@ fn an_archived_job_is_not_listed_but_can_be_queried_even_after_a_crash() {
         let second = client.run_ok(ops::delay(10)).await.job;
         // The second node was added by a job too.
         let n_jobs = list_job_ids(&client).await.len();
-        let before = client.jobs(vec![first]).await.expect("it exists");
+        let before = client.query_jobs(vec![first]).await.expect("it exists");
         let answers = client.archive(vec![first, JobId(99)]).await.expect("an answer");
         assert_eq!(answers[0], Ok(()));
         let fault = answers[1].clone().expect_err("the job does not exist");
@@ -39,7 +39,7 @@ fn an_archived_job_is_not_listed_but_can_be_queried_even_after_a_crash() {
         cluster.crash(MachineNumber(1));
         cluster.restart(MachineNumber(1)).await;
         let client = cluster.client();
-        assert_eq!(client.jobs(vec![first]).await.expect("it is in the history"), before);
+        assert_eq!(client.query_jobs(vec![first]).await.expect("it is in the history"), before);
         let end = client.wait(first).await;
         assert_eq!(end.status, JobStatus::Success, "a waiting client gets the result");
         let archived = client.query_archived(&["id", "archived"], &[]).await.expect("a table");
@@ -99,7 +99,7 @@ fn jobs_are_archived_automatically_six_hours_after_their_end() {
         advance_clock_minutes(&cluster, 10);
         tokio::time::sleep(ARCHIVE_DELAY).await;
         assert_eq!(are_unarchived(), (false, true));
-        let found = client.jobs(vec![old]).await.expect("it is in the history");
+        let found = client.query_jobs(vec![old]).await.expect("it is in the history");
         assert_eq!(found[0].status(), JobStatus::Success);
         advance_clock_minutes(&cluster, 10);
         tokio::time::sleep(ARCHIVE_DELAY).await;

@@ -35,7 +35,7 @@ async fn set_up(cluster: &SimCluster, n_waiters: usize) -> (JobId, Vec<JobId>) {
 
 async fn wait_until_blocked(client: &SimClient, job: JobId) {
     for _ in 0..1_000 {
-        let records = client.jobs(vec![job]).await.expect("an answer");
+        let records = client.query_jobs(vec![job]).await.expect("an answer");
         if records[0].status() == JobStatus::Waiting {
             return;
         }
@@ -46,7 +46,7 @@ async fn wait_until_blocked(client: &SimClient, job: JobId) {
 
 /// The jobs that wait for the lock of the second node, in queue order.
 async fn lock_queue(cluster: &SimCluster) -> Vec<JobId> {
-    let rows = cluster.client().locks().await.expect("the lock actor answers");
+    let rows = cluster.client().query_locks().await.expect("the lock actor answers");
     let name = LockName::node(cluster.node(AGENT));
     let row = rows.into_iter().find(|row| row.name == name).expect("in the table");
     row.pending.into_iter().flat_map(|(_, jobs)| jobs).collect()

@@ -43,7 +43,7 @@ fn every_candidate_accepts_commands_for_instances_on_other_nodes() {
             client.run_ok(ops::reboot(&name, gantry_model::opcodes::RebootType::Hard)).await;
             let names = client.query(Resource::Instance, &["name"], &[]).await.expect("a table");
             assert_eq!(names.rows.len(), entry_node);
-            let instance = client.instance_uuid(&name).await.expect("it exists");
+            let instance = client.find_instance_uuid(&name).await.expect("it exists");
             let console = client.read_console(instance, 0, Duration::ZERO).await;
             console.expect("the console of a guest on another node");
         }
@@ -57,7 +57,7 @@ fn a_regular_node_answers_queries_and_refers_jobs_to_the_candidates() {
     simulate(async {
         let cluster = SimCluster::new(1, 2).await;
         let client = cluster.client_at(MachineNumber(2));
-        client.cluster().await.expect("queries are allowed");
+        client.query_cluster().await.expect("queries are allowed");
         let refused = client.submit_ops([ops::delay(1)]).await.expect_err("jobs are not allowed");
         let text = format!("{refused:?}");
         assert!(text.contains("not a master candidate (use node1.example)"), "{text}");

@@ -16,7 +16,7 @@ async fn three_voters(seed: u64) -> SimCluster {
 }
 
 async fn unresponsive_members(cluster: &SimCluster, observer: MachineNumber) -> Vec<String> {
-    cluster.client_at(observer).cluster().await.expect("an answer").raft_members.silent
+    cluster.client_at(observer).query_cluster().await.expect("an answer").raft_members.silent
 }
 
 #[test]

@@ -56,7 +56,7 @@ async fn wait_for_level_status(
 ) -> LevelStatus {
     let client = cluster.client();
     for _ in 0..600 {
-        if let Ok(info) = client.cluster().await
+        if let Ok(info) = client.query_cluster().await
             && condition(&info.level)
         {
             return info.level;
@@ -274,7 +274,7 @@ fn an_old_node_rejects_unknown_messages_and_opcodes_and_ignores_unknown_fields()
         assert!(field.is_ok(), "an unknown field is ignored: {field:?}");
 
         client.wait(long).await.expect_success();
-        client.cluster().await.expect("the same connection still works");
+        client.query_cluster().await.expect("the same connection still works");
         cluster.assert_invariants().await;
     });
 }

@@ -32,7 +32,7 @@ async fn spans(client: &SimClient, jobs: &[JobId]) -> Vec<(Timestamp, Timestamp)
     for job in jobs {
         client.wait(*job).await.expect_success();
     }
-    let records = client.jobs(jobs.to_vec()).await.expect("an answer");
+    let records = client.query_jobs(jobs.to_vec()).await.expect("an answer");
     records.iter().map(span).collect()
 }
 
@@ -95,7 +95,7 @@ fn the_lock_table_shows_who_holds_and_who_waits() {
         let holder = client.submit_one(ops::startup("web1")).await;
         let waiter = client.submit_one(ops::shutdown("web1")).await;
         tokio::time::sleep(Duration::from_secs(2)).await;
-        let rows = client.locks().await.expect("the lock actor answers");
+        let rows = client.query_locks().await.expect("the lock actor answers");
         let name = LockName::instance(&ops::instance_name("web1"));
         let row = rows.iter().find(|row| row.name == name).expect("in the table");
         let expected = LockRow {
@@ -106,7 +106,7 @@ fn the_lock_table_shows_who_holds_and_who_waits() {
         };
         assert_eq!(*row, expected);
         cluster.assert_invariants().await;
-        let rows = client.locks().await.expect("the lock actor answers");
+        let rows = client.query_locks().await.expect("the lock actor answers");
         let busy: Vec<_> = rows.iter().filter(|row| !row.owners.is_empty()).collect();
         assert!(busy.is_empty(), "{busy:?}");
     });
@@ -180,7 +180,8 @@ fn the_locks_of_an_ended_job_are_freed_even_if_the_release_is_lost() {
             .wait_for_state("the first job has its locks", |state| state.locks.contains_key(&first))
             .await;
         let second = client.submit_one(ops::shutdown("web1")).await;
-        while !client.locks().await.expect("rows").iter().any(|row| !row.pending.is_empty()) {}
+        while !client.query_locks().await.expect("rows").iter().any(|row| !row.pending.is_empty()) {
+        }
         let locks = cluster.system(MachineNumber(1)).actor_ref::<QueryLocks>(locks_path());
         let mut revision = cluster.store().revision_watch();
         // A revision watcher wakes before the entry's proposer, so it can fill the mailbox first.

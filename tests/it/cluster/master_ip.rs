@@ -139,7 +139,7 @@ fn a_missing_interface_is_a_warning_and_shown_in_the_cluster_info() {
         let end = client.run_ok(ClusterSetParams { master_netdev: netdev, ..Default::default() });
         let lines: Vec<String> = end.await.log.into_iter().map(|line| line.text).collect();
         assert!(lines.iter().any(|line| line.contains("no such interface")), "{lines:?}");
-        let status = client.cluster().await.expect("an answer").master_ip;
+        let status = client.query_cluster().await.expect("an answer").master_ip;
         assert!(!status.is_up && status.trouble.is_some(), "{status:?}");
         let refused = client.submit_and_wait(ClusterActivateMasterIp {}).await;
         assert_eq!(refused.status, JobStatus::Error);

@@ -22,7 +22,7 @@ fn a_unit_that_panics_at_any_stage_leaves_no_job_and_no_lock() {
             for (stage, n_good_calls) in
                 UNIT_STAGES.iter().flat_map(|stage| CALLS_BEFORE_PANIC.map(|n| (*stage, n)))
             {
-                if client.instance_uuid("web1").await.is_err() {
+                if client.find_instance_uuid("web1").await.is_err() {
                     client.run_ok(ops::create("web1", MachineNumber(2))).await;
                 }
                 inject_unit_panic(Some((stage, n_good_calls)));
@@ -31,7 +31,7 @@ fn a_unit_that_panics_at_any_stage_leaves_no_job_and_no_lock() {
                 let context = format!("{}, {stage} after {n_good_calls}: {end:?}", op.op_id());
                 assert!(n_good_calls > 0 || end.status == JobStatus::Error, "{context}");
                 cluster.wait_until_idle().await;
-                assert!(client.locks().await.expect("rows").is_empty(), "{context}");
+                assert!(client.query_locks().await.expect("rows").is_empty(), "{context}");
                 client.run_ok(ops::delay(1)).await;
             }
         });

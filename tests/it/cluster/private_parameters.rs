@@ -44,10 +44,10 @@ fn no_query_shows_a_private_parameter() {
         assert!(plan.contains("osparams_private"), "{plan}");
         assert_hidden("the plan", &plan);
         let job = client.submit_one(create("web1")).await;
-        let queued = client.jobs(vec![job]).await.expect("answered");
+        let queued = client.query_jobs(vec![job]).await.expect("answered");
         assert_hidden("an unfinished job", &serde_json::to_string(&queued).expect("encodes"));
         client.wait(job).await.expect_success();
-        let ended = client.jobs(vec![job]).await.expect("answered");
+        let ended = client.query_jobs(vec![job]).await.expect("answered");
         assert_hidden("a job that has ended", &serde_json::to_string(&ended).expect("encodes"));
         for resource in [Resource::Instance, Resource::Job] {
             let table = client.query(resource, &[], &[]).await.expect("answered");

@@ -52,8 +52,9 @@ fn a_new_master_lists_the_nodes_that_have_not_reported_yet() {
         let mut cluster = SimCluster::new(2, 2).await;
         cluster.crash(FIRST);
         cluster.restart(FIRST).await;
-        let unheard =
-            || async { cluster.client().cluster().await.expect("it answers").unreported_nodes };
+        let unheard = || async {
+            cluster.client().query_cluster().await.expect("it answers").unreported_nodes
+        };
         while !unheard().await.is_empty() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
@@ -65,8 +66,9 @@ fn a_new_master_lists_the_nodes_that_have_not_reported_yet() {
         cluster.crash(SECOND);
         cluster.crash(FIRST);
         cluster.restart(FIRST).await;
-        let unheard =
-            || async { cluster.client().cluster().await.expect("it answers").unreported_nodes };
+        let unheard = || async {
+            cluster.client().query_cluster().await.expect("it answers").unreported_nodes
+        };
         assert!(unheard().await.contains(&"node2.example".to_owned()));
         tokio::time::sleep(Duration::from_secs(11)).await;
         assert_eq!(unheard().await, Vec::<String>::new(), "it is dead");

@@ -246,7 +246,7 @@ fn every_message_is_forbidden_exactly_to_the_roles_without_access() {
     simulate(async {
         let cluster = SimCluster::new(1, 2).await;
         cluster.client().run_ok(ops::create("web1", MachineNumber(2))).await;
-        let instance = cluster.client().instance_uuid("web1").await.expect("it exists");
+        let instance = cluster.client().find_instance_uuid("web1").await.expect("it exists");
         cluster.wait_until_idle().await;
         // This job runs until the test ends, so that a job actor exists.
         let job = cluster.client().submit_one(ops::delay_on(MachineNumber(2), 600_000)).await;
@@ -274,7 +274,7 @@ fn keys_copied_from_a_removed_node_are_rejected_by_every_node() {
         let removed = MachineNumber(3);
         let remaining = MachineNumber(2);
         cluster.client().run_ok(ops::create("web1", remaining)).await;
-        let instance = cluster.client().instance_uuid("web1").await.expect("it exists");
+        let instance = cluster.client().find_instance_uuid("web1").await.expect("it exists");
         cluster.client().run_ok(ops::remove_node(removed)).await;
         let job = cluster.client().submit_one(ops::delay_on(remaining, 600_000)).await;
         cluster.wait_for_state("it acts", |state| state.locks.contains_key(&job)).await;
@@ -311,15 +311,15 @@ fn a_reader_can_query_but_cannot_change_anything() {
             let request = TokenIssue::new(name, gantry_model::units::Millis(1000));
             let result = reader.issue_token(&request).await;
             result.expect_err("a reader");
-            let instance = reader.instance_uuid("web1").await.expect("it may look");
+            let instance = reader.find_instance_uuid("web1").await.expect("it may look");
             reader.write_console(instance, b"q".to_vec()).await.expect_err("a reader");
             reader
                 .read_console(instance, 0, Duration::ZERO)
                 .await
                 .expect_err("a secret may be there");
-            assert_eq!(reader.jobs(vec![job]).await.expect("it may look").len(), 1);
+            assert_eq!(reader.query_jobs(vec![job]).await.expect("it may look").len(), 1);
             reader.query(Resource::Lock, &["name"], &[]).await.expect("it may look");
-            reader.locks().await.expect_err("jobs wait for the one that it asks");
+            reader.query_locks().await.expect_err("jobs wait for the one that it asks");
             assert_eq!(cluster.state().revision, before);
         }
         cluster.assert_invariants().await;

@@ -31,7 +31,7 @@ fn a_job_releases_its_locks_when_its_final_commit_times_out() {
         };
         assert!(has_actor(&cluster), "its actor does not know it yet");
         cluster.wait_until("its actor finds out", |cluster| !has_actor(cluster)).await;
-        let held = client.locks().await.expect("an answer");
+        let held = client.query_locks().await.expect("an answer");
         assert!(held.iter().all(|row| row.owners.is_empty()), "{held:?}");
         cluster.slow_flushes(leader, NORMAL_FLUSH);
         client.run_ok(ops::delay_on(leader, 10)).await;

@@ -27,7 +27,7 @@ fn user_down_survives_restarts_of_the_node_and_the_leader() {
         let mut cluster = SimCluster::new(1, 2).await;
         let client = cluster.client();
         client.run_ok(ops::create("web1", MachineNumber(2))).await;
-        let instance = client.instance_uuid("web1").await.expect("it exists");
+        let instance = client.find_instance_uuid("web1").await.expect("it exists");
         let has_cause =
             |expected| move |state: &ClusterState| cause(state, instance) == Some(expected);
         cluster.wait_for_state("it runs", has_cause(TransitionCause::Started)).await;
@@ -56,7 +56,7 @@ fn only_transitions_are_logged_and_a_crash_differs_from_a_stop() {
         let cluster = SimCluster::new(1, 1).await;
         let client = cluster.client();
         client.run_ok(ops::create("web1", MachineNumber(1))).await;
-        let instance = client.instance_uuid("web1").await.expect("it exists");
+        let instance = client.find_instance_uuid("web1").await.expect("it exists");
         let has_cause =
             |expected| move |state: &ClusterState| cause(state, instance) == Some(expected);
         cluster.wait_for_state("it runs", has_cause(TransitionCause::Started)).await;

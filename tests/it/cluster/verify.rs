@@ -20,7 +20,7 @@ async fn with_web1() -> SimCluster {
 }
 
 async fn findings(cluster: &SimCluster) -> Vec<Finding> {
-    let verdict = cluster.client().health(None).await.expect("the master answers");
+    let verdict = cluster.client().query_health(None).await.expect("the master answers");
     verdict.parts.into_iter().flat_map(|part| part.findings).collect()
 }
 
@@ -65,10 +65,10 @@ fn a_finding_is_dated_in_the_background_and_cleared_by_its_repair() {
         let cluster = with_web1().await;
         let client = cluster.client();
         client.pause_watcher(Some(Millis(3_600_000))).await.expect("pauses");
-        let instance = client.instance_uuid("web1").await.expect("it exists");
+        let instance = client.find_instance_uuid("web1").await.expect("it exists");
         cluster.guests().crash_guest(instance).await.expect("dies");
         tokio::time::sleep(Duration::from_secs(600)).await;
-        let now = client.health(None).await.expect("the master answers").now;
+        let now = client.query_health(None).await.expect("the master answers").now;
         let since = finding(&cluster, Code::InstanceDown).await.since.expect("it is dated");
         assert!(now.seconds() - since.seconds() >= 580, "{since:?} {now:?}");
         client.run_ok(ops::startup("web1")).await;

@@ -33,7 +33,7 @@ async fn wait_until_guest_runs(cluster: &SimCluster) {
 fn a_guest_that_dies_is_started_again() {
     simulate(async {
         let cluster = with_web1(1, SECOND).await;
-        let instance = cluster.client().instance_uuid("web1").await.expect("it exists");
+        let instance = cluster.client().find_instance_uuid("web1").await.expect("it exists");
         cluster.guests().crash_guest(instance).await.expect("dies");
         wait_until_guest_runs(&cluster).await;
         let state = cluster.state();
@@ -66,7 +66,7 @@ fn a_paused_watcher_starts_nothing_and_stopped_instances_stay_down() {
     simulate(async {
         let cluster = with_web1(3, SECOND).await;
         let client = cluster.client();
-        let instance = client.instance_uuid("web1").await.expect("it exists");
+        let instance = client.find_instance_uuid("web1").await.expect("it exists");
         let until = client.pause_watcher(Some(Millis(3_600_000))).await.expect("a pause");
         assert!(until.is_some());
         cluster.guests().crash_guest(instance).await.expect("dies");

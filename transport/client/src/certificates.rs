@@ -70,7 +70,7 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError::Ask`] if there is no reply.
-    pub async fn certificates(&self) -> Result<Vec<CertificateRow>, ClientError> {
+    pub async fn list_certificates(&self) -> Result<Vec<CertificateRow>, ClientError> {
         let answer = self.ask(&cluster_path(), &QueryCertificates {}, READ_TIMEOUT).await?;
         answer.map_err(ClientError::Fault)
     }

@@ -27,7 +27,7 @@ use parking_lot::Mutex;
 use uuid::Uuid;
 
 use crate::endpoint::explain_missing_daemon;
-use crate::retry::Attempts;
+use crate::retry::RetryState;
 use crate::{
     ATTEMPT_TIMEOUT, ClientConfig, ClientError, JobWatch, LocalTransport, QuicTransport,
     READ_TIMEOUT, SUBMIT_TIMEOUT, Transport,
@@ -213,7 +213,7 @@ impl Client {
         to: &ActorPath,
         message: &M,
         request: Option<RequestId>,
-        mut attempts: Attempts,
+        mut attempts: RetryState,
         flatten: impl Fn(M::Reply) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
         loop {
@@ -239,7 +239,7 @@ impl Client {
     where
         M: Message<Reply = Result<T, Fault>>,
     {
-        let attempts = Attempts::new(READ_TIMEOUT, ATTEMPT_TIMEOUT);
+        let attempts = RetryState::new(READ_TIMEOUT, ATTEMPT_TIMEOUT);
         self.ask_with_retry(to, message, None, attempts, flatten_reply).await
     }
 
@@ -265,7 +265,7 @@ impl Client {
         let n_jobs = jobs.len();
         let request = self.requests.next();
         let message = SubmitJobs { request, jobs, ignores_drain };
-        let attempts = Attempts::new(SUBMIT_TIMEOUT, ATTEMPT_TIMEOUT);
+        let attempts = RetryState::new(SUBMIT_TIMEOUT, ATTEMPT_TIMEOUT);
         let answers = self
             .ask_with_retry(&cluster_path(), &message, Some(request), attempts, flatten_reply)
             .await?;
@@ -284,7 +284,7 @@ impl Client {
     pub async fn plan(&self, job: NewJob) -> Result<JobPlan, ClientError> {
         let total_timeout = ALLOCATOR_TIMEOUT + READ_TIMEOUT;
         let attempt_timeout = ALLOCATOR_TIMEOUT + 2 * ATTEMPT_TIMEOUT;
-        let attempts = Attempts::new(total_timeout, attempt_timeout);
+        let attempts = RetryState::new(total_timeout, attempt_timeout);
         self.ask_with_retry(&cluster_path(), &PlanJob { job }, None, attempts, flatten_reply).await
     }
 
@@ -310,7 +310,8 @@ impl Client {
         let archived = false;
         let filter = None;
         let from = None;
-        self.table(&QueryTable { resource, fields, names, archived, filter, from, at: None }).await
+        self.query_table(&QueryTable { resource, fields, names, archived, filter, from, at: None })
+            .await
     }
 
     /// Like [`Client::query`] for jobs, but includes the most recently archived jobs.
@@ -328,7 +329,8 @@ impl Client {
         let archived = true;
         let filter = None;
         let from = None;
-        self.table(&QueryTable { resource, fields, names, archived, filter, from, at: None }).await
+        self.query_table(&QueryTable { resource, fields, names, archived, filter, from, at: None })
+            .await
     }
 
     /// Queries a table with all options of [`QueryTable`]. A long table is fetched in several
@@ -338,12 +340,12 @@ impl Client {
     /// [`ClientError::Fault`] if a name is unknown or the filter is invalid,
     /// [`ClientError::GaveUp`] if there is no reply, and [`ClientError::Protocol`] if the reply is
     /// malformed.
-    pub async fn table(&self, message: &QueryTable) -> Result<Table, ClientError> {
+    pub async fn query_table(&self, message: &QueryTable) -> Result<Table, ClientError> {
         let message = &QueryTable { at: message.at.or(self.at), ..message.clone() };
-        let mut table = self.table_page(message).await?;
+        let mut table = self.query_table_page(message).await?;
         while let Some(from) = table.rest.take() {
             let next = QueryTable { from: Some(from), ..message.clone() };
-            let page = self.table_page(&next).await?;
+            let page = self.query_table_page(&next).await?;
             if page.fields != table.fields || page.rest == next.from {
                 let reason = "the parts of a table do not fit together".to_owned();
                 return Err(ClientError::Protocol { message: QueryTable::WIRE_NAME, reason });
@@ -358,8 +360,8 @@ impl Client {
     /// where the next page begins.
     ///
     /// # Errors
-    /// As [`Client::table`].
-    pub async fn table_page(&self, message: &QueryTable) -> Result<Table, ClientError> {
+    /// As [`Client::query_table`].
+    pub async fn query_table_page(&self, message: &QueryTable) -> Result<Table, ClientError> {
         let table: Table = self.read(&cluster_path(), message).await?;
         match table.rows.iter().find(|row| row.len() != table.fields.len()) {
             None => Ok(table),
@@ -375,7 +377,7 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError::GaveUp`] if there is no reply.
-    pub async fn fields(
+    pub async fn query_fields(
         &self,
         resource: Resource,
         names: &[String],
@@ -387,7 +389,7 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError::GaveUp`] if there is no reply.
-    pub async fn cluster(&self) -> Result<ClusterInfo, ClientError> {
+    pub async fn query_cluster(&self) -> Result<ClusterInfo, ClientError> {
         self.read(&cluster_path(), &QueryCluster { at: self.at }).await
     }
 
@@ -396,7 +398,7 @@ impl Client {
     /// # Errors
     /// [`ClientError::Fault`] if the group is unknown, [`ClientError::GaveUp`] if there is no
     /// reply.
-    pub async fn health(
+    pub async fn query_health(
         &self,
         group: Option<gantry_model::names::GroupName>,
     ) -> Result<gantry_model::verify::VerifyReport, ClientError> {
@@ -415,7 +417,7 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError::Fault`] if a job is unknown, [`ClientError::GaveUp`] if there is no reply.
-    pub async fn jobs(&self, jobs: Vec<JobId>) -> Result<Vec<JobRecord>, ClientError> {
+    pub async fn query_jobs(&self, jobs: Vec<JobId>) -> Result<Vec<JobRecord>, ClientError> {
         let mut records = Vec::with_capacity(jobs.len());
         for jobs in jobs.chunks(JOB_RECORDS_MAX) {
             let jobs = jobs.to_vec();
@@ -432,7 +434,7 @@ impl Client {
     /// making changes. [`ClientError::GaveUp`] if there is no reply.
     pub async fn cancel_job(&self, job: JobId, kill: bool) -> Result<CancelOutcome, ClientError> {
         let attempts =
-            Attempts::new(CANCEL_TIMEOUT + READ_TIMEOUT, CANCEL_TIMEOUT + ATTEMPT_TIMEOUT);
+            RetryState::new(CANCEL_TIMEOUT + READ_TIMEOUT, CANCEL_TIMEOUT + ATTEMPT_TIMEOUT);
         let message = CancelJob { job, kill };
         self.ask_with_retry(&cluster_path(), &message, None, attempts, flatten_reply).await
     }
@@ -459,7 +461,7 @@ impl Client {
     pub async fn fail_over_master(&self, to: NodeUuid) -> Result<(), ClientError> {
         let total_timeout = MASTER_FAILOVER_TIMEOUT + READ_TIMEOUT;
         let attempt_timeout = MASTER_FAILOVER_TIMEOUT + ATTEMPT_TIMEOUT;
-        let attempts = Attempts::new(total_timeout, attempt_timeout);
+        let attempts = RetryState::new(total_timeout, attempt_timeout);
         self.ask_with_retry(&cluster_path(), &MasterFailover { to }, None, attempts, flatten_reply)
             .await
     }
@@ -513,8 +515,8 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError::GaveUp`] if there is no reply.
-    pub async fn locks(&self) -> Result<Vec<LockRow>, ClientError> {
-        let attempts = Attempts::new(READ_TIMEOUT, ATTEMPT_TIMEOUT);
+    pub async fn query_locks(&self) -> Result<Vec<LockRow>, ClientError> {
+        let attempts = RetryState::new(READ_TIMEOUT, ATTEMPT_TIMEOUT);
         self.ask_with_retry(&locks_path(), &QueryLocks {}, None, attempts, Ok).await
     }
 
@@ -522,7 +524,7 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError::GaveUp`] if there is no reply.
-    pub async fn actors(&self, node: Option<NodeUuid>) -> Result<Vec<ActorRow>, ClientError> {
+    pub async fn list_actors(&self, node: Option<NodeUuid>) -> Result<Vec<ActorRow>, ClientError> {
         let path = node.map_or_else(cluster_path, node_path);
         self.read(&path, &QueryActors {}).await
     }
@@ -533,7 +535,7 @@ impl Client {
     /// # Errors
     /// [`ClientError::Fault`] if there is no such actor, and [`ClientError::GaveUp`] if there is no
     /// reply.
-    pub async fn flight_records(
+    pub async fn read_flight_records(
         &self,
         node: NodeUuid,
         path: Option<String>,
@@ -546,7 +548,7 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError::GaveUp`] if there is no reply.
-    pub async fn links(&self, node: NodeUuid) -> Result<LinkTable, ClientError> {
+    pub async fn list_links(&self, node: NodeUuid) -> Result<LinkTable, ClientError> {
         self.read(&node_path(node), &QueryLinks {}).await
     }
 
@@ -584,20 +586,20 @@ impl Client {
     ///
     /// # Errors
     /// As [`Client::query`].
-    pub async fn instance_uuid(&self, name: &str) -> Result<InstanceUuid, ClientError> {
-        self.uuid_of(Resource::Instance, name).await.map(InstanceUuid)
+    pub async fn find_instance_uuid(&self, name: &str) -> Result<InstanceUuid, ClientError> {
+        self.find_uuid(Resource::Instance, name).await.map(InstanceUuid)
     }
 
     /// Looks up the UUID of a node.
     ///
     /// # Errors
     /// As [`Client::query`].
-    pub async fn node_uuid(&self, name: &str) -> Result<NodeUuid, ClientError> {
-        self.uuid_of(Resource::Node, name).await.map(NodeUuid)
+    pub async fn find_node_uuid(&self, name: &str) -> Result<NodeUuid, ClientError> {
+        self.find_uuid(Resource::Node, name).await.map(NodeUuid)
     }
 
-    async fn uuid_of(&self, resource: Resource, name: &str) -> Result<Uuid, ClientError> {
-        let mut uuids: Vec<Uuid> = self.column(resource, "uuid", &[name.to_owned()]).await?;
+    async fn find_uuid(&self, resource: Resource, name: &str) -> Result<Uuid, ClientError> {
+        let mut uuids: Vec<Uuid> = self.list_column(resource, "uuid", &[name.to_owned()]).await?;
         uuids.pop().ok_or_else(|| ClientError::Protocol {
             message: QueryTable::WIRE_NAME,
             reason: format!("no id for {} {name}", resource.as_str()),
@@ -618,7 +620,7 @@ impl Client {
     ) -> Result<ConsoleChunk, ClientError> {
         let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
         let message = ReadConsole { offset, wait: Millis(wait_ms) };
-        let attempts = Attempts::new(wait + READ_TIMEOUT, wait + ATTEMPT_TIMEOUT);
+        let attempts = RetryState::new(wait + READ_TIMEOUT, wait + ATTEMPT_TIMEOUT);
         self.ask_with_retry(&instance_path(instance), &message, None, attempts, flatten_reply).await
     }
 

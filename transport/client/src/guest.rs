@@ -24,7 +24,7 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError::Fault`] if the guest is not running, or its agent does not reply.
-    pub async fn guest_addresses(
+    pub async fn query_guest_addresses(
         &self,
         instance: InstanceUuid,
     ) -> Result<Vec<IpAddr>, ClientError> {

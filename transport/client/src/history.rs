@@ -7,7 +7,7 @@ use crate::client::Client;
 use crate::error::ClientError;
 
 impl Client {
-    /// Makes table queries and [`Client::cluster`] return the configuration as it was before the
+    /// Makes table queries and [`Client::query_cluster`] return the configuration as it was before the
     /// change with this revision. `None` selects the current configuration.
     #[must_use]
     pub fn at(mut self, revision: Option<Revision>) -> Self {
@@ -20,7 +20,7 @@ impl Client {
     /// # Errors
     /// [`ClientError::Fault`] if the history cannot be read, and [`ClientError::GaveUp`] if there
     /// is no reply.
-    pub async fn history(&self, query: &QueryHistory) -> Result<EventBatch, ClientError> {
+    pub async fn query_history(&self, query: &QueryHistory) -> Result<EventBatch, ClientError> {
         self.read(&cluster_path(), query).await
     }
 
@@ -28,8 +28,8 @@ impl Client {
     /// between calls. Without a cursor, the reply has no events.
     ///
     /// # Errors
-    /// As [`Client::history`].
-    pub async fn events(&self, after: Option<EventCursor>) -> Result<EventBatch, ClientError> {
+    /// As [`Client::query_history`].
+    pub async fn poll_events(&self, after: Option<EventCursor>) -> Result<EventBatch, ClientError> {
         self.read(&cluster_path(), &QueryEvents { after }).await
     }
 }

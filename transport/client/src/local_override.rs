@@ -13,7 +13,7 @@ use gantry_model::messages::{
 use gantry_model::units::Millis;
 
 use crate::client::{Client, flatten_reply};
-use crate::retry::Attempts;
+use crate::retry::RetryState;
 use crate::{ATTEMPT_TIMEOUT, ClientError, READ_TIMEOUT};
 
 /// How long a node may take to start a guest, or to stop it after the guest's shutdown timeout. The
@@ -27,7 +27,7 @@ impl Client {
     /// # Errors
     /// [`ClientError::Fault`] if a hypervisor cannot list its guests, and [`ClientError::Ask`] if
     /// there is no reply.
-    pub async fn local_guests(&self, check_master: bool) -> Result<LocalGuests, ClientError> {
+    pub async fn list_local_guests(&self, check_master: bool) -> Result<LocalGuests, ClientError> {
         let message = QueryLocalGuests { check_master };
         self.ask(&local_path(), &message, ATTEMPT_TIMEOUT).await.and_then(flatten_reply)
     }
@@ -77,7 +77,7 @@ impl Client {
         let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
         let read = ReadConsole { offset, wait: Millis(wait_ms) };
         let message = ReadLocalConsole { instance, read };
-        let attempts = Attempts::new(wait + READ_TIMEOUT, wait + ATTEMPT_TIMEOUT);
+        let attempts = RetryState::new(wait + READ_TIMEOUT, wait + ATTEMPT_TIMEOUT);
         self.ask_with_retry(&local_path(), &message, None, attempts, flatten_reply).await
     }
 

@@ -20,7 +20,7 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError::Ask`] if there is no reply.
-    pub async fn inventory(&self) -> Result<Box<ClusterInventory>, ClientError> {
+    pub async fn query_inventory(&self) -> Result<Box<ClusterInventory>, ClientError> {
         self.ask(&cluster_path(), &QueryClusterInventory {}, MERGE_TIMEOUT)
             .await
             .and_then(flatten_reply)

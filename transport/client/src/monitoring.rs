@@ -20,7 +20,7 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError::GaveUp`] if there is no reply.
-    pub async fn change_stamp(&self) -> Result<ChangeStamp, ClientError> {
+    pub async fn query_change_stamp(&self) -> Result<ChangeStamp, ClientError> {
         self.read(&cluster_path(), &QueryStamp {}).await
     }
 
@@ -28,7 +28,7 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError::Ask`] if the node does not reply within two seconds.
-    pub async fn usage(&self, node: NodeUuid) -> Result<NodeUsage, ClientError> {
+    pub async fn query_usage(&self, node: NodeUuid) -> Result<NodeUsage, ClientError> {
         self.ask(&node_path(node), &QueryUsage {}, NODE_TIMEOUT).await.and_then(flatten_reply)
     }
 
@@ -36,7 +36,7 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError::Ask`] if the node does not reply within two seconds.
-    pub async fn usage_history(
+    pub async fn query_usage_history(
         &self,
         node: NodeUuid,
         query: &QueryUsageHistory,

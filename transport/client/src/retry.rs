@@ -109,7 +109,7 @@ fn is_transient_code(code: FaultCode) -> bool {
 }
 
 /// The deadline and the exponential backoff of one request.
-pub(crate) struct Attempts {
+pub(crate) struct RetryState {
     deadline: tokio::time::Instant,
     total: Duration,
     attempt_timeout: Duration,
@@ -117,7 +117,7 @@ pub(crate) struct Attempts {
     is_notified: bool,
 }
 
-impl Attempts {
+impl RetryState {
     /// Allows `attempt_timeout` for each attempt, and `total` for all of them.
     pub(crate) fn new(total: Duration, attempt_timeout: Duration) -> Self {
         let deadline = tokio::time::Instant::now() + total;

@@ -71,7 +71,7 @@ impl Client {
     /// Lists the objects that match a filter, which may use fields that the view does not have.
     ///
     /// # Errors
-    /// As [`Client::table`], and [`ClientError::Protocol`] if the reply does not fit the view.
+    /// As [`Client::query_table`], and [`ClientError::Protocol`] if the reply does not fit the view.
     pub async fn list_matching<V: View>(&self, filter: Filter) -> Result<Vec<V>, ClientError> {
         let query = QueryTable {
             resource: V::RESOURCE,
@@ -82,7 +82,7 @@ impl Client {
             from: None,
             at: None,
         };
-        V::from_table(&self.table(&query).await?)
+        V::from_table(&self.query_table(&query).await?)
     }
 
     /// Gets one object by name.
@@ -98,7 +98,7 @@ impl Client {
     ///
     /// # Errors
     /// As [`Client::list`].
-    pub async fn column<T: DeserializeOwned>(
+    pub async fn list_column<T: DeserializeOwned>(
         &self,
         resource: Resource,
         field: &str,

@@ -8,7 +8,7 @@ use gantry_model::messages::{JOB_WAIT_MAX, JobChange, WaitJob, cluster_path};
 use gantry_model::opcodes::JobStatus;
 use gantry_model::units::Millis;
 
-use crate::retry::Attempts;
+use crate::retry::RetryState;
 use crate::{ATTEMPT_TIMEOUT, Client, ClientError, WATCH_TIMEOUT};
 
 /// A watch on one job. Every log line is returned exactly once, because each request names the last
@@ -52,7 +52,7 @@ impl JobWatch {
             wait: Millis(wait_ms),
         };
         // The receiver may hold the request for `wait`, so add that to the attempt's timeout.
-        let attempts = Attempts::new(WATCH_TIMEOUT, wait + ATTEMPT_TIMEOUT);
+        let attempts = RetryState::new(WATCH_TIMEOUT, wait + ATTEMPT_TIMEOUT);
         let change = self
             .client
             .ask_with_retry(&cluster_path(), &message, None, attempts, |reply| {

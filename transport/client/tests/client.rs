@@ -25,12 +25,12 @@ type Answer = Result<Bytes, AskError>;
 
 /// A fake cluster that returns scripted replies in order, and records the requests.
 #[derive(Clone, Default)]
-struct Script {
+struct ScriptedCluster {
     answers: Arc<Mutex<VecDeque<Answer>>>,
     requests: Arc<Mutex<Vec<Envelope>>>,
 }
 
-impl Script {
+impl ScriptedCluster {
     fn new(answers: Vec<Answer>) -> Self {
         Self { answers: Arc::new(Mutex::new(answers.into())), ..Self::default() }
     }
@@ -94,7 +94,7 @@ fn change(status: JobStatus, serials: &[u64]) -> JobChange {
 #[tokio::test(start_paused = true)]
 async fn a_submission_is_retried_with_the_same_request_id() {
     let not_master = Fault::new(FaultCode::NotMaster, "no leader");
-    let script = Script::new(vec![
+    let script = ScriptedCluster::new(vec![
         unreachable(),
         Err(AskError::Unknown("connection lost".into())),
         encoded_reply::<SubmitJobs>(&Err(not_master)),
@@ -112,7 +112,7 @@ async fn a_submission_is_retried_with_the_same_request_id() {
 #[tokio::test(start_paused = true)]
 async fn two_submissions_have_two_request_ids() {
     let ok = || encoded_reply::<SubmitJobs>(&Ok(vec![Ok(JobId(1))]));
-    let script = Script::new(vec![ok(), ok()]);
+    let script = ScriptedCluster::new(vec![ok(), ok()]);
     let client = script.client();
     client.submit(one_job()).await.expect("submitted");
     client.submit(one_job()).await.expect("submitted");
@@ -123,7 +123,8 @@ async fn two_submissions_have_two_request_ids() {
 #[tokio::test(start_paused = true)]
 async fn a_fault_from_the_receiver_is_not_retried() {
     let full = Fault::new(FaultCode::QueueFull, "the queue is full");
-    let script = Script::new(vec![encoded_reply::<SubmitJobs>(&Err(full.clone())), unreachable()]);
+    let script =
+        ScriptedCluster::new(vec![encoded_reply::<SubmitJobs>(&Err(full.clone())), unreachable()]);
     let error = script.client().submit(one_job()).await.expect_err("refused");
     assert_eq!(error.fault(), Some(&full));
     assert_eq!(script.n_remaining(), 1, "the second answer was not asked for");
@@ -133,7 +134,7 @@ async fn a_fault_from_the_receiver_is_not_retried() {
 async fn a_forbidden_message_is_not_retried() {
     let forbidden =
         NotDelivered::Forbidden { role: "reader".into(), message: "cluster.submit-jobs".into() };
-    let script = Script::new(vec![Err(forbidden.clone().into()), unreachable()]);
+    let script = ScriptedCluster::new(vec![Err(forbidden.clone().into()), unreachable()]);
     let error = script.client().submit(one_job()).await.expect_err("forbidden");
     assert_eq!(error.ask_error(), Some(&AskError::NotDelivered(forbidden)));
     assert_eq!(script.n_remaining(), 1);
@@ -141,7 +142,7 @@ async fn a_forbidden_message_is_not_retried() {
 
 #[tokio::test(start_paused = true)]
 async fn a_submission_gives_up_at_its_deadline_and_keeps_the_last_error() {
-    let script = Script::new(Vec::new());
+    let script = ScriptedCluster::new(Vec::new());
     let begun = tokio::time::Instant::now();
     let error = script.client().submit(one_job()).await.expect_err("no answer");
     assert!(matches!(error, ClientError::GaveUp { .. }), "{error}");
@@ -152,14 +153,14 @@ async fn a_submission_gives_up_at_its_deadline_and_keeps_the_last_error() {
 
 #[tokio::test(start_paused = true)]
 async fn a_reply_for_the_wrong_number_of_jobs_is_a_protocol_error() {
-    let script = Script::new(vec![encoded_reply::<SubmitJobs>(&Ok(Vec::new()))]);
+    let script = ScriptedCluster::new(vec![encoded_reply::<SubmitJobs>(&Ok(Vec::new()))]);
     let error = script.client().submit(one_job()).await.expect_err("protocol");
     assert!(matches!(error, ClientError::Protocol { .. }), "{error}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_watch_survives_lost_connections_and_returns_each_line_once() {
-    let script = Script::new(vec![
+    let script = ScriptedCluster::new(vec![
         encoded_reply::<WaitJob>(&Ok(change(JobStatus::Running, &[1, 2]))),
         unreachable(),
         Err(AskError::Unknown("connection lost".into())),
@@ -186,7 +187,7 @@ async fn a_watch_survives_lost_connections_and_returns_each_line_once() {
 #[tokio::test(start_paused = true)]
 async fn a_watch_of_an_unknown_job_ends_with_the_fault() {
     let unknown = Fault::new(FaultCode::UnknownEntity, "job 9 does not exist");
-    let script = Script::new(vec![encoded_reply::<WaitJob>(&Err(unknown.clone()))]);
+    let script = ScriptedCluster::new(vec![encoded_reply::<WaitJob>(&Err(unknown.clone()))]);
     let changes: Vec<_> = script.client().watch(JobId(9)).into_stream().collect().await;
     assert_eq!(changes.len(), 1);
     let error = changes.into_iter().next().and_then(Result::err).expect("refused");
@@ -195,7 +196,7 @@ async fn a_watch_of_an_unknown_job_ends_with_the_fault() {
 
 #[tokio::test(start_paused = true)]
 async fn a_watch_gives_up_after_its_timeout() {
-    let script = Script::new(Vec::new());
+    let script = ScriptedCluster::new(Vec::new());
     let begun = tokio::time::Instant::now();
     let error = script.client().watch(JobId(1)).next(Duration::ZERO).await.expect_err("silence");
     assert!(matches!(error, ClientError::GaveUp { .. }), "{error}");
@@ -205,7 +206,7 @@ async fn a_watch_gives_up_after_its_timeout() {
 #[tokio::test(start_paused = true)]
 async fn a_table_with_ragged_rows_is_refused() {
     let table = Table { rows: vec![vec![Cell::NoData]], ..Table::default() };
-    let script = Script::new(vec![encoded_reply::<QueryTable>(&Ok(table))]);
+    let script = ScriptedCluster::new(vec![encoded_reply::<QueryTable>(&Ok(table))]);
     let error = script.client().query(Resource::Node, &["name"], &[]).await.expect_err("ragged");
     assert!(matches!(error, ClientError::Protocol { .. }), "{error}");
 }
@@ -220,7 +221,7 @@ async fn a_view_asks_only_for_its_own_fields() {
     ];
     let table =
         Table { fields: fields.map(FieldDef::unknown).into(), rows: vec![row], ..Table::default() };
-    let script = Script::new(vec![encoded_reply::<QueryTable>(&Ok(table))]);
+    let script = ScriptedCluster::new(vec![encoded_reply::<QueryTable>(&Ok(table))]);
     let filter = Filter::IsTrue { field: "archived".to_owned() };
 
     let jobs: Vec<JobView> = script.client().list_matching(filter.clone()).await.expect("fits");
@@ -234,7 +235,7 @@ async fn a_view_asks_only_for_its_own_fields() {
 
 #[tokio::test(start_paused = true)]
 async fn typed_characters_are_never_sent_twice() {
-    let script = Script::new(vec![
+    let script = ScriptedCluster::new(vec![
         Err(AskError::Unknown("connection lost".into())),
         encoded_reply::<gantry_model::messages::WriteConsole>(&Ok(())),
     ]);
@@ -272,7 +273,7 @@ async fn reading_a_console_survives_a_lost_connection() {
         bytes: b"login: ".to_vec(),
         closed: false,
     };
-    let script = Script::new(vec![
+    let script = ScriptedCluster::new(vec![
         Err(AskError::Unknown("connection lost".into())),
         encoded_reply::<gantry_model::messages::ReadConsole>(&Ok(chunk.clone())),
     ]);

@@ -110,7 +110,7 @@ async fn a_command_finds_its_daemon_by_the_state_directory() {
     let dir = state_dir(&cluster, server.local_addr());
     let config = ClientConfig::discover(&state_path(&dir), None).await.expect("found");
     let client = Client::connect(config).await.expect("connected");
-    let error = client.cluster().await.expect_err("refused with the role");
+    let error = client.query_cluster().await.expect_err("refused with the role");
     assert_eq!(error.fault().map(|fault| fault.message.as_str()), Some("admin"));
     client.close(Duration::from_secs(1)).await;
     server.close(Duration::from_secs(1)).await;
@@ -124,7 +124,7 @@ async fn a_client_fails_at_once_when_its_certificate_is_revoked() {
     let config = ClientConfig::discover(&state_path(&dir), None).await.expect("found");
     let client = Client::connect(config.clone()).await.expect("connected");
     server.refuse_revoked(BTreeMap::from([(Uuid::from_u128(2), 1)]));
-    let error = client.cluster().await.expect_err("revoked");
+    let error = client.query_cluster().await.expect_err("revoked");
     let forbidden = |error: &AskError| {
         matches!(error, AskError::NotDelivered(NotDelivered::Forbidden { role, .. })
             if role == "admin with a revoked certificate")
@@ -164,7 +164,7 @@ async fn a_daemon_of_another_cluster_is_rejected() {
 
 /// Sends a query and then a change through a node with these credentials. Returns the error of the
 /// change, and the names of the messages that the node received.
-async fn change_through(
+async fn send_change_through(
     credentials: Credentials,
     dir: &tempfile::TempDir,
     revocations: RevocationList,
@@ -174,7 +174,7 @@ async fn change_through(
     let address = server.local_addr().to_string();
     let config = ClientConfig::discover(&state_path(dir), Some(&address)).await.expect("found");
     let client = Client::connect(config).await.expect("connected");
-    let query_error = client.cluster().await.expect_err("refused with the role");
+    let query_error = client.query_cluster().await.expect_err("refused with the role");
     assert_eq!(query_error.fault().map(|fault| fault.message.as_str()), Some("admin"));
     let change_error = client.archive(vec![JobId(1)]).await.expect_err("refused");
     client.close(Duration::from_secs(1)).await;
@@ -191,7 +191,7 @@ async fn an_ordinary_node_receives_queries_but_no_changes() {
     let cluster = Identities::new();
     let dir = state_dir(&cluster, loopback());
     let node = cluster.issue(Role::Node, 5);
-    let (change_error, received) = change_through(node, &dir, RevocationList::default()).await;
+    let (change_error, received) = send_change_through(node, &dir, RevocationList::default()).await;
     assert!(
         change_error.contains("admin on a node that is not a master candidate"),
         "{change_error}"
@@ -207,10 +207,11 @@ async fn a_client_that_knows_of_a_revocation_sends_that_node_no_changes() {
     let [good, removed] = [1, 5].map(|id| cluster.issue(Role::Candidate, id));
     let mut revocations = RevocationList::default();
     revocations.revoked.insert(HolderUuid(removed.name().id), Revision(9));
-    let (_, received) = change_through(good, &dir, revocations).await;
+    let (_, received) = send_change_through(good, &dir, revocations).await;
     assert_eq!(received, [QUERY, QueryRevocationList::WIRE_NAME, CHANGE]);
     // This client only shares the state directory with the first one, like a new process.
-    let (change_error, received) = change_through(removed, &dir, RevocationList::default()).await;
+    let (change_error, received) =
+        send_change_through(removed, &dir, RevocationList::default()).await;
     assert!(change_error.contains("not a master candidate"), "{change_error}");
     assert_eq!(received, [QUERY]);
 }

@@ -58,7 +58,7 @@ impl<T: Clone> StampCache<T> {
         compute: impl Future<Output = ApiResult<T>>,
     ) -> ApiResult<T> {
         let arrived = Instant::now();
-        let stamp = client.change_stamp().await?;
+        let stamp = client.query_change_stamp().await?;
         let mut entry = self.0.lock().await;
         let is_current = |(started, cached_stamp, _): &&(Instant, ChangeStamp, T)| {
             *cached_stamp == stamp || *started > arrived

@@ -168,7 +168,8 @@ pub(crate) async fn show(call: Call) -> ApiResult {
     let jobs = tables::objects(client.query(Resource::Job, &["status"], &[]).await?);
     let statuses = gantry_model::opcodes::JobStatus::ALL.map(|status| status.as_str());
     let jobs = count_by_label("status", &statuses, jobs.map(|job| text(&job["status"])));
-    let findings = client.health(None).await?.parts.into_iter().flat_map(|part| part.findings);
+    let findings =
+        client.query_health(None).await?.parts.into_iter().flat_map(|part| part.findings);
     let severities = ["warning", "error"];
     let problems = findings.map(|finding| {
         if finding.problem.is_error { "error".to_owned() } else { "warning".to_owned() }

@@ -73,7 +73,7 @@ pub(crate) fn subject(instance: &Value) -> Subject {
 /// Returns the instances that `query` selects.
 pub(crate) async fn query_subjects(client: &Client, query: &QueryTable) -> ApiResult<Vec<Subject>> {
     let query = QueryTable { fields: SUBJECT_FIELDS.map(str::to_owned).into(), ..query.clone() };
-    Ok(objects(client.table(&query).await?).map(|row| subject(&row)).collect())
+    Ok(objects(client.query_table(&query).await?).map(|row| subject(&row)).collect())
 }
 
 /// Returns the named instances, or all instances if `names` is empty.
@@ -97,7 +97,7 @@ pub(crate) fn parse_filter(value: &Value) -> ApiResult<Option<Filter>> {
 
 /// Queries a table and converts job logs to Ganeti's format, which has only the kind `message`.
 pub(crate) async fn table(client: &Client, query: &QueryTable) -> ApiResult<Table> {
-    let mut table = client.table(query).await?;
+    let mut table = client.query_table(query).await?;
     let logs = table.fields.iter().enumerate().filter(|(_, field)| field.name == "oplog");
     for column in Vec::from_iter(logs.map(|(column, _)| column)) {
         for row in &mut table.rows {
@@ -181,7 +181,7 @@ pub(crate) async fn query(
 pub(crate) async fn fields(client: &Client, kind: &str, names: Vec<String>) -> ApiResult<Value> {
     Ok(compat::fields(&match kind {
         "export" => export_fields(&names),
-        _ => client.fields(parse_resource(kind)?, &names).await?,
+        _ => client.query_fields(parse_resource(kind)?, &names).await?,
     }))
 }
 

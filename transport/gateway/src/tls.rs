@@ -33,7 +33,7 @@ impl Tls {
             let node = node.ok().and_then(Result::ok).map(|(_, name)| name.to_string());
             let host = nix::unistd::gethostname().ok().and_then(|name| name.into_string().ok());
             let names = Vec::from_iter(host.into_iter().chain(node));
-            let pem = new_certificate(&gateway.client.cluster().await?.cluster, names)?;
+            let pem = new_certificate(&gateway.client.query_cluster().await?.cluster, names)?;
             files::replace(&path, pem.as_bytes(), 0o600).map_err(GatewayError::file(&path))?;
             tracing::info!(path = %path.display(), "created a self-signed certificate");
         }

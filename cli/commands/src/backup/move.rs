@@ -354,8 +354,8 @@ async fn query_destination(
         Some(template) => template,
         None => default_template(ctx).await?,
     };
-    let names: Vec<InstanceName> = client.column(Resource::Instance, "name", &[]).await?;
-    Ok((Cluster::clone(&client.cluster().await?.cluster), template, names))
+    let names: Vec<InstanceName> = client.list_column(Resource::Instance, "name", &[]).await?;
+    Ok((Cluster::clone(&client.query_cluster().await?.cluster), template, names))
 }
 
 async fn move_all(
@@ -373,7 +373,7 @@ async fn move_all(
     let result = query_destination(ctx, args).await;
     ctx.swap_cluster(destination);
     let (cluster, template, taken) = result?;
-    if cluster.uuid == client.cluster().await?.cluster.uuid {
+    if cluster.uuid == client.query_cluster().await?.cluster.uuid {
         let error = CommandError::argument("--to names this cluster");
         return Err(error.hint("`gantry instance move` moves an instance to another node"));
     }

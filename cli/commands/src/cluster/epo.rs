@@ -135,14 +135,15 @@ struct Selection {
 async fn select(client: &Client, args: &Args) -> Result<Selection, CommandError> {
     let mut machines: Vec<Machine>;
     if args.groups {
-        let groups: Vec<GroupName> = client.column(Resource::Group, "name", &args.names).await?;
+        let groups: Vec<GroupName> =
+            client.list_column(Resource::Group, "name", &args.names).await?;
         machines = client.list(&[]).await?;
         machines.retain(|machine| groups.contains(&machine.group));
     } else {
         machines = client.list(&args.names).await?;
     }
     machines.retain(|machine| !machine.offline);
-    let voters = client.cluster().await?.raft_members.voters;
+    let voters = client.query_cluster().await?.raft_members.voters;
     let switched = machines.iter().filter(|machine| {
         let must_stay_on = machine.master || voters.contains(&machine.name.to_string());
         machine.powered.is_some_and(|powered| if args.on { !powered } else { !must_stay_on })
@@ -188,7 +189,7 @@ async fn power_off(
     args: &Args,
     nodes: &Selection,
 ) -> Result<(), CommandError> {
-    let settings = client.cluster().await?.cluster.settings;
+    let settings = client.query_cluster().await?.cluster.settings;
     if settings.queue_drained {
         let error = CommandError::argument("the job queue is drained, so no guest can be stopped");
         return Err(error.hint("first run `gantry cluster queue undrain`"));
@@ -259,7 +260,7 @@ async fn end_pause(
     client: &Client,
     nodes: &Selection,
 ) -> Result<(), CommandError> {
-    let pause = client.cluster().await?.cluster.settings.watcher_pause;
+    let pause = client.query_cluster().await?.cluster.settings.watcher_pause;
     let Some(pause) = pause.filter(|pause| pause.in_force_until((ctx.io.now)()).is_some()) else {
         return Ok(());
     };

@@ -11,7 +11,7 @@ use serde_json::json;
 pub(crate) struct Args {}
 
 pub(crate) async fn run(ctx: &mut Context<'_>) -> Result<(), CommandError> {
-    let info = ctx.client().await?.cluster().await?;
+    let info = ctx.client().await?.query_cluster().await?;
     if ctx.json() {
         ctx.set_document(json!({"master": info.master.name}));
         return Ok(());

@@ -35,7 +35,7 @@ pub(crate) struct Args {
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     args.at.announce(ctx).await?;
     let client = ctx.client().await?;
-    let info = client.cluster().await?;
+    let info = client.query_cluster().await?;
     if ctx.json() {
         ctx.set_document(to_json(&info));
         return Ok(());

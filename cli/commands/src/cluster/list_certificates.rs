@@ -31,6 +31,6 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let rows = ctx.client().await?.certificates().await?;
+    let rows = ctx.client().await?.list_certificates().await?;
     show_rows_with_defaults(ctx, COLUMNS, &DEFAULT_FIELDS, &rows, &args.list)
 }

@@ -40,10 +40,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         return Err(CommandError::argument(NO_VOTING).hint(hint));
     }
     let client = ctx.client().await?;
-    let old = client.cluster().await?.master;
+    let old = client.query_cluster().await?.master;
     let name = target_node(ctx, args.to)?;
     ctx.record_typed_names(Resource::Node, &[name.to_string()]);
-    let node = client.node_uuid(name.as_str()).await?;
+    let node = client.find_node_uuid(name.as_str()).await?;
     if node == old.uuid {
         let text = format!(
             "This commands must be run on the node where you want the new master to be. {} is \
@@ -54,7 +54,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         return Err(error.hint("name another node with --to"));
     }
     client.fail_over_master(node).await?;
-    let new = client.cluster().await?.master.name;
+    let new = client.query_cluster().await?.master.name;
     ctx.set_document(json!({"master": new, "old_master": old.name}));
     if ctx.json() { Ok(()) } else { ctx.print_line(&format!("{new} is now the master.")) }
 }

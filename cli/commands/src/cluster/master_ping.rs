@@ -29,5 +29,5 @@ pub(crate) async fn run(ctx: &mut Context<'_>) -> Result<(), CommandError> {
 }
 
 async fn query_master(ctx: &mut Context<'_>) -> Result<ClusterInfo, CommandError> {
-    Ok(ctx.client().await?.cluster().await?)
+    Ok(ctx.client().await?.query_cluster().await?)
 }

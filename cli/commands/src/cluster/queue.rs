@@ -38,7 +38,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         ctx.set_document(json!({ "drained": drained }));
         return Ok(());
     }
-    let drained = client.cluster().await?.cluster.settings.queue_drained;
+    let drained = client.query_cluster().await?.cluster.settings.queue_drained;
     ctx.set_document(json!({ "drained": drained }));
     ctx.print_line(if drained { "The drain flag is set" } else { "The drain flag is unset" })
 }

@@ -29,7 +29,7 @@ pub(crate) fn bounds_option(bounds: &[SpecBounds]) -> String {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>) -> Result<(), CommandError> {
-    let cluster = ctx.client().await?.cluster().await?.cluster;
+    let cluster = ctx.client().await?.query_cluster().await?.cluster;
     let std = format_spec(&cluster.policy.std);
     let bounds = bounds_option(&cluster.policy.bounds);
     let command = format!("gnt-cluster init --ipolicy-std-specs {std}{bounds} {}", cluster.name);

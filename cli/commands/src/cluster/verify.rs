@@ -120,7 +120,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
 }
 
 async fn show_current(ctx: &mut Context<'_>, op: ClusterVerify) -> Result<(), CommandError> {
-    let mut verdict = ctx.client().await?.health(op.group_name).await?;
+    let mut verdict = ctx.client().await?.query_health(op.group_name).await?;
     let wording = ReportOptions {
         error_codes: op.error_codes,
         ignored: &op.ignore_errors,

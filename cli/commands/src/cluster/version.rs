@@ -23,7 +23,7 @@ use serde_json::json;
 pub(crate) struct Args {}
 
 pub(crate) async fn run(ctx: &mut Context<'_>) -> Result<(), CommandError> {
-    let info = ctx.client().await?.cluster().await?;
+    let info = ctx.client().await?.query_cluster().await?;
     let vcs = info.vcs_version();
     let versions = &info.versions;
     if ctx.json() {

@@ -48,7 +48,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let until = match args.wanted {
         WatcherAction::Pause | WatcherAction::Continue => client.pause_watcher(args.time).await?,
         WatcherAction::Info => {
-            let pause = client.cluster().await?.cluster.settings.watcher_pause;
+            let pause = client.query_cluster().await?.cluster.settings.watcher_pause;
             pause.and_then(|pause| pause.in_force_until((ctx.io.now)()))
         }
     };

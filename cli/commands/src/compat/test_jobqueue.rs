@@ -123,7 +123,7 @@ impl QueueTest<'_, '_> {
         let blocking = self.submit(vec![delay.into(); N_DELAYS]).await?;
         let waiting = self.submit(vec![dependent_op(blocking, JobStatus::Success)]).await?;
         self.client.change_job_priority(waiting, 10).await?;
-        let records = self.client.jobs(vec![waiting]).await?;
+        let records = self.client.query_jobs(vec![waiting]).await?;
         let is_ok = records.iter().flat_map(|job| &job.ops).any(|op| op.priority == Some(10));
         self.check("a waiting job gets another priority", waiting, is_ok)?;
         self.client.cancel_job(waiting, false).await?;

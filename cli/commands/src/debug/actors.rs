@@ -50,11 +50,11 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let node = match &args.node {
         Some(name) => {
             ctx.record_typed_names(Resource::Node, std::slice::from_ref(name));
-            Some(client.node_uuid(name).await?)
+            Some(client.find_node_uuid(name).await?)
         }
         None => None,
     };
-    let rows = client.actors(node).await?;
+    let rows = client.list_actors(node).await?;
     show_rows(ctx, COLUMNS, &rows, &args.list)
 }
 

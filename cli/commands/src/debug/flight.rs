@@ -51,7 +51,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let answers = ask_nodes(ctx, node.as_deref(), move |client, node| {
         let path = path.clone();
         async move {
-            match client.flight_records(node, path, limit).await {
+            match client.read_flight_records(node, path, limit).await {
                 // The actor may live on another node.
                 Err(error) if is_all_nodes && is_unknown(&error) => Ok(None),
                 answer => answer.map(Some),

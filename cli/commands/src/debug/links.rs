@@ -46,7 +46,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let ask = |client: gantry_client::Client, node| async move { client.links(node).await };
+    let ask = |client: gantry_client::Client, node| async move { client.list_links(node).await };
     let answers = ask_nodes(ctx, args.node.as_deref(), ask).await?;
     let mut rows: Vec<Row> = Vec::new();
     for (node, table) in answers {

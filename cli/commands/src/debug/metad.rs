@@ -17,7 +17,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    ctx.client().await?.local_guests(false).await?;
+    ctx.client().await?.list_local_guests(false).await?;
     ctx.set_document(json!({ "answer": args.text }));
     ctx.print_line(&format!("Answer: {}", args.text))
 }

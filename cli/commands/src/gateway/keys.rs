@@ -161,7 +161,7 @@ impl KeyArgs {
         let nodes = self.select_nodes(ctx, &directory, &candidates).await?;
         let mut certificate = self.rapi_certificate.map(GatewayKey::Certificate);
         if self.new_rapi_certificate {
-            let cluster = Box::new(ctx.client().await?.cluster().await?.cluster);
+            let cluster = Box::new(ctx.client().await?.query_cluster().await?.cluster);
             let names = nodes.iter().map(|node| node.name.to_string()).collect();
             certificate = Some(GatewayKey::NewCertificate(cluster, names));
         }
@@ -173,7 +173,7 @@ impl KeyArgs {
             }
         }
         let client = ctx.client().await?;
-        let mut left_out: Vec<String> = client.column(Resource::Node, "name", &[]).await?;
+        let mut left_out: Vec<String> = client.list_column(Resource::Node, "name", &[]).await?;
         left_out.retain(|name| nodes.iter().all(|node| node.name.as_str() != name));
         Ok(Renewal { directory, files, nodes, candidates, left_out })
     }

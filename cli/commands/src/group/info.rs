@@ -35,7 +35,7 @@ pub(super) async fn query_groups(
     names: &[String],
 ) -> Result<(Cluster, Vec<NodeGroup>), CommandError> {
     ctx.record_typed_names(Resource::Group, names);
-    let mut info = ctx.client().await?.cluster().await?;
+    let mut info = ctx.client().await?.query_cluster().await?;
     if names.is_empty() {
         info.groups.sort_by(|a, b| a.name.cmp(&b.name));
         return Ok((info.cluster, info.groups));

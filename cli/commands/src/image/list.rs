@@ -48,7 +48,7 @@ impl View for NamedNode {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let client = ctx.client().await?;
-    let images = client.cluster().await?.cluster.images;
+    let images = client.query_cluster().await?.cluster.images;
     let nodes: Vec<NamedNode> = client.list(&[]).await?;
     let with_nodes = |image: Image| {
         let with_copy = nodes.iter().filter(|node| image.nodes.contains(&node.uuid));

@@ -52,7 +52,7 @@ impl PublishedArgs {
         os: &str,
     ) -> Result<Option<ImageAdd>, CommandError> {
         let Some(add) = self.opcode(os) else { return Ok(None) };
-        let images = ctx.client().await?.cluster().await?.cluster.images;
+        let images = ctx.client().await?.query_cluster().await?.cluster.images;
         Ok(images.iter().all(|image| image.name != add.image_name).then_some(add))
     }
 }

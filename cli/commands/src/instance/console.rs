@@ -178,7 +178,7 @@ async fn find_instance(
     ctx: &mut Context<'_>,
     name: &InstanceName,
 ) -> Result<InstanceUuid, CommandError> {
-    let uuid = ctx.client().await?.instance_uuid(name.as_str()).await;
+    let uuid = ctx.client().await?.find_instance_uuid(name.as_str()).await;
     uuid.map_err(|error| reword_unknown_instance(error, &[name.to_string()], "does not exist"))
 }
 

@@ -100,7 +100,7 @@ fn is_running(live: Option<&LiveState>) -> bool {
 
 /// Asks the guest agent for the guest's addresses. Returns `None` if `instance` is `None`.
 async fn query_addresses(client: Client, instance: Option<InstanceUuid>) -> Option<String> {
-    Some(match client.guest_addresses(instance?).await {
+    Some(match client.query_guest_addresses(instance?).await {
         Ok(addresses) if addresses.is_empty() => "none".to_owned(),
         Ok(addresses) => addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "),
         Err(ClientError::Fault(fault)) => {

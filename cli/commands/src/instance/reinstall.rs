@@ -57,7 +57,7 @@ async fn select_os(ctx: &mut Context<'_>) -> Result<String, CommandError> {
         return Err(CommandError::argument("--select-os needs a terminal").hint(hint));
     }
     let mut names = crate::os::names(ctx, PriorityArgs { priority: Priority::Normal }).await?;
-    let cluster = ctx.client().await?.cluster().await?.cluster;
+    let cluster = ctx.client().await?.query_cluster().await?.cluster;
     let images = cluster.images.iter().map(|image| format!("{IMAGE_OS}{}", image.name));
     names.extend(images.filter(|os| !cluster.settings.os.is_blacklisted(os)));
     if names.is_empty() {

@@ -225,7 +225,8 @@ impl InstanceSelectionArgs {
             Mode::Nodes(role) => {
                 ctx.record_typed_names(Resource::Node, &self.names);
                 let client = ctx.client().await?;
-                let nodes = client.column::<NodeName>(Resource::Node, "name", &self.names).await;
+                let nodes =
+                    client.list_column::<NodeName>(Resource::Node, "name", &self.names).await;
                 let nodes = nodes.map_err(|error| selection_error(error, &self.names))?;
                 select_by_nodes(ctx, &BTreeSet::from_iter(nodes), role).await?
             }

@@ -41,7 +41,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let zone = (ctx.io.time_zone)();
     // Lock holders are only a detail, so show the jobs even if this query fails.
     let is_unfinished = jobs.iter().flatten().any(|job| !job.status().is_final());
-    let locks = if is_unfinished { client.locks().await.unwrap_or_default() } else { Vec::new() };
+    let locks =
+        if is_unfinished { client.query_locks().await.unwrap_or_default() } else { Vec::new() };
     let trees = jobs.iter().map(|lookup| match lookup {
         Ok(job) => job_info(job, find_blocker(&locks, job.id), &zone),
         Err(unknown) => Info::Text(format!("Job ID {unknown} not found")),
@@ -58,14 +59,14 @@ async fn fetch_jobs(
     // Remove duplicates, as in Ganeti.
     let mut seen = BTreeSet::new();
     ids.retain(|id| seen.insert(*id));
-    match client.jobs(ids.clone()).await {
+    match client.query_jobs(ids.clone()).await {
         Ok(jobs) => return Ok(jobs.into_iter().map(Ok).collect()),
         Err(error) if is_unknown(&error) => {}
         Err(error) => return Err(error),
     }
     let mut found = Vec::with_capacity(ids.len());
     for id in ids {
-        match client.jobs(vec![id]).await {
+        match client.query_jobs(vec![id]).await {
             Ok(jobs) => found.extend(jobs.into_iter().map(Ok)),
             Err(error) if is_unknown(&error) => found.push(Err(id)),
             Err(error) => return Err(error),

@@ -14,7 +14,7 @@ pub(super) async fn fetch_guests(
     ctx: &mut Context<'_>,
     look_for_master: bool,
 ) -> Result<LocalGuests, CommandError> {
-    Ok(ctx.client().await?.local_guests(look_for_master).await?)
+    Ok(ctx.client().await?.list_local_guests(look_for_master).await?)
 }
 
 /// Finds a guest by UUID or name. As elsewhere, the domain may be left out of the name.

@@ -67,7 +67,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         Err(error) if error.kind == CommandErrorKind::NotACluster => return Ok(()),
         client => client?,
     };
-    let info = client.cluster().await?;
+    let info = client.query_cluster().await?;
     let pause = info.cluster.settings.watcher_pause;
     let is_paused = pause.and_then(|pause| pause.in_force_until((ctx.io.now)())).is_some();
     ctx.set_document(json!({ "paused": is_paused }));
@@ -111,7 +111,7 @@ async fn selected_groups(
     let Some(group_name) = &args.node_group else {
         return Ok(info.groups.iter().map(|group| group.name.clone()).collect());
     };
-    Ok(ctx.client().await?.column(Resource::Group, "name", &[group_name.to_string()]).await?)
+    Ok(ctx.client().await?.list_column(Resource::Group, "name", &[group_name.to_string()]).await?)
 }
 
 #[derive(Deserialize)]

@@ -40,7 +40,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, mut args: Args) -> Result<(), Com
         // In routed mode the link is a routing table, so do not inherit the cluster's bridge.
         overrides.link.get_or_insert_default();
     }
-    let info = ctx.client().await?.cluster().await?;
+    let info = ctx.client().await?.query_cluster().await?;
     let params = overrides.apply_to(&info.cluster.nicparams);
     if args.groups.is_empty() {
         args.groups.extend(info.groups.into_iter().map(|group| group.name));

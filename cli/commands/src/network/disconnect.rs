@@ -26,7 +26,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let Args { network_name, mut groups, job } = args;
     if groups.is_empty() {
         groups.extend(
-            ctx.client().await?.cluster().await?.groups.into_iter().map(|group| group.name),
+            ctx.client().await?.query_cluster().await?.groups.into_iter().map(|group| group.name),
         );
     }
     let disconnect = |group_name| {

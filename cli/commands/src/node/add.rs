@@ -174,7 +174,7 @@ async fn readd_options(
     ctx: &mut Context<'_>,
     args: &Args,
 ) -> Result<(JoinOptions, Option<NodeChange>), CommandError> {
-    let info = ctx.client().await?.cluster().await?;
+    let info = ctx.client().await?.query_cluster().await?;
     if info.master.name == args.node_name {
         let text = format!("Node {} is the master, cannot readd", args.node_name);
         return Err(message_error(text));
@@ -212,7 +212,7 @@ async fn join_options(ctx: &mut Context<'_>, args: &Args) -> Result<JoinOptions,
         disk_state: disk_states(&args.disk_state)?,
     };
     let Some(name) = &args.node_group else { return Ok(options) };
-    let groups = ctx.client().await?.cluster().await?.groups;
+    let groups = ctx.client().await?.query_cluster().await?.groups;
     Ok(JoinOptions { group: Some(find_group(&groups, name)?), ..options })
 }
 

@@ -66,7 +66,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         ctx.set_document(table_document(&table));
         return Ok(());
     }
-    let groups = client.cluster().await?.groups;
+    let groups = client.query_cluster().await?.groups;
     let mut nodes = Vec::new();
     for node in NodeDetails::from_table(&table)? {
         let group = groups.iter().find(|group| group.name == node.group);

@@ -50,7 +50,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let names = [args.node_name.to_string()];
     let client = ctx.client().await?;
     ctx.record_typed_names(Resource::Node, &names);
-    let full_names: Vec<NodeName> = client.column(Resource::Node, "name", &names).await?;
+    let full_names: Vec<NodeName> = client.list_column(Resource::Node, "name", &names).await?;
     let node = full_names.first().unwrap_or(&args.node_name);
     let instances: Vec<InstanceDisks> = client.list(&[]).await?;
     let mut rows = Vec::new();

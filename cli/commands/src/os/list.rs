@@ -36,7 +36,7 @@ pub(crate) async fn names(
             names.push(name);
         }
     }
-    let cluster = ctx.client().await?.cluster().await?.cluster;
+    let cluster = ctx.client().await?.query_cluster().await?.cluster;
     let settings = &cluster.settings.os;
     let is_shown = |os: &String| {
         !settings.is_blacklisted(os)

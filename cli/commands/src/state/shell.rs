@@ -174,7 +174,7 @@ impl Shell {
 }
 
 async fn verify(ctx: &mut Context<'_>) -> Result<(), CommandError> {
-    let verdict = ctx.client().await?.health(None).await?;
+    let verdict = ctx.client().await?.query_health(None).await?;
     let parts = verdict.parts.iter().filter(|part| part.group.is_none());
     let problems: Vec<_> =
         parts.flat_map(|part| &part.findings).map(|finding| &finding.problem).collect();

@@ -16,7 +16,7 @@ pub(crate) async fn list(ctx: &mut Context<'_>, object: &TagObject) -> Result<()
     record_typed_name(ctx, object);
     let client = ctx.client().await?;
     let mut tags: Vec<String> = match object {
-        TagObject::Cluster => client.cluster().await?.cluster.tags,
+        TagObject::Cluster => client.query_cluster().await?.cluster.tags,
         TagObject::Node(name) => query_tags(ctx, Resource::Node, name.as_str()).await?,
         TagObject::Instance(name) => query_tags(ctx, Resource::Instance, name.as_str()).await?,
         TagObject::Nodegroup(name) => query_tags(ctx, Resource::Group, name.as_str()).await?,
@@ -39,6 +39,6 @@ async fn query_tags(
     name: &str,
 ) -> Result<Vec<String>, CommandError> {
     let names = [name.to_owned()];
-    let rows: Vec<Vec<String>> = ctx.client().await?.column(resource, "tags", &names).await?;
+    let rows: Vec<Vec<String>> = ctx.client().await?.list_column(resource, "tags", &names).await?;
     Ok(rows.concat())
 }

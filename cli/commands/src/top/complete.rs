@@ -217,10 +217,10 @@ impl View for JobProgress {
 /// stand for objects, or if the query fails.
 async fn query_names(client: &Client, value_name: &str, noun: &str) -> Option<Vec<String>> {
     let column = |resource, field: &'static str| async move {
-        client.column::<Value>(resource, field, &[]).await.ok()
+        client.list_column::<Value>(resource, field, &[]).await.ok()
     };
     if value_name == "GUEST" {
-        let guests = client.local_guests(false).await.ok()?.guests;
+        let guests = client.list_local_guests(false).await.ok()?.guests;
         return Some(guests.into_iter().map(|guest| guest.name.to_string()).collect());
     }
     let values = match value_name {
@@ -242,7 +242,7 @@ async fn query_names(client: &Client, value_name: &str, noun: &str) -> Option<Ve
         }
         "FIELD" | "FIELDS" => {
             let resource = Resource::ALL.into_iter().find(|resource| resource.as_str() == noun)?;
-            let fields = client.fields(resource, &[]).await.ok()?.fields;
+            let fields = client.query_fields(resource, &[]).await.ok()?.fields;
             return Some(fields.into_iter().map(|field| field.name).collect());
         }
         _ => return None,

@@ -26,7 +26,7 @@ pub(crate) struct Args {
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let Args { object, limit } = args;
     let EventBatch { events, is_truncated, .. } =
-        ctx.client().await?.history(&QueryHistory { object, limit }).await?;
+        ctx.client().await?.query_history(&QueryHistory { object, limit }).await?;
     if ctx.json() {
         ctx.set_document(json!({ "events": events, "is_cut": is_truncated }));
         return Ok(());

@@ -52,14 +52,14 @@ fn event_kind(event: &Event) -> Kind {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let client = ctx.client().await?;
-    let mut cursor = client.events(None).await?.cursor;
+    let mut cursor = client.poll_events(None).await?.cursor;
     // With --json, each event is printed as its own line, so no document is printed at the end.
     let as_json = std::mem::take(&mut ctx.globals.json);
     let started = Instant::now();
     let zone = (ctx.io.time_zone)();
     while args.time.is_none_or(|time| started.elapsed() < Duration::from(time)) {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let batch = client.events(Some(cursor)).await?;
+        let batch = client.poll_events(Some(cursor)).await?;
         if batch.is_truncated {
             ctx.warn("Note: too much has happened at once; older events are left out.")?;
         }

@@ -110,7 +110,7 @@ pub async fn follow_submitted(ctx: &mut Context<'_>, end: &JobEnd) -> Result<(),
     let ids: Vec<String> = jobs.iter().map(ToString::to_string).collect();
     // A job that is no longer known has no summary.
     let summaries: Vec<Option<Vec<String>>> =
-        ctx.client().await?.column(Resource::Job, "summary", &ids).await?;
+        ctx.client().await?.list_column(Resource::Job, "summary", &ids).await?;
     let names = summaries.into_iter().map(|summary| summary.unwrap_or_default().join(", "));
     let named = names.chain(std::iter::repeat(String::new())).zip(jobs.into_iter().map(Ok));
     finish_batch(ctx, named.collect(), SubmitArgs::default(), true).await

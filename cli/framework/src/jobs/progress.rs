@@ -152,7 +152,7 @@ pub async fn follow(
             && let Some(WaitReason::Locks { blocker: holder @ None }) = &mut change.waits_for
         {
             // The lock holder is only a detail, so a failed query is ignored.
-            *holder = client.locks().await.ok().and_then(|locks| find_blocker(&locks, job));
+            *holder = client.query_locks().await.ok().and_then(|locks| find_blocker(&locks, job));
         }
         status = Some(change.status);
         waits_for = change.waits_for.as_ref().map(WaitReason::to_string);

@@ -55,7 +55,7 @@ pub async fn list(ctx: &mut Context<'_>, listing: Listing<'_>) -> Result<(), Com
     let column_specs = &fields;
     let fields = columns::query_fields(&fields);
     let query = QueryTable { resource, fields, names, archived, filter, from: None, at: None };
-    let mut table = ctx.client().await?.table(&query).await?;
+    let mut table = ctx.client().await?.query_table(&query).await?;
     columns::apply_specs(&mut table, column_specs);
     let style = ListStyle { resource: Some(resource), ..args.style(units, ctx.io) };
     show(ctx, &table, &style)
@@ -96,7 +96,7 @@ pub async fn list_fields(
 ) -> Result<(), CommandError> {
     let FieldsArgs { fields: names, headers: args } = fields_args;
     ctx.record_typed_names(resource, &[]);
-    let answer = ctx.client().await?.fields(resource, names).await?;
+    let answer = ctx.client().await?.query_fields(resource, names).await?;
     warn_unknown(ctx, &answer.unknown_fields)?;
     let kind = |field: &FieldDef| {
         if answer.unknown_fields.contains(&field.name) { "Unknown" } else { kind_name(field.kind) }

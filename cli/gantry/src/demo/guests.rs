@@ -154,8 +154,10 @@ async fn wait_for_console_line(
     mut offset: u64,
 ) -> Result<ConsoleMatch, DaemonError> {
     let client = client(cluster).await?;
-    let uuid =
-        client.instance_uuid(name).await.map_err(DaemonError::context("ask for the instance"))?;
+    let uuid = client
+        .find_instance_uuid(name)
+        .await
+        .map_err(DaemonError::context("ask for the instance"))?;
     let deadline = Instant::now() + BOOT_TIMEOUT;
     let mut seen = String::new();
     while Instant::now() < deadline {

@@ -96,7 +96,7 @@ async fn read_master_clock(
     host: &Host,
     client: &Client,
 ) -> Result<Reading, gantry_client::ClientError> {
-    let master = client.cluster().await?.master;
+    let master = client.query_cluster().await?.master;
     read_clock(host, client, master.name.as_str(), master.uuid).await
 }
 
@@ -107,7 +107,7 @@ async fn read_clock(
     node: NodeUuid,
 ) -> Result<Reading, gantry_client::ClientError> {
     let sent_at = Instant::now();
-    let reply = client.links(node).await?;
+    let reply = client.list_links(node).await?;
     let round_trip = sent_at.elapsed();
     let local = (host.clock)();
     let remote = Duration::from_micros(reply.now.0);

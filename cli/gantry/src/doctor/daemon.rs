@@ -227,8 +227,8 @@ pub(super) fn raft_members(cluster: &ClusterInfo, n_online: usize) -> Finding {
 pub(super) async fn guests(daemon: Option<&Client>) -> Finding {
     const CHECK: &str = "guests";
     let Some(client) = daemon else { return ok(CHECK, "skipped: no daemon answers here") };
-    let known = client.column::<InstanceUuid>(Resource::Instance, "uuid", &[]).await;
-    let (Ok(local), Ok(known)) = (client.local_guests(false).await, known) else {
+    let known = client.list_column::<InstanceUuid>(Resource::Instance, "uuid", &[]).await;
+    let (Ok(local), Ok(known)) = (client.list_local_guests(false).await, known) else {
         return warning(CHECK, "could not be compared with the configuration", "run this as root");
     };
     let is_known = |guest: &LocalGuest| known.contains(&guest.instance);
@@ -248,7 +248,7 @@ pub(super) async fn guests(daemon: Option<&Client>) -> Finding {
 /// Checks that all instances are in the requested state.
 pub(super) async fn instances(client: &Client) -> Finding {
     const CHECK: &str = "instances";
-    let answer = client.column(Resource::Instance, "status", &[]).await;
+    let answer = client.list_column(Resource::Instance, "status", &[]).await;
     let statuses: Vec<Option<InstanceStatus>> = match answer {
         Ok(statuses) => statuses,
         Err(error) => return warning(CHECK, ErrorChain(&error).to_string(), "try again"),

@@ -110,7 +110,7 @@ fn wrong_state(text: impl ToString) -> CommandError {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let client = ctx.client().await?;
-    let cluster_tags = client.cluster().await?.cluster.tags;
+    let cluster_tags = client.query_cluster().await?.cluster.tags;
     let groups: Vec<TaggedGroup> = client.list(&[]).await?;
     let node_states = query_node_states(&client).await?;
     let instances: Vec<InstanceCondition> = client.list(&[]).await?;
@@ -259,7 +259,7 @@ impl Repairer<'_, '_> {
         tags: &[String],
         repair: Repair,
     ) -> Result<&'static str, CommandError> {
-        let jobs = self.ctx.client().await?.jobs(repair.jobs.clone()).await?;
+        let jobs = self.ctx.client().await?.query_jobs(repair.jobs.clone()).await?;
         if jobs.iter().any(|job| !job.status().is_final()) {
             return Ok(PENDING);
         }

@@ -84,7 +84,7 @@ fn search(description: Description, group: &str) -> Result<Value, CommandError> 
 #[must_use]
 pub fn propose_moves(client: Client, group: String) -> BoxFuture<'static, Result<Value, Fault>> {
     let proposing = async move {
-        let info = client.cluster().await?;
+        let info = client.query_cluster().await?;
         if !info.unreported_nodes.is_empty() {
             let text = "the master is new and has not heard from all nodes yet; try again";
             return Err(Fault::new(FaultCode::TempInsufficientResources, text).into());

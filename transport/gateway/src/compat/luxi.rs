@@ -98,7 +98,7 @@ impl Request<'_> {
 
     /// Handles `QueryConfigValues`.
     async fn config_values(&self) -> ApiResult<Value> {
-        let info = self.client.cluster().await?;
+        let info = self.client.query_cluster().await?;
         let mut values = compat::cluster(&info.cluster, &info.master);
         let settings = &info.cluster.settings;
         let pause = settings.watcher_pause.and_then(|pause| pause.in_force_until(crate::now()));
@@ -141,7 +141,10 @@ impl Request<'_> {
             .await
         };
         let cluster = async {
-            Ok(client.cluster().await.map(|info| compat::cluster(&info.cluster, &info.master))?)
+            Ok(client
+                .query_cluster()
+                .await
+                .map(|info| compat::cluster(&info.cluster, &info.master))?)
         };
         let export_fields = ["node", "export"].map(str::to_owned);
         Some(match self.method {

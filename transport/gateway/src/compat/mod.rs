@@ -39,7 +39,8 @@ async fn query_rows(
     filter: Option<gantry_model::query::Filter>,
 ) -> ApiResult<Vec<Value>> {
     let fields = Vec::from_iter(fields.split_whitespace());
-    let table = client.table(&tables::table_query(resource, &fields, Vec::new(), filter)).await?;
+    let table =
+        client.query_table(&tables::table_query(resource, &fields, Vec::new(), filter)).await?;
     Ok(tables::objects(table).collect())
 }
 
@@ -56,7 +57,7 @@ async fn resolve(host: String) -> String {
 
 impl Configuration {
     async fn read(client: &Client) -> ApiResult<Arc<Self>> {
-        let info = client.cluster().await?;
+        let info = client.query_cluster().await?;
         let mut nodes = query_rows(client, Resource::Node, NODE_FIELDS, None).await?;
         let mut addresses = BTreeMap::new();
         for node in &mut nodes {

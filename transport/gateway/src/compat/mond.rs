@@ -68,7 +68,7 @@ impl Agent {
     }
 
     async fn read_settings(&self) {
-        if let Ok(Ok(info)) = timeout(MASTER_TIMEOUT, self.client.cluster()).await {
+        if let Ok(Ok(info)) = timeout(MASTER_TIMEOUT, self.client.query_cluster()).await {
             let is_xen = |kind: &_| matches!(kind, HypervisorKind::XenPvm | HypervisorKind::XenHvm);
             let has_xen = info.cluster.enabled_hypervisors.iter().any(is_xen);
             *self.settings.lock() = (info.cluster.settings, has_xen);
@@ -117,7 +117,7 @@ impl Agent {
 
     /// Despite the collector's name, this covers the guests of all hypervisors.
     async fn guest_loads(&self) -> ApiResult<Value> {
-        let guests = self.client.usage(self.local_node().await?.0).await?.guests.into_iter();
+        let guests = self.client.query_usage(self.local_node().await?.0).await?.guests.into_iter();
         Ok(guests
             .filter_map(|(_, name, usage)| Some((name.to_string(), usage.cpus_average?)))
             .collect())

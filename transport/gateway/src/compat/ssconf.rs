@@ -133,7 +133,7 @@ pub(crate) async fn start(
         return Err(GatewayError::Input(text));
     }
     files::make_directory(directory, 0o755)?;
-    let mut stamp = gateway.client.change_stamp().await?;
+    let mut stamp = gateway.client.query_change_stamp().await?;
     let mut files = Arc::new(read(gateway).await.map_err(|error| GatewayError::Input(error.text))?);
     write(directory.to_owned(), files.clone()).await.map_err(GatewayError::file(directory))?;
     let gateway = Arc::clone(gateway);
@@ -144,7 +144,7 @@ pub(crate) async fn start(
             tokio::time::sleep(delay).await;
             let started = tokio::time::Instant::now();
             let update = async {
-                let current = gateway.client.change_stamp().await?;
+                let current = gateway.client.query_change_stamp().await?;
                 if current.revision != stamp.revision {
                     files = Arc::new(read(&gateway).await?);
                     stamp = current;

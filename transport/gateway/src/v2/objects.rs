@@ -104,7 +104,7 @@ async fn render_bulk(
     let mut out = vec![b'['];
     let only = std::sync::Arc::new(only);
     loop {
-        let mut part = client.table_page(&query).await?;
+        let mut part = client.query_table_page(&query).await?;
         let from = part.rest.take();
         let only = only.clone();
         let render = move || {

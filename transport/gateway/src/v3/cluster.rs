@@ -20,7 +20,7 @@ pub(crate) async fn show(call: Call) -> ApiResult {
         Ok(json!(counts))
     };
     let counts = call.gateway.caches.counts.current(&call.client, count_instances).await?;
-    let info = call.client.cluster().await?;
+    let info = call.client.query_cluster().await?;
     let cluster = &info.cluster;
     let document = json!({
         "name": cluster.name,
@@ -39,7 +39,7 @@ pub(crate) async fn show(call: Call) -> ApiResult {
 }
 
 pub(crate) async fn health(call: Call) -> ApiResult {
-    let verdict = call.client.health(None).await?;
+    let verdict = call.client.query_health(None).await?;
     let findings = |part: &VerifyReportPart| {
         let finding = |Finding { object, problem, since, cause }: &Finding| {
             json!({
@@ -62,7 +62,7 @@ pub(crate) async fn health(call: Call) -> ApiResult {
 
 pub(crate) async fn list_os(call: Call) -> ApiResult {
     let mut names = crate::v2::cluster::os_names(&call).await?;
-    let images = call.client.cluster().await?.cluster.images;
+    let images = call.client.query_cluster().await?.cluster.images;
     names.extend(images.iter().map(|image| format!("{IMAGE_OS}{}", image.name)));
     names.sort();
     names.dedup();

@@ -86,7 +86,7 @@ async fn open(mut call: Call, is_display: bool) -> ApiResult {
     let accept_digest =
         ring::digest::digest(algorithm, format!("{key}{WEBSOCKET_GUID}").as_bytes());
     let permit = call.gateway.access.stream_permit(&call.caller)?;
-    let instance = call.client.instance_uuid(call.key()).await?;
+    let instance = call.client.find_instance_uuid(call.key()).await?;
     call.change(json!("console"), async { Ok(json!("opened")) }).await?;
     tokio::spawn(async move {
         let _permit = permit;

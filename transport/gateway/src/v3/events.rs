@@ -251,7 +251,7 @@ async fn build_batch(client: &Client, master_batch: EventBatch) -> ApiResult<Bat
     let later = if subjects.is_empty() {
         EventBatch::default()
     } else {
-        client.events(Some(cursor.clone())).await?
+        client.poll_events(Some(cursor.clone())).await?
     };
     if later.is_truncated {
         subjects.clear();
@@ -316,11 +316,11 @@ impl Hub {
 
     /// Polls the master once, and adds a batch if the cluster has changed since `known`.
     async fn poll(&self, client: &Client, known: Option<ChangeStamp>) -> ApiResult<ChangeStamp> {
-        let stamp = client.change_stamp().await?;
+        let stamp = client.query_change_stamp().await?;
         if Some(stamp) == known {
             return Ok(stamp);
         }
-        let mut batch = build_batch(client, client.events(self.latest()).await?).await?;
+        let mut batch = build_batch(client, client.poll_events(self.latest()).await?).await?;
         let rows = tables::objects(client.query(Resource::Node, &["name", "mtotal"], &[]).await?);
         let event =
             |row: &Value| if row["mtotal"].is_null() { "disconnected" } else { "connected" };
@@ -429,7 +429,7 @@ impl Reader {
         let client = &self.gateway.client;
         sleep(POLL_INTERVAL).await;
         let _permit = hub.catching_up.acquire().await;
-        let events = client.events(Some(self.cursor.clone())).await.ok()?;
+        let events = client.poll_events(Some(self.cursor.clone())).await.ok()?;
         build_batch(client, events).await.ok().map(Arc::new)
     }
 

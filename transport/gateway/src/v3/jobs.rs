@@ -38,7 +38,7 @@ fn user_of(job: &JobRecord) -> Option<&str> {
 /// Returns the job in the path if the user has `level` or has submitted it.
 pub(crate) async fn visible_job(call: &Call, level: Level) -> ApiResult<JobRecord> {
     let id = call.job_id()?;
-    let record = match call.client.jobs(vec![id]).await.map_err(ApiError::from) {
+    let record = match call.client.query_jobs(vec![id]).await.map_err(ApiError::from) {
         Err(error) if error.code == "unknown_entity" => None,
         record => record?.pop(),
     };
@@ -141,8 +141,9 @@ pub(crate) async fn page(call: Call) -> ApiResult {
         }
         _ => None,
     };
-    let mut ids =
-        Vec::from_iter(call.client.table(&query).await?.rows.into_iter().rev().filter_map(id));
+    let mut ids = Vec::from_iter(
+        call.client.query_table(&query).await?.rows.into_iter().rev().filter_map(id),
+    );
     let total = ids.len();
     ids.retain(|id| after.is_none_or(|after| *id < after));
     let next = ids.get(limit).map(|_| ids[limit - 1].to_string());
@@ -215,7 +216,8 @@ async fn poll_while_followed(
     loop {
         tables::await_job(&gateway.client, job.id, job.status(), job.log_serial(), POLL_INTERVAL)
             .await;
-        let latest = gateway.client.jobs(vec![job.id]).await.ok().and_then(|mut jobs| jobs.pop());
+        let latest =
+            gateway.client.query_jobs(vec![job.id]).await.ok().and_then(|mut jobs| jobs.pop());
         let has_ended = latest.as_ref().is_none_or(|latest| latest.status().is_final());
         if let Some(latest) = latest.filter(|latest| *latest != job) {
             job = latest;

@@ -123,7 +123,7 @@ pub(super) fn limit(call: &Call) -> ApiResult<usize> {
 async fn visible_names(call: &Call, query: &QueryTable) -> ApiResult<Vec<String>> {
     let rights = &call.caller.rights;
     if rights.has(Level::Read) {
-        let rows = call.client.table(query).await?.rows.into_iter().flatten();
+        let rows = call.client.query_table(query).await?.rows.into_iter().flatten();
         return Ok(rows
             .filter_map(|cell| if let Cell::Value(name) = cell { Some(text(&name)) } else { None })
             .collect());
@@ -170,7 +170,7 @@ async fn visible_rows(
         Vec::from_iter(fields.iter().map(String::as_str).chain(extra_fields.clone().copied()));
     let query = async |names, filter| {
         Ok::<_, ApiError>(
-            call.client.table(&table_query(resource, &all_fields, names, filter)).await?,
+            call.client.query_table(&table_query(resource, &all_fields, names, filter)).await?,
         )
     };
     let match_nothing = names.is_empty().then(|| Filter::Any(Vec::new()));
@@ -201,7 +201,7 @@ pub(crate) async fn show(call: Call, resource: Resource) -> ApiResult {
     let mut fields = call.comma_list("fields").unwrap_or_else(|| default_fields(resource));
     fields.extend(["uuid", "serial_no"].map(str::to_owned));
     let query = table_query(resource, &fields, vec![call.key().to_owned()], None);
-    let object = objects(call.client.table(&query).await?)?.pop().unwrap_or_default();
+    let object = objects(call.client.query_table(&query).await?)?.pop().unwrap_or_default();
     let version = format!("{}.{}.", text(&object["uuid"]), object["serial_no"]);
     Ok(super::json_with_etag(&call, &version, &object))
 }

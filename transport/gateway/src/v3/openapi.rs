@@ -187,7 +187,7 @@ pub(crate) async fn show(call: Call) -> ApiResult {
     let mut schemas = Value::from_iter(schema::named_schemas());
     let mut paths = json!({});
     for resource in [Resource::Instance, Resource::Node, Resource::Group, Resource::Network] {
-        let fields = call.client.fields(resource, &[]).await?.fields;
+        let fields = call.client.query_fields(resource, &[]).await?.fields;
         schemas[schema::schema_name(resource)] = table_schema(resource, &fields);
     }
     for route in ROUTES.iter() {

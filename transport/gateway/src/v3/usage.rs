@@ -39,7 +39,7 @@ pub(crate) async fn fetch_node_usage(call: &Call) -> ApiResult<Arc<Vec<NodeWithU
                 let connected =
                     text(&node["uuid"]).parse().ok().filter(|_| !node["mtotal"].is_null());
                 let Some(uuid) = connected else { return (node, None) };
-                (node, client.usage(uuid).await.ok())
+                (node, client.query_usage(uuid).await.ok())
             }
         };
         let requests = Vec::from_iter(nodes.map(fetch));
@@ -87,8 +87,8 @@ fn history_response(call: &Call, mut points: Vec<UsagePoint>) -> ApiResult {
 
 pub(crate) async fn node_history(call: Call) -> ApiResult {
     let query = QueryUsageHistory { instance: None, period: period(&call)? };
-    let node = call.client.node_uuid(call.name()).await?;
-    history_response(&call, call.client.usage_history(node, &query).await?)
+    let node = call.client.find_node_uuid(call.name()).await?;
+    history_response(&call, call.client.query_usage_history(node, &query).await?)
 }
 
 /// Queries the nodes on which the instance has run recently. A node that is down leaves a gap.
@@ -99,8 +99,9 @@ pub(crate) async fn instance_history(call: Call) -> ApiResult {
     let earlier_nodes = items(&instance["events"]).iter().map(|event| &event["node"]);
     let nodes =
         BTreeSet::from_iter(earlier_nodes.chain([&instance["pnode"]]).filter_map(Value::as_str));
-    let fetch =
-        async |name| call.client.usage_history(call.client.node_uuid(name).await?, &query).await;
+    let fetch = async |name| {
+        call.client.query_usage_history(call.client.find_node_uuid(name).await?, &query).await
+    };
     let histories = join_all(nodes.into_iter().map(fetch)).await;
     history_response(&call, histories.into_iter().flatten().flatten().collect())
 }

@@ -85,7 +85,7 @@ async fn set_up(ctx: &mut Context<'_>, args: Args) -> Result<Setup, CommandError
     let osparams = json!(os_parameters(args.os_parameters.as_ref())?);
     let ext_params = json!(os_parameters(args.ext_params.as_ref())?);
     let client = ctx.client().await?;
-    let cluster = client.cluster().await?.cluster;
+    let cluster = client.query_cluster().await?.cluster;
     let default = cluster.enabled_hypervisors.first().copied();
     let hypervisor = overrides.as_ref().map(HvOverrides::kind).or(default);
     let hypervisor = hypervisor.ok_or_else(|| CommandError::failure("no hypervisor is enabled"))?;
@@ -128,7 +128,8 @@ async fn find_existing(
         let rest = |ours| name.strip_prefix(ours);
         all_names(args).filter_map(rest).any(|rest| rest.is_empty() || rest.starts_with('.'))
     };
-    let names: Vec<String> = ctx.client().await?.column(Resource::Instance, "name", &[]).await?;
+    let names: Vec<String> =
+        ctx.client().await?.list_column(Resource::Instance, "name", &[]).await?;
     let instances = names.into_iter().filter(is_ours).collect();
     let ends = run_quietly(ctx, vec![vec![BackupQuery { nodes: Vec::new() }.into()]]).await?;
     let mut exports = Vec::new();

@@ -33,8 +33,10 @@ pub(super) async fn take_over(
     tags: &MergeTags,
 ) -> Result<(), CommandError> {
     let other_client = ctx.client_for(other).await.map_err(with_other_cluster_hint)?;
-    let holdings =
-        other_client.inventory().await.map_err(|error| with_other_cluster_hint(error.into()))?;
+    let holdings = other_client
+        .query_inventory()
+        .await
+        .map_err(|error| with_other_cluster_hint(error.into()))?;
     let warnings = submit_merge(ctx, holdings.clone(), args, true).await?;
     for warning in &warnings {
         ctx.warn(&format!("Warning: {warning}"))?;
@@ -68,7 +70,7 @@ pub(super) async fn take_over(
         retire_other_cluster(ctx, other, &holdings, args, tags).await?;
     }
     ctx.print_line("Adding its configuration")?;
-    let result = submit_merge(ctx, other_client.inventory().await?, args, false).await;
+    let result = submit_merge(ctx, other_client.query_inventory().await?, args, false).await;
     result.map(drop).map_err(|error| error.hint(format!("cluster {name} has ended; {RESUME_HINT}")))
 }
 
@@ -144,7 +146,7 @@ async fn retire_other_cluster(
         Err(error) => Err(CommandError { hints: Vec::new(), ..error }),
     };
     let Err(error) = result else { return Ok(()) };
-    if !other_client.inventory().await.is_ok_and(|current| current.successor.is_none()) {
+    if !other_client.query_inventory().await.is_ok_and(|current| current.successor.is_none()) {
         return Err(error.hint(RESUME_HINT));
     }
     if was_paused || other_client.pause_watcher(None).await.is_err() {
@@ -191,14 +193,14 @@ async fn hand_over(
     args: &Args,
 ) -> Result<(), CommandError> {
     ctx.print_line(&format!("Ending cluster {}", before.cluster.name))?;
-    let ours = ctx.client().await?.cluster().await?.cluster;
+    let ours = ctx.client().await?.query_cluster().await?.cluster;
     let successor = Successor { uuid: ours.uuid, name: ours.name.clone() };
     let epochs =
         before.instances.iter().map(|instance| (instance.uuid, instance.last_epoch())).collect();
     let mut request = HandOver { successor, expected: before.revision, epochs };
     let deadline = Instant::now() + HANDOVER_TIMEOUT;
     loop {
-        let current = other_client.inventory().await?;
+        let current = other_client.query_inventory().await?;
         request.expected = current.revision;
         submit_merge(ctx, current, args, true).await?;
         let result = other_client.hand_over(&request).await;

@@ -115,7 +115,7 @@ fn with_other_cluster_hint(error: CommandError) -> CommandError {
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     // Take the cluster's id from the certificate, because the other cluster may no longer exist.
     let tags = MergeTags::for_cluster(ctx.machine.cluster_of_certificate(&args.other)?);
-    if ctx.client().await?.cluster().await?.cluster.tags.contains(&tags.added) {
+    if ctx.client().await?.query_cluster().await?.cluster.tags.contains(&tags.added) {
         let pending = join::pending_names(ctx, &tags).await?;
         ctx.set_document(json!({ "left": pending }));
         if pending.is_empty() {

@@ -26,7 +26,7 @@ pub(super) async fn check_health(
     ctx: &mut Context<'_>,
     ignored: &[Code],
 ) -> Result<(), CommandError> {
-    let verdict = ctx.client().await?.health(None).await?;
+    let verdict = ctx.client().await?.query_health(None).await?;
     let findings = verdict.parts.iter().flat_map(|part| &part.findings);
     let errors = findings
         .filter(|finding| finding.problem.is_error && !ignored.contains(&finding.problem.code));
@@ -93,7 +93,7 @@ pub(super) async fn await_quorum(
 ) -> Result<ClusterInfo, CommandError> {
     let deadline = Instant::now() + timeout;
     loop {
-        let mut info = ctx.client().await?.cluster().await?;
+        let mut info = ctx.client().await?.query_cluster().await?;
         let is_leaving = |name: &String| nodes.iter().any(|node| node.name.as_str() == name);
         info.raft_members.silent.retain(|name| !is_leaving(name));
         let n_leaving = info.raft_members.voters.iter().filter(|name| is_leaving(name)).count();

@@ -216,7 +216,7 @@ async fn plan<T>(
     task: &RollingTask,
     decide: impl FnOnce(&RoundRules<'_>, Vec<&str>) -> T,
 ) -> Result<T, CommandError> {
-    let info = ctx.client().await?.cluster().await?;
+    let info = ctx.client().await?.query_cluster().await?;
     let groups = if task.n_parallel > 1 { Some(RebootPlanner::load(ctx).await?) } else { None };
     let local_node = ctx.machine.node_name(&ctx.state_dir());
     let rules = RoundRules {
