@@ -34,7 +34,7 @@ use crate::top::{
     complete, completion, daemon, demo, doctor, history, install, join, monitor, simulate,
     uninstall,
 };
-use crate::usage_list::usage_list;
+use crate::usage_list::format_usage_list;
 
 /// The subcommand that contains the placement tools.
 const PLACEMENT: &str = "placement";
@@ -376,16 +376,16 @@ pub(crate) fn parse(args: &[OsString], io: &Io) -> Result<Invocation, EarlyExit>
             command = command.term_width(HELP_COLUMNS);
         }
         let matches = command.try_get_matches_from_mut(argv());
-        matches.map_err(|error| early_exit(called, &command, args, &error, io))
+        matches.map_err(|error| to_early_exit(called, &command, args, &error, io))
     };
     let noun = args.get(1).and_then(|noun| noun.to_str()).filter(|_| program == Program::Gantry);
     let fast_path = noun.and_then(build_noun_command);
     let fast_path = fast_path.and_then(|command| command.try_get_matches_from(argv()).ok());
     let matches = fast_path.map_or_else(parse_fully, Ok)?;
-    let to_exit = |error| early_exit(called, &build_command(program), args, &error, io);
+    let to_exit = |error| to_early_exit(called, &build_command(program), args, &error, io);
     let globals = GlobalArgs::from_arg_matches(&matches).map_err(to_exit)?;
     let command = command_from_matches(program, &matches).map_err(to_exit)?;
-    let verb = deepest_name(&matches);
+    let verb = last_subcommand_name(&matches);
     Ok(Invocation { globals, name: (command.noun(), verb), command })
 }
 
@@ -440,9 +440,9 @@ fn command_from_matches(
     })
 }
 
-fn deepest_name(matches: &ArgMatches) -> String {
+fn last_subcommand_name(matches: &ArgMatches) -> String {
     match matches.subcommand() {
-        Some((_, inner)) if inner.subcommand().is_some() => deepest_name(inner),
+        Some((_, inner)) if inner.subcommand().is_some() => last_subcommand_name(inner),
         Some((name, _)) => name.to_owned(),
         None => String::new(),
     }
@@ -464,7 +464,7 @@ fn name_invalid_utf8_args(usage: &str, args: &[OsString]) -> String {
 }
 
 /// Converts a clap error into the text to print. `command` is the definition used for parsing.
-fn early_exit(
+fn to_early_exit(
     program: Program,
     command: &Command,
     args: &[OsString],
@@ -495,7 +495,7 @@ fn early_exit(
             if program.noun().is_some() {
                 EarlyExit::NoSubcommand {
                     message: if is_unknown { message } else { String::new() },
-                    list: usage_list(&build_command(program)),
+                    list: format_usage_list(&build_command(program)),
                 }
             } else {
                 EarlyExit::NoSubcommand { message, list: String::new() }

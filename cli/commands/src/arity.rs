@@ -79,7 +79,7 @@ fn option_value_error(
     error: &Error,
 ) -> Option<String> {
     let cause = error.source()?.downcast_ref::<ParseError>()?;
-    let option = as_typed(command, args, option.split(' ').next().unwrap_or(option));
+    let option = option_as_typed(command, args, option.split(' ').next().unwrap_or(option));
     let text = match cause.class {
         ParseErrorClass::Usage => return None,
         ParseErrorClass::DuplicateKey => wrong_name_text(&format!("{cause} in option {option}")),
@@ -90,7 +90,7 @@ fn option_value_error(
 }
 
 /// Returns the option as the user typed it: the long form if it is in `args`, else the short form.
-fn as_typed(command: &Command, args: &[OsString], option: &str) -> String {
+fn option_as_typed(command: &Command, args: &[OsString], option: &str) -> String {
     let is_long = args.iter().any(|arg| arg.to_string_lossy().starts_with(option));
     let name = option.trim_start_matches('-');
     let letter = command.get_arguments().find(|arg| arg.get_long() == Some(name));

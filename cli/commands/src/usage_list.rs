@@ -12,7 +12,7 @@ const LINE_CHARS_MAX: usize = 79;
 
 /// Formats the visible subcommands of `command`, each with its one-line description.
 #[must_use]
-pub(crate) fn usage_list(command: &Command) -> String {
+pub(crate) fn format_usage_list(command: &Command) -> String {
     let program = command.get_name();
     let mut visible: Vec<&Command> =
         command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set()).collect();
@@ -65,7 +65,7 @@ mod tests {
     // covers: C224
     #[test]
     fn list_has_ganetis_format() {
-        let text = usage_list(&build_command(Program::Job));
+        let text = format_usage_list(&build_command(Program::Job));
         let mut lines = text.lines();
         let head = "Usage: gnt-job {command} [options...] [argument...]";
         assert_eq!(lines.next(), Some(head));
@@ -79,7 +79,7 @@ mod tests {
     #[test]
     fn long_descriptions_wrap_with_a_hanging_indent() {
         let command = Command::new("gnt-x").subcommand(Command::new("b").about("long ".repeat(30)));
-        let text = usage_list(&command);
+        let text = format_usage_list(&command);
         let lines: Vec<&str> = text.lines().skip(4).collect();
         assert!(lines[0].starts_with(" b - long"), "{text}");
         assert!(lines[1].starts_with("     long"), "{text}");

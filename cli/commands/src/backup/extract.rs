@@ -12,7 +12,7 @@ use gantry_model::names::{InstanceName, RepositoryName};
 use gantry_model::opcodes::RepositoryQuery;
 use serde_json::json;
 
-use crate::repository::{RepositoryArg, read_secret, s3_secrets};
+use crate::repository::{RepositoryArg, read_s3_secrets, read_secret};
 
 /// Get a file or a directory out of a backup, or list what it contains
 ///
@@ -100,7 +100,7 @@ async fn query_location(
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let request = parse_extraction(&args)?;
     let key = [(KEY.to_owned(), read_secret("--key-file", &args.key_file)?)].into_iter().collect();
-    let secrets = s3_secrets(args.s3_credentials.as_deref())?.merged_with(&key);
+    let secrets = read_s3_secrets(args.s3_credentials.as_deref())?.merged_with(&key);
     let [place, region] = match args.place {
         Some(place) => [Some(place), args.s3_region],
         None => query_location(ctx, args.of.repository.as_ref()).await?,

@@ -37,7 +37,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         src_path: args.src_dir,
         compress: args.compress,
         identify_defaults: args.identify_defaults,
-        ..args.new.opcode(ctx, CreateMode::Import).await?
+        ..args.new.build_opcode(ctx, CreateMode::Import).await?
     };
     args.new.submit(ctx, op).await
 }

@@ -37,9 +37,9 @@ use serde::Deserialize;
 use serde_json::json;
 use uuid::Uuid;
 
-use crate::instance::default_template;
-use crate::os::hidden_parameters::private_changes;
-use crate::os::parameters::os_parameters;
+use crate::instance::query_default_template;
+use crate::os::hidden_parameters::parse_private_changes;
+use crate::os::parameters::parse_os_parameters;
 
 /// Move instances to another cluster
 ///
@@ -195,8 +195,8 @@ fn build_create_op(
         hypervisor: hvparams.as_ref().map(HvOverrides::kind),
         hvparams: hvparams.as_ref().map(RawHvParams::from).unwrap_or_default(),
         beparams: beparams.transpose()?.unwrap_or_default(),
-        osparams: os_parameters(args.os_parameters.as_ref())?,
-        osparams_private: private_changes(args.os_parameters_private.as_deref())?,
+        osparams: parse_os_parameters(args.os_parameters.as_ref())?,
+        osparams_private: parse_private_changes(args.os_parameters_private.as_deref())?,
         ignore_ipolicy: args.ignore_ipolicy,
         compress: args.compress.clone(),
         ..InstanceCreate::new(args.dest_instance_name.as_ref().unwrap_or(name).clone(), template)
@@ -352,7 +352,7 @@ async fn query_destination(
     let client = ctx.client().await?;
     let template = match args.dest_disk_template {
         Some(template) => template,
-        None => default_template(ctx).await?,
+        None => query_default_template(ctx).await?,
     };
     let names: Vec<InstanceName> = client.list_column(Resource::Instance, "name", &[]).await?;
     Ok((Cluster::clone(&client.query_cluster().await?.cluster), template, names))

@@ -46,7 +46,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         repository: args.of.repository,
         backup: args.backup.map(|id| id.to_string()),
         identify_defaults: args.identify_defaults,
-        ..args.new.opcode(ctx, CreateMode::Import).await?
+        ..args.new.build_opcode(ctx, CreateMode::Import).await?
     };
     args.new.submit(ctx, op).await
 }

@@ -10,7 +10,7 @@ use gantry_framework::parse::arguments::{KeyValuesArgument, parse_key_values_arg
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct AllocatorArgs {
     /// Default allocator for new and moved instances: hail (built in) or an external program
-    #[arg(short = 'I', long, value_name = "NAME", value_parser = allocator_name)]
+    #[arg(short = 'I', long, value_name = "NAME", value_parser = parse_allocator_name)]
     default_iallocator: Option<String>,
     /// Default options for allocators: KEY=VALUE, or KEY alone
     #[arg(long, value_name = "KEY=VALUE,...", value_parser = parse_key_values_argument)]
@@ -24,7 +24,7 @@ impl AllocatorArgs {
     }
 
     /// Returns the default allocator parameters, if given.
-    pub(super) fn parameters(&self) -> Result<Option<ParamTexts>, CommandError> {
+    pub(super) fn parse_parameters(&self) -> Result<Option<ParamTexts>, CommandError> {
         let Some(KeyValuesArgument(pairs)) = &self.default_iallocator_params else {
             return Ok(None);
         };
@@ -33,7 +33,7 @@ impl AllocatorArgs {
     }
 }
 
-fn allocator_name(text: &str) -> Result<String, ParseError> {
+fn parse_allocator_name(text: &str) -> Result<String, ParseError> {
     if text.is_empty() || is_allocator(text) {
         Ok(text.to_owned())
     } else {

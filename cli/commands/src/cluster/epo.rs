@@ -132,7 +132,7 @@ struct Selection {
     to_switch: Vec<NodeName>,
 }
 
-async fn select(client: &Client, args: &Args) -> Result<Selection, CommandError> {
+async fn select_nodes(client: &Client, args: &Args) -> Result<Selection, CommandError> {
     let mut machines: Vec<Machine>;
     if args.groups {
         let groups: Vec<GroupName> =
@@ -165,7 +165,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         return Err(CommandError::argument("name nodes or groups, or use --all"));
     }
     let client = ctx.client().await?;
-    let nodes = select(&client, &args).await?;
+    let nodes = select_nodes(&client, &args).await?;
     if !args.force {
         let n_nodes = nodes.names.len();
         let n_switched = nodes.to_switch.len();

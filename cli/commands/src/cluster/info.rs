@@ -75,7 +75,7 @@ fn build_info(info: &ClusterInfo, zone: &TimeZone) -> Info {
         ("Creation time", Info::time(cluster.ctime, zone)),
         ("Modification time", Info::time(cluster.mtime, zone)),
         ("Master node", Info::text(&info.master.name)),
-        ("Architecture (this node)", Info::text(architecture(info))),
+        ("Architecture (this node)", Info::text(format_architecture(info))),
         ("Tags", Info::words(&cluster.tags)),
         ("Default hypervisor", Info::text(default)),
         ("Enabled hypervisors", Info::text(kinds.join(", "))),
@@ -96,7 +96,7 @@ fn build_info(info: &ClusterInfo, zone: &TimeZone) -> Info {
         ("Default nic parameters", default(interface_parameters(cluster))),
         ("Default disk parameters", disk_parameters(cluster)),
         ("Instance policy - limits for instances", instance_policy(&cluster.policy)),
-        ("Data collectors", collectors(&cluster.settings)),
+        ("Data collectors", collectors_info(&cluster.settings)),
         ("Master IP", Info::text(describe_master_ip(info))),
     ]);
     // Ganeti has no such rows, so they appear only when they are relevant.
@@ -132,7 +132,7 @@ fn build_info(info: &ClusterInfo, zone: &TimeZone) -> Info {
     Info::map(rows)
 }
 
-fn collectors(settings: &ClusterSettings) -> Info {
+fn collectors_info(settings: &ClusterSettings) -> Info {
     let collector_entry = |name| {
         let Collector { active, interval_s } = settings.collector(name);
         let interval = Info::text(format!("{interval_s}.000s"));
@@ -180,7 +180,7 @@ fn describe_held_back_level(status: &LevelStatus) -> Option<String> {
 }
 
 /// Formats the architecture as Ganeti does.
-fn architecture(info: &ClusterInfo) -> String {
+fn format_architecture(info: &ClusterInfo) -> String {
     let (bits, machine) = info.ganeti_architecture();
     format!("{bits}bits ({machine})")
 }
@@ -231,7 +231,7 @@ fn cluster_parameters(info: &ClusterInfo) -> Info {
         ("shared file storage path", Info::text(&cluster.shared_file_storage_dir)),
         ("gluster storage path", Info::text(&settings.gluster_storage_dir)),
         ("maintenance of node health", Info::flag(settings.maintain_node_health)),
-        ("uid pool", Info::text(uid_pool(settings))),
+        ("uid pool", Info::text(format_uid_pool(settings))),
         ("default instance allocator", Info::text(&settings.default_iallocator)),
         ("default instance allocator parameters", map_or_none(&settings.default_iallocator_params)),
         ("primary ip version", Info::text(settings.primary_ip_version.unwrap_or(address_version))),
@@ -281,7 +281,7 @@ fn map_or_none(values: &BTreeMap<String, String>) -> Info {
     }
 }
 
-fn uid_pool(settings: &ClusterSettings) -> String {
+fn format_uid_pool(settings: &ClusterSettings) -> String {
     let ranges = settings.uid_pool.iter().map(|(lower, higher)| {
         if lower == higher { lower.to_string() } else { format!("{lower}-{higher}") }
     });

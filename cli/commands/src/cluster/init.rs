@@ -120,19 +120,19 @@ fn parse_mac_prefix(text: &str) -> Result<String, ParseError> {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let state_dir = ctx.state_dir();
-    for note in args.settings.notes(&args.enabled_disk_templates) {
+    for note in args.settings.ignored_option_notes(&args.enabled_disk_templates) {
         ctx.warn(note)?;
     }
     let init = InitArgs {
-        settings: args.settings.settings(&args.enabled_disk_templates)?,
+        settings: args.settings.build_settings(&args.enabled_disk_templates)?,
         master_ip: args.settings.master_ip,
-        policy: args.policy.policy(&args.enabled_disk_templates)?,
+        policy: args.policy.build_policy(&args.enabled_disk_templates)?,
         secondary_ip: args.settings.secondary_ip()?,
         state_dir: state_dir.clone(),
         enabled_hypervisors: parse_hypervisors(&args.enabled_hypervisors)?,
-        nicparams: nic_parameters(args.nic_parameters.as_ref())?,
-        hvparams: hypervisor_defaults(&args.hypervisor_parameters)?,
-        beparams: backend_defaults(args.backend_parameters.as_ref())?,
+        nicparams: parse_nic_parameters(args.nic_parameters.as_ref())?,
+        hvparams: parse_hypervisor_defaults(&args.hypervisor_parameters)?,
+        beparams: parse_backend_defaults(args.backend_parameters.as_ref())?,
         cluster_name: args.cluster_name,
         node_name: args.node_name,
         address: args.address,
@@ -179,7 +179,9 @@ fn parse_hypervisors(names: &[String]) -> Result<Vec<HypervisorKind>, CommandErr
     Ok(kinds)
 }
 
-fn hypervisor_defaults(input: &[(String, KeyValues)]) -> Result<HypervisorDefaults, CommandError> {
+fn parse_hypervisor_defaults(
+    input: &[(String, KeyValues)],
+) -> Result<HypervisorDefaults, CommandError> {
     let mut defaults = HypervisorDefaults::default();
     for (name, pairs) in input {
         let params = hypervisor_overrides(name, pairs)?.apply_to(&defaults);
@@ -189,7 +191,7 @@ fn hypervisor_defaults(input: &[(String, KeyValues)]) -> Result<HypervisorDefaul
     Ok(defaults)
 }
 
-fn nic_parameters(input: Option<&KeyValuesArgument>) -> Result<NicOverrides, CommandError> {
+fn parse_nic_parameters(input: Option<&KeyValuesArgument>) -> Result<NicOverrides, CommandError> {
     let overrides = match input {
         Some(KeyValuesArgument(pairs)) => nic_overrides(pairs)?,
         None => NicOverrides::default(),
@@ -200,7 +202,9 @@ fn nic_parameters(input: Option<&KeyValuesArgument>) -> Result<NicOverrides, Com
     Ok(overrides)
 }
 
-fn backend_defaults(input: Option<&KeyValuesArgument>) -> Result<BackendParams, CommandError> {
+fn parse_backend_defaults(
+    input: Option<&KeyValuesArgument>,
+) -> Result<BackendParams, CommandError> {
     let defaults = BackendParams::default();
     let Some(KeyValuesArgument(pairs)) = input else { return Ok(defaults) };
     let params = backend_overrides(pairs)?.apply_to(&defaults);
@@ -243,7 +247,7 @@ mod tests {
             ("kvm".to_owned(), parse_key_values("acpi=false").expect("parses")),
             ("kvm".to_owned(), parse_key_values("kernel_args=quiet").expect("parses")),
         ];
-        let defaults = hypervisor_defaults(&given).expect("known");
+        let defaults = parse_hypervisor_defaults(&given).expect("known");
         assert!(!defaults.kvm.acpi);
         assert_eq!(defaults.kvm.kernel_args, "quiet");
     }

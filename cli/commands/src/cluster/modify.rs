@@ -129,7 +129,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             PlacementArg::Spread => JobPlacement::Spread,
         }),
         default_iallocator: args.allocators.name(),
-        default_iallocator_params: args.allocators.parameters()?,
+        default_iallocator_params: args.allocators.parse_parameters()?,
         master_ip: args.master_ip,
         master_netdev: args.address.master_netdev,
         master_netmask: args.address.master_netmask,
@@ -137,7 +137,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             .address
             .use_external_mip_script
             .map(|choice| choice == Choice::Yes),
-        hvparams: hypervisor_changes(&args.hypervisor_parameters)?,
+        hvparams: parse_hypervisor_changes(&args.hypervisor_parameters)?,
         beparams: match &args.backend_parameters {
             Some(KeyValuesArgument(pairs)) => Some(backend_overrides(pairs)?),
             None => None,
@@ -146,8 +146,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             Some(KeyValuesArgument(pairs)) => Some(nic_overrides(pairs)?),
             None => None,
         },
-        ipolicy: args.policy.change()?,
-        ..args.settings.opcode()?
+        ipolicy: args.policy.to_change()?,
+        ..args.settings.into_opcode()?
     };
     if op == ClusterSetParams::default() {
         let text = "Please give at least one of the parameters.".to_owned();
@@ -162,7 +162,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     }
 }
 
-fn hypervisor_changes(
+fn parse_hypervisor_changes(
     options: &[(String, KeyValues)],
 ) -> Result<Option<DefaultsChange>, CommandError> {
     let mut change = DefaultsChange::default();

@@ -89,7 +89,7 @@ pub(super) async fn run_for_groups<O: Operation>(
 }
 
 /// Unless `is_good`, returns an error that exits with 1 and prints nothing.
-pub(super) fn exit_status(is_good: bool) -> Result<(), CommandError> {
+pub(super) fn fail_silently_unless(is_good: bool) -> Result<(), CommandError> {
     if is_good {
         Ok(())
     } else {
@@ -116,7 +116,9 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let job =
         JobArgs { submit: SubmitArgs::default(), dry_run: args.dry_run, priority: args.priority };
     let request = ctx.request(op, &job.op());
-    exit_status(!run_for_groups::<ClusterVerifyGroup>(ctx, request).await?.contains(&false))
+    fail_silently_unless(
+        !run_for_groups::<ClusterVerifyGroup>(ctx, request).await?.contains(&false),
+    )
 }
 
 async fn show_current(ctx: &mut Context<'_>, op: ClusterVerify) -> Result<(), CommandError> {
@@ -139,5 +141,5 @@ async fn show_current(ctx: &mut Context<'_>, op: ClusterVerify) -> Result<(), Co
             ctx.print_line(&format!("{time} {line}"))?;
         }
     }
-    exit_status(verdict.parts.iter().all(VerifyReportPart::is_healthy))
+    fail_silently_unless(verdict.parts.iter().all(VerifyReportPart::is_healthy))
 }

@@ -7,7 +7,7 @@ use gantry_framework::options::{DryRunArgs, JobArgs, PriorityArgs, SubmitArgs};
 use gantry_model::names::GroupName;
 use gantry_model::opcodes::{ClusterVerifyDisks, GroupVerifyDisks, InstanceActivateDisks};
 
-use super::verify::{exit_status, run_for_groups};
+use super::verify::{fail_silently_unless, run_for_groups};
 
 /// Look for missing disks, and reconnect replicas
 ///
@@ -64,5 +64,5 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     } else if lines.is_empty() {
         ctx.print_line("No disks need to be activated.")?;
     }
-    exit_status(lines.is_empty())
+    fail_silently_unless(lines.is_empty())
 }

@@ -8,7 +8,7 @@ use gantry_framework::parse::arguments::{KeyValuesArgument, parse_key_values_arg
 use gantry_model::opcodes::TestOsParams;
 use gantry_model::params::PrivateParams;
 
-use crate::os::parameters::os_parameters;
+use crate::os::parameters::parse_os_parameters;
 
 /// Run a job with secret OS parameters, to check that they are not shown
 ///
@@ -25,7 +25,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let secret = PrivateParams::from_iter(os_parameters(Some(&args.os_parameters_secret))?);
+    let secret = PrivateParams::from_iter(parse_os_parameters(Some(&args.os_parameters_secret))?);
     let request = ctx.request(TestOsParams { osparams_secret: secret.into() }, &args.job.op());
     run_one(ctx, request, args.job.submit).await.map(drop)
 }

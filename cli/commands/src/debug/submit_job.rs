@@ -56,7 +56,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         if args.timing_stats { ctx.print_line(line) } else { Ok(()) }
     };
     print_stat(ctx, "Loading...")?;
-    let jobs = load(ctx, &args)?;
+    let jobs = load_jobs(ctx, &args)?;
     let n_ops: usize = jobs.iter().map(|(_, job)| job.ops.len()).sum();
     let n_jobs = jobs.len();
     let started_at = (ctx.io.now)();
@@ -84,7 +84,7 @@ fn format_elapsed(from: Timestamp, to: Timestamp) -> String {
 }
 
 /// Builds the jobs from the files, each with the name under which it is reported.
-fn load(ctx: &Context<'_>, args: &Args) -> Result<Vec<(String, NewJob)>, CommandError> {
+fn load_jobs(ctx: &Context<'_>, args: &Args) -> Result<Vec<(String, NewJob)>, CommandError> {
     let mut jobs = Vec::new();
     let files: Vec<(&PathBuf, Vec<OpRequest>)> = args
         .files

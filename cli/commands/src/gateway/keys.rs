@@ -101,7 +101,7 @@ async fn run_shell(
     result.map_err(|_| NodeError::Timeout)?.map_err(NodeError::from)
 }
 
-fn checked_output(ProgramResult { status, output }: ProgramResult) -> Result<String, NodeError> {
+fn output_if_success(ProgramResult { status, output }: ProgramResult) -> Result<String, NodeError> {
     let output = output.trim().to_owned();
     if status == 0 { Ok(output) } else { Err(NodeError::Command { output }) }
 }
@@ -184,7 +184,7 @@ impl Renewal {
     /// the gateway's account could plant symlinks in its own directory.
     async fn install(&self, client: &Client, node: &TargetNode) -> Result<(), NodeError> {
         let directory = shell_word(&self.directory);
-        let stage = checked_output(
+        let stage = output_if_success(
             run_shell(client, node, format!("mktemp -d {directory}.XXXXXX")).await?,
         )?;
         let mut outcome = Ok(());
@@ -196,7 +196,7 @@ impl Renewal {
         let script = if outcome.is_ok() { MOVE_SCRIPT } else { "" };
         let command =
             format!("from={quoted} to={directory}; trap 'rm -r \"$from\"' EXIT; {script}");
-        outcome.and(run_shell(client, node, command).await.and_then(checked_output).map(drop))
+        outcome.and(run_shell(client, node, command).await.and_then(output_if_success).map(drop))
     }
 
     pub(crate) async fn apply(mut self, ctx: &mut Context<'_>) -> Result<(), CommandError> {

@@ -28,10 +28,10 @@ pub(crate) struct Args {
     directory: DirectoryArgs,
     /// Address of the remote API and the web interface, or `none`
     #[arg(
-        long, value_name = "IP:PORT", value_parser = listen, env = "GANTRY_GATEWAY_LISTEN",
+        long, value_name = "IP:PORT", value_parser = parse_listen_address, env = "GANTRY_GATEWAY_LISTEN",
         default_value = "[::]:5080"
     )]
-    listen: Listen,
+    listen: ListenAddress,
     /// Serve plain HTTP, for a proxy that provides TLS
     #[arg(long, env = "GANTRY_GATEWAY_NO_TLS")]
     no_tls: bool,
@@ -97,14 +97,18 @@ pub(crate) struct Args {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Listen(Option<SocketAddr>);
+struct ListenAddress(Option<SocketAddr>);
 
-fn listen(text: &str) -> Result<Listen, ParseError> {
-    if text == "none" { Ok(Listen(None)) } else { Ok(Listen(Some(socket_address(text)?))) }
+fn parse_listen_address(text: &str) -> Result<ListenAddress, ParseError> {
+    if text == "none" {
+        Ok(ListenAddress(None))
+    } else {
+        Ok(ListenAddress(Some(socket_address(text)?)))
+    }
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let Args { listen: Listen(listen), mond, confd, luxi, ssconf, .. } = args;
+    let Args { listen: ListenAddress(listen), mond, confd, luxi, ssconf, .. } = args;
     if listen.or(mond).or(confd).is_none() && luxi.is_none() && ssconf.is_none() {
         let text = "--listen none leaves nothing to serve; add --mond, --confd, --luxi or --ssconf";
         return Err(CommandError::argument(text));

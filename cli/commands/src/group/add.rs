@@ -27,7 +27,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let op = GroupAdd::from(args.settings.opcode(args.group_name)?);
+    let op = GroupAdd::from(args.settings.build_opcode(args.group_name)?);
     let request = ctx.request(op, &args.job.op());
     run_one(ctx, request, args.job.submit).await.map(drop)
 }

@@ -42,7 +42,10 @@ pub(super) struct SettingsArgs {
 }
 
 impl SettingsArgs {
-    pub(super) fn opcode(&self, group_name: GroupName) -> Result<GroupSetParams, CommandError> {
+    pub(super) fn build_opcode(
+        &self,
+        group_name: GroupName,
+    ) -> Result<GroupSetParams, CommandError> {
         let is_named = |policy: &AllocPolicy| self.alloc_policy.as_deref() == Some(policy.as_str());
         Ok(GroupSetParams {
             group_name,
@@ -51,7 +54,7 @@ impl SettingsArgs {
             diskparams: self.inherited.diskparams()?,
             hv_state: self.inherited.hv_state()?,
             disk_state: self.inherited.disk_state()?,
-            ipolicy: self.policy.change()?,
+            ipolicy: self.policy.to_change()?,
         })
     }
 }
@@ -59,6 +62,6 @@ impl SettingsArgs {
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let name = args.group_name.to_string();
     ctx.record_typed_names(Resource::Group, std::slice::from_ref(&name));
-    let request = ctx.request(args.settings.opcode(args.group_name)?, &args.job.op());
+    let request = ctx.request(args.settings.build_opcode(args.group_name)?, &args.job.op());
     run_modify(ctx, &format!("node group {name}"), request, args.job.submit).await
 }

@@ -29,7 +29,7 @@ fn parse_url(text: &str) -> Result<String, NotAnHttpUrl> {
 }
 
 impl PublishedArgs {
-    fn opcode(&self, os: &str) -> Option<ImageAdd> {
+    fn download_opcode(&self, os: &str) -> Option<ImageAdd> {
         let (name, release) = RELEASES.into_iter().find(|(name, _)| Some(*name) == image_of(os))?;
         let site = self.image_mirror.as_deref().unwrap_or(DEFAULT_MIRROR).trim_end_matches('/');
         Some(ImageAdd {
@@ -51,7 +51,7 @@ impl PublishedArgs {
         ctx: &mut Context<'_>,
         os: &str,
     ) -> Result<Option<ImageAdd>, CommandError> {
-        let Some(add) = self.opcode(os) else { return Ok(None) };
+        let Some(add) = self.download_opcode(os) else { return Ok(None) };
         let images = ctx.client().await?.query_cluster().await?.cluster.images;
         Ok(images.iter().all(|image| image.name != add.image_name).then_some(add))
     }

@@ -7,7 +7,7 @@ use gantry_framework::error::CommandError;
 use gantry_framework::program::{GANTRY, LINKS, Program};
 
 use crate::installation::layout::{Directory, Layout};
-use crate::installation::shells::{Shell, script};
+use crate::installation::shells::{Shell, completion_script};
 use crate::installation::{manual, unit};
 
 /// The content of an installed file.
@@ -32,14 +32,14 @@ pub(crate) struct File {
 ///
 /// # Errors
 /// Returns an argument error if a path cannot be written into a systemd unit.
-pub(crate) fn files(
+pub(crate) fn list_files(
     layout: &Layout,
     state_dir: &Path,
     command_of: fn(Program) -> Command,
 ) -> Result<Vec<File>, CommandError> {
     let program = layout.path(Directory::Programs).join(GANTRY);
     let unit = Content::Text(unit::daemon_unit(&program, state_dir)?.into());
-    let mut files = vec![File { path: layout.unit(), content: unit }];
+    let mut files = vec![File { path: layout.daemon_unit_path(), content: unit }];
     let mut add = |directory, name: &str, content| {
         files.push(File { path: layout.path(directory).join(name), content });
     };
@@ -60,11 +60,11 @@ pub(crate) fn files(
             add(Directory::Manual, &page, Content::Text(text));
         }
         // Bash and fish look for a file with the name of the command.
-        add(Directory::Bash, name, Content::Text(script(Shell::Bash, &[name]).into()));
-        let fish = script(Shell::Fish, &[name]);
+        add(Directory::Bash, name, Content::Text(completion_script(Shell::Bash, &[name]).into()));
+        let fish = completion_script(Shell::Fish, &[name]);
         add(Directory::Fish, &format!("{name}.fish"), Content::Text(fish.into()));
     }
-    let zsh = script(Shell::Zsh, &Program::ALL.map(Program::name));
+    let zsh = completion_script(Shell::Zsh, &Program::ALL.map(Program::name));
     add(Directory::Zsh, &format!("_{GANTRY}"), Content::Text(zsh.into()));
     // The executable comes last, so it is only replaced once all other files are in place.
     add(Directory::Programs, GANTRY, Content::Program);

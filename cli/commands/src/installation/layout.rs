@@ -10,13 +10,13 @@ use crate::installation::disk::file_error;
 use crate::installation::unit;
 
 /// The prefix for software that an administrator installs by hand (FHS 4.9).
-const LOCAL: &str = "/usr/local";
+const LOCAL_PREFIX: &str = "/usr/local";
 
 /// Options that choose where Gantry is installed.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct LayoutArgs {
     /// Directory that contains `bin`, `share` and so on
-    #[arg(long, value_name = "DIR", default_value = LOCAL, value_parser = parse_prefix)]
+    #[arg(long, value_name = "DIR", default_value = LOCAL_PREFIX, value_parser = parse_prefix)]
     prefix: PathBuf,
     /// Use this directory as the root of the file system, for example to build a package
     #[arg(long, value_name = "DIR", default_value = "/")]
@@ -102,7 +102,7 @@ impl Layout {
             Directory::Manual => "share/man/man8",
             Directory::Bash => "share/bash-completion/completions",
             // Fish only searches /usr/local/share if XDG_DATA_DIRS names it.
-            Directory::Fish if self.prefix == Path::new(LOCAL) => {
+            Directory::Fish if self.prefix == Path::new(LOCAL_PREFIX) => {
                 return "/etc/fish/completions".into();
             }
             Directory::Fish => "share/fish/vendor_completions.d",
@@ -113,7 +113,7 @@ impl Layout {
     }
 
     /// Returns the path of the daemon's systemd unit.
-    pub(crate) fn unit(&self) -> PathBuf {
+    pub(crate) fn daemon_unit_path(&self) -> PathBuf {
         self.path(Directory::Units).join(unit::DAEMON_UNIT)
     }
 
@@ -131,7 +131,7 @@ impl Layout {
 
     /// Whether the unit directory is in systemd's search path.
     pub(crate) fn is_in_unit_search_path(&self) -> bool {
-        [LOCAL, "/usr"].iter().any(|known| self.prefix == Path::new(known))
+        [LOCAL_PREFIX, "/usr"].iter().any(|known| self.prefix == Path::new(known))
     }
 }
 

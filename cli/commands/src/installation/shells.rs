@@ -16,7 +16,7 @@ pub(crate) enum Shell {
 
 /// Returns the completion script for the programs in `names`. The script passes the words up to the
 /// cursor to `gantry complete`, and the shell filters the candidates.
-pub(crate) fn script(shell: Shell, names: &[&str]) -> String {
+pub(crate) fn completion_script(shell: Shell, names: &[&str]) -> String {
     let programs = names.join(" ");
     match shell {
         Shell::Bash => format!(

@@ -27,7 +27,7 @@ use gantry_model::units::{MiB, Millis};
 use super::like::{self, Definition};
 use crate::image::{CloudInitArgs, PublishedArgs};
 use crate::os::hidden_parameters::HiddenParameters;
-use crate::os::parameters::os_parameters;
+use crate::os::parameters::parse_os_parameters;
 
 /// Create an instance
 ///
@@ -311,7 +311,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, mut args: Args) -> Result<(), Com
     if (args.image.is_some() || uses_stored_image) && args.new.disks.is_empty() {
         args.new.os_size.get_or_insert(IMAGE_DISK_SIZE);
     }
-    let mut op = args.new.opcode(ctx, CreateMode::Create).await?;
+    let mut op = args.new.build_opcode(ctx, CreateMode::Create).await?;
     args.cloud_init.add_to(&mut op.osparams)?;
     if args.image.and_then(|path| op.osparams.insert("os-image".into(), path)).is_some() {
         return Err(CommandError::argument("--image and -O os-image cannot be used together"));
@@ -337,7 +337,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, mut args: Args) -> Result<(), Com
 }
 
 impl NewInstanceArgs {
-    pub(crate) async fn opcode(
+    pub(crate) async fn build_opcode(
         &self,
         ctx: &mut Context<'_>,
         mode: CreateMode,
@@ -357,11 +357,11 @@ impl NewInstanceArgs {
             Some(KeyValuesArgument(pairs)) => backend_overrides(pairs)?,
             None => BackendOverrides::default(),
         };
-        let osparams = os_parameters(self.os_parameters.as_ref())?;
+        let osparams = parse_os_parameters(self.os_parameters.as_ref())?;
         let (osparams_private, secret) = self.hidden.read(ctx).await?;
         let disk_template = match self.disk_template {
             Some(template) => template,
-            None => default_template(ctx).await?,
+            None => query_default_template(ctx).await?,
         };
         let is_import = mode == CreateMode::Import;
         let pair = self.node.as_ref();
@@ -431,7 +431,9 @@ impl NewInstanceArgs {
     }
 }
 
-pub(crate) async fn default_template(ctx: &mut Context<'_>) -> Result<DiskTemplate, CommandError> {
+pub(crate) async fn query_default_template(
+    ctx: &mut Context<'_>,
+) -> Result<DiskTemplate, CommandError> {
     let info = ctx.client().await?.query_cluster().await?;
     info.cluster.enabled_disk_templates.first().copied().ok_or_else(|| {
         CommandError::argument("the cluster has no disk template enabled: give --disk-template")

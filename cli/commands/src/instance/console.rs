@@ -129,13 +129,13 @@ async fn print_display(
     let (password, seconds) =
         ticket.map(|ticket| (ticket.password, ticket.valid_for.0 / 1000)).unzip();
     ctx.set_document(json!({
-        "url": display.url(), "only_from": display.only_from(), "password": password,
+        "url": display.url(), "only_from": display.restricted_to_node(), "password": password,
         "valid_seconds": seconds, "password_file": display.password_file,
     }));
     if ctx.json() {
         return Ok(());
     }
-    let restriction = display.only_from().map(|node| format!(" (only from node {node})"));
+    let restriction = display.restricted_to_node().map(|node| format!(" (only from node {node})"));
     ctx.print_line(&format!("Display: {}{}", display.url(), restriction.unwrap_or_default()))?;
     match (password.zip(seconds), &display.password_file) {
         (Some((password, seconds)), _) => {

@@ -108,7 +108,7 @@ pub(super) async fn attach(
                     let failure = Failure::Stream { action: "read the input", source };
                     CommandError::new(CommandErrorKind::Failed, failure)
                 })?;
-                let (keys, escaped) = until_escape(&input[..n_read], is_terminal);
+                let (keys, escaped) = split_at_escape(&input[..n_read], is_terminal);
                 if !keys.is_empty() {
                     line.write(keys.to_vec()).await?;
                 }
@@ -123,7 +123,7 @@ pub(super) async fn attach(
 }
 
 /// Returns the input before the escape key, and whether the escape key was found.
-fn until_escape(input: &[u8], is_terminal: bool) -> (&[u8], bool) {
+fn split_at_escape(input: &[u8], is_terminal: bool) -> (&[u8], bool) {
     match input.iter().position(|key| is_terminal && *key == ESCAPE) {
         Some(index) => (&input[..index], true),
         None => (input, false),
@@ -152,8 +152,8 @@ mod tests {
 
     #[test]
     fn the_escape_key_ends_the_input_only_at_a_terminal() {
-        assert_eq!(until_escape(b"ab\x1dcd", true), (&b"ab"[..], true));
-        assert_eq!(until_escape(b"ab\x1dcd", false), (&b"ab\x1dcd"[..], false));
-        assert_eq!(until_escape(b"ab", true), (&b"ab"[..], false));
+        assert_eq!(split_at_escape(b"ab\x1dcd", true), (&b"ab"[..], true));
+        assert_eq!(split_at_escape(b"ab\x1dcd", false), (&b"ab\x1dcd"[..], false));
+        assert_eq!(split_at_escape(b"ab", true), (&b"ab"[..], false));
     }
 }

@@ -80,7 +80,7 @@ impl Display {
     }
 
     /// Returns the node's name if the display is only reachable from that node.
-    pub(super) fn only_from(&self) -> Option<&str> {
+    pub(super) fn restricted_to_node(&self) -> Option<&str> {
         let is_local = self.bind.starts_with('/') || self.bind == "lo";
         (is_local || self.address().is_some_and(|address| address.is_loopback()))
             .then_some(&self.node)
@@ -132,8 +132,11 @@ mod tests {
         assert_eq!(display_on("spice", "2001:db8::1").url(), "spice://[2001:db8::1]:11000");
         assert_eq!(display_on("spice", "/run/a.spice").url(), "spice+unix:///run/a.spice");
         let tls = Display { uses_tls: true, ..display_on("spice", "eth0") };
-        assert_eq!((tls.url().as_str(), tls.only_from()), ("spice://n1?tls-port=11000", None));
-        assert_eq!(display_on("vnc", "127.0.0.1").only_from(), Some("n1"));
+        assert_eq!(
+            (tls.url().as_str(), tls.restricted_to_node()),
+            ("spice://n1?tls-port=11000", None)
+        );
+        assert_eq!(display_on("vnc", "127.0.0.1").restricted_to_node(), Some("n1"));
     }
 
     #[test]

@@ -70,7 +70,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let states = if args.is_static { Vec::new() } else { LiveState::from_table(&table)? };
     let mut queries = Vec::new();
     for (index, instance) in instances.iter().enumerate() {
-        queries.push(query_addresses(client.clone(), agent_instance(instance, states.get(index))));
+        queries.push(query_addresses(
+            client.clone(),
+            uuid_if_agent_enabled(instance, states.get(index)),
+        ));
     }
     let answers: Vec<_> =
         futures_util::stream::iter(queries).buffered(CONCURRENT_AGENT_QUERIES).collect().await;
@@ -85,7 +88,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
 const CONCURRENT_AGENT_QUERIES: usize = 64;
 
 /// Returns the instance's UUID if it is running and has a guest agent channel.
-fn agent_instance(instance: &Configuration, live: Option<&LiveState>) -> Option<InstanceUuid> {
+fn uuid_if_agent_enabled(
+    instance: &Configuration,
+    live: Option<&LiveState>,
+) -> Option<InstanceUuid> {
     let has_agent = is_enabled(instance, "use_guest_agent");
     (has_agent && is_running(live)).then_some(instance.uuid)
 }

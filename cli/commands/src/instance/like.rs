@@ -76,26 +76,26 @@ pub(super) async fn fetch_definition(
     ctx.record_typed_names(Resource::Instance, &[name.to_string()]);
     let original: Original = ctx.client().await?.get(name.as_str()).await?;
     original
-        .definition()
+        .to_definition()
         .ok_or_else(|| CommandError::argument(format!("--like: cannot copy {name}")))
 }
 
 impl Original {
-    fn definition(&self) -> Option<Definition> {
+    fn to_definition(&self) -> Option<Definition> {
         // For an instance with an image file and no OS, the `os` column looks like a stored image.
         let has_file = self.custom_osparams.contains_key("os-image");
         let os = self.os.clone().filter(|os| !has_file || image_of(os).is_none());
-        let disks = (0..self.disk_sizes.len()).map(|index| self.disk(index));
-        let nics = (0..self.custom_nicparams.len()).map(|index| self.nic(index));
+        let disks = (0..self.disk_sizes.len()).map(|index| self.disk_option(index));
+        let nics = (0..self.custom_nicparams.len()).map(|index| self.nic_option(index));
         Some(Definition {
             template: self.disk_template,
             disks: disks.collect::<Option<_>>()?,
             nics: nics.collect::<Option<_>>()?,
             hypervisor: self.hypervisor.as_str().to_owned(),
-            hvparams: key_values(&self.custom_hvparams),
-            beparams: key_values(&self.custom_beparams),
+            hvparams: to_key_values(&self.custom_hvparams),
+            beparams: to_key_values(&self.custom_beparams),
             os: os.unwrap_or_default(),
-            osparams: key_values(&self.custom_osparams),
+            osparams: to_key_values(&self.custom_osparams),
             tags: self
                 .tags
                 .iter()
@@ -106,7 +106,7 @@ impl Original {
     }
 
     /// Builds the `--disk` option that copies the disk at `index`.
-    fn disk(&self, index: usize) -> Option<DiskOption> {
+    fn disk_option(&self, index: usize) -> Option<DiskOption> {
         let mut pairs = vec![
             format!("size={}", self.disk_sizes.get(index)?.0),
             format!("mode={}", self.disk_modes.get(index)?.as_str()),
@@ -125,7 +125,7 @@ impl Original {
     }
 
     /// Builds the `--net` option that copies the interface at `index`.
-    fn nic(&self, index: usize) -> Option<NicOption> {
+    fn nic_option(&self, index: usize) -> Option<NicOption> {
         let mut pairs = vec!["mac=auto".to_owned()];
         if let Some(name) = self.nic_names.get(index)? {
             pairs.push(format!("name={name}"));
@@ -152,7 +152,7 @@ impl Original {
     }
 }
 
-fn key_values(parameters: &Parameters) -> KeyValues {
+fn to_key_values(parameters: &Parameters) -> KeyValues {
     let set = parameters.iter().filter(|(_, value)| !value.is_null());
     set.map(|(key, value)| (key.clone(), KeyValue::Text(value_to_string(value)))).collect()
 }

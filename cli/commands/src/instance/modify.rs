@@ -20,8 +20,8 @@ use gantry_model::query::Resource;
 
 use super::many::submit_for_each;
 use super::selection::{InstanceSelectionArgs, Target};
-use crate::os::hidden_parameters::private_changes;
-use crate::os::parameters::os_changes;
+use crate::os::hidden_parameters::parse_private_changes;
+use crate::os::parameters::parse_os_changes;
 
 /// Change the parameters, disks or network interfaces of instances
 ///
@@ -131,16 +131,19 @@ pub(crate) struct Args {
     job: JobArgs,
 }
 
-fn opcode(args: Args, instance_name: InstanceName) -> Result<InstanceSetParams, CommandError> {
+fn build_opcode(
+    args: Args,
+    instance_name: InstanceName,
+) -> Result<InstanceSetParams, CommandError> {
     Ok(InstanceSetParams {
         beparams: args.backend_parameters.map(|pairs| backend_changes(&pairs.0)).transpose()?,
         hvparams: args
             .hypervisor_parameters
             .map(|pairs| hypervisor_changes(&pairs.0))
             .transpose()?,
-        osparams: Some(os_changes(args.os_parameters.as_ref())?)
+        osparams: Some(parse_os_changes(args.os_parameters.as_ref())?)
             .filter(|changes| !changes.is_empty()),
-        osparams_private: private_changes(args.os_parameters_private.as_deref())?,
+        osparams_private: parse_private_changes(args.os_parameters_private.as_deref())?,
         instance_name,
         hotplug: !args.no_hotplug,
         runtime_mem: args.runtime_memory,
@@ -165,7 +168,7 @@ fn opcode(args: Args, instance_name: InstanceName) -> Result<InstanceSetParams, 
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let job = args.job;
-    let opcode = |name: InstanceName| match opcode(args.clone(), name)? {
+    let opcode = |name: InstanceName| match build_opcode(args.clone(), name)? {
         op if op.changes_nothing() => {
             Err(CommandError::argument("Please give at least one of the parameters."))
         }

@@ -11,7 +11,7 @@ use gantry_model::opcodes::InstanceReinstall;
 use super::many::{confirm_all, submit_all};
 use super::selection::InstanceSelectionArgs;
 use crate::os::hidden_parameters::HiddenParameters;
-use crate::os::parameters::os_parameters;
+use crate::os::parameters::parse_os_parameters;
 
 /// Reinstall instances
 ///
@@ -56,7 +56,8 @@ async fn select_os(ctx: &mut Context<'_>) -> Result<String, CommandError> {
         let hint = "choose from `gantry os list`, and use -o";
         return Err(CommandError::argument("--select-os needs a terminal").hint(hint));
     }
-    let mut names = crate::os::names(ctx, PriorityArgs { priority: Priority::Normal }).await?;
+    let mut names =
+        crate::os::query_os_names(ctx, PriorityArgs { priority: Priority::Normal }).await?;
     let cluster = ctx.client().await?.query_cluster().await?.cluster;
     let images = cluster.images.iter().map(|image| format!("{IMAGE_OS}{}", image.name));
     names.extend(images.filter(|os| !cluster.settings.os.is_blacklisted(os)));
@@ -68,7 +69,7 @@ async fn select_os(ctx: &mut Context<'_>) -> Result<String, CommandError> {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, mut args: Args) -> Result<(), CommandError> {
-    let mut osparams = os_parameters(args.os_parameters.as_ref())?;
+    let mut osparams = parse_os_parameters(args.os_parameters.as_ref())?;
     args.cloud_init.add_to(&mut osparams)?;
     let (osparams_private, osparams_secret) = args.hidden.read(ctx).await?;
     let selected = args.instances.select(ctx).await?;

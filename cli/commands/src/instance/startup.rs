@@ -45,10 +45,11 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    submit_for_each(ctx, "startup", &args.instances, args.job, |target| opcode(&args, target)).await
+    submit_for_each(ctx, "startup", &args.instances, args.job, |target| build_opcode(&args, target))
+        .await
 }
 
-fn opcode(args: &Args, target: &Target) -> Result<OpCode, CommandError> {
+fn build_opcode(args: &Args, target: &Target) -> Result<OpCode, CommandError> {
     let hvparams = args.hypervisor_parameters.as_ref();
     let hvparams = hvparams.map(|pairs| hypervisor_overrides(target.hypervisor.as_str(), &pairs.0));
     let hvparams = hvparams.transpose()?;

@@ -32,7 +32,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let jobs = fetch_jobs(&client, args.jobs).await?;
     if ctx.json() {
         let documents = jobs.iter().map(|lookup| match lookup {
-            Ok(job) => document(job),
+            Ok(job) => job_to_json(job),
             Err(unknown) => json!({ "id": unknown, "status": null }),
         });
         ctx.set_document(Value::Array(documents.collect()));
@@ -139,7 +139,7 @@ fn log_info(line: &LogLine, zone: &TimeZone) -> Info {
     ])
 }
 
-fn document(job: &JobRecord) -> Value {
+fn job_to_json(job: &JobRecord) -> Value {
     let ops: Vec<Value> = job
         .ops
         .iter()

@@ -55,7 +55,7 @@ impl JobSelectionArgs {
     }
 
     /// Returns the selected jobs. A selection by status needs confirmation, unless it is forced.
-    async fn jobs(
+    async fn select_jobs(
         &self,
         ctx: &mut Context<'_>,
         question: &str,
@@ -117,7 +117,7 @@ pub(super) async fn apply_to_selected(
     question: &str,
     action: impl Fn(Client, JobId) -> BoxFuture<'static, Result<ActionOutcome, ClientError>>,
 ) -> Result<(), CommandError> {
-    let jobs = selection.jobs(ctx, question).await?;
+    let jobs = selection.select_jobs(ctx, question).await?;
     let client = ctx.client().await?;
     let n_jobs = jobs.len();
     let mut documents = Vec::new();

@@ -85,10 +85,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     }
     client.auto_archive(Some(args.job_age)).await?;
     write_status(ctx, args.status_file.clone()).await?;
-    let groups = selected_groups(ctx, &info, &args).await?;
-    let mut ops = if is_paused { startup_ops(ctx, &groups).await? } else { Vec::new() };
+    let groups = query_selected_groups(ctx, &info, &args).await?;
+    let mut ops = if is_paused { plan_startups(ctx, &groups).await? } else { Vec::new() };
     if !args.no_verify_disks {
-        ops.extend(disk_activation_ops(ctx, groups, !args.no_strict).await?);
+        ops.extend(plan_disk_activations(ctx, groups, !args.no_strict).await?);
     }
     submit_and_wait(ctx, ops).await.map(drop)
 }
@@ -103,7 +103,7 @@ async fn write_status(ctx: &mut Context<'_>, file: Option<PathBuf>) -> Result<()
     crate::state::save(&file, lines.collect::<String>().as_bytes())
 }
 
-async fn selected_groups(
+async fn query_selected_groups(
     ctx: &mut Context<'_>,
     info: &ClusterInfo,
     args: &Args,
@@ -126,7 +126,7 @@ impl View for WatchedInstance {
     const RESOURCE: Resource = Resource::Instance;
 }
 
-async fn startup_ops(
+async fn plan_startups(
     ctx: &mut Context<'_>,
     groups: &[GroupName],
 ) -> Result<Vec<OpRequest>, CommandError> {
@@ -138,7 +138,7 @@ async fn startup_ops(
     Ok(down.map(|guest| guest.name).map(start).collect())
 }
 
-async fn disk_activation_ops(
+async fn plan_disk_activations(
     ctx: &mut Context<'_>,
     groups: Vec<GroupName>,
     is_strict: bool,

@@ -20,7 +20,7 @@ pub(crate) struct Args {
 }
 
 /// Describes what is on a disk.
-fn status(disk: &MachineDisk) -> String {
+fn describe_usage(disk: &MachineDisk) -> String {
     match &disk.used {
         DiskUse::Empty => "empty".to_owned(),
         DiskUse::Data(content) => format!("has data ({content})"),
@@ -34,7 +34,7 @@ const COLUMNS: &[Column<MachineDisk>] = &[
     column!("removable", "Removable", Text, |disk| {
         Cell::Value(json!(if disk.removable { "Y" } else { "N" }))
     }),
-    column!("status", "Status", Text, |disk| Cell::Value(json!(status(disk)))),
+    column!("status", "Status", Text, |disk| Cell::Value(json!(describe_usage(disk)))),
     column!("model", "Model", Text, |disk| Cell::Value(json!(disk.model))),
 ];
 

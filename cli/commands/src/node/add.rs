@@ -100,9 +100,9 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         ctx.warn("Note: ssh options are ignored, because nodes use certificates.")?;
     }
     let (options, change) = if args.readd {
-        readd_options(ctx, &args).await?
+        build_readd_options(ctx, &args).await?
     } else {
-        (join_options(ctx, &args).await?, None)
+        (build_join_options(ctx, &args).await?, None)
     };
     let readd = change.map(Box::new);
     let reason = ctx.reason();
@@ -170,7 +170,7 @@ fn already_in_cluster_error(name: &NodeName) -> CommandError {
 
 /// Builds the join options and changes for a node that rejoins the cluster. The node keeps its
 /// addresses and all settings that are not given.
-async fn readd_options(
+async fn build_readd_options(
     ctx: &mut Context<'_>,
     args: &Args,
 ) -> Result<(JoinOptions, Option<NodeChange>), CommandError> {
@@ -198,7 +198,10 @@ async fn readd_options(
     Ok((JoinOptions { group: group.transpose()?, ..JoinOptions::default() }, Some(change)))
 }
 
-async fn join_options(ctx: &mut Context<'_>, args: &Args) -> Result<JoinOptions, CommandError> {
+async fn build_join_options(
+    ctx: &mut Context<'_>,
+    args: &Args,
+) -> Result<JoinOptions, CommandError> {
     let is_capable =
         |choice: Option<Choice>| choice.map_or(!args.witness, |choice| choice == Choice::Yes);
     let options = JoinOptions {

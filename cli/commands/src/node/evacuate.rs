@@ -63,14 +63,14 @@ impl View for NodeInstances {
 }
 
 /// The names of the instances that have this primary node.
-pub(super) async fn primary_instances(
+pub(super) async fn query_primary_instances(
     ctx: &mut Context<'_>,
     node: &NodeName,
 ) -> Result<Vec<String>, CommandError> {
-    instances_to_evacuate(ctx, node, EvacuationMode::PrimaryOnly).await
+    query_instances_to_evacuate(ctx, node, EvacuationMode::PrimaryOnly).await
 }
 
-async fn instances_to_evacuate(
+async fn query_instances_to_evacuate(
     ctx: &mut Context<'_>,
     node: &NodeName,
     mode: EvacuationMode,
@@ -94,7 +94,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         EvacuationMode::All
     };
     let node = &args.node_name;
-    let names = instances_to_evacuate(ctx, node, mode).await?;
+    let names = query_instances_to_evacuate(ctx, node, mode).await?;
     if !args.force && args.job.takes_effect() && !names.is_empty() {
         let question = format!("Relocate instance(s) {} from node {node}?", names.join(", "));
         confirm_or_abort(ctx, &question, &format!("Evacuate node {node}")).await?;

@@ -9,7 +9,7 @@ use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::opcodes::{InstanceFailover, SHUTDOWN_TIMEOUT};
 use serde_json::json;
 
-use super::evacuate::primary_instances;
+use super::evacuate::query_primary_instances;
 
 /// Stop all instances of a node and start them on other nodes
 ///
@@ -37,7 +37,7 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let node = &args.node_name;
-    let names = primary_instances(ctx, &args.node_name).await?;
+    let names = query_primary_instances(ctx, &args.node_name).await?;
     if names.is_empty() {
         ctx.set_document(json!({ "jobs": [] }));
         return ctx.warn(&format!("No primary instances on node {node}, exiting."));

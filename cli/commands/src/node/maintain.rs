@@ -136,7 +136,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         return ctx.print_line(&format!("Node {node} is in service again."));
     }
     // An instance may have been created there before the node was drained.
-    match super::evacuate::primary_instances(ctx, &node).await? {
+    match super::evacuate::query_primary_instances(ctx, &node).await? {
         remaining if remaining.is_empty() => ctx.print_line(&format!(
             "Node {node} runs no instances. Afterwards, run `gnt-node maintain --revert {node}`."
         )),

@@ -9,7 +9,7 @@ use gantry_model::names::NodeName;
 use gantry_model::opcodes::NodeMigrate;
 use gantry_model::params::MigrationMode;
 
-use super::evacuate::primary_instances;
+use super::evacuate::query_primary_instances;
 
 /// Migrate all instances that run on a node
 ///
@@ -49,7 +49,7 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let node = &args.node_name;
-    let names = primary_instances(ctx, &args.node_name).await?;
+    let names = query_primary_instances(ctx, &args.node_name).await?;
     if names.is_empty() {
         ctx.print_line(&format!("No primary instances on node {node}, exiting."))?;
     } else if !args.force && args.job.takes_effect() {

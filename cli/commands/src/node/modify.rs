@@ -83,7 +83,7 @@ const NO_CHANGES_MESSAGE: &str = "Please give at least one of the parameters.";
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     ctx.record_typed_names(Resource::Node, &[args.node_name.to_string()]);
-    let op = opcode(&args)?;
+    let op = build_opcode(&args)?;
     if op.changes_nothing() {
         let failure = Failure::Message(NO_CHANGES_MESSAGE.to_owned());
         return Err(CommandError::new(CommandErrorKind::Failed, failure));
@@ -93,7 +93,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     run_modify(ctx, &subject, request, args.job.submit).await
 }
 
-fn opcode(args: &Args) -> Result<NodeSetParams, CommandError> {
+fn build_opcode(args: &Args) -> Result<NodeSetParams, CommandError> {
     let is_yes = |choice: Option<Choice>| choice.map(|choice| choice == Choice::Yes);
     let non_empty = |states: gantry_framework::inherited_params::ResourceStates| {
         (!states.is_empty()).then_some(states)

@@ -92,7 +92,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             return Err(declined.hint("use --force to skip the question"));
         }
     }
-    let ops = opcodes(ctx, &args, command);
+    let ops = build_opcodes(ctx, &args, command);
     let Some(end) = run_job(ctx, ops, args.submit).await? else { return Ok(()) };
     let reports = end.output::<OobCommand>()?.unwrap_or_default();
     print_reports(ctx, &args.headers, &reports, |answer| {
@@ -106,7 +106,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
 }
 
 /// Returns the opcodes of the job. Nodes are marked offline before they are powered off.
-fn opcodes(ctx: &Context<'_>, args: &Args, command: OobAction) -> Vec<OpRequest> {
+fn build_opcodes(ctx: &Context<'_>, args: &Args, command: OobAction) -> Vec<OpRequest> {
     let options = OpOptions { priority: args.priority.priority.number(), ..OpOptions::default() };
     let mut ops = Vec::new();
     if command == OobAction::PowerOff && !args.ignore_status {

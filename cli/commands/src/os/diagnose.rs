@@ -7,7 +7,7 @@ use gantry_framework::output::values::{entries, items, leaf_text};
 use gantry_model::config::os::{API_WITH_PARAMETERS, API_WITH_VARIANTS};
 use serde_json::Value;
 
-use super::{print_definitions, query_definitions, strings};
+use super::{print_definitions, query_definitions, to_strings};
 
 /// Show for each OS definition whether it works on each node, and why not
 ///
@@ -41,9 +41,9 @@ fn describe_directory(directory: &Value) -> String {
     let supports =
         |version: u32| items(&directory[5]).iter().any(|api| api.as_u64() >= Some(version.into()));
     let mut text = format!("{} (path: {})", describe_validity(directory), leaf_text(&directory[0]));
-    text += &list("API versions", strings(&directory[5]));
+    text += &list("API versions", to_strings(&directory[5]));
     if supports(API_WITH_VARIANTS) {
-        text += &list("variants", strings(&directory[3]));
+        text += &list("variants", to_strings(&directory[3]));
     }
     if supports(API_WITH_PARAMETERS) {
         text += &list(
@@ -68,7 +68,7 @@ fn diagnosis_lines(os: &Value) -> Vec<String> {
     let marks = marks.map(|mark| format!(" [{mark}]")).collect::<Vec<_>>().concat();
     let mut lines =
         vec![format!("OS: {} [global status: {global}]{marks}", leaf_text(&os["name"]))];
-    let variants = strings(&os["variants"]);
+    let variants = to_strings(&os["variants"]);
     if !variants.is_empty() {
         lines.push(format!("  Variants: [{}]", variants.join(", ")));
     }

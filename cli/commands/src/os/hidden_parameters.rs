@@ -11,7 +11,7 @@ use gantry_framework::parse::arguments::{KeyValuesArgument, parse_key_values_arg
 use gantry_model::params::PrivateParams;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
-use super::parameters::{os_changes, os_parameters};
+use super::parameters::{parse_os_changes, parse_os_parameters};
 
 /// Size limit of a parameter file. It is more than a job may carry.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
@@ -50,7 +50,7 @@ impl HiddenParameters {
             [("private", &self.os_parameters_private), ("secret", &self.os_parameters_secret)];
         let mut results = [PrivateParams::default(), PrivateParams::default()];
         for (((kind, given), file), result) in given.into_iter().zip(files).zip(&mut results) {
-            let mut parameters = parse(kind, given.as_deref(), os_parameters)?;
+            let mut parameters = parse(kind, given.as_deref(), parse_os_parameters)?;
             if let Some(file) = file {
                 parameters.extend(read_file(ctx, file).await?);
             }
@@ -78,8 +78,8 @@ fn parse(
 }
 
 /// Parses `--os-parameters-private` as changes to the existing parameters.
-pub(crate) fn private_changes(given: Option<&str>) -> Result<PrivateParams, CommandError> {
-    Ok(parse("private", given, os_changes)?.into_iter().collect())
+pub(crate) fn parse_private_changes(given: Option<&str>) -> Result<PrivateParams, CommandError> {
+    Ok(parse("private", given, parse_os_changes)?.into_iter().collect())
 }
 
 async fn read_file(

@@ -7,7 +7,7 @@ use gantry_framework::output::values::{entries, items, leaf_text};
 use gantry_model::config::os::split_variant;
 use serde_json::Value;
 
-use super::{print_definitions, query_definitions, strings};
+use super::{print_definitions, query_definitions, to_strings};
 
 const FIELDS: [&str; 9] = [
     "name",
@@ -46,8 +46,8 @@ fn description_lines(os: &Value) -> Vec<String> {
         let parameter = |parameter: &Value| {
             format!("{}: {}", leaf_text(&parameter[0]), leaf_text(&parameter[1]))
         };
-        list("API versions", strings(&os["api_versions"]));
-        list("variants", strings(&os["variants"]));
+        list("API versions", to_strings(&os["api_versions"]));
+        list("variants", to_strings(&os["variants"]));
         list("parameters", items(&os["parameters"]).iter().map(parameter).collect());
     }
     for (name, defaults) in entries(&os["osparams"]) {

@@ -6,7 +6,7 @@ use gantry_framework::options::PriorityArgs;
 use gantry_framework::output::values::leaf_text;
 use gantry_model::config::images::IMAGE_OS;
 
-use super::{query_definitions, strings};
+use super::{query_definitions, to_strings};
 
 /// List the operating systems that can be installed on all nodes, and the images
 ///
@@ -23,14 +23,14 @@ pub(crate) struct Args {
 }
 
 /// Returns the OS and image names that `-o` accepts.
-pub(crate) async fn names(
+pub(crate) async fn query_os_names(
     ctx: &mut Context<'_>,
     priority: PriorityArgs,
 ) -> Result<Vec<String>, CommandError> {
     let mut names = Vec::new();
     for os in query_definitions(ctx, &["name", "variants"], priority).await? {
         let name = leaf_text(&os["name"]);
-        let variants = strings(&os["variants"]);
+        let variants = to_strings(&os["variants"]);
         names.extend(variants.iter().map(|variant| format!("{name}+{variant}")));
         if variants.is_empty() {
             names.push(name);
@@ -49,7 +49,7 @@ pub(crate) async fn names(
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let names = names(ctx, args.priority).await?;
+    let names = query_os_names(ctx, args.priority).await?;
     if ctx.json() {
         ctx.set_document(names.into());
         return Ok(());

@@ -13,7 +13,7 @@ use gantry_framework::jobs::run_query;
 use gantry_framework::options::{OpOptions, PriorityArgs};
 use gantry_framework::output::values::{items, leaf_text};
 use gantry_model::opcodes::OsDiagnose;
-pub(crate) use list::names;
+pub(crate) use list::query_os_names;
 use serde_json::Value;
 
 /// Commands on OS definitions.
@@ -36,7 +36,7 @@ impl OsCommand {
     }
 }
 
-fn strings(value: &Value) -> Vec<String> {
+fn to_strings(value: &Value) -> Vec<String> {
     items(value).iter().map(leaf_text).collect()
 }
 

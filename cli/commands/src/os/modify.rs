@@ -13,7 +13,7 @@ use gantry_framework::parse::params::hypervisor_changes;
 use gantry_model::config::os::ListChange;
 use gantry_model::opcodes::{ClusterSetParams, PARAMETER_DEFAULT};
 
-use super::hidden_parameters::private_changes;
+use super::hidden_parameters::parse_private_changes;
 
 /// Hide or blacklist an OS, or change the defaults of its parameters
 ///
@@ -64,7 +64,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     for (kind, pairs) in &args.hypervisor_parameters {
         hvparams.entry(kind.clone()).or_default().extend(hypervisor_changes(pairs)?);
     }
-    let private = private_changes(args.os_parameters_private.as_deref())?;
+    let private = parse_private_changes(args.os_parameters_private.as_deref())?;
     let op = ClusterSetParams {
         osparams_private_cluster: (private.names().count() > 0)
             .then(|| [(args.os.clone(), private)].into()),

@@ -7,7 +7,7 @@ use gantry_framework::parse::arguments::KeyValuesArgument;
 use gantry_framework::parse::keyval::KeyValue;
 use gantry_model::opcodes::PARAMETER_DEFAULT;
 
-pub(crate) fn os_parameters(
+pub(crate) fn parse_os_parameters(
     given: Option<&KeyValuesArgument>,
 ) -> Result<BTreeMap<String, String>, CommandError> {
     let mut parameters = BTreeMap::new();
@@ -22,12 +22,12 @@ pub(crate) fn os_parameters(
 }
 
 /// Parses changes to OS parameters. A removed parameter gets the value [`PARAMETER_DEFAULT`].
-pub(crate) fn os_changes(
+pub(crate) fn parse_os_changes(
     given: Option<&KeyValuesArgument>,
 ) -> Result<BTreeMap<String, String>, CommandError> {
     let mut given = given.cloned().unwrap_or_default();
     for (_, value) in given.0.iter_mut().filter(|(_, value)| *value == KeyValue::Removed) {
         *value = KeyValue::Text(PARAMETER_DEFAULT.to_owned());
     }
-    os_parameters(Some(&given))
+    parse_os_parameters(Some(&given))
 }

@@ -77,7 +77,7 @@ pub(super) fn add_key(
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     RepositoryLocation::parse(&args.place)
         .map_err(|error| CommandError::argument(error.to_string()))?;
-    let mut op = args.settings.opcode(args.name)?;
+    let mut op = args.settings.into_opcode(args.name)?;
     let path = args.key_file.as_path();
     let is_new = !path.exists();
     add_key(&mut op, "--key-file", path, args.job.takes_effect())?;

@@ -35,7 +35,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     if args.settings == Settings::default() && args.new_key_file.is_none() {
         return Err(CommandError::argument("give at least one setting to change"));
     }
-    let mut op = args.settings.opcode(args.name)?;
+    let mut op = args.settings.into_opcode(args.name)?;
     if let Some(path) = &args.new_key_file {
         super::add::add_key(&mut op, "--new-key-file", path, args.job.takes_effect())?;
     }

@@ -63,7 +63,7 @@ pub(crate) fn read_secret(option: &str, path: &Path) -> Result<String, CommandEr
 }
 
 /// Reads the access key and the secret key from the `--s3-credentials` file.
-pub(crate) fn s3_secrets(path: Option<&Path>) -> Result<PrivateParams, CommandError> {
+pub(crate) fn read_s3_secrets(path: Option<&Path>) -> Result<PrivateParams, CommandError> {
     let Some(path) = path else { return Ok(PrivateParams::default()) };
     let text = read_secret("--s3-credentials", path)?;
     let message = "--s3-credentials: the file must contain ACCESS_KEY:SECRET_KEY";
@@ -74,11 +74,11 @@ pub(crate) fn s3_secrets(path: Option<&Path>) -> Result<PrivateParams, CommandEr
 }
 
 impl Settings {
-    pub(super) fn opcode(self, name: RepositoryName) -> Result<RepositorySet, CommandError> {
+    pub(super) fn into_opcode(self, name: RepositoryName) -> Result<RepositorySet, CommandError> {
         Ok(RepositorySet {
             name,
             place: None,
-            secrets: s3_secrets(self.s3_credentials.as_deref())?.into(),
+            secrets: read_s3_secrets(self.s3_credentials.as_deref())?.into(),
             region: self.s3_region,
             keep_last: self.keep_last,
             keep_daily: self.keep_daily,

@@ -25,7 +25,7 @@ use serde_json::{Value, json};
 const QUERY_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// A pseudo value name for arguments that only accept unfinished jobs.
-const UNFINISHED: &str = "UNFINISHED_JOB";
+const UNFINISHED_JOB_VALUE_NAME: &str = "UNFINISHED_JOB";
 
 /// Print the possible completions of a command line
 ///
@@ -165,7 +165,8 @@ fn find_completions(
             expected.add_values(arg, verb, current);
             let flags = previous.iter().filter(|word| find_option(command, word).is_none());
             let selected = flags.rev().find_map(|flag| values::positional_value_name(flag));
-            let unfinished = matches!(verb, "cancel" | "change-priority").then_some(UNFINISHED);
+            let unfinished =
+                matches!(verb, "cancel" | "change-priority").then_some(UNFINISHED_JOB_VALUE_NAME);
             expected.objects = selected.or(unfinished).map(str::to_owned).or(expected.objects);
         }
     }
@@ -191,7 +192,7 @@ fn find_option<'a>(command: &'a Command, word: &str) -> Option<&'a Arg> {
 
 impl Completions {
     fn add_values(&mut self, arg: &Arg, verb: &str, typed: &str) {
-        self.words.extend(values::candidates(verb, arg.get_long().unwrap_or_default(), typed));
+        self.words.extend(values::list_candidates(verb, arg.get_long().unwrap_or_default(), typed));
         let values = arg.get_possible_values();
         if !values.is_empty() {
             let shown = values.iter().filter(|value| !value.is_hide_set());
@@ -230,7 +231,7 @@ async fn query_names(client: &Client, value_name: &str, noun: &str) -> Option<Ve
         "NETWORK" => column(Resource::Network, "name").await?,
         "FILTER" => column(Resource::Filter, "uuid").await?,
         "JOB" | "JOBS" => column(Resource::Job, "id").await?,
-        UNFINISHED => {
+        UNFINISHED_JOB_VALUE_NAME => {
             let jobs: Vec<JobProgress> = client.list(&[]).await.ok()?;
             let unfinished = jobs.iter().filter(|job| !job.status.is_final());
             return Some(unfinished.map(|job| job.id.to_string()).collect());

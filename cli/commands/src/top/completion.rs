@@ -7,7 +7,7 @@ use gantry_framework::error::CommandError;
 use gantry_framework::program::Program;
 use serde_json::json;
 
-use crate::installation::shells::{Shell, script};
+use crate::installation::shells::{Shell, completion_script};
 
 /// Print the completion script for a shell
 ///
@@ -34,7 +34,7 @@ pub(crate) fn run(ctx: &mut Context<'_>, args: &Args) -> Result<(), CommandError
         Some(name) => vec![name.as_str()],
         None => Program::ALL.map(Program::name).to_vec(),
     };
-    let script = script(args.shell, &names);
+    let script = completion_script(args.shell, &names);
     if ctx.json() {
         let shell = args.shell.to_possible_value().map(|value| value.get_name().to_owned());
         ctx.set_document(json!({"shell": shell, "script": script}));

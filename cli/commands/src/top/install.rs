@@ -9,7 +9,7 @@ use gantry_framework::error::CommandError;
 use gantry_framework::program::Program;
 use serde_json::json;
 
-use crate::installation::contents::{Content, File, files};
+use crate::installation::contents::{Content, File, list_files};
 use crate::installation::disk::{check_writable, create_dir, file_error, remove, write_atomically};
 use crate::installation::layout::{Directory, Layout, LayoutArgs};
 use crate::installation::record::Record;
@@ -38,7 +38,7 @@ pub(crate) fn run(
     let state_dir = ctx.state_dir();
     let state_dir = std::path::absolute(&state_dir).map_err(file_error("find", &state_dir))?;
     let layout = Layout::new(&args.layout)?;
-    let files = files(&layout, &state_dir, command_of)?;
+    let files = list_files(&layout, &state_dir, command_of)?;
     let old = Record::read(&layout)?;
     let is_upgrade = old.is_some();
     let old = old.unwrap_or_default();
@@ -46,7 +46,7 @@ pub(crate) fn run(
     check_no_conflicts(&layout, &files, &old, &program)?;
     let new = Record {
         files: files.iter().map(|file| file.path.clone()).collect(),
-        directories: missing_directories(&layout)?.union(&old.directories).cloned().collect(),
+        directories: find_missing_directories(&layout)?.union(&old.directories).cloned().collect(),
     };
     // Written before the files, so that an interrupted installation can be repeated or removed.
     let combined = Record { files: new.files.union(&old.files).cloned().collect(), ..new.clone() };
@@ -99,7 +99,7 @@ fn check_no_conflicts(
 }
 
 /// Checks that all directories are writable, and returns those that must be created.
-fn missing_directories(layout: &Layout) -> Result<BTreeSet<PathBuf>, CommandError> {
+fn find_missing_directories(layout: &Layout) -> Result<BTreeSet<PathBuf>, CommandError> {
     let mut missing = BTreeSet::new();
     for directory in Directory::ALL {
         let path = layout.path(directory);
@@ -128,7 +128,7 @@ fn summary_lines(layout: &Layout, is_upgrade: bool) -> Vec<String> {
     let unit = if layout.is_in_unit_search_path() {
         "gantry".to_owned()
     } else {
-        layout.unit().display().to_string()
+        layout.daemon_unit_path().display().to_string()
     };
     vec![
         done,

@@ -32,7 +32,7 @@ pub(crate) fn run(ctx: &mut Context<'_>, args: &Args) -> Result<(), CommandError
         return ctx.print_line(&format!("Nothing was installed in {prefix} by `gantry install`."));
     };
     let enabled = std::fs::read_link(layout.path_under_root(Path::new(ENABLED_SYMLINK)));
-    if enabled.is_ok_and(|unit| unit == layout.unit()) {
+    if enabled.is_ok_and(|unit| unit == layout.daemon_unit_path()) {
         return Err(CommandError::argument("the service gantry is enabled")
             .hint("stop the daemon with `systemctl disable --now gantry`; guests keep running"));
     }

@@ -8,7 +8,9 @@ use std::os::unix::ffi::OsStringExt as _;
 use crate::error_format::error_message;
 use crate::fake_cluster::InjectedFailure;
 use crate::harness::{CommandOutput, Session, check_snapshot};
-use crate::samples::{FAILS, Sample, ran_as_expected, run_in_dir, samples, succeeding_session};
+use crate::samples::{
+    FAILING_COMMANDS, Sample, ran_as_expected, run_in_dir, samples, succeeding_session,
+};
 
 /// An injected failure (`Ok`) or an unusable state directory (`Err`), with the exit code and the
 /// start of stderr that a command that needs the cluster must produce.
@@ -33,10 +35,10 @@ const WORK_WITHOUT_DAEMON: [&str; 3] =
 const CONNECT_ONLY: [&str; 2] = ["gantry gateway run", "gantry gateway collect"];
 
 /// The command that cron also runs on machines that belong to no cluster.
-const CRON: &str = "gantry local watcher";
+const CRON_COMMAND: &str = "gantry local watcher";
 
 /// The command that prints nothing and exits with 1 on any failure, as in Ganeti.
-const QUIET: &str = "gnt-cluster master-ping";
+const SILENT_COMMAND: &str = "gnt-cluster master-ping";
 
 async fn run_with_failure(
     failure: Result<InjectedFailure, &str>,
@@ -70,8 +72,8 @@ async fn every_command_reports_cluster_failures() {
                     output.code.0 == 0
                 }
                 name if CONNECT_ONLY.contains(&name) && failure.is_ok() => output.code.0 == 0,
-                CRON if matches!(failure, Err("/nowhere")) => output.code.0 == 0,
-                QUIET => output.code.0 == 1 && output.stderr.is_empty(),
+                CRON_COMMAND if matches!(failure, Err("/nowhere")) => output.code.0 == 0,
+                SILENT_COMMAND => output.code.0 == 1 && output.stderr.is_empty(),
                 _ => {
                     let n_lines = output.stderr.lines().count();
                     output.code.0 == code
@@ -93,7 +95,7 @@ async fn every_example_works() {
     let mut problems = Vec::new();
     for sample in samples() {
         let output = run_in_dir(&succeeding_session(), sample.with_args(&[])).await;
-        let fails = FAILS.contains(&sample.name().as_str());
+        let fails = FAILING_COMMANDS.contains(&sample.name().as_str());
         if !(if fails { output.code.0 == 1 } else { ran_as_expected(&sample, &output) }) {
             problems.push(format!("{:?}: {}", sample.words, output.stderr));
         }
@@ -132,7 +134,8 @@ async fn json_output_describes_the_error() {
         let words = sample.with_args(&["--json", "--state-dir", "/silent"]);
         let output = run_in_dir(&session, words).await;
         let needs_no_daemon = output.code.0 == 0 || !session.cluster.was_contacted();
-        if needs_no_daemon || sample.name() == QUIET || sample.name().ends_with(" console") {
+        if needs_no_daemon || sample.name() == SILENT_COMMAND || sample.name().ends_with(" console")
+        {
             continue;
         }
         let document: serde_json::Value = serde_json::from_str(&output.stdout)
@@ -144,7 +147,7 @@ async fn json_output_describes_the_error() {
 }
 
 /// Runs an invalid command line, checks that it had no effect, and returns the error message.
-async fn usage_error(sample: &Sample, words: Vec<OsString>) -> String {
+async fn expect_usage_error(sample: &Sample, words: Vec<OsString>) -> String {
     let session = succeeding_session();
     let output = run_in_dir(&session, words).await;
     assert!(!session.cluster.was_contacted(), "{}", sample.name());
@@ -158,7 +161,7 @@ async fn usage_error(sample: &Sample, words: Vec<OsString>) -> String {
 #[tokio::test(start_paused = true)]
 async fn the_error_names_an_unknown_option() {
     for sample in samples() {
-        let message = usage_error(&sample, sample.with_args(&["--colour"])).await;
+        let message = expect_usage_error(&sample, sample.with_args(&["--colour"])).await;
         assert_eq!(message, "error: unexpected argument '--colour' found", "{}", sample.name());
     }
 }
@@ -173,7 +176,7 @@ async fn an_extra_argument_is_rejected() {
             continue;
         }
         let n_extra = sample.command.get_positionals().count() + 1;
-        let message = usage_error(&sample, sample.with_args(&vec!["7"; n_extra])).await;
+        let message = expect_usage_error(&sample, sample.with_args(&vec!["7"; n_extra])).await;
         let verb = sample.command.get_name();
         assert!(message.starts_with(&format!("Error: Command {verb} expects ")), "{message}");
     }
@@ -186,7 +189,7 @@ async fn the_error_names_the_option_with_invalid_utf8() {
         let mut words = sample.with_args(&["--reason", "VALUE"]);
         let value = words.iter_mut().rfind(|word| *word == "VALUE").expect("was added");
         *value = OsString::from_vec(b"x\xff".to_vec());
-        let message = usage_error(&sample, words).await;
+        let message = expect_usage_error(&sample, words).await;
         assert_eq!(message, "error: --reason \"x\\xFF\" is not valid UTF-8", "{}", sample.name());
     }
 }

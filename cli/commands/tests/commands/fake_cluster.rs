@@ -160,7 +160,7 @@ fn success_with(result: Value) -> JobChange {
 }
 
 /// The scripted updates of a job that runs `op`.
-fn script(op: &OpRequest) -> VecDeque<JobChange> {
+fn scripted_updates(op: &OpRequest) -> VecDeque<JobChange> {
     let unknown = |kind: &str, name: &str| {
         prerequisite_failure(Fault::new(
             FaultCode::UnknownEntity,
@@ -381,7 +381,7 @@ impl FakeCluster {
             }
             ArchiveJobs::WIRE_NAME => archive(&decode(body).expect("decodes")),
             AutoArchiveJobs::WIRE_NAME => auto_archive(&decode(body).expect("decodes")),
-            QueryJobs::WIRE_NAME => state.jobs(&decode(body).expect("decodes")),
+            QueryJobs::WIRE_NAME => state.query_jobs(&decode(body).expect("decodes")),
             QueryFields::WIRE_NAME => {
                 let QueryFields { resource, fields } = decode(body).expect("decodes");
                 let names = Vec::new();
@@ -394,7 +394,7 @@ impl FakeCluster {
                     Fields { fields: table.fields, unknown_fields: table.unknown_fields }
                 }))
             }
-            QueryTable::WIRE_NAME => state.table(&decode(body).expect("decodes")),
+            QueryTable::WIRE_NAME => state.answer_table_query(&decode(body).expect("decodes")),
             QueryCluster::WIRE_NAME => reply::<QueryCluster>(&Ok(cluster())),
             PauseWatcher::WIRE_NAME => pause_watcher(&decode(body).expect("decodes")),
             QueryHistory::WIRE_NAME => reply::<QueryHistory>(&Ok(Default::default())),
@@ -509,7 +509,7 @@ impl State {
         let is_power = |request: &&OpRequest| matches!(request.op, OpCode::OobCommand(_));
         let op = job.ops.iter().find(is_power).unwrap_or(&job.ops[0]).clone();
         self.opcodes.extend(job.ops.iter().cloned());
-        let mut changes = script(&op);
+        let mut changes = scripted_updates(&op);
         let fails =
             |change: &JobChange| change.fault.is_some() || change.status == JobStatus::Canceled;
         if self.jobs_succeed && changes.iter().any(fails) {
@@ -532,7 +532,7 @@ impl State {
         changes.pop_front().map(|change| reply::<WaitJob>(&Ok(change)))
     }
 
-    fn jobs(&self, request: &QueryJobs) -> Result<Bytes, AskError> {
+    fn query_jobs(&self, request: &QueryJobs) -> Result<Bytes, AskError> {
         let query_job = |job: &JobId| match self.submitted.get(&job.0) {
             Some(input) => Ok(job_record(*job, input)),
             None => Err(Fault::new(FaultCode::UnknownEntity, format!("job {job} does not exist"))),
@@ -540,7 +540,7 @@ impl State {
         reply::<QueryJobs>(&request.jobs.iter().map(query_job).collect())
     }
 
-    fn table(&self, request: &QueryTable) -> Result<Bytes, AskError> {
+    fn answer_table_query(&self, request: &QueryTable) -> Result<Bytes, AskError> {
         reply::<QueryTable>(&query_table(request, self.unknown_fields))
     }
 }

@@ -25,7 +25,7 @@ impl Root {
         Session::new().run(&format!("gantry {command} --root {}", self.path.display())).await
     }
 
-    async fn installed() -> Self {
+    async fn with_installation() -> Self {
         let root = Self::new();
         let output = root.run("install").await;
         assert_eq!(output.code.0, 0, "{}", output.stderr);
@@ -40,7 +40,7 @@ impl Root {
     }
 
     /// Lists all files, relative to the root.
-    fn files(&self) -> Vec<String> {
+    fn list_files(&self) -> Vec<String> {
         let mut pending = vec![self.path.clone()];
         let mut files = Vec::new();
         while let Some(dir) = pending.pop() {
@@ -60,7 +60,7 @@ impl Root {
 
 #[tokio::test(start_paused = true)]
 async fn install_copies_the_program_and_creates_links() {
-    let root = Root::installed().await;
+    let root = Root::with_installation().await;
     let bin = root.path.join("usr/local/bin");
     assert_eq!(read(bin.join("gantry")).expect("there"), read("/bin/true").expect("there"));
     let mode = bin.join("gantry").metadata().expect("there").permissions().mode();
@@ -74,14 +74,14 @@ async fn install_copies_the_program_and_creates_links() {
 
 #[tokio::test(start_paused = true)]
 async fn systemd_unit_matches_snapshot() {
-    let root = Root::installed().await;
+    let root = Root::with_installation().await;
     let unit = root.path.join("usr/local/lib/systemd/system/gantry.service");
     check_snapshot("unit", &read_to_string(unit).expect("there"));
 }
 
 #[tokio::test(start_paused = true)]
 async fn every_program_and_command_has_a_man_page() {
-    let root = Root::installed().await;
+    let root = Root::with_installation().await;
     let page = |name: &str| {
         let text = read_to_string(root.path.join(format!("usr/local/share/man/man8/{name}.8")));
         text.unwrap_or_else(|error| panic!("{name}: {error}"))
@@ -95,7 +95,7 @@ async fn every_program_and_command_has_a_man_page() {
 
 #[tokio::test(start_paused = true)]
 async fn uninstall_removes_only_the_installed_files() {
-    let root = Root::installed().await;
+    let root = Root::with_installation().await;
     let output = root.run("uninstall").await;
     assert_eq!(output.code.0, 0, "{}", output.stderr);
     assert!(!root.path.exists());
@@ -106,20 +106,20 @@ async fn uninstall_removes_only_the_installed_files() {
         let output = root.run(command).await;
         assert_eq!(output.code.0, 0, "{command}: {}", output.stderr);
     }
-    assert_eq!(root.files(), ["usr/local/bin/other"]);
+    assert_eq!(root.list_files(), ["usr/local/bin/other"]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_upgrade_removes_obsolete_files() {
-    let root = Root::installed().await;
-    let before = root.files();
+    let root = Root::with_installation().await;
+    let before = root.list_files();
     let old = "usr/local/share/man/man8/gantry-old.8";
     root.write(old, "");
     let record = read_to_string(root.path.join(RECORD)).expect("there");
     root.write(RECORD, &format!("{record}/{old}\n"));
     let output = root.run("install").await;
     assert_eq!(output.code.0, 0, "{}", output.stderr);
-    assert_eq!(root.files(), before);
+    assert_eq!(root.list_files(), before);
 }
 
 #[tokio::test(start_paused = true)]
@@ -129,7 +129,7 @@ async fn foreign_files_are_not_overwritten() {
     let output = root.run("install").await;
     assert_eq!(output.code.0, 1);
     assert!(output.stderr.contains("sbin/gnt-node already exists"), "{}", output.stderr);
-    assert_eq!(root.files(), ["usr/local/sbin/gnt-node"]);
+    assert_eq!(root.list_files(), ["usr/local/sbin/gnt-node"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -139,21 +139,21 @@ async fn nothing_is_written_if_one_directory_cannot_be_written_to() {
     let output = root.run("install").await;
     assert_eq!(output.code.0, 1);
     assert!(output.stderr.contains("cannot write to the directory"), "{}", output.stderr);
-    assert_eq!(root.files(), ["usr/local/share"]);
+    assert_eq!(root.list_files(), ["usr/local/share"]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_enabled_service_is_not_removed() {
-    let root = Root::installed().await;
+    let root = Root::with_installation().await;
     let wants = root.path.join("etc/systemd/system/multi-user.target.wants");
     create_dir_all(&wants).expect("made");
     let unit = "/usr/local/lib/systemd/system/gantry.service";
     symlink(unit, wants.join("gantry.service")).expect("a link");
-    let before = root.files();
+    let before = root.list_files();
     let output = root.run("uninstall").await;
     assert_eq!(output.code.0, 1);
     assert!(output.stderr.contains("systemctl disable --now gantry"), "{}", output.stderr);
-    assert_eq!(root.files(), before);
+    assert_eq!(root.list_files(), before);
 }
 
 #[tokio::test(start_paused = true)]

@@ -130,7 +130,7 @@ async fn an_interrupted_search_returns_the_best_moves_so_far() {
 }
 
 /// Runs `hbal` on a copy of [`PLAIN`] that `corrupt` has modified, and returns the error output.
-async fn hbal_error(corrupt: impl Fn(&str) -> Vec<u8>) -> String {
+async fn run_hbal_on_corrupt_file(corrupt: impl Fn(&str) -> Vec<u8>) -> String {
     let text = std::fs::read_to_string(PLAIN).expect("a file");
     let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(file.path(), corrupt(&text)).expect("writable");
@@ -149,13 +149,19 @@ async fn an_invalid_file_is_rejected_with_the_line_number() {
         }
     };
     let cases = [
-        (hbal_error(|text| text.as_bytes()[..700].to_vec()).await, "line 14: invalid format"),
-        (hbal_error(replaced("n0000|", "n0000\u{0}|")).await, "line"),
-        (hbal_error(replaced("|1024|", "|nan|")).await, "line 3: "),
-        (hbal_error(replaced("|1024|", "|99999999999999999999|")).await, "line 3: "),
-        (hbal_error(replaced("\nn0001|", "\nn0000|")).await, "line 4: "),
-        (hbal_error(|_| b"\xff\xfe\n".to_vec()).await, "line 1: it is not valid UTF-8"),
-        (hbal_error(|_| Vec::new()).await, "line 1: "),
+        (
+            run_hbal_on_corrupt_file(|text| text.as_bytes()[..700].to_vec()).await,
+            "line 14: invalid format",
+        ),
+        (run_hbal_on_corrupt_file(replaced("n0000|", "n0000\u{0}|")).await, "line"),
+        (run_hbal_on_corrupt_file(replaced("|1024|", "|nan|")).await, "line 3: "),
+        (run_hbal_on_corrupt_file(replaced("|1024|", "|99999999999999999999|")).await, "line 3: "),
+        (run_hbal_on_corrupt_file(replaced("\nn0001|", "\nn0000|")).await, "line 4: "),
+        (
+            run_hbal_on_corrupt_file(|_| b"\xff\xfe\n".to_vec()).await,
+            "line 1: it is not valid UTF-8",
+        ),
+        (run_hbal_on_corrupt_file(|_| Vec::new()).await, "line 1: "),
     ];
     for (stderr, part) in cases {
         assert!(stderr.starts_with("Error: ") && stderr.contains(part), "{part}: {stderr}");

@@ -16,13 +16,13 @@ use crate::harness::{CommandOutput, Session, split_words};
 const CONFIRM_OPTIONS: [&str; 2] = ["force", "yes-do-it"];
 
 /// Commands that always fail, because the fake cluster has no certificates.
-pub(crate) const FAILS: [&str; 2] =
+pub(crate) const FAILING_COMMANDS: [&str; 2] =
     ["gnt-cluster issue-certificate", "gnt-cluster revoke-certificate"];
 
 /// Commands that fail with the given message after they have validated their options. The tests
 /// have no second cluster, OVF package, export, shared storage, second node for replicas, jobs with
 /// logs, or input.
-const FAILS_LATE: [(&str, &str); 9] = [
+const LATE_FAILING_COMMANDS: [(&str, &str); 9] = [
     ("gantry gateway add-user", "the password must have"),
     ("gnt-cluster merge", "no daemon answers at east.example"),
     ("gnt-debug test-jobqueue", "log lines arrive"),
@@ -36,7 +36,7 @@ const FAILS_LATE: [(&str, &str); 9] = [
 
 /// Whether the command got as far as it can against the fake cluster.
 pub(crate) fn ran_as_expected(sample: &Sample, output: &CommandOutput) -> bool {
-    match FAILS_LATE.iter().find(|(name, _)| *name == sample.name()) {
+    match LATE_FAILING_COMMANDS.iter().find(|(name, _)| *name == sample.name()) {
         Some((_, message)) => output.code.0 == 1 && output.stderr.contains(message),
         None => output.code.0 == 0,
     }

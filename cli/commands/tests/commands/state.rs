@@ -2,7 +2,7 @@
 
 use crate::harness::Session;
 
-fn file(name: &str) -> std::path::PathBuf {
+fn temp_path(name: &str) -> std::path::PathBuf {
     std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join(name)
 }
 
@@ -10,7 +10,7 @@ fn file(name: &str) -> std::path::PathBuf {
 async fn export_writes_a_file_that_only_the_owner_can_read() {
     use std::os::unix::fs::PermissionsExt as _;
     let session = Session::new();
-    let path = file("cluster.gantry-state");
+    let path = temp_path("cluster.gantry-state");
     for line in ["gantry state export", "gantry state export --state-dir /silent"] {
         std::fs::write(&path, "an older one").expect("writes");
         let output = session.run(&format!("{line} {}", path.display())).await;

@@ -16,7 +16,9 @@ use gantry_model::config::{DISK_PARAMETERS, DISK_STATE_KEYS, HV_STATE_KEYS, Node
 use gantry_model::params::{BackendParams, FakeParams, KvmParams, ParameterSet as _};
 
 use crate::error_format::error_message;
-use crate::samples::{FAILS, Sample, ran_as_expected, run_in_dir, samples, succeeding_session};
+use crate::samples::{
+    FAILING_COMMANDS, Sample, ran_as_expected, run_in_dir, samples, succeeding_session,
+};
 
 /// A value that is not a valid name, amount, address or keyword.
 const NONSENSE: &str = "no such!";
@@ -176,7 +178,7 @@ fn value_slots(samples: &[Sample]) -> Vec<ValueSlot<'_>> {
     let mut lists = BTreeSet::new();
     let mut slots = Vec::new();
     let is_tested = |sample: &&Sample| {
-        sample.words[1] != "placement" && !FAILS.contains(&sample.name().as_str())
+        sample.words[1] != "placement" && !FAILING_COMMANDS.contains(&sample.name().as_str())
     };
     for sample in samples.iter().filter(is_tested) {
         for arg in sample.command.get_arguments().chain(gantry.get_arguments()) {

@@ -88,11 +88,11 @@ pub(super) const PHASES: &[Phase] = &[
     phase(
         "Stopping and starting",
         |args| args.no_startstop,
-        |setup, instance| setup.while_stopped(instance, []),
+        |setup, instance| setup.wrap_in_stop_and_start(instance, []),
     ),
     phase("Changing the memory", |args| args.memory().0 == args.memory().1, Setup::balloon),
     phase("Replacing disks on the same nodes", |args| args.no_replace1, Setup::replace_in_place),
-    phase("Changing the secondary node", |args| args.no_replace2, Setup::new_secondary),
+    phase("Changing the secondary node", |args| args.no_replace2, Setup::change_secondary),
     phase("Growing disks", |args| args.disk_growth.iter().all(|growth| growth.0 == 0), Setup::grow),
     phase("Failing over", |args| args.no_failover, Setup::fail_over),
     phase("Migrating", |args| args.no_migrate, Setup::migrate),
@@ -152,7 +152,7 @@ impl Setup {
     }
 
     /// Returns the first node after the primary that is neither primary nor secondary.
-    fn other_node(&self, instance: &TestInstance) -> Result<&String, SkipReason> {
+    fn find_other_node(&self, instance: &TestInstance) -> Result<&String, SkipReason> {
         let from = self.nodes.iter().position(|node| *node == instance.primary).unwrap_or_default();
         let mut nodes = self.nodes.iter().cycle().skip(from).take(self.nodes.len());
         let is_free = |node: &&String| {
@@ -162,15 +162,19 @@ impl Setup {
     }
 
     /// Returns the target of a failover or migration, or `None` for DRBD, which uses its secondary.
-    fn target(&self, instance: &TestInstance) -> Result<Option<&String>, SkipReason> {
+    fn find_target(&self, instance: &TestInstance) -> Result<Option<&String>, SkipReason> {
         if self.template().is_mirrored() {
             return Ok(None);
         }
         require(self.template().is_reachable_everywhere(), SkipReason::LocalDisks)?;
-        self.other_node(instance).map(Some)
+        self.find_other_node(instance).map(Some)
     }
 
-    fn while_stopped(&self, instance: &TestInstance, ops: impl IntoIterator<Item = Value>) -> Ops {
+    fn wrap_in_stop_and_start(
+        &self,
+        instance: &TestInstance,
+        ops: impl IntoIterator<Item = Value>,
+    ) -> Ops {
         let stop = op(
             "INSTANCE_SHUTDOWN",
             &instance.name,
@@ -234,9 +238,13 @@ impl Setup {
         Ok(modes.map(|mode| self.replace(instance, mode, None)).into())
     }
 
-    fn new_secondary(&self, instance: &TestInstance) -> Ops {
+    fn change_secondary(&self, instance: &TestInstance) -> Ops {
         require(self.template().is_mirrored(), SkipReason::NoReplicas)?;
-        Ok(vec![self.replace(instance, "replace_new_secondary", Some(self.other_node(instance)?))])
+        Ok(vec![self.replace(
+            instance,
+            "replace_new_secondary",
+            Some(self.find_other_node(instance)?),
+        )])
     }
 
     fn grow(&self, instance: &TestInstance) -> Ops {
@@ -250,14 +258,14 @@ impl Setup {
 
     fn fail_over(&self, instance: &TestInstance) -> Ops {
         let fields = json!({
-            "target_node": self.target(instance)?,
+            "target_node": self.find_target(instance)?,
             "shutdown_timeout": self.shutdown_timeout_s(),
         });
         Ok(vec![op("INSTANCE_FAILOVER", &instance.name, fields)])
     }
 
     fn migrate(&self, instance: &TestInstance) -> Ops {
-        let target = self.target(instance)?;
+        let target = self.find_target(instance)?;
         require(instance.can_migrate, SkipReason::CannotMigrate)?;
         Ok(vec![
             op("INSTANCE_MIGRATE", &instance.name, json!({ "target_node": target })),
@@ -268,7 +276,7 @@ impl Setup {
     fn move_disks(&self, instance: &TestInstance) -> Ops {
         let is_local = !self.template().is_mirrored() && !self.template().is_reachable_everywhere();
         require(is_local, SkipReason::NothingToCopy)?;
-        let target = self.other_node(instance)?;
+        let target = self.find_other_node(instance)?;
         let fields =
             json!({ "target_node": target, "shutdown_timeout": self.shutdown_timeout_s() });
         Ok(vec![op("INSTANCE_MOVE", &instance.name, fields)])
@@ -276,7 +284,7 @@ impl Setup {
 
     fn export(&self, instance: &TestInstance) -> Ops {
         self.require_data()?;
-        let node = self.other_node(instance).unwrap_or(&instance.primary);
+        let node = self.find_other_node(instance).unwrap_or(&instance.primary);
         let timeout = self.shutdown_timeout_s();
         let export =
             json!({ "target_node": node, "shutdown_timeout": timeout, "long_sleep": true });
@@ -303,7 +311,7 @@ impl Setup {
     fn reinstall(&self, instance: &TestInstance) -> Ops {
         self.require_data()?;
         let with_os = json!({ "os_type": self.args.os });
-        self.while_stopped(
+        self.wrap_in_stop_and_start(
             instance,
             [json!({}), with_os].map(|fields| op("INSTANCE_REINSTALL", &instance.name, fields)),
         )
@@ -325,7 +333,7 @@ impl Setup {
     }
 
     fn rename_same(&self, instance: &TestInstance) -> Ops {
-        self.while_stopped(instance, [self.rename_op(&instance.name, &instance.name)])
+        self.wrap_in_stop_and_start(instance, [self.rename_op(&instance.name, &instance.name)])
     }
 
     fn rename(&self, instance: &TestInstance) -> Ops {
@@ -352,8 +360,8 @@ impl Setup {
         let change = |action: &str, values: &Value| {
             op("INSTANCE_SET_PARAMS", &instance.name, json!({ kind: [[action, -1, values]] }))
         };
-        let mut ops = self.while_stopped(instance, [change("add", values)])?;
-        ops.extend(self.while_stopped(instance, [change("remove", &json!({}))])?);
+        let mut ops = self.wrap_in_stop_and_start(instance, [change("add", values)])?;
+        ops.extend(self.wrap_in_stop_and_start(instance, [change("remove", &json!({}))])?);
         Ok(ops)
     }
 
@@ -374,6 +382,7 @@ impl Setup {
         self.require_disks()?;
         let activate = op("INSTANCE_ACTIVATE_DISKS", &instance.name, json!({}));
         let deactivate = op("INSTANCE_DEACTIVATE_DISKS", &instance.name, json!({}));
-        Ok([vec![activate.clone()], self.while_stopped(instance, [activate, deactivate])?].concat())
+        Ok([vec![activate.clone()], self.wrap_in_stop_and_start(instance, [activate, deactivate])?]
+            .concat())
     }
 }

@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Args;
 use super::phases::{PHASES, Phase, Setup, SkipReason, TestInstance, op};
-use crate::os::parameters::os_parameters;
+use crate::os::parameters::parse_os_parameters;
 
 /// Time for the master to learn that a guest is running after its start job has finished.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(30);
@@ -82,8 +82,8 @@ async fn set_up(ctx: &mut Context<'_>, args: Args) -> Result<Setup, CommandError
     check_arguments(&args)?;
     let overrides = args.hypervisor_parameters.as_ref();
     let overrides = overrides.map(|(name, pairs)| hypervisor_overrides(name, pairs)).transpose()?;
-    let osparams = json!(os_parameters(args.os_parameters.as_ref())?);
-    let ext_params = json!(os_parameters(args.ext_params.as_ref())?);
+    let osparams = json!(parse_os_parameters(args.os_parameters.as_ref())?);
+    let ext_params = json!(parse_os_parameters(args.ext_params.as_ref())?);
     let client = ctx.client().await?;
     let cluster = client.query_cluster().await?.cluster;
     let default = cluster.enabled_hypervisors.first().copied();

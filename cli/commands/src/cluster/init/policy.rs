@@ -68,27 +68,27 @@ pub(crate) struct GroupPolicyArgs {
     #[arg(long, value_name = "NAMES")]
     ipolicy_disk_templates: Option<String>,
     /// Maximum number of virtual CPUs per physical CPU of a node, or `default`
-    #[arg(long, value_name = "RATIO", value_parser = ratio_or_default)]
+    #[arg(long, value_name = "RATIO", value_parser = parse_ratio_or_default)]
     ipolicy_vcpu_ratio: Option<OrDefault<Ratio>>,
     /// Maximum number of instances per spindle of a node, or `default`
-    #[arg(long, value_name = "RATIO", value_parser = ratio_or_default)]
+    #[arg(long, value_name = "RATIO", value_parser = parse_ratio_or_default)]
     ipolicy_spindle_ratio: Option<OrDefault<Ratio>>,
 }
 
-fn or_default<T, E>(
+fn parse_or_default<T, E>(
     text: &str,
     parse: impl FnOnce(&str) -> Result<T, E>,
 ) -> Result<OrDefault<T>, E> {
     if text == PARAMETER_DEFAULT { Ok(OrDefault::Default) } else { parse(text).map(OrDefault::Own) }
 }
 
-fn ratio_or_default(text: &str) -> Result<OrDefault<Ratio>, ParseError> {
-    or_default(text, parse_ratio)
+fn parse_ratio_or_default(text: &str) -> Result<OrDefault<Ratio>, ParseError> {
+    parse_or_default(text, parse_ratio)
 }
 
 impl GroupPolicyArgs {
     /// Returns the requested change, or `None` if no option was given.
-    pub(crate) fn change(&self) -> Result<Option<GroupPolicyChange>, CommandError> {
+    pub(crate) fn to_change(&self) -> Result<Option<GroupPolicyChange>, CommandError> {
         let templates = |text: &str| {
             let parsed: Result<_, _> = text.split(',').map(parse_template).collect();
             parsed.map_err(|error| {
@@ -98,8 +98,14 @@ impl GroupPolicyArgs {
         let sizes = &self.ipolicy_bounds_specs;
         let names = &self.ipolicy_disk_templates;
         let change = GroupPolicyChange {
-            minmax: sizes.as_deref().map(|text| or_default(text, parse_bounds_list)).transpose()?,
-            disk_templates: names.as_deref().map(|text| or_default(text, templates)).transpose()?,
+            minmax: sizes
+                .as_deref()
+                .map(|text| parse_or_default(text, parse_bounds_list))
+                .transpose()?,
+            disk_templates: names
+                .as_deref()
+                .map(|text| parse_or_default(text, templates))
+                .transpose()?,
             vcpu_ratio: self.ipolicy_vcpu_ratio,
             spindle_ratio: self.ipolicy_spindle_ratio,
         };
@@ -114,7 +120,7 @@ fn parse_ratio(text: &str) -> Result<Ratio, ParseError> {
 
 impl PolicyChangeArgs {
     /// Returns the requested change, or `None` if no option was given.
-    pub(in crate::cluster) fn change(&self) -> Result<Option<PolicyChange>, CommandError> {
+    pub(in crate::cluster) fn to_change(&self) -> Result<Option<PolicyChange>, CommandError> {
         let mut std = BTreeMap::new();
         if let Some(text) = &self.ipolicy_std_specs {
             for (name, value) in parse_pairs(text)? {
@@ -137,10 +143,13 @@ impl PolicyChangeArgs {
 
 impl PolicyArgs {
     /// Builds the policy for a new cluster with the `enabled` disk templates.
-    pub(super) fn policy(&self, enabled: &[DiskTemplate]) -> Result<InstancePolicy, CommandError> {
+    pub(super) fn build_policy(
+        &self,
+        enabled: &[DiskTemplate],
+    ) -> Result<InstancePolicy, CommandError> {
         let mut policy = InstancePolicy::new(enabled.to_vec());
         let legacy_specs = self.legacy_specs();
-        let change = self.change.change()?.unwrap_or_default();
+        let change = self.change.to_change()?.unwrap_or_default();
         let has_ipolicy_specs = change.minmax.is_some() || !change.std.is_empty();
         if has_ipolicy_specs && !legacy_specs.is_empty() {
             let text = "A --specs-xxx option cannot be specified together with any \

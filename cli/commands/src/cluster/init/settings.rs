@@ -228,7 +228,7 @@ fn parse_map<T: std::str::FromStr>(
 
 impl SettingChangeArgs {
     /// Builds an opcode that contains only these changes.
-    pub(in crate::cluster) fn opcode(self) -> Result<ClusterSetParams, CommandError> {
+    pub(in crate::cluster) fn into_opcode(self) -> Result<ClusterSetParams, CommandError> {
         fn non_empty<T>(items: Vec<T>) -> Option<Vec<T>> {
             Some(items).filter(|items| !items.is_empty())
         }
@@ -347,7 +347,7 @@ fn is_yes(choice: Option<Choice>) -> bool {
 
 impl SettingsArgs {
     /// Builds the settings of the new cluster.
-    pub(super) fn settings(
+    pub(super) fn build_settings(
         &self,
         templates: &[DiskTemplate],
     ) -> Result<ClusterSettings, CommandError> {
@@ -367,7 +367,7 @@ impl SettingsArgs {
             maintain_node_health: is_yes(self.maintain_node_health),
             uid_pool: self.uid_pool.clone().map(|UidPool(ranges)| ranges).unwrap_or_default(),
             default_iallocator: self.allocators.name().unwrap_or_default(),
-            default_iallocator_params: self.allocators.parameters()?.unwrap_or_default(),
+            default_iallocator_params: self.allocators.parse_parameters()?.unwrap_or_default(),
             primary_ip_version: version,
             prealloc_wipe_disks: self.prealloc_wipe_disks != Some(Choice::No),
             user_shutdown: is_yes(self.user_shutdown),
@@ -405,7 +405,7 @@ impl SettingsArgs {
     }
 
     /// Returns notes about options that were given but have no effect.
-    pub(super) fn notes(&self, templates: &[DiskTemplate]) -> Vec<&'static str> {
+    pub(super) fn ignored_option_notes(&self, templates: &[DiskTemplate]) -> Vec<&'static str> {
         let lvm = templates.iter().any(|template| template.as_str() == "plain");
         let drbd = templates.iter().any(|template| template.as_str() == "drbd");
         let ssh = self.no_ssh_init || self.ssh_key_bits.is_some() || self.ssh_key_type.is_some();

@@ -88,7 +88,7 @@ async fn submit_merge(
 ) -> Result<Vec<String>, CommandError> {
     let name = inventory.cluster.name.clone();
     let is_strict = args.parameter_conflicts == Conflicts::Strict;
-    let merge = Merge { inventory, groups: args.same_groups(), is_strict, dry_run };
+    let merge = Merge { inventory, groups: args.group_conflict_policy(), is_strict, dry_run };
     let report = ctx.client().await?.merge(&merge).await?;
     ctx.set_document(json!(report));
     for conflict in &report.conflicts {

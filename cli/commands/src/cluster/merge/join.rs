@@ -58,19 +58,19 @@ impl TaggedNode {
 }
 
 /// Returns the names of the nodes and instances that still have merge tags.
-pub(super) async fn pending_names(
+pub(super) async fn query_pending_names(
     ctx: &mut Context<'_>,
     tags: &MergeTags,
 ) -> Result<Vec<String>, CommandError> {
-    let nodes = pending_nodes(ctx, tags).await?;
-    let instances = pending_instances(ctx, tags).await?;
+    let nodes = query_pending_nodes(ctx, tags).await?;
+    let instances = query_pending_instances(ctx, tags).await?;
     let mut names: Vec<String> = nodes.iter().map(|node| node.name.to_string()).collect();
     names.extend(instances.iter().map(|instance| instance.name.to_string()));
     Ok(names)
 }
 
 /// Returns the nodes that still have merge tags. Their other tags are omitted.
-async fn pending_nodes(
+async fn query_pending_nodes(
     ctx: &mut Context<'_>,
     tags: &MergeTags,
 ) -> Result<Vec<TaggedNode>, CommandError> {
@@ -83,7 +83,7 @@ async fn pending_nodes(
 }
 
 /// Returns the instances that still have merge tags. Their other tags are omitted.
-async fn pending_instances(
+async fn query_pending_instances(
     ctx: &mut Context<'_>,
     tags: &MergeTags,
 ) -> Result<Vec<TaggedInstance>, CommandError> {
@@ -103,7 +103,7 @@ pub(super) async fn move_nodes(
     args: &Args,
     tags: &MergeTags,
 ) -> Result<Vec<NodeName>, CommandError> {
-    let mut nodes = pending_nodes(ctx, tags).await?;
+    let mut nodes = query_pending_nodes(ctx, tags).await?;
     nodes.sort_by_key(|node| node.tags.contains(&tags.candidate));
     for node in &nodes {
         let name = &node.name;
@@ -148,7 +148,7 @@ async fn move_node(
     other.close().await;
     result?;
     let deadline = Instant::now() + JOIN_TIMEOUT;
-    while pending_nodes(ctx, tags)
+    while query_pending_nodes(ctx, tags)
         .await?
         .iter()
         .any(|pending| pending.uuid == node.uuid && !pending.has_joined())
@@ -172,7 +172,7 @@ pub(super) async fn start_instances(
     let mut jobs = Vec::new();
     let mut started = Vec::new();
     for TaggedInstance { name, tags: instance_tags, admin_state } in
-        pending_instances(ctx, tags).await?
+        query_pending_instances(ctx, tags).await?
     {
         let should_start = match restart {
             Restart::All => admin_state != AdminState::Offline,

@@ -89,7 +89,7 @@ enum Restart {
 }
 
 impl Args {
-    fn same_groups(&self) -> Option<GroupConflictPolicy> {
+    fn group_conflict_policy(&self) -> Option<GroupConflictPolicy> {
         self.groups.map(|groups| match groups {
             Groups::Merge => GroupConflictPolicy::Merge,
             Groups::Rename => GroupConflictPolicy::Rename,
@@ -116,7 +116,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     // Take the cluster's id from the certificate, because the other cluster may no longer exist.
     let tags = MergeTags::for_cluster(ctx.machine.cluster_of_certificate(&args.other)?);
     if ctx.client().await?.query_cluster().await?.cluster.tags.contains(&tags.added) {
-        let pending = join::pending_names(ctx, &tags).await?;
+        let pending = join::query_pending_names(ctx, &tags).await?;
         ctx.set_document(json!({ "left": pending }));
         if pending.is_empty() {
             return ctx.print_line("That cluster has already been merged into this one.");

@@ -210,7 +210,7 @@ fn check_can_resume(
 }
 
 /// Calls `decide` with the current scheduling rules and the names of the remaining nodes.
-async fn plan<T>(
+async fn with_round_rules<T>(
     ctx: &mut Context<'_>,
     all_nodes: &[RollingNode],
     task: &RollingTask,
@@ -245,7 +245,9 @@ async fn show_plan(
         }
         GuestPolicy::MigrateOrStop => list_unmigratable(&query_guests(ctx).await?, &nodes),
     };
-    let rounds = plan(ctx, all_nodes, task, |rules, pending| rules.all_rounds(pending)).await?;
+    let rounds =
+        with_round_rules(ctx, all_nodes, task, |rules, pending| rules.plan_all_rounds(pending))
+            .await?;
     ctx.set_document(json!({ "rounds": rounds }));
     if task.guests != GuestPolicy::Stay {
         for step in &task.steps {
@@ -288,9 +290,10 @@ async fn run_round(
     let mut round: Vec<RollingNode> =
         pending_nodes(all_nodes).filter(|node| node.progress.is_out_of_service).cloned().collect();
     if round.is_empty() {
-        let next =
-            plan(ctx, all_nodes, task, |rules, pending| rules.next_round(&pending, is_first))
-                .await?;
+        let next = with_round_rules(ctx, all_nodes, task, |rules, pending| {
+            rules.choose_next_round(&pending, is_first)
+        })
+        .await?;
         round.extend(
             all_nodes
                 .iter()

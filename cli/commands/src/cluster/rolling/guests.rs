@@ -60,7 +60,7 @@ impl Guest {
         is_shared && self.live_migration != Some(false)
     }
 
-    fn runs_on<'a>(&self, nodes: &'a [RollingNode]) -> Option<&'a RollingNode> {
+    fn find_host<'a>(&self, nodes: &'a [RollingNode]) -> Option<&'a RollingNode> {
         nodes.iter().find(|node| self.is_up() && node.name == self.primary)
     }
 
@@ -119,7 +119,7 @@ fn format_names<'a>(guests: impl Iterator<Item = &'a Guest>) -> Option<String> {
 /// Lists the guests that run on `nodes` and cannot migrate.
 pub(super) fn list_unmigratable(guests: &[Guest], nodes: &[RollingNode]) -> Option<String> {
     format_names(
-        guests.iter().filter(|guest| !guest.can_migrate() && guest.runs_on(nodes).is_some()),
+        guests.iter().filter(|guest| !guest.can_migrate() && guest.find_host(nodes).is_some()),
     )
 }
 
@@ -143,18 +143,19 @@ pub(super) async fn evacuate(
     if !may_stop {
         check_all_migrate(&before, nodes)?;
     }
-    let on_nodes = || before.iter().filter(|guest| guest.runs_on(nodes).is_some());
+    let on_nodes = || before.iter().filter(|guest| guest.find_host(nodes).is_some());
     if let Some(names) = format_names(on_nodes().filter(|guest| guest.can_migrate())) {
         ctx.print_line(&format!("  Migrating {names}"))?;
     }
     if let Some(names) = list_unmigratable(&before, nodes) {
         ctx.print_line(&format!("  Shutting down {names}"))?;
     }
-    let jobs = before.iter().filter_map(|guest| Some(guest.evacuation_ops(guest.runs_on(nodes)?)));
+    let jobs =
+        before.iter().filter_map(|guest| Some(guest.evacuation_ops(guest.find_host(nodes)?)));
     let moved = run_quietly(ctx, jobs.collect()).await;
     // Only the outcome matters: an earlier job may already have done the work of a failed one.
     let after = query_guests(ctx).await?;
-    let Some(names) = format_names(after.iter().filter(|guest| guest.runs_on(nodes).is_some()))
+    let Some(names) = format_names(after.iter().filter(|guest| guest.find_host(nodes).is_some()))
     else {
         return Ok(());
     };

@@ -14,7 +14,7 @@ use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
 /// The prefix of all node tags that a rolling task sets.
-const PREFIX: &str = "gantry:maintain:";
+const TAG_PREFIX: &str = "gantry:maintain:";
 /// The prefix of the tag that holds a [`PendingTask`].
 const TASK_TAG: &str = "gantry:maintain:todo:";
 /// The prefix of the tag that holds a [`Position`].
@@ -156,7 +156,7 @@ impl View for NodeRow {
 pub(super) async fn query_nodes(ctx: &mut Context<'_>) -> Result<Vec<RollingNode>, CommandError> {
     let nodes: Vec<NodeRow> = ctx.client().await?.list(&[]).await?;
     let member = |mut node: NodeRow| {
-        node.tags.retain(|tag| tag.starts_with(PREFIX));
+        node.tags.retain(|tag| tag.starts_with(TAG_PREFIX));
         RollingNode {
             uuid: node.uuid,
             name: node.name,

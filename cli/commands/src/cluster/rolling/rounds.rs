@@ -23,7 +23,7 @@ pub(super) fn n_spare_voters(raft_members: &RaftMembers) -> usize {
 impl RoundRules<'_> {
     /// Chooses the next round, which has at least one node unless `pending` is empty. The first
     /// round has exactly one, so that a wrong command harms only that node.
-    pub(super) fn next_round(&self, pending: &[&str], is_first: bool) -> Vec<String> {
+    pub(super) fn choose_next_round(&self, pending: &[&str], is_first: bool) -> Vec<String> {
         let is_voter = |name: &str| self.raft_members.voters.iter().any(|voter| voter == name);
         let rank =
             |name: &&str| (Some(*name) == self.local_node, *name == self.master, is_voter(name));
@@ -44,10 +44,10 @@ impl RoundRules<'_> {
     }
 
     /// Plans all rounds, assuming that nothing changes in the meantime.
-    pub(super) fn all_rounds(&self, mut pending: Vec<&str>) -> Vec<Vec<String>> {
+    pub(super) fn plan_all_rounds(&self, mut pending: Vec<&str>) -> Vec<Vec<String>> {
         let mut rounds: Vec<Vec<String>> = Vec::new();
         while !pending.is_empty() {
-            let round = self.next_round(&pending, rounds.is_empty());
+            let round = self.choose_next_round(&pending, rounds.is_empty());
             pending.retain(|name| !round.iter().any(|member| member == name));
             rounds.push(round);
         }
@@ -77,7 +77,7 @@ mod tests {
             n_max,
             largest_reboot_group: &together,
         };
-        let rounds = rules.all_rounds(nodes.split(' ').collect());
+        let rounds = rules.plan_all_rounds(nodes.split(' ').collect());
         rounds.iter().map(|round| round.join(" ")).collect::<Vec<_>>().join(", ")
     }
 

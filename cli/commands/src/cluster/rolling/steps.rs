@@ -19,12 +19,12 @@ const POLL_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
 /// Extra waiting time after a step's timeout: a timed-out command has ten seconds to exit, and the
 /// reply takes time too.
-const GRACE: Duration = Duration::from_secs(20);
+const GRACE_PERIOD: Duration = Duration::from_secs(20);
 
 /// The exit status of timeout(1) when the time is up.
-const TIMED_OUT: u8 = 124;
+const TIMEOUT_EXIT_STATUS: u8 = 124;
 /// The lowest exit status of a shell whose command was killed by a signal.
-const SIGNALLED: u8 = 129;
+const SIGNAL_EXIT_STATUS_MIN: u8 = 129;
 
 /// A command line for `/bin/sh`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,11 +57,13 @@ impl Step {
             RunState::NotStarted | RunState::Running => {
                 return StepStatus::Waiting("the command has not ended");
             }
-            RunState::Ended(result) if result.status == TIMED_OUT => {
+            RunState::Ended(result) if result.status == TIMEOUT_EXIT_STATUS => {
                 return failed("the command was killed because of --timeout");
             }
             RunState::Ended(result) if result.status == 0 => self.reboots,
-            RunState::Ended(result) if self.reboots && result.status >= SIGNALLED => true,
+            RunState::Ended(result) if self.reboots && result.status >= SIGNAL_EXIT_STATUS_MIN => {
+                true
+            }
             RunState::Ended(result) => {
                 return failed(&format!("the command ended with exit code {}", result.status));
             }
@@ -108,7 +110,7 @@ pub(super) async fn run_step(
     step: &Step,
     timeout: Millis,
 ) -> Result<Vec<StepFailure>, CommandError> {
-    let deadline = Instant::now() + Duration::from(timeout) + GRACE;
+    let deadline = Instant::now() + Duration::from(timeout) + GRACE_PERIOD;
     let mut pending = Vec::from_iter(nodes);
     let mut failures = Vec::new();
     let mut interval = POLL_INTERVAL_MIN;

@@ -7,7 +7,7 @@ use gantry_model::params::{BackendOverrides, HypervisorKind};
 
 /// Returns the candidates for the value of `option` in the command `verb`. `typed` is the part of
 /// the value that the user has typed so far.
-pub(super) fn candidates(verb: &str, option: &str, typed: &str) -> Vec<String> {
+pub(super) fn list_candidates(verb: &str, option: &str, typed: &str) -> Vec<String> {
     let prefix = &typed[..typed.rfind([',', ':']).map_or(0, |index| index + 1)];
     let complete = |words: Vec<&str>, suffix: &str| {
         words.iter().map(|word| format!("{prefix}{word}{suffix}")).collect()
