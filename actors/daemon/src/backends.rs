@@ -18,7 +18,7 @@ use crate::error::DaemonError;
 use crate::state_dir::{NodeFile, StateDir};
 
 /// Registers every supported hypervisor. The cluster configuration decides which ones are used.
-pub fn hypervisors(
+pub fn build_hypervisor_registry(
     state_dir: &StateDir,
     file: &NodeFile,
 ) -> Result<HypervisorRegistry, DaemonError> {
@@ -46,7 +46,7 @@ pub fn hypervisors(
 }
 
 /// Adds the backends whose disks are stored outside the nodes.
-fn with_external(registry: StorageRegistry, state_dir: &StateDir) -> StorageRegistry {
+fn add_external_storage(registry: StorageRegistry, state_dir: &StateDir) -> StorageRegistry {
     let runner = Arc::new(RealRunner);
     let pool = Arc::new(Pool);
     let state_path = state_dir.path();
@@ -56,7 +56,7 @@ fn with_external(registry: StorageRegistry, state_dir: &StateDir) -> StorageRegi
         vec![state_path.join("extstorage")]
     };
     let ext = ExtStorage::new(runner.clone(), pool.clone(), providers, state_path.join("attached"));
-    let allowed = AllowedPaths::new(state_dir.storage_paths());
+    let allowed = AllowedPaths::new(state_dir.storage_paths_file());
     registry
         .with(Arc::new(ext))
         .with(Arc::new(GlusterStorage::new(runner.clone(), pool.clone(), allowed)))
@@ -65,8 +65,11 @@ fn with_external(registry: StorageRegistry, state_dir: &StateDir) -> StorageRegi
 }
 
 /// Registers every storage backend that this node can use.
-pub fn storage(state_dir: &StateDir, file: &NodeFile) -> Result<StorageRegistry, DaemonError> {
-    let allowed = AllowedPaths::new(state_dir.storage_paths());
+pub fn build_storage_registry(
+    state_dir: &StateDir,
+    file: &NodeFile,
+) -> Result<StorageRegistry, DaemonError> {
+    let allowed = AllowedPaths::new(state_dir.storage_paths_file());
     let files = FileStorage::new(&file.file_storage_dir, Arc::new(Pool))
         .map_err(DaemonError::context("use the file storage directory"))?
         .with_allowed_paths(allowed.clone());
@@ -88,7 +91,7 @@ pub fn storage(state_dir: &StateDir, file: &NodeFile) -> Result<StorageRegistry,
         let thin = ThinStorage::new(Arc::clone(&lvm));
         registry = registry.with(lvm).with(Arc::new(drbd)).with(Arc::new(thin));
     }
-    registry = with_external(registry, state_dir);
+    registry = add_external_storage(registry, state_dir);
     let fakes = registry.with(Arc::new(fake)).with(Arc::new(mirrored));
     Ok(fakes.with(Arc::new(files)).with(Arc::new(DisklessStorage)))
 }

@@ -224,7 +224,7 @@ impl Certificates {
     }
 
     /// The earliest expiry time of the stored certificates.
-    pub(crate) async fn expiry(self: &Arc<Self>) -> Result<Option<Timestamp>, Fault> {
+    pub(crate) async fn load_earliest_expiry(self: &Arc<Self>) -> Result<Option<Timestamp>, Fault> {
         let stored = self.load_all().await?;
         let expiries = stored.iter().map(|stored| stored.credentials.lifetime().not_after_unix_s);
         Ok(expiries.min().map(|seconds| Timestamp(seconds.saturating_mul(1_000_000))))
@@ -290,24 +290,31 @@ impl Certificates {
     }
 
     /// Requests a node certificate for another role, to be used after the next restart.
-    pub(crate) async fn certify_as(self: &Arc<Self>, role: Role) -> Result<(), Fault> {
-        self.certify(CertificateKind::Own, &[role]).await
+    pub(crate) async fn request_certificate_for_role(
+        self: &Arc<Self>,
+        role: Role,
+    ) -> Result<(), Fault> {
+        self.request_certificate(CertificateKind::Own, &[role]).await
     }
 
     async fn renew_one(self: &Arc<Self>, kind: CertificateKind) -> Result<(), Fault> {
         match kind {
             // The master will soon announce the node's role; either certificate works until then.
             CertificateKind::Own => {
-                self.certify(kind, &[Role::Candidate, Role::Node]).await?;
+                self.request_certificate(kind, &[Role::Candidate, Role::Node]).await?;
                 self.reload_link_identity().await
             }
             CertificateKind::Admin | CertificateKind::Reader | CertificateKind::Console => {
-                self.certify(kind, &[self.role_of(kind)]).await
+                self.request_certificate(kind, &[self.role_of(kind)]).await
             }
         }
     }
 
-    async fn certify(self: &Arc<Self>, kind: CertificateKind, roles: &[Role]) -> Result<(), Fault> {
+    async fn request_certificate(
+        self: &Arc<Self>,
+        kind: CertificateKind,
+        roles: &[Role],
+    ) -> Result<(), Fault> {
         let attempted = "request a certificate";
         let failed = |error: IdentityError| identity_fault(attempted, &error);
         let key = NodeKey::generate().map_err(failed)?;

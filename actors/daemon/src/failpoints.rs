@@ -64,7 +64,7 @@ impl FromStr for CrashPoint {
 
 impl CrashPoint {
     /// Returns the crash points for the node agent.
-    pub(crate) fn for_node_calls(point: Option<Self>) -> CrashPoints {
+    pub(crate) fn node_call_crash_points(point: Option<Self>) -> CrashPoints {
         match point {
             Some(Self::Call(spec)) => CrashPoints::at(spec, kill_self),
             Some(Self::Commit(..)) | None => CrashPoints::none(),

@@ -37,7 +37,9 @@ pub async fn shut_guests_down(hypervisors: &HypervisorRegistry) {
     for hypervisor in hypervisors.iter() {
         match hypervisor.list().await {
             Ok(listing) => {
-                stopping.extend(listing.guests.into_iter().map(|guest| stop(&**hypervisor, guest)));
+                stopping.extend(
+                    listing.guests.into_iter().map(|guest| stop_guest(&**hypervisor, guest)),
+                );
             }
             Err(error) => {
                 let kind = hypervisor.kind();
@@ -55,7 +57,7 @@ pub async fn shut_guests_down(hypervisors: &HypervisorRegistry) {
     while stopping.next().await.is_some() {}
 }
 
-async fn stop(hypervisor: &dyn Hypervisor, guest: GuestReport) {
+async fn stop_guest(hypervisor: &dyn Hypervisor, guest: GuestReport) {
     let name = guest.name;
     match hypervisor.stop(guest.instance, GUEST_SHUTDOWN_TIMEOUT.into()).await {
         Ok(how) => tracing::info!(instance = %name, ?how, "a guest was shut down"),

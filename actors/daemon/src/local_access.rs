@@ -98,10 +98,12 @@ pub(crate) async fn listen(
         cache: Mutex::default(),
         lookups: Semaphore::new(LOOKUPS_MAX),
     };
-    let ids =
-        gate.ids().await.map_err(|error| DaemonError::Input(ErrorChain(&error).to_string()))?;
+    let ids = gate
+        .look_up_group_ids()
+        .await
+        .map_err(|error| DaemonError::Input(ErrorChain(&error).to_string()))?;
     let is_shared = ids != GroupIds::default();
-    state_dir.open_socket_dir(is_shared)?;
+    state_dir.create_socket_dir(is_shared)?;
     let path = state_dir.socket();
     let config = LocalConfig {
         path: path.clone(),
@@ -191,7 +193,7 @@ type AccessDecision = Result<Role, Arc<AccessError>>;
 type CacheEntry = (Instant, AccessDecision);
 
 impl GroupGate {
-    async fn ids(&self) -> Result<GroupIds, AccessError> {
+    async fn look_up_group_ids(&self) -> Result<GroupIds, AccessError> {
         let groups = self.groups.clone();
         self.look_up("the groups of the local socket", move || groups.look_up()).await
     }

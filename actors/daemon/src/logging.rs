@@ -51,7 +51,7 @@ pub fn init(json: bool, level: Option<&str>, debug: u8, traces: Option<TraceSink
             layer.with_writer(std::io::stderr).json().map_event_format(PriorityPrefix).boxed()
         }
         (true, false) => layer.with_writer(std::io::stderr).json().boxed(),
-        (false, true) => for_journal(layer).boxed(),
+        (false, true) => format_for_journal(layer).boxed(),
         (false, false) => layer.with_ansi(false).boxed(),
     };
     // If an embedder has installed a subscriber, keep it.
@@ -99,7 +99,7 @@ impl<W: io::Write> io::Write for NameWriter<W> {
 }
 
 /// Formats lines for the systemd journal.
-fn for_journal<S, W>(
+fn format_for_journal<S, W>(
     layer: Layer<S, format::DefaultFields, format::Format, W>,
 ) -> Layer<S, format::DefaultFields, PriorityPrefix<format::Format<format::Full, ()>>, W>
 where
@@ -176,7 +176,7 @@ mod tests {
         let writer = journal.clone();
         let builder =
             tracing_subscriber::fmt::layer().with_target(false).with_writer(move || writer.clone());
-        tracing::subscriber::with_default(registry().with(for_journal(builder)), || {
+        tracing::subscriber::with_default(registry().with(format_for_journal(builder)), || {
             tracing::error!("the disk is gone");
             tracing::warn!(n = 1, "went on");
             tracing::info!("node is up");
@@ -196,7 +196,7 @@ mod tests {
         let builder =
             tracing_subscriber::fmt::layer().with_target(false).with_writer(move || writer.clone());
         tracing::subscriber::with_default(
-            registry().with(for_journal(builder)).with(default_filter(None, 0)),
+            registry().with(format_for_journal(builder)).with(default_filter(None, 0)),
             || {
                 tracing::error!(target: "openraft::raft::raft_inner", "channel closed");
                 tracing::error!(target: "openraft::core::raft_core", "cannot write");

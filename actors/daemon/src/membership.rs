@@ -116,7 +116,7 @@ impl NodeMembership {
         }
         // Get the certificate first: a member that its peers do not accept would be useless.
         let role = if is_raft_member { Role::Candidate } else { Role::Node };
-        match self.certificates.certify_as(role).await {
+        match self.certificates.request_certificate_for_role(role).await {
             Ok(()) => {}
             // A demoted node may still be following a former master. Its old certificate works
             // until it is renewed.
@@ -171,7 +171,7 @@ impl Membership for NodeMembership {
     }
 
     fn expiry(&self) -> BoxFuture<'_, Result<Option<Timestamp>, Fault>> {
-        self.certificates.expiry().boxed()
+        self.certificates.load_earliest_expiry().boxed()
     }
 
     fn follow_master(

@@ -45,7 +45,7 @@ const MASTER_PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum size of an exported state: the snapshot size limit plus the header line.
 const DOCUMENT_BYTES_MAX: u64 = 1024 * 1024 * 1024 + 4096;
 
-fn platform() -> Result<Platform, DaemonError> {
+fn start_platform() -> Result<Platform, DaemonError> {
     Platform::real(gantry_runtime::RealConfig::default())
         .map_err(DaemonError::context("start the threads"))
 }
@@ -57,11 +57,11 @@ fn platform() -> Result<Platform, DaemonError> {
 /// - [`DaemonError::StateDir`] if the daemon is running.
 /// - [`DaemonError::Component`] if the log cannot be read.
 pub fn read_log(state_dir: &StateDir) -> Result<(NodeFile, SavedState), DaemonError> {
-    let _lock = lock(state_dir)?;
-    read_locked(state_dir, &platform()?)
+    let _lock = lock_state_dir(state_dir)?;
+    read_locked(state_dir, &start_platform()?)
 }
 
-fn lock(state_dir: &StateDir) -> Result<durable::FileLock, DaemonError> {
+fn lock_state_dir(state_dir: &StateDir) -> Result<durable::FileLock, DaemonError> {
     if !state_dir.has_node() {
         return Err(DaemonError::NotANode { state_dir: state_dir.path().to_owned() });
     }
@@ -106,7 +106,7 @@ pub fn has_cluster_key(state_dir: &StateDir, state: &ClusterState) -> Result<boo
 ///
 /// # Errors
 /// [`DaemonError::Component`] if the journal cannot be read for another reason.
-pub fn known_revision(state_dir: &StateDir) -> Result<Option<Revision>, DaemonError> {
+pub fn read_journal_revision(state_dir: &StateDir) -> Result<Option<Revision>, DaemonError> {
     if !state_dir.has_journal() {
         return Ok(None);
     }
@@ -125,11 +125,11 @@ pub fn known_revision(state_dir: &StateDir) -> Result<Option<Revision>, DaemonEr
 /// - [`DaemonError::Component`] if the new log cannot be created.
 /// - The errors of [`read_log`].
 pub async fn recover(state_dir: &StateDir) -> Result<PathBuf, DaemonError> {
-    let _lock = lock(state_dir)?;
-    let platform = platform()?;
+    let _lock = lock_state_dir(state_dir)?;
+    let platform = start_platform()?;
     let (mut file, log) = read_locked(state_dir, &platform)?;
     let is_alone = log.voters.len() == 1 && log.voters.contains(&file.node);
-    let known = known_revision(state_dir)?;
+    let known = read_journal_revision(state_dir)?;
     if is_alone && known.is_some_and(|known| known <= log.last) {
         let text =
             format!("node {} is the only voting node, so there is nothing to recover", file.name);
@@ -187,7 +187,7 @@ pub async fn import(
     };
     state_dir.check_outside(&cluster.shared_file_storage_dir)?;
     let _lock = lock_unused(state_dir)?;
-    let platform = platform()?;
+    let platform = start_platform()?;
     issue_certificates(state_dir, &exported.state, &node, &options.cluster_key, &platform)?;
     let advice = "to test a backup, use a machine that cannot reach any of the nodes";
     if let Err(error) = check_no_master(state_dir, &exported.state, advice).await {

@@ -117,7 +117,7 @@ pub(crate) async fn run_renewal(
             () = wait_until_set(&mut stop) => return,
             // The cause of the earlier failures may be gone, so reset the backoff.
             () = check_now.notified() => backoff = RETRY_DELAY_MIN,
-            () = platform.clock().sleep(jittered(wait, platform)) => {}
+            () = platform.clock().sleep(apply_jitter(wait, platform)) => {}
             () = wait_for_expiry(renewer, platform) => {}
         }
     }
@@ -150,7 +150,7 @@ fn log_failure(fault: &Fault, remaining: Duration) {
 }
 
 /// Shortens `wait` by a random amount of up to [`JITTER_PERCENT`].
-fn jittered(wait: Duration, platform: &Platform) -> Duration {
+fn apply_jitter(wait: Duration, platform: &Platform) -> Duration {
     let percent = platform.random_u64() % (JITTER_PERCENT + 1);
     wait.mul_f64(1.0 - percent as f64 / 100.0)
 }

@@ -25,7 +25,7 @@ pub(crate) struct ClusterRouter {
     /// The revocation list from the master. Used only if there is no store.
     revocations: watch::Receiver<RevocationList>,
     /// Notified when the master changes.
-    moves: Arc<Notify>,
+    master_changed: Arc<Notify>,
     /// Used to check which nodes are connected.
     link: OnceLock<Weak<dyn Link>>,
     /// The last master that this node was connected to.
@@ -40,10 +40,18 @@ impl ClusterRouter {
         revocations: watch::Receiver<RevocationList>,
     ) -> Arc<Self> {
         let master = RwLock::new(Some(master));
-        let moves = Arc::default();
+        let master_changed = Arc::default();
         let link = OnceLock::new();
         let connected_master = RwLock::default();
-        Arc::new(Self { own_node, store, master, revocations, moves, link, connected_master })
+        Arc::new(Self {
+            own_node,
+            store,
+            master,
+            revocations,
+            master_changed,
+            link,
+            connected_master,
+        })
     }
 
     /// Sets the link. Later calls have no effect.
@@ -81,13 +89,13 @@ impl ClusterRouter {
         let has_changed = std::mem::replace(&mut *known, master) != master;
         drop(known);
         if has_changed {
-            self.moves.notify_waiters();
+            self.master_changed.notify_waiters();
         }
     }
 
     /// Locates the master. If the connection to it is lost, requests forwarded for a peer fail
     /// immediately, while this node's own messages wait for a new connection.
-    fn master(&self, from: Option<&Peer>) -> Location {
+    fn locate_master(&self, from: Option<&Peer>) -> Location {
         let Some(master) = *self.master.read() else {
             return Location::Unknown(self.no_master_reason());
         };
@@ -119,11 +127,11 @@ impl ClusterRouter {
         if from.is_some_and(|peer| peer.role == Role::Candidate) {
             return Location::Here;
         }
-        let Some(store) = &self.store else { return self.master(from) };
+        let Some(store) = &self.store else { return self.locate_master(from) };
         let uuid: Option<InstanceUuid> = path.segments().nth(1).and_then(|id| id.parse().ok());
         let state = store.snapshot();
         if state.divergence().is_some() {
-            return self.master(from);
+            return self.locate_master(from);
         }
         match uuid.and_then(|uuid| state.instances.get(&uuid)) {
             Some(instance) => self.location_of(instance.primary),
@@ -210,12 +218,12 @@ impl Router for ClusterRouter {
     }
 
     fn move_notifier(&self) -> Option<Arc<Notify>> {
-        Some(Arc::clone(&self.moves))
+        Some(Arc::clone(&self.master_changed))
     }
 
     fn locate(&self, path: &ActorPath, from: Option<&Peer>) -> Location {
         match path.kind() {
-            _ if is_master_path(path) => self.master(from),
+            _ if is_master_path(path) => self.locate_master(from),
             "instance" => self.locate_instance(path, from),
             "node" => match path.segments().nth(1).and_then(|id| id.parse::<NodeUuid>().ok()) {
                 Some(node) => self.location_of(node),

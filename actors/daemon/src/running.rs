@@ -383,11 +383,11 @@ fn node_config(
     let config = NodeConfig::new(
         file.name.clone(),
         state_dir.path(),
-        backends::hypervisors(state_dir, file)?,
-        backends::storage(state_dir, file)?,
+        backends::build_hypervisor_registry(state_dir, file)?,
+        backends::build_storage_registry(state_dir, file)?,
         Arc::new(membership),
     );
-    Ok(NodeConfig { crash_points: CrashPoint::for_node_calls(crash_at), ..config })
+    Ok(NodeConfig { crash_points: CrashPoint::node_call_crash_points(crash_at), ..config })
 }
 
 fn load_certificates(
@@ -527,7 +527,7 @@ async fn start_link(
     let identity = certificates.load_identity().map_err(failed)?;
     let bind = match listen {
         Some(listen) => listen,
-        None => wildcard_address(lookup(&file.address).await?),
+        None => wildcard_address(resolve_address(&file.address).await?),
     };
     let link = QuicLink::start(QuicConfig {
         bind,
@@ -542,7 +542,7 @@ async fn start_link(
     .map_err(DaemonError::context("open the network"))?;
     let link = Arc::new(link);
     if file.master != file.node {
-        match lookup(&file.master_address).await {
+        match resolve_address(&file.master_address).await {
             Ok(master) => link.add_peer(file.master.into(), vec![master]),
             Err(error) => {
                 let address = &file.master_address;
@@ -559,7 +559,7 @@ async fn reachable_address(bound: SocketAddr, file: &NodeFile) -> Result<SocketA
     if !bound.ip().is_unspecified() {
         return Ok(bound);
     }
-    Ok(SocketAddr::new(lookup(&file.address).await?.ip(), bound.port()))
+    Ok(SocketAddr::new(resolve_address(&file.address).await?.ip(), bound.port()))
 }
 
 /// Returns the wildcard address, so that the master also answers at the floating master IP. A
@@ -572,7 +572,7 @@ fn wildcard_address(own: SocketAddr) -> SocketAddr {
     }
 }
 
-async fn lookup(address: &str) -> Result<SocketAddr, DaemonError> {
+async fn resolve_address(address: &str) -> Result<SocketAddr, DaemonError> {
     let mut addrs = tokio::net::lookup_host(address)
         .await
         .map_err(DaemonError::context("look up the node's address"))?;

@@ -44,7 +44,7 @@ fn notify(states: &[NotifyState<'_>]) {
 }
 
 /// The text of the daemon's unit, if systemd runs this machine and the unit is installed.
-pub fn installed_unit() -> Option<String> {
+pub fn read_installed_unit() -> Option<String> {
     if !sd_notify::booted().unwrap_or(false) {
         return None;
     }

@@ -126,7 +126,7 @@ impl Keyring {
         format!("gantry/{}/{generation}/{name}", self.cluster).into_bytes()
     }
 
-    fn signing_authority(
+    fn unseal_signing_authority(
         &self,
         state: &ClusterState,
     ) -> Result<(CertificateAuthority, CaRecord), SignError> {
@@ -182,7 +182,7 @@ impl CertificateSigner for Keyring {
         for name in state.secrets.keys() {
             self.open_secret(state, name)?;
         }
-        self.signing_authority(state)?;
+        self.unseal_signing_authority(state)?;
         self.dir.remove_authority().map_err(|error| sign_error(&error))?;
         let current = state.trust.key_generation;
         self.update_keys(|keys| keys.retain(|generation, _| *generation >= current.0))
@@ -195,7 +195,7 @@ impl CertificateSigner for Keyring {
         id: Uuid,
         csr_der: &[u8],
     ) -> Result<Vec<Vec<u8>>, SignError> {
-        let (authority, record) = self.signing_authority(state)?;
+        let (authority, record) = self.unseal_signing_authority(state)?;
         let issued = authority.issue(csr_der, role, id, self.now_unix_s());
         let mut chain = issued.map_err(|error| sign_error(&error))?;
         let is_rotating = state.trust.other.is_some() || state.trust.retiring.is_some();
@@ -210,7 +210,7 @@ impl CertificateSigner for Keyring {
     }
 
     fn new_authority(&self, state: &ClusterState) -> Result<(CaRecord, SealedSecret), SignError> {
-        let (current, _) = self.signing_authority(state)?;
+        let (current, _) = self.unseal_signing_authority(state)?;
         let now = self.now_unix_s();
         let successor =
             CertificateAuthority::create(self.cluster, now).map_err(|error| sign_error(&error))?;

@@ -179,7 +179,7 @@ impl StateDir {
 
     /// The file that lists the directories in which image files may be created.
     #[must_use]
-    pub fn storage_paths(&self) -> PathBuf {
+    pub fn storage_paths_file(&self) -> PathBuf {
         self.0.join("file-storage-paths")
     }
 
@@ -189,7 +189,7 @@ impl StateDir {
     /// # Errors
     /// [`StateDirError::File`] if the list cannot be read or written.
     pub fn write_storage_paths(&self, file: &NodeFile) -> Result<(), StateDirError> {
-        let path = self.storage_paths();
+        let path = self.storage_paths_file();
         let existing = match std::fs::read_to_string(&path) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
             existing => existing.map_err(|source| self.file_error("read", &path, source))?,
@@ -217,7 +217,7 @@ impl StateDir {
     ///
     /// # Errors
     /// [`StateDirError::File`] if it cannot be created or permissions cannot be set.
-    pub fn open_socket_dir(&self, is_shared: bool) -> Result<(), StateDirError> {
+    pub fn create_socket_dir(&self, is_shared: bool) -> Result<(), StateDirError> {
         use std::os::unix::fs::PermissionsExt;
         let chmod = |path: &Path, mode| {
             std::fs::set_permissions(path, PermissionsExt::from_mode(mode))
@@ -229,7 +229,7 @@ impl StateDir {
             chmod(&dir, 0o700)?;
             return chmod(&self.0, 0o700);
         }
-        for name in self.entries()? {
+        for name in self.list_entries()? {
             let path = self.0.join(&name);
             let metadata = std::fs::symlink_metadata(&path)
                 .map_err(|source| self.file_error("examine", &path, source))?;
@@ -242,7 +242,7 @@ impl StateDir {
         chmod(&self.0, 0o711)
     }
 
-    fn entries(&self) -> Result<Vec<String>, StateDirError> {
+    fn list_entries(&self) -> Result<Vec<String>, StateDirError> {
         let read_error = |source| self.file_error("read", &self.0, source);
         let entries = std::fs::read_dir(&self.0).map_err(read_error)?;
         let names = entries.map(|entry| {
@@ -357,7 +357,7 @@ impl StateDir {
     /// [`StateDirError::Identity`] if a key cannot be removed.
     pub fn finish_leaving(&self) -> Result<(), StateDirError> {
         let has_left = |name: &String| name.starts_with("left-");
-        if !self.0.exists() || !self.entries()?.iter().any(has_left) {
+        if !self.0.exists() || !self.list_entries()?.iter().any(has_left) {
             return Ok(());
         }
         // If another process holds the lock, it is joining a cluster, and the keys are new.
@@ -388,7 +388,7 @@ impl StateDir {
                 || ALLOWLIST_FILES.contains(&name)
                 || ["run", "lock", gantry_client::SERVING_FILE].contains(&name)
         };
-        for name in self.entries()?.into_iter().filter(|name| !stays(name)) {
+        for name in self.list_entries()?.into_iter().filter(|name| !stays(name)) {
             let from = self.0.join(&name);
             let to = aside.join(&name);
             if !from.exists() {

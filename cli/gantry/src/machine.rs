@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use gantry_daemon::backends::hypervisors;
+use gantry_daemon::backends::build_hypervisor_registry;
 use gantry_daemon::host_shutdown::{is_host_shutting_down, shut_guests_down};
 use gantry_daemon::local_access::LocalGroups;
 use gantry_daemon::recovery::{
-    ImportOptions, has_cluster_key, import, known_revision, read_log, recover,
+    ImportOptions, has_cluster_key, import, read_journal_revision, read_log, recover,
 };
 use gantry_daemon::{
     DaemonError, InitOptions, NodeExit, NodeFile, NodeOptions, RunningNode, StateDir,
@@ -149,7 +149,7 @@ impl Machine for LocalMachine {
     }
 
     fn installed_unit(&self) -> Option<String> {
-        gantry_daemon::service::installed_unit()
+        gantry_daemon::service::read_installed_unit()
     }
 
     fn node_name(&self, state_dir: &Path) -> Option<NodeName> {
@@ -250,7 +250,7 @@ fn adopt_orphans() {
 async fn stop_guests_on_host_shutdown(state_dir: &StateDir) -> Result<(), DaemonError> {
     let Some(file) = state_dir.load_node()? else { return Ok(()) };
     if is_host_shutting_down(&RealRunner).await {
-        shut_guests_down(&hypervisors(state_dir, &file)?).await;
+        shut_guests_down(&build_hypervisor_registry(state_dir, &file)?).await;
     }
     Ok(())
 }
@@ -303,7 +303,7 @@ fn summarize_local_log(state_dir: PathBuf) -> Result<LocalLogSummary, DaemonErro
         cluster_name: file.cluster_name,
         node_name: file.name,
         last_revision: saved.last,
-        journal_revision: known_revision(&state_dir)?,
+        journal_revision: read_journal_revision(&state_dir)?,
         last_entry_time: saved.at,
         voters,
         n_nodes: saved.state.nodes.len(),

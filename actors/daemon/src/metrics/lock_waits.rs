@@ -13,7 +13,7 @@ use prometheus_client::registry::Registry;
 use super::page::add_gauge;
 
 /// Registers the wait times since the daemon started and the current lock counts.
-pub(super) fn add(stats: &LockWaitsSnapshot, registry: &mut Registry) {
+pub(super) fn register_metrics(stats: &LockWaitsSnapshot, registry: &mut Registry) {
     let histogram = WaitHistogram(stats.clone());
     let help = "Time that jobs waited for locks while this node was the master";
     registry.register("lock_wait_seconds", help, histogram);
@@ -60,7 +60,7 @@ mod tests {
             held: 7,
         };
         let mut registry = Registry::with_prefix("gantry");
-        add(&stats, &mut registry);
+        register_metrics(&stats, &mut registry);
         let mut text = String::new();
         encode(&mut text, &registry).expect("written");
         for line in [

@@ -162,7 +162,7 @@ fn add_state(sources: &Sources, registry: &mut Registry) {
         state.revision.0,
     );
     add_flushes(store, registry);
-    lock_waits::add(&sources.lock_waits.snapshot(), registry);
+    lock_waits::register_metrics(&sources.lock_waits.snapshot(), registry);
     add_gauge(registry, "instances", "Instances of the cluster", state.instances.len() as u64);
     add_gauge(registry, "nodes", "Nodes of the cluster", state.nodes.len() as u64);
     let jobs = Family::<StateLabels, Gauge>::default();

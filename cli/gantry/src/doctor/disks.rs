@@ -189,7 +189,7 @@ pub(super) fn allowed_paths(host: &Host) -> Finding {
         return ok(CHECK, "skipped: this machine is not a node yet");
     };
     let dir = &node.file_storage_dir;
-    let list = host.state_dir.storage_paths();
+    let list = host.state_dir.storage_paths_file();
     match AllowedPaths::new(&list).check(&Path::new(dir).join("disk")) {
         Ok(()) => ok(CHECK, format!("{dir} is allowed by {}", display_path(&list))),
         Err(error) => {

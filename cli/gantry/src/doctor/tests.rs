@@ -89,7 +89,7 @@ fn a_storage_directory_outside_the_allowed_paths_is_reported() {
     let file = root.path().join("disks").display().to_string();
     host.node = Some(disks::node_with_files_in(&file));
     assert_eq!(disks::allowed_paths(&host).verdict, Verdict::Warning, "there is no list");
-    let list = host.state_dir.storage_paths();
+    let list = host.state_dir.storage_paths_file();
     std::fs::write(&list, "/srv/other\n").expect("written");
     let finding = disks::allowed_paths(&host);
     assert_eq!(finding.verdict, Verdict::Warning);
