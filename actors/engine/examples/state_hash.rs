@@ -35,7 +35,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         state.apply(state.revision.next(), &entry);
         state.term
     };
-    apply(Command::Init(Box::new(init()?)));
+    apply(Command::Init(Box::new(initial_cluster()?)));
     let term = apply(Command::TakeOver { node: NODE });
     for number in 0..N_INSTANCES {
         let deltas = vec![ConfigDelta::InstanceAdd(Box::new(instance(number)?))];
@@ -65,7 +65,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-fn init() -> Result<InitCluster, Box<dyn std::error::Error>> {
+fn initial_cluster() -> Result<InitCluster, Box<dyn std::error::Error>> {
     let group = GroupUuid(Uuid::from_u128(2));
     let cluster = Cluster {
         enabled_hypervisors: vec![HypervisorKind::Fake],

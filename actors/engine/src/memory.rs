@@ -50,26 +50,26 @@ impl MemoryReservations {
         reservations
     }
 
-    fn on_node(&self, node: NodeUuid) -> impl Iterator<Item = Reservation> + '_ {
+    fn reservations_on(&self, node: NodeUuid) -> impl Iterator<Item = Reservation> + '_ {
         self.0.get(&node).into_iter().flatten().copied()
     }
 
     /// Returns the total `maxmem` of the instances that should run on a node.
     #[must_use]
-    pub fn total(&self, node: NodeUuid) -> MiB {
-        MiB(self.on_node(node).map(|reservation| reservation.maxmem.0).sum())
+    pub fn total_maxmem(&self, node: NodeUuid) -> MiB {
+        MiB(self.reservations_on(node).map(|reservation| reservation.maxmem.0).sum())
     }
 
     /// Returns the memory that a node has left for an additional instance.
     #[must_use]
-    pub fn free(&self, node: NodeUuid, info: &NodeInfo) -> MiB {
-        MiB(info.memory_free.0.saturating_sub(outstanding_mib(self.on_node(node), info)))
+    pub fn free_memory(&self, node: NodeUuid, info: &NodeInfo) -> MiB {
+        MiB(info.memory_free.0.saturating_sub(outstanding_mib(self.reservations_on(node), info)))
     }
 }
 
 /// Returns the total `maxmem` of the instances that should run on a node.
 #[must_use]
-pub fn reserved(state: &ClusterState, node: NodeUuid) -> MiB {
+pub fn reserved_memory(state: &ClusterState, node: NodeUuid) -> MiB {
     let is_up_on_node = |instance: &&Arc<Instance>| {
         instance.primary == node && instance.admin_state == AdminState::Up
     };
@@ -83,8 +83,8 @@ pub fn reserved(state: &ClusterState, node: NodeUuid) -> MiB {
 
 /// Returns the memory that a node has left for an additional instance.
 #[must_use]
-pub fn free(state: &ClusterState, node: NodeUuid, info: &NodeInfo) -> MiB {
-    MemoryReservations::collect(state, |other| other == node).free(node, info)
+pub fn free_memory(state: &ClusterState, node: NodeUuid, info: &NodeInfo) -> MiB {
+    MemoryReservations::collect(state, |other| other == node).free_memory(node, info)
 }
 
 /// Returns the memory available to an instance that starts on or migrates to a node and needs
@@ -94,7 +94,7 @@ pub fn free(state: &ClusterState, node: NodeUuid, info: &NodeInfo) -> MiB {
 /// that is not in use. Otherwise no instance could start after an overcommitted node reboots. It
 /// gets more than its `minmem` only if the other instances can still get their `minmem`.
 #[must_use]
-pub fn free_for(
+pub fn free_memory_for(
     state: &ClusterState,
     node: NodeUuid,
     info: &NodeInfo,
@@ -105,9 +105,10 @@ pub fn free_for(
     // A leftover guest from an earlier run is removed before the instance starts.
     let leftover = info.memory_guests.get(&instance).copied().unwrap_or_default();
     let unused = info.memory_free.0 + leftover.0;
-    let others = reservations.on_node(node).filter(|reservation| reservation.instance != instance);
+    let others =
+        reservations.reservations_on(node).filter(|reservation| reservation.instance != instance);
     match reservations
-        .on_node(node)
+        .reservations_on(node)
         .find(|reservation| reservation.instance == instance && reservation.maxmem >= needed)
     {
         None => MiB(unused.saturating_sub(outstanding_mib(others, info))),
@@ -176,26 +177,26 @@ mod tests {
     }
 
     fn free_for_instance(state: &ClusterState, info: &NodeInfo, number: u8) -> u64 {
-        free_for(state, node_id(1), info, instance_id(number), MiB(1_000)).0
+        free_memory_for(state, node_id(1), info, instance_id(number), MiB(1_000)).0
     }
 
     #[test]
     fn memory_is_reserved_before_the_guest_starts() {
         let (state, info) = node_with(&[1, 2], &[(1, 1_000)], 5_000);
-        assert_eq!(free(&state, node_id(1), &info), MiB(4_000));
+        assert_eq!(free_memory(&state, node_id(1), &info), MiB(4_000));
         assert_eq!(free_for_instance(&state, &info, 3), 4_000);
-        assert_eq!(MemoryReservations::new(&state).total(node_id(1)), MiB(2_000));
-        assert_eq!(free(&state, node_id(2), &info), MiB(5_000));
+        assert_eq!(MemoryReservations::new(&state).total_maxmem(node_id(1)), MiB(2_000));
+        assert_eq!(free_memory(&state, node_id(2), &info), MiB(5_000));
     }
 
     #[test]
     fn a_running_guest_reserves_only_its_minimum() {
         let (state, info) = node_with(&[1], &[(1, 600)], 5_000);
-        assert_eq!(free(&state, node_id(1), &info), MiB(4_900));
+        assert_eq!(free_memory(&state, node_id(1), &info), MiB(4_900));
         let (state, info) = node_with(&[1], &[(1, 800)], 5_000);
-        assert_eq!(free(&state, node_id(1), &info), MiB(5_000));
+        assert_eq!(free_memory(&state, node_id(1), &info), MiB(5_000));
         let (state, info) = node_with(&[1], &[(1, 1_600)], 5_000);
-        assert_eq!(free(&state, node_id(1), &info), MiB(5_000));
+        assert_eq!(free_memory(&state, node_id(1), &info), MiB(5_000));
     }
 
     #[test]
@@ -203,7 +204,7 @@ mod tests {
         let (state, info) = node_with(&[1, 2, 3], &[], 2_000);
         assert_eq!(free_for_instance(&state, &info, 1), 700);
         assert_eq!(free_for_instance(&state, &info, 4), 0);
-        let available = free_for(&state, node_id(1), &info, instance_id(1), MiB(1_001));
+        let available = free_memory_for(&state, node_id(1), &info, instance_id(1), MiB(1_001));
         assert_eq!(available, MiB(0), "more than maxmem needs a new reservation");
     }
 

@@ -73,7 +73,7 @@ pub(crate) struct JobActor {
     placed_before: Arc<AtomicBool>,
     /// The node that runs the job or is about to, unless that is the master.
     host: Option<NodeUuid>,
-    /// Whether a placement by this actor has been committed; see [`JobMachine::confirmed`].
+    /// Whether a placement by this actor has been committed; see [`JobMachine::into_confirmed`].
     is_confirmed: bool,
     /// Whether the job has reported that it waits for replies from nodes.
     has_reported_node_wait: Cell<bool>,
@@ -176,7 +176,7 @@ impl JobActor {
             return;
         }
         let machine = JobMachine::new(record, held);
-        self.machine = Some(if self.is_confirmed { machine.confirmed() } else { machine });
+        self.machine = Some(if self.is_confirmed { machine.into_confirmed() } else { machine });
         self.feed(JobEvent::Start, ctx);
     }
 

@@ -1,6 +1,6 @@
 //! Tests that no user can starve the jobs of others.
 
-use gantry_engine::state::{FENCING_SOURCE, WATCHER};
+use gantry_engine::state::{FENCING_SOURCE, WATCHER_SOURCE};
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::JobId;
 use gantry_model::messages::{TENANT_SOURCE, USER_SOURCE};
@@ -58,7 +58,7 @@ fn a_tenant_whose_jobs_all_could_run_leaves_slots_for_others() {
 fn fencing_and_the_watcher_run_while_all_slots_are_taken() {
     simulate(async {
         let cluster = flooded_cluster(3, ops::delay(HOUR_MS), 30).await;
-        for source in [FENCING_SOURCE, WATCHER] {
+        for source in [FENCING_SOURCE, WATCHER_SOURCE] {
             assert_overtakes(&cluster, with_reason(ops::delay(1), source, "")).await;
         }
     });

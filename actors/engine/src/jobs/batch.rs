@@ -26,7 +26,7 @@ pub(super) struct BatchStart {
 impl JobMachine {
     /// Starts a batch unless one is open. Call this before adding a step to the pending entry.
     pub(super) fn open_batch(&mut self) {
-        let n_facts = self.pending.len();
+        let n_facts = self.pending_facts.len();
         let n_steps = self.steps.len();
         self.batch.get_or_insert(BatchStart { n_facts, n_steps });
     }
@@ -48,8 +48,8 @@ impl JobMachine {
         self.steps.truncate(batch.n_steps);
         self.reduced_locks = None;
         self.rollback_cause = None;
-        self.pending = std::mem::take(&mut self.committing);
-        self.pending.truncate(batch.n_facts);
+        self.pending_facts = std::mem::take(&mut self.committing_facts);
+        self.pending_facts.truncate(batch.n_facts);
         Some(self.decide())
     }
 }

@@ -14,7 +14,7 @@ use crate::locking::LockTable;
 use crate::state::Submitter;
 
 /// Adding this to a priority puts a job behind all jobs with an ordinary priority.
-const DEMOTION: i8 = PRIORITY_LOWEST - PRIORITY_HIGHEST + 1;
+const YIELD_PRIORITY_OFFSET: i8 = PRIORITY_LOWEST - PRIORITY_HIGHEST + 1;
 
 #[derive(Debug, Default)]
 struct Waiter {
@@ -63,9 +63,9 @@ impl Convoys {
     #[must_use]
     pub fn priority(&self, job: JobId, submitter: &Submitter, requested: i8) -> i8 {
         if self.0.get(&job).is_some_and(|waiter| !waiter.yields_for.is_empty()) {
-            requested.saturating_add(DEMOTION)
+            requested.saturating_add(YIELD_PRIORITY_OFFSET)
         } else if self.0.values().any(|waiter| waiter.tenants.contains(submitter)) {
-            requested.saturating_add(2 * DEMOTION)
+            requested.saturating_add(2 * YIELD_PRIORITY_OFFSET)
         } else {
             requested
         }

@@ -24,7 +24,7 @@ impl JobMachine {
             return Err(Fault::new(FaultCode::InternalError, text));
         }
         if keeps != *self.remaining_locks() {
-            self.pending.push(JobFact::Locks(keeps.clone()));
+            self.pending_facts.push(JobFact::Locks(keeps.clone()));
             self.reduced_locks = Some(keeps);
         }
         Ok(())

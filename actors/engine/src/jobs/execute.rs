@@ -191,7 +191,7 @@ impl JobMachine {
             return self.on_undone(seq, result, now);
         }
         let op_idx = self.op_number();
-        self.pending.push(JobFact::StepEnded { op_idx, seq, result: result.clone() });
+        self.pending_facts.push(JobFact::StepEnded { op_idx, seq, result: result.clone() });
         let Some(record) = self.steps.get_mut(seq as usize) else { return Vec::new() };
         record.result = Some(result.clone());
         let name = record.step.name.clone();
@@ -203,7 +203,7 @@ impl JobMachine {
                     self.log(LogKind::Info, note, now);
                 }
                 if let Some(progress) = outcome.progress {
-                    self.pending.push(JobFact::progress(op_idx, now, *progress));
+                    self.pending_facts.push(JobFact::progress(op_idx, now, *progress));
                 }
                 for warning in outcome.warnings {
                     self.log(LogKind::Warning, warning, now);
@@ -215,7 +215,7 @@ impl JobMachine {
             StepResult::Failed(_) => {}
         }
         let mut effects = vec![JobEffect::SetWaitReason(None)];
-        effects.extend(match self.diverged.take().or(fatal) {
+        effects.extend(match self.replay_fault.take().or(fatal) {
             Some(fault) => self.fail(fault),
             None => self.decide(),
         });

@@ -79,16 +79,16 @@ pub struct JobMachine {
     pub(super) steps: Vec<StepRecord>,
     pub(super) rollback_cause: Option<Fault>,
     /// The replay fault with which the opcode rolls back once the call in progress has ended.
-    pub(super) diverged: Option<Fault>,
+    pub(super) replay_fault: Option<Fault>,
     /// Facts to include in the next commit.
-    pub(super) pending: Vec<JobFact>,
+    pub(super) pending_facts: Vec<JobFact>,
     /// The facts of the commit in progress.
-    pub(super) committing: Vec<JobFact>,
+    pub(super) committing_facts: Vec<JobFact>,
     /// The batch of uncommitted steps, if there is one.
     pub(super) batch: Option<BatchStart>,
     /// Set when the log has rejected a batch; every further step then gets its own entry.
     pub(super) is_batching_disabled: bool,
-    /// See [`JobMachine::confirmed`].
+    /// See [`JobMachine::into_confirmed`].
     pub(super) is_confirmed: bool,
 }
 
@@ -113,9 +113,9 @@ impl JobMachine {
             plan: op.and_then(|op| op.plan.clone()),
             steps: op.map(|op| op.steps.clone()).unwrap_or_default(),
             rollback_cause: op.and_then(|op| op.rolling_back.clone()),
-            diverged: None,
-            pending: Vec::new(),
-            committing: Vec::new(),
+            replay_fault: None,
+            pending_facts: Vec::new(),
+            committing_facts: Vec::new(),
             batch: None,
             is_batching_disabled: false,
             is_confirmed: false,
@@ -126,7 +126,7 @@ impl JobMachine {
     /// still reports a later attempt is then wrong, and its step fails. Believing the node would
     /// make the master restart the job again and again.
     #[must_use]
-    pub fn confirmed(self) -> Self {
+    pub fn into_confirmed(self) -> Self {
         Self { is_confirmed: true, ..self }
     }
 
@@ -322,8 +322,8 @@ impl JobMachine {
             return self.fail(cancel_fault(self.id));
         }
         let op_idx = self.op_number();
-        self.pending.push(JobFact::Locks(self.held.clone()));
-        self.pending.push(JobFact::OpBegan {
+        self.pending_facts.push(JobFact::Locks(self.held.clone()));
+        self.pending_facts.push(JobFact::OpBegan {
             op_idx,
             start: self.start,
             exec: self.exec,
@@ -369,7 +369,7 @@ impl JobMachine {
             return self.fail(fault);
         }
         let is_config = matches!(step.action, StepAction::Config(_));
-        self.pending.push(JobFact::StepBegan { op_idx, seq, step: step.clone() });
+        self.pending_facts.push(JobFact::StepBegan { op_idx, seq, step: step.clone() });
         let result = is_config.then(|| StepResult::Done(Default::default()));
         self.steps.push(StepRecord { step, result, undone: None });
         if !is_config {
@@ -383,13 +383,13 @@ impl JobMachine {
 
     pub(super) fn log(&mut self, kind: LogKind, text: String, at: Timestamp) {
         let op_idx = self.op_number();
-        self.pending.push(JobFact::log(op_idx, at, kind, text));
+        self.pending_facts.push(JobFact::log(op_idx, at, kind, text));
     }
 
     pub(super) fn commit(&mut self, after: AfterCommit) -> Vec<JobEffect> {
         self.phase = Phase::Committing(after);
-        self.committing = std::mem::take(&mut self.pending);
-        vec![JobEffect::Commit(self.committing.clone())]
+        self.committing_facts = std::mem::take(&mut self.pending_facts);
+        vec![JobEffect::Commit(self.committing_facts.clone())]
     }
 
     fn on_committed(
@@ -445,14 +445,14 @@ impl JobMachine {
 
     fn finish(&mut self, result: serde_json::Value) -> Vec<JobEffect> {
         let op_idx = self.op_number();
-        self.pending.push(JobFact::OpEnded {
+        self.pending_facts.push(JobFact::OpEnded {
             op_idx,
             status: JobStatus::Success,
             // The log's encoding does not distinguish a null result from none.
             result: Some(result).filter(|result| !result.is_null()),
             fault: None,
         });
-        self.pending.push(JobFact::Locks(Vec::new()));
+        self.pending_facts.push(JobFact::Locks(Vec::new()));
         self.commit(AfterCommit::NextOp { ok: true })
     }
 
@@ -472,8 +472,13 @@ impl JobMachine {
             FaultCode::Canceled => JobStatus::Canceled,
             _ => JobStatus::Error,
         };
-        self.pending.push(JobFact::OpEnded { op_idx, status, result: None, fault: Some(fault) });
-        self.pending.push(JobFact::Locks(Vec::new()));
+        self.pending_facts.push(JobFact::OpEnded {
+            op_idx,
+            status,
+            result: None,
+            fault: Some(fault),
+        });
+        self.pending_facts.push(JobFact::Locks(Vec::new()));
         self.commit(AfterCommit::NextOp { ok: false })
     }
 }

@@ -29,7 +29,7 @@ impl JobMachine {
             self.steps.clear();
             self.reduced_locks = None;
             self.batch = None;
-            self.committing.clear();
+            self.committing_facts.clear();
             return self.end_failed(fault);
         }
         // Retry a batch step by step to find the step at fault.
@@ -38,14 +38,14 @@ impl JobMachine {
         {
             return effects;
         }
-        let mut facts = std::mem::take(&mut self.committing);
+        let mut facts = std::mem::take(&mut self.committing_facts);
         match after {
             // The whole entry is lost, but only the start of the step was at fault.
             AfterCommit::Execute { .. } | AfterCommit::Decide => {
                 self.steps.pop();
                 facts.retain(|fact| !matches!(fact, JobFact::StepBegan { .. }));
                 self.cancel_early_release(&mut facts);
-                self.pending = facts;
+                self.pending_facts = facts;
                 self.fail(fault)
             }
             AfterCommit::Undo => self.on_undo_rejected(facts, fault, now),
@@ -54,7 +54,7 @@ impl JobMachine {
                 facts.retain(|fact| {
                     matches!(fact, JobFact::StepEnded { .. } | JobFact::UndoEnded { .. })
                 });
-                self.pending = facts;
+                self.pending_facts = facts;
                 self.fail(fault)
             }
             // The job has already ended: it was canceled before its start was committed.
@@ -111,10 +111,10 @@ impl JobMachine {
                 return self.end_with_minimal_entry(&facts, fault);
             }
             // Log lines must not block the rest of the rollback.
-            self.pending = facts;
+            self.pending_facts = facts;
             return self.commit(AfterCommit::Undo);
         };
-        self.pending = facts;
+        self.pending_facts = facts;
         self.on_undone(seq, StepResult::Failed(fault), now)
     }
 }

@@ -30,7 +30,7 @@ impl JobMachine {
 
     pub(super) fn on_replayed(&mut self, replayed: Result<(), Fault>) -> Vec<JobEffect> {
         if self.open_call().is_some() {
-            self.diverged = replayed.err();
+            self.replay_fault = replayed.err();
             return self.install_term(RETRY_DELAY_MIN);
         }
         if let Err(fault) = replayed {

@@ -13,7 +13,7 @@ use crate::state::JobFact;
 impl JobMachine {
     pub(super) fn begin_rollback(&mut self, fault: Fault) -> Vec<JobEffect> {
         let op_idx = self.op_number();
-        self.pending.push(JobFact::RollingBack { op_idx, fault: fault.clone() });
+        self.pending_facts.push(JobFact::RollingBack { op_idx, fault: fault.clone() });
         self.rollback_cause = Some(fault);
         self.commit(AfterCommit::Undo)
     }
@@ -51,7 +51,7 @@ impl JobMachine {
         if matches!(record.step.undo, Some(StepAction::Call { .. })) {
             let result = StepResult::Done(Default::default());
             record.undone = Some(result.clone());
-            self.pending.push(JobFact::UndoEnded { op_idx, seq, result });
+            self.pending_facts.push(JobFact::UndoEnded { op_idx, seq, result });
         }
     }
 
@@ -66,7 +66,7 @@ impl JobMachine {
             Some((seq, _)) => {
                 let op_idx = self.op_number();
                 let result = StepResult::Done(Default::default());
-                self.pending.push(JobFact::UndoEnded { op_idx, seq, result: result.clone() });
+                self.pending_facts.push(JobFact::UndoEnded { op_idx, seq, result: result.clone() });
                 if let Some(record) = self.steps.get_mut(seq as usize) {
                     record.undone = Some(result);
                 }
@@ -94,7 +94,7 @@ impl JobMachine {
             let text = format!("could not roll back '{name}': {}", fault.one_line());
             self.log(LogKind::Warning, text, now);
         }
-        self.pending.push(JobFact::UndoEnded { op_idx, seq, result });
+        self.pending_facts.push(JobFact::UndoEnded { op_idx, seq, result });
         let mut effects = vec![JobEffect::SetWaitReason(None)];
         effects.extend(self.commit(AfterCommit::Undo));
         effects

@@ -29,7 +29,7 @@ pub enum Readiness {
 /// The master's job queue. It is rebuilt from the replicated state after a takeover.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Scheduler {
-    /// Jobs that [`Scheduler::next`] has not examined yet.
+    /// Jobs that [`Scheduler::start_ready_jobs`] has not examined yet.
     incoming: BTreeSet<(i8, JobId)>,
     queued: BTreeMap<QueueKey, BTreeSet<(i8, JobId)>>,
     priorities: BTreeMap<JobId, i8>,
@@ -85,7 +85,7 @@ impl Scheduler {
     }
 
     /// Gives free slots to unblocked jobs and returns those jobs. Call this before
-    /// [`Scheduler::next`], because they hold locks.
+    /// [`Scheduler::start_ready_jobs`], because they hold locks.
     pub fn resume_unblocked(&mut self, running_max: usize) -> Vec<JobId> {
         let gets_slot = |job: &JobId| {
             let Some(queue_key) = self.running.blocked_queue_key(*job).cloned() else {
@@ -157,7 +157,7 @@ impl Scheduler {
     /// Jobs that began under an earlier leader come first and ignore the limit, as they may hold
     /// locks that all others need. A job that only changes the limit also ignores it; otherwise the
     /// limit could not be raised once it is reached.
-    pub fn next(&mut self, state: &ClusterState, running_max: usize) -> Vec<JobId> {
+    pub fn start_ready_jobs(&mut self, state: &ClusterState, running_max: usize) -> Vec<JobId> {
         let mut started = Vec::new();
         for (priority, job) in std::mem::take(&mut self.incoming) {
             let starts_now = state.jobs.get(&job).is_some_and(|record| {
@@ -178,7 +178,7 @@ impl Scheduler {
             }
         }
         self.queued.retain(|_, queue| !queue.is_empty());
-        while let Some((queue_key, priority, job)) = self.choose(state, running_max) {
+        while let Some((queue_key, priority, job)) = self.choose_next_job(state, running_max) {
             self.queued.entry(queue_key.clone()).or_default().remove(&(priority, job));
             self.running.occupy(job, queue_key);
             started.push(job);
@@ -190,7 +190,11 @@ impl Scheduler {
     }
 
     /// The queued job that gets the next slot, with its queue key and priority.
-    fn choose(&self, state: &ClusterState, running_max: usize) -> Option<(QueueKey, i8, JobId)> {
+    fn choose_next_job(
+        &self,
+        state: &ClusterState,
+        running_max: usize,
+    ) -> Option<(QueueKey, i8, JobId)> {
         let is_ready = |job: JobId| {
             let waits = state.jobs.get(&job).is_some_and(|record| {
                 matches!(check_dependencies(state, record), Readiness::WaitsFor(_))

@@ -195,7 +195,10 @@ impl LockIndex {
 
     /// Returns the lock itself and whatever else can conflict with it: the set for a member, or the
     /// aggregate of the members for a set.
-    pub(super) fn related(&self, name: &LockName) -> impl Iterator<Item = &LockState> + Clone {
+    pub(super) fn related_locks(
+        &self,
+        name: &LockName,
+    ) -> impl Iterator<Item = &LockState> + Clone {
         let level = self.level(name.level);
         let (own, other) = match &name.member {
             LockMember::Set => (Some(&level.set), Some(&level.any_member)),
@@ -206,7 +209,7 @@ impl LockIndex {
     }
 
     /// Returns the set lock of a level.
-    pub(super) fn set(&self, level: LockLevel) -> &LockState {
+    pub(super) fn set_lock(&self, level: LockLevel) -> &LockState {
         &self.level(level).set
     }
 
@@ -218,7 +221,7 @@ impl LockIndex {
     /// Returns the lock itself, or `None` for a member that no job holds or waits for.
     pub(super) fn get(&self, name: &LockName) -> Option<&LockState> {
         match &name.member {
-            LockMember::Set => Some(self.set(name.level)),
+            LockMember::Set => Some(self.set_lock(name.level)),
             LockMember::One(_) if order::is_config(name) => Some(&self.config),
             LockMember::One(member) => self.level(name.level).members.get(member),
         }
@@ -277,7 +280,7 @@ impl LockIndex {
     }
 
     /// Returns all locks that are in use, in acquisition order.
-    pub(super) fn all(&self) -> Vec<(LockName, &LockState)> {
+    pub(super) fn locks_in_use(&self) -> Vec<(LockName, &LockState)> {
         let mut locks = Vec::new();
         for level in LockLevel::ALL {
             let level_locks = self.level(level);

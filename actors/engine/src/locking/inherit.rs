@@ -15,7 +15,7 @@ impl LockTable {
     pub(super) fn inherit(&mut self, job: JobId, effects: &mut StepEffects) {
         let Some(owner) = self.owners.get(&job) else { return };
         let waiting = owner.held.iter().filter_map(|(name, mode)| {
-            let locks = self.index.related(name);
+            let locks = self.index.related_locks(name);
             locks.filter_map(|lock| lock.first_conflicting_waiter(*mode, job)).min()
         });
         if let Some(queue_priority) = waiting.min() {

@@ -23,7 +23,7 @@ impl LockTable {
         queue_priority: QueuePriority,
     ) -> Option<(JobId, &'a LockName)> {
         locks_to_acquire(items).find_map(|(name, mode)| {
-            let locks = self.index.related(name);
+            let locks = self.index.related_locks(name);
             let ahead = locks.clone().find_map(|lock| lock.nearest_ahead(mode, queue_priority));
             let holder =
                 || locks.clone().find_map(|lock| lock.conflicting_holders(mode, job).next());
@@ -35,7 +35,7 @@ impl LockTable {
     pub(super) fn conflicting_holders(&self, job: JobId, items: &[RequestItem]) -> BTreeSet<JobId> {
         locks_to_acquire(items)
             .flat_map(|(name, mode)| {
-                let locks = self.index.related(name);
+                let locks = self.index.related_locks(name);
                 locks.flat_map(move |lock| lock.conflicting_holders(mode, job))
             })
             .collect()
@@ -73,7 +73,7 @@ impl LockTable {
     /// If `name` is a member and the job holds a member of the same level, finds a job that waits
     /// to upgrade the set.
     fn member_request_conflict(&self, name: &LockName, job: JobId) -> Option<JobId> {
-        let set = self.index.set(name.level);
+        let set = self.index.set_lock(name.level);
         let holds_member = self.index.any_member(name.level).is_held_by(job);
         set.exclusive_waiter_holding(set, job).filter(|_| holds_member && order::is_member(name))
     }
@@ -92,7 +92,7 @@ impl LockTable {
             self.index.add_waiter(name, mode, (queue_priority, job));
         }
         let pending = PendingRequest { items, priority, queue_priority, watched: None };
-        self.owner(job, attempt).pending = Some(pending);
+        self.get_or_insert_owner(job, attempt).pending = Some(pending);
         self.inherit(job, effects);
         self.propagate_priority(job, effects);
         effects.woken.insert(job);

@@ -97,7 +97,7 @@ impl LockTable {
         let Some(pending) = self.pending(job) else { return BTreeSet::new() };
         let mut blockers = self.conflicting_holders(job, &pending.items);
         for (name, mode) in locks_to_acquire(&pending.items) {
-            let locks = self.index.related(name);
+            let locks = self.index.related_locks(name);
             blockers
                 .extend(locks.filter_map(|lock| lock.nearest_ahead(mode, pending.queue_priority)));
         }
@@ -121,7 +121,7 @@ impl LockTable {
     #[must_use]
     pub fn rows(&self) -> Vec<LockRow> {
         self.index
-            .all()
+            .locks_in_use()
             .into_iter()
             .map(|(name, lock)| {
                 let (mode, owners) = lock.holders();
@@ -189,7 +189,7 @@ impl LockTable {
         // An opportunistic request must not overtake waiters, whatever its priority.
         items.retain(|item| {
             item.mode_to_acquire().is_some_and(|mode| {
-                self.index.related(&item.name).all(|lock| {
+                self.index.related_locks(&item.name).all(|lock| {
                     lock.conflicting_holders(mode, job).next().is_none()
                         && lock.first_conflicting_waiter(mode, job).is_none()
                 })
@@ -212,7 +212,7 @@ impl LockTable {
         self.check_attempt(job, attempt)?;
         let held = order::sort_distinct(held)?;
         for (name, mode) in &held {
-            let owner = self.index.related(name).find_map(|lock| {
+            let owner = self.index.related_locks(name).find_map(|lock| {
                 let mut holders = lock.conflicting_holders(*mode, job);
                 holders.next()
             });
@@ -228,7 +228,7 @@ impl LockTable {
         for (name, mode) in &held {
             self.index.add_holder(name, *mode, job);
         }
-        self.owner(job, attempt).held = held.into_iter().collect();
+        self.get_or_insert_owner(job, attempt).held = held.into_iter().collect();
         Ok(())
     }
 
@@ -274,7 +274,7 @@ impl LockTable {
         items: Vec<RequestItem>,
         effects: &mut StepEffects,
     ) {
-        let mut held = std::mem::take(&mut self.owner(job, attempt).held);
+        let mut held = std::mem::take(&mut self.get_or_insert_owner(job, attempt).held);
         let mut weakened = Vec::new();
         for RequestItem { name, change, .. } in items {
             let before = held.get(&name).copied();
@@ -300,7 +300,7 @@ impl LockTable {
         }
         let granted = held.iter().map(|(name, mode)| (name.clone(), *mode)).collect();
         effects.replies.push(LockEffect::Granted { job, attempt, held: granted });
-        let owner = self.owner(job, attempt);
+        let owner = self.get_or_insert_owner(job, attempt);
         owner.held = held;
         // A woken job watches this job again if it is still blocked by it.
         for name in weakened {
@@ -309,7 +309,7 @@ impl LockTable {
         self.forget_if_idle(job);
     }
 
-    pub(super) fn owner(&mut self, job: JobId, attempt: JobAttempt) -> &mut Owner {
+    pub(super) fn get_or_insert_owner(&mut self, job: JobId, attempt: JobAttempt) -> &mut Owner {
         self.owners.entry(job).or_insert_with(|| Owner {
             attempt,
             held: HeldLocks::new(),

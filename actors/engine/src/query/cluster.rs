@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::page::{Row, Rows};
 use super::table::{Column, Columns, Names, column, flag, list, number, text};
-use crate::state::unknown;
+use crate::state::does_not_exist_fault;
 
 pub(super) fn rows<'a>(
     cluster: Option<&'a ClusterInfo>,
@@ -18,7 +18,7 @@ pub(super) fn rows<'a>(
     }
     Rows::by_name(names, from, move |(_, name)| {
         let found = cluster.filter(|info| info.cluster.name.as_str() == name);
-        found.map(Row::Found).ok_or_else(|| unknown("cluster", name))
+        found.map(Row::Found).ok_or_else(|| does_not_exist_fault("cluster", name))
     })
 }
 

@@ -7,12 +7,12 @@ use gantry_model::params::InheritedOverrides;
 use gantry_model::query::{Cell, FieldKind, TableCursor};
 use serde_json::{Value, json};
 
-use super::nice_sort::nice_rank;
+use super::nice_sort::unique_nice_key;
 use super::page::{Row, Rows, last_key};
 use super::table::{
     Column, Columns, LiveData, Names, column, count, list, number, sorted_names, text,
 };
-use crate::state::{ClusterState, not_found};
+use crate::state::{ClusterState, not_found_fault};
 
 pub(super) fn rows<'a>(
     state: &'a ClusterState,
@@ -21,14 +21,14 @@ pub(super) fn rows<'a>(
 ) -> Rows<'a, NodeGroup> {
     if names.is_empty() {
         let groups = state.groups.values().map(Arc::as_ref);
-        let rank = |group: &'a NodeGroup| nice_rank(group.name.as_str());
-        return Rows::sorted(groups, last_key(from).map(nice_rank), rank, |group| {
+        let rank = |group: &'a NodeGroup| unique_nice_key(group.name.as_str());
+        return Rows::sorted(groups, last_key(from).map(unique_nice_key), rank, |group| {
             group.name.to_string()
         });
     }
     Rows::by_name(names, from, |(_, name)| {
         let found = name.parse().ok().and_then(|name| state.find_group(&name).ok());
-        found.map(|group| Row::Found(group.as_ref())).ok_or_else(|| not_found("Group", name))
+        found.map(|group| Row::Found(group.as_ref())).ok_or_else(|| not_found_fault("Group", name))
     })
 }
 
@@ -43,7 +43,7 @@ fn primary_instances<'a>(
     by_node.flat_map(|on_node| &on_node.primary)
 }
 
-fn from_defaults(
+fn defaults_cell(
     state: &ClusterState,
     group: &NodeGroup,
     value: impl Fn(Defaults<'_>) -> Value,
@@ -104,7 +104,7 @@ const TABLE: &[Column<NodeGroup>] = &[
         Other,
         "Instance policy of the group",
         |state, _, group| {
-            from_defaults(state, group, |defaults| defaults.policy().to_ganeti_json())
+            defaults_cell(state, group, |defaults| defaults.policy().to_ganeti_json())
         }
     ),
     column!(
@@ -115,7 +115,7 @@ const TABLE: &[Column<NodeGroup>] = &[
         |_, _, group| { Cell::Value(json!(group.settings.policy)) }
     ),
     column!("ndparams", "NDParams", Other, "Node parameters", |state, _, group| {
-        from_defaults(state, group, node_parameters)
+        defaults_cell(state, group, node_parameters)
     }),
     column!(
         "custom_ndparams",
@@ -125,7 +125,7 @@ const TABLE: &[Column<NodeGroup>] = &[
         |_, _, group| { Cell::Value(group.settings.ndparams.to_json()) }
     ),
     column!("diskparams", "DiskParameters", Other, "Disk parameters", |state, _, group| {
-        from_defaults(state, group, disk_parameters)
+        defaults_cell(state, group, disk_parameters)
     }),
     column!(
         "custom_diskparams",
@@ -146,6 +146,6 @@ const TABLE: &[Column<NodeGroup>] = &[
 ];
 
 const PARAMETERS: &[Column<NodeGroup>] =
-    super::node::ndp!(|state, group, name| from_defaults(state, group, |defaults| {
+    super::node::ndp!(|state, group, name| defaults_cell(state, group, |defaults| {
         node_parameters(defaults)[name].take()
     }));

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::page::{Row, Rows, last_key};
 use super::table::{Column, Columns, LiveData, Names, column, flag, list, number, text};
-use crate::state::{ClusterState, unknown};
+use crate::state::{ClusterState, does_not_exist_fault};
 
 /// Returns all jobs, or the named jobs without duplicates, as in Ganeti. An unknown job gets a row
 /// that contains only its ID, because scripts ask for many jobs at once and a job that is long gone
@@ -39,7 +39,7 @@ pub(super) fn rows<'a>(
         }
     }
     Rows::by_name(names, from, move |(idx, name)| {
-        let id: JobId = name.parse().map_err(|_| unknown("job", name))?;
+        let id: JobId = name.parse().map_err(|_| does_not_exist_fault("job", name))?;
         if first_index.get(&id).is_some_and(|first_index| *first_index < idx) {
             return Ok(Row::Duplicate);
         }

@@ -9,10 +9,10 @@ use serde_json::json;
 
 use super::page::{Row, Rows, last_key};
 use super::table::{Column, Columns, Names, column, list, number, text};
-use crate::state::{ClusterState, not_known};
+use crate::state::{ClusterState, not_known_fault};
 
 /// Returns a key that sorts filters in evaluation order.
-fn rank(filter: &JobFilter) -> String {
+fn sort_key(filter: &JobFilter) -> String {
     format!("{:010} {:020} {}", filter.priority, filter.watermark.0, filter.uuid)
 }
 
@@ -23,11 +23,13 @@ pub(super) fn rows<'a>(
 ) -> Rows<'a, JobFilter> {
     if names.is_empty() {
         let filters = state.filters.values().map(Arc::as_ref);
-        return Rows::sorted(filters, last_key(from).map(str::to_owned), rank, rank);
+        return Rows::sorted(filters, last_key(from).map(str::to_owned), sort_key, sort_key);
     }
     Rows::by_name(names, from, |(_, name)| {
         let found = name.parse().ok().and_then(|uuid: FilterUuid| state.filters.get(&uuid));
-        found.map(|filter| Row::Found(filter.as_ref())).ok_or_else(|| not_known("Filter", name))
+        found
+            .map(|filter| Row::Found(filter.as_ref()))
+            .ok_or_else(|| not_known_fault("Filter", name))
     })
 }
 

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::page::{Row, Rows};
 use super::table::{Column, Columns, Names, column, list, text};
-use crate::state::{ClusterState, unknown};
+use crate::state::{ClusterState, does_not_exist_fault};
 
 pub(super) fn rows<'a>(
     state: &ClusterState,
@@ -23,7 +23,7 @@ pub(super) fn rows<'a>(
         locks.iter().map(|row| (state.name_of_lock(&row.name), row)).collect();
     Rows::by_name(names, from, move |(_, name)| match by_name.get(name) {
         Some(row) => Ok(Row::Found(*row)),
-        None => Err(unknown("lock", name)),
+        None => Err(does_not_exist_fault("lock", name)),
     })
 }
 

@@ -1,6 +1,6 @@
 //! Queries over the cluster state and the observed state, as shown by `gnt-* list`.
 //!
-//! [`ObservedState`] holds what the nodes have reported, and [`table`] computes the requested
+//! [`ObservedState`] holds what the nodes have reported, and [`execute_query`] computes the requested
 //! columns. To add a column, add one entry to the table of its resource. Column widths, units and
 //! headers on a terminal are left to the CLI.
 
@@ -30,7 +30,7 @@ pub use nice_sort::nice_key;
 pub use observed::{ObservedNode, ObservedState};
 pub use page::NAMED_ROWS_MAX;
 pub use status_changes::StatusChanges;
-pub use table::{LiveData, Names, QueryParams, fields, query_config, table};
+pub use table::{LiveData, Names, QueryParams, execute_query, field_definitions, query_config};
 pub use tags::search_tags;
 
 #[cfg(test)]

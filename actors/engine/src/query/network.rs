@@ -6,10 +6,10 @@ use gantry_model::config::{Instance, Network};
 use gantry_model::query::{Cell, FieldKind, TableCursor};
 use serde_json::json;
 
-use super::nice_sort::{nice_key, nice_rank};
+use super::nice_sort::{nice_key, unique_nice_key};
 use super::page::{Row, Rows, last_key};
 use super::table::{Column, Columns, Names, column, count, list, number, sorted_names, text};
-use crate::state::{ClusterState, not_found};
+use crate::state::{ClusterState, not_found_fault};
 
 /// The maximum number of addresses that are listed individually: a /16, Ganeti's largest network. A
 /// larger subnet has no map, and a longer list of reservations is shown as ranges.
@@ -25,14 +25,16 @@ pub(super) fn rows<'a>(
 ) -> Rows<'a, Network> {
     if names.is_empty() {
         let networks = state.networks.values().map(Arc::as_ref);
-        let rank = |network: &'a Network| nice_rank(network.name.as_str());
-        return Rows::sorted(networks, last_key(from).map(nice_rank), rank, |network| {
+        let rank = |network: &'a Network| unique_nice_key(network.name.as_str());
+        return Rows::sorted(networks, last_key(from).map(unique_nice_key), rank, |network| {
             network.name.to_string()
         });
     }
     Rows::by_name(names, from, |(_, name)| {
         let found = name.parse().ok().and_then(|name| state.find_network(&name).ok());
-        found.map(|network| Row::Found(network.as_ref())).ok_or_else(|| not_found("Network", name))
+        found
+            .map(|network| Row::Found(network.as_ref()))
+            .ok_or_else(|| not_found_fault("Network", name))
     })
 }
 
@@ -78,7 +80,7 @@ fn external_reservations(network: &Network) -> Cell {
 }
 
 fn groups(state: &ClusterState, network: &Network) -> Cell {
-    let mut groups: Vec<_> = state.groups_on(network.uuid).collect();
+    let mut groups: Vec<_> = state.groups_connected_to(network.uuid).collect();
     groups.sort_by_cached_key(|group| nice_key(group.name.as_str()));
     list(groups.into_iter().filter_map(|group| {
         let params = group.networks.get(&network.uuid)?;
@@ -143,7 +145,7 @@ const TABLE: &[Column<Network>] = &[
         "NodeGroups",
         Number,
         "Number of connected node groups",
-        |state, _, network| { count(state.groups_on(network.uuid).count()) }
+        |state, _, network| { count(state.groups_connected_to(network.uuid).count()) }
     ),
     column!(
         "group_list",

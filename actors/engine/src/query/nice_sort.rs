@@ -11,23 +11,23 @@ pub fn nice_key(name: &str) -> Vec<(String, u64)> {
             digits.push(c);
         } else {
             if !digits.is_empty() {
-                parts.push((std::mem::take(&mut text), number(&digits)));
+                parts.push((std::mem::take(&mut text), parse_number(&digits)));
                 digits.clear();
             }
             text.push(c);
         }
     }
-    let last = if digits.is_empty() { 0 } else { number(&digits) };
+    let last = if digits.is_empty() { 0 } else { parse_number(&digits) };
     parts.push((text, last));
     parts
 }
 
 /// Like [`nice_key`], but unique per name, so that `web1` and `web01` are not equal.
-pub(super) fn nice_rank(name: &str) -> (Vec<(String, u64)>, &str) {
+pub(super) fn unique_nice_key(name: &str) -> (Vec<(String, u64)>, &str) {
     (nice_key(name), name)
 }
 
-fn number(digits: &str) -> u64 {
+fn parse_number(digits: &str) -> u64 {
     digits.parse().unwrap_or(u64::MAX)
 }
 

@@ -14,14 +14,14 @@ use gantry_model::units::MiB;
 use serde_json::{Value, json};
 
 use super::instances_by_node::NodeInstances;
-use super::nice_sort::nice_rank;
+use super::nice_sort::unique_nice_key;
 use super::observed::ObservedNode;
 use super::page::{Row, Rows, last_key};
 use super::table::{
     Column, Columns, LiveData, Names, column, count, flag, list, number, sorted_names, text,
 };
 use crate::memory;
-use crate::state::{ClusterState, not_found};
+use crate::state::{ClusterState, not_found_fault};
 
 pub(super) fn rows<'a>(
     state: &'a ClusterState,
@@ -30,14 +30,14 @@ pub(super) fn rows<'a>(
 ) -> Rows<'a, Node> {
     if names.is_empty() {
         let nodes = state.nodes.values().map(Arc::as_ref);
-        let rank = |node: &'a Node| nice_rank(node.name.as_str());
-        return Rows::sorted(nodes, last_key(from).map(nice_rank), rank, |node| {
+        let rank = |node: &'a Node| unique_nice_key(node.name.as_str());
+        return Rows::sorted(nodes, last_key(from).map(unique_nice_key), rank, |node| {
             node.name.to_string()
         });
     }
     Rows::by_name(names, from, |(_, name)| match state.find_node(name) {
         Ok(node) => Ok(Row::Found(node.as_ref())),
-        Err(fault) if fault.code == FaultCode::UnknownEntity => Err(not_found("Node", name)),
+        Err(fault) if fault.code == FaultCode::UnknownEntity => Err(not_found_fault("Node", name)),
         Err(fault) => Err(fault),
     })
 }
@@ -134,11 +134,13 @@ fn state_cell(states: &BTreeMap<String, BTreeMap<String, u64>>) -> Cell {
     if states.is_empty() { Cell::Unavailable } else { Cell::Value(json!(states)) }
 }
 
-pub(super) const COLUMNS: Columns<Node> =
-    Columns { tables: &[CONFIGURED, LIVE, ALL_PARAMETERS, PARAMETERS, COMMON], aliases: &[] };
+pub(super) const COLUMNS: Columns<Node> = Columns {
+    tables: &[CONFIG_COLUMNS, LIVE_COLUMNS, ALL_PARAMETERS, PARAMETERS, COMMON_COLUMNS],
+    aliases: &[],
+};
 
 /// Fields from the configuration.
-const CONFIGURED: &[Column<Node>] = &[
+const CONFIG_COLUMNS: &[Column<Node>] = &[
     column!(Name: "name", "Node", Text, "Node name", |_, _, node| text(node.name.as_str())),
     column!("role", "Role", Text, ROLE_DOC, |state, _, node| text(role(state, node).as_str())),
     column!("master", "IsMaster", Bool, "Whether node is master", |state, _, node| {
@@ -240,7 +242,7 @@ const CONFIGURED: &[Column<Node>] = &[
 ];
 
 /// Fields that the node reports.
-const LIVE: &[Column<Node>] = &[
+const LIVE_COLUMNS: &[Column<Node>] = &[
     column!(
         "dtotal",
         "DTotal",
@@ -276,7 +278,7 @@ const LIVE: &[Column<Node>] = &[
         "Memory available for instance allocations",
         |state, live, node| {
             live_cell(live, node, |observed| {
-                number(memory::free(state, node.uuid, &observed.info).0)
+                number(memory::free_memory(state, node.uuid, &observed.info).0)
             })
         }
     ),
@@ -387,7 +389,7 @@ const ALL_PARAMETERS: &[Column<Node>] = &[
 const PARAMETERS: &[Column<Node>] = ndp!(|state, node, name| parameter(state, node, name));
 
 /// Fields that all configuration objects have.
-const COMMON: &[Column<Node>] = &[
+const COMMON_COLUMNS: &[Column<Node>] = &[
     column!("tags", "Tags", Other, "Tags", |_, _, node| list(node.tags.iter().cloned())),
     column!("ctime", "CTime", Timestamp, "Creation timestamp", |_, _, node| number(node.ctime.0)),
     column!("mtime", "MTime", Timestamp, "Modification timestamp", |_, _, node| number(

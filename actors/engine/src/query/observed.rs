@@ -19,7 +19,7 @@ pub struct ObservedNode {
     /// The run of the node daemon that sent this data.
     pub boot: BootId,
     /// The sequence number of the next expected event.
-    pub next: u64,
+    pub next_seq: u64,
     /// Whether the node is connected. If it is not, the other fields are stale.
     pub connected: bool,
     pub info: NodeInfo,
@@ -122,24 +122,24 @@ impl ObservedState {
             match event.shortened() {
                 ReportEvent::Full { info, guests, unreadable } => {
                     let known = self.nodes.get(&node).filter(|known| known.boot == boot);
-                    if known.is_none_or(|known| number >= known.next) {
+                    if known.is_none_or(|known| number >= known.next_seq) {
                         let guests =
                             guests.into_iter().map(|guest| (guest.instance, guest)).collect();
                         let unreadable =
                             unreadable.into_iter().map(|guest| (guest.instance, guest)).collect();
-                        let next = number + 1;
+                        let next_seq = number + 1;
                         let connected = true;
                         let observed =
-                            ObservedNode { boot, next, connected, info, guests, unreadable };
+                            ObservedNode { boot, next_seq, connected, info, guests, unreadable };
                         self.replace(node, observed);
                     }
                 }
                 event => match self.nodes.get(&node) {
                     Some(known) if known.boot == boot => {
-                        if number == known.next {
+                        if number == known.next_seq {
                             self.apply_event(node, event);
-                        } else if number > known.next {
-                            return ReportAck::Next(known.next);
+                        } else if number > known.next_seq {
+                            return ReportAck::Next(known.next_seq);
                         }
                     }
                     _ => return ReportAck::Full,
@@ -151,7 +151,7 @@ impl ObservedState {
                 if !known.connected {
                     Arc::make_mut(known).connected = true;
                 }
-                ReportAck::Next(known.next)
+                ReportAck::Next(known.next_seq)
             }
             _ => ReportAck::Full,
         }
@@ -188,7 +188,7 @@ impl ObservedState {
 
     fn apply_event(&mut self, node: NodeUuid, event: ReportEvent) {
         let Some(known) = self.nodes.get_mut(&node).map(Arc::make_mut) else { return };
-        known.next += 1;
+        known.next_seq += 1;
         match event {
             ReportEvent::Info(info) => known.info = info,
             ReportEvent::Guest(guest) => {

@@ -88,7 +88,7 @@ impl StatusChanges {
                 continue;
             }
             let seen = observe_guest(state, observed, id, end, at);
-            let seen = seen.filter(|seen| state.transition(seen).is_some());
+            let seen = seen.filter(|seen| state.derive_transition(seen).is_some());
             changed.extend(seen);
             if changed.len() == TRANSITIONS_MAX {
                 break;

@@ -138,7 +138,7 @@ impl<T> Column<T> {
 ///
 /// # Errors
 /// `WrongInput` if there are more than `QUERY_FIELDS_MAX` names.
-pub fn fields(resource: Resource, names: &[String]) -> Result<Fields, Fault> {
+pub fn field_definitions(resource: Resource, names: &[String]) -> Result<Fields, Fault> {
     check_count("fields", names.len(), QUERY_FIELDS_MAX)?;
     Ok(match resource {
         Resource::Instance => instance::COLUMNS.defs(names),
@@ -155,7 +155,7 @@ pub fn fields(resource: Resource, names: &[String]) -> Result<Fields, Fault> {
 /// Runs a query on the configuration alone. Live values are missing from the result.
 ///
 /// # Errors
-/// The same as for [`table`].
+/// The same as for [`execute_query`].
 pub fn query_config(
     state: &ClusterState,
     cluster: Option<&ClusterInfo>,
@@ -168,7 +168,7 @@ pub fn query_config(
     let by_node = &InstancesByNode::default();
     let live =
         LiveData { observed, jobs, archived: &[], locks: &[], cluster, instances_by_node: by_node };
-    table(state, live, QueryParams { resource, fields, names, filter: None, from: None })
+    execute_query(state, live, QueryParams { resource, fields, names, filter: None, from: None })
 }
 
 /// Rejects an oversized request before any work is done.
@@ -185,7 +185,7 @@ fn check_count(what: &str, n_requested: usize, n_max: usize) -> Result<(), Fault
 /// # Errors
 /// `UnknownEntity` or `ResourceNotUnique` if a requested name is unknown or ambiguous. `WrongInput`
 /// if the filter cannot be applied, or if the request or a single row exceeds its limits.
-pub fn table(
+pub fn execute_query(
     state: &ClusterState,
     live: LiveData<'_>,
     query: QueryParams<'_>,

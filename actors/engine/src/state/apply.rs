@@ -51,7 +51,7 @@ impl ClusterState {
             }
             Command::Job(job_entry) => self
                 .check_term(job_entry.term)
-                .and_then(|()| self.journal_with_history(job_entry, entry.at, out))
+                .and_then(|()| self.apply_job_entry_with_history(job_entry, entry.at, out))
                 .map(|()| Applied::Done),
             Command::RestartJob { term, job } => self.check_term(*term).map(|()| {
                 // The job may have ended after this entry was proposed, and that is final.
@@ -113,7 +113,7 @@ impl ClusterState {
         Ok(result)
     }
 
-    fn journal_with_history(
+    fn apply_job_entry_with_history(
         &mut self,
         entry: &JobEntry,
         at: Timestamp,

@@ -13,7 +13,7 @@ use gantry_model::ids::{DiskUuid, InstanceUuid, NodeUuid, RunEpoch, Serial};
 use gantry_model::params::PrivateParams;
 use gantry_model::units::{MiB, Timestamp};
 
-use super::{ClusterState, not_known};
+use super::{ClusterState, not_known_fault};
 
 impl ClusterState {
     /// Applies all changes atomically.
@@ -64,19 +64,19 @@ impl ClusterState {
                 self.reserve_addresses(*instance, addresses.iter().copied())
             }
             ConfigDelta::AddressesRelease { instance, addresses } => {
-                self.free_addresses(*instance, addresses.iter().copied());
+                self.release_addresses(*instance, addresses.iter().copied());
                 Ok(())
             }
             ConfigDelta::PortsReserve { instance, ports } => {
                 self.reserve_ports(*instance, ports.iter().copied())
             }
             ConfigDelta::PortsRelease { instance, ports } => {
-                self.free_ports(*instance, ports.iter().copied());
+                self.release_ports(*instance, ports.iter().copied());
                 Ok(())
             }
             ConfigDelta::FilterSet(filter) => self.set_filter(filter),
             ConfigDelta::FilterRemove { filter } => (self.filters.remove(filter).map(drop))
-                .ok_or_else(|| not_known("Filter", &filter.to_string())),
+                .ok_or_else(|| not_known_fault("Filter", &filter.to_string())),
             ConfigDelta::Image(change) => self.change_images(change),
             ConfigDelta::Repository(change) => self.change_repositories(change),
             ConfigDelta::OsPrivate { os, parameters } => self.set_os_private(os, parameters),
@@ -294,14 +294,14 @@ impl ClusterState {
             return refuse(FaultCode::AlreadyExists, text);
         }
         self.check_instance_nodes(instance.primary, instance.secondary)?;
-        self.reserve(instance)?;
+        self.reserve_resources(instance)?;
         self.instance_names.insert(instance.name.clone(), instance.uuid);
         self.instances.insert(instance.uuid, Arc::new(instance.clone()));
         Ok(())
     }
 
     fn check_memory(&self, node: NodeUuid, limit: MiB) -> Result<(), Fault> {
-        if crate::memory::reserved(self, node) <= limit {
+        if crate::memory::reserved_memory(self, node) <= limit {
             return Ok(());
         }
         let text = format!(
@@ -331,7 +331,7 @@ impl ClusterState {
 
     /// Reserves the MAC addresses, ports and IP addresses of an instance. Two concurrent jobs may
     /// have chosen the same one, in which case the second is refused.
-    pub(super) fn reserve(&mut self, instance: &Instance) -> Result<(), Fault> {
+    pub(super) fn reserve_resources(&mut self, instance: &Instance) -> Result<(), Fault> {
         for nic in &instance.nics {
             if self.macs.insert(nic.mac.clone(), instance.uuid).is_some() {
                 let text = format!("MAC address {} already in use in cluster", nic.mac);
@@ -342,12 +342,12 @@ impl ClusterState {
         self.reserve_addresses(instance.uuid, instance.addresses())
     }
 
-    pub(super) fn release(&mut self, instance: &Instance) {
+    pub(super) fn release_resources(&mut self, instance: &Instance) {
         for nic in &instance.nics {
             self.macs.remove(&nic.mac);
         }
-        self.free_ports(instance.uuid, instance.ports());
-        self.free_addresses(instance.uuid, instance.addresses());
+        self.release_ports(instance.uuid, instance.ports());
+        self.release_addresses(instance.uuid, instance.addresses());
     }
 
     /// Removes an instance. It need not exist, because this is also how an addition is rolled back.
@@ -355,7 +355,7 @@ impl ClusterState {
         if let Some(instance) = self.instances.remove(&uuid) {
             self.instance_names.remove(&instance.name);
             self.guests.remove(&uuid);
-            self.release(&instance);
+            self.release_resources(&instance);
         }
         Ok(())
     }
@@ -439,10 +439,10 @@ impl ClusterState {
             InstanceChange::Hardware(hardware) => {
                 let Some(current) = lookup(self) else { return Ok(()) };
                 self.check_instance_nodes(current.primary, hardware.secondary)?;
-                self.release(&current);
+                self.release_resources(&current);
                 let nics = hardware.nics.clone();
                 let disks = hardware.disks.clone();
-                self.reserve(&Instance { nics, disks, ..Instance::clone(&current) })
+                self.reserve_resources(&Instance { nics, disks, ..Instance::clone(&current) })
             }
             InstanceChange::Rename { name, .. } => {
                 let Some(current) = lookup(self).filter(|instance| instance.name != *name) else {

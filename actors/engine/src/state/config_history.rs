@@ -68,7 +68,7 @@ impl ClusterState {
         for (id, _) in &change.instances {
             if let Some(current) = self.instances.get(id).cloned() {
                 self.instance_names.remove(&current.name);
-                self.release(&current);
+                self.release_resources(&current);
             }
         }
         restore(&mut self.nodes, &change.nodes);
@@ -79,7 +79,7 @@ impl ClusterState {
         for instance in change.instances.iter().filter_map(|(_, old)| old.as_ref()) {
             self.instance_names.insert(instance.name.clone(), instance.uuid);
             // Ignore a conflict: an instance that is being created may have reserved the address.
-            let _taken = self.reserve(instance);
+            let _taken = self.reserve_resources(instance);
         }
     }
 }

@@ -54,7 +54,7 @@ impl ClusterState {
     pub(super) fn attach_disk(&mut self, disk: DiskUuid) -> Result<(), Fault> {
         match self.detached.remove(&disk) {
             Some(found) => {
-                self.free_ports(found.disk.instance, found.disk.location.ports());
+                self.release_ports(found.disk.instance, found.disk.location.ports());
                 Ok(())
             }
             None => refuse(FaultCode::WrongState, format!("disk {disk} is no longer detached")),

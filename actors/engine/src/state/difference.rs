@@ -17,10 +17,10 @@ use super::config_history::OldValues;
 use super::{ChangeRecord, ClusterState};
 
 /// Fields that jobs use internally. The history leaves them out.
-const BOOKKEEPING: [&str; 3] = ["run_epoch", "open_migration", "unstopped"];
+const BOOKKEEPING_FIELDS: [&str; 3] = ["run_epoch", "open_migration", "unstopped"];
 
 /// Fields that only indicate that something has changed.
-const COUNTERS: [&str; 2] = ["serial", "mtime"];
+const COUNTER_FIELDS: [&str; 2] = ["serial", "mtime"];
 
 impl ClusterState {
     /// Lists the configuration differences between this state and `later`, object by object.
@@ -50,7 +50,10 @@ impl ClusterState {
     ///
     /// # Errors
     /// The same as for [`ClusterState::differences`].
-    pub fn describe(&self, change: &ChangeRecord) -> Result<Vec<PlannedChange>, serde_json::Error> {
+    pub fn describe_change(
+        &self,
+        change: &ChangeRecord,
+    ) -> Result<Vec<PlannedChange>, serde_json::Error> {
         let mut changes = Vec::new();
 
         if let (Some(old), Some(new)) = (change.master, self.master) {
@@ -70,11 +73,11 @@ impl ClusterState {
         compare_replaced(&change.networks, &self.networks, network_object, &mut changes)?;
         compare_replaced(&change.nodes, &self.nodes, node_object, &mut changes)?;
         compare_replaced(&change.instances, &self.instances, instance_object, &mut changes)?;
-        changes.retain(|change| !BOOKKEEPING.contains(&change.field.as_str()));
+        changes.retain(|change| !BOOKKEEPING_FIELDS.contains(&change.field.as_str()));
         changes.iter_mut().for_each(redact);
         let mut details = Vec::new();
         for change in changes {
-            split(change, &mut details);
+            split_into_details(change, &mut details);
         }
         for change in &mut details {
             self.replace_ids_with_names(&mut change.before);
@@ -112,7 +115,7 @@ fn instance_object(instance: &Instance) -> ChangedObject {
 }
 
 /// Splits a change into one change per differing nested value, such as `beparams.maxmem`.
-fn split(change: PlannedChange, details: &mut Vec<PlannedChange>) {
+fn split_into_details(change: PlannedChange, details: &mut Vec<PlannedChange>) {
     let keys: BTreeSet<String> = match (&change.before, &change.after) {
         _ if change.before == change.after => BTreeSet::new(),
         (Value::Object(old), Value::Object(new)) => old.keys().chain(new.keys()).cloned().collect(),
@@ -131,7 +134,7 @@ fn split(change: PlannedChange, details: &mut Vec<PlannedChange>) {
         if before != after {
             let object = change.object.clone();
             let field = format!("{}.{key}", change.field);
-            split(PlannedChange { object, field, before, after }, details);
+            split_into_details(PlannedChange { object, field, before, after }, details);
         }
     }
     if keys.is_empty() {
@@ -230,7 +233,7 @@ fn compare<T: Serialize>(
                 };
                 let before = value(&old_fields);
                 let after = value(&new_fields);
-                if before != after && !COUNTERS.contains(&field.as_str()) {
+                if before != after && !COUNTER_FIELDS.contains(&field.as_str()) {
                     let object = name(new.as_ref());
                     let field = field.clone();
                     changes.push(PlannedChange { object, field, before, after });

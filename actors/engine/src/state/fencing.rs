@@ -193,7 +193,7 @@ impl PollResult<'_> {
     /// Builds a job that refills the candidate pool if losing the node leaves it too small. No job
     /// depends on it, because it locks all nodes and has to transfer the Raft log.
     fn refill_pool_job(&self, node: &Node) -> Option<NewJob> {
-        let rest = self.state.pool_without(&BTreeSet::from([node.uuid]));
+        let rest = self.state.pool_status_without(&BTreeSet::from([node.uuid]));
         if !node.master_candidate || rest.current >= rest.desired {
             return None;
         }

@@ -113,9 +113,9 @@ impl ClusterState {
         if let Some(node) = input.parse().ok().and_then(|uuid: NodeUuid| self.nodes.get(&uuid)) {
             return Ok(node);
         }
-        let name = NodeName::new(input).map_err(|_| not_known("Node", input))?;
+        let name = NodeName::new(input).map_err(|_| not_known_fault("Node", input))?;
         let uuid = expand_name("Node", &self.node_names, &name, NodeName::as_str)?;
-        self.nodes.get(uuid).ok_or_else(|| not_known("Node", input))
+        self.nodes.get(uuid).ok_or_else(|| not_known_fault("Node", input))
     }
 
     /// Finds an instance by UUID, name or abbreviated name.
@@ -127,9 +127,9 @@ impl ClusterState {
         if let Some(instance) = input.parse().ok().and_then(by_uuid) {
             return Ok(instance);
         }
-        let name = InstanceName::new(input).map_err(|_| not_known("Instance", input))?;
+        let name = InstanceName::new(input).map_err(|_| not_known_fault("Instance", input))?;
         let uuid = expand_name("Instance", &self.instance_names, &name, InstanceName::as_str)?;
-        self.instances.get(uuid).ok_or_else(|| not_known("Instance", input))
+        self.instances.get(uuid).ok_or_else(|| not_known_fault("Instance", input))
     }
 
     /// Finds a node group by UUID or full name.
@@ -140,7 +140,7 @@ impl ClusterState {
         let by_uuid = |uuid: GroupUuid| self.groups.get(&uuid);
         let by_name = || self.groups.values().find(|group| group.name == *input);
         let found = input.as_str().parse().ok().and_then(by_uuid).or_else(by_name);
-        found.ok_or_else(|| not_known("Node group", input.as_str()))
+        found.ok_or_else(|| not_known_fault("Node group", input.as_str()))
     }
 }
 
@@ -161,7 +161,7 @@ fn expand_name<'a, N: Ord + Clone, U: Clone>(
         .filter(|(name, _)| as_str(name)[prefix.len()..].starts_with('.'))
         .collect();
     match candidates.as_slice() {
-        [] => Err(not_known(kind, prefix)),
+        [] => Err(not_known_fault(kind, prefix)),
         [(_, found)] => Ok(found),
         several => {
             let names = several.iter().take(CANDIDATES_MAX).map(|(name, _)| as_str(name));
@@ -175,16 +175,16 @@ fn expand_name<'a, N: Ord + Clone, U: Clone>(
 /// Returns Ganeti's error for a missing object that a job should act on. `kind` starts the message,
 /// so it must be capitalized.
 #[must_use]
-pub fn not_known(kind: &str, name: &str) -> Fault {
+pub fn not_known_fault(kind: &str, name: &str) -> Fault {
     Fault::new(FaultCode::UnknownEntity, format!("{kind} '{name}' not known"))
 }
 
 /// Returns Ganeti's error for a missing object that a query names.
-pub(crate) fn not_found(kind: &str, name: &str) -> Fault {
+pub(crate) fn not_found_fault(kind: &str, name: &str) -> Fault {
     Fault::new(FaultCode::UnknownEntity, format!("{kind} name {name} not found"))
 }
 
 /// Returns the error for a missing object for which Ganeti has no message, such as a lock.
-pub(crate) fn unknown(kind: &str, name: &str) -> Fault {
+pub(crate) fn does_not_exist_fault(kind: &str, name: &str) -> Fault {
     Fault::new(FaultCode::UnknownEntity, format!("{kind} {name} does not exist"))
 }

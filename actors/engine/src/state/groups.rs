@@ -9,7 +9,7 @@ use gantry_model::names::GroupName;
 use gantry_model::units::Timestamp;
 
 use super::config::refuse;
-use super::{ClusterState, unknown};
+use super::{ClusterState, does_not_exist_fault};
 
 impl ClusterState {
     /// The defaults that a group's nodes and instances inherit; `None` before the cluster exists.
@@ -101,7 +101,10 @@ impl ClusterState {
         group: GroupUuid,
         at: Timestamp,
     ) -> Result<(), Fault> {
-        let node = self.nodes.get_mut(&uuid).ok_or_else(|| unknown("node", &uuid.to_string()))?;
+        let node = self
+            .nodes
+            .get_mut(&uuid)
+            .ok_or_else(|| does_not_exist_fault("node", &uuid.to_string()))?;
         let node = Arc::make_mut(node);
         let former = std::mem::replace(&mut node.group, group);
         node.serial = node.serial.next();
@@ -114,7 +117,7 @@ impl ClusterState {
 }
 
 fn unknown_group(uuid: GroupUuid) -> Fault {
-    unknown("node group", &uuid.to_string())
+    does_not_exist_fault("node group", &uuid.to_string())
 }
 
 impl ClusterState {

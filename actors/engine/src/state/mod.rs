@@ -46,8 +46,8 @@ use std::sync::Arc;
 pub use command::{Applied, Command, ENTRY_BYTES_MAX, Entry, InitCluster, JobEntry, JobFact};
 pub use config_history::{ChangeRecord, author_of};
 pub use fencing::{FENCING_SOURCE, Fencing, FencingEffect, MISSED_POLLS_MAX};
-pub use find::not_known;
-pub(crate) use find::{not_found, unknown};
+pub use find::not_known_fault;
+pub(crate) use find::{does_not_exist_fault, not_found_fault};
 use gantry_model::config::backups::Repository;
 use gantry_model::config::job_filters::JobFilter;
 use gantry_model::config::replicas::ReplicaSet;
@@ -83,7 +83,7 @@ pub use submitter::Submitter;
 pub use transitions::TRANSITIONS_MAX;
 pub use trust::SECRETS_MAX;
 pub(crate) use watcher::is_busy;
-pub use watcher::{ATTEMPTS_MAX, WATCHER, Watcher, WatcherEffect};
+pub use watcher::{ATTEMPTS_MAX, WATCHER_SOURCE, Watcher, WatcherEffect};
 
 pub use self::networks::NO_NETWORK;
 

@@ -11,7 +11,7 @@ use gantry_model::names::NetworkName;
 use gantry_model::units::Timestamp;
 
 use super::config::refuse;
-use super::{ClusterState, not_known, unknown};
+use super::{ClusterState, does_not_exist_fault, not_known_fault};
 
 impl ClusterState {
     /// Finds a network by UUID or by name.
@@ -22,7 +22,7 @@ impl ClusterState {
         let by_uuid = |uuid: NetworkUuid| self.networks.get(&uuid);
         let by_name = || self.networks.values().find(|network| network.name == *name);
         let found = name.as_str().parse().ok().and_then(by_uuid).or_else(by_name);
-        found.ok_or_else(|| not_known("Network", name.as_str()))
+        found.ok_or_else(|| not_known_fault("Network", name.as_str()))
     }
 
     /// The addresses of the nodes, and the master IP.
@@ -35,7 +35,10 @@ impl ClusterState {
     }
 
     /// The groups that are connected to a network.
-    pub fn groups_on(&self, network: NetworkUuid) -> impl Iterator<Item = &Arc<NodeGroup>> {
+    pub fn groups_connected_to(
+        &self,
+        network: NetworkUuid,
+    ) -> impl Iterator<Item = &Arc<NodeGroup>> {
         self.groups.values().filter(move |group| group.networks.contains_key(&network))
     }
 
@@ -90,7 +93,7 @@ impl ClusterState {
 
     pub(super) fn remove_network(&mut self, uuid: NetworkUuid) -> Result<(), Fault> {
         let network = self.networks.remove(&uuid).ok_or_else(|| unknown_network(uuid))?;
-        if self.groups_on(uuid).next().is_some() || self.addresses.contains_key(&uuid) {
+        if self.groups_connected_to(uuid).next().is_some() || self.addresses.contains_key(&uuid) {
             return refuse(FaultCode::WrongState, format!("network {} is in use", network.name));
         }
         Ok(())
@@ -117,7 +120,7 @@ impl ClusterState {
         Ok(())
     }
 
-    pub(super) fn free_addresses(
+    pub(super) fn release_addresses(
         &mut self,
         instance: InstanceUuid,
         addresses: impl Iterator<Item = (NetworkUuid, Address)>,
@@ -139,5 +142,5 @@ impl ClusterState {
 pub const NO_NETWORK: NetworkUuid = NetworkUuid(uuid::Uuid::nil());
 
 fn unknown_network(uuid: NetworkUuid) -> Fault {
-    unknown("network", &uuid.to_string())
+    does_not_exist_fault("network", &uuid.to_string())
 }

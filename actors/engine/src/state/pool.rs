@@ -23,7 +23,7 @@ pub struct PoolStatus {
 impl ClusterState {
     /// The status of the pool if the nodes in `except` are left out.
     #[must_use]
-    pub fn pool_without(&self, except: &BTreeSet<NodeUuid>) -> PoolStatus {
+    pub fn pool_status_without(&self, except: &BTreeSet<NodeUuid>) -> PoolStatus {
         let others = || self.nodes.values().filter(|node| !except.contains(&node.uuid));
         let n_eligible = others().filter(|node| node.may_be_candidate()).count();
         let current = others().filter(|node| node.role() == NodeRole::Candidate).count();
@@ -33,14 +33,14 @@ impl ClusterState {
     /// Whether there are fewer candidates than the configured pool size.
     #[must_use]
     pub fn pool_needs_candidate(&self) -> bool {
-        self.pool_without(&BTreeSet::new()).current < self.pool_size()
+        self.pool_status_without(&BTreeSet::new()).current < self.pool_size()
     }
 
     /// The nodes to promote, in name order, so that the pool reaches `size` without the nodes in
     /// `except`. No node is ever demoted.
     #[must_use]
-    pub fn promotions(&self, size: u32, except: &BTreeSet<NodeUuid>) -> Vec<Arc<Node>> {
-        let n_remaining = self.pool_without(except).current;
+    pub fn select_promotions(&self, size: u32, except: &BTreeSet<NodeUuid>) -> Vec<Arc<Node>> {
+        let n_remaining = self.pool_status_without(except).current;
         let by_name = self.node_names.values().filter_map(|node| self.nodes.get(node));
         let is_eligible = |node: &&Arc<Node>| {
             node.may_be_candidate() && !node.master_candidate && !except.contains(&node.uuid)

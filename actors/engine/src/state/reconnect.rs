@@ -14,7 +14,7 @@ use gantry_model::reasons::Reason;
 use gantry_model::units::{Millis, Timestamp};
 
 use super::ClusterState;
-use super::watcher::{PRIORITY, STARTS_MAX, WATCHER, busy_instances};
+use super::watcher::{PRIORITY, STARTS_MAX, WATCHER_SOURCE, busy_instances};
 
 /// The delay after the first job; it doubles up to the maximum. A shorter delay would fill the job
 /// list during a long outage, and DRBD itself reconnects as soon as the network is back.
@@ -50,7 +50,7 @@ impl ReconnectScheduler {
                 Millis(previous.0 * 2).min(RETRY_DELAY_MAX)
             });
             self.0.insert(instance.uuid, (now, delay));
-            let source = WATCHER.into();
+            let source = WATCHER_SOURCE.into();
             let text = "its replicas are not connected".into();
             let reason = vec![Reason { source, text, at_ns: now.0.saturating_mul(1000) }];
             let common = OpCommon { priority: PRIORITY, reason, ..OpCommon::default() };

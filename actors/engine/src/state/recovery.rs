@@ -28,7 +28,7 @@ pub const RECOVERY_ID_GAP: u64 = 1_000_000;
 const JOBS_PER_SECOND: u64 = 16;
 
 /// The start of 2020 in Unix time. Recovery generations count seconds from here.
-const YEAR_2020: u64 = 1_577_836_800;
+const START_OF_2020_UNIX_S: u64 = 1_577_836_800;
 
 /// How long the watcher is paused after a recovery: in effect, until an administrator has checked
 /// where instances run and resumes it. The state may predate the last moves, and an instance must
@@ -39,7 +39,7 @@ const RECOVERY_WATCHER_PAUSE: Millis = Millis(366 * 24 * 3600 * 1000);
 /// [`RECOVERY_ID_GAP`].
 #[must_use]
 pub fn next_generation(former: u64, now: Timestamp) -> u64 {
-    now.seconds().saturating_sub(YEAR_2020).max(former + RECOVERY_ID_GAP)
+    now.seconds().saturating_sub(START_OF_2020_UNIX_S).max(former + RECOVERY_ID_GAP)
 }
 
 impl ClusterState {
@@ -84,7 +84,7 @@ impl ClusterState {
                 job.attempt = JobAttempt(self.generation.max(job.attempt.0 + RECOVERY_ID_GAP));
             }
         }
-        self.free_reserved_addresses();
+        self.release_reserved_addresses();
         self.mark_instances_unstopped();
         for member in self.nodes.clone().values() {
             let is_survivor = member.uuid == node;
@@ -134,11 +134,11 @@ impl ClusterState {
     }
 
     /// Frees the addresses that jobs reserved for new instances: those jobs will not continue.
-    fn free_reserved_addresses(&mut self) {
+    fn release_reserved_addresses(&mut self) {
         for (network, used) in self.addresses.clone() {
             for (address, instance) in used {
                 if !self.instances.contains_key(&instance) {
-                    self.free_addresses(instance, std::iter::once((network, address)));
+                    self.release_addresses(instance, std::iter::once((network, address)));
                 }
             }
         }
@@ -237,7 +237,9 @@ mod tests {
     #[test]
     fn two_recoveries_of_the_same_state_share_no_numbers() {
         const HOUR: u64 = 3600;
-        let at = |hour: u64| Timestamp((YEAR_2020 + 1_000_000 * HOUR + hour * HOUR) * 1_000_000);
+        let at = |hour: u64| {
+            Timestamp((START_OF_2020_UNIX_S + 1_000_000 * HOUR + hour * HOUR) * 1_000_000)
+        };
         let copy = with_two_candidates().state.clone();
         let recovered = recover_at(copy.clone(), at(0));
         let imported = recover_at(copy, at(1));

@@ -9,7 +9,7 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{DiskUuid, NodeUuid};
 use gantry_model::units::Timestamp;
 
-use super::{ClusterState, not_known};
+use super::{ClusterState, not_known_fault};
 
 impl ClusterState {
     /// Whether a primary replica needs the master's permission to write without its peer. Automatic
@@ -82,7 +82,7 @@ impl ClusterState {
     ) -> Result<(), Fault> {
         let mut set = match (update, self.replicas.get(&disk)) {
             (ReplicaUpdate::Import(set), _) | (_, Some(set)) => set.clone(),
-            (_, None) => return Err(not_known("Mirrored disk", &disk.to_string())),
+            (_, None) => return Err(not_known_fault("Mirrored disk", &disk.to_string())),
         };
         let outcome = match update {
             ReplicaUpdate::Observe { node, status, seen_after } => {

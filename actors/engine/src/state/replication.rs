@@ -80,7 +80,11 @@ impl ClusterState {
         Ok(())
     }
 
-    pub(super) fn free_ports(&mut self, instance: InstanceUuid, ports: impl Iterator<Item = u16>) {
+    pub(super) fn release_ports(
+        &mut self,
+        instance: InstanceUuid,
+        ports: impl Iterator<Item = u16>,
+    ) {
         for port in ports {
             if self.network_ports.get(&port) == Some(&instance) {
                 self.network_ports.remove(&port);

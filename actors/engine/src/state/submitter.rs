@@ -6,7 +6,7 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::messages::{TENANT_SOURCE, USER_SOURCE};
 use gantry_model::opcodes::{NewJob, OpRequest};
 
-use super::{ClusterState, FENCING_SOURCE, UNFINISHED_JOBS_MAX, WATCHER};
+use super::{ClusterState, FENCING_SOURCE, UNFINISHED_JOBS_MAX, WATCHER_SOURCE};
 
 /// Extra queue slots for each class of submitter. Tenants, the watcher and fencing, in this order,
 /// each get this many more than the class before. The watcher may submit this many jobs at once.
@@ -35,7 +35,7 @@ impl Submitter {
         match entry(USER_SOURCE).map(|user| user.text.clone()) {
             Some(user) if entry(TENANT_SOURCE).is_some() => Self::Tenant(user),
             None if entry(FENCING_SOURCE).is_some() => Self::Fencing,
-            None if entry(WATCHER).is_some() => Self::Watcher,
+            None if entry(WATCHER_SOURCE).is_some() => Self::Watcher,
             user => Self::Administrator(user.unwrap_or_default()),
         }
     }

@@ -22,7 +22,7 @@ impl ClusterState {
     /// The transition that a report implies; `None` if nothing has changed, or if the report does
     /// not come from the primary node of a known instance.
     #[must_use]
-    pub fn transition(&self, seen: &GuestObservation) -> Option<Transition> {
+    pub fn derive_transition(&self, seen: &GuestObservation) -> Option<Transition> {
         let instance = self.instances.get(&seen.instance)?;
         if instance.primary != seen.node {
             return None;
@@ -58,7 +58,7 @@ impl ClusterState {
         let (_, epoch) = seen.guest?;
         seen.end
             .filter(|_| last.epoch < epoch && last.state.is_some_and(|state| !state.has_ended()))?;
-        let end = self.transition(&GuestObservation { guest: None, ..*seen })?;
+        let end = self.derive_transition(&GuestObservation { guest: None, ..*seen })?;
         Some(Transition { node: last.node, ..end })
     }
 
@@ -75,7 +75,7 @@ impl ClusterState {
         }
         for seen in reports {
             for transition in
-                [self.end_of_previous_run(seen), self.transition(seen)].into_iter().flatten()
+                [self.end_of_previous_run(seen), self.derive_transition(seen)].into_iter().flatten()
             {
                 let former = self.guests.get(&seen.instance).map(Arc::as_ref);
                 let past = GuestHistory::appended(former, transition);

@@ -21,7 +21,7 @@ use gantry_model::units::{Millis, Timestamp};
 use super::ClusterState;
 
 /// The source in the reason trail of the watcher's jobs, as in Ganeti.
-pub const WATCHER: &str = "gnt:watcher";
+pub const WATCHER_SOURCE: &str = "gnt:watcher";
 
 /// The priority of the watcher's jobs. It is high, so that they do not queue behind a job that
 /// waits for a whole node group.
@@ -115,7 +115,7 @@ impl ClusterState {
     }
 
     /// Describes, for the operator, the watcher's attempts to restart an instance that is down.
-    pub(crate) fn restart_attempts(&self, instance: &Instance) -> Option<String> {
+    pub(crate) fn describe_restart_attempts(&self, instance: &Instance) -> Option<String> {
         let ends = restart_times(self).remove(&instance.name)?;
         match recent_attempts(&ends, self.died_at(instance.uuid)?).len() {
             0 => None,
@@ -152,7 +152,7 @@ pub(super) fn busy_instances(state: &ClusterState) -> BTreeSet<InstanceName> {
 fn restart_times(state: &ClusterState) -> BTreeMap<InstanceName, Vec<Timestamp>> {
     let mut ends: BTreeMap<InstanceName, Vec<Timestamp>> = BTreeMap::new();
     for job in state.jobs.values() {
-        if let (Some(end), Some(name)) = (job.end, started_by_watcher(job)) {
+        if let (Some(end), Some(name)) = (job.end, instance_started_by_watcher(job)) {
             ends.entry(name.clone()).or_default().push(end);
         } else if let Some(OpCode::InstanceStartup(op)) = job.ops.first().map(|op| &op.input.op)
             && job.status() == JobStatus::Success
@@ -165,10 +165,15 @@ fn restart_times(state: &ClusterState) -> BTreeMap<InstanceName, Vec<Timestamp>>
     ends
 }
 
-fn started_by_watcher(job: &JobRecord) -> Option<&InstanceName> {
+fn instance_started_by_watcher(job: &JobRecord) -> Option<&InstanceName> {
     let first = &job.ops.first()?.input;
     let OpCode::InstanceStartup(op) = &first.op else { return None };
-    first.common.reason.iter().any(|reason| reason.source == WATCHER).then_some(&op.instance_name)
+    first
+        .common
+        .reason
+        .iter()
+        .any(|reason| reason.source == WATCHER_SOURCE)
+        .then_some(&op.instance_name)
 }
 
 /// The most recent restarts in `ends` after which the instance did not stay up for
@@ -193,7 +198,7 @@ fn may_start(attempts: &[Timestamp], now: Timestamp) -> bool {
 fn startup_job(state: &ClusterState, instance: &Instance, now: Timestamp) -> NewJob {
     let node = state.name_of_node(instance.primary);
     let reason = Reason {
-        source: WATCHER.to_owned(),
+        source: WATCHER_SOURCE.to_owned(),
         text: format!("should be running on {node}, but is not"),
         at_ns: now.0.saturating_mul(1000),
     };

@@ -69,7 +69,7 @@ impl<'a> HistoryWalker<'a> {
                 signal: transition.signal,
             },
             HistoryEvent::Change(change) => {
-                let changes = self.state.describe(change).map_err(|error| {
+                let changes = self.state.describe_change(change).map_err(|error| {
                     Fault::from_error(FaultCode::InternalError, "compare the configuration", &error)
                 })?;
                 self.state.undo(change);

@@ -206,7 +206,7 @@ impl ClusterActor {
                 reply.send(Ok(granted));
             }
         }
-        for job in self.scheduler.next(&state, running_max) {
+        for job in self.scheduler.start_ready_jobs(&state, running_max) {
             self.start_job(job, ctx);
         }
     }

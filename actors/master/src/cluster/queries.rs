@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gantry_engine::query::{
-    InstancesByNode, LiveData, NAMED_ROWS_MAX, ObservedState, QueryParams, fields, search_tags,
-    table,
+    InstancesByNode, LiveData, NAMED_ROWS_MAX, ObservedState, QueryParams, execute_query,
+    field_definitions, search_tags,
 };
 use gantry_engine::state::ClusterState;
 use gantry_model::config::Node;
@@ -180,7 +180,10 @@ impl TableInputs {
             instances_by_node: &InstancesByNode::default(),
         };
         let state = self.past.as_ref().unwrap_or(&self.state);
-        Ok(Table { caveat: self.caveat.clone(), ..table(state, live, table_query(message))? })
+        Ok(Table {
+            caveat: self.caveat.clone(),
+            ..execute_query(state, live, table_query(message))?
+        })
     }
 }
 
@@ -202,7 +205,7 @@ impl Handler<QueryFields> for ClusterActor {
         reply: Reply<Result<Fields, Fault>>,
         _ctx: &mut Context<Self>,
     ) {
-        reply.send(fields(message.resource, &message.fields));
+        reply.send(field_definitions(message.resource, &message.fields));
     }
 }
 

@@ -108,7 +108,7 @@ impl LogicalUnit for ClusterSetParams {
         if let Some(size) = self.candidate_pool_size {
             promoted = Promotions::fill_pool_to(state, size, &BTreeSet::new());
             lines.extend(promoted.log_line());
-            let current = state.pool_without(&BTreeSet::new()).current;
+            let current = state.pool_status_without(&BTreeSet::new()).current;
             if promoted.is_empty() && current > size as usize {
                 lines.push(format!(
                     " - INFO: Note: more nodes are candidates ({current}) than desired ({size})"

@@ -13,7 +13,7 @@ mod sizes;
 use std::collections::{BTreeMap, BTreeSet};
 
 use gantry_engine::jobs::LockStage;
-use gantry_engine::state::{ClusterState, not_known};
+use gantry_engine::state::{ClusterState, not_known_fault};
 use gantry_model::config::os::OsScript;
 use gantry_model::config::{
     AdminState, Cluster, Defaults, Disk, DiskLocation, DiskTemplate, GuestSpec, Instance, Node,
@@ -415,7 +415,8 @@ fn build_plan(op: &InstanceCreate, state: &ClusterState, facts: &Facts) -> Resul
     spec.epoch = helper.map_or(spec.epoch, os::HelperGuest::next_epoch);
     check_hypervisor(node, &spec, facts)?;
     let spare = (op.start && may_start).then(|| guest::check_memory(state, facts, node, &spec));
-    let limit = |spare: MiB| MiB(gantry_engine::memory::reserved(state, node.uuid).0 + spare.0);
+    let limit =
+        |spare: MiB| MiB(gantry_engine::memory::reserved_memory(state, node.uuid).0 + spare.0);
     // Other jobs can take the memory while the node lock is shared, or is released for a resync or
     // a script.
     let is_unlocked =
@@ -465,7 +466,7 @@ fn find_node<'a>(
     let Some(name) = &op.pnode else {
         return Err(Fault::new(FaultCode::InternalError, "no node has been chosen"));
     };
-    state.node_by_name(name).ok_or_else(|| not_known("Node", name.as_str()))
+    state.node_by_name(name).ok_or_else(|| not_known_fault("Node", name.as_str()))
 }
 
 fn check_node(node: &Node) -> Result<(), Fault> {

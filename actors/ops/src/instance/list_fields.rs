@@ -13,6 +13,9 @@ impl ReadOnlyOpcode for QueryFields {
     fn compute(&self, _state: &ClusterState, _facts: &Facts) -> Result<Self::Output, Fault> {
         let unknown = || wrong_input(format!("what: there is no table {:?}", self.what));
         let resource = Resource::from_word(&self.what).ok_or_else(unknown)?;
-        Ok(gantry_model::compat::fields(&gantry_engine::query::fields(resource, &self.fields)?))
+        Ok(gantry_model::compat::fields(&gantry_engine::query::field_definitions(
+            resource,
+            &self.fields,
+        )?))
     }
 }

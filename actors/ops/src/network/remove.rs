@@ -20,7 +20,7 @@ impl LogicalUnit for NetworkRemove {
 
     fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<Network, Fault> {
         let network = state.find_network(&self.network_name)?;
-        match format_names(state.groups_on(network.uuid).map(|group| &group.name)) {
+        match format_names(state.groups_connected_to(network.uuid).map(|group| &group.name)) {
             Some(groups) => Err(wrong_state(format!(
                 "Network still connected to node groups {groups}; run `gnt-network disconnect {}`",
                 network.name

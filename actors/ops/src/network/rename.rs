@@ -25,7 +25,7 @@ impl LogicalUnit for NetworkRename {
 
     /// The hook runs on the master and on the nodes of all connected groups.
     fn hook(&self, state: &ClusterState, _plan: Option<&Network>) -> Option<Hook> {
-        let groups = state.groups_on(state.find_network(&self.network_name).ok()?.uuid);
+        let groups = state.groups_connected_to(state.find_network(&self.network_name).ok()?.uuid);
         let nodes = groups.flat_map(|group| state.nodes_in(group.uuid)).map(|node| node.uuid);
         let nodes = state.master.into_iter().chain(nodes).collect();
         Some(Hook::on_nodes("network-rename", HookObject::Network, nodes))

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::query::nice_key;
-use gantry_engine::state::{ClusterState, not_known};
+use gantry_engine::state::{ClusterState, not_known_fault};
 use gantry_model::config::Node;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
@@ -23,7 +23,7 @@ impl<'a> QueriedNodes<'a> {
     /// Selects the named nodes, or all nodes if `names` is empty. Offline nodes are skipped.
     pub(crate) fn select(names: &[NodeName], state: &'a ClusterState) -> Result<Self, Fault> {
         let find_node = |name: &NodeName| {
-            state.node_by_name(name).ok_or_else(|| not_known("Node", name.as_str()))
+            state.node_by_name(name).ok_or_else(|| not_known_fault("Node", name.as_str()))
         };
         let mut nodes: Vec<&Arc<Node>> = if names.is_empty() {
             state.nodes.values().collect()
@@ -100,7 +100,7 @@ pub(crate) fn find_online<'a>(
     state: &'a ClusterState,
     name: &NodeName,
 ) -> Result<&'a Arc<Node>, Fault> {
-    let node = state.node_by_name(name).ok_or_else(|| not_known("Node", name.as_str()))?;
+    let node = state.node_by_name(name).ok_or_else(|| not_known_fault("Node", name.as_str()))?;
     if node.offline {
         Err(Fault::new(FaultCode::WrongState, format!("node {name} is offline")))
     } else {

@@ -17,7 +17,7 @@ mod volumes;
 
 pub(crate) use add::check_addresses;
 pub use add::{check_join_options, check_readd};
-use gantry_engine::state::{ClusterState, not_known};
+use gantry_engine::state::{ClusterState, not_known_fault};
 use gantry_model::config::Node;
 use gantry_model::errors::Fault;
 use gantry_model::names::NodeName;
@@ -25,5 +25,8 @@ pub(crate) use promotions::Promotions;
 
 /// Looks up a node by name. Fails with `UnknownEntity` if there is none.
 pub(super) fn find<'a>(state: &'a ClusterState, name: &NodeName) -> Result<&'a Node, Fault> {
-    state.node_by_name(name).map(AsRef::as_ref).ok_or_else(|| not_known("Node", name.as_str()))
+    state
+        .node_by_name(name)
+        .map(AsRef::as_ref)
+        .ok_or_else(|| not_known_fault("Node", name.as_str()))
 }

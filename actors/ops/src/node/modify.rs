@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use gantry_engine::jobs::LockStage;
-use gantry_engine::state::{ClusterState, not_known};
+use gantry_engine::state::{ClusterState, not_known_fault};
 use gantry_model::config::{
     JoinOptionsError, Node, NodeChange, NodeOverrides, NodeRole, ResourceStates,
     change_own_parameters, check_states,
@@ -248,7 +248,7 @@ fn requested_change(case: &ChangeRequest<'_>, role: NodeRole) -> Result<NodeChan
 
 fn find<'a>(op: &NodeSetParams, state: &'a ClusterState) -> Result<&'a Node, Fault> {
     let node = state.node_by_name(&op.node_name);
-    node.map(AsRef::as_ref).ok_or_else(|| not_known("Node", op.node_name.as_str()))
+    node.map(AsRef::as_ref).ok_or_else(|| not_known_fault("Node", op.node_name.as_str()))
 }
 
 /// Returns Ganeti's result: the flags and addresses that were set, and the role flags that changed.

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::query::nice_key;
-use gantry_engine::state::{ClusterState, not_known};
+use gantry_engine::state::{ClusterState, not_known_fault};
 use gantry_model::config::{Node, NodeChange, NodeRole};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
@@ -164,7 +164,8 @@ fn find_named_nodes<'a>(op: &OobCommand, state: &'a ClusterState) -> Result<Vec<
     let mut seen = BTreeSet::new();
     let mut nodes = Vec::new();
     for name in &op.node_names {
-        let node = state.node_by_name(name).ok_or_else(|| not_known("Node", name.as_str()))?;
+        let node =
+            state.node_by_name(name).ok_or_else(|| not_known_fault("Node", name.as_str()))?;
         if seen.insert(node.uuid) {
             nodes.push(node.as_ref());
         }

@@ -29,7 +29,7 @@ impl Promotions {
         size: u32,
         except: &BTreeSet<NodeUuid>,
     ) -> Self {
-        let promoted = state.promotions(size, except);
+        let promoted = state.select_promotions(size, except);
         Self(promoted.iter().map(|node| (node.uuid, node.name.clone())).collect())
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use gantry_engine::jobs::LockStage;
-use gantry_engine::state::{ClusterState, not_known};
+use gantry_engine::state::{ClusterState, not_known_fault};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{DiskUuid, NodeUuid};
@@ -39,7 +39,7 @@ impl LogicalUnit for NodeRemove {
     fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<Plan, Fault> {
         let name = &self.node_name;
         let Some(node) = state.node_by_name(name) else {
-            return Err(not_known("Node", name.as_str()));
+            return Err(not_known_fault("Node", name.as_str()));
         };
         let refuse = |text: String| Err(Fault::new(FaultCode::WrongInput, text));
         if state.master == Some(node.uuid) {

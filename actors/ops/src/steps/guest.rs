@@ -8,7 +8,7 @@ use std::iter;
 use std::sync::Arc;
 
 use gantry_engine::jobs::LockStage;
-use gantry_engine::state::{ClusterState, not_known};
+use gantry_engine::state::{ClusterState, not_known_fault};
 use gantry_model::config::{
     AdminState, Cluster, Defaults, Disk, GuestSpec, Instance, Node, Volume,
 };
@@ -66,7 +66,7 @@ pub(crate) fn find<'a>(
     state: &'a ClusterState,
     name: &InstanceName,
 ) -> Result<&'a Arc<Instance>, Fault> {
-    state.instance_by_name(name).ok_or_else(|| not_known("Instance", name.as_str()))
+    state.instance_by_name(name).ok_or_else(|| not_known_fault("Instance", name.as_str()))
 }
 
 /// Returns the instance's primary node, even if it is offline.

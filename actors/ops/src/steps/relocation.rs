@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::memory;
-use gantry_engine::state::{ClusterState, not_known};
+use gantry_engine::state::{ClusterState, not_known_fault};
 use gantry_model::config::disks::Fencing;
 use gantry_model::config::replicas::Handover;
 use gantry_model::config::{AdminState, DiskTemplate, GuestSpec, Instance, Node};
@@ -88,7 +88,8 @@ fn find_target<'a>(
 ) -> Result<&'a Arc<Node>, Fault> {
     let refuse = |code, text: String| Err(Fault::new(code, text));
     let template = instance.disk_template;
-    let find = |name| state.node_by_name(name).ok_or_else(|| not_known("Node", name.as_str()));
+    let find =
+        |name| state.node_by_name(name).ok_or_else(|| not_known_fault("Node", name.as_str()));
     let requested = requested.map(find).transpose()?;
     if template.is_mirrored() {
         let secondary = instance.secondary.and_then(|node| state.nodes.get(&node));

@@ -5,7 +5,7 @@ mod list;
 mod set;
 
 use gantry_engine::jobs::LockStage;
-use gantry_engine::state::{ClusterState, not_known};
+use gantry_engine::state::{ClusterState, not_known_fault};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::jobs::locks::{LockMode, LockName};
@@ -52,7 +52,7 @@ fn resolve(object: &TagObject, state: &ClusterState) -> Result<TagOwner, Fault> 
         TagObject::Cluster => guest::cluster(state).map(|_| TagOwner::Cluster),
         TagObject::Node(name) => {
             let found = state.node_by_name(name).map(|node| TagOwner::Node(node.uuid));
-            found.ok_or_else(|| not_known("Node", name.as_str()))
+            found.ok_or_else(|| not_known_fault("Node", name.as_str()))
         }
         TagObject::Nodegroup(name) => {
             state.find_group(name).map(|group| TagOwner::Nodegroup(group.uuid))
@@ -63,7 +63,7 @@ fn resolve(object: &TagObject, state: &ClusterState) -> Result<TagOwner, Fault> 
         TagObject::Instance(name) => {
             let found = state.instance_by_name(name);
             let found = found.map(|instance| TagOwner::Instance(instance.uuid));
-            found.ok_or_else(|| not_known("Instance", name.as_str()))
+            found.ok_or_else(|| not_known_fault("Instance", name.as_str()))
         }
     }
 }

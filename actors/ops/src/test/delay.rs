@@ -1,7 +1,7 @@
 //! OP_TEST_DELAY: waits on the master and on nodes, for testing.
 
 use gantry_engine::jobs::LockStage;
-use gantry_engine::state::{ClusterState, not_known};
+use gantry_engine::state::{ClusterState, not_known_fault};
 use gantry_model::config::Node;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
@@ -129,7 +129,7 @@ fn find_nodes(op: &TestDelay, state: &ClusterState) -> Result<Vec<NodeUuid>, Fau
         .iter()
         .map(|name| {
             let node = state.node_by_name(name);
-            node.map(|node| node.uuid).ok_or_else(|| not_known("Node", name.as_str()))
+            node.map(|node| node.uuid).ok_or_else(|| not_known_fault("Node", name.as_str()))
         })
         .collect()
 }

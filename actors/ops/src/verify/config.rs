@@ -46,10 +46,10 @@ pub fn check_config(
 ) -> Result<VerifyReportPart, Fault> {
     let cluster = guest::cluster(state)?;
     let mut findings = Findings::default();
-    let pool = state.pool_without(&BTreeSet::new());
+    let pool = state.pool_status_without(&BTreeSet::new());
     if pool.current < pool.desired {
         let text = format!("not enough master candidates: {} of {}", pool.current, pool.desired);
-        let next = state.promotions(cluster.candidate_pool_size, &BTreeSet::new());
+        let next = state.select_promotions(cluster.candidate_pool_size, &BTreeSet::new());
         let next = next.first().map_or("NODE", |node| node.name.as_str());
         let fix = format!("run `gnt-node modify --master-candidate yes {next}`");
         findings.error(Code::ClusterCfg, "", text, fix);

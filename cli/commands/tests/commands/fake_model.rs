@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use gantry_engine::query::{InstancesByNode, LiveData, ObservedState, QueryParams, table};
+use gantry_engine::query::{InstancesByNode, LiveData, ObservedState, QueryParams, execute_query};
 use gantry_engine::state::ClusterState;
 use gantry_model::config::job_filters::JobFilter;
 use gantry_model::config::{Network, NicParams};
@@ -56,5 +56,5 @@ pub(crate) fn query_engine_table(request: &QueryTable) -> Result<Table, Fault> {
         cluster: None,
         instances_by_node: &instances_by_node,
     };
-    table(&state(), live, query)
+    execute_query(&state(), live, query)
 }

@@ -48,7 +48,7 @@ fn a_job_that_waits_for_locks_stops_waiting() {
 fn a_canceled_job_shows_as_canceling() {
     let mut driver = Driver::new(vec![OpScript::new([]), OpScript::new([create(0)])]);
     driver.run_until(|effect| matches!(effect, JobEffect::Acquire { .. }));
-    driver.effects_of(JobEvent::Cancel);
+    driver.step_machine(JobEvent::Cancel);
     let machine = driver.machine.as_ref().expect("placed");
     assert_eq!(machine.live_status(), JobStatus::Canceling);
 }

@@ -94,7 +94,7 @@ impl Driver {
             attempt: JobAttempt(0),
             term: MasterTerm(0),
         };
-        driver.place();
+        driver.start_machine();
         driver
     }
 
@@ -141,14 +141,14 @@ impl Driver {
     }
 
     /// Feeds an event and returns the effects without executing them.
-    pub(super) fn effects_of(&mut self, event: JobEvent) -> Vec<JobEffect> {
+    pub(super) fn step_machine(&mut self, event: JobEvent) -> Vec<JobEffect> {
         let machine = self.machine.as_mut().expect("a placed job");
         machine.step(event, self.log.now)
     }
 
     /// Feeds an event and queues the effects.
     pub(super) fn feed(&mut self, event: JobEvent) {
-        let effects = self.effects_of(event);
+        let effects = self.step_machine(event);
         self.queue.extend(effects);
         let status = self.machine.as_ref().expect("a placed job").live_status();
         if self.statuses.last() != Some(&status) {
@@ -159,7 +159,7 @@ impl Driver {
     /// The leader crashes and another one takes over.
     pub(super) fn crash(&mut self) {
         self.log.take_over();
-        self.place();
+        self.start_machine();
     }
 
     /// Cancels the job, if that is still possible.
@@ -244,7 +244,7 @@ impl Driver {
     }
 
     /// Creates the machine from the log and restores its locks, as the job actor does.
-    fn place(&mut self) {
+    fn start_machine(&mut self) {
         self.queue.clear();
         self.machine = None;
         self.term = self.log.term();
@@ -261,7 +261,7 @@ impl Driver {
         self.attempt = record.attempt;
         let held = self.log.state.locks.get(&self.job).cloned().unwrap_or_default();
         let machine = JobMachine::new(&record, held.as_ref().clone());
-        self.machine = Some(if self.n_abandoned > 0 { machine.confirmed() } else { machine });
+        self.machine = Some(if self.n_abandoned > 0 { machine.into_confirmed() } else { machine });
         self.feed(JobEvent::Start);
     }
 
@@ -303,7 +303,7 @@ impl Driver {
                 let check_error = self.script[op_idx as usize].check_error.clone();
                 Some(JobEvent::Checked(check_error.map_or_else(|| Ok(plan()), Err)))
             }
-            JobEffect::Decide { op_idx } => Some(JobEvent::Next(Ok(self.next(op_idx)))),
+            JobEffect::Decide { op_idx } => Some(JobEvent::Next(Ok(self.choose_next_step(op_idx)))),
             JobEffect::Replay { op_idx } => Some(JobEvent::Replayed(self.replay(op_idx))),
             JobEffect::Commit(facts) => Some(JobEvent::Committed(self.commit(facts))),
             JobEffect::Call { step, call, .. } => {
@@ -346,7 +346,7 @@ impl Driver {
             JobEffect::Abandon(_) => {
                 self.n_abandoned += 1;
                 self.log.apply(Command::RestartJob { term: self.log.term(), job: self.job });
-                self.place();
+                self.start_machine();
                 None
             }
         }
@@ -370,7 +370,7 @@ impl Driver {
         }
     }
 
-    fn next(&self, op_idx: u32) -> NextStep {
+    fn choose_next_step(&self, op_idx: u32) -> NextStep {
         let script = &self.script[op_idx as usize];
         let n_done = self.machine.as_ref().expect("a placed job").steps().len();
         match script.steps.get(n_done) {

@@ -24,13 +24,13 @@ fn bgl_only() -> Vec<(LockName, LockMode)> {
     vec![(LockName::bgl(), LockMode::Shared)]
 }
 
-fn keeping(step: Step, keeps: Vec<(LockName, LockMode)>) -> Step {
+fn with_kept_locks(step: Step, keeps: Vec<(LockName, LockMode)>) -> Step {
     Step { keeps: Some(keeps), ..step }
 }
 
 /// Steps that create one disk under the node lock and another after releasing it.
 fn early_release_steps() -> Vec<Step> {
-    vec![create(0), keeping(create(1), bgl_only()), write(1)]
+    vec![create(0), with_kept_locks(create(1), bgl_only()), write(1)]
 }
 
 /// Makes another job request the node lock, and returns whether it is granted immediately.
@@ -73,7 +73,8 @@ fn another_job_gets_a_lock_once_its_release_is_committed() {
 #[test]
 fn a_step_can_downgrade_a_lock_to_shared() {
     let shared = vec![(LockName::bgl(), LockMode::Shared), (node_lock(), LockMode::Shared)];
-    let mut driver = Driver::with_steps([create(0), keeping(create(1), shared.clone()), write(1)]);
+    let mut driver =
+        Driver::with_steps([create(0), with_kept_locks(create(1), shared.clone()), write(1)]);
     driver.run_until_call();
     assert!(!other_job_acquires(&mut driver, LockMode::Shared));
     driver.feed(JobEvent::CallEnded(CallEnd::Done(Default::default())));
@@ -130,7 +131,7 @@ fn a_step_cannot_keep_what_is_not_held() {
         vec![(LockName::node(node_id(3)), LockMode::Shared)],
         vec![(LockName::bgl(), LockMode::Exclusive)],
     ] {
-        let mut driver = Driver::with_steps([create(0), keeping(create(1), keeps)]);
+        let mut driver = Driver::with_steps([create(0), with_kept_locks(create(1), keeps)]);
         driver.run();
         driver.check_ended();
         let fault = driver.record().ops[0].fault.clone().expect("it failed");
@@ -143,7 +144,8 @@ fn a_step_cannot_keep_what_is_not_held() {
 #[test]
 fn a_rejected_step_releases_no_locks() {
     // Instance 1 has serial 1 after it was added.
-    let mut driver = Driver::with_steps([create(0), add(1), keeping(mark(1, 9), bgl_only())]);
+    let mut driver =
+        Driver::with_steps([create(0), add(1), with_kept_locks(mark(1, 9), bgl_only())]);
     driver.run_until(|effect| {
         matches!(effect, super::super::JobEffect::Call { step, .. }
         if step.direction == Direction::Undo)

@@ -202,7 +202,7 @@ impl ModelState {
             violation: None,
         };
         for job in 0..N_JOBS {
-            state.place(job);
+            state.start_actor(job);
         }
         state
     }
@@ -216,7 +216,7 @@ impl ModelState {
     }
 
     /// Creates a job's actor from the log.
-    fn place(&mut self, job: usize) {
+    fn start_actor(&mut self, job: usize) {
         self.actors[job] = Actor::default();
         let record = self.log.jobs.get(&id(job)).expect("submitted").clone();
         let held = self.log.locks.get(&id(job)).map(|held| held.to_vec()).unwrap_or_default();
@@ -323,7 +323,7 @@ impl ModelState {
             JobEffect::Abandon(_) => {
                 let term = self.log.term;
                 self.apply(Command::RestartJob { term, job: id(job) });
-                self.place(job);
+                self.start_actor(job);
             }
             other => self.record_violation(format!("job {job} wants {other:?}")),
         }
@@ -394,7 +394,7 @@ impl ModelState {
             }
         }
         for job in 0..N_JOBS {
-            self.place(job);
+            self.start_actor(job);
         }
     }
 

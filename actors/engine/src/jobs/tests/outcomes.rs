@@ -62,21 +62,21 @@ fn a_retrying_job_reports_its_wait_reason() {
     let mut driver = Driver::with_steps([create(0)]);
     driver.run_until_call();
     let fault = Fault::new(FaultCode::OutcomeUnknown, "connection lost");
-    let effects = driver.effects_of(JobEvent::CallEnded(CallEnd::Unknown(fault)));
+    let effects = driver.step_machine(JobEvent::CallEnded(CallEnd::Unknown(fault)));
     assert_eq!(
         effects[0],
         JobEffect::SetWaitReason(Some(WaitReason::Retry { error: "connection lost".into() }))
     );
-    driver.effects_of(JobEvent::Elapsed);
+    driver.step_machine(JobEvent::Elapsed);
     let done = JobEvent::CallEnded(CallEnd::Done(Default::default()));
-    assert_eq!(driver.effects_of(done)[0], JobEffect::SetWaitReason(None));
+    assert_eq!(driver.step_machine(done)[0], JobEffect::SetWaitReason(None));
 }
 
 #[test]
 fn a_timer_does_not_end_a_call() {
     let mut driver = Driver::with_steps([create(0)]);
     driver.run_until_call();
-    assert_eq!(driver.effects_of(JobEvent::Elapsed), []);
+    assert_eq!(driver.step_machine(JobEvent::Elapsed), []);
     assert!(driver.machine.as_ref().expect("placed").steps()[0].result.is_none());
 }
 
@@ -85,8 +85,8 @@ fn an_answer_does_not_end_a_wait() {
     let mut driver = Driver::with_steps([wait()]);
     driver.run_until(|effect| matches!(effect, JobEffect::Wait(_)));
     let done = JobEvent::CallEnded(CallEnd::Done(Default::default()));
-    assert_eq!(driver.effects_of(done), []);
-    assert!(!driver.effects_of(JobEvent::Elapsed).is_empty());
+    assert_eq!(driver.step_machine(done), []);
+    assert!(!driver.step_machine(JobEvent::Elapsed).is_empty());
 }
 
 #[test]
@@ -96,7 +96,7 @@ fn a_failed_wait_for_a_raft_member_is_reported_and_the_job_continues() {
         JobEffect::SetWaitReason(Some(WaitReason::Step { name: "give the log to node 2".into() }));
     driver.run_until(|effect| *effect == waits);
     driver.run_until(|effect| matches!(effect, JobEffect::AwaitRaftMember { .. }));
-    assert_eq!(driver.effects_of(JobEvent::Elapsed), [], "it ends with an answer");
+    assert_eq!(driver.step_machine(JobEvent::Elapsed), [], "it ends with an answer");
     let fault = Fault::new(FaultCode::TempInsufficientResources, "it is off");
     driver.feed(JobEvent::CallEnded(CallEnd::Failed(fault)));
     driver.run_until(|effect| *effect == JobEffect::SetWaitReason(None));
@@ -122,7 +122,7 @@ fn unexpected_answers_are_ignored() {
         JobEvent::FactsDeclared(Ok(Vec::new())),
         JobEvent::Replayed(Ok(())),
     ] {
-        assert_eq!(driver.effects_of(late), []);
+        assert_eq!(driver.step_machine(late), []);
     }
     assert_eq!(driver.machine, before);
 }

@@ -242,10 +242,10 @@ fn a_stale_attempt_ignores_all_further_events() {
     let mut driver = Driver::with_steps([create(0)]);
     let commit = |effect: &JobEffect| matches!(effect, JobEffect::Commit(_));
     driver.run_until(commit);
-    let effects = driver.effects_of(JobEvent::Committed(Err(stale_token())));
+    let effects = driver.step_machine(JobEvent::Committed(Err(stale_token())));
     assert_eq!(effects, [JobEffect::Abandon(stale_token())]);
     for late in [JobEvent::Committed(Ok(())), JobEvent::Cancel, JobEvent::Start] {
-        assert_eq!(driver.effects_of(late), []);
+        assert_eq!(driver.step_machine(late), []);
     }
 }
 
@@ -253,14 +253,14 @@ fn a_stale_attempt_ignores_all_further_events() {
 fn a_node_with_a_later_master_term_ends_the_attempt() {
     let mut driver = Driver::with_steps([create(0)]);
     driver.run_until_call();
-    let effects = driver.effects_of(JobEvent::CallEnded(CallEnd::Failed(stale_token())));
+    let effects = driver.step_machine(JobEvent::CallEnded(CallEnd::Failed(stale_token())));
     assert_eq!(effects, [JobEffect::Abandon(stale_token())]);
 
     let mut driver = Driver::with_steps([create(0)]);
     driver.run_until_call();
     driver.crash();
     driver.run_until(|effect| matches!(effect, JobEffect::InstallTerm { .. }));
-    let effects = driver.effects_of(JobEvent::TermInstalled(Err(stale_token())));
+    let effects = driver.step_machine(JobEvent::TermInstalled(Err(stale_token())));
     assert_eq!(effects, [JobEffect::Abandon(stale_token())]);
 }
 
@@ -296,8 +296,8 @@ fn a_job_that_no_longer_exists_releases_its_locks() {
     let mut driver = Driver::with_steps([create(0)]);
     driver.run_until(|effect| matches!(effect, JobEffect::Commit(_)));
     let gone = || Fault::new(FaultCode::UnknownEntity, "job 1 does not exist");
-    driver.effects_of(JobEvent::Committed(Err(gone())));
-    let effects = driver.effects_of(JobEvent::Committed(Err(gone())));
+    driver.step_machine(JobEvent::Committed(Err(gone())));
+    let effects = driver.step_machine(JobEvent::Committed(Err(gone())));
     assert_eq!(effects, [JobEffect::Release, JobEffect::Ended]);
 }
 

@@ -11,7 +11,7 @@ use super::fake_nodes::NetworkFault;
 use super::script::{OpScript, add, await_raft_member, create, wait, write};
 use crate::state::JobFact;
 
-fn diverged(driver: &Driver) -> bool {
+fn has_diverged(driver: &Driver) -> bool {
     driver.record().ops[0].fault.as_ref().is_some_and(|fault| fault.code == FaultCode::LuDiverged)
 }
 
@@ -116,7 +116,7 @@ fn a_rollback_never_consults_the_logical_unit() {
     driver.crash();
     driver.run();
     driver.check_ended();
-    assert!(!diverged(&driver), "the unit was asked");
+    assert!(!has_diverged(&driver), "the unit was asked");
     assert!(driver.nodes.disks.is_empty());
 }
 
@@ -140,7 +140,7 @@ fn a_diverged_replay_rolls_back_the_journaled_steps() {
     driver.crash();
     driver.run();
     driver.check_ended();
-    assert!(diverged(&driver));
+    assert!(has_diverged(&driver));
     assert_eq!(driver.nodes.executed_steps(Direction::Undo), ["1.0.0u"]);
     assert!(driver.log.state.instances.is_empty() && driver.nodes.disks.is_empty());
 }
@@ -160,7 +160,7 @@ fn a_diverged_replay_finishes_the_open_call_before_rolling_back() {
         driver.crash();
         driver.run();
         driver.check_ended();
-        assert!(diverged(&driver), "{faults:?}");
+        assert!(has_diverged(&driver), "{faults:?}");
         let executed: Vec<String> = driver.nodes.executed.iter().map(ToString::to_string).collect();
         assert_eq!(executed, ["1.0.0", "1.0.1", "1.0.0u"], "{faults:?}");
     }
@@ -211,5 +211,5 @@ fn a_late_answer_to_the_master_term_is_ignored() {
     let mut driver = Driver::with_steps([create(0)]);
     driver.run_until_call();
     let fault = Fault::new(FaultCode::NotDelivered, "late");
-    assert_eq!(driver.effects_of(JobEvent::TermInstalled(Err(fault))), []);
+    assert_eq!(driver.step_machine(JobEvent::TermInstalled(Err(fault))), []);
 }

@@ -15,13 +15,13 @@ use super::script::{OpScript, create};
 use crate::state::tests::sample::{Log, began, new_job};
 use crate::state::{Applied, JobFact};
 
-const MANY: usize = 100;
+const MANY_SLOTS: usize = 100;
 
 fn job_with(common: OpCommon) -> NewJob {
     NewJob { ops: vec![OpRequest { op: TestDelay::default().into(), common }] }
 }
 
-fn depending_on(job: u64, states: &[JobStatus]) -> NewJob {
+fn job_depending_on(job: u64, states: &[JobStatus]) -> NewJob {
     let depends = vec![Dependency::on(JobId(job), states.to_vec())];
     job_with(OpCommon { depends, ..OpCommon::default() })
 }
@@ -49,8 +49,12 @@ impl Queue {
         id.0
     }
 
-    fn next(&mut self, running_max: usize) -> Vec<u64> {
-        self.scheduler.next(&self.log.state, running_max).into_iter().map(|id| id.0).collect()
+    fn start_ready_jobs(&mut self, running_max: usize) -> Vec<u64> {
+        self.scheduler
+            .start_ready_jobs(&self.log.state, running_max)
+            .into_iter()
+            .map(|id| id.0)
+            .collect()
     }
 
     fn end(&mut self, job: u64, status: JobStatus) {
@@ -83,7 +87,7 @@ fn jobs_run_by_priority_then_by_age() {
     for priority in [0, 10, -10, 0, -20] {
         queue.submit(with_priority(priority));
     }
-    assert_eq!(queue.next(MANY), [5, 3, 1, 4, 2]);
+    assert_eq!(queue.start_ready_jobs(MANY_SLOTS), [5, 3, 1, 4, 2]);
 }
 
 // covers: Q28
@@ -93,13 +97,13 @@ fn running_jobs_are_limited() {
     for _ in 0..4 {
         queue.submit(new_job(1));
     }
-    assert_eq!(queue.next(2), [1, 2]);
-    assert_eq!(queue.next(2), [0; 0]);
+    assert_eq!(queue.start_ready_jobs(2), [1, 2]);
+    assert_eq!(queue.start_ready_jobs(2), [0; 0]);
     assert_eq!(queue.scheduler.n_running(), 2);
     queue.end(2, JobStatus::Success);
-    assert_eq!(queue.next(2), [3]);
-    assert_eq!(queue.next(1), [0; 0], "a limit that was lowered");
-    assert_eq!(queue.next(3), [4]);
+    assert_eq!(queue.start_ready_jobs(2), [3]);
+    assert_eq!(queue.start_ready_jobs(1), [0; 0], "a limit that was lowered");
+    assert_eq!(queue.start_ready_jobs(3), [4]);
 }
 
 // covers: Q28
@@ -111,11 +115,15 @@ fn the_limit_can_be_raised_while_it_is_reached() {
     after_first.common.depends = vec![Dependency::on(JobId(1), Vec::new())];
     let mut queue = Queue::new();
     let first = queue.submit(new_job(1));
-    assert_eq!(queue.next(1), [first]);
+    assert_eq!(queue.start_ready_jobs(1), [first]);
     queue.submit(NewJob { ops: vec![TestDelay::default().into(), change.clone()] });
     queue.submit(NewJob { ops: vec![after_first] });
     let raises = queue.submit(NewJob { ops: vec![change] });
-    assert_eq!(queue.next(1), [raises], "not one that does something else, too, or has to wait");
+    assert_eq!(
+        queue.start_ready_jobs(1),
+        [raises],
+        "not one that does something else, too, or has to wait"
+    );
 }
 
 #[test]
@@ -123,9 +131,9 @@ fn a_job_is_queued_once() {
     let mut queue = Queue::new();
     let job = queue.submit(new_job(1));
     queue.scheduler.enqueue(JobId(job), 5);
-    assert_eq!(queue.next(MANY), [job]);
+    assert_eq!(queue.start_ready_jobs(MANY_SLOTS), [job]);
     queue.scheduler.enqueue(JobId(job), 0);
-    assert_eq!(queue.next(MANY), [0; 0], "it runs already");
+    assert_eq!(queue.start_ready_jobs(MANY_SLOTS), [0; 0], "it runs already");
 }
 
 #[test]
@@ -133,11 +141,11 @@ fn a_job_that_was_canceled_while_queued_does_not_begin() {
     let mut queue = Queue::new();
     let first = queue.submit(new_job(1));
     let second = queue.submit(new_job(1));
-    queue.next(0);
+    queue.start_ready_jobs(0);
     queue.scheduler.remove(JobId(first));
     let third = queue.submit(new_job(1));
     queue.scheduler.remove(JobId(third));
-    assert_eq!(queue.next(MANY), [second]);
+    assert_eq!(queue.start_ready_jobs(MANY_SLOTS), [second]);
 }
 
 // covers: Q33
@@ -145,12 +153,12 @@ fn a_job_that_was_canceled_while_queued_does_not_begin() {
 fn a_dependency_is_waited_for_without_blocking_others() {
     let mut queue = Queue::new();
     let first = queue.submit(new_job(1));
-    let second = queue.submit(depending_on(first, &[]));
+    let second = queue.submit(job_depending_on(first, &[]));
     let third = queue.submit(new_job(1));
     assert_eq!(queue.readiness(second), Readiness::WaitsFor(JobId(first)));
-    assert_eq!(queue.next(MANY), [first, third]);
+    assert_eq!(queue.start_ready_jobs(MANY_SLOTS), [first, third]);
     queue.end(first, JobStatus::Error);
-    assert_eq!(queue.next(MANY), [second], "no state listed means any");
+    assert_eq!(queue.start_ready_jobs(MANY_SLOTS), [second], "no state listed means any");
 }
 
 // covers: Q33
@@ -167,7 +175,7 @@ fn a_dependency_that_ended_as_listed_lets_the_job_begin() {
     ] {
         let mut queue = Queue::new();
         let first = queue.submit(new_job(1));
-        let second = queue.submit(depending_on(first, &listed));
+        let second = queue.submit(job_depending_on(first, &listed));
         queue.end(first, end);
         let readiness = queue.readiness(second);
         match code {
@@ -181,7 +189,7 @@ fn a_dependency_that_ended_as_listed_lets_the_job_begin() {
                 assert_eq!((fault.code, fault.message), (code, text));
             }
         }
-        assert_eq!(queue.next(MANY), [second], "beginning ends it");
+        assert_eq!(queue.start_ready_jobs(MANY_SLOTS), [second], "beginning ends it");
     }
 }
 
@@ -215,10 +223,10 @@ fn a_relative_dependency_is_resolved_on_submission() {
 #[test]
 fn a_job_cannot_depend_on_itself_or_on_an_unknown_job() {
     let mut queue = Queue::new();
-    let itself = queue.submit(depending_on(1, &[]));
+    let itself = queue.submit(job_depending_on(1, &[]));
     let Readiness::Fails(fault) = queue.readiness(itself) else { panic!("ready") };
     assert_eq!(fault.message, "job 1 depends on itself");
-    let unknown = queue.submit(depending_on(77, &[]));
+    let unknown = queue.submit(job_depending_on(77, &[]));
     let Readiness::Fails(fault) = queue.readiness(unknown) else { panic!("ready") };
     assert_eq!(fault.code, FaultCode::UnknownEntity);
     assert_eq!(fault.message, "job 2 depends on job 77, which does not exist");
@@ -240,7 +248,7 @@ fn a_job_whose_dependency_was_canceled_is_canceled() {
 fn a_dependency_no_longer_matters_to_a_job_that_has_begun() {
     let mut queue = Queue::new();
     let first = queue.submit(new_job(1));
-    let second = queue.submit(depending_on(first, &[]));
+    let second = queue.submit(job_depending_on(first, &[]));
     queue.log.apply_facts(JobId(second), vec![began(0)]);
     assert_eq!(queue.readiness(second), Readiness::Ready);
 }
@@ -255,9 +263,9 @@ fn a_new_leader_resumes_started_jobs_first_and_ignores_the_limit() {
     // If these jobs took all slots, they might wait for locks held by jobs that never get a slot.
     let high_priority: Vec<u64> = (0..3).map(|_| queue.submit(with_priority(-20))).collect();
     queue.take_over();
-    assert_eq!(queue.next(2), begun);
+    assert_eq!(queue.start_ready_jobs(2), begun);
     queue.end(begun[0], JobStatus::Success);
-    assert_eq!(queue.next(3), [high_priority[0]]);
+    assert_eq!(queue.start_ready_jobs(3), [high_priority[0]]);
 }
 
 // covers: Q31
@@ -267,13 +275,13 @@ fn a_queued_job_whose_priority_is_raised_begins_first() {
     let first = queue.submit(with_priority(0));
     let second = queue.submit(with_priority(0));
     let third = queue.submit(with_priority(0));
-    assert_eq!(queue.next(1), [first]);
+    assert_eq!(queue.start_ready_jobs(1), [first]);
     // The scheduler has already examined the third job, but not the fourth.
     let fourth = queue.submit(with_priority(5));
     queue.scheduler.reprioritize(JobId(third), -5);
     queue.scheduler.reprioritize(JobId(fourth), -10);
     queue.scheduler.reprioritize(JobId(first), -20);
-    assert_eq!(queue.next(4), [fourth, third, second]);
+    assert_eq!(queue.start_ready_jobs(4), [fourth, third, second]);
 }
 
 impl Queue {
@@ -298,10 +306,10 @@ fn a_pause_holds_back_the_jobs_above_its_watermark_until_an_earlier_rule_accepts
     let old = queue.submit(new_job(1));
     queue.set_filter(5, r#"[["jobid", [">", "id", "watermark"]]]"#, "PAUSE");
     let new = queue.submit(new_job(1));
-    assert_eq!(queue.next(MANY), [old]);
+    assert_eq!(queue.start_ready_jobs(MANY_SLOTS), [old]);
     assert!(queue.scheduler.hold_reason(JobId(new)).is_some());
     queue.set_filter(1, r#"[["opcode", ["=", "OP_ID", "OP_TEST_DELAY"]]]"#, "ACCEPT");
-    assert_eq!(queue.next(MANY), [new]);
+    assert_eq!(queue.start_ready_jobs(MANY_SLOTS), [new]);
 }
 
 // covers: Q46
@@ -310,9 +318,9 @@ fn a_rejected_job_ends_even_if_no_slot_is_free() {
     let mut queue = Queue::new();
     let running = queue.submit(new_job(1));
     let queued = queue.submit(new_job(1));
-    assert_eq!(queue.next(1), [running]);
+    assert_eq!(queue.start_ready_jobs(1), [running]);
     queue.set_filter(0, "[]", "REJECT");
-    assert_eq!(queue.next(1), [queued]);
+    assert_eq!(queue.start_ready_jobs(1), [queued]);
     let state = &queue.log.state;
     let end = readiness(state, &state.jobs[&JobId(queued)]);
     assert!(matches!(end, Readiness::Fails(fault) if fault.code == FaultCode::Canceled));
@@ -327,8 +335,8 @@ fn a_rate_limit_lets_the_next_job_start_when_one_ends() {
     filtered.set_filter(0, "[]", "RATE_LIMIT 2");
     for (mut queue, job) in [(filtered, new_job(1)), (Queue::new(), limited)] {
         let jobs = [(); 3].map(|()| queue.submit(job.clone()));
-        assert_eq!(queue.next(MANY), jobs[..2]);
+        assert_eq!(queue.start_ready_jobs(MANY_SLOTS), jobs[..2]);
         queue.end(jobs[0], JobStatus::Success);
-        assert_eq!(queue.next(MANY), jobs[2..]);
+        assert_eq!(queue.start_ready_jobs(MANY_SLOTS), jobs[2..]);
     }
 }

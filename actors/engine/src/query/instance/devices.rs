@@ -282,7 +282,7 @@ macro_rules! by_index {
 }
 
 /// The columns for as many disks and NICs as Ganeti has fields for.
-pub(super) const BY_INDEX: &[Column<Instance>] = by_index!(
+pub(super) const INDEXED_COLUMNS: &[Column<Instance>] = by_index!(
     disks
     0 "1st", 1 "2nd", 2 "3rd", 3 "4th",
     4 "5th", 5 "6th", 6 "7th", 7 "8th",

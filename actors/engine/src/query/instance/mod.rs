@@ -22,17 +22,17 @@ use gantry_model::query::{InstanceStatus, TableCursor};
 pub use self::health::disconnected_instances;
 pub use self::status::console_info;
 use super::instances_by_node::InstancesByNode;
-use super::nice_sort::nice_rank;
+use super::nice_sort::unique_nice_key;
 use super::observed::ObservedState;
 use super::page::{Row, Rows, last_key};
 use super::table::{Columns, LiveData, Names};
-use crate::state::{ClusterState, not_found};
+use crate::state::{ClusterState, not_found_fault};
 
 pub(super) const COLUMNS: Columns<Instance> = Columns {
     tables: &[
         status::COLUMNS,
         devices::COLUMNS,
-        devices::BY_INDEX,
+        devices::INDEXED_COLUMNS,
         params::COLUMNS,
         health::COLUMNS,
     ],
@@ -118,14 +118,16 @@ pub(super) fn rows<'a>(
 ) -> Rows<'a, Instance> {
     if names.is_empty() {
         let instances = state.instances.values().map(Arc::as_ref);
-        let rank = |instance: &'a Instance| nice_rank(instance.name.as_str());
-        return Rows::sorted(instances, last_key(from).map(nice_rank), rank, |instance| {
+        let rank = |instance: &'a Instance| unique_nice_key(instance.name.as_str());
+        return Rows::sorted(instances, last_key(from).map(unique_nice_key), rank, |instance| {
             instance.name.to_string()
         });
     }
     Rows::by_name(names, from, |(_, name)| match state.find_instance(name) {
         Ok(instance) => Ok(Row::Found(instance.as_ref())),
-        Err(fault) if fault.code == FaultCode::UnknownEntity => Err(not_found("Instance", name)),
+        Err(fault) if fault.code == FaultCode::UnknownEntity => {
+            Err(not_found_fault("Instance", name))
+        }
         Err(fault) => Err(fault),
     })
 }

@@ -207,7 +207,7 @@ fn status_fault(state: &ClusterState, live: LiveData<'_>, instance: &Instance) -
     } else if on_primary.is_some_and(|guest| guest.state == GuestState::Paused) {
         text("it is paused; `gnt-instance startup` resumes it")
     } else if is_down(state, live, instance) {
-        state.restart_attempts(instance).map_or(Cell::Unavailable, text)
+        state.describe_restart_attempts(instance).map_or(Cell::Unavailable, text)
     } else {
         Cell::Unavailable
     }

@@ -15,7 +15,7 @@ use gantry_model::units::Timestamp;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use super::super::fields;
+use super::super::field_definitions;
 use super::fixture::{Fixture, guest};
 use crate::state::JobFact;
 use crate::state::tests::sample::{
@@ -169,11 +169,12 @@ fn an_alias_has_the_title_of_its_column() {
 #[test]
 fn field_definitions_can_be_listed_without_rows() {
     let names = ["name", "nmae"].map(str::to_owned);
-    let Fields { fields: defs, unknown_fields } = fields(Resource::Instance, &names).expect("two");
+    let Fields { fields: defs, unknown_fields } =
+        field_definitions(Resource::Instance, &names).expect("two");
     let docs: Vec<&str> = defs.iter().map(|def| def.doc.as_str()).collect();
     assert_eq!(docs, ["Instance name", "Unknown field 'nmae'"]);
     assert_eq!(unknown_fields, ["nmae"]);
-    let all_defs = fields(Resource::Instance, &[]).expect("all").fields;
+    let all_defs = field_definitions(Resource::Instance, &[]).expect("all").fields;
     let index_of = |name: &str| all_defs.iter().position(|def| def.name == name).expect("a field");
     assert!(
         index_of("disk.size/2") < index_of("disk.size/10")
@@ -507,7 +508,8 @@ fn rows_are_in_natural_order_or_in_the_requested_order() {
 #[test]
 fn every_column_has_a_unique_name_a_title_and_a_description() {
     for resource in Resource::ALL {
-        let Fields { fields: defs, unknown_fields } = fields(resource, &[]).expect("all");
+        let Fields { fields: defs, unknown_fields } =
+            field_definitions(resource, &[]).expect("all");
         assert!(unknown_fields.is_empty());
         for (idx, def) in defs.iter().enumerate() {
             assert!(!def.title.is_empty() && !def.doc.is_empty(), "{}", def.name);

@@ -36,7 +36,7 @@ fn cluster() -> Fixture {
 }
 
 fn names(fixture: &Fixture, resource: Resource, filter: &Value) -> Vec<String> {
-    let names = fixture.filtered(resource, "name", filter).expect("a valid filter");
+    let names = fixture.query_with_filter(resource, "name", filter).expect("a valid filter");
     names.into_iter().map(|name| name.as_str().expect("a name").to_owned()).collect()
 }
 
@@ -45,7 +45,8 @@ fn instances(filter: &Value) -> Vec<String> {
 }
 
 fn error_message(resource: Resource, filter: &Value) -> String {
-    let fault = cluster().filtered(resource, "name", filter).expect_err("an invalid filter");
+    let fault =
+        cluster().query_with_filter(resource, "name", filter).expect_err("an invalid filter");
     assert_eq!(fault.code, FaultCode::WrongInput);
     fault.message
 }
@@ -92,7 +93,8 @@ fn a_filter_by_name_keeps_its_order_and_rejects_unknown_names() {
     let two = json!(["|", ["==", "name", "web2"], ["==", "name", "web1"]]);
     assert_eq!(instances(&two), ["web2", "web1"]);
     let unknown = json!(["|", ["==", "name", "web2"], ["==", "name", "nope"]]);
-    let fault = cluster().filtered(Resource::Instance, "name", &unknown).expect_err("unknown");
+    let fault =
+        cluster().query_with_filter(Resource::Instance, "name", &unknown).expect_err("unknown");
     assert_eq!(fault.code, FaultCode::UnknownEntity);
     assert_eq!(fault.message, "Instance name nope not found");
     let among_others = json!(["|", ["==", "name", "nope"], ["=~", "name", "2"]]);
@@ -125,7 +127,8 @@ fn jobs_and_locks_are_filtered_too() {
     let first = fixture.log.submit(new_job(1));
     fixture.log.submit(new_job(1));
     fixture.jobs.insert(first, JobStatus::Waiting);
-    let ids = |filter: Value| fixture.filtered(Resource::Job, "id", &filter).expect("suits");
+    let ids =
+        |filter: Value| fixture.query_with_filter(Resource::Job, "id", &filter).expect("suits");
     assert_eq!(ids(json!(["==", "status", "waiting"])), [json!(1)]);
     assert_eq!(ids(json!(["==", "id", 2])), [json!(2)]);
     assert_eq!(ids(json!([">=", "id", 1])), [json!(1), json!(2)]);
@@ -139,7 +142,9 @@ fn jobs_and_locks_are_filtered_too() {
         pending: Vec::new(),
     };
     fixture.locks = vec![bgl];
-    let modes = |mode: &str| fixture.filtered(Resource::Lock, "mode", &json!(["==", "mode", mode]));
+    let modes = |mode: &str| {
+        fixture.query_with_filter(Resource::Lock, "mode", &json!(["==", "mode", mode]))
+    };
     assert_eq!(modes("shared").expect("suits"), [json!("shared")]);
     assert_eq!(modes("exclusive").expect("suits"), Vec::<Value>::new());
 }
@@ -177,5 +182,8 @@ fn a_type_mismatch_error_names_the_field() {
 fn fields_of_a_filter_need_not_be_shown() {
     let fixture = cluster();
     let filter = json!(["==", "disk.count", 1]);
-    assert_eq!(fixture.filtered(Resource::Instance, "os", &filter).expect("suits").len(), 1);
+    assert_eq!(
+        fixture.query_with_filter(Resource::Instance, "os", &filter).expect("suits").len(),
+        1
+    );
 }

@@ -125,7 +125,7 @@ impl Fixture {
     }
 
     /// Returns `field` for each row that matches `filter`, which is given in its JSON form.
-    pub(super) fn filtered(
+    pub(super) fn query_with_filter(
         &self,
         resource: Resource,
         field: &str,
@@ -157,7 +157,7 @@ impl Fixture {
             cluster: self.cluster.as_ref(),
             instances_by_node: &InstancesByNode::default(),
         };
-        table(&self.log.state, live, query)
+        execute_query(&self.log.state, live, query)
     }
 
     pub(super) fn table(&self, resource: Resource, fields: &[&str], names: &[&str]) -> Table {

@@ -260,7 +260,7 @@ proptest! {
         prop_assert_eq!(daemon.next_to_send, daemon.events.len(), "never up to date");
         let expected = ObservedNode {
             boot: daemon.boot(),
-            next: daemon.events.len() as u64,
+            next_seq: daemon.events.len() as u64,
             connected: true,
             info: daemon.info.clone(),
             guests: daemon.guests.clone(),

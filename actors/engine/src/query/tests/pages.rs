@@ -32,7 +32,7 @@ fn add(fixture: &mut Fixture, number: u128) {
 }
 
 /// Fetches the page that starts at `from`.
-fn page(
+fn fetch_page(
     fixture: &Fixture,
     fields: &[String],
     names: &[String],
@@ -43,10 +43,10 @@ fn page(
 }
 
 /// Fetches all pages, as a client does.
-fn pages(fixture: &Fixture, fields: &[String], names: &[String]) -> Vec<Table> {
-    let mut pages = vec![page(fixture, fields, names, None)];
+fn fetch_all_pages(fixture: &Fixture, fields: &[String], names: &[String]) -> Vec<Table> {
+    let mut pages = vec![fetch_page(fixture, fields, names, None)];
     while let Some(from) = pages.last().and_then(|last| last.rest.clone()) {
-        pages.push(page(fixture, fields, names, Some(&from)));
+        pages.push(fetch_page(fixture, fields, names, Some(&from)));
     }
     pages
 }
@@ -59,7 +59,7 @@ fn name() -> Vec<String> {
 fn a_large_table_is_split_into_pages_within_the_wire_limits() {
     const INSTANCES: usize = 3_000;
     let fixture = with_instances(INSTANCES as u128);
-    let pages = pages(&fixture, &[], &[]);
+    let pages = fetch_all_pages(&fixture, &[], &[]);
     assert!(pages.len() > 1, "too few instances to fill a page");
     for page in &pages {
         let bytes = gantry_wire::encode(page).expect("it fits a frame");
@@ -77,7 +77,7 @@ fn changes_between_pages_do_not_shift_other_rows() {
     let after = |number: u128| Some(TableCursor::After(format!("web{number}")));
     fixture.log.state.instances.remove(&numbered_instance(4).uuid);
     add(&mut fixture, 11);
-    let rest = page(&fixture, &name(), &[], after(4).as_ref());
+    let rest = fetch_page(&fixture, &name(), &[], after(4).as_ref());
     let names: Vec<_> = rest.rows.into_iter().flatten().collect();
     let expected = ["web5", "web6", "web7", "web8", "web9", "web11"];
     assert_eq!(names, expected.map(|name| Cell::Value(json!(name))));
@@ -89,7 +89,7 @@ fn repeated_names_repeat_instance_rows_but_not_job_rows() {
     let mut fixture = with_instances(2);
     let names = vec!["web1".to_owned(); 2 * NAMED_ROWS_MAX + 1];
     let n_rows: Vec<usize> =
-        pages(&fixture, &name(), &names).iter().map(|page| page.rows.len()).collect();
+        fetch_all_pages(&fixture, &name(), &names).iter().map(|page| page.rows.len()).collect();
     assert_eq!(n_rows, [NAMED_ROWS_MAX, NAMED_ROWS_MAX, 1]);
     let job = fixture.log.submit(crate::state::tests::sample::new_job(1)).to_string();
     let jobs = fixture.table(Resource::Job, &["id"], &[&job, "99", &job, "99"]);

@@ -49,7 +49,7 @@ fn a_change_is_described_by_its_fields() {
     log.apply_config(vec![ConfigDelta::InstanceAdd(Box::new(instance(1)))]);
     log.apply_config(vec![change(InstanceChange::AdminState(AdminState::Offline))]);
     let last = last_change(&mut log);
-    let described = log.state.describe(&last).expect("compared");
+    let described = log.state.describe_change(&last).expect("compared");
     let fields: Vec<_> =
         described.iter().map(|difference| (difference.field.as_str(), &difference.after)).collect();
     assert_eq!(fields, [("admin_state", &json!("offline"))]);

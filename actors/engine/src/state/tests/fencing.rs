@@ -18,7 +18,7 @@ fn ids(numbers: &[u8]) -> BTreeSet<NodeUuid> {
 }
 
 /// An instance that should run on node 2, with its secondary on node 3.
-fn mirrored(number: u8) -> Instance {
+fn mirrored_instance(number: u8) -> Instance {
     Instance {
         primary: node_id(2),
         secondary: Some(node_id(3)),
@@ -40,7 +40,7 @@ fn cluster() -> Log {
     log.apply_config(vec![
         auto_failover(&log, true),
         ConfigDelta::NodeAdd(Box::new(node(4))),
-        ConfigDelta::InstanceAdd(Box::new(mirrored(1))),
+        ConfigDelta::InstanceAdd(Box::new(mirrored_instance(1))),
     ]);
     let ndparams =
         NodeOverrides { oob_program: Some("/bin/oob".into()), ..NodeOverrides::default() };
@@ -215,7 +215,7 @@ fn instances_on_shared_storage_are_spread_over_the_remaining_nodes() {
     for number in 1..=4 {
         let secondary = None;
         let disk_template = DiskTemplate::SharedFile;
-        let shared = Instance { secondary, disk_template, ..mirrored(number) };
+        let shared = Instance { secondary, disk_template, ..mirrored_instance(number) };
         log.apply_config(vec![ConfigDelta::InstanceAdd(Box::new(shared))]);
     }
     change_node(&mut log, 4, NodeChange::role(NodeRole::Drained));

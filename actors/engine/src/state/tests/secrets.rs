@@ -13,7 +13,7 @@ use gantry_model::params::{PrivateParams, SecretParams};
 use super::sample::{Log, request_id};
 use crate::state::{Applied, Command};
 
-fn sealed(generation: u64) -> SealedSecret {
+fn sealed_secret(generation: u64) -> SealedSecret {
     let generation = KeyGeneration(generation);
     SealedSecret { generation, nonce: vec![1; 12], sealed: vec![2; 32] }
 }
@@ -21,7 +21,7 @@ fn sealed(generation: u64) -> SealedSecret {
 /// A cluster whose key has generation 1.
 fn with_cluster_key() -> Log {
     let mut log = Log::new();
-    let secrets = BTreeMap::from([(SecretName::ca_key("old"), sealed(1))]);
+    let secrets = BTreeMap::from([(SecretName::ca_key("old"), sealed_secret(1))]);
     let first = TrustChange::KeyRotate { expected: KeyGeneration(0), secrets };
     log.apply_config(vec![ConfigDelta::Trust(Box::new(first))]);
     log
@@ -51,7 +51,7 @@ fn submission(log: &Log, request: u64, generation: u64) -> (SecretName, Command)
         term: log.term(),
         request: request_id(request),
         jobs: vec![job_with_secret(&name)],
-        secrets: BTreeMap::from([(name.clone(), sealed(generation))]),
+        secrets: BTreeMap::from([(name.clone(), sealed_secret(generation))]),
     };
     (name, command)
 }
@@ -93,7 +93,7 @@ fn key_rotation_must_include_job_secrets() {
     let mut log = with_cluster_key();
     let (name, _) = submit(&mut log, 7);
     let rotate = |names: Vec<SecretName>| {
-        let secrets = names.into_iter().map(|name| (name, sealed(2))).collect();
+        let secrets = names.into_iter().map(|name| (name, sealed_secret(2))).collect();
         let change = TrustChange::KeyRotate { expected: KeyGeneration(1), secrets };
         vec![ConfigDelta::Trust(Box::new(change))]
     };

@@ -21,7 +21,7 @@ fn with_instance(admin_state: AdminState) -> Log {
     log
 }
 
-fn seen(guest: Option<(GuestState, u64)>) -> GuestObservation {
+fn observation(guest: Option<(GuestState, u64)>) -> GuestObservation {
     let guest = guest.map(|(state, epoch)| (state, RunEpoch(epoch)));
     let instance = instance_id(1);
     let node = node_id(1);
@@ -36,8 +36,8 @@ fn seen(guest: Option<(GuestState, u64)>) -> GuestObservation {
 }
 
 /// A report that the guest has exited, either on request or unexpectedly.
-fn ended(is_ordered: bool) -> GuestObservation {
-    GuestObservation { end: Some(GuestEnd { signal: Some(15), is_ordered }), ..seen(None) }
+fn exit_observation(is_ordered: bool) -> GuestObservation {
+    GuestObservation { end: Some(GuestEnd { signal: Some(15), is_ordered }), ..observation(None) }
 }
 
 fn report(log: &mut Log, reports: Vec<GuestObservation>) -> Option<TransitionCause> {
@@ -54,8 +54,8 @@ fn guest_that_died_before_it_was_observed_is_recorded_as_died() {
     let change = InstanceChange::Start { epoch: RunEpoch(1), remember: true };
     let instance = instance_id(1);
     log.apply_config(vec![ConfigDelta::InstanceChange { instance, expected: None, change }]);
-    let ended = || vec![ended(false)];
-    assert_eq!(report(&mut log, vec![seen(None)]), None, "it may be about to start");
+    let ended = || vec![exit_observation(false)];
+    assert_eq!(report(&mut log, vec![observation(None)]), None, "it may be about to start");
     assert_eq!(report(&mut log, ended()), Some(TransitionCause::Died));
     assert_eq!(report(&mut log, ended()), None);
 }
@@ -83,55 +83,55 @@ fn cause_depends_on_the_previous_state() {
     ];
     let mut log = with_instance(AdminState::Up);
     for (i, (guest, cause)) in timeline.into_iter().enumerate() {
-        assert_eq!(report(&mut log, vec![seen(guest)]), cause, "{i}");
+        assert_eq!(report(&mut log, vec![observation(guest)]), cause, "{i}");
     }
     let mut log = with_instance(AdminState::Down);
-    assert_eq!(report(&mut log, vec![seen(Some((Running, 1)))]), Some(Started));
-    assert_eq!(report(&mut log, vec![seen(None)]), Some(Stopped));
+    assert_eq!(report(&mut log, vec![observation(Some((Running, 1)))]), Some(Started));
+    assert_eq!(report(&mut log, vec![observation(None)]), Some(Stopped));
 }
 
 #[test]
 fn requested_exit_is_a_stop_even_if_the_instance_should_run() {
     let mut log = with_instance(AdminState::Up);
     for (was_ordered, cause) in [(true, TransitionCause::Stopped), (false, TransitionCause::Died)] {
-        report(&mut log, vec![seen(Some((Running, 1)))]);
-        assert_eq!(report(&mut log, vec![ended(was_ordered)]), Some(cause));
+        report(&mut log, vec![observation(Some((Running, 1)))]);
+        assert_eq!(report(&mut log, vec![exit_observation(was_ordered)]), Some(cause));
     }
 }
 
 #[test]
 fn every_transition_has_a_revision_and_a_history_record() {
     let mut log = with_instance(AdminState::Up);
-    report(&mut log, vec![seen(Some((Running, 1)))]);
+    report(&mut log, vec![observation(Some((Running, 1)))]);
     let transition = *log.state.last_transition(instance_id(1)).expect("seen");
     assert_eq!(transition.revision, log.state.revision);
     assert_eq!(transition.since, Timestamp(77));
     let event = HistoryEvent::Guest { instance: instance_id(1), transition };
     assert_eq!(log.emitted.last().map(|emitted| &emitted.record.event), Some(&event));
     log.emitted.clear();
-    report(&mut log, vec![seen(Some((Running, 1)))]);
+    report(&mut log, vec![observation(Some((Running, 1)))]);
     assert_eq!(log.emitted, [], "nothing changed");
 }
 
 #[test]
 fn reports_from_other_nodes_or_about_unknown_instances_are_ignored() {
     let mut log = with_instance(AdminState::Up);
-    let wrong_node = GuestObservation { node: node_id(2), ..seen(Some((Running, 1))) };
+    let wrong_node = GuestObservation { node: node_id(2), ..observation(Some((Running, 1))) };
     let unknown_instance = GuestObservation {
         node_booted: Timestamp(0),
         instance: instance_id(9),
-        ..seen(Some((Running, 1)))
+        ..observation(Some((Running, 1)))
     };
     assert_eq!(report(&mut log, vec![wrong_node, unknown_instance]), None);
     assert!(log.state.guests.is_empty());
-    let many = vec![seen(None); TRANSITIONS_MAX + 1];
+    let many = vec![observation(None); TRANSITIONS_MAX + 1];
     log.assert_rejected(Command::Transitions { term: log.term(), seen: many });
 }
 
 #[test]
 fn removing_an_instance_removes_its_transitions() {
     let mut log = with_instance(AdminState::Up);
-    report(&mut log, vec![seen(Some((Running, 1)))]);
+    report(&mut log, vec![observation(Some((Running, 1)))]);
     log.apply_config(vec![ConfigDelta::InstanceRemove { instance: instance_id(1) }]);
     assert!(log.state.guests.is_empty());
 }
@@ -139,12 +139,13 @@ fn removing_an_instance_removes_its_transitions() {
 #[test]
 fn a_quick_restart_is_a_stop_and_a_start_however_it_is_reported() {
     use TransitionCause::{Started, Stopped};
-    let next = seen(Some((Running, 2)));
-    for reports in
-        [vec![ended(true), next], vec![GuestObservation { end: ended(true).end, ..next }]]
-    {
+    let next = observation(Some((Running, 2)));
+    for reports in [
+        vec![exit_observation(true), next],
+        vec![GuestObservation { end: exit_observation(true).end, ..next }],
+    ] {
         let mut log = with_instance(AdminState::Up);
-        report(&mut log, vec![seen(Some((Running, 1)))]);
+        report(&mut log, vec![observation(Some((Running, 1)))]);
         let instance = instance_id(1);
         let change = InstanceChange::Start { epoch: RunEpoch(2), remember: true };
         log.apply_config(vec![ConfigDelta::InstanceChange { instance, expected: None, change }]);
@@ -157,28 +158,28 @@ fn a_quick_restart_is_a_stop_and_a_start_however_it_is_reported() {
 #[test]
 fn a_guest_that_is_missing_after_a_boot_went_down_with_its_node() {
     let mut log = with_instance(AdminState::Up);
-    report(&mut log, vec![seen(Some((Running, 1)))]);
-    let missing = GuestObservation { node_booted: Timestamp(78), ..seen(None) };
+    report(&mut log, vec![observation(Some((Running, 1)))]);
+    let missing = GuestObservation { node_booted: Timestamp(78), ..observation(None) };
     assert_eq!(report(&mut log, vec![missing]), Some(TransitionCause::NodeDown));
 }
 
 #[test]
 fn a_guest_that_was_killed_on_request_keeps_its_signal() {
     let mut log = with_instance(AdminState::Down);
-    report(&mut log, vec![seen(Some((Running, 1)))]);
-    assert_eq!(report(&mut log, vec![ended(true)]), Some(TransitionCause::Stopped));
+    report(&mut log, vec![observation(Some((Running, 1)))]);
+    assert_eq!(report(&mut log, vec![exit_observation(true)]), Some(TransitionCause::Stopped));
     assert_eq!(log.state.guests[&instance_id(1)].last.signal, Some(15));
 }
 
 #[test]
 fn a_guest_has_not_died_on_a_node_where_it_never_ran() {
     let mut log = with_instance(AdminState::Up);
-    report(&mut log, vec![seen(Some((Running, 1)))]);
+    report(&mut log, vec![observation(Some((Running, 1)))]);
     let primary = node_id(2);
     let epoch = RunEpoch(2);
     let change = InstanceChange::Move { primary, secondary: None, epoch, stopped: false };
     let instance = instance_id(1);
     log.apply_config(vec![ConfigDelta::InstanceChange { instance, expected: None, change }]);
-    let missing = GuestObservation { node: primary, ..seen(None) };
+    let missing = GuestObservation { node: primary, ..observation(None) };
     assert_eq!(report(&mut log, vec![missing]), Some(TransitionCause::Reassigned));
 }

@@ -18,7 +18,7 @@ fn delta(change: TrustChange) -> Vec<ConfigDelta> {
     vec![ConfigDelta::Trust(Box::new(change))]
 }
 
-fn sealed(generation: u64) -> SealedSecret {
+fn sealed_secret(generation: u64) -> SealedSecret {
     let generation = KeyGeneration(generation);
     SealedSecret { generation, nonce: vec![1; 12], sealed: vec![2; 32] }
 }
@@ -36,12 +36,12 @@ fn name(text: &str) -> SecretName {
 }
 
 fn rotate(expected: u64, names: &[SecretName]) -> TrustChange {
-    let secrets = names.iter().map(|name| (name.clone(), sealed(expected + 1)));
+    let secrets = names.iter().map(|name| (name.clone(), sealed_secret(expected + 1)));
     TrustChange::KeyRotate { expected: KeyGeneration(expected), secrets: secrets.collect() }
 }
 
 fn set(text: &str, generation: u64) -> TrustChange {
-    TrustChange::SecretSet { name: name(text), secret: sealed(generation) }
+    TrustChange::SecretSet { name: name(text), secret: sealed_secret(generation) }
 }
 
 /// A cluster with the CA `old`, whose private key is sealed with key generation 1.
@@ -56,7 +56,7 @@ fn with_ca() -> Log {
 fn with_switched_ca() -> Log {
     let mut log = with_ca();
     let authority = ca_record("new");
-    let secret = sealed(1);
+    let secret = sealed_secret(1);
     log.apply_config(delta(TrustChange::AuthorityAdd { authority, secret }));
     assert_eq!(log.state.trust.bundle(), "<old><new>");
     log.apply_config(delta(TrustChange::AuthoritySwitch { fingerprint: "new".into() }));
@@ -97,7 +97,7 @@ fn key_rotation_must_reseal_every_secret() {
     assert_eq!(left_out.message, "secret y is not sealed with the new key");
     let stale = log.assert_rejected(log.config_command(delta(rotate(0, &[name("x"), name("y")]))));
     assert_eq!(stale.message, "the cluster key has generation 1, not 0");
-    let secrets = BTreeMap::from([(name("x"), sealed(2)), (name("y"), sealed(1))]);
+    let secrets = BTreeMap::from([(name("x"), sealed_secret(2)), (name("y"), sealed_secret(1))]);
     let mixed = TrustChange::KeyRotate { expected: KeyGeneration(1), secrets };
     let fault = log.assert_rejected(log.config_command(delta(mixed)));
     assert_eq!(fault.message, "secret y is not of generation 2");
@@ -127,7 +127,7 @@ fn both_cas_are_trusted_during_a_rotation() {
     let mut log = with_switched_ca();
     assert_eq!(published_bundle(&log), "<new><old>");
     let another = ca_record("third");
-    let secret = sealed(1);
+    let secret = sealed_secret(1);
     let add = TrustChange::AuthorityAdd { authority: another, secret };
     let fault = log.assert_rejected(log.config_command(delta(add)));
     assert_eq!(fault.message, "the CA is already being replaced");

@@ -154,7 +154,7 @@ fn manual_start_resets_the_attempt_count() {
         let id = log.submit(job.clone());
         end_job(&mut log, id);
         crash_guest(&mut log, epoch);
-        let message = log.state.restart_attempts(&instance(1));
+        let message = log.state.describe_restart_attempts(&instance(1));
         assert_eq!(message.is_some_and(|text| text.contains("1 of 5")), is_counted);
         job.ops[0].common.reason.clear();
     }

@@ -132,11 +132,11 @@ fn auto_failover_needs_three_nodes_and_an_oob_program() {
     let text = " - WARNING: instance web1 will not fail over if its node dies: Gantry cannot \
                 confirm that node node3 is dead: it has no oob_program";
     assert_eq!(lines(&fixture).as_deref(), Some(text));
-    let candidates = fixture.state.pool_without(&Default::default()).current;
+    let candidates = fixture.state.pool_status_without(&Default::default()).current;
     fixture.run(auto_failover(true));
     let cluster = fixture.state.cluster.clone().expect("there is one");
     assert!(cluster.settings.auto_failover);
-    let now = fixture.state.pool_without(&Default::default()).current;
+    let now = fixture.state.pool_status_without(&Default::default()).current;
     assert_eq!(now, candidates, "the pool is left alone");
     fixture.run(auto_failover(false));
     assert!(!fixture.state.cluster.as_ref().expect("there is one").settings.auto_failover);

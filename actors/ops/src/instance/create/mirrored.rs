@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use gantry_engine::state::{ClusterState, not_known};
+use gantry_engine::state::{ClusterState, not_known_fault};
 use gantry_model::config::{Disk, Instance, Node};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
@@ -39,7 +39,7 @@ pub(super) fn find_secondary<'a>(
     let Some(name) = op.snode.as_ref().filter(|_| op.disk_template.is_mirrored()) else {
         return Ok(None);
     };
-    state.node_by_name(name).map(Some).ok_or_else(|| not_known("Node", name.as_str()))
+    state.node_by_name(name).map(Some).ok_or_else(|| not_known_fault("Node", name.as_str()))
 }
 
 /// Checks that `node` can be the secondary, with Ganeti's error messages.

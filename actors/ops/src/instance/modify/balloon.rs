@@ -43,7 +43,8 @@ pub(super) fn change(
         // Ask for more than any reservation, so that the instance's own reservation is ignored
         // while those of other instances still count.
         let info = require_answer(facts, node, &TypedQuery::node())?;
-        let available = memory::free_for(state, node.uuid, info, plan.old.uuid, MiB(u64::MAX));
+        let available =
+            memory::free_memory_for(state, node.uuid, info, plan.old.uuid, MiB(u64::MAX));
         if requested > available {
             let text =
                 format!("node {} only has {available} for instance {}", node.name, plan.old.name);

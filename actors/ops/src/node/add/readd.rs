@@ -37,7 +37,7 @@ impl ReaddPlan {
     ) -> Result<Self, Fault> {
         let node = check_readd(state, &op.node_name, &op.join_options, change)?;
         let master_capable = change.master_capable.unwrap_or(node.master_capable);
-        let others = state.pool_without(&BTreeSet::from([node.uuid])).current;
+        let others = state.pool_status_without(&BTreeSet::from([node.uuid])).current;
         let pool_size = state.cluster.as_ref().map_or(0, |cluster| cluster.candidate_pool_size);
         let is_needed = u32::try_from(others).is_ok_and(|others| others < pool_size);
         let role =

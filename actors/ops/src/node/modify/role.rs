@@ -51,7 +51,7 @@ impl ChangeRequest<'_> {
             return refuse(FaultCode::WrongState, text);
         }
         if node.master_candidate && might_demote(op) && !op.auto_promote {
-            let rest = state.pool_without(&BTreeSet::from([node.uuid]));
+            let rest = state.pool_status_without(&BTreeSet::from([node.uuid]));
             if rest.current < rest.desired {
                 let text = "Not enough master candidates, please pass auto promote option to \
                             allow promotion (--auto-promote or RAPI auto_promote=True)";

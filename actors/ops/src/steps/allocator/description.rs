@@ -44,7 +44,8 @@ pub(super) fn describe<'a>(
             let speed = defaults.map(|defaults| defaults.node_parameters(&node.ndparams).cpu_speed);
             let spindles =
                 pool.filter(|_| state.has_exclusive_storage(node)).map(|pool| pool.spindles);
-            let node = describe_node(node, group_of(node), info, promises.free(node.uuid, info));
+            let node =
+                describe_node(node, group_of(node), info, promises.free_memory(node.uuid, info));
             described::Node {
                 total_disk_mib: pool.map_or(0.0, |pool| pool.total.0 as f64),
                 free_disk_mib: pool.map_or(0, |pool| saturating_i64(pool.free.0)),

@@ -72,7 +72,9 @@ pub(crate) fn eligible_nodes<'a>(
     nodes.retain(|node| requested_group.is_none_or(|group| group.uuid == node.group));
     for name in op.nics.iter().filter_map(|nic| nic.requested_network()) {
         let network = state.find_network(name)?.uuid;
-        nodes.retain(|node| state.groups_on(network).any(|group| group.uuid == node.group));
+        nodes.retain(|node| {
+            state.groups_connected_to(network).any(|group| group.uuid == node.group)
+        });
     }
     Ok(nodes)
 }

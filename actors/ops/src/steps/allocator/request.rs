@@ -108,7 +108,7 @@ impl<'a> NodeDescriber<'a> {
             let measured = [
                 ("total_memory", json!(info.memory_total.0)),
                 ("reserved_memory", json!(info.memory_node.0)),
-                ("free_memory", json!(self.committed.free(node.uuid, info))),
+                ("free_memory", json!(self.committed.free_memory(node.uuid, info))),
                 ("total_disk", json!(pool.map_or(0, |pool| pool.total.0))),
                 ("free_disk", json!(pool.map_or(0, |pool| pool.free.0))),
                 ("total_spindles", json!(spindles.unwrap_or_default().total)),
@@ -117,7 +117,7 @@ impl<'a> NodeDescriber<'a> {
                 // Unlike Ganeti, whose allocators count all CPUs as used by the node itself.
                 ("reserved_cpus", json!(0)),
                 ("i_pri_memory", json!(self.maxmem_mib.get(&node.uuid).unwrap_or(&0))),
-                ("i_pri_up_memory", json!(self.committed.total(node.uuid))),
+                ("i_pri_up_memory", json!(self.committed.total_maxmem(node.uuid))),
             ];
             described.extend(measured.map(|(key, value)| (key.to_owned(), value)));
         }

@@ -30,7 +30,7 @@ fn free_memory(
     min_memory: MiB,
 ) -> Result<MiB, Fault> {
     let info = require_answer(facts, node, &TypedQuery::node())?;
-    let free = memory::free_for(state, node.uuid, info, spec.instance, spec.memory);
+    let free = memory::free_memory_for(state, node.uuid, info, spec.instance, spec.memory);
     // `mem_path` may be a hugetlbfs or a tmpfs, so either kind of memory will do.
     let free = match &spec.hvparams {
         HvParams::Kvm(params) if !params.mem_path.is_empty() => free.max(info.memory_huge_free),
