@@ -31,7 +31,7 @@ impl AtArgs {
     }
 
     /// Applies `--at` and prints a note about the change and its author. For `info` commands.
-    pub async fn announce(self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
+    pub async fn apply_and_print_note(self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
         let Some(revision) = self.at else { return Ok(()) };
         let client = ctx.rewind_to(Revision(revision)).await?;
         let caveat = client.query(Resource::Group, &["name"], &[]).await?.caveat;

@@ -16,7 +16,7 @@ use gantry_model::params::{InheritedOverrides, InheritedSpec, PARAMETER_DEFAULT}
 use crate::error::{CommandError, CommandErrorKind, Failure};
 use crate::parse::arguments::{KeyValuesArgument, parse_key_values_argument};
 use crate::parse::keyval::{KeyValue, KeyValues, parse_named_key_values};
-use crate::parse::params::hypervisor;
+use crate::parse::params::parse_hypervisor;
 
 /// Parameter values as text, by name.
 pub type ParamTexts = BTreeMap<String, String>;
@@ -27,7 +27,7 @@ pub use gantry_model::config::ResourceStates;
 ///
 /// # Errors
 /// [`Failure::Argument`] if `text` is not an IPv4 address.
-pub fn replication_address(text: &str) -> Result<IpAddr, CommandError> {
+pub fn parse_replication_address(text: &str) -> Result<IpAddr, CommandError> {
     text.parse().map(IpAddr::V4).map_err(|_| {
         let text = format!("Secondary IP address ({text}) has to be a valid IPv4 address.");
         CommandError::argument(text)
@@ -55,7 +55,7 @@ pub fn value_text(name: &str, value: &KeyValue) -> Result<String, CommandError> 
 ///
 /// # Errors
 /// If a parameter is unknown or its value is invalid.
-pub fn cluster_node_parameters(
+pub fn parse_cluster_node_parameters(
     args: Option<&KeyValuesArgument>,
 ) -> Result<NodeOverrides, CommandError> {
     let Some(KeyValuesArgument(pairs)) = args else { return Ok(NodeOverrides::default()) };
@@ -74,7 +74,7 @@ fn node_overrides(texts: &ParamTexts) -> Result<NodeOverrides, CommandError> {
 ///
 /// # Errors
 /// If a parameter is unknown or cluster-wide, or its value is invalid.
-pub fn single_node_parameters(
+pub fn parse_single_node_parameters(
     args: Option<&KeyValuesArgument>,
 ) -> Result<NodeOverrides, CommandError> {
     let Some(KeyValuesArgument(pairs)) = args else { return Ok(NodeOverrides::default()) };
@@ -82,12 +82,12 @@ pub fn single_node_parameters(
     node_overrides(&reject_global_parameters(values)?)
 }
 
-/// Parses changes to the parameters of one node. Unlike [`single_node_parameters`], it keeps the
+/// Parses changes to the parameters of one node. Unlike [`parse_single_node_parameters`], it keeps the
 /// value `default`, which resets a parameter to the inherited value.
 ///
 /// # Errors
-/// As for [`single_node_parameters`].
-pub fn node_parameter_changes(args: &KeyValuesArgument) -> Result<ParamTexts, CommandError> {
+/// As for [`parse_single_node_parameters`].
+pub fn parse_node_parameter_changes(args: &KeyValuesArgument) -> Result<ParamTexts, CommandError> {
     reject_global_parameters(parse_changes("node parameter", NodeParams::SPECS, &args.0)?)
 }
 
@@ -126,11 +126,12 @@ impl InheritedArgs {
     }
 
     pub fn hv_state(&self) -> Result<Option<ResourceStates>, CommandError> {
-        Ok(Some(hypervisor_states(&self.hypervisor_state)?).filter(|states| !states.is_empty()))
+        Ok(Some(parse_hypervisor_states(&self.hypervisor_state)?)
+            .filter(|states| !states.is_empty()))
     }
 
     pub fn disk_state(&self) -> Result<Option<ResourceStates>, CommandError> {
-        Ok(Some(disk_states(&self.disk_state)?).filter(|states| !states.is_empty()))
+        Ok(Some(parse_disk_states(&self.disk_state)?).filter(|states| !states.is_empty()))
     }
 }
 
@@ -180,7 +181,7 @@ fn reject_global_parameters(values: ParamTexts) -> Result<ParamTexts, CommandErr
 ///
 /// # Errors
 /// If a template or parameter is unknown, or a value is invalid.
-pub fn disk_parameters(
+pub fn parse_disk_parameters(
     args: &[(String, KeyValues)],
     vg_name: Option<&str>,
 ) -> Result<DiskOverrides, CommandError> {
@@ -213,15 +214,17 @@ pub fn disk_parameters(
 ///
 /// # Errors
 /// If a hypervisor or key is unknown, or a value is not a whole number.
-pub fn hypervisor_states(args: &[(String, KeyValues)]) -> Result<ResourceStates, CommandError> {
-    parse_states(args, &HV_STATE_KEYS, |name| Ok(hypervisor(name).map(drop)?))
+pub fn parse_hypervisor_states(
+    args: &[(String, KeyValues)],
+) -> Result<ResourceStates, CommandError> {
+    parse_states(args, &HV_STATE_KEYS, |name| Ok(parse_hypervisor(name).map(drop)?))
 }
 
 /// Parses `--disk-state`: the node resources that each storage unit uses.
 ///
 /// # Errors
 /// If a storage type or key is unknown, or a value is not a whole number.
-pub fn disk_states(args: &[(String, KeyValues)]) -> Result<ResourceStates, CommandError> {
+pub fn parse_disk_states(args: &[(String, KeyValues)]) -> Result<ResourceStates, CommandError> {
     parse_states(args, &DISK_STATE_KEYS, check_storage_name)
 }
 
@@ -315,10 +318,14 @@ mod tests {
     // covers: P12
     #[test]
     fn ganeti_defaults_are_kept_for_a_node_but_dropped_for_the_cluster() {
-        let own =
-            single_node_parameters(Some(&argument("ssh_port=22,ovs=default"))).expect("known");
+        let own = parse_single_node_parameters(Some(&argument("ssh_port=22,ovs=default")))
+            .expect("known");
         assert_eq!(own.to_texts(), ParamTexts::from([("ssh_port".to_owned(), "22".to_owned())]));
-        assert!(cluster_node_parameters(Some(&argument("ssh_port=22"))).expect("known").is_empty());
+        assert!(
+            parse_cluster_node_parameters(Some(&argument("ssh_port=22")))
+                .expect("known")
+                .is_empty()
+        );
     }
 
     // covers: P15
@@ -326,10 +333,10 @@ mod tests {
     fn the_last_disk_parameter_wins_even_if_it_is_the_default() {
         let options = ["drbd:c-min-rate=1,protocol=A", "drbd:c-min-rate=4096", "drbd:metavg=xenvg"];
         let options = options.map(|text| parse_named_key_values(text).expect("parses"));
-        let overrides = disk_parameters(&options, Some("data")).expect("known");
+        let overrides = parse_disk_parameters(&options, Some("data")).expect("known");
         let protocol = ParamTexts::from([("protocol".to_owned(), "A".to_owned())]);
         assert_eq!(overrides.to_texts(), BTreeMap::from([("drbd".to_owned(), protocol)]));
-        let overrides = disk_parameters(&[], Some("data")).expect("known");
+        let overrides = parse_disk_parameters(&[], Some("data")).expect("known");
         assert_eq!(overrides.drbd.metavg.as_deref(), Some("data"));
     }
 }

@@ -132,7 +132,7 @@ impl JobArgs {
 
     /// The options to copy into each opcode.
     #[must_use]
-    pub fn op(&self) -> OpOptions {
+    pub fn op_options(&self) -> OpOptions {
         OpOptions { dry_run: self.dry_run.dry_run, priority: self.priority.priority.number() }
     }
 }
@@ -259,7 +259,7 @@ impl ListArgs {
 /// # Errors
 /// If `text` is not a size greater than 0.
 pub fn parse_size_argument(text: &str) -> Result<MiB, ParseError> {
-    crate::parse::disk::disk_size(text)
+    crate::parse::disk::parse_disk_size(text)
 }
 
 /// Whether `name` is a valid allocator name. A name that starts with `-` is taken for an option.

@@ -9,7 +9,7 @@ const DISTANCE_MAX: usize = 3;
 const NAME_CHARS_MAX: usize = gantry_model::names::NAME_BYTES_MAX;
 
 /// Returns the closest known name, if it is close enough. The first one wins a tie.
-pub fn nearest<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
+pub fn find_nearest<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
     known
         .iter()
         .flat_map(|candidate| abbreviations(candidate).map(move |part| (part, *candidate)))
@@ -52,10 +52,10 @@ mod tests {
     #[test]
     fn only_near_names_are_suggested() {
         let known = ["web1", "web2", "database.example"];
-        assert_eq!(nearest("weeb1", &known), Some("web1"));
-        assert_eq!(nearest("databse.example", &known), Some("database.example"));
-        assert_eq!(nearest("databse", &known), Some("database.example"));
-        assert_eq!(nearest("mail", &known), None);
-        assert_eq!(nearest("x", &["y"]), Some("y"));
+        assert_eq!(find_nearest("weeb1", &known), Some("web1"));
+        assert_eq!(find_nearest("databse.example", &known), Some("database.example"));
+        assert_eq!(find_nearest("databse", &known), Some("database.example"));
+        assert_eq!(find_nearest("mail", &known), None);
+        assert_eq!(find_nearest("x", &["y"]), Some("y"));
     }
 }

@@ -5,7 +5,7 @@ use gantry_model::errors::{FaultCode, FaultDetail};
 use gantry_model::query::Resource;
 
 use crate::error::{CommandError, Failure};
-use crate::spelling::nearest;
+use crate::spelling::find_nearest;
 
 /// Adds "did you mean" hints to an error about unknown names or fields. If the cluster cannot be
 /// queried, the error is returned unchanged.
@@ -27,7 +27,7 @@ pub async fn suggest_names(
     let Ok(names) = client.list_column::<String>(resource, "name", &[]).await else { return error };
     let known: Vec<&str> = names.iter().map(String::as_str).collect();
     typed.iter().filter(|name| !known.contains(&name.as_str())).fold(error, |error, name| {
-        match nearest(name, &known) {
+        match find_nearest(name, &known) {
             Some(near) => error.hint(format!("did you mean '{near}'?")),
             None => error,
         }
@@ -53,7 +53,7 @@ async fn suggest_fields(
 ) -> CommandError {
     let Ok(answer) = client.query_fields(resource, &[]).await else { return error };
     let known: Vec<&str> = answer.fields.iter().map(|field| field.name.as_str()).collect();
-    unknown.iter().fold(error, |error, name| match nearest(name, &known) {
+    unknown.iter().fold(error, |error, name| match find_nearest(name, &known) {
         Some(near) => error.hint(format!("did you mean '{near}'?")),
         None => error,
     })

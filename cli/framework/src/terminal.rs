@@ -11,7 +11,7 @@ pub trait Terminal: Send + Sync {
     ///
     /// # Errors
     /// If stdin is not a terminal.
-    fn raw(&self) -> io::Result<Box<dyn Send>>;
+    fn enter_raw_mode(&self) -> io::Result<Box<dyn Send>>;
 
     /// The number of columns of the terminal on stderr. `None` if stderr is not a terminal or does
     /// not know its size, like a serial line.
@@ -26,7 +26,7 @@ pub struct RealTerminal;
 struct RawModeGuard(Termios);
 
 impl Terminal for RealTerminal {
-    fn raw(&self) -> io::Result<Box<dyn Send>> {
+    fn enter_raw_mode(&self) -> io::Result<Box<dyn Send>> {
         let stdin = io::stdin();
         let saved = tcgetattr(stdin.as_fd())?;
         let mut raw = saved.clone();

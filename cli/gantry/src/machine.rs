@@ -74,7 +74,7 @@ impl Machine for LocalMachine {
         Box::pin(async move { join_cluster(args).await.map_err(machine_error("join the cluster")) })
     }
 
-    fn local_log_summary(
+    fn summarize_log(
         &self,
         state_dir: PathBuf,
     ) -> BoxFuture<'_, Result<LocalLogSummary, MachineError>> {
@@ -107,7 +107,7 @@ impl Machine for LocalMachine {
         })
     }
 
-    fn doctor<'a>(
+    fn run_doctor<'a>(
         &'a self,
         state_dir: PathBuf,
         report: &'a mut (dyn FnMut(Finding) + Send),
@@ -127,7 +127,7 @@ impl Machine for LocalMachine {
         Box::pin(crate::extract::extract(args))
     }
 
-    fn disks(&self) -> BoxFuture<'_, Result<Vec<MachineDisk>, MachineError>> {
+    fn list_disks(&self) -> BoxFuture<'_, Result<Vec<MachineDisk>, MachineError>> {
         Box::pin(async move {
             let disks = gantry_storage::machine_disks(&RealRunner).await;
             disks
@@ -148,7 +148,7 @@ impl Machine for LocalMachine {
         })
     }
 
-    fn installed_unit(&self) -> Option<String> {
+    fn read_installed_unit(&self) -> Option<String> {
         gantry_daemon::service::read_installed_unit()
     }
 
@@ -160,7 +160,7 @@ impl Machine for LocalMachine {
         crate::command_log::append(&StateDir::new(state_dir), line)
     }
 
-    fn demo<'a>(
+    fn run_demo<'a>(
         &'a self,
         args: DemoArgs,
         print: &'a mut (dyn FnMut(&str) + Send),

@@ -31,7 +31,7 @@ use crate::machine::{LocalMachine, machine_error};
 const ACCOUNT_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Tools for LocalMachine {
-    fn configuration(&self, state: &[u8]) -> Result<Value, MachineError> {
+    fn read_configuration(&self, state: &[u8]) -> Result<Value, MachineError> {
         let saved = read_state(state).map_err(machine_error("read the configuration"))?;
         Ok(redacted_config(&saved.state))
     }
@@ -162,7 +162,7 @@ impl Tools for LocalMachine {
         gantry_gateway::check_user(name, is_oidc, rights).map_err(gateway::to_machine_error)
     }
 
-    fn gateway_users(&self, directory: &Path) -> Result<Vec<ListedUser>, MachineError> {
+    fn list_gateway_users(&self, directory: &Path) -> Result<Vec<ListedUser>, MachineError> {
         let listed = |gantry_gateway::ListedUser { name, login, rights, problem }| ListedUser {
             name,
             login,
@@ -173,11 +173,11 @@ impl Tools for LocalMachine {
         Ok(users.into_iter().map(listed).collect())
     }
 
-    fn gateway_key(&self, requested: GatewayKey) -> Result<Vec<u8>, MachineError> {
+    fn make_gateway_key(&self, requested: GatewayKey) -> Result<Vec<u8>, MachineError> {
         gateway::make_key(requested).map_err(gateway::to_machine_error)
     }
 
-    fn certificate_expiry(&self, file: &Path) -> Result<Timestamp, MachineError> {
+    fn read_certificate_expiry(&self, file: &Path) -> Result<Timestamp, MachineError> {
         gateway::read_certificate(file)
             .map(|(_, valid)| valid.end)
             .map_err(gateway::to_machine_error)
@@ -191,13 +191,17 @@ impl Tools for LocalMachine {
         Box::pin(gateway::ask_confd(confd, query))
     }
 
-    fn collect(&self, client: Client, name: String) -> BoxFuture<'_, Result<Value, MachineError>> {
+    fn run_collector(
+        &self,
+        client: Client,
+        name: String,
+    ) -> BoxFuture<'_, Result<Value, MachineError>> {
         Box::pin(async move {
             gantry_gateway::collect_once(client, &name).await.map_err(gateway::to_machine_error)
         })
     }
 
-    fn virtual_cluster<'a>(
+    fn start_virtual_cluster<'a>(
         &'a self,
         directory: PathBuf,
         n_nodes: usize,

@@ -2,7 +2,7 @@
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
-use gantry_framework::parse::words::shell_word;
+use gantry_framework::parse::words::quote_shell_word;
 
 use crate::output::print_text;
 
@@ -12,7 +12,7 @@ fn shell_quote(value: &str) -> String {
     if value.chars().all(|c| c.is_alphanumeric() || c == '.') {
         value.to_owned()
     } else {
-        shell_word(value)
+        quote_shell_word(value)
     }
 }
 

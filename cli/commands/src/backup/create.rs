@@ -37,6 +37,6 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let mut names = full_names::expand_instances(ctx, from_ref(&args.instance_name)).await?;
     let instance_name = names.pop().unwrap_or(args.instance_name);
     let op = BackupCreate { instance_name, repository: args.to.repository, full: args.full };
-    let request = ctx.request(op, &args.job.op());
+    let request = ctx.request(op, &args.job.op_options());
     run_one(ctx, request, args.job.submit).await.map(drop)
 }

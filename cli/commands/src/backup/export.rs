@@ -104,6 +104,6 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         zeroing_timeout_per_mib: args.zeroing_timeout_per_mib.map(Into::into),
         include_private: args.include_private,
     };
-    let request = ctx.request(op, &args.job.op());
+    let request = ctx.request(op, &args.job.op_options());
     run_one(ctx, request, args.job.submit).await.map(drop)
 }

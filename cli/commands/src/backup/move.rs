@@ -20,7 +20,7 @@ use gantry_framework::parse::arguments::{
 use gantry_framework::parse::duration::parse_duration;
 use gantry_framework::parse::keyval::{KeyValues, parse_named_key_values};
 use gantry_framework::parse::nic::{NicOption, collect_nics, parse_nic};
-use gantry_framework::parse::params::{backend_overrides, hypervisor_overrides};
+use gantry_framework::parse::params::{parse_backend_overrides, parse_hypervisor_overrides};
 use gantry_framework::parse::template::parse_template;
 use gantry_model::config::exports::{HANDSHAKE_KEYS, SECRET};
 use gantry_model::config::metadata::NIC_PREFIX;
@@ -183,8 +183,10 @@ fn build_create_op(
     template: DiskTemplate,
 ) -> Result<InstanceCreate, CommandError> {
     let hvparams = args.hypervisor_parameters.as_ref();
-    let hvparams = hvparams.map(|(kind, pairs)| hypervisor_overrides(kind, pairs)).transpose()?;
-    let beparams = args.backend_parameters.as_ref().map(|params| backend_overrides(&params.0));
+    let hvparams =
+        hvparams.map(|(kind, pairs)| parse_hypervisor_overrides(kind, pairs)).transpose()?;
+    let beparams =
+        args.backend_parameters.as_ref().map(|params| parse_backend_overrides(&params.0));
     Ok(InstanceCreate {
         mode: CreateMode::RemoteImport,
         start: false,

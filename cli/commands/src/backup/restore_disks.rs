@@ -66,6 +66,6 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         backup: args.backup.map(|id| id.to_string()),
         disks: args.disks,
     };
-    let request = ctx.request(op, &args.job.op());
+    let request = ctx.request(op, &args.job.op_options());
     run_one(ctx, request, args.job.submit).await.map(drop)
 }

@@ -31,6 +31,6 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let repository = args.of.repository;
     let backup = args.backup.map(|id| id.to_string());
     let op = BackupVerify { repository, instance_name: args.instance_name, backup };
-    let request = ctx.request(op, &args.job.op());
+    let request = ctx.request(op, &args.job.op_options());
     run_one(ctx, request, args.job.submit).await.map(drop)
 }

@@ -19,7 +19,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let request = ctx.request(ClusterActivateMasterIp {}, &args.job.op());
+    let request = ctx.request(ClusterActivateMasterIp {}, &args.job.op_options());
     run_one(ctx, request, args.job.submit).await?;
     Ok(())
 }

@@ -31,7 +31,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     if needs_confirmation && !confirm(ctx, QUESTION, "Deactivate the master IP").await? {
         return Err(CommandError::new(CommandErrorKind::Declined, Failure::Declined));
     }
-    let request = ctx.request(ClusterDeactivateMasterIp {}, &args.job.op());
+    let request = ctx.request(ClusterDeactivateMasterIp {}, &args.job.op_options());
     run_one(ctx, request, args.job.submit).await?;
     Ok(())
 }

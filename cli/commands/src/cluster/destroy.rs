@@ -29,7 +29,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         )?;
         return Err(CommandError::new(CommandErrorKind::Declined, Failure::Declined));
     }
-    let request = ctx.request(ClusterDestroy {}, &args.job.op());
+    let request = ctx.request(ClusterDestroy {}, &args.job.op_options());
     if run_one(ctx, request, args.job.submit).await?.is_none() || !args.job.takes_effect() {
         return Ok(());
     }

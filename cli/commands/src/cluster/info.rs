@@ -33,7 +33,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    args.at.announce(ctx).await?;
+    args.at.apply_and_print_note(ctx).await?;
     let client = ctx.client().await?;
     let info = client.query_cluster().await?;
     if ctx.json() {

@@ -13,9 +13,9 @@ use gantry_framework::parse::arguments::{
     KeyValuesArgument, hypervisor_help, parse_address, parse_key_values_argument,
 };
 use gantry_framework::parse::keyval::{KeyValues, parse_named_key_values};
-use gantry_framework::parse::nic::nic_overrides;
+use gantry_framework::parse::nic::parse_nic_overrides;
 use gantry_framework::parse::params::{
-    ParamsError, backend_overrides, hypervisor, hypervisor_overrides,
+    ParamsError, parse_backend_overrides, parse_hypervisor, parse_hypervisor_overrides,
 };
 use gantry_framework::parse::template::parse_template;
 use gantry_model::config::{DiskTemplate, NicOverrides, NicParams};
@@ -171,7 +171,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
 fn parse_hypervisors(names: &[String]) -> Result<Vec<HypervisorKind>, CommandError> {
     let mut kinds = Vec::new();
     for name in names {
-        let kind = hypervisor(name)?;
+        let kind = parse_hypervisor(name)?;
         if !kinds.contains(&kind) {
             kinds.push(kind);
         }
@@ -184,7 +184,7 @@ fn parse_hypervisor_defaults(
 ) -> Result<HypervisorDefaults, CommandError> {
     let mut defaults = HypervisorDefaults::default();
     for (name, pairs) in input {
-        let params = hypervisor_overrides(name, pairs)?.apply_to(&defaults);
+        let params = parse_hypervisor_overrides(name, pairs)?.apply_to(&defaults);
         defaults.put(params);
     }
     defaults.check().map_err(ParamsError::Param)?;
@@ -193,7 +193,7 @@ fn parse_hypervisor_defaults(
 
 fn parse_nic_parameters(input: Option<&KeyValuesArgument>) -> Result<NicOverrides, CommandError> {
     let overrides = match input {
-        Some(KeyValuesArgument(pairs)) => nic_overrides(pairs)?,
+        Some(KeyValuesArgument(pairs)) => parse_nic_overrides(pairs)?,
         None => NicOverrides::default(),
     };
     // Whether a NIC has an IP address can only be checked on the NIC itself.
@@ -207,7 +207,7 @@ fn parse_backend_defaults(
 ) -> Result<BackendParams, CommandError> {
     let defaults = BackendParams::default();
     let Some(KeyValuesArgument(pairs)) = input else { return Ok(defaults) };
-    let params = backend_overrides(pairs)?.apply_to(&defaults);
+    let params = parse_backend_overrides(pairs)?.apply_to(&defaults);
     if let Some(name) = params.first_zero_resource() {
         return Err(CommandError::argument(format!("backend parameter {name} must not be 0")));
     }

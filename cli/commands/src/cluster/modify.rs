@@ -9,8 +9,8 @@ use gantry_framework::parse::arguments::{
     KeyValuesArgument, hypervisor_help, parse_key_values_argument,
 };
 use gantry_framework::parse::keyval::{KeyValue, KeyValues, parse_named_key_values};
-use gantry_framework::parse::nic::nic_overrides;
-use gantry_framework::parse::params::{backend_overrides, hypervisor_overrides};
+use gantry_framework::parse::nic::parse_nic_overrides;
+use gantry_framework::parse::params::{parse_backend_overrides, parse_hypervisor_overrides};
 use gantry_model::config::{JobPlacement, MasterIpChoice};
 use gantry_model::opcodes::ClusterSetParams;
 use gantry_model::params::DefaultsChange;
@@ -139,11 +139,11 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             .map(|choice| choice == Choice::Yes),
         hvparams: parse_hypervisor_changes(&args.hypervisor_parameters)?,
         beparams: match &args.backend_parameters {
-            Some(KeyValuesArgument(pairs)) => Some(backend_overrides(pairs)?),
+            Some(KeyValuesArgument(pairs)) => Some(parse_backend_overrides(pairs)?),
             None => None,
         },
         nicparams: match &args.nic_parameters {
-            Some(KeyValuesArgument(pairs)) => Some(nic_overrides(pairs)?),
+            Some(KeyValuesArgument(pairs)) => Some(parse_nic_overrides(pairs)?),
             None => None,
         },
         ipolicy: args.policy.to_change()?,
@@ -154,7 +154,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         return Err(CommandError::new(CommandErrorKind::Failed, Failure::Message(text)));
     }
     let has_follow_ups = op.instance_communication_network.is_some();
-    let request = ctx.request(op, &args.job.op());
+    let request = ctx.request(op, &args.job.op_options());
     if has_follow_ups {
         gantry_framework::jobs::run_with_follow_ups(ctx, request, args.job.submit).await
     } else {
@@ -167,7 +167,7 @@ fn parse_hypervisor_changes(
 ) -> Result<Option<DefaultsChange>, CommandError> {
     let mut change = DefaultsChange::default();
     for (name, pairs) in options {
-        if let Some(previous) = change.put(hypervisor_overrides(name, pairs)?) {
+        if let Some(previous) = change.put(parse_hypervisor_overrides(name, pairs)?) {
             let kind = previous.kind();
             let text = format!("-H is given twice for {kind}: give its parameters in one list");
             return Err(CommandError::argument(text));

@@ -22,7 +22,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let request = ctx.request(ClusterRedistConf {}, &args.job.op());
+    let request = ctx.request(ClusterRedistConf {}, &args.job.op_options());
     let options = SubmitArgs { ignores_drain: args.yes_do_it, ..args.job.submit };
     run_one(ctx, request, options).await.map(drop)
 }

@@ -141,7 +141,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     };
     // Run the job first, so that no key changes if the job is rejected.
     if has_job {
-        let request = ctx.request(op, &args.job.op());
+        let request = ctx.request(op, &args.job.op_options());
         run_one(ctx, request, args.job.submit).await?;
     }
     renewal.apply(ctx).await

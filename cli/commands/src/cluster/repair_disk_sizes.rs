@@ -24,6 +24,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let request = ctx.request(ClusterRepairDiskSizes { instances: args.instances }, &args.job.op());
+    let request =
+        ctx.request(ClusterRepairDiskSizes { instances: args.instances }, &args.job.op_options());
     run_one(ctx, request, args.job.submit).await.map(drop)
 }

@@ -80,7 +80,7 @@ pub(super) async fn run_for_groups<O: Operation>(
         ctx.print_line(&format!("Waiting for job {job} ..."))?;
         ends.push(follow(ctx, &client, job, BatchPosition::SINGLE, false).await?);
     }
-    ctx.set_document(json!({"jobs": Vec::from_iter(ends.iter().map(|end| end.document()))}));
+    ctx.set_document(json!({"jobs": Vec::from_iter(ends.iter().map(|end| end.to_json()))}));
     let mut results = Vec::new();
     for end in ends {
         results.extend(end.into_result()?.output::<O>()?);
@@ -115,7 +115,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     }
     let job =
         JobArgs { submit: SubmitArgs::default(), dry_run: args.dry_run, priority: args.priority };
-    let request = ctx.request(op, &job.op());
+    let request = ctx.request(op, &job.op_options());
     fail_silently_unless(
         !run_for_groups::<ClusterVerifyGroup>(ctx, request).await?.contains(&false),
     )

@@ -30,7 +30,7 @@ pub(crate) struct Args {
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let submit = SubmitArgs::default();
     let dry_run = DryRunArgs::default();
-    let options = JobArgs { submit, dry_run, priority: args.priority }.op();
+    let options = JobArgs { submit, dry_run, priority: args.priority }.op_options();
     let op = ClusterVerifyDisks { group_name: args.node_group, is_strict: !args.no_strict };
     let request = ctx.request(op, &options);
     let mut lines = Vec::new();

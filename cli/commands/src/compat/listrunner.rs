@@ -8,7 +8,7 @@ use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::machine::{Machine, MachineError};
 use gantry_framework::parse::duration::parse_duration;
-use gantry_framework::parse::words::shell_word;
+use gantry_framework::parse::words::quote_shell_word;
 use gantry_model::units::Millis;
 use gantry_wire::ErrorChain;
 use serde_json::json;
@@ -145,8 +145,10 @@ async fn run_on_host(
     let Some(executable) = &args.executable else {
         return ssh(args.command.as_deref().unwrap_or_default(), no_input).await;
     };
-    let dir = shell_word(ssh("mktemp -d", no_input).await?.lines().last().unwrap_or_default());
-    let name = |path: &Path| shell_word(&path.file_name().unwrap_or_default().to_string_lossy());
+    let dir =
+        quote_shell_word(ssh("mktemp -d", no_input).await?.lines().last().unwrap_or_default());
+    let name =
+        |path: &Path| quote_shell_word(&path.file_name().unwrap_or_default().to_string_lossy());
     for file in [executable].into_iter().chain(&args.auxfile) {
         ssh(&format!("cd {dir} && cat >./{}", name(file)), file).await?;
     }

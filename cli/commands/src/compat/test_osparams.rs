@@ -26,6 +26,7 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let secret = PrivateParams::from_iter(parse_os_parameters(Some(&args.os_parameters_secret))?);
-    let request = ctx.request(TestOsParams { osparams_secret: secret.into() }, &args.job.op());
+    let request =
+        ctx.request(TestOsParams { osparams_secret: secret.into() }, &args.job.op_options());
     run_one(ctx, request, args.job.submit).await.map(drop)
 }

@@ -51,7 +51,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         no_locks: args.no_locks,
         interruptible: args.interruptible,
     };
-    let request = ctx.request(op, &args.job.op());
+    let request = ctx.request(op, &args.job.op_options());
     run_one(ctx, request, args.job.submit).await?;
     Ok(())
 }

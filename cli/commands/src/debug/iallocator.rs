@@ -122,7 +122,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, mut args: Args) -> Result<(), Com
         evac_mode: parse_option("--evac-mode", json!(args.evac_mode))?,
         target_groups: args.target_groups,
     };
-    let text = run_op(ctx, op, &args.job.op(), args.job.submit).await?;
+    let text = run_op(ctx, op, &args.job.op_options(), args.job.submit).await?;
     if let Some(text) = text
         && !ctx.json()
     {

@@ -36,5 +36,5 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let machine = ctx.machine.clone();
     let out = if ctx.json() { &mut ctx.io.stderr } else { &mut ctx.io.stdout };
     let mut print = |line: &str| drop(writeln!(out, "{line}").and_then(|()| out.flush()));
-    Ok(machine.virtual_cluster(args.directory, args.count.into(), &mut print).await?)
+    Ok(machine.start_virtual_cluster(args.directory, args.count.into(), &mut print).await?)
 }

@@ -42,7 +42,7 @@ pub(crate) struct Args {
 /// handles backspace, Ctrl-C and Ctrl-D itself.
 async fn read_password(ctx: &mut Context<'_>, prompt: &str) -> Result<String, CommandError> {
     let is_terminal = ctx.io.stdin_is_terminal;
-    let raw_mode = is_terminal.then(|| ctx.io.terminal.raw()).transpose();
+    let raw_mode = is_terminal.then(|| ctx.io.terminal.enter_raw_mode()).transpose();
     let raw_mode =
         raw_mode.map_err(|error| CommandError::argument(format!("cannot hide input: {error}")))?;
     if is_terminal {
@@ -78,7 +78,7 @@ async fn read_password(ctx: &mut Context<'_>, prompt: &str) -> Result<String, Co
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let Args { name, rights, oidc, directory: DirectoryArgs { directory } } = args;
     // An OIDC user and a local user with the same name may be different people.
-    let users = ctx.machine.gateway_users(&directory)?;
+    let users = ctx.machine.list_gateway_users(&directory)?;
     let find =
         |oidc| users.iter().rfind(|user| user.name == name && (user.login == "oidc") == oidc);
     let old_rights = find(oidc).filter(|_| rights.is_none()).map(|user| user.rights.clone());

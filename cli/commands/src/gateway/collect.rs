@@ -18,7 +18,7 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let client = ctx.client().await?;
-    let report = ctx.machine.clone().collect(client, args.collector).await?;
+    let report = ctx.machine.clone().run_collector(client, args.collector).await?;
     ctx.print_line(&report.to_string())?;
     ctx.set_document(report);
     Ok(())

@@ -6,7 +6,7 @@ use gantry_client::{Client, ClientError, View};
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::machine::tools::GatewayKey;
-use gantry_framework::parse::words::shell_word;
+use gantry_framework::parse::words::quote_shell_word;
 use gantry_framework::target_nodes::{NodesArgs, TargetNode, fail_if_any, failure_reason};
 use gantry_model::messages::RunShell;
 use gantry_model::names::NodeName;
@@ -125,7 +125,7 @@ impl KeyArgs {
         let mut selected = Vec::new();
         for node in (NodesArgs { nodes, node_group: None }).resolve(ctx).await? {
             let result =
-                run_shell(&client, &node, format!("test -d {}", shell_word(directory))).await;
+                run_shell(&client, &node, format!("test -d {}", quote_shell_word(directory))).await;
             let result = result.map_err(|error| {
                 let text = format!("nothing was changed, because of node {}: {error}", node.name);
                 CommandError::failure(text).hint("try again, or if it is off, mark it offline")
@@ -169,7 +169,7 @@ impl KeyArgs {
         let mut files = Vec::new();
         for (name, key) in [("rapi.pem", certificate), ("hmac.key", confd_key)] {
             if let Some(key) = key {
-                files.push((name, ctx.machine.gateway_key(key)?));
+                files.push((name, ctx.machine.make_gateway_key(key)?));
             }
         }
         let client = ctx.client().await?;
@@ -183,12 +183,12 @@ impl Renewal {
     /// Installs the files on `node`. They are written and chowned in a staging directory, because
     /// the gateway's account could plant symlinks in its own directory.
     async fn install(&self, client: &Client, node: &TargetNode) -> Result<(), NodeError> {
-        let directory = shell_word(&self.directory);
+        let directory = quote_shell_word(&self.directory);
         let stage = output_if_success(
             run_shell(client, node, format!("mktemp -d {directory}.XXXXXX")).await?,
         )?;
         let mut outcome = Ok(());
-        let quoted = shell_word(&stage);
+        let quoted = quote_shell_word(&stage);
         for (name, content) in &self.files {
             let put = client.put_file(node.uuid, &format!("{stage}/{name}"), content, 0o600).await;
             outcome = outcome.and(put.map_err(NodeError::from));

@@ -32,7 +32,7 @@ const COLUMNS: &[Column<ListedUser>] = &[
 
 pub(crate) fn run(ctx: &mut Context<'_>, args: &Args) -> Result<(), CommandError> {
     let directory = &args.directory.directory;
-    let rows = ctx.machine.gateway_users(directory)?;
+    let rows = ctx.machine.list_gateway_users(directory)?;
     if rows.is_empty() {
         ctx.warn(&format!("there are no users in {}", directory.display()))?;
     }

@@ -24,7 +24,7 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let Args { name, force, directory: DirectoryArgs { directory } } = args;
-    if !ctx.machine.gateway_users(&directory)?.iter().any(|user| user.name == name) {
+    if !ctx.machine.list_gateway_users(&directory)?.iter().any(|user| user.name == name) {
         let error = CommandError::argument(format!("the user {name} does not exist"));
         return Err(error.hint("`gantry gateway list-users` shows the users"));
     }

@@ -8,7 +8,7 @@ use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::machine::tools::{GatewayArgs, OidcArgs};
 use gantry_framework::parse::ParseError;
-use gantry_framework::parse::address::socket_address;
+use gantry_framework::parse::address::parse_socket_address;
 
 use crate::installation::gateway::DirectoryArgs;
 
@@ -41,14 +41,14 @@ pub(crate) struct Args {
     /// Serve the monitoring agent, which has no login; Ganeti's port is 1815
     #[arg(
         help_heading = GANETI,
-        long, value_name = "IP:PORT", value_parser = socket_address,
+        long, value_name = "IP:PORT", value_parser = parse_socket_address,
         env = "GANTRY_GATEWAY_MOND"
     )]
     mond: Option<SocketAddr>,
     /// Serve confd, with the key in hmac.key; Ganeti's port is 1814
     #[arg(
         help_heading = GANETI,
-        long, value_name = "IP:PORT", value_parser = socket_address,
+        long, value_name = "IP:PORT", value_parser = parse_socket_address,
         env = "GANTRY_GATEWAY_CONFD"
     )]
     confd: Option<SocketAddr>,
@@ -103,7 +103,7 @@ fn parse_listen_address(text: &str) -> Result<ListenAddress, ParseError> {
     if text == "none" {
         Ok(ListenAddress(None))
     } else {
-        Ok(ListenAddress(Some(socket_address(text)?)))
+        Ok(ListenAddress(Some(parse_socket_address(text)?)))
     }
 }
 

@@ -29,6 +29,6 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let Args { group_name, nodes, force, job } = args;
-    let request = ctx.request(GroupAssignNodes { group_name, nodes, force }, &job.op());
+    let request = ctx.request(GroupAssignNodes { group_name, nodes, force }, &job.op_options());
     run_one(ctx, request, job.submit).await.map(drop)
 }

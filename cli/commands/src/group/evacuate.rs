@@ -45,6 +45,6 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         sequential: args.sequential,
         force_failover: args.force_failover,
     };
-    let request = ctx.request(op, &args.job.op());
+    let request = ctx.request(op, &args.job.op_options());
     run_with_follow_ups(ctx, request, args.job.submit).await
 }

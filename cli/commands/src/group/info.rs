@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::history::AtArgs;
-use gantry_framework::output::info::{Info, parameters};
+use gantry_framework::output::info::{Info, parameters_info};
 use gantry_framework::output::values::leaf_text;
 use gantry_model::config::{Cluster, DISK_PARAMETERS, Defaults, NodeGroup, NodeOverrides};
 use gantry_model::errors::{Fault, FaultCode};
@@ -52,7 +52,7 @@ pub(super) async fn query_groups(
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    args.at.announce(ctx).await?;
+    args.at.apply_and_print_note(ctx).await?;
     let (cluster, groups) = query_groups(ctx, &args.names).await?;
     if ctx.json() {
         ctx.set_document(json!(groups));
@@ -69,7 +69,9 @@ fn effective_parameters(values: &Value, overrides: Option<&BTreeMap<String, Stri
     if rows.is_empty() {
         Info::text("")
     } else {
-        parameters(&rows, |name| overrides.is_some_and(|overrides| overrides.contains_key(name)))
+        parameters_info(&rows, |name| {
+            overrides.is_some_and(|overrides| overrides.contains_key(name))
+        })
     }
 }
 

@@ -62,6 +62,6 @@ impl SettingsArgs {
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let name = args.group_name.to_string();
     ctx.record_typed_names(Resource::Group, std::slice::from_ref(&name));
-    let request = ctx.request(args.settings.build_opcode(args.group_name)?, &args.job.op());
+    let request = ctx.request(args.settings.build_opcode(args.group_name)?, &args.job.op_options());
     run_modify(ctx, &format!("node group {name}"), request, args.job.submit).await
 }

@@ -20,6 +20,6 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let request = ctx.request(GroupRemove { group_name: args.group_name }, &args.job.op());
+    let request = ctx.request(GroupRemove { group_name: args.group_name }, &args.job.op_options());
     run_one(ctx, request, args.job.submit).await.map(drop)
 }

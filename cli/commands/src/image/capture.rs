@@ -27,6 +27,6 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let op = ImageCapture { image_name: args.image_name, instance_name: args.instance_name };
-    let request = ctx.request(op, &args.job.op());
+    let request = ctx.request(op, &args.job.op_options());
     run_one(ctx, request, args.job.submit).await.map(drop)
 }

@@ -31,6 +31,6 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             format!("This will remove image {} from all nodes. Continue?", args.image_name);
         confirm_or_abort(ctx, &question, "Remove the image").await?;
     }
-    let request = ctx.request(ImageRemove { image_name: args.image_name }, &args.job.op());
+    let request = ctx.request(ImageRemove { image_name: args.image_name }, &args.job.op_options());
     run_one(ctx, request, args.job.submit).await.map(drop)
 }

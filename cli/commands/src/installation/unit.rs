@@ -48,7 +48,7 @@ pub(crate) fn print_start_hint(
     ctx: &mut Context<'_>,
     state_dir: &Path,
 ) -> Result<(), CommandError> {
-    let unit = ctx.machine.installed_unit().unwrap_or_default();
+    let unit = ctx.machine.read_installed_unit().unwrap_or_default();
     let has_unit =
         quote_path(state_dir).is_ok_and(|dir| unit.contains(&format!(" --state-dir {dir}\n")));
     let command = if has_unit {

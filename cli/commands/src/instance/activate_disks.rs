@@ -49,7 +49,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         .await?;
     }
     let op = InstanceActivateDisks { instance_name, wait_for_sync, ignore_consistency };
-    let disks = run_op(ctx, op, &job.op(), job.submit).await?.filter(|_| !ctx.json());
+    let disks = run_op(ctx, op, &job.op_options(), job.submit).await?.filter(|_| !ctx.json());
     for ActivatedDisk { node, disk, device } in disks.unwrap_or_default() {
         ctx.print_line(&format!("{node}:{disk}:{}", device.as_deref().unwrap_or("None")))?;
     }

@@ -13,7 +13,7 @@ use gantry_framework::parse::duration::parse_duration;
 use gantry_framework::parse::keyval::{KeyValues, parse_named_key_values};
 use gantry_framework::parse::nic::{NicOption, collect_nics, parse_nic};
 use gantry_framework::parse::node_pair::{NodePair, parse_node_pair};
-use gantry_framework::parse::params::{backend_overrides, hypervisor_overrides};
+use gantry_framework::parse::params::{parse_backend_overrides, parse_hypervisor_overrides};
 use gantry_framework::parse::template::parse_template;
 use gantry_model::config::DiskTemplate;
 use gantry_model::config::images::image_of;
@@ -350,11 +350,11 @@ impl NewInstanceArgs {
                 .hint("use --file-driver loop, or leave the option out"));
         }
         let hvparams = match &self.hypervisor_parameters {
-            Some((name, pairs)) => Some(hypervisor_overrides(name, pairs)?),
+            Some((name, pairs)) => Some(parse_hypervisor_overrides(name, pairs)?),
             None => None,
         };
         let beparams = match &self.backend_parameters {
-            Some(KeyValuesArgument(pairs)) => backend_overrides(pairs)?,
+            Some(KeyValuesArgument(pairs)) => parse_backend_overrides(pairs)?,
             None => BackendOverrides::default(),
         };
         let osparams = parse_os_parameters(self.os_parameters.as_ref())?;
@@ -425,8 +425,8 @@ impl NewInstanceArgs {
             // Ganeti prints this from the job, so it is formatted as a line of the job's log.
             ctx.print_line(&format!("{time}  - WARNING: {text}"))?;
         }
-        let download = image.map(|image| ctx.request(image, &self.job.op()));
-        let ops = download.into_iter().chain([ctx.request(op, &self.job.op())]).collect();
+        let download = image.map(|image| ctx.request(image, &self.job.op_options()));
+        let ops = download.into_iter().chain([ctx.request(op, &self.job.op_options())]).collect();
         run_job(ctx, ops, self.job.submit).await.map(drop)
     }
 }

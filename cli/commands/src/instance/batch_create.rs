@@ -83,7 +83,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     });
     let parsed = OpRequest::from_ganeti(&fields)
         .map_err(|error| CommandError::argument(format!("{}: {error}", args.file.display())))?;
-    let request = ctx.request(parsed.op, &args.job.op());
+    let request = ctx.request(parsed.op, &args.job.op_options());
     let Some(end) = run_one(ctx, request, args.job.submit).await? else { return Ok(()) };
     follow_submitted(ctx, &end).await?;
     let failed = end.output::<InstanceMultiAlloc>()?.map(|batch| batch.failed);

@@ -37,6 +37,6 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         iallocator: args.iallocator.and_then(Allocator::into_name),
         target_groups: args.to,
     };
-    let request = ctx.request(op, &args.job.op());
+    let request = ctx.request(op, &args.job.op_options());
     run_with_follow_ups(ctx, request, args.job.submit).await
 }

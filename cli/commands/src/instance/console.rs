@@ -157,7 +157,7 @@ pub(crate) async fn connect(
     let raw = if ctx.io.stdin_is_terminal {
         ctx.warn(&format!("Connected to the console of {name}. Press Ctrl-] to disconnect."))?;
         let terminal = ctx.io.terminal.clone();
-        Some(terminal.raw().map_err(|source| {
+        Some(terminal.enter_raw_mode().map_err(|source| {
             let action = "switch the terminal to raw mode";
             CommandError::new(CommandErrorKind::Failed, Failure::Stream { action, source })
         })?)

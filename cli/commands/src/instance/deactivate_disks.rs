@@ -26,6 +26,6 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let Args { instance_name, force, job } = args;
-    let request = ctx.request(InstanceDeactivateDisks { instance_name, force }, &job.op());
+    let request = ctx.request(InstanceDeactivateDisks { instance_name, force }, &job.op_options());
     run_one(ctx, request, job.submit).await.map(drop)
 }

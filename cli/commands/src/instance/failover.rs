@@ -85,7 +85,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         iallocator: args.iallocator.and_then(Allocator::into_name),
         ignore_ipolicy: args.ignore_ipolicy,
     };
-    let request = ctx.request(op, &args.job.op());
+    let request = ctx.request(op, &args.job.op_options());
     run_one(ctx, request, args.job.submit).await?;
     Ok(())
 }

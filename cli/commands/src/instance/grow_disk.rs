@@ -58,7 +58,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         wait_for_sync: !args.no_wait_for_sync,
         ignore_ipolicy: args.ignore_ipolicy,
     };
-    let request = ctx.request(op, &args.job.op());
+    let request = ctx.request(op, &args.job.op_options());
     run_one(ctx, request, args.job.submit).await.map(drop).map_err(|error| {
         let has_started =
             matches!(&*error.error, Failure::Job { fault, .. } if !fault.prerequisite);

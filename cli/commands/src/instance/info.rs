@@ -47,7 +47,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    args.at.announce(ctx).await?;
+    args.at.apply_and_print_note(ctx).await?;
     check_selection(ctx, &args)?;
     ctx.record_typed_names(Resource::Instance, &args.names);
     let client = ctx.client().await?;

@@ -52,7 +52,7 @@ pub(super) async fn submit_all(
     job: JobArgs,
 ) -> Result<(), CommandError> {
     let names = selected.targets.iter().map(|target| target.name.to_string());
-    let requests = names.zip(ops).map(|(name, op)| (name, ctx.request(op, &job.op())));
+    let requests = names.zip(ops).map(|(name, op)| (name, ctx.request(op, &job.op_options())));
     let requests = requests.collect();
     run_many(ctx, requests, job.submit, selected.is_multiple).await
 }

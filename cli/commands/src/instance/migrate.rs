@@ -101,7 +101,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         allow_runtime_changes: !args.no_runtime_changes,
         ..InstanceMigrate::new(name)
     };
-    let request = ctx.request(op, &args.job.op());
+    let request = ctx.request(op, &args.job.op_options());
     run_one(ctx, request, args.job.submit).await?;
     Ok(())
 }

@@ -9,7 +9,7 @@ use gantry_framework::jobs::run_modify;
 use gantry_framework::options::JobArgs;
 use gantry_framework::parse::arguments::{KeyValuesArgument, parse_key_values_argument};
 use gantry_framework::parse::device_change::{parse_disk_change, parse_nic_change};
-use gantry_framework::parse::params::{backend_changes, hypervisor_changes};
+use gantry_framework::parse::params::{parse_backend_changes, parse_hypervisor_changes};
 use gantry_framework::parse::template::parse_template;
 use gantry_model::config::DiskTemplate;
 use gantry_model::names::{InstanceName, NodeName};
@@ -136,10 +136,13 @@ fn build_opcode(
     instance_name: InstanceName,
 ) -> Result<InstanceSetParams, CommandError> {
     Ok(InstanceSetParams {
-        beparams: args.backend_parameters.map(|pairs| backend_changes(&pairs.0)).transpose()?,
+        beparams: args
+            .backend_parameters
+            .map(|pairs| parse_backend_changes(&pairs.0))
+            .transpose()?,
         hvparams: args
             .hypervisor_parameters
-            .map(|pairs| hypervisor_changes(&pairs.0))
+            .map(|pairs| parse_hypervisor_changes(&pairs.0))
             .transpose()?,
         osparams: Some(parse_os_changes(args.os_parameters.as_ref())?)
             .filter(|changes| !changes.is_empty()),
@@ -201,6 +204,6 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             format!("This deletes a disk of instance {name} with all its data. Continue?");
         confirm_or_abort(ctx, &question, "Delete the disk").await?;
     }
-    let request = ctx.request(op, &job.op());
+    let request = ctx.request(op, &job.op_options());
     run_modify(ctx, &format!("instance {name}"), request, job.submit).await
 }

@@ -70,7 +70,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     }
     if let Some(snode) = snode {
         let op = InstanceRelocate { instance_name, pnode: target_node, snode };
-        let request = ctx.request(op, &job.op());
+        let request = ctx.request(op, &job.op_options());
         return run_with_follow_ups(ctx, request, job.submit).await;
     }
     let shutdown_timeout = args.shutdown_timeout.into();
@@ -82,6 +82,6 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         shutdown_timeout,
         ignore_ipolicy,
     };
-    let request = ctx.request(op, &job.op());
+    let request = ctx.request(op, &job.op_options());
     run_one(ctx, request, job.submit).await.map(drop)
 }

@@ -37,6 +37,6 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let iallocator =
         iallocator.map(|allocator| allocator.into_name().unwrap_or_else(|| ".".to_owned()));
     let op = InstanceRecreateDisks { instance_name, disks, nodes, iallocator };
-    let request = ctx.request(op, &job.op());
+    let request = ctx.request(op, &job.op_options());
     run_one(ctx, request, job.submit).await.map(drop)
 }

@@ -40,6 +40,6 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         confirm_or_abort(ctx, &question, &format!("Remove snapshot {snapshot_name}")).await?;
     }
     let op = InstanceRemoveSnapshot { instance_name, snapshot_name, ignore_failures };
-    let request = ctx.request(op, &job.op());
+    let request = ctx.request(op, &job.op_options());
     run_one(ctx, request, job.submit).await.map(drop)
 }

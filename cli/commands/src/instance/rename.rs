@@ -36,8 +36,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let NameCheckArgs { name_check, ip_check, .. } = checks;
     ctx.record_typed_names(Resource::Instance, &[instance_name.to_string()]);
     let message = format!("Instance '{instance_name}' renamed to '{new_name}'");
-    let request =
-        ctx.request(InstanceRename { instance_name, new_name, name_check, ip_check }, &job.op());
+    let request = ctx.request(
+        InstanceRename { instance_name, new_name, name_check, ip_check },
+        &job.op_options(),
+    );
     match run_one(ctx, request, job.submit).await? {
         Some(_) if job.takes_effect() => ctx.print_line(&message),
         _ => Ok(()),

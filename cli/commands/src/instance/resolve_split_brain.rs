@@ -43,7 +43,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         )
         .await?;
     }
-    let request = ctx.request(InstanceResolveSplitBrain { instance_name, keep_node }, &job.op());
+    let request =
+        ctx.request(InstanceResolveSplitBrain { instance_name, keep_node }, &job.op_options());
     run_one(ctx, request, job.submit).await?;
     Ok(())
 }

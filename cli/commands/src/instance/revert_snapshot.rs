@@ -40,7 +40,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         confirm_or_abort(ctx, &question, &format!("Revert instance {instance_name}")).await?;
     }
     let message = format!("Instance {instance_name} was reverted to snapshot {snapshot_name}");
-    let request = ctx.request(InstanceRevertSnapshot { instance_name, snapshot_name }, &job.op());
+    let request =
+        ctx.request(InstanceRevertSnapshot { instance_name, snapshot_name }, &job.op_options());
     let takes_effect = job.takes_effect();
     let end = run_one(ctx, request, job.submit).await?;
     if end.is_some() && takes_effect { ctx.print_line(&message) } else { Ok(()) }

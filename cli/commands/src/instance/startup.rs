@@ -4,7 +4,7 @@ use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::options::JobArgs;
 use gantry_framework::parse::arguments::{KeyValuesArgument, parse_key_values_argument};
-use gantry_framework::parse::params::{backend_overrides, hypervisor_overrides};
+use gantry_framework::parse::params::{parse_backend_overrides, parse_hypervisor_overrides};
 use gantry_model::opcodes::{InstanceStartup, OpCode};
 use gantry_model::params::RawHvParams;
 
@@ -51,9 +51,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
 
 fn build_opcode(args: &Args, target: &Target) -> Result<OpCode, CommandError> {
     let hvparams = args.hypervisor_parameters.as_ref();
-    let hvparams = hvparams.map(|pairs| hypervisor_overrides(target.hypervisor.as_str(), &pairs.0));
+    let hvparams =
+        hvparams.map(|pairs| parse_hypervisor_overrides(target.hypervisor.as_str(), &pairs.0));
     let hvparams = hvparams.transpose()?;
-    let beparams = args.backend_parameters.as_ref().map(|pairs| backend_overrides(&pairs.0));
+    let beparams = args.backend_parameters.as_ref().map(|pairs| parse_backend_overrides(&pairs.0));
     let op = InstanceStartup {
         no_remember: args.no_remember,
         startup_paused: args.paused,

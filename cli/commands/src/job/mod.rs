@@ -82,7 +82,7 @@ fn job_failed_error() -> CommandError {
 }
 
 fn report_end(ctx: &mut Context<'_>, end: JobEnd) -> Result<(), CommandError> {
-    ctx.set_document(end.document());
+    ctx.set_document(end.to_json());
     if is_success(&end) {
         return Ok(());
     }

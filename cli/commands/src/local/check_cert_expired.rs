@@ -20,7 +20,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(ctx: &mut Context<'_>, args: &Args) -> Result<(), CommandError> {
-    let has_expired = ctx.machine.certificate_expiry(&args.file)? < (ctx.io.now)();
+    let has_expired = ctx.machine.read_certificate_expiry(&args.file)? < (ctx.io.now)();
     ctx.set_document(json!({ "has_expired": has_expired }));
     if has_expired {
         ctx.warn(&format!("{}: the certificate has expired", args.file.display()))

@@ -90,7 +90,7 @@ fn select_disks(args: &Args, disks: Vec<MachineDisk>) -> Result<Vec<MachineDisk>
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let machine = ctx.machine.clone();
-    let disks = select_disks(&args, machine.disks().await?)
+    let disks = select_disks(&args, machine.list_disks().await?)
         .map_err(|error| CommandError::argument(error.to_string()))?;
     let with_data = disks.iter().filter_map(|disk| match &disk.used {
         DiskUse::Data(content) => Some(format!("{} ({content})", disk.path)),

@@ -40,6 +40,6 @@ const COLUMNS: &[Column<MachineDisk>] = &[
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let machine = ctx.machine.clone();
-    let disks = machine.disks().await?;
+    let disks = machine.list_disks().await?;
     show_rows_with_units(ctx, COLUMNS, &disks, &args.list, args.units)
 }

@@ -64,6 +64,6 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         conflicts_check: !args.no_conflicts_check,
         tags: args.tags,
     };
-    let request = ctx.request(op, &args.job.op());
+    let request = ctx.request(op, &args.job.op_options());
     run_one(ctx, request, args.job.submit).await.map(drop)
 }

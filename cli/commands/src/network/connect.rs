@@ -5,7 +5,7 @@ use gantry_framework::error::CommandError;
 use gantry_framework::jobs::run_job;
 use gantry_framework::options::JobArgs;
 use gantry_framework::parse::arguments::{KeyValuesArgument, parse_key_values_argument};
-use gantry_framework::parse::nic::nic_overrides;
+use gantry_framework::parse::nic::parse_nic_overrides;
 use gantry_model::config::NicMode;
 use gantry_model::names::{GroupName, NetworkName};
 use gantry_model::opcodes::NetworkConnect;
@@ -35,7 +35,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, mut args: Args) -> Result<(), CommandError> {
-    let mut overrides = nic_overrides(&args.nic_parameters.unwrap_or_default().0)?;
+    let mut overrides = parse_nic_overrides(&args.nic_parameters.unwrap_or_default().0)?;
     if overrides.mode == Some(NicMode::Routed) {
         // In routed mode the link is a routing table, so do not inherit the cluster's bridge.
         overrides.link.get_or_insert_default();
@@ -54,7 +54,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, mut args: Args) -> Result<(), Com
             network_vlan: params.vlan.clone(),
             conflicts_check: !args.no_conflicts_check,
         };
-        ctx.request(op, &args.job.op())
+        ctx.request(op, &args.job.op_options())
     };
     let requests = args.groups.into_iter().map(connect).collect();
     run_job(ctx, requests, args.job.submit).await.map(drop)

@@ -30,7 +30,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         );
     }
     let disconnect = |group_name| {
-        ctx.request(NetworkDisconnect { group_name, network_name: network_name.clone() }, &job.op())
+        ctx.request(
+            NetworkDisconnect { group_name, network_name: network_name.clone() },
+            &job.op_options(),
+        )
     };
     let requests = groups.into_iter().map(disconnect).collect();
     run_job(ctx, requests, job.submit).await.map(drop)

@@ -80,7 +80,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    args.at.announce(ctx).await?;
+    args.at.apply_and_print_note(ctx).await?;
     ctx.record_typed_names(Resource::Network, &args.names);
     let client = ctx.client().await?;
     // Only the JSON document has the plain list of instances.

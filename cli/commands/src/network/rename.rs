@@ -24,6 +24,6 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let Args { network_name, new_name, job } = args;
-    let request = ctx.request(NetworkRename { network_name, new_name }, &job.op());
+    let request = ctx.request(NetworkRename { network_name, new_name }, &job.op_options());
     run_one(ctx, request, job.submit).await.map(drop)
 }

@@ -5,7 +5,8 @@
 use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 use gantry_framework::inherited_params::{
-    disk_states, hypervisor_states, replication_address, single_node_parameters,
+    parse_disk_states, parse_hypervisor_states, parse_replication_address,
+    parse_single_node_parameters,
 };
 use gantry_framework::options::{Choice, Priority};
 use gantry_framework::output::time::format_time;
@@ -13,7 +14,7 @@ use gantry_framework::parse::ParseError;
 use gantry_framework::parse::arguments::{KeyValuesArgument, parse_key_values_argument};
 use gantry_framework::parse::duration::parse_duration;
 use gantry_framework::parse::keyval::{KeyValues, parse_named_key_values};
-use gantry_framework::spelling::nearest;
+use gantry_framework::spelling::find_nearest;
 use gantry_model::config::{JoinOptions, NodeChange, NodeGroup};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::GroupUuid;
@@ -183,9 +184,9 @@ async fn build_readd_options(
         ctx.warn("Note: a node that joins again keeps its secondary IP.")?;
     }
     let is_yes = |choice: Option<Choice>| choice.map(|choice| choice == Choice::Yes);
-    let ndparams = single_node_parameters(args.node_parameters.as_ref())?;
-    let hv_state = hypervisor_states(&args.hypervisor_state)?;
-    let disk_state = disk_states(&args.disk_state)?;
+    let ndparams = parse_single_node_parameters(args.node_parameters.as_ref())?;
+    let hv_state = parse_hypervisor_states(&args.hypervisor_state)?;
+    let disk_state = parse_disk_states(&args.disk_state)?;
     let change = NodeChange {
         master_capable: is_yes(args.master_capable),
         vm_capable: is_yes(args.vm_capable),
@@ -209,10 +210,10 @@ async fn build_join_options(
         master_capable: is_capable(args.master_capable),
         vm_capable: is_capable(args.vm_capable),
         witness: args.witness,
-        secondary_ip: args.secondary_ip.as_deref().map(replication_address).transpose()?,
-        ndparams: single_node_parameters(args.node_parameters.as_ref())?,
-        hv_state: hypervisor_states(&args.hypervisor_state)?,
-        disk_state: disk_states(&args.disk_state)?,
+        secondary_ip: args.secondary_ip.as_deref().map(parse_replication_address).transpose()?,
+        ndparams: parse_single_node_parameters(args.node_parameters.as_ref())?,
+        hv_state: parse_hypervisor_states(&args.hypervisor_state)?,
+        disk_state: parse_disk_states(&args.disk_state)?,
     };
     let Some(name) = &args.node_group else { return Ok(options) };
     let groups = ctx.client().await?.query_cluster().await?.groups;
@@ -229,7 +230,7 @@ fn find_group(groups: &[NodeGroup], name_or_uuid: &str) -> Result<GroupUuid, Com
     let text = format!("Node group '{name_or_uuid}' not found");
     let error = CommandError::from(Fault::new(FaultCode::UnknownEntity, text));
     let names: Vec<&str> = groups.iter().map(|group| group.name.as_str()).collect();
-    Err(match nearest(name_or_uuid, &names) {
+    Err(match find_nearest(name_or_uuid, &names) {
         Some(suggestion) => error.hint(format!("did you mean '{suggestion}'?")),
         None => error.hint(format!("there are: {}", names.join(", "))),
     })

@@ -58,7 +58,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             iallocator: args.iallocator.clone().and_then(Allocator::into_name),
             ignore_ipolicy: false,
         };
-        (name, ctx.request(op, &args.job.op()))
+        (name, ctx.request(op, &args.job.op_options()))
     };
     let requests = names.iter().filter_map(|name| name.parse().ok()).map(request).collect();
     run_many(ctx, requests, args.job.submit, true).await

@@ -58,7 +58,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    args.at.announce(ctx).await?;
+    args.at.apply_and_print_note(ctx).await?;
     ctx.record_typed_names(Resource::Node, &args.names);
     let client = ctx.client().await?;
     let table = client.query(Resource::Node, NodeDetails::fields(), &args.names).await?;

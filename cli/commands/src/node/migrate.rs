@@ -69,6 +69,6 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         ignore_ipolicy: args.ignore_ipolicy,
         allow_runtime_changes: !args.no_runtime_changes,
     };
-    let request = ctx.request(op, &args.job.op());
+    let request = ctx.request(op, &args.job.op_options());
     run_with_follow_ups(ctx, request, args.job.submit).await
 }

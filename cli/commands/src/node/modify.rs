@@ -3,7 +3,8 @@
 use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 use gantry_framework::inherited_params::{
-    disk_states, hypervisor_states, node_parameter_changes, replication_address,
+    parse_disk_states, parse_hypervisor_states, parse_node_parameter_changes,
+    parse_replication_address,
 };
 use gantry_framework::jobs::run_modify;
 use gantry_framework::options::{Choice, JobArgs};
@@ -89,7 +90,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         return Err(CommandError::new(CommandErrorKind::Failed, failure));
     }
     let subject = format!("node {}", op.node_name);
-    let request = ctx.request(op, &args.job.op());
+    let request = ctx.request(op, &args.job.op_options());
     run_modify(ctx, &subject, request, args.job.submit).await
 }
 
@@ -107,11 +108,11 @@ fn build_opcode(args: &Args) -> Result<NodeSetParams, CommandError> {
         auto_promote: args.auto_promote,
         master_capable: is_yes(args.master_capable),
         vm_capable: is_yes(args.vm_capable),
-        secondary_ip: args.secondary_ip.as_deref().map(replication_address).transpose()?,
-        ndparams: args.node_parameters.as_ref().map(node_parameter_changes).transpose()?,
+        secondary_ip: args.secondary_ip.as_deref().map(parse_replication_address).transpose()?,
+        ndparams: args.node_parameters.as_ref().map(parse_node_parameter_changes).transpose()?,
         powered: is_yes(args.node_powered),
-        hv_state: non_empty(hypervisor_states(&args.hypervisor_state)?),
-        disk_state: non_empty(disk_states(&args.disk_state)?),
+        hv_state: non_empty(parse_hypervisor_states(&args.hypervisor_state)?),
+        disk_state: non_empty(parse_disk_states(&args.disk_state)?),
         witness: is_yes(args.witness),
         address: args.address.clone(),
     })

@@ -43,7 +43,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         name: args.name,
         changes: BTreeMap::from([("allocatable".to_owned(), allocatable == Choice::Yes)]),
     };
-    let request = ctx.request(op, &args.job.op());
+    let request = ctx.request(op, &args.job.op_options());
     run_one(ctx, request, args.job.submit).await?;
     Ok(())
 }

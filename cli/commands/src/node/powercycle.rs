@@ -43,7 +43,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             ..error
         })?;
     }
-    let message = run_op(ctx, NodePowercycle { node_name, force }, &job.op(), job.submit).await?;
+    let message =
+        run_op(ctx, NodePowercycle { node_name, force }, &job.op_options(), job.submit).await?;
     if let Some(message) = message {
         ctx.warn(&message)?;
     }

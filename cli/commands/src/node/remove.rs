@@ -24,7 +24,7 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     ctx.record_typed_names(Resource::Node, &[args.node_name.to_string()]);
-    let request = ctx.request(NodeRemove { node_name: args.node_name }, &args.job.op());
+    let request = ctx.request(NodeRemove { node_name: args.node_name }, &args.job.op_options());
     run_one(ctx, request, args.job.submit).await?;
     Ok(())
 }

@@ -9,7 +9,7 @@ use gantry_framework::jobs::run_one;
 use gantry_framework::options::{Choice, JobArgs};
 use gantry_framework::parse::arguments::{KeyValuesArgument, parse_key_values_argument};
 use gantry_framework::parse::keyval::{KeyValue, KeyValues, parse_named_key_values};
-use gantry_framework::parse::params::hypervisor_changes;
+use gantry_framework::parse::params::parse_hypervisor_changes;
 use gantry_model::config::os::ListChange;
 use gantry_model::opcodes::{ClusterSetParams, PARAMETER_DEFAULT};
 
@@ -62,7 +62,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     args.cloud_init.add_to(&mut parameters)?;
     let mut hvparams = BTreeMap::<_, BTreeMap<_, _>>::new();
     for (kind, pairs) in &args.hypervisor_parameters {
-        hvparams.entry(kind.clone()).or_default().extend(hypervisor_changes(pairs)?);
+        hvparams.entry(kind.clone()).or_default().extend(parse_hypervisor_changes(pairs)?);
     }
     let private = parse_private_changes(args.os_parameters_private.as_deref())?;
     let op = ClusterSetParams {
@@ -80,6 +80,6 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             "give -H, -O, --os-parameters-private, --hidden or --blacklisted",
         ));
     }
-    let request = ctx.request(op, &args.job.op());
+    let request = ctx.request(op, &args.job.op_options());
     run_one(ctx, request, args.job.submit).await.map(drop)
 }

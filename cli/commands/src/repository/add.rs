@@ -82,7 +82,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let is_new = !path.exists();
     add_key(&mut op, "--key-file", path, args.job.takes_effect())?;
     op.place = Some(args.place);
-    let request = ctx.request(op, &args.job.op());
+    let request = ctx.request(op, &args.job.op_options());
     match run_one(ctx, request, args.job.submit).await {
         // The cluster has not accepted the key, so nothing will be encrypted with it.
         Err(error) if is_new && args.job.takes_effect() && error.fault().is_some() => {

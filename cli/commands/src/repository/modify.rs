@@ -39,7 +39,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     if let Some(path) = &args.new_key_file {
         super::add::add_key(&mut op, "--new-key-file", path, args.job.takes_effect())?;
     }
-    let request = ctx.request(op, &args.job.op());
+    let request = ctx.request(op, &args.job.op_options());
     run_one(ctx, request, args.job.submit).await?;
     if let Some(path) = args.new_key_file.filter(|_| args.job.takes_effect()) {
         ctx.prompt(&format!(

@@ -30,6 +30,6 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             format!("Only your key file can open repository {name} afterwards. Continue?");
         confirm_or_abort(ctx, &question, "Remove the repository").await?;
     }
-    let request = ctx.request(RepositoryRemove { name: args.name }, &args.job.op());
+    let request = ctx.request(RepositoryRemove { name: args.name }, &args.job.op_options());
     run_one(ctx, request, args.job.submit).await.map(drop)
 }

@@ -96,7 +96,7 @@ pub(super) async fn load_configuration(
         })?,
         None => read_state(ctx).await?,
     };
-    Ok(ctx.machine.configuration(&document)?)
+    Ok(ctx.machine.read_configuration(&document)?)
 }
 
 async fn read_state(ctx: &mut Context<'_>) -> Result<Vec<u8>, CommandError> {

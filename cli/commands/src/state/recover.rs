@@ -34,7 +34,7 @@ pub(crate) struct Args {
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let state_dir = ctx.state_dir();
     let machine = ctx.machine.clone();
-    let local = machine.local_log_summary(state_dir.clone()).await?;
+    let local = machine.summarize_log(state_dir.clone()).await?;
     for line in summary_lines(ctx, &local) {
         ctx.print_line(&line)?;
     }

@@ -22,7 +22,7 @@ pub(crate) async fn remove(
         return Err(CommandError::argument("No tags to be removed"));
     }
     record_typed_name(ctx, &object);
-    let request = ctx.request(TagsDel { object, tags }, &args.job.op());
+    let request = ctx.request(TagsDel { object, tags }, &args.job.op_options());
     run_one(ctx, request, args.job.submit).await?;
     Ok(())
 }

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::machine::DaemonArgs;
-use gantry_framework::parse::address::socket_address;
+use gantry_framework::parse::address::parse_socket_address;
 
 /// Run the daemon of this node in the foreground
 ///
@@ -23,13 +23,13 @@ pub(crate) struct Args {
     ///
     /// By default, the daemon listens on all addresses of the machine, on the port of the node's
     /// address in the cluster. This lets the master answer on the master IP too.
-    #[arg(long, value_name = "IP:PORT", value_parser = socket_address)]
+    #[arg(long, value_name = "IP:PORT", value_parser = parse_socket_address)]
     listen: Option<SocketAddr>,
     /// Serve metrics for Prometheus under /metrics at this address
     ///
     /// There is no authentication: anyone who reaches the address sees the names of nodes and
     /// instances. Under systemd, set the variable with `systemctl edit gantry`.
-    #[arg(long, value_name = "IP:PORT", value_parser = socket_address, env = "GANTRY_METRICS")]
+    #[arg(long, value_name = "IP:PORT", value_parser = parse_socket_address, env = "GANTRY_METRICS")]
     metrics: Option<SocketAddr>,
     /// Group whose members have full access from this machine
     #[arg(long, value_name = "GROUP", default_value = "gantry-admin")]

@@ -34,5 +34,5 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let out = if ctx.json() { &mut ctx.io.stderr } else { &mut ctx.io.stdout };
     // Ignore write errors and keep going, because the demo's cluster may be in use.
     let mut print = |line: &str| drop(writeln!(out, "{line}").and_then(|()| out.flush()));
-    Ok(machine.demo(demo, &mut print).await?)
+    Ok(machine.run_demo(demo, &mut print).await?)
 }

@@ -38,7 +38,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         }
         findings.push(finding);
     };
-    machine.doctor(state_dir, &mut report).await?;
+    machine.run_doctor(state_dir, &mut report).await?;
     let count = |verdict| findings.iter().filter(|finding| finding.verdict == verdict).count();
     let n_failed = count(Verdict::Failed);
     let n_warnings = count(Verdict::Warning);

@@ -61,7 +61,7 @@ fn cluster_uuid() -> ClusterUuid {
 }
 
 impl Tools for FakeMachine {
-    fn configuration(&self, _state: &[u8]) -> Result<Value, MachineError> {
+    fn read_configuration(&self, _state: &[u8]) -> Result<Value, MachineError> {
         Ok(json!({ "cluster": { "name": "cluster.example" } }))
     }
 
@@ -119,7 +119,7 @@ impl Tools for FakeMachine {
         Ok(())
     }
 
-    fn gateway_users(&self, _directory: &Path) -> Result<Vec<ListedUser>, MachineError> {
+    fn list_gateway_users(&self, _directory: &Path) -> Result<Vec<ListedUser>, MachineError> {
         Ok(vec![ListedUser {
             name: "ann".into(),
             login: "argon2",
@@ -128,11 +128,11 @@ impl Tools for FakeMachine {
         }])
     }
 
-    fn gateway_key(&self, _key: GatewayKey) -> Result<Vec<u8>, MachineError> {
+    fn make_gateway_key(&self, _key: GatewayKey) -> Result<Vec<u8>, MachineError> {
         Ok(b"key".into())
     }
 
-    fn certificate_expiry(&self, file: &Path) -> Result<Timestamp, MachineError> {
+    fn read_certificate_expiry(&self, file: &Path) -> Result<Timestamp, MachineError> {
         Ok(Timestamp(if file.ends_with("valid.pem") { u64::MAX } else { 0 }))
     }
 
@@ -154,11 +154,11 @@ impl Tools for FakeMachine {
         )
     }
 
-    fn collect(&self, _: Client, name: String) -> BoxFuture<'_, Result<Value, MachineError>> {
+    fn run_collector(&self, _: Client, name: String) -> BoxFuture<'_, Result<Value, MachineError>> {
         self.record_call(name.clone(), json!({ "name": name }))
     }
 
-    fn virtual_cluster<'a>(
+    fn start_virtual_cluster<'a>(
         &'a self,
         directory: PathBuf,
         n_nodes: usize,
@@ -209,7 +209,7 @@ impl Machine for FakeMachine {
         )
     }
 
-    fn local_log_summary(
+    fn summarize_log(
         &self,
         state_dir: PathBuf,
     ) -> BoxFuture<'_, Result<LocalLogSummary, MachineError>> {
@@ -249,7 +249,7 @@ impl Machine for FakeMachine {
         self.record_call(format!("{args:#?}"), imported)
     }
 
-    fn doctor<'a>(
+    fn run_doctor<'a>(
         &'a self,
         state_dir: PathBuf,
         report: &'a mut (dyn FnMut(Finding) + Send),
@@ -270,7 +270,7 @@ impl Machine for FakeMachine {
         self.record_call(format!("doctor {}", state_dir.display()), ())
     }
 
-    fn disks(&self) -> BoxFuture<'_, Result<Vec<MachineDisk>, MachineError>> {
+    fn list_disks(&self) -> BoxFuture<'_, Result<Vec<MachineDisk>, MachineError>> {
         let disk = |name: &str, used| MachineDisk {
             path: format!("/dev/{name}"),
             size: MiB(953_869),
@@ -294,7 +294,7 @@ impl Machine for FakeMachine {
         self.record_call(format!("volume group {name} on {disks:?}"), ())
     }
 
-    fn installed_unit(&self) -> Option<String> {
+    fn read_installed_unit(&self) -> Option<String> {
         Some("[Service]\nExecStart=/usr/bin/gantry daemon --state-dir /var/lib/gantry\n".into())
     }
 
@@ -307,7 +307,7 @@ impl Machine for FakeMachine {
         Ok(true)
     }
 
-    fn demo<'a>(
+    fn run_demo<'a>(
         &'a self,
         args: DemoArgs,
         print: &'a mut (dyn FnMut(&str) + Send),

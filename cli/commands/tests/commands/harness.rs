@@ -86,7 +86,7 @@ struct CountingTerminal(Arc<Mutex<(u32, u32)>>);
 struct CountingGuard(Arc<Mutex<(u32, u32)>>);
 
 impl Terminal for CountingTerminal {
-    fn raw(&self) -> io::Result<Box<dyn Send>> {
+    fn enter_raw_mode(&self) -> io::Result<Box<dyn Send>> {
         self.0.lock().0 += 1;
         Ok(Box::new(CountingGuard(self.0.clone())))
     }

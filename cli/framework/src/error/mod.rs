@@ -19,7 +19,7 @@ use crate::parse::disk::DisksError;
 use crate::parse::filter::RowSelectionError;
 use crate::parse::nic::NicsError;
 use crate::parse::params::ParamsError;
-use crate::spelling::nearest;
+use crate::spelling::find_nearest;
 
 /// The category of an error, which determines the exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -392,7 +392,7 @@ const COMMA_HINT: &str = "; a comma in a value is written as `\\,`";
 /// Suggests the closest parameter name, or lists all names if there are only a few.
 fn parameter_hint(name: &str, known: &str) -> String {
     let names: Vec<&str> = known.split(", ").collect();
-    match nearest(name, &names) {
+    match find_nearest(name, &names) {
         Some(near) => format!("did you mean '{near}'?"),
         None if names.len() <= PARAMETERS_LISTED_MAX => format!("there are: {known}{COMMA_HINT}"),
         None => format!(

@@ -43,7 +43,7 @@ pub fn failure_lines(failure: &Failure) -> Vec<String> {
 const WORD_CHARS_MAX: usize = 255;
 
 /// How many characters are kept at the start and at the end of a longer word.
-const WORD_ENDS: (usize, usize) = (60, 20);
+const WORD_CHARS_KEPT: (usize, usize) = (60, 20);
 
 /// Replaces the middle of each overlong word with `...`.
 #[must_use]
@@ -53,8 +53,8 @@ pub fn elide_long_words(text: &str) -> String {
         if n_chars <= WORD_CHARS_MAX {
             return word.to_owned();
         }
-        let head = word.chars().take(WORD_ENDS.0);
-        head.chain("...".chars()).chain(word.chars().skip(n_chars - WORD_ENDS.1)).collect()
+        let head = word.chars().take(WORD_CHARS_KEPT.0);
+        head.chain("...".chars()).chain(word.chars().skip(n_chars - WORD_CHARS_KEPT.1)).collect()
     };
     text.split_inclusive(char::is_whitespace).map(shorten).collect()
 }

@@ -223,7 +223,7 @@ impl JobBatch {
     ) -> Result<(), CommandError> {
         ctx.print_line(&format!("Waiting for job {job} for {name} ..."))?;
         let end = follow(ctx, &self.client, job, position, false).await?;
-        let mut document = end.document();
+        let mut document = end.to_json();
         document["name"] = json!(name);
         self.documents.push(document);
         if is_success(&end) {

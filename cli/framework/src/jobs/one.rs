@@ -83,7 +83,7 @@ pub async fn run_job(
         return Ok(None);
     }
     let end = follow(ctx, &client, job, BatchPosition::SINGLE, false).await?;
-    ctx.set_document(end.document());
+    ctx.set_document(end.to_json());
     end.into_result().map(Some)
 }
 

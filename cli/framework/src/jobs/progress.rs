@@ -75,7 +75,7 @@ impl JobEnd {
 
     /// The outcome in the format of `--json`.
     #[must_use]
-    pub fn document(&self) -> Value {
+    pub fn to_json(&self) -> Value {
         json!({
             "job": self.job,
             "status": self.status.as_str(),
@@ -167,7 +167,7 @@ pub async fn follow(
                 ctx.print_line(&format!("{time} {}", line_text(line)))?;
             }
             if change.log.is_empty() {
-                for notice in notices.after_silence(job, &change) {
+                for notice in notices.take_due_notices(job, &change) {
                     ctx.warn(&notice)?;
                 }
             }
@@ -212,7 +212,7 @@ impl Notices {
     }
 
     /// Returns the notices to print if the job's status has not changed since the last call.
-    fn after_silence(&mut self, job: JobId, change: &JobChange) -> Vec<String> {
+    fn take_due_notices(&mut self, job: JobId, change: &JobChange) -> Vec<String> {
         let is_unchanged = self.last_status == Some(change.status);
         self.last_status = Some(change.status);
         if !is_unchanged {

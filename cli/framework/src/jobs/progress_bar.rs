@@ -54,7 +54,7 @@ impl ProgressBar {
     /// the bar is left out first, and then the figures, from the right.
     pub(super) fn render(&self, prefix: &str, width: u16) -> String {
         let label = format!("{prefix}{}", describe(self.progress.activity));
-        let mut figures = self.figures();
+        let mut figures = self.format_figures();
         let message = figures.join(", ");
         let width_with_bar = label.len() + PUNCTUATION_WIDTH + BAR_WIDTH_MIN + message.len();
         if let Some(total) = self.total()
@@ -87,7 +87,7 @@ impl ProgressBar {
     }
 
     /// The amount, followed by the rate and the remaining time if they are known.
-    fn figures(&self) -> Vec<String> {
+    fn format_figures(&self) -> Vec<String> {
         let done = self.format_amount(self.progress.done);
         let amount = match self.total() {
             Some(total) if self.progress.done > total => {
@@ -238,30 +238,30 @@ mod tests {
         let mut bar = half_copied();
         let report = Progress { seconds_left: Some(600), ..Progress::new(COPY, 3 * GIB, 4 * GIB) };
         bar.update(report, at(124));
-        assert_eq!(bar.figures(), ["3.00 GiB/4.00 GiB", "64.00 MiB/s", "10m left"]);
+        assert_eq!(bar.format_figures(), ["3.00 GiB/4.00 GiB", "64.00 MiB/s", "10m left"]);
     }
 
     #[test]
     fn simultaneous_reports_give_no_rate() {
         let mut bar = ProgressBar::new(Progress::new(COPY, GIB, 4 * GIB), at(100));
         bar.update(Progress::new(COPY, 2 * GIB, 4 * GIB), at(100));
-        assert_eq!(bar.figures(), ["2.00 GiB/4.00 GiB"]);
+        assert_eq!(bar.format_figures(), ["2.00 GiB/4.00 GiB"]);
     }
 
     #[test]
     fn a_stalled_copy_has_no_remaining_time() {
         let report = Progress::new(COPY, GIB, 4 * GIB);
-        assert_eq!(bar_after(report, report).figures(), ["1.00 GiB/4.00 GiB", "0 B/s"]);
+        assert_eq!(bar_after(report, report).format_figures(), ["1.00 GiB/4.00 GiB", "0 B/s"]);
     }
 
     #[test]
     fn another_activity_or_a_restart_resets_the_rate() {
         let mut bar = half_copied();
         bar.update(Progress::new(Activity::Copy { disk: 1 }, 3 * GIB, 4 * GIB), at(116));
-        assert_eq!(bar.figures(), ["3.00 GiB/4.00 GiB"]);
+        assert_eq!(bar.format_figures(), ["3.00 GiB/4.00 GiB"]);
         let mut bar = half_copied();
         bar.update(Progress::new(COPY, GIB, 4 * GIB), at(116));
-        assert_eq!(bar.figures(), ["1.00 GiB/4.00 GiB"]);
+        assert_eq!(bar.format_figures(), ["1.00 GiB/4.00 GiB"]);
     }
 
     #[test]
@@ -287,7 +287,7 @@ mod tests {
     fn a_repository_scan_counts_objects() {
         let first = Progress::new(Activity::RepositoryScan, 2_000, 2_020);
         let bar = bar_after(first, Progress { done: 2_004, ..first });
-        assert_eq!(bar.figures(), ["2004/2020", "0.5/s", "32s left"]);
+        assert_eq!(bar.format_figures(), ["2004/2020", "0.5/s", "32s left"]);
     }
 
     #[test]

@@ -49,8 +49,8 @@ pub async fn list(ctx: &mut Context<'_>, listing: Listing<'_>) -> Result<(), Com
     };
     ctx.record_typed_names(resource, &names);
     let mut fields = args.fields(default_fields);
-    if archived && !fields.is_empty() && !fields.iter().any(|field| field == ARCHIVED) {
-        fields.push(ARCHIVED.to_owned());
+    if archived && !fields.is_empty() && !fields.iter().any(|field| field == ARCHIVED_FIELD) {
+        fields.push(ARCHIVED_FIELD.to_owned());
     }
     let column_specs = &fields;
     let fields = columns::query_fields(&fields);
@@ -62,7 +62,7 @@ pub async fn list(ctx: &mut Context<'_>, listing: Listing<'_>) -> Result<(), Com
 }
 
 /// As in Ganeti, this column is added when archived jobs are included, to tell them apart.
-const ARCHIVED: &str = "archived";
+const ARCHIVED_FIELD: &str = "archived";
 
 /// Prints a table and warns about unknown fields.
 ///

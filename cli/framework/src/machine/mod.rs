@@ -290,7 +290,7 @@ pub trait Machine: crate::machine::tools::Tools + Send + Sync {
     fn join(&self, args: JoinArgs) -> BoxFuture<'_, Result<JoinSummary, MachineError>>;
 
     /// Summarizes the Raft log of a node whose daemon is stopped.
-    fn local_log_summary(
+    fn summarize_log(
         &self,
         state_dir: PathBuf,
     ) -> BoxFuture<'_, Result<LocalLogSummary, MachineError>>;
@@ -306,7 +306,7 @@ pub trait Machine: crate::machine::tools::Tools + Send + Sync {
     fn import_state(&self, args: ImportArgs) -> BoxFuture<'_, Result<ImportSummary, MachineError>>;
 
     /// Checks whether this machine can serve as a node, and calls `report` for each check.
-    fn doctor<'a>(
+    fn run_doctor<'a>(
         &'a self,
         state_dir: PathBuf,
         report: &'a mut (dyn FnMut(Finding) + Send),
@@ -320,7 +320,7 @@ pub trait Machine: crate::machine::tools::Tools + Send + Sync {
     ) -> BoxFuture<'_, Result<(BackupId, Vec<String>), MachineError>>;
 
     /// Lists the block devices of this machine.
-    fn disks(&self) -> BoxFuture<'_, Result<Vec<MachineDisk>, MachineError>>;
+    fn list_disks(&self) -> BoxFuture<'_, Result<Vec<MachineDisk>, MachineError>>;
 
     /// Creates an LVM volume group on `disks` and erases them.
     fn create_volume_group(
@@ -335,7 +335,7 @@ pub trait Machine: crate::machine::tools::Tools + Send + Sync {
 
     /// The content of the daemon's systemd unit, if this machine runs systemd and the unit is
     /// installed.
-    fn installed_unit(&self) -> Option<String>;
+    fn read_installed_unit(&self) -> Option<String>;
 
     /// Appends a line to the command log in `state_dir`. Returns `false` if the directory contains
     /// no cluster.
@@ -346,7 +346,7 @@ pub trait Machine: crate::machine::tools::Tools + Send + Sync {
 
     /// Starts a cluster of three daemons and runs typical operations on it. Calls `print` for each
     /// line of progress.
-    fn demo<'a>(
+    fn run_demo<'a>(
         &'a self,
         args: DemoArgs,
         print: &'a mut (dyn FnMut(&str) + Send),

@@ -89,7 +89,7 @@ pub trait Tools {
     ///
     /// # Errors
     /// If `state` was not exported by this version.
-    fn configuration(&self, state: &[u8]) -> Result<Value, MachineError>;
+    fn read_configuration(&self, state: &[u8]) -> Result<Value, MachineError>;
 
     /// Returns the cluster that issued the certificate in `directory`.
     ///
@@ -154,19 +154,19 @@ pub trait Tools {
     ///
     /// # Errors
     /// If the users file cannot be read.
-    fn gateway_users(&self, directory: &Path) -> Result<Vec<ListedUser>, MachineError>;
+    fn list_gateway_users(&self, directory: &Path) -> Result<Vec<ListedUser>, MachineError>;
 
     /// Generates or loads `key` and returns the content for its file.
     ///
     /// # Errors
     /// If a supplied certificate cannot be read, has no private key, or is not currently valid.
-    fn gateway_key(&self, key: GatewayKey) -> Result<Vec<u8>, MachineError>;
+    fn make_gateway_key(&self, key: GatewayKey) -> Result<Vec<u8>, MachineError>;
 
     /// Returns the expiry time of the first certificate in a PEM file.
     ///
     /// # Errors
     /// If the file cannot be read or contains no certificate.
-    fn certificate_expiry(&self, file: &Path) -> Result<Timestamp, MachineError>;
+    fn read_certificate_expiry(&self, file: &Path) -> Result<Timestamp, MachineError>;
 
     /// Sends a confd query, given as request type and payload. The inner `Err` is confd's error
     /// reply.
@@ -177,11 +177,15 @@ pub trait Tools {
     ) -> BoxFuture<'a, Result<Result<Value, Value>, MachineError>>;
 
     /// Returns the report of one data collector of the monitoring agent.
-    fn collect(&self, client: Client, name: String) -> BoxFuture<'_, Result<Value, MachineError>>;
+    fn run_collector(
+        &self,
+        client: Client,
+        name: String,
+    ) -> BoxFuture<'_, Result<Value, MachineError>>;
 
     /// Starts a cluster of `n_nodes` daemons on loopback, with all their files in `directory`, and
     /// leaves it running. Calls `print` for each line of progress.
-    fn virtual_cluster<'a>(
+    fn start_virtual_cluster<'a>(
         &'a self,
         directory: PathBuf,
         n_nodes: usize,

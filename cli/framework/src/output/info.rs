@@ -150,7 +150,7 @@ fn write_block<'a>(
 
 /// Builds a sorted map of parameters. Those for which `is_set` is false appear as `default (X)`.
 #[must_use]
-pub fn parameters(filled: &[(String, String)], is_set: impl Fn(&str) -> bool) -> Info {
+pub fn parameters_info(filled: &[(String, String)], is_set: impl Fn(&str) -> bool) -> Info {
     let mut entries: Vec<(String, Info)> = filled
         .iter()
         .map(|(name, value)| {
@@ -230,7 +230,7 @@ mod tests {
     #[test]
     fn defaults_are_marked() {
         let filled = [("b".to_owned(), "1".to_owned()), ("a".to_owned(), "2".to_owned())];
-        let info = parameters(&filled, |name| name == "b");
+        let info = parameters_info(&filled, |name| name == "b");
         assert_eq!(info.to_text(), "a: default (2)\nb: 1\n");
     }
 }

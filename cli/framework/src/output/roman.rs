@@ -20,12 +20,12 @@ const SYMBOLS: [(u64, &str); 13] = [
 ];
 
 /// The largest Roman numeral. There is no symbol for 5000, so 4000 and above cannot be written.
-const LARGEST: u64 = 3999;
+const ROMAN_MAX: u64 = 3999;
 
 /// Converts a number to a Roman numeral. `None` for 0 and for numbers above 3999.
 #[must_use]
 pub(crate) fn to_roman(number: u64) -> Option<String> {
-    if number == 0 || number > LARGEST {
+    if number == 0 || number > ROMAN_MAX {
         return None;
     }
     let mut rest = number;
@@ -62,7 +62,7 @@ mod tests {
 
     #[test]
     fn numerals_round_trip_and_are_canonical() {
-        for number in 1..=LARGEST {
+        for number in 1..=ROMAN_MAX {
             let text = to_roman(number).expect("in range");
             assert_eq!(parse_roman(&text), number, "{text}");
             for wrong in ["IIII", "XXXX", "CCCC", "MMMM", "VV", "LL", "DD"] {

@@ -48,8 +48,8 @@ pub fn format_table<T: AsRef<str>>(
         *width = 0;
     }
     let layout = Layout { columns, widths, separator: separator.unwrap_or(" ") };
-    let header = titles.map(|titles| layout.line(titles));
-    header.into_iter().chain(rows.iter().map(|row| layout.line(row))).collect()
+    let header = titles.map(|titles| layout.format_line(titles));
+    header.into_iter().chain(rows.iter().map(|row| layout.format_line(row))).collect()
 }
 
 fn widen(widths: &mut [usize], row: &[impl AsRef<str>]) {
@@ -66,7 +66,7 @@ struct Layout<'a> {
 }
 
 impl Layout<'_> {
-    fn line(&self, row: &[impl AsRef<str>]) -> String {
+    fn format_line(&self, row: &[impl AsRef<str>]) -> String {
         let mut line = String::with_capacity(self.widths.iter().sum::<usize>() + 4 * row.len());
         let cells = row.iter().map(AsRef::as_ref).zip(self.columns).zip(&self.widths);
         for (index, ((value, column), width)) in cells.enumerate() {

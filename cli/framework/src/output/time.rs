@@ -29,14 +29,14 @@ pub fn format_command_time(at: Timestamp, zone: &TimeZone) -> String {
 }
 
 fn format(at: Timestamp, zone: &TimeZone, pattern: &str) -> String {
-    match zoned(at, zone) {
+    match to_zoned(at, zone) {
         Some(zoned) => zoned.strftime(pattern).to_string(),
         // A time after the year 9999 means a broken clock. The raw number helps to diagnose it.
         None => format!("{} us", at.0),
     }
 }
 
-fn zoned(at: Timestamp, zone: &TimeZone) -> Option<ZonedDateTime> {
+fn to_zoned(at: Timestamp, zone: &TimeZone) -> Option<ZonedDateTime> {
     let micros = i64::try_from(at.0).ok()?;
     Some(jiff::Timestamp::from_microsecond(micros).ok()?.to_zoned_datetime(zone.clone()))
 }

@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value};
 
-use crate::output::info::{Info, parameters};
+use crate::output::info::{Info, parameters_info};
 
 /// Parameters by name, as queries return them.
 pub type Parameters = Map<String, Value>;
@@ -12,7 +12,7 @@ pub type Parameters = Map<String, Value>;
 pub fn effective_parameters(effective: &Parameters, overrides: &Parameters) -> Info {
     let rows: Vec<(String, String)> =
         effective.iter().map(|(name, value)| (name.clone(), leaf_text(value))).collect();
-    parameters(&rows, |name| overrides.contains_key(name))
+    parameters_info(&rows, |name| overrides.contains_key(name))
 }
 
 /// Formats a value on one line.

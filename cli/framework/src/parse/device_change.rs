@@ -5,9 +5,9 @@ use gantry_model::ids::DiskUuid;
 use gantry_model::opcodes::{DeviceAction, DeviceChange, DeviceRef, DiskValues, NicRequest};
 
 use super::ParseError;
-use super::disk::{disk_mode, disk_name, disk_size};
+use super::disk::{parse_disk_mode, parse_disk_name, parse_disk_size};
 use super::keyval::{KeyValue, KeyValues, parse_named_key_values};
-use super::nic::nic_values;
+use super::nic::parse_nic_values;
 
 fn parse_action(word: &str) -> Option<DeviceAction> {
     match word {
@@ -44,28 +44,28 @@ fn parse_change<V>(
 
 /// Parses one `--net` option of `instance modify`.
 pub fn parse_nic_change(text: &str) -> Result<DeviceChange<NicRequest>, ParseError> {
-    parse_change(text, |pairs| nic_values("interface", pairs))
+    parse_change(text, |pairs| parse_nic_values("interface", pairs))
         .map_err(ParseError::into_prerequisite)
 }
 
 /// Parses one `--disk` option of `instance modify`.
 pub fn parse_disk_change(text: &str) -> Result<DeviceChange<DiskValues>, ParseError> {
-    parse_change(text, disk_values).map_err(ParseError::into_prerequisite)
+    parse_change(text, parse_disk_values).map_err(ParseError::into_prerequisite)
 }
 
-fn disk_values(pairs: KeyValues) -> Result<DiskValues, ParseError> {
+fn parse_disk_values(pairs: KeyValues) -> Result<DiskValues, ParseError> {
     let mut values = DiskValues::default();
     for (key, value) in pairs {
         let KeyValue::Text(value) = value else {
             return Err(ParseError::new("disk", &key, "of the form key=value"));
         };
         match key.as_str() {
-            "size" => values.size = Some(disk_size(&value)?),
-            "mode" => values.mode = Some(disk_mode(&value)?),
-            "name" => values.name = Some(disk_name(&value)?.unwrap_or(value)),
+            "size" => values.size = Some(parse_disk_size(&value)?),
+            "mode" => values.mode = Some(parse_disk_mode(&value)?),
+            "name" => values.name = Some(parse_disk_name(&value)?.unwrap_or(value)),
             "vg" => values.vg = Some(value),
             "metavg" => values.metavg = Some(value),
-            "spindles" => values.spindles = Some(super::disk::spindles(&value)?),
+            "spindles" => values.spindles = Some(super::disk::parse_spindles(&value)?),
             "dev_type" => {
                 let unknown = || ParseError::new("dev_type", &value, "a disk template");
                 values.dev_type = Some(DiskTemplate::from_name(&value).ok_or_else(unknown)?);

@@ -66,12 +66,12 @@ fn read_disk(text: &str) -> Result<DiskOption, ParseError> {
             return Err(ParseError::new(format!("disk {index}"), &key, "of the form key=value"));
         };
         match key.as_str() {
-            "size" => size = Some(disk_size(&value)?),
-            "mode" => request.mode = disk_mode(&value)?,
-            "name" => request.name = disk_name(&value)?,
+            "size" => size = Some(parse_disk_size(&value)?),
+            "mode" => request.mode = parse_disk_mode(&value)?,
+            "name" => request.name = parse_disk_name(&value)?,
             "vg" => request.vg = Some(value),
             "metavg" => request.metavg = Some(value),
-            "spindles" => request.spindles = Some(spindles(&value)?),
+            "spindles" => request.spindles = Some(parse_spindles(&value)?),
             "adopt" => request.adopt = Some(value),
             _ if has_provider || key == ACCESS => drop(request.ext_params.insert(key, value)),
             _ => {
@@ -101,9 +101,9 @@ pub fn parse_recreated_disk(text: &str) -> Result<RecreatedDisk, ParseError> {
     let mut values = RecreatedValues::default();
     for (key, value) in pairs {
         match (key.as_str(), value) {
-            ("size", KeyValue::Text(value)) => values.size = Some(disk_size(&value)?),
-            ("mode", KeyValue::Text(value)) => values.mode = Some(disk_mode(&value)?),
-            ("spindles", KeyValue::Text(value)) => values.spindles = Some(spindles(&value)?),
+            ("size", KeyValue::Text(value)) => values.size = Some(parse_disk_size(&value)?),
+            ("mode", KeyValue::Text(value)) => values.mode = Some(parse_disk_mode(&value)?),
+            ("spindles", KeyValue::Text(value)) => values.spindles = Some(parse_spindles(&value)?),
             _ => {
                 return Err(ParseError::unknown_key(
                     format!("disk {index}"),
@@ -132,19 +132,19 @@ pub fn parse_ext_params(text: &str) -> Result<BTreeMap<String, String>, ParseErr
 ///
 /// # Errors
 /// If `text` is not a size greater than 0.
-pub fn disk_size(text: &str) -> Result<MiB, ParseError> {
+pub fn parse_disk_size(text: &str) -> Result<MiB, ParseError> {
     match parse_size(text)? {
         MiB(0) => Err(ParseError::new("disk size", text, "more than 0").into_prerequisite()),
         size => Ok(size),
     }
 }
 
-pub(super) fn spindles(text: &str) -> Result<u32, ParseError> {
+pub(super) fn parse_spindles(text: &str) -> Result<u32, ParseError> {
     let number = text.parse().ok().filter(|number| *number > 0);
     number.ok_or_else(|| ParseError::new("spindles", text, "a number from 1 on"))
 }
 
-pub(super) fn disk_mode(text: &str) -> Result<DiskMode, ParseError> {
+pub(super) fn parse_disk_mode(text: &str) -> Result<DiskMode, ParseError> {
     match text {
         "rw" => Ok(DiskMode::Rw),
         "ro" => Ok(DiskMode::Ro),
@@ -152,7 +152,7 @@ pub(super) fn disk_mode(text: &str) -> Result<DiskMode, ParseError> {
     }
 }
 
-pub(super) fn disk_name(text: &str) -> Result<Option<String>, ParseError> {
+pub(super) fn parse_disk_name(text: &str) -> Result<Option<String>, ParseError> {
     match text {
         "none" => Ok(None),
         name if is_device_name(name) => Ok(Some(name.to_owned())),

@@ -30,7 +30,7 @@ pub fn parse_key_values(text: &str) -> Result<KeyValues, ParseError> {
         return Ok(pairs);
     }
     for piece in split_escaped(text, ',') {
-        let (key, value) = key_value(&piece);
+        let (key, value) = parse_key_value(&piece);
         if key.is_empty() {
             return Err(ParseError::new("option", text, EXPECTED).into_prerequisite());
         }
@@ -55,7 +55,7 @@ pub fn parse_named_key_values(text: &str) -> Result<(String, KeyValues), ParseEr
     Ok((name.to_owned(), parse_key_values(rest)?))
 }
 
-fn key_value(piece: &str) -> (String, KeyValue) {
+fn parse_key_value(piece: &str) -> (String, KeyValue) {
     if let Some((key, value)) = piece.split_once('=') {
         return (key.to_owned(), KeyValue::Text(value.to_owned()));
     }

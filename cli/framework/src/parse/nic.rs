@@ -44,12 +44,12 @@ fn read_nic(text: &str) -> Result<NicOption, ParseError> {
         Ok(index) if (index as usize) < NICS_MAX => index,
         _ => return Err(ParseError::new("interface index", &index, "a number from 0 to 7")),
     };
-    Ok(NicOption { index, request: nic_values(&format!("interface {index}"), pairs)? })
+    Ok(NicOption { index, request: parse_nic_values(&format!("interface {index}"), pairs)? })
 }
 
 /// Parses the values of one NIC. Keywords such as `none` are kept, because in a modification they
 /// remove the current value.
-pub(super) fn nic_values(subject: &str, pairs: KeyValues) -> Result<NicRequest, ParseError> {
+pub(super) fn parse_nic_values(subject: &str, pairs: KeyValues) -> Result<NicRequest, ParseError> {
     let mut request = NicRequest::default();
     let mut overrides = NicOverrides::default();
     for (key, value) in pairs {
@@ -84,7 +84,7 @@ pub(super) fn nic_values(subject: &str, pairs: KeyValues) -> Result<NicRequest, 
 ///
 /// # Errors
 /// If a key or a value is invalid.
-pub fn nic_overrides(pairs: &KeyValues) -> Result<NicOverrides, ParseError> {
+pub fn parse_nic_overrides(pairs: &KeyValues) -> Result<NicOverrides, ParseError> {
     let mut overrides = NicOverrides::default();
     for (key, value) in pairs {
         let KeyValue::Text(value) = value else {
@@ -231,13 +231,13 @@ mod tests {
     #[test]
     fn cluster_nic_defaults_are_parsed() {
         let pairs = parse_key_values("link=br0,vlan=.10").expect("parses");
-        let defaults = nic_overrides(&pairs).expect("known").apply_to(&NicParams::default());
+        let defaults = parse_nic_overrides(&pairs).expect("known").apply_to(&NicParams::default());
         assert_eq!((defaults.link.as_str(), defaults.vlan.as_str()), ("br0", ".10"));
-        let number = nic_overrides(&parse_key_values("vlan=10").expect("parses"))
+        let number = parse_nic_overrides(&parse_key_values("vlan=10").expect("parses"))
             .expect("known")
             .apply_to(&NicParams::default());
         assert_eq!(number.vlan, ".10");
         let bad = parse_key_values("mac=x").expect("parses");
-        assert!(nic_overrides(&bad).is_err());
+        assert!(parse_nic_overrides(&bad).is_err());
     }
 }

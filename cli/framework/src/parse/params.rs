@@ -50,7 +50,7 @@ pub enum ParamsError {
 ///
 /// # Errors
 /// A [`ParamsError`] if a name or a value is invalid.
-pub fn backend_overrides(pairs: &KeyValues) -> Result<BackendOverrides, ParamsError> {
+pub fn parse_backend_overrides(pairs: &KeyValues) -> Result<BackendOverrides, ParamsError> {
     let mut overrides = BackendOverrides::default();
     for (name, value) in pairs {
         // `memory` has no spec of its own, but has the same type as `maxmem`.
@@ -67,17 +67,21 @@ fn is_reset(value: &KeyValue) -> bool {
 }
 
 /// Parses changes to an instance's backend parameters into the form that opcodes use.
-pub fn backend_changes(pairs: &KeyValues) -> Result<BTreeMap<String, String>, ParamsError> {
+pub fn parse_backend_changes(pairs: &KeyValues) -> Result<BTreeMap<String, String>, ParamsError> {
     let (reset, set): (KeyValues, KeyValues) =
         pairs.iter().cloned().partition(|(_, value)| is_reset(value));
-    let set =
-        backend_overrides(&set)?.rows().into_iter().map(|(name, text)| (name.to_owned(), text));
+    let set = parse_backend_overrides(&set)?
+        .rows()
+        .into_iter()
+        .map(|(name, text)| (name.to_owned(), text));
     Ok(reset.into_iter().map(|(name, _)| (name, DEFAULT.to_owned())).chain(set).collect())
 }
 
-/// Like [`backend_changes`], for hypervisor parameters. The master validates them, because only it
+/// Like [`parse_backend_changes`], for hypervisor parameters. The master validates them, because only it
 /// knows the instance's hypervisor.
-pub fn hypervisor_changes(pairs: &KeyValues) -> Result<BTreeMap<String, String>, ParamsError> {
+pub fn parse_hypervisor_changes(
+    pairs: &KeyValues,
+) -> Result<BTreeMap<String, String>, ParamsError> {
     let change = |(name, value): &(String, KeyValue)| {
         let mut all_specs = HypervisorKind::ALL.into_iter().map(HypervisorKind::specs);
         let specs = all_specs.find(|specs| specs.iter().any(|spec| spec.name == name));
@@ -118,8 +122,11 @@ fn set_backend(
 ///
 /// # Errors
 /// A [`ParamsError`] if the hypervisor, a parameter name or a value is invalid.
-pub fn hypervisor_overrides(name: &str, pairs: &KeyValues) -> Result<HvOverrides, ParamsError> {
-    let kind = hypervisor(name)?;
+pub fn parse_hypervisor_overrides(
+    name: &str,
+    pairs: &KeyValues,
+) -> Result<HvOverrides, ParamsError> {
+    let kind = parse_hypervisor(name)?;
     let mut overrides = HvOverrides::none(kind);
     for (name, value) in pairs {
         if let Some(text) = value_text(kind.specs(), name, value)? {
@@ -133,7 +140,7 @@ pub fn hypervisor_overrides(name: &str, pairs: &KeyValues) -> Result<HvOverrides
 ///
 /// # Errors
 /// [`ParamsError::Hypervisor`] if the name is unknown.
-pub fn hypervisor(name: &str) -> Result<HypervisorKind, ParamsError> {
+pub fn parse_hypervisor(name: &str) -> Result<HypervisorKind, ParamsError> {
     HypervisorKind::from_name(name).ok_or_else(|| {
         let known = HypervisorKind::ALL.map(HypervisorKind::as_str).join(", ");
         ParamsError::Hypervisor { name: name.to_owned(), known }
@@ -185,7 +192,8 @@ mod tests {
     // covers: C201 C203
     #[test]
     fn memory_is_a_size_and_sets_both_bounds() {
-        let set = backend_overrides(&pairs("memory=1G,vcpus=2,no_auto_balance")).expect("set");
+        let set =
+            parse_backend_overrides(&pairs("memory=1G,vcpus=2,no_auto_balance")).expect("set");
         assert_eq!((set.minmem, set.maxmem, set.vcpus), (Some(1024), Some(1024), Some(2)));
         assert_eq!(set.auto_balance, Some(false));
     }
@@ -193,21 +201,21 @@ mod tests {
     // covers: C201
     #[test]
     fn default_leaves_a_parameter_alone() {
-        let set = backend_overrides(&pairs("vcpus=default")).expect("set");
+        let set = parse_backend_overrides(&pairs("vcpus=default")).expect("set");
         assert_eq!(set, BackendOverrides::default());
     }
 
     #[test]
     fn invalid_names_values_and_removals_are_rejected() {
         for bad in ["memori=1G", "vcpus=two", "maxmem=big", "maxmem=4096T", "-vcpus"] {
-            assert!(backend_overrides(&pairs(bad)).is_err(), "{bad}");
+            assert!(parse_backend_overrides(&pairs(bad)).is_err(), "{bad}");
         }
-        assert!(hypervisor_overrides("kvn", &pairs("acpi=true")).is_err());
-        assert!(hypervisor_overrides("kvm", &pairs("acpy=true")).is_err());
+        assert!(parse_hypervisor_overrides("kvn", &pairs("acpi=true")).is_err());
+        assert!(parse_hypervisor_overrides("kvm", &pairs("acpy=true")).is_err());
     }
 
     fn kvm(text: &str) -> Result<Vec<(&'static str, String)>, String> {
-        let set = hypervisor_overrides("kvm", &pairs(text)).map_err(|error| match error {
+        let set = parse_hypervisor_overrides("kvm", &pairs(text)).map_err(|error| match error {
             ParamsError::Param(error) => error.to_string(),
             other => other.to_string(),
         })?;
@@ -235,9 +243,12 @@ mod tests {
             let expected = format!("parameter {name} needs a value: {name}=VALUE");
             assert_eq!(kvm(bare), Err(expected), "{bare}");
         }
-        let vcpus = backend_overrides(&pairs("vcpus"));
+        let vcpus = parse_backend_overrides(&pairs("vcpus"));
         assert_eq!(vcpus, Err(ParamsError::NoValue("vcpus".into())));
-        assert_eq!(backend_overrides(&pairs("memory")), Err(ParamsError::NoValue("maxmem".into())));
+        assert_eq!(
+            parse_backend_overrides(&pairs("memory")),
+            Err(ParamsError::NoValue("maxmem".into()))
+        );
     }
 
     // covers: C201

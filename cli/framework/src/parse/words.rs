@@ -13,7 +13,7 @@ pub enum WordsError {
 
 /// Quotes a word for the shell.
 // Not shlex: Ganeti's formats need single quotes even where shlex uses none or double quotes.
-pub fn shell_word(word: &str) -> String {
+pub fn quote_shell_word(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))
 }
 

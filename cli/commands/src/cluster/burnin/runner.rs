@@ -9,7 +9,7 @@ use gantry_framework::error::text::failure_lines;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 use gantry_framework::jobs::{run_many_jobs, run_quietly};
 use gantry_framework::options::{OpOptions, SubmitArgs};
-use gantry_framework::parse::params::hypervisor_overrides;
+use gantry_framework::parse::params::parse_hypervisor_overrides;
 use gantry_htools::http_get;
 use gantry_model::config::{DiskTemplate, NicMode, Node};
 use gantry_model::names::{InstanceName, NodeName};
@@ -81,7 +81,8 @@ fn check_arguments(args: &Args) -> Result<(), CommandError> {
 async fn set_up(ctx: &mut Context<'_>, args: Args) -> Result<Setup, CommandError> {
     check_arguments(&args)?;
     let overrides = args.hypervisor_parameters.as_ref();
-    let overrides = overrides.map(|(name, pairs)| hypervisor_overrides(name, pairs)).transpose()?;
+    let overrides =
+        overrides.map(|(name, pairs)| parse_hypervisor_overrides(name, pairs)).transpose()?;
     let osparams = json!(parse_os_parameters(args.os_parameters.as_ref())?);
     let ext_params = json!(parse_os_parameters(args.ext_params.as_ref())?);
     let client = ctx.client().await?;

@@ -5,15 +5,15 @@ use std::net::IpAddr;
 
 use gantry_framework::error::CommandError;
 use gantry_framework::inherited_params::{
-    InheritedArgs, cluster_node_parameters, disk_parameters, disk_states, hypervisor_states,
-    replication_address,
+    InheritedArgs, parse_cluster_node_parameters, parse_disk_parameters, parse_disk_states,
+    parse_hypervisor_states, parse_replication_address,
 };
 use gantry_framework::options::Choice;
 use gantry_framework::parse::ParseError;
 use gantry_framework::parse::arguments::{KeyValuesArgument, parse_key_values_argument};
 use gantry_framework::parse::keyval::{KeyValues, parse_named_key_values};
 use gantry_framework::parse::number::whole_number;
-use gantry_framework::parse::params::hypervisor;
+use gantry_framework::parse::params::parse_hypervisor;
 use gantry_framework::parse::template::parse_template;
 use gantry_model::config::disks::check_group_name;
 use gantry_model::config::{
@@ -233,7 +233,7 @@ impl SettingChangeArgs {
             Some(items).filter(|items| !items.is_empty())
         }
         let to_bool = |choice: Option<Choice>| choice.map(|choice| choice == Choice::Yes);
-        let kinds = self.enabled_hypervisors.iter().map(|name| hypervisor(name));
+        let kinds = self.enabled_hypervisors.iter().map(|name| parse_hypervisor(name));
         Ok(ClusterSetParams {
             enabled_hypervisors: non_empty(kinds.collect::<Result<_, _>>()?),
             enabled_disk_templates: non_empty(self.enabled_disk_templates),
@@ -379,10 +379,10 @@ impl SettingsArgs {
             install_image: self.install_image.clone().unwrap_or_default(),
             zeroing_image: self.zeroing_image.clone().unwrap_or_default(),
             compression_tools: compression_tools(&self.compression_tools),
-            ndparams: cluster_node_parameters(self.node_parameters.as_ref())?,
-            diskparams: disk_parameters(&self.disk_parameters, self.vg_name.as_deref())?,
-            hv_state: hypervisor_states(&self.hypervisor_state)?,
-            disk_state: disk_states(&self.disk_state)?,
+            ndparams: parse_cluster_node_parameters(self.node_parameters.as_ref())?,
+            diskparams: parse_disk_parameters(&self.disk_parameters, self.vg_name.as_deref())?,
+            hv_state: parse_hypervisor_states(&self.hypervisor_state)?,
+            disk_state: parse_disk_states(&self.disk_state)?,
             no_etc_hosts: self.no_etc_hosts,
             os: gantry_model::config::os::OsSettings::default(),
             // There are no other nodes yet.
@@ -401,7 +401,7 @@ impl SettingsArgs {
             }
             return Ok(None);
         };
-        replication_address(text).map(Some)
+        parse_replication_address(text).map(Some)
     }
 
     /// Returns notes about options that were given but have no effect.

@@ -24,7 +24,7 @@ pub fn parse_filter(text: &str) -> Result<Filter, FilterError> {
         return Err(error_at(0, expected));
     }
     let mut parser = Parser { lexer: Lexer::new(text), depth: 0 };
-    let parsed = parser.filter().and_then(|filter| {
+    let parsed = parser.parse_expression().and_then(|filter| {
         parser.expect_end()?;
         filter
             .check_limits()
@@ -46,14 +46,14 @@ struct Parser<'a> {
 }
 
 impl Parser<'_> {
-    fn filter(&mut self) -> Result<Filter, SyntaxError> {
-        self.operand_list("or", Filter::Any, |parser| {
-            parser.operand_list("and", Filter::All, Self::negated)
+    fn parse_expression(&mut self) -> Result<Filter, SyntaxError> {
+        self.parse_operand_list("or", Filter::Any, |parser| {
+            parser.parse_operand_list("and", Filter::All, Self::parse_negated)
         })
     }
 
     /// Parses operands separated by the keyword `word`. A single operand is returned unwrapped.
-    fn operand_list(
+    fn parse_operand_list(
         &mut self,
         word: &str,
         join: fn(Vec<Filter>) -> Filter,
@@ -70,77 +70,81 @@ impl Parser<'_> {
         }
     }
 
-    fn negated(&mut self) -> Result<Filter, SyntaxError> {
-        let at = self.lexer.token_start();
+    fn parse_negated(&mut self) -> Result<Filter, SyntaxError> {
+        let at = self.lexer.skip_to_token();
         if self.depth == FILTER_DEPTH_MAX {
             let expected = format!("at most {FILTER_DEPTH_MAX} levels of parentheses and 'not'");
             return Err(SyntaxError { at, expected });
         }
         self.depth += 1;
         let negated = if self.eat_keyword("not") {
-            self.negated().map(|filter| Filter::Not(Box::new(filter)))
+            self.parse_negated().map(|filter| Filter::Not(Box::new(filter)))
         } else if self.peek() == Token::Open {
             self.lexer.next();
-            self.filter().and_then(|filter| self.expect_close().map(|()| filter))
+            self.parse_expression().and_then(|filter| self.expect_close().map(|()| filter))
         } else {
-            self.condition()
+            self.parse_condition()
         };
         self.depth -= 1;
         negated
     }
 
-    fn condition(&mut self) -> Result<Filter, SyntaxError> {
+    fn parse_condition(&mut self) -> Result<Filter, SyntaxError> {
         match self.peek() {
             Token::Word(word) if !is_keyword(&word) => {
                 self.lexer.next();
-                self.field_condition(word)
+                self.parse_field_condition(word)
             }
             Token::Number(_) | Token::Quoted(_) => {
-                let value = self.value()?;
-                self.membership(value)
+                let value = self.parse_value()?;
+                self.parse_membership(value)
             }
-            Token::Incomplete(expected) => Err(self.unexpected(expected)),
-            Token::Unknown => Err(self.unexpected("a field, a value or a parenthesis")),
-            _ => Err(self.unexpected("a field, a value, 'not' or '('")),
+            Token::Incomplete(expected) => Err(self.unexpected_token_error(expected)),
+            Token::Unknown => Err(self.unexpected_token_error("a field, a value or a parenthesis")),
+            _ => Err(self.unexpected_token_error("a field, a value, 'not' or '('")),
         }
     }
 
     /// Parses the optional operator and operand after a field name.
-    fn field_condition(&mut self, field: String) -> Result<Filter, SyntaxError> {
+    fn parse_field_condition(&mut self, field: String) -> Result<Filter, SyntaxError> {
         let Token::Operator(operator) = self.peek() else {
             return Ok(Filter::IsTrue { field });
         };
         self.lexer.next();
         let not = |filter| Filter::Not(Box::new(filter));
         match operator {
-            "=~" => self.pattern(field),
-            "!~" => self.pattern(field).map(not),
-            "=*" => self.glob(field),
-            "!*" => self.glob(field).map(not),
+            "=~" => self.parse_pattern(field),
+            "!~" => self.parse_pattern(field).map(not),
+            "=*" => self.parse_glob(field),
+            "!*" => self.parse_glob(field).map(not),
             operator => {
                 let comparison = Comparison::from_operator(operator)
                     .expect("every other operator of the lexer is a comparison");
-                Ok(Filter::Compare { field, comparison, value: self.value()? })
+                Ok(Filter::Compare { field, comparison, value: self.parse_value()? })
             }
         }
     }
 
     /// Parses the `in FIELD` or `not in FIELD` after a leading value.
-    fn membership(&mut self, value: FilterValue) -> Result<Filter, SyntaxError> {
+    fn parse_membership(&mut self, value: FilterValue) -> Result<Filter, SyntaxError> {
         let negated = self.eat_keyword("not");
         if !self.eat_keyword("in") {
-            return Err(self.unexpected(if negated { "'in'" } else { "'in' or 'not in'" }));
+            return Err(self.unexpected_token_error(if negated {
+                "'in'"
+            } else {
+                "'in' or 'not in'"
+            }));
         }
         let field = match self.peek() {
             Token::Word(field) if !is_keyword(&field) => field,
-            _ => return Err(self.unexpected("a field")),
+            _ => return Err(self.unexpected_token_error("a field")),
         };
         self.lexer.next();
         let contains = Filter::Contains { field, value };
         Ok(if negated { Filter::Not(Box::new(contains)) } else { contains })
     }
 
-    fn value(&mut self) -> Result<FilterValue, SyntaxError> {
+    fn parse_value(&mut self) -> Result<FilterValue, SyntaxError> {
         match self.peek() {
             Token::Number(Some(number)) => {
                 self.lexer.next();
@@ -150,18 +154,20 @@ impl Parser<'_> {
                 self.lexer.next();
                 Ok(FilterValue::Text(text))
             }
-            Token::Number(None) => Err(self.unexpected("a number of at most 18 digits")),
-            Token::Incomplete(expected) => Err(self.unexpected(expected)),
-            _ => Err(self.unexpected("a number or a quoted text")),
+            Token::Number(None) => {
+                Err(self.unexpected_token_error("a number of at most 18 digits"))
+            }
+            Token::Incomplete(expected) => Err(self.unexpected_token_error(expected)),
+            _ => Err(self.unexpected_token_error("a number or a quoted text")),
         }
     }
 
-    fn pattern(&mut self, field: String) -> Result<Filter, SyntaxError> {
-        let at = self.lexer.token_start();
-        let (text, flags) = match self.lexer.pattern() {
+    fn parse_pattern(&mut self, field: String) -> Result<Filter, SyntaxError> {
+        let at = self.lexer.skip_to_token();
+        let (text, flags) = match self.lexer.read_pattern() {
             Token::Pattern { text, flags } => (text, flags),
-            Token::Incomplete(expected) => return Err(self.unexpected(expected)),
-            _ => return Err(self.unexpected("a regular expression")),
+            Token::Incomplete(expected) => return Err(self.unexpected_token_error(expected)),
+            _ => return Err(self.unexpected_token_error("a regular expression")),
         };
         let text = match flags.as_str() {
             "" => text,
@@ -174,8 +180,8 @@ impl Parser<'_> {
         Ok(Filter::Matches { field, pattern })
     }
 
-    fn glob(&mut self, field: String) -> Result<Filter, SyntaxError> {
-        let at = self.lexer.token_start();
+    fn parse_glob(&mut self, field: String) -> Result<Filter, SyntaxError> {
+        let at = self.lexer.skip_to_token();
         match self.lexer.next() {
             Token::Quoted(glob) => {
                 let invalid =
@@ -193,14 +199,14 @@ impl Parser<'_> {
                 self.lexer.next();
                 Ok(())
             }
-            _ => Err(self.unexpected("'and', 'or' or ')'")),
+            _ => Err(self.unexpected_token_error("'and', 'or' or ')'")),
         }
     }
 
     fn expect_end(&mut self) -> Result<(), SyntaxError> {
         match self.peek() {
             Token::End => Ok(()),
-            _ => Err(self.unexpected("'and', 'or' or the end of text")),
+            _ => Err(self.unexpected_token_error("'and', 'or' or the end of text")),
         }
     }
 
@@ -219,8 +225,8 @@ impl Parser<'_> {
     }
 
     /// Builds the error for finding the next token instead of `expected`.
-    fn unexpected(&mut self, expected: &str) -> SyntaxError {
-        let at = self.lexer.token_start();
+    fn unexpected_token_error(&mut self, expected: &str) -> SyntaxError {
+        let at = self.lexer.skip_to_token();
         let found = match self.peek() {
             Token::End => "end of text".to_owned(),
             Token::Word(word) => quote_token(&word),

@@ -14,7 +14,7 @@ pub(super) enum Token {
     Open,
     /// `)`
     Close,
-    /// A regular expression. Only [`Lexer::pattern`] returns this token.
+    /// A regular expression. Only [`Lexer::read_pattern`] returns this token.
     Pattern { text: String, flags: String },
     /// An incomplete number, string or pattern, with a description of what was expected.
     Incomplete(&'static str),
@@ -43,7 +43,7 @@ impl<'a> Lexer<'a> {
     }
 
     /// Skips whitespace and returns the position of the next token.
-    pub(super) fn token_start(&mut self) -> usize {
+    pub(super) fn skip_to_token(&mut self) -> usize {
         let blank = |c: char| matches!(c, ' ' | '\t' | '\n' | '\r');
         let n_blanks = self.rest.chars().take_while(|&c| blank(c)).count();
         // Each whitespace character is one byte long.
@@ -53,25 +53,25 @@ impl<'a> Lexer<'a> {
 
     /// Consumes and returns the next token.
     pub(super) fn next(&mut self) -> Token {
-        self.token_start();
+        self.skip_to_token();
         let Some(first) = self.rest.chars().next() else { return Token::End };
         if let Some(operator) = OPERATORS.into_iter().find(|op| self.rest.starts_with(op)) {
             self.advance(operator.len(), operator.len());
             return Token::Operator(operator);
         }
         match first {
-            '(' => self.single(Token::Open),
-            ')' => self.single(Token::Close),
-            '"' | '\'' => self.quoted(first),
-            '0'..='9' | '+' | '-' => self.number(),
-            c if c.is_ascii_alphabetic() => self.word(),
+            '(' => self.read_single_char(Token::Open),
+            ')' => self.read_single_char(Token::Close),
+            '"' | '\'' => self.read_quoted(first),
+            '0'..='9' | '+' | '-' => self.read_number(),
+            c if c.is_ascii_alphabetic() => self.read_word(),
             _ => Token::Unknown,
         }
     }
 
     /// Consumes the next token as a regular expression.
-    pub(super) fn pattern(&mut self) -> Token {
-        self.token_start();
+    pub(super) fn read_pattern(&mut self) -> Token {
+        self.skip_to_token();
         let rest = self.rest.strip_prefix('m').unwrap_or(self.rest);
         let mut chars = rest.chars();
         let Some(delimiter) = chars.next().filter(|c| DELIMITERS.contains(c)) else {
@@ -117,12 +117,12 @@ impl<'a> Lexer<'a> {
         self.at += n_chars;
     }
 
-    fn single(&mut self, token: Token) -> Token {
+    fn read_single_char(&mut self, token: Token) -> Token {
         self.advance(1, 1);
         token
     }
 
-    fn word(&mut self) -> Token {
+    fn read_word(&mut self) -> Token {
         let is_part = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '/' | '.');
         let len = self.rest.chars().take_while(|&c| is_part(c)).count();
         let word = self.rest[..len].to_owned();
@@ -130,7 +130,7 @@ impl<'a> Lexer<'a> {
         Token::Word(word)
     }
 
-    fn number(&mut self) -> Token {
+    fn read_number(&mut self) -> Token {
         let sign = usize::from(self.rest.starts_with(['+', '-']));
         let len = self.rest[sign..].bytes().take_while(u8::is_ascii_digit).count();
         if len == 0 {
@@ -143,7 +143,7 @@ impl<'a> Lexer<'a> {
 
     /// Reads a string. A doubled quote or a quote after a backslash does not end the string, and
     /// both are kept verbatim.
-    fn quoted(&mut self, quote: char) -> Token {
+    fn read_quoted(&mut self, quote: char) -> Token {
         let mut chars = self.rest.chars();
         chars.next();
         let mut text = String::new();
