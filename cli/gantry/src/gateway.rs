@@ -113,7 +113,7 @@ pub(crate) async fn ask_confd(
     })
 }
 
-fn options(args: GatewayArgs) -> Options {
+fn to_options(args: GatewayArgs) -> Options {
     let GatewayArgs { directory, listen, uses_tls, allows_anonymous, mond, confd, .. } = args;
     let oidc = args.oidc.map(|OidcArgs { issuer, client_id, public_url, scopes, user_claim }| {
         OidcOptions { issuer, client_id, public_url, scopes, user_claim }
@@ -159,7 +159,7 @@ pub(crate) async fn run(client: Client, args: GatewayArgs) -> Result<(), Machine
         .enable_all()
         .build();
     let runtime = runtime.map_err(setup_error("start its threads"))?;
-    let result = runtime.spawn(gantry_gateway::run(client, options(args), stop)).await;
+    let result = runtime.spawn(gantry_gateway::run(client, to_options(args), stop)).await;
     runtime.shutdown_background();
     result.unwrap_or(Err(GatewayError::ServiceEnded)).map_err(to_machine_error)
 }

@@ -33,7 +33,7 @@ use gantry_wire::ErrorChain;
 
 use crate::bridges::default_nic_params;
 use crate::cluster_address;
-use crate::demo::{DemoOptions, demo};
+use crate::demo::{DemoOptions, run_demo};
 use crate::doctor::{Host, run_checks};
 use crate::node_address::{choose_address, validate_address};
 
@@ -85,7 +85,7 @@ impl Machine for LocalMachine {
 
     fn read_state(&self, state_dir: PathBuf) -> BoxFuture<'_, Result<Vec<u8>, MachineError>> {
         Box::pin(async move {
-            let read = absolute(state_dir).and_then(|dir| read_log(&StateDir::new(dir)));
+            let read = make_absolute(state_dir).and_then(|dir| read_log(&StateDir::new(dir)));
             let document = read.and_then(|(_, saved)| {
                 saved.to_document().map_err(DaemonError::context("encode the state"))
             });
@@ -96,7 +96,8 @@ impl Machine for LocalMachine {
     fn recover_state(&self, state_dir: PathBuf) -> BoxFuture<'_, Result<PathBuf, MachineError>> {
         Box::pin(async move {
             let attempted = "continue with the log of this node";
-            let state_dir = StateDir::new(absolute(state_dir).map_err(machine_error(attempted))?);
+            let state_dir =
+                StateDir::new(make_absolute(state_dir).map_err(machine_error(attempted))?);
             recover(&state_dir).await.map_err(machine_error(attempted))
         })
     }
@@ -113,7 +114,8 @@ impl Machine for LocalMachine {
         report: &'a mut (dyn FnMut(Finding) + Send),
     ) -> BoxFuture<'a, Result<(), MachineError>> {
         Box::pin(async move {
-            let state_dir = absolute(state_dir).map_err(machine_error("examine this machine"))?;
+            let state_dir =
+                make_absolute(state_dir).map_err(machine_error("examine this machine"))?;
             let host = Host::local(StateDir::new(state_dir), wall_clock);
             run_checks(&host, report).await;
             Ok(())
@@ -166,7 +168,9 @@ impl Machine for LocalMachine {
         print: &'a mut (dyn FnMut(&str) + Send),
     ) -> BoxFuture<'a, Result<(), MachineError>> {
         let options = DemoOptions { directory: args.directory, keep: args.keep };
-        Box::pin(async move { demo(options, print).await.map_err(machine_error("show the demo")) })
+        Box::pin(
+            async move { run_demo(options, print).await.map_err(machine_error("show the demo")) },
+        )
     }
 }
 
@@ -178,7 +182,7 @@ async fn run(args: DaemonArgs) -> Result<(), DaemonError> {
         signal(SignalKind::user_defined2()).map_err(DaemonError::context("listen for SIGUSR2"))?;
     let mut is_upgraded = false;
     let options = NodeOptions {
-        state_dir: StateDir::new(absolute(args.state_dir)?),
+        state_dir: StateDir::new(make_absolute(args.state_dir)?),
         listen: args.listen,
         metrics: args.metrics,
         groups: LocalGroups {
@@ -256,7 +260,7 @@ async fn stop_guests_on_host_shutdown(state_dir: &StateDir) -> Result<(), Daemon
 }
 
 async fn initialise(args: InitArgs) -> Result<InitSummary, DaemonError> {
-    let state_dir = StateDir::new(absolute(args.state_dir)?);
+    let state_dir = StateDir::new(make_absolute(args.state_dir)?);
     let node_name = match args.node_name {
         Some(name) => name,
         None => host_name()?,
@@ -294,7 +298,7 @@ async fn initialise(args: InitArgs) -> Result<InitSummary, DaemonError> {
 }
 
 fn summarize_local_log(state_dir: PathBuf) -> Result<LocalLogSummary, DaemonError> {
-    let state_dir = StateDir::new(absolute(state_dir)?);
+    let state_dir = StateDir::new(make_absolute(state_dir)?);
     let (file, saved) = read_log(&state_dir)?;
     let mut voters: Vec<String> =
         saved.voters.iter().map(|node| saved.state.name_of_node(*node)).collect();
@@ -314,7 +318,7 @@ fn summarize_local_log(state_dir: PathBuf) -> Result<LocalLogSummary, DaemonErro
 }
 
 async fn import_local(args: ImportArgs) -> Result<ImportSummary, DaemonError> {
-    let state_dir = StateDir::new(absolute(args.state_dir)?);
+    let state_dir = StateDir::new(make_absolute(args.state_dir)?);
     let node_name = match args.node_name {
         Some(name) => name,
         None => host_name()?,
@@ -332,7 +336,7 @@ async fn import_local(args: ImportArgs) -> Result<ImportSummary, DaemonError> {
 
 async fn join_cluster(args: JoinArgs) -> Result<JoinSummary, DaemonError> {
     let token: JoinToken = args.token.parse().map_err(DaemonError::context("read the token"))?;
-    let state_dir = StateDir::new(absolute(args.state_dir)?);
+    let state_dir = StateDir::new(make_absolute(args.state_dir)?);
     let (address, is_address_guessed) = match (args.address, state_dir.load_node()?) {
         // The cluster may know a newer address.
         (None, Some(previous)) => (previous.address, true),
@@ -357,7 +361,7 @@ fn wall_clock() -> Duration {
 
 /// Makes the state directory's path absolute. Guests are found again by their paths, which must not
 /// depend on the working directory.
-fn absolute(path: PathBuf) -> Result<PathBuf, DaemonError> {
+fn make_absolute(path: PathBuf) -> Result<PathBuf, DaemonError> {
     std::path::absolute(path).map_err(DaemonError::context("find the state directory"))
 }
 

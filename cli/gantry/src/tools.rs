@@ -208,7 +208,7 @@ impl Tools for LocalMachine {
         print: &'a mut (dyn FnMut(&str) + Send),
     ) -> BoxFuture<'a, Result<(), MachineError>> {
         Box::pin(async move {
-            let result = crate::demo::virtual_cluster(&directory, n_nodes, print).await;
+            let result = crate::demo::start_virtual_cluster(&directory, n_nodes, print).await;
             result.map_err(machine_error("set up the virtual cluster"))
         })
     }

@@ -292,7 +292,7 @@ impl DemoCluster {
     }
 
     /// Leaves the cluster running, starts the web interface and prints how to use both.
-    pub(super) async fn keep(&mut self, print: Printer<'_>) -> Result<(), DaemonError> {
+    pub(super) async fn leave_running(&mut self, print: Printer<'_>) -> Result<(), DaemonError> {
         let web = WebInterface::start(self).await?;
         if let Some(temporary) = self.temporary.take() {
             self.directory = temporary.keep();

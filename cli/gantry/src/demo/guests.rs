@@ -86,7 +86,7 @@ impl Guests {
         print: Printer<'_>,
     ) -> Result<(), DaemonError> {
         cluster.print_heading("The daemon of node2 is killed; its guest does not notice", print);
-        let before = status(cluster, "web1.demo").await?;
+        let before = query_status(cluster, "web1.demo").await?;
         cluster.kill_daemon(2, print).await?;
         wait_for_status(cluster, "web1.demo", Some(InstanceStatus::NodeDown)).await?;
         cluster.run_on_node(1, &["instance", "list"], print).await?;
@@ -113,15 +113,18 @@ struct ConsoleMatch {
     seen: String,
 }
 
-async fn client(cluster: &DemoCluster) -> Result<Client, DaemonError> {
+async fn connect_client(cluster: &DemoCluster) -> Result<Client, DaemonError> {
     let config = ClientConfig::discover(cluster.state_dir(1), None)
         .await
         .map_err(DaemonError::context("find the daemon of node1"))?;
     Client::connect(config).await.map_err(DaemonError::context("connect to the daemon of node1"))
 }
 
-async fn status(cluster: &DemoCluster, name: &str) -> Result<Option<InstanceStatus>, DaemonError> {
-    let instance = client(cluster).await?.get::<InstanceStatusView>(name).await;
+async fn query_status(
+    cluster: &DemoCluster,
+    name: &str,
+) -> Result<Option<InstanceStatus>, DaemonError> {
+    let instance = connect_client(cluster).await?.get::<InstanceStatusView>(name).await;
     Ok(instance.map_err(DaemonError::context("ask for the instance"))?.status)
 }
 
@@ -132,7 +135,7 @@ async fn wait_for_status(
 ) -> Result<(), DaemonError> {
     let deadline = Instant::now() + STATUS_TIMEOUT;
     loop {
-        let current = status(cluster, name).await?;
+        let current = query_status(cluster, name).await?;
         if current == expected {
             return Ok(());
         }
@@ -153,7 +156,7 @@ async fn wait_for_console_line(
     pattern: &str,
     mut offset: u64,
 ) -> Result<ConsoleMatch, DaemonError> {
-    let client = client(cluster).await?;
+    let client = connect_client(cluster).await?;
     let uuid = client
         .find_instance_uuid(name)
         .await

@@ -15,7 +15,7 @@ use cluster::DemoCluster;
 use gantry_daemon::DaemonError;
 use gantry_model::params::HypervisorKind;
 use guests::Guests;
-pub(crate) use virtual_cluster::virtual_cluster;
+pub(crate) use virtual_cluster::start_virtual_cluster;
 
 /// Where QEMU is on Debian.
 const QEMU: &str = "/usr/bin/qemu-system-x86_64";
@@ -36,7 +36,7 @@ pub(crate) type Printer<'a> = &'a mut (dyn FnMut(&str) + Send);
 ///
 /// # Errors
 /// Fails if a step fails or the user presses Ctrl-C. The cluster is torn down in that case too.
-pub(crate) async fn demo(options: DemoOptions, print: Printer<'_>) -> Result<(), DaemonError> {
+pub(crate) async fn run_demo(options: DemoOptions, print: Printer<'_>) -> Result<(), DaemonError> {
     let mut cluster = DemoCluster::set_up(options.directory.as_deref(), 3)?;
     let mut result = tokio::select! {
         biased;
@@ -44,7 +44,7 @@ pub(crate) async fn demo(options: DemoOptions, print: Printer<'_>) -> Result<(),
         _ = tokio::signal::ctrl_c() => Err(DaemonError::Input("interrupted".into())),
     };
     if result.is_ok() && options.keep {
-        result = cluster.keep(print).await;
+        result = cluster.leave_running(print).await;
         if result.is_ok() {
             return Ok(());
         }

@@ -46,7 +46,7 @@ const NOOP_OS_SCRIPTS: [(&str, &str); 4] = [
 ];
 
 /// Creates the cluster and leaves it running. On failure, all its daemons are stopped.
-pub(crate) async fn virtual_cluster(
+pub(crate) async fn start_virtual_cluster(
     directory: &Path,
     n_nodes: usize,
     print: Printer<'_>,
@@ -54,7 +54,7 @@ pub(crate) async fn virtual_cluster(
     let mut cluster = DemoCluster::set_up(Some(directory), n_nodes)?;
     print(&format!("Starting {n_nodes} node(s) ..."));
     let setup = async {
-        let prelude = prelude(&cluster)?;
+        let prelude = build_prelude(&cluster)?;
         cluster.init_and_join(HypervisorKind::Fake, &mut |_| {}).await?;
         write_scripts(&cluster, n_nodes, &prelude)
             .map_err(DaemonError::context("write the scripts"))
@@ -68,7 +68,7 @@ pub(crate) async fn virtual_cluster(
     Ok(())
 }
 
-fn prelude(cluster: &DemoCluster) -> Result<String, DaemonError> {
+fn build_prelude(cluster: &DemoCluster) -> Result<String, DaemonError> {
     // The paths appear unquoted in shell scripts and in a `pgrep` pattern.
     let plain_path = |path: &Path| {
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-".contains(c);

@@ -28,7 +28,7 @@ const SKEW_WARNING: Duration = Duration::from_secs(2);
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Checks that a time service synchronises the clock.
-pub(super) async fn synchronisation(host: &Host) -> Finding {
+pub(super) async fn check_synchronisation(host: &Host) -> Finding {
     const CHECK: &str = "clock";
     let install = "install chrony or systemd-timesyncd: times of jobs and the validity of \
                    certificates are compared between machines";
@@ -46,7 +46,7 @@ pub(super) async fn synchronisation(host: &Host) -> Finding {
 const CHECK: &str = "clock of master";
 
 /// Compares the clock with the master's or, on the master, with those of all other nodes.
-pub(super) async fn skew_to_master(
+pub(super) async fn check_skew_to_master(
     host: &Host,
     daemon: Option<&Client>,
     nodes: &[(String, NodeUuid)],
@@ -59,7 +59,7 @@ pub(super) async fn skew_to_master(
     };
     let answer = tokio::time::timeout(READ_TIMEOUT, read_master_clock(host, client)).await;
     match answer {
-        Ok(Ok(Reading { node_name, .. })) if host.is_node(&node_name) => {
+        Ok(Ok(ClockReading { node_name, .. })) if host.is_node(&node_name) => {
             let others = nodes.iter().filter(|(name, _)| *name != node_name);
             let readings = others.map(|(name, node)| {
                 tokio::time::timeout(READ_TIMEOUT, read_clock(host, client, name, *node))
@@ -82,7 +82,7 @@ pub(super) async fn skew_to_master(
 }
 
 /// One reading of another node's clock.
-struct Reading {
+struct ClockReading {
     node_name: String,
     /// The other node's time, since the Unix epoch.
     remote: Duration,
@@ -95,7 +95,7 @@ struct Reading {
 async fn read_master_clock(
     host: &Host,
     client: &Client,
-) -> Result<Reading, gantry_client::ClientError> {
+) -> Result<ClockReading, gantry_client::ClientError> {
     let master = client.query_cluster().await?.master;
     read_clock(host, client, master.name.as_str(), master.uuid).await
 }
@@ -105,17 +105,17 @@ async fn read_clock(
     client: &Client,
     name: &str,
     node: NodeUuid,
-) -> Result<Reading, gantry_client::ClientError> {
+) -> Result<ClockReading, gantry_client::ClientError> {
     let sent_at = Instant::now();
     let reply = client.list_links(node).await?;
     let round_trip = sent_at.elapsed();
     let local = (host.clock)();
     let remote = Duration::from_micros(reply.now.0);
-    Ok(Reading { node_name: name.to_owned(), remote, local, round_trip })
+    Ok(ClockReading { node_name: name.to_owned(), remote, local, round_trip })
 }
 
-fn evaluate(reading: &Reading) -> Finding {
-    let Reading { node_name: master, remote, local, round_trip } = reading;
+fn evaluate(reading: &ClockReading) -> Finding {
+    let ClockReading { node_name: master, remote, local, round_trip } = reading;
     // Assume that the reply took half of the round trip.
     let there = *remote + *round_trip / 2;
     let (skew, direction) = match there.checked_sub(*local) {
@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     fn evaluate_ms(local_ms: u64, remote_ms: u64, round_trip_ms: u64) -> (Verdict, String) {
-        let reading = Reading {
+        let reading = ClockReading {
             node_name: "node1.example".to_owned(),
             remote: Duration::from_millis(remote_ms),
             local: Duration::from_millis(local_ms),

@@ -34,32 +34,32 @@ const DAY_S: u64 = 24 * 3600;
 const EXPIRES_SOON_S: u64 = 30 * DAY_S;
 
 /// Advice for a machine that is not a node yet.
-const BECOME_NODE: &str =
+const BECOME_NODE_ADVICE: &str =
     "`gantry cluster init NAME` creates a cluster, `gantry join TOKEN` joins one";
 
 /// Advice for a node that needs new keys. It must keep its state directory, which lists its guests.
-const REJOIN: &str = "join again: `gantry node add --readd NAME` on another node prints a token \
+const REJOIN_ADVICE: &str = "join again: `gantry node add --readd NAME` on another node prints a token \
                       for `gantry join` here";
 
 /// Checks that the state directory belongs to a node.
-pub(super) fn identity(host: &Host) -> Finding {
+pub(super) fn check_identity(host: &Host) -> Finding {
     const CHECK: &str = "node";
     match host.state_dir.load_node() {
         Ok(Some(node)) => ok(CHECK, format!("{} of cluster {}", node.name, node.cluster_name)),
-        Ok(None) => warning(CHECK, "this machine is not in a cluster", BECOME_NODE),
+        Ok(None) => warning(CHECK, "this machine is not in a cluster", BECOME_NODE_ADVICE),
         Err(StateDirError::File { source, .. }) if source.kind() == ErrorKind::PermissionDenied => {
             warning(CHECK, "this user may not read the state directory", "run this as root")
         }
         Err(error) => {
             let advice =
-                format!("restore it from a backup; or delete this file only, and {REJOIN}");
+                format!("restore it from a backup; or delete this file only, and {REJOIN_ADVICE}");
             failed(CHECK, ErrorChain(&error).to_string(), advice)
         }
     }
 }
 
 /// Checks that the node's certificates exist and do not expire soon.
-pub(super) fn certificates(host: &Host) -> Finding {
+pub(super) fn check_certificates(host: &Host) -> Finding {
     const CHECK: &str = "certificates";
     let Some(node) = &host.node else { return ok(CHECK, "none needed yet") };
     let node_role = if node.holds_log { Role::Candidate } else { Role::Node };
@@ -82,10 +82,10 @@ pub(super) fn certificates(host: &Host) -> Finding {
                 }
             }
             Ok(None) if role == node_role => {
-                return failed(CHECK, "the node has none", REJOIN);
+                return failed(CHECK, "the node has none", REJOIN_ADVICE);
             }
             Ok(None) => {}
-            Err(error) => return failed(CHECK, ErrorChain(&error).to_string(), REJOIN),
+            Err(error) => return failed(CHECK, ErrorChain(&error).to_string(), REJOIN_ADVICE),
         }
     }
     match soonest {
@@ -147,7 +147,7 @@ impl DaemonProbe {
         match &self.connection {
             Ok(_) => ok(CHECK, format!("answers on {}", display_path(&self.path))),
             Err(LocalDialError::Absent { .. }) if host.node.is_none() => {
-                warning(CHECK, "not running", BECOME_NODE)
+                warning(CHECK, "not running", BECOME_NODE_ADVICE)
             }
             Err(LocalDialError::Absent { .. }) => failed(
                 CHECK,
@@ -169,7 +169,7 @@ impl DaemonProbe {
 }
 
 /// Checks that the cluster has a reachable master, and returns the cluster info if so.
-pub(super) async fn master(daemon: Option<&Client>) -> (Finding, Option<ClusterInfo>) {
+pub(super) async fn check_master(daemon: Option<&Client>) -> (Finding, Option<ClusterInfo>) {
     const CHECK: &str = "master";
     let Some(client) = daemon else {
         return (ok(CHECK, "skipped: no daemon answers here"), None);
@@ -197,7 +197,7 @@ pub(super) async fn master(daemon: Option<&Client>) -> (Finding, Option<ClusterI
 }
 
 /// The nodes that are not marked offline. Empty if the query fails, which other checks report.
-pub(super) async fn online_nodes(daemon: Option<&Client>) -> Vec<(String, NodeUuid)> {
+pub(super) async fn query_online_nodes(daemon: Option<&Client>) -> Vec<(String, NodeUuid)> {
     let Some(client) = daemon else { return Vec::new() };
     let Ok(nodes) = client.list::<NodeView>(&[]).await else { return Vec::new() };
     let online = nodes.into_iter().filter(|node| !node.offline);
@@ -205,7 +205,7 @@ pub(super) async fn online_nodes(daemon: Option<&Client>) -> Vec<(String, NodeUu
 }
 
 /// Checks that the other Raft members answer the master, and that there are enough voters.
-pub(super) fn raft_members(cluster: &ClusterInfo, n_online: usize) -> Finding {
+pub(super) fn check_raft_members(cluster: &ClusterInfo, n_online: usize) -> Finding {
     const CHECK: &str = "other nodes";
     match cluster.raft_members.silent.as_slice() {
         [] if cluster.raft_members.voters.len() == 1 && n_online >= 3 => warning(
@@ -224,7 +224,7 @@ pub(super) fn raft_members(cluster: &ClusterInfo, n_online: usize) -> Finding {
 
 /// Checks that all guests on this node are in the configuration. A guest that was removed while the
 /// node was down, or created in a lost part of the log, still uses memory and disks.
-pub(super) async fn guests(daemon: Option<&Client>) -> Finding {
+pub(super) async fn check_guests(daemon: Option<&Client>) -> Finding {
     const CHECK: &str = "guests";
     let Some(client) = daemon else { return ok(CHECK, "skipped: no daemon answers here") };
     let known = client.list_column::<InstanceUuid>(Resource::Instance, "uuid", &[]).await;
@@ -246,7 +246,7 @@ pub(super) async fn guests(daemon: Option<&Client>) -> Finding {
 }
 
 /// Checks that all instances are in the requested state.
-pub(super) async fn instances(client: &Client) -> Finding {
+pub(super) async fn check_instances(client: &Client) -> Finding {
     const CHECK: &str = "instances";
     let answer = client.list_column(Resource::Instance, "status", &[]).await;
     let statuses: Vec<Option<InstanceStatus>> = match answer {
@@ -264,7 +264,7 @@ pub(super) async fn instances(client: &Client) -> Finding {
 }
 
 /// Checks that the master candidates have the cluster key, which they need to issue certificates.
-pub(super) fn cluster_key(cluster: &ClusterInfo) -> Finding {
+pub(super) fn check_cluster_key(cluster: &ClusterInfo) -> Finding {
     const CHECK: &str = "cluster key";
     match cluster.raft_members.keyless.as_slice() {
         [] => ok(CHECK, "the master candidates have it"),
@@ -277,7 +277,7 @@ pub(super) fn cluster_key(cluster: &ClusterInfo) -> Finding {
 }
 
 /// Checks that the watcher is not paused.
-pub(super) fn watcher(host: &Host, cluster: &ClusterInfo) -> Finding {
+pub(super) fn check_watcher(host: &Host, cluster: &ClusterInfo) -> Finding {
     const CHECK: &str = "watcher";
     let now = Timestamp((host.clock)().as_secs().saturating_mul(1_000_000));
     let pause = cluster.cluster.settings.watcher_pause;
@@ -293,7 +293,7 @@ pub(super) fn watcher(host: &Host, cluster: &ClusterInfo) -> Finding {
 }
 
 /// Checks that the node's address belongs to this machine.
-pub(super) async fn port(host: &Host) -> Finding {
+pub(super) async fn check_address(host: &Host) -> Finding {
     const CHECK: &str = "address";
     let Some(node) = &host.node else { return ok(CHECK, "none needed yet") };
     let address = &node.address;

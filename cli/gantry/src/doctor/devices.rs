@@ -38,7 +38,7 @@ fn check_device(
 }
 
 /// Checks that hardware virtualization works.
-pub(super) async fn kvm(host: &Host) -> Finding {
+pub(super) async fn check_kvm(host: &Host) -> Finding {
     const CHECK: &str = "kvm";
     let consequence = "guests are emulated, many times slower";
     let device =
@@ -59,18 +59,18 @@ pub(super) async fn kvm(host: &Host) -> Finding {
 }
 
 /// Checks that tap devices can be created, which bridged NICs need.
-pub(super) fn tun(host: &Host) -> Finding {
+pub(super) fn check_tun(host: &Host) -> Finding {
     check_device(host, "tun", "/dev/net/tun", "guests cannot be connected to a bridge", "tun")
 }
 
 /// Checks that vhost-net is available, which speeds up guest networking.
-pub(super) fn vhost_net(host: &Host) -> Finding {
+pub(super) fn check_vhost_net(host: &Host) -> Finding {
     let consequence = "the network of guests is slower";
     check_device(host, "vhost_net", "/dev/vhost-net", consequence, "vhost_net")
 }
 
 /// Checks that the machine has a bridge.
-pub(super) fn bridges(host: &Host) -> Finding {
+pub(super) fn check_bridges(host: &Host) -> Finding {
     const CHECK: &str = "bridges";
     let names = list_bridges(&host.file("/sys/class/net"));
     if names.is_empty() {
@@ -85,7 +85,7 @@ pub(super) fn bridges(host: &Host) -> Finding {
 }
 
 /// Checks that guests can run in their own cgroups.
-pub(super) fn cgroup(host: &Host) -> Finding {
+pub(super) fn check_cgroup(host: &Host) -> Finding {
     const CHECK: &str = "cgroup";
     if !host.has_file("/sys/fs/cgroup/cgroup.controllers") {
         let advice = "boot with systemd.unified_cgroup_hierarchy=1; without it guests are only \

@@ -47,7 +47,7 @@ fn try_write(dir: &Path) -> io::Result<File> {
 }
 
 /// Checks that the state directory is writable, and that other users cannot read or write it.
-pub(super) fn state_dir(host: &Host) -> Finding {
+pub(super) fn check_state_dir(host: &Host) -> Finding {
     const CHECK: &str = "state directory";
     let path = host.state_dir.path();
     let shown = display_path(path);
@@ -72,7 +72,7 @@ pub(super) fn state_dir(host: &Host) -> Finding {
 }
 
 /// Checks that there is enough free space for the log.
-pub(super) fn space(host: &Host) -> Finding {
+pub(super) fn check_free_space(host: &Host) -> Finding {
     const CHECK: &str = "free space";
     let dir = nearest_existing_dir(host.state_dir.path());
     let shown = display_path(dir);
@@ -91,7 +91,7 @@ pub(super) fn space(host: &Host) -> Finding {
 }
 
 /// Checks the flush latency of the state directory's disk.
-pub(super) fn flush_latency(host: &Host) -> Finding {
+pub(super) fn check_flush_latency(host: &Host) -> Finding {
     const CHECK: &str = "disk flush";
     let dir = nearest_existing_dir(host.state_dir.path());
     match measure_flushes(dir) {
@@ -137,7 +137,7 @@ fn measure_flushes(dir: &Path) -> io::Result<Vec<Duration>> {
 }
 
 /// Checks that the file storage directory exists and is writable.
-pub(super) fn file_storage(host: &Host) -> Finding {
+pub(super) fn check_file_storage(host: &Host) -> Finding {
     const CHECK: &str = "file storage";
     let Some(node) = &host.node else {
         return ok(CHECK, "skipped: this machine is not a node yet");
@@ -157,7 +157,7 @@ pub(super) fn file_storage(host: &Host) -> Finding {
 }
 
 /// Checks that the shared storage directory is mounted on this node.
-pub(super) fn shared_storage(cluster: &Cluster) -> Finding {
+pub(super) fn check_shared_storage(cluster: &Cluster) -> Finding {
     const CHECK: &str = "shared storage";
     let directory = &cluster.shared_file_storage_dir;
     match SharedMarker::new(cluster.uuid).check(directory.as_ref()) {
@@ -167,7 +167,7 @@ pub(super) fn shared_storage(cluster: &Cluster) -> Finding {
 }
 
 /// Checks that this node has the cluster's volume group.
-pub(super) async fn volume_group(host: &Host, cluster: &Cluster) -> Finding {
+pub(super) async fn check_volume_group(host: &Host, cluster: &Cluster) -> Finding {
     const CHECK: &str = "volume group";
     let Some(group) = &cluster.settings.vg_name else {
         let advice = "name one with each disk: `--disk 0:size=10g,vg=GROUP`";
@@ -183,7 +183,7 @@ pub(super) async fn volume_group(host: &Host, cluster: &Cluster) -> Finding {
 }
 
 /// Checks that the node's list of allowed paths covers the file storage directory.
-pub(super) fn allowed_paths(host: &Host) -> Finding {
+pub(super) fn check_allowed_paths(host: &Host) -> Finding {
     const CHECK: &str = "allowed paths";
     let Some(node) = &host.node else {
         return ok(CHECK, "skipped: this machine is not a node yet");

@@ -32,7 +32,7 @@ impl Limits {
     }
 
     /// Checks the limit on open files.
-    pub(super) fn open_files(&self) -> Finding {
+    pub(super) fn check_open_files(&self) -> Finding {
         let advice = format!(
             "LimitNOFILE= in the unit of the daemon (`gantry install` installs it), or \
              `ulimit -n {FILES_MIN}` before it is started by hand"
@@ -42,7 +42,7 @@ impl Limits {
     }
 
     /// Checks the limit on locked memory.
-    pub(super) fn locked_memory(&self) -> Finding {
+    pub(super) fn check_locked_memory(&self) -> Finding {
         let advice = "LimitMEMLOCK=infinity in the unit of the daemon (`gantry install` \
                       installs it), or `ulimit -l unlimited` before it is started by hand";
         let select = |limits: ProcessLimits| (limits.locked_memory_bytes, UNLIMITED);
@@ -90,11 +90,14 @@ mod tests {
     #[test]
     fn a_low_limit_gives_a_warning_with_advice() {
         let low = limits(1024, 8 << 20);
-        assert_eq!(low.open_files().verdict, Verdict::Warning);
-        assert_eq!(low.open_files().detail, "1024 of the daemon, too low for guests and commands");
-        assert!(low.locked_memory().advice.expect("advice").contains("LimitMEMLOCK"));
+        assert_eq!(low.check_open_files().verdict, Verdict::Warning);
+        assert_eq!(
+            low.check_open_files().detail,
+            "1024 of the daemon, too low for guests and commands"
+        );
+        assert!(low.check_locked_memory().advice.expect("advice").contains("LimitMEMLOCK"));
         for enough in [limits(FILES_MIN, UNLIMITED), limits(UNLIMITED, UNLIMITED)] {
-            for finding in [enough.open_files(), enough.locked_memory()] {
+            for finding in [enough.check_open_files(), enough.check_locked_memory()] {
                 assert_eq!(
                     (finding.verdict, finding.advice),
                     (Verdict::Ok, None),
@@ -107,7 +110,7 @@ mod tests {
 
     #[test]
     fn without_a_daemon_this_process_is_checked() {
-        let found = Limits::read(None).open_files().detail;
+        let found = Limits::read(None).check_open_files().detail;
         assert!(found.contains("of this shell"), "{found}");
     }
 }

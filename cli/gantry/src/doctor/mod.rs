@@ -90,44 +90,44 @@ fn display_path(path: &Path) -> String {
 
 /// Runs all checks, and reports each finding as soon as it is available.
 pub(crate) async fn run_checks(host: &Host, report: &mut (dyn FnMut(Finding) + Send)) {
-    report(programs::qemu(host).await);
-    report(devices::kvm(host).await);
-    report(devices::tun(host));
-    report(devices::vhost_net(host));
-    report(devices::bridges(host));
-    report(devices::cgroup(host));
+    report(programs::check_qemu(host).await);
+    report(devices::check_kvm(host).await);
+    report(devices::check_tun(host));
+    report(devices::check_vhost_net(host));
+    report(devices::check_bridges(host));
+    report(devices::check_cgroup(host));
     let daemon = daemon::DaemonProbe::connect(host).await;
     let limits = Limits::read(daemon.pid());
-    report(limits.open_files());
-    report(limits.locked_memory());
-    report(disks::state_dir(host));
-    report(disks::space(host));
-    report(disks::flush_latency(host));
-    report(disks::file_storage(host));
-    report(disks::allowed_paths(host));
-    report(daemon::identity(host));
-    report(daemon::certificates(host));
+    report(limits.check_open_files());
+    report(limits.check_locked_memory());
+    report(disks::check_state_dir(host));
+    report(disks::check_free_space(host));
+    report(disks::check_flush_latency(host));
+    report(disks::check_file_storage(host));
+    report(disks::check_allowed_paths(host));
+    report(daemon::check_identity(host));
+    report(daemon::check_certificates(host));
     report(daemon.check(host));
-    report(daemon::port(host).await);
-    report(clock::synchronisation(host).await);
-    let (master, info) = daemon::master(daemon.client()).await;
+    report(daemon::check_address(host).await);
+    report(clock::check_synchronisation(host).await);
+    let (master, info) = daemon::check_master(daemon.client()).await;
     report(master);
     if let Some(info) = info {
         let cluster = &info.cluster;
-        let nodes = daemon::online_nodes(daemon.client()).await;
-        report(daemon::raft_members(&info, nodes.len()));
-        report(daemon::guests(daemon.client()).await);
+        let nodes = daemon::query_online_nodes(daemon.client()).await;
+        report(daemon::check_raft_members(&info, nodes.len()));
+        report(daemon::check_guests(daemon.client()).await);
         if let Some(client) = daemon.client() {
-            report(daemon::instances(client).await);
+            report(daemon::check_instances(client).await);
         }
-        report(daemon::cluster_key(&info));
-        report(daemon::watcher(host, &info));
-        report(clock::skew_to_master(host, daemon.client(), &nodes).await);
+        report(daemon::check_cluster_key(&info));
+        report(daemon::check_watcher(host, &info));
+        report(clock::check_skew_to_master(host, daemon.client(), &nodes).await);
         if cluster.enabled_disk_templates.contains(&DiskTemplate::SharedFile) {
-            report(disks::shared_storage(cluster));
+            report(disks::check_shared_storage(cluster));
         }
         if cluster.enabled_disk_templates.iter().any(|template| template.is_on_lvm()) {
-            report(disks::volume_group(host, cluster).await);
+            report(disks::check_volume_group(host, cluster).await);
         }
     }
 }

@@ -18,7 +18,7 @@ const QEMU_MAJOR_MIN: u32 = 5;
 pub(super) const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Checks that QEMU is installed and recent enough.
-pub(super) async fn qemu(host: &Host) -> Finding {
+pub(super) async fn check_qemu(host: &Host) -> Finding {
     const CHECK: &str = "qemu";
     let install = "install the Debian package qemu-system-x86, or use the fake hypervisor only";
     let command = Command::new(QEMU).args(["--version"]).timeout(COMMAND_TIMEOUT);

@@ -75,7 +75,7 @@ async fn kvm_gives_a_warning_if_the_test_guest_does_not_run() {
     create_file(root.path(), "usr/bin/qemu-system-x86_64");
     let kvm_probe: KvmProbe = |_| std::future::ready(Err(ProbeError::TooSlow)).boxed();
     let host = Host { kvm_probe, ..fake_host(root.path(), ScriptedRunner::new()) };
-    let finding = devices::kvm(&host).await;
+    let finding = devices::check_kvm(&host).await;
     assert_eq!(finding.verdict, Verdict::Warning);
     assert!(finding.detail.contains(&ProbeError::TooSlow.to_string()), "{}", finding.detail);
 }
@@ -84,18 +84,18 @@ async fn kvm_gives_a_warning_if_the_test_guest_does_not_run() {
 fn a_storage_directory_outside_the_allowed_paths_is_reported() {
     let root = tempfile::tempdir().expect("a directory");
     let mut host = fake_host(root.path(), ScriptedRunner::new());
-    assert_eq!(disks::allowed_paths(&host).verdict, Verdict::Ok);
+    assert_eq!(disks::check_allowed_paths(&host).verdict, Verdict::Ok);
     host.state_dir.create().expect("made");
     let file = root.path().join("disks").display().to_string();
     host.node = Some(disks::node_with_files_in(&file));
-    assert_eq!(disks::allowed_paths(&host).verdict, Verdict::Warning, "there is no list");
+    assert_eq!(disks::check_allowed_paths(&host).verdict, Verdict::Warning, "there is no list");
     let list = host.state_dir.storage_paths_file();
     std::fs::write(&list, "/srv/other\n").expect("written");
-    let finding = disks::allowed_paths(&host);
+    let finding = disks::check_allowed_paths(&host);
     assert_eq!(finding.verdict, Verdict::Warning);
     assert!(finding.advice.expect("advice").contains(&file));
     std::fs::write(&list, format!("{file}\n")).expect("written");
-    assert_eq!(disks::allowed_paths(&host).verdict, Verdict::Ok);
+    assert_eq!(disks::check_allowed_paths(&host).verdict, Verdict::Ok);
 }
 
 #[tokio::test]
@@ -117,7 +117,7 @@ async fn every_problem_of_a_bare_machine_comes_with_advice() {
 async fn an_old_qemu_version_fails() {
     let root = tempfile::tempdir().expect("a directory");
     let script = ScriptedRunner::new().prints(QEMU, "QEMU emulator version 2.11.1(Debian)\n");
-    let finding = programs::qemu(&fake_host(root.path(), script)).await;
+    let finding = programs::check_qemu(&fake_host(root.path(), script)).await;
     assert_eq!(finding.verdict, Verdict::Failed);
     assert!(finding.advice.expect("advice").contains("version 5"));
 }
@@ -128,8 +128,8 @@ async fn a_state_directory_that_is_open_to_others_fails() {
     let root = tempfile::tempdir().expect("a directory");
     let host = fake_host(root.path(), ScriptedRunner::new());
     host.state_dir.create().expect("made");
-    assert_eq!(disks::state_dir(&host).verdict, Verdict::Ok);
+    assert_eq!(disks::check_state_dir(&host).verdict, Verdict::Ok);
     let open = PermissionsExt::from_mode(0o755);
     std::fs::set_permissions(host.state_dir.path(), open).expect("set");
-    assert_eq!(disks::state_dir(&host).verdict, Verdict::Failed);
+    assert_eq!(disks::check_state_dir(&host).verdict, Verdict::Failed);
 }
