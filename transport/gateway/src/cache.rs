@@ -52,7 +52,7 @@ impl<T> Default for StampCache<T> {
 
 impl<T: Clone> StampCache<T> {
     /// Returns the current value. The value may depend only on state that a [`ChangeStamp`] covers.
-    pub(crate) async fn current(
+    pub(crate) async fn get_or_compute(
         &self,
         client: &Client,
         compute: impl Future<Output = ApiResult<T>>,

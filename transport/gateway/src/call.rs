@@ -95,10 +95,10 @@ pub(crate) async fn authorize(
             level.as_str()
         ))
     };
-    if caller.rights.highest() < Some(level) {
+    if caller.rights.highest_level() < Some(level) {
         return Err(forbidden());
     }
-    let subject = match tables::subjects(client, vec![name.to_owned()], None).await {
+    let subject = match tables::query_subjects_by_name(client, vec![name.to_owned()], None).await {
         // The error for an ambiguous name would list other instances.
         Err(error) if error.status.is_client_error() => None,
         result => result?.pop(),
@@ -158,7 +158,7 @@ impl Call {
         fields: &[&str],
     ) -> ApiResult<Value> {
         let names = Vec::from_iter(self.parameters.first().map(|_| self.key().to_owned()));
-        let found = tables::objects(self.client.query(resource, fields, &names).await?).next();
+        let found = tables::to_objects(self.client.query(resource, fields, &names).await?).next();
         found.ok_or_else(|| ApiError::not_found("Nothing matches the given URI"))
     }
 
@@ -174,7 +174,7 @@ impl Call {
 
     /// Runs `change` and writes an audit log entry before and after it. `details` is logged, so it
     /// must not contain secrets.
-    pub(crate) async fn change(
+    pub(crate) async fn run_audited(
         &self,
         details: Value,
         change: impl Future<Output = ApiResult<Value>>,

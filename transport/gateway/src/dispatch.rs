@@ -210,7 +210,7 @@ async fn admit(call: &mut Call) -> ApiResult<Option<tokio::sync::OwnedSemaphoreP
     }
     call.caller = access.identify(&call.headers, call.client_address).await?;
     call.gateway.outage.check()?;
-    let permit = access.request_permit(&call.caller).await?;
+    let permit = access.acquire_request_permit(&call.caller).await?;
     check_rights(call).await?;
     Ok(Some(permit))
 }
@@ -228,7 +228,7 @@ async fn check_rights(call: &mut Call) -> ApiResult<()> {
         Permission::Nothing | Permission::Login => {}
         Permission::Cluster(level) | Permission::Instance(level)
             if call.caller.rights.has(level) => {}
-        Permission::SomeInstances(level) if call.caller.rights.highest() >= Some(level) => {}
+        Permission::SomeInstances(level) if call.caller.rights.highest_level() >= Some(level) => {}
         _ if call.caller.is_anonymous() => return Err(ApiError::unauthorized("log in for this")),
         Permission::Cluster(level) => {
             let text = format!("this request needs the right {} for the cluster", level.as_str());
@@ -260,7 +260,8 @@ pub(crate) async fn audit_denial(call: &Call, error: ApiError) -> ApiError {
         let mut entry = call.audit_entry();
         entry["error"] = json!(call::truncate_for_audit(&error.text));
         if error.status == StatusCode::UNAUTHORIZED {
-            entry["user"] = json!(access.attempted_user(&call.headers, call.body["user"].as_str()));
+            entry["user"] =
+                json!(access.find_attempted_user(&call.headers, call.body["user"].as_str()));
         }
         call.gateway.audit.record_rejection(entry).await;
     }

@@ -83,7 +83,7 @@ struct Gateway {
     access: auth::Access,
     audit: audit::AuditLog,
     caches: cache::Caches,
-    events: v3::events::Hub,
+    events: v3::events::EventHub,
     jobs: v3::jobs::FollowedJobs,
     outage: outage::Outage,
 }
@@ -107,7 +107,7 @@ pub async fn run(
         access: auth::Access::new(&options)?,
         audit: audit::AuditLog::open(&options.directory)?,
         caches: cache::Caches::default(),
-        events: v3::events::Hub::default(),
+        events: v3::events::EventHub::default(),
         jobs: v3::jobs::FollowedJobs::default(),
         outage: outage::Outage::default(),
         client,

@@ -165,7 +165,7 @@ pub(crate) async fn show(call: Call) -> ApiResult {
     let fields =
         ["name", "pnode", "oper_state", "admin_state", "be/vcpus", "be/maxmem", "disk_usage"];
     let instances = client.query(Resource::Instance, &fields, &[]).await?;
-    let jobs = tables::objects(client.query(Resource::Job, &["status"], &[]).await?);
+    let jobs = tables::to_objects(client.query(Resource::Job, &["status"], &[]).await?);
     let statuses = gantry_model::opcodes::JobStatus::ALL.map(|status| status.as_str());
     let jobs = count_by_label("status", &statuses, jobs.map(|job| text(&job["status"])));
     let findings =
@@ -178,7 +178,7 @@ pub(crate) async fn show(call: Call) -> ApiResult {
     let render = move || {
         let mut registry = Registry::default();
         let mut page = String::new();
-        let instances = tables::objects(instances).collect();
+        let instances = tables::to_objects(instances).collect();
         registry.register_collector(Box::new(ClusterMetrics { nodes, instances, counts }));
         encode(&mut page, &registry).map(|()| page)
     };

@@ -37,7 +37,7 @@ pub(crate) fn events(pieces: impl Stream<Item = Bytes> + Send + 'static) -> Http
 }
 
 /// A JSON response in the format of API version 2.
-pub(crate) fn python_json(value: &Value) -> HttpResponse {
+pub(crate) fn python_json_response(value: &Value) -> HttpResponse {
     let mut body = Vec::new();
     write_python_json(&mut body, value);
     body.push(b'\n');

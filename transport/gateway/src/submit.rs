@@ -158,7 +158,7 @@ pub(crate) fn reason(source: &str, text: &str) -> Reason {
 }
 
 /// Returns the conditions that must still hold when the job has acquired its locks.
-fn preconditions(call: &Call) -> ApiResult<Vec<Precondition>> {
+fn build_preconditions(call: &Call) -> ApiResult<Vec<Precondition>> {
     let name = || call.name().parse().map_err(ApiError::bad_request);
     let mut conditions = Vec::new();
     if let Some(subject) = &call.subject {
@@ -204,7 +204,7 @@ pub(crate) async fn submit_one(client: &Client, ops: Vec<OpRequest>) -> ApiResul
 /// Submits a job, or with `?plan` returns what the job would do.
 pub(crate) async fn submit(call: &Call, mut ops: Vec<OpRequest>) -> ApiResult {
     if let Some(first) = ops.first_mut() {
-        first.common.expected.extend(preconditions(call)?);
+        first.common.expected.extend(build_preconditions(call)?);
     }
     if call.flag("plan") {
         call.gateway.access.count_change(&call.caller)?;
@@ -219,9 +219,9 @@ pub(crate) async fn submit(call: &Call, mut ops: Vec<OpRequest>) -> ApiResult {
     }
     let details = ops.iter().map(OpRequest::input_fields).collect();
     let submission = async { Ok(json!(submit_one(&call.client, ops).await?)) };
-    let job = call.change(details, submission).await?;
+    let job = call.run_audited(details, submission).await?;
     if !call.route.is_version_3() {
-        return Ok(response::python_json(&job));
+        return Ok(response::python_json_response(&job));
     }
     let response = response::bytes(response::JSON, format!("{}\n", json!({ "job": job })));
     Ok(response.with_status(StatusCode::ACCEPTED).with_header(LOCATION, &format!("/3/jobs/{job}")))

@@ -41,7 +41,7 @@ pub(crate) fn equals(field: &str, text: &str) -> Filter {
 }
 
 /// Converts each row to a JSON object with values in Ganeti's format. Missing values are null.
-pub(crate) fn objects(table: Table) -> impl Iterator<Item = Value> {
+pub(crate) fn to_objects(table: Table) -> impl Iterator<Item = Value> {
     let Table { fields, rows, .. } = table;
     rows.into_iter().map(move |row| {
         let pair =
@@ -61,7 +61,7 @@ pub(crate) fn items(value: &Value) -> &[Value] {
 /// The instance fields that scoped rights depend on.
 pub(crate) const SUBJECT_FIELDS: [&str; 4] = ["name", "uuid", "tags", "pnode.group"];
 
-pub(crate) fn subject(instance: &Value) -> Subject {
+pub(crate) fn to_subject(instance: &Value) -> Subject {
     Subject {
         name: text(&instance["name"]),
         uuid: text(&instance["uuid"]),
@@ -73,11 +73,11 @@ pub(crate) fn subject(instance: &Value) -> Subject {
 /// Returns the instances that `query` selects.
 pub(crate) async fn query_subjects(client: &Client, query: &QueryTable) -> ApiResult<Vec<Subject>> {
     let query = QueryTable { fields: SUBJECT_FIELDS.map(str::to_owned).into(), ..query.clone() };
-    Ok(objects(client.query_table(&query).await?).map(|row| subject(&row)).collect())
+    Ok(to_objects(client.query_table(&query).await?).map(|row| to_subject(&row)).collect())
 }
 
 /// Returns the named instances, or all instances if `names` is empty.
-pub(crate) async fn subjects(
+pub(crate) async fn query_subjects_by_name(
     client: &Client,
     names: Vec<String>,
     filter: Option<Filter>,
@@ -86,7 +86,7 @@ pub(crate) async fn subjects(
 }
 
 /// Wraps a filter so that an unknown name matches nothing instead of causing an error.
-pub(crate) fn lenient(filter: Filter) -> Filter {
+pub(crate) fn ignore_unknown_names(filter: Filter) -> Filter {
     Filter::Not(Box::new(Filter::Not(Box::new(filter))))
 }
 
@@ -96,7 +96,7 @@ pub(crate) fn parse_filter(value: &Value) -> ApiResult<Option<Filter>> {
 }
 
 /// Queries a table and converts job logs to Ganeti's format, which has only the kind `message`.
-pub(crate) async fn table(client: &Client, query: &QueryTable) -> ApiResult<Table> {
+pub(crate) async fn query_table(client: &Client, query: &QueryTable) -> ApiResult<Table> {
     let mut table = client.query_table(query).await?;
     let logs = table.fields.iter().enumerate().filter(|(_, field)| field.name == "oplog");
     for column in Vec::from_iter(logs.map(|(column, _)| column)) {
@@ -134,7 +134,7 @@ fn export_fields(names: &[String]) -> Fields {
 }
 
 /// Lists exports. This needs a job, because only the nodes know their exports.
-pub(crate) async fn exports(
+pub(crate) async fn list_exports(
     client: &Client,
     fields: &[String],
     nodes: Vec<String>,
@@ -167,18 +167,22 @@ pub(crate) async fn query(
 ) -> ApiResult<Value> {
     if kind != "export" {
         let request = table_query(parse_resource(kind)?, &fields, Vec::new(), filter);
-        return Ok(compat::table(table(client, &request).await?));
+        return Ok(compat::table(query_table(client, &request).await?));
     }
     let nodes = filter.as_ref().map(|filter| filter.requested_values("node"));
     let nodes = nodes.unwrap_or(Some(Vec::new()));
     let nodes =
         nodes.ok_or_else(|| ApiError::bad_request("exports can only be filtered by node"))?;
     let nodes = nodes.into_iter().map(|node| text(&json!(node))).collect();
-    Ok(compat::table(exports(client, &fields, nodes).await?))
+    Ok(compat::table(list_exports(client, &fields, nodes).await?))
 }
 
 /// Ganeti's `QueryFields`.
-pub(crate) async fn fields(client: &Client, kind: &str, names: Vec<String>) -> ApiResult<Value> {
+pub(crate) async fn query_fields(
+    client: &Client,
+    kind: &str,
+    names: Vec<String>,
+) -> ApiResult<Value> {
     Ok(compat::fields(&match kind {
         "export" => export_fields(&names),
         _ => client.query_fields(parse_resource(kind)?, &names).await?,
@@ -186,10 +190,11 @@ pub(crate) async fn fields(client: &Client, kind: &str, names: Vec<String>) -> A
 }
 
 /// Returns the values of a job's `fields`, followed by its status and its log.
-async fn job_row(client: &Client, job: JobId, fields: &[String]) -> ApiResult<Vec<Value>> {
+async fn query_job_row(client: &Client, job: JobId, fields: &[String]) -> ApiResult<Vec<Value>> {
     let fields = Vec::from_iter(fields.iter().map(String::as_str).chain(["status", "oplog"]));
     let result =
-        table(client, &table_query(Resource::Job, &fields, vec![job.to_string()], None)).await?;
+        query_table(client, &table_query(Resource::Job, &fields, vec![job.to_string()], None))
+            .await?;
     let cells = result.rows.into_iter().flatten().zip(result.fields);
     let row = Vec::from_iter(cells.map(|(cell, field)| compat::value(cell, field.kind)));
     match row.last() {
@@ -210,7 +215,7 @@ pub(crate) async fn wait_for_job(
 ) -> ApiResult<Option<[Value; 2]>> {
     let deadline = Instant::now() + timeout;
     loop {
-        let mut values = job_row(client, job, fields).await?;
+        let mut values = query_job_row(client, job, fields).await?;
         let logs = values.pop().unwrap_or_default();
         let status = values.pop().unwrap_or_default();
         let lines = items(&logs).iter().flat_map(items);
@@ -248,7 +253,7 @@ pub(crate) async fn await_job(
 
 /// Builds the change for Ganeti's `ReplaceFilter`. `parts` are the filter's priority, predicates,
 /// action and reason trail.
-pub(crate) fn job_filter(
+pub(crate) fn build_filter_change(
     uuid: Option<&str>,
     parts: [&Value; 4],
     author: &str,

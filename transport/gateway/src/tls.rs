@@ -82,10 +82,10 @@ pub fn check_certificate(pem: &[u8]) -> Result<(), GatewayError> {
 /// [`GatewayError::Input`] if a name is not valid in a certificate.
 pub fn new_certificate(cluster: &Cluster, hosts: Vec<String>) -> Result<String, GatewayError> {
     let to_error = |error| GatewayError::Input(format!("cannot create a certificate: {error}"));
-    self_signed(cluster, hosts).map_err(to_error)
+    generate_self_signed(cluster, hosts).map_err(to_error)
 }
 
-fn self_signed(cluster: &Cluster, hosts: Vec<String>) -> Result<String, rcgen::Error> {
+fn generate_self_signed(cluster: &Cluster, hosts: Vec<String>) -> Result<String, rcgen::Error> {
     let mut names = vec![cluster.name.to_string(), "localhost".into(), "127.0.0.1".into()];
     names.extend(cluster.settings.master_ip.map(|ip| ip.to_string()));
     names.extend(hosts);

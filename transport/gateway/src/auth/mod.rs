@@ -40,7 +40,7 @@ const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 3_600);
 const SESSIONS_MAX: usize = 64;
 
 /// Size of the cache of verified passwords and tokens. The cache is cleared when it is full.
-const VERIFIED_MAX: usize = 10_000;
+const VERIFIED_LOGINS_MAX: usize = 10_000;
 
 /// The maximum number of concurrent password or token checks. Each Argon2 hash takes 19 MiB and a
 /// CPU, and each request to the OIDC provider takes a socket.
@@ -130,7 +130,7 @@ impl Drop for PendingGuard<'_> {
 }
 
 /// Parses the user name and password from a Basic `Authorization` header.
-fn basic_credentials(headers: &HeaderMap) -> Option<(String, String)> {
+fn parse_basic_credentials(headers: &HeaderMap) -> Option<(String, String)> {
     let (scheme, rest) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
     let decoded = base64::engine::general_purpose::STANDARD.decode(rest.trim()).ok()?;
     let text = String::from_utf8(decoded).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
@@ -186,7 +186,7 @@ impl Access {
             if scheme.eq_ignore_ascii_case("bearer") {
                 return self.authenticate_token(rest.trim(), from).await;
             }
-            let (name, password) = basic_credentials(headers).ok_or_else(wrong_login)?;
+            let (name, password) = parse_basic_credentials(headers).ok_or_else(wrong_login)?;
             return self.authenticate_password(&name, &password, from).await;
         }
         let key = cookie(headers, SESSION_COOKIE).map(|token| sha256(&[token.as_bytes()]));
@@ -211,13 +211,13 @@ impl Access {
                 user.ok_or_else(ended)?.1.clone()
             }
             (Credential::Provider(grant), Some(oidc)) => {
-                let names = oidc.names(grant).await?;
+                let names = oidc.current_names(grant).await?;
                 let users = self.users.get(Users::read);
                 let mut rights = Rights::default();
                 for granted in names.iter().filter_map(|name| users.oidc.get(name)) {
                     rights.add(granted);
                 }
-                if rights.highest().is_none() {
+                if rights.highest_level().is_none() {
                     let text = format!("{} has no rights in this cluster", caller.name);
                     return Err(ApiError::forbidden(text));
                 }
@@ -303,7 +303,7 @@ impl Access {
         refund_guess();
         {
             let mut verified = self.verified.lock();
-            if verified.len() >= VERIFIED_MAX {
+            if verified.len() >= VERIFIED_LOGINS_MAX {
                 verified.clear();
             }
             verified.insert(key, caller.clone());
@@ -399,12 +399,13 @@ impl Access {
 
     /// Returns the user name of a failed login if that user exists. Any other text could be a
     /// password that was typed into the wrong field.
-    pub(crate) fn attempted_user(
+    pub(crate) fn find_attempted_user(
         &self,
         headers: &HeaderMap,
         in_body: Option<&str>,
     ) -> Option<String> {
-        let name = in_body.map(str::to_owned).or(basic_credentials(headers).map(|(name, _)| name));
+        let name =
+            in_body.map(str::to_owned).or(parse_basic_credentials(headers).map(|(name, _)| name));
         name.filter(|name| self.users.get(Users::read).local.contains_key(name))
     }
 
@@ -440,13 +441,16 @@ impl Access {
     }
 
     /// Waits until the user is below the limit of concurrent requests.
-    pub(crate) async fn request_permit(&self, caller: &Caller) -> ApiResult<OwnedSemaphorePermit> {
+    pub(crate) async fn acquire_request_permit(
+        &self,
+        caller: &Caller,
+    ) -> ApiResult<OwnedSemaphorePermit> {
         let semaphore = self.with_permits(caller, |permits| Arc::clone(&permits.requests));
         semaphore.acquire_owned().await.map_err(ApiError::internal)
     }
 
     /// Takes a permit for an event stream, a console or a long-polling request.
-    pub(crate) fn stream_permit(&self, caller: &Caller) -> ApiResult<OwnedSemaphorePermit> {
+    pub(crate) fn acquire_stream_permit(&self, caller: &Caller) -> ApiResult<OwnedSemaphorePermit> {
         let permit =
             self.with_permits(caller, |permits| Arc::clone(&permits.streams)).try_acquire_owned();
         permit.map_err(|_| ApiError::too_many_requests("this user has too many open streams"))

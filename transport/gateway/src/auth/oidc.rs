@@ -188,7 +188,7 @@ impl Oidc {
         })
     }
 
-    async fn endpoint(&self, name: &str) -> ApiResult<&str> {
+    async fn discover_endpoint(&self, name: &str) -> ApiResult<&str> {
         let issuer = &self.options.issuer;
         let discover = || async {
             let url = format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
@@ -205,8 +205,12 @@ impl Oidc {
     }
 
     async fn post(&self, endpoint: &str, form: &[(&str, &str)]) -> ApiResult<Option<Value>> {
-        self.request(self.endpoint(endpoint).await?, &self.authorization, Some(encode_form(form)))
-            .await
+        self.request(
+            self.discover_endpoint(endpoint).await?,
+            &self.authorization,
+            Some(encode_form(form)),
+        )
+        .await
     }
 
     fn redirect_uri(&self) -> String {
@@ -227,7 +231,7 @@ impl Oidc {
             ("code_challenge", &URL_SAFE_NO_PAD.encode(challenge)),
             ("code_challenge_method", "S256"),
         ]);
-        let url = self.endpoint("authorization_endpoint").await?;
+        let url = self.discover_endpoint("authorization_endpoint").await?;
         Ok(format!("{url}{}{query}", if url.contains('?') { '&' } else { '?' }))
     }
 
@@ -249,7 +253,8 @@ impl Oidc {
         let now_s = crate::now().seconds();
         let subject =
             validate_id_token(&text("id_token").unwrap_or_default(), &self.options, &nonce, now_s)?;
-        self.grant(subject, text("access_token").unwrap_or_default(), text("refresh_token")).await
+        self.build_grant(subject, text("access_token").unwrap_or_default(), text("refresh_token"))
+            .await
     }
 
     /// Accepts a bearer token whose client or audience is the gateway.
@@ -263,10 +268,10 @@ impl Oidc {
             return Err(invalid_token("it is for another client"));
         }
         let subject = info["sub"].as_str().ok_or_else(|| invalid_token("it names no user"))?;
-        self.grant(subject.to_owned(), token.to_owned(), None).await
+        self.build_grant(subject.to_owned(), token.to_owned(), None).await
     }
 
-    async fn grant(
+    async fn build_grant(
         &self,
         subject: String,
         access: String,
@@ -287,7 +292,7 @@ impl Oidc {
 
     /// Fetches the user name and groups. Returns an empty list if the provider rejects the token.
     async fn fetch_names(&self, token: &str, subject: &str) -> ApiResult<Vec<String>> {
-        let url = self.endpoint("userinfo_endpoint").await?;
+        let url = self.discover_endpoint("userinfo_endpoint").await?;
         let authorization = format!("Bearer {token}");
         match self
             .request(url, &authorization, None)
@@ -300,7 +305,7 @@ impl Oidc {
     }
 
     /// Returns the user name and each `@group`, and asks the provider again if they are stale.
-    pub(super) async fn names(&self, grant: &Grant) -> ApiResult<Vec<String>> {
+    pub(super) async fn current_names(&self, grant: &Grant) -> ApiResult<Vec<String>> {
         let mut tokens = grant.state.lock().await;
         if Instant::now() >= tokens.confirmed_until && !tokens.names.is_empty() {
             let mut names = self.fetch_names(&tokens.access, &grant.subject).await?;

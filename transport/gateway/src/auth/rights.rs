@@ -70,7 +70,7 @@ impl Rights {
     }
 
     /// The highest level for any instance.
-    pub(crate) fn highest(&self) -> Option<Level> {
+    pub(crate) fn highest_level(&self) -> Option<Level> {
         self.scoped.iter().map(|(level, _)| *level).max().max(self.cluster_level)
     }
 

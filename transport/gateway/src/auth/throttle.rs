@@ -16,17 +16,17 @@ pub(crate) struct Throttle<K> {
     interval: Duration,
     burst: u32,
     /// When each key's bucket is full again.
-    free_at: Mutex<HashMap<K, Instant>>,
+    full_at: Mutex<HashMap<K, Instant>>,
 }
 
 impl<K: Eq + Hash + Clone> Throttle<K> {
     pub(crate) fn new(burst: u32, interval: Duration) -> Self {
-        Self { interval, burst, free_at: Mutex::default() }
+        Self { interval, burst, full_at: Mutex::default() }
     }
 
     /// Takes a token for `key`. Returns `false` if the limit is reached.
     pub(crate) fn take(&self, key: &K) -> bool {
-        let mut buckets = self.free_at.lock();
+        let mut buckets = self.full_at.lock();
         let now = Instant::now();
         if buckets.len() == buckets.capacity() || buckets.len() >= KEYS_MAX {
             buckets.retain(|_, free_at| *free_at > now);
@@ -43,7 +43,7 @@ impl<K: Eq + Hash + Clone> Throttle<K> {
 
     /// Undoes a [`Throttle::take`].
     pub(crate) fn refund(&self, key: &K) {
-        if let Some(free_at) = self.free_at.lock().get_mut(key) {
+        if let Some(free_at) = self.full_at.lock().get_mut(key) {
             *free_at -= self.interval;
         }
     }

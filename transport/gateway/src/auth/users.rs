@@ -19,7 +19,7 @@ pub(super) const FILE: &str = "users";
 pub(crate) const REALM: &str = "Ganeti Remote API";
 
 /// Placeholder in the password column for a user or `@group` of the OIDC provider.
-const OIDC: &str = "{oidc}";
+const OIDC_PLACEHOLDER: &str = "{oidc}";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Password {
@@ -93,7 +93,7 @@ impl Users {
 
     /// As in Ganeti, the last line for a name wins.
     fn add(&mut self, name: &str, password: &str, options: &str) -> Result<(), String> {
-        if password.eq_ignore_ascii_case(OIDC) {
+        if password.eq_ignore_ascii_case(OIDC_PLACEHOLDER) {
             self.oidc.remove(name);
             self.oidc.insert(name.to_owned(), options.parse()?);
             return Ok(());
@@ -170,7 +170,7 @@ fn check_name(name: &str) -> Result<(), GatewayError> {
 /// [`GatewayError::Input`] if the name or the rights are invalid.
 pub fn check_user(name: &str, is_oidc: bool, rights: &str) -> Result<(), GatewayError> {
     check_name(name)?;
-    let password = if is_oidc { OIDC } else { "any" };
+    let password = if is_oidc { OIDC_PLACEHOLDER } else { "any" };
     Users::default().add(name, password, rights).map_err(GatewayError::Input)
 }
 
@@ -191,7 +191,8 @@ pub fn change_user(directory: &Path, name: &str, change: UserChange) -> Result<b
             };
             let hash = password.map(hash).transpose();
             let hash = hash.map_err(|error| GatewayError::Input(error.to_string()))?;
-            let password = hash.map_or(OIDC.to_owned(), |hash| format!("{{argon2}}{hash}"));
+            let password =
+                hash.map_or(OIDC_PLACEHOLDER.to_owned(), |hash| format!("{{argon2}}{hash}"));
             files::make_directory(directory, 0o700)?;
             format!("{name} {password} {rights}\n")
         }
@@ -233,7 +234,7 @@ pub struct ListedUser {
 pub fn list_users(directory: &Path) -> Result<Vec<ListedUser>, GatewayError> {
     let text = read_users_file(directory)?;
     let lines = Vec::from_iter(text.lines().filter_map(split_line));
-    let is_oidc = |password: &str| password.eq_ignore_ascii_case(OIDC);
+    let is_oidc = |password: &str| password.eq_ignore_ascii_case(OIDC_PLACEHOLDER);
     let row = |(index, &words): (usize, &[&str; 3])| {
         let [name, password, options] = words;
         let login = match Password::parse(password) {

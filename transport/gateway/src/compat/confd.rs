@@ -148,7 +148,7 @@ impl Configuration {
     }
 
     /// Returns the top-level section `name` of Ganeti's configuration.
-    async fn section(&self, gateway: &Gateway, name: &str) -> ApiResult<Value> {
+    async fn query_section(&self, gateway: &Gateway, name: &str) -> ApiResult<Value> {
         let client = &gateway.client;
         let by_id = |objects: Vec<Value>| {
             objects.into_iter().map(|object| (text(&object["uuid"]), object)).collect()
@@ -182,7 +182,7 @@ impl Configuration {
     }
 
     /// Returns the IP address of each instance NIC on `link`, paired with its node's address.
-    async fn addresses_on_link(
+    async fn query_addresses_on_link(
         &self,
         gateway: &Gateway,
         link: &Value,
@@ -201,8 +201,12 @@ impl Configuration {
         Ok(pairs)
     }
 
-    async fn node_of_address(&self, gateway: &Gateway, query: &Value) -> ApiResult<ConfdAnswer> {
-        let pairs = self.addresses_on_link(gateway, &query["0"]).await?;
+    async fn find_node_by_address(
+        &self,
+        gateway: &Gateway,
+        query: &Value,
+    ) -> ApiResult<ConfdAnswer> {
+        let pairs = self.query_addresses_on_link(gateway, &query["0"]).await?;
         let find = |ip: &Value| pairs.iter().find(|pair| pair.0 == *ip).map(|pair| pair.1.clone());
         let lookup_result = |ip| match find(ip) {
             Some(node) => json!([0, node, self.info.revision]),
@@ -218,7 +222,7 @@ impl Configuration {
     }
 
     /// Returns the node's primary instances and its secondary instances.
-    async fn node_instances(&self, gateway: &Gateway, node: &str) -> ApiResult<Value> {
+    async fn query_node_instances(&self, gateway: &Gateway, node: &str) -> ApiResult<Value> {
         let filter =
             tables::parse_filter(&json!(["|", ["==", "pnode", node], ["=[]", "snodes", node]]))?;
         let instances =
@@ -230,30 +234,34 @@ impl Configuration {
         Ok(json!([with_role(true), with_role(false)]))
     }
 
-    async fn answer(&self, gateway: &Gateway, request: &ConfdRequest) -> ApiResult<ConfdAnswer> {
+    async fn answer_query(
+        &self,
+        gateway: &Gateway,
+        request: &ConfdRequest,
+    ) -> ApiResult<ConfdAnswer> {
         let ConfdRequest { kind, query, .. } = request;
         let node = self.node(query).map(|node| text(&node["name"]));
         Ok(match (kind, node) {
             (0, _) => Ok(json!(VERSION)),
             (1, _) => self.role(query),
-            (2, _) => self.node_of_address(gateway, query).await?,
+            (2, _) => self.find_node_by_address(gateway, query).await?,
             (3, _) => self.master(query),
             (4, _) => Ok(self.addresses(None)),
             (5, _) => Ok(self.addresses(Some("master_candidate"))),
             (6, _) => Ok(self
-                .addresses_on_link(gateway, query)
+                .query_addresses_on_link(gateway, query)
                 .await?
                 .into_iter()
                 .map(|pair| pair.0)
                 .collect()),
-            (7, Ok(node)) => Ok(super::drbd_minors(&gateway.client, &node).await?.into()),
-            (8, Ok(node)) => Ok(self.node_instances(gateway, &node).await?),
+            (7, Ok(node)) => Ok(super::list_drbd_minors(&gateway.client, &node).await?.into()),
+            (8, Ok(node)) => Ok(self.query_node_instances(gateway, &node).await?),
             (7 | 8, Err(unknown)) => Err(unknown),
-            (9, _) => Ok(instance_disks(gateway, &text(query)).await?),
+            (9, _) => Ok(query_instance_disks(gateway, &text(query)).await?),
             (10, _) => {
                 let path = text(query);
                 let mut parts = path.split('/').filter(|part| !part.is_empty());
-                let part = self.section(gateway, parts.next().unwrap_or_default()).await.ok();
+                let part = self.query_section(gateway, parts.next().unwrap_or_default()).await.ok();
                 let rest: String = parts.map(|part| format!("/{part}")).collect();
                 part.and_then(|section| section.pointer(&rest).cloned()).ok_or(json!(BAD_ARGUMENT))
             }
@@ -268,7 +276,7 @@ impl Configuration {
     }
 }
 
-async fn instance_disks(gateway: &Gateway, instance: &str) -> ApiResult<Value> {
+async fn query_instance_disks(gateway: &Gateway, instance: &str) -> ApiResult<Value> {
     let fields = "disk_template disk.uuids disk.names disk.sizes disk.modes disk.logical_ids";
     let key = if instance.parse::<uuid::Uuid>().is_ok() { "uuid" } else { "name" };
     let found =
@@ -297,9 +305,9 @@ async fn build_reply(gateway: &Gateway, key: &hmac::Key, request: &ConfdRequest)
         return signed_reply(2, json!("not implemented"), 0);
     }
     let lookup = async {
-        let configuration = Configuration::current(gateway).await?;
+        let configuration = Configuration::get_cached(gateway).await?;
         Ok::<_, ApiError>((
-            configuration.answer(gateway, request).await?,
+            configuration.answer_query(gateway, request).await?,
             configuration.info.revision,
         ))
     };

@@ -3,16 +3,16 @@
 use serde_json::{Value, json};
 
 /// Ganeti's collector status codes.
-pub(super) const GOOD: u8 = 0;
-const BEING_FIXED: u8 = 1;
-pub(super) const UNKNOWN: u8 = 2;
-pub(super) const BAD: u8 = 4;
+pub(super) const STATUS_GOOD: u8 = 0;
+const STATUS_BEING_FIXED: u8 = 1;
+pub(super) const STATUS_UNKNOWN: u8 = 2;
+pub(super) const STATUS_BAD: u8 = 4;
 
 /// Combines statuses into the worst code and all messages.
 pub(super) fn combine_statuses(parts: impl IntoIterator<Item = (u8, String)>) -> Value {
     let (codes, texts): (Vec<u8>, Vec<String>) =
-        parts.into_iter().filter(|part| part.0 != GOOD).unzip();
-    json!({ "code": codes.into_iter().max().unwrap_or(GOOD), "message": texts.join("\n") })
+        parts.into_iter().filter(|part| part.0 != STATUS_GOOD).unzip();
+    json!({ "code": codes.into_iter().max().unwrap_or(STATUS_GOOD), "message": texts.join("\n") })
 }
 
 pub(super) fn number_or_text(word: &str) -> Value {
@@ -20,7 +20,7 @@ pub(super) fn number_or_text(word: &str) -> Value {
 }
 
 /// Returns each CPU's busy ticks from `/proc/stat`.
-pub(super) fn busy_ticks(stat: &str) -> Vec<u64> {
+pub(super) fn parse_busy_ticks(stat: &str) -> Vec<u64> {
     let lines = stat.lines().filter(|line| line.starts_with("cpu") && !line.starts_with("cpu "));
     let busy = |line: &str| {
         let words = line.split_whitespace().enumerate();
@@ -108,11 +108,15 @@ fn device_status(device: &Value) -> (u8, String) {
     let state = device["connectionState"].as_str().unwrap_or_default();
     let has_failed = matches!(device["localState"].as_str(), Some("Diskless" | "Failed"));
     match state {
-        _ if has_failed => (BAD, format!("{minor}: its storage has failed")),
-        "StandAlone" | "Disconnecting" | "TearDown" => (BAD, format!("{minor}: not replicated")),
+        _ if has_failed => (STATUS_BAD, format!("{minor}: its storage has failed")),
+        "StandAlone" | "Disconnecting" | "TearDown" => {
+            (STATUS_BAD, format!("{minor}: not replicated"))
+        }
         "Unconnected" | "Timeout" | "BrokenPipe" | "NetworkFailure" | "ProtocolError"
-        | "WFConnection" | "WFReportParams" => (BEING_FIXED, format!("{minor}: reconnecting")),
-        _ => (GOOD, String::new()),
+        | "WFConnection" | "WFReportParams" => {
+            (STATUS_BEING_FIXED, format!("{minor}: reconnecting"))
+        }
+        _ => (STATUS_GOOD, String::new()),
     }
 }
 
@@ -144,8 +148,8 @@ pub(super) fn parse_drbd(text: &str, instance_of: impl Fn(u32) -> Value) -> Valu
     let version =
         Value::from_iter(keys.into_iter().filter_map(|(name, key)| Some((name, part(key)?))));
     let is_drbd_9 = part("version:").is_some_and(|version| version.starts_with('9'));
-    let unlisted =
-        is_drbd_9.then(|| (UNKNOWN, "DRBD 9 lists no devices; see `gnt-cluster verify`".into()));
+    let unlisted = is_drbd_9
+        .then(|| (STATUS_UNKNOWN, "DRBD 9 lists no devices; see `gnt-cluster verify`".into()));
     let status = combine_statuses(devices.iter().map(device_status).chain(unlisted));
     json!({ "versionInfo": version, "deviceInfos": devices, "status": status })
 }
@@ -189,7 +193,7 @@ mod tests {
             drop((
                 parse_drbd(&format!(" 0: cs:{text}"), |_| Value::Null),
                 parse_diskstats(text),
-                busy_ticks(text),
+                parse_busy_ticks(text),
             ));
         });
     }

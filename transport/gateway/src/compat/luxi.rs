@@ -84,10 +84,10 @@ impl Request<'_> {
         }
         let query =
             tables::table_query(resource, &self.string_list_arg(1), self.string_list_arg(0), None);
-        table_to_rows(tables::table(&self.client, &query).await?)
+        table_to_rows(tables::query_table(&self.client, &query).await?)
     }
 
-    async fn tags(&self) -> ApiResult<Value> {
+    async fn query_tags(&self) -> ApiResult<Value> {
         let kind = text(&self.args[0]).replace("nodegroup", "group");
         let name = text(&self.args[1]);
         let resource =
@@ -97,7 +97,7 @@ impl Request<'_> {
     }
 
     /// Handles `QueryConfigValues`.
-    async fn config_values(&self) -> ApiResult<Value> {
+    async fn query_config_values(&self) -> ApiResult<Value> {
         let info = self.client.query_cluster().await?;
         let mut values = compat::cluster(&info.cluster, &info.master);
         let settings = &info.cluster.settings;
@@ -149,19 +149,19 @@ impl Request<'_> {
         let export_fields = ["node", "export"].map(str::to_owned);
         Some(match self.method {
             "Query" => query.await,
-            "QueryFields" => tables::fields(client, &resource, self.string_list_arg(1)).await,
+            "QueryFields" => tables::query_fields(client, &resource, self.string_list_arg(1)).await,
             "QueryInstances" => self.list(Resource::Instance).await,
             "QueryNodes" => self.list(Resource::Node).await,
             "QueryGroups" => self.list(Resource::Group).await,
             "QueryNetworks" => self.list(Resource::Network).await,
             "QueryJobs" => self.list(Resource::Job).await,
             "QueryFilters" => self.list(Resource::Filter).await,
-            "QueryExports" => tables::exports(client, &export_fields, self.string_list_arg(0))
+            "QueryExports" => tables::list_exports(client, &export_fields, self.string_list_arg(0))
                 .await
                 .and_then(table_to_rows),
-            "QueryConfigValues" => self.config_values().await,
+            "QueryConfigValues" => self.query_config_values().await,
             "QueryClusterInfo" => cluster.await,
-            "QueryTags" => self.tags().await,
+            "QueryTags" => self.query_tags().await,
             "WaitForJobChange" => self.wait_for_job_change().await,
             _ => return None,
         })
@@ -246,7 +246,8 @@ impl Request<'_> {
             }
             "ReplaceFilter" => {
                 let parts = [1, 2, 3, 4].map(|index| &self.args[index]);
-                let (uuid, change) = tables::job_filter(self.args[0].as_str(), parts, self.user)?;
+                let (uuid, change) =
+                    tables::build_filter_change(self.args[0].as_str(), parts, self.user)?;
                 queue(change, json!(uuid)).await
             }
             _ => queue(ChangeQueue::RemoveFilter(self.arg(0)?), Value::Null).await,

@@ -41,7 +41,7 @@ async fn query_rows(
     let fields = Vec::from_iter(fields.split_whitespace());
     let table =
         client.query_table(&tables::table_query(resource, &fields, Vec::new(), filter)).await?;
-    Ok(tables::objects(table).collect())
+    Ok(tables::to_objects(table).collect())
 }
 
 /// Resolves a node's host name, because Ganeti's clients always expect an IP address.
@@ -77,13 +77,17 @@ impl Configuration {
         Ok(Arc::new(Self { info, cluster, nodes }))
     }
 
-    async fn current(gateway: &Gateway) -> ApiResult<Arc<Self>> {
-        gateway.caches.configuration.current(&gateway.client, Self::read(&gateway.client)).await
+    async fn get_cached(gateway: &Gateway) -> ApiResult<Arc<Self>> {
+        gateway
+            .caches
+            .configuration
+            .get_or_compute(&gateway.client, Self::read(&gateway.client))
+            .await
     }
 }
 
 /// Lists a node's DRBD devices, each as `[node, minor, instance, disk, role, peer]`.
-async fn drbd_minors(client: &Client, node: &str) -> ApiResult<Vec<Value>> {
+async fn list_drbd_minors(client: &Client, node: &str) -> ApiResult<Vec<Value>> {
     let filter = json!([
         "&",
         ["==", "disk_template", "drbd"],

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::kernel::{self, BAD, GOOD, UNKNOWN};
+use super::kernel::{self, STATUS_BAD, STATUS_GOOD, STATUS_UNKNOWN};
 use super::query_rows;
 use crate::cache::TtlCache;
 use crate::response::{ApiError, ApiResult, HttpResponse, JSON, ResponseExt as _};
@@ -87,8 +87,8 @@ impl Agent {
         COLLECTORS.into_iter().filter(is_active).collect()
     }
 
-    async fn sample(&self) {
-        let busy = kernel::busy_ticks(&read_or_empty("/proc/stat").await);
+    async fn sample_cpu_ticks(&self) {
+        let busy = kernel::parse_busy_ticks(&read_or_empty("/proc/stat").await);
         let now = Instant::now();
         let mut samples = self.ticks.lock();
         samples.push_back((now, busy));
@@ -109,33 +109,34 @@ impl Agent {
         json!({ "cpu_number": loads.len(), "cpu_total": loads.iter().sum::<f64>(), "cpus": loads })
     }
 
-    async fn local_node(&self) -> ApiResult<(gantry_model::ids::NodeUuid, String)> {
+    async fn query_local_node(&self) -> ApiResult<(gantry_model::ids::NodeUuid, String)> {
         let (uuid, name) =
             self.client.ask(&local_path(), &QueryThisNode {}, ATTEMPT_TIMEOUT).await??;
         Ok((uuid, name.to_string()))
     }
 
     /// Despite the collector's name, this covers the guests of all hypervisors.
-    async fn guest_loads(&self) -> ApiResult<Value> {
-        let guests = self.client.query_usage(self.local_node().await?.0).await?.guests.into_iter();
+    async fn collect_guest_loads(&self) -> ApiResult<Value> {
+        let guests =
+            self.client.query_usage(self.query_local_node().await?.0).await?.guests.into_iter();
         Ok(guests
             .filter_map(|(_, name, usage)| Some((name.to_string(), usage.cpus_average?)))
             .collect())
     }
 
-    async fn drbd(&self) -> ApiResult<Value> {
-        let node = self.local_node().await?.1;
-        let minors = timeout(MASTER_TIMEOUT, super::drbd_minors(&self.client, &node)).await;
+    async fn collect_drbd(&self) -> ApiResult<Value> {
+        let node = self.query_local_node().await?.1;
+        let minors = timeout(MASTER_TIMEOUT, super::list_drbd_minors(&self.client, &node)).await;
         let minors = minors.ok().and_then(Result::ok).unwrap_or_default();
         let instance_of =
             |minor| json!(minors.iter().find(|device| device[1] == minor).map(|device| &device[2]));
         Ok(kernel::parse_drbd(&read_or_empty("/proc/drbd").await, instance_of))
     }
 
-    async fn volumes(&self) -> ApiResult<Value> {
+    async fn collect_volumes(&self) -> ApiResult<Value> {
         let volumes =
             self.client.ask(&local_path(), &QueryVolumeDetails {}, ATTEMPT_TIMEOUT).await??;
-        let node = self.local_node().await?.1;
+        let node = self.query_local_node().await?.1;
         let filter = crate::tables::parse_filter(&json!([
             "|",
             ["==", "pnode", node],
@@ -164,18 +165,18 @@ impl Agent {
         Ok(volumes.into_iter().map(volume).collect())
     }
 
-    async fn instances(&self) -> ApiResult<Value> {
+    async fn collect_instances(&self) -> ApiResult<Value> {
         let fields = "name uuid admin_state oper_state status mtime events";
-        let node = self.local_node().await?.1;
+        let node = self.query_local_node().await?.1;
         let query =
             query_rows(&self.client, Resource::Instance, fields, Some(equals("pnode", &node)));
         let instance_rows = timeout(MASTER_TIMEOUT, query)
             .await
             .map_err(|_| ApiError::unavailable("no master"))??;
         let status_of = |row: &Value| match row["status"].as_str().unwrap_or_default() {
-            "running" | "ADMIN_down" | "USER_down" => (GOOD, String::new()),
+            "running" | "ADMIN_down" | "USER_down" => (STATUS_GOOD, String::new()),
             status => {
-                let code = if status.starts_with("ERROR") { BAD } else { UNKNOWN };
+                let code = if status.starts_with("ERROR") { STATUS_BAD } else { STATUS_UNKNOWN };
                 (code, format!("{} is {status}", text(&row["name"])))
             }
         };
@@ -212,11 +213,11 @@ impl Agent {
     async fn collect(&self, name: &str) -> ApiResult<Value> {
         let data = match name {
             "cpu-avg-load" => self.cpu_load(),
-            "xen-cpu-avg-load" => self.guest_loads().await?,
+            "xen-cpu-avg-load" => self.collect_guest_loads().await?,
             "diskstats" => kernel::parse_diskstats(&read_or_empty("/proc/diskstats").await),
-            "drbd" => self.drbd().await?,
-            "inst-status-xen" => self.instances().await?,
-            _ => self.volumes().await?,
+            "drbd" => self.collect_drbd().await?,
+            "inst-status-xen" => self.collect_instances().await?,
+            _ => self.collect_volumes().await?,
         };
         let (category, kind) = category_and_kind(name);
         Ok(json!({
@@ -226,7 +227,7 @@ impl Agent {
     }
 
     /// Returns the cached report, or null if the collector has failed.
-    async fn report(self: &Arc<Self>, name: &str) -> Value {
+    async fn cached_report(self: &Arc<Self>, name: &str) -> Value {
         let index = COLLECTORS.iter().position(|collector| *collector == name).unwrap_or_default();
         let agent = Arc::clone(self);
         let name = COLLECTORS[index];
@@ -253,15 +254,16 @@ impl Agent {
             ),
             // A failing collector must not hide the other reports.
             ["1", "report", "all"] => {
-                let reports =
-                    futures_util::future::join_all(active.iter().map(|name| self.report(name)))
-                        .await;
+                let reports = futures_util::future::join_all(
+                    active.iter().map(|name| self.cached_report(name)),
+                )
+                .await;
                 Some(reports.into_iter().filter(|report| !report.is_null()).collect())
             }
             ["1", "report", requested, name]
                 if active.contains(&name) && requested == category(name) =>
             {
-                Some(self.report(name).await).filter(|report| !report.is_null())
+                Some(self.cached_report(name).await).filter(|report| !report.is_null())
             }
             _ => None,
         };
@@ -273,7 +275,7 @@ impl Agent {
     async fn run_background_tasks(&self) {
         let sample_loop = async {
             loop {
-                self.sample().await;
+                self.sample_cpu_ticks().await;
                 sleep(self.interval("cpu-avg-load")).await;
             }
         };
@@ -293,7 +295,7 @@ pub(crate) async fn start(
     address: SocketAddr,
 ) -> Result<impl Future<Output = ()> + use<>, GatewayError> {
     let agent = Arc::new(Agent::new(gateway.client.clone()));
-    agent.local_node().await.map_err(|error| {
+    agent.query_local_node().await.map_err(|error| {
         GatewayError::Input(format!("the monitoring agent must run on a node: {}", error.text))
     })?;
     agent.read_settings().await;
@@ -319,9 +321,9 @@ pub(crate) async fn start(
 pub async fn collect_once(client: Client, name: &str) -> Result<Value, GatewayError> {
     let agent = Agent::new(client);
     if name == "cpu-avg-load" {
-        agent.sample().await;
+        agent.sample_cpu_ticks().await;
         sleep(Duration::from_secs(1)).await;
-        agent.sample().await;
+        agent.sample_cpu_ticks().await;
     }
     agent.collect(name).await.map_err(|error| GatewayError::Input(error.text))
 }

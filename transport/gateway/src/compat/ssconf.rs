@@ -98,7 +98,7 @@ fn render_files(configuration: &Configuration, instances: &[Value], networks: &[
 }
 
 async fn read(gateway: &Gateway) -> ApiResult<Files> {
-    let configuration = Configuration::current(gateway).await?;
+    let configuration = Configuration::get_cached(gateway).await?;
     let client = &gateway.client;
     let instances = query_rows(client, Resource::Instance, "name", None).await?;
     let networks = query_rows(client, Resource::Network, "name uuid", None).await?;

@@ -122,9 +122,9 @@ fn job(request: &'static str, op_id: &'static str, summary: &'static str) -> Rou
     let action = Action::Job(JobTemplate { op_id, ..JobTemplate::default() });
     let route = Route::new(request, Permission::Cluster(Level::Write), summary, action);
     if route.is_version_3() {
-        route.with(&[REASON, v3::PLAN]).returns(Schema::Submitted)
+        route.with_arguments(&[REASON, v3::PLAN]).returns(Schema::Submitted)
     } else {
-        route.with(&[REASON])
+        route.with_arguments(&[REASON])
     }
 }
 
@@ -146,7 +146,7 @@ impl Route {
         is_version_3(self.path)
     }
 
-    fn with(mut self, arguments: &[Argument]) -> Self {
+    fn with_arguments(mut self, arguments: &[Argument]) -> Self {
         self.arguments.extend_from_slice(arguments);
         self
     }

@@ -67,11 +67,21 @@ fn login_routes() -> Vec<Route> {
             .returns(Schema::Session),
         route("DELETE /3/session", Permission::Nothing, "Log out", session::close)
             .returns(Schema::Empty),
-        route("GET /3/oidc/start", Permission::Nothing, "Go to the provider", session::start)
-            .returns(Schema::Redirect),
-        route("GET /3/oidc/callback", Permission::Nothing, "Come back from it", session::callback)
-            .with(&callback_arguments)
-            .returns(Schema::Redirect),
+        route(
+            "GET /3/oidc/start",
+            Permission::Nothing,
+            "Go to the provider",
+            session::start_oidc_login,
+        )
+        .returns(Schema::Redirect),
+        route(
+            "GET /3/oidc/callback",
+            Permission::Nothing,
+            "Come back from it",
+            session::complete_oidc_login,
+        )
+        .with_arguments(&callback_arguments)
+        .returns(Schema::Redirect),
     ]
 }
 
@@ -92,14 +102,14 @@ fn cluster_routes() -> Vec<Route> {
         route("GET /3/openapi.json", Permission::Login, "This document", openapi::show),
         route("GET /3/cluster", READ, "Show the cluster", cluster::show).returns(Schema::Cluster),
         job("PATCH /3/cluster", "OP_CLUSTER_SET_PARAMS", "Change the cluster"),
-        route("GET /3/health", READ, "List problems, with their remedies", cluster::health)
+        route("GET /3/health", READ, "List problems, with their remedies", cluster::show_health)
             .returns(Schema::Health),
         route("GET /3/os", READ, "List operating systems and images", cluster::list_os)
             .returns(Schema::Names),
-        route("GET /3/usage", READ, "Show how busy each node is", usage::node_loads)
+        route("GET /3/usage", READ, "Show how busy each node is", usage::list_node_loads)
             .returns(Schema::Loads),
         route("GET /3/events", READ_SOME, "Follow what happens", events::follow)
-            .with(&event_arguments)
+            .with_arguments(&event_arguments)
             .returns(Schema::Events),
         route("GET /metrics", READ, "Get metrics for Prometheus", crate::metrics::show)
             .returns(Schema::Text),
@@ -108,15 +118,17 @@ fn cluster_routes() -> Vec<Route> {
 
 fn instance_routes() -> Vec<Route> {
     vec![
-        route("GET /3/instances", READ_SOME, "List instances", |call| lists::page(call, Instance))
-            .with(LIST)
-            .with(PAGE)
-            .returns(Schema::Page(Instance)),
+        route("GET /3/instances", READ_SOME, "List instances", |call| {
+            lists::list_page(call, Instance)
+        })
+        .with_arguments(LIST)
+        .with_arguments(PAGE)
+        .returns(Schema::Page(Instance)),
         job("POST /3/instances", "OP_INSTANCE_CREATE", "Create an instance"),
         route("GET /3/instances/{instance_name}", READ_INSTANCE, "Show an instance", |call| {
             lists::show(call, Instance)
         })
-        .with(&[FIELDS])
+        .with_arguments(&[FIELDS])
         .returns(Schema::Object(Instance)),
         job("PATCH /3/instances/{instance_name}", "OP_INSTANCE_SET_PARAMS", "Change it"),
         job(
@@ -128,22 +140,22 @@ fn instance_routes() -> Vec<Route> {
             "GET /3/instances/{instance_name}/usage",
             READ_INSTANCE,
             "Show what it has used",
-            usage::instance_history,
+            usage::show_instance_history,
         )
-        .with(&[PERIOD])
+        .with_arguments(&[PERIOD])
         .returns(Schema::Usage),
         route(
             "GET /3/instances/{instance_name}/serial",
             OPERATE,
             "Use its serial console",
-            console::serial,
+            console::open_serial,
         )
         .returns(Schema::WebSocket),
         route(
             "GET /3/instances/{instance_name}/display",
             OPERATE,
             "Use its VNC display",
-            console::display,
+            console::open_display,
         )
         .returns(Schema::WebSocket),
     ]
@@ -184,32 +196,37 @@ fn instance_action_routes() -> Vec<Route> {
 
 fn node_routes() -> Vec<Route> {
     vec![
-        route("GET /3/nodes", READ, "List nodes", |call| lists::page(call, Node))
-            .with(LIST)
-            .with(PAGE)
+        route("GET /3/nodes", READ, "List nodes", |call| lists::list_page(call, Node))
+            .with_arguments(LIST)
+            .with_arguments(PAGE)
             .returns(Schema::Page(Node)),
         route("GET /3/nodes/{node_name}", READ, "Show a node", |call| lists::show(call, Node))
-            .with(&[FIELDS])
+            .with_arguments(&[FIELDS])
             .returns(Schema::Object(Node)),
         job("PATCH /3/nodes/{node_name}", "OP_NODE_SET_PARAMS", "Change it"),
         job("POST /3/nodes/{node_name}/evacuate", "OP_NODE_EVACUATE", "Move its instances away"),
-        route("GET /3/nodes/{node_name}/usage", READ, "Show what it has used", usage::node_history)
-            .with(&[PERIOD])
-            .returns(Schema::Usage),
+        route(
+            "GET /3/nodes/{node_name}/usage",
+            READ,
+            "Show what it has used",
+            usage::show_node_history,
+        )
+        .with_arguments(&[PERIOD])
+        .returns(Schema::Usage),
     ]
 }
 
 fn group_routes() -> Vec<Route> {
     vec![
-        route("GET /3/groups", READ, "List node groups", |call| lists::page(call, Group))
-            .with(LIST)
-            .with(PAGE)
+        route("GET /3/groups", READ, "List node groups", |call| lists::list_page(call, Group))
+            .with_arguments(LIST)
+            .with_arguments(PAGE)
             .returns(Schema::Page(Group)),
         job("POST /3/groups", "OP_GROUP_ADD", "Create a node group"),
         route("GET /3/groups/{group_name}", READ, "Show a node group", |call| {
             lists::show(call, Group)
         })
-        .with(&[FIELDS])
+        .with_arguments(&[FIELDS])
         .returns(Schema::Object(Group)),
         job("PATCH /3/groups/{group_name}", "OP_GROUP_SET_PARAMS", "Change it"),
         job("DELETE /3/groups/{group_name}", "OP_GROUP_REMOVE", "Remove it"),
@@ -221,15 +238,15 @@ fn group_routes() -> Vec<Route> {
 
 fn network_routes() -> Vec<Route> {
     vec![
-        route("GET /3/networks", READ, "List networks", |call| lists::page(call, Network))
-            .with(LIST)
-            .with(PAGE)
+        route("GET /3/networks", READ, "List networks", |call| lists::list_page(call, Network))
+            .with_arguments(LIST)
+            .with_arguments(PAGE)
             .returns(Schema::Page(Network)),
         job("POST /3/networks", "OP_NETWORK_ADD", "Create a network"),
         route("GET /3/networks/{network_name}", READ, "Show a network", |call| {
             lists::show(call, Network)
         })
-        .with(&[FIELDS])
+        .with_arguments(&[FIELDS])
         .returns(Schema::Object(Network)),
         job("PATCH /3/networks/{network_name}", "OP_NETWORK_SET_PARAMS", "Change it"),
         job("DELETE /3/networks/{network_name}", "OP_NETWORK_REMOVE", "Remove it"),
@@ -240,11 +257,11 @@ fn network_routes() -> Vec<Route> {
 
 fn job_routes() -> Vec<Route> {
     vec![
-        route("GET /3/jobs", Permission::Login, "List jobs, newest first", jobs::page)
-            .with(PAGE)
+        route("GET /3/jobs", Permission::Login, "List jobs, newest first", jobs::list_page)
+            .with_arguments(PAGE)
             .returns(Schema::Jobs),
         route("POST /3/jobs", WRITE, "Submit a job of any opcodes", jobs::submit)
-            .with(&[REASON, PLAN])
+            .with_arguments(&[REASON, PLAN])
             .with_body(Schema::NewJob)
             .returns(Schema::Submitted),
         route("GET /3/jobs/{job_id}", Permission::Login, "Show a job", jobs::show)

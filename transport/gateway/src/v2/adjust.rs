@@ -11,7 +11,7 @@ use crate::tables::text;
 pub(crate) const CREATE_RENAMES: &[(&str, &str)] = &[("os", "os_type"), ("name", "instance_name")];
 
 /// Sets the node flags for the role that the body names as a JSON string.
-pub(crate) fn role(call: &Call, fields: &mut Fields) -> ApiResult<()> {
+pub(crate) fn set_role_flags(call: &Call, fields: &mut Fields) -> ApiResult<()> {
     let (flags, value): (&[&str], bool) = match call.body.as_str() {
         Some("regular") => (&["master_candidate", "offline", "drained"], false),
         Some("master-candidate") => (&["master_candidate"], true),
@@ -24,34 +24,34 @@ pub(crate) fn role(call: &Call, fields: &mut Fields) -> ApiResult<()> {
 }
 
 /// Replaces the field `name` with a one-element list in the field `list`.
-fn into_list(fields: &mut Fields, name: &str, list: &str) {
+fn wrap_in_list(fields: &mut Fields, name: &str, list: &str) {
     let name = fields.remove(name);
     fields.insert(list.to_owned(), json!([name]));
 }
 
-pub(crate) fn storage(call: &Call, fields: &mut Fields) -> ApiResult<()> {
+pub(crate) fn adapt_storage_query(call: &Call, fields: &mut Fields) -> ApiResult<()> {
     let missing = || ApiError::bad_request("Missing the required 'output_fields' parameter");
     fields.insert(
         "output_fields".into(),
         call.comma_list("output_fields").ok_or_else(missing)?.into(),
     );
-    into_list(fields, "node_name", "nodes");
+    wrap_in_list(fields, "node_name", "nodes");
     Ok(())
 }
 
-pub(crate) fn storage_change(_: &Call, fields: &mut Fields) -> ApiResult<()> {
+pub(crate) fn adapt_storage_change(_: &Call, fields: &mut Fields) -> ApiResult<()> {
     let changes = fields.remove_entry("allocatable").into_iter().collect();
     fields.insert("changes".into(), changes);
     Ok(())
 }
 
-pub(crate) fn instance_info(_: &Call, fields: &mut Fields) -> ApiResult<()> {
-    into_list(fields, "instance_name", "instances");
+pub(crate) fn adapt_instance_info(_: &Call, fields: &mut Fields) -> ApiResult<()> {
+    wrap_in_list(fields, "instance_name", "instances");
     Ok(())
 }
 
 /// Converts the spaces in `usb_devices` to commas, as in Ganeti.
-pub(crate) fn usb_devices(_: &Call, fields: &mut Fields) -> ApiResult<()> {
+pub(crate) fn adapt_usb_devices(_: &Call, fields: &mut Fields) -> ApiResult<()> {
     let devices = fields.get_mut("hvparams").and_then(|hvparams| hvparams.get_mut("usb_devices"));
     if let Some(Value::String(devices)) = devices {
         *devices = devices.replace(' ', ",");
@@ -59,16 +59,16 @@ pub(crate) fn usb_devices(_: &Call, fields: &mut Fields) -> ApiResult<()> {
     Ok(())
 }
 
-pub(crate) fn create_instance(call: &Call, fields: &mut Fields) -> ApiResult<()> {
+pub(crate) fn adapt_instance_creation(call: &Call, fields: &mut Fields) -> ApiResult<()> {
     match fields.remove("__version__").unwrap_or(json!(0)) {
-        version if version == 1 => usb_devices(call, fields),
+        version if version == 1 => adapt_usb_devices(call, fields),
         version => {
             Err(ApiError::bad_request(format!("Unsupported request data version {version}")))
         }
     }
 }
 
-pub(crate) fn multi_alloc(_: &Call, fields: &mut Fields) -> ApiResult<()> {
+pub(crate) fn adapt_multi_alloc(_: &Call, fields: &mut Fields) -> ApiResult<()> {
     let missing = || ApiError::bad_request("Request is missing required 'instances' field in body");
     let instances =
         fields.get_mut("instances").and_then(Value::as_array_mut).ok_or_else(missing)?;
@@ -79,7 +79,7 @@ pub(crate) fn multi_alloc(_: &Call, fields: &mut Fields) -> ApiResult<()> {
 }
 
 /// Accepts the disk list as a string such as `0,1`, which old clients send.
-pub(crate) fn disk_list(_: &Call, fields: &mut Fields) -> ApiResult<()> {
+pub(crate) fn adapt_disk_list(_: &Call, fields: &mut Fields) -> ApiResult<()> {
     if let Some(Value::String(list)) = fields.get("disks") {
         let parts = list.split(',').map(str::trim).filter(|part| !part.is_empty());
         let disks = parts.map(str::parse::<u32>).collect::<Result<Value, _>>();

@@ -7,7 +7,7 @@ use gantry_model::opcodes::OsDiagnose;
 use serde_json::{Value, json};
 
 use crate::call::Call;
-use crate::response::{ApiError, ApiResult, python_json};
+use crate::response::{ApiError, ApiResult, python_json_response};
 use crate::tables::{self, items, text};
 
 /// How long the list of OS definitions is cached. Listing them runs a job on all nodes, and anyone
@@ -17,36 +17,36 @@ const OS_CACHE_TTL: Duration = Duration::from_secs(2);
 const OS_FIELDS: [&str; 8] =
     ["name", "valid", "variants", "parameters", "api_versions", "blacklisted", "hidden", "trusted"];
 
-pub(crate) async fn null(_: Call) -> ApiResult {
-    Ok(python_json(&Value::Null))
+pub(crate) async fn respond_with_null(_: Call) -> ApiResult {
+    Ok(python_json_response(&Value::Null))
 }
 
-pub(crate) async fn version(_: Call) -> ApiResult {
-    Ok(python_json(&json!(2)))
+pub(crate) async fn show_version(_: Call) -> ApiResult {
+    Ok(python_json_response(&json!(2)))
 }
 
 /// Lists the supported request formats, with Ganeti's names.
-pub(crate) async fn features(_: Call) -> ApiResult {
+pub(crate) async fn list_features(_: Call) -> ApiResult {
     let features = [
         "instance-create-reqv1",
         "instance-reinstall-reqv1",
         "node-migrate-reqv1",
         "node-evac-res1",
     ];
-    Ok(python_json(&json!(features)))
+    Ok(python_json_response(&json!(features)))
 }
 
 /// Returns the cluster settings, including the two aliases that Ganeti adds.
-pub(crate) async fn info(call: Call) -> ApiResult {
+pub(crate) async fn show_info(call: Call) -> ApiResult {
     let info = call.client.query_cluster().await?;
     let mut settings = compat::cluster(&info.cluster, &info.master);
     settings["vg_name"] = settings["volume_group_name"].clone();
     settings["drbd_helper"] = settings["drbd_usermode_helper"].clone();
-    Ok(python_json(&settings))
+    Ok(python_json_response(&settings))
 }
 
 /// Returns all OS definitions as JSON objects.
-async fn os_definitions(call: &Call) -> ApiResult<Value> {
+async fn query_os_definitions(call: &Call) -> ApiResult<Value> {
     let client = call.client.clone();
     let fetch = async move {
         let op =
@@ -64,8 +64,8 @@ async fn os_definitions(call: &Call) -> ApiResult<Value> {
 }
 
 /// Returns the OS names that a new instance can use, one per variant.
-pub(crate) async fn os_names(call: &Call) -> ApiResult<Vec<String>> {
-    let oses = os_definitions(call).await?;
+pub(crate) async fn query_os_names(call: &Call) -> ApiResult<Vec<String>> {
+    let oses = query_os_definitions(call).await?;
     let mut names = Vec::new();
     let is_offered =
         |os: &&Value| os["valid"] == true && os["hidden"] != true && os["blacklisted"] != true;
@@ -79,10 +79,10 @@ pub(crate) async fn os_names(call: &Call) -> ApiResult<Vec<String>> {
 }
 
 pub(crate) async fn list_os(call: Call) -> ApiResult {
-    Ok(python_json(&if call.flag("bulk") {
-        os_definitions(&call).await?
+    Ok(python_json_response(&if call.flag("bulk") {
+        query_os_definitions(&call).await?
     } else {
-        os_names(&call).await?.into()
+        query_os_names(&call).await?.into()
     }))
 }
 
@@ -97,10 +97,10 @@ pub(crate) async fn query(call: Call) -> ApiResult {
     if call.name() == "export" {
         call.gateway.access.count_change(&call.caller)?;
     }
-    Ok(python_json(&tables::query(&call.client, call.name(), fields, filter).await?))
+    Ok(python_json_response(&tables::query(&call.client, call.name(), fields, filter).await?))
 }
 
-pub(crate) async fn fields(call: Call) -> ApiResult {
+pub(crate) async fn list_fields(call: Call) -> ApiResult {
     let names = call.comma_list("fields").unwrap_or_default();
-    Ok(python_json(&tables::fields(&call.client, call.name(), names).await?))
+    Ok(python_json_response(&tables::query_fields(&call.client, call.name(), names).await?))
 }

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::auth::rights::Level;
 use crate::call::Call;
 use crate::response;
-use crate::response::{ApiError, ApiResult, JSON, python_json, write_python_json};
+use crate::response::{ApiError, ApiResult, JSON, python_json_response, write_python_json};
 use crate::tables::{self, table_query, text};
 
 const INSTANCE_KEYS: &str = "name admin_state os pnode snodes disk_template nic.ips nic.macs \
@@ -111,7 +111,7 @@ async fn render_bulk(
             let keys = keys(resource);
             let is_wanted =
                 |row: &Value| only.iter().all(|only| only.contains(&text(&row["uuid"])));
-            for mut object in tables::objects(part).filter(is_wanted) {
+            for mut object in tables::to_objects(part).filter(is_wanted) {
                 out.extend_from_slice(if out.len() > 1 { b", " } else { b"" });
                 adapt_for_ganeti(resource, &mut object);
                 write_object(&mut out, &keys, &object);
@@ -127,7 +127,7 @@ async fn render_bulk(
     }
 }
 
-fn links(resource: Resource, mut ids: Vec<Value>) -> ApiResult {
+fn respond_with_links(resource: Resource, mut ids: Vec<Value>) -> ApiResult {
     let key = match resource {
         Resource::Group | Resource::Network => "name",
         Resource::Filter => "uuid",
@@ -135,7 +135,7 @@ fn links(resource: Resource, mut ids: Vec<Value>) -> ApiResult {
     };
     ids.sort_by(|a, b| (a.as_u64(), a.as_str()).cmp(&(b.as_u64(), b.as_str())));
     let uri = |id: &Value| format!("/2/{}s/{}", resource.as_str(), text(id));
-    Ok(python_json(&ids.iter().map(|id| json!({ key: id, "uri": uri(id) })).collect()))
+    Ok(python_json_response(&ids.iter().map(|id| json!({ key: id, "uri": uri(id) })).collect()))
 }
 
 pub(crate) async fn list(call: Call, resource: Resource) -> ApiResult {
@@ -147,22 +147,23 @@ pub(crate) async fn list(call: Call, resource: Resource) -> ApiResult {
         Resource::Filter => "uuid",
         _ => "name",
     };
-    let rows = tables::objects(call.client.query(resource, &[key], &[]).await?);
-    links(resource, rows.map(|mut row| row[key].take()).collect())
+    let rows = tables::to_objects(call.client.query(resource, &[key], &[]).await?);
+    respond_with_links(resource, rows.map(|mut row| row[key].take()).collect())
 }
 
-pub(crate) async fn instances(call: Call) -> ApiResult {
+pub(crate) async fn list_instances(call: Call) -> ApiResult {
     let client = &call.client;
     let resource = Resource::Instance;
     if !call.caller.rights.has(Level::List) {
         let visible_instances = async || {
-            let subjects = tables::subjects(client, Vec::new(), None).await?.into_iter();
+            let subjects =
+                tables::query_subjects_by_name(client, Vec::new(), None).await?.into_iter();
             Ok::<_, ApiError>(
                 subjects.filter(|subject| call.caller.rights.level_for(subject).is_some()),
             )
         };
         if !call.flag("bulk") {
-            return links(
+            return respond_with_links(
                 resource,
                 visible_instances().await?.map(|subject| subject.name.into()).collect(),
             );
@@ -182,8 +183,12 @@ pub(crate) async fn instances(call: Call) -> ApiResult {
     if !call.flag("bulk") {
         return list(call, resource).await;
     }
-    let body =
-        call.gateway.caches.instances.current(client, render_bulk(client, resource, None)).await?;
+    let body = call
+        .gateway
+        .caches
+        .instances
+        .get_or_compute(client, render_bulk(client, resource, None))
+        .await?;
     Ok(response::bytes(JSON, body))
 }
 
@@ -201,12 +206,12 @@ pub(crate) async fn show(call: Call, resource: Resource) -> ApiResult {
     Ok(response::bytes(JSON, out))
 }
 
-pub(crate) async fn tags(call: Call, resource: Resource) -> ApiResult {
-    Ok(python_json(&call.query_object(resource, &["tags"]).await?["tags"]))
+pub(crate) async fn list_tags(call: Call, resource: Resource) -> ApiResult {
+    Ok(python_json_response(&call.query_object(resource, &["tags"]).await?["tags"]))
 }
 
-pub(crate) async fn role(call: Call) -> ApiResult {
-    Ok(python_json(&json!(
+pub(crate) async fn show_role(call: Call) -> ApiResult {
+    Ok(python_json_response(&json!(
         match call.query_object(Resource::Node, &["role"]).await?["role"].as_str() {
             Some("M") => "master",
             Some("C") => "master-candidate",
@@ -217,10 +222,10 @@ pub(crate) async fn role(call: Call) -> ApiResult {
     )))
 }
 
-pub(crate) async fn console(call: Call) -> ApiResult {
+pub(crate) async fn show_console(call: Call) -> ApiResult {
     match &call.query_object(Resource::Instance, &["console"]).await?["console"] {
         Value::Null => Err(ApiError::unavailable("Instance console unavailable")),
-        console => Ok(python_json(console)),
+        console => Ok(python_json_response(console)),
     }
 }
 

@@ -14,12 +14,14 @@ use crate::tables::{self, format_time, text};
 pub(crate) async fn show(call: Call) -> ApiResult {
     let count_instances = async {
         let mut counts = BTreeMap::<String, u64>::new();
-        for row in tables::objects(call.client.query(Resource::Instance, &["status"], &[]).await?) {
+        for row in
+            tables::to_objects(call.client.query(Resource::Instance, &["status"], &[]).await?)
+        {
             *counts.entry(row["status"].as_str().unwrap_or("unknown").to_owned()).or_default() += 1;
         }
         Ok(json!(counts))
     };
-    let counts = call.gateway.caches.counts.current(&call.client, count_instances).await?;
+    let counts = call.gateway.caches.counts.get_or_compute(&call.client, count_instances).await?;
     let info = call.client.query_cluster().await?;
     let cluster = &info.cluster;
     let document = json!({
@@ -38,7 +40,7 @@ pub(crate) async fn show(call: Call) -> ApiResult {
     Ok(super::json(&call, &document))
 }
 
-pub(crate) async fn health(call: Call) -> ApiResult {
+pub(crate) async fn show_health(call: Call) -> ApiResult {
     let verdict = call.client.query_health(None).await?;
     let findings = |part: &VerifyReportPart| {
         let finding = |Finding { object, problem, since, cause }: &Finding| {
@@ -61,7 +63,7 @@ pub(crate) async fn health(call: Call) -> ApiResult {
 }
 
 pub(crate) async fn list_os(call: Call) -> ApiResult {
-    let mut names = crate::v2::cluster::os_names(&call).await?;
+    let mut names = crate::v2::cluster::query_os_names(&call).await?;
     let images = call.client.query_cluster().await?.cluster.images;
     names.extend(images.iter().map(|image| format!("{IMAGE_OS}{}", image.name)));
     names.sort();

@@ -69,11 +69,11 @@ impl Console {
     }
 }
 
-pub(crate) async fn serial(call: Call) -> ApiResult {
+pub(crate) async fn open_serial(call: Call) -> ApiResult {
     open(call, false).await
 }
 
-pub(crate) async fn display(call: Call) -> ApiResult {
+pub(crate) async fn open_display(call: Call) -> ApiResult {
     open(call, true).await
 }
 
@@ -85,9 +85,9 @@ async fn open(mut call: Call, is_display: bool) -> ApiResult {
     let algorithm = &ring::digest::SHA1_FOR_LEGACY_USE_ONLY;
     let accept_digest =
         ring::digest::digest(algorithm, format!("{key}{WEBSOCKET_GUID}").as_bytes());
-    let permit = call.gateway.access.stream_permit(&call.caller)?;
+    let permit = call.gateway.access.acquire_stream_permit(&call.caller)?;
     let instance = call.client.find_instance_uuid(call.key()).await?;
-    call.change(json!("console"), async { Ok(json!("opened")) }).await?;
+    call.run_audited(json!("console"), async { Ok(json!("opened")) }).await?;
     tokio::spawn(async move {
         let _permit = permit;
         let Ok(upgraded) = upgrade.await else { return };

@@ -23,7 +23,7 @@ use crate::auth::rights::{Level, Subject};
 use crate::auth::{Caller, RECHECK_INTERVAL};
 use crate::call::Call;
 use crate::response::{ApiError, ApiResult};
-use crate::tables::{self, equals, format_time, lenient, text};
+use crate::tables::{self, equals, format_time, ignore_unknown_names, text};
 use crate::{Gateway, response};
 
 /// The delay between polls. A lower value wakes every stream more often while the cluster is busy.
@@ -34,18 +34,18 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const BUFFERED_EVENTS_MAX: usize = 10_000;
 
 /// Limit for unfinished jobs in a cursor that is parsed from an event ID.
-const UNFINISHED_MAX: usize = 20_000;
+const UNFINISHED_JOBS_MAX: usize = 20_000;
 
 /// Limit for job ranges in an event ID. More ranges are merged into one, and the final events of
 /// some jobs are then sent twice.
-const RANGES_MAX: usize = 64;
+const JOB_RANGES_MAX: usize = 64;
 
 const TYPES: [&str; 6] = ["job", "instance", "node", "group", "network", "cluster"];
 
 /// An SSE comment, which keeps proxies from closing an idle stream.
 pub(super) const KEEP_ALIVE: &[u8] = b":\n\n";
 
-pub(super) fn frame(kind: &str, data: &Value) -> String {
+pub(super) fn format_frame(kind: &str, data: &Value) -> String {
     format!("event: {kind}\ndata: {data}\n\n")
 }
 
@@ -89,7 +89,7 @@ struct EventBuffer {
     nodes: BTreeMap<String, &'static str>,
 }
 
-pub(crate) struct Hub {
+pub(crate) struct EventHub {
     buffer: Mutex<EventBuffer>,
     /// Notifies streams of a new batch.
     new_batch: watch::Sender<()>,
@@ -98,7 +98,7 @@ pub(crate) struct Hub {
     catching_up: Semaphore,
 }
 
-impl Default for Hub {
+impl Default for EventHub {
     fn default() -> Self {
         Self {
             buffer: Mutex::default(),
@@ -117,7 +117,7 @@ fn encode_cursor(cursor: &EventCursor) -> String {
             _ => ranges.push((*job, *job)),
         }
     }
-    if ranges.len() > RANGES_MAX {
+    if ranges.len() > JOB_RANGES_MAX {
         ranges = vec![(ranges[0].0, ranges[ranges.len() - 1].1)];
     }
     let ranges: String = ranges.iter().map(|(first, last)| format!(".{first}-{last}")).collect();
@@ -131,7 +131,7 @@ fn parse_cursor(id: &str) -> Option<EventCursor> {
     let mut unfinished = Vec::new();
     for (first, last) in parts.map(|range| range.split_once('-').unwrap_or_default()) {
         let jobs = (first.parse().ok()?..=last.parse().ok()?).map(JobId);
-        unfinished.extend(jobs.take(UNFINISHED_MAX - unfinished.len()));
+        unfinished.extend(jobs.take(UNFINISHED_JOBS_MAX - unfinished.len()));
     }
     Some(EventCursor { position, last_job, unfinished })
 }
@@ -226,7 +226,7 @@ fn audience_of(after: Subject, event: &Value) -> Audience {
     for change in event["changes"].as_array_mut().into_iter().flatten() {
         change["before"] = Value::Null;
     }
-    let for_new_owner = frame("instance", &event);
+    let for_new_owner = format_frame("instance", &event);
     Audience::OwnerChange(Box::new(OwnerChange { before, after, for_new_owner }))
 }
 
@@ -238,10 +238,11 @@ async fn build_batch(client: &Client, master_batch: EventBatch) -> ApiResult<Bat
     let mut subjects = BTreeMap::new();
     for chunk in names.chunks(FILTER_NODES_MAX / 2) {
         // A query by name is cheaper for the master, but fails if any instance no longer exists.
-        let found = match tables::subjects(client, chunk.to_vec(), None).await {
+        let found = match tables::query_subjects_by_name(client, chunk.to_vec(), None).await {
             Err(error) if error.status.is_client_error() => {
                 let any = Filter::Any(chunk.iter().map(|name| equals("name", name)).collect());
-                tables::subjects(client, Vec::new(), Some(lenient(any))).await?
+                tables::query_subjects_by_name(client, Vec::new(), Some(ignore_unknown_names(any)))
+                    .await?
             }
             found => found?,
         };
@@ -257,7 +258,8 @@ async fn build_batch(client: &Client, master_batch: EventBatch) -> ApiResult<Bat
         subjects.clear();
     }
     let later = later.events.into_iter().flat_map(to_api_events).collect();
-    let gap = Item { kind: "gap", audience: Audience::Everybody, frame: frame("gap", &json!({})) };
+    let gap =
+        Item { kind: "gap", audience: Audience::Everybody, frame: format_frame("gap", &json!({})) };
     let items = is_truncated
         .then_some(gap)
         .into_iter()
@@ -296,7 +298,7 @@ fn assign_audiences(
                 Audience::Nobody
             }
         };
-        Item { kind, audience, frame: frame(kind, &data) }
+        Item { kind, audience, frame: format_frame(kind, &data) }
     };
     let mut items =
         Vec::from_iter(events.into_iter().chain(later).rev().map(item)).split_off(n_later);
@@ -306,10 +308,10 @@ fn assign_audiences(
 
 fn node_item((name, event): (&String, &&str)) -> Item {
     let data = json!({ "time": format_time(crate::now()), "name": name, "event": event });
-    Item { kind: "node", audience: Audience::Nobody, frame: frame("node", &data) }
+    Item { kind: "node", audience: Audience::Nobody, frame: format_frame("node", &data) }
 }
 
-impl Hub {
+impl EventHub {
     fn latest(&self) -> Option<EventCursor> {
         self.buffer.lock().batches.back().map(|batch| batch.cursor.clone())
     }
@@ -321,7 +323,8 @@ impl Hub {
             return Ok(stamp);
         }
         let mut batch = build_batch(client, client.poll_events(self.latest()).await?).await?;
-        let rows = tables::objects(client.query(Resource::Node, &["name", "mtotal"], &[]).await?);
+        let rows =
+            tables::to_objects(client.query(Resource::Node, &["name", "mtotal"], &[]).await?);
         let event =
             |row: &Value| if row["mtotal"].is_null() { "disconnected" } else { "connected" };
         let nodes = BTreeMap::from_iter(rows.map(|row| (text(&row["name"]), event(&row))));
@@ -368,7 +371,7 @@ impl Hub {
 }
 
 /// One client's stream.
-struct Reader {
+struct EventStream {
     gateway: Arc<Gateway>,
     caller: Caller,
     types: Option<Vec<String>>,
@@ -379,7 +382,7 @@ struct Reader {
     _permit: OwnedSemaphorePermit,
 }
 
-impl Reader {
+impl EventStream {
     fn render<'a>(&self, items: impl Iterator<Item = &'a Item>) -> Bytes {
         let rights = &self.caller.rights;
         let author = self.caller.author();
@@ -465,8 +468,8 @@ pub(crate) async fn follow(call: Call) -> ApiResult {
         parse_cursor(id).ok_or_else(|| ApiError::bad_request("that is no id of an event"))
     });
     let resume_from = resume_from.transpose()?;
-    let permit = call.gateway.access.stream_permit(&call.caller)?;
-    Hub::start(&call.gateway).await?;
+    let permit = call.gateway.access.acquire_stream_permit(&call.caller)?;
+    EventHub::start(&call.gateway).await?;
     let hub = &call.gateway.events;
     // The master's history omits node connections, so a resuming client gets every node's state.
     let (cursor, next, nodes) = {
@@ -479,7 +482,7 @@ pub(crate) async fn follow(call: Call) -> ApiResult {
     };
     let new_batch = hub.new_batch.subscribe();
     let Call { gateway, caller, .. } = call;
-    let reader = Reader { gateway, caller, types, cursor, next, new_batch, _permit: permit };
+    let reader = EventStream { gateway, caller, types, cursor, next, new_batch, _permit: permit };
     let first = futures_util::stream::iter([reader.render(nodes.iter())]);
     let rest = futures_util::stream::unfold(reader, |mut reader| async {
         Some((reader.next_chunk().await?, reader))
@@ -512,7 +515,7 @@ mod tests {
     #[test]
     fn parsed_cursor_size_is_bounded() {
         let huge = parse_cursor(&format!("1.1.1-{0}.1-{0}", u64::MAX)).expect("valid");
-        assert_eq!(huge.unfinished.len(), UNFINISHED_MAX);
+        assert_eq!(huge.unfinished.len(), UNFINISHED_JOBS_MAX);
         bolero::check!().with_type::<String>().for_each(|id| drop(parse_cursor(id)));
     }
 

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use super::events::{KEEP_ALIVE, frame};
+use super::events::{KEEP_ALIVE, format_frame};
 use crate::auth::RECHECK_INTERVAL;
 use crate::auth::rights::Level;
 use crate::call::Call;
@@ -28,7 +28,7 @@ use crate::{Gateway, response, submit};
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Limit for concurrently followed jobs. Each holds a long-polling query at the master.
-const FOLLOWED_MAX: usize = 256;
+const FOLLOWED_JOBS_MAX: usize = 256;
 
 fn user_of(job: &JobRecord) -> Option<&str> {
     let trail = &job.ops.first()?.input.common.reason;
@@ -36,7 +36,7 @@ fn user_of(job: &JobRecord) -> Option<&str> {
 }
 
 /// Returns the job in the path if the user has `level` or has submitted it.
-pub(crate) async fn visible_job(call: &Call, level: Level) -> ApiResult<JobRecord> {
+pub(crate) async fn query_visible_job(call: &Call, level: Level) -> ApiResult<JobRecord> {
     let id = call.job_id()?;
     let record = match call.client.query_jobs(vec![id]).await.map_err(ApiError::from) {
         Err(error) if error.code == "unknown_entity" => None,
@@ -101,7 +101,7 @@ pub(crate) fn plan_json(plan: JobPlan) -> Value {
 }
 
 pub(crate) async fn show(call: Call) -> ApiResult {
-    Ok(super::json(&call, &job_json(&visible_job(&call, Level::Read).await?)))
+    Ok(super::json(&call, &job_json(&query_visible_job(&call, Level::Read).await?)))
 }
 
 /// Converts a row of the job table to a page item.
@@ -123,14 +123,18 @@ fn page_item(row: &Value) -> Value {
     })
 }
 
-pub(crate) async fn page(call: Call) -> ApiResult {
-    let limit = super::lists::limit(&call)?;
+pub(crate) async fn list_page(call: Call) -> ApiResult {
+    let limit = super::lists::parse_limit(&call)?;
     let sees_all = call.caller.rights.has(Level::Read);
     let after = call.text("after").map(str::parse::<u64>).transpose();
     let after = after.map_err(|_| ApiError::bad_request("after must be the number of a job"))?;
     let fields: &[&str] = if sees_all { &["id"] } else { &["id", "ops"] };
-    let query =
-        table_query(Resource::Job, fields, Vec::new(), super::lists::filter(&call, Resource::Job)?);
+    let query = table_query(
+        Resource::Job,
+        fields,
+        Vec::new(),
+        super::lists::build_filter(&call, Resource::Job)?,
+    );
     let author = json!(call.caller.author());
     let id = |row: Vec<Cell>| match &row[..] {
         [Cell::Value(id)] => id.as_u64(),
@@ -151,7 +155,7 @@ pub(crate) async fn page(call: Call) -> ApiResult {
     let mut page_items = Vec::new();
     if !names.is_empty() {
         let fields = ["id", "status", "summary", "ops", "received_ts", "start_ts", "end_ts"];
-        let rows = tables::objects(call.client.query(Resource::Job, &fields, &names).await?);
+        let rows = tables::to_objects(call.client.query(Resource::Job, &fields, &names).await?);
         page_items.extend(rows.filter(|row| !row["status"].is_null()).map(|row| page_item(&row)));
     }
     Ok(super::json(&call, &json!({ "items": page_items, "total": total, "next": next })))
@@ -185,7 +189,7 @@ pub(crate) struct FollowedJobs(Mutex<HashMap<JobId, watch::Sender<Bytes>>>);
 
 fn event(job: &JobRecord) -> Bytes {
     let id = if job.status().is_final() { "end".to_owned() } else { job.log_serial().to_string() };
-    format!("id: {id}\n{}", frame("job", &job_json(job))).into()
+    format!("id: {id}\n{}", format_frame("job", &job_json(job))).into()
 }
 
 impl FollowedJobs {
@@ -194,7 +198,7 @@ impl FollowedJobs {
             return Ok(watch::channel(event(&job)).1);
         }
         let mut followed = gateway.jobs.0.lock();
-        if followed.len() >= FOLLOWED_MAX && !followed.contains_key(&job.id) {
+        if followed.len() >= FOLLOWED_JOBS_MAX && !followed.contains_key(&job.id) {
             return Err(ApiError::too_many_requests(
                 "too many jobs are being followed; use /3/events",
             ));
@@ -237,13 +241,13 @@ async fn poll_while_followed(
 
 /// Streams a job. Each event contains the whole job, so a reconnecting client misses nothing.
 pub(crate) async fn follow(call: Call) -> ApiResult {
-    let job = visible_job(&call, Level::Read).await?;
+    let job = query_visible_job(&call, Level::Read).await?;
     // Status 204 tells a browser to stop reconnecting.
     if call.header("last-event-id") == Some("end") {
         return Ok(response::empty(hyper::StatusCode::NO_CONTENT));
     }
     let is_own = user_of(&job) == Some(&call.caller.author());
-    let permit = call.gateway.access.stream_permit(&call.caller)?;
+    let permit = call.gateway.access.acquire_stream_permit(&call.caller)?;
     let mut latest = FollowedJobs::subscribe(&call.gateway, job)?;
     let first = latest.borrow_and_update().clone();
     let state = (latest, call.gateway, call.caller, permit);

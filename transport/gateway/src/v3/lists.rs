@@ -11,13 +11,13 @@ use serde_json::{Value, json};
 use crate::auth::rights::Level;
 use crate::call::Call;
 use crate::response::{ApiError, ApiResult};
-use crate::tables::{self, equals, lenient, table_query, text};
+use crate::tables::{self, equals, ignore_unknown_names, table_query, text};
 
 /// The maximum number of rows in a page. A higher limit would allow pages of several megabytes.
-const LIMIT_MAX: u64 = 1_000;
+const PAGE_ROWS_MAX: u64 = 1_000;
 
 /// Limit for words in a search. The master compiles a pattern for each word.
-const WORDS_MAX: usize = 8;
+const SEARCH_WORDS_MAX: usize = 8;
 
 /// The fields that are returned if the request has no `fields` argument.
 pub(super) fn default_fields(resource: Resource) -> Vec<String> {
@@ -37,7 +37,7 @@ pub(super) fn default_fields(resource: Resource) -> Vec<String> {
     fields.split_whitespace().map(str::to_owned).collect()
 }
 
-fn objects(table: Table) -> ApiResult<Vec<Value>> {
+fn to_objects(table: Table) -> ApiResult<Vec<Value>> {
     let Table { fields, rows, unknown_fields, .. } = table;
     if let Some(field) = unknown_fields.first() {
         return Err(ApiError::bad_request(format!("fields: there is no field {field:?}")));
@@ -88,7 +88,7 @@ fn cannot_fail(filter: &Value) -> bool {
 }
 
 /// Combines the arguments `filter` and `search` into one filter.
-pub(super) fn filter(call: &Call, resource: Resource) -> ApiResult<Option<Filter>> {
+pub(super) fn build_filter(call: &Call, resource: Resource) -> ApiResult<Option<Filter>> {
     let requested = call.text("filter").map(serde_json::from_str).transpose();
     let requested = requested.map_err(|error| ApiError::bad_request(format!("filter: {error}")))?;
     if !call.caller.rights.has(Level::Read) && !requested.iter().all(cannot_fail) {
@@ -98,29 +98,29 @@ pub(super) fn filter(call: &Call, resource: Resource) -> ApiResult<Option<Filter
     }
     let requested = tables::parse_filter(&requested.unwrap_or_default())?;
     let words = call.text("search").unwrap_or_default().split_whitespace();
-    if words.clone().count() > WORDS_MAX {
+    if words.clone().count() > SEARCH_WORDS_MAX {
         return Err(ApiError::bad_request(format!(
-            "search must not have more than {WORDS_MAX} words"
+            "search must not have more than {SEARCH_WORDS_MAX} words"
         )));
     }
     let conditions = words.map(|word| search_filter(resource, word)).chain(requested.map(Ok));
     let conditions = conditions.collect::<ApiResult<Vec<_>>>()?;
     let filter = Some(conditions)
         .filter(|conditions| !conditions.is_empty())
-        .map(|conditions| lenient(Filter::All(conditions)));
+        .map(|conditions| ignore_unknown_names(Filter::All(conditions)));
     // A filter's limits are checked only during deserialization, so round-trip it through JSON.
     tables::parse_filter(&json!(filter))
 }
 
-pub(super) fn limit(call: &Call) -> ApiResult<usize> {
+pub(super) fn parse_limit(call: &Call) -> ApiResult<usize> {
     match call.arguments.get("limit").and_then(Value::as_u64).unwrap_or(100) {
-        limit @ 1..=LIMIT_MAX => Ok(limit as usize),
-        _ => Err(ApiError::bad_request(format!("limit must be from 1 to {LIMIT_MAX}"))),
+        limit @ 1..=PAGE_ROWS_MAX => Ok(limit as usize),
+        _ => Err(ApiError::bad_request(format!("limit must be from 1 to {PAGE_ROWS_MAX}"))),
     }
 }
 
 /// Returns the matching names that the user may see, in order.
-async fn visible_names(call: &Call, query: &QueryTable) -> ApiResult<Vec<String>> {
+async fn query_visible_names(call: &Call, query: &QueryTable) -> ApiResult<Vec<String>> {
     let rights = &call.caller.rights;
     if rights.has(Level::Read) {
         let rows = call.client.query_table(query).await?.rows.into_iter().flatten();
@@ -135,28 +135,28 @@ async fn visible_names(call: &Call, query: &QueryTable) -> ApiResult<Vec<String>
         .collect())
 }
 
-pub(crate) async fn page(call: Call, resource: Resource) -> ApiResult {
-    let limit = limit(&call)?;
+pub(crate) async fn list_page(call: Call, resource: Resource) -> ApiResult {
+    let limit = parse_limit(&call)?;
     let fields = call.comma_list("fields").unwrap_or_else(|| default_fields(resource));
-    let query = table_query(resource, &["name"], Vec::new(), filter(&call, resource)?);
-    let mut matching = visible_names(&call, &query).await?;
+    let query = table_query(resource, &["name"], Vec::new(), build_filter(&call, resource)?);
+    let mut matching = query_visible_names(&call, &query).await?;
     let total = matching.len();
     if let Some(after) = call.text("after") {
         let from = Some(TableCursor::After(after.to_owned()));
         matching = match matching.iter().position(|name| name == after) {
             Some(index) => matching.split_off(index + 1),
             // The object was removed since the previous page.
-            None => visible_names(&call, &QueryTable { from, ..query }).await?,
+            None => query_visible_names(&call, &QueryTable { from, ..query }).await?,
         };
     }
     let next = matching.get(limit).map(|_| matching[limit - 1].clone());
     matching.truncate(limit);
-    let items = visible_rows(&call, resource, &fields, matching).await?;
+    let items = query_visible_rows(&call, resource, &fields, matching).await?;
     Ok(super::json(&call, &json!({ "items": items, "total": total, "next": next })))
 }
 
 /// Fetches the named objects that still exist. Rights are checked again on the returned rows.
-async fn visible_rows(
+async fn query_visible_rows(
     call: &Call,
     resource: Resource,
     fields: &[String],
@@ -175,19 +175,21 @@ async fn visible_rows(
     };
     let match_nothing = names.is_empty().then(|| Filter::Any(Vec::new()));
     let mut found = match query(names.clone(), match_nothing).await {
-        Ok(table) => objects(table)?,
+        Ok(table) => to_objects(table)?,
         Err(error) if error.status.is_client_error() => {
             let mut found = Vec::new();
             for chunk in names.chunks(gantry_model::query::FILTER_NODES_MAX / 2) {
                 let any = Filter::Any(chunk.iter().map(|name| equals("name", name)).collect());
-                found.extend(objects(query(Vec::new(), Some(lenient(any))).await?)?);
+                found
+                    .extend(to_objects(query(Vec::new(), Some(ignore_unknown_names(any))).await?)?);
             }
             found
         }
         Err(error) => return Err(error),
     };
     found.retain(|object| {
-        !is_limited || call.caller.rights.level_for(&tables::subject(object)) >= Some(Level::Read)
+        !is_limited
+            || call.caller.rights.level_for(&tables::to_subject(object)) >= Some(Level::Read)
     });
     for object in found.iter_mut().filter_map(Value::as_object_mut) {
         for field in extra_fields.clone() {
@@ -201,7 +203,7 @@ pub(crate) async fn show(call: Call, resource: Resource) -> ApiResult {
     let mut fields = call.comma_list("fields").unwrap_or_else(|| default_fields(resource));
     fields.extend(["uuid", "serial_no"].map(str::to_owned));
     let query = table_query(resource, &fields, vec![call.key().to_owned()], None);
-    let object = objects(call.client.query_table(&query).await?)?.pop().unwrap_or_default();
+    let object = to_objects(call.client.query_table(&query).await?)?.pop().unwrap_or_default();
     let version = format!("{}.{}.", text(&object["uuid"]), object["serial_no"]);
     Ok(super::json_with_etag(&call, &version, &object))
 }

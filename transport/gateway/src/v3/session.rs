@@ -22,7 +22,7 @@ fn session_response(call: &Call, caller: Option<&Caller>) -> HttpResponse {
     let document = json!({
         "user": caller.map(|caller| &caller.name),
         "cluster": level(|caller| caller.rights.cluster_level),
-        "instances": level(|caller| caller.rights.highest()),
+        "instances": level(|caller| caller.rights.highest_level()),
         "has_oidc": call.gateway.access.oidc.is_some(),
     });
     response::bytes(response::JSON, format!("{document}\n"))
@@ -71,7 +71,7 @@ pub(crate) async fn close(call: Call) -> ApiResult {
     Ok(response::empty(StatusCode::NO_CONTENT).with_header(SET_COOKIE, &cookie))
 }
 
-fn provider(call: &Call) -> ApiResult<&Oidc> {
+fn require_provider(call: &Call) -> ApiResult<&Oidc> {
     let no_provider = || ApiError::not_found("this gateway has no OIDC provider");
     call.gateway.access.oidc.as_ref().ok_or_else(no_provider)
 }
@@ -80,19 +80,20 @@ fn redirect(location: &str) -> HttpResponse {
     response::empty(StatusCode::SEE_OTHER).with_header(LOCATION, location)
 }
 
-pub(crate) async fn start(call: Call) -> ApiResult {
+pub(crate) async fn start_oidc_login(call: Call) -> ApiResult {
     let secret = crate::random_secret();
     let cookie = format!("{LOGIN_COOKIE}={secret}; {LOGIN_ATTRIBUTES}; Max-Age=600");
-    Ok(redirect(&provider(&call)?.login_url(&secret).await?).with_header(SET_COOKIE, &cookie))
+    Ok(redirect(&require_provider(&call)?.login_url(&secret).await?)
+        .with_header(SET_COOKIE, &cookie))
 }
 
 /// Completes an OIDC login. On failure, the page gets only an error code, so that a crafted link
 /// cannot inject text into it.
-pub(crate) async fn callback(mut call: Call) -> ApiResult {
+pub(crate) async fn complete_oidc_login(mut call: Call) -> ApiResult {
     let secret = cookie(&call.headers, LOGIN_COOKIE).unwrap_or_default();
     let state = call.text("state").unwrap_or_default();
     let code = call.text("code").unwrap_or_default();
-    let grant = provider(&call)?.redeem(secret, state, code);
+    let grant = require_provider(&call)?.redeem(secret, state, code);
     let caller = call.gateway.access.authenticate_code(grant, call.client_address).await;
     let response = match log_in(&mut call, caller).await {
         Ok(cookie) => redirect("/ui/").with_header(SET_COOKIE, &cookie),

@@ -32,7 +32,7 @@ pub(crate) async fn fetch_node_usage(call: &Call) -> ApiResult<Arc<Vec<NodeWithU
             "name", "uuid", "group", "offline", "drained", "mtotal", "mfree", "dtotal", "dfree",
             "ctotal",
         ];
-        let nodes = tables::objects(client.query(Resource::Node, &fields, &[]).await?);
+        let nodes = tables::to_objects(client.query(Resource::Node, &fields, &[]).await?);
         let fetch = |node: Value| {
             let client = client.clone();
             async move {
@@ -51,20 +51,20 @@ pub(crate) async fn fetch_node_usage(call: &Call) -> ApiResult<Arc<Vec<NodeWithU
 }
 
 /// Rounds to three decimals, which hides the noise from widening an `f32`.
-fn rounded(value: f32) -> f64 {
+fn round_to_three_decimals(value: f32) -> f64 {
     (f64::from(value) * 1e3).round() / 1e3
 }
 
-pub(crate) async fn node_loads(call: Call) -> ApiResult {
+pub(crate) async fn list_node_loads(call: Call) -> ApiResult {
     let load = |(node, usage): &NodeWithUsage| {
         let cpus = usage.as_ref().and_then(|usage| usage.machine?.cpus);
-        json!({ "node": node["name"], "cpus": cpus.map(rounded) })
+        json!({ "node": node["name"], "cpus": cpus.map(round_to_three_decimals) })
     };
     let loads = Value::from_iter(fetch_node_usage(&call).await?.iter().map(load));
     Ok(super::json(&call, &json!({ "items": loads })))
 }
 
-fn period(call: &Call) -> ApiResult<Period> {
+fn parse_period(call: &Call) -> ApiResult<Period> {
     serde_json::from_value(json!(call.text("period").unwrap_or("hour")))
         .map_err(|_| ApiError::bad_request("period must be hour or day"))
 }
@@ -74,7 +74,7 @@ fn history_response(call: &Call, mut points: Vec<UsagePoint>) -> ApiResult {
     let to_json = |point: &UsagePoint| {
         json!({
             "time": format_time(point.at),
-            "cpus": rounded(point.cpus),
+            "cpus": round_to_three_decimals(point.cpus),
             "memory_bytes": point.memory_bytes as u64,
             "read_bytes_per_s": point.disk[0] as u64,
             "written_bytes_per_s": point.disk[1] as u64,
@@ -85,17 +85,17 @@ fn history_response(call: &Call, mut points: Vec<UsagePoint>) -> ApiResult {
     Ok(super::json(call, &json!({ "points": Value::from_iter(points.iter().map(to_json)) })))
 }
 
-pub(crate) async fn node_history(call: Call) -> ApiResult {
-    let query = QueryUsageHistory { instance: None, period: period(&call)? };
+pub(crate) async fn show_node_history(call: Call) -> ApiResult {
+    let query = QueryUsageHistory { instance: None, period: parse_period(&call)? };
     let node = call.client.find_node_uuid(call.name()).await?;
     history_response(&call, call.client.query_usage_history(node, &query).await?)
 }
 
 /// Queries the nodes on which the instance has run recently. A node that is down leaves a gap.
-pub(crate) async fn instance_history(call: Call) -> ApiResult {
+pub(crate) async fn show_instance_history(call: Call) -> ApiResult {
     let instance = call.query_object(Resource::Instance, &["uuid", "pnode", "events"]).await?;
     let uuid = text(&instance["uuid"]).parse().map_err(ApiError::internal)?;
-    let query = QueryUsageHistory { instance: Some(uuid), period: period(&call)? };
+    let query = QueryUsageHistory { instance: Some(uuid), period: parse_period(&call)? };
     let earlier_nodes = items(&instance["events"]).iter().map(|event| &event["node"]);
     let nodes =
         BTreeSet::from_iter(earlier_nodes.chain([&instance["pnode"]]).filter_map(Value::as_str));
