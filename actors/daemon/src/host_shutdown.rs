@@ -84,7 +84,7 @@ mod tests {
     async fn detects_host_shutdown_through_systemd() {
         let command = "/usr/bin/systemctl show --property=SystemState --value";
         for (state, expected) in [("stopping\n", true), ("running\n", false)] {
-            let runner = ScriptedRunner::new().prints(command, state);
+            let runner = ScriptedRunner::new().expect_output(command, state);
             assert_eq!(is_host_shutting_down(&runner).await, expected, "{state}");
         }
         assert!(!is_host_shutting_down(&ScriptedRunner::new()).await, "no systemd");

@@ -74,9 +74,9 @@ struct GroupIds {
 impl LocalGroups {
     fn look_up(&self) -> std::io::Result<GroupIds> {
         Ok(GroupIds {
-            admin: accounts::gid_by_name(&self.admin)?,
-            reader: accounts::gid_by_name(&self.reader)?,
-            console: accounts::gid_by_name(&self.console)?,
+            admin: accounts::look_up_gid(&self.admin)?,
+            reader: accounts::look_up_gid(&self.reader)?,
+            console: accounts::look_up_gid(&self.console)?,
         })
     }
 }
@@ -239,7 +239,7 @@ impl GroupGate {
 
     async fn look_up_role(&self, peer: LocalCredentials) -> Result<Role, AccessError> {
         let groups = self.groups.clone();
-        let lookup = move || Ok((accounts::account(peer.uid)?, groups.look_up()?));
+        let lookup = move || Ok((accounts::look_up_account(peer.uid)?, groups.look_up()?));
         let what = format!("the groups of uid {}", peer.uid);
         let (account, ids) = self.look_up(&what, lookup).await?;
         role_from_groups(peer, account.as_ref(), &self.groups, ids).map_err(AccessError::NotAMember)

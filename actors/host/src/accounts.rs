@@ -59,27 +59,27 @@ fn map_covers(text: &str, ids: (u32, u32)) -> bool {
 ///
 /// # Errors
 /// The OS error if the name service fails.
-pub fn account(uid: u32) -> io::Result<Option<Account>> {
-    User::from_uid(Uid::from_raw(uid))?.map(with_groups).transpose()
+pub fn look_up_account(uid: u32) -> io::Result<Option<Account>> {
+    User::from_uid(Uid::from_raw(uid))?.map(build_account).transpose()
 }
 
 /// Looks up a user by name; `None` if there is no such user.
 ///
 /// # Errors
 /// The OS error if the name service fails.
-pub fn account_by_name(name: &str) -> io::Result<Option<Account>> {
-    User::from_name(name)?.map(with_groups).transpose()
+pub fn look_up_account_by_name(name: &str) -> io::Result<Option<Account>> {
+    User::from_name(name)?.map(build_account).transpose()
 }
 
 /// Looks up the id of a group by name; `None` if there is no such group.
 ///
 /// # Errors
 /// The OS error if the name service fails.
-pub fn gid_by_name(name: &str) -> io::Result<Option<u32>> {
+pub fn look_up_gid(name: &str) -> io::Result<Option<u32>> {
     Ok(Group::from_name(name)?.map(|group| group.gid.as_raw()))
 }
 
-fn with_groups(user: User) -> io::Result<Account> {
+fn build_account(user: User) -> io::Result<Account> {
     let uid = user.uid.as_raw();
     let gid = user.gid.as_raw();
     let name = CString::new(user.name.as_str())?;
@@ -94,11 +94,11 @@ mod tests {
 
     #[test]
     fn root_is_in_its_own_group() {
-        let root = account(0).expect("looked up").expect("every machine has it");
+        let root = look_up_account(0).expect("looked up").expect("every machine has it");
         assert_eq!((root.name.as_str(), root.gid), ("root", 0));
         assert!(root.groups.contains(&0), "{root:?}");
-        assert_eq!(account_by_name("root").expect("looked up"), Some(root));
-        assert_eq!(gid_by_name("root").expect("looked up"), Some(0));
+        assert_eq!(look_up_account_by_name("root").expect("looked up"), Some(root));
+        assert_eq!(look_up_gid("root").expect("looked up"), Some(0));
     }
 
     #[test]
@@ -110,8 +110,8 @@ mod tests {
 
     #[test]
     fn unknown_users_and_groups_are_none() {
-        assert_eq!(account_by_name("gantry-no-such-user").expect("looked up"), None);
-        assert_eq!(account(0xffff_fff0).expect("looked up"), None);
-        assert_eq!(gid_by_name("gantry-no-such-group").expect("looked up"), None);
+        assert_eq!(look_up_account_by_name("gantry-no-such-user").expect("looked up"), None);
+        assert_eq!(look_up_account(0xffff_fff0).expect("looked up"), None);
+        assert_eq!(look_up_gid("gantry-no-such-group").expect("looked up"), None);
     }
 }

@@ -25,7 +25,7 @@ pub async fn run_blocking<T: Send + 'static>(
     blocking: &dyn Blocking,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, BlockingLost> {
-    let work = crate::stall::inherit(work);
+    let work = crate::stall::inherit_watchdog(work);
     let (sender, mut receiver) = oneshot::channel();
     blocking
         .run(Box::new(move || {

@@ -79,7 +79,7 @@ impl<E: Copy + Ord> Injector<E> {
 
     /// A fake calls this before an effect. Waits for the latency, runs the crash hook, and returns
     /// whether the effect must fail.
-    pub async fn before(&self, effect: E) -> bool {
+    pub async fn before_effect(&self, effect: E) -> bool {
         let latency = self.with_state(|state| state.latency);
         if !latency.is_zero() {
             tokio::time::sleep(latency).await;
@@ -95,7 +95,7 @@ impl<E: Copy + Ord> Injector<E> {
     }
 
     /// A fake calls this after an effect. Runs the crash hook.
-    pub async fn after(&self, effect: E) {
+    pub async fn after_effect(&self, effect: E) {
         self.run_hook(effect, CrashPoint::AfterEffect).await;
     }
 
@@ -120,10 +120,10 @@ mod tests {
     async fn failures_are_counted_down() {
         let injector = Injector::<u8>::default();
         injector.fail_next(1, 2);
-        assert!(!injector.before(0).await);
-        assert!(injector.before(1).await);
-        assert!(injector.before(1).await);
-        assert!(!injector.before(1).await);
+        assert!(!injector.before_effect(0).await);
+        assert!(injector.before_effect(1).await);
+        assert!(injector.before_effect(1).await);
+        assert!(!injector.before_effect(1).await);
     }
 
     #[tokio::test(start_paused = true)]
@@ -133,9 +133,9 @@ mod tests {
             let here = effect == 1 && point == CrashPoint::AfterEffect;
             if here { HookAction::Hang } else { HookAction::Continue }
         })));
-        assert!(!injector.before(1).await);
-        injector.after(0).await;
-        let hang = tokio::time::timeout(Duration::from_secs(3600), injector.after(1)).await;
+        assert!(!injector.before_effect(1).await);
+        injector.after_effect(0).await;
+        let hang = tokio::time::timeout(Duration::from_secs(3600), injector.after_effect(1)).await;
         assert!(hang.is_err());
     }
 
@@ -144,7 +144,7 @@ mod tests {
         let injector = Injector::<u8>::default();
         injector.set_latency(Duration::from_secs(5));
         let start = tokio::time::Instant::now();
-        injector.before(0).await;
+        injector.before_effect(0).await;
         assert_eq!(start.elapsed(), Duration::from_secs(5));
     }
 }

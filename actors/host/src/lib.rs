@@ -46,8 +46,9 @@ pub use process::runner::{CommandRunner, RealRunner, SocketChild, SocketChildErr
 #[cfg(any(test, feature = "testing"))]
 pub use process::scripted::ScriptedRunner;
 pub use process::{
-    ProcessError, ProcessIdentity, ProcessLimits, active_uids, argument_values, check_writable,
-    command_line, find_by_arguments, may_execute, soft_limits, was_started_with,
+    ProcessError, ProcessIdentity, ProcessLimits, check_writable, find_argument_values,
+    find_by_arguments, list_active_uids, may_execute, read_command_line, read_soft_limits,
+    was_started_with,
 };
 pub use records::{RecordStore, Records};
 pub use resources::{

@@ -52,13 +52,13 @@ impl Meter {
     #[must_use]
     pub fn read(&self) -> Option<Counters> {
         match self {
-            Self::Machine => machine_counters(),
-            Self::Process(pid) => process_counters(*pid),
-            Self::Cgroup(cgroup) => container_counters(cgroup),
+            Self::Machine => read_machine_counters(),
+            Self::Process(pid) => read_process_counters(*pid),
+            Self::Cgroup(cgroup) => read_container_counters(cgroup),
             Self::Domain { id, cpu_us, memory_bytes } => Some(Counters {
                 cpu_us: *cpu_us,
                 memory_bytes: *memory_bytes,
-                ..domain_counters(*id)
+                ..read_domain_counters(*id)
             }),
         }
     }
@@ -99,11 +99,11 @@ fn read_statistics(device: &Path, names: [&str; 2]) -> [u64; 2] {
 }
 
 /// The traffic of a guest's NIC. What the host side of the interface sends, the guest receives.
-fn guest_traffic(interface: PathBuf) -> [u64; 2] {
+fn read_guest_traffic(interface: PathBuf) -> [u64; 2] {
     read_statistics(&interface, ["tx_bytes", "rx_bytes"])
 }
 
-fn machine_counters() -> Option<Counters> {
+fn read_machine_counters() -> Option<Counters> {
     let resources = NodeResources::measure().ok()?;
     // Stacked devices, such as bridges and logical volumes, would count the same bytes again.
     let physical = |dir| dir_entries(dir).filter(|device| device.join("device").exists());
@@ -114,7 +114,7 @@ fn machine_counters() -> Option<Counters> {
     };
     let interfaces = physical("/sys/class/net").filter(is_host_interface);
     Some(Counters {
-        cpu_us: busy_ticks(&read_text("/proc/stat")) * TICK_US,
+        cpu_us: parse_busy_ticks(&read_text("/proc/stat")) * TICK_US,
         memory_bytes: resources.memory_total_bytes.saturating_sub(resources.memory_available_bytes),
         disk_bytes: sum(sectors).map(|sectors| sectors.saturating_mul(SECTOR_BYTES)),
         network_bytes: sum(
@@ -124,16 +124,16 @@ fn machine_counters() -> Option<Counters> {
 }
 
 /// Ticks spent in user mode, kernel mode and interrupts. User time includes the time of guests.
-fn busy_ticks(stat: &str) -> u64 {
+fn parse_busy_ticks(stat: &str) -> u64 {
     parse_fields(stat.lines().next().unwrap_or_default(), [1, 2, 3, 6, 7]).iter().sum()
 }
 
 /// A process's user and system ticks. Its name may contain spaces and parentheses.
-fn process_ticks(stat: &str) -> Option<u64> {
+fn parse_process_ticks(stat: &str) -> Option<u64> {
     Some(parse_fields(stat.rsplit_once(')')?.1, [11, 12]).iter().sum())
 }
 
-fn process_counters(pid: u32) -> Option<Counters> {
+fn read_process_counters(pid: u32) -> Option<Counters> {
     let dir = Path::new("/proc").join(pid.to_string());
     let io = read_text(dir.join("io"));
     let is_tap =
@@ -146,17 +146,17 @@ fn process_counters(pid: u32) -> Option<Counters> {
     let taps: BTreeSet<String> =
         dir_entries(dir.join("fd")).filter(is_tap).filter_map(name).collect();
     Some(Counters {
-        cpu_us: process_ticks(&read_text(dir.join("stat")))? * TICK_US,
+        cpu_us: parse_process_ticks(&read_text(dir.join("stat")))? * TICK_US,
         memory_bytes: process_memory_bytes(pid)?,
         disk_bytes: ["read_bytes:", "write_bytes:"]
             .map(|key| value_after(&io, key).unwrap_or_default()),
         network_bytes: sum(taps
             .iter()
-            .map(|tap| guest_traffic(Path::new("/sys/class/net").join(tap)))),
+            .map(|tap| read_guest_traffic(Path::new("/sys/class/net").join(tap)))),
     })
 }
 
-fn container_counters(cgroup: &Cgroup) -> Option<Counters> {
+fn read_container_counters(cgroup: &Cgroup) -> Option<Counters> {
     let dir = cgroup.path();
     let devices = read_text(dir.join("io.stat"));
     let device = |line: &str| {
@@ -172,7 +172,7 @@ fn container_counters(cgroup: &Cgroup) -> Option<Counters> {
         cpu_us: value_after(&read_text(dir.join("cpu.stat")), "usage_usec")?,
         memory_bytes: cgroup.used_memory_bytes().ok()?,
         disk_bytes: devices.lines().map(device).fold([0; 2], maximum),
-        network_bytes: total_traffic(&interfaces),
+        network_bytes: parse_total_traffic(&interfaces),
     })
 }
 
@@ -193,20 +193,20 @@ fn find_isolated_process(group: &Path, depth: u32) -> Option<PathBuf> {
 }
 
 /// Sums the received and sent bytes in `/proc/net/dev`, without the loopback interface.
-fn total_traffic(interfaces: &str) -> [u64; 2] {
+fn parse_total_traffic(interfaces: &str) -> [u64; 2] {
     let lines = interfaces.lines().filter_map(|line| line.split_once(':'));
     sum(lines
         .filter(|(name, _)| name.trim() != "lo")
         .map(|(_, numbers)| parse_fields(numbers, [0, 8])))
 }
 
-fn domain_counters(id: u32) -> Counters {
+fn read_domain_counters(id: u32) -> Counters {
     let disks = entries_with_prefix("/sys/bus/xen-backend/devices", format!("vbd-{id}-"));
     let sectors = sum(disks.map(|disk| read_statistics(&disk, ["rd_sect", "wr_sect"])));
     Counters {
         disk_bytes: sectors.map(|sectors| sectors.saturating_mul(SECTOR_BYTES)),
         network_bytes: sum(
-            entries_with_prefix("/sys/class/net", format!("vif{id}.")).map(guest_traffic)
+            entries_with_prefix("/sys/class/net", format!("vif{id}.")).map(read_guest_traffic)
         ),
         ..Counters::default()
     }
@@ -219,14 +219,14 @@ mod tests {
     #[test]
     fn a_program_cannot_forge_its_time_with_its_name() {
         let stat = "7 (a) 1 2 (b) S 1 7 7 0 -1 0 0 0 0 0 30 12 0 0";
-        assert_eq!(process_ticks(stat), Some(42));
+        assert_eq!(parse_process_ticks(stat), Some(42));
     }
 
     #[test]
     fn idle_time_and_loopback_do_not_count() {
-        assert_eq!(busy_ticks("cpu  1 2 4 1000 2000 8 16 4000 1 0\ncpu0 9 9"), 31);
+        assert_eq!(parse_busy_ticks("cpu  1 2 4 1000 2000 8 16 4000 1 0\ncpu0 9 9"), 31);
         let interfaces = "Inter-|\n face |\n  lo: 9 0 0 0 0 0 0 0 9\neth0:5 0 0 0 0 0 0 0 7 0";
-        assert_eq!(total_traffic(interfaces), [5, 7]);
+        assert_eq!(parse_total_traffic(interfaces), [5, 7]);
     }
 
     #[test]

@@ -214,11 +214,11 @@ fn negotiate(client: &mut (impl Read + Write), export: &dyn Export) -> io::Resul
         // Discard the payload: there is only one export, and any name selects it.
         client.read_exact(&mut vec![0; length as usize])?;
         if option == OPTION_GO {
-            reply(client, option, REPLY_INFO, &export_info(export))?;
-            reply(client, option, REPLY_ACK, &[])?;
+            send_option_reply(client, option, REPLY_INFO, &export_info(export))?;
+            send_option_reply(client, option, REPLY_ACK, &[])?;
             return Ok(true);
         }
-        reply(client, option, REPLY_UNSUPPORTED, &[])?;
+        send_option_reply(client, option, REPLY_UNSUPPORTED, &[])?;
     }
 }
 
@@ -232,7 +232,12 @@ fn export_info(export: &dyn Export) -> Vec<u8> {
     [&info_export[..], &export.length().to_be_bytes(), &flags.to_be_bytes()].concat()
 }
 
-fn reply(client: &mut impl Write, option: u32, kind: u32, data: &[u8]) -> io::Result<()> {
+fn send_option_reply(
+    client: &mut impl Write,
+    option: u32,
+    kind: u32,
+    data: &[u8],
+) -> io::Result<()> {
     const MAGIC: u64 = 0x0003_e889_0455_65a9;
     let length = u32::try_from(data.len()).unwrap_or(u32::MAX);
     client.write_all(&MAGIC.to_be_bytes())?;

@@ -86,9 +86,9 @@ impl ProcessIdentity {
     /// # Errors
     /// [`ProcessError::Read`] or [`ProcessError::Malformed`] if /proc is unusable.
     pub fn from_pid(pid: u32) -> Result<Option<Self>, ProcessError> {
-        match stat(pid)? {
+        match read_stat(pid)? {
             None | Some(('Z' | 'X' | 'x', _)) => Ok(None),
-            Some((_, start_ticks)) => Ok(Some(Self { pid, start_ticks, boot_id: boot_id()? })),
+            Some((_, start_ticks)) => Ok(Some(Self { pid, start_ticks, boot_id: read_boot_id()? })),
         }
     }
 
@@ -97,7 +97,8 @@ impl ProcessIdentity {
     #[must_use]
     pub fn take_exit_signal(&self) -> Option<i32> {
         // A zombie's pid cannot be reused until its parent has waited for it.
-        let is_ours = matches!(stat(self.pid), Ok(Some(('Z', start))) if start == self.start_ticks);
+        let is_ours =
+            matches!(read_stat(self.pid), Ok(Some(('Z', start))) if start == self.start_ticks);
         let pid = Pid::from_raw(i32::try_from(self.pid).ok().filter(|_| is_ours)?);
         match waitpid(pid, Some(WaitPidFlag::WNOHANG)) {
             Ok(WaitStatus::Signaled(_, signal, _)) => Some(signal as i32),
@@ -161,11 +162,11 @@ impl ProcessIdentity {
 /// Whether a process has ended and its parent has not waited for it yet.
 pub(crate) fn is_zombie(pid: i32) -> Result<bool, ProcessError> {
     let Ok(pid) = u32::try_from(pid) else { return Ok(false) };
-    Ok(matches!(stat(pid)?, Some(('Z', _))))
+    Ok(matches!(read_stat(pid)?, Some(('Z', _))))
 }
 
 /// The state letter and start time of a process; `None` if it does not exist.
-fn stat(pid: u32) -> Result<Option<(char, u64)>, ProcessError> {
+fn read_stat(pid: u32) -> Result<Option<(char, u64)>, ProcessError> {
     let path = PathBuf::from(format!("/proc/{pid}/stat"));
     let Some(stat) = read_if_exists(&path)? else { return Ok(None) };
     match parse_stat(&String::from_utf8_lossy(&stat)) {
@@ -184,7 +185,7 @@ fn parse_stat(stat: &str) -> Option<(char, u64)> {
     Some((state, start_ticks))
 }
 
-fn boot_id() -> Result<String, ProcessError> {
+fn read_boot_id() -> Result<String, ProcessError> {
     let path = PathBuf::from("/proc/sys/kernel/random/boot_id");
     match std::fs::read_to_string(&path) {
         Ok(text) => Ok(text.trim().to_owned()),
@@ -197,7 +198,7 @@ fn boot_id() -> Result<String, ProcessError> {
 ///
 /// # Errors
 /// [`ProcessError::Read`] if /proc cannot be read.
-pub fn command_line(pid: u32) -> Result<Option<Vec<String>>, ProcessError> {
+pub fn read_command_line(pid: u32) -> Result<Option<Vec<String>>, ProcessError> {
     let Some(bytes) = read_if_exists(Path::new(&format!("/proc/{pid}/cmdline")))? else {
         return Ok(None);
     };
@@ -223,7 +224,7 @@ pub struct ProcessLimits {
 ///
 /// # Errors
 /// [`ProcessError::Read`] or [`ProcessError::Malformed`] if /proc is unusable.
-pub fn soft_limits(pid: u32) -> Result<Option<ProcessLimits>, ProcessError> {
+pub fn read_soft_limits(pid: u32) -> Result<Option<ProcessLimits>, ProcessError> {
     let path = PathBuf::from(format!("/proc/{pid}/limits"));
     let Some(text) = read_if_exists(&path)? else { return Ok(None) };
     match parse_limits(&String::from_utf8_lossy(&text)) {
@@ -245,7 +246,7 @@ fn parse_limits(text: &str) -> Option<ProcessLimits> {
 }
 
 /// The pids of all processes, sorted.
-fn pids() -> Result<Vec<u32>, ProcessError> {
+fn list_pids() -> Result<Vec<u32>, ProcessError> {
     let root = PathBuf::from("/proc");
     let unreadable = |source| ProcessError::Read { path: PathBuf::from("/proc"), source };
     let mut pids = Vec::new();
@@ -261,9 +262,9 @@ fn pids() -> Result<Vec<u32>, ProcessError> {
 ///
 /// # Errors
 /// [`ProcessError::Read`] if /proc cannot be read.
-pub fn active_uids() -> Result<BTreeSet<u32>, ProcessError> {
+pub fn list_active_uids() -> Result<BTreeSet<u32>, ProcessError> {
     let mut users = BTreeSet::new();
-    for pid in pids()? {
+    for pid in list_pids()? {
         // After a process changes its user, root owns its files in /proc, but not its directory.
         let path = PathBuf::from(format!("/proc/{pid}"));
         match path.metadata() {
@@ -281,8 +282,8 @@ pub fn active_uids() -> Result<BTreeSet<u32>, ProcessError> {
 /// [`ProcessError::Read`] or [`ProcessError::Malformed`] if /proc is unusable.
 pub fn find_by_arguments(arguments: &[&str]) -> Result<Vec<ProcessIdentity>, ProcessError> {
     let mut processes = Vec::new();
-    for pid in pids()? {
-        let Some(args) = command_line(pid)? else { continue };
+    for pid in list_pids()? {
+        let Some(args) = read_command_line(pid)? else { continue };
         let matches = args.windows(arguments.len().max(1)).any(|window| window == arguments);
         if matches && let Some(identity) = ProcessIdentity::from_pid(pid)? {
             processes.push(identity);
@@ -295,10 +296,10 @@ pub fn find_by_arguments(arguments: &[&str]) -> Result<Vec<ProcessIdentity>, Pro
 ///
 /// # Errors
 /// [`ProcessError::Read`] if /proc cannot be read.
-pub fn argument_values(argument: &str) -> Result<Vec<String>, ProcessError> {
+pub fn find_argument_values(argument: &str) -> Result<Vec<String>, ProcessError> {
     let mut values = Vec::new();
-    for pid in pids()? {
-        let args = command_line(pid)?.unwrap_or_default();
+    for pid in list_pids()? {
+        let args = read_command_line(pid)?.unwrap_or_default();
         values.extend(args.into_iter().skip_while(|arg| arg != argument).nth(1));
     }
     Ok(values)
@@ -348,7 +349,7 @@ mod tests {
 
     #[test]
     fn own_user_is_among_the_active_users() {
-        let uids = active_uids().expect("read");
+        let uids = list_active_uids().expect("read");
         assert!(uids.contains(&crate::accounts::own_uid()), "{uids:?}");
     }
 
@@ -360,7 +361,7 @@ mod tests {
         let expected = ProcessLimits { open_files: 1024, locked_memory_bytes: u64::MAX };
         assert_eq!(parse_limits(text), Some(expected));
         assert_eq!(parse_limits("Max open files            1024\n"), None);
-        let ours = soft_limits(std::process::id()).expect("read").expect("we live");
+        let ours = read_soft_limits(std::process::id()).expect("read").expect("we live");
         let (soft, _) = nix::sys::resource::getrlimit(nix::sys::resource::Resource::RLIMIT_NOFILE)
             .expect("a limit");
         assert_eq!(ours.open_files, soft);
@@ -392,7 +393,7 @@ mod tests {
 
     #[test]
     fn our_own_command_line_is_found() {
-        let args = command_line(std::process::id()).expect("proc").expect("ours");
+        let args = read_command_line(std::process::id()).expect("proc").expect("ours");
         let arguments: Vec<&str> = args.iter().map(String::as_str).collect();
         let found = find_by_arguments(&arguments).expect("proc");
         assert!(found.iter().any(|process| process.pid == std::process::id()));

@@ -56,7 +56,7 @@ impl RecordStore {
     ///
     /// # Errors
     /// The error of `work`, an OS error, or `InvalidData` if the file is damaged.
-    pub fn exclusive<R>(
+    pub fn with_exclusive_access<R>(
         &self,
         work: impl FnOnce(&mut Records<'_>) -> io::Result<R>,
     ) -> io::Result<R> {

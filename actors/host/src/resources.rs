@@ -76,9 +76,9 @@ impl NodeResources {
         let mut cache = TOPOLOGY.lock();
         let topology = cache.take().filter(|cached| cached.cpus == measured.cpus);
         let topology = cache.insert(topology.unwrap_or_else(|| Self {
-            boot_id: boot_id(&text("/proc/sys/kernel/random/boot_id")),
-            cpu_sockets: cpu_sockets(&text("/proc/cpuinfo")),
-            numa_nodes: numa_nodes(Path::new("/sys/devices/system/node")),
+            boot_id: parse_boot_id(&text("/proc/sys/kernel/random/boot_id")),
+            cpu_sockets: count_cpu_sockets(&text("/proc/cpuinfo")),
+            numa_nodes: count_numa_nodes(Path::new("/sys/devices/system/node")),
             ..measured
         }));
         let Self { boot_id, cpu_sockets, numa_nodes, .. } = *topology;
@@ -89,7 +89,9 @@ impl NodeResources {
         let missing =
             |path: &str, field| ResourceError::Missing { path: PathBuf::from(path), field };
         let memory = |field: &'static str| {
-            kib(meminfo, field).map(|kib| kib * 1024).ok_or_else(|| missing("/proc/meminfo", field))
+            parse_kib_field(meminfo, field)
+                .map(|kib| kib * 1024)
+                .ok_or_else(|| missing("/proc/meminfo", field))
         };
         let is_cpu = |line: &&str| {
             line.strip_prefix("cpu")
@@ -101,7 +103,7 @@ impl NodeResources {
             .ok_or_else(|| missing("/proc/stat", "btime"))?;
         // A kernel without huge pages has no such lines.
         let [free, reserved, page_kib] = ["HugePages_Free", "HugePages_Rsvd", "Hugepagesize"]
-            .map(|field| kib(meminfo, field).unwrap_or_default());
+            .map(|field| parse_kib_field(meminfo, field).unwrap_or_default());
         Ok(Self {
             memory_huge_free_bytes: free.saturating_sub(reserved) * page_kib * 1024,
             memory_total_bytes: memory("MemTotal")?,
@@ -141,16 +143,16 @@ pub fn process_memory_bytes(pid: u32) -> Option<u64> {
 
 /// Parses `/proc/<pid>/status`. A zombie has none of these fields.
 fn parse_process_memory(status: &str) -> Option<u64> {
-    let size = |field| kib(status, field);
+    let size = |field| parse_kib_field(status, field);
     let huge_pages = size("HugetlbPages").unwrap_or_default();
     Some((size("RssAnon")? + size("RssShmem")? + huge_pages) * 1024)
 }
 
-fn boot_id(text: &str) -> u128 {
+fn parse_boot_id(text: &str) -> u128 {
     u128::from_str_radix(&text.trim().replace('-', ""), 16).unwrap_or_default()
 }
 
-fn cpu_sockets(cpuinfo: &str) -> u32 {
+fn count_cpu_sockets(cpuinfo: &str) -> u32 {
     let id = |line: &str| {
         let (key, value) = line.split_once(':')?;
         (key.trim() == "physical id").then(|| value.trim().to_owned())
@@ -159,7 +161,7 @@ fn cpu_sockets(cpuinfo: &str) -> u32 {
     u32::try_from(ids.len()).unwrap_or(u32::MAX)
 }
 
-fn numa_nodes(directory: &Path) -> u32 {
+fn count_numa_nodes(directory: &Path) -> u32 {
     let Ok(entries) = std::fs::read_dir(directory) else { return 0 };
     let is_node =
         |name: &str| name.strip_prefix("node").is_some_and(|rest| rest.parse::<u32>().is_ok());
@@ -169,7 +171,7 @@ fn numa_nodes(directory: &Path) -> u32 {
     u32::try_from(nodes.count()).unwrap_or(u32::MAX)
 }
 
-fn kib(meminfo: &str, field: &str) -> Option<u64> {
+fn parse_kib_field(meminfo: &str, field: &str) -> Option<u64> {
     let line = meminfo.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'))?;
     line.split_ascii_whitespace().next()?.parse().ok()
 }
@@ -195,7 +197,7 @@ pub struct DiskSpace {
 pub fn own_memory_bytes() -> Result<u64, ResourceError> {
     const STATUS: &str = "/proc/self/status";
     let missing = || ResourceError::Missing { path: STATUS.into(), field: "VmRSS" };
-    kib(&read(STATUS)?, "VmRSS").map(|kib| kib * 1024).ok_or_else(missing)
+    parse_kib_field(&read(STATUS)?, "VmRSS").map(|kib| kib * 1024).ok_or_else(missing)
 }
 
 impl DiskSpace {
@@ -274,18 +276,21 @@ mod tests {
 
     #[test]
     fn optional_kernel_data_is_parsed_or_zero() {
-        assert_eq!(boot_id("00000000-0000-4000-8000-0000000000ff\n"), 0x4000_8000_0000_0000_00ff);
-        assert_eq!(boot_id(""), 0);
+        assert_eq!(
+            parse_boot_id("00000000-0000-4000-8000-0000000000ff\n"),
+            0x4000_8000_0000_0000_00ff
+        );
+        assert_eq!(parse_boot_id(""), 0);
         let cpuinfo = "processor\t: 0\nphysical id\t: 0\n\nprocessor\t: 1\nphysical id\t: 1\n\n\
                        processor\t: 2\nphysical id\t: 1\n";
-        assert_eq!(cpu_sockets(cpuinfo), 2);
-        assert_eq!(cpu_sockets("processor\t: 0\n"), 0);
+        assert_eq!(count_cpu_sockets(cpuinfo), 2);
+        assert_eq!(count_cpu_sockets("processor\t: 0\n"), 0);
         let directory = tempfile::tempdir().expect("a directory");
         for name in ["node0", "node1", "nodes", "has_cpu"] {
             std::fs::create_dir(directory.path().join(name)).expect("made");
         }
-        assert_eq!(numa_nodes(directory.path()), 2);
-        assert_eq!(numa_nodes(&directory.path().join("none")), 0);
+        assert_eq!(count_numa_nodes(directory.path()), 2);
+        assert_eq!(count_numa_nodes(&directory.path().join("none")), 0);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! A timeout on lack of progress rather than on total duration.
 //!
-//! [`unless_stalled`] watches a future. Any code that the future calls, even through
+//! [`run_unless_stalled`] watches a future. Any code that the future calls, even through
 //! [`run_blocking`](crate::run_blocking), reports progress with [`report_progress`], so backends
 //! need not pass a handle around. The amount of progress is not measured.
 
@@ -30,7 +30,7 @@ tokio::task_local! {
 ///
 /// # Errors
 /// [`Stalled`] otherwise. The future is then dropped, and its threads fail at their next write.
-pub async fn unless_stalled<T>(
+pub async fn run_unless_stalled<T>(
     limit: Duration,
     work: impl Future<Output = T>,
 ) -> Result<T, Stalled> {
@@ -58,7 +58,7 @@ pub(crate) fn is_abandoned() -> bool {
 }
 
 /// Wraps `work` so that it reports to the current watchdog from another thread.
-pub(crate) fn inherit<T>(work: impl FnOnce() -> T) -> impl FnOnce() -> T {
+pub(crate) fn inherit_watchdog<T>(work: impl FnOnce() -> T) -> impl FnOnce() -> T {
     let watch = WATCHDOG.try_with(Arc::clone).unwrap_or_default();
     move || WATCHDOG.sync_scope(watch, work)
 }
@@ -82,7 +82,7 @@ mod tests {
             }
             std::future::pending::<()>().await;
         };
-        assert_eq!(unless_stalled(LIMIT, work).await, Err(Stalled));
+        assert_eq!(run_unless_stalled(LIMIT, work).await, Err(Stalled));
         assert!((LIMIT * 51..LIMIT * 52).contains(&start.elapsed()), "{:?}", start.elapsed());
     }
 
@@ -91,10 +91,10 @@ mod tests {
         let file = tempfile::tempfile().expect("made");
         let mut late = None;
         let work = async {
-            late = Some(inherit(|| BulkWriter::new(&file).write(0, b"late")));
+            late = Some(inherit_watchdog(|| BulkWriter::new(&file).write(0, b"late")));
             std::future::pending::<()>().await;
         };
-        assert_eq!(unless_stalled(LIMIT, work).await, Err(Stalled));
+        assert_eq!(run_unless_stalled(LIMIT, work).await, Err(Stalled));
         late.expect("has begun")().expect_err("was abandoned");
         assert_eq!(file.metadata().expect("exists").len(), 0);
     }

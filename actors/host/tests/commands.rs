@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use gantry_host::{
     Command, CommandError, CommandRunner, ExitStatus, OUTPUT_BYTES_MAX, Output, ProcessIdentity,
-    RealRunner, ScriptedRunner, command_line, find_by_arguments, may_execute,
+    RealRunner, ScriptedRunner, find_by_arguments, may_execute, read_command_line,
 };
 
 fn shell(script: &str) -> Command {
@@ -152,7 +152,7 @@ async fn a_daemon_writes_to_its_log_and_has_its_own_group() {
     assert!(process.terminate().expect("ours"));
     assert!(process.wait_gone(TIMEOUT).await.expect("proc"));
     assert!(!process.kill().expect("gone, so nothing is signalled"));
-    assert_eq!(command_line(process.pid).expect("proc"), None);
+    assert_eq!(read_command_line(process.pid).expect("proc"), None);
 }
 
 #[tokio::test]
@@ -163,7 +163,7 @@ async fn wait_gone_times_out_for_a_running_process() {
 
 #[tokio::test]
 async fn scripted_runner_answers_in_order_and_reports_unexpected_commands() {
-    let runner = ScriptedRunner::new().prints("/sbin/lvs --units m", "lv1\n").run_line(
+    let runner = ScriptedRunner::new().expect_output("/sbin/lvs --units m", "lv1\n").expect_run(
         "/sbin/lvremove lv1",
         Err(CommandError::NotFound { program: "/sbin/lvremove".into() }),
     );
@@ -183,7 +183,7 @@ async fn scripted_runner_answers_in_order_and_reports_unexpected_commands() {
 #[tokio::test]
 async fn scripted_runner_distinguishes_daemons_from_ordinary_commands() {
     let process = ProcessIdentity { pid: 7, start_ticks: 1, boot_id: "b".into() };
-    let runner = ScriptedRunner::new().daemon_line("/bin/d", Ok(process.clone()));
+    let runner = ScriptedRunner::new().expect_daemon("/bin/d", Ok(process.clone()));
     runner.run(Command::new("/bin/d")).await.expect_err("it is a daemon there");
     let spawned = runner.spawn_daemon(Command::new("/bin/d"), Path::new("/log")).await;
     assert_eq!(spawned.expect("scripted"), process);

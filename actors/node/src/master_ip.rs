@@ -90,7 +90,7 @@ impl MachineAddress {
             let text = format!("no script to execute at {}", paths.join(" or "));
             return Err(Fault::new(FaultCode::EnvironmentError, text).context(attempted()));
         };
-        let interface = to_floating_ip(address).interface(self.runner.as_ref()).await;
+        let interface = to_floating_ip(address).find_interface(self.runner.as_ref()).await;
         let interface = interface.map_err(|error| environment_fault(attempted(), &error))?;
         let command = Command::new(script)
             .arg(action)

@@ -72,7 +72,7 @@ async fn resolve_cluster_name(
     let is_valid = MasterIpSettings { ip: Some(ip), ..settings.clone() }.check(4).is_ok();
     let prefix = if is_v6 { 128 } else { 32 };
     let address = FloatingIp { ip, prefix, interface: settings.netdev.clone() };
-    let has_interface = address.interface(&RealRunner).await.is_ok();
+    let has_interface = address.find_interface(&RealRunner).await.is_ok();
     Some(ip).filter(|_| is_valid && has_interface)
 }
 

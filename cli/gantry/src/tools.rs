@@ -103,7 +103,7 @@ impl Tools for LocalMachine {
 
     fn create_group(&self, name: &'static str) -> BoxFuture<'_, Result<bool, MachineError>> {
         let creating = async move {
-            if accounts::gid_by_name(name).map_err(DaemonError::context("look it up"))?.is_some() {
+            if accounts::look_up_gid(name).map_err(DaemonError::context("look it up"))?.is_some() {
                 return Ok(false);
             }
             let command = Command::new("/usr/sbin/groupadd").args(["--system", name]);
@@ -119,7 +119,7 @@ impl Tools for LocalMachine {
         group: &'static str,
     ) -> BoxFuture<'_, Result<bool, MachineError>> {
         let creating = async move {
-            if accounts::account_by_name(name)
+            if accounts::look_up_account_by_name(name)
                 .map_err(DaemonError::context("look it up"))?
                 .is_some()
             {

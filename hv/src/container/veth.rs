@@ -73,9 +73,9 @@ impl Veths {
 /// next start needs the name immediately.
 async fn delete(name: &str) -> io::Result<()> {
     let netlink = Netlink::open()?;
-    let Some(link) = netlink.link(name).await? else { return Ok(()) };
+    let Some(link) = netlink.find_link(name).await? else { return Ok(()) };
     match netlink.delete(&link).await {
-        Err(_) if netlink.link(name).await?.is_none() => Ok(()),
+        Err(_) if netlink.find_link(name).await?.is_none() => Ok(()),
         deleted => deleted,
     }
 }

@@ -96,12 +96,12 @@ impl FakeHypervisor {
         instance: InstanceUuid,
         action: impl FnOnce(&mut LockedStore<'_, '_>, &str) -> io::Result<()> + Send + 'static,
     ) -> Result<(), HvError> {
-        if self.guest_store.injector().before(effect).await {
+        if self.guest_store.injector().before_effect(effect).await {
             return Err(HvError::Injected { attempt: describe_effect(effect), instance });
         }
         let node = self.node.clone();
         self.guest_store.with_lock(move |view| action(view, &node)).await?;
-        self.guest_store.injector().after(effect).await;
+        self.guest_store.injector().after_effect(effect).await;
         Ok(())
     }
 

@@ -276,7 +276,7 @@ impl FakeGuestStore {
     }
 
     fn press_keys(&self, node: &str, instance: InstanceUuid, keys: &[u8]) {
-        let pressed = self.inner.store.exclusive(|records| {
+        let pressed = self.inner.store.with_exclusive_access(|records| {
             let mut view = LockedStore { guest_store: self, records };
             keys.iter().try_for_each(|key| view.press_key(node, instance, *key))
         });
@@ -292,10 +292,9 @@ impl FakeGuestStore {
     ) -> Result<T, HvError> {
         let guest_store = self.clone();
         run_blocking(&*self.inner.blocking, move || {
-            guest_store
-                .inner
-                .store
-                .exclusive(|records| work(&mut LockedStore { guest_store: &guest_store, records }))
+            guest_store.inner.store.with_exclusive_access(|records| {
+                work(&mut LockedStore { guest_store: &guest_store, records })
+            })
         })
         .await
         .map_err(|source| HvError::NoThread { source })?

@@ -23,7 +23,7 @@ pub(super) async fn check(nic_idx: usize, nic: &Nic) -> Result<(), HvError> {
     let name = link_of(nic);
     let to_error = netlink_error("inspect", name);
     let netlink = Netlink::open().map_err(&to_error)?;
-    let link = netlink.link(name).await.map_err(&to_error)?;
+    let link = netlink.find_link(name).await.map_err(&to_error)?;
     let Some(bridge @ Link { kind: LinkKind::Bridge { filters_vlans }, .. }) = link else {
         let accepted = format!(
             "a bridge of this node, for interface {nic_idx}. Create the bridge, or choose \
@@ -44,7 +44,7 @@ pub(super) async fn check(nic_idx: usize, nic: &Nic) -> Result<(), HvError> {
             ),
         );
     }
-    let links = netlink.links().await.map_err(&to_error)?;
+    let links = netlink.list_links().await.map_err(&to_error)?;
     let takes_frames = |link: &&Link| {
         vlans.all().any(|id| link.kind == LinkKind::Vlan(id))
             && uplinks(&links, &bridge).any(|uplink| link.parent == Some(uplink.index))
@@ -78,7 +78,7 @@ pub(super) async fn connect(netlink: &Netlink, port: &Link, nic: &Nic) -> Result
 
 async fn set_vlans(netlink: &Netlink, port: &Link, vlans: &Vlans) -> io::Result<()> {
     // Remove the bridge's default VLAN, whose tag would let the guest reach the node's own network.
-    for id in netlink.bridge_vlans().await?.remove(&port.index).unwrap_or_default() {
+    for id in netlink.list_bridge_vlans().await?.remove(&port.index).unwrap_or_default() {
         netlink.remove_vlan(port, id).await?;
     }
     for id in &vlans.tagged {
@@ -100,8 +100,8 @@ pub(crate) async fn tag_uplinks(nic: &Nic) -> Result<(), HvError> {
     let to_error = netlink_error("add VLANs to the uplinks of", link_of(nic));
     let netlink = Netlink::open().map_err(&to_error)?;
     let bridge = require_link(&netlink, link_of(nic)).await?;
-    let links = netlink.links().await.map_err(&to_error)?;
-    let mut vlans_by_port = netlink.bridge_vlans().await.map_err(&to_error)?;
+    let links = netlink.list_links().await.map_err(&to_error)?;
+    let mut vlans_by_port = netlink.list_bridge_vlans().await.map_err(&to_error)?;
     for uplink in uplinks(&links, &bridge).collect::<Vec<_>>() {
         let uplink_vlans = vlans_by_port.remove(&uplink.index).unwrap_or_default();
         for id in vlans.all().filter(|id| !uplink_vlans.contains(id)).collect::<Vec<_>>() {

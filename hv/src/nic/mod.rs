@@ -83,7 +83,8 @@ fn tap_address(nic: &Nic) -> [u8; 6] {
 }
 
 async fn require_link(netlink: &Netlink, name: &str) -> Result<Link, HvError> {
-    let link = netlink.link(name).await.and_then(|link| link.ok_or(io::ErrorKind::NotFound.into()));
+    let link =
+        netlink.find_link(name).await.and_then(|link| link.ok_or(io::ErrorKind::NotFound.into()));
     link.map_err(netlink_error("find", name))
 }
 

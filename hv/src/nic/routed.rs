@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use gantry_host::net::netlink::{Link, MAIN_TABLE, Netlink, routing_table};
+use gantry_host::net::netlink::{Link, MAIN_TABLE, Netlink, resolve_routing_table};
 use gantry_model::config::{GuestSpec, Nic};
 
 use super::{link_of, netlink_error};
@@ -26,7 +26,7 @@ fn table_of(nic: &Nic) -> Result<u32, HvError> {
     let accepted = "a routing table of this node: main, a number, or a name in rt_tables";
     match link_of(nic) {
         "" => Ok(MAIN_TABLE),
-        name => routing_table(name).ok_or_else(|| invalid("link", name, accepted)),
+        name => resolve_routing_table(name).ok_or_else(|| invalid("link", name, accepted)),
     }
 }
 

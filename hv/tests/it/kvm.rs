@@ -449,7 +449,7 @@ fn uid_of(pid: u32) -> u32 {
 async fn a_guest_runs_as_its_configured_user() {
     let mut fixture = KvmFixture::new();
     assert_eq!(gantry_host::accounts::own_uid(), 0, "only root can start guests as another user");
-    let nobody = gantry_host::accounts::account_by_name("nobody").expect("looked up");
+    let nobody = gantry_host::accounts::look_up_account_by_name("nobody").expect("looked up");
     let nobody = nobody.expect("every machine has it").uid;
     let (spec, disks) = fixture.guest();
     let spec = with_params(spec, |params| {

@@ -24,7 +24,7 @@ impl Source for File {
     }
 
     fn next_part(&mut self, from: u64) -> io::Result<Option<Range<u64>>> {
-        gantry_host::fs::sparse::next_data(self, from)
+        gantry_host::fs::sparse::find_next_data(self, from)
     }
 
     fn read(&mut self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {

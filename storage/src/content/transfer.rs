@@ -66,7 +66,7 @@ impl RangeReader {
         let Some(mut sum) = self.checksum.take() else { return Ok(None) };
         let unused = self.in_flight.pop_front_if(|frame| frame.is_unique());
         let mut frame = unused.map(BytesMut::from).unwrap_or_default();
-        while let Some(data) = sparse::next_data(&self.file, self.remaining.start)? {
+        while let Some(data) = sparse::find_next_data(&self.file, self.remaining.start)? {
             let start = data.start;
             let end = data.end.min(self.remaining.end);
             if start >= end {

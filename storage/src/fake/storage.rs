@@ -110,12 +110,12 @@ impl FakeStorage {
         disk: DiskUuid,
         action: impl FnOnce(&mut Transaction<'_, '_>, &str) -> std::io::Result<()> + Send + 'static,
     ) -> Result<(), StorageError> {
-        if self.store.injector().before(effect).await {
+        if self.store.injector().before_effect(effect).await {
             return Err(StorageError::Injected { attempt: effect_name(effect), disk });
         }
         let node = self.node.clone();
         self.store.transact(move |view| action(view, &node)).await?;
-        self.store.injector().after(effect).await;
+        self.store.injector().after_effect(effect).await;
         Ok(())
     }
 

@@ -189,7 +189,9 @@ impl FakeStore {
         let this = self.clone();
         run_blocking(&*self.inner.blocking, move || {
             let syncs_paused = this.inner.syncs_paused.load(Ordering::Acquire);
-            this.inner.store.exclusive(|records| work(&mut Transaction { records, syncs_paused }))
+            this.inner
+                .store
+                .with_exclusive_access(|records| work(&mut Transaction { records, syncs_paused }))
         })
         .await
         .map_err(|source| StorageError::NoThread { attempt: "change the fake disks", source })?

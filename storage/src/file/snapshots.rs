@@ -30,7 +30,7 @@ fn create(path: &Path) -> io::Result<File> {
 fn data_ranges(file: &File) -> impl Iterator<Item = io::Result<std::ops::Range<u64>>> {
     let mut from = Some(0);
     std::iter::from_fn(move || {
-        let next = sparse::next_data(file, from.take()?).transpose()?;
+        let next = sparse::find_next_data(file, from.take()?).transpose()?;
         from = next.as_ref().ok().map(|range| range.end);
         Some(next)
     })

@@ -86,7 +86,7 @@ impl<'a> BulkWriter<'a> {
     pub fn copy(&self, source: &File, length: u64) -> io::Result<()> {
         let mut done = 0;
         while done < length {
-            let data = sparse::next_data(source, done)?.unwrap_or(length..length);
+            let data = sparse::find_next_data(source, done)?.unwrap_or(length..length);
             let data = data.start.min(length)..data.end.min(length);
             self.zero(done..data.start)?;
             done = data.end;

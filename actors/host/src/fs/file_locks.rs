@@ -13,12 +13,12 @@ use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;
 
 /// Maximum number of locks to list. It exceeds the number of nodes in any cluster.
-const LISTED_MAX: usize = 4_096;
+const LOCKS_LISTED_MAX: usize = 4_096;
 
 /// The range of offsets that this module locks or searches.
 const LOCK_RANGE: Range<i64> = 0..1 << 32;
 
-fn request(kind: libc::c_int, bytes: &Range<i64>) -> libc::flock {
+fn lock_request(kind: libc::c_int, bytes: &Range<i64>) -> libc::flock {
     libc::flock {
         l_type: kind as libc::c_short,
         l_whence: libc::SEEK_SET as libc::c_short,
@@ -31,16 +31,16 @@ fn request(kind: libc::c_int, bytes: &Range<i64>) -> libc::flock {
 /// Takes a shared lock on one byte.
 pub fn lock_byte_shared(file: &File, offset: u32) -> io::Result<()> {
     let offset = i64::from(offset);
-    fcntl(file, FcntlArg::F_OFD_SETLK(&request(libc::F_RDLCK, &(offset..offset + 1))))?;
+    fcntl(file, FcntlArg::F_OFD_SETLK(&lock_request(libc::F_RDLCK, &(offset..offset + 1))))?;
     Ok(())
 }
 
 /// The start offsets of other holders' locks, found with `F_OFD_GETLK` as QEMU does.
-pub fn locked_bytes(file: &File) -> io::Result<BTreeSet<u32>> {
+pub fn find_locked_bytes(file: &File) -> io::Result<BTreeSet<u32>> {
     let mut found = BTreeSet::new();
     let mut unsearched = Vec::from([LOCK_RANGE]);
-    while let Some(bytes) = unsearched.pop().filter(|_| found.len() < LISTED_MAX) {
-        let mut lock = request(libc::F_WRLCK, &bytes);
+    while let Some(bytes) = unsearched.pop().filter(|_| found.len() < LOCKS_LISTED_MAX) {
+        let mut lock = lock_request(libc::F_WRLCK, &bytes);
         fcntl(file, FcntlArg::F_OFD_GETLK(&mut lock))?;
         if libc::c_int::from(lock.l_type) != libc::F_UNLCK && bytes.contains(&lock.l_start) {
             found.extend(u32::try_from(lock.l_start).ok());
@@ -57,7 +57,7 @@ pub fn locked_bytes(file: &File) -> io::Result<BTreeSet<u32>> {
 /// Whether no other holder has a lock. This tries to take an exclusive lock, because a mere query
 /// misses shared locks on NFSv3. `file` must be open for writing.
 pub fn is_unlocked(file: File) -> io::Result<bool> {
-    match fcntl(&file, FcntlArg::F_OFD_SETLK(&request(libc::F_WRLCK, &LOCK_RANGE))) {
+    match fcntl(&file, FcntlArg::F_OFD_SETLK(&lock_request(libc::F_WRLCK, &LOCK_RANGE))) {
         Ok(_) => Ok(true),
         Err(Errno::EAGAIN | Errno::EACCES) => Ok(false),
         Err(errno) => Err(errno.into()),
@@ -76,7 +76,7 @@ mod tests {
         for offset in [0, 100, u32::MAX] {
             lock_byte_shared(&holder, offset).expect("locked");
         }
-        assert_eq!(locked_bytes(&open()).expect("listed"), [0, 100, u32::MAX].into());
+        assert_eq!(find_locked_bytes(&open()).expect("listed"), [0, 100, u32::MAX].into());
         assert!(!is_unlocked(open()).expect("asked"));
         assert!(is_unlocked(holder).expect("asked"));
     }

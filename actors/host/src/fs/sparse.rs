@@ -39,7 +39,7 @@ pub fn zero(file: &File, range: Range<u64>) -> io::Result<()> {
 }
 
 /// The first data range at or after the byte offset `from`; `None` if only holes follow.
-pub fn next_data(file: &File, from: u64) -> io::Result<Option<Range<u64>>> {
+pub fn find_next_data(file: &File, from: u64) -> io::Result<Option<Range<u64>>> {
     let seek = |from: u64, whence| {
         let from = i64::try_from(from).map_err(|_| io::ErrorKind::FileTooLarge)?;
         let offset = lseek(file, from, whence).map_err(io::Error::from)?;
@@ -142,9 +142,9 @@ mod tests {
     fn next_data_skips_holes() {
         let file = tempfile::tempfile().expect("made");
         file.set_len(4 << 20).expect("has room");
-        assert_eq!(next_data(&file, 0).expect("asked"), None);
+        assert_eq!(find_next_data(&file, 0).expect("asked"), None);
         file.write_all_at(&[7; 4096], 2 << 20).expect("written");
-        let data = next_data(&file, 0).expect("asked").expect("there is some");
+        let data = find_next_data(&file, 0).expect("asked").expect("there is some");
         assert!(data.start > 0 && data.contains(&(2 << 20)) && data.end < 4 << 20, "{data:?}");
     }
 }

@@ -29,7 +29,7 @@ const NEXT_ICMPV6: u8 = 58;
 /// # Errors
 /// `NotFound` if the interface does not exist or has no hardware address, or the OS error.
 pub(crate) fn announce(interface: &str, ip: IpAddr) -> io::Result<()> {
-    let link = link_address(interface)?;
+    let link = look_up_link_address(interface)?;
     let mac = link.addr().unwrap_or_default();
     let frame = match ip {
         IpAddr::V4(ip) => gratuitous_arp(mac, ip),
@@ -42,7 +42,7 @@ pub(crate) fn announce(interface: &str, ip: IpAddr) -> io::Result<()> {
 }
 
 /// The index and hardware address of an interface.
-fn link_address(interface: &str) -> io::Result<LinkAddr> {
+fn look_up_link_address(interface: &str) -> io::Result<LinkAddr> {
     let not_found = || io::Error::new(io::ErrorKind::NotFound, format!("no interface {interface}"));
     getifaddrs()?
         .filter(|entry| entry.interface_name == interface)

@@ -4,10 +4,10 @@ use std::fs::OpenOptions;
 use std::io;
 
 /// The device through which taps are created.
-const TUN: &str = "/dev/net/tun";
+const TUN_DEVICE: &str = "/dev/net/tun";
 
 /// The file that lists the capabilities of this process.
-const STATUS: &str = "/proc/self/status";
+const STATUS_FILE: &str = "/proc/self/status";
 
 /// CAP_NET_ADMIN (capability.h).
 const CAP_NET_ADMIN: u32 = 12;
@@ -16,13 +16,13 @@ const CAP_NET_ADMIN: u32 = 12;
 #[derive(Debug, thiserror::Error)]
 pub enum TapError {
     /// The capabilities of the process cannot be read.
-    #[error("{STATUS}")]
+    #[error("{STATUS_FILE}")]
     Status(#[source] io::Error),
     /// The process lacks `CAP_NET_ADMIN`.
     #[error("the daemon may not change the node's network (no CAP_NET_ADMIN)")]
     NoCapability,
     /// The process cannot open `/dev/net/tun`.
-    #[error("{TUN}")]
+    #[error("{TUN_DEVICE}")]
     Tun(#[source] io::Error),
 }
 
@@ -31,11 +31,11 @@ pub enum TapError {
 /// # Errors
 /// A [`TapError`] that names the missing prerequisite.
 pub fn check_tap_support() -> Result<(), TapError> {
-    let status = std::fs::read_to_string(STATUS).map_err(TapError::Status)?;
+    let status = std::fs::read_to_string(STATUS_FILE).map_err(TapError::Status)?;
     if !has_capability(&status, CAP_NET_ADMIN) {
         return Err(TapError::NoCapability);
     }
-    OpenOptions::new().read(true).write(true).open(TUN).map_err(TapError::Tun)?;
+    OpenOptions::new().read(true).write(true).open(TUN_DEVICE).map_err(TapError::Tun)?;
     Ok(())
 }
 

@@ -88,7 +88,7 @@ impl FloatingIp {
         runner: &dyn CommandRunner,
         lifetime: Duration,
     ) -> Result<String, AddressError> {
-        let assignments = self.floating_assignments(runner).await?;
+        let assignments = self.list_floating_assignments(runner).await?;
         let interface = self.select_interface(runner, &assignments).await?;
         for assignment in &assignments {
             if assignment.interface != interface || assignment.prefix != self.prefix {
@@ -115,7 +115,7 @@ impl FloatingIp {
     ///
     /// # Errors
     /// [`AddressError::NoInterface`] if no interface fits, or an error from running `ip`.
-    pub async fn interface(&self, runner: &dyn CommandRunner) -> Result<String, AddressError> {
+    pub async fn find_interface(&self, runner: &dyn CommandRunner) -> Result<String, AddressError> {
         let assignments = match self.interface {
             Some(_) => Vec::new(),
             None => self.list_assignments(runner).await?,
@@ -131,7 +131,7 @@ impl FloatingIp {
         match (&self.interface, assignments.first()) {
             (Some(interface), _) => Ok(interface.clone()),
             (None, Some(assignment)) => Ok(assignment.interface.clone()),
-            (None, None) => self.route_interface(runner).await,
+            (None, None) => self.find_route_interface(runner).await,
         }
     }
 
@@ -148,7 +148,7 @@ impl FloatingIp {
     /// # Errors
     /// [`AddressError::NoProgram`] or [`AddressError::Ip`] if `ip` is missing or fails.
     pub async fn release(&self, runner: &dyn CommandRunner) -> Result<(), AddressError> {
-        match self.floating_assignments(runner).await {
+        match self.list_floating_assignments(runner).await {
             Ok(assignments) => {
                 for assignment in assignments {
                     self.delete(runner, &assignment).await?;
@@ -172,7 +172,7 @@ impl FloatingIp {
     }
 
     /// Lists the assignments of the address, and fails if one of them is permanent.
-    async fn floating_assignments(
+    async fn list_floating_assignments(
         &self,
         runner: &dyn CommandRunner,
     ) -> Result<Vec<Assignment>, AddressError> {
@@ -185,7 +185,10 @@ impl FloatingIp {
         }
     }
 
-    async fn route_interface(&self, runner: &dyn CommandRunner) -> Result<String, AddressError> {
+    async fn find_route_interface(
+        &self,
+        runner: &dyn CommandRunner,
+    ) -> Result<String, AddressError> {
         let ip = self.ip.to_string();
         let no_interface = || AddressError::NoInterface(self.ip);
         let stdout = match self.run(runner, "find the route to", &["-o", "route", "get", &ip]).await
@@ -197,7 +200,7 @@ impl FloatingIp {
             }
             Err(error) => return Err(error),
         };
-        direct_interface(&stdout).ok_or_else(no_interface)
+        parse_direct_interface(&stdout).ok_or_else(no_interface)
     }
 
     async fn delete(
@@ -211,7 +214,7 @@ impl FloatingIp {
             Ok(_) => Ok(()),
             // The address may have expired since it was listed.
             Err(error) => {
-                if self.floating_assignments(runner).await?.contains(assignment) {
+                if self.list_floating_assignments(runner).await?.contains(assignment) {
                     Err(error)
                 } else {
                     Ok(())
@@ -256,7 +259,7 @@ fn parse_assignment(line: &str, ip: IpAddr) -> Option<Assignment> {
 }
 
 /// The interface in the output of `ip -o route get`, unless the route is local or uses a gateway.
-fn direct_interface(route: &str) -> Option<String> {
+fn parse_direct_interface(route: &str) -> Option<String> {
     let mut words = route.split_whitespace();
     let is_direct = !route.split_whitespace().any(|word| matches!(word, "via" | "local"));
     words.find(|word| *word == "dev")?;
@@ -281,7 +284,7 @@ mod tests {
     /// A runner that answers these `ip` arguments with these outputs.
     fn script(lines: &[(&str, &str)]) -> ScriptedRunner {
         let line = |runner: ScriptedRunner, (args, stdout): &(&str, &str)| {
-            runner.prints(format!("{} {args}", IP_PROGRAMS[0]), stdout)
+            runner.expect_output(format!("{} {args}", IP_PROGRAMS[0]), stdout)
         };
         lines.iter().fold(ScriptedRunner::new(), line)
     }
@@ -342,8 +345,8 @@ mod tests {
     #[test]
     fn an_address_behind_a_gateway_is_on_no_interface() {
         let route = "192.0.2.9 via 10.0.0.1 dev eth0 src 10.0.0.2 uid 0 \\    cache ";
-        assert_eq!(direct_interface(route), None);
+        assert_eq!(parse_direct_interface(route), None);
         let route = "fd00::9 from :: dev eth1 proto kernel src fd00::1 metric 256 pref medium";
-        assert_eq!(direct_interface(route).as_deref(), Some("eth1"));
+        assert_eq!(parse_direct_interface(route).as_deref(), Some("eth1"));
     }
 }

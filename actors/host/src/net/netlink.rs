@@ -128,12 +128,12 @@ impl Netlink {
     }
 
     /// All interfaces.
-    pub async fn links(&self) -> io::Result<Vec<Link>> {
+    pub async fn list_links(&self) -> io::Result<Vec<Link>> {
         execute(self.handle.link().get().execute().map_ok(Link::from).try_collect()).await
     }
 
     /// Looks up an interface by name; `None` if it does not exist.
-    pub async fn link(&self, name: &str) -> io::Result<Option<Link>> {
+    pub async fn find_link(&self, name: &str) -> io::Result<Option<Link>> {
         let replies = self.handle.link().get().match_name(name.to_owned()).execute();
         match execute(replies.map_ok(Link::from).try_collect::<Vec<_>>()).await {
             Err(error) if error.raw_os_error() == Some(nix::libc::ENODEV) => Ok(None),
@@ -141,28 +141,30 @@ impl Netlink {
         }
     }
 
-    async fn set(&self, change: LinkMessage) -> io::Result<()> {
+    async fn change_link(&self, change: LinkMessage) -> io::Result<()> {
         execute(self.handle.link().set(change).execute()).await
     }
 
     /// Sets the MAC address of an interface.
     pub async fn set_address(&self, link: &Link, address: [u8; 6]) -> io::Result<()> {
-        self.set(LinkUnspec::new_with_index(link.index).address(address.to_vec()).build()).await
+        self.change_link(LinkUnspec::new_with_index(link.index).address(address.to_vec()).build())
+            .await
     }
 
     /// Sets the MTU of an interface, in bytes.
     pub async fn set_mtu(&self, link: &Link, mtu: u32) -> io::Result<()> {
-        self.set(LinkUnspec::new_with_index(link.index).mtu(mtu).build()).await
+        self.change_link(LinkUnspec::new_with_index(link.index).mtu(mtu).build()).await
     }
 
     /// Brings an interface up.
     pub async fn set_up(&self, link: &Link) -> io::Result<()> {
-        self.set(LinkUnspec::new_with_index(link.index).up().build()).await
+        self.change_link(LinkUnspec::new_with_index(link.index).up().build()).await
     }
 
     /// Makes an interface a port of a bridge, in the bridge's default VLAN.
     pub async fn add_to_bridge(&self, link: &Link, bridge: &Link) -> io::Result<()> {
-        self.set(LinkUnspec::new_with_index(link.index).controller(bridge.index).build()).await
+        self.change_link(LinkUnspec::new_with_index(link.index).controller(bridge.index).build())
+            .await
     }
 
     /// Deletes an interface, with its routes and VLANs but not its rules.
@@ -171,7 +173,7 @@ impl Netlink {
     }
 
     /// The VLANs of all ports of all bridges, by the index of the port.
-    pub async fn bridge_vlans(&self) -> io::Result<BTreeMap<u32, BTreeSet<u16>>> {
+    pub async fn list_bridge_vlans(&self) -> io::Result<BTreeMap<u32, BTreeSet<u16>>> {
         let request = self
             .handle
             .link()
@@ -193,14 +195,16 @@ impl Netlink {
 
     /// Lets a port of a bridge pass frames with this tag.
     pub async fn add_tagged_vlan(&self, port: &Link, id: u16) -> io::Result<()> {
-        self.set(LinkBridgeVlan::new(port.index).vlan(id, BridgeVlanInfoFlags::empty()).build())
-            .await
+        self.change_link(
+            LinkBridgeVlan::new(port.index).vlan(id, BridgeVlanInfoFlags::empty()).build(),
+        )
+        .await
     }
 
     /// Puts the untagged frames of a port into this VLAN.
     pub async fn add_untagged_vlan(&self, port: &Link, id: u16) -> io::Result<()> {
         let flags = BridgeVlanInfoFlags::Pvid | BridgeVlanInfoFlags::Untagged;
-        self.set(LinkBridgeVlan::new(port.index).vlan(id, flags).build()).await
+        self.change_link(LinkBridgeVlan::new(port.index).vlan(id, flags).build()).await
     }
 
     /// Takes a port out of a VLAN.
@@ -272,7 +276,7 @@ impl Netlink {
 
 /// Resolves the name or number of a routing table as `ip route` does.
 #[must_use]
-pub fn routing_table(name: &str) -> Option<u32> {
+pub fn resolve_routing_table(name: &str) -> Option<u32> {
     if name == "main" {
         return Some(MAIN_TABLE);
     }

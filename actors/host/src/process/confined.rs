@@ -81,7 +81,7 @@ impl SandboxedChild {
         let messages = memfd_create(c"messages", MFdFlags::MFD_CLOEXEC);
         let stderr_file = File::from(messages.map_err(|errno| failed(errno.into()))?);
         let stderr = stderr_file.try_clone().map_err(failed)?;
-        let os_command = prepare(&command, stdin, stdout, stderr);
+        let os_command = build_os_command(&command, stdin, stdout, stderr);
         let (events, received) = channel();
         let (started, child) = channel();
         let timeout = command.get_timeout();
@@ -199,7 +199,7 @@ fn run_watchdog(pid: u32, events: &Receiver<WatchdogEvent>, timeout: Duration) -
 /// Starts the command under Landlock. Consuming the command closes our copies of its descriptors,
 /// so that both sides see EOF.
 fn start_restricted(mut os_command: std::process::Command) -> io::Result<Child> {
-    restrict()?;
+    apply_landlock()?;
     os_command.spawn()
 }
 
@@ -213,7 +213,7 @@ fn kill(pid: u32) {
     }
 }
 
-fn prepare(
+fn build_os_command(
     command: &Command,
     stdin: OwnedFd,
     stdout: OwnedFd,
@@ -241,7 +241,7 @@ fn prepare(
 }
 
 /// Restricts this thread and its children as far as the kernel's Landlock version allows.
-fn restrict() -> io::Result<()> {
+fn apply_landlock() -> io::Result<()> {
     let restricted = || -> Result<_, RulesetError> {
         let abi = ABI::V6;
         Ruleset::default()

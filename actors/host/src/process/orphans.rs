@@ -33,7 +33,7 @@ impl OrphanReaper {
     /// [`ProcessError::Adopt`] if the kernel refuses, or [`ProcessError::Read`] if /proc does not
     /// list the children of a process.
     pub fn adopt() -> Result<Self, ProcessError> {
-        children()?;
+        list_children()?;
         set_child_subreaper(true).map_err(|source| ProcessError::Adopt { source })?;
         Ok(Self::default())
     }
@@ -54,7 +54,7 @@ impl OrphanReaper {
     /// [`ProcessError::Read`] or [`ProcessError::Malformed`] if /proc is unusable.
     pub fn reap(&mut self) -> Result<(), ProcessError> {
         let mut dead = BTreeSet::new();
-        for pid in children()? {
+        for pid in list_children()? {
             if is_zombie(pid)? {
                 dead.insert(pid);
             }
@@ -72,7 +72,7 @@ impl OrphanReaper {
 }
 
 /// The pids of this process's children.
-fn children() -> Result<Vec<i32>, ProcessError> {
+fn list_children() -> Result<Vec<i32>, ProcessError> {
     let threads = "/proc/self/task";
     let unreadable = |path: &std::path::Path| {
         let path = path.to_owned();

@@ -118,7 +118,7 @@ impl SocketChild {
     pub fn start(command: &Command, socket: OwnedFd, log: &Path) -> Result<Self, CommandError> {
         let failed = |source| CommandError::CannotStart { command_line: command.line(), source };
         let stderr = File::create(log).map_err(failed)?;
-        let mut os_command = prepare(command)?;
+        let mut os_command = build_os_command(command)?;
         os_command.stdin(socket.try_clone().map_err(failed)?).stdout(socket).stderr(stderr);
         let child = os_command.spawn().map_err(|source| start_error(command, source))?;
         Ok(Self { child, log: log.to_owned() })
@@ -138,7 +138,7 @@ impl SocketChild {
     }
 }
 
-fn prepare(command: &Command) -> Result<tokio::process::Command, CommandError> {
+fn build_os_command(command: &Command) -> Result<tokio::process::Command, CommandError> {
     if !command.program().is_absolute() {
         return Err(CommandError::NotAbsolute { program: command.program().to_owned() });
     }
@@ -166,7 +166,7 @@ fn spawn_daemon(command: &Command, log: &Path) -> Result<ProcessIdentity, Comman
     let failed = |source| CommandError::CannotStart { command_line: command.line(), source };
     let stdout = OpenOptions::new().create(true).append(true).open(log).map_err(failed)?;
     let stderr = stdout.try_clone().map_err(failed)?;
-    let mut os_command = prepare(command)?;
+    let mut os_command = build_os_command(command)?;
     os_command.stdout(stdout).stderr(stderr).kill_on_drop(false);
     let child = os_command.spawn().map_err(|source| start_error(command, source))?;
     let exited = || failed(std::io::Error::other("it exited immediately; see its log"));
@@ -179,7 +179,7 @@ fn spawn_daemon(command: &Command, log: &Path) -> Result<ProcessIdentity, Comman
 }
 
 async fn run(command: Command) -> Result<Output, CommandError> {
-    let mut os_command = prepare(&command)?;
+    let mut os_command = build_os_command(&command)?;
     os_command.stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
     tracing::debug!(command = command.line(), "running a program");
     let mut child = os_command.spawn().map_err(|source| start_error(&command, source))?;

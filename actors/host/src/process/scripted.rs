@@ -37,7 +37,7 @@ impl ScriptedRunner {
 
     /// Expects this command line ([`Command::line`]) next, and answers with `result`.
     #[must_use]
-    pub fn run_line(
+    pub fn expect_run(
         self,
         command_line: impl Into<String>,
         result: Result<Output, CommandError>,
@@ -48,14 +48,14 @@ impl ScriptedRunner {
 
     /// Expects this command line next, and answers with success and this output.
     #[must_use]
-    pub fn prints(self, command_line: impl Into<String>, stdout: &str) -> Self {
+    pub fn expect_output(self, command_line: impl Into<String>, stdout: &str) -> Self {
         let output = Output { stdout: stdout.into(), stderr: Vec::new() };
-        self.run_line(command_line, Ok(output))
+        self.expect_run(command_line, Ok(output))
     }
 
     /// Expects this command line to be spawned as a daemon next, and answers with `result`.
     #[must_use]
-    pub fn daemon_line(
+    pub fn expect_daemon(
         self,
         command_line: impl Into<String>,
         result: Result<ProcessIdentity, CommandError>,

@@ -9,18 +9,18 @@ fn for_both_stores(check: impl Fn(&RecordStore)) {
 }
 
 fn put(store: &RecordStore, name: &str, bytes: &[u8]) {
-    store.exclusive(|records| records.put(name, bytes)).expect("written");
+    store.with_exclusive_access(|records| records.put(name, bytes)).expect("written");
 }
 
 fn get(store: &RecordStore, name: &str) -> Option<Vec<u8>> {
-    store.exclusive(|records| records.get(name)).expect("read")
+    store.with_exclusive_access(|records| records.get(name)).expect("read")
 }
 
 #[test]
 fn records_come_back_by_prefix_and_in_order() {
     for_both_stores(|store| {
         let names = store
-            .exclusive(|records| {
+            .with_exclusive_access(|records| {
                 for name in ["b.2", "a.1", "b.1", "c"] {
                     records.put(name, name.as_bytes())?;
                 }
@@ -38,7 +38,7 @@ fn records_come_back_by_prefix_and_in_order() {
 fn names_that_leave_the_directory_are_refused() {
     for_both_stores(|store| {
         for name in ["", ".lock", "../a", "a/b"] {
-            store.exclusive(|records| records.put(name, b"")).expect_err(name);
+            store.with_exclusive_access(|records| records.put(name, b"")).expect_err(name);
         }
     });
 }
@@ -51,7 +51,7 @@ fn stores_that_share_a_directory_see_each_others_changes() {
     put(&first, "a", b"1");
     assert_eq!(get(&second, "a").as_deref(), Some(b"1".as_slice()));
     put(&second, "b", b"2");
-    second.exclusive(|records| records.remove("a")).expect("removed");
+    second.with_exclusive_access(|records| records.remove("a")).expect("removed");
     assert_eq!(get(&first, "a"), None);
     assert_eq!(get(&first, "b").as_deref(), Some(b"2".as_slice()));
     let third = RecordStore::in_directory(dir.path()).expect("made");
@@ -62,7 +62,7 @@ fn stores_that_share_a_directory_see_each_others_changes() {
 fn changes_before_an_error_are_kept() {
     let dir = tempfile::tempdir().expect("tempdir");
     let store = RecordStore::in_directory(dir.path()).expect("made");
-    let failed: io::Result<()> = store.exclusive(|records| {
+    let failed: io::Result<()> = store.with_exclusive_access(|records| {
         records.put("a", b"1")?;
         Err(io::Error::other("no"))
     });
@@ -118,7 +118,7 @@ fn records_in_the_legacy_format_are_imported() {
     std::fs::write(dir.path().join(".lock"), b"").expect("written");
     let store = RecordStore::in_directory(dir.path()).expect("made");
     assert_eq!(get(&store, "disk.1").as_deref(), Some(b"old".as_slice()));
-    store.exclusive(|records| records.remove("disk.1")).expect("removed");
+    store.with_exclusive_access(|records| records.remove("disk.1")).expect("removed");
     let next = RecordStore::in_directory(dir.path()).expect("made");
     assert_eq!(get(&next, "disk.1"), None, "the old file is read again");
 }

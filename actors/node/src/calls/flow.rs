@@ -100,7 +100,7 @@ async fn begin(env: &NodeEnv, message: &CallNode) -> Result<Begin, CallEnd> {
 /// Executes a call that has not been started. `Err` means that the outcome is unknown.
 async fn execute(env: &NodeEnv, call: &NodeCall) -> Result<StepResult, Fault> {
     let timeout = call.timeout();
-    let result = stall::unless_stalled(timeout, handler(call).execute(env)).await;
+    let result = stall::run_unless_stalled(timeout, handler(call).execute(env)).await;
     // Progress reports that were not fetched are out of date now.
     let (unfetched_notes, _) =
         call.output_instance().map(|instance| env.call_output.take(instance)).unwrap_or_default();

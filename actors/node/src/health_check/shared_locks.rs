@@ -27,7 +27,7 @@ pub(super) async fn examine(env: &NodeEnv, check: &HealthCheck, findings: &mut H
         // local.
         let file = File::options().read(true).write(true).open(path)?;
         file_locks::lock_byte_shared(&file, own_byte)?;
-        Ok((file_locks::locked_bytes(&file)?, file))
+        Ok((file_locks::find_locked_bytes(&file)?, file))
     };
     let marker = SharedMarker::path_in(Path::new(directory));
     match env.run_path_io("lock a file in the shared directory", &marker, test).await {

@@ -4,7 +4,7 @@
 //! shell would inherit the same limits.
 
 use gantry_framework::machine::Finding;
-use gantry_host::{ProcessError, ProcessLimits, soft_limits};
+use gantry_host::{ProcessError, ProcessLimits, read_soft_limits};
 use gantry_wire::ErrorChain;
 
 use super::{ok, warning};
@@ -26,8 +26,8 @@ impl Limits {
     /// Reads the limits of the daemon, or of this process if the daemon's pid is unknown.
     pub(super) fn read(daemon_pid: Option<u32>) -> Self {
         match daemon_pid {
-            Some(pid) => Self { label: "of the daemon", values: soft_limits(pid) },
-            None => Self { label: "of this shell", values: soft_limits(std::process::id()) },
+            Some(pid) => Self { label: "of the daemon", values: read_soft_limits(pid) },
+            None => Self { label: "of this shell", values: read_soft_limits(std::process::id()) },
         }
     }
 

@@ -56,8 +56,8 @@ async fn a_machine_with_everything_passes() {
         create_file(root.path(), file);
     }
     let script = ScriptedRunner::new()
-        .prints(QEMU, "QEMU emulator version 7.2.15 (Debian 1:7.2+dfsg-7)\nCopyright\n")
-        .prints(CLOCK, "yes\n");
+        .expect_output(QEMU, "QEMU emulator version 7.2.15 (Debian 1:7.2+dfsg-7)\nCopyright\n")
+        .expect_output(CLOCK, "yes\n");
     let findings = collect_findings(&fake_host(root.path(), script)).await;
     for check in ["qemu", "kvm", "tun", "vhost_net", "bridges", "cgroup", "clock"] {
         let finding = finding_for(&findings, check);
@@ -102,7 +102,7 @@ fn a_storage_directory_outside_the_allowed_paths_is_reported() {
 async fn every_problem_of_a_bare_machine_comes_with_advice() {
     let root = tempfile::tempdir().expect("a directory");
     let missing = gantry_host::CommandError::NotFound { program: "/usr/bin/qemu".into() };
-    let script = ScriptedRunner::new().run_line(QEMU, Err(missing)).prints(CLOCK, "no\n");
+    let script = ScriptedRunner::new().expect_run(QEMU, Err(missing)).expect_output(CLOCK, "no\n");
     let findings = collect_findings(&fake_host(root.path(), script)).await;
     assert_eq!(finding_for(&findings, "qemu").verdict, Verdict::Failed);
     for check in ["kvm", "tun", "vhost_net", "bridges", "cgroup", "clock", "node", "daemon"] {
@@ -116,7 +116,8 @@ async fn every_problem_of_a_bare_machine_comes_with_advice() {
 #[tokio::test]
 async fn an_old_qemu_version_fails() {
     let root = tempfile::tempdir().expect("a directory");
-    let script = ScriptedRunner::new().prints(QEMU, "QEMU emulator version 2.11.1(Debian)\n");
+    let script =
+        ScriptedRunner::new().expect_output(QEMU, "QEMU emulator version 2.11.1(Debian)\n");
     let finding = programs::check_qemu(&fake_host(root.path(), script)).await;
     assert_eq!(finding.verdict, Verdict::Failed);
     assert!(finding.advice.expect("advice").contains("version 5"));

@@ -11,7 +11,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use gantry_host::fs::durable;
-use gantry_host::{ProcessIdentity, argument_values, find_by_arguments, was_started_with};
+use gantry_host::{ProcessIdentity, find_argument_values, find_by_arguments, was_started_with};
 use gantry_model::config::GuestSpec;
 use gantry_model::ids::{DiskUuid, InstanceUuid, RunEpoch};
 use gantry_model::params::{HypervisorKind, RebootBehavior};
@@ -238,7 +238,7 @@ impl RunDir {
             }
             dir.file_name()?.to_str()?.parse().ok()
         };
-        let pid_files = argument_values("-pidfile").map_err(to_error)?;
+        let pid_files = find_argument_values("-pidfile").map_err(to_error)?;
         Ok(pid_files.iter().filter_map(instance_of).collect())
     }
 

@@ -137,7 +137,7 @@ impl NicSetup<'_> {
         let tap = tap_name(nic);
         let to_error = netlink_error("remove", &tap);
         let netlink = Netlink::open().map_err(&to_error)?;
-        let Some(link) = netlink.link(&tap).await.map_err(&to_error)? else { return Ok(()) };
+        let Some(link) = netlink.find_link(&tap).await.map_err(&to_error)? else { return Ok(()) };
         netlink.delete(&link).await.map_err(&to_error)?;
         self.disconnect(&tap, nic).await
     }

@@ -183,7 +183,8 @@ impl KvmHypervisor {
 
     async fn look_up_user(&self, dir: &RunDir, user: &str) -> Result<Account, HvError> {
         let name = user.to_owned();
-        let account = self.in_run_dir(dir, move |_| Ok(accounts::account_by_name(&name))).await?;
+        let account =
+            self.in_run_dir(dir, move |_| Ok(accounts::look_up_account_by_name(&name))).await?;
         match account.map_err(io_error("look up the user", Path::new(user)))? {
             Some(account) => Ok(account),
             None => Err(invalid("security_domain", user, "a user of the node")),
@@ -199,7 +200,7 @@ impl KvmHypervisor {
         let pool = pool.to_vec();
         let reserved = Arc::clone(&self.reserved_uids);
         let look_up = |uid: u32| {
-            let account = accounts::account(uid);
+            let account = accounts::look_up_account(uid);
             account.map_err(io_error("look up the user", Path::new(&uid.to_string())))
         };
         let account = self.in_run_dir(dir, move |dir| {
@@ -222,7 +223,7 @@ fn reserve_from_pool(
     // Hold the lock throughout, so that two starts cannot choose the same id.
     let mut taken = lock(reserved);
     let attempt = "find a user for";
-    let in_use = gantry_host::active_uids().map_err(|source| HvError::Process {
+    let in_use = gantry_host::list_active_uids().map_err(|source| HvError::Process {
         attempt,
         instance,
         source,
