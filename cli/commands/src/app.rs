@@ -10,7 +10,7 @@ use gantry_framework::io::Io;
 use gantry_framework::options::GlobalArgs;
 use gantry_framework::parse::words::split_words;
 use gantry_framework::program::{GANTRY, Program};
-use gantry_htools::{PlacementCommand, completions, rewrite_short_options};
+use gantry_htools::{PlacementCommand, format_completions, rewrite_short_options};
 
 use crate::arity::argument_error;
 use crate::backup::BackupCommand;
@@ -364,7 +364,7 @@ fn allow_hyphen_values(command: Command) -> Command {
 pub(crate) fn parse(args: &[OsString], io: &Io) -> Result<Invocation, EarlyExit> {
     let called = args.first().map_or(Program::Gantry, |path| Program::from_path(path));
     if called.is_placement_tool() && args.iter().any(|arg| arg == "--help-completion") {
-        return Err(EarlyExit::Help(completions(&build_command(called))));
+        return Err(EarlyExit::Help(format_completions(&build_command(called))));
     }
     let program = if called.is_tool() { Program::Gantry } else { called };
     let args = &expand_tool_args(called, &with_list_defaults(program, args, io)?);

@@ -139,7 +139,7 @@ impl StopArgs {
 }
 
 impl LimitArgs {
-    pub(super) fn prepare(&self, preparation: &mut PrepareOptions) {
+    pub(super) fn apply_to(&self, preparation: &mut PrepareOptions) {
         preparation.offline = self.offline.clone();
         preparation.vcpu_ratio = self.max_cpu;
         preparation.disk_reserve_ratio = self.min_disk;
@@ -147,13 +147,13 @@ impl LimitArgs {
 }
 
 impl MoveArgs {
-    pub(super) fn prepare(&self, preparation: &mut PrepareOptions) {
+    pub(super) fn apply_to(&self, preparation: &mut PrepareOptions) {
         preparation.selected = self.select_instances.clone();
         preparation.excluded = self.exclude_instances.clone();
         preparation.exclusion_tags = self.exclusion_tags.clone();
     }
 
-    pub(super) fn options(&self, stop: &StopArgs, restricted: bool) -> BalanceOptions {
+    pub(super) fn balance_options(&self, stop: &StopArgs, restricted: bool) -> BalanceOptions {
         BalanceOptions {
             disk_moves: !self.no_disk_moves,
             instance_moves: !self.no_instance_moves,
@@ -169,7 +169,7 @@ impl MoveArgs {
 }
 
 impl UtilisationArgs {
-    pub(super) fn prepare(&self, preparation: &mut PrepareOptions) -> Result<(), CommandError> {
+    pub(super) fn apply_to(&self, preparation: &mut PrepareOptions) -> Result<(), CommandError> {
         preparation.ignore_utilisation = self.ignore_dynu;
         if let Some(path) = &self.dynu_file {
             let text = super::source::read_text(path)?;

@@ -76,19 +76,20 @@ impl Chart<'_> {
     }
 
     /// The x coordinate of the first bar, to the right of the longest node name.
-    fn bars_begin(&self) -> usize {
+    fn bars_left(&self) -> usize {
         let suffix = self.cluster.common_suffix();
-        let widths = self.nodes.iter().map(|&node| self.name(node, &suffix).chars().count());
+        let widths =
+            self.nodes.iter().map(|&node| self.short_node_name(node, &suffix).chars().count());
         MARGIN + CHAR_WIDTH * widths.max().unwrap_or_default().max(6) + GAP / 2
     }
 
-    fn name(&self, node: NodeIdx, suffix: &str) -> String {
+    fn short_node_name(&self, node: NodeIdx, suffix: &str) -> String {
         let name = &self.cluster.description.node(node).name;
         name.strip_suffix(suffix).unwrap_or(name).to_owned()
     }
 
     fn draw(&self) -> String {
-        let bars_begin = self.bars_begin();
+        let bars_begin = self.bars_left();
         let bars_end = bars_begin + RESOURCES.len() * (BAR_SIZE.0 + GAP);
         let moves = if self.steps.is_empty() { 0 } else { MOVES_WIDTH };
         let width = bars_end + moves + MARGIN;
@@ -102,11 +103,11 @@ impl Chart<'_> {
              fill=\"context-stroke\"/></marker></defs>\n\
              <rect width=\"100%\" height=\"100%\" fill=\"white\"/>\n"
         );
-        label(&mut text, MARGIN, 24, "font-size=\"16\" font-weight=\"bold\"", self.title);
+        draw_label(&mut text, MARGIN, 24, "font-size=\"16\" font-weight=\"bold\"", self.title);
         self.draw_legend(&mut text);
         for (column, (title, _)) in RESOURCES.iter().enumerate() {
             let left = bars_begin + column * (BAR_SIZE.0 + GAP);
-            label(&mut text, left, HEADER_HEIGHT - 8, "font-weight=\"bold\"", title);
+            draw_label(&mut text, left, HEADER_HEIGHT - 8, "font-weight=\"bold\"", title);
         }
         let suffix = self.cluster.common_suffix();
         for (row, &node) in self.nodes.iter().enumerate() {
@@ -122,13 +123,13 @@ impl Chart<'_> {
         let more = [("reserved for failover", RESERVED_COLOUR), ("too much", OVERLOAD_COLOUR)];
         let mut left = MARGIN;
         for (name, colour) in names.chain(more) {
-            rectangle(text, (left, 38), (10.0, 10), colour);
-            label(text, left + 14, 47, "", name);
+            draw_rectangle(text, (left, 38), (10.0, 10), colour);
+            draw_label(text, left + 14, 47, "", name);
             left += 14 + name.chars().count() * 7 + GAP / 2;
         }
         if !self.steps.is_empty() {
             let caption = "lines: guests that migrate; dashed: disks that are copied";
-            label(text, left, 47, "", caption);
+            draw_label(text, left, 47, "", caption);
         }
     }
 
@@ -142,7 +143,13 @@ impl Chart<'_> {
     ) {
         let capacity = self.cluster.capacity(node);
         let style = if capacity.is_offline { "fill=\"#999\" font-style=\"italic\"" } else { "" };
-        label(text, MARGIN, self.row_middle(row) + 4, style, &self.name(node, suffix));
+        draw_label(
+            text,
+            MARGIN,
+            self.row_middle(row) + 4,
+            style,
+            &self.short_node_name(node, suffix),
+        );
         let top = HEADER_HEIGHT + row * self.row_height() + 5;
         for (column, (_, usage)) in RESOURCES.iter().enumerate() {
             let left = bars_begin + column * (BAR_SIZE.0 + GAP);
@@ -150,10 +157,10 @@ impl Chart<'_> {
                 let load = layout.load(node);
                 let top = top + state * (BAR_SIZE.1 + 1);
                 let usage = usage(capacity, load);
-                rectangle(text, (left, top), (bar_length(1.0), BAR_SIZE.1), "#f0f1f3");
+                draw_rectangle(text, (left, top), (bar_length(1.0), BAR_SIZE.1), "#f0f1f3");
                 if column == 0 {
                     let reserved = load.reserved_memory_mib as f64 / capacity.total_memory_mib;
-                    rectangle(
+                    draw_rectangle(
                         text,
                         (left, top),
                         (bar_length(usage + reserved), BAR_SIZE.1),
@@ -162,7 +169,7 @@ impl Chart<'_> {
                 }
                 let colour =
                     if usage > 1.0 { OVERLOAD_COLOUR } else { COLOURS[state % COLOURS.len()] };
-                rectangle(text, (left, top), (bar_length(usage), BAR_SIZE.1), colour);
+                draw_rectangle(text, (left, top), (bar_length(usage), BAR_SIZE.1), colour);
             }
         }
     }
@@ -208,7 +215,7 @@ fn bar_length(usage: f64) -> f64 {
     usage * BAR_SIZE.0 as f64
 }
 
-fn rectangle(text: &mut String, at: (usize, usize), size: (f64, usize), colour: &str) {
+fn draw_rectangle(text: &mut String, at: (usize, usize), size: (f64, usize), colour: &str) {
     let (left, top) = at;
     let (width, height) = size;
     let _infallible = writeln!(
@@ -218,7 +225,7 @@ fn rectangle(text: &mut String, at: (usize, usize), size: (f64, usize), colour: 
     );
 }
 
-fn label(text: &mut String, left: usize, baseline: usize, style: &str, content: &str) {
+fn draw_label(text: &mut String, left: usize, baseline: usize, style: &str, content: &str) {
     let content = escape_xml(content);
     let _infallible =
         writeln!(text, "<text x=\"{left}\" y=\"{baseline}\" {style}>{content}</text>");

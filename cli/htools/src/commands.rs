@@ -90,7 +90,7 @@ impl Job {
 
 /// Groups consecutive moves that have no node in common into job sets. As in Ganeti, grouping
 /// starts at the end, so the last sets are the largest.
-pub(super) fn job_sets(jobs: Vec<Job>) -> Vec<Vec<Job>> {
+pub(super) fn group_into_job_sets(jobs: Vec<Job>) -> Vec<Vec<Job>> {
     let mut sets: Vec<Vec<Job>> = Vec::new();
     let mut busy: Vec<NodeIdx> = Vec::new();
     for job in jobs.into_iter().rev() {

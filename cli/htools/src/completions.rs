@@ -4,7 +4,7 @@
 use clap::{Arg, Command, ValueHint};
 
 /// Lists all options of a tool, then its positional arguments.
-pub fn completions(command: &Command) -> String {
+pub fn format_completions(command: &Command) -> String {
     let options = command.get_arguments().filter(|arg| !arg.is_positional());
     let mut text: String = options.map(format_option).collect();
     if command.get_positionals().any(|arg| !arg.is_hide_set()) {

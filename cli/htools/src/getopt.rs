@@ -7,11 +7,11 @@
 use std::ffi::OsString;
 
 /// Short options that may have a value attached.
-const OPTIONAL_VALUE: [(char, &str); 3] =
+const OPTIONS_WITH_OPTIONAL_VALUE: [(char, &str); 3] =
     [('p', "--print-nodes"), ('C', "--print-commands"), ('L', "--luxi")];
 
 /// Short options that require a value, either attached or as the next argument.
-const REQUIRED_VALUE: &str = "tmISGlegOUd";
+const OPTIONS_WITH_REQUIRED_VALUE: &str = "tmISGlegOUd";
 
 /// Rewrites the arguments that follow the tool name into a form that clap parses.
 pub fn rewrite_short_options(tool: &str, words: &[OsString]) -> Vec<OsString> {
@@ -39,14 +39,16 @@ pub fn rewrite_short_options(tool: &str, words: &[OsString]) -> Vec<OsString> {
 fn expand_letters(tool: &str, letters: &str, rewritten: &mut Vec<OsString>) -> bool {
     for (index, letter) in letters.char_indices() {
         let rest = &letters[index + letter.len_utf8()..];
-        if let Some((_, long)) = OPTIONAL_VALUE.iter().find(|(short, _)| *short == letter) {
+        if let Some((_, long)) =
+            OPTIONS_WITH_OPTIONAL_VALUE.iter().find(|(short, _)| *short == letter)
+        {
             let value = if rest.is_empty() { String::new() } else { format!("={rest}") };
             rewritten.push(format!("{long}{value}").into());
             return false;
         }
         // Everywhere else `-d` is short for --debug.
         let is_directory = letter == 'd' && tool == "hscan";
-        if REQUIRED_VALUE.contains(letter) && (letter != 'd' || is_directory) {
+        if OPTIONS_WITH_REQUIRED_VALUE.contains(letter) && (letter != 'd' || is_directory) {
             let name = if is_directory { "--output-dir".to_owned() } else { format!("-{letter}") };
             rewritten.push(name.into());
             if !rest.is_empty() {

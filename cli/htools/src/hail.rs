@@ -15,7 +15,7 @@ use tokio::io::AsyncReadExt as _;
 
 use super::arguments::{RulesArg, VerbosityArgs};
 use super::monitoring::MonitoringArgs;
-use super::source::{KVM_NODE_MEMORY_MIB, prepare, read_bytes, read_text};
+use super::source::{KVM_NODE_MEMORY_MIB, build_cluster, read_bytes, read_text};
 use super::tables::show_nodes;
 use crate::dump::save;
 use crate::output::error;
@@ -98,8 +98,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         kvm_node_memory_mib: args.static_kvm_node_memory,
         ..PrepareOptions::default()
     };
-    args.monitoring.prepare(ctx, &description, &mut preparation).await?;
-    let mut cluster = prepare(ctx, description, &preparation, verbosity)?;
+    args.monitoring.apply_to(ctx, &description, &mut preparation).await?;
+    let mut cluster = build_cluster(ctx, description, &preparation, verbosity)?;
     let mut layout = Layout::from_description(&cluster, args.rules.into());
     if verbosity > 1 {
         ctx.warn(&format!("Received request: {request:?}"))?;

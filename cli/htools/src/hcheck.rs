@@ -13,7 +13,7 @@ use serde_json::{Map, Value, json};
 
 use super::arguments::{LimitArgs, MoveArgs, StopArgs, UtilisationArgs, VerbosityArgs};
 use super::keys::{YesNo, print_keys};
-use super::source::{SourceArgs, prepare};
+use super::source::{SourceArgs, build_cluster};
 use crate::output::{print_line, print_text, reject_arguments};
 
 /// Check whether a cluster is healthy, and whether balancing would help
@@ -80,15 +80,15 @@ struct Phase {
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     reject_arguments(&args.arguments)?;
     let verbosity = args.verbosity.level();
-    let description = args.source.describe(ctx, &[], DuplicateNames::Reject).await?;
+    let description = args.source.load_description(ctx, &[], DuplicateNames::Reject).await?;
     let mut preparation = PrepareOptions {
         kvm_node_memory_mib: args.source.kvm_node_memory_mib(),
         ..PrepareOptions::default()
     };
-    args.moves.prepare(&mut preparation);
-    args.uses.prepare(&mut preparation)?;
-    args.limits.prepare(&mut preparation);
-    let cluster = prepare(ctx, description, &preparation, verbosity)?;
+    args.moves.apply_to(&mut preparation);
+    args.uses.apply_to(&mut preparation)?;
+    args.limits.apply_to(&mut preparation);
+    let cluster = build_cluster(ctx, description, &preparation, verbosity)?;
     let layout = args.source.layout(&cluster);
     let machine_readable = args.machine_readable == Some(YesNo::Yes);
     let report = Report {
@@ -121,7 +121,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let mut document =
         json!({"is_healthy": !needs_rebalance, "groups": stats_to_json(&cluster, &before)});
     if simulate || machine_readable {
-        let options = args.moves.options(&args.enough, false);
+        let options = args.moves.balance_options(&args.enough, false);
         let layout = if simulate { rebalance(&cluster, layout, &options) } else { layout };
         let after = report.count(&cluster, &layout);
         document["groups_after_rebalancing"] = stats_to_json(&cluster, &after);

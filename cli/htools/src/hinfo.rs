@@ -11,8 +11,8 @@ use serde_json::{Map, Value, json};
 
 use super::arguments::VerbosityArgs;
 use super::monitoring::MonitoringArgs;
-use super::source::{SourceArgs, prepare};
-use super::tables::{metrics, show_instances, show_nodes, table};
+use super::source::{SourceArgs, build_cluster};
+use super::tables::{format_columns, format_metrics, show_instances, show_nodes};
 use crate::output::{print_line, print_text, reject_arguments};
 
 /// Show how well a cluster is balanced
@@ -50,15 +50,15 @@ pub struct Args {
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     reject_arguments(&args.arguments)?;
     let verbosity = args.verbosity.level();
-    let description = args.source.describe(ctx, &[], DuplicateNames::Allow).await?;
+    let description = args.source.load_description(ctx, &[], DuplicateNames::Allow).await?;
     let mut preparation = PrepareOptions {
         offline: args.offline.clone(),
         ignore_utilisation: args.ignore_dynu,
         kvm_node_memory_mib: args.source.kvm_node_memory_mib(),
         ..PrepareOptions::default()
     };
-    args.monitoring.prepare(ctx, &description, &mut preparation).await?;
-    let cluster = prepare(ctx, description, &preparation, verbosity)?;
+    args.monitoring.apply_to(ctx, &description, &mut preparation).await?;
+    let cluster = build_cluster(ctx, description, &preparation, verbosity)?;
     let layout = args.source.layout(&cluster);
     print_sizes(ctx, &cluster, verbosity)?;
     print_split_instances(ctx, &cluster, verbosity)?;
@@ -72,7 +72,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let score = format_fixed(balance.score(), 8);
     print_text(
         ctx,
-        &format!("Cluster coefficients:\n{}Cluster score: {score}\n", metrics(&balance)),
+        &format!("Cluster coefficients:\n{}Cluster score: {score}\n", format_metrics(&balance)),
     )
 }
 
@@ -196,7 +196,10 @@ fn print_groups(
             ("N+1", false),
             ("Score", true),
         ];
-        print_text(ctx, &format!("Node group information:\n{}", table("  ", &columns, &rows)))?;
+        print_text(
+            ctx,
+            &format!("Node group information:\n{}", format_columns("  ", &columns, &rows)),
+        )?;
     }
     print_line(ctx, &format!("Cluster is N+1 {}", if all_happy { "happy" } else { "unhappy" }))
 }

@@ -15,7 +15,7 @@ use gantry_placement::text::DuplicateNames;
 use serde_json::json;
 
 use super::arguments::VerbosityArgs;
-use super::source::{SourceArgs, prepare};
+use super::source::{SourceArgs, build_cluster};
 use crate::dump::save;
 use crate::output::{error, print_line, reject_arguments};
 
@@ -74,13 +74,13 @@ pub struct Args {
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     reject_arguments(&args.arguments)?;
     let verbosity = args.verbosity.level();
-    let description = args.source.describe(ctx, &[], DuplicateNames::Allow).await?;
+    let description = args.source.load_description(ctx, &[], DuplicateNames::Allow).await?;
     let preparation = PrepareOptions {
         offline: args.offline.clone(),
         kvm_node_memory_mib: args.source.kvm_node_memory_mib(),
         ..PrepareOptions::default()
     };
-    let cluster = prepare(ctx, description, &preparation, verbosity)?;
+    let cluster = build_cluster(ctx, description, &preparation, verbosity)?;
     check_master(ctx, &cluster, args.force)?;
     let layout = args.source.layout(&cluster);
     save(ctx, args.save.as_deref(), "original", "before hroller run", &cluster.description)?;

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use super::arguments::VerbosityArgs;
 use super::http::{TrustArgs, strip_credentials};
 use super::source::{KVM_NODE_MEMORY_MIB, load_remote};
-use super::tables::node_table;
+use super::tables::format_node_table;
 use crate::output::{error, file_error, print_line, print_text};
 
 /// Save clusters to files that the other tools can read
@@ -60,14 +60,14 @@ pub struct Args {
 }
 
 /// Base name of the file for the local cluster.
-const LOCAL: &str = "LOCAL";
+const LOCAL_CLUSTER_NAME: &str = "LOCAL";
 
 /// The error kind, and thus the exit code, if a cluster could not be queried.
 const SCAN_FAILED: CommandErrorKind = CommandErrorKind::Usage;
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let names = args.clusters.iter().map(|name| strip_credentials(name).chars().count());
-    let width = names.max().unwrap_or(LOCAL.len());
+    let width = names.max().unwrap_or(LOCAL_CLUSTER_NAME.len());
     if !args.no_headers {
         print_line(
             ctx,
@@ -89,8 +89,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let mut written = Vec::new();
     let mut n_failed = 0;
     if args.clusters.is_empty() {
-        let description = crate::local_cluster::describe(ctx).await?;
-        written.push(save_cluster(ctx, &args, LOCAL, width, description, 0)?);
+        let description = crate::local_cluster::query_description(ctx).await?;
+        written.push(save_cluster(ctx, &args, LOCAL_CLUSTER_NAME, width, description, 0)?);
     }
     for address in &args.clusters {
         let name = strip_credentials(address);
@@ -159,7 +159,7 @@ fn save_cluster(
         ),
     )?;
     if let Some(fields) = &args.print_nodes {
-        print_text(ctx, &node_table(fields, &cluster, &layout, &nodes))?;
+        print_text(ctx, &format_node_table(fields, &cluster, &layout, &nodes))?;
     }
     let path = args.output_dir.join(format!("{}.data", name.replace('/', "_")));
     std::fs::write(&path, text::write(&cluster.description))

@@ -18,7 +18,7 @@ use gantry_placement::text::DuplicateNames;
 
 use super::arguments::{LimitArgs, VerbosityArgs};
 use super::keys::YesNo;
-use super::source::{SourceArgs, prepare};
+use super::source::{SourceArgs, build_cluster};
 use super::space_report::{AllocationMode, SpaceReport};
 use super::tables::show_nodes;
 use crate::chart::Chart;
@@ -168,13 +168,14 @@ impl Size {
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     reject_arguments(&args.arguments)?;
     let verbosity = args.verbosity.level();
-    let description = args.source.describe(ctx, &args.simulate, DuplicateNames::Reject).await?;
+    let description =
+        args.source.load_description(ctx, &args.simulate, DuplicateNames::Reject).await?;
     let mut preparation = PrepareOptions {
         kvm_node_memory_mib: args.source.kvm_node_memory_mib(),
         ..PrepareOptions::default()
     };
-    args.limits.prepare(&mut preparation);
-    let mut cluster = prepare(ctx, description, &preparation, verbosity)?;
+    args.limits.apply_to(&mut preparation);
+    let mut cluster = build_cluster(ctx, description, &preparation, verbosity)?;
     let layout = args.source.layout(&cluster);
     let nodes: Vec<NodeIdx> = cluster.nodes().collect();
     let policy = cluster.description.policy.clone();

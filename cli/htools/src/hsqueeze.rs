@@ -16,8 +16,8 @@ use gantry_placement::text::DuplicateNames;
 use serde_json::json;
 
 use super::arguments::VerbosityArgs;
-use super::commands::{Job, format_move, format_script, job_sets, write_commands};
-use super::source::{SourceArgs, prepare};
+use super::commands::{Job, format_move, format_script, group_into_job_sets, write_commands};
+use super::source::{SourceArgs, build_cluster};
 use crate::dump::save;
 use crate::output::{error, print_line, reject_arguments};
 
@@ -60,12 +60,12 @@ pub struct Args {
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     reject_arguments(&args.arguments)?;
     let verbosity = args.verbosity.level();
-    let description = args.source.describe(ctx, &[], DuplicateNames::Reject).await?;
+    let description = args.source.load_description(ctx, &[], DuplicateNames::Reject).await?;
     let preparation = PrepareOptions {
         kvm_node_memory_mib: args.source.kvm_node_memory_mib(),
         ..PrepareOptions::default()
     };
-    let cluster = prepare(ctx, description, &preparation, verbosity)?;
+    let cluster = build_cluster(ctx, description, &preparation, verbosity)?;
     let layout = args.source.layout(&cluster);
     save(ctx, args.save.as_deref(), "original", "before hsqueeze run", &cluster.description)?;
     let names = |nodes: &[NodeIdx]| -> Vec<String> {
@@ -86,7 +86,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         let nodes = enough.unwrap_or_else(|| online_candidates(&cluster));
         let squeezed = switch(&cluster, &layout, &nodes, false);
         let commands = power_on_script(&cluster, &squeezed);
-        let result = Outcome { title: "'Nodes to online'", when: "after hsqueeze expansion" };
+        let result = ActionTexts { title: "'Nodes to online'", when: "after hsqueeze expansion" };
         result.print(ctx, &args, &names(&nodes))?;
         if verbosity > 1 && !is_enough {
             print_line(ctx, "Onlining all nodes will not yield enough capacity")?;
@@ -95,25 +95,25 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     }
     let nodes = nodes_to_offline(&cluster, &layout, &target);
     if nodes.is_empty() {
-        let result = Outcome { title: "'No action'", when: "after hsqueeze doing nothing" };
+        let result = ActionTexts { title: "'No action'", when: "after hsqueeze doing nothing" };
         result.print(ctx, &args, &[])?;
         save(ctx, args.save.as_deref(), "squeezed", result.when, &cluster.description)?;
         return result.finish(ctx, &args, "echo Nothing to do", None);
     }
     let squeezed = switch(&cluster, &layout, &nodes, true);
     let commands = power_off_script(&cluster, &squeezed);
-    let result = Outcome { title: "'Nodes to offline'", when: "after hsqueeze run" };
+    let result = ActionTexts { title: "'Nodes to offline'", when: "after hsqueeze run" };
     result.print(ctx, &args, &names(&nodes))?;
     result.finish(ctx, &args, &commands, Some(&squeezed))
 }
 
 /// The texts that describe the chosen action.
-struct Outcome {
+struct ActionTexts {
     title: &'static str,
     when: &'static str,
 }
 
-impl Outcome {
+impl ActionTexts {
     fn print(
         &self,
         ctx: &mut Context<'_>,
@@ -167,7 +167,7 @@ fn moves_script(cluster: &Cluster, squeezed: &SqueezeResult) -> String {
         let name = &cluster.description.instance(step.instance).name;
         Job { step: *step, commands: format_move(cluster, step, name, &suffix).1 }
     };
-    format_script(&job_sets(squeezed.steps.iter().map(job).collect()))
+    format_script(&group_into_job_sets(squeezed.steps.iter().map(job).collect()))
 }
 
 fn power_off_script(cluster: &Cluster, squeezed: &SqueezeResult) -> String {

@@ -7,7 +7,7 @@
 mod arguments;
 mod chart;
 mod commands;
-mod completions;
+pub mod completions;
 mod dump;
 mod getopt;
 mod hail;
@@ -29,7 +29,7 @@ mod source;
 mod space_report;
 mod tables;
 
-pub use completions::completions;
+pub use completions::format_completions;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 pub use getopt::rewrite_short_options;

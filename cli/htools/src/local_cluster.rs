@@ -64,14 +64,14 @@ const REPORTS_TIMEOUT: Duration = Duration::from_secs(30);
 const REPORTS_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Queries the local cluster for its groups, nodes and instances.
-pub(super) async fn describe(ctx: &mut Context<'_>) -> Result<Description, CommandError> {
+pub(super) async fn query_description(ctx: &mut Context<'_>) -> Result<Description, CommandError> {
     let client = ctx.client().await?;
     let info = wait_for_node_reports(ctx, &client).await?;
-    describe_with(&client, &info).await
+    query_description_with(&client, &info).await
 }
 
-/// Like [`describe`], for a caller that already has complete cluster info.
-pub(super) async fn describe_with(
+/// Like [`query_description`], for a caller that already has complete cluster info.
+pub(super) async fn query_description_with(
     client: &Client,
     info: &ClusterInfo,
 ) -> Result<Description, CommandError> {

@@ -42,7 +42,7 @@ pub(super) struct MonitoringArgs {
 }
 
 impl MonitoringArgs {
-    pub(super) async fn prepare(
+    pub(super) async fn apply_to(
         &self,
         ctx: &mut Context<'_>,
         description: &Description,

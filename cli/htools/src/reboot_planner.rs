@@ -6,7 +6,7 @@ use gantry_placement::cluster::{Cluster, Layout, N1Rules, PrepareOptions};
 use gantry_placement::index::NodeIdx;
 use gantry_placement::reboot::{EvacuationScope, NonRedundantMoves, reboot_graph, reboot_groups};
 
-use super::source::prepare;
+use super::source::build_cluster;
 
 /// Computes reboot groups from a snapshot of the local cluster.
 pub struct RebootPlanner {
@@ -16,8 +16,8 @@ pub struct RebootPlanner {
 
 impl RebootPlanner {
     pub async fn load(ctx: &mut Context<'_>) -> Result<Self, CommandError> {
-        let description = crate::local_cluster::describe(ctx).await?;
-        let cluster = prepare(ctx, description, &PrepareOptions::default(), 0)?;
+        let description = crate::local_cluster::query_description(ctx).await?;
+        let cluster = build_cluster(ctx, description, &PrepareOptions::default(), 0)?;
         Ok(Self { layout: Layout::from_description(&cluster, N1Rules::default()), cluster })
     }
 

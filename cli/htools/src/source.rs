@@ -110,7 +110,7 @@ impl SourceArgs {
     }
 
     /// Loads the cluster from the selected source.
-    pub(super) async fn describe(
+    pub(super) async fn load_description(
         &self,
         ctx: &mut Context<'_>,
         simulate: &[String],
@@ -130,7 +130,7 @@ impl SourceArgs {
                 .map_err(|reason| failed(&ErrorChain(&reason)));
         }
         if self.is_local() {
-            return crate::local_cluster::describe(ctx).await;
+            return crate::local_cluster::query_description(ctx).await;
         }
         if !simulate.is_empty() {
             // The last `--simulate` option describes the first group.
@@ -153,7 +153,7 @@ impl SourceArgs {
 }
 
 /// Builds the cluster model, and warns about inconsistent data.
-pub(super) fn prepare(
+pub(super) fn build_cluster(
     ctx: &mut Context<'_>,
     description: Description,
     preparation: &PrepareOptions,

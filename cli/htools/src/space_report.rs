@@ -47,7 +47,7 @@ pub(super) struct SpaceReport {
     document: serde_json::Map<String, Value>,
 }
 
-fn totals(cluster: &Cluster, layout: &Layout) -> Totals {
+fn compute_totals(cluster: &Cluster, layout: &Layout) -> Totals {
     let nodes: Vec<NodeIdx> = cluster.nodes().collect();
     Totals::new(cluster, layout, &nodes)
 }
@@ -68,7 +68,7 @@ impl SpaceReport {
         machine_readable: bool,
     ) -> Self {
         Self {
-            start: totals(cluster, layout),
+            start: compute_totals(cluster, layout),
             n_nodes: cluster.nodes().len(),
             has_spindles: cluster.nodes().any(|node| cluster.capacity(node).exclusive_storage),
             template,
@@ -160,7 +160,7 @@ impl SpaceReport {
         filled: &FillResult,
     ) -> Result<(), CommandError> {
         self.print_spec(ctx, AllocationMode::Tiered, size)?;
-        let end = totals(cluster, &filled.layout);
+        let end = compute_totals(cluster, &filled.layout);
         let mut sizes: Vec<(Size, usize)> = Vec::new();
         for instance in &filled.placed {
             let size = Size {
@@ -209,7 +209,7 @@ impl SpaceReport {
         filled: &FillResult,
     ) -> Result<(), CommandError> {
         self.print_spec(ctx, AllocationMode::Standard, size)?;
-        let end = totals(cluster, &filled.layout);
+        let end = compute_totals(cluster, &filled.layout);
         let n_placed = filled.placed.len();
         self.emit_keys(ctx, phase_keys("FIN", &end))?;
         let n_before = self.start.n_instances;

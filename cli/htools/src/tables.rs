@@ -17,7 +17,11 @@ const UNKNOWN: &str = "<unknown field>";
 
 /// Formats a table. Each column has a header and a flag for numbers, which are right-aligned.
 /// Every line starts with `indent` and a space.
-pub(super) fn table(indent: &str, columns: &[(&str, bool)], rows: &[Vec<String>]) -> String {
+pub(super) fn format_columns(
+    indent: &str,
+    columns: &[(&str, bool)],
+    rows: &[Vec<String>],
+) -> String {
     let width = |column: usize| {
         let cells = rows.iter().map(|row| row[column].chars().count());
         cells.chain([columns[column].0.chars().count()]).max().unwrap_or_default()
@@ -41,7 +45,7 @@ pub(super) fn table(indent: &str, columns: &[(&str, bool)], rows: &[Vec<String>]
 }
 
 /// Formats all metrics with their values and weights.
-pub(super) fn metrics(balance: &Balance) -> String {
+pub(super) fn format_metrics(balance: &Balance) -> String {
     let rows: Vec<Vec<String>> = METRICS
         .iter()
         .zip(balance.metrics())
@@ -50,7 +54,7 @@ pub(super) fn metrics(balance: &Balance) -> String {
             vec![metric.name.to_owned(), format_fixed(value, 8), weight]
         })
         .collect();
-    table("  ", &[("Field", false), ("Value", true), ("Weight", true)], &rows)
+    format_columns("  ", &[("Field", false), ("Value", true), ("Weight", true)], &rows)
 }
 
 /// Prints the node table to standard error if `fields` is given.
@@ -63,12 +67,12 @@ pub(super) fn show_nodes(
     nodes: &[NodeIdx],
 ) -> Result<(), CommandError> {
     let Some(fields) = fields else { return Ok(()) };
-    let text = node_table(fields, cluster, layout, nodes);
+    let text = format_node_table(fields, cluster, layout, nodes);
     ctx.warn(&format!("\n{title} status:\n{text}"))
 }
 
 /// Formats a node table. `fields` is comma-separated; a leading `+` adds to the default fields.
-pub(super) fn node_table(
+pub(super) fn format_node_table(
     fields: &str,
     cluster: &Cluster,
     layout: &Layout,
@@ -83,16 +87,16 @@ pub(super) fn node_table(
         None if fields.is_empty() => defaults(),
         None => split_fields(fields),
     };
-    let columns: Vec<(&str, bool)> = fields.iter().map(|field| header(field)).collect();
+    let columns: Vec<(&str, bool)> = fields.iter().map(|field| column_header(field)).collect();
     let suffix = cluster.common_suffix();
     let row = |&node: &NodeIdx| {
-        fields.iter().map(|field| cell(cluster, layout, node, field, &suffix)).collect()
+        fields.iter().map(|field| format_cell(cluster, layout, node, field, &suffix)).collect()
     };
     let rows: Vec<Vec<String>> = nodes.iter().map(row).collect();
-    table("", &columns, &rows)
+    format_columns("", &columns, &rows)
 }
 
-fn header(field: &str) -> (&'static str, bool) {
+fn column_header(field: &str) -> (&'static str, bool) {
     match field {
         "idx" => ("Index", true),
         "name" | "fqdn" => ("Name", false),
@@ -129,12 +133,18 @@ fn header(field: &str) -> (&'static str, bool) {
     }
 }
 
-fn list(instances: impl Iterator<Item = InstanceIdx>) -> String {
+fn format_instance_list(instances: impl Iterator<Item = InstanceIdx>) -> String {
     let numbers: Vec<String> = instances.map(|instance| instance.0.to_string()).collect();
     format!("[{}]", numbers.join(","))
 }
 
-fn cell(cluster: &Cluster, layout: &Layout, node: NodeIdx, field: &str, suffix: &str) -> String {
+fn format_cell(
+    cluster: &Cluster,
+    layout: &Layout,
+    node: NodeIdx,
+    field: &str,
+    suffix: &str,
+) -> String {
     let described = cluster.description.node(node);
     let capacity = cluster.capacity(node);
     let load = layout.load(node);
@@ -160,8 +170,8 @@ fn cell(cluster: &Cluster, layout: &Layout, node: NodeIdx, field: &str, suffix: 
         "ucpu" => format!("{:>4}", load.real.n_vcpus),
         "pcnt" => format!("{:>3}", load.n_primaries),
         "scnt" => format!("{:>3}", load.n_secondaries),
-        "plist" => list(layout.primaries(node)),
-        "slist" => list(layout.secondaries(node)),
+        "plist" => format_instance_list(layout.primaries(node)),
+        "slist" => format_instance_list(layout.secondaries(node)),
         "pfmem" => format!("{:>6}", format_fixed(ratios.free_memory, 4)),
         "pfdsk" => format!("{:>6}", format_fixed(ratios.free_disk, 4)),
         "rcpu" => format!("{:>5}", format_fixed(ratios.vcpus, 2)),
@@ -230,6 +240,6 @@ pub(super) fn show_instances(
         ("lNet", true),
     ];
     let rows: Vec<Vec<String>> = instances.iter().map(row).collect();
-    let text = table("", &columns, &rows);
+    let text = format_columns("", &columns, &rows);
     ctx.warn(&format!("\n{title} instance map:\n{}", text.trim_end_matches('\n')))
 }

@@ -104,7 +104,7 @@ struct Repairer<'a, 'b> {
     node_states: BTreeMap<NodeName, NodeState>,
 }
 
-fn wrong_state(text: impl ToString) -> CommandError {
+fn wrong_state_error(text: impl ToString) -> CommandError {
     Fault::new(FaultCode::WrongState, text.to_string()).into()
 }
 
@@ -179,7 +179,7 @@ impl Repairer<'_, '_> {
         instance: &InstanceCondition,
         inherited: [&[String]; 2],
     ) -> Result<&'static str, CommandError> {
-        if self.needed_repair(instance).is_none() {
+        if self.find_needed_repair(instance).is_none() {
             return self.advance(instance, inherited).await;
         }
         let client = self.ctx.client().await?;
@@ -196,16 +196,16 @@ impl Repairer<'_, '_> {
     ) -> Result<&'static str, CommandError> {
         let name = instance.name.as_str();
         let tags = instance.tags.as_slice();
-        let policy = tags::policy([tags, group_tags, cluster_tags], self.now_s);
+        let policy = tags::derive_policy([tags, group_tags, cluster_tags], self.now_s);
         self.remove_expired_suspensions(("instance", Some(name)), tags).await?;
-        let last = match tags::current_repair(tags).map_err(wrong_state)? {
+        let last = match tags::find_current_repair(tags).map_err(wrong_state_error)? {
             Some(Repair { stage: Stage::Failure, .. }) => return Ok(FAILED),
             Some(repair) if repair.stage == Stage::Pending => {
                 return self.finish_pending(name, tags, repair).await;
             }
             last => last,
         };
-        let Some((kind, ops)) = self.needed_repair(instance) else { return Ok(HEALTHY) };
+        let Some((kind, ops)) = self.find_needed_repair(instance) else { return Ok(HEALTHY) };
         let kind_name = kind.as_str();
         let id = uuid::Uuid::new_v4().to_string();
         let mut repair =
@@ -238,7 +238,7 @@ impl Repairer<'_, '_> {
         Ok(NEEDS_REPAIR)
     }
 
-    fn needed_repair(&self, instance: &InstanceCondition) -> Option<(RepairKind, Vec<Value>)> {
+    fn find_needed_repair(&self, instance: &InstanceCondition) -> Option<(RepairKind, Vec<Value>)> {
         let node_state =
             |node: &NodeName| self.node_states.get(node).copied().unwrap_or(NodeState::Online);
         diagnose(&RepairCandidate {
@@ -323,10 +323,10 @@ impl Repairer<'_, '_> {
         if self.args.dry_run {
             return Ok(());
         }
-        let Some(job) = self.submit(vec![self.request(&op)?]).await? else { return Ok(()) };
+        let Some(job) = self.submit(vec![self.build_request(&op)?]).await? else { return Ok(()) };
         let client = self.ctx.client().await?;
         let end = follow(self.ctx, &client, job, BatchPosition::SINGLE, true).await?;
-        if is_success(&end) { Ok(()) } else { Err(wrong_state(job_error_message(end))) }
+        if is_success(&end) { Ok(()) } else { Err(wrong_state_error(job_error_message(end))) }
     }
 
     /// Submits the repair job. A dry run prints the job instead and returns `None`.
@@ -341,23 +341,23 @@ impl Repairer<'_, '_> {
         }
         let mut job = Vec::new();
         for op in ops {
-            job.push(self.request(op)?);
+            job.push(self.build_request(op)?);
         }
         // By the time the job starts, the node may be back or another run may have done the repair.
         if let Some(first) = job.first_mut().filter(|_| kind != RepairKind::FixStorage) {
-            let instance = name.parse().map_err(wrong_state)?;
+            let instance = name.parse().map_err(wrong_state_error)?;
             let offline = kind != RepairKind::Migrate;
             first.common.expected.push(Precondition::PrimaryOut { instance, offline });
         }
         if self.args.job_delay > 0.0 {
             let delay = json!({ "OP_ID": "OP_TEST_DELAY", "duration": self.args.job_delay });
-            job.insert(0, self.request(&delay)?);
+            job.insert(0, self.build_request(&delay)?);
         }
         self.submit(job).await
     }
 
-    fn request(&self, op: &Value) -> Result<OpRequest, CommandError> {
-        let op = OpRequest::from_ganeti(op).map_err(wrong_state)?;
+    fn build_request(&self, op: &Value) -> Result<OpRequest, CommandError> {
+        let op = OpRequest::from_ganeti(op).map_err(wrong_state_error)?;
         let mut request = self.ctx.request(op, &OpOptions::default());
         let source = "harep".to_owned();
         let text = "automatic repair".to_owned();

@@ -50,7 +50,7 @@ pub(super) fn has_expired(tag: &str, now_s: u64) -> Option<bool> {
 
 /// Derives the policy from the tags of the instance, its group and the cluster, in this order. The
 /// first level with a relevant tag decides.
-pub(super) fn policy(levels: [&[String]; 3], now_s: u64) -> Policy {
+pub(super) fn derive_policy(levels: [&[String]; 3], now_s: u64) -> Policy {
     // During a cluster merge, the nodes of the incoming instances are offline but not broken.
     if levels[0].iter().any(gantry_model::messages::is_merge_tag) {
         return Policy::Suspended;
@@ -125,7 +125,7 @@ pub(super) struct TwoPendingRepairs;
 ///
 /// # Errors
 /// [`TwoPendingRepairs`] if several are pending, because it is unclear which one to wait for.
-pub(super) fn current_repair(tags: &[String]) -> Result<Option<Repair>, TwoPendingRepairs> {
+pub(super) fn find_current_repair(tags: &[String]) -> Result<Option<Repair>, TwoPendingRepairs> {
     let repairs: Vec<Repair> = tags.iter().filter_map(|tag| Repair::from_tag(tag)).collect();
     let is_last = |repair: &&Repair| {
         repairs.iter().all(|other| other.id != repair.id || other.stage <= repair.stage)
@@ -167,7 +167,7 @@ mod tests {
         for (levels, expected) in cases {
             let level_tags = levels.map(tags);
             assert_eq!(
-                policy(level_tags.each_ref().map(Vec::as_slice), 100),
+                derive_policy(level_tags.each_ref().map(Vec::as_slice), 100),
                 expected,
                 "{levels:?}"
             );
@@ -182,8 +182,8 @@ mod tests {
         .pending];
         let allowed = tags("failover");
         let cluster = [&merge[..], &allowed].concat();
-        assert_eq!(policy([&[], &[], &cluster], 0), Policy::UpTo(RepairKind::Failover));
-        assert_eq!(policy([&merge, &[], &allowed], 0), Policy::Suspended);
+        assert_eq!(derive_policy([&[], &[], &cluster], 0), Policy::UpTo(RepairKind::Failover));
+        assert_eq!(derive_policy([&merge, &[], &allowed], 0), Policy::Suspended);
     }
 
     // covers: S218 S220 V81 V82
@@ -198,9 +198,9 @@ mod tests {
             (format!("result:reinstall:e:8:enoperm: {success} pending:migrate:c:1:8"), success),
         ];
         for (words, expected) in cases {
-            let repair = current_repair(&tags(&words)).expect("clear").expect("there is one");
+            let repair = find_current_repair(&tags(&words)).expect("clear").expect("there is one");
             assert_eq!([repair.to_tag()], *tags(expected));
         }
-        assert!(current_repair(&tags("pending:migrate:a:1:2 pending:migrate:b:1:3")).is_err());
+        assert!(find_current_repair(&tags("pending:migrate:a:1:2 pending:migrate:b:1:3")).is_err());
     }
 }

@@ -18,7 +18,7 @@ use crate::arguments::{parse_non_negative, parse_positive};
 use crate::output::{error, print_line};
 
 /// Printed when Ctrl-C ends the search.
-const INTERRUPTED: &str = "Interrupted: these are the best moves so far.";
+const INTERRUPTED_MESSAGE: &str = "Interrupted: these are the best moves so far.";
 
 /// Interval between updates of the progress line.
 const STATUS_INTERVAL: Duration = Duration::from_millis(250);
@@ -124,7 +124,7 @@ impl AlgorithmArgs {
                 }
                 was_interrupted = is_interrupted(ctx).await;
                 if was_interrupted {
-                    ctx.warn(INTERRUPTED)?;
+                    ctx.warn(INTERRUPTED_MESSAGE)?;
                     break;
                 }
             }
@@ -188,7 +188,7 @@ impl AlgorithmArgs {
                 () = &mut ctx.io.interrupt, if !was_interrupted => {
                     stop();
                     was_interrupted = true;
-                    ctx.warn(INTERRUPTED)?;
+                    ctx.warn(INTERRUPTED_MESSAGE)?;
                 }
                 () = sleep_until(deadline.unwrap_or(next_update)),
                     if deadline.is_some() && !is_stopping => stop(),

@@ -35,7 +35,7 @@ pub(super) fn check_source(args: &Args) -> Result<(), CommandError> {
 }
 
 /// The opcodes of a move. A running guest is migrated as announced, never failed over.
-pub(super) fn opcodes(cluster: &Cluster, step: &Step) -> Result<Vec<OpCode>, CommandError> {
+pub(super) fn build_opcodes(cluster: &Cluster, step: &Step) -> Result<Vec<OpCode>, CommandError> {
     let instance = cluster.description.instance(step.instance);
     let name = InstanceName::new(&instance.name).map_err(error)?;
     let node = |node| NodeName::new(&cluster.description.node(node).name).map_err(error);
@@ -111,7 +111,7 @@ async fn find_rejected_moves(
     let mut seen = BTreeSet::new();
     let mut rejected = Vec::new();
     for step in steps.iter().filter(|step| seen.insert(step.instance)) {
-        let first = opcodes(cluster, step)?.into_iter().take(1);
+        let first = build_opcodes(cluster, step)?.into_iter().take(1);
         let ops = first.map(|op| ctx.request(op, &OpOptions::default())).collect();
         let Err(error) = client.plan(NewJob { ops }).await else { continue };
         match error.fault() {
@@ -125,7 +125,7 @@ async fn find_rejected_moves(
 }
 
 /// Submits the job sets in order and waits for each. Ctrl-C stops after the current set.
-pub(super) async fn exec(
+pub(super) async fn execute_job_sets(
     ctx: &mut Context<'_>,
     options: &OpOptions,
     cluster: &Cluster,
@@ -143,7 +143,8 @@ pub(super) async fn exec(
         let mut requests = Vec::with_capacity(set.len());
         for job in set {
             let name = cluster.description.instance(job.step.instance).name.clone();
-            let ops = opcodes(cluster, &job.step)?.into_iter().map(|op| ctx.request(op, options));
+            let ops =
+                build_opcodes(cluster, &job.step)?.into_iter().map(|op| ctx.request(op, options));
             requests.push((name, ops.collect()));
         }
         run_many_jobs(ctx, requests, SubmitArgs::default(), true).await?;
@@ -176,7 +177,7 @@ mod tests {
                 let from = layout.placement(instance);
                 let action = Move::FailoverToAny(target);
                 let step = Step { instance, action, from, to: from, score: 0.0 };
-                let ops = opcodes(&cluster, &step).expect("valid names");
+                let ops = build_opcodes(&cluster, &step).expect("valid names");
                 let [OpCode::InstanceMigrate(op)] = ops.as_slice() else { panic!("{ops:?}") };
                 let op = op.clone();
                 assert_eq!(op.target_node.expect("any node would do").as_str(), "n2");

@@ -22,11 +22,11 @@ use serde_json::json;
 
 use self::algorithm::AlgorithmArgs;
 pub use self::proposal::propose_moves;
-use self::report::report;
+use self::report::print_solution;
 use super::arguments::{LimitArgs, MoveArgs, StopArgs, UtilisationArgs, VerbosityArgs};
 use super::monitoring::MonitoringArgs;
-use super::source::{SourceArgs, prepare};
-use super::tables::{metrics, show_instances, show_nodes};
+use super::source::{SourceArgs, build_cluster};
+use super::tables::{format_metrics, show_instances, show_nodes};
 use crate::dump::save;
 use crate::output::{error, print_line, print_text, reject_arguments};
 
@@ -119,17 +119,17 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     reject_arguments(&args.arguments)?;
     exec::check_source(&args)?;
     let verbosity = args.verbosity.level();
-    let description = args.source.describe(ctx, &[], DuplicateNames::Reject).await?;
+    let description = args.source.load_description(ctx, &[], DuplicateNames::Reject).await?;
     let mut preparation = PrepareOptions {
         kvm_node_memory_mib: args.source.kvm_node_memory_mib(),
         ..PrepareOptions::default()
     };
-    args.moves.prepare(&mut preparation);
-    args.uses.prepare(&mut preparation)?;
-    args.monitoring.prepare(ctx, &description, &mut preparation).await?;
+    args.moves.apply_to(&mut preparation);
+    args.uses.apply_to(&mut preparation)?;
+    args.monitoring.apply_to(ctx, &description, &mut preparation).await?;
     let original = args.save.is_some().then(|| (description.clone(), preparation.clone()));
-    args.limits.prepare(&mut preparation);
-    let cluster = prepare(ctx, description, &preparation, verbosity)?;
+    args.limits.apply_to(&mut preparation);
+    let cluster = build_cluster(ctx, description, &preparation, verbosity)?;
     let layout = args.source.layout(&cluster);
     if verbosity > 1 {
         print_line(ctx, &format!("Loaded cluster tags: {}", cluster.description.tags.join(",")))?;
@@ -147,7 +147,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         save(ctx, args.save.as_deref(), "original", "before balancing", &as_read)?;
     }
     let group = choose_group(ctx, &cluster, args.group.as_deref())?;
-    let options = args.moves.options(&args.enough, args.restricted_migration);
+    let options = args.moves.balance_options(&args.enough, args.restricted_migration);
     check_group(ctx, &cluster, &layout, &group, &options, verbosity)?;
     balance(ctx, &args, Arc::new(cluster), layout, &group, &options).await
 }
@@ -304,7 +304,7 @@ async fn balance(
     let score = balance.score();
     let optimum = n1_optimum(&cluster, &layout, nodes);
     if args.verbosity.level() > 2 {
-        let metrics = metrics(&balance);
+        let metrics = format_metrics(&balance);
         print_text(
             ctx,
             &format!("Initial coefficients: overall {}\n{metrics}", format_fixed(score, 8)),
@@ -330,7 +330,7 @@ async fn balance(
     } else {
         args.algorithm.solve(ctx, &cluster, &start, group, options, true).await?
     };
-    let sets = report(ctx, args, &cluster, &start, group, &solution)?;
+    let sets = print_solution(ctx, args, &cluster, &start, group, &solution)?;
     if !args.exec {
         return Ok(());
     }
@@ -339,5 +339,5 @@ async fn balance(
     }
     let priority = args.priority.unwrap_or(Priority::Normal).number();
     let options = OpOptions { dry_run: false, priority };
-    exec::exec(ctx, &options, &cluster, &sets).await
+    exec::execute_job_sets(ctx, &options, &cluster, &sets).await
 }

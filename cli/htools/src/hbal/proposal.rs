@@ -16,7 +16,7 @@ use gantry_placement::score::Balance;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::local_cluster::describe_with;
+use crate::local_cluster::query_description_with;
 use crate::output::error;
 
 /// The time after which the search returns the best moves so far, because a client is waiting.
@@ -48,7 +48,7 @@ fn move_to_json(cluster: &Cluster, step: &Step) -> Result<Value, CommandError> {
         "from": names(step.from),
         "to": names(step.to),
         "score": step.score,
-        "ops": Value::from_iter(super::exec::opcodes(cluster, step)?.into_iter().map(fields)),
+        "ops": Value::from_iter(super::exec::build_opcodes(cluster, step)?.into_iter().map(fields)),
     }))
 }
 
@@ -89,7 +89,7 @@ pub fn propose_moves(client: Client, group: String) -> BoxFuture<'static, Result
             let text = "the master is new and has not heard from all nodes yet; try again";
             return Err(Fault::new(FaultCode::TempInsufficientResources, text).into());
         }
-        let description = describe_with(&client, &info).await?;
+        let description = query_description_with(&client, &info).await?;
         tokio::task::spawn_blocking(move || search(description, &group)).await.map_err(error)?
     };
     let fault = |failure: CommandError| {

@@ -14,10 +14,10 @@ use serde_json::{Value, json};
 use super::algorithm::Solution;
 use super::{Args, InitialState, SelectedGroup};
 use crate::chart::Chart;
-use crate::commands::{Job, format_move, format_script, job_sets, write_commands};
+use crate::commands::{Job, format_move, format_script, group_into_job_sets, write_commands};
 use crate::dump::save;
 use crate::output::{print_line, print_text};
-use crate::tables::{metrics, show_instances, show_nodes};
+use crate::tables::{format_metrics, show_instances, show_nodes};
 
 /// Formats moves in aligned columns.
 pub(super) struct MoveFormatter {
@@ -70,7 +70,7 @@ impl MoveFormatter {
 }
 
 /// Prints the result and the commands of a solution, and returns its job sets.
-pub(super) fn report(
+pub(super) fn print_solution(
     ctx: &mut Context<'_>,
     args: &Args,
     cluster: &Cluster,
@@ -88,7 +88,7 @@ pub(super) fn report(
     if steps.is_empty() {
         print_line(ctx, "No solution found")?;
     } else if verbosity > 2 {
-        print_text(ctx, &format!("Final coefficients:   overall {to}\n{}", metrics(&end)))?;
+        print_text(ctx, &format!("Final coefficients:   overall {to}\n{}", format_metrics(&end)))?;
     } else {
         print_line(ctx, &format!("Cluster score improved from {from} to {to}"))?;
     }
@@ -133,8 +133,8 @@ fn print_cost(
         return Ok(());
     };
     let cost = Cost::for_steps(cluster, &solution.steps);
-    let copied = gib(cost.copied_mib);
-    let migrated = gib(cost.migrated_mib);
+    let copied = to_gib(cost.copied_mib);
+    let migrated = to_gib(cost.migrated_mib);
     let n_sets = schedule.sets.len();
     let time = format_duration(schedule.duration);
     print_line(
@@ -146,7 +146,7 @@ fn print_cost(
     )
 }
 
-fn gib(mib: i64) -> i64 {
+fn to_gib(mib: i64) -> i64 {
     mib.saturating_add(1023) / 1024
 }
 
@@ -169,7 +169,7 @@ fn build_job_sets(args: &Args, cluster: &Cluster, solution: &Solution) -> Vec<Ve
     };
     let mut sets: Vec<Vec<Job>> = match &solution.schedule {
         Some(schedule) => schedule.sets.iter().map(|set| set.iter().map(job).collect()).collect(),
-        None => job_sets(solution.steps.iter().map(job).collect()),
+        None => group_into_job_sets(solution.steps.iter().map(job).collect()),
     };
     if args.first_job_group {
         sets.truncate(1);
