@@ -77,7 +77,7 @@ fn assert_fake_backends(cluster: &Cluster, n_disks: usize, n_running: usize) {
         let guests = FakeGuestStore::in_directory(&directory.join("guests"), Arc::new(Pool));
         let guests = guests.expect("the fake hypervisor");
         assert_eq!(guests.violations().await.expect("readable"), Vec::<String>::new());
-        assert_eq!(guests.running().await.expect("readable").len(), n_running);
+        assert_eq!(guests.list_guests().await.expect("readable").len(), n_running);
     });
 }
 

@@ -33,7 +33,7 @@ impl SimCluster {
         let state = self.state();
         let rows = self.client().query_locks().await.expect("the lock actor answers");
         let guests = self.guests();
-        let running = guests.running().await.expect("a store in memory");
+        let running = guests.list_guests().await.expect("a store in memory");
         let disks = self.disks().disks().await.expect("a store in memory");
         let (mut violations, n_states) = self.monitor.report();
         assert!(n_states > 0, "nobody watched the log");

@@ -9,7 +9,7 @@ use gantry_storage::fake::FakeStore;
 /// # Panics
 /// When the records of the fake guests or disks cannot be accessed.
 pub async fn simulate_guest_writes(guests: &FakeGuestStore, disks: &FakeStore) {
-    let running = guests.running().await.expect("a store in memory");
+    let running = guests.list_guests().await.expect("a store in memory");
     for guest in running.iter().filter(|guest| guest.executes) {
         for disk in &guest.disks {
             disks.guest_writes(&guest.node, *disk).await.expect("a store in memory");

@@ -102,7 +102,7 @@ impl SimCluster {
     /// # Panics
     /// When the records of the fake guests or disks cannot be read.
     pub async fn repair_instances(&self) -> Vec<String> {
-        let running = self.guests().running().await.expect("a store in memory");
+        let running = self.guests().list_guests().await.expect("a store in memory");
         let disks = self.disks().disks().await.expect("a store in memory");
         let backends = BackendSnapshot { running, disks };
         let state = self.state();

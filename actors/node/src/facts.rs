@@ -186,7 +186,8 @@ async fn movable(env: &NodeEnv, spec: &GuestSpec) -> Result<Fact, Fault> {
     let Some(migration) = hypervisor.capabilities().live_migration else {
         return Err(migration_unsupported(kind, attempted));
     };
-    let found = migration.movable(spec).await.map_err(|error| guest_fault(&error, attempted))?;
+    let found =
+        migration.check_movable(spec).await.map_err(|error| guest_fault(&error, attempted))?;
     Ok(Fact::Movable(found.map(Box::new)))
 }
 

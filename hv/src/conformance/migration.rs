@@ -66,10 +66,11 @@ async fn start_and_accept(pair: &mut dyn MigrationFixture) -> AcceptedGuest {
     let [source, target] = pair.hypervisors();
     let (spec, disks) = pair.guest();
     source.start(&spec, &disks).await.expect("starts");
-    let movable = live_migration(&source).movable(&spec).await.expect("asks").expect("it is there");
+    let movable =
+        live_migration(&source).check_movable(&spec).await.expect("asks").expect("it is there");
     assert_eq!(movable.report.state, GuestState::Running);
     let hvparams = match &movable.machine {
-        Some(machine) => spec.hvparams.clone().on_machine(machine),
+        Some(machine) => spec.hvparams.clone().with_machine(machine),
         None => spec.hvparams.clone(),
     };
     let spec = GuestSpec { epoch: spec.epoch.next(), hvparams, ..spec };
@@ -104,7 +105,7 @@ impl AcceptedGuest {
         live_migration(&self.source).migrate(self.outgoing_migration(timeout), &self.endpoint).await
     }
 
-    async fn states(&self) -> [Option<GuestState>; 2] {
+    async fn query_states(&self) -> [Option<GuestState>; 2] {
         let mut states = [None; 2];
         for (state, hypervisor) in states.iter_mut().zip([&self.source, &self.target]) {
             let report = hypervisor.query(self.instance()).await.expect("asks");
@@ -117,7 +118,7 @@ impl AcceptedGuest {
         for hypervisor in [&self.source, &self.target] {
             hypervisor.kill(self.instance()).await.expect("killed");
         }
-        assert_eq!(self.states().await, [None, None]);
+        assert_eq!(self.query_states().await, [None, None]);
     }
 }
 
@@ -128,20 +129,20 @@ const MOVED: Option<GuestState> = Some(GuestState::Moved);
 /// The guest executes on the source node, then briefly on neither, then on the target node.
 pub async fn a_guest_never_executes_on_both_nodes(pair: &mut dyn MigrationFixture) {
     let guest = start_and_accept(pair).await;
-    assert_eq!(guest.states().await, [RUNNING, ARRIVING]);
+    assert_eq!(guest.query_states().await, [RUNNING, ARRIVING]);
     for _ in 0..2 {
         guest.migrate(DeadlineHandle::default().deadline()).await.expect("sent");
-        assert_eq!(guest.states().await, [MOVED, ARRIVING]);
+        assert_eq!(guest.query_states().await, [MOVED, ARRIVING]);
     }
     for _ in 0..2 {
         live_migration(&guest.target)
             .resume(guest.instance(), guest.spec.epoch)
             .await
             .expect("arrived");
-        assert_eq!(guest.states().await, [MOVED, RUNNING]);
+        assert_eq!(guest.query_states().await, [MOVED, RUNNING]);
     }
     guest.source.kill(guest.instance()).await.expect("the source is cleaned up");
-    assert_eq!(guest.states().await, [None, RUNNING]);
+    assert_eq!(guest.query_states().await, [None, RUNNING]);
     guest.clean_up().await;
 }
 
@@ -157,7 +158,7 @@ pub async fn the_source_resumes_the_guest_if_the_target_fails(pair: &mut dyn Mig
             .resume(guest.instance(), guest.source_epoch())
             .await
             .expect("resumed");
-        assert_eq!(guest.states().await, [RUNNING, None]);
+        assert_eq!(guest.query_states().await, [RUNNING, None]);
     }
     guest.clean_up().await;
 }
@@ -169,7 +170,7 @@ pub async fn a_canceled_migration_leaves_the_guest_where_it_is(pair: &mut dyn Mi
     deadline.cancel();
     let error = guest.migrate(deadline.deadline()).await.expect_err("canceled");
     assert_eq!(error.code(), FaultCode::Canceled);
-    assert_eq!(guest.states().await, [RUNNING, ARRIVING]);
+    assert_eq!(guest.query_states().await, [RUNNING, ARRIVING]);
     guest.clean_up().await;
 }
 
@@ -181,7 +182,7 @@ pub async fn an_incoming_guest_cannot_be_started(pair: &mut dyn MigrationFixture
     let error = live_migration(&guest.target).resume(guest.instance(), guest.spec.epoch).await;
     let error = error.expect_err("nothing was sent");
     assert!(matches!(error, HvError::NotArrived { .. }), "{error}");
-    assert_eq!(guest.states().await, [RUNNING, None]);
+    assert_eq!(guest.query_states().await, [RUNNING, None]);
     guest.clean_up().await;
 }
 
@@ -189,8 +190,10 @@ pub async fn an_incoming_guest_cannot_be_started(pair: &mut dyn MigrationFixture
 pub async fn a_reconfigured_guest_cannot_migrate(pair: &mut dyn MigrationFixture) {
     let guest = start_and_accept(pair).await;
     let changed = GuestSpec { vcpus: 2, ..guest.spec.clone() };
-    let error =
-        live_migration(&guest.source).movable(&changed).await.expect_err("the guest has one vCPU");
+    let error = live_migration(&guest.source)
+        .check_movable(&changed)
+        .await
+        .expect_err("the guest has one vCPU");
     assert!(matches!(error, HvError::Changed { .. }), "{error}");
     guest.clean_up().await;
 }

@@ -27,7 +27,7 @@ use crate::managed::{
     BASE_POLL_INTERVAL, ConsolePump, Driver, DriverFeatures, DriverState, Guest, ManagedConfig,
     SHELL, poll_until,
 };
-use crate::nic::{find_program, tag_uplinks, vlans_of};
+use crate::nic::{find_program, parse_vlans, tag_uplinks};
 use crate::socket_reader::read_chunk;
 
 /// The oldest supported LXC version: the first in which the cgroups of a container and of its
@@ -36,10 +36,10 @@ const VERSION_MIN: u32 = 4;
 
 /// The seccomp policy. It keeps containers from loading modules and kernels, and from opening the
 /// node's files by handle.
-const SECCOMP: &str = "/usr/share/lxc/config/common.seccomp";
+const SECCOMP_POLICY: &str = "/usr/share/lxc/config/common.seccomp";
 
 /// The exit code of a container that has powered off: the kernel ends its init with SIGINT.
-const POWERED_OFF: u8 = 128 + 2;
+const POWER_OFF_EXIT_CODE: u8 = 128 + 2;
 
 /// Ctrl-a, which `lxc-console` passes on only if it is doubled.
 const ESCAPE: u8 = 1;
@@ -61,7 +61,7 @@ fn params(spec: &GuestSpec) -> Result<&LxcParams, HvError> {
 }
 
 /// Builds an LXC command for the guest. The container and its directory are named after the UUID.
-fn lxc(name: &str, guest: &Guest) -> Command {
+fn lxc_command(name: &str, guest: &Guest) -> Command {
     let lxc_path = guest.dir.parent().unwrap_or(&guest.dir);
     Command::new(Path::new("/usr/bin").join(name))
         .arg("--lxcpath")
@@ -69,7 +69,7 @@ fn lxc(name: &str, guest: &Guest) -> Command {
         .args(["--name", &guest.instance().to_string()])
 }
 
-fn config_file(guest: &Guest, params: &LxcParams) -> String {
+fn render_config(guest: &Guest, params: &LxcParams) -> String {
     let spec = &guest.spec;
     let dir = guest.dir.display();
     let cgroup = cgroup_name(guest);
@@ -89,7 +89,7 @@ fn config_file(guest: &Guest, params: &LxcParams) -> String {
         "lxc.mount.entry = tmpfs run tmpfs mode=755,nosuid,nodev,optional 0 0".to_owned(),
         "lxc.mount.entry = tmpfs run/lock tmpfs nosuid,nodev,create=dir,optional 0 0".to_owned(),
         "lxc.mount.entry = tmpfs dev/shm tmpfs nosuid,nodev,create=dir 0 0".to_owned(),
-        format!("lxc.seccomp.profile = {SECCOMP}"),
+        format!("lxc.seccomp.profile = {SECCOMP_POLICY}"),
         "lxc.cgroup2.devices.deny = a".to_owned(),
     ];
     let mut push_items = |key: &str, list| {
@@ -106,12 +106,12 @@ fn config_file(guest: &Guest, params: &LxcParams) -> String {
     }
     for (index, nic) in spec.nics.iter().enumerate() {
         let link = nic.nicparams.link.as_deref().unwrap_or_default();
-        let own_name = veth::name(nic);
+        let own_name = veth::veth_name(nic);
         let peer = own_name.as_deref().map_or(("link", link), |name| ("veth.pair", name));
         let values = [("type", "veth"), peer, ("hwaddr", &nic.mac), ("flags", "up")];
         lines.extend(values.map(|(key, value)| format!("lxc.net.{index}.{key} = {value}")));
         // LXC itself gives the host end a high MAC address and the MTU of the bridge.
-        let vlans = vlans_of(nic).unwrap_or_default();
+        let vlans = parse_vlans(nic).unwrap_or_default();
         if own_name.is_none() && !vlans.is_empty() {
             let untagged = vlans.untagged.map_or("none".to_owned(), |id| id.to_string());
             lines.push(format!("lxc.net.{index}.veth.vlan.id = {untagged}"));
@@ -160,7 +160,8 @@ impl Lxc {
     }
 
     async fn start(&self, guest: &Guest) -> Result<(), HvError> {
-        sandbox::launch(&self.config, guest, lxc("lxc-start", guest).arg("--foreground")).await?;
+        sandbox::launch(&self.config, guest, lxc_command("lxc-start", guest).arg("--foreground"))
+            .await?;
         let seconds = params(&guest.spec)?.startup_timeout;
         let startup_timeout = Duration::from_secs(seconds.into());
         let poll = || async {
@@ -171,7 +172,7 @@ impl Lxc {
             if status.await?.is_some() {
                 return Ok(Some(false));
             }
-            let state = lxc("lxc-info", guest).args(["--state", "--no-humanize"]);
+            let state = lxc_command("lxc-info", guest).args(["--state", "--no-humanize"]);
             // `lxc-info` does not answer while a hook is running.
             let state = self.config.runner.run(state.timeout(startup_timeout)).await;
             Ok(state.is_ok_and(|state| state.text().contains("RUNNING")).then_some(true))
@@ -215,7 +216,7 @@ async fn run_lxc_console(
     let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
     ours.set_nonblocking(true)?;
     let (mut output, mut input) = UnixStream::from_std(ours)?.into_split();
-    let console = lxc("lxc-console", guest).args(["--tty", "0"]);
+    let console = lxc_command("lxc-console", guest).args(["--tty", "0"]);
     let command = Command::new(SHELL).args(["-c", r#"exec "$0" "$@" 2>&1"#]);
     let command = command.arg(console.program()).args(console.arguments());
     let _ends_with_its_socket = SocketChild::start(&command, theirs.into(), Path::new("/dev/null"))
@@ -310,7 +311,7 @@ impl Driver for Lxc {
                     tag_uplinks(nic).await?;
                 }
             }
-            let file = config_file(guest, params);
+            let file = render_config(guest, params);
             run_path_io("write", guest.dir.join("config"), |path| std::fs::write(path, file))
                 .await?;
             let controllers = LxcParams::items(&params.extra_cgroups).map(str::to_owned).collect();
@@ -334,7 +335,7 @@ impl Driver for Lxc {
                 }
             }
             let classify_exit = |status| match status {
-                0 | POWERED_OFF => DriverState::PoweredOff,
+                0 | POWER_OFF_EXIT_CODE => DriverState::PoweredOff,
                 _ => DriverState::Crashed,
             };
             sandbox::observe(guests, classify_exit).await
@@ -342,7 +343,7 @@ impl Driver for Lxc {
     }
 
     fn request_shutdown<'a>(&'a self, guest: &'a Guest) -> BoxFuture<'a, Result<(), HvError>> {
-        let stop = lxc("lxc-stop", guest).args(["--nokill", "--nowait"]);
+        let stop = lxc_command("lxc-stop", guest).args(["--nokill", "--nowait"]);
         Box::pin(async { self.config.run("ask a container to shut down", stop).await.map(drop) })
     }
 
@@ -388,7 +389,7 @@ mod replay {
         if session.is_recording() {
             lxc.create(guest).await.expect("created");
         } else {
-            std::fs::write(&config, config_file(guest, &params)).expect("written");
+            std::fs::write(&config, render_config(guest, &params)).expect("written");
         }
         session.check_file(&config);
         lxc.run(guest).await.expect("runs");

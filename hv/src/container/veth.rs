@@ -15,7 +15,7 @@ use crate::managed::Guest;
 use crate::nic::{NicSetup, netlink_error};
 
 /// The name of the NIC's veth device on the node. `None` for bridged NICs, which LXC names.
-pub(super) fn name(nic: &Nic) -> Option<String> {
+pub(super) fn veth_name(nic: &Nic) -> Option<String> {
     let digits = nic.uuid.0.simple().to_string();
     (nic.nicparams.mode != Some(NicMode::Bridged)).then(|| format!("veth{}", &digits[..11]))
 }
@@ -40,7 +40,7 @@ impl Veths {
     /// guest's directory records the ifindex of each connected interface.
     pub(super) async fn connect(&self, guest: &Guest) -> Result<(), HvError> {
         for (index, nic) in guest.spec.nics.iter().enumerate() {
-            let Some(name) = name(nic) else { continue };
+            let Some(name) = veth_name(nic) else { continue };
             let _guard = self.connecting.lock().await;
             let record = guest.dir.join(&name);
             let sysfs = format!("/sys/class/net/{name}/ifindex");
@@ -59,7 +59,7 @@ impl Veths {
     /// Removes the interfaces of a container that has ended, with their rules and switch ports.
     pub(super) async fn remove(&self, guest: &Guest) -> Result<(), HvError> {
         for nic in &guest.spec.nics {
-            let Some(name) = name(nic) else { continue };
+            let Some(name) = veth_name(nic) else { continue };
             let _guard = self.connecting.lock().await;
             delete(&name).await.map_err(netlink_error("remove", &name))?;
             self.nic_setup().disconnect(&name, nic).await?;

@@ -39,7 +39,7 @@ pub struct FleecingExports {
     /// dirty parts can be read.
     pub bitmaps: Vec<Option<String>>,
     /// If set, reads must not cross a multiple of this size, and allocation status is unreliable.
-    pub piece_bytes: Option<u64>,
+    pub read_boundary_bytes: Option<u64>,
 }
 
 /// Exports point-in-time images of disks that are in use.

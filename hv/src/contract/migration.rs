@@ -107,7 +107,7 @@ pub trait LiveMigration: Send + Sync {
     /// [`HvError::Changed`] if the guest was started with other devices than are configured now.
     /// The hypervisor might not notice, and the guest would lose devices or find different ones.
     /// Also fails if the guest's state cannot be determined.
-    fn movable<'a>(
+    fn check_movable<'a>(
         &'a self,
         configured: &'a GuestSpec,
     ) -> BoxFuture<'a, Result<Option<MovableGuest>, HvError>>;

@@ -10,7 +10,7 @@ use crate::contract::capabilities::{Balloon, DeviceId, Hotplug, NewDevice};
 use crate::error::HvError;
 
 impl FakeHypervisor {
-    async fn running_guest(&self, instance: InstanceUuid) -> Result<FakeGuest, HvError> {
+    async fn require_running_guest(&self, instance: InstanceUuid) -> Result<FakeGuest, HvError> {
         self.lookup(instance).await?.guest.ok_or(HvError::NotRunning { instance })
     }
 
@@ -19,7 +19,7 @@ impl FakeHypervisor {
         instance: InstanceUuid,
         change: impl FnOnce(&mut FakeGuest) + Send + 'static,
     ) -> Result<(), HvError> {
-        self.running_guest(instance).await?;
+        self.require_running_guest(instance).await?;
         self.apply_effect(FakeEffect::Change, instance, move |view, node| {
             view.update_guest(node, instance, change).map(drop)
         })
@@ -34,7 +34,7 @@ impl Balloon for FakeHypervisor {
         memory: MiB,
     ) -> BoxFuture<'_, Result<(), HvError>> {
         Box::pin(async move {
-            let memory_max = self.running_guest(instance).await?.spec.memory;
+            let memory_max = self.require_running_guest(instance).await?.spec.memory;
             if memory.0 == 0 || memory > memory_max {
                 let reason = format!("it must be 1 MiB to {memory_max}");
                 return Err(HvError::Invalid {
@@ -82,7 +82,7 @@ impl Hotplug for FakeHypervisor {
 
     fn devices(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<Vec<DeviceId>, HvError>> {
         Box::pin(async move {
-            let spec = self.running_guest(instance).await?.spec;
+            let spec = self.require_running_guest(instance).await?.spec;
             let disks = spec.disks.iter().map(|disk| DeviceId::Disk(disk.uuid));
             Ok(disks.chain(spec.nics.iter().map(|nic| DeviceId::Nic(nic.uuid))).collect())
         })

@@ -122,7 +122,7 @@ impl FakeHypervisor {
 }
 
 impl LiveMigration for FakeHypervisor {
-    fn movable<'a>(
+    fn check_movable<'a>(
         &'a self,
         configured: &'a GuestSpec,
     ) -> BoxFuture<'a, Result<Option<MovableGuest>, HvError>> {

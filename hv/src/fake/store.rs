@@ -216,7 +216,7 @@ impl FakeGuestStore {
     ///
     /// # Errors
     /// `Io` or `NoThread` if the store's records cannot be accessed.
-    pub async fn running(&self) -> Result<Vec<FakeGuestInfo>, HvError> {
+    pub async fn list_guests(&self) -> Result<Vec<FakeGuestInfo>, HvError> {
         self.with_lock(|view| {
             let names = view.records.names("guest.")?;
             let running = names.iter().filter_map(|name| {

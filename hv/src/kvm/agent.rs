@@ -165,7 +165,7 @@ impl Agent {
     }
 }
 
-async fn quick_query<T>(
+async fn run_quick_query<T>(
     socket: &Path,
     query: impl AsyncFnOnce(Agent) -> Result<T, AgentError>,
 ) -> Result<T, AgentError> {
@@ -188,7 +188,7 @@ pub(super) async fn correct_clock(socket: PathBuf) {
         let time = u64::try_from(node_time.as_nanos()).unwrap_or_default();
         agent.execute(GuestSetTime { time }).await
     };
-    if let Err(error) = quick_query(&socket, correct).await {
+    if let Err(error) = run_quick_query(&socket, correct).await {
         tracing::info!(%error, socket = %socket.display(), "the clock of a guest may be behind");
     }
 }
@@ -222,7 +222,7 @@ impl GuestAgent for KvmHypervisor {
                 return Err(HvError::StartedWithout { what: "use_guest_agent" });
             }
             let query = async |mut agent: Agent| agent.execute(GuestNetworkGetInterfaces).await;
-            let reply = quick_query(&self.run_dir(instance).guest_agent_socket(), query).await;
+            let reply = run_quick_query(&self.run_dir(instance).guest_agent_socket(), query).await;
             reply
                 .map(|interfaces| reachable_addresses(&interfaces))
                 .map_err(|error| HvError::Agent { reason: error.to_string() })

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use cpu::smp;
+use cpu::smp_option;
 use devices::with_devices;
 use display::{Display, with_display};
 use firmware::with_firmware;
@@ -151,7 +151,7 @@ pub fn command(plan: &LaunchPlan<'_>) -> Command {
         .args(["-no-user-config", "-nodefaults"])
         .args(["-machine", &machine_option(params)])
         .args(["-accel", plan.accelerator.as_str()])
-        .args(["-smp", &smp(spec, params)])
+        .args(["-smp", &smp_option(spec, params)])
         .args(["-rtc", rtc])
         .args(["-display", "none"])
         .args(["-action", &format!("reboot={reboot},shutdown=poweroff"), "-S", "-daemonize"])
@@ -163,7 +163,7 @@ pub fn command(plan: &LaunchPlan<'_>) -> Command {
         .arg(dir.log_file())
         .args(["-chardev", &socket_chardev("monitor0", &dir.qmp_socket())])
         .args(["-mon", "chardev=monitor0,mode=control"]);
-    if let Some(model) = cpu::model(spec, params) {
+    if let Some(model) = cpu::cpu_option(spec, params) {
         command = command.args(["-cpu", &model]);
     }
 

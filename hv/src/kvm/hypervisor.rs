@@ -25,7 +25,7 @@ use crate::contract::{
     Started, StoppedBy,
 };
 use crate::error::{HvError, io_error};
-use crate::kvm::lifecycle::probe::{AcceleratorChoice, ProbeResult, Program, probe, version};
+use crate::kvm::lifecycle::probe::{AcceleratorChoice, ProbeResult, Program, probe, query_version};
 use crate::kvm::lifecycle::records::ResetRecord;
 use crate::kvm::lifecycle::taps;
 use crate::kvm::lifecycle::watch::{AttachedGuest, parse_exit_signal};
@@ -144,7 +144,7 @@ impl KvmHypervisor {
     }
 
     /// Returns the helper that creates and connects tap interfaces.
-    pub(super) fn taps(&self) -> NicSetup<'_> {
+    pub(super) fn nic_setup(&self) -> NicSetup<'_> {
         NicSetup { runner: &*self.config.runner, script: self.config.network_script.as_deref() }
     }
 
@@ -176,11 +176,11 @@ impl KvmHypervisor {
     }
 
     /// Returns the program that `kvm_path` names, if it is allowed and installed.
-    pub(super) fn program(&self, params: &KvmParams) -> Result<Program, HvError> {
-        Program::named(&params.kvm_path, &self.config.programs)
+    pub(super) fn resolve_program(&self, params: &KvmParams) -> Result<Program, HvError> {
+        Program::from_path(&params.kvm_path, &self.config.programs)
     }
 
-    pub(super) async fn probed(&self, program: &Program) -> Result<ProbeResult, HvError> {
+    pub(super) async fn probe_cached(&self, program: &Program) -> Result<ProbeResult, HvError> {
         let program = program.path();
         // The lock is held during the probe, so that it runs only once.
         let mut probed = self.probed.lock().await;
@@ -234,7 +234,7 @@ impl KvmHypervisor {
                 {
                     tracing::warn!(instance = %name, %error, "could not clean up after a guest");
                 }
-                if let Err(error) = self.taps().remove_taps(&record.spec.nics).await {
+                if let Err(error) = self.nic_setup().remove_taps(&record.spec.nics).await {
                     tracing::warn!(instance = %name, %error, "could not remove a tap interface");
                 }
                 tracing::info!(instance = %name, "a guest stopped while the daemon was down");
@@ -258,22 +258,22 @@ impl KvmHypervisor {
     async fn scan_processes_once(&self) -> Result<&BTreeSet<InstanceUuid>, HvError> {
         let any_dir = self.run_dir(InstanceUuid(Uuid::nil()));
         self.scanned_instances
-            .get_or_try_init(|| self.in_run_dir(&any_dir, RunDir::instances_with_process))
+            .get_or_try_init(|| self.in_run_dir(&any_dir, RunDir::find_instances_with_process))
             .await
     }
 
     /// Returns the report of an attached guest, or `None` if it has exited meanwhile.
-    pub(super) async fn report(
+    pub(super) async fn query_report(
         &self,
         attached: &AttachedGuest,
     ) -> Result<Option<GuestReport>, HvError> {
-        let run_state = attached.run_state().await;
+        let run_state = attached.query_run_state().await;
         let is_unresponsive = run_state.is_err();
         let state = match run_state {
             Ok(state) if state != RunState::Running && self.is_incoming(attached).await? => {
                 GuestState::Arriving
             }
-            Ok(state) => attached.state(&state).await,
+            Ok(state) => attached.resolve_state(&state).await,
             Err(_) if !attached.is_alive()? => return Ok(None),
             Err(error) => {
                 // The guest exists, and an unresponsive monitor must not make it look down.
@@ -289,7 +289,7 @@ impl KvmHypervisor {
         report.memory = match state {
             GuestState::Arriving => allowed,
             _ if is_unresponsive || allowed == report.memory => report.memory,
-            _ => super::lifecycle::memory::actual_memory(attached)
+            _ => super::lifecycle::memory::query_actual_memory(attached)
                 .await
                 .map_or(report.memory, |used| used.max(allowed)),
         };
@@ -300,7 +300,7 @@ impl KvmHypervisor {
         let slot = self.slot(instance);
         let mut slot = slot.lock().await;
         match self.refresh_slot(&self.run_dir(instance), &mut slot).await? {
-            Some(attached) => self.report(attached).await,
+            Some(attached) => self.query_report(attached).await,
             None => Ok(None),
         }
     }
@@ -385,36 +385,36 @@ impl KvmHypervisor {
         Ok(())
     }
 
-    fn first_program(&self) -> Result<Program, HvError> {
+    fn find_default_program(&self) -> Result<Program, HvError> {
         self.run_dir(InstanceUuid(Uuid::nil())).check_socket_paths()?;
-        Program::first(&self.config.programs)
+        Program::find_first_installed(&self.config.programs)
     }
 
     /// Returns QEMU's version without probing KVM, which runs a guest and can take seconds.
-    async fn first_version(&self) -> Result<String, HvError> {
-        let program = self.first_program()?;
+    async fn query_default_version(&self) -> Result<String, HvError> {
+        let program = self.find_default_program()?;
         let path = program.path();
         let file = (path.to_owned(), path.metadata().and_then(|file| file.modified()).ok());
         let mut cache = self.version.lock().await;
         if let Some((_, version)) = cache.as_ref().filter(|(cached_file, _)| *cached_file == file) {
             return Ok(version.clone());
         }
-        let current = version(&*self.config.runner, path).await?;
+        let current = query_version(&*self.config.runner, path).await?;
         Ok(cache.insert((file, current)).1.clone())
     }
 
-    async fn facts(&self) -> HvFacts {
+    async fn collect_facts(&self) -> HvFacts {
         let unusable = |reason: String| HvFacts {
             usable: false,
             version: reason,
             accelerator: String::new(),
             notes: Vec::new(),
         };
-        let program = match self.first_program() {
+        let program = match self.find_default_program() {
             Ok(program) => program,
             Err(error) => return unusable(error.to_string()),
         };
-        match self.probed(&program).await {
+        match self.probe_cached(&program).await {
             Ok(probed) => HvFacts {
                 usable: true,
                 version: probed.version,
@@ -496,7 +496,7 @@ fn inspect_guest(dir: &RunDir) -> Result<Option<GuestStatus>, HvError> {
             if dir.read_exit()?.is_some() {
                 return Ok(None);
             }
-            let detail = dir.log_tail();
+            let detail = dir.read_log_tail();
             let epoch = record.spec.epoch;
             let ended = dir.record_exit(epoch)?;
             let signal = parse_exit_signal(&detail);
@@ -534,11 +534,13 @@ impl Hypervisor for KvmHypervisor {
     }
 
     fn node_facts(&self) -> BoxFuture<'_, HvFacts> {
-        Box::pin(self.facts())
+        Box::pin(self.collect_facts())
     }
 
     fn version(&self) -> BoxFuture<'_, String> {
-        Box::pin(async { self.first_version().await.unwrap_or_else(|error| error.to_string()) })
+        Box::pin(async {
+            self.query_default_version().await.unwrap_or_else(|error| error.to_string())
+        })
     }
 
     fn validate<'a>(&'a self, spec: &'a GuestSpec) -> BoxFuture<'a, Result<Vec<String>, HvError>> {

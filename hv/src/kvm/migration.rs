@@ -82,7 +82,10 @@ impl MigrationInfo {
 }
 
 impl KvmHypervisor {
-    async fn movable_guest(&self, configured: &GuestSpec) -> Result<Option<MovableGuest>, HvError> {
+    async fn check_guest_movable(
+        &self,
+        configured: &GuestSpec,
+    ) -> Result<Option<MovableGuest>, HvError> {
         let instance = configured.instance;
         let slot = self.slot(instance);
         let mut slot = slot.lock().await;
@@ -103,7 +106,7 @@ impl KvmHypervisor {
         let dimms = spec.dimms.clone();
         let machine = machine.map(str::to_owned);
         let cpu_level = spec.cpu_level;
-        let Some(report) = self.report(attached).await? else { return Ok(None) };
+        let Some(report) = self.query_report(attached).await? else { return Ok(None) };
         Ok(Some(MovableGuest {
             report,
             machine,
@@ -383,7 +386,7 @@ impl KvmHypervisor {
             return Err(HvError::OtherEpochRuns { instance, requested: epoch, running });
         }
         if !self.is_incoming(attached).await? {
-            let has_switched = post_copy::migration_status(attached).await?.is_post_copy();
+            let has_switched = post_copy::query_migration_status(attached).await?.is_post_copy();
             if has_switched
                 && attached.execute(QueryStatus).await?.status == RunState::FinishMigrate
             {
@@ -408,14 +411,16 @@ impl KvmHypervisor {
             return Err(error);
         }
         let log_tail = self.in_run_dir(&dir, RunDir::read_exit).await?.map(|ended| ended.log_tail);
-        Err(not_arrived(instance, log_tail.unwrap_or_default()))
+        Err(not_arrived_error(instance, log_tail.unwrap_or_default()))
     }
 
     /// Handles the resume of a guest that is gone. Succeeds if it was resumed and has exited since.
     async fn check_has_executed(&self, dir: &RunDir, epoch: RunEpoch) -> Result<(), HvError> {
         match self.in_run_dir(dir, RunDir::read_exit).await? {
             Some(ended) if ended.epoch == epoch && ended.executed => Ok(()),
-            Some(ended) if ended.epoch == epoch => Err(not_arrived(dir.instance(), ended.log_tail)),
+            Some(ended) if ended.epoch == epoch => {
+                Err(not_arrived_error(dir.instance(), ended.log_tail))
+            }
             _ => Err(HvError::NotRunning { instance: dir.instance() }),
         }
     }
@@ -447,9 +452,9 @@ impl KvmHypervisor {
             (MigrationIntent::Accept(accept), _) => accept,
             (MigrationIntent::Migrate(call), Some(guest)) => {
                 let is_done =
-                    guest.run_state().await.is_ok_and(|state| state == RunState::Postmigrate)
+                    guest.query_run_state().await.is_ok_and(|state| state == RunState::Postmigrate)
                         || (call.stage == MigrationStage::Switch
-                            && post_copy::migration_status(guest).await?.is_post_copy());
+                            && post_copy::query_migration_status(guest).await?.is_post_copy());
                 return Ok(if is_done { done() } else { Recovery::NotStarted });
             }
             // The guest may have exited either before or after it was sent.
@@ -522,7 +527,7 @@ pub(super) async fn wait_until_loaded(attached: &AttachedGuest) -> Result<(), Hv
         if info.status != RunState::Inmigrate {
             return Ok(());
         }
-        let state = post_copy::migration_status(attached).await?;
+        let state = post_copy::query_migration_status(attached).await?;
         let (timeout, reason) = if state == MigrationStatus::Active || state.is_post_copy() {
             (LOAD_TIMEOUT, "not all of its memory arrived")
         } else {
@@ -536,18 +541,18 @@ pub(super) async fn wait_until_loaded(attached: &AttachedGuest) -> Result<(), Hv
     }
 }
 
-fn not_arrived(instance: InstanceUuid, log_tail: String) -> HvError {
+fn not_arrived_error(instance: InstanceUuid, log_tail: String) -> HvError {
     let reason =
         if log_tail.is_empty() { "QEMU has ended without a message".into() } else { log_tail };
     HvError::NotArrived { instance, reason }
 }
 
 impl LiveMigration for KvmHypervisor {
-    fn movable<'a>(
+    fn check_movable<'a>(
         &'a self,
         configured: &'a GuestSpec,
     ) -> BoxFuture<'a, Result<Option<MovableGuest>, HvError>> {
-        Box::pin(self.movable_guest(configured))
+        Box::pin(self.check_guest_movable(configured))
     }
 
     fn accept<'a>(

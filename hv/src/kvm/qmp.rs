@@ -186,7 +186,7 @@ impl QmpClient {
             .unwrap_or(Err(QmpError::TimedOut { what, timeout }))
     }
 
-    pub(crate) async fn run_state(&self, timeout: Duration) -> Result<RunState, QmpError> {
+    pub(crate) async fn query_run_state(&self, timeout: Duration) -> Result<RunState, QmpError> {
         Ok(self.execute(QueryStatus, None, timeout).await?.status)
     }
 

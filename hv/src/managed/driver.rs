@@ -119,7 +119,7 @@ pub(crate) type SentGuard = Box<dyn Send + Sync>;
 pub(crate) trait Migrator: Send + Sync {
     /// Returns the versions that the guest can migrate to, and the reason if it cannot migrate
     /// live. Fails if the guest would not match `configured` on another node.
-    fn compatibility<'a>(
+    fn check_compatibility<'a>(
         &'a self,
         guest: &'a Guest,
         configured: &'a GuestSpec,
@@ -141,7 +141,7 @@ pub(crate) trait Migrator: Send + Sync {
     ) -> BoxFuture<'a, Result<(), HvError>>;
 }
 
-pub(crate) async fn driver_facts(driver: &dyn Driver) -> HvFacts {
+pub(crate) async fn collect_driver_facts(driver: &dyn Driver) -> HvFacts {
     let (usable, version, accelerator) = match driver.version().await {
         Ok(version) => (true, version, driver.accelerator()),
         Err(error) => (false, gantry_wire::ErrorChain(&error).to_string(), ""),

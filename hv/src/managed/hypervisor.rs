@@ -17,7 +17,7 @@ use gantry_wire::ErrorChain;
 use tokio::sync::broadcast;
 use uuid::Uuid;
 
-use super::driver::{Driver, DriverState, driver_facts};
+use super::driver::{Driver, DriverState, collect_driver_facts};
 use super::lifecycle::{Core, GuestLock, ends_on_reboot};
 use super::record::{self, Guest, Phase};
 use super::{ManagedConfig, poll_until};
@@ -87,7 +87,7 @@ impl Managed {
     }
 
     async fn list_guests(&self) -> Result<Listing, HvError> {
-        let instances = self.core.instances().await?;
+        let instances = self.core.list_instances().await?;
         let guests = self.core.guests();
         let mut listing = Listing::default();
         let mut states = BTreeMap::new();
@@ -206,7 +206,7 @@ impl Hypervisor for Managed {
     }
 
     fn node_facts(&self) -> BoxFuture<'_, HvFacts> {
-        Box::pin(driver_facts(&*self.core.driver))
+        Box::pin(collect_driver_facts(&*self.core.driver))
     }
 
     fn resources<'a>(
@@ -288,7 +288,7 @@ impl SerialConsole for Managed {
     fn last_output(&self, instance: InstanceUuid) -> BoxFuture<'_, Vec<u8>> {
         Box::pin(async move {
             if self.core.has_had_guests().await {
-                record::last_output(&self.core.dir(instance)).await
+                record::read_last_output(&self.core.dir(instance)).await
             } else {
                 Vec::new()
             }

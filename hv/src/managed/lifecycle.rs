@@ -101,7 +101,7 @@ impl Core {
             if let Err(error) = run_path_io("clean up", self.root(), prune).await {
                 tracing::warn!(error = %ErrorChain(&error), "could not forget old guests");
             }
-            for instance in record::instances_with_witness(&self.root()).await? {
+            for instance in record::list_instances_with_witness(&self.root()).await? {
                 self.slots().entry(instance).or_default();
             }
             for (instance, guest) in record::read_all(self.root()).await? {
@@ -133,7 +133,7 @@ impl Core {
         self.slots().values().filter_map(|slot| slot.guest.clone()).collect()
     }
 
-    pub(super) async fn instances(&self) -> Result<Vec<InstanceUuid>, HvError> {
+    pub(super) async fn list_instances(&self) -> Result<Vec<InstanceUuid>, HvError> {
         self.load().await?;
         Ok(self.slots().keys().copied().collect())
     }

@@ -82,7 +82,7 @@ impl IncomingMigration {
                 })?;
                 drop(listener);
                 stage_sender.send_replace(Stage::Receiving);
-                migrator(&*driver)?.receive(&guest, stream).await?;
+                require_migrator(&*driver)?.receive(&guest, stream).await?;
                 run_path_io("write", guest.dir.join(RECEIVED_FILE), |path| std::fs::write(path, ""))
                     .await
             };
@@ -123,7 +123,7 @@ impl IncomingMigration {
     }
 }
 
-fn migrator(driver: &dyn Driver) -> Result<&dyn Migrator, HvError> {
+fn require_migrator(driver: &dyn Driver) -> Result<&dyn Migrator, HvError> {
     let unsupported = HvError::Unsupported { kind: driver.kind(), what: "move running guests" };
     driver.features().migrator.ok_or(unsupported)
 }
@@ -172,7 +172,7 @@ impl Managed {
             return Err(HvError::MigrationCanceled { instance });
         }
         let stream = channel.open().await?;
-        let sent = migrator(&*self.core.driver)?.send(&guest, migration, stream).await;
+        let sent = require_migrator(&*self.core.driver)?.send(&guest, migration, stream).await;
         let (mut locked, current) = self.core.lock(instance).await?;
         let Some((guest, state)) = current else {
             return sent.and(Err(HvError::NotRunning { instance }));
@@ -268,15 +268,16 @@ impl Managed {
 }
 
 impl LiveMigration for Managed {
-    fn movable<'a>(
+    fn check_movable<'a>(
         &'a self,
         configured: &'a GuestSpec,
     ) -> BoxFuture<'a, Result<Option<MovableGuest>, HvError>> {
         Box::pin(async move {
             let current = self.core.lock(configured.instance).await?.1;
             let Some((guest, state)) = current else { return Ok(None) };
-            let (compatible_versions, non_live_reason) =
-                migrator(&*self.core.driver)?.compatibility(&guest, configured).await?;
+            let (compatible_versions, non_live_reason) = require_migrator(&*self.core.driver)?
+                .check_compatibility(&guest, configured)
+                .await?;
             Ok(Some(MovableGuest {
                 cpu_level: 0,
                 report: self.core.report(&guest, state),

@@ -140,7 +140,7 @@ pub(super) async fn read_witness(dir: PathBuf) -> Result<Option<Guest>, HvError>
 }
 
 /// Lists the instances under `root` that have a witness.
-pub(super) async fn instances_with_witness(root: &Path) -> Result<Vec<InstanceUuid>, HvError> {
+pub(super) async fn list_instances_with_witness(root: &Path) -> Result<Vec<InstanceUuid>, HvError> {
     if may_have_witnesses() {
         Ok(read_all(witness_dir(root)).await?.into_keys().collect())
     } else {
@@ -181,7 +181,7 @@ pub(super) async fn read_exit(dir: &Path) -> Result<Option<ExitRecord>, HvError>
     run_path_io("read", dir.join(EXIT_FILE), read).await
 }
 
-pub(super) async fn last_output(dir: &Path) -> Vec<u8> {
+pub(super) async fn read_last_output(dir: &Path) -> Vec<u8> {
     run_path_io("read", dir.join(LAST_OUTPUT_FILE), |path| std::fs::read(path))
         .await
         .unwrap_or_default()

@@ -5,7 +5,7 @@ use std::io;
 use gantry_host::net::netlink::{Link, LinkKind, Netlink};
 use gantry_model::config::{Nic, Vlans};
 
-use super::{link_of, netlink_error, reject_vlans, require_link, vlans_of};
+use super::{link_name, netlink_error, parse_vlans, reject_vlans, require_link};
 use crate::error::{HvError, invalid};
 
 /// Returns the ports of a bridge that do not lead to a guest or a container.
@@ -20,7 +20,7 @@ fn uplinks<'a>(links: &'a [Link], bridge: &'a Link) -> impl Iterator<Item = &'a 
 }
 
 pub(super) async fn check(nic_idx: usize, nic: &Nic) -> Result<(), HvError> {
-    let name = link_of(nic);
+    let name = link_name(nic);
     let to_error = netlink_error("inspect", name);
     let netlink = Netlink::open().map_err(&to_error)?;
     let link = netlink.find_link(name).await.map_err(&to_error)?;
@@ -31,7 +31,7 @@ pub(super) async fn check(nic_idx: usize, nic: &Nic) -> Result<(), HvError> {
         );
         return Err(invalid("link", name, &accepted));
     };
-    let vlans = vlans_of(nic)?;
+    let vlans = parse_vlans(nic)?;
     if vlans.is_empty() {
         return Ok(());
     }
@@ -59,14 +59,14 @@ pub(super) async fn check(nic_idx: usize, nic: &Nic) -> Result<(), HvError> {
 
 /// Adds a port to the NIC's bridge. It is brought up last, so that no frame enters the wrong VLAN.
 pub(super) async fn connect(netlink: &Netlink, port: &Link, nic: &Nic) -> Result<(), HvError> {
-    let bridge = require_link(netlink, link_of(nic)).await?;
+    let bridge = require_link(netlink, link_name(nic)).await?;
     // Set the MTU first, because a bridge adopts the lowest MTU of its ports.
     netlink.set_mtu(port, bridge.mtu).await.map_err(netlink_error("set the MTU of", &port.name))?;
     netlink
         .add_to_bridge(port, &bridge)
         .await
         .map_err(netlink_error("put on its bridge", &port.name))?;
-    let vlans = vlans_of(nic)?;
+    let vlans = parse_vlans(nic)?;
     if !vlans.is_empty() {
         set_vlans(netlink, port, &vlans)
             .await
@@ -93,13 +93,13 @@ async fn set_vlans(netlink: &Netlink, port: &Link, vlans: &Vlans) -> io::Result<
 /// Adds the VLANs of a NIC to the bridge's uplinks. A VLAN that an uplink already has is left
 /// unchanged, because it may be the untagged one there.
 pub(crate) async fn tag_uplinks(nic: &Nic) -> Result<(), HvError> {
-    let vlans = vlans_of(nic)?;
+    let vlans = parse_vlans(nic)?;
     if vlans.is_empty() {
         return Ok(());
     }
-    let to_error = netlink_error("add VLANs to the uplinks of", link_of(nic));
+    let to_error = netlink_error("add VLANs to the uplinks of", link_name(nic));
     let netlink = Netlink::open().map_err(&to_error)?;
-    let bridge = require_link(&netlink, link_of(nic)).await?;
+    let bridge = require_link(&netlink, link_name(nic)).await?;
     let links = netlink.list_links().await.map_err(&to_error)?;
     let mut vlans_by_port = netlink.list_bridge_vlans().await.map_err(&to_error)?;
     for uplink in uplinks(&links, &bridge).collect::<Vec<_>>() {

@@ -58,11 +58,11 @@ pub(crate) fn netlink_error(
     move |source| HvError::Netlink { attempt, interface: interface.clone(), source }
 }
 
-fn link_of(nic: &Nic) -> &str {
+fn link_name(nic: &Nic) -> &str {
     nic.nicparams.link.as_deref().unwrap_or_default()
 }
 
-pub(crate) fn vlans_of(nic: &Nic) -> Result<Vlans, HvError> {
+pub(crate) fn parse_vlans(nic: &Nic) -> Result<Vlans, HvError> {
     let text = nic.nicparams.vlan.as_deref().unwrap_or_default();
     text.parse().map_err(|_| invalid("vlan", text, "N, .N, :A:B or .N:A"))
 }
@@ -159,13 +159,13 @@ impl NicSetup<'_> {
 
     async fn join_switch(&self, netlink: &Netlink, port: &Link, nic: &Nic) -> Result<(), HvError> {
         let tap = port.name.as_str();
-        let switch = require_link(netlink, link_of(nic)).await?;
+        let switch = require_link(netlink, link_name(nic)).await?;
         netlink.set_mtu(port, switch.mtu).await.map_err(netlink_error("set the MTU of", tap))?;
         netlink.set_up(port).await.map_err(netlink_error("switch on", tap))?;
         let command = Command::new(find_program(self.runner, &OVS_PROGRAMS, "openvswitch-switch")?)
             // A port outlives its interface and a reboot, with its old VLANs.
             .args(["--if-exists", "del-port", tap, "--", "add-port", &switch.name, tap])
-            .args(ovs_vlan_args(&vlans_of(nic)?))
+            .args(ovs_vlan_args(&parse_vlans(nic)?))
             .timeout(NETWORK_TIMEOUT);
         self.runner
             .run(command)

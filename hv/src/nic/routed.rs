@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use gantry_host::net::netlink::{Link, MAIN_TABLE, Netlink, resolve_routing_table};
 use gantry_model::config::{GuestSpec, Nic};
 
-use super::{link_of, netlink_error};
+use super::{link_name, netlink_error};
 use crate::blocking::run_path_io;
 use crate::error::{HvError, invalid};
 
@@ -22,9 +22,9 @@ const IPV6_SETTINGS: [[&str; 3]; 3] = [
     ["ipv6/neigh", "proxy_delay", "0"],
 ];
 
-fn table_of(nic: &Nic) -> Result<u32, HvError> {
+fn resolve_table(nic: &Nic) -> Result<u32, HvError> {
     let accepted = "a routing table of this node: main, a number, or a name in rt_tables";
-    match link_of(nic) {
+    match link_name(nic) {
         "" => Ok(MAIN_TABLE),
         name => resolve_routing_table(name).ok_or_else(|| invalid("link", name, accepted)),
     }
@@ -38,7 +38,7 @@ pub(super) fn check(nic_idx: usize, nic: &Nic) -> Result<(), HvError> {
             &format!("an address, because interface {nic_idx} is routed"),
         ));
     }
-    table_of(nic).map(drop)
+    resolve_table(nic).map(drop)
 }
 
 pub(super) async fn connect(
@@ -49,7 +49,7 @@ pub(super) async fn connect(
 ) -> Result<(), HvError> {
     let Some(ip) = nic.ip else { return Ok(()) };
     let tap = &port.name;
-    let table = table_of(nic)?;
+    let table = resolve_table(nic)?;
     let to_error = netlink_error("route to", tap);
     netlink.set_up(port).await.map_err(&to_error)?;
     netlink.route_host(ip, port, table).await.map_err(&to_error)?;

@@ -13,7 +13,7 @@ use gantry_model::units::MiB;
 const VNC_PORT_FIRST: u16 = 5_900;
 
 /// A hotplug script that does nothing. Xen requires a script even if the daemon connects the NIC.
-const NO_SCRIPT: &str = "/bin/true";
+const NOOP_SCRIPT: &str = "/bin/true";
 
 /// Everything that the file depends on.
 pub(super) struct ConfigInputs<'a> {
@@ -44,25 +44,25 @@ pub(super) fn is_pv(spec: &GuestSpec) -> bool {
 struct ConfigWriter(String);
 
 impl ConfigWriter {
-    fn raw(&mut self, key: &str, value: &dyn std::fmt::Display) {
+    fn write_raw(&mut self, key: &str, value: &dyn std::fmt::Display) {
         self.0.push_str(&format!("{key} = {value}\n"));
     }
 
-    fn flag(&mut self, key: &str, is_on: bool) {
-        self.raw(key, &u8::from(is_on));
+    fn write_flag(&mut self, key: &str, is_on: bool) {
+        self.write_raw(key, &u8::from(is_on));
     }
 
     /// Omits an empty value, so that Xen uses its own default.
-    fn text(&mut self, key: &str, value: &str) {
+    fn write_text(&mut self, key: &str, value: &str) {
         if !value.is_empty() {
-            self.raw(key, &quote(value));
+            self.write_raw(key, &quote(value));
         }
     }
 
-    fn list(&mut self, key: &str, values: &[String]) {
+    fn write_list(&mut self, key: &str, values: &[String]) {
         if !values.is_empty() {
             let values: Vec<String> = values.iter().map(|value| quote(value)).collect();
-            self.raw(key, &format!("[{}]", values.join(", ")));
+            self.write_raw(key, &format!("[{}]", values.join(", ")));
         }
     }
 }
@@ -74,29 +74,36 @@ fn quote(text: &str) -> String {
 pub(super) fn render(inputs: &ConfigInputs<'_>) -> String {
     let spec = inputs.spec;
     let mut file = ConfigWriter::default();
-    file.text("name", spec.name.as_str());
-    file.text("uuid", &spec.instance.to_string());
-    file.raw("memory", &inputs.memory.0);
-    file.raw("maxmem", &spec.memory.0);
-    file.raw("vcpus", &spec.vcpus);
+    file.write_text("name", spec.name.as_str());
+    file.write_text("uuid", &spec.instance.to_string());
+    file.write_raw("memory", &inputs.memory.0);
+    file.write_raw("maxmem", &spec.memory.0);
+    file.write_raw("vcpus", &spec.vcpus);
     let cpus = |set: &CpuSet| set.to_taskset_list().unwrap_or_else(|| "all".to_owned());
     match CpuMask::parse(text_param(spec, "cpu_mask")) {
-        Ok(CpuMask::Guest(set)) => file.text("cpus", &set.to_taskset_list().unwrap_or_default()),
-        Ok(CpuMask::PerCpu(sets)) => file.list("cpus", &sets.iter().map(cpus).collect::<Vec<_>>()),
+        Ok(CpuMask::Guest(set)) => {
+            file.write_text("cpus", &set.to_taskset_list().unwrap_or_default());
+        }
+        Ok(CpuMask::PerCpu(sets)) => {
+            file.write_list("cpus", &sets.iter().map(cpus).collect::<Vec<_>>());
+        }
         Err(_) => {}
     }
     for (key, name) in [("cap", "cpu_cap"), ("cpu_weight", "cpu_weight")] {
         if let Some(ParamRef::Number(number @ 1..)) = spec.hvparams.get(name) {
-            file.raw(key, &number);
+            file.write_raw(key, &number);
         }
     }
-    file.text("pool", text_param(spec, "cpu_pool"));
-    file.text("cpuid", text_param(spec, "cpuid"));
-    file.text("tsc_mode", text_param(spec, "tsc_mode"));
+    file.write_text("pool", text_param(spec, "cpu_pool"));
+    file.write_text("cpuid", text_param(spec, "cpuid"));
+    file.write_text("tsc_mode", text_param(spec, "tsc_mode"));
     let devices = text_param(spec, "pci_pass").split_terminator(';').map(str::to_owned);
-    file.list("pci", &devices.collect::<Vec<_>>());
-    file.list("disk", &disks(inputs));
-    file.list("vif", &spec.nics.iter().map(|nic| vif(inputs, nic)).collect::<Vec<_>>());
+    file.write_list("pci", &devices.collect::<Vec<_>>());
+    file.write_list("disk", &format_disk_specs(inputs));
+    file.write_list(
+        "vif",
+        &spec.nics.iter().map(|nic| format_vif_spec(inputs, nic)).collect::<Vec<_>>(),
+    );
     match &spec.hvparams {
         HvParams::XenPvm(params) => write_pvm(&mut file, params),
         HvParams::XenHvm(params) => write_hvm(&mut file, params, inputs),
@@ -106,53 +113,53 @@ pub(super) fn render(inputs: &ConfigInputs<'_>) -> String {
 }
 
 fn write_pvm(file: &mut ConfigWriter, params: &XenPvmParams) {
-    file.text("type", params.guest_type.as_str());
+    file.write_text("type", params.guest_type.as_str());
     if params.use_bootloader {
-        file.text("bootloader", &params.bootloader_path);
+        file.write_text("bootloader", &params.bootloader_path);
         let args = params.bootloader_args.split_whitespace().map(str::to_owned);
-        file.list("bootloader_args", &args.collect::<Vec<_>>());
+        file.write_list("bootloader_args", &args.collect::<Vec<_>>());
     } else {
-        file.text("kernel", &params.kernel_path);
-        file.text("ramdisk", &params.initrd_path);
+        file.write_text("kernel", &params.kernel_path);
+        file.write_text("ramdisk", &params.initrd_path);
     }
-    file.text("root", &params.root_path);
-    file.text("extra", &params.kernel_args);
+    file.write_text("root", &params.root_path);
+    file.write_text("extra", &params.kernel_args);
 }
 
 fn write_hvm(file: &mut ConfigWriter, params: &XenHvmParams, inputs: &ConfigInputs<'_>) {
-    file.text("type", "hvm");
-    file.text("firmware", &params.kernel_path);
+    file.write_text("type", "hvm");
+    file.write_text("firmware", &params.kernel_path);
     if !params.device_model.is_empty() {
-        file.text("device_model_version", "qemu-xen");
-        file.text("device_model_override", &params.device_model);
+        file.write_text("device_model_version", "qemu-xen");
+        file.write_text("device_model_override", &params.device_model);
     }
-    file.text("boot", &params.boot_order);
-    file.text("serial", "pty");
-    file.text("soundhw", params.soundhw.map_or("", XenSoundCard::as_str));
-    file.flag("acpi", params.acpi);
-    file.flag("pae", params.pae);
-    file.flag("viridian", params.viridian);
-    file.flag("localtime", params.use_localtime);
-    file.flag("xen_platform_pci", params.disk_type == XenDiskType::Paravirtual);
+    file.write_text("boot", &params.boot_order);
+    file.write_text("serial", "pty");
+    file.write_text("soundhw", params.soundhw.map_or("", XenSoundCard::as_str));
+    file.write_flag("acpi", params.acpi);
+    file.write_flag("pae", params.pae);
+    file.write_flag("viridian", params.viridian);
+    file.write_flag("localtime", params.use_localtime);
+    file.write_flag("xen_platform_pci", params.disk_type == XenDiskType::Paravirtual);
 
-    file.flag("usb", true);
-    file.list("usbdevice", &["tablet".to_owned()]);
+    file.write_flag("usb", true);
+    file.write_list("usbdevice", &["tablet".to_owned()]);
     let display = inputs.spec.network_port.and_then(|port| port.checked_sub(VNC_PORT_FIRST));
     let display = display.filter(|_| !params.vnc_bind_address.is_empty());
-    file.flag("vnc", true);
-    file.flag("vncunused", false);
+    file.write_flag("vnc", true);
+    file.write_flag("vncunused", false);
     if let Some(display) = display {
-        file.text("vnclisten", &params.vnc_bind_address);
-        file.raw("vncdisplay", &display);
-        file.text("vncpasswd", inputs.vnc_password.unwrap_or_default());
+        file.write_text("vnclisten", &params.vnc_bind_address);
+        file.write_raw("vncdisplay", &display);
+        file.write_text("vncpasswd", inputs.vnc_password.unwrap_or_default());
     } else {
-        file.text("vnclisten", &format!("unix:{}", inputs.display_socket.display()));
+        file.write_text("vnclisten", &format!("unix:{}", inputs.display_socket.display()));
     }
 }
 
 /// The disk specifications. `target` comes last, because it takes the rest of the text, including
 /// commas.
-fn disks(inputs: &ConfigInputs<'_>) -> Vec<String> {
+fn format_disk_specs(inputs: &ConfigInputs<'_>) -> Vec<String> {
     let (prefix, cdrom) = match &inputs.spec.hvparams {
         HvParams::XenPvm(params) => (params.blockdev_prefix, ""),
         HvParams::XenHvm(params) => (params.blockdev_prefix, params.cdrom_image_path.as_str()),
@@ -178,8 +185,8 @@ fn disks(inputs: &ConfigInputs<'_>) -> Vec<String> {
     disk_specs.chain((!cdrom.is_empty()).then_some(drive)).collect()
 }
 
-fn vif(inputs: &ConfigInputs<'_>, nic: &Nic) -> String {
-    let mut vif = format!("mac={},script={}", nic.mac, inputs.vif_script.unwrap_or(NO_SCRIPT));
+fn format_vif_spec(inputs: &ConfigInputs<'_>, nic: &Nic) -> String {
+    let mut vif = format!("mac={},script={}", nic.mac, inputs.vif_script.unwrap_or(NOOP_SCRIPT));
     if let Some(ip) = nic.ip {
         vif.push_str(&format!(",ip={ip}"));
     }

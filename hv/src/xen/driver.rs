@@ -69,10 +69,10 @@ pub(super) struct Xen {
     pub(super) config: ManagedConfig,
     is_dom0: bool,
     /// Cached `xl info`, for values that only a reboot changes.
-    info: OnceCell<Info>,
+    cached_info: OnceCell<Info>,
 }
 
-pub(super) fn xl_program(runner: &dyn CommandRunner) -> Result<PathBuf, HvError> {
+pub(super) fn find_xl_program(runner: &dyn CommandRunner) -> Result<PathBuf, HvError> {
     find_program(runner, &XL, "xen-utils")
 }
 
@@ -83,11 +83,11 @@ pub(super) fn config_path(guest: &Guest) -> PathBuf {
 impl Xen {
     pub(super) fn new(kind: HypervisorKind, config: ManagedConfig) -> Self {
         let is_dom0 = gantry_host::is_xen_dom0(&*config.runner);
-        Self { kind, config, is_dom0, info: OnceCell::new() }
+        Self { kind, config, is_dom0, cached_info: OnceCell::new() }
     }
 
     pub(super) async fn xl(&self, attempt: &'static str, args: &[&str]) -> Result<String, HvError> {
-        let mut command = Command::new(xl_program(&*self.config.runner)?).args(args);
+        let mut command = Command::new(find_xl_program(&*self.config.runner)?).args(args);
         if matches!(args, ["create" | "destroy", ..]) {
             command = command.timeout(BUILD_TIMEOUT);
         }
@@ -101,7 +101,7 @@ impl Xen {
         Ok(self.config.run("use Xenstore", command).await?.text().trim().to_owned())
     }
 
-    async fn fresh_info(&self) -> Result<Info, HvError> {
+    async fn query_info(&self) -> Result<Info, HvError> {
         if !self.is_dom0 {
             return Err(HvError::Unexpected {
                 reason: "this node was not booted under Xen".into(),
@@ -110,11 +110,11 @@ impl Xen {
         Ok(Info::new(&self.xl("ask Xen about the node", &["info"]).await?))
     }
 
-    pub(super) async fn info(&self) -> Result<&Info, HvError> {
-        self.info.get_or_try_init(|| self.fresh_info()).await
+    pub(super) async fn cached_info(&self) -> Result<&Info, HvError> {
+        self.cached_info.get_or_try_init(|| self.query_info()).await
     }
 
-    async fn domains(&self) -> Result<Vec<Domain>, HvError> {
+    async fn list_domains(&self) -> Result<Vec<Domain>, HvError> {
         if self.is_dom0 {
             xl::parse_domains(&self.xl("list Xen's domains", &["list", "-v"]).await?)
         } else {
@@ -122,12 +122,12 @@ impl Xen {
         }
     }
 
-    async fn find(&self, guest: &Guest) -> Result<Option<Domain>, HvError> {
-        Ok(self.domains().await?.into_iter().find(|domain| domain.uuid == guest.instance().0))
+    async fn find_domain(&self, guest: &Guest) -> Result<Option<Domain>, HvError> {
+        Ok(self.list_domains().await?.into_iter().find(|domain| domain.uuid == guest.instance().0))
     }
 
-    pub(super) async fn domain(&self, guest: &Guest) -> Result<Domain, HvError> {
-        self.find(guest).await?.ok_or(HvError::NotRunning { instance: guest.instance() })
+    pub(super) async fn require_domain(&self, guest: &Guest) -> Result<Domain, HvError> {
+        self.find_domain(guest).await?.ok_or(HvError::NotRunning { instance: guest.instance() })
     }
 
     fn nic_setup(&self) -> NicSetup<'_> {
@@ -135,8 +135,8 @@ impl Xen {
         NicSetup { runner: &*self.config.runner, script }
     }
 
-    async fn check(&self, spec: &GuestSpec) -> Result<(), HvError> {
-        if !self.info().await?.supports(if config::is_pv(spec) { "pv" } else { "hvm" }) {
+    async fn check_spec(&self, spec: &GuestSpec) -> Result<(), HvError> {
+        if !self.cached_info().await?.supports(if config::is_pv(spec) { "pv" } else { "hvm" }) {
             let what = "run this type of guest on this node; see virt_caps in `xl info`";
             return Err(HvError::Unsupported { kind: self.kind, what });
         }
@@ -180,7 +180,7 @@ impl Xen {
             if vif_script(&guest.spec).is_some() {
                 nic_files::write(&guest.spec, &nic_files::dir(&guest.spec))?;
             }
-            let password = vnc_password(&guest.spec).map_err(io::Error::other)?;
+            let password = read_vnc_password(&guest.spec).map_err(io::Error::other)?;
             let file = config::render(&ConfigInputs {
                 spec: &guest.spec,
                 disks: &guest.disks,
@@ -202,9 +202,9 @@ impl Xen {
         if spec.nics.is_empty() || vif_script(spec).is_some() {
             return Ok(());
         }
-        let id = self.domain(guest).await?.id;
+        let id = self.require_domain(guest).await?.id;
         for (index, nic) in spec.nics.iter().enumerate() {
-            for name in interfaces(spec, id, index) {
+            for name in interface_names(spec, id, index) {
                 self.nic_setup().connect(&name, spec, index, nic).await?;
             }
             let status = format!("/local/domain/0/backend/vif/{id}/{index}/hotplug-status");
@@ -213,7 +213,7 @@ impl Xen {
         Ok(())
     }
 
-    async fn build(&self, guest: &Guest) -> Result<(), HvError> {
+    async fn build_domain(&self, guest: &Guest) -> Result<(), HvError> {
         self.write_files(guest).await?;
         let file = config_path(guest);
         match self
@@ -255,17 +255,17 @@ impl Xen {
         poll_until(GUEST_TIMEOUT, kill_creators).await?.ok_or_else(|| HvError::Unexpected {
             reason: "an `xl` that creates the guest does not end".to_owned(),
         })?;
-        if let Some(domain) = self.find(guest).await? {
+        if let Some(domain) = self.find_domain(guest).await? {
             let destroyed = self.xl("destroy a domain", &["destroy", &domain.id.to_string()]).await;
             // `xl destroy` also fails if just a script or the device model was already gone.
-            if self.find(guest).await?.is_some() {
+            if self.find_domain(guest).await?.is_some() {
                 destroyed?;
                 return Err(HvError::Unexpected {
                     reason: "the domain survived `xl destroy`".into(),
                 });
             }
             for (index, nic) in guest.spec.nics.iter().enumerate() {
-                for name in interfaces(&guest.spec, domain.id, index) {
+                for name in interface_names(&guest.spec, domain.id, index) {
                     self.nic_setup().disconnect(&name, nic).await?;
                 }
             }
@@ -279,7 +279,7 @@ impl Xen {
     async fn unpause(&self, guest: &Guest) -> Result<(), HvError> {
         // Pauses are counted, and only the `xl` that has suspended a domain ends its suspension.
         let poll = || async {
-            let domain = self.domain(guest).await?;
+            let domain = self.require_domain(guest).await?;
             match domain.state {
                 DriverState::Suspended => Ok(None),
                 DriverState::Paused => {
@@ -295,7 +295,7 @@ impl Xen {
     }
 
     async fn balloon(&self, guest: &Guest, wanted: MiB) -> Result<(), HvError> {
-        let before = self.domain(guest).await?;
+        let before = self.require_domain(guest).await?;
         let id = before.id.to_string();
         let set = async |memory: MiB| {
             self.xl("set the memory of a domain", &["mem-set", &id, &format!("{}m", memory.0)])
@@ -303,20 +303,20 @@ impl Xen {
         };
         set(wanted).await?;
         let poll = || async {
-            let current = self.domain(guest).await?.memory;
+            let current = self.require_domain(guest).await?.memory;
             Ok((current.0.abs_diff(wanted.0) <= BALLOON_TOLERANCE_MIB).then_some(()))
         };
         if poll_until(GUEST_TIMEOUT, poll).await?.is_some() {
             return Ok(());
         }
-        let has = self.domain(guest).await?.memory;
+        let has = self.require_domain(guest).await?.memory;
         set(guest.memory).await?;
         Err(HvError::NotResized { has, wanted, seconds: GUEST_TIMEOUT.as_secs() })
     }
 
-    async fn terminal(&self, guest: &Guest) -> Result<Terminal, HvError> {
+    async fn open_terminal(&self, guest: &Guest) -> Result<Terminal, HvError> {
         let device = if self.kind == HypervisorKind::XenHvm { "serial/0" } else { "console" };
-        let key = format!("/local/domain/{}/{device}/tty", self.domain(guest).await?.id);
+        let key = format!("/local/domain/{}/{device}/tty", self.require_domain(guest).await?.id);
         let poll = || async {
             Ok(self.xenstore(&["read", &key]).await.ok().filter(|path| !path.is_empty()))
         };
@@ -327,9 +327,9 @@ impl Xen {
         run_path_io("open", path.into(), Terminal::open).await
     }
 
-    async fn node_resources(&self, kernel: &KernelView) -> Result<Resources, HvError> {
-        let info = self.fresh_info().await?;
-        let domains = self.domains().await?;
+    async fn query_node_resources(&self, kernel: &KernelView) -> Result<Resources, HvError> {
+        let info = self.query_info().await?;
+        let domains = self.list_domains().await?;
         let memory_of = |uuid| {
             domains.iter().find(|domain| domain.uuid == uuid).map_or(0, |domain| domain.memory.0)
         };
@@ -356,7 +356,7 @@ impl Xen {
 
 /// The host-side interfaces of a NIC. A route can only lead to the last of them, so the interface
 /// that the guest finally uses comes last.
-fn interfaces(spec: &GuestSpec, domain: u32, index: usize) -> Vec<String> {
+fn interface_names(spec: &GuestSpec, domain: u32, index: usize) -> Vec<String> {
     let paravirtual = format!("vif{domain}.{index}");
     let emulated = format!("vif{domain}.{index}-emu");
     match &spec.hvparams {
@@ -373,7 +373,7 @@ fn vif_script(spec: &GuestSpec) -> Option<&str> {
     Some(text_param(spec, "vif_script")).filter(|script| !script.is_empty()).or_else(custom)
 }
 
-fn vnc_password(spec: &GuestSpec) -> Result<Option<String>, HvError> {
+fn read_vnc_password(spec: &GuestSpec) -> Result<Option<String>, HvError> {
     let path = text_param(spec, "vnc_password_file");
     crate::password::read("vnc_password_file", path)
 }
@@ -410,7 +410,7 @@ fn check_files(spec: &GuestSpec, base: &Path) -> Result<(), HvError> {
             return Err(invalid(field, path, &ErrorChain(&error).to_string()));
         }
     }
-    vnc_password(spec).map(drop)
+    read_vnc_password(spec).map(drop)
 }
 
 impl Driver for Xen {
@@ -424,7 +424,7 @@ impl Driver for Xen {
 
     fn version(&self) -> BoxFuture<'_, Result<String, HvError>> {
         Box::pin(async {
-            let info = self.info().await?;
+            let info = self.cached_info().await?;
             Ok(format!("Xen {}.{}", info.number("xen_major")?, info.number("xen_minor")?))
         })
     }
@@ -437,15 +437,15 @@ impl Driver for Xen {
         &'a self,
         kernel: &'a KernelView,
     ) -> BoxFuture<'a, Result<Resources, HvError>> {
-        Box::pin(self.node_resources(kernel))
+        Box::pin(self.query_node_resources(kernel))
     }
 
     fn validate<'a>(&'a self, spec: &'a GuestSpec) -> BoxFuture<'a, Result<Vec<String>, HvError>> {
-        Box::pin(async { self.check(spec).await.map(|()| Vec::new()) })
+        Box::pin(async { self.check_spec(spec).await.map(|()| Vec::new()) })
     }
 
     fn create<'a>(&'a self, guest: &'a Guest) -> BoxFuture<'a, Result<(), HvError>> {
-        Box::pin(self.build(guest))
+        Box::pin(self.build_domain(guest))
     }
 
     fn run<'a>(&'a self, guest: &'a Guest) -> BoxFuture<'a, Result<(), HvError>> {
@@ -454,7 +454,7 @@ impl Driver for Xen {
 
     fn meters<'a>(&'a self, guests: &'a [Arc<Guest>]) -> BoxFuture<'a, Vec<Option<Meter>>> {
         Box::pin(async {
-            let domains = self.domains().await.unwrap_or_default();
+            let domains = self.list_domains().await.unwrap_or_default();
             let meter = |guest: &Arc<Guest>| {
                 let domain = domains.iter().find(|domain| domain.uuid == guest.instance().0)?;
                 let Domain { id, cpu_us, memory, .. } = *domain;
@@ -469,7 +469,7 @@ impl Driver for Xen {
         guests: &'a [Arc<Guest>],
     ) -> BoxFuture<'a, Result<Vec<DriverState>, HvError>> {
         Box::pin(async {
-            let domains = self.domains().await?;
+            let domains = self.list_domains().await?;
             let find = |guest: &Arc<Guest>| {
                 domains.iter().find(|domain| domain.uuid == guest.instance().0)
             };
@@ -482,7 +482,7 @@ impl Driver for Xen {
 
     fn request_shutdown<'a>(&'a self, guest: &'a Guest) -> BoxFuture<'a, Result<(), HvError>> {
         Box::pin(async {
-            let id = self.domain(guest).await?.id.to_string();
+            let id = self.require_domain(guest).await?.id.to_string();
             // -F presses the power button of a guest without Xen's drivers. Otherwise `xl` waits a
             // minute for the guest to acknowledge, and the guest's lock must not be held that long.
             let args = ["shutdown", "-F", &id];
@@ -512,7 +512,7 @@ impl Driver for Xen {
         hub: Arc<ConsoleHub>,
     ) -> BoxFuture<'a, Result<Option<ConsolePump>, HvError>> {
         Box::pin(async {
-            let terminal = self.terminal(guest).await?;
+            let terminal = self.open_terminal(guest).await?;
             Ok(Some(Box::pin(async move { pump_terminal(terminal, &hub).await }) as ConsolePump))
         })
     }

@@ -17,7 +17,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 
 use super::config::{is_pv, text_param};
-use super::driver::{Xen, config_path, xl_program};
+use super::driver::{Xen, config_path, find_xl_program};
 use super::stream::ImageParser;
 use crate::blocking::run_path_io;
 use crate::contract::migration::{OutgoingMigration, Progress};
@@ -29,10 +29,11 @@ use crate::shutdown_timeout::DeadlineState;
 const RECEIVER_BANNER: &[u8] = b"xl migration receiver ready, send binary domain data.\n";
 
 // In these scripts $0 is `xl`, and input and output are one socket, which `xl` cannot open by name.
-const SEND_LIVE: &str = r#"exec "$0" migrate -s '' "$1" 'cat <&3 & exec cat >&3' 3<&0 <&- >&2"#;
+const SEND_LIVE_SCRIPT: &str =
+    r#"exec "$0" migrate -s '' "$1" 'cat <&3 & exec cat >&3' 3<&0 <&- >&2"#;
 /// Ignores SIGPIPE, because nothing would end the suspension if that signal killed `xl`.
-const SEND_PAUSED: &str = r#"trap '' PIPE; "$0" save -p "$1" /proc/self/fd/1 | cat"#;
-const RECEIVE: &str = r#"cat | "$0" restore -e -p "$1" /proc/self/fd/0 >&2"#;
+const SEND_PAUSED_SCRIPT: &str = r#"trap '' PIPE; "$0" save -p "$1" /proc/self/fd/1 | cat"#;
+const RECEIVE_SCRIPT: &str = r#"cat | "$0" restore -e -p "$1" /proc/self/fd/0 >&2"#;
 
 /// How long a transfer may send nothing. A guest has a minute to acknowledge its suspension, during
 /// which nothing is sent.
@@ -41,7 +42,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(90);
 /// How long to wait for `xl` to exit and log the reason after a failed transfer.
 const XL_EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
-const LOG: &str = "migration.log";
+const LOG_FILE: &str = "migration.log";
 
 const CHUNK_BYTES: usize = 256 * 1024;
 
@@ -75,7 +76,7 @@ fn spawn_script(
     socket: UnixStream,
     guest: &Guest,
 ) -> Result<SocketChild, HvError> {
-    let log = guest.dir.join(LOG);
+    let log = guest.dir.join(LOG_FILE);
     let socket = socket
         .into_std()
         .and_then(|socket| socket.set_nonblocking(false).map(|()| OwnedFd::from(socket)));
@@ -83,7 +84,7 @@ fn spawn_script(
         socket.map_err(|source| HvError::Io { attempt: "connect", path: log.clone(), source })?;
     let command = Command::new(SHELL)
         .args(["-c", script])
-        .arg(xl_program(&gantry_host::RealRunner)?)
+        .arg(find_xl_program(&gantry_host::RealRunner)?)
         .arg(argument);
     SocketChild::start(&command, socket, &log)
         .map_err(|source| HvError::Tool { attempt: "run xl", source: Box::new(source) })
@@ -142,10 +143,15 @@ impl Xen {
         let OutgoingMigration { instance, live, progress, .. } = outgoing;
         let mut deadline = outgoing.timeout;
         let failed = |reason: String| HvError::NotSent { instance, reason };
-        let id = self.domain(guest).await?.id.to_string();
+        let id = self.require_domain(guest).await?.id.to_string();
         let (mut daemon_end, xl_end) =
             UnixStream::pair().map_err(|error| failed(error.to_string()))?;
-        let mut xl = spawn_script(if live { SEND_LIVE } else { SEND_PAUSED }, &id, xl_end, guest)?;
+        let mut xl = spawn_script(
+            if live { SEND_LIVE_SCRIPT } else { SEND_PAUSED_SCRIPT },
+            &id,
+            xl_end,
+            guest,
+        )?;
         if live {
             daemon_end
                 .write_all(RECEIVER_BANNER)
@@ -177,7 +183,8 @@ impl Xen {
             return Err(match error {
                 SendError::XlStopped => {
                     let log =
-                        run_path_io("read", guest.dir.join(LOG), |path| std::fs::read(path)).await;
+                        run_path_io("read", guest.dir.join(LOG_FILE), |path| std::fs::read(path))
+                            .await;
                     failed(format!("{error}: {:?}", gantry_host::tail(&log.unwrap_or_default())))
                 }
                 SendError::Canceled => HvError::MigrationCanceled { instance },
@@ -191,7 +198,7 @@ impl Xen {
             let ended = ended.map_err(|_| failed("xl does not end".to_owned()))?;
             ended.map_err(|error| failed(error.to_string()))?;
         }
-        if self.domain(guest).await?.is_paused {
+        if self.require_domain(guest).await?.is_paused {
             Ok(Box::new(daemon_end))
         } else {
             Err(failed("xl has resumed it".to_owned()))
@@ -200,7 +207,7 @@ impl Xen {
 }
 
 impl Migrator for Xen {
-    fn compatibility<'a>(
+    fn check_compatibility<'a>(
         &'a self,
         guest: &'a Guest,
         configured: &'a GuestSpec,
@@ -214,7 +221,7 @@ impl Migrator for Xen {
                 return Err(HvError::Changed { instance: guest.instance() });
             }
             // Xen supports migration to its next release, but not to an older one.
-            let info = self.info().await?;
+            let info = self.cached_info().await?;
             let major = info.number("xen_major")?;
             let minor = info.number("xen_minor")?;
             let versions = [minor, minor + 1].map(|minor| format!("Xen {major}.{minor}"));
@@ -242,7 +249,8 @@ impl Migrator for Xen {
     ) -> BoxFuture<'a, Result<(), HvError>> {
         Box::pin(async move {
             self.write_files(guest).await?;
-            let mut xl = spawn_script(RECEIVE, &config_path(guest).to_string_lossy(), from, guest)?;
+            let mut xl =
+                spawn_script(RECEIVE_SCRIPT, &config_path(guest).to_string_lossy(), from, guest)?;
             xl.wait().await.map_err(|error| HvError::Unexpected { reason: error.to_string() })?;
             self.connect_nics(guest).await
         })

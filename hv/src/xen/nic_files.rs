@@ -23,14 +23,14 @@ pub(super) fn write(spec: &GuestSpec, dir: &Path) -> io::Result<()> {
         // The interface has no name yet; the script gets it in `$vif`.
         let environment = script_environment(spec, index, nic, "");
         let variables = environment.iter().filter(|(name, _)| *name != "INTERFACE");
-        let text: String = variables.map(|(name, value)| assignment(name, value)).collect();
+        let text: String = variables.map(|(name, value)| format_assignment(name, value)).collect();
         std::fs::write(dir.join(index.to_string()), text)?;
     }
     Ok(())
 }
 
 // This does not use shlex, because values in these files are always in single quotes.
-fn assignment(name: &str, value: &str) -> String {
+fn format_assignment(name: &str, value: &str) -> String {
     format!("{name}='{}'\n", value.replace('\'', r"'\''"))
 }
 
@@ -40,6 +40,6 @@ mod tests {
 
     #[test]
     fn a_value_is_not_expanded_by_the_shell() {
-        assert_eq!(assignment("TAGS", "a'b $c"), "TAGS='a'\\''b $c'\n");
+        assert_eq!(format_assignment("TAGS", "a'b $c"), "TAGS='a'\\''b $c'\n");
     }
 }

@@ -45,7 +45,7 @@ async fn the_life_of_a_pv_domain() {
     }
 
     xen.set_memory(guest, MiB(112)).await.expect("the guest follows");
-    assert_eq!(xen.domain(guest).await.expect("exists").memory, MiB(112));
+    assert_eq!(xen.require_domain(guest).await.expect("exists").memory, MiB(112));
     xen.request_shutdown(guest).await.expect("asked");
     let is_off = || async { Ok((state().await == DriverState::PoweredOff).then_some(())) };
     poll_until(Duration::from_secs(120), is_off).await.expect("listed").expect("it shuts down");

@@ -6,20 +6,20 @@
 
 /// The size of `xl`'s own header. Its last four bytes are the length of the configuration that
 /// follows.
-const FILE_HEADER: usize = 48;
+const FILE_HEADER_BYTES: usize = 48;
 const MAGIC: &[u8] = b"Xen saved domain, xl format\n";
-const LIBXL_HEADER: u64 = 16;
+const LIBXL_HEADER_BYTES: u64 = 16;
 
 /// The combined size of the image header and the domain header.
-const LIBXC_HEADERS: u64 = 24 + 16;
+const LIBXC_HEADERS_BYTES: u64 = 24 + 16;
 
 /// The size of a record header, which consists of a type and a length.
-const RECORD_HEADER: usize = 8;
-const END: u32 = 0;
-const LIBXC_CONTEXT: u32 = 1;
+const RECORD_HEADER_BYTES: usize = 8;
+const RECORD_END: u32 = 0;
+const RECORD_LIBXC_CONTEXT: u32 = 1;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Part {
+enum StreamSection {
     #[default]
     File,
     Libxl,
@@ -34,7 +34,7 @@ pub(super) struct NotAnImage;
 
 #[derive(Debug, Default)]
 pub(super) struct ImageParser {
-    part: Part,
+    part: StreamSection,
     header: Vec<u8>,
     /// Bytes until the next header.
     skip: u64,
@@ -43,11 +43,15 @@ pub(super) struct ImageParser {
 impl ImageParser {
     /// Consumes the next bytes. Returns true once the image is complete.
     pub(super) fn feed(&mut self, mut bytes: &[u8]) -> Result<bool, NotAnImage> {
-        while !bytes.is_empty() && self.part != Part::Done {
+        while !bytes.is_empty() && self.part != StreamSection::Done {
             let n_skipped = self.skip.min(bytes.len() as u64);
             self.skip -= n_skipped;
             bytes = &bytes[n_skipped as usize..];
-            let size = if self.part == Part::File { FILE_HEADER } else { RECORD_HEADER };
+            let size = if self.part == StreamSection::File {
+                FILE_HEADER_BYTES
+            } else {
+                RECORD_HEADER_BYTES
+            };
             let (header, rest) = bytes.split_at(bytes.len().min(size - self.header.len()));
             self.header.extend(header);
             bytes = rest;
@@ -56,7 +60,7 @@ impl ImageParser {
                 self.header.clear();
             }
         }
-        Ok(self.part == Part::Done)
+        Ok(self.part == StreamSection::Done)
     }
 
     fn read_header(&mut self) -> Result<(), NotAnImage> {
@@ -66,11 +70,13 @@ impl ImageParser {
         let length = word(self.header.last_chunk())?;
         let length = u64::from(length);
         (self.part, self.skip) = match (self.part, kind) {
-            (Part::File, _) if !self.header.starts_with(MAGIC) => return Err(NotAnImage),
-            (Part::File, _) => (Part::Libxl, length + LIBXL_HEADER),
-            (Part::Libxl, END) => (Part::Done, 0),
-            (Part::Libxl, LIBXC_CONTEXT) => (Part::Libxc, LIBXC_HEADERS),
-            (Part::Libxc, END) => (Part::Libxl, 0),
+            (StreamSection::File, _) if !self.header.starts_with(MAGIC) => return Err(NotAnImage),
+            (StreamSection::File, _) => (StreamSection::Libxl, length + LIBXL_HEADER_BYTES),
+            (StreamSection::Libxl, RECORD_END) => (StreamSection::Done, 0),
+            (StreamSection::Libxl, RECORD_LIBXC_CONTEXT) => {
+                (StreamSection::Libxc, LIBXC_HEADERS_BYTES)
+            }
+            (StreamSection::Libxc, RECORD_END) => (StreamSection::Libxl, 0),
             (part, _) => (part, length.next_multiple_of(8)),
         };
         Ok(())
@@ -87,12 +93,12 @@ mod tests {
             [&kind.to_le_bytes()[..], &length.to_le_bytes(), &vec![0; n_bytes]].concat()
         };
         let mut file = MAGIC.to_vec();
-        file.resize(FILE_HEADER - 8, 0);
+        file.resize(FILE_HEADER_BYTES - 8, 0);
         let config = record(0, 5, 5 + 16);
-        let libxc = record(LIBXC_CONTEXT, 0, 40);
+        let libxc = record(RECORD_LIBXC_CONTEXT, 0, 40);
         let pages = record(1, 4_100, 4_104);
         let emulator = record(3, 9, 16);
-        let end = record(END, 0, 0);
+        let end = record(RECORD_END, 0, 0);
         [file, config, libxc, pages, end.clone(), emulator, end].concat()
     }
 

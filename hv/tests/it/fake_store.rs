@@ -83,7 +83,7 @@ async fn the_same_guest_on_two_nodes_is_a_violation() {
     let detected = violations(&guest_store).await;
     assert_eq!(detected.len(), 1);
     assert!(detected[0].ends_with("made on node2 while it exists on node1"), "{detected:?}");
-    assert_eq!(guest_store.running().await.expect("reads").len(), 2);
+    assert_eq!(guest_store.list_guests().await.expect("reads").len(), 2);
 }
 
 #[tokio::test(start_paused = true)]
@@ -116,7 +116,7 @@ async fn a_crash_before_any_effect_leaves_nothing() {
     let (recovered, guest_store) =
         crash_and_recover(FakeEffect::Create, CrashPoint::BeforeEffect).await;
     assert_eq!(recovered, Recovery::NotStarted);
-    assert_eq!(guest_store.running().await.expect("reads"), []);
+    assert_eq!(guest_store.list_guests().await.expect("reads"), []);
 }
 
 #[tokio::test(start_paused = true)]
@@ -127,7 +127,7 @@ async fn a_crash_between_create_and_run_is_rolled_back() {
     ] {
         let (recovered, guest_store) = crash_and_recover(effect, point).await;
         assert_eq!(recovered, Recovery::NotStarted);
-        assert_eq!(guest_store.running().await.expect("reads"), []);
+        assert_eq!(guest_store.list_guests().await.expect("reads"), []);
     }
 }
 
@@ -136,7 +136,7 @@ async fn a_crash_between_the_effect_and_the_reply_recovers_as_done() {
     let (recovered, guest_store) =
         crash_and_recover(FakeEffect::Begin, CrashPoint::AfterEffect).await;
     assert!(matches!(recovered, Recovery::Done(_)), "{recovered:?}");
-    assert_eq!(guest_store.running().await.expect("reads").len(), 1);
+    assert_eq!(guest_store.list_guests().await.expect("reads").len(), 1);
     assert_eq!(violations(&guest_store).await, Vec::<String>::new());
 }
 
@@ -148,7 +148,7 @@ async fn injected_failures_of_a_start_leave_nothing() {
         guest_store.injector().fail_next(effect, 1);
         let error = start(&hv, 1).await.expect_err("told to fail");
         assert!(matches!(error, HvError::Injected { .. }), "{error}");
-        assert_eq!(guest_store.running().await.expect("reads"), []);
+        assert_eq!(guest_store.list_guests().await.expect("reads"), []);
     }
     start(&hv, 1).await.expect("only once each");
 }
@@ -174,9 +174,9 @@ async fn a_power_cut_ends_only_the_guests_of_its_node() {
     start(&node1, 1).await.expect("starts");
     node2.start(&other, &[]).await.expect("starts");
     let mut events = node1.events();
-    guest_store.power_cut("node1").await.expect("cut");
+    guest_store.cut_power("node1").await.expect("cut");
     assert!(events.try_recv().is_err(), "nobody there is told");
-    let remaining = guest_store.running().await.expect("reads");
+    let remaining = guest_store.list_guests().await.expect("reads");
     assert_eq!(remaining.iter().map(|guest| guest.instance).collect::<Vec<_>>(), [other.instance]);
     let restarted = FakeHypervisor::new(&guest_store, "node1");
     let mut events = restarted.events();
@@ -208,7 +208,7 @@ async fn a_start_that_is_dropped_during_the_latency_has_no_effect() {
     guest_store.injector().set_latency(Duration::from_secs(10));
     let timed_out = tokio::time::timeout(Duration::from_secs(5), start(&hv, 1)).await;
     assert!(timed_out.is_err());
-    assert_eq!(guest_store.running().await.expect("reads"), []);
+    assert_eq!(guest_store.list_guests().await.expect("reads"), []);
     start(&hv, 1).await.expect("starts");
     let report = hv.query(guest(1).instance).await.expect("asks").expect("runs");
     assert_eq!(report.state, GuestState::Running);

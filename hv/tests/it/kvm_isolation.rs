@@ -49,7 +49,7 @@ fn proc_status(pid: u32, field: &str) -> Vec<String> {
 }
 
 /// Returns the files that QEMU can read. Stop the daemon first: the monitor allows one client.
-async fn readable_files<'a>(
+async fn find_readable_files<'a>(
     fixture: &KvmFixture,
     spec: &GuestSpec,
     files: &[&'a Path],
@@ -128,7 +128,7 @@ async fn each_security_model_can_read_only_the_expected_files() {
         let spec = boot_guest(&mut fixture, change).await.0;
         fixture.crash();
         assert_eq!(
-            readable_files(&fixture, &spec, &[public, &private]).await,
+            find_readable_files(&fixture, &spec, &[public, &private]).await,
             expected,
             "{model} {use_chroot}"
         );

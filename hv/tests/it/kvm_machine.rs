@@ -48,8 +48,11 @@ async fn a_guest_grows_up_to_its_limits_and_still_matches_its_configuration() {
     let hv = fixture.hypervisor();
     let migration = hv.capabilities().live_migration.expect("migrates");
     let grown = GuestSpec { vcpus: 3, memory: MiB(144), ..spec.clone() };
-    assert_eq!(migration.movable(&grown).await.expect("the same").expect("runs").dimms, [MiB(128)]);
-    assert!(matches!(migration.movable(&spec).await, Err(HvError::Changed { .. })));
+    assert_eq!(
+        migration.check_movable(&grown).await.expect("the same").expect("runs").dimms,
+        [MiB(128)]
+    );
+    assert!(matches!(migration.check_movable(&spec).await, Err(HvError::Changed { .. })));
 }
 
 #[tokio::test]
@@ -66,7 +69,7 @@ async fn a_guest_without_a_balloon_driver_is_reported_with_all_its_memory() {
 }
 
 /// Returns a guest with UEFI, its disks, and the path of its variable store.
-fn with_uefi(fixture: &mut KvmFixture) -> (GuestSpec, Vec<Device>, PathBuf) {
+fn uefi_guest(fixture: &mut KvmFixture) -> (GuestSpec, Vec<Device>, PathBuf) {
     let (mut spec, mut disks) = fixture.guest();
     let (mut other, mut other_disks) = fixture.guest();
     let uuid = DiskUuid(uuid::Uuid::from_u128(7 << 96));
@@ -85,7 +88,7 @@ fn with_uefi(fixture: &mut KvmFixture) -> (GuestSpec, Vec<Device>, PathBuf) {
 #[ignore = "needs QEMU"]
 async fn uefi_variables_are_initialized_once_and_missing_keys_are_reported() {
     let mut fixture = KvmFixture::new();
-    let (spec, disks, store) = with_uefi(&mut fixture);
+    let (spec, disks, store) = uefi_guest(&mut fixture);
     let hv = fixture.hypervisor();
     hv.start_paused(&spec, &disks).await.expect("starts");
     hv.kill(spec.instance).await.expect("killed");
@@ -98,7 +101,7 @@ async fn uefi_variables_are_initialized_once_and_missing_keys_are_reported() {
     assert!(notes.iter().any(|note| note.starts_with("secure boot is not enforced")), "{notes:?}");
     assert!(std::fs::read(&store).expect("reads") == before);
 
-    let (spec, disks, _) = with_uefi(&mut fixture);
+    let (spec, disks, _) = uefi_guest(&mut fixture);
     let secure = with_params(spec, |params| params.firmware = Firmware::UefiSecure);
     let notes = hv.start_paused(&secure, &disks).await.expect("starts").notes;
     assert!(!notes.iter().any(|note| note.contains("secure boot")), "{notes:?}");
@@ -108,7 +111,7 @@ async fn uefi_variables_are_initialized_once_and_missing_keys_are_reported() {
 #[ignore = "needs QEMU"]
 async fn a_large_disk_is_never_overwritten_with_variables() {
     let mut fixture = KvmFixture::new();
-    let (mut spec, disks, store) = with_uefi(&mut fixture);
+    let (mut spec, disks, store) = uefi_guest(&mut fixture);
     spec.disks[1].size = MiB(1_024);
     let before = std::fs::read(&store).expect("reads");
     let error = fixture.hypervisor().start(&spec, &disks).await.expect_err("refused").to_string();

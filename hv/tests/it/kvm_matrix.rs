@@ -58,14 +58,15 @@ const INTERACTING_PARAMS: [&str; 20] = [
 ];
 
 /// Set this environment variable to test all pairs.
-const ALL_PAIRS: &str = "GANTRY_ALL_PAIRS";
+const ALL_PAIRS_ENV: &str = "GANTRY_ALL_PAIRS";
 
 /// By default every Nth pair is tested: about a hundred guests in ten seconds. N is prime, so that
 /// no parameter value is always skipped.
 const SAMPLE_STEP: usize = 31;
 
 /// Values that the node rejects, because the disks are files and KVM is not used.
-const REJECTED: [&str; 3] = ["disk_type=scsi-block", "disk_type=scsi-generic", "kvm_flag=enabled"];
+const REJECTED_VALUES: [&str; 3] =
+    ["disk_type=scsi-block", "disk_type=scsi-generic", "kvm_flag=enabled"];
 
 /// Paths of the files that parameters refer to.
 struct Media {
@@ -91,12 +92,12 @@ impl Matrix {
         let dir = fixture.base();
         let text = |path: PathBuf| path.to_string_lossy().into_owned();
         let media = Media {
-            cd: text(kvm_media::cd(dir)),
-            floppy: text(kvm_media::floppy(dir)),
-            kernel: text(kvm_media::kernel(dir)),
-            initrd: text(kvm_media::text_file(dir, "initrd", "a RAM disk")),
-            password: text(kvm_media::text_file(dir, "password", "secret7\n")),
-            certificates: text(kvm_media::certificates(dir)),
+            cd: text(kvm_media::write_cd(dir)),
+            floppy: text(kvm_media::write_floppy(dir)),
+            kernel: text(kvm_media::write_kernel(dir)),
+            initrd: text(kvm_media::write_text_file(dir, "initrd", "a RAM disk")),
+            password: text(kvm_media::write_text_file(dir, "password", "secret7\n")),
+            certificates: text(kvm_media::write_certificates(dir)),
             directory: text(dir.to_owned()),
         };
         Self { fixture, media, n_started: 0, rejected: BTreeSet::new() }
@@ -289,7 +290,7 @@ async fn a_guest_starts_with_every_value_that_is_accepted() {
     matrix
         .rejected
         .retain(|case| !(depends_on_host(case) || lacks_spice && case.starts_with("spice_")));
-    assert_eq!(matrix.rejected, REJECTED.map(str::to_owned).into());
+    assert_eq!(matrix.rejected, REJECTED_VALUES.map(str::to_owned).into());
 }
 
 #[tokio::test]
@@ -341,7 +342,7 @@ async fn a_guest_starts_with_pairs_of_values_that_share_something() {
     let specs: Vec<&ParamSpec> =
         KvmParams::SPECS.iter().filter(|spec| INTERACTING_PARAMS.contains(&spec.name)).collect();
     assert_eq!(specs.len(), INTERACTING_PARAMS.len());
-    let step = if std::env::var_os(ALL_PAIRS).is_some() { 1 } else { SAMPLE_STEP };
+    let step = if std::env::var_os(ALL_PAIRS_ENV).is_some() { 1 } else { SAMPLE_STEP };
     let mut n_pairs = 0;
     for (index, first) in specs.iter().enumerate() {
         for second in &specs[index + 1..] {
@@ -359,7 +360,7 @@ async fn a_guest_starts_with_pairs_of_values_that_share_something() {
     }
     matrix.print_summary();
     let is_expected = |case: &String| {
-        REJECTED.iter().any(|refused| case.split(' ').any(|word| word == *refused))
+        REJECTED_VALUES.iter().any(|refused| case.split(' ').any(|word| word == *refused))
             // The firmware cannot boot from this NIC.
             || (case.contains("boot_order=network") && case.contains("nic_type=ne2k_isa"))
     };
@@ -372,8 +373,8 @@ async fn a_guest_starts_with_pairs_of_values_that_share_something() {
 async fn the_firmware_boots_from_what_the_boot_order_names() {
     let mut fixture = KvmFixture::new();
     let text = |path: PathBuf| path.to_string_lossy().into_owned();
-    let cd = text(kvm_media::cd(fixture.base()));
-    let floppy = text(kvm_media::floppy(fixture.base()));
+    let cd = text(kvm_media::write_cd(fixture.base()));
+    let floppy = text(kvm_media::write_floppy(fixture.base()));
     for machine in ["pc", "q35"] {
         for (order, drive) in [
             (BootDevice::Floppy, None),
@@ -403,7 +404,7 @@ async fn the_firmware_boots_from_what_the_boot_order_names() {
 async fn a_display_without_a_password_in_its_file_is_refused() {
     let mut fixture = KvmFixture::new();
     for text in ["", "\nsecret7\n", "  \n"] {
-        let file = kvm_media::text_file(fixture.base(), "password", text);
+        let file = kvm_media::write_text_file(fixture.base(), "password", text);
         let (spec, disks) = fixture.guest();
         let spec = with_params(spec, |params| {
             params.vnc_bind_address = "/tmp".into();

@@ -9,7 +9,7 @@ use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 const FLOPPY_BYTES: usize = 1_474_560;
 
 /// The size of a CD sector in bytes.
-const SECTOR: usize = 2_048;
+const SECTOR_BYTES: usize = 2_048;
 
 fn write(dir: &Path, name: &str, bytes: &[u8]) -> PathBuf {
     let path = dir.join(name);
@@ -18,21 +18,21 @@ fn write(dir: &Path, name: &str, bytes: &[u8]) -> PathBuf {
 }
 
 /// A floppy disk with the tiny guest.
-pub(crate) fn floppy(dir: &Path) -> PathBuf {
+pub(crate) fn write_floppy(dir: &Path) -> PathBuf {
     let mut bytes = TINY_GUEST_IMAGE.to_vec();
     bytes.resize(FLOPPY_BYTES, 0);
     write(dir, "floppy.img", &bytes)
 }
 
 /// A CD that boots the tiny guest (El Torito, without emulation).
-pub(crate) fn cd(dir: &Path) -> PathBuf {
+pub(crate) fn write_cd(dir: &Path) -> PathBuf {
     let record = 17;
     let end = 18;
     let catalog = 19;
     let image = 20;
-    let mut bytes = vec![0; 64 * SECTOR];
+    let mut bytes = vec![0; 64 * SECTOR_BYTES];
     let mut put = |sector: usize, offset: usize, data: &[u8]| {
-        let at = sector * SECTOR + offset;
+        let at = sector * SECTOR_BYTES + offset;
         bytes[at..at + data.len()].copy_from_slice(data);
     };
     put(16, 0, b"\x01CD001\x01");
@@ -47,7 +47,7 @@ pub(crate) fn cd(dir: &Path) -> PathBuf {
 }
 
 /// A file that QEMU accepts as a Linux kernel with initrd support.
-pub(crate) fn kernel(dir: &Path) -> PathBuf {
+pub(crate) fn write_kernel(dir: &Path) -> PathBuf {
     let mut bytes = vec![0; 64 * 1024];
     bytes[0x1f1] = 4;
     bytes[0x1fe..0x200].copy_from_slice(&[0x55, 0xaa]);
@@ -59,12 +59,12 @@ pub(crate) fn kernel(dir: &Path) -> PathBuf {
 }
 
 /// Writes a text file.
-pub(crate) fn text_file(dir: &Path, name: &str, text: &str) -> PathBuf {
+pub(crate) fn write_text_file(dir: &Path, name: &str, text: &str) -> PathBuf {
     write(dir, name, text.as_bytes())
 }
 
 /// A directory with the certificates of a display.
-pub(crate) fn certificates(dir: &Path) -> PathBuf {
+pub(crate) fn write_certificates(dir: &Path) -> PathBuf {
     let directory = dir.join("x509");
     std::fs::create_dir(&directory).expect("makes a directory");
     let ca_key = KeyPair::generate().expect("a key");

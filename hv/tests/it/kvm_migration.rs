@@ -86,7 +86,7 @@ async fn a_guest_continues_on_the_target_without_booting() {
         read_console_until(&*old, &spec, "TICK 1").await;
         let [source, target] = [&old, &new].map(|hv| hv.capabilities().live_migration);
         let (source, target) = source.zip(target).expect("kvm moves guests");
-        let movable = source.movable(&spec).await.expect("asks").expect("it is there");
+        let movable = source.check_movable(&spec).await.expect("asks").expect("it is there");
         let machine = movable.machine.expect("a machine type");
         assert!(machine.starts_with("pc-i440fx-"), "{machine}");
         let incoming = GuestSpec { epoch: spec.epoch.next(), ..spec.clone() };
@@ -164,9 +164,9 @@ async fn only_guest_visible_changes_prevent_a_migration() {
     let [old, _] = pair.hypervisors();
     let source = old.capabilities().live_migration.expect("kvm moves guests");
     let host_only = with_params(spec.clone(), |params| params.disk_cache = DiskCache::None);
-    assert!(source.movable(&host_only).await.expect("not refused").is_some());
+    assert!(source.check_movable(&host_only).await.expect("not refused").is_some());
     let guest_visible = with_params(spec.clone(), |params| params.disk_type = DiskType::Ide);
-    let error = source.movable(&guest_visible).await.expect_err("it has a virtio disk");
+    let error = source.check_movable(&guest_visible).await.expect_err("it has a virtio disk");
     assert!(matches!(error, HvError::Changed { .. }), "{error}");
     old.kill(spec.instance).await.expect("killed");
 }

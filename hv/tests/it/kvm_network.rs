@@ -17,13 +17,13 @@ use uuid::Uuid;
 use crate::kvm_fixture::KvmFixture;
 
 /// An environment variable that is set in the process inside the namespace.
-const INSIDE: &str = "GANTRY_TEST_NETNS";
+const IN_NAMESPACE_ENV: &str = "GANTRY_TEST_NETNS";
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Runs `test` again in a new network namespace. Returns true in the process that is inside.
 async fn run_in_namespace(test: &str) -> bool {
-    if std::env::var_os(INSIDE).is_some() {
+    if std::env::var_os(IN_NAMESPACE_ENV).is_some() {
         return true;
     }
     check_tap_support().expect("this user can create taps");
@@ -34,7 +34,7 @@ async fn run_in_namespace(test: &str) -> bool {
         .args(["--net", "--mount", "/bin/sh", "-c", script])
         .arg(test_binary)
         .arg(format!("kvm_network::{test}"))
-        .env(INSIDE, "1")
+        .env(IN_NAMESPACE_ENV, "1")
         .timeout(TEST_TIMEOUT);
     let output = RealRunner.run(command).await.expect("passes in its namespace").text();
     assert!(output.contains(" 1 passed"), "there is no test {test}: {output}");

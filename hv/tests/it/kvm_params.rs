@@ -119,7 +119,7 @@ async fn a_display_asks_for_its_password() {
         params.vnc_bind_address = "127.0.0.1".into();
         params.vnc_password_file = password.to_string_lossy().into_owned();
     });
-    spec.network_port = Some(free_port().await);
+    spec.network_port = Some(find_free_port().await);
     boot(&fixture, &spec, &disks).await;
     let address = ("127.0.0.1", spec.network_port.expect("just set"));
     let mut viewer = TcpStream::connect(address).await.expect("vnc listens on its port");
@@ -134,7 +134,7 @@ async fn a_display_asks_for_its_password() {
 }
 
 /// A port that nobody listens on now.
-async fn free_port() -> u16 {
+async fn find_free_port() -> u16 {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("binds");
     let port = listener.local_addr().expect("bound").port();
     if port >= 5_900 { port } else { 11_007 }

@@ -25,11 +25,11 @@ use crate::kvm_fixture::KvmFixture;
 use crate::kvm_guest::{TEST_TIMEOUT, with_params};
 
 /// The delay per chunk once the budget is spent, until the guest has started on the target.
-const THROTTLE: Duration = Duration::from_millis(50);
+const THROTTLE_DELAY: Duration = Duration::from_millis(50);
 
 /// A network that breaks when it has carried `budget` more bytes to the new node. QEMU exits if
 /// that happens while it loads the devices, so until `may_break` the network only becomes slow.
-struct Network {
+struct BreakingNetwork {
     endpoint: Endpoint,
     target: Arc<dyn Hypervisor>,
     incoming: GuestSpec,
@@ -39,7 +39,7 @@ struct Network {
     is_broken: watch::Sender<bool>,
 }
 
-impl MigrationChannel for Network {
+impl MigrationChannel for BreakingNetwork {
     fn open(&self) -> BoxFuture<'_, Result<UnixStream, HvError>> {
         Box::pin(async {
             let migration = self.target.capabilities().live_migration.expect("kvm moves guests");
@@ -62,9 +62,12 @@ impl MigrationChannel for Network {
                     while let Ok(n_bytes @ 1..) = from.read(&mut chunk).await {
                         is_spent |= budget.fetch_sub(n_bytes, Ordering::Relaxed) <= n_bytes;
                         let breaks = is_spent
-                            && timeout(THROTTLE, may_break.wait_for(|is_allowed| *is_allowed))
-                                .await
-                                .is_ok();
+                            && timeout(
+                                THROTTLE_DELAY,
+                                may_break.wait_for(|is_allowed| *is_allowed),
+                            )
+                            .await
+                            .is_ok();
                         if breaks || to.write_all(&chunk[..n_bytes]).await.is_err() {
                             break;
                         }
@@ -130,7 +133,7 @@ async fn a_busy_guest_arrives_although_the_network_breaks_after_the_switch() {
     let endpoint = target.accept(&incoming, &disks).await.expect("root may use userfaultfd");
     let instance = spec.instance;
     let (has_begun, may_break) = watch::channel(false);
-    let network = Network {
+    let network = BreakingNetwork {
         endpoint,
         target: Arc::clone(&new),
         incoming: incoming.clone(),

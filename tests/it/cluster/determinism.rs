@@ -31,7 +31,7 @@ fn run(seed: u64) -> RunRecord {
             job_ends.push(client.wait(job).await);
         }
         cluster.assert_invariants().await;
-        let guests = cluster.guests().running().await.expect("an in-memory fake");
+        let guests = cluster.guests().list_guests().await.expect("an in-memory fake");
         let disks = cluster.disks().disks().await.expect("an in-memory fake");
         RunRecord {
             trace: cluster.trace(),

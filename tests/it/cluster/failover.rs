@@ -30,7 +30,7 @@ async fn cut_power(cluster: &mut SimCluster, machine: MachineNumber) {
 }
 
 async fn guest_nodes(cluster: &SimCluster) -> Vec<String> {
-    let running = cluster.guests().running().await.expect("an in-memory fake");
+    let running = cluster.guests().list_guests().await.expect("an in-memory fake");
     running.into_iter().map(|guest| guest.node).collect()
 }
 
@@ -167,7 +167,7 @@ fn a_guest_whose_target_dies_during_the_migration_is_restarted() {
             cluster.client().run_ok(set_offline(SECOND, true)).await;
             assert_eq!(migration.await.expect("no panic").status, JobStatus::Error);
             let executes = |guests: Vec<FakeGuestInfo>| guests.iter().any(|guest| guest.executes);
-            while !executes(cluster.guests().running().await.expect("an in-memory fake")) {
+            while !executes(cluster.guests().list_guests().await.expect("an in-memory fake")) {
                 tokio::time::sleep(std::time::Duration::from_millis(100)).await;
             }
             assert_eq!(guest_nodes(&cluster).await, ["node1_example"]);

@@ -53,7 +53,7 @@ async fn enable_auto_failover(
 }
 
 async fn guest_nodes(cluster: &SimCluster) -> Vec<String> {
-    let running = cluster.guests().running().await.expect("an in-memory fake");
+    let running = cluster.guests().list_guests().await.expect("an in-memory fake");
     running.into_iter().map(|guest| guest.node).collect()
 }
 

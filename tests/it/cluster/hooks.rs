@@ -46,7 +46,7 @@ fn warnings(end: &JobEnd) -> Vec<&str> {
 }
 
 async fn n_running(cluster: &SimCluster) -> usize {
-    cluster.guests().running().await.expect("an in-memory fake").len()
+    cluster.guests().list_guests().await.expect("an in-memory fake").len()
 }
 
 // covers: Q3 X98 X119

@@ -34,7 +34,7 @@ async fn wait_for_column(cluster: &SimCluster, field: &str, expected: &[&str]) {
 }
 
 async fn n_running(cluster: &SimCluster) -> usize {
-    cluster.guests().running().await.expect("an in-memory fake").len()
+    cluster.guests().list_guests().await.expect("an in-memory fake").len()
 }
 
 // covers: O34 O36
@@ -44,7 +44,7 @@ fn an_instance_lives_from_creation_to_removal() {
         let cluster = SimCluster::new(1, 2).await;
         let client = cluster.client();
         client.run_ok(ops::create("web1", SECOND)).await;
-        let running = cluster.guests().running().await.expect("an in-memory fake");
+        let running = cluster.guests().list_guests().await.expect("an in-memory fake");
         assert_eq!(running.len(), 1);
         assert_eq!(running[0].node, "node2_example");
         wait_for_column(&cluster, "status", &["running"]).await;

@@ -74,7 +74,7 @@ fn a_guest_that_was_restarted_locally_is_adopted_when_the_master_returns() {
 
         cluster.crash(MASTER);
         stop_locally(&cluster, instance).await.expect("stopped");
-        assert_eq!(cluster.guests().running().await.expect("an in-memory fake"), []);
+        assert_eq!(cluster.guests().list_guests().await.expect("an in-memory fake"), []);
         cluster.restart(MASTER).await;
         let local_action = wait_for_status(&cluster, "ERROR_down", "stop").await;
         assert_eq!(local_action["node"], json!("node2.example"));

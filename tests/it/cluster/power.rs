@@ -43,7 +43,7 @@ fn powering_a_node_off_stops_its_guests_and_is_recorded() {
         let off = cluster.client().run_ok(power(OobAction::PowerOff)).await;
         assert_eq!(off.results, [json!([[[0, "node2.example"], [0, null]]])]);
         assert!(cluster.is_down(SECOND));
-        assert_eq!(cluster.guests().running().await.expect("an in-memory fake").len(), 0);
+        assert_eq!(cluster.guests().list_guests().await.expect("an in-memory fake").len(), 0);
         assert_eq!(query_powered(&cluster).await, [Cell::Unavailable, Cell::Value(json!(false))]);
         let status = cluster.client().run_ok(power(OobAction::PowerStatus)).await;
         assert_eq!(status.results, [json!([[[0, "node2.example"], [0, {"powered": false}]]])]);

@@ -177,7 +177,7 @@ impl Scenario {
         let state = cluster.state();
         assert!(state.instances.values().all(|instance| instance.primary == primary), "{context}");
         assert_eq!(state.instances.len(), n_instances, "{context}");
-        let running = cluster.guests().running().await.expect("a store in memory");
+        let running = cluster.guests().list_guests().await.expect("a store in memory");
         assert_eq!(running.len(), n_running, "{context}");
         let images = cluster.disks().disks().await.expect("a store in memory");
         let n_replicas = if self.operation.is_mirrored() { 2 } else { 1 };

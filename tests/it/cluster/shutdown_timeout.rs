@@ -30,7 +30,7 @@ fn shutdown(seconds: u64) -> InstanceShutdown {
 }
 
 async fn n_running(cluster: &SimCluster) -> usize {
-    cluster.guests().running().await.expect("an in-memory fake").len()
+    cluster.guests().list_guests().await.expect("an in-memory fake").len()
 }
 
 fn admin_state(cluster: &SimCluster) -> AdminState {

@@ -19,7 +19,7 @@ async fn with_web1(seed: u64, machine: MachineNumber) -> SimCluster {
 }
 
 async fn is_guest_running(cluster: &SimCluster) -> bool {
-    !cluster.guests().running().await.expect("a store in memory").is_empty()
+    !cluster.guests().list_guests().await.expect("a store in memory").is_empty()
 }
 
 async fn wait_until_guest_runs(cluster: &SimCluster) {
@@ -50,7 +50,7 @@ fn guests_restart_after_a_cluster_wide_power_failure() {
         for machine in [FIRST, SECOND] {
             cluster.crash(machine);
             let name = format!("node{}_example", machine.0);
-            cluster.guests().power_cut(&name).await.expect("a store in memory");
+            cluster.guests().cut_power(&name).await.expect("a store in memory");
         }
         for machine in [FIRST, SECOND] {
             cluster.restart(machine).await;

@@ -136,10 +136,10 @@ fn rolling_back_a_start_leaves_the_guest_of_another_start_alone() {
         let undo = InstanceStop { epoch: Some(RunEpoch(2)), ..stop(0) };
         let outcome = node.call_ok(&message(2, undo)).await;
         assert!(outcome.notes.iter().any(|note| note.contains("left alone")), "{outcome:?}");
-        assert_eq!(fixture.guest_store.running().await.expect("readable").len(), 1);
+        assert_eq!(fixture.guest_store.list_guests().await.expect("readable").len(), 1);
         let matching = InstanceStop { epoch: Some(RunEpoch(1)), ..stop(0) };
         node.call_ok(&message(3, matching)).await;
-        assert!(fixture.guest_store.running().await.expect("readable").is_empty());
+        assert!(fixture.guest_store.list_guests().await.expect("readable").is_empty());
     });
 }
 

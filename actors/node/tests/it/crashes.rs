@@ -154,11 +154,11 @@ async fn assert_effect(fixture: &Fixture, call: &NodeCall) {
             assert_eq!(fixture.running_epochs().await, [RunEpoch(1)]);
         }
         NodeCall::InstanceResizeDisk(call) => {
-            let guests = fixture.guest_store.running().await.expect("readable");
+            let guests = fixture.guest_store.list_guests().await.expect("readable");
             assert_eq!(guests[0].disk_sizes, [call.disk.size]);
         }
         NodeCall::InstanceHotplug(_) => {
-            let guests = fixture.guest_store.running().await.expect("readable");
+            let guests = fixture.guest_store.list_guests().await.expect("readable");
             assert_eq!(guests[0].disk_sizes, [disk(fixture).size]);
         }
         NodeCall::NodeImage(call) => {
@@ -212,7 +212,7 @@ fn other_step() -> StepId {
 
 /// The node of each guest, and whether the guest is executing.
 async fn executing(fixture: &Fixture) -> Vec<(&'static str, bool)> {
-    let found = fixture.guest_store.running().await.expect("readable").into_iter();
+    let found = fixture.guest_store.list_guests().await.expect("readable").into_iter();
     let named =
         found.map(|guest| (if guest.node == "node1" { "node1" } else { "node2" }, guest.executes));
     named.collect()

@@ -181,7 +181,7 @@ impl Fixture {
 
     /// The epochs of the existing guests.
     pub(crate) async fn running_epochs(&self) -> Vec<RunEpoch> {
-        let running = self.guest_store.running().await.expect("readable");
+        let running = self.guest_store.list_guests().await.expect("readable");
         running.iter().map(|guest| guest.epoch).collect()
     }
 }

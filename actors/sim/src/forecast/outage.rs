@@ -139,7 +139,7 @@ async fn run_unattended(
             continue;
         }
         let running =
-            sim.env.guests.running().await.map_err(DaemonError::context("list guests"))?;
+            sim.env.guests.list_guests().await.map_err(DaemonError::context("list guests"))?;
         for stopped in moved {
             let id = state.instance_names.get(&stopped.name);
             let node = primary_node(state, stopped);

@@ -33,7 +33,7 @@ use crate::kvm::run_dir::RunDir;
 
 /// Bytes per bit of a dirty bitmap, which costs 16 MiB of memory per TiB. With a higher value,
 /// small writes would make backups several times as large as the changes.
-const GRANULARITY: u32 = 8192;
+const BITMAP_GRANULARITY_BYTES: u32 = 8192;
 
 /// How long a guest write may wait for the scratch file before the fleecing image is invalidated.
 /// Linux resets a disk after 30 s.
@@ -101,7 +101,12 @@ async fn create_checkpoint(
         }
     }
     let add = async |name: &str, disabled: bool| {
-        let new = BlockDirtyBitmapAdd { node: disk, name, granularity: GRANULARITY, disabled };
+        let new = BlockDirtyBitmapAdd {
+            node: disk,
+            name,
+            granularity: BITMAP_GRANULARITY_BYTES,
+            disabled,
+        };
         guest.execute_slow(new).await
     };
     add(&name(request.checkpoint), false).await?;
@@ -137,7 +142,7 @@ impl KvmHypervisor {
         let image = Blockdev {
             discard: Some(Discard::Unmap),
             cache: Some(CacheOptions { direct: false, no_flush: true }),
-            ..Blockdev::file(path).named(name)
+            ..Blockdev::file(path).with_name(name)
         };
         let opened = self.open_image(guest, image).await;
         let owned_path = path.to_owned();
@@ -154,7 +159,7 @@ impl KvmHypervisor {
         FleecingDisk { disk, since }: &FleecingDisk,
     ) -> Result<bool, HvError> {
         let record = guest.record();
-        let nodes = guest.block_nodes().await?;
+        let nodes = guest.query_block_nodes().await?;
         let disk_node = current_disk_node(&record, *disk)?;
         let [filter_node, image_node, scratch] =
             ["cbw", "snap", "temp"].map(|role| aux_node_name(role, *disk));
@@ -193,14 +198,16 @@ impl KvmHypervisor {
             cbw_timeout: SCRATCH_TIMEOUT_SECONDS,
             bitmap: bitmap.clone(),
         };
-        let filter =
-            Blockdev { discard: Some(Discard::Unmap), ..Blockdev::new(driver).named(&filter_node) };
+        let filter = Blockdev {
+            discard: Some(Discard::Unmap),
+            ..Blockdev::new(driver).with_name(&filter_node)
+        };
         guest.execute_slow(BlockdevAdd(filter)).await?;
         if !redirect_device(guest, &disk_node, &filter_node).await? {
             return Err(missing());
         }
         let access =
-            Blockdev::new(BlockDriver::SnapshotAccess { file: filter_node }).named(&image_node);
+            Blockdev::new(BlockDriver::SnapshotAccess { file: filter_node }).with_name(&image_node);
         guest.execute_slow(BlockdevAdd(access)).await?;
         let export =
             BlockExportAdd { node_name: &image_node, bitmaps: Vec::from_iter(bitmap), ..export };
@@ -224,7 +231,8 @@ impl KvmHypervisor {
             redirect_device(guest, &filter_node, &disk_node).await?;
             close_image(guest, &filter_node).await?;
             close_image(guest, &scratch).await?;
-            if bitmap_names(&guest.block_nodes().await?, &disk_node).contains(&CHANGES_BITMAP) {
+            if bitmap_names(&guest.query_block_nodes().await?, &disk_node).contains(&CHANGES_BITMAP)
+            {
                 remove_bitmap(guest, &disk_node, CHANGES_BITMAP).await?;
             }
         }
@@ -244,7 +252,7 @@ impl Fleecing for KvmHypervisor {
             let mut images = FleecingExports {
                 socket: self.serve_nbd(guest).await?,
                 bitmaps: Vec::new(),
-                piece_bytes: (major < FIRST_FIXED_VERSION).then_some(CLUSTER_BYTES),
+                read_boundary_bytes: (major < FIRST_FIXED_VERSION).then_some(CLUSTER_BYTES),
             };
             for disk in request.disks {
                 let has_changes = self.open_fleecing_image(guest, request, disk).await?;

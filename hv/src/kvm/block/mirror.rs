@@ -18,7 +18,7 @@ use super::resize::virtual_size;
 use crate::contract::live_copy::{CopyTarget, DiskCopy, LiveCopy};
 use crate::contract::migration::{Endpoint, Progress};
 use crate::error::{HvError, io_error};
-use crate::kvm::cmdline::devices::{blockdev, disk_node, disks_with_positions};
+use crate::kvm::cmdline::devices::{blockdev_options, disk_node_name, disks_with_positions};
 use crate::kvm::cmdline::firmware::{STORE_BYTES, is_firmware_store_by_id};
 use crate::kvm::cmdline::kvm_params;
 use crate::kvm::hypervisor::KvmHypervisor;
@@ -49,18 +49,18 @@ const POLL_INTERVAL: Duration = Duration::from_millis(3);
 const NBD_FD_NAME: &str = "nbd";
 
 /// Returns the name of a copy's block node and job. QEMU allows at most 31 characters.
-fn copy_node(id: Uuid) -> String {
+fn copy_node_name(id: Uuid) -> String {
     format!("copy-{:.26}", id.simple().to_string())
 }
 
 /// Returns the name of the block node that currently backs a disk of the guest.
 pub(crate) fn current_disk_node(record: &GuestRecord, disk: DiskUuid) -> Result<String, HvError> {
     if record.disk_ops.replaced.contains_key(&disk) {
-        return Ok(copy_node(disk.0));
+        return Ok(copy_node_name(disk.0));
     }
     let known = disks_with_positions(&record.spec).find(|(_, known)| known.uuid == disk);
     let missing = HvError::NoSuchDisk { instance: record.spec.instance, disk };
-    Ok(disk_node(known.ok_or(missing)?.0))
+    Ok(disk_node_name(known.ok_or(missing)?.0))
 }
 
 pub(crate) fn copy_error(reason: impl Into<String>) -> HvError {
@@ -112,7 +112,7 @@ async fn progress(guest: &AttachedGuest) -> Result<Option<Progress>, HvError> {
     let mut sum = Progress::default();
     let mut all_ready = true;
     for id in record.disk_ops.copies.values() {
-        let job = query_job(guest, &copy_node(*id)).await?.ok_or_else(gone)?;
+        let job = query_job(guest, &copy_node_name(*id)).await?.ok_or_else(gone)?;
         if job.status == JobStatus::Concluded {
             let message = job.error.ok_or_else(gone)?;
             return Err(copy_error(format!(
@@ -128,7 +128,7 @@ async fn progress(guest: &AttachedGuest) -> Result<Option<Progress>, HvError> {
 
 /// Whether the jobs have dirty blocks that they have not begun to copy.
 async fn has_dirty_blocks(guest: &AttachedGuest) -> Result<bool, HvError> {
-    let nodes = guest.block_nodes().await?;
+    let nodes = guest.query_block_nodes().await?;
     let bitmaps = nodes.iter().flat_map(|node| &node.dirty_bitmaps);
     let counts: Vec<_> = bitmaps.filter(|map| map.name.is_none()).map(|map| map.count).collect();
     if counts.len() < guest.record().disk_ops.copies.len() {
@@ -162,15 +162,17 @@ pub(crate) async fn finish(guest: &AttachedGuest) -> Result<(), HvError> {
     progress(guest).await?;
     for id in guest.record().disk_ops.copies.values() {
         // Canceling a job that is not ready would report no error.
-        if query_job(guest, &copy_node(*id)).await?.is_none_or(|job| job.status != JobStatus::Ready)
+        if query_job(guest, &copy_node_name(*id))
+            .await?
+            .is_none_or(|job| job.status != JobStatus::Ready)
         {
             return Err(copy_error("a copy is not current"));
         }
-        let cancel = BlockJobCancel { device: &copy_node(*id), force: false };
-        if let Some(message) = end_job(guest, &copy_node(*id), cancel).await? {
+        let cancel = BlockJobCancel { device: &copy_node_name(*id), force: false };
+        if let Some(message) = end_job(guest, &copy_node_name(*id), cancel).await? {
             return Err(copy_error(format!("QEMU could not finish a copy: {message}")));
         }
-        close_image(guest, &copy_node(*id)).await?;
+        close_image(guest, &copy_node_name(*id)).await?;
     }
     Ok(())
 }
@@ -191,7 +193,7 @@ async fn target_blockdev(guest: &AttachedGuest, copy: &DiskCopy<'_>) -> Result<B
             };
             Blockdev { discard: Some(Discard::Unmap), ..Blockdev::new(nbd) }
         }
-        CopyTarget::Disk(disk, device) => blockdev(params, disk, &disk_path(device)?, 0),
+        CopyTarget::Disk(disk, device) => blockdev_options(params, disk, &disk_path(device)?, 0),
         CopyTarget::File(path) if is_firmware_store_by_id(&record.spec, params, copy.from) => {
             let file = Box::new(Blockdev::file(path));
             Blockdev::new(BlockDriver::Raw { file, size: Some(STORE_BYTES) })
@@ -210,12 +212,12 @@ async fn start_mirror(
     copy: &DiskCopy<'_>,
 ) -> Result<(), HvError> {
     let from = current_disk_node(&guest.record(), copy.from)?;
-    let to = copy_node(copy.id);
+    let to = copy_node_name(copy.id);
     // An earlier attempt may have got this far.
     close_image(guest, &to).await?;
-    let image = target_blockdev(guest, copy).await?.named(&to);
+    let image = target_blockdev(guest, copy).await?.with_name(&to);
     kvm.open_image(guest, image).await?;
-    let nodes = guest.block_nodes().await?;
+    let nodes = guest.query_block_nodes().await?;
     if let [Some(old), Some(new)] = [&from, &to].map(|node| virtual_size(&nodes, node))
         && old != new
     {
@@ -252,9 +254,9 @@ impl KvmHypervisor {
             return Err(HvError::Switching);
         }
         for id in record.disk_ops.copies.values() {
-            let cancel = BlockJobCancel { device: &copy_node(*id), force: true };
-            end_job(guest, &copy_node(*id), cancel).await?;
-            close_image(guest, &copy_node(*id)).await?;
+            let cancel = BlockJobCancel { device: &copy_node_name(*id), force: true };
+            end_job(guest, &copy_node_name(*id), cancel).await?;
+            close_image(guest, &copy_node_name(*id)).await?;
         }
         self.update_record(guest, |record| {
             record.disk_ops.copies.clear();
@@ -277,7 +279,7 @@ impl KvmHypervisor {
             self.update_record(guest, |record| record.disk_ops.copies = wanted).await?;
         }
         for copy in copies {
-            if query_job(guest, &copy_node(copy.id)).await?.is_none() {
+            if query_job(guest, &copy_node_name(copy.id)).await?.is_none() {
                 start_mirror(self, guest, copy).await?;
             }
         }
@@ -291,7 +293,7 @@ impl KvmHypervisor {
         to: &Volume,
     ) -> Result<(), HvError> {
         let old = current_disk_node(&guest.record(), from)?;
-        let new = copy_node(to.uuid.0);
+        let new = copy_node_name(to.uuid.0);
         let job_error = end_job(guest, &new, JobComplete { id: &new }).await?;
         // An earlier attempt may have completed the job, so only the device shows the outcome.
         if !is_in_use(guest, &new).await? {
@@ -346,8 +348,8 @@ impl KvmHypervisor {
         let path = self.serve_nbd(guest).await?;
         for (position, disk) in disks_with_positions(&guest.record().spec) {
             let export = BlockExportAdd {
-                id: &copy_node(disk.uuid.0),
-                node_name: &disk_node(position),
+                id: &copy_node_name(disk.uuid.0),
+                node_name: &disk_node_name(position),
                 name: disk.uuid.to_string(),
                 writable: true,
                 bitmaps: Vec::new(),
@@ -381,7 +383,7 @@ impl LiveCopy for KvmHypervisor {
     fn length(&self, instance: InstanceUuid, disk: DiskUuid) -> HvFuture<'_, u64> {
         Box::pin(self.with_guest(instance, async move |guest| {
             let node = current_disk_node(&guest.record(), disk)?;
-            let length = virtual_size(&guest.block_nodes().await?, &node);
+            let length = virtual_size(&guest.query_block_nodes().await?, &node);
             length.ok_or(HvError::NoSuchDisk { instance, disk })
         }))
     }

@@ -74,7 +74,8 @@ impl KvmHypervisor {
         end_job(guest, &file, JobCancel { id: &file }).await?;
         close_layers(guest, disk).await?;
         let missing = || HvError::NoSuchDisk { instance: guest.instance(), disk };
-        let bytes = virtual_size(&guest.block_nodes().await?, &disk_node).ok_or_else(missing)?;
+        let bytes =
+            virtual_size(&guest.query_block_nodes().await?, &disk_node).ok_or_else(missing)?;
         self.add_scratch(guest, scratch, &file, 0).await?;
         let options = CreateOptions::Qcow2 { file: &file, size: bytes };
         let create = BlockdevCreate { job_id: &file, options };
@@ -87,9 +88,11 @@ impl KvmHypervisor {
             export: None,
             reconnect_delay: RECONNECT_SECONDS,
         };
-        let backup = Blockdev { read_only: Some(true), ..Blockdev::new(nbd).named(&backing_node) };
+        let backup =
+            Blockdev { read_only: Some(true), ..Blockdev::new(nbd).with_name(&backing_node) };
         guest.execute_slow(BlockdevAdd(backup)).await?;
-        let overlay = Blockdev::new(BlockDriver::Qcow2 { file, backing: backing_node }).named(&top);
+        let overlay =
+            Blockdev::new(BlockDriver::Qcow2 { file, backing: backing_node }).with_name(&top);
         guest.execute_slow(BlockdevAdd(overlay)).await?;
         if redirect_device(guest, &disk_node, &top).await? { Ok(()) } else { Err(missing()) }
     }

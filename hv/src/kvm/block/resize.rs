@@ -36,7 +36,7 @@ async fn resize(guest: &AttachedGuest, disk: &Volume, bytes: u64) -> Result<(), 
     let instance = disk.instance;
     let disk = disk.uuid;
     let node = current_disk_node(&guest.record(), disk)?;
-    let nodes = guest.block_nodes().await?;
+    let nodes = guest.query_block_nodes().await?;
     let seen_bytes = virtual_size(&nodes, &node).ok_or_else(|| HvError::Qmp {
         instance,
         command: QueryNamedBlockNodes::NAME.to_owned(),

@@ -21,7 +21,7 @@ pub(crate) fn cpu_type<'a>(spec: &GuestSpec, params: &'a KvmParams) -> &'a str {
 
 /// Returns the value of `-cpu`. Without `enforce`, QEMU drops features that the node lacks, and a
 /// guest that migrates there crashes when it next uses one.
-pub(crate) fn model(spec: &GuestSpec, params: &KvmParams) -> Option<String> {
+pub(crate) fn cpu_option(spec: &GuestSpec, params: &KvmParams) -> Option<String> {
     enforced_model(cpu_type(spec, params))
 }
 
@@ -29,7 +29,7 @@ pub(crate) fn model(spec: &GuestSpec, params: &KvmParams) -> Option<String> {
 ///
 /// Hardware virtualization passes at least the second level through. Some nested hosts offer a
 /// /dev/kvm that does not, and no guest with the default model could start on it.
-pub(crate) fn probe_model(cpu_level: u8) -> String {
+pub(crate) fn probe_cpu_option(cpu_level: u8) -> String {
     let (second_level, _) = LEVELS[0];
     let model = if cpu_level >= 2 { enforced_model(second_level) } else { None };
     model.unwrap_or_else(|| "qemu64".to_owned())
@@ -37,7 +37,7 @@ pub(crate) fn probe_model(cpu_level: u8) -> String {
 
 /// Parses the missing CPU features from lines of QEMU's stderr such as
 /// `host doesn't support requested feature: CPUID.07H:EBX.avx2 [bit 5]`.
-pub(crate) fn missing_features(stderr: &str) -> Vec<&str> {
+pub(crate) fn parse_missing_features(stderr: &str) -> Vec<&str> {
     let features = stderr.lines().filter_map(|line| {
         let (_, feature) = line.split_once("requested feature: ")?;
         let (_, name) = feature.split(' ').next()?.rsplit_once("X.")?;
@@ -65,7 +65,7 @@ pub(crate) fn vcpus_max(spec: &GuestSpec, params: &KvmParams) -> u32 {
 }
 
 /// The value of `-smp`.
-pub(crate) fn smp(spec: &GuestSpec, params: &KvmParams) -> String {
+pub(crate) fn smp_option(spec: &GuestSpec, params: &KvmParams) -> String {
     let mut smp = format!("cpus={}", spec.vcpus);
     let topology = [
         ("maxcpus", if params.max_vcpus > spec.vcpus { params.max_vcpus } else { 0 }),

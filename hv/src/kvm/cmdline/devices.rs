@@ -94,13 +94,13 @@ fn cdroms(params: &KvmParams) -> impl Iterator<Item = (usize, &str)> {
 }
 
 /// Whether the SCSI controller has a narrow bus, with only eight ids.
-fn is_narrow(params: &KvmParams) -> bool {
+fn has_narrow_scsi_bus(params: &KvmParams) -> bool {
     matches!(params.scsi_controller_type, ScsiController::Dc390 | ScsiController::Lsi)
 }
 
 /// Returns the SCSI id of a CD drive, above the ids of the disks.
 fn cdrom_scsi_id(params: &KvmParams, nth: usize) -> usize {
-    if is_narrow(params) { LSI_DISKS_MAX - 1 - nth } else { DISKS_MAX + nth }
+    if has_narrow_scsi_bus(params) { LSI_DISKS_MAX - 1 - nth } else { DISKS_MAX + nth }
 }
 
 /// Checks the number and kind of the disks, and the USB and sound devices.
@@ -109,8 +109,10 @@ pub(crate) fn check(disks: &[Volume], params: &KvmParams) -> Result<(), HvError>
     let n_disks_max = match bus(params.disk_type) {
         Bus::Ide if cdrom_is_scsi(params) => IDE_DRIVES_MAX,
         Bus::Ide => IDE_DRIVES_MAX - n_cdroms,
-        Bus::Scsi(_) if is_narrow(params) && cdrom_is_scsi(params) => LSI_DISKS_MAX - n_cdroms,
-        Bus::Scsi(_) if is_narrow(params) => LSI_DISKS_MAX,
+        Bus::Scsi(_) if has_narrow_scsi_bus(params) && cdrom_is_scsi(params) => {
+            LSI_DISKS_MAX - n_cdroms
+        }
+        Bus::Scsi(_) if has_narrow_scsi_bus(params) => LSI_DISKS_MAX,
         Bus::Scsi(_) => DISKS_MAX,
         Bus::Virtio => n_disk_slots(params),
     };
@@ -131,7 +133,7 @@ pub(crate) fn check(disks: &[Volume], params: &KvmParams) -> Result<(), HvError>
         return Err(invalid("disk_error", params.disk_error, "enospc with disk_type=scsi-generic"));
     }
     usb_devices(params)?;
-    sound_cards(params).map(|_| ())
+    parse_sound_cards(params).map(|_| ())
 }
 
 /// Adds the disks, the CD and floppy drives, and the USB and sound devices.
@@ -152,8 +154,8 @@ pub(crate) fn with_devices(mut command: Command, plan: &LaunchPlan<'_>) -> Comma
         if params.tpm && disk.firmware == Some(FirmwareDisk::Tpm) {
             continue;
         }
-        command =
-            command.args(["-blockdev", &to_json(&blockdev(params, disk, path, slot)).to_string()]);
+        command = command
+            .args(["-blockdev", &to_json(&blockdev_options(params, disk, path, slot)).to_string()]);
         if !is_firmware_store(params, disk) {
             command = command.args(["-device", &disk_device(params, disk, slot)]);
         }
@@ -219,13 +221,13 @@ pub(crate) fn disk_slot(params: &KvmParams, position: usize) -> Option<usize> {
 }
 
 /// Returns the name of the block node for the disk at this position.
-pub(crate) fn disk_node(position: usize) -> String {
+pub(crate) fn disk_node_name(position: usize) -> String {
     format!("node-disk{position}")
 }
 
 /// Returns the `-device` value for a disk.
 pub(crate) fn disk_device(params: &KvmParams, disk: &Volume, disk_idx: usize) -> String {
-    let node = disk_node(disk_idx);
+    let node = disk_node_name(disk_idx);
     let id = device_id("disk", &disk.uuid.to_string());
     let device = match bus(params.disk_type) {
         Bus::Ide if is_q35(params) => {
@@ -259,7 +261,7 @@ pub(crate) fn disk_device(params: &KvmParams, disk: &Volume, disk_idx: usize) ->
 }
 
 /// Returns the options of a disk's image for `-blockdev` and `blockdev-add`.
-pub(crate) fn blockdev(
+pub(crate) fn blockdev_options(
     params: &KvmParams,
     disk: &Volume,
     disk_path: &DiskPath,
@@ -290,7 +292,7 @@ pub(crate) fn blockdev(
         read_only: Some(disk.mode == DiskMode::Ro),
         cache,
         discard,
-        ..Blockdev::new(BlockDriver::Raw { file, size }).named(&disk_node(position))
+        ..Blockdev::new(BlockDriver::Raw { file, size }).with_name(&disk_node_name(position))
     }
 }
 
@@ -324,7 +326,7 @@ fn usb_devices(params: &KvmParams) -> Result<Vec<String>, HvError> {
             "tablet" => Ok("usb-tablet".to_owned()),
             "keyboard" => Ok("usb-kbd".to_owned()),
             device if USB_DEVICES.contains(&device) => Ok(device.to_owned()),
-            other => host_device(other).ok_or_else(|| {
+            other => parse_host_device(other).ok_or_else(|| {
                 let device_names = USB_DEVICES.join(", ");
                 let accepted =
                     format!("one of mouse, tablet, keyboard, host:VENDOR:PRODUCT, {device_names}");
@@ -334,7 +336,7 @@ fn usb_devices(params: &KvmParams) -> Result<Vec<String>, HvError> {
         .collect()
 }
 
-fn host_device(word: &str) -> Option<String> {
+fn parse_host_device(word: &str) -> Option<String> {
     let (vendor, product) = word.strip_prefix("host:")?.split_once(':')?;
     let is_id = |id: &str| id.len() == 4 && id.bytes().all(|b| b.is_ascii_hexdigit());
     (is_id(vendor) && is_id(product))
@@ -356,7 +358,7 @@ fn with_usb(mut command: Command, params: &KvmParams) -> Command {
     devices.iter().fold(command, |command, device| command.args(["-device", device]))
 }
 
-fn sound_cards(params: &KvmParams) -> Result<Vec<&'static str>, HvError> {
+fn parse_sound_cards(params: &KvmParams) -> Result<Vec<&'static str>, HvError> {
     let mut devices = Vec::new();
     for word in params.soundhw.split(',').filter(|word| !word.is_empty()) {
         let Some((_, card_devices)) = SOUND_CARDS.iter().find(|(name, _)| *name == word) else {
@@ -369,7 +371,7 @@ fn sound_cards(params: &KvmParams) -> Result<Vec<&'static str>, HvError> {
 }
 
 fn with_sound(mut command: Command, params: &KvmParams) -> Command {
-    let devices = sound_cards(params).unwrap_or_default();
+    let devices = parse_sound_cards(params).unwrap_or_default();
     if devices.is_empty() {
         return command;
     }

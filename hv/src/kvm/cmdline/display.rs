@@ -68,7 +68,7 @@ pub(crate) fn parse_bind<'a>(
 }
 
 /// Returns a warning for the job log if a TCP display requires neither password nor certificate.
-pub(crate) fn warn_if_open(params: &KvmParams, display: &Display) -> Option<String> {
+pub(crate) fn open_display_warning(params: &KvmParams, display: &Display) -> Option<String> {
     let Display::Tcp(address, port) = display else { return None };
     let has_password = params.one_time_password
         || !params.vnc_password_file.is_empty()

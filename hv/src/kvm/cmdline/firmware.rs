@@ -13,7 +13,7 @@ use gantry_model::config::{FIRMWARE_DISK_SIZE_MAX, FirmwareDisk, GuestSpec, Volu
 use gantry_model::ids::DiskUuid;
 use gantry_model::params::{Firmware, KvmParams};
 
-use super::devices::{disk_node, disks_with_positions};
+use super::devices::{disk_node_name, disks_with_positions};
 use super::{DiskPath, LaunchPlan, invalid};
 use crate::error::{HvError, io_error};
 use crate::kvm::qmp::blockdev::Blockdev;
@@ -31,14 +31,14 @@ const HEADER_BYTES: usize = 4096;
 /// The last bytes of UEFI's global variable GUID, followed by the name of the platform key.
 const PLATFORM_KEY: &[u8] = b"\xaa\x0d\x00\xe0\x98\x03\x2b\x8cP\0K\0\0\0";
 
-fn is_secure(params: &KvmParams) -> bool {
+fn uses_secure_boot(params: &KvmParams) -> bool {
     params.firmware == Firmware::UefiSecure
 }
 
 /// Returns the paths of the firmware code and of the template for a new variable store. The
 /// template for secure boot contains Microsoft's keys.
 fn ovmf_files(params: &KvmParams) -> [&'static str; 2] {
-    if is_secure(params) {
+    if uses_secure_boot(params) {
         ["/usr/share/OVMF/OVMF_CODE_4M.secboot.fd", "/usr/share/OVMF/OVMF_VARS_4M.ms.fd"]
     } else {
         ["/usr/share/OVMF/OVMF_CODE_4M.fd", "/usr/share/OVMF/OVMF_VARS_4M.fd"]
@@ -74,16 +74,16 @@ pub(crate) fn with_firmware(mut command: Command, plan: &LaunchPlan<'_>) -> Comm
     };
     let code = Blockdev {
         read_only: Some(true),
-        ..Blockdev::file(ovmf_files(params)[0].as_ref()).named("firmware")
+        ..Blockdev::file(ovmf_files(params)[0].as_ref()).with_name("firmware")
     };
-    if is_secure(params) {
+    if uses_secure_boot(params) {
         // Only the firmware's own code may then write to the variables.
         command = command.args(["-machine", "smm=on"]);
         command = command.args(["-global", "driver=cfi.pflash01,property=secure,value=on"]);
     }
     command
         .args(["-blockdev", &to_json(&code).to_string()])
-        .args(["-machine", &format!("pflash0=firmware,pflash1={}", disk_node(position))])
+        .args(["-machine", &format!("pflash0=firmware,pflash1={}", disk_node_name(position))])
 }
 
 /// Returns the path of the firmware disk of this kind, after checking that it is safe to overwrite.
@@ -122,7 +122,7 @@ pub(crate) fn prepare_store(
     let store =
         init_store(path, template).map_err(io_error("prepare UEFI's variables on", path))?;
     let has_key = store.windows(PLATFORM_KEY.len()).any(|bytes| bytes == PLATFORM_KEY);
-    Ok((is_secure(params) && !has_key).then(|| {
+    Ok((uses_secure_boot(params) && !has_key).then(|| {
         format!(
             "secure boot is not enforced: disk {} has no keys. Enroll some in the guest, or \
              replace the disk with a new one",

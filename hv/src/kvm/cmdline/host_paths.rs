@@ -55,7 +55,7 @@ pub(crate) fn check_host_resources(params: &KvmParams, images: &ImagePaths) -> R
     if let Some(node) = params.host_nodes().into_iter().flatten().find(is_missing) {
         return Err(invalid("numa_nodes", node, "a NUMA node of this machine; see `lscpu`"));
     }
-    if let Some(cpu) = missing_cpu(&params.cpu_mask) {
+    if let Some(cpu) = find_missing_cpu(&params.cpu_mask) {
         return Err(invalid("cpu_mask", cpu, "a processor of this machine; see `lscpu`"));
     }
     for (field, bind) in binds {
@@ -72,7 +72,7 @@ pub(crate) fn check_host_resources(params: &KvmParams, images: &ImagePaths) -> R
     check_display(params)
 }
 
-fn missing_cpu(mask: &str) -> Option<u32> {
+fn find_missing_cpu(mask: &str) -> Option<u32> {
     let sets = match CpuMask::parse(mask).ok()? {
         CpuMask::Guest(set) => vec![set],
         CpuMask::PerCpu(sets) => sets,
@@ -86,7 +86,7 @@ fn missing_cpu(mask: &str) -> Option<u32> {
 }
 
 fn check_display(params: &KvmParams) -> Result<(), HvError> {
-    display_password(params)?;
+    read_display_password(params)?;
     let (field, certificates, uses_tls) = if !params.spice_bind.is_empty() {
         ("spice_x509_path", &params.spice_x509_path, params.spice_use_tls)
     } else if !params.vnc_bind_address.is_empty() {
@@ -113,7 +113,7 @@ fn check_display(params: &KvmParams) -> Result<(), HvError> {
     Ok(())
 }
 
-pub(crate) fn display_password(params: &KvmParams) -> Result<Option<String>, HvError> {
+pub(crate) fn read_display_password(params: &KvmParams) -> Result<Option<String>, HvError> {
     let (field, file) = if params.spice_bind.is_empty() {
         ("vnc_password_file", &params.vnc_password_file)
     } else {

@@ -82,7 +82,11 @@ fn memory_backend(
 }
 
 /// Returns the backend and the device of a DIMM. DIMMs go to the NUMA nodes round-robin.
-pub(crate) fn dimm(params: &KvmParams, index: usize, size: MiB) -> (MemoryBackend, Properties) {
+pub(crate) fn dimm_backend_and_device(
+    params: &KvmParams,
+    index: usize,
+    size: MiB,
+) -> (MemoryBackend, Properties) {
     let nodes = host_nodes(params);
     let id = format!("dimm{index}");
     let node = index % nodes.len().max(1);
@@ -130,7 +134,7 @@ pub(crate) fn with_memory(mut command: Command, plan: &LaunchPlan<'_>) -> Comman
             .args(["-numa", &format!("node,nodeid={index},memdev={id}{cpus}")]);
     }
     for (index, size) in spec.dimms.iter().enumerate() {
-        let (backend, device) = dimm(params, index, *size);
+        let (backend, device) = dimm_backend_and_device(params, index, *size);
         command = command
             .args(["-object", &to_json(&backend).to_string()])
             .args(["-device", &to_json(&device).to_string()]);

@@ -127,7 +127,7 @@ pub(crate) fn with_nics(mut command: Command, plan: &LaunchPlan<'_>) -> Command 
     nics.sort_by_key(|((position, _), _)| *position);
     for ((position, nic), backend) in nics {
         command = command
-            .args(["-netdev", &netdev(plan.params, nic, *backend, position)])
+            .args(["-netdev", &netdev_option(plan.params, nic, *backend, position)])
             .args(["-device", &nic_device(plan.params, nic, *backend, position)]);
     }
     command
@@ -160,7 +160,7 @@ pub(crate) fn nic_device(
 }
 
 /// Returns the `-netdev` value for the backend of a NIC.
-pub(crate) fn netdev(
+pub(crate) fn netdev_option(
     params: &KvmParams,
     nic: &Nic,
     backend: NetdevBackend,

@@ -67,9 +67,9 @@ async fn oldest_exit_records_are_pruned() {
 
 #[test]
 fn unknown_run_state_counts_as_running() {
-    use crate::kvm::lifecycle::watch::guest_state;
+    use crate::kvm::lifecycle::watch::to_guest_state;
     let state_for =
-        |word: &str| guest_state(&serde_json::from_value(word.into()).expect("any word"));
+        |word: &str| to_guest_state(&serde_json::from_value(word.into()).expect("any word"));
     assert_eq!(state_for("running"), GuestState::Running);
     assert_eq!(state_for("prelaunch"), GuestState::Paused);
     assert_eq!(state_for("guest-panicked"), GuestState::Shutdown);

@@ -16,7 +16,7 @@ use super::watch::AttachedGuest;
 use crate::contract::capabilities::GraphicalConsole;
 use crate::error::HvError;
 use crate::kvm::cmdline::display::{Display, DisplayBind, parse_bind, server_settings};
-use crate::kvm::cmdline::host_paths::display_password;
+use crate::kvm::cmdline::host_paths::read_display_password;
 use crate::kvm::cmdline::kvm_params;
 use crate::kvm::hypervisor::{KvmHypervisor, MONITOR_TIMEOUT};
 use crate::kvm::qmp::QmpClient;
@@ -89,7 +89,7 @@ impl KvmHypervisor {
                 let field = server_settings(params).1;
                 let version = params.spice_ip_version;
                 Ok(Display::Tcp(
-                    self.taps().interface_address(field, interface, version).await?,
+                    self.nic_setup().query_interface_address(field, interface, version).await?,
                     port,
                 ))
             }
@@ -104,7 +104,7 @@ impl KvmHypervisor {
     ) -> Result<(), HvError> {
         let protocol = server_settings(params).0;
         let params = params.clone();
-        let read = run_blocking(&*self.config.blocking, move || display_password(&params));
+        let read = run_blocking(&*self.config.blocking, move || read_display_password(&params));
         let password = read.await.map_err(|source| HvError::NoThread { source })??;
         let Some(password) = password else { return Ok(()) };
         guest.execute(SetPassword { protocol, password: &password }).await

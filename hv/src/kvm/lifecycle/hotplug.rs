@@ -21,10 +21,12 @@ use crate::contract::Device;
 use crate::contract::capabilities::{DeviceId, Hotplug, NewDevice};
 use crate::error::HvError;
 use crate::kvm::block::mirror::current_disk_node;
-use crate::kvm::cmdline::devices::{blockdev, disk_device, disk_slot, disks_with_positions};
+use crate::kvm::cmdline::devices::{
+    blockdev_options, disk_device, disk_slot, disks_with_positions,
+};
 use crate::kvm::cmdline::firmware::is_firmware_store_by_id;
 use crate::kvm::cmdline::netdev::{
-    NetdevBackend, netdev, nic_device, nic_slot, nics_with_positions,
+    NetdevBackend, netdev_option, nic_device, nic_slot, nics_with_positions,
 };
 use crate::kvm::cmdline::{check, device_id, kvm_params};
 use crate::kvm::hypervisor::KvmHypervisor;
@@ -105,7 +107,7 @@ pub(crate) fn with_fixed_positions(spec: &GuestSpec) -> GuestSpec {
 }
 
 /// Returns the lowest unused position for a new device whose PCI slot is also free.
-fn free_position(spec: &GuestSpec, params: &KvmParams, device: DeviceId) -> Option<usize> {
+fn find_free_position(spec: &GuestSpec, params: &KvmParams, device: DeviceId) -> Option<usize> {
     let is_disk = |device| matches!(device, DeviceId::Disk(_));
     let n_positions = if is_disk(device) {
         crate::kvm::cmdline::devices::DISKS_MAX
@@ -127,7 +129,7 @@ fn with_device(record: &GuestRecord, new: &NewDevice) -> Result<(GuestSpec, usiz
     let id = new_device_id(new);
     let mut new_spec = with_fixed_positions(spec);
     check_hotpluggable(record, id)?;
-    let position = free_position(spec, kvm_params(spec)?, id);
+    let position = find_free_position(spec, kvm_params(spec)?, id);
     let position =
         position.ok_or(HvError::NoHotplug { reason: "without a free slot".to_owned() })?;
     new_spec.positions.insert(device_uuid(id), u32::try_from(position).unwrap_or(u32::MAX));
@@ -150,7 +152,7 @@ fn new_device_id(new: &NewDevice) -> DeviceId {
 
 /// Converts a command-line option to typed QMP arguments. `implied_key` is the key of the value
 /// before the first comma. None of our values contains a comma.
-fn qmp_arguments(implied_key: &str, option: &str) -> Properties {
+fn to_qmp_arguments(implied_key: &str, option: &str) -> Properties {
     let parse_property = |part: &str| {
         let (key, text) = part.split_once('=').unwrap_or((implied_key, part));
         let value = match key {
@@ -231,16 +233,16 @@ impl KvmHypervisor {
         let spec = &guest.record().spec;
         let params = kvm_params(spec)?;
         let netdev_kind = self
-            .taps()
+            .nic_setup()
             .plan(std::slice::from_ref(nic), nic_idx, params)
             .await?
             .backends
             .pop()
             .unwrap_or(NetdevBackend::Unconnected);
-        self.taps().create_tap(&guest.record(), params, nic_idx, nic, netdev_kind).await?;
-        let backend = qmp_arguments("type", &netdev(params, nic, netdev_kind, position));
+        self.nic_setup().create_tap(&guest.record(), params, nic_idx, nic, netdev_kind).await?;
+        let backend = to_qmp_arguments("type", &netdev_option(params, nic, netdev_kind, position));
         self.open_tap(guest, backend).await?;
-        let device = qmp_arguments("driver", &nic_device(params, nic, netdev_kind, position));
+        let device = to_qmp_arguments("driver", &nic_device(params, nic, netdev_kind, position));
         guest.execute(DeviceAdd(device)).await
     }
 
@@ -264,7 +266,7 @@ impl KvmHypervisor {
                 // QEMU cannot list netdevs, and this fails only if the netdev does not exist.
                 let _missing = guest.execute(delete).await;
                 let removed: Vec<Nic> = spec.nics.extract_if(.., |nic| nic.uuid == id).collect();
-                self.taps().remove_taps(&removed).await?;
+                self.nic_setup().remove_taps(&removed).await?;
             }
         }
         self.update_record(guest, |record| {
@@ -320,8 +322,9 @@ impl KvmHypervisor {
     ) -> Result<(), HvError> {
         let spec = &guest.record().spec;
         let params = kvm_params(spec)?;
-        self.open_image(guest, blockdev(params, disk, &disk_path(device)?, position)).await?;
-        let device = qmp_arguments("driver", &disk_device(params, disk, position));
+        self.open_image(guest, blockdev_options(params, disk, &disk_path(device)?, position))
+            .await?;
+        let device = to_qmp_arguments("driver", &disk_device(params, disk, position));
         guest.execute(DeviceAdd(device)).await
     }
 }
@@ -330,7 +333,7 @@ impl KvmHypervisor {
 pub(crate) async fn close_image(guest: &AttachedGuest, node: &str) -> Result<(), HvError> {
     let started = Instant::now();
     loop {
-        let nodes = guest.block_nodes().await?;
+        let nodes = guest.query_block_nodes().await?;
         if !nodes.iter().any(|info| info.is_named(node)) {
             return Ok(());
         }

@@ -11,7 +11,7 @@ use gantry_model::config::GuestSpec;
 use gantry_model::params::{GraphicsCard, KvmParams};
 
 use crate::error::HvError;
-use crate::kvm::cmdline::cpu::{cpu_type, missing_features, model, smp};
+use crate::kvm::cmdline::cpu::{cpu_option, cpu_type, parse_missing_features, smp_option};
 use crate::kvm::cmdline::{Accelerator, machine_option};
 use crate::kvm::hypervisor::KvmHypervisor;
 
@@ -46,9 +46,9 @@ impl KvmHypervisor {
         command = command
             .args(["-no-user-config", "-nodefaults", "-display", "none", "-S"])
             .args(["-machine", &machine_option(params), "-accel", accelerator.as_str()])
-            .args(["-smp", &smp(spec, params), "-monitor", "stdio"])
+            .args(["-smp", &smp_option(spec, params), "-monitor", "stdio"])
             .timeout(CHECK_TIMEOUT);
-        if let Some(model) = model(spec, params) {
+        if let Some(model) = cpu_option(spec, params) {
             command = command.args(["-cpu", &model]);
         }
         if has_qxl {
@@ -88,7 +88,7 @@ impl KvmHypervisor {
 /// Turns QEMU's stderr into an error for the offending parameter. Returns `None` if no parameter
 /// can be at fault.
 fn parameter_error(params: &KvmParams, cpu: &str, stderr: &str) -> Option<HvError> {
-    let features = missing_features(stderr);
+    let features = parse_missing_features(stderr);
     if !features.is_empty() {
         let mut reason = format!("this node's processors lack {}", features.join(", "));
         if params.cpu_type.is_empty() {

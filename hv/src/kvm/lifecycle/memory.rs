@@ -16,7 +16,7 @@ use super::watch::AttachedGuest;
 use crate::contract::capabilities::Balloon;
 use crate::error::{HvError, invalid};
 use crate::kvm::cmdline::kvm_params;
-use crate::kvm::cmdline::memory::{DIMMS_MAX, dimm};
+use crate::kvm::cmdline::memory::{DIMMS_MAX, dimm_backend_and_device};
 use crate::kvm::hypervisor::KvmHypervisor;
 use crate::kvm::qmp::machine::{DeviceAdd, ObjectAdd, ObjectDel, QueryBalloon};
 
@@ -35,7 +35,7 @@ const BALLOON_TIMEOUT: Duration = Duration::from_secs(100);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Returns the guest's actual memory size, which excludes the balloon.
-pub(crate) async fn actual_memory(guest: &AttachedGuest) -> Result<MiB, HvError> {
+pub(crate) async fn query_actual_memory(guest: &AttachedGuest) -> Result<MiB, HvError> {
     Ok(MiB::from_bytes_floor(guest.execute(QueryBalloon).await?.actual))
 }
 
@@ -83,8 +83,8 @@ impl KvmHypervisor {
             self.update_record(guest, |record| record.spec = spec).await?;
         }
         let record = guest.record();
-        let Some((index, size)) = missing_dimm(guest).await? else { return Ok(()) };
-        let (backend, device) = dimm(kvm_params(&record.spec)?, index, size);
+        let Some((index, size)) = find_missing_dimm(guest).await? else { return Ok(()) };
+        let (backend, device) = dimm_backend_and_device(kvm_params(&record.spec)?, index, size);
         // This fails unless an earlier attempt has left the backend behind.
         let _missing = guest.execute(ObjectDel { id: &backend.id }).await;
         let add = async {
@@ -96,7 +96,7 @@ impl KvmHypervisor {
     }
 
     async fn forget_missing_dimm(&self, guest: &AttachedGuest) -> Result<(), HvError> {
-        let Some((index, size)) = missing_dimm(guest).await? else { return Ok(()) };
+        let Some((index, size)) = find_missing_dimm(guest).await? else { return Ok(()) };
         // A migration target would not have this backend, and would reject the guest.
         let _missing = guest.execute(ObjectDel { id: &format!("ram-dimm{index}") }).await;
         self.update_record(guest, |record| {
@@ -123,7 +123,7 @@ impl KvmHypervisor {
             }
             let before = target_memory(&guest.record().spec);
             self.set_balloon_target(guest, wanted).await?;
-            let has = actual_memory(guest).await?;
+            let has = query_actual_memory(guest).await?;
             // If a crash interrupted an earlier attempt, the record already has the new target.
             Ok((if before == wanted { has } else { before }, has))
         };
@@ -146,7 +146,7 @@ impl KvmHypervisor {
                 });
             }
             tokio::time::sleep(POLL_INTERVAL).await;
-            let current = self.with_guest(instance, actual_memory).await?;
+            let current = self.with_guest(instance, query_actual_memory).await?;
             if current != has {
                 has = current;
                 progressed_at = Instant::now();
@@ -157,7 +157,7 @@ impl KvmHypervisor {
 }
 
 /// Returns the index and size of the last recorded DIMM, if QEMU does not have it.
-async fn missing_dimm(guest: &AttachedGuest) -> Result<Option<(usize, MiB)>, HvError> {
+async fn find_missing_dimm(guest: &AttachedGuest) -> Result<Option<(usize, MiB)>, HvError> {
     let last = guest.record().spec.dimms.iter().copied().enumerate().next_back();
     let present = list_devices(guest).await?;
     Ok(last.filter(|(index, _)| !present.contains(&format!("dimm{index}"))))

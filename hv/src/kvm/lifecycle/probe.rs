@@ -13,7 +13,7 @@ use gantry_host::{
 use gantry_model::params::KvmParams;
 
 use crate::error::{HvError, io_error};
-use crate::kvm::cmdline::cpu::{missing_features, probe_model};
+use crate::kvm::cmdline::cpu::{parse_missing_features, probe_cpu_option};
 use crate::kvm::cmdline::{Accelerator, invalid};
 use crate::test_guest::{TINY_GUEST_IMAGE, TINY_GUEST_UP};
 
@@ -68,7 +68,7 @@ pub enum ProbeError {
     TooSlow,
 }
 
-fn unavailable(reason: impl ToString) -> ProbeError {
+fn unavailable_error(reason: impl ToString) -> ProbeError {
     ProbeError::Unavailable(reason.to_string())
 }
 
@@ -79,7 +79,7 @@ pub(crate) async fn probe(
     choice: AcceleratorChoice,
     scratch: &Path,
 ) -> Result<ProbeResult, HvError> {
-    let version = version(runner, program).await?;
+    let version = query_version(runner, program).await?;
     let result_with = |accelerator, note| ProbeResult {
         version: version.clone(),
         accelerator,
@@ -105,7 +105,10 @@ pub(crate) async fn probe(
 }
 
 /// Returns the first line of `--version`, such as `QEMU emulator version 7.2.22 (Debian …)`.
-pub(crate) async fn version(runner: &dyn CommandRunner, program: &Path) -> Result<String, HvError> {
+pub(crate) async fn query_version(
+    runner: &dyn CommandRunner,
+    program: &Path,
+) -> Result<String, HvError> {
     let missing = || HvError::ProgramMissing { program: program.to_owned(), package: QEMU_PACKAGE };
     let command = Command::new(program).arg("--version").timeout(VERSION_TIMEOUT);
     let output = match runner.run(command).await {
@@ -129,7 +132,7 @@ pub async fn try_kvm(
     scratch: &Path,
 ) -> Result<(), ProbeError> {
     if let Err(error) = OpenOptions::new().read(true).write(true).open("/dev/kvm") {
-        return Err(unavailable(format!("/dev/kvm: {error}")));
+        return Err(unavailable_error(format!("/dev/kvm: {error}")));
     }
     let result = boot_under_kvm(runner, program, gantry_host::cpu_level(), scratch).await;
     if let Err(error) = std::fs::remove_dir_all(scratch) {
@@ -147,33 +150,33 @@ async fn boot_under_kvm(
     let disk = scratch.join("disk");
     let serial = scratch.join("serial");
     let log = scratch.join("log");
-    make_disk(scratch, &disk).map_err(unavailable)?;
+    make_disk(scratch, &disk).map_err(unavailable_error)?;
     let escape = |path: &PathBuf| path.to_string_lossy().replace(',', ",,");
     let output = format!("file:{}", escape(&serial));
     kill_orphaned_probe(&output);
     let command = Command::new(program)
         .args(["-nodefaults", "-no-user-config", "-display", "none"])
         .args(["-accel", "kvm", "-m", "size=16M"])
-        .args(["-cpu", &probe_model(cpu_level)])
+        .args(["-cpu", &probe_cpu_option(cpu_level)])
         .arg("-drive")
         .arg(format!("file={},format=raw,if=virtio,cache=unsafe", escape(&disk)))
         .arg("-serial")
         .arg(&output);
     // QEMU may exit before it has been identified.
     let spawned = runner.spawn_daemon(command, &log).await;
-    let process = ProbeGuest(
-        spawned
-            .map_err(|error| missing_features_error(&log).unwrap_or_else(|| unavailable(error)))?,
-    );
+    let process = ProbeGuest(spawned.map_err(|error| {
+        missing_features_error(&log).unwrap_or_else(|| unavailable_error(error))
+    })?);
     let wait_for_boot = async {
         loop {
             let console = std::fs::read(&serial).unwrap_or_default();
             if String::from_utf8_lossy(&console).contains(TINY_GUEST_UP) {
                 return Ok(());
             }
-            if !process.0.is_alive().map_err(unavailable)? {
+            if !process.0.is_alive().map_err(unavailable_error)? {
                 let stderr = std::fs::read(&log).unwrap_or_default();
-                let exited = || unavailable(format!("qemu ended: {}", gantry_host::tail(&stderr)));
+                let exited =
+                    || unavailable_error(format!("qemu ended: {}", gantry_host::tail(&stderr)));
                 return Err(missing_features_error(&log).unwrap_or_else(exited));
             }
             tokio::time::sleep(PROBE_POLL_INTERVAL).await;
@@ -185,9 +188,9 @@ async fn boot_under_kvm(
 /// Returns an error if QEMU's log says that KVM lacks CPU features.
 fn missing_features_error(log: &Path) -> Option<ProbeError> {
     let stderr = std::fs::read_to_string(log).ok()?;
-    let missing = missing_features(&stderr).join(", ");
+    let missing = parse_missing_features(&stderr).join(", ");
     (!missing.is_empty())
-        .then(|| unavailable(format!("it hides {missing} of this processor from guests")))
+        .then(|| unavailable_error(format!("it hides {missing} of this processor from guests")))
 }
 
 /// Kills the probe guest of a daemon that died during its probe. Nothing else would stop it.
@@ -229,9 +232,9 @@ pub(crate) struct Program(PathBuf);
 
 impl Program {
     /// Checks the program that a guest's `kvm_path` names.
-    pub(crate) fn named(path: &str, allowed: &PathList) -> Result<Self, HvError> {
+    pub(crate) fn from_path(path: &str, allowed: &PathList) -> Result<Self, HvError> {
         let program = PathBuf::from(path);
-        let listed = allowed_programs(allowed)?;
+        let listed = read_allowed_programs(allowed)?;
         if !listed.contains(&program) {
             let file = allowed.file().display();
             let listed = gantry_host::format_paths(&listed);
@@ -245,11 +248,11 @@ impl Program {
     }
 
     /// Returns the first allowed program that is installed.
-    pub(crate) fn first(allowed: &PathList) -> Result<Self, HvError> {
-        let mut listed = allowed_programs(allowed)?.into_iter();
+    pub(crate) fn find_first_installed(allowed: &PathList) -> Result<Self, HvError> {
+        let mut listed = read_allowed_programs(allowed)?.into_iter();
         match listed.find(|program| may_execute(program)) {
             Some(program) => Ok(Self(program)),
-            None => Self::named(&KvmParams::default().kvm_path, allowed),
+            None => Self::from_path(&KvmParams::default().kvm_path, allowed),
         }
     }
 
@@ -258,7 +261,7 @@ impl Program {
     }
 }
 
-fn allowed_programs(allowed: &PathList) -> Result<Vec<PathBuf>, HvError> {
+fn read_allowed_programs(allowed: &PathList) -> Result<Vec<PathBuf>, HvError> {
     let listed = allowed.read().map_err(io_error("read", allowed.file()))?;
     Ok(listed.unwrap_or_else(|| DEFAULT_PROGRAMS.map(PathBuf::from).to_vec()))
 }

@@ -208,7 +208,7 @@ impl RunDir {
     /// Records the guest's exit and removes its runtime files.
     pub(crate) fn record_exit(&self, epoch: RunEpoch) -> Result<ExitRecord, HvError> {
         let executed = self.process_path().exists();
-        let mut log_tail = self.log_tail();
+        let mut log_tail = self.read_log_tail();
         // If the exit was already recorded, the log is gone and only that record has its tail.
         if log_tail.is_empty()
             && let Ok(Some(earlier)) = self.read_exit()
@@ -228,7 +228,7 @@ impl RunDir {
     }
 
     /// Returns all guests of this node that have a process, even if they have no run directory.
-    pub(crate) fn instances_with_process(&self) -> Result<BTreeSet<InstanceUuid>, HvError> {
+    pub(crate) fn find_instances_with_process(&self) -> Result<BTreeSet<InstanceUuid>, HvError> {
         let to_error =
             |source| HvError::Process { attempt: "look for", instance: self.instance(), source };
         let instance_of = |pid_file: &String| {
@@ -293,7 +293,7 @@ impl RunDir {
     }
 
     /// Returns the last lines of QEMU's log, or an empty string if there is no log.
-    pub(crate) fn log_tail(&self) -> String {
+    pub(crate) fn read_log_tail(&self) -> String {
         let read = || -> io::Result<Vec<u8>> {
             let mut file = File::open(self.log_file())?;
             let length = file.metadata()?.len();

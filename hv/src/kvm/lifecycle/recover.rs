@@ -38,7 +38,7 @@ impl KvmHypervisor {
                 return Ok(outcome_for_other_epoch(spec.epoch, epoch));
             }
             let notes = running.record().notes.clone();
-            match running.run_state().await {
+            match running.query_run_state().await {
                 Ok(RunState::Prelaunch) if !start.paused => {}
                 // The start was meant to resume the guest, but it is still paused.
                 Ok(RunState::Paused | RunState::IoError) if !start.paused => {

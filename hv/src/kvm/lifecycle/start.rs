@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use crate::contract::{Device, Started};
 use crate::error::{HvError, io_error};
-use crate::kvm::cmdline::display::{Display, warn_if_open};
+use crate::kvm::cmdline::display::{Display, open_display_warning};
 use crate::kvm::cmdline::firmware::prepare_store;
 use crate::kvm::cmdline::host_paths::check_host_resources;
 use crate::kvm::cmdline::netdev::NetdevBackend;
@@ -46,7 +46,7 @@ impl KvmHypervisor {
         let slot = self.slot(spec.instance);
         let mut slot = slot.lock().await;
         if let Some(running) = self.refresh_slot(&dir, &mut slot).await? {
-            return self.already_running(running, spec, paused).await;
+            return self.handle_already_running(running, spec, paused).await;
         }
         self.reject_stale_epoch(&dir, spec).await?;
         let mut record = GuestRecord { paused, ..prepared.record(spec) };
@@ -78,8 +78,9 @@ impl KvmHypervisor {
         let dir = self.run_dir(spec.instance);
         let params = kvm_params(spec)?;
         let has_own_network = preflight.nic_plan.backends.contains(&NetdevBackend::User);
-        let run_as =
-            self.run_as(&dir, spec, params, &preflight.probed.version, has_own_network).await?;
+        let run_as = self
+            .choose_run_as(&dir, spec, params, &preflight.probed.version, has_own_network)
+            .await?;
         Ok(PreparedStart { preflight, run_as, disks: disk_paths(spec, disks)? })
     }
 
@@ -105,7 +106,8 @@ impl KvmHypervisor {
         if params.security_model == SecurityModel::User
             || (params.use_chroot && params.security_model != SecurityModel::Pool)
         {
-            self.run_as(&self.run_dir(spec.instance), spec, params, &probed.version, false).await?;
+            self.choose_run_as(&self.run_dir(spec.instance), spec, params, &probed.version, false)
+                .await?;
         }
         warnings.extend(probed.note);
         Ok(warnings)
@@ -115,20 +117,20 @@ impl KvmHypervisor {
     async fn preflight(&self, spec: &GuestSpec) -> Result<Preflight, HvError> {
         let warnings = check(spec)?;
         let params = kvm_params(spec)?;
-        let program = self.program(params)?;
+        let program = self.resolve_program(params)?;
         self.run_dir(spec.instance).check_socket_paths()?;
         check_host_resources(params, &self.config.images)?;
-        let probed = choose_accelerator(params, self.probed(&program).await?)?;
+        let probed = choose_accelerator(params, self.probe_cached(&program).await?)?;
         self.check_machine(program.path(), probed.accelerator, spec, params).await?;
-        let mut nic_plan = self.taps().plan(&spec.nics, 0, params).await?;
+        let mut nic_plan = self.nic_setup().plan(&spec.nics, 0, params).await?;
         let display = self.resolve_display(spec, params).await?;
-        nic_plan.notes.extend(warn_if_open(params, &display));
+        nic_plan.notes.extend(open_display_warning(params, &display));
         Ok(Preflight { probed, nic_plan, display, warnings })
     }
 
     /// Handles a start of a guest that already runs. It is idempotent for the same epoch, and an
     /// error for any other.
-    async fn already_running(
+    async fn handle_already_running(
         &self,
         running: &AttachedGuest,
         spec: &GuestSpec,
@@ -149,12 +151,12 @@ impl KvmHypervisor {
         // Also resume a guest that somebody paused, or that QEMU paused because a disk was full.
         let is_stopped =
             |state| matches!(state, RunState::Prelaunch | RunState::Paused | RunState::IoError);
-        if !paused && running.run_state().await.is_ok_and(is_stopped) {
+        if !paused && running.query_run_state().await.is_ok_and(is_stopped) {
             let dir = self.run_dir(instance);
             let started = self.begin_execution(&dir, running, false).await?;
             return Ok(started);
         }
-        let report = self.report(running).await?.ok_or(HvError::NotRunning { instance })?;
+        let report = self.query_report(running).await?.ok_or(HvError::NotRunning { instance })?;
         Ok(Started { report, notes: running.record().notes.clone() })
     }
 
@@ -186,7 +188,7 @@ impl KvmHypervisor {
         let to_write = record.clone();
         self.in_run_dir(dir, move |dir| dir.begin_start(&to_write)).await?;
 
-        self.taps().create_taps(record, params, netdevs).await?;
+        self.nic_setup().create_taps(record, params, netdevs).await?;
         self.start_tpm(dir, record, disks).await?;
         let accelerator = record.accelerator;
         let plan = LaunchPlan { spec, params, disks, netdevs, display, dir, accelerator };
@@ -243,17 +245,18 @@ impl KvmHypervisor {
             attached.execute(Cont).await?;
         }
         let instance = attached.instance();
-        match self.report(attached).await? {
+        match self.query_report(attached).await? {
             Some(report) => Ok(Started { report, notes: attached.record().notes.clone() }),
             None => {
-                let log_tail = self.in_run_dir(dir, |dir| Ok(dir.log_tail())).await?;
+                let log_tail = self.in_run_dir(dir, |dir| Ok(dir.read_log_tail())).await?;
                 Err(HvError::StartFailed { instance, log_tail, source: None })
             }
         }
     }
 
     async fn build_start_error(&self, dir: &RunDir, source: Option<CommandError>) -> HvError {
-        let log_tail = self.in_run_dir(dir, |dir| Ok(dir.log_tail())).await.unwrap_or_default();
+        let log_tail =
+            self.in_run_dir(dir, |dir| Ok(dir.read_log_tail())).await.unwrap_or_default();
         let instance = dir.instance();
         let is_locked = |output: &str| output.contains("Is another process using the image");
         if is_locked(&log_tail)
@@ -278,7 +281,7 @@ impl KvmHypervisor {
             crate::kvm::sandbox::scope::clean_up_after_exit(&*self.config.blocking, dir, &record)
                 .await?;
         }
-        self.taps().remove_taps(&spec.nics).await?;
+        self.nic_setup().remove_taps(&spec.nics).await?;
         let epoch = spec.epoch;
         self.in_run_dir(dir, move |dir| {
             dir.unmark_executing()?;

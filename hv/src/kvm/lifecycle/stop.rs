@@ -63,7 +63,7 @@ impl KvmHypervisor {
     /// answer (the machine may be swapping), the guest keeps its timeout and is asked again.
     async fn request_shutdown(&self, attached: &AttachedGuest) -> bool {
         let acpi = kvm_params(&attached.record().spec).is_ok_and(|params| params.acpi);
-        let state = attached.run_state().await;
+        let state = attached.query_run_state().await;
         if state.as_ref().is_ok_and(|state| *state == RunState::Shutdown) {
             // The guest has powered off. The signal is for a QEMU that was told not to exit.
             return attached.process().terminate().is_ok();

@@ -158,7 +158,7 @@ impl NicSetup<'_> {
 
     /// Returns the first address of a network interface of this node. `version` is 4, 6, or 0 for
     /// either. `field` is the parameter that an error names.
-    pub(crate) async fn interface_address(
+    pub(crate) async fn query_interface_address(
         &self,
         field: &'static str,
         interface: &str,
@@ -175,12 +175,12 @@ impl NicSetup<'_> {
             .args(["-o", "addr", "show", "dev", interface])
             .timeout(NETWORK_TIMEOUT);
         let output = self.runner.run(command).await.map_err(|_| no_address())?;
-        first_address(&output.text()).ok_or_else(no_address)
+        parse_first_address(&output.text()).ok_or_else(no_address)
     }
 }
 
 /// Parses the first address from the output of `ip -o addr show`.
-fn first_address(output: &str) -> Option<IpAddr> {
+fn parse_first_address(output: &str) -> Option<IpAddr> {
     let mut words = output.split_whitespace();
     while let Some(word) = words.next() {
         if matches!(word, "inet" | "inet6") {
@@ -199,8 +199,11 @@ mod tests {
     fn first_address_of_an_interface_is_used() {
         let output = "1: lo    inet 127.0.0.1/8 scope host lo\\       valid_lft forever\n\
                     1: lo    inet6 ::1/128 scope host";
-        assert_eq!(first_address(output), "127.0.0.1".parse().ok());
-        assert_eq!(first_address("2: eth0    inet6 fe80::1/64 scope link"), "fe80::1".parse().ok());
-        assert_eq!(first_address("3: eth1"), None);
+        assert_eq!(parse_first_address(output), "127.0.0.1".parse().ok());
+        assert_eq!(
+            parse_first_address("2: eth0    inet6 fe80::1/64 scope link"),
+            "fe80::1".parse().ok()
+        );
+        assert_eq!(parse_first_address("3: eth1"), None);
     }
 }

@@ -25,11 +25,11 @@ use crate::kvm::sandbox::fd_passing::copy_device;
 const SWTPM_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs a program with its directory as descriptor 4, because its user cannot enter the parents.
-const WITH_DIRECTORY: &str = r#"exec 4<"$0" "$@""#;
+const DIRECTORY_WRAPPER_SCRIPT: &str = r#"exec 4<"$0" "$@""#;
 
-/// Like [`WITH_DIRECTORY`], but also provides a file as the loop device `state` in the directory.
+/// Like [`DIRECTORY_WRAPPER_SCRIPT`], but also provides a file as the loop device `state` in the directory.
 /// The device is detached while open, so the kernel frees it however the program exits.
-const WITH_LOOP: &str = r#"set -e; PATH=/usr/sbin:/sbin:$PATH
+const LOOP_WRAPPER_SCRIPT: &str = r#"set -e; PATH=/usr/sbin:/sbin:$PATH
 loop=$(losetup --find --show --direct-io=on -- "$1" 2>&- || losetup --find --show -- "$1")
 exec 3<"$loop"; losetup --detach "$loop"
 cp -R "$loop" "$0/state"; chown --reference="$0" "$0/state"; chmod 600 "$0/state"
@@ -75,9 +75,9 @@ impl KvmHypervisor {
             .await?;
         let shell = Command::new("/bin/sh").arg("-c");
         let shell = if is_file {
-            shell.arg(WITH_LOOP).arg(dir.tpm_dir()).arg(disk)
+            shell.arg(LOOP_WRAPPER_SCRIPT).arg(dir.tpm_dir()).arg(disk)
         } else {
-            shell.arg(WITH_DIRECTORY).arg(dir.tpm_dir())
+            shell.arg(DIRECTORY_WRAPPER_SCRIPT).arg(dir.tpm_dir())
         };
         let command = shell
             .args(["setpriv", "--clear-groups", "--no-new-privs", SWTPM])

@@ -19,7 +19,7 @@ use crate::kvm::qmp::machine::{
 };
 
 /// Returns the CPU slots, lowest first. Occupied slots have a `qom-path`.
-async fn cpu_slots(guest: &AttachedGuest) -> Result<Vec<HotpluggableCpu>, HvError> {
+async fn query_cpu_slots(guest: &AttachedGuest) -> Result<Vec<HotpluggableCpu>, HvError> {
     let mut slots = guest.execute(QueryHotpluggableCpus).await?;
     let levels = ["socket-id", "die-id", "module-id", "core-id", "thread-id"];
     slots.sort_by_key(|slot| levels.map(|level| slot.props.get(level).copied()));
@@ -42,7 +42,9 @@ async fn plug_cpus(guest: &AttachedGuest, total: u32) -> Result<(), HvError> {
     }
     check(&GuestSpec { vcpus: total, ..spec.clone() })?;
     crate::kvm::migration::post_copy::check_hotplug_allowed(guest).await?;
-    for (index, slot) in (0..total).zip(cpu_slots(guest).await?).filter(|(_, slot)| is_free(slot)) {
+    for (index, slot) in
+        (0..total).zip(query_cpu_slots(guest).await?).filter(|(_, slot)| is_free(slot))
+    {
         let mut device: Properties =
             slot.props.into_iter().map(|(name, id)| (name, Property::Number(id))).collect();
         device.insert("driver".to_owned(), Property::Text(slot.driver));
@@ -57,7 +59,7 @@ impl Enlarge for KvmHypervisor {
         Box::pin(self.with_guest(instance, async move |guest| {
             let added = plug_cpus(guest, total).await;
             // Count even after a failure, because some CPUs may have been added.
-            let n_used = cpu_slots(guest).await?.iter().filter(|slot| !is_free(slot)).count();
+            let n_used = query_cpu_slots(guest).await?.iter().filter(|slot| !is_free(slot)).count();
             let vcpus = u32::try_from(n_used).unwrap_or(total);
             added.and(self.update_record(guest, |record| record.spec.vcpus = vcpus).await)
         }))

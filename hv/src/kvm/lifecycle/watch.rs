@@ -103,7 +103,7 @@ impl KvmHypervisor {
             }
         };
         let state = match &monitor {
-            Some((client, _)) => client.run_state(MONITOR_TIMEOUT).await.ok(),
+            Some((client, _)) => client.query_run_state(MONITOR_TIMEOUT).await.ok(),
             None => None,
         };
         let name = &record.spec.name;
@@ -218,8 +218,8 @@ impl AttachedGuest {
         self.shared.has_ticket.store(true, Ordering::Relaxed);
     }
 
-    pub(crate) async fn run_state(&self) -> Result<RunState, QmpError> {
-        self.monitor()?.run_state(MONITOR_TIMEOUT).await
+    pub(crate) async fn query_run_state(&self) -> Result<RunState, QmpError> {
+        self.monitor()?.query_run_state(MONITOR_TIMEOUT).await
     }
 
     pub(crate) async fn execute<C: QmpCommand>(&self, command: C) -> Result<C::Answer, HvError> {
@@ -244,7 +244,7 @@ impl AttachedGuest {
         Ok(self.send(AddFd, Some(file), MONITOR_TIMEOUT).await?.fdset_id)
     }
 
-    pub(crate) async fn block_nodes(&self) -> Result<Vec<BlockDeviceInfo>, HvError> {
+    pub(crate) async fn query_block_nodes(&self) -> Result<Vec<BlockDeviceInfo>, HvError> {
         self.execute(QueryNamedBlockNodes { flat: true }).await
     }
 
@@ -367,7 +367,7 @@ impl Watcher {
         }
     }
 
-    fn viewer_connected(&self, protocol: DisplayProtocol) {
+    fn handle_viewer_connected(&self, protocol: DisplayProtocol) {
         let monitor = self.shared.monitor.lock().clone();
         // Only once, because each further connection would extend the life of a SPICE password.
         if self.shared.has_ticket.swap(false, Ordering::Relaxed)
@@ -392,8 +392,10 @@ impl Watcher {
             QmpEvent::Stop => GuestChange::Stopped,
             QmpEvent::Reset => GuestChange::Reset,
             QmpEvent::BalloonChange => GuestChange::Resized,
-            QmpEvent::VncInitialized => return self.viewer_connected(DisplayProtocol::Vnc),
-            QmpEvent::SpiceInitialized => return self.viewer_connected(DisplayProtocol::Spice),
+            QmpEvent::VncInitialized => return self.handle_viewer_connected(DisplayProtocol::Vnc),
+            QmpEvent::SpiceInitialized => {
+                return self.handle_viewer_connected(DisplayProtocol::Spice);
+            }
             QmpEvent::Shutdown { guest } => {
                 self.shut_down = true;
                 let requested = self.shared.stop_requested.load(Ordering::Relaxed);
@@ -432,7 +434,7 @@ impl Watcher {
         }
         let epoch = record.spec.epoch;
         let recorded = in_run_dir(&*self.blocking, &self.shared.dir, move |dir| {
-            let detail = dir.log_tail();
+            let detail = dir.read_log_tail();
             dir.record_exit(epoch).map(|_| detail)
         });
         let detail = recorded.await.unwrap_or_else(|error| {
@@ -457,15 +459,17 @@ impl Watcher {
 }
 
 impl AttachedGuest {
-    pub(crate) async fn state(&self, run_state: &RunState) -> GuestState {
+    pub(crate) async fn resolve_state(&self, run_state: &RunState) -> GuestState {
         let is_leaving = *run_state == RunState::FinishMigrate
-            && post_copy::migration_status(self).await.is_ok_and(|state| state.is_post_copy());
-        if is_leaving { GuestState::Leaving } else { guest_state(run_state) }
+            && post_copy::query_migration_status(self)
+                .await
+                .is_ok_and(|state| state.is_post_copy());
+        if is_leaving { GuestState::Leaving } else { to_guest_state(run_state) }
     }
 }
 
 /// Maps QEMU's run state to ours. An unknown state counts as running, because the guest exists.
-pub(crate) fn guest_state(run_state: &RunState) -> GuestState {
+pub(crate) fn to_guest_state(run_state: &RunState) -> GuestState {
     match run_state {
         RunState::Shutdown | RunState::GuestPanicked | RunState::InternalError => {
             GuestState::Shutdown

@@ -40,13 +40,15 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 const STALL_INCREMENT_MAX: Duration = Duration::from_secs(10);
 
 /// Returns the status of the guest's migration.
-pub(crate) async fn migration_status(guest: &AttachedGuest) -> Result<MigrationStatus, HvError> {
+pub(crate) async fn query_migration_status(
+    guest: &AttachedGuest,
+) -> Result<MigrationStatus, HvError> {
     Ok(guest.execute(QueryMigrate).await?.status)
 }
 
 /// Rejects hotplug during post-copy, when a part of the guest's memory is on another node.
 pub(crate) async fn check_hotplug_allowed(guest: &AttachedGuest) -> Result<(), HvError> {
-    if migration_status(guest).await?.is_post_copy() {
+    if query_migration_status(guest).await?.is_post_copy() {
         let reason = "during a migration; `gnt-instance migrate --cleanup` finishes it";
         return Err(HvError::NoHotplug { reason: reason.to_owned() });
     }
@@ -63,7 +65,7 @@ async fn switch(guest: &AttachedGuest) -> Result<(), HvError> {
     let instance = guest.instance();
     let started = Instant::now();
     let outcome_unknown = |error| HvError::MayHaveSwitched { source: Box::new(error) };
-    if migration_status(guest).await? == MigrationStatus::Active {
+    if query_migration_status(guest).await? == MigrationStatus::Active {
         guest.execute_slow(MigrateStartPostcopy).await.map_err(outcome_unknown)?;
     }
     loop {
@@ -86,7 +88,7 @@ async fn reconnect(guest: &AttachedGuest, epoch: RunEpoch) -> Result<UnixStream,
     }
     let started = Instant::now();
     loop {
-        match migration_status(guest).await? {
+        match query_migration_status(guest).await? {
             MigrationStatus::PostcopyPaused => break,
             state if state.is_post_copy() => {
                 // QEMU has not noticed the dead connection. This fails if it has just done so.
@@ -190,7 +192,7 @@ impl PostCopy for KvmHypervisor {
 
     fn lacks_memory(&self, instance: InstanceUuid) -> HvFuture<'_, bool> {
         Box::pin(async move {
-            match self.with_guest(instance, migration_status).await {
+            match self.with_guest(instance, query_migration_status).await {
                 Err(HvError::NotRunning { .. }) => Ok(false),
                 state => Ok(state?.is_post_copy()),
             }

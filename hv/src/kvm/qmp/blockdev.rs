@@ -39,7 +39,7 @@ impl Blockdev {
         Self::new(BlockDriver::File { filename: path.to_string_lossy().into_owned(), aio: None })
     }
 
-    pub(crate) fn named(self, name: &str) -> Self {
+    pub(crate) fn with_name(self, name: &str) -> Self {
         Self { node_name: Some(name.to_owned()), ..self }
     }
 

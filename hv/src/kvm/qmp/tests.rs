@@ -36,7 +36,7 @@ impl Server {
         socket
     }
 
-    async fn connected(&self) -> (QmpClient, mpsc::Receiver<QmpEvent>, BufReader<UnixStream>) {
+    async fn connect_client(&self) -> (QmpClient, mpsc::Receiver<QmpEvent>, BufReader<UnixStream>) {
         let (client, server) = tokio::join!(QmpClient::connect(&self.path, TIMEOUT), self.greet());
         let (client, events) = client.expect("connects");
         (client, events, server)
@@ -56,7 +56,7 @@ async fn read_request(socket: &mut BufReader<UnixStream>) -> Value {
 #[tokio::test]
 async fn replies_match_their_requests_in_any_order() {
     let server = Server::new();
-    let (client, _events, mut socket) = server.connected().await;
+    let (client, _events, mut socket) = server.connect_client().await;
     let (one, two, ()) = tokio::join!(
         client.execute_raw("one", Some(json!({"a": 1})), TIMEOUT),
         client.execute_raw("two", None, TIMEOUT),
@@ -78,7 +78,7 @@ async fn replies_match_their_requests_in_any_order() {
 #[tokio::test]
 async fn events_and_unknown_messages_may_precede_a_reply() {
     let server = Server::new();
-    let (client, mut events, mut socket) = server.connected().await;
+    let (client, mut events, mut socket) = server.connect_client().await;
     let (reply, ()) = tokio::join!(client.execute_raw("stop", None, TIMEOUT), async {
         let request = read_request(&mut socket).await;
         write_line(&mut socket, r#"{"event": "SHUTDOWN", "data": {"guest": true}, "x": 1}"#).await;
@@ -94,8 +94,8 @@ async fn events_and_unknown_messages_may_precede_a_reply() {
 #[tokio::test]
 async fn reply_without_a_required_field_is_an_error() {
     let server = Server::new();
-    let (client, _events, mut socket) = server.connected().await;
-    let (reply, ()) = tokio::join!(client.run_state(TIMEOUT), async {
+    let (client, _events, mut socket) = server.connect_client().await;
+    let (reply, ()) = tokio::join!(client.query_run_state(TIMEOUT), async {
         let id = read_request(&mut socket).await["id"].clone();
         write_line(&mut socket, &json!({"return": {"running": true}, "id": id}).to_string()).await;
     });
@@ -106,7 +106,7 @@ async fn reply_without_a_required_field_is_an_error() {
 #[tokio::test]
 async fn error_reply_keeps_its_class_and_description() {
     let server = Server::new();
-    let (client, _events, mut socket) = server.connected().await;
+    let (client, _events, mut socket) = server.connect_client().await;
     let (reply, ()) = tokio::join!(client.execute_raw("nope", None, TIMEOUT), async {
         let id = read_request(&mut socket).await["id"].clone();
         let error = json!({"class": "CommandNotFound", "desc": "no nope"});
@@ -119,7 +119,7 @@ async fn error_reply_keeps_its_class_and_description() {
 #[tokio::test]
 async fn invalid_json_fails_all_pending_and_later_requests() {
     let server = Server::new();
-    let (client, _events, mut socket) = server.connected().await;
+    let (client, _events, mut socket) = server.connect_client().await;
     let (one, two, ()) = tokio::join!(
         client.execute_raw("one", None, TIMEOUT),
         client.execute_raw("two", None, TIMEOUT),
@@ -137,7 +137,7 @@ async fn invalid_json_fails_all_pending_and_later_requests() {
 #[tokio::test]
 async fn overlong_line_is_rejected() {
     let server = Server::new();
-    let (client, _events, mut socket) = server.connected().await;
+    let (client, _events, mut socket) = server.connect_client().await;
     let endless = vec![b'x'; LINE_BYTES_MAX + crate::socket_reader::READ_BYTES + 1];
     let (reply, _write_result) = tokio::join!(
         client.execute_raw("one", None, TIMEOUT),
@@ -162,25 +162,25 @@ async fn silent_server_causes_a_timeout() {
     let short = Duration::from_millis(20);
     let error = QmpClient::connect(&server.path, short).await.expect_err("nobody greets");
     assert!(matches!(error, QmpError::TimedOut { .. }), "{error}");
-    let (client, _events, _socket) = server.connected_after_silence().await;
+    let (client, _events, _socket) = server.connect_client_after_silence().await;
     let reply = client.execute_raw("one", None, short).await;
     assert!(matches!(reply, Err(QmpError::TimedOut { .. })), "{reply:?}");
 }
 
 impl Server {
     /// Like `connected`, but first discards the timed-out client that is still in the backlog.
-    async fn connected_after_silence(
+    async fn connect_client_after_silence(
         &self,
     ) -> (QmpClient, mpsc::Receiver<QmpEvent>, BufReader<UnixStream>) {
         let _gave_up = self.listener.accept().await.expect("accepts");
-        self.connected().await
+        self.connect_client().await
     }
 }
 
 #[tokio::test]
 async fn closed_socket_ends_requests_and_events() {
     let server = Server::new();
-    let (client, mut events, socket) = server.connected().await;
+    let (client, mut events, socket) = server.connect_client().await;
     drop(socket);
     assert_eq!(events.recv().await, None);
     let reply = client.execute_raw("one", None, TIMEOUT).await;

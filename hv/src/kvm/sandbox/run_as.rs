@@ -26,7 +26,7 @@ use crate::kvm::hypervisor::KvmHypervisor;
 use crate::kvm::run_dir::RunDir;
 
 /// From this QEMU version on, the user and the chroot are properties of `-run-with`.
-const RUN_WITH_SINCE: (u32, u32) = (9, 1);
+const RUN_WITH_VERSION_MIN: (u32, u32) = (9, 1);
 
 /// The user ids of security model `auto`, which need no accounts. systemd leaves this range unused,
 /// and the usual ranges of containers end below it.
@@ -35,7 +35,7 @@ const AUTO_UID_RANGE: (u32, u32) = (0x7000_0000, 0x70ff_ffff);
 /// The seccomp filter, which denies system calls that QEMU never needs. It cannot deny changing the
 /// user or spawning processes, because QEMU applies it before it daemonizes. The filter also keeps
 /// programs from gaining privileges.
-const SANDBOX: &str = "on,obsolete=deny,resourcecontrol=deny";
+const SECCOMP_OPTIONS: &str = "on,obsolete=deny,resourcecontrol=deny";
 
 /// The privileges that a running QEMU has dropped.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -96,7 +96,7 @@ fn lock(reserved: &ReservedUids) -> MutexGuard<'_, BTreeSet<u32>> {
 impl KvmHypervisor {
     /// Chooses the isolation that the parameters ask for. `version` is the output of `--version`,
     /// and `has_user_network` is true if a NIC uses QEMU's user-mode networking.
-    pub(crate) async fn run_as(
+    pub(crate) async fn choose_run_as(
         &self,
         dir: &RunDir,
         spec: &GuestSpec,
@@ -141,7 +141,7 @@ impl KvmHypervisor {
         let name = user.as_ref().map(|user| user.name.as_str());
         let mut options = privilege_options(name, jail.as_deref(), parse_version(version));
         if model != SecurityModel::None {
-            options.extend(["-sandbox", SANDBOX].map(str::to_owned));
+            options.extend(["-sandbox", SECCOMP_OPTIONS].map(str::to_owned));
         }
         let isolation = Isolation { uid: user.map(|user| user.uid), is_jailed };
         Ok(RunAs { options, isolation, note, _reservation: reservation })
@@ -229,14 +229,14 @@ fn reserve_from_pool(
         source,
     })?;
     let busy = taken.union(&in_use).copied().collect();
-    let Some(account) = first_free(pool, &busy, look_up)? else { return Ok(None) };
+    let Some(account) = find_free_account(pool, &busy, look_up)? else { return Ok(None) };
     taken.insert(account.uid);
     let reservation = Reservation { reserved: Arc::clone(reserved), uid: account.uid };
     Ok(Some((account, reservation)))
 }
 
 /// Returns the first id of the pool that is not busy and has an account. Root is never chosen.
-fn first_free(
+fn find_free_account(
     pool: &[(u32, u32)],
     busy: &BTreeSet<u32>,
     mut look_up: impl FnMut(u32) -> Result<Option<Account>, HvError>,
@@ -257,7 +257,7 @@ fn privilege_options(
     jail: Option<&Path>,
     version: Option<(u32, u32)>,
 ) -> Vec<String> {
-    let is_new = version.is_some_and(|version| version >= RUN_WITH_SINCE);
+    let is_new = version.is_some_and(|version| version >= RUN_WITH_VERSION_MIN);
     let jail = jail.map(Path::to_string_lossy);
     let settings = [("chroot", "-chroot", jail.as_deref()), ("user", "-runas", user)];
     let option = |(property, legacy_option, value): (&str, &str, Option<&str>)| {
@@ -288,7 +288,7 @@ mod tests {
             Ok((uid % 2 == 0).then_some(account))
         };
         let busy = busy.iter().copied().collect();
-        first_free(pool, &busy, look_up).expect("looked up").map(|account| account.uid)
+        find_free_account(pool, &busy, look_up).expect("looked up").map(|account| account.uid)
     }
 
     // covers: H45

@@ -17,7 +17,7 @@ use crate::kvm::run_dir::RunDir;
 const PARENT_CGROUP: &str = "gantry-kvm";
 
 /// Runs a program in the cgroup whose directory is `$0`.
-const IN_CGROUP: &str = r#"mkdir -p "$0" && echo $$ >"$0/cgroup.procs" && exec "$@""#;
+const CGROUP_WRAPPER_SCRIPT: &str = r#"mkdir -p "$0" && echo $$ >"$0/cgroup.procs" && exec "$@""#;
 
 /// This directory exists if systemd is the init system.
 const SYSTEMD_RUNTIME_DIR: &str = "/run/systemd/system";
@@ -76,9 +76,9 @@ impl GuestScopes {
         let spec = &record.spec;
         let outer = match self {
             Self::Inherit => return command,
-            Self::Cgroups => {
-                Command::new("/bin/sh").args(["-c", IN_CGROUP]).arg(cgroup(record).path())
-            }
+            Self::Cgroups => Command::new("/bin/sh")
+                .args(["-c", CGROUP_WRAPPER_SCRIPT])
+                .arg(cgroup(record).path()),
             Self::Systemd { program } => {
                 // Include the epoch, because leftovers of an earlier start may still hold the name.
                 let unit = format!("gantry-{role}-{}-{}.scope", spec.instance, spec.epoch);

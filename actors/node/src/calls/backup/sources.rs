@@ -137,8 +137,9 @@ async fn open_fleecing_sources(
         let socket = images.socket.clone();
         let is_incremental = bitmap.is_some();
         let connect = move || NbdSource::connect(&socket, &disk.to_string(), bitmap.as_deref());
-        let source =
-            Box::new(run_disk_io(env, connect).await?.with_aligned_reads(images.piece_bytes));
+        let source = Box::new(
+            run_disk_io(env, connect).await?.with_aligned_reads(images.read_boundary_bytes),
+        );
         sources.push(DiskSource { uuid: disk, source, is_incremental });
     }
     sources.sort_by_key(|source| new.disks.iter().position(|(uuid, _)| *uuid == source.uuid));
