@@ -525,7 +525,7 @@ mod tests {
         let cluster = LinkCluster(Uuid::nil());
         let dir = crate::StateDir::new(temporary.path().join("n1")).identity().expect("made");
         let [old, new] = [(); 2].map(|()| CertificateAuthority::create(cluster, 0).expect("made"));
-        let new = new.at_revision(10);
+        let new = new.with_revision(10);
         let credentials = new.issue_new(Role::Candidate, Uuid::nil(), 0).expect("issued");
         dir.save_credentials(&credentials)
             .and_then(|()| dir.save_trust(&new.trust()))

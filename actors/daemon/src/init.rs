@@ -188,7 +188,7 @@ fn create_identities(
     }
     dir.save_trust(&authority.trust()).map_err(failed)?;
     dir.save_authority(&authority).map_err(failed)?;
-    dir.endpoint_keys().map_err(failed)?;
+    dir.load_or_create_endpoint_keys().map_err(failed)?;
     Ok(authority)
 }
 

@@ -96,7 +96,7 @@ pub async fn join(
     let trust = Trust::from_pem(LinkCluster(cluster.uuid.0), &cluster.ca_certificate);
     dir.save_trust(&restrict_to_token_ca(trust.map_err(failed)?, token)?).map_err(failed)?;
     dir.save_credentials(&credentials).map_err(failed)?;
-    dir.endpoint_keys().map_err(failed)?;
+    dir.load_or_create_endpoint_keys().map_err(failed)?;
     state_dir.remove_damaged_journal()?;
     state_dir.archive_log()?;
     let file = NodeFile {

@@ -295,6 +295,6 @@ fn issue_certificates(
     }
     let trust = Trust::from_pem(cluster, &state.trust.bundle()).map_err(failed)?;
     dir.save_trust(&trust).map_err(failed)?;
-    dir.endpoint_keys().map_err(failed)?;
+    dir.load_or_create_endpoint_keys().map_err(failed)?;
     Ok(())
 }

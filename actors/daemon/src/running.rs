@@ -533,7 +533,7 @@ async fn start_link(
         bind,
         identity,
         boot,
-        keys: dir.endpoint_keys().map_err(failed)?,
+        keys: dir.load_or_create_endpoint_keys().map_err(failed)?,
         control_kinds: ["cluster", "locks", "job", "node", "raft"].map(str::to_owned).to_vec(),
         inbound: system.inbound(),
         runtime: system.platform().network(),

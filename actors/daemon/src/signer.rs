@@ -138,7 +138,7 @@ impl Keyring {
         let pem = String::from_utf8(pem).map_err(|error| sign_error(&error))?;
         let authority = CertificateAuthority::from_pem(self.cluster, &pem);
         let authority = authority.map_err(|error| sign_error(&error))?;
-        Ok((authority.at_revision(state.revision.0), record))
+        Ok((authority.with_revision(state.revision.0), record))
     }
 
     fn now_unix_s(&self) -> u64 {

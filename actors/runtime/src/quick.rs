@@ -111,5 +111,5 @@ fn load_identity(
     let node_dir = IdentityDir::open(dir.join(format!("node-{n}")))?;
     let id = QuickNode::node_id(n).0;
     let credentials = ca.issue_new(Role::Candidate, id, now_unix_s)?;
-    Ok((LinkIdentity::certified(credentials), node_dir.endpoint_keys()?))
+    Ok((LinkIdentity::certified(credentials), node_dir.load_or_create_endpoint_keys()?))
 }

@@ -11,7 +11,7 @@ use gantry_framework::machine::tools::{Confd, GatewayArgs, GatewayKey, OidcArgs}
 use gantry_framework::machine::{MachineError, MachineErrorKind};
 use gantry_gateway::{GatewayError, OidcOptions, Options, TRACE_TARGET, TraceExport};
 use gantry_htools::propose_moves;
-use gantry_link::identity::lifetime_of;
+use gantry_link::identity::parse_lifetime;
 use gantry_model::units::Timestamp;
 use gantry_wire::ErrorChain;
 use serde_json::Value;
@@ -66,7 +66,8 @@ pub(crate) fn read_certificate(file: &Path) -> Result<(Vec<u8>, Range<Timestamp>
     let first = text.find("-----BEGIN CERTIFICATE-----");
     let no_certificate =
         || GatewayError::Input(format!("{} has no certificate in PEM", file.display()));
-    let valid = first.and_then(|start| lifetime_of(&text[start..])).ok_or_else(no_certificate)?;
+    let valid =
+        first.and_then(|start| parse_lifetime(&text[start..])).ok_or_else(no_certificate)?;
     let timestamp = |seconds: u64| Timestamp(seconds.saturating_mul(1_000_000));
     Ok((pem, timestamp(valid.not_before_unix_s)..timestamp(valid.not_after_unix_s)))
 }

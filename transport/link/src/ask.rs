@@ -22,7 +22,7 @@ pub(crate) enum DeadlineState {
 /// A link's table of unanswered asks.
 pub(crate) trait AskTracker: Send + Sync {
     /// Called when the deadline of an ask passes. Withdraws the ask if it has not been sent.
-    fn at_deadline(&self, id: u64) -> DeadlineState;
+    fn handle_deadline(&self, id: u64) -> DeadlineState;
 
     /// Called when the caller stops waiting. A queued message is still sent.
     fn abandon(&self, id: u64);
@@ -32,22 +32,22 @@ pub(crate) trait AskTracker: Send + Sync {
 pub(crate) struct WaitingAsk {
     pub(crate) tracker: Arc<dyn AskTracker>,
     pub(crate) id: u64,
-    pub(crate) outcome: oneshot::Receiver<AskResult>,
+    pub(crate) wait_for_outcome: oneshot::Receiver<AskResult>,
     pub(crate) deadline: Instant,
 }
 
 impl WaitingAsk {
     /// Waits until the deadline, plus a grace period if the message was sent: the receiver's report
     /// ("dropped in the queue") is more useful than our "unknown".
-    pub(crate) async fn outcome(mut self) -> AskResult {
+    pub(crate) async fn wait_for_outcome(mut self) -> AskResult {
         let ended = |_| Err(AskError::Unknown("the link ended".to_owned()));
-        if let Ok(outcome) = timeout_at(self.deadline, &mut self.outcome).await {
+        if let Ok(outcome) = timeout_at(self.deadline, &mut self.wait_for_outcome).await {
             return outcome.unwrap_or_else(ended);
         }
-        if let DeadlineState::NotSent(outcome) = self.tracker.at_deadline(self.id) {
+        if let DeadlineState::NotSent(outcome) = self.tracker.handle_deadline(self.id) {
             return Err(outcome);
         }
-        match timeout_at(self.deadline + ASK_GRACE, &mut self.outcome).await {
+        match timeout_at(self.deadline + ASK_GRACE, &mut self.wait_for_outcome).await {
             Ok(outcome) => outcome.unwrap_or_else(ended),
             Err(_) => Err(AskError::Unknown("no reply by the deadline".to_owned())),
         }

@@ -64,16 +64,16 @@ pub trait LinkFixture: Sync {
 
 /// Runs all checks in sequence, each with its own nodes.
 pub async fn check(fixture: &dyn LinkFixture) {
-    order_and_at_most_once(&Pair::start(fixture, 0).await).await;
-    asks_and_replies(&Pair::start(fixture, 2).await).await;
-    both_dial_at_once(&Pair::start(fixture, 4).await).await;
-    unknown_and_dead_peers(&Pair::start(fixture, 6).await).await;
-    deadlines(&Pair::start(fixture, 8).await).await;
-    sizes(&Pair::start(fixture, 10).await).await;
-    graceful_close(&Pair::start(fixture, 12).await).await;
-    removed_peer(&Pair::start(fixture, 14).await).await;
-    crashed_peer(&Pair::start(fixture, 16).await).await;
-    restart(&Pair::start(fixture, 18).await).await;
+    check_order_and_at_most_once(&Pair::start(fixture, 0).await).await;
+    check_asks_and_replies(&Pair::start(fixture, 2).await).await;
+    check_simultaneous_dials(&Pair::start(fixture, 4).await).await;
+    check_unknown_and_dead_peers(&Pair::start(fixture, 6).await).await;
+    check_deadlines(&Pair::start(fixture, 8).await).await;
+    check_message_sizes(&Pair::start(fixture, 10).await).await;
+    check_graceful_close(&Pair::start(fixture, 12).await).await;
+    check_removed_peer(&Pair::start(fixture, 14).await).await;
+    check_crashed_peer(&Pair::start(fixture, 16).await).await;
+    check_restart(&Pair::start(fixture, 18).await).await;
     bulk::check(fixture, 20).await;
 }
 
@@ -220,7 +220,7 @@ impl<'a> Pair<'a> {
 
     /// Asks with a short deadline and expects an error that matches `predicate`. Retries in real
     /// time, because a busy machine may not send the ask or the reply before the deadline.
-    async fn outcome_at_deadline(&self, path: &str, predicate: impl Fn(&AskError) -> bool) {
+    async fn assert_outcome_at_deadline(&self, path: &str, predicate: impl Fn(&AskError) -> bool) {
         let attempts = async {
             loop {
                 let ask = self.a.ask(self.b_id(), envelope(path, "", SHORT_DEADLINE_MS));
@@ -240,7 +240,7 @@ fn assert_within(fixture: &dyn LinkFixture, start: Instant, limit: Duration) {
     assert!(!fixture.has_simulated_time() || start.elapsed() <= limit, "{:?}", start.elapsed());
 }
 
-async fn order_and_at_most_once(pair: &Pair<'_>) {
+async fn check_order_and_at_most_once(pair: &Pair<'_>) {
     const N: u32 = 600;
     let body = |n: u32| Bytes::copy_from_slice(&n.to_be_bytes());
     let mut asks = Vec::new();
@@ -259,7 +259,7 @@ async fn order_and_at_most_once(pair: &Pair<'_>) {
     assert_eq!(pair.recorder_b.asks(), expected, "asks arrive once, in order");
 }
 
-async fn asks_and_replies(pair: &Pair<'_>) {
+async fn check_asks_and_replies(pair: &Pair<'_>) {
     let mut events = pair.a.events();
     assert_eq!(pair.echo(b"hello").await, Ok(Bytes::from_static(b"hello")));
     let up = PeerEvent::Up(Peer {
@@ -285,7 +285,7 @@ async fn asks_and_replies(pair: &Pair<'_>) {
     assert_eq!(back, Ok(Bytes::from_static(b"back")), "the connection serves both directions");
 }
 
-async fn both_dial_at_once(pair: &Pair<'_>) {
+async fn check_simultaneous_dials(pair: &Pair<'_>) {
     const N: usize = 50;
     let mut asks = Vec::new();
     for _ in 0..N {
@@ -299,7 +299,7 @@ async fn both_dial_at_once(pair: &Pair<'_>) {
     assert_eq!((pair.a.peers().len(), pair.b.peers().len()), (1, 1));
 }
 
-async fn unknown_and_dead_peers(pair: &Pair<'_>) {
+async fn check_unknown_and_dead_peers(pair: &Pair<'_>) {
     let is_unreachable = |outcome: &Result<Bytes, AskError>| {
         matches!(outcome, Err(AskError::NotDelivered(NotDelivered::Unreachable { .. })))
     };
@@ -321,23 +321,23 @@ async fn unknown_and_dead_peers(pair: &Pair<'_>) {
     assert!(pair.echo(b"others").await.is_ok(), "other peers are unaffected");
 }
 
-async fn deadlines(pair: &Pair<'_>) {
+async fn check_deadlines(pair: &Pair<'_>) {
     pair.echo(b"connect").await.expect("connects");
     let start = Instant::now();
     let was_delivered = |outcome: &AskError| matches!(outcome, AskError::Unknown(_));
-    pair.outcome_at_deadline("/never", was_delivered).await;
+    pair.assert_outcome_at_deadline("/never", was_delivered).await;
     let deadline = Duration::from_millis(u64::from(SHORT_DEADLINE_MS));
     assert!(start.elapsed() >= deadline, "not before the deadline");
     assert_within(pair.fixture, start, deadline + GRACE);
     let never_began = |outcome: &AskError| matches!(outcome, AskError::NotStarted(_));
-    pair.outcome_at_deadline("/queued", never_began).await;
+    pair.assert_outcome_at_deadline("/queued", never_began).await;
     let dropped = pair.a.ask(pair.b_id(), envelope("/dropped", "", ASK_DEADLINE_MS));
     let outcome = with_timeout("the outcome of a dropped responder", dropped).await;
     assert!(matches!(outcome, Err(AskError::NotStarted(_))), "it never began: {outcome:?}");
     assert!(pair.echo(b"after").await.is_ok(), "later asks are unaffected");
 }
 
-async fn sizes(pair: &Pair<'_>) {
+async fn check_message_sizes(pair: &Pair<'_>) {
     let big = Bytes::from(vec![7; 1024 * 1024]);
     let echo = pair.a.ask(pair.b_id(), envelope("/echo", big.clone(), ASK_DEADLINE_MS));
     assert_eq!(with_timeout("a megabyte there and back", echo).await, Ok(big.clone()));
@@ -365,7 +365,7 @@ fn is_down(event: &PeerEvent, expected_boot: BootId, expected_certainty: Certain
 }
 
 /// Returns an ask that has reached its handler and has no reply.
-async fn ask_in_flight(pair: &Pair<'_>) -> BoxFuture<'static, Result<Bytes, AskError>> {
+async fn start_unanswered_ask(pair: &Pair<'_>) -> BoxFuture<'static, Result<Bytes, AskError>> {
     let before = pair.recorder_b.asks().len();
     let ask = pair.a.ask(pair.b_id(), envelope("/never", "", 60_000));
     // A later echo on the same lane proves that the ask has arrived.
@@ -374,9 +374,9 @@ async fn ask_in_flight(pair: &Pair<'_>) -> BoxFuture<'static, Result<Bytes, AskE
     ask
 }
 
-async fn graceful_close(pair: &Pair<'_>) {
+async fn check_graceful_close(pair: &Pair<'_>) {
     let mut events = pair.a.events();
-    let in_flight = ask_in_flight(pair).await;
+    let in_flight = start_unanswered_ask(pair).await;
     for n in 0..100_u8 {
         let tell = envelope("/echo", vec![n], ASK_DEADLINE_MS);
         pair.b.tell(pair.a_id(), tell).expect("accepted");
@@ -397,7 +397,7 @@ async fn graceful_close(pair: &Pair<'_>) {
     assert!(stopped, "{ask_result:?}");
 }
 
-async fn removed_peer(pair: &Pair<'_>) {
+async fn check_removed_peer(pair: &Pair<'_>) {
     pair.echo(b"connect").await.expect("connects");
     let mut events = pair.b.events();
     pair.a.remove_peer(pair.b_id());
@@ -413,9 +413,9 @@ async fn removed_peer(pair: &Pair<'_>) {
     assert!(refused || !pair.a.peers().is_empty(), "{tell_result:?}");
 }
 
-async fn crashed_peer(pair: &Pair<'_>) {
+async fn check_crashed_peer(pair: &Pair<'_>) {
     let mut events = pair.a.events();
-    let in_flight = ask_in_flight(pair).await;
+    let in_flight = start_unanswered_ask(pair).await;
     let boot = pair.b.boot();
     let start = Instant::now();
     pair.fixture.crash(pair.b_number).await;
@@ -432,9 +432,9 @@ async fn crashed_peer(pair: &Pair<'_>) {
     assert!(matches!(outcome, Err(AskError::Unknown(_))), "{outcome:?}");
 }
 
-async fn restart(pair: &Pair<'_>) {
+async fn check_restart(pair: &Pair<'_>) {
     let mut events = pair.a.events();
-    let in_flight = ask_in_flight(pair).await;
+    let in_flight = start_unanswered_ask(pair).await;
     let old = pair.b.boot();
     pair.fixture.crash(pair.b_number).await;
     let recorder_b = Recorder::new();

@@ -108,14 +108,14 @@ pub(crate) fn common_features(theirs: &[String]) -> Features {
 }
 
 /// The newest version in both lists.
-pub(crate) fn newest_common(ours: &[u16], theirs: &[u16]) -> Option<u16> {
+pub(crate) fn newest_common_version(ours: &[u16], theirs: &[u16]) -> Option<u16> {
     ours.iter().copied().filter(|version| theirs.contains(version)).max()
 }
 
 /// Derives the node ID of a peer that is not a node from its certificate and boot ID. Both sides
 /// compute the same value. A client cannot choose the ID to pose as a node, and concurrent clients
 /// with the same certificate get different IDs.
-pub(crate) fn derived_node_id(certificate_der: Option<&[u8]>, boot: BootId) -> NodeId {
+pub(crate) fn derive_node_id(certificate_der: Option<&[u8]>, boot: BootId) -> NodeId {
     use sha2::{Digest, Sha256};
     let mut hash = Sha256::new();
     hash.update(b"gantry client id 1");
@@ -134,17 +134,17 @@ mod tests {
 
     #[test]
     fn the_newest_common_version_wins() {
-        assert_eq!(newest_common(&[1, 2, 3], &[4, 2, 1]), Some(2));
-        assert_eq!(newest_common(&[1], &[2]), None);
-        assert_eq!(newest_common(&[1], &[]), None);
+        assert_eq!(newest_common_version(&[1, 2, 3], &[4, 2, 1]), Some(2));
+        assert_eq!(newest_common_version(&[1], &[2]), None);
+        assert_eq!(newest_common_version(&[1], &[]), None);
     }
 
     #[test]
     fn clients_with_same_certificate_get_different_ids() {
         let first = BootId(Uuid::from_u128(1));
         let second = BootId(Uuid::from_u128(2));
-        assert_ne!(derived_node_id(Some(b"cert"), first), derived_node_id(Some(b"cert"), second));
-        assert_eq!(derived_node_id(None, first), derived_node_id(None, first));
-        assert_ne!(derived_node_id(None, first), derived_node_id(Some(b"cert"), first));
+        assert_ne!(derive_node_id(Some(b"cert"), first), derive_node_id(Some(b"cert"), second));
+        assert_eq!(derive_node_id(None, first), derive_node_id(None, first));
+        assert_ne!(derive_node_id(None, first), derive_node_id(Some(b"cert"), first));
     }
 }

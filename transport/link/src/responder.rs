@@ -21,9 +21,9 @@ const ENDED: u8 = 2;
 
 /// The progress of an ask, shared by the responder and the link.
 #[derive(Debug, Default)]
-pub(crate) struct Stage(AtomicU8);
+pub(crate) struct AskProgress(AtomicU8);
 
-impl Stage {
+impl AskProgress {
     fn advance(&self, from: u8, to: u8) -> bool {
         self.0.compare_exchange(from, to, Ordering::AcqRel, Ordering::Acquire).is_ok()
     }
@@ -36,7 +36,7 @@ impl Stage {
 
 /// The link's side of a responder.
 pub(crate) trait ReplySink: Send + Sync {
-    fn stage(&self) -> &Stage;
+    fn progress(&self) -> &AskProgress;
 
     /// Sends the outcome of the ask. Called at most once.
     fn send_result(&self, result: AskResult);
@@ -47,7 +47,7 @@ pub(crate) trait ReplySink: Send + Sync {
 
 /// Handles the deadline of an ask: if the ask has not started, it never will.
 pub(crate) fn expire(sink: &dyn ReplySink) {
-    if sink.stage().advance(QUEUED, ENDED) {
+    if sink.progress().advance(QUEUED, ENDED) {
         sink.send_result(Err(AskError::NotStarted("its deadline passed in the queue".to_owned())));
     }
 }
@@ -55,7 +55,7 @@ pub(crate) fn expire(sink: &dyn ReplySink) {
 /// Ends an ask whose sender can no longer be waiting for the reply.
 pub(crate) fn abandon_ask(sink: &dyn ReplySink) {
     expire(sink);
-    if sink.stage().end() {
+    if sink.progress().end() {
         sink.send_result(Err(AskError::Unknown("no answer by the deadline".to_owned())));
     }
 }
@@ -75,7 +75,7 @@ impl Responder {
     /// Creates a responder and the future of its result, for links within one process.
     pub fn channel() -> (Self, impl Future<Output = Result<Bytes, AskError>> + Send + 'static) {
         let (sender, receiver) = oneshot::channel();
-        let sink = ChannelSink { stage: Stage::default(), sender: Mutex::new(Some(sender)) };
+        let sink = ChannelSink { stage: AskProgress::default(), sender: Mutex::new(Some(sender)) };
         let outcome = async move {
             receiver.await.unwrap_or_else(|_| Err(AskError::Unknown("nobody answers".to_owned())))
         };
@@ -86,19 +86,19 @@ impl Responder {
     /// passed and the sender has been notified.
     #[must_use]
     pub fn begin(&self) -> bool {
-        self.0.as_ref().is_some_and(|sink| sink.stage().advance(QUEUED, STARTED))
+        self.0.as_ref().is_some_and(|sink| sink.progress().advance(QUEUED, STARTED))
     }
 
     /// Whether the message has started and has no reply yet.
     #[must_use]
     pub fn has_started(&self) -> bool {
-        self.0.as_ref().is_some_and(|sink| sink.stage().0.load(Ordering::Acquire) == STARTED)
+        self.0.as_ref().is_some_and(|sink| sink.progress().0.load(Ordering::Acquire) == STARTED)
     }
 
     /// Whether the sender is still waiting for the reply.
     #[must_use]
     pub fn is_awaited(&self) -> bool {
-        self.0.as_ref().is_some_and(|sink| sink.stage().0.load(Ordering::Acquire) != ENDED)
+        self.0.as_ref().is_some_and(|sink| sink.progress().0.load(Ordering::Acquire) != ENDED)
     }
 
     /// Sends the reply.
@@ -114,7 +114,7 @@ impl Responder {
     /// Drops the ask without any reply, as if the receiving process had died.
     pub fn discard(mut self) {
         if let Some(sink) = self.0.take()
-            && sink.stage().end()
+            && sink.progress().end()
         {
             sink.discard();
         }
@@ -122,7 +122,7 @@ impl Responder {
 
     fn finish(&mut self, result: AskResult) {
         if let Some(sink) = self.0.take()
-            && sink.stage().end()
+            && sink.progress().end()
         {
             sink.send_result(result);
         }
@@ -148,7 +148,7 @@ impl std::fmt::Debug for Responder {
 
 /// The reply sink of [`Responder::channel`].
 struct ChannelSink {
-    stage: Stage,
+    stage: AskProgress,
     sender: Mutex<Option<oneshot::Sender<AskResult>>>,
 }
 
@@ -159,7 +159,7 @@ impl ChannelSink {
 }
 
 impl ReplySink for ChannelSink {
-    fn stage(&self) -> &Stage {
+    fn progress(&self) -> &AskProgress {
         &self.stage
     }
 
@@ -181,12 +181,12 @@ mod tests {
 
     #[derive(Default)]
     struct RecordingSink {
-        stage: Stage,
+        stage: AskProgress,
         results: Mutex<Vec<AskResult>>,
     }
 
     impl ReplySink for RecordingSink {
-        fn stage(&self) -> &Stage {
+        fn progress(&self) -> &AskProgress {
             &self.stage
         }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use gantry_engine::state::ClusterState;
-use gantry_link::identity::valid_until;
+use gantry_link::identity::parse_valid_until;
 use gantry_model::config::backups::Repository;
 use gantry_model::errors::Fault;
 use gantry_model::schedule::ScheduleError;
@@ -93,7 +93,7 @@ pub fn check_config(
         );
     }
     let signing = state.trust.signing.as_ref();
-    if let Some(until) = signing.and_then(|authority| valid_until(&authority.certificate)) {
+    if let Some(until) = signing.and_then(|authority| parse_valid_until(&authority.certificate)) {
         let fix = "run `gnt-cluster renew-crypto --new-cluster-certificate`".to_owned();
         let left_s = until.saturating_sub(now.seconds());
         let problem =

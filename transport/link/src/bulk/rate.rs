@@ -63,29 +63,29 @@ impl BulkRate {
 
 /// The token bucket. Callers pass in the current time.
 #[derive(Debug)]
-struct Bucket {
+struct TokenBucket {
     rate: BulkRate,
     /// The time until which earlier data has used up the rate.
-    paid_until: Instant,
+    used_until: Instant,
 }
 
-impl Bucket {
+impl TokenBucket {
     /// Reserves `bytes` and returns when they may be sent.
     fn reserve(&mut self, bytes: usize, now: Instant) -> Instant {
         let earliest = now.checked_sub(BURST).unwrap_or(now);
-        let start = self.paid_until.max(earliest);
-        self.paid_until = start + self.rate.time_for(bytes);
+        let start = self.used_until.max(earliest);
+        self.used_until = start + self.rate.time_for(bytes);
         start.max(now)
     }
 }
 
 /// The rate limiter of one link.
 #[derive(Debug)]
-pub(crate) struct RateLimiter(Mutex<Bucket>);
+pub(crate) struct RateLimiter(Mutex<TokenBucket>);
 
 impl RateLimiter {
     pub(crate) fn new() -> Self {
-        Self(Mutex::new(Bucket { rate: BULK_RATE_DEFAULT, paid_until: Instant::now() }))
+        Self(Mutex::new(TokenBucket { rate: BULK_RATE_DEFAULT, used_until: Instant::now() }))
     }
 
     pub(crate) fn set(&self, rate: BulkRate) {
@@ -108,8 +108,8 @@ mod tests {
 
     const MIB: usize = 1024 * 1024;
 
-    fn bucket(now: Instant) -> Bucket {
-        Bucket { rate: BulkRate::new(MIB as u64).expect("enough"), paid_until: now }
+    fn bucket(now: Instant) -> TokenBucket {
+        TokenBucket { rate: BulkRate::new(MIB as u64).expect("enough"), used_until: now }
     }
 
     #[tokio::test(start_paused = true)]

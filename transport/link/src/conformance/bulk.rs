@@ -21,11 +21,11 @@ const SLOW_RATE: u64 = 4 * MIB as u64;
 /// Runs all bulk checks, each with its own nodes, numbered from `first`.
 pub(super) async fn check(fixture: &dyn LinkFixture, first: usize) {
     bytes_arrive_in_both_directions(&Pair::start(fixture, first).await).await;
-    refusals(&Pair::start(fixture, first + 2).await).await;
+    check_refusals(&Pair::start(fixture, first + 2).await).await;
     messages_are_not_delayed_and_the_rate_is_kept(&Pair::start(fixture, first + 4).await).await;
-    aborted_transfers(&Pair::start(fixture, first + 6).await).await;
-    crashed_peer(&Pair::start(fixture, first + 8).await).await;
-    open_transfer_limit(&Pair::start(fixture, first + 10).await).await;
+    check_aborted_transfers(&Pair::start(fixture, first + 6).await).await;
+    check_crashed_peer(&Pair::start(fixture, first + 8).await).await;
+    check_open_transfer_limit(&Pair::start(fixture, first + 10).await).await;
 }
 
 /// Passes each transfer to the test, and declines those with the header `no`.
@@ -110,7 +110,7 @@ async fn bytes_arrive_in_both_directions(pair: &Pair<'_>) {
     assert_eq!(received_reply, reply);
 }
 
-async fn refusals(pair: &Pair<'_>) {
+async fn check_refusals(pair: &Pair<'_>) {
     let node = pair.b_id().to_string();
     let _volumes = accept_transfers(pair.b.as_ref(), "volume", Access::Peer);
     let _logs = accept_transfers(pair.b.as_ref(), "log", Access::Consensus);
@@ -166,7 +166,7 @@ fn is_interrupted(result: &Result<Vec<u8>, BulkError>) -> bool {
     matches!(result, Err(BulkError::Interrupted { .. }))
 }
 
-async fn aborted_transfers(pair: &Pair<'_>) {
+async fn check_aborted_transfers(pair: &Pair<'_>) {
     let (mut ours, mut theirs) = open_both_ends(pair, "").await;
     ours.writer.write(Bytes::from_static(b"half")).await.expect("it takes it");
     drop(ours);
@@ -185,7 +185,7 @@ async fn aborted_transfers(pair: &Pair<'_>) {
     assert!(matches!(written, Err(BulkError::Interrupted { .. })), "{written:?}");
 }
 
-async fn crashed_peer(pair: &Pair<'_>) {
+async fn check_crashed_peer(pair: &Pair<'_>) {
     let (mut ours, theirs) = open_both_ends(pair, "").await;
     ours.writer.write(Bytes::from_static(b"half")).await.expect("it takes it");
     let start = Instant::now();
@@ -198,7 +198,7 @@ async fn crashed_peer(pair: &Pair<'_>) {
     assert!(is_interrupted(&read), "at the dead end too: {read:?}");
 }
 
-async fn open_transfer_limit(pair: &Pair<'_>) {
+async fn check_open_transfer_limit(pair: &Pair<'_>) {
     let mut incoming = accept_transfers(pair.b.as_ref(), "volume", Access::Peer);
     let mut held = Vec::new();
     for n in 0..BULK_OPEN_MAX {

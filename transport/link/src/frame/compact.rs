@@ -82,7 +82,7 @@ impl<T: Ord + Clone> InternTable<T> {
     }
 
     /// Returns the slot of `text`, and whether the slot was newly assigned.
-    fn slot(&mut self, text: &T) -> (u64, bool) {
+    fn intern(&mut self, text: &T) -> (u64, bool) {
         if let Some((last, slot)) = &self.last
             && last == text
         {
@@ -90,13 +90,13 @@ impl<T: Ord + Clone> InternTable<T> {
         }
         let (slot, is_new) = match self.by_text.get(text) {
             Some(slot) => (*slot, false),
-            None => (self.put(text), true),
+            None => (self.assign_slot(text), true),
         };
         self.last = Some((text.clone(), slot));
         (slot, is_new)
     }
 
-    fn put(&mut self, text: &T) -> u64 {
+    fn assign_slot(&mut self, text: &T) -> u64 {
         let slot = if self.in_order.len() < SLOTS_MAX {
             self.in_order.push(text.clone());
             self.in_order.len() - 1
@@ -125,8 +125,8 @@ impl EnvelopeWriter {
     }
 
     pub(super) fn put(&mut self, envelope: &Envelope, out: &mut BytesMut) {
-        let (path, is_new_path) = self.paths.slot(&envelope.to);
-        let (name, is_new_name) = self.names.slot(&envelope.message);
+        let (path, is_new_path) = self.paths.intern(&envelope.to);
+        let (name, is_new_name) = self.names.intern(&envelope.message);
         let extras = extras_bits(envelope);
         let flag = |is_set, flag| if is_set { flag } else { 0 };
         out.put_u8(

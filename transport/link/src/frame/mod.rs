@@ -143,14 +143,14 @@ enum Greeting {
 }
 
 /// The first byte of an encoded [`Greeting`], a map with one entry. No other frame starts with it.
-const GREETING: u8 = 0x81;
+const GREETING_MARKER: u8 = 0x81;
 
-const LANE: u8 = 1;
-const TELL: u8 = 2;
-const ASK: u8 = 3;
-const REPLY: u8 = 4;
-const FAILURE: u8 = 5;
-const GOODBYE: u8 = 6;
+const KIND_LANE: u8 = 1;
+const KIND_TELL: u8 = 2;
+const KIND_ASK: u8 = 3;
+const KIND_REPLY: u8 = 4;
+const KIND_FAILURE: u8 = 5;
+const KIND_GOODBYE: u8 = 6;
 
 /// Reserves space for a frame. Buffers grow in blocks, so that small frames share an allocation.
 fn reserve_capacity(out: &mut BytesMut, bytes: usize) {
@@ -204,11 +204,11 @@ pub(crate) fn append_reply(
         let encoded;
         let content: &[u8] = match result {
             Ok(body) => {
-                kind = REPLY;
+                kind = KIND_REPLY;
                 body
             }
             Err(error) => {
-                kind = FAILURE;
+                kind = KIND_FAILURE;
                 encoded = gantry_wire::encode(error)?;
                 &encoded
             }
@@ -266,11 +266,11 @@ impl FrameWriter {
             Frame::Tell(envelope) => self.append_envelope(None, envelope, out),
             Frame::Ask { id, envelope } => self.append_envelope(Some(*id), envelope, out),
             Frame::Lane(lane) => append(out, |out| {
-                out.put_slice(&[LANE, lane.index() as u8]);
+                out.put_slice(&[KIND_LANE, lane.index() as u8]);
                 Ok(())
             }),
             Frame::Goodbye => append(out, |out| {
-                out.put_u8(GOODBYE);
+                out.put_u8(KIND_GOODBYE);
                 Ok(())
             }),
             Frame::Hello(hello) => append_greeting(&Greeting::Hello(hello.clone()), out),
@@ -298,9 +298,9 @@ impl FrameWriter {
         reserve_capacity(out, bytes + LENGTH_BYTES);
         append(out, |out| {
             match id {
-                None => out.put_u8(TELL),
+                None => out.put_u8(KIND_TELL),
                 Some(id) => {
-                    out.put_u8(ASK);
+                    out.put_u8(KIND_ASK);
                     put_number(id, out);
                 }
             }
@@ -409,7 +409,7 @@ impl FrameReader {
     }
 
     fn decode(&mut self, mut frame: Bytes) -> Result<Frame, FrameError> {
-        if frame.first() == Some(&GREETING) {
+        if frame.first() == Some(&GREETING_MARKER) {
             return match gantry_wire::decode(&frame).map_err(FrameError::Undecodable)? {
                 Greeting::Hello(hello) => Ok(Frame::Hello(hello)),
                 Greeting::HelloReply(reply) => Ok(Frame::HelloReply(reply)),
@@ -426,26 +426,26 @@ impl FrameReader {
 
     fn decode_compact(&mut self, frame: &mut Bytes) -> Result<Frame, DecodeError> {
         match take_u8(frame, "kind")? {
-            LANE => {
+            KIND_LANE => {
                 let number = usize::from(take_u8(frame, "lane")?);
                 let lane = Lane::ALL.get(number).ok_or(CompactError::OutOfRange("lane"))?;
                 expect_end(frame).map(|()| Frame::Lane(*lane))
             }
-            TELL => Ok(Frame::Tell(self.envelopes.take(std::mem::take(frame))?)),
-            ASK => {
+            KIND_TELL => Ok(Frame::Tell(self.envelopes.take(std::mem::take(frame))?)),
+            KIND_ASK => {
                 let id = take_number(frame, "id")?;
                 Ok(Frame::Ask { id, envelope: self.envelopes.take(std::mem::take(frame))? })
             }
-            REPLY => {
+            KIND_REPLY => {
                 let id = take_number(frame, "id")?;
                 Ok(Frame::Reply { id, result: Ok(std::mem::take(frame)) })
             }
-            FAILURE => {
+            KIND_FAILURE => {
                 let id = take_number(frame, "id")?;
                 let error = gantry_wire::decode(frame).map_err(DecodeError::Codec)?;
                 Ok(Frame::Reply { id, result: Err(error) })
             }
-            GOODBYE => expect_end(frame).map(|()| Frame::Goodbye),
+            KIND_GOODBYE => expect_end(frame).map(|()| Frame::Goodbye),
             _ => Err(CompactError::Unknown("kind").into()),
         }
     }

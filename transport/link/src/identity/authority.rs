@@ -83,20 +83,20 @@ impl CertificateLifetime {
 
 /// Returns when a PEM certificate expires, in Unix seconds, or `None` if it cannot be parsed.
 #[must_use]
-pub fn valid_until(certificate_pem: &str) -> Option<u64> {
-    lifetime_of(certificate_pem).map(|lifetime| lifetime.not_after_unix_s)
+pub fn parse_valid_until(certificate_pem: &str) -> Option<u64> {
+    parse_lifetime(certificate_pem).map(|lifetime| lifetime.not_after_unix_s)
 }
 
 /// Returns the validity period of a PEM certificate, or `None` if it cannot be parsed.
 #[must_use]
-pub fn lifetime_of(certificate_pem: &str) -> Option<CertificateLifetime> {
+pub fn parse_lifetime(certificate_pem: &str) -> Option<CertificateLifetime> {
     let (_, block) = x509_parser::pem::parse_x509_pem(certificate_pem.as_bytes()).ok()?;
     let (_, parsed) = X509Certificate::from_der(&block.contents).ok()?;
     Some(CertificateLifetime::from_certificate(&parsed))
 }
 
 /// Returns when a DER certificate becomes valid, in Unix seconds, or `None` if it cannot be parsed.
-pub(crate) fn valid_from(certificate_der: &[u8]) -> Option<u64> {
+pub(crate) fn parse_valid_from(certificate_der: &[u8]) -> Option<u64> {
     let (_, parsed) = X509Certificate::from_der(certificate_der).ok()?;
     Some(CertificateLifetime::from_certificate(&parsed).not_before_unix_s)
 }
@@ -104,7 +104,7 @@ pub(crate) fn valid_from(certificate_der: &[u8]) -> Option<u64> {
 /// Returns the revision of the cluster state at which a certificate was issued, or 0 if it has
 /// none. Revocation compares revisions, so it does not depend on clocks.
 #[must_use]
-pub fn revision_of(certificate_der: &[u8]) -> u64 {
+pub fn parse_revision(certificate_der: &[u8]) -> u64 {
     let Ok((_, parsed)) = X509Certificate::from_der(certificate_der) else { return 0 };
     match parsed.raw_serial() {
         [SERIAL_MARK, rest @ ..] if rest.len() == SERIAL_BYTES - 1 => {
@@ -139,7 +139,7 @@ impl CertificateAuthority {
 
     /// Sets the revision of the cluster state that is recorded in issued certificates.
     #[must_use]
-    pub fn at_revision(self, revision: u64) -> Self {
+    pub fn with_revision(self, revision: u64) -> Self {
         Self { revision, ..self }
     }
 
@@ -196,7 +196,8 @@ impl CertificateAuthority {
         let name = PeerName { cluster: self.cluster, role, id };
         let lifetime = CertificateLifetime::starting_at(now_unix_s, LEAF_LIFETIME_DAYS);
         let subject = format!("gantry {role} {id}");
-        let mut params = parameters(&subject, lifetime, &request.public_key, now_unix_s);
+        let mut params =
+            certificate_parameters(&subject, lifetime, &request.public_key, now_unix_s);
         params.serial_number = Some(serial_number(&request.public_key, now_unix_s, self.revision));
         let uri = name.to_string().try_into().expect("the name is ASCII");
         params.subject_alt_names = vec![SanType::URI(uri)];
@@ -305,13 +306,13 @@ fn authority_parameters(
     key: &impl PublicKeyData,
     now_unix_s: u64,
 ) -> CertificateParams {
-    let mut params = parameters(subject, lifetime, key, now_unix_s);
+    let mut params = certificate_parameters(subject, lifetime, key, now_unix_s);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
     params
 }
 
-fn parameters(
+fn certificate_parameters(
     subject: &str,
     lifetime: CertificateLifetime,
     key: &impl PublicKeyData,

@@ -7,7 +7,7 @@ use rcgen::{CertificateParams, KeyPair, PKCS_ECDSA_P256_SHA256, PublicKeyData};
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use super::authority::{check_authority, revision_of};
+use super::authority::{check_authority, parse_revision};
 use super::pem_text::PemText;
 use super::{
     CertificateLifetime, ClusterUuid, Fingerprint, IdentityError, PeerName, read_peer_name,
@@ -98,7 +98,7 @@ impl Credentials {
     /// The revision of the cluster state at which the certificate was issued.
     #[must_use]
     pub fn revision(&self) -> u64 {
-        self.chain.first().map_or(0, |leaf| revision_of(leaf))
+        self.chain.first().map_or(0, |leaf| parse_revision(leaf))
     }
 
     /// The chain in DER format, from the leaf to the CA certificate.

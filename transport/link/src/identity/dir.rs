@@ -87,7 +87,7 @@ enum KeyFileError {
     NotEndpointKeys,
 }
 
-fn damaged(path: &Path, error: &dyn Error) -> IdentityError {
+fn damaged_file_error(path: &Path, error: &dyn Error) -> IdentityError {
     IdentityError::Damaged { path: path.to_owned(), reason: ErrorChain(error).to_string() }
 }
 
@@ -210,9 +210,9 @@ impl IdentityDir {
             path: copy.to_owned(),
             source,
         })?;
-        let keys = parse_cluster_keys(&text).map_err(|error| damaged(copy, &error))?;
+        let keys = parse_cluster_keys(&text).map_err(|error| damaged_file_error(copy, &error))?;
         if keys.is_empty() {
-            return Err(damaged(copy, &KeyFileError::Empty));
+            return Err(damaged_file_error(copy, &KeyFileError::Empty));
         }
         self.save_cluster_keys(&keys)
     }
@@ -231,7 +231,7 @@ impl IdentityDir {
     /// # Errors
     /// As for [`Self::load_credentials`] and [`EndpointKeys::generate`], and
     /// [`IdentityError::File`] if the file cannot be written.
-    pub fn endpoint_keys(&self) -> Result<EndpointKeys, IdentityError> {
+    pub fn load_or_create_endpoint_keys(&self) -> Result<EndpointKeys, IdentityError> {
         let stored = self.load(ENDPOINT_KEYS_FILE, |text| {
             EndpointKeys::from_text(text).ok_or(KeyFileError::NotEndpointKeys)
         })?;
@@ -260,7 +260,7 @@ impl IdentityDir {
             source,
         })?;
         check_permissions(&path, &metadata)?;
-        parse(&text).map(Some).map_err(|error| damaged(&path, &error))
+        parse(&text).map(Some).map_err(|error| damaged_file_error(&path, &error))
     }
 
     fn write(&self, file: &str, text: &str) -> Result<(), IdentityError> {

@@ -18,10 +18,10 @@ mod token;
 
 use std::path::PathBuf;
 
-pub(crate) use authority::valid_from;
+pub(crate) use authority::parse_valid_from;
 pub use authority::{
     AUTHORITY_LIFETIME_DAYS, CertificateAuthority, CertificateLifetime, LEAF_LIFETIME_DAYS,
-    NOT_BEFORE_BACKDATE_HOURS, lifetime_of, revision_of, valid_until,
+    NOT_BEFORE_BACKDATE_HOURS, parse_lifetime, parse_revision, parse_valid_until,
 };
 pub use credentials::{Credentials, NodeKey, RetiringTrust, Trust};
 pub use dir::{EndpointKeys, IdentityDir};

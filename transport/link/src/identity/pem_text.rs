@@ -2,8 +2,8 @@
 
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 
-const CERTIFICATE: &str = "CERTIFICATE";
-const PRIVATE_KEY: &str = "PRIVATE KEY";
+const CERTIFICATE_LABEL: &str = "CERTIFICATE";
+const PRIVATE_KEY_LABEL: &str = "PRIVATE KEY";
 
 /// An error from [`PemText::parse`].
 #[derive(Debug, thiserror::Error)]
@@ -29,9 +29,9 @@ impl PemText {
         let mut parsed = Self::default();
         for block in pem::parse_many(text).map_err(|_| PemError::NotPem)? {
             match (block.tag(), &parsed.key) {
-                (CERTIFICATE, _) => parsed.certificates.push(block.into_contents().into()),
-                (PRIVATE_KEY, None) => parsed.key = Some(block.into_contents().into()),
-                (PRIVATE_KEY, Some(_)) => return Err(PemError::SeveralKeys),
+                (CERTIFICATE_LABEL, _) => parsed.certificates.push(block.into_contents().into()),
+                (PRIVATE_KEY_LABEL, None) => parsed.key = Some(block.into_contents().into()),
+                (PRIVATE_KEY_LABEL, Some(_)) => return Err(PemError::SeveralKeys),
                 (tag, _) => return Err(PemError::UnexpectedBlock { tag: tag.to_owned() }),
             }
         }
@@ -40,10 +40,13 @@ impl PemText {
 
     /// Encodes the certificates and then the key, the order that most tools expect.
     pub(super) fn to_text(&self) -> String {
-        let mut blocks: Vec<pem::Pem> =
-            self.certificates.iter().map(|der| pem::Pem::new(CERTIFICATE, der.as_ref())).collect();
+        let mut blocks: Vec<pem::Pem> = self
+            .certificates
+            .iter()
+            .map(|der| pem::Pem::new(CERTIFICATE_LABEL, der.as_ref()))
+            .collect();
         if let Some(key) = &self.key {
-            blocks.push(pem::Pem::new(PRIVATE_KEY, key.secret_pkcs8_der()));
+            blocks.push(pem::Pem::new(PRIVATE_KEY_LABEL, key.secret_pkcs8_der()));
         }
         let config = pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF);
         pem::encode_many_config(&blocks, config)

@@ -23,7 +23,7 @@ use crate::ask::{AskResult, AskTracker, DeadlineState, WaitingAsk, deadline_of};
 use crate::frame::{
     FRAME_BYTES_MAX, Frame, FrameReader, FrameWriter, UNAUTHENTICATED_FRAME_BYTES_MAX,
 };
-use crate::hello::{Hello, HelloReply, PROTOCOL_VERSIONS, derived_node_id};
+use crate::hello::{Hello, HelloReply, PROTOCOL_VERSIONS, derive_node_id};
 use crate::limits::{ASKS_PER_PEER_MAX, READ_CHUNK_BYTES, SEND_QUEUE_BYTES_MAX};
 
 /// An error from connecting to the local daemon.
@@ -133,7 +133,7 @@ impl LocalClient {
     /// queued immediately, not when the future is first polled.
     pub fn ask(&self, envelope: &Envelope) -> BoxFuture<'static, Result<Bytes, AskError>> {
         match begin_ask(&self.shared, envelope) {
-            Ok(waiting) => waiting.outcome().boxed(),
+            Ok(waiting) => waiting.wait_for_outcome().boxed(),
             Err(error) => std::future::ready(Err(error.into())).boxed(),
         }
     }
@@ -147,11 +147,11 @@ impl Drop for LocalClient {
 }
 
 /// Builds the first frame that a command sends.
-pub(super) fn hello(boot: BootId) -> Hello {
+pub(super) fn build_hello(boot: BootId) -> Hello {
     Hello {
         versions: PROTOCOL_VERSIONS.to_vec(),
         cluster: None,
-        node: derived_node_id(Some(b"local"), boot),
+        node: derive_node_id(Some(b"local"), boot),
         boot,
         features: Vec::new(),
         dial: 1,
@@ -174,7 +174,7 @@ async fn dial(path: &Path, boot: BootId) -> Result<(UnixStream, Bytes), LocalDia
         return Err(absent());
     }
     let mut stream = UnixStream::connect(path).await.map_err(connect_error)?;
-    let hello = Frame::Hello(hello(boot)).to_bytes().expect("a hello is small");
+    let hello = Frame::Hello(build_hello(boot)).to_bytes().expect("a hello is small");
     // The daemon may refuse us without reading the hello. Its reason is more useful than the write
     // error, so read the reply first.
     let sent = stream.write_all(&hello).await;
@@ -205,7 +205,7 @@ async fn dial(path: &Path, boot: BootId) -> Result<(UnixStream, Bytes), LocalDia
 
 fn begin_ask(shared: &Arc<Shared>, envelope: &Envelope) -> Result<WaitingAsk, NotDelivered> {
     let deadline = deadline_of(envelope, Instant::now());
-    let (reply_tx, outcome) = oneshot::channel();
+    let (reply_tx, wait_for_outcome) = oneshot::channel();
     let mut state = shared.lock();
     if let Some(reason) = &state.lost_reason {
         let node = "of this machine".to_owned();
@@ -229,11 +229,11 @@ fn begin_ask(shared: &Arc<Shared>, envelope: &Envelope) -> Result<WaitingAsk, No
     asks.insert(id, reply_tx);
     drop(state);
     shared.wake.notify_one();
-    Ok(WaitingAsk { tracker: shared.clone(), id, outcome, deadline })
+    Ok(WaitingAsk { tracker: shared.clone(), id, wait_for_outcome, deadline })
 }
 
 impl AskTracker for Shared {
-    fn at_deadline(&self, _id: u64) -> DeadlineState {
+    fn handle_deadline(&self, _id: u64) -> DeadlineState {
         // The writer task starts sending as soon as bytes are queued, so every ask counts as sent.
         DeadlineState::Sent
     }

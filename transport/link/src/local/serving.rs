@@ -24,13 +24,13 @@ use crate::frame::{
     append_reply_bounded,
 };
 use crate::hello::{
-    Hello, HelloRefused, HelloReply, PROTOCOL_VERSIONS, derived_node_id, newest_common,
+    Hello, HelloRefused, HelloReply, PROTOCOL_VERSIONS, derive_node_id, newest_common_version,
 };
 use crate::limits::{
     ASK_GRACE, DEADLINE_TICK, HELLO_TIMEOUT, INBOUND_ASKS_PER_PEER_MAX, READ_CHUNK_BYTES,
     REPLY_QUEUE_BYTES_MAX,
 };
-use crate::responder::{ReplySink, Responder, Stage, abandon_ask, expire};
+use crate::responder::{AskProgress, ReplySink, Responder, abandon_ask, expire};
 
 /// Timeout from the first to the last byte of a frame. Sending 16 MiB locally takes milliseconds. A
 /// lower value disconnects commands on a machine that swaps; a higher one lets a stalled command
@@ -112,7 +112,7 @@ async fn answer_hello(
     uid: u32,
     role: Role,
 ) -> Result<Option<Peer>, SessionEnd> {
-    let Some(version) = newest_common(PROTOCOL_VERSIONS, &hello.versions) else {
+    let Some(version) = newest_common_version(PROTOCOL_VERSIONS, &hello.versions) else {
         let theirs = &hello.versions;
         let reason = format!("no common protocol version: {PROTOCOL_VERSIONS:?}, {theirs:?}");
         return refuse(write, reason).await;
@@ -126,7 +126,7 @@ async fn answer_hello(
     let peer = Peer {
         // The id is derived here rather than taken from the hello, so that a command cannot pose as
         // a node.
-        node: derived_node_id(Some(b"local"), hello.boot),
+        node: derive_node_id(Some(b"local"), hello.boot),
         role,
         boot: hello.boot,
         addr: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
@@ -171,14 +171,14 @@ struct State {
 
 /// An inbound ask in progress.
 struct LocalAsk {
-    stage: Stage,
+    stage: AskProgress,
     session: Weak<Session>,
     id: u64,
     deadline: Instant,
 }
 
 impl ReplySink for LocalAsk {
-    fn stage(&self) -> &Stage {
+    fn progress(&self) -> &AskProgress {
         &self.stage
     }
 
@@ -285,7 +285,7 @@ impl Session {
     fn handle_ask(self: &Arc<Self>, id: u64, envelope: Envelope, now: Instant) {
         let session = Arc::downgrade(self);
         let deadline = deadline_of(&envelope, now);
-        let ask = Arc::new(LocalAsk { stage: Stage::default(), session, id, deadline });
+        let ask = Arc::new(LocalAsk { stage: AskProgress::default(), session, id, deadline });
         let mut state = self.lock();
         let n_asks = state.asks.len();
         let is_accepted = n_asks < INBOUND_ASKS_PER_PEER_MAX && !state.asks.contains_key(&id);

@@ -26,7 +26,7 @@ use crate::log_throttle::LogThrottle;
 pub(super) struct AdmissionControl {
     nodes: SlotPool,
     others: SlotPool,
-    known: Mutex<BTreeMap<SocketAddr, NodeId>>,
+    known_nodes: Mutex<BTreeMap<SocketAddr, NodeId>>,
     ignored: Mutex<LogThrottle>,
 }
 
@@ -47,26 +47,26 @@ impl AdmissionControl {
         Self {
             nodes: SlotPool::new(n_slots),
             others: SlotPool::new(n_slots),
-            known: Mutex::default(),
+            known_nodes: Mutex::default(),
             ignored: Mutex::default(),
         }
     }
 
     /// Replaces a node's addresses. A node dials from the address on which it listens.
     pub(super) fn set_node_addrs(&self, node: NodeId, addrs: &[SocketAddr]) {
-        let mut known = self.known();
+        let mut known = self.known_nodes();
         known.retain(|_, owner| *owner != node);
-        known.extend(addrs.iter().map(|addr| (canonical(*addr), node)));
+        known.extend(addrs.iter().map(|addr| (to_canonical(*addr), node)));
     }
 
-    fn known(&self) -> MutexGuard<'_, BTreeMap<SocketAddr, NodeId>> {
-        self.known.lock()
+    fn known_nodes(&self) -> MutexGuard<'_, BTreeMap<SocketAddr, NodeId>> {
+        self.known_nodes.lock()
     }
 
     /// Decides how to handle a connection attempt from `from`.
     fn decide(&self, from: SocketAddr, is_validated: bool) -> Decision {
-        let from = canonical(from);
-        let node = self.known().get(&from).copied();
+        let from = to_canonical(from);
+        let node = self.known_nodes().get(&from).copied();
         let pool = if node.is_some() { &self.nodes } else { &self.others };
         if !is_validated && pool.is_share_used(UNVALIDATED_SHARE_DIVISOR) {
             return Decision::Retry;
@@ -91,7 +91,7 @@ impl AdmissionControl {
 }
 
 /// Converts an IPv4-mapped IPv6 address to IPv4, so that both forms compare equal.
-fn canonical(addr: SocketAddr) -> SocketAddr {
+fn to_canonical(addr: SocketAddr) -> SocketAddr {
     SocketAddr::new(addr.ip().to_canonical(), addr.port())
 }
 

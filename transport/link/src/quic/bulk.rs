@@ -31,7 +31,9 @@ use crate::bulk::{
 };
 use crate::contract::Peer;
 use crate::frame::{Frame, FrameReader, UNAUTHENTICATED_FRAME_BYTES_MAX};
-use crate::hello::{BulkHello, BulkReply, PROTOCOL_VERSIONS, common_features, newest_common};
+use crate::hello::{
+    BulkHello, BulkReply, PROTOCOL_VERSIONS, common_features, newest_common_version,
+};
 use crate::limits::{BULK_LINGER, BULK_OPEN_MAX, BULK_OPEN_TIMEOUT, READ_CHUNK_BYTES};
 
 /// A running transfer. Its connection is closed when both stream halves are dropped.
@@ -209,7 +211,7 @@ pub(super) async fn accept(
 ) -> Result<(), Rejection> {
     let connection = &bulk.connection;
     let refuse = |reason: &str| Rejection(CloseCode::HelloRefused, reason.to_owned());
-    let version = newest_common(PROTOCOL_VERSIONS, &hello.versions)
+    let version = newest_common_version(PROTOCOL_VERSIONS, &hello.versions)
         .ok_or_else(|| refuse("no common protocol version"))?;
     if hello.cluster.is_some() && hello.cluster != hub.cluster {
         return Err(refuse("this is another cluster"));

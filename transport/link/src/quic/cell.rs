@@ -159,7 +159,7 @@ impl PeerCell {
 
     /// Appends the next messages for a lane of `session` to `out`. Asks in the batch count as sent
     /// from now on. Returns `false` if the session is no longer current.
-    pub(super) fn next_batch(
+    pub(super) fn append_next_batch(
         &self,
         session: u64,
         lane: Lane,
@@ -217,7 +217,7 @@ impl PeerCell {
     }
 
     /// Fails the asks sent on a lane with an unknown outcome, because its stream broke.
-    pub(super) fn lane_broke(&self, session: u64, lane: Lane, reason: &str) {
+    pub(super) fn fail_asks_on_lane(&self, session: u64, lane: Lane, reason: &str) {
         self.lock().fail_sent(reason, |sent| sent == (session, lane));
     }
 
@@ -245,7 +245,7 @@ impl PeerCell {
 
     /// Returns the addresses to dial next. Returns `None` and releases the claim if the peer is
     /// connected, the cell is closing, or there is no reason or no address to dial.
-    pub(super) fn dial_targets(&self, now: Instant) -> Option<Vec<SocketAddr>> {
+    pub(super) fn next_dial_targets(&self, now: Instant) -> Option<Vec<SocketAddr>> {
         let mut state = self.lock();
         state.drop_expired(now);
         let needs_connection = state.queues.iter().any(|queue| !queue.is_empty())
@@ -262,8 +262,8 @@ impl PeerCell {
         self.lock().tie_break.begin_dial(dial)
     }
 
-    pub(super) fn dial_failed(&self, dial: u64) {
-        self.lock().tie_break.dial_failed(dial);
+    pub(super) fn clear_failed_dial(&self, dial: u64) {
+        self.lock().tie_break.clear_failed_dial(dial);
     }
 
     pub(super) fn record_failure(&self, reason: String) {
@@ -305,7 +305,7 @@ impl PeerCell {
             && last_boot != boot
             && reported < Certainty::Gone
         {
-            state.tie_break.boot_ended(last_boot);
+            state.tie_break.record_boot_end(last_boot);
             self.announce_down(last_boot, Certainty::Gone, "it has restarted".to_owned());
         }
         state.last_down = None;
@@ -330,7 +330,7 @@ impl PeerCell {
 
     /// Records the end of a session. Returns `true` if the caller should start dialing, to probe
     /// the peer or to send queued messages.
-    pub(super) fn session_ended(
+    pub(super) fn record_session_end(
         &self,
         session: &Session,
         certainty: Certainty,
@@ -344,7 +344,7 @@ impl PeerCell {
         state.tie_break.on_closed();
         self.mark_down(&mut state, session, certainty, reason);
         if certainty >= Certainty::Gone {
-            state.tie_break.boot_ended(session.peer.boot);
+            state.tie_break.record_boot_end(session.peer.boot);
         } else {
             state.probe_until = Some(Instant::now() + PEER_IDLE_TIMEOUT);
         }
@@ -406,7 +406,7 @@ impl PeerCell {
 }
 
 impl AskTracker for PeerCell {
-    fn at_deadline(&self, id: u64) -> DeadlineState {
+    fn handle_deadline(&self, id: u64) -> DeadlineState {
         let mut state = self.lock();
         match state.asks.get(&id) {
             Some(PendingAsk { sent: None, .. }) => {

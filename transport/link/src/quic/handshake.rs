@@ -22,9 +22,10 @@ use super::transfers::BulkConnection;
 use crate::contract::{Peer, PresentedCertificate};
 use crate::frame::{Frame, FrameReader, UNAUTHENTICATED_FRAME_BYTES_MAX};
 use crate::hello::{
-    FEATURES, Hello, HelloReply, PROTOCOL_VERSIONS, common_features, derived_node_id, newest_common,
+    FEATURES, Hello, HelloReply, PROTOCOL_VERSIONS, common_features, derive_node_id,
+    newest_common_version,
 };
-use crate::identity::{PeerName, read_peer_name, revision_of};
+use crate::identity::{PeerName, parse_revision, read_peer_name};
 use crate::limits::{DIAL_TIMEOUT, HELLO_TIMEOUT};
 
 /// Why a peer could not be reached at one address.
@@ -94,7 +95,7 @@ impl DialError {
 
 impl DialError {
     /// Formats the error and its cause on one line.
-    pub(super) fn with_cause(&self) -> String {
+    pub(super) fn format_with_cause(&self) -> String {
         match std::error::Error::source(self) {
             Some(cause) => format!("{self}: {cause}"),
             None => self.to_string(),
@@ -204,7 +205,7 @@ struct DialGuard<'a> {
 
 impl Drop for DialGuard<'_> {
     fn drop(&mut self) {
-        self.cell.dial_failed(self.dial);
+        self.cell.clear_failed_dial(self.dial);
     }
 }
 
@@ -326,7 +327,7 @@ async fn accept_hello(
     hello: Hello,
 ) -> Result<(), Rejection> {
     let refuse = |reason: String| Rejection(CloseCode::HelloRefused, reason);
-    let version = newest_common(PROTOCOL_VERSIONS, &hello.versions).ok_or_else(|| {
+    let version = newest_common_version(PROTOCOL_VERSIONS, &hello.versions).ok_or_else(|| {
         refuse(format!("no common protocol version: {PROTOCOL_VERSIONS:?}, {:?}", hello.versions))
     })?;
     let cluster =
@@ -378,9 +379,9 @@ pub(super) fn identify(
         }
         Some((name, chain)) => {
             let leaf = chain.first().map(AsRef::as_ref);
-            (name.role, derived_node_id(leaf, boot), certificate_info(&name, &chain))
+            (name.role, derive_node_id(leaf, boot), certificate_info(&name, &chain))
         }
-        None => (Role::Joiner, derived_node_id(None, boot), PresentedCertificate::NONE),
+        None => (Role::Joiner, derive_node_id(None, boot), PresentedCertificate::NONE),
     }
 }
 
@@ -388,7 +389,7 @@ pub(super) fn certificate_info(
     name: &PeerName,
     chain: &[CertificateDer<'static>],
 ) -> PresentedCertificate {
-    let revision = chain.first().map_or(0, |leaf| revision_of(leaf));
+    let revision = chain.first().map_or(0, |leaf| parse_revision(leaf));
     PresentedCertificate { subject: name.id, revision }
 }
 

@@ -308,9 +308,9 @@ pub(super) fn server_config(
 
 async fn keep_dialing(hub: Arc<Hub>, cell: Arc<PeerCell>) {
     let mut backoff = BACKOFF_INITIAL;
-    while let Some(addrs) = cell.dial_targets(Instant::now()) {
+    while let Some(addrs) = cell.next_dial_targets(Instant::now()) {
         if let Err(error) = dial_any(&hub, &addrs, Some(cell.node)).await {
-            let reason = error.with_cause();
+            let reason = error.format_with_cause();
             tracing::debug!(peer = %cell.node, reason, "dial failed");
             cell.record_failure(reason);
             sleep(backoff).await;
@@ -353,7 +353,7 @@ async fn watch_session(hub: Arc<Hub>, cell: Arc<PeerCell>, session: Arc<Session>
     session.stop.cancel();
     let (certainty, reason) =
         classify_disconnect(&cause, session.goodbye_seen.load(Ordering::Relaxed));
-    if cell.session_ended(&session, certainty, &reason) {
+    if cell.record_session_end(&session, certainty, &reason) {
         hub.ensure_dialing(&cell);
     }
     hub.remove_if_temporary(&cell, session.peer.role);

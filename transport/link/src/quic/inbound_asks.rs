@@ -11,7 +11,7 @@ use super::session::Session;
 use crate::ask::AskResult;
 use crate::frame::Lane;
 use crate::limits::{ASK_GRACE, DEADLINE_TICK, DEADLINE_TICKS_IDLE, INBOUND_ASKS_PER_PEER_MAX};
-use crate::responder::{ReplySink, Responder, Stage, abandon_ask, expire};
+use crate::responder::{AskProgress, ReplySink, Responder, abandon_ask, expire};
 
 /// The stream on which an ask arrived.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -22,7 +22,7 @@ pub(super) struct Origin {
 
 /// An inbound ask in progress.
 struct InboundAsk {
-    stage: Stage,
+    stage: AskProgress,
     session: Weak<Session>,
     origin: Origin,
     id: u64,
@@ -31,7 +31,7 @@ struct InboundAsk {
 }
 
 impl ReplySink for InboundAsk {
-    fn stage(&self) -> &Stage {
+    fn progress(&self) -> &AskProgress {
         &self.stage
     }
 
@@ -90,7 +90,7 @@ impl InboundAsks {
             session.push_reply(origin, id, Err(error));
             return None;
         }
-        let stage = Stage::default();
+        let stage = AskProgress::default();
         let ask =
             InboundAsk { stage, session: Arc::downgrade(session), origin, id, index, deadline };
         let ask = Arc::new(ask);

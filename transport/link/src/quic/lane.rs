@@ -177,7 +177,7 @@ impl Drop for LaneRunner {
 impl LaneRunner {
     fn begin(hub: Arc<Hub>, cell: Arc<PeerCell>, session: Arc<Session>, lane: Lane) -> Self {
         let (generation, stop) = session.begin_lane(lane);
-        cell.lane_broke(session.id, lane, "its stream was replaced");
+        cell.fail_asks_on_lane(session.id, lane, "its stream was replaced");
         Self { hub, cell, session, lane, generation, stop }
     }
 
@@ -212,7 +212,7 @@ impl LaneRunner {
                 Some(cause) => format!("{end}: {cause}"),
                 None => end.to_string(),
             };
-            self.cell.lane_broke(self.session.id, self.lane, &reason);
+            self.cell.fail_asks_on_lane(self.session.id, self.lane, &reason);
         }
     }
 
@@ -289,7 +289,7 @@ impl LaneRunner {
         let mut writer = FrameWriter::new();
         loop {
             self.session.take_replies(self.lane, self.generation, &mut out);
-            if !self.cell.next_batch(self.session.id, self.lane, &mut batch) {
+            if !self.cell.append_next_batch(self.session.id, self.lane, &mut batch) {
                 return LaneEnd::Replaced;
             }
             for queued in batch.drain(..) {
@@ -304,7 +304,7 @@ impl LaneRunner {
             } else if self.cell.is_drained(self.lane) {
                 return self.send_goodbye(send).await;
             } else {
-                self.session.notified(self.lane).await;
+                self.session.wait_for_wake(self.lane).await;
             }
         }
     }

@@ -25,7 +25,7 @@ use crate::ask::{AskResult, WaitingAsk, deadline_of};
 use crate::bulk::{BulkAcceptor, BulkError, BulkOpen, BulkRate, BulkStream};
 use crate::contract::{Inbound, Link, Peer, PeerEvent, PeerTraffic};
 use crate::frame::Lane;
-use crate::hello::derived_node_id;
+use crate::hello::derive_node_id;
 use crate::identity::{
     ClusterUuid, Credentials, EndpointKeys, Fingerprint, IdentityError, JoinToken, Trust,
 };
@@ -77,9 +77,9 @@ impl LinkIdentity {
                 credentials.name().node()
             }
             Self::Certified { credentials, .. } => {
-                derived_node_id(credentials.chain().first().map(AsRef::as_ref), boot)
+                derive_node_id(credentials.chain().first().map(AsRef::as_ref), boot)
             }
-            Self::Joiner { .. } => derived_node_id(None, boot),
+            Self::Joiner { .. } => derive_node_id(None, boot),
         }
     }
 
@@ -395,7 +395,7 @@ impl Link for QuicLink {
     fn ask(&self, to: NodeId, envelope: Envelope) -> BoxFuture<'static, AskResult> {
         // Queue now rather than at the first poll, so that messages are sent in call order.
         match self.begin_ask(to, envelope) {
-            Ok(waiting) => waiting.outcome().boxed(),
+            Ok(waiting) => waiting.wait_for_outcome().boxed(),
             Err(error) => std::future::ready(Err(error.into())).boxed(),
         }
     }
@@ -460,11 +460,11 @@ impl QuicLink {
     fn begin_ask(&self, to: NodeId, envelope: Envelope) -> Result<WaitingAsk, NotDelivered> {
         let deadline = deadline_of(&envelope, Instant::now());
         let (cell, lane) = self.hub.route(to, &envelope)?;
-        let (id, outcome, needs_dial) = cell.enqueue_ask(lane, envelope, deadline)?;
+        let (id, wait_for_outcome, needs_dial) = cell.enqueue_ask(lane, envelope, deadline)?;
         if needs_dial {
             self.hub.ensure_dialing(&cell);
         }
-        Ok(WaitingAsk { tracker: cell, id, outcome, deadline })
+        Ok(WaitingAsk { tracker: cell, id, wait_for_outcome, deadline })
     }
 }
 

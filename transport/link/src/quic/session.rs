@@ -138,7 +138,7 @@ impl Session {
         self.lanes[lane.index()].wake.notify_one();
     }
 
-    pub(super) async fn notified(&self, lane: Lane) {
+    pub(super) async fn wait_for_wake(&self, lane: Lane) {
         self.lanes[lane.index()].wake.notified().await;
     }
 

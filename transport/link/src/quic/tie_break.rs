@@ -77,7 +77,7 @@ impl TieBreak {
     }
 
     /// Clears `dial` if it is still pending.
-    pub(super) fn dial_failed(&mut self, dial: u64) {
+    pub(super) fn clear_failed_dial(&mut self, dial: u64) {
         if self.pending == Some(dial) {
             self.pending = None;
         }
@@ -118,7 +118,7 @@ impl TieBreak {
     }
 
     /// Records that `boot` has certainly ended, so that its connections are rejected from now on.
-    pub(super) fn boot_ended(&mut self, boot: BootId) {
+    pub(super) fn record_boot_end(&mut self, boot: BootId) {
         if !self.ended_boots.contains(&boot) {
             if self.ended_boots.len() == ENDED_BOOTS_MAX {
                 self.ended_boots.remove(0);
@@ -149,7 +149,7 @@ impl TieBreak {
         if let Some(previous) = self.live
             && previous.boot != live.boot
         {
-            self.boot_ended(previous.boot);
+            self.record_boot_end(previous.boot);
         }
         self.live = Some(live);
     }

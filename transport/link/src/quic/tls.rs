@@ -22,7 +22,9 @@ use rustls::{
 };
 
 use super::link::LinkIdentity;
-use crate::identity::{ClusterUuid, Fingerprint, PeerName, Trust, read_peer_name, valid_from};
+use crate::identity::{
+    ClusterUuid, Fingerprint, PeerName, Trust, parse_valid_from, read_peer_name,
+};
 
 const ALPN: &[u8] = b"gantry/1";
 const ANY_SERVER: &str = "any.gantry";
@@ -206,7 +208,7 @@ type Chain<'a, 'b> = (&'a CertificateDer<'b>, &'a [CertificateDer<'b>]);
 /// without connections until that date.
 fn validation_time(chain: Chain<'_, '_>, now: UnixTime) -> UnixTime {
     let (leaf, intermediates) = chain;
-    let starts = std::iter::once(leaf).chain(intermediates).filter_map(|der| valid_from(der));
+    let starts = std::iter::once(leaf).chain(intermediates).filter_map(|der| parse_valid_from(der));
     let latest = starts.map(Duration::from_secs).max().unwrap_or_default();
     UnixTime::since_unix_epoch(latest.max(Duration::from_secs(now.as_secs())))
 }
@@ -424,18 +426,18 @@ mod tests {
     use crate::identity::CertificateAuthority;
 
     const NOW: u64 = 1_800_000_000;
-    const DAY: u64 = 24 * 3600;
+    const DAY_S: u64 = 24 * 3600;
 
     #[test]
     fn certificate_issued_by_a_fast_clock_stays_valid_after_the_clock_is_corrected() {
         let cluster = ClusterUuid(Uuid::from_u128(1));
-        let ahead = NOW + 300 * DAY;
+        let ahead = NOW + 300 * DAY_S;
         let authority = CertificateAuthority::create(cluster, ahead).expect("a new CA");
         let id = Uuid::from_u128(2);
         let node = authority.issue_new(Role::Node, id, ahead).expect("issues");
         let at = |seconds| UnixTime::since_unix_epoch(Duration::from_secs(seconds));
         let accepted = |seconds| is_trusted(&authority.trust(), node.chain(), at(seconds));
         assert!(accepted(NOW));
-        assert!(!accepted(ahead + 400 * DAY), "but not after it expires");
+        assert!(!accepted(ahead + 400 * DAY_S), "but not after it expires");
     }
 }

@@ -181,7 +181,7 @@ impl NetworkState {
         if !is_alive(there) || self.is_partitioned(NodePair::new(here.node, there.node)) {
             PathState::Stalled { again }
         } else {
-            PathState::Clear { latency: self.latency() }
+            PathState::Clear { latency: self.draw_latency() }
         }
     }
 }

@@ -138,9 +138,9 @@ impl Link for SimLink {
             Ok((Some(id), (id, outcome, deadline)))
         });
         match queued {
-            Ok((id, outcome, deadline)) => {
+            Ok((id, wait_for_outcome, deadline)) => {
                 let tracker = Arc::new(self.clone());
-                WaitingAsk { tracker, id, outcome, deadline }.outcome().boxed()
+                WaitingAsk { tracker, id, wait_for_outcome, deadline }.wait_for_outcome().boxed()
             }
             Err(error) => std::future::ready(Err(error.into())).boxed(),
         }
@@ -187,7 +187,7 @@ impl Link for SimLink {
             let goodbye = |to| state.close(node, to, CloseReason::Goodbye, now);
             let arrived = peers.into_iter().filter_map(goodbye).max().unwrap_or(now);
             if let Some(process) = state.processes.get_mut(&node) {
-                process.stop_asks(None, "the link is closing");
+                process.fail_asks(None, "the link is closing");
                 process.closed = true;
             }
             // Allow time for the acknowledgement to come back.
@@ -205,11 +205,11 @@ impl Link for SimLink {
 }
 
 impl AskTracker for SimLink {
-    fn at_deadline(&self, id: u64) -> DeadlineState {
+    fn handle_deadline(&self, id: u64) -> DeadlineState {
         let node = self.node;
         let boot = self.boot;
         self.network.with_state(|state, _| match state.processes.get_mut(&node) {
-            Some(process) if process.boot == boot => process.at_deadline(id),
+            Some(process) if process.boot == boot => process.handle_deadline(id),
             _ => DeadlineState::Sent,
         })
     }

@@ -29,11 +29,11 @@ use tokio::time::{Instant, sleep_until};
 pub use trace::{TRACE_EVENTS_MAX, TraceEvent, TraceKind};
 
 use self::process::Process;
-use self::state::{Call, NetworkState, ReplyRoute};
+use self::state::{NetworkState, ProcessCall, ReplyRoute};
 use crate::ask::deadline_of;
 use crate::contract::{Inbound, PresentedCertificate};
 use crate::limits::{ASK_GRACE, PEER_IDLE_TIMEOUT};
-use crate::responder::{ReplySink, Responder, Stage, abandon_ask, expire};
+use crate::responder::{AskProgress, ReplySink, Responder, abandon_ask, expire};
 
 /// How the simulated network behaves.
 #[derive(Clone, Debug)]
@@ -191,7 +191,7 @@ impl SimNetwork {
 
 /// An inbound ask in progress in a simulated process.
 struct SimAsk {
-    stage: Stage,
+    stage: AskProgress,
     network: Weak<Shared>,
     route: Mutex<Option<(ReplyRoute, oneshot::Sender<()>)>>,
 }
@@ -201,7 +201,7 @@ impl SimAsk {
         let (answered_tx, answered) = oneshot::channel();
         let network = Arc::downgrade(&network.0);
         let route = Mutex::new(Some((route, answered_tx)));
-        (Self { stage: Stage::default(), network, route }, answered)
+        (Self { stage: AskProgress::default(), network, route }, answered)
     }
 
     fn take(&self) -> Option<ReplyRoute> {
@@ -210,7 +210,7 @@ impl SimAsk {
 }
 
 impl ReplySink for SimAsk {
-    fn stage(&self) -> &Stage {
+    fn progress(&self) -> &AskProgress {
         &self.stage
     }
 
@@ -238,7 +238,7 @@ async fn drive(shared: Weak<Shared>, changed: Arc<Notify>) {
         let step = network.with_state(|state, _| state.step(now));
         if let Some(call) = step {
             if let Some(call) = call {
-                make_call(&network, call);
+                call_into_process(&network, call);
                 // Let the tasks that the call woke run first, even with zero latency.
                 drop(network);
                 tokio::task::yield_now().await;
@@ -258,16 +258,16 @@ async fn drive(shared: Weak<Shared>, changed: Arc<Notify>) {
     }
 }
 
-fn make_call(network: &SimNetwork, call: Call) {
+fn call_into_process(network: &SimNetwork, call: ProcessCall) {
     match call {
-        Call::Tell { inbound, from, envelope } => {
+        ProcessCall::Tell { inbound, from, envelope } => {
             let to = envelope.to.clone();
             let message = envelope.message.clone();
             if let Err(reason) = inbound.tell(&from, envelope) {
                 tracing::debug!(peer = %from.node, %to, %message, %reason, "tell not accepted");
             }
         }
-        Call::Ask { inbound, from, envelope, route } => {
+        ProcessCall::Ask { inbound, from, envelope, route } => {
             let deadline = deadline_of(&envelope, Instant::now());
             let life = route.killed.clone();
             let (ask, answered) = SimAsk::new(network, route);

@@ -214,7 +214,7 @@ impl Process {
     }
 
     /// Fails all pending asks to the peer `to`, or to every peer if `to` is `None`.
-    pub(super) fn stop_asks(&mut self, to: Option<NodeId>, reason: &str) {
+    pub(super) fn fail_asks(&mut self, to: Option<NodeId>, reason: &str) {
         let is_affected = |ask: &PendingAsk| to.is_none_or(|to| ask.to == to);
         let ids: Vec<u64> =
             self.asks.iter().filter(|(_, ask)| is_affected(ask)).map(|(id, _)| *id).collect();
@@ -227,7 +227,7 @@ impl Process {
         }
     }
 
-    pub(super) fn at_deadline(&mut self, id: u64) -> DeadlineState {
+    pub(super) fn handle_deadline(&mut self, id: u64) -> DeadlineState {
         match self.asks.get(&id) {
             Some(ask) if ask.sent.is_none() => {
                 let node = ask.to.to_string();

@@ -3,7 +3,7 @@
 //! Future events wait in one queue, ordered by time and then by insertion, and the driver sleeps
 //! until the first one is due. As in QUIC, the two sides of a connection go up and down
 //! independently: each learns of the other's closure through a packet or a timeout, never
-//! instantly. Calls into processes are returned as [`Call`]s, to be made outside the lock.
+//! instantly. Calls into processes are returned as [`ProcessCall`]s, to be made outside the lock.
 
 mod lifecycle;
 
@@ -112,7 +112,7 @@ enum LossCause {
 }
 
 /// A call into a process.
-pub(super) enum Call {
+pub(super) enum ProcessCall {
     Tell { inbound: Arc<dyn Inbound>, from: Peer, envelope: Envelope },
     Ask { inbound: Arc<dyn Inbound>, from: Peer, envelope: Envelope, route: ReplyRoute },
 }
@@ -177,7 +177,7 @@ impl NetworkState {
 
     /// Processes the next event if it is due. Returns `None` if none is due, and otherwise the call
     /// to make, if any.
-    pub(super) fn step(&mut self, now: Instant) -> Option<Option<Call>> {
+    pub(super) fn step(&mut self, now: Instant) -> Option<Option<ProcessCall>> {
         if self.next_event_time()? > now {
             return None;
         }
@@ -220,12 +220,12 @@ impl NetworkState {
         self.trace.add(TraceEvent { at, from, to, kind, message: message.to_owned(), bytes });
     }
 
-    pub(super) fn latency(&mut self) -> Duration {
+    pub(super) fn draw_latency(&mut self) -> Duration {
         self.rng.between(self.config.latency_min, self.config.latency_max)
     }
 
     /// A random delay until the next keep-alive.
-    fn keep_alive_delay(&mut self) -> Duration {
+    fn draw_keep_alive_delay(&mut self) -> Duration {
         self.rng.between(Duration::ZERO, self.config.idle_timeout / 5)
     }
 
@@ -261,7 +261,7 @@ impl NetworkState {
         // Peers still connected to the previous boot get a reset at their next keep-alive.
         for (between, connection) in self.connections_of(node) {
             if self.partition_id(between).is_none() {
-                let at = now + self.keep_alive_delay() + self.latency();
+                let at = now + self.draw_keep_alive_delay() + self.draw_latency();
                 let side = 1 - between.side(node);
                 self.schedule(
                     at,
@@ -280,10 +280,10 @@ impl NetworkState {
     pub(super) fn crash(&mut self, node: NodeId, now: Instant) {
         let Some(mut process) = self.processes.remove(&node) else { return };
         process.killed.cancel();
-        process.stop_asks(None, "the process was killed");
+        process.fail_asks(None, "the process was killed");
         self.record(now, node, node, TraceKind::Crashed);
         for (between, connection) in self.connections_of(node) {
-            let at = now + self.config.idle_timeout + self.keep_alive_delay();
+            let at = now + self.config.idle_timeout + self.draw_keep_alive_delay();
             let side = 1 - between.side(node);
             self.set_side_down(between, connection, 1 - side);
             self.schedule(at, Event::Lost { between, connection, side, cause: LossCause::Dead });
@@ -382,9 +382,9 @@ impl NetworkState {
         };
         let Some(Partition { id, lost }) = self.partition_between(between) else { return };
         for side in 0..2 {
-            let mut at = now + self.config.idle_timeout + self.keep_alive_delay();
+            let mut at = now + self.config.idle_timeout + self.draw_keep_alive_delay();
             if !lost[1 - side] {
-                at += self.config.idle_timeout + self.keep_alive_delay();
+                at += self.config.idle_timeout + self.draw_keep_alive_delay();
             }
             let cause = LossCause::Cut { id };
             self.schedule(at, Event::Lost { between, connection, side, cause });
@@ -413,7 +413,7 @@ impl NetworkState {
         if let Some(side) = (0..2).find(|side| sides[*side] == SideState::Up)
             && sides[1 - side] == SideState::Down
         {
-            let at = now + self.keep_alive_delay() + self.latency();
+            let at = now + self.draw_keep_alive_delay() + self.draw_latency();
             self.schedule(
                 at,
                 Event::Lost { between, connection: id, side, cause: LossCause::Reset },
@@ -447,7 +447,7 @@ impl NetworkState {
     }
 
     fn send(&mut self, flight: Packet, now: Instant) {
-        let mut delay = self.latency();
+        let mut delay = self.draw_latency();
         let from = flight.between.0[flight.from];
         let to = flight.between.0[1 - flight.from];
         let mut losses = 0;
@@ -466,7 +466,7 @@ impl NetworkState {
         self.schedule(at, Event::Arrive(flight));
     }
 
-    fn arrive(&mut self, flight: Packet, now: Instant) -> Option<Call> {
+    fn arrive(&mut self, flight: Packet, now: Instant) -> Option<ProcessCall> {
         let from = flight.between.0[flight.from];
         let to = flight.between.0[1 - flight.from];
         let is_lost =
@@ -490,7 +490,7 @@ impl NetworkState {
         self.deliver(flight, boot, now)
     }
 
-    fn deliver(&mut self, flight: Packet, from_boot: BootId, now: Instant) -> Option<Call> {
+    fn deliver(&mut self, flight: Packet, from_boot: BootId, now: Instant) -> Option<ProcessCall> {
         let Packet { between, connection, from: from_side, lane, payload } = flight;
         let from = between.0[from_side];
         let to = between.0[1 - from_side];
@@ -519,11 +519,11 @@ impl NetworkState {
         let process = self.processes.get_mut(&to)?;
         let inbound = process.inbound.clone();
         match payload {
-            Payload::Tell(envelope) => Some(Call::Tell { inbound, from: peer?, envelope }),
+            Payload::Tell(envelope) => Some(ProcessCall::Tell { inbound, from: peer?, envelope }),
             Payload::Ask(id, envelope) => {
                 let killed = process.killed.clone();
                 let route = ReplyRoute { between, connection, side, lane, id, killed };
-                Some(Call::Ask { inbound, from: peer?, envelope, route })
+                Some(ProcessCall::Ask { inbound, from: peer?, envelope, route })
             }
             Payload::Reply(id, result) => {
                 process.complete(connection, id, result);

@@ -90,7 +90,7 @@ async fn slow_transfer_does_not_time_out() {
 async fn refused_opener_is_disconnected_once_it_has_read_the_refusal() {
     let fixture = QuicFixture::new();
     let ours = fixture.start_node(0, Recorder::new());
-    let endpoint = raw::dialer(Some(&fixture.issue(Role::Node, QuicFixture::node_id(1))));
+    let endpoint = raw::client_endpoint(Some(&fixture.issue(Role::Node, QuicFixture::node_id(1))));
     // How long the link waits for an opener that does not read the refusal. A busy machine can be
     // that slow anyway, so the test retries.
     let linger = Duration::from_secs(5);

@@ -216,7 +216,7 @@ async fn open_transfer(from: &QuicLink, to: &QuicLink) -> [BulkStream; 2] {
     [ours, theirs]
 }
 
-async fn cut_reason(stream: &mut BulkStream) -> String {
+async fn wait_for_interruption(stream: &mut BulkStream) -> String {
     match timeout(TEST_TIMEOUT, stream.reader.read()).await {
         Ok(Err(BulkError::Interrupted { reason })) => reason,
         other => panic!("not cut: {other:?}"),
@@ -232,7 +232,7 @@ async fn rotation_closes_existing_transfers_in_both_directions() {
     let mut accepted = open_transfer(&other, &master).await;
     rotation.rotate(&master, rotation.trust(&[]));
     for [theirs, ours] in [&mut opened, &mut accepted].map(|[a, b]| [b, a]) {
-        let reasons = [cut_reason(theirs).await, cut_reason(ours).await];
+        let reasons = [wait_for_interruption(theirs).await, wait_for_interruption(ours).await];
         assert!(
             reasons.iter().all(|reason| reason.contains("not accepted any more")),
             "{reasons:?}"
@@ -260,7 +260,8 @@ async fn handshake_that_spans_a_rotation_is_checked_against_the_new_ca() {
     let rotation = Rotation::new();
     let master = rotation.fixture.start_node(0, Recorder::new());
     let _volumes = accept_transfers(master.as_ref(), "volume", Access::Peer);
-    let endpoint = raw::dialer(Some(&rotation.fixture.issue(Role::Node, QuicFixture::node_id(1))));
+    let endpoint =
+        raw::client_endpoint(Some(&rotation.fixture.issue(Role::Node, QuicFixture::node_id(1))));
     let node = QuicFixture::node_id(1);
     let hellos = [RawFrame::hello(node, new_boot()), RawFrame::bulk(node, new_boot(), "volume")];
     let mut connections = Vec::new();

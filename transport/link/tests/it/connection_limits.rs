@@ -48,7 +48,7 @@ async fn connect_client(
 
 #[tokio::test]
 async fn half_open_connections_do_not_lock_out_a_node() {
-    let endpoint = raw::dialer(None);
+    let endpoint = raw::client_endpoint(None);
     let start = Instant::now();
     loop {
         let fixture = QuicFixture::new();
@@ -75,7 +75,7 @@ async fn half_open_connections_do_not_lock_out_a_node() {
 async fn waiting_peer_gets_the_next_free_slot_without_redialing() {
     let fixture = QuicFixture::new();
     let ours = start_with_limits(&fixture, PeerLimits { handshakes: 3, ..PeerLimits::default() });
-    let endpoint = raw::dialer(None);
+    let endpoint = raw::client_endpoint(None);
     let first = raw::connect(&endpoint, ours.local_addr()).await;
     let second = raw::connect(&endpoint, ours.local_addr());
     first.close(0_u32.into(), b"it was enough");
@@ -134,7 +134,7 @@ async fn revoked_certificate_is_disconnected_and_frees_its_slot() {
     let roles: Vec<Role> = ours.peers().iter().map(|peer| peer.role).collect();
     assert_eq!(roles, [Role::Admin], "others stay");
 
-    fixture.authority = fixture.authority.at_revision(7);
+    fixture.authority = fixture.authority.with_revision(7);
     let replacement = issue_operator(&fixture, Role::Reader, 1);
     let start = Instant::now();
     while let Err(reason) = connect_client(&fixture, &ours, Some(&replacement)).await {

@@ -4,7 +4,7 @@ use std::os::unix::fs::PermissionsExt;
 
 use gantry_link::identity::{
     CertificateAuthority, ClusterUuid, Credentials, Fingerprint, IdentityDir, IdentityError,
-    LEAF_LIFETIME_DAYS, NodeKey, PeerName, Trust, read_peer_name, revision_of,
+    LEAF_LIFETIME_DAYS, NodeKey, PeerName, Trust, parse_revision, read_peer_name,
 };
 use gantry_wire::Role;
 use uuid::Uuid;
@@ -39,10 +39,10 @@ fn a_certificate_carries_the_name_it_was_issued_for() {
 #[test]
 fn certificate_records_the_revision_at_which_it_was_issued() {
     for revision in [0, 1, 0x00ff_ffff_ffff_ffff, u64::MAX] {
-        let issued = authority().at_revision(revision).issue_new(Role::Node, id(), NOW);
+        let issued = authority().with_revision(revision).issue_new(Role::Node, id(), NOW);
         assert_eq!(issued.expect("issues").revision(), revision);
     }
-    assert_eq!(revision_of(b"no certificate"), 0);
+    assert_eq!(parse_revision(b"no certificate"), 0);
 }
 
 #[test]
@@ -95,7 +95,7 @@ fn saved_identity_loads_again_and_is_private() {
     dir.save_authority(&authority).expect("saves");
     dir.save_credentials(&node).expect("saves");
     dir.save_trust(&authority.trust()).expect("saves");
-    let keys = dir.endpoint_keys().expect("makes");
+    let keys = dir.load_or_create_endpoint_keys().expect("makes");
 
     let reopened = IdentityDir::open(dir.path()).expect("opens");
     let loaded = reopened.load_credentials(Role::Node).expect("loads").expect("is there");
@@ -103,7 +103,7 @@ fn saved_identity_loads_again_and_is_private() {
     assert_eq!(reopened.load_trust(cluster()).expect("loads"), Some(authority.trust()));
     let loaded = reopened.load_authority(cluster()).expect("loads").expect("is there");
     assert_eq!(loaded.to_pem(), authority.to_pem());
-    assert_eq!(reopened.endpoint_keys().expect("loads"), keys);
+    assert_eq!(reopened.load_or_create_endpoint_keys().expect("loads"), keys);
     assert!(reopened.load_credentials(Role::Admin).expect("looks").is_none());
     for entry in std::fs::read_dir(dir.path()).expect("lists") {
         let entry = entry.expect("entry");
@@ -134,17 +134,17 @@ fn temporary_file_left_by_a_crash_is_replaced() {
     let temp_dir = tempfile::tempdir().expect("directory");
     let dir = IdentityDir::open(temp_dir.path().join("identity")).expect("opens");
     std::fs::write(dir.path().join("endpoint.keys.new"), "half").expect("writes");
-    let keys = dir.endpoint_keys().expect("makes");
-    assert_eq!(dir.endpoint_keys().expect("loads"), keys);
+    let keys = dir.load_or_create_endpoint_keys().expect("makes");
+    assert_eq!(dir.load_or_create_endpoint_keys().expect("loads"), keys);
 }
 
 #[test]
 fn damaged_file_is_reported_and_not_replaced() {
     let temp_dir = tempfile::tempdir().expect("directory");
     let dir = IdentityDir::open(temp_dir.path().join("identity")).expect("opens");
-    dir.endpoint_keys().expect("makes");
+    dir.load_or_create_endpoint_keys().expect("makes");
     std::fs::write(dir.path().join("endpoint.keys"), "reset 00\n").expect("writes");
-    assert!(matches!(dir.endpoint_keys(), Err(IdentityError::Damaged { .. })));
+    assert!(matches!(dir.load_or_create_endpoint_keys(), Err(IdentityError::Damaged { .. })));
 }
 
 #[test]

@@ -62,7 +62,7 @@ async fn a_client_of_another_cluster_is_refused() {
     let fixture = QuicFixture::new();
     let ours = fixture.start_node(0, Recorder::new());
     let theirs = another_cluster().issue_new(Role::Node, QuicFixture::node_id(1).0, now_unix_s());
-    let endpoint = raw::dialer(Some(&theirs.expect("issues")));
+    let endpoint = raw::client_endpoint(Some(&theirs.expect("issues")));
     // In TLS 1.3 the client finishes the handshake first and learns of the rejection afterwards.
     let connection = raw::connect(&endpoint, ours.local_addr()).await;
     let end = timeout(TEST_TIMEOUT, connection.closed()).await.expect("it is closed");
@@ -76,7 +76,7 @@ async fn a_forged_certificate_of_our_cluster_is_refused() {
     let ours = fixture.start_node(0, Recorder::new());
     let forger = CertificateAuthority::create(fixture.authority.cluster(), now_unix_s());
     let forged = forger.expect("authority").issue_new(Role::Candidate, Uuid::nil(), now_unix_s());
-    let endpoint = raw::dialer(Some(&forged.expect("issues")));
+    let endpoint = raw::client_endpoint(Some(&forged.expect("issues")));
     let connection = raw::connect(&endpoint, ours.local_addr()).await;
     let end = timeout(TEST_TIMEOUT, connection.closed()).await.expect("it is closed");
     assert!(matches!(end, quinn::ConnectionError::ConnectionClosed(_)), "by TLS: {end}");
@@ -86,7 +86,7 @@ async fn a_forged_certificate_of_our_cluster_is_refused() {
 async fn an_admin_cannot_pose_as_a_server() {
     let fixture = QuicFixture::new();
     let ours = fixture.start_node(0, Recorder::new());
-    let endpoint = raw::acceptor(&fixture.issue(Role::Admin, QuicFixture::node_id(1)));
+    let endpoint = raw::server_endpoint(&fixture.issue(Role::Admin, QuicFixture::node_id(1)));
     let addr = endpoint.local_addr().expect("bound");
     drop(tokio::spawn(async move {
         while let Some(incoming) = endpoint.accept().await {
@@ -117,7 +117,7 @@ async fn a_node_id_that_is_not_in_the_certificate_is_refused() {
     for credentials in
         [fixture.issue(Role::Node, QuicFixture::node_id(1)), fixture.issue(Role::Admin, admin_id())]
     {
-        let endpoint = raw::dialer(Some(&credentials));
+        let endpoint = raw::client_endpoint(Some(&credentials));
         let connection = raw::connect(&endpoint, ours.local_addr()).await;
         let hello = RawFrame::hello(QuicFixture::node_id(5), new_boot());
         let _answer = raw::send_hello(&connection, &hello).await;
@@ -133,7 +133,7 @@ async fn a_node_id_that_is_not_in_the_certificate_is_refused() {
 async fn a_hello_without_a_common_version_is_refused_with_both_lists() {
     let fixture = QuicFixture::new();
     let ours = fixture.start_node(0, Recorder::new());
-    let endpoint = raw::dialer(Some(&fixture.issue(Role::Node, QuicFixture::node_id(1))));
+    let endpoint = raw::client_endpoint(Some(&fixture.issue(Role::Node, QuicFixture::node_id(1))));
     let connection = raw::connect(&endpoint, ours.local_addr()).await;
     let mut hello = RawFrame::hello(QuicFixture::node_id(1), new_boot());
     if let RawFrame::Greeting(Greeting::Hello { versions, .. }) = &mut hello {
@@ -151,7 +151,7 @@ async fn a_peer_that_never_says_hello_is_closed_and_never_up() {
     let fixture = QuicFixture::new();
     let ours = fixture.start_node(0, Recorder::new());
     let mut events = ours.events();
-    let endpoint = raw::dialer(Some(&fixture.issue(Role::Node, QuicFixture::node_id(1))));
+    let endpoint = raw::client_endpoint(Some(&fixture.issue(Role::Node, QuicFixture::node_id(1))));
     let connection = raw::connect(&endpoint, ours.local_addr()).await;
     let (code, _) = timeout(TEST_TIMEOUT, raw::wait_for_close(&connection)).await.expect("closed");
     assert_eq!(code, HELLO_TIMEOUT_CODE);
@@ -163,7 +163,7 @@ async fn connect_hostile_node(
     fixture: &QuicFixture,
     ours: &QuicLink,
 ) -> (quinn::Endpoint, quinn::Connection) {
-    let endpoint = raw::dialer(Some(&fixture.issue(Role::Node, QuicFixture::node_id(1))));
+    let endpoint = raw::client_endpoint(Some(&fixture.issue(Role::Node, QuicFixture::node_id(1))));
     let connection = raw::connect(&endpoint, ours.local_addr()).await;
     let hello = RawFrame::hello(QuicFixture::node_id(1), new_boot());
     let mut answer = raw::send_hello(&connection, &hello).await;
@@ -231,8 +231,11 @@ async fn a_path_in_a_slot_that_was_never_filled_closes_only_its_stream() {
 }
 
 /// Lets `ours` dial a raw peer, and completes the hello exchange.
-async fn raw_node(fixture: &QuicFixture, ours: &QuicLink) -> (quinn::Endpoint, quinn::Connection) {
-    let endpoint = raw::acceptor(&fixture.issue(Role::Node, QuicFixture::node_id(1)));
+async fn connect_to_raw_node(
+    fixture: &QuicFixture,
+    ours: &QuicLink,
+) -> (quinn::Endpoint, quinn::Connection) {
+    let endpoint = raw::server_endpoint(&fixture.issue(Role::Node, QuicFixture::node_id(1)));
     ours.add_peer(QuicFixture::node_id(1), vec![endpoint.local_addr().expect("bound")]);
     // Dialing is on demand.
     ours.tell(QuicFixture::node_id(1), envelope("/echo", "first", ASK_DEADLINE_MS))
@@ -261,7 +264,7 @@ async fn accept_and_answer_hello(
 }
 
 /// Accepts the next lane that the dialer opens.
-async fn next_lane(
+async fn accept_next_lane(
     connection: &quinn::Connection,
 ) -> (RawLane, quinn::SendStream, quinn::RecvStream) {
     let accepted = timeout(TEST_TIMEOUT, connection.accept_bi()).await.expect("in time");
@@ -273,8 +276,8 @@ async fn next_lane(
 async fn a_bad_answer_makes_sent_asks_unknown_and_the_lane_is_opened_again() {
     let fixture = QuicFixture::new();
     let ours = fixture.start_node(0, Recorder::new());
-    let (_endpoint, connection) = raw_node(&fixture, &ours).await;
-    let mut lanes = [next_lane(&connection).await, next_lane(&connection).await];
+    let (_endpoint, connection) = connect_to_raw_node(&fixture, &ours).await;
+    let mut lanes = [accept_next_lane(&connection).await, accept_next_lane(&connection).await];
     let ask = ours.ask(QuicFixture::node_id(1), envelope("/locks", "x", ASK_DEADLINE_MS));
     let (_, send, recv) =
         lanes.iter_mut().find(|(lane, ..)| matches!(lane, RawLane::Control)).expect("one of two");
@@ -282,7 +285,7 @@ async fn a_bad_answer_makes_sent_asks_unknown_and_the_lane_is_opened_again() {
     send.write_all(&[0, 0, 0, 1, 0xc1]).await.expect("writes");
     let outcome = timeout(TEST_TIMEOUT, ask).await.expect("in time");
     assert!(matches!(outcome, Err(AskError::Unknown(_))), "{outcome:?}");
-    let (again, ..) = next_lane(&connection).await;
+    let (again, ..) = accept_next_lane(&connection).await;
     assert!(matches!(again, RawLane::Control), "the same lane, on a new stream");
 }
 
@@ -290,8 +293,8 @@ async fn a_bad_answer_makes_sent_asks_unknown_and_the_lane_is_opened_again() {
 async fn a_control_message_does_not_wait_behind_a_stalled_user_lane() {
     let fixture = QuicFixture::new();
     let ours = fixture.start_node(0, Recorder::new());
-    let (_endpoint, connection) = raw_node(&fixture, &ours).await;
-    let mut lanes = [next_lane(&connection).await, next_lane(&connection).await];
+    let (_endpoint, connection) = connect_to_raw_node(&fixture, &ours).await;
+    let mut lanes = [accept_next_lane(&connection).await, accept_next_lane(&connection).await];
     // The user lane is never read, so flow control stops it.
     for _ in 0..20 {
         let bulk = envelope("/echo", vec![0; 1024 * 1024], ASK_DEADLINE_MS);
@@ -310,8 +313,8 @@ async fn a_control_message_does_not_wait_behind_a_stalled_user_lane() {
 async fn a_peer_that_does_not_read_fills_its_queue_and_then_is_refused() {
     let fixture = QuicFixture::new();
     let ours = fixture.start_node(0, Recorder::new());
-    let (_endpoint, connection) = raw_node(&fixture, &ours).await;
-    let _lanes = [next_lane(&connection).await, next_lane(&connection).await];
+    let (_endpoint, connection) = connect_to_raw_node(&fixture, &ours).await;
+    let _lanes = [accept_next_lane(&connection).await, accept_next_lane(&connection).await];
     let refused = (0..100).find_map(|_| {
         let bulk = envelope("/echo", vec![0; 1024 * 1024], ASK_DEADLINE_MS);
         ours.tell(QuicFixture::node_id(1), bulk).err()
@@ -320,16 +323,18 @@ async fn a_peer_that_does_not_read_fills_its_queue_and_then_is_refused() {
 }
 
 /// Accepts lanes until the dialer opens a user lane.
-async fn user_lane(connection: &quinn::Connection) -> (quinn::SendStream, quinn::RecvStream) {
+async fn accept_user_lane(
+    connection: &quinn::Connection,
+) -> (quinn::SendStream, quinn::RecvStream) {
     loop {
-        if let (RawLane::User, send, recv) = next_lane(connection).await {
+        if let (RawLane::User, send, recv) = accept_next_lane(connection).await {
             return (send, recv);
         }
     }
 }
 
 /// Skips tells and returns the id of the next ask.
-async fn next_ask(recv: &mut quinn::RecvStream) -> u8 {
+async fn read_next_ask(recv: &mut quinn::RecvStream) -> u8 {
     loop {
         if let [3, id, ..] =
             timeout(TEST_TIMEOUT, raw::read_bytes(recv)).await.expect("it comes")[..]
@@ -343,11 +348,11 @@ async fn next_ask(recv: &mut quinn::RecvStream) -> u8 {
 async fn lost_connection_fails_sent_asks_and_queued_asks_use_the_next_one() {
     let fixture = QuicFixture::new();
     let ours = fixture.start_node(0, Recorder::new());
-    let (endpoint, connection) = raw_node(&fixture, &ours).await;
-    let (_send, mut recv) = user_lane(&connection).await;
+    let (endpoint, connection) = connect_to_raw_node(&fixture, &ours).await;
+    let (_send, mut recv) = accept_user_lane(&connection).await;
     let ask = || ours.ask(QuicFixture::node_id(1), envelope("/echo", "x", ASK_DEADLINE_MS));
     let sent_ask = ask();
-    next_ask(&mut recv).await;
+    read_next_ask(&mut recv).await;
     // Stop reading the lane, so that flow control blocks it and the last ask stays queued.
     for _ in 0..8 {
         let bulk = envelope("/echo", vec![0; 1024 * 1024], ASK_DEADLINE_MS);
@@ -359,8 +364,8 @@ async fn lost_connection_fails_sent_asks_and_queued_asks_use_the_next_one() {
     assert!(matches!(outcome, Err(AskError::Unknown(_))), "{outcome:?}");
 
     let connection = accept_and_answer_hello(&fixture, &endpoint).await;
-    let (mut send, mut recv) = user_lane(&connection).await;
-    let id = next_ask(&mut recv).await;
+    let (mut send, mut recv) = accept_user_lane(&connection).await;
+    let id = read_next_ask(&mut recv).await;
     let reply = RawFrame::Reply { id, body: b"here".to_vec() };
     send.write_all(&reply.to_bytes()).await.expect("writes");
     assert_eq!(timeout(TEST_TIMEOUT, queued_ask).await.expect("resolved"), Ok(Bytes::from("here")));
@@ -412,7 +417,7 @@ async fn older_boot_cannot_replace_a_newer_one() {
     let hello_of = |boot| RawFrame::hello(QuicFixture::node_id(1), boot);
     let old = new_boot();
     let new = new_boot();
-    let endpoint = raw::dialer(Some(&credentials));
+    let endpoint = raw::client_endpoint(Some(&credentials));
     let mut held = Vec::new();
     for boot in [old, new] {
         let connection = raw::connect(&endpoint, ours.local_addr()).await;

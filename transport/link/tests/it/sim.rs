@@ -44,7 +44,7 @@ impl SimFixture {
     }
 
     /// Starts two nodes that know each other. Returns their links and recorders.
-    fn pair(&self) -> ([Arc<SimLink>; 2], [Arc<Recorder>; 2]) {
+    fn start_pair(&self) -> ([Arc<SimLink>; 2], [Arc<Recorder>; 2]) {
         let recorders = [Recorder::new(), Recorder::new()];
         let links = [0, 1].map(|n| self.start_node(n, recorders[n].clone()));
         links[0].add_peer(id(1), vec![self.network.addr(id(1))]);
@@ -109,7 +109,7 @@ async fn the_suite_passes_with_loss_and_jitter() {
 
 /// Runs traffic among three nodes through a partition, a crash and a restart. Returns the trace's
 /// digest and length.
-async fn busy_run(seed: u64) -> ([u8; 32], usize) {
+async fn run_traffic_with_faults(seed: u64) -> ([u8; 32], usize) {
     let fixture = SimFixture::new(seed, lossy_config());
     let recorders: Vec<_> = (0..3).map(|_| Recorder::new()).collect();
     let mut links: Vec<_> = (0..3).map(|n| fixture.start_node(n, recorders[n].clone())).collect();
@@ -145,7 +145,7 @@ fn same_seed_gives_the_same_trace() {
             .start_paused(true)
             .build()
             .expect("runtime");
-        runtime.block_on(busy_run(seed))
+        runtime.block_on(run_traffic_with_faults(seed))
     };
     let (first, n_events) = run(7);
     assert!(n_events > 100, "something happened: {n_events}");
@@ -158,7 +158,7 @@ fn same_seed_gives_the_same_trace() {
 #[tokio::test(start_paused = true)]
 async fn messages_held_by_a_short_partition_arrive_once_and_in_order() {
     let fixture = SimFixture::new(3, lossy_config());
-    let (links, recorders) = fixture.pair();
+    let (links, recorders) = fixture.start_pair();
     let body = |n: u8| envelope("/echo", vec![n], 60_000);
     links[0].ask(id(1), body(255)).await.expect("connects");
     for n in 0..50 {
@@ -186,7 +186,7 @@ async fn messages_held_by_a_short_partition_arrive_once_and_in_order() {
 #[tokio::test(start_paused = true)]
 async fn long_partition_times_out_on_both_sides_and_heals() {
     let fixture = SimFixture::new(4, SimConfig::default());
-    let (links, _) = fixture.pair();
+    let (links, _) = fixture.start_pair();
     let ask = || links[0].ask(id(1), envelope("/echo", "x", 60_000));
     ask().await.expect("connects");
     let mut events_0 = links[0].events();
@@ -217,7 +217,7 @@ async fn long_partition_times_out_on_both_sides_and_heals() {
 #[tokio::test(start_paused = true)]
 async fn one_way_partition_blocks_only_one_direction() {
     let fixture = SimFixture::new(7, SimConfig::default());
-    let (links, recorders) = fixture.pair();
+    let (links, recorders) = fixture.start_pair();
     let ask = || links[0].ask(id(1), envelope("/echo", "x", 60_000));
     ask().await.expect("connects");
     let mut events_0 = links[0].events();
@@ -241,7 +241,7 @@ async fn one_way_partition_blocks_only_one_direction() {
 #[tokio::test(start_paused = true)]
 async fn isolated_node_is_unreachable_until_it_rejoins() {
     let fixture = SimFixture::new(5, SimConfig::default());
-    let (links, _) = fixture.pair();
+    let (links, _) = fixture.start_pair();
     fixture.network.isolate(id(1));
     let outcome = links[0].ask(id(1), envelope("/echo", "x", 300)).await;
     assert!(outcome.is_err());
@@ -252,7 +252,7 @@ async fn isolated_node_is_unreachable_until_it_rejoins() {
 #[tokio::test(start_paused = true)]
 async fn crash_fails_the_pending_asks_to_that_node() {
     let fixture = SimFixture::new(6, SimConfig::default());
-    let (links, recorders) = fixture.pair();
+    let (links, recorders) = fixture.start_pair();
     let ask = links[0].ask(id(1), envelope("/never", "", 60_000));
     links[0].ask(id(1), envelope("/echo", "", 60_000)).await.expect("the ask before it arrived");
     assert_eq!(recorders[1].asks().len(), 2);

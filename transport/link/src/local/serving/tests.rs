@@ -33,7 +33,8 @@ fn boot() -> BootId {
 /// Sends a hello and then an incomplete frame.
 async fn begin_frame(path: &std::path::Path) -> UnixStream {
     let mut stream = UnixStream::connect(path).await.expect("connected");
-    let hello = Frame::Hello(crate::local::client::hello(boot())).to_bytes().expect("encodes");
+    let hello =
+        Frame::Hello(crate::local::client::build_hello(boot())).to_bytes().expect("encodes");
     stream.write_all(&hello).await.expect("written");
     stream.write_all(&(8_u32 << 20).to_be_bytes()).await.expect("written");
     stream.write_all(&vec![6; 6 << 20]).await.expect("written");

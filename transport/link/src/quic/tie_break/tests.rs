@@ -135,7 +135,7 @@ impl Pair {
         let dial = connection.dial;
         self.dialing[by] = false;
         if verdict != Verdict::Accept {
-            self.sides[by].dial_failed(dial);
+            self.sides[by].clear_failed_dial(dial);
             return;
         }
         let other = self.sides[1 - by].our_boot;

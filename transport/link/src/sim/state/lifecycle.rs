@@ -51,7 +51,7 @@ impl NetworkState {
         let mut retry_at = now + backoff;
         if let Some(to_boot) = to_boot {
             // The handshake's round trip, then the hello.
-            let at = now + self.latency() + self.latency() + self.latency();
+            let at = now + self.draw_latency() + self.draw_latency() + self.draw_latency();
             self.schedule(at, Event::Accept { from, from_boot: boot, to, to_boot });
             // Wait longer than the hello can take, to avoid dialing twice.
             retry_at = retry_at.max(at + self.config.latency_max * 2);
@@ -100,7 +100,7 @@ impl NetworkState {
         boots[acceptor] = to_boot;
         let mut sides = [SideState::Connecting; 2];
         sides[acceptor] = SideState::Up;
-        let reply_at = now + self.latency();
+        let reply_at = now + self.draw_latency();
         // Messages that the acceptor sends immediately must not overtake its hello reply.
         let arrivals = [[reply_at; 2]; 2];
         let stalled = Vec::new();
@@ -260,7 +260,7 @@ impl NetworkState {
         let connection = self.connections.get(&between).map(|current| current.id);
         self.close(from, to, CloseReason::Forgotten, now);
         let Some(process) = self.processes.get_mut(&from) else { return };
-        process.stop_asks(Some(to), "the peer was forgotten");
+        process.fail_asks(Some(to), "the peer was forgotten");
         process.peer_states.remove(&to);
         if let Some(id) = connection {
             let side = between.side(from);
