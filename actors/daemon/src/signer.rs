@@ -209,7 +209,10 @@ impl CertificateSigner for Keyring {
         Ok(chain)
     }
 
-    fn new_authority(&self, state: &ClusterState) -> Result<(CaRecord, SealedSecret), SignError> {
+    fn create_authority(
+        &self,
+        state: &ClusterState,
+    ) -> Result<(CaRecord, SealedSecret), SignError> {
         let (current, _) = self.unseal_signing_authority(state)?;
         let now = self.now_unix_s();
         let successor =
@@ -243,7 +246,7 @@ impl CertificateSigner for Keyring {
         self.seal_with_generation(state.trust.key_generation, name, secret)
     }
 
-    fn next_cluster_key(&self, state: &ClusterState) -> Result<TrustChange, SignError> {
+    fn create_next_cluster_key(&self, state: &ClusterState) -> Result<TrustChange, SignError> {
         let expected = state.trust.key_generation;
         let next = expected.next();
         self.get_or_create_key(next)?;

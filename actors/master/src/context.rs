@@ -77,7 +77,8 @@ pub trait CertificateSigner: Send + Sync + 'static {
     ///
     /// # Errors
     /// [`SignError`] if the current CA key cannot be used.
-    fn new_authority(&self, state: &ClusterState) -> Result<(CaRecord, SealedSecret), SignError>;
+    fn create_authority(&self, state: &ClusterState)
+    -> Result<(CaRecord, SealedSecret), SignError>;
 
     /// Returns the current cluster key, to be sent to a master candidate that is not a witness.
     ///
@@ -107,7 +108,7 @@ pub trait CertificateSigner: Send + Sync + 'static {
     ///
     /// # Errors
     /// [`SignError`] if a secret cannot be unsealed, or on a disk error.
-    fn next_cluster_key(&self, state: &ClusterState) -> Result<TrustChange, SignError>;
+    fn create_next_cluster_key(&self, state: &ClusterState) -> Result<TrustChange, SignError>;
 }
 
 /// The startup configuration of a master.
@@ -133,7 +134,7 @@ pub(crate) struct MasterContext {
     pub(crate) config: MasterConfig,
     pub(crate) requests: SharedRequests,
     /// Master candidates that lack the current cluster key.
-    pub(crate) keyless: Arc<Mutex<BTreeSet<NodeUuid>>>,
+    pub(crate) keyless_candidates: Arc<Mutex<BTreeSet<NodeUuid>>>,
     /// The cached data keys. They are decrypted at their first use, and again after a rotation.
     pub(crate) data_keys: Arc<Mutex<Option<Arc<DataKeys>>>>,
     /// The status of the master IP.

@@ -98,7 +98,7 @@ impl JobActor {
     }
 
     /// Creates the actor that runs a job on this node for a remote master.
-    pub(crate) fn hosted(
+    pub(crate) fn new_hosted(
         context: MasterContext,
         hosted: HostContext,
         placement: Placement,
@@ -234,7 +234,7 @@ impl JobActor {
             );
         }
         if let MasterHandle::Local { cluster, .. } = &self.master
-            && let Err(error) = cluster.act(move |cluster, ctx| cluster.job_ended(id, ctx))
+            && let Err(error) = cluster.act(move |cluster, ctx| cluster.on_job_ended(id, ctx))
         {
             tracing::debug!(
                 job = %id,
@@ -264,7 +264,7 @@ impl JobActor {
 
     fn execute(&mut self, effect: JobEffect, ctx: &mut Context<Self>) {
         match effect {
-            JobEffect::DeclareLocks { stage, .. } => self.declare(stage, ctx),
+            JobEffect::DeclareLocks { stage, .. } => self.declare_locks(stage, ctx),
             JobEffect::DeclareFacts { .. } => {
                 let queries = self.call_logical_unit(|op, state, _| gantry_ops::facts(op, state));
                 self.feed(JobEvent::FactsDeclared(queries), ctx);
@@ -316,7 +316,7 @@ impl JobActor {
         }
     }
 
-    fn declare(&mut self, stage: u32, ctx: &mut Context<Self>) {
+    fn declare_locks(&mut self, stage: u32, ctx: &mut Context<Self>) {
         let declared = self.call_logical_unit(|op, state, _| {
             check_dependencies(state, self.id)?;
             gantry_ops::locks(op, stage, state)
@@ -487,7 +487,7 @@ impl JobActor {
         };
         let call = call_node(context, node, message, self.trace);
         let call = match output_instance {
-            Some(instance) => self.with_call_output(node, instance, step.op_idx, call),
+            Some(instance) => self.run_and_log_output(node, instance, step.op_idx, call),
             None => Box::pin(call),
         };
         self.spawn_and_feed(ctx, call, |_, end| JobEvent::CallEnded(end));

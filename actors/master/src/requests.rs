@@ -1,6 +1,6 @@
 //! Pending requests of jobs and commands for Raft membership changes, and ways to wait for them.
 //!
-//! The membership reconciler ([`crate::reconcilers::membership`]) executes the requests. They last
+//! The membership reconciler ([`crate::reconcilers::membership_from_repr`]) executes the requests. They last
 //! only for one master term and must be repeated to the next leader.
 
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::context::MasterContext;
-use crate::reconcilers::membership::{is_raft_member, membership};
+use crate::reconcilers::membership::{is_raft_member, membership_from_repr};
 
 /// How often a waiting job checks its condition. Each poll only reads a few words of memory. A
 /// higher value needlessly delays jobs.
@@ -106,7 +106,7 @@ pub(crate) async fn remove_from_raft(context: &MasterContext, node: NodeUuid) ->
 /// Whether a Raft member is a voter, or the cluster already has all the voters that it can get.
 fn is_voting_settled(context: &MasterContext, node: NodeUuid) -> bool {
     let state = context.state();
-    let members = membership(&context.store.committed_members());
+    let members = membership_from_repr(&context.store.committed_members());
     let reachable = members.learners.iter().filter(|node| context.is_connected((**node).into()));
     let eligible = members.voters.iter().chain(reachable);
     let (witnesses, candidates): (Vec<&NodeUuid>, Vec<&NodeUuid>) =

@@ -68,7 +68,7 @@ impl Master {
             term,
             config,
             requests: SharedRequests::default(),
-            keyless: Arc::default(),
+            keyless_candidates: Arc::default(),
             data_keys: Arc::default(),
             master_ip: MasterIpHandle::default(),
             down_nodes: DownNodes::start(),

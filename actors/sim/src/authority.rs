@@ -77,7 +77,10 @@ impl CertificateSigner for SimAuthority {
         Ok(vec![digest(&[issuer, role, id.as_bytes(), csr_der])])
     }
 
-    fn new_authority(&self, state: &ClusterState) -> Result<(CaRecord, SealedSecret), SignError> {
+    fn create_authority(
+        &self,
+        state: &ClusterState,
+    ) -> Result<(CaRecord, SealedSecret), SignError> {
         let current = state.trust.signing.as_ref().map(|signing| signing.certificate.clone());
         let cross = current.ok_or_else(|| SignError { reason: "there is no CA".into() })?;
         let number = 1 + state.revision.0 as usize;
@@ -106,7 +109,7 @@ impl CertificateSigner for SimAuthority {
         Ok(seal(state.trust.key_generation, secret))
     }
 
-    fn next_cluster_key(&self, state: &ClusterState) -> Result<TrustChange, SignError> {
+    fn create_next_cluster_key(&self, state: &ClusterState) -> Result<TrustChange, SignError> {
         let expected = state.trust.key_generation;
         let resealed = state
             .secrets

@@ -163,8 +163,9 @@ fn after_a_key_rotation_only_the_new_key_opens_secrets() {
         let mut fixture = Fixture::with_ca_in_log();
         let demoted = fixture.keyring();
         let keyring = fixture.keyring();
-        let first = keyring.next_cluster_key(&fixture.state).expect("sealed anew");
-        let again = fixture.keyring().next_cluster_key(&fixture.state).expect("with the same key");
+        let first = keyring.create_next_cluster_key(&fixture.state).expect("sealed anew");
+        let again =
+            fixture.keyring().create_next_cluster_key(&fixture.state).expect("with the same key");
         fixture.certify(&keyring).expect("the old key is good until the new one is in the log");
         for change in [first, again] {
             let before = fixture.state.clone();
@@ -174,7 +175,7 @@ fn after_a_key_rotation_only_the_new_key_opens_secrets() {
             assert!(error.reason.contains("generation 2"), "{error}");
             fixture.state = before;
         }
-        let change = keyring.next_cluster_key(&fixture.state).expect("sealed anew");
+        let change = keyring.create_next_cluster_key(&fixture.state).expect("sealed anew");
         fixture.apply_changes(vec![change]);
         keyring.remove_obsolete_keys(&fixture.state).expect("it can be opened");
         let contents = std::fs::read_to_string(key_file(&fixture)).expect("the file");
@@ -217,7 +218,7 @@ fn certificates_of_a_new_ca_include_the_cross_certificate() {
     simulate(async {
         let mut fixture = Fixture::with_ca_in_log();
         let keyring = fixture.keyring();
-        let (authority, secret) = keyring.new_authority(&fixture.state).expect("a CA");
+        let (authority, secret) = keyring.create_authority(&fixture.state).expect("a CA");
         let fingerprint = authority.fingerprint.clone();
         fixture.apply_changes(vec![
             TrustChange::AuthorityAdd { authority, secret },
@@ -241,7 +242,7 @@ fn sealed_job_parameters_survive_a_key_rotation() {
         assert!(!secret.sealed.windows(7).any(|part| part == b"hunter2"));
         fixture.apply_changes(vec![TrustChange::SecretSet { name: name.clone(), secret }]);
         assert_eq!(keyring.open_secret(&fixture.state, &name).expect("opened"), b"hunter2");
-        let change = keyring.next_cluster_key(&fixture.state).expect("another key");
+        let change = keyring.create_next_cluster_key(&fixture.state).expect("another key");
         fixture.apply_changes(vec![change]);
         keyring.remove_obsolete_keys(&fixture.state).expect("all can be opened");
         assert_eq!(keyring.open_secret(&fixture.state, &name).expect("opened"), b"hunter2");

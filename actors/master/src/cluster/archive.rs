@@ -10,7 +10,7 @@ use gantry_store::ArchiveLookup;
 
 use super::ClusterActor;
 use crate::context::MasterContext;
-use crate::reconcilers::archive::{ARCHIVE_BATCH, archive_batch, auto_archive};
+use crate::reconcilers::archive::{ARCHIVE_BATCH_MAX, archive_batch, auto_archive};
 
 impl Handler<ArchiveJobs> for ClusterActor {
     fn handle(
@@ -23,7 +23,7 @@ impl Handler<ArchiveJobs> for ClusterActor {
         let requested = message.jobs;
         let archiving = async move {
             let mut archived = Vec::new();
-            for batch in requested.chunks(ARCHIVE_BATCH) {
+            for batch in requested.chunks(ARCHIVE_BATCH_MAX) {
                 archived.extend(archive_batch(&context, batch.to_vec()).await?);
             }
             let state = context.state();

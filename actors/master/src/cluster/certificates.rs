@@ -26,7 +26,7 @@ struct Requester {
 }
 
 impl ClusterActor {
-    fn requester(&self, ctx: &Context<Self>) -> Result<Requester, Fault> {
+    fn identify_requester(&self, ctx: &Context<Self>) -> Result<Requester, Fault> {
         let delivery = ctx.delivery();
         let requester = match &delivery.from {
             _ if delivery.is_forwarded => {
@@ -89,7 +89,7 @@ impl Handler<CertificateRenew> for ClusterActor {
         reply: Reply<Result<CertificateIssued, Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        let checked = self.requester(ctx).and_then(|requester| {
+        let checked = self.identify_requester(ctx).and_then(|requester| {
             let role = self.role_for(&requester, message.kind)?;
             Ok((requester.node, role, self.trust_view(requester.node.into())?))
         });
@@ -251,7 +251,7 @@ impl Handler<QueryTrust> for ClusterActor {
         reply: Reply<Result<TrustView, Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        let requester = match self.requester(ctx) {
+        let requester = match self.identify_requester(ctx) {
             Ok(requester) => requester,
             Err(fault) => return reply.send(Err(fault)),
         };
@@ -287,7 +287,7 @@ impl Handler<ClusterKeyFetch> for ClusterActor {
     ) {
         // The certificate's role has been checked. Also check that the node is still a candidate.
         let state = self.context.state();
-        let allowed = self.requester(ctx).and_then(|requester| {
+        let allowed = self.identify_requester(ctx).and_then(|requester| {
             let is_candidate =
                 state.nodes.get(&requester.node).is_some_and(|node| node.master_candidate);
             if is_candidate && requester.role == Role::Candidate {

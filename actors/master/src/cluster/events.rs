@@ -86,7 +86,7 @@ impl<'a> HistoryWalker<'a> {
 }
 
 /// The configuration before the entry `revision`, and a note that describes it to the user.
-pub(super) async fn config_before(
+pub(super) async fn reconstruct_config_before(
     context: &MasterContext,
     current: &ClusterState,
     revision: Revision,
@@ -131,7 +131,7 @@ pub(super) async fn config_before(
 
 /// The events from `position` of the history on, newest first. Only the last [`EVENTS_MAX`]
 /// records are read.
-pub(super) async fn events_since(
+pub(super) async fn read_events_since(
     context: &MasterContext,
     state: &ClusterState,
     position: u64,
@@ -165,7 +165,7 @@ fn retain_object(event: &mut Event, object: &str) -> bool {
 }
 
 /// The last `limit` events of a walk, oldest first.
-async fn latest_events(
+async fn read_latest_events(
     mut walk: HistoryWalker<'_>,
     object: Option<&str>,
     limit: usize,
@@ -219,7 +219,7 @@ impl Handler<QueryHistory> for ClusterActor {
                 let _turn = permit.acquire().await;
                 let walk = HistoryWalker::new(&context, &*context.verified_state()?, 0);
                 let limit = EVENTS_MAX.min(limit as usize);
-                latest_events(walk, object.as_deref(), limit, || reply.is_wanted()).await
+                read_latest_events(walk, object.as_deref(), limit, || reply.is_wanted()).await
             };
             let answer = reading.await;
             reply.send(answer);
@@ -250,7 +250,7 @@ impl Handler<QueryEvents> for ClusterActor {
             let _turn = permit.acquire().await;
             let walk = HistoryWalker::new(&context, &state, after.position);
             let EventBatch { mut events, is_truncated, .. } =
-                latest_events(walk, None, EVENTS_MAX + 1, || true).await?;
+                read_latest_events(walk, None, EVENTS_MAX + 1, || true).await?;
             events.extend(job_events(&state, &after));
             // The sort is stable, so a change stays before the end of its job if both have
             // the same time.

@@ -31,7 +31,7 @@ pub(super) struct Export {
 }
 
 impl Export {
-    fn chunk(&mut self, offset: u64) -> Result<StateChunk, Fault> {
+    fn read_chunk(&mut self, offset: u64) -> Result<StateChunk, Fault> {
         self.n_requests += 1;
         let size_bytes = self.bytes.len() as u64;
         let begin = usize::try_from(offset).unwrap_or(usize::MAX);
@@ -58,7 +58,7 @@ impl Handler<ExportState> for ClusterActor {
             ctx.spawn_then(encoding, move |actor, encoded, ctx| {
                 reply.send(encoded.and_then(|encoded| {
                     let export = actor.export.insert(encoded);
-                    let chunk = export.chunk(offset);
+                    let chunk = export.read_chunk(offset);
                     actor.schedule_export_expiry(ctx);
                     chunk
                 }));
@@ -66,7 +66,7 @@ impl Handler<ExportState> for ClusterActor {
             return;
         };
         let chunk = match self.export.as_mut().filter(|export| export.revision == revision) {
-            Some(export) => export.chunk(offset),
+            Some(export) => export.read_chunk(offset),
             None => {
                 let text = "this export was interrupted by another export or a master \
                             failover; start it again";

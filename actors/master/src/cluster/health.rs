@@ -32,7 +32,7 @@ use crate::context::MasterContext;
 use crate::job::gather_facts;
 
 /// How often to poll for changes. A longer interval makes "first seen" less exact.
-const TICK: Duration = Duration::from_secs(5);
+const TICK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The delay after a health check is this many times its duration, so that a busy cluster spends
 /// about two percent of a core on health checks.
@@ -111,12 +111,12 @@ impl ClusterActor {
         delay: Duration,
         ctx: &mut Context<Self>,
     ) {
-        ctx.after(delay.clamp(TICK, TICK * QUIET_TICKS), move |actor, ctx| {
+        ctx.after(delay.clamp(TICK_INTERVAL, TICK_INTERVAL * QUIET_TICKS), move |actor, ctx| {
             let current = change_fingerprint(&actor.context.state(), &actor.observed);
             if current == poll_state.fingerprint && poll_state.n_quiet < QUIET_TICKS {
                 let poll_state =
                     PollState { fingerprint: current, n_quiet: poll_state.n_quiet + 1 };
-                return actor.watch_health(poll_state, TICK, ctx);
+                return actor.watch_health(poll_state, TICK_INTERVAL, ctx);
             }
             let began = tokio::time::Instant::now();
             let poll_state = PollState { fingerprint: current, n_quiet: 0 };
@@ -341,7 +341,7 @@ impl FindingTracker {
                 None => {
                     if let (None, Some(position)) = (&events, position) {
                         // A finding is worth reporting even if its cause cannot be read.
-                        let read = super::events::events_since(context, state, position).await;
+                        let read = super::events::read_events_since(context, state, position).await;
                         events = Some(read.unwrap_or_default());
                     }
                     let mut events = events.iter().flatten();

@@ -27,7 +27,7 @@ impl Handler<CancelJob> for ClusterActor {
         let CancelJob { job, kill } = message;
         let state = self.context.state();
         let Some(record) = state.jobs.get(&job) else {
-            reply.send(Err(unknown_job(job)));
+            reply.send(Err(unknown_job_fault(job)));
             return;
         };
         if record.status().is_final() {
@@ -41,7 +41,7 @@ impl Handler<CancelJob> for ClusterActor {
             return;
         }
         if kill && self.status_of(record) == JobStatus::Running {
-            reply.send(Err(cannot_kill(job)));
+            reply.send(Err(cannot_kill_fault(job)));
             return;
         }
         let context = self.context.clone();
@@ -50,7 +50,7 @@ impl Handler<CancelJob> for ClusterActor {
             async move { context.commit_for_client(command).await },
             move |actor, committed, ctx| match committed {
                 Ok(_) => actor.stop_job(job, reply, ctx),
-                Err(fault) => reply.send(actor.cancel_failed(job, fault)),
+                Err(fault) => reply.send(actor.handle_cancel_failure(job, fault)),
             },
         );
     }
@@ -73,7 +73,7 @@ impl Handler<ChangeJobPriority> for ClusterActor {
         }
         let state = self.context.state();
         let Some(record) = state.jobs.get(&job) else {
-            reply.send(Err(unknown_job(job)));
+            reply.send(Err(unknown_job_fault(job)));
             return;
         };
         if let Some(answer) = priority_change_blocker(record) {
@@ -113,7 +113,7 @@ impl ClusterActor {
         if !self.scheduler.is_running(job) {
             // The job has no actor. If it has ended, it was simply removed from the queue.
             let dequeued = status.is_none_or(JobStatus::is_final);
-            self.job_ended(job, ctx);
+            self.on_job_ended(job, ctx);
             reply.send(Ok(if dequeued {
                 CancelOutcome::Dequeued
             } else {
@@ -130,7 +130,7 @@ impl ClusterActor {
         // Reply exactly once: when the job has ended and released its locks, or on timeout.
         let on_end = Rc::new(Cell::new(Some(reply)));
         let on_timeout = Rc::clone(&on_end);
-        self.on_job_end(
+        self.add_job_end_callback(
             job,
             Box::new(move |_, record, _| {
                 if let Some(reply) = on_end.take() {
@@ -152,7 +152,7 @@ impl ClusterActor {
     }
 
     /// Handles a failed commit: either the job has ended in the meantime, or `fault` is returned.
-    fn cancel_failed(&self, job: JobId, fault: Fault) -> Result<CancelOutcome, Fault> {
+    fn handle_cancel_failure(&self, job: JobId, fault: Fault) -> Result<CancelOutcome, Fault> {
         let state = self.context.state();
         match state.jobs.get(&job).map(|record| record.status()) {
             Some(status) if status.is_final() => Ok(CancelOutcome::EndedAs(status)),
@@ -194,11 +194,11 @@ fn priority_change_blocker(record: &JobRecord) -> Option<PriorityOutcome> {
     }
 }
 
-fn unknown_job(job: JobId) -> Fault {
+fn unknown_job_fault(job: JobId) -> Fault {
     Fault::new(FaultCode::UnknownEntity, format!("job {job} does not exist"))
 }
 
-fn cannot_kill(job: JobId) -> Fault {
+fn cannot_kill_fault(job: JobId) -> Fault {
     let text = format!(
         "job {job} is running and has no process that could be killed: it always continues from \
          its journal until it has finished or is rolled back"

@@ -111,7 +111,7 @@ impl Handler<TokenIssue> for ClusterActor {
 
 /// Selects the nodes that a token names: the master, then connected candidates, which forward the
 /// request to the current master. A rejoining node is excluded because it is about to be demoted.
-fn token_candidates(context: &MasterContext, joining: NodeUuid) -> Vec<Arc<Node>> {
+fn select_token_candidates(context: &MasterContext, joining: NodeUuid) -> Vec<Arc<Node>> {
     let state = context.state();
     let local_node = context.config.node;
     let peers = context.system.link().map(|link| link.peers()).unwrap_or_default();
@@ -146,7 +146,7 @@ async fn issue_token(
     secret: [u8; SECRET_BYTES],
 ) -> Result<TokenIssued, Fault> {
     let mut endpoints = Vec::new();
-    let candidates = token_candidates(&context, record.node);
+    let candidates = select_token_candidates(&context, record.node);
     let resolved = join_all(candidates.iter().map(|node| resolve_endpoints(node))).await;
     for (node, resolved) in candidates.iter().zip(resolved) {
         match resolved {
@@ -290,7 +290,7 @@ impl ClusterActor {
 
     fn reply_to_join_after(&mut self, job: JobId, request: JoinRequest, ctx: &mut Context<Self>) {
         cancel_unless_started(job, request.deadline, ctx);
-        self.on_job_end(
+        self.add_job_end_callback(
             job,
             Box::new(move |actor, record, ctx| {
                 actor.reply_to_join(request, job_failure(record), ctx);

@@ -15,7 +15,7 @@ use gantry_runtime::{Context, Handler, Reply};
 use super::ClusterActor;
 use crate::context::MasterContext;
 use crate::job::secrets;
-use crate::keys::data_key::{open_private, seal_private};
+use crate::keys::data_key::{seal_private, unseal_private};
 
 impl Handler<QueryClusterInventory> for ClusterActor {
     fn handle(
@@ -99,15 +99,15 @@ async fn state_with_unsealed_secrets(context: &MasterContext) -> Result<ClusterS
     for (name, repository) in state.repositories.clone() {
         state
             .repositories
-            .insert(name, secrets::open_repository(context, &repository).await?.into());
+            .insert(name, secrets::unseal_repository(context, &repository).await?.into());
     }
     for (os, mut private) in state.os_private.clone() {
-        open_private(context, &mut private).await?;
+        unseal_private(context, &mut private).await?;
         state.os_private.insert(os, private);
     }
     for (uuid, mut instance) in state.instances.clone() {
         if instance.osparams_private.is_sealed() {
-            open_private(context, &mut Arc::make_mut(&mut instance).osparams_private).await?;
+            unseal_private(context, &mut Arc::make_mut(&mut instance).osparams_private).await?;
             state.instances.insert(uuid, instance);
         }
     }

@@ -138,13 +138,13 @@ impl ClusterActor {
     }
 
     /// Frees the running slot of a job that waits for a lock.
-    pub(crate) fn job_blocked(&mut self, job: JobId, ctx: &mut Context<Self>) {
+    pub(crate) fn on_job_blocked(&mut self, job: JobId, ctx: &mut Context<Self>) {
         self.scheduler.mark_blocked(job);
         self.start_jobs(ctx);
     }
 
     /// Records that a blocked job has its locks. The job is told when it gets a running slot.
-    pub(crate) fn job_unblocked(
+    pub(crate) fn on_job_unblocked(
         &mut self,
         job: JobId,
         answer: locks::LockReply,
@@ -165,12 +165,12 @@ impl ClusterActor {
     }
 
     /// Notifies the waiting clients after a job has committed a log entry.
-    pub(crate) fn job_updated(&mut self, job: JobId, _ctx: &mut Context<Self>) {
+    pub(crate) fn on_job_updated(&mut self, job: JobId, _ctx: &mut Context<Self>) {
         self.answer_waiters(job);
     }
 
     /// Frees the running slot of a finished job, queues its follow-ups and notifies clients.
-    pub(crate) fn job_ended(&mut self, job: JobId, ctx: &mut Context<Self>) {
+    pub(crate) fn on_job_ended(&mut self, job: JobId, ctx: &mut Context<Self>) {
         self.live_statuses.remove(&job);
         self.traces.remove(&job);
         self.wait_reasons.remove(&job);
@@ -236,7 +236,7 @@ impl ClusterActor {
         }
     }
 
-    fn on_job_end(&mut self, job: JobId, callback: JobEndCallback) {
+    fn add_job_end_callback(&mut self, job: JobId, callback: JobEndCallback) {
         self.end_callbacks.entry(job).or_default().push(callback);
     }
 

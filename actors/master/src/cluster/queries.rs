@@ -79,7 +79,7 @@ impl ClusterActor {
             Err(fault) => return reply.send(Err(fault)),
         };
         let cluster = match message.resource {
-            Resource::Cluster => match self.info() {
+            Resource::Cluster => match self.cluster_info() {
                 Ok(info) => Some(info),
                 Err(fault) => return reply.send(Err(fault)),
             },
@@ -112,7 +112,7 @@ impl ClusterActor {
             locks: Vec::new(),
         };
         if is_inline {
-            return reply.send(inputs.table(&message));
+            return reply.send(inputs.build_table(&message));
         }
         let context = self.context.clone();
         let locks = self.locks.clone();
@@ -120,7 +120,7 @@ impl ClusterActor {
             let inputs = inputs.fetch_missing(&context, &locks, &message).await?;
             Ok((inputs, message))
         };
-        let fill = |(inputs, message): (TableInputs, QueryTable)| inputs.table(&message);
+        let fill = |(inputs, message): (TableInputs, QueryTable)| inputs.build_table(&message);
         self.answer_on_pool("fill a table", completing, fill, reply, delivery, ctx);
     }
 }
@@ -151,14 +151,15 @@ impl TableInputs {
                 let text = format!("earlier {}s are not recorded", message.resource.as_str());
                 return Err(Fault::new(FaultCode::WrongInput, text));
             }
-            let (past, note) = super::events::config_before(context, &self.state, revision).await?;
+            let (past, note) =
+                super::events::reconstruct_config_before(context, &self.state, revision).await?;
             self.cluster = self.cluster.map(|info| with_past_config(info, &past));
             self.past = Some(past);
             self.caveat = Some(note);
             self.observed = Arc::new(ObservedState::historical());
         }
         match message.resource {
-            Resource::Job => self.archived = archived_jobs(context, message).await?,
+            Resource::Job => self.archived = read_archived_jobs(context, message).await?,
             Resource::Lock => {
                 let rows = locks.to::<QueryLocks>().ask(QueryLocks {}, QUERY_TIMEOUT).await;
                 self.locks =
@@ -170,7 +171,7 @@ impl TableInputs {
         Ok(self)
     }
 
-    fn table(&self, message: &QueryTable) -> Result<Table, Fault> {
+    fn build_table(&self, message: &QueryTable) -> Result<Table, Fault> {
         let live = LiveData {
             observed: &self.observed,
             jobs: &self.jobs,
@@ -329,7 +330,7 @@ fn table_query(message: &QueryTable) -> QueryParams<'_> {
 }
 
 /// As in Ganeti, a query that mentions this field includes archived jobs.
-const ARCHIVED: &str = "archived";
+const ARCHIVED_FIELD: &str = "archived";
 
 /// Whether a job list needs archived jobs.
 fn needs_archive(message: &QueryTable, state: &ClusterState) -> bool {
@@ -348,12 +349,13 @@ fn archived_job_id(name: &str, state: &ClusterState) -> Option<JobId> {
 }
 
 fn wants_archived(message: &QueryTable) -> bool {
-    let is_in_filter = message.filter.as_ref().is_some_and(|filter| filter.uses_field(ARCHIVED));
-    message.archived || is_in_filter || message.fields.iter().any(|field| field == ARCHIVED)
+    let is_in_filter =
+        message.filter.as_ref().is_some_and(|filter| filter.uses_field(ARCHIVED_FIELD));
+    message.archived || is_in_filter || message.fields.iter().any(|field| field == ARCHIVED_FIELD)
 }
 
 /// Reads the archived jobs for a list: the named ones, or else the newest if they are requested.
-async fn archived_jobs(
+async fn read_archived_jobs(
     context: &MasterContext,
     message: &QueryTable,
 ) -> Result<Vec<JobRecord>, Fault> {
@@ -399,13 +401,14 @@ impl Handler<QueryCluster> for ClusterActor {
         reply: Reply<Result<ClusterInfo, Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        let info = self.info();
+        let info = self.cluster_info();
         let Some(revision) = message.at else { return reply.send(info) };
         let context = self.context.clone();
         let delivery = ctx.delivery().clone();
         let reading = async move {
             let (past, _) =
-                super::events::config_before(&context, &context.state(), revision).await?;
+                super::events::reconstruct_config_before(&context, &context.state(), revision)
+                    .await?;
             Ok(with_past_config(info?, &past))
         };
         self.answer_on_pool("read the history", reading, Ok, reply, &delivery, ctx);
@@ -464,7 +467,7 @@ impl ClusterActor {
         unreported.map(|node| node.name.to_string()).collect()
     }
 
-    fn info(&self) -> Result<ClusterInfo, Fault> {
+    fn cluster_info(&self) -> Result<ClusterInfo, Fault> {
         let state = self.context.verified_state()?;
         let master = state.master.and_then(|master| state.nodes.get(&master));
         match (&state.cluster, master) {

@@ -135,7 +135,7 @@ impl ClusterActor {
                 end_unanswered_jobs(actor.context.clone(), acknowledged_late, unacknowledged),
                 |actor, ended, ctx| {
                     for id in ended {
-                        actor.job_ended(id, ctx);
+                        actor.on_job_ended(id, ctx);
                     }
                     actor.expire_unanswered(ctx);
                 },

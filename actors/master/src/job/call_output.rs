@@ -24,7 +24,7 @@ fn poll_schedule(n_answers: u32) -> (Duration, bool) {
 
 impl JobActor {
     /// Runs `call` and logs its output. All lines are committed before the result is returned.
-    pub(super) fn with_call_output(
+    pub(super) fn run_and_log_output(
         &self,
         node: NodeUuid,
         instance: InstanceUuid,

@@ -34,7 +34,7 @@ use crate::context::{MasterConfig, MasterContext};
 use crate::down_nodes::DownNodes;
 use crate::job::JobActor;
 use crate::reconcilers::master_ip::MasterIpHandle;
-use crate::reconcilers::membership::{UNRESPONSIVE_AFTER, membership};
+use crate::reconcilers::membership::{UNRESPONSIVE_AFTER, membership_from_repr};
 use crate::requests::SharedRequests;
 
 /// How long a host may take to apply a revision that the master already has. The entry is already
@@ -163,8 +163,11 @@ pub(crate) fn choose_host(context: &MasterContext, job: &JobRecord) -> Option<No
             || context.store.time_since_response(*node).is_some_and(|ago| ago < UNRESPONSIVE_AFTER);
         *node == local_node || (state.may_lead(*node, &no_requests) && is_responsive())
     };
-    let voters: Vec<NodeUuid> =
-        membership(&context.store.members()).voters.into_iter().filter(is_eligible).collect();
+    let voters: Vec<NodeUuid> = membership_from_repr(&context.store.members())
+        .voters
+        .into_iter()
+        .filter(is_eligible)
+        .collect();
     let index = usize::try_from(job.id.0).unwrap_or_default().checked_rem(voters.len())?;
     voters.get(index).copied().filter(|node| *node != local_node)
 }
@@ -234,7 +237,7 @@ impl Handler<HostJob> for JobHost {
             data_keys: Arc::default(),
             // Unused on a host: opcodes that need these requests run on the master.
             requests: SharedRequests::default(),
-            keyless: Arc::default(),
+            keyless_candidates: Arc::default(),
             master_ip: MasterIpHandle::default(),
             down_nodes: DownNodes::default(),
         };
@@ -244,7 +247,7 @@ impl Handler<HostJob> for JobHost {
         let make = move || {
             let hosted = HostContext { master, host: job_host.clone(), revision };
             let placed_before = Arc::clone(&placed_before);
-            JobActor::hosted(context.clone(), hosted, (job, attempt), trace, placed_before)
+            JobActor::new_hosted(context.clone(), hosted, (job, attempt), trace, placed_before)
         };
         match self.system.spawn(hosted_path((job, attempt)), control_thread_options(), make) {
             Ok(_) => drop(self.running.insert((job, attempt), reply)),

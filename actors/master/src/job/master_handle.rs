@@ -131,7 +131,8 @@ impl MasterHandle {
                 Box::pin(async move {
                     let entry = JobEntry { term: context.term, job, attempt, facts };
                     let committed = context.commit(Command::Job(Box::new(entry))).await;
-                    let _ignored = cluster.act(move |cluster, ctx| cluster.job_updated(job, ctx));
+                    let _ignored =
+                        cluster.act(move |cluster, ctx| cluster.on_job_updated(job, ctx));
                     committed.map(drop)
                 })
             }

@@ -104,7 +104,7 @@ pub(crate) async fn gather_facts(
     let mut answers = Vec::new();
     for (node, query) in queries {
         if query == FactQuery::NewAuthority {
-            answers.push((node, query, new_authority(&context).await));
+            answers.push((node, query, create_authority(&context).await));
             continue;
         }
         by_node.entry(node).or_default().push(query);
@@ -118,7 +118,7 @@ pub(crate) async fn gather_facts(
         let agent = context.system.remote::<GatherFacts>(node.into(), node_path(node));
         let context = &context;
         async move {
-            let opened = match secrets::open_queries(context, &queries).await {
+            let opened = match secrets::unseal_queries(context, &queries).await {
                 Ok(opened) => opened,
                 Err(fault) => return (node, queries, Ok(Err(fault))),
             };
@@ -238,8 +238,8 @@ pub(super) async fn rotate_key_for_authority(
 }
 
 /// Creates a CA. This has no effect until a step stores it.
-async fn new_authority(context: &MasterContext) -> Fact {
-    match context.with_signer("create a new CA", |keys, state| keys.new_authority(state)).await {
+async fn create_authority(context: &MasterContext) -> Fact {
+    match context.with_signer("create a new CA", |keys, state| keys.create_authority(state)).await {
         Ok(authority) => Fact::NewAuthority(Box::new(authority)),
         Err(fault) => Fact::No { reason: fault.one_line() },
     }
@@ -258,7 +258,7 @@ pub(super) async fn call_node(
     mut message: CallNode,
     trace: Option<TraceId>,
 ) -> CallEnd {
-    if let Err(fault) = secrets::open_call(&context, &mut message.call).await {
+    if let Err(fault) = secrets::unseal_call(&context, &mut message.call).await {
         return CallEnd::NotSent(fault);
     }
     if message.call.class() != TimeoutClass::Long {

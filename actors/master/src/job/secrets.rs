@@ -11,9 +11,12 @@ use gantry_model::rpc::calls::{BackupAction, NodeCall};
 use gantry_model::rpc::facts::{Fact, FactQuery};
 
 use crate::context::{MasterContext, SignError};
-use crate::keys::data_key::{DataKeys, open_private, seal_private};
+use crate::keys::data_key::{DataKeys, seal_private, unseal_private};
 
-async fn open(context: &MasterContext, params: &SecretParams) -> Result<PrivateParams, Fault> {
+async fn unseal_params(
+    context: &MasterContext,
+    params: &SecretParams,
+) -> Result<PrivateParams, Fault> {
     let name = match params {
         SecretParams::Given(given) => return Ok(given.clone()),
         SecretParams::Sealed { secret, .. } => secret.clone(),
@@ -26,8 +29,11 @@ async fn open(context: &MasterContext, params: &SecretParams) -> Result<PrivateP
         .await
 }
 
-async fn open_key(context: &MasterContext, params: &SecretParams) -> Result<RepositoryKey, Fault> {
-    let parsed = open(context, params).await?.reveal(KEY).unwrap_or_default().parse();
+async fn unseal_key(
+    context: &MasterContext,
+    params: &SecretParams,
+) -> Result<RepositoryKey, Fault> {
+    let parsed = unseal_params(context, params).await?.reveal(KEY).unwrap_or_default().parse();
     parsed.map_err(|error: InvalidKey| Fault::new(FaultCode::WrongInput, error.to_string()))
 }
 
@@ -36,13 +42,13 @@ fn node_key(key: &RepositoryKey) -> SecretParams {
 }
 
 /// Unseals a repository for another cluster's master. The result includes the operator's key.
-pub(crate) async fn open_repository(
+pub(crate) async fn unseal_repository(
     context: &MasterContext,
     repository: &Repository,
 ) -> Result<Repository, Fault> {
     Ok(Repository {
-        key: open(context, &repository.key).await?.only(&[KEY]).into(),
-        credentials: open(context, &repository.credentials)
+        key: unseal_params(context, &repository.key).await?.only(&[KEY]).into(),
+        credentials: unseal_params(context, &repository.credentials)
             .await?
             .only(&[ACCESS_KEY, SECRET_KEY])
             .into(),
@@ -72,29 +78,29 @@ pub(crate) async fn seal_repository(
 
 /// Unseals a repository and replaces the operator's key with the node key. Returns the operator's
 /// key.
-async fn open_for_node(
+async fn unseal_for_node(
     context: &MasterContext,
     repository: &mut Repository,
 ) -> Result<RepositoryKey, Fault> {
-    *repository = open_repository(context, repository).await?;
-    let key = open_key(context, &repository.key).await?;
+    *repository = unseal_repository(context, repository).await?;
+    let key = unseal_key(context, &repository.key).await?;
     repository.key = node_key(&key);
     Ok(key)
 }
 
 /// Gives a call the secrets that its node needs, and signs a new backup.
-pub(crate) async fn open_call(context: &MasterContext, call: &mut NodeCall) -> Result<(), Fault> {
+pub(crate) async fn unseal_call(context: &MasterContext, call: &mut NodeCall) -> Result<(), Fault> {
     if let Some(params) = call.secret_mut() {
-        *params = open(context, params).await?.into();
+        *params = unseal_params(context, params).await?.into();
     }
-    open_private_params(context, call).await?;
+    unseal_private_params(context, call).await?;
     add_link_secrets(context, call).await;
     let NodeCall::NodeBackup(call) = call else { return Ok(()) };
-    let key = open_for_node(context, &mut call.repository).await?;
+    let key = unseal_for_node(context, &mut call.repository).await?;
     match &mut call.action {
         BackupAction::Create(new) => key.sign(&mut new.config, &new.name, new.id),
         BackupAction::ChangeKey(new) => {
-            let new_key = open_key(context, new).await?;
+            let new_key = unseal_key(context, new).await?;
             if new_key.node_key() == key.node_key() {
                 let text = "the new key is the present one; name a file that does not exist yet";
                 return Err(Fault::new(FaultCode::WrongInput, text));
@@ -106,7 +112,7 @@ pub(crate) async fn open_call(context: &MasterContext, call: &mut NodeCall) -> R
     Ok(())
 }
 
-async fn open_private_params(context: &MasterContext, call: &mut NodeCall) -> Result<(), Fault> {
+async fn unseal_private_params(context: &MasterContext, call: &mut NodeCall) -> Result<(), Fault> {
     let mut needs_key = false;
     call.visit_private(|private| needs_key |= private.is_sealed());
     if !needs_key {
@@ -123,7 +129,7 @@ async fn open_private_params(context: &MasterContext, call: &mut NodeCall) -> Re
 async fn add_link_secrets(context: &MasterContext, call: &mut NodeCall) {
     for location in call.locations_mut() {
         let Some(link) = location.link_mut() else { continue };
-        match DataKeys::link_secret(context, &link.salt).await {
+        match DataKeys::derive_link_secret(context, &link.salt).await {
             Ok(secret) => link.secret = Some(secret),
             Err(fault) => tracing::warn!(
                 fault = fault.one_line(),
@@ -134,7 +140,7 @@ async fn add_link_secrets(context: &MasterContext, call: &mut NodeCall) {
 }
 
 /// Returns copies of the queries with their secrets unsealed for the node.
-pub(crate) async fn open_queries(
+pub(crate) async fn unseal_queries(
     context: &MasterContext,
     queries: &[FactQuery],
 ) -> Result<Vec<FactQuery>, Fault> {
@@ -144,9 +150,11 @@ pub(crate) async fn open_queries(
             FactQuery::Catalog { repository, .. }
             | FactQuery::PrunePreview { repository, .. }
             | FactQuery::Backup { repository, .. } => {
-                open_for_node(context, repository).await?;
+                unseal_for_node(context, repository).await?;
             }
-            FactQuery::CrossClusterOffer { handshake } => open_private(context, handshake).await?,
+            FactQuery::CrossClusterOffer { handshake } => {
+                unseal_private(context, handshake).await?
+            }
             _ => {}
         }
     }
@@ -162,7 +170,7 @@ pub(crate) async fn receive_fact(context: &MasterContext, query: &FactQuery, fac
         return;
     }
     if let FactQuery::Backup { repository, instance, .. } = query {
-        let key = open_key(context, &repository.key).await;
+        let key = unseal_key(context, &repository.key).await;
         found.is_signed =
             key.is_ok_and(|key| key.has_signed(&found.config, instance, BackupId(found.stamp)));
     }

@@ -44,7 +44,7 @@ pub(crate) async fn rotate(context: &MasterContext) -> Result<KeyGeneration, Fau
     context.system.platform().fill_random(&mut data_key);
     let change = context
         .with_signer("re-encrypt the secrets", move |keys, state| {
-            keys.next_cluster_key(&DataKeys::state_with_new_key(state, keys, data_key)?)
+            keys.create_next_cluster_key(&DataKeys::state_with_new_key(state, keys, data_key)?)
         })
         .await?;
     context.change_trust(vec![change]).await?;

@@ -89,7 +89,7 @@ impl DataKeys {
     /// The secret of a DRBD link: 128 bits in hexadecimal. DRBD takes 63 characters at most.
     ///
     /// It always comes from the oldest key, because both ends must agree whenever each was set up.
-    pub(crate) async fn link_secret(
+    pub(crate) async fn derive_link_secret(
         context: &MasterContext,
         salt: &SharedSecret,
     ) -> Result<SharedSecret, Fault> {
@@ -154,7 +154,7 @@ pub(crate) async fn seal_private(
 }
 
 /// Decrypts the sealed values. Needs no key if there are none.
-pub(crate) async fn open_private(
+pub(crate) async fn unseal_private(
     context: &MasterContext,
     params: &mut PrivateParams,
 ) -> Result<(), Fault> {

@@ -172,7 +172,7 @@ impl LockActor {
         };
         // If the answer is lost, the job is restarted and asks again.
         let _lost =
-            cluster.act(move |cluster, ctx| cluster.job_unblocked(job, reply, granted, ctx));
+            cluster.act(move |cluster, ctx| cluster.on_job_unblocked(job, reply, granted, ctx));
     }
 
     fn apply_effects(&mut self, effects: Vec<LockEffect>) {
@@ -193,7 +193,7 @@ impl LockActor {
                 LockEffect::Waiting { job, blockers } => {
                     tracing::debug!(%job, ?blockers, "waiting for locks");
                     if let Some(cluster) = &self.cluster
-                        && cluster.act(move |cluster, ctx| cluster.job_blocked(job, ctx)).is_ok()
+                        && cluster.act(move |cluster, ctx| cluster.on_job_blocked(job, ctx)).is_ok()
                     {
                         self.blocked.insert(job);
                     }

@@ -23,7 +23,7 @@ const ARCHIVE_AFTER: Millis = Millis(6 * 3600 * 1000);
 
 /// Maximum number of jobs that one log entry archives. Applying it takes about 20 µs per job. A
 /// lower value creates more entries; a higher one delays the entries behind it.
-pub(crate) const ARCHIVE_BATCH: usize = 500;
+pub(crate) const ARCHIVE_BATCH_MAX: usize = 500;
 
 /// Time limit for one `autoarchive`, which reports how many jobs remain. A lower value does not
 /// finish a full queue; a higher one keeps the client waiting.
@@ -54,7 +54,7 @@ pub(crate) async fn auto_archive(
     let jobs = jobs_to_archive(&context.state(), context.now(), age);
     let mut archived = 0;
     let mut left = jobs.len() as u64;
-    for batch in jobs.chunks(ARCHIVE_BATCH) {
+    for batch in jobs.chunks(ARCHIVE_BATCH_MAX) {
         if Instant::now() >= deadline {
             break;
         }

@@ -108,7 +108,7 @@ enum NextAction {
 }
 
 /// Decides the next action. `has_lease` means that no other node can have been elected yet.
-fn next_action(
+fn decide_next_action(
     desired: Option<MasterIp>,
     held: Option<&HeldAddress>,
     has_lease: bool,
@@ -161,15 +161,19 @@ impl Reconciler for MasterIpReconciler {
         let state = context.state();
         let has_lease = state.divergence().is_none() && context.store.holds_lease();
         let IpState { held, failure, .. } = context.master_ip.get();
-        let action =
-            next_action(desired_address(&state, context), held.as_ref(), has_lease, Instant::now());
+        let action = decide_next_action(
+            desired_address(&state, context),
+            held.as_ref(),
+            has_lease,
+            Instant::now(),
+        );
         let reconciled = state.revision;
         if let NextAction::Wait(_) = action {
             context.master_ip.set(IpState { held, failure, reconciled });
         }
         match action {
-            NextAction::Hold(address) => hold(context, address, reconciled).await,
-            NextAction::Release => release(context, reconciled, CHANGE_TIMEOUT).await,
+            NextAction::Hold(address) => hold_address(context, address, reconciled).await,
+            NextAction::Release => release_address(context, reconciled, CHANGE_TIMEOUT).await,
             // A waiting job can cut this short.
             NextAction::Wait(wait) => {
                 drop(tokio::time::timeout(wait, context.master_ip.wakeup.notified()).await);
@@ -178,7 +182,7 @@ impl Reconciler for MasterIpReconciler {
     }
 }
 
-async fn hold(context: &MasterContext, address: MasterIp, reconciled: Revision) {
+async fn hold_address(context: &MasterContext, address: MasterIp, reconciled: Revision) {
     let before = context.master_ip.get();
     let held_now =
         |is_up| Some(HeldAddress { address: address.clone(), requested_at: Instant::now(), is_up });
@@ -197,7 +201,7 @@ async fn hold(context: &MasterContext, address: MasterIp, reconciled: Revision) 
     context.master_ip.set(IpState { held: held_now(failure.is_none()), failure, reconciled });
 }
 
-async fn release(context: &MasterContext, reconciled: Revision, timeout: Duration) {
+async fn release_address(context: &MasterContext, reconciled: Revision, timeout: Duration) {
     let before = context.master_ip.get();
     let released = request_release(context, context.config.node, timeout).await;
     // `StaleToken` means that a newer master has already dealt with the address.
@@ -247,7 +251,7 @@ async fn release_on_former_master(context: MasterContext, former: Option<NodeUui
 pub(crate) async fn release_at_term_end(context: &MasterContext) {
     let state = context.master_ip.get();
     if state.held.is_some() {
-        release(context, state.reconciled, SHUTDOWN_TIMEOUT).await;
+        release_address(context, state.reconciled, SHUTDOWN_TIMEOUT).await;
     }
 }
 
@@ -288,12 +292,18 @@ mod tests {
     fn a_master_without_a_lease_releases_the_address() {
         let now = Instant::now();
         let held = held_address(true, now);
-        assert_eq!(next_action(Some(address(9)), Some(&held), false, now), NextAction::Release);
         assert_eq!(
-            next_action(Some(address(9)), None, false, now),
+            decide_next_action(Some(address(9)), Some(&held), false, now),
+            NextAction::Release
+        );
+        assert_eq!(
+            decide_next_action(Some(address(9)), None, false, now),
             NextAction::Wait(LEASE_POLL_INTERVAL)
         );
-        assert_eq!(next_action(Some(address(9)), None, true, now), NextAction::Hold(address(9)));
+        assert_eq!(
+            decide_next_action(Some(address(9)), None, true, now),
+            NextAction::Hold(address(9))
+        );
     }
 
     #[test]
@@ -301,7 +311,7 @@ mod tests {
         let start = Instant::now();
         let held = held_address(true, start);
         let action_after =
-            |elapsed| next_action(Some(address(9)), Some(&held), true, start + elapsed);
+            |elapsed| decide_next_action(Some(address(9)), Some(&held), true, start + elapsed);
         assert_eq!(action_after(SECOND), NextAction::Wait(LEASE_POLL_INTERVAL));
         assert_eq!(action_after(RENEW_INTERVAL), NextAction::Hold(address(9)));
     }
@@ -311,7 +321,7 @@ mod tests {
         let start = Instant::now();
         let held = held_address(false, start);
         let action_after =
-            |elapsed| next_action(Some(address(9)), Some(&held), true, start + elapsed);
+            |elapsed| decide_next_action(Some(address(9)), Some(&held), true, start + elapsed);
         assert_eq!(action_after(RENEW_INTERVAL), NextAction::Wait(LEASE_POLL_INTERVAL));
         assert_eq!(action_after(RETRY_DELAY), NextAction::Hold(address(9)));
     }
@@ -322,10 +332,10 @@ mod tests {
         let now = Instant::now();
         let held = held_address(true, now);
         assert_eq!(
-            next_action(Some(address(8)), Some(&held), true, now),
+            decide_next_action(Some(address(8)), Some(&held), true, now),
             NextAction::Hold(address(8))
         );
-        assert_eq!(next_action(None, Some(&held), true, now), NextAction::Release);
-        assert_eq!(next_action(None, None, true, now), NextAction::Wait(IDLE_POLL_INTERVAL));
+        assert_eq!(decide_next_action(None, Some(&held), true, now), NextAction::Release);
+        assert_eq!(decide_next_action(None, None, true, now), NextAction::Wait(IDLE_POLL_INTERVAL));
     }
 }

@@ -57,7 +57,7 @@ const HANDOVER_RETRY_DELAY: Duration = Duration::from_secs(30);
 /// key.
 const KEY_ROTATION_RETRY_DELAY: Duration = Duration::from_secs(30);
 
-pub(crate) fn membership(form: &MembershipRepr) -> Membership {
+pub(crate) fn membership_from_repr(form: &MembershipRepr) -> Membership {
     Membership {
         voters: form.voters.iter().flatten().copied().collect(),
         learners: form.learners.clone(),
@@ -68,7 +68,7 @@ pub(crate) fn membership(form: &MembershipRepr) -> Membership {
 
 /// Whether a node is a Raft member, even if this leader died now. `None` while that is changing.
 pub(crate) fn is_raft_member(context: &MasterContext, node: NodeUuid) -> Option<bool> {
-    let contains_node = |form: &MembershipRepr| membership(form).contains(&node);
+    let contains_node = |form: &MembershipRepr| membership_from_repr(form).contains(&node);
     let committed = contains_node(&context.store.committed_members());
     (contains_node(&context.store.members()) == committed).then_some(committed)
 }
@@ -76,7 +76,7 @@ pub(crate) fn is_raft_member(context: &MasterContext, node: NodeUuid) -> Option<
 /// The Raft membership as users see it. A node that is becoming a voter still counts as a learner.
 pub(crate) fn membership_status(context: &MasterContext, state: &ClusterState) -> RaftMembers {
     let members = context.store.committed_members();
-    let Membership { voters: all_voters, mut learners, .. } = membership(&members);
+    let Membership { voters: all_voters, mut learners, .. } = membership_from_repr(&members);
     let (voters, changing): (BTreeSet<NodeUuid>, BTreeSet<NodeUuid>) = all_voters
         .into_iter()
         .partition(|node| members.voters.iter().all(|voters| voters.contains(node)));
@@ -93,7 +93,7 @@ pub(crate) fn membership_status(context: &MasterContext, state: &ClusterState) -
         *node != context.config.node && !is_responsive
     });
     let silent = names(silent.collect());
-    let keyless = context.keyless.lock().clone();
+    let keyless = context.keyless_candidates.lock().clone();
     let voters = names(voters);
     let learners = names(learners);
     RaftMembers { silent, keyless: names(keyless), voters, learners }
@@ -189,9 +189,9 @@ impl MembershipReconciler {
             }
         }
         self.notify_removed_nodes(&state);
-        let mut members = membership(&self.context.store.members());
+        let mut members = membership_from_repr(&self.context.store.members());
         self.poll_nodes(&state, &members).await;
-        self.update_keyless(&state).await;
+        self.update_keyless_candidates(&state).await;
         let leader = self.context.config.node;
         let requests = self.context.requests.snapshot();
         let own_key =
@@ -233,7 +233,7 @@ impl MembershipReconciler {
     }
 
     /// Records which candidates lack the cluster key. As the master, they could not unseal secrets.
-    async fn update_keyless(&mut self, state: &ClusterState) {
+    async fn update_keyless_candidates(&mut self, state: &ClusterState) {
         let current = state.trust.key_generation;
         let has_own_key = match self.own_key {
             Some((generation, has_key)) if generation == current => has_key,
@@ -259,7 +259,7 @@ impl MembershipReconciler {
         let others = candidates.filter(|(_, request)| lacks_key(request)).map(|(node, _)| *node);
         let local_node = (!has_own_key).then_some(self.context.config.node);
         let keyless = others.chain(local_node).collect();
-        *self.context.keyless.lock() = keyless;
+        *self.context.keyless_candidates.lock() = keyless;
     }
 
     /// Tells nodes that were removed while they were down to leave, once they reconnect.
