@@ -112,7 +112,7 @@ pub fn migrate(name: &str) -> InstanceMigrate {
 #[must_use]
 pub fn replace_disks(name: &str, mode: ReplaceMode, node: MachineNumber) -> InstanceReplaceDisks {
     let remote_node = (mode == ReplaceMode::NewSecondary).then(|| node_name(node));
-    let op = InstanceReplaceDisks::to_node(instance_name(name), node_name(node));
+    let op = InstanceReplaceDisks::with_new_secondary(instance_name(name), node_name(node));
     InstanceReplaceDisks { mode, remote_node, ..op }
 }
 

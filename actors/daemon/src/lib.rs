@@ -30,7 +30,7 @@ mod state_dir;
 
 pub use assembly::{Assembly, CandidateParts, NodeParts};
 pub use error::DaemonError;
-pub use gantry_model::FOR_TESTS;
+pub use gantry_model::HAS_TEST_FEATURES;
 pub use init::{InitOptions, init};
 pub use join::join;
 pub use local_access::LocalGroups;

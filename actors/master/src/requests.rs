@@ -1,6 +1,6 @@
 //! Pending requests of jobs and commands for Raft membership changes, and ways to wait for them.
 //!
-//! The membership reconciler ([`crate::reconcilers::membership_from_repr`]) executes the requests. They last
+//! The membership reconciler ([`crate::reconcilers::membership`]) executes the requests. They last
 //! only for one master term and must be repeated to the next leader.
 
 use std::collections::BTreeMap;
@@ -100,7 +100,7 @@ pub(crate) async fn remove_from_raft(context: &MasterContext, node: NodeUuid) ->
     });
     let name = context.state().name_of_node(node);
     let text = format!("node {name} still holds the log: no majority has confirmed its removal");
-    Err(Fault::new(FaultCode::TempInsufficientResources, text).retry_later())
+    Err(Fault::new(FaultCode::TempInsufficientResources, text).into_retryable())
 }
 
 /// Whether a Raft member is a voter, or the cluster already has all the voters that it can get.
@@ -150,7 +150,7 @@ async fn await_restart(context: &MasterContext, node: NodeUuid) -> Result<(), Fa
         return Ok(());
     }
     let text = "the node will take its new role as soon as it responds: check `gnt-node list`";
-    Err(Fault::new(FaultCode::TempInsufficientResources, text).retry_later())
+    Err(Fault::new(FaultCode::TempInsufficientResources, text).into_retryable())
 }
 
 /// Waits until a node has joined or left the Raft group, as its flags require. A future voter has
@@ -178,7 +178,7 @@ async fn await_membership(context: &MasterContext, node: NodeUuid) -> Result<(),
     } else {
         "the node will receive the log as soon as it responds"
     };
-    Err(Fault::new(FaultCode::TempInsufficientResources, text).retry_later())
+    Err(Fault::new(FaultCode::TempInsufficientResources, text).into_retryable())
 }
 
 /// Transfers leadership to a candidate and waits until this node is no longer the leader.

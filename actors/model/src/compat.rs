@@ -15,16 +15,16 @@ pub const VERSION: u32 = 3_010_000;
 
 /// Converts a timestamp to fractional seconds since the Unix epoch.
 #[must_use]
-pub fn seconds(at: Timestamp) -> Value {
+pub fn seconds_json(at: Timestamp) -> Value {
     json!(at.0 as f64 / 1e6)
 }
 
 /// The value of a cell; null if it has none.
 #[must_use]
-pub fn value(cell: Cell, kind: FieldKind) -> Value {
+pub fn cell_json(cell: Cell, kind: FieldKind) -> Value {
     match cell {
         Cell::Value(value) if kind == FieldKind::Timestamp => {
-            value.as_u64().map_or(value, |micros| seconds(Timestamp(micros)))
+            value.as_u64().map_or(value, |micros| seconds_json(Timestamp(micros)))
         }
         Cell::Value(value) => value,
         _ => Value::Null,
@@ -33,7 +33,7 @@ pub fn value(cell: Cell, kind: FieldKind) -> Value {
 
 /// Converts field definitions to `{"fields": [{name, title, kind, doc}]}`.
 #[must_use]
-pub fn fields(Fields { fields, unknown_fields }: &Fields) -> Value {
+pub fn fields_json(Fields { fields, unknown_fields }: &Fields) -> Value {
     let definitions = fields.iter().map(|field| {
         let mut definition = json!(field);
         if unknown_fields.contains(&field.name) {
@@ -44,39 +44,41 @@ pub fn fields(Fields { fields, unknown_fields }: &Fields) -> Value {
     json!({ "fields": Value::from_iter(definitions) })
 }
 
-/// Like [`fields`], plus `data`: for each row, a pair of status and value for each field.
+/// Like [`fields_json`], plus `data`: for each row, a pair of status and value for each field.
 #[must_use]
-pub fn table(Table { fields: columns, rows, unknown_fields, .. }: Table) -> Value {
+pub fn table_json(Table { fields: columns, rows, unknown_fields, .. }: Table) -> Value {
     let row = |row: Vec<Cell>| {
         let pairs = row.into_iter().zip(&columns).map(|(cell, column)| {
-            Value::Array(vec![cell.status_number().into(), value(cell, column.kind)])
+            Value::Array(vec![cell.status_number().into(), cell_json(cell, column.kind)])
         });
         Value::from_iter(pairs)
     };
     let data = Value::from_iter(rows.into_iter().map(row));
-    let mut answer = fields(&Fields { fields: columns, unknown_fields });
+    let mut answer = fields_json(&Fields { fields: columns, unknown_fields });
     answer["data"] = data;
     answer
 }
 
 /// Converts parameters to a JSON object with typed values.
 #[must_use]
-pub fn parameters<'a>(values: impl IntoIterator<Item = (&'static str, ParamRef<'a>)>) -> Value {
+pub fn parameters_json<'a>(
+    values: impl IntoIterator<Item = (&'static str, ParamRef<'a>)>,
+) -> Value {
     values.into_iter().map(|(name, value)| (name, json!(value))).collect()
 }
 
 /// Converts backend parameters to a JSON object with typed values.
 #[must_use]
-pub fn backend(params: &BackendParams) -> Value {
-    parameters(BackendParams::SPECS.iter().map(|spec| spec.name).zip(params.values()))
+pub fn backend_json(params: &BackendParams) -> Value {
+    parameters_json(BackendParams::SPECS.iter().map(|spec| spec.name).zip(params.values()))
 }
 
 /// The 55 keys of `QueryClusterInfo`. The architecture and versions describe this program.
 #[must_use]
-pub fn cluster(cluster: &Cluster, master: &Node) -> Value {
+pub fn cluster_json(cluster: &Cluster, master: &Node) -> Value {
     let config = &cluster.settings;
     let hypervisor =
-        |kind: &HypervisorKind| (kind.as_str(), parameters(cluster.hvparams.values(*kind)));
+        |kind: &HypervisorKind| (kind.as_str(), parameters_json(cluster.hvparams.values(*kind)));
     let disks =
         DISK_PARAMETERS.iter().map(|(name, _)| (*name, config.diskparams.filled_json(name)));
     let collectors = |value: fn(crate::config::Collector) -> Value| {
@@ -99,7 +101,7 @@ pub fn cluster(cluster: &Cluster, master: &Node) -> Value {
         ("enabled_hypervisors", json!(cluster.enabled_hypervisors)),
         ("hvparams", cluster.enabled_hypervisors.iter().map(hypervisor).collect()),
         ("os_hvp", json!(config.os.hvparams_tree())),
-        ("beparams", json!({ "default": backend(&cluster.beparams) })),
+        ("beparams", json!({ "default": backend_json(&cluster.beparams) })),
         ("osparams", json!(config.os.parameters)),
         ("ipolicy", cluster.policy.to_ganeti_json()),
         (
@@ -114,8 +116,8 @@ pub fn cluster(cluster: &Cluster, master: &Node) -> Value {
         ("mac_prefix", json!(cluster.mac_prefix)),
         ("file_storage_dir", json!(cluster.file_storage_dir)),
         ("shared_file_storage_dir", json!(cluster.shared_file_storage_dir)),
-        ("ctime", seconds(cluster.ctime)),
-        ("mtime", seconds(cluster.mtime)),
+        ("ctime", seconds_json(cluster.ctime)),
+        ("mtime", seconds_json(cluster.mtime)),
         ("uuid", json!(cluster.uuid)),
         ("tags", json!(cluster.tags)),
         ("primary_ip_version", json!(config.primary_ip_version.unwrap_or(master_ip_version))),
@@ -126,10 +128,10 @@ pub fn cluster(cluster: &Cluster, master: &Node) -> Value {
             collectors(|collector| json!(u64::from(collector.interval_s) * 1_000_000)),
         ),
     ];
-    entries.into_iter().chain(settings(cluster)).collect()
+    entries.into_iter().chain(settings_json(cluster)).collect()
 }
 
-fn settings(Cluster { settings: config, .. }: &Cluster) -> [(&'static str, Value); 22] {
+fn settings_json(Cluster { settings: config, .. }: &Cluster) -> [(&'static str, Value); 22] {
     let network = config.communication_network.as_ref().map_or("", |name| name.as_str());
     let host_prefix_len = if config.master_ip.is_some_and(|ip| ip.is_ipv6()) { 128 } else { 32 };
     [

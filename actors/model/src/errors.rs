@@ -181,7 +181,7 @@ impl Fault {
 
     /// A fault for an opcode that these pre hooks rejected. Nothing has changed.
     #[must_use]
-    pub fn denied_by(hooks: Vec<HookFailure>) -> Self {
+    pub fn from_hook_failures(hooks: Vec<HookFailure>) -> Self {
         Self { hooks, ..Self::new(FaultCode::HooksAbort, "hooks execution failed") }
     }
 
@@ -215,7 +215,7 @@ impl Fault {
 
     /// Marks the fault as retryable.
     #[must_use]
-    pub fn retry_later(mut self) -> Self {
+    pub fn into_retryable(mut self) -> Self {
         self.retryable = true;
         self
     }

@@ -75,7 +75,7 @@ pub const UNIT_STAGES: [&str; 4] = ["locks", "facts", "check", "next"];
 #[cfg(feature = "fault-injection")]
 thread_local! {
     /// The stage that panics, and the number of calls that still succeed before it does.
-    static PANICS: std::cell::Cell<Option<(&'static str, u32)>> =
+    static INJECTED_PANIC: std::cell::Cell<Option<(&'static str, u32)>> =
         const { std::cell::Cell::new(None) };
 }
 
@@ -83,7 +83,7 @@ thread_local! {
 /// this.
 #[cfg(feature = "fault-injection")]
 pub fn inject_unit_panic(at: Option<(&'static str, u32)>) {
-    PANICS.set(at);
+    INJECTED_PANIC.set(at);
 }
 
 /// Panics if a panic has been injected into `stage` and is due.
@@ -92,9 +92,9 @@ pub fn inject_unit_panic(at: Option<(&'static str, u32)>) {
 /// After [`inject_unit_panic`].
 #[cfg(feature = "fault-injection")]
 pub fn maybe_panic(stage: &str) {
-    match PANICS.get() {
+    match INJECTED_PANIC.get() {
         Some((at, 0)) if at == stage => panic!("injected panic"),
-        Some((at, left)) if at == stage => PANICS.set(Some((at, left - 1))),
+        Some((at, left)) if at == stage => INJECTED_PANIC.set(Some((at, left - 1))),
         _ => {}
     }
 }

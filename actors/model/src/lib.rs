@@ -9,7 +9,8 @@
 
 /// Whether this build has test-only features: the next state version, or fault injection. A release
 /// build of `gantry` fails if this is true; a release build of the simulation may have them.
-pub const FOR_TESTS: bool = cfg!(any(feature = "next-version", feature = "fault-injection"));
+pub const HAS_TEST_FEATURES: bool =
+    cfg!(any(feature = "next-version", feature = "fault-injection"));
 
 pub mod compat;
 pub mod config;

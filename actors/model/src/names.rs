@@ -45,7 +45,7 @@ pub struct NameError {
     pub reason: &'static str,
 }
 
-fn check(what: &'static str, text: &str) -> Result<String, NameError> {
+fn validate_name(what: &'static str, text: &str) -> Result<String, NameError> {
     let name = text.to_ascii_lowercase();
     let invalid = |reason| Err(NameError { what, name: text.chars().take(80).collect(), reason });
     if name.is_empty() {
@@ -86,7 +86,7 @@ macro_rules! names {
             /// # Errors
             /// [`NameError`] if the text is not a valid host name.
             pub fn new(text: &str) -> Result<Self, NameError> {
-                check($what, text).map(Self)
+                validate_name($what, text).map(Self)
             }
 
             #[must_use]

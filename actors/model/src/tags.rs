@@ -114,7 +114,7 @@ pub fn sorted_tags(tags: &[String]) -> Vec<String> {
 ///
 /// # Errors
 /// [`TagError::TooMany`] if the result has more than [`TAGS_MAX`] tags.
-pub fn changed_tags(
+pub fn apply_tag_changes(
     tags: &[String],
     add: &[String],
     remove: &[String],
@@ -148,7 +148,8 @@ mod tests {
     fn tags_are_sorted_and_deduplicated() {
         let texts =
             |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>();
-        let changed = changed_tags(&texts(&["b"]), &texts(&["c", "a", "a", "b"]), &texts(&["c"]));
+        let changed =
+            apply_tag_changes(&texts(&["b"]), &texts(&["c", "a", "a", "b"]), &texts(&["c"]));
         assert_eq!(changed, Ok(texts(&["a", "b"])));
     }
 
@@ -157,10 +158,10 @@ mod tests {
     fn the_number_of_tags_is_limited() {
         let many: Vec<String> = (0..TAGS_MAX).map(|n| format!("t{n}")).collect();
         assert_eq!(
-            changed_tags(&many, &["t0".to_owned()], &[]).map(|tags| tags.len()),
+            apply_tag_changes(&many, &["t0".to_owned()], &[]).map(|tags| tags.len()),
             Ok(TAGS_MAX)
         );
-        let one_more = changed_tags(&many, &["x".to_owned()], &[]);
+        let one_more = apply_tag_changes(&many, &["x".to_owned()], &[]);
         assert_eq!(one_more, Err(TagError::TooMany(TAGS_MAX + 1)));
     }
 

@@ -408,7 +408,7 @@ pub(crate) async fn node_info(
         memory_node: resources.memory_node,
         memory_guests: resources.memory_guests,
         pools: pools(env).await,
-        troubles: unhealthy_disks(env).await,
+        disk_problems: unhealthy_disks(env).await,
         cpus: resources.cpus,
         booted: Timestamp(machine.boot_time_seconds * 1_000_000),
         boot_id: Uuid::from_u128(machine.boot_id),

@@ -261,7 +261,7 @@ pub(super) fn next(
     let (pre_records, rest) = done.split_at(plan.runs_at(HookStage::Before).count());
     let denials = collect_denials(plan, pre_records);
     if !denials.is_empty() {
-        return Err(Fault::denied_by(denials));
+        return Err(Fault::from_hook_failures(denials));
     }
     if let Some(run) = plan.runs_at(HookStage::Leaving).nth(rest.len()) {
         return step(run);

@@ -449,7 +449,7 @@ pub(crate) fn require_fact<'a>(fact: Option<&'a Fact>, node: &Node) -> Result<&'
         }
         Some(Fact::Unreachable { reason }) => {
             let text = format!("node {name} does not answer: {reason}");
-            Err(Fault::new(FaultCode::EnvironmentError, text).retry_later())
+            Err(Fault::new(FaultCode::EnvironmentError, text).into_retryable())
         }
         Some(fact) => Ok(fact),
         None => {

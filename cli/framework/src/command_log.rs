@@ -8,7 +8,7 @@
 
 use std::ffi::OsString;
 
-use gantry_model::config::images::without_secrets;
+use gantry_model::config::images::redact_url;
 
 use crate::context::Context;
 use crate::exit_code::ExitCode;
@@ -86,7 +86,7 @@ fn format_command_line(args: &[OsString]) -> String {
         } else if is_secret || arg.starts_with(TOKEN_PREFIX) {
             REDACTED.to_owned()
         } else {
-            shell_quote(&without_secrets(arg))
+            shell_quote(&redact_url(arg))
         };
         is_secret = takes_secret(&arg);
         if index > 0 {

@@ -20,7 +20,7 @@ use gantry_commands::{Io, StateDirConnector, run};
 use crate::machine::LocalMachine;
 
 const _: () = assert!(
-    !gantry_daemon::FOR_TESTS || cfg!(debug_assertions),
+    !gantry_daemon::HAS_TEST_FEATURES || cfg!(debug_assertions),
     "test features must not be part of a release: build the program without gantry-tests"
 );
 

@@ -93,7 +93,7 @@ fn render_config(guest: &Guest, params: &LxcParams) -> String {
         "lxc.cgroup2.devices.deny = a".to_owned(),
     ];
     let mut push_items = |key: &str, list| {
-        lines.extend(LxcParams::items(list).map(|item| format!("{key} = {item}")));
+        lines.extend(LxcParams::split_list(list).map(|item| format!("{key} = {item}")));
     };
     push_items("lxc.cgroup2.devices.allow", &params.devices);
     push_items("lxc.cap.drop", &params.drop_capabilities);
@@ -120,7 +120,7 @@ fn render_config(guest: &Guest, params: &LxcParams) -> String {
             );
         }
     }
-    lines.extend(LxcParams::items(&params.extra_config).map(str::to_owned));
+    lines.extend(LxcParams::split_list(&params.extra_config).map(str::to_owned));
     lines.join("\n") + "\n"
 }
 
@@ -150,7 +150,7 @@ impl Lxc {
             self.veths.nic_setup().check_link(index, nic, mode).await?;
         }
         let available = Cgroup::controllers();
-        let mut required = LxcParams::items(&params(spec)?.extra_cgroups);
+        let mut required = LxcParams::split_list(&params(spec)?.extra_cgroups);
         match required.find(|name| !available.iter().any(|controller| controller == name)) {
             Some(name) => {
                 Err(invalid("extra_cgroups", name, &format!("among {}", available.join(", "))))
@@ -314,7 +314,8 @@ impl Driver for Lxc {
             let file = render_config(guest, params);
             run_path_io("write", guest.dir.join("config"), |path| std::fs::write(path, file))
                 .await?;
-            let controllers = LxcParams::items(&params.extra_cgroups).map(str::to_owned).collect();
+            let controllers =
+                LxcParams::split_list(&params.extra_cgroups).map(str::to_owned).collect();
             sandbox::create(guest, controllers).await
         })
     }

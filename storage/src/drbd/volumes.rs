@@ -4,7 +4,7 @@
 //! progress.
 
 use gantry_model::config::Replica;
-use gantry_model::config::disks::{drbd_metadata_for, drbd_size_max};
+use gantry_model::config::disks::{drbd_metadata_size, drbd_size_max};
 use gantry_model::names::InstanceName;
 use gantry_model::units::MiB;
 use uuid::Uuid;
@@ -122,7 +122,7 @@ impl DrbdStorage {
         }
         tags.push(UNFORMATTED_TAG.to_owned());
         let meta = resource.meta;
-        let size = drbd_metadata_for(size);
+        let size = drbd_metadata_size(size);
         match tools.find(meta).await? {
             None => self.create_volume(meta, size, meta_stripes, &tags).await?,
             Some(_) => tools.activate(meta).await?,

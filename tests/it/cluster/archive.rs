@@ -137,7 +137,7 @@ fn a_job_may_depend_on_one_that_is_archived() {
         client.archive(vec![first]).await.expect("an answer")[0].clone().expect("archived");
         let after = |states: Vec<JobStatus>| {
             let mut request = OpRequest::from(ops::delay(10));
-            request.common.depends = vec![Dependency::on(first, states)];
+            request.common.depends = vec![Dependency::on_job(first, states)];
             request
         };
         assert_eq!(client.submit_and_wait(after(Vec::new())).await.status, JobStatus::Success);

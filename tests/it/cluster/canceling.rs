@@ -95,7 +95,7 @@ fn a_queued_job_is_canceled_at_once_together_with_its_dependents() {
         let (holder, _) = set_up(&cluster, 0).await;
         let client = cluster.client();
         let after = |job: JobId| {
-            let depends = vec![Dependency::on(job, vec![JobStatus::Success])];
+            let depends = vec![Dependency::on_job(job, vec![JobStatus::Success])];
             let common = OpCommon { depends, ..OpCommon::default() };
             OpRequest { op: ops::delay(1).into(), common }
         };

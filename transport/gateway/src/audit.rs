@@ -5,7 +5,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use gantry_model::config::images::without_secrets;
+use gantry_model::config::images::redact_url;
 use parking_lot::Mutex;
 use serde_json::Value;
 
@@ -67,7 +67,7 @@ impl AuditLog {
 /// request has been logged.
 fn redact_credentials(value: &mut Value) {
     match value {
-        Value::String(text) => *text = without_secrets(text),
+        Value::String(text) => *text = redact_url(text),
         Value::Array(values) => values.iter_mut().for_each(redact_credentials),
         Value::Object(values) => values.values_mut().for_each(redact_credentials),
         _ => {}

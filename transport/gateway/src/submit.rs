@@ -231,7 +231,7 @@ pub(crate) async fn handle(call: &Call, template: &JobTemplate) -> ApiResult {
     // For an unknown object, version 3 returns 404. Version 2 returns a failing job, as in Ganeti.
     let target = call.parameters.first().filter(|_| call.route.is_version_3());
     if let Some(resource) =
-        target.and_then(|parameter| Resource::from_word(parameter.0.strip_suffix("_name")?))
+        target.and_then(|parameter| Resource::from_name(parameter.0.strip_suffix("_name")?))
     {
         call.query_object(resource, &["uuid"]).await?;
     }

@@ -44,8 +44,9 @@ pub(crate) fn equals(field: &str, text: &str) -> Filter {
 pub(crate) fn to_objects(table: Table) -> impl Iterator<Item = Value> {
     let Table { fields, rows, .. } = table;
     rows.into_iter().map(move |row| {
-        let pair =
-            |(cell, field): (_, &FieldDef)| (field.name.clone(), compat::value(cell, field.kind));
+        let pair = |(cell, field): (_, &FieldDef)| {
+            (field.name.clone(), compat::cell_json(cell, field.kind))
+        };
         row.into_iter().zip(&fields).map(pair).collect()
     })
 }
@@ -115,7 +116,7 @@ pub(crate) async fn query_table(client: &Client, query: &QueryTable) -> ApiResul
 
 fn parse_resource(word: &str) -> ApiResult<Resource> {
     let text = || format!("Query '{word}' not supported; use the opcode for it");
-    Resource::from_word(word).ok_or_else(|| ApiError::bad_request(text()))
+    Resource::from_name(word).ok_or_else(|| ApiError::bad_request(text()))
 }
 
 fn export_fields(names: &[String]) -> Fields {
@@ -167,14 +168,14 @@ pub(crate) async fn query(
 ) -> ApiResult<Value> {
     if kind != "export" {
         let request = table_query(parse_resource(kind)?, &fields, Vec::new(), filter);
-        return Ok(compat::table(query_table(client, &request).await?));
+        return Ok(compat::table_json(query_table(client, &request).await?));
     }
     let nodes = filter.as_ref().map(|filter| filter.requested_values("node"));
     let nodes = nodes.unwrap_or(Some(Vec::new()));
     let nodes =
         nodes.ok_or_else(|| ApiError::bad_request("exports can only be filtered by node"))?;
     let nodes = nodes.into_iter().map(|node| text(&json!(node))).collect();
-    Ok(compat::table(list_exports(client, &fields, nodes).await?))
+    Ok(compat::table_json(list_exports(client, &fields, nodes).await?))
 }
 
 /// Ganeti's `QueryFields`.
@@ -183,7 +184,7 @@ pub(crate) async fn query_fields(
     kind: &str,
     names: Vec<String>,
 ) -> ApiResult<Value> {
-    Ok(compat::fields(&match kind {
+    Ok(compat::fields_json(&match kind {
         "export" => export_fields(&names),
         _ => client.query_fields(parse_resource(kind)?, &names).await?,
     }))
@@ -196,7 +197,7 @@ async fn query_job_row(client: &Client, job: JobId, fields: &[String]) -> ApiRes
         query_table(client, &table_query(Resource::Job, &fields, vec![job.to_string()], None))
             .await?;
     let cells = result.rows.into_iter().flatten().zip(result.fields);
-    let row = Vec::from_iter(cells.map(|(cell, field)| compat::value(cell, field.kind)));
+    let row = Vec::from_iter(cells.map(|(cell, field)| compat::cell_json(cell, field.kind)));
     match row.last() {
         Some(Value::Array(_)) => Ok(row),
         _ => Err(ApiError::not_found(format!("job {job} does not exist"))),

@@ -459,7 +459,7 @@ impl JobMachine {
     /// Fails the opcode, after rolling back its steps if any need it.
     pub(super) fn fail(&mut self, fault: Fault) -> Vec<JobEffect> {
         // The message may quote a parameter that is as large as a whole log entry.
-        let fault = fault.shortened();
+        let fault = fault.into_truncated();
         if self.steps.iter().any(|record| record.step.is_undone_after(&fault)) {
             return self.begin_rollback(fault);
         }

@@ -66,13 +66,13 @@ impl CallEnd {
     /// Truncates the node's output to the size limit.
     fn truncated(self) -> Self {
         match self {
-            Self::Done(outcome) => Self::Done(outcome.shortened()),
-            Self::Failed(fault) => Self::Failed(fault.shortened()),
-            Self::NotSent(fault) => Self::NotSent(fault.shortened()),
-            Self::NodeOff(fault) => Self::NodeOff(fault.shortened()),
-            Self::Unknown(fault) => Self::Unknown(fault.shortened()),
-            Self::TimedOut(fault) => Self::TimedOut(fault.shortened()),
-            Self::Abandoned(fault) => Self::Abandoned(fault.shortened()),
+            Self::Done(outcome) => Self::Done(outcome.into_truncated()),
+            Self::Failed(fault) => Self::Failed(fault.into_truncated()),
+            Self::NotSent(fault) => Self::NotSent(fault.into_truncated()),
+            Self::NodeOff(fault) => Self::NodeOff(fault.into_truncated()),
+            Self::Unknown(fault) => Self::Unknown(fault.into_truncated()),
+            Self::TimedOut(fault) => Self::TimedOut(fault.into_truncated()),
+            Self::Abandoned(fault) => Self::Abandoned(fault.into_truncated()),
         }
     }
 }
@@ -119,7 +119,7 @@ impl JobEvent {
             Self::TermInstalled(Ok(result)) => {
                 Self::TermInstalled(Ok(result.map(StepResult::truncated)))
             }
-            Self::TermInstalled(Err(fault)) => Self::TermInstalled(Err(fault.shortened())),
+            Self::TermInstalled(Err(fault)) => Self::TermInstalled(Err(fault.into_truncated())),
             other => other,
         }
     }

@@ -185,6 +185,6 @@ impl LockError {
     #[must_use]
     pub fn to_fault(&self) -> Fault {
         let fault = Fault::new(self.code(), self.to_string());
-        if self.retryable() { fault.retry_later() } else { fault }
+        if self.retryable() { fault.into_retryable() } else { fault }
     }
 }

@@ -44,13 +44,13 @@ fn optional_text(value: Option<impl ToString>) -> Cell {
 
 /// How many addresses `ip=pool` can still hand out.
 fn n_free(state: &ClusterState, network: &Network) -> u64 {
-    let allocatable = network.allocatable();
+    let allocatable = network.allocatable_addresses();
     let used = state.used_addresses(network.uuid).filter(|(ip, _)| allocatable.contains(*ip));
     allocatable.size() - used.count() as u64
 }
 
 fn n_reserved(state: &ClusterState, network: &Network) -> u64 {
-    let mut taken = network.external();
+    let mut taken = network.external_addresses();
     // As in Ganeti, the two counts of a dual-stack network add up to the size of its IPv4 subnet.
     if let (Some(_), Some(subnet6)) = (network.subnet, network.subnet6) {
         taken.remove(subnet6.range());
@@ -64,13 +64,13 @@ fn address_map(state: &ClusterState, network: &Network) -> Cell {
     let Some(range) = range.filter(|range| range.size() <= LISTED_ADDRESSES_MAX) else {
         return Cell::Unavailable;
     };
-    let allocatable = network.allocatable();
+    let allocatable = network.allocatable_addresses();
     let is_free = |ip| allocatable.contains(ip) && state.address_owner(network.uuid, ip).is_none();
     text(range.addresses().map(|ip| if is_free(ip) { '.' } else { 'X' }).collect::<String>())
 }
 
 fn external_reservations(network: &Network) -> Cell {
-    let reserved = network.external();
+    let reserved = network.external_addresses();
     let items: Vec<String> = if reserved.size() <= LISTED_ADDRESSES_MAX {
         reserved.addresses().map(|address| address.to_string()).collect()
     } else {

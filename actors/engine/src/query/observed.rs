@@ -119,7 +119,7 @@ impl ObservedState {
     pub fn apply_report(&mut self, report: Report) -> ReportAck {
         let Report { node, boot, first, events } = report;
         for (number, event) in (first..).zip(events) {
-            match event.shortened() {
+            match event.into_truncated() {
                 ReportEvent::Full { info, guests, unreadable } => {
                     let known = self.nodes.get(&node).filter(|known| known.boot == boot);
                     if known.is_none_or(|known| number >= known.next_seq) {

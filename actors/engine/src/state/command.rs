@@ -217,7 +217,7 @@ impl JobFact {
         Self::Log {
             op_idx,
             at,
-            kind: LogKind::for_activity(progress.activity),
+            kind: LogKind::from_activity(progress.activity),
             text: progress.to_string(),
             progress: Some(Box::new(progress)),
         }

@@ -177,7 +177,7 @@ impl ClusterState {
         };
         if expected.is_some_and(|expected| expected != node.serial) {
             let text = format!("node {} has changed meanwhile, retry the operation", node.name);
-            return Err(Fault::new(FaultCode::WrongState, text).retry_later());
+            return Err(Fault::new(FaultCode::WrongState, text).into_retryable());
         }
         let demotes = change.role.is_some_and(|role| role != NodeRole::Candidate);
         if master == Some(uuid) && (demotes || change.master_capable == Some(false)) {
@@ -219,7 +219,7 @@ impl ClusterState {
         };
         if expected.is_some_and(|expected| expected != cluster.serial) {
             let text = "the cluster has changed meanwhile, retry the operation";
-            return Err(Fault::new(FaultCode::WrongState, text).retry_later());
+            return Err(Fault::new(FaultCode::WrongState, text).into_retryable());
         }
         let cluster = Arc::make_mut(cluster);
         change(cluster);
@@ -258,7 +258,7 @@ impl ClusterState {
             |node| self.nodes.get(node).is_some_and(|node| node.role() == NodeRole::Candidate);
         if let Some(node) = token.shown_to.iter().find(|node| !is_candidate(*node)) {
             let text = format!("node {node} is not a master candidate any more");
-            return Err(Fault::new(FaultCode::WrongState, text).retry_later());
+            return Err(Fault::new(FaultCode::WrongState, text).into_retryable());
         }
         self.remove_tokens(|old| old.has_expired(at) || old.node_name == token.node_name);
         self.tokens.insert(token.secret_hash.clone(), Arc::new(token.clone()));
@@ -380,7 +380,7 @@ impl ClusterState {
                  operation",
                 instance.name, instance.serial
             );
-            return Err(Fault::new(FaultCode::WrongState, text).retry_later());
+            return Err(Fault::new(FaultCode::WrongState, text).into_retryable());
         }
         let instance = Arc::make_mut(instance);
         let is_offline = |node: &NodeUuid| self.nodes.get(node).is_some_and(|node| node.offline);

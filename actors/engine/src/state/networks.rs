@@ -69,7 +69,7 @@ impl ClusterState {
         }
         if self.networks.get(&network.uuid).map(|current| current.serial) != expected {
             let text = format!("network {name} has changed meanwhile, retry the operation");
-            return Err(Fault::new(FaultCode::WrongState, text).retry_later());
+            return Err(Fault::new(FaultCode::WrongState, text).into_retryable());
         }
         let serial = expected.unwrap_or_default().next();
         self.networks

@@ -103,7 +103,7 @@ impl ClusterState {
                 let member = Arc::make_mut(member);
                 let master_capable = is_survivor.then_some(true);
                 let change =
-                    NodeChange { address, witness, master_capable, ..NodeChange::role(role) };
+                    NodeChange { address, witness, master_capable, ..NodeChange::from_role(role) };
                 change.apply_to(member);
                 member.serial = member.serial.next();
                 member.mtime = at;

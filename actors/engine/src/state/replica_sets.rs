@@ -22,7 +22,7 @@ impl ClusterState {
     /// The record of the replica of `disk` on `node`, if it is stale.
     #[must_use]
     pub fn stale_replica(&self, disk: DiskUuid, node: NodeUuid) -> Option<StaleReplica> {
-        self.replicas.get(&disk)?.stale_on(node)
+        self.replicas.get(&disk)?.stale_replica_on(node)
     }
 
     /// Describes which writes a replica has missed, and since when.
@@ -50,7 +50,7 @@ impl ClusterState {
                     FaultCode::WrongState,
                     "the state of the replicas has changed meanwhile",
                 )
-                .retry_later();
+                .into_retryable();
             }
             Rejection::NotWriter => {
                 let writer = self.name_of_node(set.writer);

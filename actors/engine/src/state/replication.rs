@@ -74,7 +74,7 @@ impl ClusterState {
         for port in ports {
             if self.network_ports.insert(port, instance).is_some_and(|owner| owner != instance) {
                 let text = format!("network port {port} has just been given to another instance");
-                return Err(Fault::new(FaultCode::ResourceNotUnique, text).retry_later());
+                return Err(Fault::new(FaultCode::ResourceNotUnique, text).into_retryable());
             }
         }
         Ok(())

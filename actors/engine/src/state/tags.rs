@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::Serial;
-use gantry_model::tags::{TagOwner, changed_tags};
+use gantry_model::tags::{TagOwner, apply_tag_changes};
 use gantry_model::units::Timestamp;
 
 use super::ClusterState;
@@ -20,7 +20,7 @@ impl ClusterState {
         at: Timestamp,
     ) -> Result<(), Fault> {
         let change = |tags: &mut Vec<String>, serial: &mut Serial, mtime: &mut Timestamp| {
-            *tags = changed_tags(tags, add, remove)
+            *tags = apply_tag_changes(tags, add, remove)
                 .map_err(|error| Fault::new(FaultCode::InvalidTag, error.to_string()))?;
             *serial = serial.next();
             *mtime = at;

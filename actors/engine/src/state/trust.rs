@@ -122,7 +122,7 @@ impl ClusterState {
             return Ok(());
         }
         let text = format!("the cluster key has generation {current}, not {generation}");
-        Err(Fault::new(FaultCode::WrongState, text).retry_later())
+        Err(Fault::new(FaultCode::WrongState, text).into_retryable())
     }
 
     /// Replaces all secrets at once: a secret left under the old key would be lost with that key.

@@ -78,7 +78,7 @@ pub(super) async fn load_archived_job(
         Ok(ArchiveLookup::Unknown) => Err(no_such_job(id)),
         Ok(ArchiveLookup::BeingFetched) => {
             let text = format!("job {id} was archived, and its record is still being fetched");
-            Err(Fault::new(FaultCode::WrongState, text).retry_later())
+            Err(Fault::new(FaultCode::WrongState, text).into_retryable())
         }
         Err(error) => {
             Err(Fault::from_error(FaultCode::EnvironmentError, format!("read job {id}"), &error))

@@ -99,7 +99,7 @@ pub(super) struct PollState {
 fn change_fingerprint(state: &ClusterState, observed: &ObservedState) -> (u64, usize, usize) {
     let nodes = state.nodes.keys().filter_map(|node| observed.node(*node));
     let troubles: Vec<_> =
-        nodes.filter(|node| node.connected).map(|node| node.info.troubles.len()).collect();
+        nodes.filter(|node| node.connected).map(|node| node.info.disk_problems.len()).collect();
     (state.history.count, troubles.len(), troubles.iter().sum())
 }
 

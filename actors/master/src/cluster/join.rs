@@ -359,7 +359,7 @@ fn token_in_use_fault(by: &str, node: &NodeName) -> Fault {
     let text = format!(
         "{by} is already adding node {node} with this join token: try again when it has finished"
     );
-    Fault::new(FaultCode::TempInsufficientResources, text).retry_later()
+    Fault::new(FaultCode::TempInsufficientResources, text).into_retryable()
 }
 
 /// Cancels the join job if it has not started by `deadline`. A job that waits for the big lock

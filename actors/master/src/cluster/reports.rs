@@ -143,7 +143,7 @@ pub(super) fn check_not_forwarded(ctx: &Context<ClusterActor>) -> Result<(), Fau
     }
     // The node still reports to the old master. The new one will contact it soon.
     let text = "a node may only report its own events";
-    Err(Fault::new(FaultCode::NotMaster, text).retry_later())
+    Err(Fault::new(FaultCode::NotMaster, text).into_retryable())
 }
 
 impl ClusterActor {

@@ -44,14 +44,15 @@ pub(super) async fn seal(
                 seal_private(context, private).await?;
             }
             let name = SecretName::parameters(request, job_idx, op_idx);
-            let Some(mut params) = op.op.secret_mut().and_then(|params| params.take(name.clone()))
+            let Some(mut params) =
+                op.op.secret_mut().and_then(|params| params.take_plaintext(name.clone()))
             else {
                 continue;
             };
             if matches!(op.op, OpCode::RepositorySet(_)) {
-                let credentials = params.clone().only(&[ACCESS_KEY, SECRET_KEY]);
+                let credentials = params.clone().keep_only(&[ACCESS_KEY, SECRET_KEY]);
                 taken.push((name.credentials(), encode_params(&credentials)?));
-                params = params.only(&[KEY]);
+                params = params.keep_only(&[KEY]);
             }
             taken.push((name, encode_params(&params)?));
         }

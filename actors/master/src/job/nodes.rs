@@ -246,7 +246,7 @@ async fn create_authority(context: &MasterContext) -> Fact {
 }
 
 fn unreachable_facts(queries: &[FactQuery], reason: &str) -> Vec<Fact> {
-    let fact = Fact::Unreachable { reason: reason.to_owned() }.shortened();
+    let fact = Fact::Unreachable { reason: reason.to_owned() }.into_truncated();
     queries.iter().map(|_| fact.clone()).collect()
 }
 
@@ -439,10 +439,10 @@ fn facts_from_reply(
                 }
                 fact => fact,
             };
-            facts.into_iter().map(Fact::shortened).map(resolve_ids).collect()
+            facts.into_iter().map(Fact::into_truncated).map(resolve_ids).collect()
         }
         Ok(Ok(_)) => unreachable_facts(queries, "it returned the wrong number of answers"),
-        Ok(Err(fault)) => unreachable_facts(queries, &fault.shortened().one_line()),
+        Ok(Err(fault)) => unreachable_facts(queries, &fault.into_truncated().one_line()),
         Err(error) => unreachable_facts(queries, &error.reason()),
     }
 }

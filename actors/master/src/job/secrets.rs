@@ -47,10 +47,10 @@ pub(crate) async fn unseal_repository(
     repository: &Repository,
 ) -> Result<Repository, Fault> {
     Ok(Repository {
-        key: unseal_params(context, &repository.key).await?.only(&[KEY]).into(),
+        key: unseal_params(context, &repository.key).await?.keep_only(&[KEY]).into(),
         credentials: unseal_params(context, &repository.credentials)
             .await?
-            .only(&[ACCESS_KEY, SECRET_KEY])
+            .keep_only(&[ACCESS_KEY, SECRET_KEY])
             .into(),
         ..repository.clone()
     })
@@ -64,7 +64,7 @@ pub(crate) async fn seal_repository(
     let mut deltas = Vec::new();
     for params in [&mut repository.key, &mut repository.credentials] {
         let name = SecretName(format!("repository/{}", context.system.platform().random_uuid()));
-        let Some(values) = params.take(name.clone()) else { continue };
+        let Some(values) = params.take_plaintext(name.clone()) else { continue };
         let sealing = context.with_signer("seal the key of a repository", move |keys, state| {
             let bytes = gantry_wire::encode(&values)
                 .map_err(|error| SignError { reason: error.to_string() })?;

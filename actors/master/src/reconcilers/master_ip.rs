@@ -264,7 +264,7 @@ pub(crate) async fn await_master_ip(context: &MasterContext) -> Result<(), Fault
     };
     if !poll_until(is_reconciled, RECONCILE_TIMEOUT).await {
         let text = format!("no answer within {} seconds", RECONCILE_TIMEOUT.as_secs());
-        return Err(Fault::new(FaultCode::TempInsufficientResources, text).retry_later());
+        return Err(Fault::new(FaultCode::TempInsufficientResources, text).into_retryable());
     }
     match context.master_ip.get().failure {
         Some(fault) => Err(fault),

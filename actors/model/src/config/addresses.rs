@@ -44,7 +44,7 @@ impl fmt::Display for Address {
 }
 
 impl Address {
-    fn number(self) -> u128 {
+    fn to_u128(self) -> u128 {
         match self.0 {
             IpAddr::V4(ip) => ip.to_bits().into(),
             IpAddr::V6(ip) => ip.to_bits(),
@@ -168,7 +168,7 @@ impl AddressRange {
     /// The number of addresses, capped at `u64::MAX`.
     #[must_use]
     pub fn size(self) -> u64 {
-        let distance = self.last.number() - self.first.number();
+        let distance = self.last.to_u128() - self.first.to_u128();
         u64::try_from(distance).unwrap_or(u64::MAX).saturating_add(1)
     }
 

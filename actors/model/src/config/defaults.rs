@@ -89,7 +89,7 @@ impl<'a> Defaults<'a> {
 
     /// Returns a copy of a NIC with all parameters set, as a node needs it.
     #[must_use]
-    pub fn filled_nic(self, nic: &Nic) -> Nic {
+    pub fn fill_nic(self, nic: &Nic) -> Nic {
         let NicParams { mode, link, vlan } = self.nic_parameters(nic);
         let nicparams = NicOverrides { mode: Some(mode), link: Some(link), vlan: Some(vlan) };
         Nic { nicparams, ..nic.clone() }

@@ -12,10 +12,10 @@ pub const CONFIG_BYTES_MAX: usize = 256 * 1024;
 
 /// The keys that a node needs to read an instance from another cluster: the id and address of the
 /// source node, the fingerprint of that cluster's CA, and the secret of the offer.
-pub const HANDSHAKE_KEYS: [&str; 4] = ["node", "address", "authority", SECRET];
+pub const HANDSHAKE_KEYS: [&str; 4] = ["node", "address", "authority", HANDSHAKE_SECRET_KEY];
 
 /// The key of the secret.
-pub const SECRET: &str = "secret";
+pub const HANDSHAKE_SECRET_KEY: &str = "secret";
 
 /// Minimum length of the secret. Anyone who can reach the node can try to guess it.
 pub const SECRET_CHARS_MIN: usize = 32;

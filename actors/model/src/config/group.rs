@@ -96,7 +96,7 @@ pub enum OrDefault<T> {
 
 impl<T> OrDefault<T> {
     /// The value, unless it is inherited.
-    pub fn own(self) -> Option<T> {
+    pub fn into_own(self) -> Option<T> {
         match self {
             Self::Default => None,
             Self::Own(value) => Some(value),
@@ -124,11 +124,11 @@ impl GroupPolicyChange {
     #[must_use]
     pub fn apply_to(self, current: PolicyChange) -> PolicyChange {
         PolicyChange {
-            minmax: self.minmax.map_or(current.minmax, OrDefault::own),
+            minmax: self.minmax.map_or(current.minmax, OrDefault::into_own),
             std: current.std,
-            disk_templates: self.disk_templates.map_or(current.disk_templates, OrDefault::own),
-            vcpu_ratio: self.vcpu_ratio.map_or(current.vcpu_ratio, OrDefault::own),
-            spindle_ratio: self.spindle_ratio.map_or(current.spindle_ratio, OrDefault::own),
+            disk_templates: self.disk_templates.map_or(current.disk_templates, OrDefault::into_own),
+            vcpu_ratio: self.vcpu_ratio.map_or(current.vcpu_ratio, OrDefault::into_own),
+            spindle_ratio: self.spindle_ratio.map_or(current.spindle_ratio, OrDefault::into_own),
         }
     }
 }

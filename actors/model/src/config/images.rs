@@ -23,7 +23,7 @@ pub const IMAGE_OS: &str = "image:";
 
 /// The name of the image, if this OS refers to one.
 #[must_use]
-pub fn image_of(os: &str) -> Option<&str> {
+pub fn image_name_of(os: &str) -> Option<&str> {
     os.strip_prefix(IMAGE_OS)
 }
 
@@ -124,7 +124,7 @@ pub fn check_image_location(location: &str) -> Result<(), ImageLocationError> {
 
 /// Strips the query and fragment from a URL for lists and logs, because they may contain a token.
 #[must_use]
-pub fn without_query(location: &str) -> &str {
+pub fn strip_query(location: &str) -> &str {
     location.split(['?', '#']).next().filter(|_| is_download(location)).unwrap_or(location)
 }
 
@@ -132,7 +132,7 @@ pub fn without_query(location: &str) -> &str {
 /// `***` replaces the credentials and the query. If credentials cannot be told apart from a host
 /// with a path, both are replaced, so that the log never names the wrong host.
 #[must_use]
-pub fn without_secrets(text: &str) -> String {
+pub fn redact_url(text: &str) -> String {
     let Some((_, rest)) = text.split_once(":/") else { return text.to_owned() };
     let rest = rest.trim_start_matches('/');
     let start = &text[..text.len() - rest.len()];
@@ -148,7 +148,7 @@ pub fn without_secrets(text: &str) -> String {
 /// The last part of a path or a URL.
 #[must_use]
 pub fn file_name(location: &str) -> &str {
-    let path = without_query(location);
+    let path = strip_query(location);
     path.rsplit('/').next().unwrap_or(path)
 }
 
@@ -176,7 +176,7 @@ mod tests {
             ("os-image=https://host/a?token=secret", "os-image=https://host/a?***"),
             ("oidc:ann@example.org?", "oidc:ann@example.org?"),
         ] {
-            assert_eq!(without_secrets(input), expected);
+            assert_eq!(redact_url(input), expected);
         }
     }
 }

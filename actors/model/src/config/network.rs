@@ -81,7 +81,7 @@ impl Network {
     /// Addresses that no interface may get: the reserved ones, the gateways, and the anycast
     /// address of IPv6 routers (RFC 4291).
     #[must_use]
-    pub fn external(&self) -> AddressSet {
+    pub fn external_addresses(&self) -> AddressSet {
         let anycast = self.subnet6.map(|subnet| subnet.range().first());
         let fixed = [self.gateway, self.gateway6, anycast].into_iter().flatten();
         let mut external = self.reserved.clone();
@@ -91,12 +91,12 @@ impl Network {
 
     /// The addresses that `ip=pool` chooses from, including those already used by instances.
     #[must_use]
-    pub fn allocatable(&self) -> AddressSet {
+    pub fn allocatable_addresses(&self) -> AddressSet {
         let mut addresses = self.pools.clone();
         if addresses.ranges().is_empty() {
             addresses.extend(self.main_subnet().map(Subnet::range));
         }
-        for range in self.external().ranges() {
+        for range in self.external_addresses().ranges() {
             addresses.remove(*range);
         }
         addresses
@@ -135,7 +135,7 @@ impl Network {
 
     /// The environment variables for hooks and interface scripts. Unset values are left out.
     #[must_use]
-    pub fn variables(&self) -> BTreeMap<String, String> {
+    pub fn script_variables(&self) -> BTreeMap<String, String> {
         let variables = [
             ("NAME", Some(self.name.to_string())),
             ("UUID", Some(self.uuid.to_string())),

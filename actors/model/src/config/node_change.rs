@@ -64,19 +64,19 @@ pub struct NodeChange {
 impl NodeChange {
     /// Changes only the role.
     #[must_use]
-    pub fn role(role: NodeRole) -> Self {
+    pub fn from_role(role: NodeRole) -> Self {
         Self { role: Some(role), ..Self::default() }
     }
 
     /// Changes only the witness flag.
     #[must_use]
-    pub fn witness(witness: bool) -> Self {
+    pub fn from_witness(witness: bool) -> Self {
         Self { witness: Some(witness), ..Self::default() }
     }
 
     /// Changes only the recorded power state.
     #[must_use]
-    pub fn powered(powered: bool) -> Self {
+    pub fn from_powered(powered: bool) -> Self {
         Self { powered: Some(powered), ..Self::default() }
     }
 
@@ -167,7 +167,7 @@ mod tests {
         let mut node = node();
         let roles = [NodeRole::Candidate, NodeRole::Drained, NodeRole::Offline, NodeRole::Regular];
         for role in roles {
-            NodeChange::role(role).apply_to(&mut node);
+            NodeChange::from_role(role).apply_to(&mut node);
             assert_eq!(node.role(), role);
             let set = [node.master_candidate, node.drained, node.offline];
             let n_set = set.into_iter().filter(|flag| *flag).count();

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::config::images::{IMAGE_OS, image_of};
+use crate::config::images::{IMAGE_OS, image_name_of};
 use crate::params::{HvOverrides, HypervisorDefaults};
 
 /// The versions of Ganeti's OS interface that Gantry supports, lowest first.
@@ -142,7 +142,7 @@ pub struct OsSettings {
 /// An OS without its variant. Each image counts as a variant of [`IMAGE_OS`].
 #[must_use]
 pub fn base_os_name(os: &str) -> &str {
-    image_of(os).map_or(split_variant(os).0, |_| IMAGE_OS)
+    image_name_of(os).map_or(split_variant(os).0, |_| IMAGE_OS)
 }
 
 impl OsSettings {

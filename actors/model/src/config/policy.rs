@@ -79,7 +79,7 @@ pub struct SpecBounds {
 impl Default for SpecBounds {
     fn default() -> Self {
         Self {
-            min: STANDARD,
+            min: DEFAULT_SPEC,
             max: InstanceSpec {
                 cpu_count: 8,
                 disk_count: 16,
@@ -93,7 +93,7 @@ impl Default for SpecBounds {
 }
 
 /// Ganeti's default for both the minimum and the standard spec.
-const STANDARD: InstanceSpec = InstanceSpec {
+const DEFAULT_SPEC: InstanceSpec = InstanceSpec {
     cpu_count: 1,
     disk_count: 1,
     disk_size: 1024,
@@ -246,7 +246,7 @@ impl InstancePolicy {
     pub fn new(disk_templates: Vec<DiskTemplate>) -> Self {
         Self {
             bounds: vec![SpecBounds::default()],
-            std: STANDARD,
+            std: DEFAULT_SPEC,
             disk_templates,
             vcpu_ratio: Ratio(4_000),
             spindle_ratio: Ratio(32_000),
@@ -487,7 +487,7 @@ mod tests {
 
     #[test]
     fn numbers_are_set_by_name() {
-        let mut spec = STANDARD;
+        let mut spec = DEFAULT_SPEC;
         for (idx, name) in SPEC_NAMES.into_iter().enumerate() {
             assert!(spec.set(name, idx as u64 + 10), "{name}");
             assert_eq!(spec.get(name), Some(idx as u64 + 10), "{name}");

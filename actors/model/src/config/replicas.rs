@@ -125,7 +125,7 @@ pub enum Rejection {
 impl ReplicaSet {
     /// The record of the replica on `node`, if it is stale.
     #[must_use]
-    pub fn stale_on(&self, node: NodeUuid) -> Option<StaleReplica> {
+    pub fn stale_replica_on(&self, node: NodeUuid) -> Option<StaleReplica> {
         self.stale.filter(|stale| stale.node == node)
     }
 
@@ -171,7 +171,7 @@ impl ReplicaSet {
         }
         // The replica that the guest writes to is current, even if the end of its resync was never
         // reported.
-        let own_record = self.stale_on(node).filter(|_| !is_writing);
+        let own_record = self.stale_replica_on(node).filter(|_| !is_writing);
         let is_credible = own_record.is_none_or(|own| own.reason.is_visible_to_replica());
 
         match (status.data, status.peer_data) {
@@ -212,7 +212,7 @@ impl ReplicaSet {
         status: &ReplicaStatus,
         now: Timestamp,
     ) {
-        let known = self.stale_on(peer).map(|stale| stale.reason);
+        let known = self.stale_replica_on(peer).map(|stale| stale.reason);
         let reason = match (known, peer_data) {
             (Some(reason), _) if !reason.is_visible_to_replica() => return,
             (_, Some(DataState::Diskless)) => StaleReason::Failed,
@@ -235,7 +235,7 @@ impl ReplicaSet {
         now: Timestamp,
     ) -> Result<(), Rejection> {
         let peer = self.peer_of(node).ok_or(Rejection::NotWriter)?;
-        match (handover, self.stale_on(node)) {
+        match (handover, self.stale_replica_on(node)) {
             (Handover::Forced, Some(own)) => {
                 self.mark_stale(peer, StaleReason::Diverged, own.since);
             }
@@ -276,7 +276,7 @@ impl ReplicaSet {
     }
 
     fn mark_stale(&mut self, node: NodeUuid, reason: StaleReason, now: Timestamp) {
-        let since = self.stale_on(node).map_or(now, |known| known.since);
+        let since = self.stale_replica_on(node).map_or(now, |known| known.since);
         self.stale = Some(StaleReplica { node, reason, since });
     }
 }

@@ -33,7 +33,7 @@ pub enum LogKind {
 impl LogKind {
     /// The kind that Ganeti uses for a line about the progress of this activity.
     #[must_use]
-    pub fn for_activity(activity: Activity) -> Self {
+    pub fn from_activity(activity: Activity) -> Self {
         match activity {
             Activity::Wipe { .. }
             | Activity::Copy { .. }

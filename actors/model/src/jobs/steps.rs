@@ -280,8 +280,8 @@ impl StepResult {
     #[must_use]
     pub fn truncated(self) -> Self {
         match self {
-            Self::Done(outcome) => Self::Done(outcome.shortened()),
-            Self::Failed(fault) => Self::Failed(fault.shortened()),
+            Self::Done(outcome) => Self::Done(outcome.into_truncated()),
+            Self::Failed(fault) => Self::Failed(fault.into_truncated()),
         }
     }
 }

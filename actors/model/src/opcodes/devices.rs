@@ -166,7 +166,7 @@ impl NicRequest {
             requested.clone().or_else(|| current.clone()).filter(|text| text != PARAMETER_DEFAULT)
         };
         NicOverrides {
-            mode: self.mode.map_or(current.mode, OrDefault::own),
+            mode: self.mode.map_or(current.mode, OrDefault::into_own),
             link: merge(&self.link, &current.link),
             vlan: merge(&self.vlan, &current.vlan),
         }

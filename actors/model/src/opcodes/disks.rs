@@ -58,7 +58,7 @@ opcode! {
 impl InstanceReplaceDisks {
     /// Moves the secondary replicas to this node.
     #[must_use]
-    pub fn to_node(instance_name: InstanceName, node: NodeName) -> Self {
+    pub fn with_new_secondary(instance_name: InstanceName, node: NodeName) -> Self {
         Self {
             instance_name,
             mode: ReplaceMode::NewSecondary,

@@ -187,7 +187,7 @@ pub(super) struct FieldRefs<'a> {
 pub(super) trait Role<T: Field> {
     /// Takes the field's value out of a client's document.
     fn read(fields: &mut GanetiFields, name: &'static str) -> Result<Option<T>, OpJsonError> {
-        fields.optional(name)
+        fields.take_optional(name)
     }
 
     /// Adds references to the names or confidential parameters in the field.
@@ -218,7 +218,7 @@ impl<T: Field> Role<T> for Plain {}
 
 impl Role<bool> for Static {
     fn read(fields: &mut GanetiFields, name: &'static str) -> Result<Option<bool>, OpJsonError> {
-        Ok(fields.optional("static")?.or(fields.optional(name)?))
+        Ok(fields.take_optional("static")?.or(fields.take_optional(name)?))
     }
 }
 
@@ -227,7 +227,7 @@ impl Role<InstanceName> for Existing {
         fields: &mut GanetiFields,
         name: &'static str,
     ) -> Result<Option<InstanceName>, OpJsonError> {
-        fields.existing_instance(name)
+        fields.take_existing_instance(name)
     }
 
     fn collect_refs<'a>(name: &'static str, value: &'a mut InstanceName, refs: &mut FieldRefs<'a>) {
@@ -240,7 +240,7 @@ impl Role<NodeName> for Existing {
         fields: &mut GanetiFields,
         name: &'static str,
     ) -> Result<Option<NodeName>, OpJsonError> {
-        fields.existing_node(name)
+        fields.take_existing_node(name)
     }
 
     fn collect_refs<'a>(name: &'static str, value: &'a mut NodeName, refs: &mut FieldRefs<'a>) {
@@ -253,7 +253,7 @@ impl Role<Option<NodeName>> for Existing {
         fields: &mut GanetiFields,
         name: &'static str,
     ) -> Result<Option<Option<NodeName>>, OpJsonError> {
-        fields.existing_node(name).map(Some)
+        fields.take_existing_node(name).map(Some)
     }
 
     fn collect_refs<'a>(
@@ -280,7 +280,7 @@ impl Role<Vec<NodeName>> for Existing {
         fields: &mut GanetiFields,
         name: &'static str,
     ) -> Result<Option<Vec<NodeName>>, OpJsonError> {
-        fields.existing_nodes(name).map(Some)
+        fields.take_existing_nodes(name).map(Some)
     }
 
     fn collect_refs<'a>(
@@ -312,7 +312,7 @@ impl Role<RawHvParams> for Typed {
         fields: &mut GanetiFields,
         name: &'static str,
     ) -> Result<Option<RawHvParams>, OpJsonError> {
-        fields.raw_hv_parameters(name)
+        fields.take_raw_hv_parameters(name)
     }
 }
 
@@ -321,7 +321,7 @@ impl Role<Option<BTreeMap<String, String>>> for Typed {
         fields: &mut GanetiFields,
         name: &'static str,
     ) -> Result<Option<Option<BTreeMap<String, String>>>, OpJsonError> {
-        fields.changed_parameters(name).map(Some)
+        fields.take_changed_parameters(name).map(Some)
     }
 }
 
@@ -332,7 +332,7 @@ impl Role<Option<GroupedParams>> for Typed {
         fields: &mut GanetiFields,
         name: &'static str,
     ) -> Result<Option<Option<GroupedParams>>, OpJsonError> {
-        fields.grouped_parameters(name).map(Some)
+        fields.take_grouped_parameters(name).map(Some)
     }
 }
 
@@ -354,7 +354,7 @@ impl Role<Vec<InstanceCreate>> for Nested {
         fields: &mut GanetiFields,
         name: &'static str,
     ) -> Result<Option<Vec<InstanceCreate>>, OpJsonError> {
-        fields.instance_creations(name).map(Some)
+        fields.take_instance_creations(name).map(Some)
     }
 
     fn collect_refs<'a>(
@@ -375,7 +375,7 @@ impl Role<PrivateParams> for Private {
         fields: &mut GanetiFields,
         name: &'static str,
     ) -> Result<Option<PrivateParams>, OpJsonError> {
-        fields.private_parameters(name)
+        fields.take_private_parameters(name)
     }
 
     fn collect_refs<'a>(_: &'static str, value: &'a mut PrivateParams, refs: &mut FieldRefs<'a>) {
@@ -387,7 +387,7 @@ type ByOs = Option<BTreeMap<String, PrivateParams>>;
 
 impl Role<ByOs> for Private {
     fn read(fields: &mut GanetiFields, name: &'static str) -> Result<Option<ByOs>, OpJsonError> {
-        fields.private_parameters_by_os(name).map(Some)
+        fields.take_private_parameters_by_os(name).map(Some)
     }
 
     fn collect_refs<'a>(_: &'static str, value: &'a mut ByOs, refs: &mut FieldRefs<'a>) {
@@ -400,7 +400,7 @@ impl Role<SecretParams> for Secret {
         fields: &mut GanetiFields,
         name: &'static str,
     ) -> Result<Option<SecretParams>, OpJsonError> {
-        Ok(fields.private_parameters(name)?.map(SecretParams::from))
+        Ok(fields.take_private_parameters(name)?.map(SecretParams::from))
     }
 
     fn collect_refs<'a>(_: &'static str, value: &'a mut SecretParams, refs: &mut FieldRefs<'a>) {

@@ -124,7 +124,10 @@ impl GanetiFields {
     }
 
     /// Removes and parses a field's value, if it is present.
-    pub(super) fn optional<T: Field>(&mut self, field: &'static str) -> ParseResult<Option<T>> {
+    pub(super) fn take_optional<T: Field>(
+        &mut self,
+        field: &'static str,
+    ) -> ParseResult<Option<T>> {
         let Some(value) = self.take(field) else { return Ok(None) };
         match T::deserialize(&value) {
             Ok(parsed) => Ok(Some(parsed)),
@@ -168,7 +171,7 @@ impl GanetiFields {
         field: &'static str,
         mut set: impl FnMut(&str, &str) -> Result<(), E>,
     ) -> ParseResult<()> {
-        for (name, text) in self.changed_parameters(field)?.unwrap_or_default() {
+        for (name, text) in self.take_changed_parameters(field)?.unwrap_or_default() {
             if text == PARAMETER_DEFAULT {
                 continue;
             }
@@ -180,7 +183,7 @@ impl GanetiFields {
     }
 
     /// Parameters as text, by name. `null` becomes [`PARAMETER_DEFAULT`].
-    pub(super) fn changed_parameters(
+    pub(super) fn take_changed_parameters(
         &mut self,
         field: &'static str,
     ) -> ParseResult<Option<BTreeMap<String, String>>> {
@@ -188,7 +191,7 @@ impl GanetiFields {
     }
 
     /// Groups of parameters as text, for example one group for each disk template.
-    pub(super) fn grouped_parameters(
+    pub(super) fn take_grouped_parameters(
         &mut self,
         field: &'static str,
     ) -> ParseResult<Option<BTreeMap<String, BTreeMap<String, String>>>> {
@@ -210,7 +213,7 @@ impl GanetiFields {
     }
 
     /// A list of `OP_INSTANCE_CREATE` opcodes, in which `OP_ID` may be left out.
-    pub(super) fn instance_creations(
+    pub(super) fn take_instance_creations(
         &mut self,
         field: &'static str,
     ) -> ParseResult<Vec<InstanceCreate>> {
@@ -264,7 +267,7 @@ impl GanetiFields {
     }
 
     /// Parameters with their JSON types, by name, skipping `null` and `default`.
-    pub(super) fn raw_hv_parameters(
+    pub(super) fn take_raw_hv_parameters(
         &mut self,
         field: &'static str,
     ) -> ParseResult<Option<RawHvParams>> {
@@ -280,21 +283,21 @@ impl GanetiFields {
 
     /// Private parameters. Redacted values are refused, so that a displayed opcode cannot be
     /// resubmitted with placeholders instead of its values.
-    pub(super) fn private_parameters(
+    pub(super) fn take_private_parameters(
         &mut self,
         field: &'static str,
     ) -> ParseResult<Option<PrivateParams>> {
-        let params: Option<PrivateParams> = self.optional(field)?;
+        let params: Option<PrivateParams> = self.take_optional(field)?;
         self.refuse_redacted(field, params.iter())?;
         Ok(params)
     }
 
     /// Private parameters, by OS.
-    pub(super) fn private_parameters_by_os(
+    pub(super) fn take_private_parameters_by_os(
         &mut self,
         field: &'static str,
     ) -> ParseResult<Option<BTreeMap<String, PrivateParams>>> {
-        let by_os: Option<BTreeMap<String, PrivateParams>> = self.optional(field)?;
+        let by_os: Option<BTreeMap<String, PrivateParams>> = self.take_optional(field)?;
         self.refuse_redacted(field, by_os.iter().flat_map(BTreeMap::values))?;
         Ok(by_os)
     }
@@ -312,7 +315,7 @@ impl GanetiFields {
     }
 
     /// Parses a document that was assembled from several fields. `expected` is for the error.
-    pub(super) fn object<T: DeserializeOwned>(
+    pub(super) fn parse_object<T: DeserializeOwned>(
         &self,
         field: &'static str,
         document: Value,
@@ -323,11 +326,11 @@ impl GanetiFields {
     }
 
     /// The name of an existing instance. A UUID next to it becomes a precondition.
-    pub(super) fn existing_instance(
+    pub(super) fn take_existing_instance(
         &mut self,
         field: &'static str,
     ) -> ParseResult<Option<InstanceName>> {
-        let name: Option<InstanceName> = self.optional(field)?;
+        let name: Option<InstanceName> = self.take_optional(field)?;
         if let Some(value) = self.take(required_uuid_field(field)) {
             let uuid = InstanceUuid::deserialize_value(&value);
             let uuid = uuid.ok_or_else(|| {
@@ -340,9 +343,12 @@ impl GanetiFields {
     }
 
     /// An existing node, by name, by UUID, or both.
-    pub(super) fn existing_node(&mut self, field: &'static str) -> ParseResult<Option<NodeName>> {
-        let name: Option<NodeName> = self.optional(field)?;
-        let uuid: Option<NodeUuid> = self.optional(required_uuid_field(field))?;
+    pub(super) fn take_existing_node(
+        &mut self,
+        field: &'static str,
+    ) -> ParseResult<Option<NodeName>> {
+        let name: Option<NodeName> = self.take_optional(field)?;
+        let uuid: Option<NodeUuid> = self.take_optional(required_uuid_field(field))?;
         Ok(match (name, uuid) {
             (Some(name), Some(uuid)) => {
                 self.expected.push(Precondition::Node { name: name.clone(), uuid });
@@ -354,10 +360,13 @@ impl GanetiFields {
     }
 
     /// Several existing nodes, by name, by UUID, or both in the same order.
-    pub(super) fn existing_nodes(&mut self, field: &'static str) -> ParseResult<Vec<NodeName>> {
-        let names: Vec<NodeName> = self.optional(field)?.unwrap_or_default();
+    pub(super) fn take_existing_nodes(
+        &mut self,
+        field: &'static str,
+    ) -> ParseResult<Vec<NodeName>> {
+        let names: Vec<NodeName> = self.take_optional(field)?.unwrap_or_default();
         let uuid_field = required_uuid_field(field);
-        let Some(ids) = self.optional::<Vec<NodeUuid>>(uuid_field)? else { return Ok(names) };
+        let Some(ids) = self.take_optional::<Vec<NodeUuid>>(uuid_field)? else { return Ok(names) };
         if names.is_empty() {
             return Ok(ids.into_iter().map(uuid_as_node_name).collect());
         }
@@ -372,8 +381,8 @@ impl GanetiFields {
     }
 
     /// The parameters that all opcodes have.
-    fn common(&mut self) -> ParseResult<OpCommon> {
-        let dry_run = self.optional("dry_run")?.unwrap_or_default();
+    fn take_common(&mut self) -> ParseResult<OpCommon> {
+        let dry_run = self.take_optional("dry_run")?.unwrap_or_default();
         let priority = match self.take("priority") {
             Some(value) => {
                 let parsed = i8::deserialize_value(&value);
@@ -391,8 +400,8 @@ impl GanetiFields {
             }
             None => Vec::new(),
         };
-        let debug_level = self.optional("debug_level")?.unwrap_or_default();
-        let comment = self.optional("comment")?;
+        let debug_level = self.take_optional("debug_level")?.unwrap_or_default();
+        let comment = self.take_optional("comment")?;
         let reason = match self.take("reason") {
             Some(value) => {
                 let expected = "a list of [source, text, nanoseconds since 1970]";
@@ -497,7 +506,7 @@ impl OpRequest {
         let op_id = *known;
         let mut fields = GanetiFields { op_id, remaining, known: Vec::new(), expected: Vec::new() };
         let op = OpCode::read(op_id, &mut fields)?;
-        let common = fields.common()?;
+        let common = fields.take_common()?;
         fields.finish()?;
         Ok(Self { op, common })
     }

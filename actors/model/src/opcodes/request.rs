@@ -34,7 +34,7 @@ pub struct Dependency {
 impl Dependency {
     /// A dependency on a job with a known ID.
     #[must_use]
-    pub fn on(job: JobId, states: Vec<JobStatus>) -> Self {
+    pub fn on_job(job: JobId, states: Vec<JobStatus>) -> Self {
         Self { job, states, back: None }
     }
 
@@ -46,7 +46,7 @@ impl Dependency {
             Some(0) => return None,
             Some(back) => JobId(own.0.checked_sub(u64::from(back)).filter(|job| *job > 0)?),
         };
-        Some(Self::on(job, self.states.clone()))
+        Some(Self::on_job(job, self.states.clone()))
     }
 }
 
@@ -149,13 +149,15 @@ impl OpRequest {
         for expected in expected {
             let (field, uuid) = match expected {
                 Precondition::Instance { name, uuid } => {
-                    (field_naming(&refs.instances, name), json!(uuid))
+                    (find_field_with_name(&refs.instances, name), json!(uuid))
                 }
                 Precondition::PrimaryOut { .. }
                 | Precondition::Serial { .. }
                 | Precondition::Tagged { .. }
                 | Precondition::InGroup { .. } => continue,
-                Precondition::Node { name, uuid } => (field_naming(&refs.nodes, name), json!(uuid)),
+                Precondition::Node { name, uuid } => {
+                    (find_field_with_name(&refs.nodes, name), json!(uuid))
+                }
             };
             let Some(uuid_field) = field.and_then(uuid_field_for) else { continue };
             match fields.get_mut(uuid_field) {
@@ -172,7 +174,10 @@ impl OpRequest {
     }
 }
 
-fn field_naming<N: PartialEq>(named: &[(&'static str, &mut N)], name: &N) -> Option<&'static str> {
+fn find_field_with_name<N: PartialEq>(
+    named: &[(&'static str, &mut N)],
+    name: &N,
+) -> Option<&'static str> {
     named.iter().find(|(_, other)| **other == *name).map(|(field, _)| *field)
 }
 

@@ -103,11 +103,11 @@ impl ParameterChange {
 
     /// The entry that lists the changes which a running guest only gets at its next start.
     #[must_use]
-    pub fn needing_restart(names: &str) -> Self {
+    pub fn restart_entry(names: &str) -> Self {
         Self { name: Self::NEEDS_RESTART.to_owned(), value: names.to_owned() }
     }
 
-    /// The names in an entry made by [`Self::needing_restart`]; `None` for an ordinary change.
+    /// The names in an entry made by [`Self::restart_entry`]; `None` for an ordinary change.
     #[must_use]
     pub fn pending_restart(&self) -> Option<&str> {
         (self.name == Self::NEEDS_RESTART).then_some(&self.value)
@@ -177,7 +177,7 @@ list_struct! {
 
 impl DiskCheck {
     /// The inactive instances that have all their volumes, so that an activation can succeed.
-    pub fn activatable(&self) -> impl Iterator<Item = &InstanceName> {
+    pub fn activatable_instances(&self) -> impl Iterator<Item = &InstanceName> {
         self.inactive.iter().filter(|name| !self.missing.contains_key(*name))
     }
 }

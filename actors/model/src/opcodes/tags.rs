@@ -8,7 +8,7 @@ use super::field::FieldRefs;
 use super::ganeti_json::{GanetiFields, OpJsonError};
 use crate::tags::TagObject;
 
-const KINDS: &str = "`cluster`, `node`, `nodegroup`, `instance` or `network`.";
+const KINDS_DOC: &str = "`cluster`, `node`, `nodegroup`, `instance` or `network`.";
 
 /// Declares a tag opcode. Ganeti's fields `kind` and `name` are a single value here, so `opcode!`
 /// cannot be used.
@@ -25,14 +25,14 @@ macro_rules! on_tags {
 
         impl Parameters for $name {
             fn read(fields: &mut GanetiFields) -> Result<Self, OpJsonError> {
-                let kind: Option<String> = fields.optional("kind")?;
+                let kind: Option<String> = fields.take_optional("kind")?;
                 let document = json!({
                     "kind": fields.require("kind", kind)?,
-                    "name": fields.optional::<String>("name")?,
+                    "name": fields.take_optional::<String>("name")?,
                 });
                 let expected = "a kind of object that can have tags, with its name in \"name\"";
-                let object = fields.object("kind", document, expected)?;
-                let tags = fields.optional("tags")?;
+                let object = fields.parse_object("kind", document, expected)?;
+                let tags = fields.take_optional("tags")?;
                 Ok(Self { object, tags: fields.require("tags", tags)? })
             }
 
@@ -46,7 +46,7 @@ macro_rules! on_tags {
 
             fn describe_fields() -> Vec<FieldDescription> {
                 vec![
-                    FieldDescription::new::<String>("kind", KINDS, false),
+                    FieldDescription::new::<String>("kind", KINDS_DOC, false),
                     FieldDescription::new::<String>("name", "Not for the cluster.", true),
                     FieldDescription::new::<Vec<String>>("tags", "", false),
                 ]

@@ -9,7 +9,7 @@ use super::value::{ParamError, ParamRef, ParamType};
 
 /// The devices that a container may use by default: null, zero, full, random, urandom, aio, tty,
 /// console, ptmx and the pseudo-terminals.
-const DEVICES: &str =
+const DEFAULT_DEVICES: &str =
     "c 1:3 rw,c 1:5 rw,c 1:7 rw,c 1:8 rw,c 1:9 rw,c 1:10 rw,c 5:0 rw,c 5:1 rw,c 5:2 rw,c 136:* rw";
 
 /// Configuration keys that Gantry manages to find, limit and attach to a container.
@@ -22,7 +22,7 @@ parameter_set! {
         /// The node's processors to use, one for each virtual CPU; empty allows any.
         cpu_mask: String = Text(""), Token;
         /// Devices that the container may use, such as `c 1:3 rw`, separated by commas.
-        devices: String = Text(DEVICES), Text;
+        devices: String = Text(DEFAULT_DEVICES), Text;
         /// Capabilities that the container's root user loses, separated by commas.
         drop_capabilities: String = Text("mac_override,sys_boot,sys_module,sys_time,sys_admin"),
             Token;
@@ -51,10 +51,10 @@ impl HypervisorParams for LxcParams {
     fn check(&self, vcpus: Option<u32>) -> Result<(), ParamError> {
         self.check_values()?;
         self.check_mask(vcpus)?;
-        if let Some(rule) = Self::items(&self.devices).find(|rule| !is_device_rule(rule)) {
+        if let Some(rule) = Self::split_list(&self.devices).find(|rule| !is_device_rule(rule)) {
             return Err(conflict("devices", rule, "is not a rule such as c 1:3 rw"));
         }
-        for line in Self::items(&self.extra_config) {
+        for line in Self::split_list(&self.extra_config) {
             if !line.starts_with("lxc.") || !line.contains('=') {
                 return Err(conflict("extra_config", line, "is not of the form lxc.KEY = VALUE"));
             }
@@ -68,7 +68,7 @@ impl HypervisorParams for LxcParams {
 
 impl LxcParams {
     /// The items of a comma-separated list.
-    pub fn items(list: &str) -> impl Iterator<Item = &str> {
+    pub fn split_list(list: &str) -> impl Iterator<Item = &str> {
         list.split(',').map(str::trim).filter(|item| !item.is_empty())
     }
 

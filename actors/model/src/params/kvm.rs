@@ -31,7 +31,8 @@ pub(super) const POST_COPY: &str = "postcopy-ram";
 
 /// Parameters that no instance may override, under any hypervisor. Two nodes must agree on them
 /// before either knows the instance.
-pub const CLUSTER_ONLY: [&str; 3] = ["migration_bandwidth", "migration_mode", "migration_port"];
+pub const CLUSTER_ONLY_PARAMS: [&str; 3] =
+    ["migration_bandwidth", "migration_mode", "migration_port"];
 
 parameter_set! {
     /// Parameters of the kvm hypervisor.
@@ -219,7 +220,7 @@ impl KvmParams {
 
     /// The numbers in `numa_nodes`; `None` if one is not a number.
     #[must_use]
-    pub fn host_nodes(&self) -> Option<Vec<u16>> {
+    pub fn host_numa_nodes(&self) -> Option<Vec<u16>> {
         self.numa_nodes.split_terminator(':').map(|node| node.parse().ok()).collect()
     }
 

@@ -46,7 +46,7 @@ const NUMA_NODES_MAX: usize = 32;
 
 impl KvmParams {
     fn check_memory(&self) -> Result<(), ParamError> {
-        if self.host_nodes().is_none_or(|nodes| nodes.len() > NUMA_NODES_MAX) {
+        if self.host_numa_nodes().is_none_or(|nodes| nodes.len() > NUMA_NODES_MAX) {
             let reason = format!("must be up to {NUMA_NODES_MAX} numbers separated by colons");
             return Err(conflict("numa_nodes", &self.numa_nodes, reason));
         }

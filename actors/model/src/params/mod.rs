@@ -39,7 +39,7 @@ pub use inherited::{
     InheritedError, InheritedOverrides, InheritedSpec, InheritedValue, PARAMETER_DEFAULT,
 };
 pub(crate) use inherited::{inherited_params, parse_override};
-pub use kvm::{CLUSTER_ONLY, KVM_VCPUS_MAX, KvmParams};
+pub use kvm::{CLUSTER_ONLY_PARAMS, KVM_VCPUS_MAX, KvmParams};
 pub use private::{PrivateParams, PrivateValue, REDACTED};
 pub use raw::RawHvParams;
 pub use secret::SecretParams;

@@ -89,7 +89,7 @@ impl PrivateParams {
 
     /// Keeps only the named parameters.
     #[must_use]
-    pub fn only(self, names: &[&str]) -> Self {
+    pub fn keep_only(self, names: &[&str]) -> Self {
         self.filter(|name| names.contains(&name))
     }
 

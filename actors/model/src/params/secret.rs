@@ -68,7 +68,7 @@ impl SecretParams {
 
     /// Takes the plaintext out, so that the caller can seal it as `secret`. Returns `None` if there
     /// is nothing to seal.
-    pub fn take(&mut self, secret: SecretName) -> Option<PrivateParams> {
+    pub fn take_plaintext(&mut self, secret: SecretName) -> Option<PrivateParams> {
         let Self::Given(params) = self else { return None };
         if params.is_empty() {
             return None;
@@ -98,11 +98,11 @@ mod tests {
             [("key".to_owned(), "hunter2".to_owned())].into_iter().collect();
         let mut params = SecretParams::from(plaintext.clone());
         let name = SecretName("x".to_owned());
-        assert_eq!(params.take(name.clone()), Some(plaintext));
+        assert_eq!(params.take_plaintext(name.clone()), Some(plaintext));
         assert_eq!(params.secret(), Some(&name));
         assert_eq!(params.names().collect::<Vec<_>>(), ["key"]);
         assert!(!serde_json::to_string(&params).expect("encodes").contains("hunter2"));
-        assert_eq!(params.take(name), None, "they are sealed once");
-        assert_eq!(SecretParams::default().take(SecretName("y".to_owned())), None);
+        assert_eq!(params.take_plaintext(name), None, "they are sealed once");
+        assert_eq!(SecretParams::default().take_plaintext(SecretName("y".to_owned())), None);
     }
 }

@@ -219,10 +219,10 @@ impl Filter {
     /// # Errors
     /// The first [`FilterLimit`] that is exceeded.
     pub fn check_limits(&self) -> Result<(), FilterLimit> {
-        self.check(1, &mut Budget::default())
+        self.check(1, &mut LimitCounter::default())
     }
 
-    fn check(&self, depth: usize, budget: &mut Budget) -> Result<(), FilterLimit> {
+    fn check(&self, depth: usize, budget: &mut LimitCounter) -> Result<(), FilterLimit> {
         budget.count_node(depth)?;
         match self {
             Self::All(parts) | Self::Any(parts) => {
@@ -247,12 +247,12 @@ impl Filter {
 
 /// Counts the nodes and patterns of a filter against their limits.
 #[derive(Clone, Copy, Debug, Default)]
-struct Budget {
+struct LimitCounter {
     n_nodes: usize,
     n_patterns: usize,
 }
 
-impl Budget {
+impl LimitCounter {
     fn count_node(&mut self, depth: usize) -> Result<(), FilterLimit> {
         self.n_nodes += 1;
         if depth > FILTER_DEPTH_MAX {

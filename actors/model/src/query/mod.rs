@@ -45,7 +45,7 @@ impl Resource {
 
     /// Parses Ganeti's name for a resource.
     #[must_use]
-    pub fn from_word(word: &str) -> Option<Self> {
+    pub fn from_name(word: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|resource| resource.as_str() == word)
     }
 

@@ -378,7 +378,7 @@ pub struct DiskCapacity {
 impl DiskCapacity {
     /// The size, rounded up; `None` if the disk does not exist.
     #[must_use]
-    pub fn rounded_up(&self) -> Option<MiB> {
+    pub fn size_rounded_up(&self) -> Option<MiB> {
         self.size.map(|size| MiB(size.0.saturating_add(self.has_fraction.into())))
     }
 }

@@ -78,7 +78,7 @@ impl Progress {
     }
 
     /// The percentage with this many decimals, rounded down. It is 0 until the total is known.
-    fn percent(&self, decimals: u32) -> String {
+    fn format_percent(&self, decimals: u32) -> String {
         let scale = 10_u128.pow(decimals);
         let total = u128::from(self.total.unwrap_or_default());
         let scaled = (u128::from(self.done) * 100 * scale).checked_div(total).unwrap_or_default();
@@ -86,7 +86,7 @@ impl Progress {
     }
 
     /// Formats the amounts, such as `1 of 3 MiB`.
-    fn mebibytes(&self) -> String {
+    fn format_mebibytes(&self) -> String {
         let done = self.done >> 20;
         match self.total {
             Some(total) => format!("{done} of {} MiB", total >> 20),
@@ -95,7 +95,7 @@ impl Progress {
     }
 
     /// Formats the remaining time as Ganeti does, such as `1h 20m 0s`.
-    fn time_left(&self) -> String {
+    fn format_time_left(&self) -> String {
         let Some(mut rest) = self.seconds_left else { return "unknown".to_owned() };
         let mut parts = Vec::new();
         for (unit, seconds) in [("d", 86_400), ("h", 3_600), ("m", 60)] {
@@ -113,21 +113,23 @@ impl fmt::Display for Progress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.activity {
             Activity::Wipe { .. } | Activity::Copy { .. } => {
-                write!(f, " - done: {}% ETA: {}", self.percent(1), self.time_left())
+                write!(f, " - done: {}% ETA: {}", self.format_percent(1), self.format_time_left())
             }
             Activity::Resync { disk } => write!(
                 f,
                 "- device disk/{disk}: {}% done, {} remaining (estimated)",
-                self.percent(2),
-                self.time_left()
+                self.format_percent(2),
+                self.format_time_left()
             ),
-            Activity::Dump { disk } => write!(f, "disk/{disk}: {} done", self.mebibytes()),
-            Activity::LiveCopy => write!(f, "* disk copy progress: {} %", self.percent(2)),
-            Activity::Compare => write!(f, "* comparison progress: {} %", self.percent(2)),
-            Activity::Migration => write!(f, "* memory transfer progress: {} %", self.percent(2)),
-            Activity::Download => write!(f, "Downloaded {}", self.mebibytes()),
+            Activity::Dump { disk } => write!(f, "disk/{disk}: {} done", self.format_mebibytes()),
+            Activity::LiveCopy => write!(f, "* disk copy progress: {} %", self.format_percent(2)),
+            Activity::Compare => write!(f, "* comparison progress: {} %", self.format_percent(2)),
+            Activity::Migration => {
+                write!(f, "* memory transfer progress: {} %", self.format_percent(2))
+            }
+            Activity::Download => write!(f, "Downloaded {}", self.format_mebibytes()),
             Activity::Backup | Activity::Restore | Activity::RepositoryScan => {
-                write!(f, " - done: {} %", self.percent(2))
+                write!(f, " - done: {} %", self.format_percent(2))
             }
         }
     }

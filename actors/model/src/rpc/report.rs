@@ -31,7 +31,7 @@ pub struct NodeInfo {
     /// The storage pools and their capacity.
     pub pools: Vec<PoolReport>,
     /// The disks on this node that are not healthy.
-    pub troubles: BTreeMap<DiskUuid, DiskProblem>,
+    pub disk_problems: BTreeMap<DiskUuid, DiskProblem>,
     pub cpus: u32,
     pub booted: Timestamp,
     /// The kernel's id for the current boot; nil if unknown.

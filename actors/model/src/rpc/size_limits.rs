@@ -105,7 +105,7 @@ impl TextBudget {
 impl Fault {
     /// Truncates the texts to [`ANSWER_BYTES_MAX`] in total.
     #[must_use]
-    pub fn shortened(mut self) -> Self {
+    pub fn into_truncated(mut self) -> Self {
         let mut budget = TextBudget::new();
         budget.fit_text(&mut self.message);
         budget.fit_failures(&mut self.hooks);
@@ -121,7 +121,7 @@ impl CallOutcome {
     /// Truncates the texts to [`ANSWER_BYTES_MAX`] in total. The output of a program or of the
     /// out-of-band helper has a separate budget of the same size.
     #[must_use]
-    pub fn shortened(mut self) -> Self {
+    pub fn into_truncated(mut self) -> Self {
         let mut budget = TextBudget::new();
         if let Some(CallAnswer::Denials(denials)) = &mut self.answer {
             budget.fit_failures(denials);
@@ -228,7 +228,7 @@ impl Fact {
     /// Truncates texts to [`ANSWER_BYTES_MAX`] and guest lists to [`GUESTS_MAX`]. An iallocator's
     /// output is left unchanged, because only the master runs it and the output is not stored.
     #[must_use]
-    pub fn shortened(mut self) -> Self {
+    pub fn into_truncated(mut self) -> Self {
         let mut budget = TextBudget::new();
         match &mut self {
             Self::Node(info) => info.shorten(),
@@ -311,7 +311,7 @@ impl Fact {
 impl ReportEvent {
     /// Truncates guest lists to [`GUESTS_MAX`], and long texts.
     #[must_use]
-    pub fn shortened(mut self) -> Self {
+    pub fn into_truncated(mut self) -> Self {
         match &mut self {
             Self::Full { info, guests, unreadable } => {
                 info.shorten();
@@ -365,13 +365,13 @@ mod tests {
             },
         ];
         for outcome in outcomes {
-            assert!(size(&outcome.shortened()) <= ANSWER_BYTES_MAX + SLACK_BYTES);
+            assert!(size(&outcome.into_truncated()) <= ANSWER_BYTES_MAX + SLACK_BYTES);
         }
         let fault = Fault::new(FaultCode::EnvironmentError, long());
         let fault = Fault { chain: many(), hooks: vec![failure()], ..fault };
-        assert!(size(&fault.shortened()) <= ANSWER_BYTES_MAX + SLACK_BYTES);
+        assert!(size(&fault.into_truncated()) <= ANSWER_BYTES_MAX + SLACK_BYTES);
         let fact = Fact::No { reason: long() };
-        assert!(size(&fact.shortened()) <= ANSWER_BYTES_MAX + SLACK_BYTES);
+        assert!(size(&fact.into_truncated()) <= ANSWER_BYTES_MAX + SLACK_BYTES);
     }
 
     fn movable(change: impl FnOnce(&mut MovableGuest)) -> Fact {
@@ -403,7 +403,7 @@ mod tests {
 
     #[test]
     fn every_part_of_a_movable_guest_is_limited() {
-        assert_eq!(movable(|_| {}).shortened(), movable(|_| {}));
+        assert_eq!(movable(|_| {}).into_truncated(), movable(|_| {}));
         let long = || "x".repeat(1 << 20);
         let among = CompatibleVersions::Among(vec![String::new(); 1 << 18]);
         let below = CompatibleVersions::Below { major: 9, reason: long() };
@@ -412,14 +412,14 @@ mod tests {
             movable(|guest| guest.compatible_versions = among),
             movable(|guest| guest.compatible_versions = below),
         ] {
-            assert!(size(&fact.shortened()) <= ANSWER_BYTES_MAX + SLACK_BYTES);
+            assert!(size(&fact.into_truncated()) <= ANSWER_BYTES_MAX + SLACK_BYTES);
         }
         let positions = (0..=DEVICES_MAX as u128).map(|id| (uuid::Uuid::from_u128(id), 0));
         for fact in [
             movable(|guest| guest.positions = positions.collect()),
             movable(|guest| guest.dimms = vec![MiB(128); DEVICES_MAX + 1]),
         ] {
-            assert!(matches!(fact.shortened(), Fact::No { .. }));
+            assert!(matches!(fact.into_truncated(), Fact::No { .. }));
         }
     }
 
@@ -429,14 +429,14 @@ mod tests {
         let notes = vec!["x".repeat(ANSWER_BYTES_MAX); 9];
         let answer = CallAnswer::Denials(vec![denial]);
         let outcome = CallOutcome { notes, answer: Some(answer.clone()), ..CallOutcome::default() };
-        assert_eq!(outcome.shortened().answer, Some(answer));
+        assert_eq!(outcome.into_truncated().answer, Some(answer));
     }
 
     #[test]
     fn normal_answers_are_unchanged() {
         let outcome = CallOutcome::with_notes(vec!["emulated: no /dev/kvm".into(); 100]);
-        assert_eq!(outcome.clone().shortened(), outcome);
+        assert_eq!(outcome.clone().into_truncated(), outcome);
         let fault = Fault::new(FaultCode::EnvironmentError, "x".repeat(8 * 1024)).context("start");
-        assert_eq!(fault.clone().shortened(), fault);
+        assert_eq!(fault.clone().into_truncated(), fault);
     }
 }

@@ -88,15 +88,15 @@ impl ReportOptions<'_> {
             .filter_map(|(_, checked_at)| *checked_at)
             .min()
             .filter(|checked_at| *checked_at < now);
-        let oldest =
-            oldest.map(|checked_at| format!(", oldest result from {} ago", age(checked_at, now)));
+        let oldest = oldest
+            .map(|checked_at| format!(", oldest result from {} ago", format_age(checked_at, now)));
         let n_nodes = part.nodes.len();
         let oldest = oldest.unwrap_or_default();
         lines.push(format!("* Gathering data ({n_nodes} nodes{oldest})"));
         for (node, checked_at) in part.nodes.iter().filter(|_| self.verbose) {
             lines.push(match checked_at {
                 Some(checked_at) => {
-                    format!("* Node {node} was examined {} ago", age(*checked_at, now))
+                    format!("* Node {node} was examined {} ago", format_age(*checked_at, now))
                 }
                 None => format!("* Node {node} was not examined"),
             });
@@ -131,9 +131,9 @@ impl ReportOptions<'_> {
                 lines.push(self.format_finding(finding));
                 let Some(since) = finding.since.filter(|_| !self.error_codes) else { continue };
                 let after = finding.cause.as_ref().map(|cause| format!(", after {cause}"));
-                let age = age(since, now);
+                let age = format_age(since, now);
                 let after = after.unwrap_or_default();
-                lines.push(printable(&format!("    first seen {age} ago{after}")));
+                lines.push(replace_control_chars(&format!("    first seen {age} ago{after}")));
             }
         }
     }
@@ -145,7 +145,7 @@ impl ReportOptions<'_> {
         let level = if *is_error { "ERROR" } else { "WARNING" };
         let kind = code.object_type().as_str();
         let text = if fix.is_empty() { text.clone() } else { format!("{text}; {fix}") };
-        printable(&if self.error_codes {
+        replace_control_chars(&if self.error_codes {
             format!("  - {level}:{}:{kind}:{object}:{text}", code.as_str())
         } else {
             format!("  - {level}: {kind} {object}: {text}")
@@ -162,11 +162,11 @@ impl VerifyReportPart {
 }
 
 /// Replaces control characters. Nodes supply parts of a line, and must not be able to inject lines.
-fn printable(line: &str) -> String {
+fn replace_control_chars(line: &str) -> String {
     line.replace(char::is_control, " ")
 }
 
-fn age(then: Timestamp, now: Timestamp) -> String {
+fn format_age(then: Timestamp, now: Timestamp) -> String {
     match now.seconds().saturating_sub(then.seconds()) {
         seconds @ ..120 => format!("{seconds} s"),
         seconds @ ..7200 => format!("{} min", seconds / 60),

@@ -72,7 +72,7 @@ pub struct HealthReport {
     /// The node's OS definitions, in the order of the search path.
     pub definitions: Vec<OsDefinition>,
     /// The neighbors that the node could not connect to.
-    pub unreached: Vec<NodeUuid>,
+    pub unreachable_neighbors: Vec<NodeUuid>,
 }
 
 /// How a disk differs from its record.

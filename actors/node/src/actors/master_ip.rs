@@ -164,7 +164,7 @@ async fn hold(
     let variables = hook_variables(&address);
     let denials = run_as_master(env, hook, HookPhase::Pre, &cluster, &variables).await;
     if !denials.is_empty() {
-        return Err(Fault::denied_by(denials));
+        return Err(Fault::from_hook_failures(denials));
     }
     let recorded = address.clone();
     let record = move |journal: &Journal| journal.record_master_ip(Some(&recorded));

@@ -13,7 +13,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_host::Device;
 use gantry_model::config::Volume;
-use gantry_model::config::images::{is_download, without_query};
+use gantry_model::config::images::{is_download, strip_query};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::ImageUuid;
 use gantry_model::rpc::calls::{
@@ -277,7 +277,7 @@ impl CallHandler for DiskWriteImage {
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let shown =
-                if is_download(&self.image) { without_query(&self.image) } else { &self.image };
+                if is_download(&self.image) { strip_query(&self.image) } else { &self.image };
             let attempted = format!("write image {shown} to {}", disk_label(&self.disk));
             let storage = storage_of(env, &self.disk, &attempted)?;
             if is_download(&self.image) {

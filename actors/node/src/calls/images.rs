@@ -14,7 +14,7 @@ use gantry_host::ImagePaths;
 use gantry_host::fs::durable;
 use gantry_link::BulkStream;
 use gantry_model::config::Volume;
-use gantry_model::config::images::{ImageContent, ImageSource, without_query};
+use gantry_model::config::images::{ImageContent, ImageSource, strip_query};
 use gantry_model::errors::Fault;
 use gantry_model::ids::{ImageUuid, InstanceUuid, NodeUuid};
 use gantry_model::rpc::calls::{
@@ -113,7 +113,7 @@ async fn verify_and_convert(
         ImageFile::open(&image, &ImagePaths::allow_all())?.to_raw(&raw, &new)
     };
     let converted = env.content.run_blocking("convert an image", convert).await;
-    let source_name = without_query(&source.image);
+    let source_name = strip_query(&source.image);
     let explain = |error| {
         ErrorChain(&error)
             .to_string()

@@ -134,7 +134,7 @@ mod tests {
             mode: DiskMode::Rw,
             replica: None,
             firmware: None,
-            location: DiskLocation::volume("vg".into(), "data".into()),
+            location: DiskLocation::from_logical_volume("vg".into(), "data".into()),
         };
         let pools = vec![(DiskTemplate::Plain, "vg".into())];
         let report = |&(group, name, size): &(&str, &str, u64)| VolumeReport {

@@ -59,9 +59,9 @@ async fn check_storage(env: &Arc<NodeEnv>, check: &HealthCheck) -> HealthReport 
 
 pub(crate) async fn examine(env: &Arc<NodeEnv>, check: &HealthCheck) -> HealthReport {
     let version = env!("CARGO_PKG_VERSION").to_owned();
-    let (findings, unreached) =
+    let (findings, unreachable_neighbors) =
         tokio::join!(check_storage(env, check), neighbors::find_unreachable(env, check));
-    let mut findings = HealthReport { version, unreached, ..findings };
+    let mut findings = HealthReport { version, unreachable_neighbors, ..findings };
     check_hypervisors(env, check, &mut findings.problems).await;
     let machine = Arc::clone(&env.machine);
     let state_dir = env.state_dir.clone();

@@ -147,6 +147,6 @@ impl JournalError {
     #[must_use]
     pub fn fault(&self, attempted: &str) -> Fault {
         let fault = Fault::from_error(self.code(), attempted, self);
-        if matches!(self, Self::Disk { .. }) { fault.retry_later() } else { fault }
+        if matches!(self, Self::Disk { .. }) { fault.into_retryable() } else { fault }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use gantry_link::identity::{Fingerprint, JoinToken};
 use gantry_model::config::Volume;
-use gantry_model::config::exports::{ExportConfig, SECRET};
+use gantry_model::config::exports::{ExportConfig, HANDSHAKE_SECRET_KEY};
 use gantry_model::ids::InstanceUuid;
 use gantry_model::params::PrivateParams;
 use parking_lot::{Mutex, MutexGuard};
@@ -37,7 +37,7 @@ impl CrossClusterOffers {
         config: ExportConfig,
         disks: Vec<Volume>,
     ) {
-        let offer = secret.reveal(SECRET).map(|secret| {
+        let offer = secret.reveal(HANDSHAKE_SECRET_KEY).map(|secret| {
             Arc::new(Offer {
                 secret_hash: Fingerprint::from_der(secret.as_bytes()).0,
                 config,

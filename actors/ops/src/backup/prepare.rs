@@ -5,7 +5,7 @@
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
-use gantry_model::config::exports::{ExportConfig, SECRET, SECRET_CHARS_MIN};
+use gantry_model::config::exports::{ExportConfig, HANDSHAKE_SECRET_KEY, SECRET_CHARS_MIN};
 use gantry_model::config::{AdminState, Instance};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::Fault;
@@ -38,11 +38,14 @@ impl LogicalUnit for BackupPrepare {
 
     fn check_arguments(&self) -> Result<(), Fault> {
         // A sealed secret was already checked when the job was submitted.
-        let is_weak = !self.offer.contains(SECRET)
-            || self.offer.reveal(SECRET).is_some_and(|secret| secret.len() < SECRET_CHARS_MIN);
+        let is_weak = !self.offer.contains(HANDSHAKE_SECRET_KEY)
+            || self
+                .offer
+                .reveal(HANDSHAKE_SECRET_KEY)
+                .is_some_and(|secret| secret.len() < SECRET_CHARS_MIN);
         if self.offer.names().next().is_some() && is_weak {
             return Err(wrong_input(format!(
-                "offer needs a random {SECRET} of at least {SECRET_CHARS_MIN} characters"
+                "offer needs a random {HANDSHAKE_SECRET_KEY} of at least {SECRET_CHARS_MIN} characters"
             )));
         } else if self.mark && self.preview {
             return Err(wrong_input("mark and preview cannot be used together"));
@@ -63,7 +66,7 @@ impl LogicalUnit for BackupPrepare {
         let name = &instance.name;
         check_serial(instance, self.serial)?;
         if !self.preview {
-            let marks = self.mark && self.offer.contains(SECRET);
+            let marks = self.mark && self.offer.contains(HANDSHAKE_SECRET_KEY);
             let required = if marks { AdminState::Down } else { AdminState::Offline };
             if instance.admin_state != required {
                 let required = required.as_str();
@@ -86,7 +89,7 @@ impl LogicalUnit for BackupPrepare {
         };
         let signing = state.trust.signing.as_ref();
         Ok(Plan {
-            config: self.offer.contains(SECRET).then(describe).transpose()?,
+            config: self.offer.contains(HANDSHAKE_SECRET_KEY).then(describe).transpose()?,
             address: guest::primary(state, instance)?.address.clone(),
             ca_fingerprint: signing
                 .map(|authority| authority.fingerprint.clone())

@@ -11,6 +11,6 @@ use crate::steps::guest;
 
 impl ReadOnlyOpcode for ClusterQuery {
     fn compute(&self, state: &ClusterState, _facts: &Facts) -> Result<Self::Output, Fault> {
-        Ok(gantry_model::compat::cluster(guest::cluster(state)?, master(state)?))
+        Ok(gantry_model::compat::cluster_json(guest::cluster(state)?, master(state)?))
     }
 }

@@ -46,6 +46,6 @@ impl ReadOnlyOpcode for Query {
             &self.fields,
             &[],
         )?;
-        Ok(gantry_model::compat::table(table))
+        Ok(gantry_model::compat::table_json(table))
     }
 }

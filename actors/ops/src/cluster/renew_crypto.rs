@@ -161,7 +161,7 @@ fn member(node: &Arc<Node>) -> Member {
 pub fn check_can_replace_ca(state: &ClusterState) -> Result<(), Fault> {
     if state.trust.other.is_some() {
         let text = "the CA is already being replaced";
-        return Err(Fault::new(FaultCode::WrongState, text).retry_later());
+        return Err(Fault::new(FaultCode::WrongState, text).into_retryable());
     }
     let Some(retiring) = &state.trust.retiring else { return Ok(()) };
     let names: Vec<String> =

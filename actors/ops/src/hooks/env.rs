@@ -51,7 +51,7 @@ impl HookEnv {
 
     /// Adds the variables of a network, with `prefix` before each name.
     pub(crate) fn with_network(self, prefix: &str, network: &Network) -> Self {
-        let variables = network.variables().into_iter();
+        let variables = network.script_variables().into_iter();
         variables.fold(self, |env, (name, value)| env.set(format!("{prefix}{name}"), value))
     }
 

@@ -257,7 +257,7 @@ fn denials_are_reported_after_all_pre_scripts_and_before_any_change() {
     assert!(matches!(next, NextStep::Step(step) if step.is_pre_hook()));
     journal[1].result = Some(StepResult::Done(outcome(2)));
     let fault = crate::next(&op, &plan, &journal).expect_err("refused");
-    assert_eq!(fault, Fault::denied_by(vec![denial(1), denial(2)]));
+    assert_eq!(fault, Fault::from_hook_failures(vec![denial(1), denial(2)]));
     assert_eq!(crate::replay(&op, &plan, &journal), Ok(()));
 }
 
@@ -382,7 +382,7 @@ fn a_denial_is_shown_as_in_ganeti() {
         input: samples::startup().into(),
         status: gantry_model::opcodes::JobStatus::Error,
         result: None,
-        fault: Some(Fault::denied_by(vec![denial(1)])),
+        fault: Some(Fault::from_hook_failures(vec![denial(1)])),
         log: Vec::new(),
         start: None,
         exec: None,

@@ -3,7 +3,7 @@
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::config::Node;
-use gantry_model::config::images::{ImageSource, is_checksum, is_download, without_query};
+use gantry_model::config::images::{ImageSource, is_checksum, is_download, strip_query};
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::steps::{Step, StepRecord};
@@ -92,7 +92,7 @@ impl LogicalUnit for ImageAdd {
             require_answer(facts, node, &query)?;
         }
         Ok((
-            NewImage::new(node.uuid, &self.image_name, without_query(&self.source), facts),
+            NewImage::new(node.uuid, &self.image_name, strip_query(&self.source), facts),
             node.name.clone(),
         ))
     }

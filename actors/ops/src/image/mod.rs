@@ -9,7 +9,7 @@ mod remove;
 #[cfg(test)]
 mod tests;
 
-use gantry_model::config::images::{Image, ImageChange, image_of};
+use gantry_model::config::images::{Image, ImageChange, image_name_of};
 use gantry_model::config::{Cluster, Instance};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
@@ -41,11 +41,11 @@ pub(super) fn new_seed_warning(
 /// Refuses image and cloud-init parameters that would have no effect.
 pub(super) fn check_parameters(cluster: &Cluster, instance: &Instance) -> Result<(), Fault> {
     if let (Some(_), Some(name)) =
-        (image_of(&instance.os), instance.osparams_private.names().next())
+        (image_name_of(&instance.os), instance.osparams_private.names().next())
     {
         return Err(private_parameter_error(name));
     }
-    if image_of(&instance.os).is_some() && instance.osparams.contains_key(OS_IMAGE) {
+    if image_name_of(&instance.os).is_some() && instance.osparams.contains_key(OS_IMAGE) {
         let os = &instance.os;
         return Err(wrong_input(format!(
             "{OS_IMAGE} and {os} cannot be used together; -o '' removes the OS"

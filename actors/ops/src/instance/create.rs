@@ -25,7 +25,7 @@ use gantry_model::jobs::locks::{LockChange, LockMode, LockName};
 use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::names::NodeName;
 use gantry_model::opcodes::InstanceCreate;
-use gantry_model::params::{CLUSTER_ONLY, HvOverrides, HypervisorKind};
+use gantry_model::params::{CLUSTER_ONLY_PARAMS, HvOverrides, HypervisorKind};
 use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::tags::{check_tags, sorted_tags};
 use gantry_model::units::MiB;
@@ -450,7 +450,7 @@ fn hook(state: &ClusterState, nodes: impl IntoIterator<Item = NodeUuid>) -> Hook
 /// Checks each hypervisor parameter alone. Conflicts between them depend on the cluster's
 /// defaults and are checked later.
 fn hvparams_of(op: &InstanceCreate, kind: HypervisorKind) -> Result<HvOverrides, Fault> {
-    match op.hvparams.names().find(|name| CLUSTER_ONLY.contains(name)) {
+    match op.hvparams.names().find(|name| CLUSTER_ONLY_PARAMS.contains(name)) {
         Some(name) => {
             let text = format!("parameter {name} can only be set for the whole cluster");
             Err(Fault::new(FaultCode::WrongInput, text))

@@ -121,7 +121,7 @@ fn details(
     let table =
         gantry_engine::query::query_config(state, None, Resource::Instance, &fields, &names)?;
     let cells = table.rows.into_iter().flatten().zip(table.fields);
-    let values = cells.map(|(cell, field)| compat::value(cell, field.kind));
+    let values = cells.map(|(cell, field)| compat::cell_json(cell, field.kind));
     let mut info: Value = COLUMNS.iter().map(|(key, _)| *key).zip(values).collect();
     let defaults = guest::defaults(state, instance.primary)?;
     let nics = instance.nics.iter().map(|nic| {

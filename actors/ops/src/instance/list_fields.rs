@@ -12,8 +12,8 @@ use crate::wrong_input;
 impl ReadOnlyOpcode for QueryFields {
     fn compute(&self, _state: &ClusterState, _facts: &Facts) -> Result<Self::Output, Fault> {
         let unknown = || wrong_input(format!("what: there is no table {:?}", self.what));
-        let resource = Resource::from_word(&self.what).ok_or_else(unknown)?;
-        Ok(gantry_model::compat::fields(&gantry_engine::query::field_definitions(
+        let resource = Resource::from_name(&self.what).ok_or_else(unknown)?;
+        Ok(gantry_model::compat::fields_json(&gantry_engine::query::field_definitions(
             resource,
             &self.fields,
         )?))

@@ -320,7 +320,7 @@ impl LogicalUnit for InstanceSetParams {
     fn result(&self, plan: &Plan, done: &[StepRecord]) -> Result<Self::Output, Fault> {
         let pending =
             Some(hotplug::pending(plan, done)).filter(|names| plan.is_running && !names.is_empty());
-        let pending = pending.map(|names| ParameterChange::needing_restart(&names.join(",")));
+        let pending = pending.map(|names| ParameterChange::restart_entry(&names.join(",")));
         Ok(plan.changes.iter().cloned().map(ParameterChange::from).chain(pending).collect())
     }
 }

@@ -160,7 +160,7 @@ impl LogicalUnit for InstanceMove {
         for disk in &mut new.disks {
             disk.origin = Some(disk.stable_id());
             disk.uuid = DiskUuid(guest::derive_uuid(facts, "disk", disk.index));
-            disk.location = disk.location.for_copy(disk.uuid, disk.index);
+            disk.location = disk.location.copy_location(disk.uuid, disk.index);
         }
         let spec = GuestSpec { balloon, ..guest::spec_on(state, &new, target)? };
         let live = || {

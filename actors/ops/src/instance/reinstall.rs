@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
-use gantry_model::config::images::{image_of, is_download};
+use gantry_model::config::images::{image_name_of, is_download};
 use gantry_model::config::os::OsScript;
 use gantry_model::config::{AdminState, Cluster, Disk, DiskDamage, Instance, Node};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
@@ -253,7 +253,7 @@ fn imaging_message(op: &InstanceReinstall, plan: &Plan) -> String {
 /// images as the OS removes an existing `os-image`.
 fn merged_osparams(op: &InstanceReinstall, instance: &Instance) -> BTreeMap<String, String> {
     let mut osparams = instance.osparams.clone();
-    if op.os_type.as_deref().and_then(image_of).is_some() {
+    if op.os_type.as_deref().and_then(image_name_of).is_some() {
         osparams.remove(OS_IMAGE);
     }
     osparams.extend(op.osparams.clone());

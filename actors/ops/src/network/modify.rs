@@ -47,8 +47,8 @@ impl LogicalUnit for NetworkSetParams {
         new.reserved.extend(self.add_reserved_ips.iter().copied());
         new.pools.extend(self.add_pools.iter().copied());
         new.check().map_err(wrong_input)?;
-        let before = old.external();
-        let after = new.external();
+        let before = old.external_addresses();
+        let after = new.external_addresses();
         let is_lost = |ip| !new.covers(ip) || (after.contains(ip) && !before.contains(ip));
         if let Some((ip, owner)) = state.used_addresses(old.uuid).find(|(ip, _)| is_lost(*ip)) {
             let owner = state.name_of(owner.0).unwrap_or_else(|| "a new instance".into());

@@ -240,7 +240,7 @@ impl<'a> Progress<'a> {
         };
         // The same log entry marks a confirmed node offline, so nothing has to wait for a lock.
         let role = self.op.prove.then_some(NodeRole::Offline);
-        let change = Box::new(NodeChange { role, ..NodeChange::powered(powered) });
+        let change = Box::new(NodeChange { role, ..NodeChange::from_powered(powered) });
         let record = StepAction::change(ConfigDelta::NodeChange {
             node: machine.node,
             expected: None,

@@ -67,7 +67,7 @@ impl Promotions {
         self.0.iter().map(|(node, _)| ConfigDelta::NodeChange {
             node: *node,
             expected: None,
-            change: Box::new(NodeChange::role(NodeRole::Candidate)),
+            change: Box::new(NodeChange::from_role(NodeRole::Candidate)),
         })
     }
 

@@ -84,7 +84,7 @@ pub(super) fn for_instance(
         env.set_optional(name("BRIDGE"), link.filter(|_| params.mode == NicMode::Bridged));
         env.set_optional(name("FRONTEND_TYPE"), frontend("nic_type"));
         let network = nic.network.and_then(|network| state.networks.get(&network));
-        for (part, value) in network.into_iter().flat_map(|network| network.variables()) {
+        for (part, value) in network.into_iter().flat_map(|network| network.script_variables()) {
             env.set(name(&part), value);
         }
     }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::disks::DiskKind;
-use gantry_model::config::images::image_of;
+use gantry_model::config::images::image_name_of;
 use gantry_model::config::os::{
     API_WITH_PARAMETERS, OsDefinition, OsScript, base_os_name, find_usable, split_variant,
 };
@@ -32,7 +32,7 @@ use crate::steps::os_parameters::{OS_IMAGE, private_parameters};
 /// Whether there are scripts to run: the OS is a definition, and the instance has real disks.
 pub(super) fn has_scripts(os: &str, template: DiskTemplate, n_disks: usize) -> bool {
     !os.is_empty()
-        && image_of(os).is_none()
+        && image_name_of(os).is_none()
         && n_disks > 0
         && template.rules().kind != DiskKind::Record
 }

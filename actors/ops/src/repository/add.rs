@@ -54,9 +54,9 @@ fn check_secret_values(secrets: &SecretParams) -> Result<(), Fault> {
 /// Selects the key from an opcode's secrets.
 fn key_of(secrets: &SecretParams) -> SecretParams {
     match secrets.clone() {
-        SecretParams::Given(values) => values.only(&[KEY]).into(),
+        SecretParams::Given(values) => values.keep_only(&[KEY]).into(),
         SecretParams::Sealed { secret, names } => {
-            SecretParams::Sealed { secret, names: names.only(&[KEY]) }
+            SecretParams::Sealed { secret, names: names.keep_only(&[KEY]) }
         }
     }
 }
@@ -65,9 +65,9 @@ fn key_of(secrets: &SecretParams) -> SecretParams {
 fn credentials_of(secrets: &SecretParams) -> SecretParams {
     let wanted = [ACCESS_KEY, SECRET_KEY];
     match secrets.clone() {
-        SecretParams::Given(values) => values.only(&wanted).into(),
+        SecretParams::Given(values) => values.keep_only(&wanted).into(),
         SecretParams::Sealed { secret, names } => {
-            SecretParams::Sealed { secret: secret.credentials(), names: names.only(&wanted) }
+            SecretParams::Sealed { secret: secret.credentials(), names: names.keep_only(&wanted) }
         }
     }
 }

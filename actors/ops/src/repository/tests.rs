@@ -10,7 +10,7 @@ use crate::samples::model::op;
 /// An OP_REPOSITORY_SET whose secrets the master has sealed as `secret`.
 fn sealed_set(secret: &SecretName, fields: Value) -> OpCode {
     let mut set = op("REPOSITORY_SET", fields);
-    set.secret_mut().expect("has the field").take(secret.clone()).expect("has secrets");
+    set.secret_mut().expect("has the field").take_plaintext(secret.clone()).expect("has secrets");
     set
 }
 

@@ -22,7 +22,9 @@ pub(crate) fn queries(instance: &Instance) -> Vec<(NodeUuid, FactQuery)> {
 /// The size that a copy of a volume needs.
 pub(crate) fn size_of_copy(facts: &Facts, node: &Node, volume: Volume) -> Result<MiB, Fault> {
     let missing = wrong_state(format!("disk {} does not exist on its node", volume.index));
-    require_answer(facts, node, &TypedQuery::disk_capacity(volume))?.rounded_up().ok_or(missing)
+    require_answer(facts, node, &TypedQuery::disk_capacity(volume))?
+        .size_rounded_up()
+        .ok_or(missing)
 }
 
 /// The instance with the sizes that copies of its disks need.

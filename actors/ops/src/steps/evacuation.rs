@@ -147,7 +147,7 @@ pub(crate) fn add_job(
         ops.push(op.into());
     };
     let copy = |node: &NodeName| {
-        let op = InstanceReplaceDisks::to_node(instance.name.clone(), node.clone());
+        let op = InstanceReplaceDisks::with_new_secondary(instance.name.clone(), node.clone());
         (op.into(), "will get secondary replicas on")
     };
     // The loop runs twice if the primary node is offline, because its disks cannot be copied.

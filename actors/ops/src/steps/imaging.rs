@@ -2,7 +2,7 @@
 //! one of the cluster's (`image:NAME`).
 
 use gantry_engine::state::ClusterState;
-use gantry_model::config::images::{Image, ImageChange, image_of, is_download};
+use gantry_model::config::images::{Image, ImageChange, image_name_of, is_download};
 use gantry_model::config::{Cluster, Instance, Node, Volume};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
@@ -37,28 +37,28 @@ impl InstallImage {
         secret: &SecretParams,
     ) -> Result<Option<Self>, Fault> {
         let disk_size = instance.disks.first().map(|disk| disk.size).unwrap_or_default();
-        let (name, size, imaging) = match (image_of(&instance.os), instance.osparams.get(OS_IMAGE))
-        {
-            (None, None) => return Ok(None),
-            // The size is unknown until the image is downloaded.
-            (None, Some(url)) if is_download(url) => return Ok(Some(Self::File(url.clone()))),
-            (None, Some(path)) => (
-                path.as_str(),
-                *require_answer(facts, node, &TypedQuery::image(path))?,
-                Self::File(path.clone()),
-            ),
-            (Some(name), _) => {
-                if let Some(parameter) = secret.names().next() {
-                    return Err(private_parameter_error(parameter));
+        let (name, size, imaging) =
+            match (image_name_of(&instance.os), instance.osparams.get(OS_IMAGE)) {
+                (None, None) => return Ok(None),
+                // The size is unknown until the image is downloaded.
+                (None, Some(url)) if is_download(url) => return Ok(Some(Self::File(url.clone()))),
+                (None, Some(path)) => (
+                    path.as_str(),
+                    *require_answer(facts, node, &TypedQuery::image(path))?,
+                    Self::File(path.clone()),
+                ),
+                (Some(name), _) => {
+                    if let Some(parameter) = secret.names().next() {
+                        return Err(private_parameter_error(parameter));
+                    }
+                    let image = find_image(guest::cluster(state)?, name)?;
+                    (
+                        name,
+                        image.content.size,
+                        Self::Stored(image.uuid, fetch_steps(state, image, instance, node)?),
+                    )
                 }
-                let image = find_image(guest::cluster(state)?, name)?;
-                (
-                    name,
-                    image.content.size,
-                    Self::Stored(image.uuid, fetch_steps(state, image, instance, node)?),
-                )
-            }
-        };
+            };
         if size > disk_size {
             return Err(wrong_input(format!(
                 "image {name} needs a disk of {size}; disk 0 has {disk_size}"

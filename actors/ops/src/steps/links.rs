@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::disks::{
-    DiskKind, PORT_FIRST, PORT_LAST, PORT_SPARE_LAST, SharedSecret, drbd_metadata_for,
+    DiskKind, PORT_FIRST, PORT_LAST, PORT_SPARE_LAST, SharedSecret, drbd_metadata_size,
 };
 use gantry_model::config::{Disk, DiskTemplate, Instance, Node};
 use gantry_model::deltas::ConfigDelta;
@@ -104,7 +104,7 @@ impl RequiredSpace {
             disks.into_iter().filter(|disk| disk.template().rules().kind != DiskKind::Record)
         {
             let volumes = disk.location.logical_volumes();
-            let metadata = volumes.get(1).map(|(group, _)| (*group, drbd_metadata_for(disk.size)));
+            let metadata = volumes.get(1).map(|(group, _)| (*group, drbd_metadata_size(disk.size)));
             for (pool, size) in [(disk.location.pool(), disk.size)].into_iter().chain(metadata) {
                 space.entry((disk.template(), pool.to_owned())).or_insert(MiB(0)).0 += size.0;
             }

@@ -2,7 +2,7 @@
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::cloud_init::{CloudInit, PARAMETERS};
-use gantry_model::config::images::image_of;
+use gantry_model::config::images::image_name_of;
 use gantry_model::config::metadata::Metadata;
 use gantry_model::config::os::base_os_name;
 use gantry_model::config::{Cluster, Instance};
@@ -24,7 +24,7 @@ pub(crate) fn cloud_init(
     cluster: &Cluster,
     instance: &Instance,
 ) -> Result<Option<Box<CloudInit>>, Fault> {
-    let parameters = if image_of(&instance.os).is_some() {
+    let parameters = if image_name_of(&instance.os).is_some() {
         cluster.settings.os.effective_parameters(&instance.os, &instance.osparams)
     } else {
         let mut instance_params = instance.osparams.clone();

@@ -11,7 +11,7 @@ use gantry_model::config::{
 use gantry_model::errors::Fault;
 use gantry_model::opcodes::{InstanceCreate, PARAMETER_DEFAULT};
 use gantry_model::params::{
-    CLUSTER_ONLY, HvOverrides, HvParams, HypervisorKind, InheritedError, InheritedOverrides,
+    CLUSTER_ONLY_PARAMS, HvOverrides, HvParams, HypervisorKind, InheritedError, InheritedOverrides,
     ParamError,
 };
 
@@ -54,7 +54,7 @@ pub(crate) fn change_hvparam(
     name: &str,
     value: &str,
 ) -> Result<(), HvParamError> {
-    if CLUSTER_ONLY.contains(&name) {
+    if CLUSTER_ONLY_PARAMS.contains(&name) {
         return Err(HvParamError::ClusterOnly { name: name.to_owned() });
     }
     let set =

@@ -74,7 +74,7 @@ pub(crate) fn check_usable_alone(
     let doubt = format!(
         "Gantry cannot tell whether node {peer} wrote to disk {index} after it was last heard"
     );
-    let warning = match (set.stale_on(node.uuid), consent) {
+    let warning = match (set.stale_replica_on(node.uuid), consent) {
         (Some(stale), Consent::Forced) => {
             format!("Disk {index} loses data: {}", state.describe_stale(stale))
         }

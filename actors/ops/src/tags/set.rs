@@ -6,7 +6,7 @@ use gantry_model::errors::Fault;
 use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::opcodes::TagsSet;
 use gantry_model::rpc::facts::Facts;
-use gantry_model::tags::changed_tags;
+use gantry_model::tags::apply_tag_changes;
 
 use super::{Plan, change_steps, check_arguments, locks, resolve, tag_fault, tags_of};
 use crate::LogicalUnit;
@@ -24,7 +24,8 @@ impl LogicalUnit for TagsSet {
 
     fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<Plan, Fault> {
         let object = resolve(&self.object, state)?;
-        changed_tags(tags_of(object, state), &self.tags, &[]).map_err(|error| tag_fault(&error))?;
+        apply_tag_changes(tags_of(object, state), &self.tags, &[])
+            .map_err(|error| tag_fault(&error))?;
         Ok(Plan { object })
     }
 

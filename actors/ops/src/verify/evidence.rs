@@ -237,7 +237,7 @@ impl HealthCheckRecord {
 
     /// Whether the node could not reach a neighbor. The neighbor may just have been restarting.
     pub fn has_unreachable_neighbor(&self) -> bool {
-        self.result.as_ref().is_ok_and(|report| !report.unreached.is_empty())
+        self.result.as_ref().is_ok_and(|report| !report.unreachable_neighbors.is_empty())
     }
 
     /// Drops the result for a disk that a job was changing.

@@ -141,7 +141,8 @@ fn check_neighbors(
     examination: &HealthReport,
     findings: &mut Findings,
 ) {
-    let unreached = examination.unreached.iter().filter_map(|other| scope.state.nodes.get(other));
+    let unreached =
+        examination.unreachable_neighbors.iter().filter_map(|other| scope.state.nodes.get(other));
     // A neighbor that the master cannot reach either gets its own finding.
     for other in unreached.filter(|other| scope.evidence.is_reachable(other)) {
         let name = &other.name;

@@ -63,7 +63,7 @@ fn lose_disk(fixture: &mut Fixture, node: u8) {
 
 fn set_trouble(fixture: &mut Fixture, trouble: DiskProblem) {
     let mut info = fixture.info.clone();
-    info.troubles.insert(fixture.instance().disks[0].uuid, trouble);
+    info.disk_problems.insert(fixture.instance().disks[0].uuid, trouble);
     fixture.info_overrides.insert(node_id(2), info);
 }
 

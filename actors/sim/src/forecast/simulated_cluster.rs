@@ -185,7 +185,7 @@ impl SimulatedCluster {
         for node in
             state.nodes.values().filter(|node| simulated.nodes[&node.uuid].role() != node.role())
         {
-            let change = NodeChange::role(node.role()).into();
+            let change = NodeChange::from_role(node.role()).into();
             deltas.push(ConfigDelta::NodeChange { node: node.uuid, expected: None, change });
         }
         let copy_filter = |filter: &Arc<JobFilter>| JobFilter {

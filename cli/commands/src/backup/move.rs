@@ -22,7 +22,7 @@ use gantry_framework::parse::keyval::{KeyValues, parse_named_key_values};
 use gantry_framework::parse::nic::{NicOption, collect_nics, parse_nic};
 use gantry_framework::parse::params::{parse_backend_overrides, parse_hypervisor_overrides};
 use gantry_framework::parse::template::parse_template;
-use gantry_model::config::exports::{HANDSHAKE_KEYS, SECRET};
+use gantry_model::config::exports::{HANDSHAKE_KEYS, HANDSHAKE_SECRET_KEY};
 use gantry_model::config::metadata::NIC_PREFIX;
 use gantry_model::config::{AdminState, Cluster, DiskTemplate};
 use gantry_model::names::{InstanceName, NodeName};
@@ -174,7 +174,7 @@ async fn run_on_destination(
 
 fn new_secret() -> PrivateParams {
     let secret = format!("{}{}", Uuid::new_v4().simple(), Uuid::new_v4().simple());
-    [(SECRET.to_owned(), secret)].into_iter().collect()
+    [(HANDSHAKE_SECRET_KEY.to_owned(), secret)].into_iter().collect()
 }
 
 fn build_create_op(

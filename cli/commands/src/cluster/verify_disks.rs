@@ -43,7 +43,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             lines.push(format!("Instance {instance} has missing logical volumes:"));
             lines.extend(volumes.iter().map(|lost| format!("\t{} {}", lost.node, lost.volume)));
         }
-        for name in check.activatable() {
+        for name in check.activatable_instances() {
             ctx.print_line(&format!("Activating disks for instance '{name}'"))?;
             let op = InstanceActivateDisks {
                 instance_name: name.clone(),

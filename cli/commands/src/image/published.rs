@@ -2,7 +2,7 @@
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
-use gantry_model::config::images::{image_of, is_download};
+use gantry_model::config::images::{image_name_of, is_download};
 use gantry_model::names::ImageName;
 use gantry_model::opcodes::ImageAdd;
 
@@ -30,7 +30,8 @@ fn parse_url(text: &str) -> Result<String, NotAnHttpUrl> {
 
 impl PublishedArgs {
     fn download_opcode(&self, os: &str) -> Option<ImageAdd> {
-        let (name, release) = RELEASES.into_iter().find(|(name, _)| Some(*name) == image_of(os))?;
+        let (name, release) =
+            RELEASES.into_iter().find(|(name, _)| Some(*name) == image_name_of(os))?;
         let site = self.image_mirror.as_deref().unwrap_or(DEFAULT_MIRROR).trim_end_matches('/');
         Some(ImageAdd {
             image_name: ImageName::new(name).ok()?,

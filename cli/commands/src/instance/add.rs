@@ -16,7 +16,7 @@ use gantry_framework::parse::node_pair::{NodePair, parse_node_pair};
 use gantry_framework::parse::params::{parse_backend_overrides, parse_hypervisor_overrides};
 use gantry_framework::parse::template::parse_template;
 use gantry_model::config::DiskTemplate;
-use gantry_model::config::images::image_of;
+use gantry_model::config::images::image_name_of;
 use gantry_model::config::os::base_os_name;
 use gantry_model::names::{GroupName, InstanceName};
 use gantry_model::opcodes::{CreateMode, ImageAdd, InstanceCreate};
@@ -279,11 +279,13 @@ impl Args {
         let has_image_file =
             self.image.is_some() || osparams.iter().any(|(key, _)| key == "os-image");
         let other_os = Some(other.os.clone()).filter(|os| !os.is_empty());
-        let is_replaced = has_image_file && image_of(&other.os).is_some();
+        let is_replaced = has_image_file && image_name_of(&other.os).is_some();
         self.os_type = self.os_type.take().or(other_os.filter(|_| !is_replaced));
         let os = self.os_type.as_deref().unwrap_or_default();
-        let takes_image =
-            !has_image_file && !self.no_install && image_of(os).is_none() && !new.disks.is_empty();
+        let takes_image = !has_image_file
+            && !self.no_install
+            && image_name_of(os).is_none()
+            && !new.disks.is_empty();
         // A different OS has different parameters.
         let is_same_os = base_os_name(os) == base_os_name(&other.os);
         // Without an OS, the parameters are for cloud-init, which needs an image.
@@ -307,7 +309,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, mut args: Args) -> Result<(), Com
         args.fill_from(like::fetch_definition(ctx, &other).await?);
     }
     let uses_stored_image =
-        args.os_type.as_deref().and_then(image_of).is_some() && !args.no_install;
+        args.os_type.as_deref().and_then(image_name_of).is_some() && !args.no_install;
     if (args.image.is_some() || uses_stored_image) && args.new.disks.is_empty() {
         args.new.os_size.get_or_insert(IMAGE_DISK_SIZE);
     }

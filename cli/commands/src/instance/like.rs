@@ -11,7 +11,7 @@ use gantry_framework::output::values::Parameters;
 use gantry_framework::parse::disk::{DiskOption, parse_disk};
 use gantry_framework::parse::keyval::{KeyValue, KeyValues};
 use gantry_framework::parse::nic::{NicOption, parse_nic};
-use gantry_model::config::images::image_of;
+use gantry_model::config::images::image_name_of;
 use gantry_model::config::{DiskMode, DiskTemplate, NicOverrides};
 use gantry_model::names::{InstanceName, NetworkName};
 use gantry_model::params::HypervisorKind;
@@ -84,7 +84,7 @@ impl Original {
     fn to_definition(&self) -> Option<Definition> {
         // For an instance with an image file and no OS, the `os` column looks like a stored image.
         let has_file = self.custom_osparams.contains_key("os-image");
-        let os = self.os.clone().filter(|os| !has_file || image_of(os).is_none());
+        let os = self.os.clone().filter(|os| !has_file || image_name_of(os).is_none());
         let disks = (0..self.disk_sizes.len()).map(|index| self.disk_option(index));
         let nics = (0..self.custom_nicparams.len()).map(|index| self.nic_option(index));
         Some(Definition {

@@ -155,7 +155,7 @@ async fn plan_disk_activations(
     let mut inactive = Vec::new();
     for end in &ends {
         if let Some(check) = end.output::<GroupVerifyDisks>()? {
-            inactive.extend(check.activatable().cloned());
+            inactive.extend(check.activatable_instances().cloned());
         }
     }
     let activate = |instance_name| InstanceActivateDisks {

@@ -378,7 +378,10 @@ mod tests {
                         instance-start-pre.d/20-ask (no output)\nHint: repair the script, or \
                         remove it from that node; hooks do not run on offline nodes (`gantry node \
                         modify --offline yes NODE`)\nHint: for details, run `gantry job info 7`";
-        assert_eq!(text(CommandError::job(JobId(7), Fault::denied_by(failures))), expected);
+        assert_eq!(
+            text(CommandError::job(JobId(7), Fault::from_hook_failures(failures))),
+            expected
+        );
     }
 
     // covers: C213

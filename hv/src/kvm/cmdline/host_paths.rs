@@ -52,7 +52,7 @@ pub(crate) fn check_host_resources(params: &KvmParams, images: &ImagePaths) -> R
         }
     }
     let is_missing = |node: &u16| !is_dir(&format!("/sys/devices/system/node/node{node}"));
-    if let Some(node) = params.host_nodes().into_iter().flatten().find(is_missing) {
+    if let Some(node) = params.host_numa_nodes().into_iter().flatten().find(is_missing) {
         return Err(invalid("numa_nodes", node, "a NUMA node of this machine; see `lscpu`"));
     }
     if let Some(cpu) = find_missing_cpu(&params.cpu_mask) {

@@ -22,7 +22,7 @@ fn boot_memory_mib(spec: &GuestSpec) -> u64 {
 }
 
 fn host_nodes(params: &KvmParams) -> Vec<u16> {
-    params.host_nodes().unwrap_or_default()
+    params.host_numa_nodes().unwrap_or_default()
 }
 
 /// Whether all memory is a single block of normal pages.

@@ -55,7 +55,7 @@ fn table_to_rows(table: Table) -> ApiResult<Value> {
     }
     let row = |row: Vec<_>| {
         let cells = row.into_iter().zip(&table.fields);
-        Value::from_iter(cells.map(|(cell, field)| compat::value(cell, field.kind)))
+        Value::from_iter(cells.map(|(cell, field)| compat::cell_json(cell, field.kind)))
     };
     Ok(table.rows.into_iter().map(row).collect())
 }
@@ -91,7 +91,7 @@ impl Request<'_> {
         let kind = text(&self.args[0]).replace("nodegroup", "group");
         let name = text(&self.args[1]);
         let resource =
-            Resource::from_word(&kind).ok_or_else(|| ApiError::bad_request("unknown kind"))?;
+            Resource::from_name(&kind).ok_or_else(|| ApiError::bad_request("unknown kind"))?;
         let names = Vec::from_iter((resource != Resource::Cluster).then_some(name));
         Ok(table_to_rows(self.client.query(resource, &["tags"], &names).await?)?[0][0].clone())
     }
@@ -99,13 +99,13 @@ impl Request<'_> {
     /// Handles `QueryConfigValues`.
     async fn query_config_values(&self) -> ApiResult<Value> {
         let info = self.client.query_cluster().await?;
-        let mut values = compat::cluster(&info.cluster, &info.master);
+        let mut values = compat::cluster_json(&info.cluster, &info.master);
         let settings = &info.cluster.settings;
         let pause = settings.watcher_pause.and_then(|pause| pause.in_force_until(crate::now()));
         values["cluster_name"] = values["name"].clone();
         values["master_node"] = values["master"].clone();
         values["drain_flag"] = json!(settings.queue_drained);
-        values["watcher_pause"] = json!(pause.map(compat::seconds));
+        values["watcher_pause"] = json!(pause.map(compat::seconds_json));
         Ok(self.string_list_arg(0).iter().map(|name| values[name].clone()).collect())
     }
 
@@ -144,7 +144,7 @@ impl Request<'_> {
             Ok(client
                 .query_cluster()
                 .await
-                .map(|info| compat::cluster(&info.cluster, &info.master))?)
+                .map(|info| compat::cluster_json(&info.cluster, &info.master))?)
         };
         let export_fields = ["node", "export"].map(str::to_owned);
         Some(match self.method {
@@ -242,7 +242,7 @@ impl Request<'_> {
                 let now_ms = crate::now().0 / 1_000;
                 let pause = |until: f64| Millis(((until * 1e3) as u64).saturating_sub(now_ms));
                 let until = client.pause_watcher(self.arg::<Option<f64>>(0)?.map(pause)).await?;
-                Ok(json!(until.map(compat::seconds)))
+                Ok(json!(until.map(compat::seconds_json)))
             }
             "ReplaceFilter" => {
                 let parts = [1, 2, 3, 4].map(|index| &self.args[index]);

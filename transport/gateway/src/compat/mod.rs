@@ -69,7 +69,7 @@ impl Configuration {
                 node[key] = json!(addresses[&host]);
             }
         }
-        let mut cluster = compat::cluster(&info.cluster, &info.master);
+        let mut cluster = compat::cluster_json(&info.cluster, &info.master);
         let master_ip = info.cluster.settings.master_ip.map(|ip| json!(ip));
         let master_primary_ip =
             || nodes.iter().find(|node| node["master"] == true).map(|node| node["pip"].clone());

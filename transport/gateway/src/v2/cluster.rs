@@ -39,7 +39,7 @@ pub(crate) async fn list_features(_: Call) -> ApiResult {
 /// Returns the cluster settings, including the two aliases that Ganeti adds.
 pub(crate) async fn show_info(call: Call) -> ApiResult {
     let info = call.client.query_cluster().await?;
-    let mut settings = compat::cluster(&info.cluster, &info.master);
+    let mut settings = compat::cluster_json(&info.cluster, &info.master);
     settings["vg_name"] = settings["volume_group_name"].clone();
     settings["drbd_helper"] = settings["drbd_usermode_helper"].clone();
     Ok(python_json_response(&settings))

@@ -35,7 +35,7 @@ pub(crate) async fn show(call: Call) -> ApiResult {
         "disk_templates": cluster.enabled_disk_templates,
         "groups": Value::from_iter(info.groups.iter().map(|group| group.name.as_str())),
         "instances": counts,
-        "settings": gantry_model::compat::cluster(cluster, &info.master),
+        "settings": gantry_model::compat::cluster_json(cluster, &info.master),
     });
     Ok(super::json(&call, &document))
 }

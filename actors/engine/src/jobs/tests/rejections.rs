@@ -40,7 +40,7 @@ fn a_logical_unit_that_cannot_choose_a_step_fails_the_job() {
 fn a_rejected_lock_request_ends_the_job() {
     let mut driver = Driver::with_steps([create(0)]);
     driver.run_until(|effect| matches!(effect, JobEffect::Acquire { .. }));
-    let fault = Fault::new(FaultCode::WrongState, "upgrade contended").retry_later();
+    let fault = Fault::new(FaultCode::WrongState, "upgrade contended").into_retryable();
     driver.feed(JobEvent::Locks(Err(fault.clone())));
     driver.run();
     driver.check_ended();

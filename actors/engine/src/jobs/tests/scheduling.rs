@@ -22,7 +22,7 @@ fn job_with(common: OpCommon) -> NewJob {
 }
 
 fn job_depending_on(job: u64, states: &[JobStatus]) -> NewJob {
-    let depends = vec![Dependency::on(JobId(job), states.to_vec())];
+    let depends = vec![Dependency::on_job(JobId(job), states.to_vec())];
     job_with(OpCommon { depends, ..OpCommon::default() })
 }
 
@@ -112,7 +112,7 @@ fn the_limit_can_be_raised_while_it_is_reached() {
     let change = ClusterSetParams { max_running_jobs: Some(2), ..ClusterSetParams::default() };
     let change = OpRequest::from(change);
     let mut after_first = change.clone();
-    after_first.common.depends = vec![Dependency::on(JobId(1), Vec::new())];
+    after_first.common.depends = vec![Dependency::on_job(JobId(1), Vec::new())];
     let mut queue = Queue::new();
     let first = queue.submit(new_job(1));
     assert_eq!(queue.start_ready_jobs(1), [first]);
@@ -197,7 +197,8 @@ fn a_dependency_that_ended_as_listed_lets_the_job_begin() {
 #[test]
 fn a_relative_dependency_is_resolved_on_submission() {
     let back = |back| {
-        let dependency = Dependency { back: Some(back), ..Dependency::on(JobId(0), Vec::new()) };
+        let dependency =
+            Dependency { back: Some(back), ..Dependency::on_job(JobId(0), Vec::new()) };
         job_with(OpCommon { depends: vec![dependency], ..OpCommon::default() })
     };
     let mut queue = Queue::new();

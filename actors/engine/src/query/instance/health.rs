@@ -23,10 +23,10 @@ pub(super) fn disk_problems<'a>(
     let secondary =
         instance.secondary.and_then(|node| observed.node(node)).filter(|node| node.connected);
     Some(instance.disks.iter().map(move |disk| {
-        let on_primary = primary.info.troubles.get(&disk.uuid).copied();
+        let on_primary = primary.info.disk_problems.get(&disk.uuid).copied();
         // Possibly only the replica that detects a split brain goes StandAlone; its peer waits.
         let on_secondary =
-            secondary.and_then(|secondary| secondary.info.troubles.get(&disk.uuid).copied());
+            secondary.and_then(|secondary| secondary.info.disk_problems.get(&disk.uuid).copied());
         let reported = match (on_primary, on_secondary) {
             (Some(Disconnected), Some(StandAlone)) => on_secondary,
             // DRBD only notices a lost device when it writes to it.

@@ -2,7 +2,7 @@
 
 use gantry_model::config::Instance;
 use gantry_model::params::{
-    BackendParams, CLUSTER_ONLY, HvParams, HypervisorDefaults, ParamRef, ParameterSet,
+    BackendParams, CLUSTER_ONLY_PARAMS, HvParams, HypervisorDefaults, ParamRef, ParameterSet,
 };
 use gantry_model::query::{Cell, FieldKind};
 use serde_json::{Value, json};
@@ -36,7 +36,7 @@ fn object_cell<'a>(values: impl IntoIterator<Item = (&'static str, ParamRef<'a>)
 fn without_cluster_only<'a>(
     values: Vec<(&'static str, ParamRef<'a>)>,
 ) -> Vec<(&'static str, ParamRef<'a>)> {
-    values.into_iter().filter(|(name, _)| !CLUSTER_ONLY.contains(name)).collect()
+    values.into_iter().filter(|(name, _)| !CLUSTER_ONLY_PARAMS.contains(name)).collect()
 }
 
 /// Returns the backend parameters that are set on the instance itself.

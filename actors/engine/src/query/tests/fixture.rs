@@ -19,7 +19,7 @@ use gantry_wire::BootId;
 use serde::Deserialize as _;
 use uuid::Uuid;
 
-use super::super::{InstancesByNode, LiveData, ObservedState, QueryParams, table};
+use super::super::{InstancesByNode, LiveData, ObservedState, QueryParams, execute_query};
 use crate::state::tests::sample::{Log, instance_id, instance_name};
 
 pub(super) fn boot(number: u8) -> BootId {
@@ -32,7 +32,7 @@ pub(super) fn info(memory_free: u64) -> NodeInfo {
         memory_free: MiB(memory_free),
         memory_node: MiB(512),
         memory_guests: BTreeMap::new(),
-        troubles: BTreeMap::new(),
+        disk_problems: BTreeMap::new(),
         pools: vec![PoolReport {
             spindles: Default::default(),
             template: DiskTemplate::Fake,

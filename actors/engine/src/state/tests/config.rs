@@ -190,7 +190,7 @@ fn a_node_that_was_removed_cannot_come_back_with_its_old_token() {
 #[test]
 fn token_is_invalidated_when_a_node_it_was_shown_to_is_no_longer_a_candidate() {
     let set_role = |role| {
-        let change = Box::new(NodeChange::role(role));
+        let change = Box::new(NodeChange::from_role(role));
         ConfigDelta::NodeChange { node: node_id(3), expected: None, change }
     };
     let issue = || {

@@ -111,7 +111,7 @@ fn unresponsive_node_is_powered_off_before_its_instances_fail_over() {
 fn candidate_pool_is_refilled_without_delaying_the_failover() {
     let mut log = cluster();
     for number in 2..=3 {
-        change_node(&mut log, number, NodeChange::role(NodeRole::Candidate));
+        change_node(&mut log, number, NodeChange::from_role(NodeRole::Candidate));
     }
     let jobs = submitted_jobs(poll_until_timeout(&mut Fencing::default(), &log, &[3, 4]));
     let summary = ["OOB_COMMAND", "INSTANCE_FAILOVER(web1)", "CLUSTER_SET_PARAMS"];
@@ -135,7 +135,7 @@ fn no_fencing_if_disabled_or_without_a_helper_or_a_target() {
     change_node(&mut log, 2, NodeChange { ndparams: Some(none), ..NodeChange::default() });
     assert_eq!(silent(&log, &mut fencing), [], "no helper can confirm the power-off");
     let mut log = cluster();
-    change_node(&mut log, 3, NodeChange::role(NodeRole::Offline));
+    change_node(&mut log, 3, NodeChange::from_role(NodeRole::Offline));
     assert_eq!(
         poll_until_timeout(&mut Fencing::default(), &log, &[4]),
         [],
@@ -181,7 +181,7 @@ fn fencing_is_retried_with_backoff_and_never_concurrently() {
 fn failed_failover_is_retried_once_the_node_is_confirmed_off() {
     let mut log = cluster();
     let mut fencing = Fencing::default();
-    let off = NodeChange { powered: Some(false), ..NodeChange::role(NodeRole::Offline) };
+    let off = NodeChange { powered: Some(false), ..NodeChange::from_role(NodeRole::Offline) };
     let mut manual = log.clone();
     change_node(&mut manual, 2, off.clone());
     assert_eq!(
@@ -218,7 +218,7 @@ fn instances_on_shared_storage_are_spread_over_the_remaining_nodes() {
         let shared = Instance { secondary, disk_template, ..mirrored_instance(number) };
         log.apply_config(vec![ConfigDelta::InstanceAdd(Box::new(shared))]);
     }
-    change_node(&mut log, 4, NodeChange::role(NodeRole::Drained));
+    change_node(&mut log, 4, NodeChange::from_role(NodeRole::Drained));
     let jobs = submitted_jobs(poll_until_timeout(&mut Fencing::default(), &log, &[3, 4]));
     let targets = jobs.iter().filter_map(|job| match &job.ops[0].op {
         OpCode::InstanceFailover(op) => op.target_node.as_ref().map(|node| node.to_string()),

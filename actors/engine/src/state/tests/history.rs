@@ -45,7 +45,7 @@ fn dependency_of_an_unfinished_job_is_not_archived() {
     let mut log = Log::new();
     let first = add_finished_job(&mut log);
     let mut next = new_job(1);
-    next.ops[0].common.depends = vec![Dependency::on(first, Vec::new())];
+    next.ops[0].common.depends = vec![Dependency::on_job(first, Vec::new())];
     let next = log.submit(next);
     assert_eq!(archive(&mut log, &[first]), Applied::Jobs(Vec::new()));
     log.apply(log.cancel_command(next));

@@ -249,7 +249,7 @@ fn leadership_is_only_transferred_to_another_candidate() {
 #[test]
 fn demoted_leader_transfers_leadership_to_a_responsive_voter() {
     let mut log = candidates(4);
-    let change = Box::new(NodeChange::role(NodeRole::Drained));
+    let change = Box::new(NodeChange::from_role(NodeRole::Drained));
     log.apply_config(vec![ConfigDelta::NodeChange { node: node_id(2), expected: None, change }]);
     let step = |members: &Membership, responding: &[u8]| {
         let requests = MembershipRequests::default();
@@ -284,7 +284,7 @@ fn a_leader_that_has_lost_the_cluster_key_hands_over_to_one_that_has_it() {
 
 fn make_witnesses(log: &mut Log, numbers: &[u8]) {
     for number in numbers {
-        let change = NodeChange { witness: Some(true), ..NodeChange::role(NodeRole::Regular) };
+        let change = NodeChange { witness: Some(true), ..NodeChange::from_role(NodeRole::Regular) };
         let change = Box::new(change);
         log.apply_config(vec![ConfigDelta::NodeChange {
             node: node_id(*number),
@@ -334,7 +334,7 @@ fn a_witness_never_leads_next() {
     make_witnesses(&mut log, &[3]);
     let all_voting = members(&[1, 2, 3], &[]);
     assert_eq!(step_with_next_leader(&log, 3, &all_voting, &[2, 3]), None);
-    let change = Box::new(NodeChange::role(NodeRole::Drained));
+    let change = Box::new(NodeChange::from_role(NodeRole::Drained));
     log.apply_config(vec![ConfigDelta::NodeChange { node: node_id(2), expected: None, change }]);
     let requests = MembershipRequests::default();
     let step =

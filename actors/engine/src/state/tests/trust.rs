@@ -175,7 +175,7 @@ fn demotion_revokes_earlier_certificates_but_not_later_ones() {
         is_rejected(before)
     };
     let change = |role| {
-        let change = Box::new(NodeChange::role(role));
+        let change = Box::new(NodeChange::from_role(role));
         vec![ConfigDelta::NodeChange { node: node_id(2), expected: None, change }]
     };
     log.apply_config(change(NodeRole::Candidate));
@@ -185,7 +185,7 @@ fn demotion_revokes_earlier_certificates_but_not_later_ones() {
     log.apply_config(change(NodeRole::Drained));
     assert!(!revoked(&log, 2), "it had nothing more to lose");
     log.apply_config(change(NodeRole::Regular));
-    let witness = Box::new(NodeChange::witness(true));
+    let witness = Box::new(NodeChange::from_witness(true));
     log.apply_config(vec![ConfigDelta::NodeChange {
         node: node_id(2),
         expected: None,

@@ -190,7 +190,7 @@ const BITMAP_RATIO: u64 = 32_768;
 
 /// The metadata size for a disk. Metadata cannot grow safely, so it covers twice the disk size.
 #[must_use]
-pub fn drbd_metadata_for(size: MiB) -> MiB {
+pub fn drbd_metadata_size(size: MiB) -> MiB {
     MiB((2 * size.0.div_ceil(BITMAP_RATIO) + 1).max(128))
 }
 
@@ -270,11 +270,11 @@ mod tests {
     // covers: D81
     #[test]
     fn metadata_covers_twice_the_disk_size_and_stays_within_the_measured_limit() {
-        assert_eq!(drbd_metadata_for(MiB(50 * 1024)), MiB(128));
+        assert_eq!(drbd_metadata_size(MiB(50 * 1024)), MiB(128));
         assert!(drbd_size_max(MiB(128)) <= MiB(4_193_152));
         for tebibytes in [1, 2, 4, 5, 64] {
             let size = MiB(tebibytes << 20);
-            assert!(drbd_size_max(drbd_metadata_for(size)).0 >= 2 * size.0, "{size}");
+            assert!(drbd_size_max(drbd_metadata_size(size)).0 >= 2 * size.0, "{size}");
         }
     }
 

@@ -28,7 +28,7 @@ use serde_json::Value;
 pub use self::blockdev::{InvalidDevicePath, check_device_path};
 pub use self::drbd::{
     DrbdBarriers, DrbdLink, DrbdOverrides, DrbdParams, DrbdProtocol, PORT_FIRST, PORT_LAST,
-    PORT_SPARE_LAST, SharedSecret, drbd_metadata_for, drbd_size_max,
+    PORT_SPARE_LAST, SharedSecret, drbd_metadata_size, drbd_size_max,
 };
 pub use self::ext::{ExtOverrides, ExtParams, ExtParamsError, PROVIDER, check_ext_params};
 pub use self::features::{Backing, Features, Fencing, Lookup};
@@ -328,15 +328,15 @@ impl std::fmt::Display for DiskTemplate {
 impl DiskLocation {
     /// The location of an existing logical volume.
     #[must_use]
-    pub fn volume(group: String, name: String) -> Self {
+    pub fn from_logical_volume(group: String, name: String) -> Self {
         Self::Plain { group, name, stripes: 1, spindles: None }
     }
 
     /// The volume or device called `name` that a new disk of `template` adopts.
     #[must_use]
-    pub fn adopted(template: DiskTemplate, pool: &str, name: String) -> Self {
+    pub fn from_adopted(template: DiskTemplate, pool: &str, name: String) -> Self {
         if template.is_allocated() {
-            Self::volume(pool.to_owned(), name)
+            Self::from_logical_volume(pool.to_owned(), name)
         } else {
             Self::Blockdev { path: name }
         }
@@ -389,7 +389,7 @@ impl DiskLocation {
 
     /// The location of a copy with the id `disk`, for node-local and `ext` disks.
     #[must_use]
-    pub fn for_copy(&self, disk: DiskUuid, index: u32) -> Self {
+    pub fn copy_location(&self, disk: DiskUuid, index: u32) -> Self {
         let mut copy = self.clone();
         match &mut copy {
             Self::Plain { name, .. } | Self::Thin { name, .. } => {

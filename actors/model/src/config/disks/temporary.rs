@@ -13,7 +13,7 @@ impl Volume {
                 self.location.clone()
             }
             DiskLocation::Drbd { group, name, .. } => {
-                DiskLocation::volume(group.clone(), name.clone())
+                DiskLocation::from_logical_volume(group.clone(), name.clone())
             }
             _ => return None,
         };
@@ -35,7 +35,9 @@ impl Volume {
                 }
                 location
             }
-            other => DiskLocation::volume(other.pool().to_owned(), format!("{id}.snap")),
+            other => {
+                DiskLocation::from_logical_volume(other.pool().to_owned(), format!("{id}.snap"))
+            }
         };
         Some(Self { uuid: id, mode: DiskMode::Ro, location, ..data })
     }

@@ -5,7 +5,7 @@ use std::fmt;
 use serde::de::{self, DeserializeSeed, IgnoredAny, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::{Budget, Comparison, FILTER_TEXT_BYTES_MAX, Filter, FilterLimit, FilterValue};
+use super::{Comparison, FILTER_TEXT_BYTES_MAX, Filter, FilterLimit, FilterValue, LimitCounter};
 
 const ALL: &str = "&";
 const ANY: &str = "|";
@@ -50,14 +50,14 @@ fn serialize_list<S: Serializer>(
 
 impl<'de> Deserialize<'de> for Filter {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        NodeVisitor { depth: 1, budget: &mut Budget::default() }.deserialize(deserializer)
+        NodeVisitor { depth: 1, budget: &mut LimitCounter::default() }.deserialize(deserializer)
     }
 }
 
 /// Deserializes one tree node. It checks the limits before it descends into the children.
 struct NodeVisitor<'b> {
     depth: usize,
-    budget: &'b mut Budget,
+    budget: &'b mut LimitCounter,
 }
 
 impl<'de> DeserializeSeed<'de> for NodeVisitor<'_> {

@@ -122,7 +122,7 @@ pub enum BackupSource {
 impl BackupSource {
     /// The guest's state during the backup, assuming that its file systems were not frozen.
     #[must_use]
-    pub fn capture(self) -> CaptureMode {
+    pub fn capture_mode(self) -> CaptureMode {
         if self == Self::Disks { CaptureMode::Stopped } else { CaptureMode::Running }
     }
 }

@@ -10,7 +10,7 @@ impl NodeCall {
     pub fn redacted(&self) -> Self {
         let mut shown = self.clone();
         shown.locations_mut().into_iter().for_each(DiskLocation::redact);
-        if let Some(private) = shown.metadata_private() {
+        if let Some(private) = shown.metadata_private_mut() {
             *private = private.redacted();
         }
         shown.redact_transient_secrets();
@@ -39,7 +39,7 @@ impl NodeCall {
 
     /// Visits all private parameters, and the secrets of a move between clusters.
     pub fn visit_private(&mut self, mut visit: impl FnMut(&mut PrivateParams)) {
-        if let Some(private) = self.metadata_private() {
+        if let Some(private) = self.metadata_private_mut() {
             visit(private);
         }
         self.visit_transient_private(visit);
@@ -76,7 +76,7 @@ impl NodeCall {
     }
 
     /// The private parameters that the metadata service serves for as long as the guest runs.
-    fn metadata_private(&mut self) -> Option<&mut PrivateParams> {
+    fn metadata_private_mut(&mut self) -> Option<&mut PrivateParams> {
         match self {
             Self::InstanceStart(super::InstanceStart { spec, .. })
             | Self::InstanceAccept(super::InstanceAccept { spec, .. }) => {

@@ -43,7 +43,7 @@ impl InstanceActor {
             return;
         }
         let text = format!("a job or another user is operating on instance {}", self.instance);
-        reply.send(Err(Fault::new(FaultCode::WrongState, text).retry_later()));
+        reply.send(Err(Fault::new(FaultCode::WrongState, text).into_retryable()));
     }
 
     /// Runs the next queued local stop, if there is one.

@@ -220,7 +220,7 @@ pub(crate) async fn begin(
         return Ok(None);
     };
     warnings.extend(base.warning.clone());
-    let mut capture = new.reads.capture();
+    let mut capture = new.reads.capture_mode();
     let mut sources = Vec::new();
     if let BackupSource::Guest(kind) | BackupSource::Checkpoints(kind) = new.reads {
         let hypervisor = hypervisor(env, kind, ERROR_CONTEXT).map_err(to_failure)?;

@@ -32,7 +32,7 @@ impl CallHandler for NodeRunRestricted {
             let path =
                 found.map_err(|error| Fault::new(FaultCode::Forbidden, error.to_string()))?;
             let output = shell::run(env, &[&path.to_string_lossy()], self.timeout.into()).await?;
-            Ok(Self::outcome(output).shortened())
+            Ok(Self::outcome(output).into_truncated())
         }
         .boxed()
     }

@@ -1,7 +1,7 @@
 //! Changes to the private defaults of OS parameters and to the metadata service's network.
 
 use gantry_engine::state::ClusterState;
-use gantry_model::config::images::image_of;
+use gantry_model::config::images::image_name_of;
 use gantry_model::config::metadata::SERVICE_ADDRESS;
 use gantry_model::config::os::base_os_name;
 use gantry_model::config::{Cluster, NicMode};
@@ -24,7 +24,8 @@ pub(super) fn change_private_defaults(
     let mut private_by_os = state.os_private.clone();
     for (os, changes) in op.osparams_private_cluster.iter().flatten() {
         super::settings::check_os_name("osparams_private_cluster", os)?;
-        if let Some(name) = changes.names().find(|name| image_of(os).is_some() || *name == OS_IMAGE)
+        if let Some(name) =
+            changes.names().find(|name| image_name_of(os).is_some() || *name == OS_IMAGE)
         {
             return Err(private_parameter_error(name));
         }

@@ -89,7 +89,7 @@ fn probe_spec(op: &ClusterSetParams, cluster: &Cluster) -> Option<GuestSpec> {
     let nic = op.nicparams.clone().map(|nicparams| {
         let uuid = NicUuid(Uuid::nil());
         let mac = "aa:00:00:00:00:00".to_owned();
-        Defaults::for_cluster(cluster).filled_nic(&Nic {
+        Defaults::for_cluster(cluster).fill_nic(&Nic {
             uuid,
             mac,
             ip: None,

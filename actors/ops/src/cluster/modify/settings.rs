@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use gantry_model::config::cloud_init::CloudInit;
 use gantry_model::config::disks::check_group_name;
-use gantry_model::config::images::{check_image_location, image_of};
+use gantry_model::config::images::{check_image_location, image_name_of};
 use gantry_model::config::os::{ListChange, OsSettings, split_variant};
 use gantry_model::config::{COLLECTORS, Cluster, ClusterSettings, Collector};
 use gantry_model::errors::Fault;
@@ -142,7 +142,7 @@ pub(super) fn check_os_name(field: &str, os: &str) -> Result<(), Fault> {
         name if name.is_empty() || name.starts_with('.') || name.contains('/') => {
             Err(wrong_input(format!("{field}: {os:?} is not the name of an OS")))
         }
-        _ if image_of(os).is_some_and(|name| name.contains(char::is_uppercase)) => {
+        _ if image_name_of(os).is_some_and(|name| name.contains(char::is_uppercase)) => {
             Err(wrong_input(format!("{field}: the names of images are in lower case, not {os:?}")))
         }
         _ => Ok(()),
@@ -183,7 +183,7 @@ fn change_os(op: &ClusterSetParams, settings: &mut OsSettings) -> Result<(), Fau
     }
     settings.hvparams.retain(|_, overrides| !overrides.is_empty());
     let changed = op.osparams.iter().flatten().map(|(os, _)| os);
-    for os in changed.filter(|os| image_of(os).is_some()) {
+    for os in changed.filter(|os| image_name_of(os).is_some()) {
         let parsed =
             CloudInit::from_parameters(&settings.effective_parameters(os, &Default::default()));
         parsed.map_err(|error| wrong_input(error.to_string()))?;

@@ -171,7 +171,7 @@ impl NicBuilder<'_> {
                 && self.state.address_owner(network.uuid, *address).is_none()
                 && !has_address(others, network, *address)
         };
-        let free = network.allocatable().addresses().find(is_free);
+        let free = network.allocatable_addresses().addresses().find(is_free);
         free.map(|address| address.0).ok_or_else(|| {
             let text = format!("network {} has no free address", network.name);
             Fault::new(FaultCode::InsufficientResources, text)
@@ -196,12 +196,12 @@ impl NicBuilder<'_> {
             format!("another interface of the instance has IP address {ip}")
         } else if self.conflicts_check
             && self.state.cluster_addresses().any(|address| address == ip)
-            && !network.external().contains(ip)
+            && !network.external_addresses().contains(ip)
         {
             format!(
                 "IP address {ip} belongs to a node or the master; --no-conflicts-check takes it"
             )
-        } else if self.conflicts_check && network.external().contains(ip) {
+        } else if self.conflicts_check && network.external_addresses().contains(ip) {
             format!("IP address {ip} is reserved in network {name}; --no-conflicts-check takes it")
         } else {
             return Ok(());
@@ -268,7 +268,7 @@ impl NicBuilder<'_> {
         candidates.find(is_free).ok_or_else(|| {
             let text =
                 format!("no free MAC address found with prefix {prefix}: give one, or try again");
-            Fault::new(FaultCode::InsufficientResources, text).retry_later()
+            Fault::new(FaultCode::InsufficientResources, text).into_retryable()
         })
     }
 }

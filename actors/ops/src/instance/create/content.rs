@@ -1,7 +1,7 @@
 //! The initial content of a new instance's disks: an image, an OS, both, or nothing.
 
 use gantry_engine::state::ClusterState;
-use gantry_model::config::images::{image_of, is_download};
+use gantry_model::config::images::{image_name_of, is_download};
 use gantry_model::config::{Instance, Node};
 use gantry_model::errors::Fault;
 use gantry_model::opcodes::InstanceCreate;
@@ -31,12 +31,12 @@ pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
         ));
     }
     params.check().and_then(|()| params.check_allowed_for_os(os))?;
-    if image_of(os).is_some() && installs(op) && op.disks.is_empty() {
+    if image_name_of(os).is_some() && installs(op) && op.disks.is_empty() {
         return refuse(format!("{os} needs a disk to copy it to"));
     }
     match image {
         None => Ok(()),
-        Some(_) if image_of(os).is_some() => {
+        Some(_) if image_name_of(os).is_some() => {
             refuse(format!("{OS_IMAGE} and {os} cannot be used together"))
         }
         _ if op.no_install => refuse(format!("{OS_IMAGE} and no-install cannot be used together")),

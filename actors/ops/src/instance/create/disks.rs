@@ -144,7 +144,7 @@ fn volume_to_adopt(
         mode: disk.mode,
         replica: None,
         firmware: None,
-        location: DiskLocation::adopted(op.disk_template, pool(op, cluster, disk), name),
+        location: DiskLocation::from_adopted(op.disk_template, pool(op, cluster, disk), name),
     })
 }
 

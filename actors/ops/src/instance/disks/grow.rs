@@ -108,7 +108,7 @@ impl LogicalUnit for InstanceGrowDisk {
                 node,
                 &TypedQuery::disk_capacity(instance.volume(disk, node.uuid)),
             )?;
-            let Some(size) = space.rounded_up() else {
+            let Some(size) = space.size_rounded_up() else {
                 let text = format!(
                     "disk {} does not exist: there is no {} on node {}",
                     disk.index, disk.location, node.name

@@ -273,7 +273,7 @@ impl LogicalUnit for InstanceRecreateDisks {
             // A provider cannot prove that a volume is gone, and a rollback removes the new one.
             if disk.template().features().lookup == Lookup::Attach {
                 let name = DiskUuid(guest::derive_uuid(facts, "disk", disk.index));
-                disk.location = disk.location.for_copy(name, disk.index);
+                disk.location = disk.location.copy_location(name, disk.index);
             }
             // A new port and secret lock out the old replica if its node comes back.
             if let Some(link) = disk.location.link_mut() {

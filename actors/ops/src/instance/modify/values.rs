@@ -47,7 +47,8 @@ pub(super) fn change(
     let old = cluster.hvparams_of(&plan.old);
     let new = cluster.hvparams_of(&plan.new);
     plan.log_lines.extend(firmware::missing_keys_warning(&plan.old, &old, &plan.new, &new));
-    if let Some(name) = op.os_name.as_deref().and_then(gantry_model::config::images::image_of) {
+    if let Some(name) = op.os_name.as_deref().and_then(gantry_model::config::images::image_name_of)
+    {
         crate::steps::imaging::find_image(cluster, name)?;
     }
     crate::image::check_parameters(cluster, &plan.new)?;

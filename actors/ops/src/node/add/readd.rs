@@ -68,8 +68,10 @@ impl ReaddPlan {
         };
         let mut steps = Vec::new();
         let demotion = match (self.role, self.witness) {
-            (NodeRole::Candidate, _) => Some([NodeRole::Regular, self.role].map(NodeChange::role)),
-            (_, true) => Some([false, true].map(NodeChange::witness)),
+            (NodeRole::Candidate, _) => {
+                Some([NodeRole::Regular, self.role].map(NodeChange::from_role))
+            }
+            (_, true) => Some([false, true].map(NodeChange::from_witness)),
             (_, false) => None,
         };
         if let Some([demotion, undo]) = demotion {

@@ -10,7 +10,7 @@ use gantry_model::config::exports::section::{
     BACKEND, EXPORT, HYPERVISOR, HYPERVISOR_DEFAULTS, INSTANCE, OS,
 };
 use gantry_model::config::exports::{ExportConfig, FoundExport, OS_LABEL_KEY, RAW_OS};
-use gantry_model::config::images::image_of;
+use gantry_model::config::images::image_name_of;
 use gantry_model::config::{
     Cluster, DISKS_MAX, DiskMode, DiskTemplate, Instance, NICS_MAX, OrDefault, OrNone,
 };
@@ -20,7 +20,8 @@ use gantry_model::opcodes::{
     CreateMode, DiskRequest, InstanceCreate, IpChoice, NicRequest, PARAMETER_DEFAULT,
 };
 use gantry_model::params::{
-    BackendOverrides, CLUSTER_ONLY, HvOverrides, HypervisorKind, ParameterSet as _, RawHvParams,
+    BackendOverrides, CLUSTER_ONLY_PARAMS, HvOverrides, HypervisorKind, ParameterSet as _,
+    RawHvParams,
 };
 use gantry_model::units::{MiB, Timestamp};
 use serde::de::DeserializeOwned;
@@ -54,7 +55,7 @@ pub(crate) fn build_config(
     config.set(EXPORT, "source", instance.primary);
     config.set(EXPORT, "compression", "none");
     config.set(EXPORT, OS, RAW_OS);
-    let is_raw = contents.raw || instance.os.is_empty() || image_of(&instance.os).is_some();
+    let is_raw = contents.raw || instance.os.is_empty() || image_name_of(&instance.os).is_some();
     config.set(EXPORT, if is_raw { OS_LABEL_KEY } else { OS }, &instance.os);
     let beparams = instance.beparams.apply_to(&cluster.beparams);
     config.set(INSTANCE, "name", &instance.name);
@@ -69,8 +70,11 @@ pub(crate) fn build_config(
         config.set(BACKEND, name, value);
     }
     let hvparams = cluster.hvparams_of(instance);
-    for spec in
-        instance.hypervisor().specs().iter().filter(|spec| !CLUSTER_ONLY.contains(&spec.name))
+    for spec in instance
+        .hypervisor()
+        .specs()
+        .iter()
+        .filter(|spec| !CLUSTER_ONLY_PARAMS.contains(&spec.name))
     {
         let Some(value) = hvparams.get(spec.name) else { continue };
         let is_unchanged = value == spec.default && instance.hvparams.get(spec.name).is_none();
@@ -194,7 +198,7 @@ pub(crate) fn complete_import(
         );
     }
     op.os_type =
-        Some(os.clone()).filter(|os| (!is_raw && !os.is_empty()) || image_of(os).is_some());
+        Some(os.clone()).filter(|os| (!is_raw && !os.is_empty()) || image_name_of(os).is_some());
     // The variant was accepted when the instance was installed.
     op.force_variant = true;
     if op.tags.is_empty() {
@@ -239,7 +243,7 @@ fn fill_hypervisor(
     let defaults = overrides.apply_to(inherited);
     for section in [HYPERVISOR_DEFAULTS, HYPERVISOR] {
         for (name, text) in config.section(section) {
-            if CLUSTER_ONLY.contains(&name.as_str())
+            if CLUSTER_ONLY_PARAMS.contains(&name.as_str())
                 || op.hvparams.names().any(|overridden| overridden == name)
             {
                 continue;

@@ -6,11 +6,11 @@
 
 use gantry_model::config::exports::section::{HYPERVISOR, HYPERVISOR_DEFAULTS, OS};
 use gantry_model::config::exports::{ExportConfig, FoundExport};
-use gantry_model::config::images::image_of;
+use gantry_model::config::images::image_name_of;
 use gantry_model::config::{Cluster, NicMode, OrDefault};
 use gantry_model::errors::Fault;
 use gantry_model::opcodes::{InstanceCreate, IpChoice, NicRequest};
-use gantry_model::params::{CLUSTER_ONLY, DiskType, HvOverrides, HypervisorKind};
+use gantry_model::params::{CLUSTER_ONLY_PARAMS, DiskType, HvOverrides, HypervisorKind};
 
 use super::config::read_value;
 use crate::steps::os_parameters::OS_IMAGE;
@@ -117,7 +117,7 @@ pub(super) fn check_routes(
     cluster: &Cluster,
 ) -> Result<(), Fault> {
     for (index, nic) in nics.iter().enumerate() {
-        let mode = nic.mode.and_then(OrDefault::own).unwrap_or(cluster.nicparams.mode);
+        let mode = nic.mode.and_then(OrDefault::into_own).unwrap_or(cluster.nicparams.mode);
         let is_routed = mode == NicMode::Routed && nic.requested_network().is_none();
         let is_requested =
             requested.nics.get(index).is_some_and(|requested| requested.ip.is_some());
@@ -160,7 +160,7 @@ fn confine_hypervisor(
                 || value == "None"
                 || spec.default.to_text() == *value
                 || GANETI_DEFAULTS.contains(&(name, value))
-                || CLUSTER_ONLY.contains(&spec.name);
+                || CLUSTER_ONLY_PARAMS.contains(&spec.name);
             if !is_default && !op.hvparams.names().any(|overridden| overridden == name) {
                 to_confirm.push(format!("{name}={}", shell_quote(value)));
             }
@@ -183,7 +183,7 @@ fn confine_os(
     if let Some(values) = config.sections.get_mut(OS) {
         values.remove(OS_IMAGE);
     }
-    if os.is_empty() || image_of(os).is_some() {
+    if os.is_empty() || image_name_of(os).is_some() {
         return Vec::new();
     }
     let inherited = cluster.settings.os.effective_parameters(os, &Default::default());
