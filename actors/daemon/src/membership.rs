@@ -170,7 +170,7 @@ impl Membership for NodeMembership {
         self.certificates.is_renewed(authority, issued_from).boxed()
     }
 
-    fn expiry(&self) -> BoxFuture<'_, Result<Option<Timestamp>, Fault>> {
+    fn read_expiry(&self) -> BoxFuture<'_, Result<Option<Timestamp>, Fault>> {
         self.certificates.load_earliest_expiry().boxed()
     }
 

@@ -269,15 +269,15 @@ impl NodeAgent {
         let mut reported = self.env.reported.subscribe();
         let Some(actor) = self.refs.node.get() else { return false };
         // This fails only if the actor is stopping, and then there is nothing to wait for.
-        let triggered = actor.act(|node, ctx| node.feed(FeedEvent::Reconnected, ctx)).is_ok();
+        let triggered = actor.act(|node, ctx| node.drive_feed(FeedEvent::Reconnected, ctx)).is_ok();
         triggered && tokio::time::timeout(timeout, reported.wait_for(|done| *done)).await.is_ok()
     }
 
     /// Records the latest revision of the Raft log, so that an older copy of the log is detected.
     pub async fn record_revision(&self, revision: Revision) {
         let record = move |journal: &Journal| journal.record_revision(revision);
-        if let Err(error) = self.env.journal("record the revision", record).await {
-            let fault = error.fault("record the log position");
+        if let Err(error) = self.env.run_with_journal("record the revision", record).await {
+            let fault = error.to_fault("record the log position");
             tracing::warn!(
                 fault = fault.one_line(),
                 "an older copy of the log will not be noticed"

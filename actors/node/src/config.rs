@@ -112,7 +112,7 @@ pub trait Membership: Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<bool, Fault>>;
 
     /// Reads the earliest expiry of the stored certificates from disk; `None` if there are none.
-    fn expiry(&self) -> BoxFuture<'_, Result<Option<Timestamp>, Fault>> {
+    fn read_expiry(&self) -> BoxFuture<'_, Result<Option<Timestamp>, Fault>> {
         Box::pin(async { Ok(None) })
     }
 

@@ -68,7 +68,7 @@ impl DelaySockets {
             return Ok(CallOutcome::default());
         };
         let attempted = format!("accept a connection at {}", socket.path);
-        let (mut connection, _) = accepted.map_err(|error| fault(&attempted, &error))?;
+        let (mut connection, _) = accepted.map_err(|error| io_fault(&attempted, &error))?;
         let left = end.saturating_duration_since(Instant::now()).as_secs();
         let mut notes = vec![format!("Received connection, time to go is {left}")];
         // Either data or EOF interrupts the delay. A client that crashes causes EOF.
@@ -113,7 +113,7 @@ impl Drop for DelaySockets {
     }
 }
 
-fn fault(attempted: &str, error: &io::Error) -> Fault {
+fn io_fault(attempted: &str, error: &io::Error) -> Fault {
     Fault::from_error(FaultCode::EnvironmentError, attempted, error)
 }
 
@@ -125,7 +125,7 @@ fn bind(path: &str) -> Result<UnixListener, Fault> {
         Some(directory) => std::fs::DirBuilder::new().mode(DIRECTORY_MODE).create(directory),
         None => Ok(()),
     };
-    created.and_then(|()| UnixListener::bind(path)).map_err(|error| fault(&attempted, &error))
+    created.and_then(|()| UnixListener::bind(path)).map_err(|error| io_fault(&attempted, &error))
 }
 
 fn unbind(path: &str) {

@@ -159,14 +159,14 @@ impl NodeEnv {
     }
 
     /// Runs `work` with the journal, in the disk pool.
-    pub(crate) async fn journal<T: Send + 'static>(
+    pub(crate) async fn run_with_journal<T: Send + 'static>(
         &self,
         name: &'static str,
         work: impl FnOnce(&Journal) -> Result<T, JournalError> + Send + 'static,
     ) -> Result<T, JournalAccessError> {
         let journal = Arc::clone(&self.journal);
         let work = move || work(&journal);
-        match self.blocking(BlockingClass::Disk, name, DISK_POOL_TIMEOUT, work).await {
+        match self.run_blocking(BlockingClass::Disk, name, DISK_POOL_TIMEOUT, work).await {
             Ok(outcome) => outcome.map_err(JournalAccessError::Journal),
             Err(error) => Err(JournalAccessError::Pool(error)),
         }
@@ -192,7 +192,7 @@ impl NodeEnv {
         name: &'static str,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, BlockingError> {
-        self.blocking(BlockingClass::Quick, name, QUICK_POOL_TIMEOUT, work).await
+        self.run_blocking(BlockingClass::Quick, name, QUICK_POOL_TIMEOUT, work).await
     }
 
     /// Runs blocking work that writes and flushes a file.
@@ -201,7 +201,7 @@ impl NodeEnv {
         name: &'static str,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, BlockingError> {
-        self.blocking(BlockingClass::Disk, name, DISK_POOL_TIMEOUT, work).await
+        self.run_blocking(BlockingClass::Disk, name, DISK_POOL_TIMEOUT, work).await
     }
 
     /// Like [`Self::run_on_disk_pool`], for work on one path. An I/O error becomes an
@@ -219,7 +219,7 @@ impl NodeEnv {
     }
 
     /// The kernel's ID of the current boot.
-    pub(crate) async fn boot_id(&self) -> Result<uuid::Uuid, Fault> {
+    pub(crate) async fn read_boot_id(&self) -> Result<uuid::Uuid, Fault> {
         let machine = Arc::clone(&self.machine);
         let attempted = "read the id of the boot";
         let measured = self.run_quick("measure the machine", move || machine.measure()).await;
@@ -243,7 +243,7 @@ impl NodeEnv {
         Ok(None)
     }
 
-    async fn blocking<T: Send + 'static>(
+    async fn run_blocking<T: Send + 'static>(
         &self,
         class: BlockingClass,
         name: &'static str,
@@ -295,9 +295,9 @@ pub(crate) enum JournalAccessError {
 }
 
 impl JournalAccessError {
-    pub(crate) fn fault(&self, attempted: &str) -> Fault {
+    pub(crate) fn to_fault(&self, attempted: &str) -> Fault {
         match self {
-            Self::Journal(error) => error.fault(attempted),
+            Self::Journal(error) => error.to_fault(attempted),
             Self::Pool(error) => pool_fault(error, attempted),
         }
     }

@@ -23,7 +23,9 @@ use gantry_wire::ErrorChain;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use crate::calls::{disk_capacity, mirror_state, query_repository, storage_units, volumes};
+use crate::calls::{
+    query_disk_capacity, query_mirror_state, query_repository, query_volumes, storage_units,
+};
 use crate::env::{NodeEnv, pool_fault};
 use crate::faults::{disk_fault, guest_fault, migration_unsupported};
 
@@ -49,7 +51,7 @@ pub(crate) async fn gather(
     let own_deadline = deadline - REPLY_MARGIN.min(time_left / 10);
     let answer = |query: FactQuery| {
         let task = query.description();
-        let answering = answer(Arc::clone(&env), query, Arc::clone(&known_guests));
+        let answering = answer_query(Arc::clone(&env), query, Arc::clone(&known_guests));
         async move {
             let answered = tokio::time::timeout_at(own_deadline, answering).await;
             let seconds = started_at.elapsed().as_secs();
@@ -67,25 +69,25 @@ pub(crate) async fn gather(
 
 /// Answers one query. If the answer cannot be determined, it is *no* with a reason, because a
 /// logical unit must not decide on a guess.
-async fn answer(env: Arc<NodeEnv>, query: FactQuery, known_guests: Guests) -> Fact {
+async fn answer_query(env: Arc<NodeEnv>, query: FactQuery, known_guests: Guests) -> Fact {
     let answer = match &query {
-        FactQuery::Node => node_info(&env, known_guests, VERSION_TIMEOUT).await.map(Fact::Node),
+        FactQuery::Node => measure_node(&env, known_guests, VERSION_TIMEOUT).await.map(Fact::Node),
         FactQuery::Guest { instance, hypervisor } => match env.hypervisors.get(*hypervisor) {
             Ok(hypervisor) => hypervisor.query(*instance).await.map(Fact::Guest),
             Err(error) => Err(error),
         }
         .map_err(|error| guest_fault(&error, "look for the guest")),
-        FactQuery::BootId => env.boot_id().await.map(Fact::BootId),
+        FactQuery::BootId => env.read_boot_id().await.map(Fact::BootId),
         FactQuery::Host { name, must_be_free } => Ok(resolve_host(name, *must_be_free).await),
-        FactQuery::Movable(spec) => movable(&env, spec).await,
-        FactQuery::Guests => guests(&env).await,
+        FactQuery::Movable(spec) => query_movable(&env, spec).await,
+        FactQuery::Guests => query_guests(&env).await,
         FactQuery::CanRun(spec) => can_run(&env, spec, &known_guests).await,
         FactQuery::Mirror(disk) => {
-            mirror_state(&env, disk, "inspect a disk replica").await.map(Fact::Mirror)
+            query_mirror_state(&env, disk, "inspect a disk replica").await.map(Fact::Mirror)
         }
-        FactQuery::DiskCapacity(disk) => disk_capacity(&env, disk).await,
+        FactQuery::DiskCapacity(disk) => query_disk_capacity(&env, disk).await,
         FactQuery::FreeSpace { template, pool, enough } => {
-            storage_free_space(&env, *template, pool, *enough).await
+            query_free_space(&env, *template, pool, *enough).await
         }
         FactQuery::HealthCheck(request) => {
             // Boxed, because every query's future would otherwise be as large as this rare one.
@@ -93,9 +95,9 @@ async fn answer(env: Arc<NodeEnv>, query: FactQuery, known_guests: Guests) -> Fa
             Ok(Fact::HealthReport(Box::new(found)))
         }
         FactQuery::StorageUnits(kind) => storage_units(&env, *kind).await,
-        FactQuery::Providers => crate::calls::providers(&env).await,
+        FactQuery::Providers => crate::calls::query_providers(&env).await,
         FactQuery::OsDefinitions => {
-            crate::calls::os_definitions(&env).await.map(Fact::OsDefinitions)
+            crate::calls::read_definitions(&env).await.map(Fact::OsDefinitions)
         }
         FactQuery::Exports => crate::calls::query_exports(&env, None).await,
         FactQuery::Export { path } => crate::calls::query_exports(&env, Some(path.clone())).await,
@@ -129,8 +131,8 @@ async fn answer(env: Arc<NodeEnv>, query: FactQuery, known_guests: Guests) -> Fa
             let (lines, progress) = env.call_output.take(*instance);
             Ok(Fact::CallOutput { lines, progress })
         }
-        FactQuery::Volumes => volumes(&env).await,
-        FactQuery::Image { path } => image(&env, path).await,
+        FactQuery::Volumes => query_volumes(&env).await,
+        FactQuery::Image { path } => query_image(&env, path).await,
         FactQuery::DelaySocket => {
             env.delays.open(env.random_uuid()).map(|path| Fact::DelaySocket { path })
         }
@@ -144,12 +146,12 @@ async fn answer(env: Arc<NodeEnv>, query: FactQuery, known_guests: Guests) -> Fa
         FactQuery::Allocator { program, options, request } => {
             allocator::run(&env, program, options, request).await
         }
-        FactQuery::NewAuthority => Ok(no("only the leader creates CAs")),
+        FactQuery::NewAuthority => Ok(negative_fact("only the leader creates CAs")),
     };
     answer.unwrap_or_else(|fault| Fact::No { reason: fault.one_line() })
 }
 
-fn no(reason: impl Into<String>) -> Fact {
+fn negative_fact(reason: impl Into<String>) -> Fact {
     Fact::No { reason: reason.into() }
 }
 
@@ -163,7 +165,7 @@ async fn resolve_host(name: &str, must_be_free: bool) -> Fact {
     let Some(address) =
         found.ok().and_then(|addresses| addresses.min_by_key(|address| address.is_ipv6()))
     else {
-        return no(format!("the name {name} does not resolve"));
+        return negative_fact(format!("the name {name} does not resolve"));
     };
     let responds = || async {
         match tokio::time::timeout(PROBE_TIMEOUT, tokio::net::TcpStream::connect(address)).await {
@@ -174,12 +176,12 @@ async fn resolve_host(name: &str, must_be_free: bool) -> Fact {
         }
     };
     if must_be_free && responds().await {
-        return no(format!("IP {} of instance {name} already in use", address.ip()));
+        return negative_fact(format!("IP {} of instance {name} already in use", address.ip()));
     }
     Fact::Host(address.ip())
 }
 
-async fn movable(env: &NodeEnv, spec: &GuestSpec) -> Result<Fact, Fault> {
+async fn query_movable(env: &NodeEnv, spec: &GuestSpec) -> Result<Fact, Fault> {
     let kind = spec.hvparams.kind();
     let attempted = "check whether the guest can migrate";
     let hypervisor = env.hypervisors.get(kind).map_err(|error| guest_fault(&error, attempted))?;
@@ -192,7 +194,7 @@ async fn movable(env: &NodeEnv, spec: &GuestSpec) -> Result<Fact, Fault> {
 }
 
 /// Lists all guests. Fails if any guest is unreadable, because it may be the one that matters.
-async fn guests(env: &NodeEnv) -> Result<Fact, Fault> {
+async fn query_guests(env: &NodeEnv) -> Result<Fact, Fault> {
     let mut reports = Vec::new();
     for hypervisor in env.hypervisors.iter() {
         let listing = hypervisor.list().await;
@@ -217,7 +219,7 @@ async fn can_run(
     for guest in known_guests.iter().filter(|guest| has_same_name(guest)) {
         let Ok(hypervisor) = env.hypervisors.get(guest.hypervisor) else { continue };
         if hypervisor.query(guest.instance).await.is_ok_and(|found| found.is_some()) {
-            return Ok(no(format!(
+            return Ok(negative_fact(format!(
                 "another guest named {0} runs here, and the cluster does not know it; choose \
                  another name, or run `gantry local stop --force {0}` on this node",
                 spec.name
@@ -230,20 +232,20 @@ async fn can_run(
     let hypervisor = env.hypervisors.get(kind).map_err(to_fault)?;
     let facts = hypervisor.node_facts().await;
     if !facts.usable {
-        return Ok(no(format!("hypervisor {kind} is not usable: {}", facts.version)));
+        return Ok(negative_fact(format!("hypervisor {kind} is not usable: {}", facts.version)));
     }
     for disk in &spec.disks {
         let attempted = format!("look for disk {} of instance {}", disk.index, spec.name);
         let to_fault = |error| disk_fault(&error, &attempted);
         let storage = env.storage.get(disk.template()).map_err(to_fault)?;
         match storage.find(disk).await.map_err(to_fault)? {
-            None => return Ok(no(missing_disk_message(disk))),
+            None => return Ok(negative_fact(missing_disk_message(disk))),
             // A larger disk is fine, because the storage may round up.
             Some(found) if found.size_bytes < disk.size.bytes() => {
                 let found = found.size_bytes;
                 let expected = disk.size.bytes();
                 let index = disk.index;
-                return Ok(no(format!(
+                return Ok(negative_fact(format!(
                     "disk {index} has only {found} bytes instead of {expected}"
                 )));
             }
@@ -267,19 +269,19 @@ fn missing_disk_message(disk: &Volume) -> String {
     format!("disk {} does not exist: there is no {}{hint}", disk.index, disk.location)
 }
 
-async fn image(env: &NodeEnv, path: &str) -> Result<Fact, Fault> {
+async fn query_image(env: &NodeEnv, path: &str) -> Result<Fact, Fault> {
     let image_path = PathBuf::from(path);
     let images = env.content.images().clone();
     let inspect = move || match ImageFile::open(&image_path, &images) {
         Ok(image) => Fact::Image { size: image.disk_size() },
-        Err(error) => no(ErrorChain(&error).to_string()),
+        Err(error) => negative_fact(ErrorChain(&error).to_string()),
     };
     let attempted = format!("inspect image {path}");
     env.run_quick("inspect an image", inspect).await.map_err(|error| pool_fault(&error, &attempted))
 }
 
 /// Returns the free space of a storage pool.
-async fn storage_free_space(
+async fn query_free_space(
     env: &NodeEnv,
     template: DiskTemplate,
     pool: &str,
@@ -301,7 +303,7 @@ async fn storage_free_space(
 }
 
 /// Measures all pools. A pool that cannot be measured is left out, to keep the rest of the report.
-async fn pools(env: &NodeEnv) -> Vec<PoolReport> {
+async fn measure_pools(env: &NodeEnv) -> Vec<PoolReport> {
     let mut reports = Vec::new();
     for storage in env.storage.iter() {
         let template = storage.template();
@@ -326,7 +328,7 @@ async fn pools(env: &NodeEnv) -> Vec<PoolReport> {
 }
 
 /// Returns the unhealthy disks of all storage backends.
-async fn unhealthy_disks(env: &NodeEnv) -> BTreeMap<DiskUuid, DiskProblem> {
+async fn find_unhealthy_disks(env: &NodeEnv) -> BTreeMap<DiskUuid, DiskProblem> {
     let mut by_disk = BTreeMap::new();
     for storage in env.storage.iter() {
         match storage.disk_problems().await {
@@ -358,7 +360,7 @@ pub(crate) const VERSION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Measures the node's resources with these guests. A hypervisor that does not report its version
 /// within `version_timeout` is left out.
-pub(crate) async fn node_info(
+pub(crate) async fn measure_node(
     env: &NodeEnv,
     guests: Guests,
     version_timeout: Duration,
@@ -407,8 +409,8 @@ pub(crate) async fn node_info(
         memory_huge_free: MiB::from_bytes_floor(machine.memory_huge_free_bytes),
         memory_node: resources.memory_node,
         memory_guests: resources.memory_guests,
-        pools: pools(env).await,
-        disk_problems: unhealthy_disks(env).await,
+        pools: measure_pools(env).await,
+        disk_problems: find_unhealthy_disks(env).await,
         cpus: resources.cpus,
         booted: Timestamp(machine.boot_time_seconds * 1_000_000),
         boot_id: Uuid::from_u128(machine.boot_id),

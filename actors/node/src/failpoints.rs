@@ -42,12 +42,12 @@ impl CrashAt {
 
 /// The text is not a valid [`CrashSpec`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} is not a crash point; give <node call>:<{points}>", points = points())]
+#[error("{text:?} is not a crash point; give <node call>:<{points}>", points = format_crash_points())]
 pub struct CrashSpecError {
     pub text: String,
 }
 
-fn points() -> String {
+fn format_crash_points() -> String {
     CrashAt::ALL.map(CrashAt::as_str).join("|")
 }
 
@@ -113,7 +113,7 @@ impl CrashPoints {
         })
     }
 
-    pub(crate) async fn pass(&self, at: CrashAt, call: &'static str) {
+    pub(crate) async fn run_hook(&self, at: CrashAt, call: &'static str) {
         if let Some(hook) = &self.hook
             && hook(at, call) == HookAction::Hang
         {

@@ -33,7 +33,7 @@ pub trait Machine: Send + Sync + 'static {
 
     /// Checks for the bridges, addresses and programs that a health check names, and for what the
     /// daemon itself needs. A simulated machine has no problems.
-    fn problems(&self, _check: &HealthCheck, _state_dir: &Path) -> Vec<Problem> {
+    fn find_problems(&self, _check: &HealthCheck, _state_dir: &Path) -> Vec<Problem> {
         Vec::new()
     }
 }
@@ -59,8 +59,8 @@ impl Machine for ThisMachine {
         std::fs::OpenOptions::new().write(true).open("/proc/sysrq-trigger")
     }
 
-    fn problems(&self, check: &HealthCheck, state_dir: &Path) -> Vec<Problem> {
-        checks::problems(check, state_dir)
+    fn find_problems(&self, check: &HealthCheck, state_dir: &Path) -> Vec<Problem> {
+        checks::find_problems(check, state_dir)
     }
 }
 

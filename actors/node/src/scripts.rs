@@ -62,14 +62,14 @@ pub trait Scripts: Send + Sync + 'static {
     fn find(&self, directory: &str) -> Vec<Script>;
 
     /// Finds an iallocator by name. Called on a blocking thread.
-    fn allocator(&self, name: &str) -> Option<PathBuf>;
+    fn find_allocator(&self, name: &str) -> Option<PathBuf>;
 
     /// Finds a restricted command by name. Called on a blocking thread.
     ///
     /// # Errors
     /// `Unknown` or `NoExecutable` if it does not exist, or `WritableByOthers` if users other than
     /// root could have changed it.
-    fn restricted(&self, name: &str) -> Result<PathBuf, RestrictedCommandError> {
+    fn find_restricted_command(&self, name: &str) -> Result<PathBuf, RestrictedCommandError> {
         Err(RestrictedCommandError::Unknown { name: name.to_owned() })
     }
 
@@ -116,18 +116,18 @@ impl ScriptDirectories {
 impl Scripts for ScriptDirectories {
     /// Sorted by name, and scripts with the same name by search path.
     fn find(&self, directory: &str) -> Vec<Script> {
-        let found = self.hooks.iter().flat_map(|dir| scripts_in(&dir.join(directory)));
+        let found = self.hooks.iter().flat_map(|dir| list_scripts(&dir.join(directory)));
         let mut found: Vec<Script> = found.collect();
         found.sort_by(|a, b| a.name.cmp(&b.name));
         found
     }
 
-    fn allocator(&self, name: &str) -> Option<PathBuf> {
+    fn find_allocator(&self, name: &str) -> Option<PathBuf> {
         let mut candidates = self.allocators.iter().map(|dir| dir.join(name));
         candidates.find(|path| is_program_name(name) && may_execute(path))
     }
 
-    fn restricted(&self, name: &str) -> Result<PathBuf, RestrictedCommandError> {
+    fn find_restricted_command(&self, name: &str) -> Result<PathBuf, RestrictedCommandError> {
         let mut candidates = self.restricted.iter();
         let Some(dir) =
             candidates.find(|dir| is_program_name(name) && may_execute(&dir.join(name)))
@@ -200,7 +200,7 @@ impl Scripts for FakeScripts {
         matching.map(script).collect()
     }
 
-    fn allocator(&self, name: &str) -> Option<PathBuf> {
+    fn find_allocator(&self, name: &str) -> Option<PathBuf> {
         let found = self.find(ALLOCATORS_SUBDIR).into_iter().find(|script| script.name == name);
         found.map(|script| script.path)
     }
@@ -227,7 +227,7 @@ impl Scripts for FakeScripts {
 }
 
 /// A directory that cannot be read has no scripts, as in Ganeti.
-fn scripts_in(directory: &Path) -> Vec<Script> {
+fn list_scripts(directory: &Path) -> Vec<Script> {
     let entries = match std::fs::read_dir(directory) {
         Ok(entries) => entries,
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
@@ -296,10 +296,14 @@ mod tests {
         for path in ["a/both", "b/both", "b/ours"] {
             put(&dir.path().join(path), 0o755);
         }
-        assert_eq!(scripts.allocator("both"), Some(dir.path().join("a/both")));
-        assert_eq!(scripts.allocator("ours"), Some(dir.path().join("b/ours")), "it can be run");
+        assert_eq!(scripts.find_allocator("both"), Some(dir.path().join("a/both")));
+        assert_eq!(
+            scripts.find_allocator("ours"),
+            Some(dir.path().join("b/ours")),
+            "it can be run"
+        );
         for name in ["elsewhere", "../elsewhere", "", "a"] {
-            assert_eq!(scripts.allocator(name), None, "{name:?}");
+            assert_eq!(scripts.find_allocator(name), None, "{name:?}");
         }
     }
 
@@ -316,12 +320,12 @@ mod tests {
             std::fs::set_permissions(&commands_dir, Permissions::from_mode(mode)).expect("set");
         };
         set(0o755);
-        assert_eq!(scripts.restricted("good"), Ok(commands_dir.join("good")));
+        assert_eq!(scripts.find_restricted_command("good"), Ok(commands_dir.join("good")));
         for name in ["open", "../outside", "missing"] {
-            scripts.restricted(name).expect_err(name);
+            scripts.find_restricted_command(name).expect_err(name);
         }
         set(0o777);
-        scripts.restricted("good").expect_err("anybody can replace it");
+        scripts.find_restricted_command("good").expect_err("anybody can replace it");
     }
 
     #[test]

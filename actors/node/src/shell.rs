@@ -13,10 +13,10 @@ use crate::env::NodeEnv;
 const OUTPUT_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// Runs its arguments with stderr merged into stdout, and appends the exit status.
-const WRAPPER: &str = r#""$@" 2>&1; printf '\n%d' $?"#;
+const WRAPPER_SCRIPT: &str = r#""$@" 2>&1; printf '\n%d' $?"#;
 
 /// `/bin/sh` with the variables that `docs/maintenance.md` promises.
-pub(crate) fn shell(env: &NodeEnv) -> Command {
+pub(crate) fn shell_command(env: &NodeEnv) -> Command {
     Command::new("/bin/sh")
         .env("HOME", std::env::var_os("HOME").unwrap_or_else(|| "/root".into()))
         .env("GANTRY_NODE", env.name.as_str())
@@ -31,7 +31,7 @@ pub(crate) async fn run(
     args: &[&str],
     timeout: Duration,
 ) -> Result<ProgramResult, Fault> {
-    let command = shell(env).args(["-c", WRAPPER, "sh"]).args(args).timeout(timeout);
+    let command = shell_command(env).args(["-c", WRAPPER_SCRIPT, "sh"]).args(args).timeout(timeout);
     let to_fault = |text: String| Fault::new(FaultCode::EnvironmentError, text);
     let output = env.programs.run(command).await.map_err(|error| match error {
         CommandError::TimedOut { stdout_tail, .. } => {

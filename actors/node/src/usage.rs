@@ -14,7 +14,7 @@ const DAY_US: u64 = 24 * HOUR_US;
 
 /// The interval between the points of the one-day history, and the window of the average load. The
 /// history takes 8 KiB per guest, and a shorter interval would take more.
-const COARSE_US: u64 = 600 * SECOND_US;
+const COARSE_INTERVAL_US: u64 = 600 * SECOND_US;
 
 /// The maximum number of guests that are tracked. Beyond that, guests that have left are forgotten
 /// early.
@@ -25,7 +25,7 @@ const GUESTS_MAX: usize = 2_000;
 struct Series {
     last: Option<(Timestamp, Counters)>,
     /// The measurement at which the next point of the one-day history starts.
-    coarse: Option<(Timestamp, Counters)>,
+    coarse_start: Option<(Timestamp, Counters)>,
     hour: VecDeque<UsagePoint>,
     day: VecDeque<UsagePoint>,
 }
@@ -55,12 +55,15 @@ impl Series {
         let now = counters.map(|counters| (at, counters));
         let point = self.last.zip(now).and_then(|(last, now)| average_between(last, now));
         self.hour.extend(point);
-        let is_due = self.coarse.is_some_and(|(then, _)| at.0.saturating_sub(then.0) >= COARSE_US);
+        let is_due = self
+            .coarse_start
+            .is_some_and(|(then, _)| at.0.saturating_sub(then.0) >= COARSE_INTERVAL_US);
         if point.is_none() || is_due {
             let end = if point.is_some() { now } else { self.last };
-            self.day
-                .extend(self.coarse.zip(end).and_then(|(begin, end)| average_between(begin, end)));
-            self.coarse = now;
+            self.day.extend(
+                self.coarse_start.zip(end).and_then(|(begin, end)| average_between(begin, end)),
+            );
+            self.coarse_start = now;
         }
         self.last = now;
         for (points, age_max) in [(&mut self.hour, HOUR_US), (&mut self.day, DAY_US)] {
@@ -71,7 +74,7 @@ impl Series {
     fn usage(&self) -> Option<Usage> {
         let (at, Counters { cpu_us, memory_bytes, disk_bytes, network_bytes }) = self.last?;
         let cpus = self.hour.back().filter(|point| point.at == at).map(|point| point.cpus);
-        let recent = || self.hour.iter().filter(|point| point.at.0 + COARSE_US > at.0);
+        let recent = || self.hour.iter().filter(|point| point.at.0 + COARSE_INTERVAL_US > at.0);
         let cpus_average =
             cpus.map(|_| recent().map(|point| point.cpus).sum::<f32>() / recent().count() as f32);
         Some(Usage { cpu_us, memory_bytes, disk_bytes, network_bytes, cpus, cpus_average })
@@ -79,7 +82,7 @@ impl Series {
 
     fn points(&self, period: Period) -> Vec<UsagePoint> {
         let partial =
-            self.coarse.zip(self.last).and_then(|(begin, end)| average_between(begin, end));
+            self.coarse_start.zip(self.last).and_then(|(begin, end)| average_between(begin, end));
         match period {
             Period::Hour => self.hour.iter().copied().collect(),
             Period::Day => self.day.iter().copied().chain(partial).collect(),

@@ -147,7 +147,7 @@ impl InstanceActor {
             actor.poll_guest(ctx);
             // Any record of an earlier shutdown of the guest is obsolete now.
             actor.notify_node(move |node, ctx| {
-                node.guest_stopped(instance, ctx);
+                node.clear_user_shutdown(instance, ctx);
                 node.list_guests(ctx);
                 node.report_local(ctx);
             });
@@ -291,14 +291,14 @@ impl CallActor for InstanceActor {
         let stopped = matches!(message.call, NodeCall::InstanceStop(_));
         self.notify_node(move |node, ctx| {
             if stopped {
-                node.guest_stopped(instance, ctx);
+                node.clear_user_shutdown(instance, ctx);
             }
             node.poll_guest(kind, instance, ctx);
         });
     }
 
     fn on_idle(&mut self, ctx: &mut Context<Self>) {
-        self.next_local_stop(ctx);
+        self.run_next_local_stop(ctx);
     }
 }
 

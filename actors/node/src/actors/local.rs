@@ -120,7 +120,7 @@ async fn check_master(system: &System) -> MasterReachability {
 }
 
 /// Merges the running guests and the recorded starts into one row per instance, sorted by name.
-fn guest_rows(listing: AllGuests, starts: Vec<LastStart>) -> Vec<LocalGuest> {
+fn build_guest_rows(listing: AllGuests, starts: Vec<LastStart>) -> Vec<LocalGuest> {
     let AllGuests { guests, unreadable } = listing;
     let last_start = |id: InstanceUuid| starts.iter().find(|start| start.spec.instance == id);
     let running_row = |guest: GuestReport| {
@@ -184,7 +184,7 @@ impl Handler<QueryLocalGuests> for LocalActor {
         let env = Arc::clone(&self.env);
         let system = ctx.system().clone();
         let query = async move {
-            let starts = env.journal("read last starts", |journal| journal.last_starts());
+            let starts = env.run_with_journal("read last starts", |journal| journal.last_starts());
             let master = async {
                 if message.check_master {
                     check_master(&system).await
@@ -193,8 +193,13 @@ impl Handler<QueryLocalGuests> for LocalActor {
                 }
             };
             let (listing, starts, master) = tokio::join!(list_all_guests(&env), starts, master);
-            let starts = starts.map_err(|error| error.fault("find out what was started here"))?;
-            Ok(LocalGuests { node: env.name.clone(), master, guests: guest_rows(listing?, starts) })
+            let starts =
+                starts.map_err(|error| error.to_fault("find out what was started here"))?;
+            Ok(LocalGuests {
+                node: env.name.clone(),
+                master,
+                guests: build_guest_rows(listing?, starts),
+            })
         };
         ctx.spawn_then(query, |_, guests, _| reply.send(guests));
     }

@@ -126,7 +126,7 @@ async fn with_journal<T: Send + 'static>(
     attempted: &'static str,
     work: impl FnOnce(&Journal) -> Result<T, crate::journal::JournalError> + Send + 'static,
 ) -> Result<T, Fault> {
-    env.journal(attempted, work).await.map_err(|error| error.fault(attempted))
+    env.run_with_journal(attempted, work).await.map_err(|error| error.to_fault(attempted))
 }
 
 /// Rejects a leader that has been replaced, which it may not know yet.
@@ -137,7 +137,7 @@ async fn check_term(env: &NodeEnv, term: MasterTerm) -> MasterIpResult {
 
 /// Activates the address or renews its lease. Updates `held` at each step, so that it is accurate
 /// even after a failure.
-async fn hold(
+async fn activate_or_renew(
     env: &NodeEnv,
     held: &mut Option<HeldAddress>,
     request: HoldMasterIp,
@@ -215,7 +215,7 @@ impl Handler<HoldMasterIp> for MasterIpActor {
         let env = Arc::clone(&self.env);
         let mut held = self.held.clone();
         let activate = async move {
-            let result = hold(&env, &mut held, message).await;
+            let result = activate_or_renew(&env, &mut held, message).await;
             (held, result)
         };
         ctx.hold_then(activate, move |actor, (held, result), ctx| {

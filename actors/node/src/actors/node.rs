@@ -137,7 +137,7 @@ impl NodeActor {
             self.measure(ctx);
         }
         self.relist_later(ctx);
-        self.schedule_usage_sample(monitoring::INTERVAL_FIRST, ctx);
+        self.schedule_usage_sample(monitoring::SAMPLE_INTERVAL_FIRST, ctx);
         self.report_local_later(ctx);
         self.readiness.send_replace(Readiness::Ready);
     }
@@ -155,7 +155,7 @@ impl NodeActor {
         };
         ctx.spawn_then(next, move |actor, (events, event), ctx| {
             match event {
-                Ok(event) => actor.guest_changed(kind, &event, ctx),
+                Ok(event) => actor.handle_guest_event(kind, &event, ctx),
                 Err(broadcast::error::RecvError::Lagged(n_missed)) => {
                     tracing::info!(%kind, n_missed, "events of guests were missed");
                     actor.list_guests(ctx);
@@ -171,7 +171,7 @@ impl NodeActor {
     fn report_to(&mut self, term: MasterTerm, ctx: &mut Context<Self>) {
         if self.term < Some(term) {
             self.term = Some(term);
-            self.feed(FeedEvent::NewMaster, ctx);
+            self.drive_feed(FeedEvent::NewMaster, ctx);
         }
     }
 
@@ -189,7 +189,7 @@ impl NodeActor {
 async fn discover_node(env: Arc<NodeEnv>) -> Result<(NodeInfo, AllGuests), Fault> {
     let listing = list_all_guests(&env).await?;
     let guests = listing.guests.iter().cloned().map(Arc::new).collect();
-    Ok((facts::node_info(&env, guests, facts::STARTUP_VERSION_TIMEOUT).await?, listing))
+    Ok((facts::measure_node(&env, guests, facts::STARTUP_VERSION_TIMEOUT).await?, listing))
 }
 
 impl Actor for NodeActor {
@@ -274,7 +274,7 @@ impl Handler<InstallTerm> for NodeActor {
             let install = move |journal: &crate::journal::Journal| {
                 journal.install_term(message.term, &message.steps)
             };
-            env.journal("record the new master", install).await
+            env.run_with_journal("record the new master", install).await
         };
         ctx.spawn_then(install, move |actor, installed, ctx| {
             if installed.is_ok() {
@@ -283,7 +283,7 @@ impl Handler<InstallTerm> for NodeActor {
             }
             let answer = match installed {
                 Ok(results) => Ok(TermInstalled { results }),
-                Err(error) => Err(error.fault(&format!("install master term {term}"))),
+                Err(error) => Err(error.to_fault(&format!("install master term {term}"))),
             };
             reply.send(answer);
         });
@@ -338,8 +338,8 @@ impl Handler<LeaveCluster> for NodeActor {
 /// know yet that it has been replaced.
 pub(super) async fn accept_term(env: &NodeEnv, term: MasterTerm) -> Result<(), Fault> {
     let install = move |journal: &crate::journal::Journal| journal.install_term(term, &[]);
-    let installed = env.journal("record the new master", install).await;
-    installed.map_err(|error| error.fault(&format!("follow the master of term {term}")))?;
+    let installed = env.run_with_journal("record the new master", install).await;
+    installed.map_err(|error| error.to_fault(&format!("follow the master of term {term}")))?;
     Ok(())
 }
 

@@ -181,7 +181,7 @@ async fn release_task(env: &NodeEnv, call: &NodeBackup, is_done: bool) -> Vec<St
     warnings
 }
 
-async fn act(env: &NodeEnv, call: &NodeBackup) -> Result<CallOutcome, Fault> {
+async fn execute_backup_call(env: &NodeEnv, call: &NodeBackup) -> Result<CallOutcome, Fault> {
     let attempted = format!("use repository {}", call.repository.name);
     let mut outcome = CallOutcome::default();
     if let Some(time_slice) = call.report_after {
@@ -216,7 +216,7 @@ async fn act(env: &NodeEnv, call: &NodeBackup) -> Result<CallOutcome, Fault> {
 
 impl CallHandler for NodeBackup {
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
-        act(env, self).boxed()
+        execute_backup_call(env, self).boxed()
     }
 
     fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {

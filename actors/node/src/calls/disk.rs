@@ -243,13 +243,13 @@ pub(super) async fn ensure_not_in_use(
     disk: &Volume,
     attempted: &str,
 ) -> Result<(), Fault> {
-    let Some(kind) = used_by(env, disk, attempted).await? else { return Ok(()) };
+    let Some(kind) = find_hypervisor_using(env, disk, attempted).await? else { return Ok(()) };
     let text = format!("its guest runs under hypervisor {kind}");
     Err(Fault::new(FaultCode::WrongState, text).context(attempted))
 }
 
 /// The hypervisor whose guest uses the disk, if there is one.
-pub(super) async fn used_by(
+pub(super) async fn find_hypervisor_using(
     env: &NodeEnv,
     disk: &Volume,
     attempted: &str,

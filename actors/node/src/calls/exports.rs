@@ -47,7 +47,7 @@ pub(crate) async fn query_exports(env: &NodeEnv, path: Option<String>) -> Result
 }
 
 /// Applies the call to the export directory. Returns lines for the job's log.
-fn change(exports: &Exports, call: &NodeExport) -> io::Result<Vec<String>> {
+fn apply_export_call(exports: &Exports, call: &NodeExport) -> io::Result<Vec<String>> {
     match call {
         NodeExport::Begin { name, .. } => exports.begin(name)?,
         NodeExport::Finish { name, config, .. } => {
@@ -91,7 +91,7 @@ impl CallHandler for NodeExport {
             Fault::new(FaultCode::EnvironmentError, ErrorChain(&*error).to_string())
                 .context("change the directory of exports")
         };
-        run_disk_io(env, move || change(&exports, &call))
+        run_disk_io(env, move || apply_export_call(&exports, &call))
             .map(move |result| result.map(CallOutcome::with_notes).map_err(to_fault))
             .boxed()
     }

@@ -42,12 +42,12 @@ pub(super) enum CallEnd {
 /// Executes a call, and journals it before and after.
 pub(super) async fn perform(env: &NodeEnv, message: &CallNode) -> CallEnd {
     let name = message.call.wire_name();
-    env.crash_points.pass(CrashAt::BeforeIntent, name).await;
+    env.crash_points.run_hook(CrashAt::BeforeIntent, name).await;
     let begin = match begin(env, message).await {
         Ok(begin) => begin,
         Err(ended) => return ended,
     };
-    env.crash_points.pass(CrashAt::AfterIntent, name).await;
+    env.crash_points.run_hook(CrashAt::AfterIntent, name).await;
     let result = match begin {
         Begin::Finished(result) => return CallEnd::Answer(into_answer(result)),
         Begin::New => execute(env, &message.call).await,
@@ -58,11 +58,11 @@ pub(super) async fn perform(env: &NodeEnv, message: &CallNode) -> CallEnd {
         Ok(result) => result,
         Err(fault) => return CallEnd::OutcomeUnknown(fault),
     };
-    env.crash_points.pass(CrashAt::AfterEffect, name).await;
+    env.crash_points.run_hook(CrashAt::AfterEffect, name).await;
     if let Err(fault) = record(env, message, &result).await {
         return CallEnd::OutcomeUnknown(fault);
     }
-    env.crash_points.pass(CrashAt::AfterRecord, name).await;
+    env.crash_points.run_hook(CrashAt::AfterRecord, name).await;
     CallEnd::Answer(into_answer(result))
 }
 
@@ -84,10 +84,11 @@ async fn begin(env: &NodeEnv, message: &CallNode) -> Result<Begin, CallEnd> {
     let mut call = message.clone();
     let now = env.now();
     call.call.redact_transient_secrets();
-    let begun = env.journal("begin a step", move |journal| journal.begin(&call, now)).await;
+    let begun =
+        env.run_with_journal("begin a step", move |journal| journal.begin(&call, now)).await;
     begun.map_err(|error| {
         let attempted = format!("begin step {} ({})", message.step, message.call.wire_name());
-        let fault = error.fault(&attempted);
+        let fault = error.to_fault(&attempted);
         let refused = match &error {
             JournalAccessError::Journal(JournalError::Disk { .. } | JournalError::Lost)
             | JournalAccessError::Pool(_) => !env.journal_memory().may_have_begun(message.step),
@@ -155,13 +156,14 @@ async fn record(env: &NodeEnv, message: &CallNode, result: &StepResult) -> Resul
     let mut tries = 0;
     loop {
         let result = result.clone();
-        let recorded =
-            env.journal("record a result", move |journal| journal.finish(step, &result)).await;
+        let recorded = env
+            .run_with_journal("record a result", move |journal| journal.finish(step, &result))
+            .await;
         let Err(error) = recorded else { return Ok(()) };
         tries += 1;
         if tries == RECORD_TRIES {
             let name = message.call.wire_name();
-            return Err(error.fault(&format!("record the result of step {step} ({name})")));
+            return Err(error.to_fault(&format!("record the result of step {step} ({name})")));
         }
         tokio::time::sleep(RECORD_RETRY_DELAY).await;
     }

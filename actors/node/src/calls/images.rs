@@ -26,7 +26,7 @@ use gantry_storage::{DumpReader, DumpTarget, DumpWriter, ImageFile};
 use gantry_wire::{Access, ErrorChain};
 
 use super::CallHandler;
-use super::disk::transfer::{Failure, device_of, run_disk_io};
+use super::disk::transfer::{Failure, attach_as_device, run_disk_io};
 use super::disk::{await_closed, ensure_not_in_use, recover_by_repeating, storage_of};
 use super::exports::dump::{
     Canceled, DUMP_TIMEOUT, Sink, Source, TransferControl, copy_dump, read_status, send_status,
@@ -38,13 +38,13 @@ use crate::env::NodeEnv;
 use crate::storage::images::ImageFiles;
 
 /// The file that becomes the first copy of an image.
-const NEW: &str = "new";
+const NEW_FILE: &str = "new";
 
 /// A downloaded image that waits to be written to a single disk.
-const PREFETCHED: &str = "prefetched";
+const PREFETCHED_FILE: &str = "prefetched";
 
 /// The contents of a compressed file, if they still have to be converted.
-const INNER: &str = "inner";
+const UNPACKED_FILE: &str = "inner";
 
 /// How often free space is checked. A higher value lets a fast download use up the reserve between
 /// checks.
@@ -75,7 +75,7 @@ pub(crate) async fn serve(env: Arc<NodeEnv>, image: ImageUuid, mut stream: BulkS
     }
 }
 
-/// Stores the first copy of an image. Runs `make`, which writes the file [`NEW`], unless an earlier
+/// Stores the first copy of an image. Runs `make`, which writes the file [`NEW_FILE`], unless an earlier
 /// attempt has already succeeded.
 async fn store_first_copy(
     env: &NodeEnv,
@@ -83,10 +83,10 @@ async fn store_first_copy(
     make: impl Future<Output = Result<CallOutcome, Failure>>,
 ) -> Result<CallOutcome, Failure> {
     let copy = files.copy_path();
-    let existing = run_disk_io(env, move || ImageFiles::content(&copy)).await?;
+    let existing = run_disk_io(env, move || ImageFiles::checksum_file(&copy)).await?;
     let outcome = if existing.is_none() { make.await? } else { CallOutcome::default() };
     let keep = move || {
-        let content = existing.map_or_else(|| files.commit(NEW, None), Ok)?;
+        let content = existing.map_or_else(|| files.commit(NEW_FILE, None), Ok)?;
         files.remove_temporary().map(|()| content)
     };
     let answer = NodeImage::outcome(ImageAnswer::Stored(run_disk_io(env, keep).await?)).answer;
@@ -99,8 +99,8 @@ async fn verify_and_convert(
     source: &ImageSource,
 ) -> Result<CallOutcome, Failure> {
     let (path, notes) = download::verify(env, &files, source).await?;
-    let [new, inner] = [NEW, INNER].map(|name| files.path(name));
-    let create = move || Ok((files.create(NEW)?, files.create(INNER)?));
+    let [new, inner] = [NEW_FILE, UNPACKED_FILE].map(|name| files.path(name));
+    let create = move || Ok((files.create(NEW_FILE)?, files.create(UNPACKED_FILE)?));
     let (raw, unpacked) = run_disk_io(env, create).await?;
     // Errors name our local file, which means nothing to the user, so `explain` replaces the name.
     let [local_path, local_inner] = [&path, &inner].map(|path| path.display().to_string());
@@ -135,19 +135,19 @@ pub(super) async fn with_raw_image<T>(
 ) -> Result<T, Failure> {
     let files = ImageFiles::new(&env.state_dir, image);
     let run = async {
-        let prefetched = files.path(PREFETCHED);
+        let prefetched = files.path(PREFETCHED_FILE);
         if run_disk_io(env, move || prefetched.try_exists()).await? {
-            return work(files.path(PREFETCHED)).await;
+            return work(files.path(PREFETCHED_FILE)).await;
         }
         make_raw(env, image, location, instance).await?;
-        work(files.path(NEW)).await
+        work(files.path(NEW_FILE)).await
     };
     let result = run.await;
     let removed = run_disk_io(env, move || files.remove_all()).await;
     result.and_then(|value| removed.map(|()| value))
 }
 
-/// Downloads an image and converts it to the raw file [`NEW`].
+/// Downloads an image and converts it to the raw file [`NEW_FILE`].
 async fn make_raw(
     env: &NodeEnv,
     image: ImageUuid,
@@ -180,7 +180,7 @@ async fn make_raw(
     result
 }
 
-/// Writes the file [`PREFETCHED`]. After a failure, removes all files of the image.
+/// Writes the file [`PREFETCHED_FILE`]. After a failure, removes all files of the image.
 async fn prefetch(
     env: &NodeEnv,
     image: ImageUuid,
@@ -189,7 +189,7 @@ async fn prefetch(
     size_max: MiB,
 ) -> Result<(), Failure> {
     let files = ImageFiles::new(&env.state_dir, image);
-    let [new, prefetched] = [NEW, PREFETCHED].map(|part| files.path(part));
+    let [new, prefetched] = [NEW_FILE, PREFETCHED_FILE].map(|part| files.path(part));
     let keep = move || {
         let size = MiB(new.metadata()?.len().div_ceil(MiB(1).bytes()));
         if size > size_max {
@@ -210,10 +210,10 @@ async fn prefetch(
 
 async fn capture(env: &NodeEnv, files: ImageFiles, disk: &Volume) -> Result<CallOutcome, Failure> {
     let storage = env.storage.get(disk.template())?;
-    let device = device_of(&*storage, disk).await?;
+    let device = attach_as_device(&*storage, disk).await?;
     let copied = async {
         let (from, to) =
-            run_disk_io(env, move || Ok((File::open(device)?, files.create(NEW)?))).await?;
+            run_disk_io(env, move || Ok((File::open(device)?, files.create(NEW_FILE)?))).await?;
         let source = Source::Local(DumpReader::new(from, u64::MAX, 0));
         let copy = to.try_clone()?;
         let sink = Sink::Local(DumpWriter::new(to, DumpTarget::File));

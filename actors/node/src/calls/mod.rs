@@ -17,9 +17,9 @@ mod os_script;
 mod queue;
 
 pub(crate) use backup::query_repository;
-pub(crate) use disk::grow::disk_capacity;
-pub(crate) use disk::mirror::state as mirror_state;
-pub(crate) use disk::storage::{providers, units as storage_units, volumes};
+pub(crate) use disk::grow::query_disk_capacity;
+pub(crate) use disk::mirror::query_mirror_state;
+pub(crate) use disk::storage::{query_providers, query_units as storage_units, query_volumes};
 pub(crate) use disk::transfer::{DiskPart, send_part};
 pub(crate) use exports::cross_cluster::{
     CrossClusterRequest, query_offer as query_cross_cluster_offer, serve as serve_cross_cluster,
@@ -36,7 +36,7 @@ pub(crate) use instance::local_override::{
     LocalOverride, kill_guest, resolve_open_actions, run_local_override,
 };
 pub(crate) use node::hooks::{list_hook_scripts, run_as_master};
-pub(crate) use os_script::definitions as os_definitions;
+pub(crate) use os_script::read_definitions;
 pub(crate) use queue::{
     Answer, CALLS_WAITING_MAX, CallActor, CallQueue, enqueue_call, pause_calls, resume_calls,
 };

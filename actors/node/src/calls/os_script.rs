@@ -47,7 +47,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// recovery may take.
 const EXIT_TIMEOUT_SECONDS: &str = "40";
 
-pub(crate) async fn definitions(env: &NodeEnv) -> Result<Vec<OsDefinition>, Fault> {
+pub(crate) async fn read_definitions(env: &NodeEnv) -> Result<Vec<OsDefinition>, Fault> {
     let scripts = Arc::clone(&env.scripts);
     let attempted = "read the OS definitions";
     let read = env.run_quick(attempted, move || scripts.os_definitions()).await;
@@ -75,7 +75,7 @@ pub(super) async fn run_on_disks(
     env: &NodeEnv,
     pipe: Option<Pipe>,
 ) -> Result<CallOutcome, Fault> {
-    let available = definitions(env).await?;
+    let available = read_definitions(env).await?;
     let definition = find_usable(&available, &call.os)
         .map_err(|error| Fault::new(FaultCode::UnknownEntity, error.to_string()))?;
     let result = match attach(call, env, &describe_attempt(call)).await {
@@ -163,7 +163,7 @@ pub(super) fn hidden_params(call: &InstanceRunOsScript) -> PrivateParams {
     }
 }
 
-pub(super) fn variables(
+pub(super) fn build_environment(
     call: &InstanceRunOsScript,
     definition: &OsDefinition,
     paths: &[PathBuf],
@@ -209,7 +209,7 @@ pub(super) fn variables(
 
 /// Wraps the script in two shells. The outer shell is killed when the daemon dies or the call is
 /// abandoned. The inner shell then gets SIGTERM, and can clean up.
-fn command(call: &InstanceRunOsScript, definition: &OsDefinition, log: &Path) -> Command {
+fn build_command(call: &InstanceRunOsScript, definition: &OsDefinition, log: &Path) -> Command {
     Command::new("/usr/bin/setpriv")
         .args(["--pdeathsig", "KILL", "sh", "-c", r#""$@"; exit $?"#, "sh"])
         .args(["setpriv", "--pdeathsig", "TERM", "sh", "-c", include_str!("os_script.sh"), "sh"])
@@ -228,9 +228,9 @@ async fn run(
 ) -> Result<(), Fault> {
     let log = log_path(call, env);
     let mut n_shown = 0;
-    env.run_path_io(USE_LOG, &log, remove_old_logs).await?;
-    let variables = variables(call, definition, paths, pipe.as_ref());
-    let command = command(call, definition, &log).only_env(variables);
+    env.run_path_io(LOG_ERROR_CONTEXT, &log, remove_old_logs).await?;
+    let variables = build_environment(call, definition, paths, pipe.as_ref());
+    let command = build_command(call, definition, &log).only_env(variables);
     let code = match call.script {
         OsScript::Verify => FaultCode::WrongInput,
         _ => FaultCode::EnvironmentError,
@@ -243,13 +243,13 @@ async fn run(
     if failure.is_some() {
         await_exit(env, &log).await;
     }
-    env.run_path_io(USE_LOG, &log, truncate_log).await?;
+    env.run_path_io(LOG_ERROR_CONTEXT, &log, truncate_log).await?;
     let script = call.script.as_str();
     let os = &call.os;
     let Some((code, failure)) = failure else {
         show_output(call, env, &mut n_shown, true).await;
         if call.secret.names().next().is_some() {
-            env.run_path_io(USE_LOG, &log, gantry_host::fs::durable::remove).await?;
+            env.run_path_io(LOG_ERROR_CONTEXT, &log, gantry_host::fs::durable::remove).await?;
         }
         return Ok(());
     };
@@ -265,7 +265,7 @@ async fn read_output(call: &InstanceRunOsScript, env: &NodeEnv, from: u64) -> (u
     if hidden_params(call).names().next().is_some() {
         return (from, Vec::new());
     }
-    env.run_path_io(USE_LOG, &log_path(call, env), move |log| tail(log, from))
+    env.run_path_io(LOG_ERROR_CONTEXT, &log_path(call, env), move |log| read_tail(log, from))
         .await
         .unwrap_or((from, Vec::new()))
 }
@@ -278,7 +278,7 @@ async fn show_output(call: &InstanceRunOsScript, env: &NodeEnv, n_shown: &mut u6
         bytes.truncate(last_newline.map_or(0, |position| position + 1));
     }
     *n_shown = start + bytes.len() as u64;
-    for line in lines(&String::from_utf8_lossy(&bytes)) {
+    for line in split_lines(&String::from_utf8_lossy(&bytes)) {
         env.call_output.push_line(call.instance, &format!("{}: {line}", call.script.as_str()));
     }
 }
@@ -292,7 +292,7 @@ fn describe_failure(error: &CommandError) -> String {
     }
 }
 
-const USE_LOG: &str = "use the log of an OS script";
+const LOG_ERROR_CONTEXT: &str = "use the log of an OS script";
 
 /// Reports progress while the script prints or writes to a disk. Returns only if the script must be
 /// killed, with the reason.
@@ -314,10 +314,10 @@ async fn watch(
         let poll = move |log: &Path| {
             Ok((
                 log.metadata()?.len(),
-                disks.iter().map(|disk| write_marker(disk)).collect::<Vec<_>>(),
+                disks.iter().map(|disk| read_change_stamp(disk)).collect::<Vec<_>>(),
             ))
         };
-        let current = env.run_path_io(USE_LOG, log, poll).await.ok();
+        let current = env.run_path_io(LOG_ERROR_CONTEXT, log, poll).await.ok();
         if current.as_ref().is_some_and(|(bytes, _)| *bytes > LOG_BYTES_MAX) {
             let reason = format!("was killed, because it printed more than {LOG_BYTES_MAX} bytes");
             return (FaultCode::EnvironmentError, reason);
@@ -341,7 +341,7 @@ fn truncate_log(log: &Path) -> io::Result<()> {
 }
 
 /// Returns a value that changes whenever the file or block device is written.
-fn write_marker(disk: &Path) -> Option<String> {
+fn read_change_stamp(disk: &Path) -> Option<String> {
     let metadata = disk.metadata().ok()?;
     if metadata.is_file() {
         return Some(format!("{}.{}", metadata.mtime(), metadata.mtime_nsec()));
@@ -365,7 +365,7 @@ fn remove_old_logs(log: &Path) -> io::Result<()> {
     old.chain([log]).try_for_each(gantry_host::fs::durable::remove)
 }
 
-fn tail(log: &Path, from: u64) -> io::Result<(u64, Vec<u8>)> {
+fn read_tail(log: &Path, from: u64) -> io::Result<(u64, Vec<u8>)> {
     let mut file = std::fs::File::open(log)?;
     let mut bytes = Vec::new();
     let start = file.metadata()?.len().saturating_sub(TAIL_BYTES).max(from);
@@ -375,12 +375,12 @@ fn tail(log: &Path, from: u64) -> io::Result<(u64, Vec<u8>)> {
 }
 
 /// Splits output into lines, and replaces control characters to protect the operator's terminal.
-fn lines(output: &str) -> Vec<String> {
+fn split_lines(output: &str) -> Vec<String> {
     let lines = output.split(['\n', '\r']).filter(|line| !line.trim().is_empty());
     lines.map(|line| line.replace(char::is_control, " ")).collect()
 }
 
 pub(super) fn last_lines(output: &str) -> Vec<String> {
-    let mut all_lines = lines(output);
+    let mut all_lines = split_lines(output);
     all_lines.split_off(all_lines.len().saturating_sub(TAIL_LINES))
 }

@@ -47,7 +47,7 @@ impl CallQueue {
     }
 
     /// Takes the next call that may start. A resent step waits until its earlier call has ended.
-    fn next(&mut self) -> Option<WaitingCall> {
+    fn take_next(&mut self) -> Option<WaitingCall> {
         if self.is_paused || self.running.len() >= self.running_max {
             return None;
         }
@@ -158,7 +158,7 @@ pub(crate) fn resume_calls<A: CallActor>(actor: &mut A, ctx: &mut Context<A>) {
 }
 
 fn start_calls<A: CallActor>(actor: &mut A, ctx: &mut Context<A>) {
-    while let Some(waiting) = actor.queue().next() {
+    while let Some(waiting) = actor.queue().take_next() {
         let WaitingCall { message, reply, deadline, trace } = waiting;
         if Instant::now() >= deadline || actor.env().is_closing() {
             tracing::info!(

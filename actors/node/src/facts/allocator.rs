@@ -43,7 +43,8 @@ pub(super) async fn run(
 pub(super) async fn find(env: &NodeEnv, name: &str, attempted: &str) -> Result<PathBuf, Fault> {
     let scripts = Arc::clone(&env.scripts);
     let program = name.to_owned();
-    let found = env.run_quick("look for an iallocator", move || scripts.allocator(&program)).await;
+    let found =
+        env.run_quick("look for an iallocator", move || scripts.find_allocator(&program)).await;
     found.map_err(|error| pool_fault(&error, attempted))?.ok_or_else(|| {
         let text = format!("iallocator module '{name}' not found in the search path");
         Fault::new(FaultCode::UnknownEntity, text)

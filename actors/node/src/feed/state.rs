@@ -76,7 +76,7 @@ pub enum FeedEvent {
         attempt: u64,
     },
     /// The timer of a [`FeedEffect::Wake`] has fired.
-    Woke { timer: u64 },
+    TimerFired { timer: u64 },
 }
 
 /// An action that the feed asks its driver to perform.
@@ -89,7 +89,7 @@ pub enum FeedEffect {
         first: u64,
         events: Vec<ReportEvent>,
     },
-    /// Pass [`FeedEvent::Woke`] to the feed after a delay.
+    /// Pass [`FeedEvent::TimerFired`] to the feed after a delay.
     Wake {
         /// Identifies the timer. The feed ignores a timer that is obsolete when it fires.
         timer: u64,
@@ -128,7 +128,7 @@ pub struct FeedState {
 
 impl FeedState {
     /// Creates a feed that has not reported yet. Its first event has the number `first`: 0 in a new
-    /// run of the daemon, or [`FeedState::next`] of the previous feed in the same run. An event
+    /// run of the daemon, or [`FeedState::next_event_number`] of the previous feed in the same run. An event
     /// that is still in flight must never share its number with another event.
     #[must_use]
     pub fn new(
@@ -137,7 +137,7 @@ impl FeedState {
         unreadable: Vec<UnreadableGuest>,
         first: u64,
     ) -> Self {
-        let guests = by_instance(guests);
+        let guests = index_by_instance(guests);
         Self {
             info,
             guests,
@@ -174,7 +174,7 @@ impl FeedState {
             }
             FeedEvent::Answered { attempt, ack } => return self.on_answered(attempt, &ack),
             FeedEvent::Failed { attempt } => return self.on_failed(attempt),
-            FeedEvent::Woke { timer } => {
+            FeedEvent::TimerFired { timer } => {
                 if self.phase == (Phase::Waiting { timer }) {
                     self.phase = Phase::Idle;
                 }
@@ -208,7 +208,7 @@ impl FeedState {
 
     /// Number of the next event.
     #[must_use]
-    pub fn next(&self) -> u64 {
+    pub fn next_event_number(&self) -> u64 {
         self.next
     }
 
@@ -264,7 +264,7 @@ impl FeedState {
             unreadable.into_iter().map(|guest| (guest.instance, guest)).collect();
         self.needs_full_report |= self.unreadable != unreadable;
         self.unreadable = unreadable;
-        let current = by_instance(guests);
+        let current = index_by_instance(guests);
         let is_gone =
             |key: &&InstanceUuid| !current.contains_key(key) && !self.unreadable.contains_key(key);
         let gone: Vec<_> = self.guests.keys().filter(is_gone).copied().collect();
@@ -383,6 +383,6 @@ impl FeedState {
     }
 }
 
-fn by_instance(guests: Vec<GuestReport>) -> BTreeMap<InstanceUuid, Arc<GuestReport>> {
+fn index_by_instance(guests: Vec<GuestReport>) -> BTreeMap<InstanceUuid, Arc<GuestReport>> {
     guests.into_iter().map(|report| (report.instance, Arc::new(report))).collect()
 }

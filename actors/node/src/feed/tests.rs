@@ -48,7 +48,7 @@ fn unreadable(number: u8) -> UnreadableGuest {
     }
 }
 
-fn listed(guests: Vec<GuestReport>, unreadable: Vec<UnreadableGuest>) -> FeedEvent {
+fn listed_event(guests: Vec<GuestReport>, unreadable: Vec<UnreadableGuest>) -> FeedEvent {
     FeedEvent::Listed { guests, unreadable }
 }
 
@@ -67,7 +67,7 @@ fn expect_wait(effects: &[FeedEffect]) -> (u64, Duration) {
     }
 }
 
-fn next(attempt: u64, next: u64) -> FeedEvent {
+fn ack_event(attempt: u64, next: u64) -> FeedEvent {
     FeedEvent::Answered { attempt, ack: ReportAck::Next(next) }
 }
 
@@ -76,7 +76,7 @@ fn acknowledged_feed() -> FeedState {
     let mut feed = FeedState::new(info(1), vec![guest(1, 1)], vec![], 0);
     let effects = feed.step(FeedEvent::Reconnected);
     let (attempt, ..) = expect_report(&effects);
-    assert!(feed.step(next(attempt, 1)).is_empty());
+    assert!(feed.step(ack_event(attempt, 1)).is_empty());
     feed
 }
 
@@ -103,7 +103,7 @@ fn one_report_is_in_flight_at_a_time_and_later_events_are_batched() {
     assert_eq!(expect_report(&first), (2, 1, &[ReportEvent::Guest(guest(2, 1))][..]));
     assert!(feed.step(FeedEvent::Gone(instance(1), None)).is_empty());
     assert!(feed.step(FeedEvent::Guest(guest(3, 1))).is_empty());
-    let rest = feed.step(next(2, 2));
+    let rest = feed.step(ack_event(2, 2));
     let events = [gone(1), ReportEvent::Guest(guest(3, 1))];
     assert_eq!(expect_report(&rest), (3, 2, &events[..]));
 }
@@ -113,13 +113,13 @@ fn unchanged_state_is_not_reported_again() {
     let mut feed = acknowledged_feed();
     assert!(feed.step(FeedEvent::Guest(guest(1, 1))).is_empty());
     assert!(feed.step(FeedEvent::Gone(instance(9), None)).is_empty());
-    assert!(feed.step(listed(vec![guest(1, 1)], vec![])).is_empty());
+    assert!(feed.step(listed_event(vec![guest(1, 1)], vec![])).is_empty());
 }
 
 #[test]
 fn a_listing_is_reported_as_a_difference() {
     let mut feed = acknowledged_feed();
-    let effects = feed.step(listed(vec![guest(2, 1)], vec![]));
+    let effects = feed.step(listed_event(vec![guest(2, 1)], vec![]));
     let events = [gone(1), ReportEvent::Guest(guest(2, 1))];
     assert_eq!(expect_report(&effects).2, events);
 }
@@ -132,11 +132,11 @@ fn an_unreadable_guest_is_kept_and_named_in_one_full_report() {
         unreadable,
     };
     let mut feed = acknowledged_feed();
-    let effects = feed.step(listed(vec![], vec![unreadable(1)]));
+    let effects = feed.step(listed_event(vec![], vec![unreadable(1)]));
     assert_eq!(expect_report(&effects), (2, 1, &[full(vec![unreadable(1)])][..]));
-    assert!(feed.step(next(2, 2)).is_empty());
+    assert!(feed.step(ack_event(2, 2)).is_empty());
     assert!(feed.step(FeedEvent::Unreadable(unreadable(1))).is_empty(), "that is known");
-    assert!(feed.step(listed(vec![], vec![unreadable(1)])).is_empty(), "that is known");
+    assert!(feed.step(listed_event(vec![], vec![unreadable(1)])).is_empty(), "that is known");
     let effects = feed.step(FeedEvent::Guest(guest(1, 1)));
     assert_eq!(expect_report(&effects).2, [full(vec![])], "it can be read again");
 }
@@ -153,7 +153,7 @@ fn a_failed_report_is_sent_again_unchanged_after_a_growing_wait() {
         let (timer, after) = expect_wait(&failed);
         assert!(after >= last && after <= BACKOFF_MAX, "{after:?} after {last:?}");
         last = after;
-        effects = feed.step(FeedEvent::Woke { timer });
+        effects = feed.step(FeedEvent::TimerFired { timer });
     }
     assert_eq!(last, BACKOFF_MAX);
 }
@@ -162,14 +162,14 @@ fn a_failed_report_is_sent_again_unchanged_after_a_growing_wait() {
 fn answers_to_older_attempts_and_old_timers_are_ignored() {
     let mut feed = acknowledged_feed();
     feed.step(FeedEvent::Guest(guest(2, 1)));
-    assert!(feed.step(next(1, 2)).is_empty());
+    assert!(feed.step(ack_event(1, 2)).is_empty());
     assert!(feed.step(FeedEvent::Failed { attempt: 1 }).is_empty());
-    assert!(feed.step(FeedEvent::Woke { timer: 77 }).is_empty());
+    assert!(feed.step(FeedEvent::TimerFired { timer: 77 }).is_empty());
     let effects = feed.step(FeedEvent::Failed { attempt: 2 });
     let (timer, _) = expect_wait(&effects);
-    assert!(feed.step(next(2, 2)).is_empty());
-    assert!(feed.step(FeedEvent::Woke { timer: timer - 1 }).is_empty());
-    assert_eq!(expect_report(&feed.step(FeedEvent::Woke { timer })).1, 1);
+    assert!(feed.step(ack_event(2, 2)).is_empty());
+    assert!(feed.step(FeedEvent::TimerFired { timer: timer - 1 }).is_empty());
+    assert_eq!(expect_report(&feed.step(FeedEvent::TimerFired { timer })).1, 1);
 }
 
 #[test]
@@ -187,7 +187,7 @@ fn a_leader_that_asks_for_dropped_or_unsent_events_gets_a_full_report() {
     for wanted in [0, 3] {
         let mut feed = acknowledged_feed();
         feed.step(FeedEvent::Guest(guest(2, 1)));
-        let effects = feed.step(next(2, wanted));
+        let effects = feed.step(ack_event(2, wanted));
         assert!(matches!(expect_report(&effects).2, [ReportEvent::Full { .. }]), "{wanted}");
     }
 }
@@ -196,7 +196,7 @@ fn a_leader_that_asks_for_dropped_or_unsent_events_gets_a_full_report() {
 fn a_leader_that_accepts_nothing_is_not_flooded() {
     let mut feed = acknowledged_feed();
     feed.step(FeedEvent::Guest(guest(2, 1)));
-    assert_eq!(expect_wait(&feed.step(next(2, 1))).1, BACKOFF_FIRST);
+    assert_eq!(expect_wait(&feed.step(ack_event(2, 1))).1, BACKOFF_FIRST);
     let mut feed = FeedState::new(info(1), vec![], vec![], 0);
     feed.step(FeedEvent::Reconnected);
     let effects = feed.step(FeedEvent::Answered { attempt: 1, ack: ReportAck::Full });
@@ -211,7 +211,7 @@ fn a_node_that_is_not_a_member_waits_before_retrying() {
     let (timer, after) = expect_wait(&effects);
     assert_eq!(after, NOT_A_MEMBER_DELAY);
     assert!(feed.step(FeedEvent::Info(info(3))).is_empty());
-    let effects = feed.step(FeedEvent::Woke { timer });
+    let effects = feed.step(FeedEvent::TimerFired { timer });
     assert!(matches!(expect_report(&effects).2, [ReportEvent::Full { .. }]));
 }
 
@@ -223,7 +223,7 @@ fn a_reconnect_ends_a_wait_with_a_full_report() {
     let (timer, _) = expect_wait(&effects);
     let effects = feed.step(FeedEvent::Reconnected);
     assert!(matches!(expect_report(&effects).2, [ReportEvent::Full { .. }]));
-    assert!(feed.step(FeedEvent::Woke { timer }).is_empty());
+    assert!(feed.step(FeedEvent::TimerFired { timer }).is_empty());
 }
 
 #[test]
@@ -235,7 +235,7 @@ fn measurements_without_a_leader_do_not_pile_up() {
     for memory_free in 0..1_000 {
         assert!(feed.step(FeedEvent::Info(info(memory_free))).is_empty());
     }
-    let effects = feed.step(FeedEvent::Woke { timer });
+    let effects = feed.step(FeedEvent::TimerFired { timer });
     let events = [ReportEvent::Guest(guest(2, 1)), ReportEvent::Info(info(999))];
     assert_eq!(expect_report(&effects).2, events);
 }
@@ -248,7 +248,7 @@ fn a_sent_event_never_changes_under_its_number() {
     assert!(feed.step(FeedEvent::Info(info(6))).is_empty());
     let effects = feed.step(FeedEvent::Failed { attempt: 2 });
     let (timer, _) = expect_wait(&effects);
-    let effects = feed.step(FeedEvent::Woke { timer });
+    let effects = feed.step(FeedEvent::TimerFired { timer });
     let events = [ReportEvent::Info(info(5)), ReportEvent::Info(info(6))];
     assert_eq!(expect_report(&effects), (3, 1, &events[..]));
 }
@@ -260,7 +260,7 @@ fn an_overflow_becomes_a_full_report() {
     for epoch in 0..QUEUE_EVENTS_MAX as u64 + 5 {
         assert!(feed.step(FeedEvent::Guest(guest(3, epoch))).is_empty());
     }
-    let effects = feed.step(next(2, 2));
+    let effects = feed.step(ack_event(2, 2));
     assert!(
         matches!(expect_report(&effects).2, [ReportEvent::Full { guests, .. }] if guests.len() == 3)
     );
@@ -273,9 +273,9 @@ fn a_burst_is_sent_in_batches() {
     for epoch in 0..BATCH_EVENTS_MAX as u64 + 5 {
         feed.step(FeedEvent::Guest(guest(3, epoch)));
     }
-    let effects = feed.step(next(2, 2));
+    let effects = feed.step(ack_event(2, 2));
     assert_eq!(expect_report(&effects).2.len(), BATCH_EVENTS_MAX);
-    let effects = feed.step(next(3, 2 + BATCH_EVENTS_MAX as u64));
+    let effects = feed.step(ack_event(3, 2 + BATCH_EVENTS_MAX as u64));
     assert_eq!(expect_report(&effects).2.len(), 5);
 }
 
@@ -351,7 +351,7 @@ fn sim_event_strategy() -> impl Strategy<Value = SimEvent> {
             let guests = set.iter().filter(|n| **n != 2).map(|n| guest(*n, 0)).collect();
             let unreadable_guests =
                 set.iter().filter(|n| **n > 1).map(|n| unreadable(*n)).collect();
-            SimEvent::Feed(listed(guests, unreadable_guests))
+            SimEvent::Feed(listed_event(guests, unreadable_guests))
         }),
         (0_u8..4).prop_map(|n| SimEvent::Feed(FeedEvent::Unreadable(unreadable(n)))),
         Just(SimEvent::Feed(FeedEvent::Reconnected)),
@@ -429,13 +429,13 @@ impl Simulation {
                 self.feed(FeedEvent::Answered { attempt, ack });
             }
             SimEvent::Timeout => self.feed(FeedEvent::Failed { attempt: self.attempt }),
-            SimEvent::Wake => self.feed(FeedEvent::Woke { timer: self.timer }),
+            SimEvent::Wake => self.feed(FeedEvent::TimerFired { timer: self.timer }),
             SimEvent::NewLeader => self.leader = Leader::default(),
             SimEvent::Restart => {
                 let guests = self.feed.guests().cloned().collect();
                 let unreadable = self.feed.unreadable().values().cloned().collect();
                 let info = self.feed.info().clone();
-                let first = self.feed.next();
+                let first = self.feed.next_event_number();
                 self.feed = FeedState::new(info, guests, unreadable, first);
                 self.run += 1;
                 self.answers.clear();

@@ -15,7 +15,7 @@ use crate::env::NodeEnv;
 
 pub(super) async fn examine(env: &NodeEnv, check: &HealthCheck, findings: &mut HealthReport) {
     let disks = Vec::from_iter(check.disks.iter().filter(|disk| disk.template().is_on_lvm()));
-    if own_group(check).is_none() && disks.is_empty() {
+    if cluster_volume_group(check).is_none() && disks.is_empty() {
         return;
     }
     match list(env, check, findings).await {
@@ -29,7 +29,7 @@ pub(super) async fn examine(env: &NodeEnv, check: &HealthCheck, findings: &mut H
     }
 }
 
-fn own_group(check: &HealthCheck) -> Option<&str> {
+fn cluster_volume_group(check: &HealthCheck) -> Option<&str> {
     check.pools.iter().find(|(template, _)| template.is_on_lvm()).map(|(_, group)| group.as_str())
 }
 
@@ -47,7 +47,7 @@ async fn list(
         findings.device_sizes = sizes.clone().min().zip(sizes.max());
     }
     let scanned = groups.scanned_devices(guest_devices(check)).await?;
-    findings.problems.extend(missing_filter(&scanned));
+    findings.problems.extend(check_filter(&scanned));
     groups.volumes().await
 }
 
@@ -65,7 +65,7 @@ fn guest_devices(check: &HealthCheck) -> Vec<String> {
 
 /// Warns if LVM scans guests' disks. Gantry's own commands filter them out, but udev activates any
 /// volume group that it finds.
-fn missing_filter(scanned: &[String]) -> Option<Problem> {
+fn check_filter(scanned: &[String]) -> Option<Problem> {
     let text = format!("LVM scans the disks of guests, such as {}", scanned.first()?);
     let rule = |path: &String| match path.as_str() {
         "/dev/drbd0" | "/dev/rbd0" => format!("\"r|^{}|\"", path.trim_end_matches('0')),
@@ -92,14 +92,14 @@ fn compare(node: &str, check: &HealthCheck, volumes: &[VolumeReport], findings: 
         let Some(data) = parts.first() else { continue };
         let is_complete = parts.iter().all(|part| sizes.contains_key(part));
         let size = sizes.get(data).copied().filter(|_| is_complete);
-        findings.disks.extend(super::defect(disk, size).map(|defect| (disk.uuid, defect)));
+        findings.disks.extend(super::find_defect(disk, size).map(|defect| (disk.uuid, defect)));
         ids.insert(disk.uuid.to_string());
         known.extend(parts);
     }
     let is_snapshot =
         |name: &str| name.split_once(".snap.").is_some_and(|(disk_id, _)| ids.contains(disk_id));
     for &(group, name) in sizes.keys().filter(|volume| !known.contains(*volume)) {
-        if Some(group) == own_group(check) && name != THIN_POOL && !is_snapshot(name) {
+        if Some(group) == cluster_volume_group(check) && name != THIN_POOL && !is_snapshot(name) {
             findings.unknown_volumes.push(format!("{group}/{name}"));
         }
     }

@@ -67,18 +67,18 @@ pub(crate) async fn examine(env: &Arc<NodeEnv>, check: &HealthCheck) -> HealthRe
     let state_dir = env.state_dir.clone();
     let task_check = check.clone();
     match env
-        .run_quick("examine the machine", move || machine.problems(&task_check, &state_dir))
+        .run_quick("examine the machine", move || machine.find_problems(&task_check, &state_dir))
         .await
     {
         Ok(problems) => findings.problems.extend(problems),
         Err(error) => findings.problems.push(failed_check(Code::NodeSetup, &ErrorChain(&error))),
     }
-    match env.membership.expiry().await {
+    match env.membership.read_expiry().await {
         Ok(expiry) => findings.certificate_expiry = expiry,
         Err(fault) => findings.problems.push(failed_check(Code::NodeSetup, &fault.one_line())),
     }
     if !check.hypervisors.is_empty() {
-        match crate::calls::os_definitions(env).await {
+        match crate::calls::read_definitions(env).await {
             Ok(definitions) => findings.definitions = definitions,
             Err(fault) => findings.problems.push(failed_check(Code::NodeOs, &fault.one_line())),
         }
@@ -158,7 +158,7 @@ async fn check_non_lvm_disks(env: &NodeEnv, check: &HealthCheck, findings: &mut 
     let is_unmounted = |problem: &Problem| problem.code == Code::NodeSharedFileStoragePathUnusable;
     let is_unmounted = findings.problems.iter().any(is_unmounted);
     for disk in check.disks.iter().filter(|disk| !disk.template().is_on_lvm()) {
-        lookups.push(async move { (disk, disk_size(env, disk).await) }.boxed());
+        lookups.push(async move { (disk, query_disk_size(env, disk).await) }.boxed());
     }
     let mut lookups = futures_util::stream::iter(lookups).buffered(DISKS_AT_ONCE);
     while let Some((disk, size)) = lookups.next().await {
@@ -166,19 +166,19 @@ async fn check_non_lvm_disks(env: &NodeEnv, check: &HealthCheck, findings: &mut 
             Ok(None) if is_unmounted && disk.template() == DiskTemplate::SharedFile => {
                 Some(DiskDefect::Unknown("the shared directory is not usable".to_owned()))
             }
-            Ok(size) => defect(disk, size),
+            Ok(size) => find_defect(disk, size),
             Err(error) => Some(DiskDefect::Unknown(ErrorChain(&error).to_string())),
         };
         findings.disks.extend(defect.map(|defect| (disk.uuid, defect)));
     }
 }
 
-async fn disk_size(env: &NodeEnv, disk: &Volume) -> Result<Option<MiB>, StorageError> {
+async fn query_disk_size(env: &NodeEnv, disk: &Volume) -> Result<Option<MiB>, StorageError> {
     let found = env.storage.get(disk.template())?.find(disk).await?;
     Ok(found.map(|found| MiB(found.size_bytes >> 20)))
 }
 
-fn defect(disk: &Volume, size: Option<MiB>) -> Option<DiskDefect> {
+fn find_defect(disk: &Volume, size: Option<MiB>) -> Option<DiskDefect> {
     match size {
         None => Some(DiskDefect::Missing),
         Some(size) => (size != disk.size).then_some(DiskDefect::Size(size)),

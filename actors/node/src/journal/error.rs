@@ -145,7 +145,7 @@ impl JournalError {
     /// Converts the error to a fault, with `attempted` as context. Disk errors are retryable,
     /// because space may become free.
     #[must_use]
-    pub fn fault(&self, attempted: &str) -> Fault {
+    pub fn to_fault(&self, attempted: &str) -> Fault {
         let fault = Fault::from_error(self.code(), attempted, self);
         if matches!(self, Self::Disk { .. }) { fault.into_retryable() } else { fault }
     }

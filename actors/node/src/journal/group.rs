@@ -46,7 +46,7 @@ impl std::fmt::Debug for GroupCommit {
 
 impl GroupCommit {
     pub(super) fn open(medium: Medium) -> Result<Self, JournalError> {
-        let db = medium.guard("open", || medium.open())?;
+        let db = medium.catch_panic("open", || medium.open())?;
         Ok(Self {
             medium,
             waiting: Mutex::new(Vec::new()),
@@ -55,7 +55,7 @@ impl GroupCommit {
         })
     }
 
-    pub(super) fn flushes(&self) -> u64 {
+    pub(super) fn n_flushes(&self) -> u64 {
         self.flushes.load(Ordering::Relaxed)
     }
 
@@ -101,11 +101,11 @@ impl GroupCommit {
             let n_taken = waiting.len().min(BATCH_MAX);
             waiting.drain(..n_taken).collect()
         };
-        let outcome = self.medium.guard("use", || self.commit(disk, &batch));
+        let outcome = self.medium.catch_panic("use", || self.commit(disk, &batch));
         if outcome.is_err() {
             // redb refuses everything after an I/O error until it is opened again, and may panic
             // while it closes a damaged file.
-            let closed = self.medium.guard("close", || {
+            let closed = self.medium.catch_panic("close", || {
                 drop(disk.take());
                 Ok(())
             });
@@ -146,6 +146,6 @@ impl GroupCommit {
             }
             Ok::<_, redb::Error>(())
         };
-        run().map_err(|error| self.medium.error("write to", error))
+        run().map_err(|error| self.medium.wrap_error("write to", error))
     }
 }

@@ -70,7 +70,7 @@ impl Journal {
     /// As for [`Journal::open`].
     pub fn open_on(medium: Medium) -> Result<Self, JournalError> {
         let disk = GroupCommit::open(medium)?;
-        let begun = disk.submit(rules::begun_steps)?;
+        let begun = disk.submit(rules::list_begun_steps)?;
         Ok(Self { disk, begun: Mutex::new(begun) })
     }
 
@@ -166,14 +166,14 @@ impl Journal {
     ///
     /// # Errors
     /// `Damaged` if an intent cannot be decoded, or `Disk`.
-    pub fn open_intents(&self) -> Result<Vec<CallNode>, JournalError> {
-        self.disk.submit(rules::open_intents)
+    pub fn list_open_intents(&self) -> Result<Vec<CallNode>, JournalError> {
+        self.disk.submit(rules::list_open_intents)
     }
 
     /// The number of flushes that committed a change, for diagnostics and tests.
     #[must_use]
-    pub fn flushes(&self) -> u64 {
-        self.disk.flushes()
+    pub fn n_flushes(&self) -> u64 {
+        self.disk.n_flushes()
     }
 
     fn forget_below(&self, job: JobId) {

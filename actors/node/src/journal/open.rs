@@ -37,7 +37,7 @@ impl Medium {
     }
 
     /// Wraps a database error.
-    pub(super) fn error(
+    pub(super) fn wrap_error(
         &self,
         attempt: &'static str,
         source: impl Into<redb::Error>,
@@ -50,14 +50,14 @@ impl Medium {
     }
 
     /// Runs `work` and turns a panic into an error, because redb panics on some damaged files.
-    pub(super) fn guard<T>(
+    pub(super) fn catch_panic<T>(
         &self,
         attempt: &'static str,
         work: impl FnOnce() -> Result<T, JournalError>,
     ) -> Result<T, JournalError> {
         std::panic::catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|_| {
             let reason = "its content contradicts itself".to_owned();
-            Err(self.error(attempt, redb::Error::Corrupted(reason)))
+            Err(self.wrap_error(attempt, redb::Error::Corrupted(reason)))
         })
     }
 
@@ -68,7 +68,7 @@ impl Medium {
             Self::Backend(_, make) => {
                 let db = builder()
                     .create_with_backend(BoxedBackend(make()))
-                    .map_err(|error| self.error("open", error))?;
+                    .map_err(|error| self.wrap_error("open", error))?;
                 self.write_format(&db)?;
                 db
             }
@@ -80,13 +80,14 @@ impl Medium {
     /// Creates a new file under a temporary name, so that a partly created journal is never opened.
     fn open_file(&self, path: &Path) -> Result<Database, JournalError> {
         let io_error =
-            |attempt| move |error: std::io::Error| self.error(attempt, to_redb_error(error));
+            |attempt| move |error: std::io::Error| self.wrap_error(attempt, to_redb_error(error));
         if !path.try_exists().map_err(io_error("look for"))? {
             let temp_path = path.with_extension("redb.new");
             if temp_path.try_exists().map_err(io_error("look for"))? {
                 std::fs::remove_file(&temp_path).map_err(io_error("remove the incomplete"))?;
             }
-            let db = builder().create(&temp_path).map_err(|error| self.error("make", error))?;
+            let db =
+                builder().create(&temp_path).map_err(|error| self.wrap_error("make", error))?;
             self.write_format(&db)?;
             drop(db);
             std::fs::rename(&temp_path, path).map_err(io_error("name"))?;
@@ -96,7 +97,7 @@ impl Medium {
                     .map_err(io_error("flush the directory of"))?;
             }
         }
-        builder().open(path).map_err(|error| self.error("open", error))
+        builder().open(path).map_err(|error| self.wrap_error("open", error))
     }
 
     /// Writes the format number if the file has none.
@@ -111,7 +112,7 @@ impl Medium {
             }
             Ok::<_, redb::Error>(txn.commit()?)
         };
-        write().map_err(|error| self.error("make", error))
+        write().map_err(|error| self.wrap_error("make", error))
     }
 
     fn check_format(&self, db: &Database) -> Result<(), JournalError> {
@@ -121,7 +122,7 @@ impl Medium {
             txn.abort()?;
             Ok::<_, redb::Error>(found)
         };
-        let found = read().map_err(|error| self.error("read", error))?;
+        let found = read().map_err(|error| self.wrap_error("read", error))?;
         if found != FORMAT {
             let path = self.path().to_owned();
             return Err(JournalError::Format { path, found, supported: FORMAT });

@@ -213,7 +213,7 @@ pub(super) fn prune(
     Ok(())
 }
 
-pub(super) fn begun_steps(tables: &mut Tables<'_>) -> Result<BTreeSet<StepKey>, RuleError> {
+pub(super) fn list_begun_steps(tables: &mut Tables<'_>) -> Result<BTreeSet<StepKey>, RuleError> {
     let mut begun = BTreeSet::new();
     for record in tables.intents.iter()? {
         begun.insert(record?.0.value());
@@ -221,7 +221,7 @@ pub(super) fn begun_steps(tables: &mut Tables<'_>) -> Result<BTreeSet<StepKey>, 
     Ok(begun)
 }
 
-pub(super) fn open_intents(tables: &mut Tables<'_>) -> Result<Vec<CallNode>, RuleError> {
+pub(super) fn list_open_intents(tables: &mut Tables<'_>) -> Result<Vec<CallNode>, RuleError> {
     let mut open = Vec::new();
     for record in tables.intents.iter()? {
         let (key, bytes) = record?;

@@ -13,7 +13,7 @@ use nix::unistd::{AccessFlags, access};
 /// state may not fit. A higher limit would complain about small system disks.
 const STATE_FREE_BYTES_MIN: u64 = 256 << 20;
 
-pub(super) fn problems(check: &HealthCheck, state_dir: &Path) -> Vec<Problem> {
+pub(super) fn find_problems(check: &HealthCheck, state_dir: &Path) -> Vec<Problem> {
     let mut problems = Vec::new();
     let mut report = |code, text, fix| problems.push(Problem::new(code, text, fix));
     for bridge in &check.bridges {
@@ -75,7 +75,7 @@ mod tests {
             oob_programs: vec!["/bin/sh".into(), "/etc/passwd".into(), "/bin".into()],
             ..HealthCheck::default()
         };
-        let reported = problems(&check, &std::env::temp_dir());
+        let reported = find_problems(&check, &std::env::temp_dir());
         let found = reported
             .iter()
             .filter(|problem| problem.code != Code::NodeSetup)

@@ -29,7 +29,7 @@ const REQUEST: u8 = 3;
 const ACK: u8 = 5;
 const NAK: u8 = 6;
 
-fn option(mut options: &[u8], wanted: u8) -> Option<&[u8]> {
+fn find_option(mut options: &[u8], wanted: u8) -> Option<&[u8]> {
     loop {
         options = match options {
             [0, rest @ ..] => rest,
@@ -45,15 +45,15 @@ fn option(mut options: &[u8], wanted: u8) -> Option<&[u8]> {
     }
 }
 
-fn reply(request: &[u8], address: Ipv4Addr) -> Option<Vec<u8>> {
+fn build_reply(request: &[u8], address: Ipv4Addr) -> Option<Vec<u8>> {
     let (header, rest) = request.split_at_checked(HEADER_BYTES)?;
     let options = rest.strip_prefix(&COOKIE).filter(|_| header[0] == 1)?;
     let client = address.octets();
     let server = SERVICE_ADDRESS.octets();
-    let kind = match option(options, MESSAGE_TYPE)? {
+    let kind = match find_option(options, MESSAGE_TYPE)? {
         [DISCOVER] => OFFER,
         // A renewing client sends its address in the header (`ciaddr`).
-        [REQUEST] if option(options, REQUESTED_IP).unwrap_or(&header[12..16]) == client => ACK,
+        [REQUEST] if find_option(options, REQUESTED_IP).unwrap_or(&header[12..16]) == client => ACK,
         [REQUEST] => NAK,
         _ => return None,
     };
@@ -83,7 +83,7 @@ pub(super) async fn serve(
     let mut request = [0; 1500];
     loop {
         let length = socket.recv(&mut request).await?;
-        if let Some(reply) = reply(&request[..length], address) {
+        if let Some(reply) = build_reply(&request[..length], address) {
             // The client retries if the reply is lost.
             let _lost = socket.send_to(&reply, (Ipv4Addr::BROADCAST, 68)).await;
         }
@@ -108,8 +108,8 @@ mod tests {
             (&[MESSAGE_TYPE, 1, REQUEST, REQUESTED_IP, 4, 169, 254, 0, 7], ACK),
             (&[MESSAGE_TYPE, 1, REQUEST, REQUESTED_IP, 4, 169, 254, 0, 8], NAK),
         ] {
-            let reply = reply(&request(options), CLIENT).expect("it is answered");
-            assert_eq!(option(&reply[HEADER_BYTES + 4..], MESSAGE_TYPE), Some(&[kind][..]));
+            let reply = build_reply(&request(options), CLIENT).expect("it is answered");
+            assert_eq!(find_option(&reply[HEADER_BYTES + 4..], MESSAGE_TYPE), Some(&[kind][..]));
             assert_eq!(reply[16..20] == CLIENT.octets(), kind != NAK);
         }
     }
@@ -117,6 +117,6 @@ mod tests {
     #[test]
     fn a_truncated_request_is_ignored() {
         let whole = request(&[REQUESTED_IP, 4, 169, 254, 0, 7, MESSAGE_TYPE, 1, REQUEST]);
-        assert!((0..whole.len()).all(|length| reply(&whole[..length], CLIENT).is_none()));
+        assert!((0..whole.len()).all(|length| build_reply(&whole[..length], CLIENT).is_none()));
     }
 }

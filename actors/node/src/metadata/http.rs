@@ -58,7 +58,7 @@ impl Status {
 }
 
 /// Returns the OS parameters as JSON, each with its value and its visibility.
-fn parameters(answers: &GuestMetadata) -> String {
+fn format_parameters(answers: &GuestMetadata) -> String {
     let public =
         answers.metadata.public.iter().map(|(name, value)| (&**name, json!([value, "public"])));
     let hidden = [(&answers.metadata.private, "private"), (&answers.secret, "secret")];
@@ -82,7 +82,7 @@ fn route<'a>(
     let found = match path.unwrap_or_default() {
         // As in Ganeti, these have no content.
         "meta_data.json" | "read" | "write" => Some(Resource::Text(String::new())),
-        "os/parameters.json" => Some(Resource::Text(parameters(answers))),
+        "os/parameters.json" => Some(Resource::Text(format_parameters(answers))),
         "os/package" => named("os-package"),
         "os/os-install-package" => {
             named("os-install-package").or(answers.package.as_deref().map(Resource::OwnFile))
@@ -112,7 +112,7 @@ async fn read_request(stream: &mut TcpStream) -> io::Result<[String; 2]> {
     Err(io::ErrorKind::InvalidData.into())
 }
 
-fn head(status: Status, length: u64) -> String {
+fn format_head(status: Status, length: u64) -> String {
     let status = status.as_str();
     format!("HTTP/1.1 {status}\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n")
 }
@@ -158,7 +158,7 @@ impl Server {
             Ok(resource) => match self.open(&resource).await {
                 Some((file, length)) => {
                     self.answers.was_asked.store(true, Ordering::Relaxed);
-                    stream.write_all(head(Status::Ok, length).as_bytes()).await?;
+                    stream.write_all(format_head(Status::Ok, length).as_bytes()).await?;
                     let mut file = tokio::fs::File::from_std(file).take(length);
                     return tokio::io::copy(&mut file, stream).await.map(drop);
                 }
@@ -167,7 +167,7 @@ impl Server {
             Err(status) => (status, String::new()),
         };
         self.answers.was_asked.fetch_or(status == Status::Ok, Ordering::Relaxed);
-        stream.write_all((head(status, text.len() as u64) + &text).as_bytes()).await
+        stream.write_all((format_head(status, text.len() as u64) + &text).as_bytes()).await
     }
 
     /// Serves only the address `guest`, because local users of the node can connect to the tap too.

@@ -107,10 +107,11 @@ pub(crate) async fn offer(env: &NodeEnv, spec: &GuestSpec) -> Vec<String> {
 
 /// Serves the guests that an earlier run of the daemon started.
 pub(crate) async fn resume(env: &NodeEnv) {
-    let starts = env.journal("read the last starts", |journal| journal.last_starts()).await;
+    let starts =
+        env.run_with_journal("read the last starts", |journal| journal.last_starts()).await;
     let starts = starts.inspect_err(|error| {
         tracing::warn!(
-            error = error.fault("read the last starts").one_line(),
+            error = error.to_fault("read the last starts").one_line(),
             "running guests get no metadata service"
         );
     });

@@ -44,15 +44,16 @@ pub(crate) fn read_all(search_path: &[PathBuf]) -> Vec<OsDefinition> {
     let read = |(dir, name): (PathBuf, String)| {
         let path = dir.display().to_string();
         let mut definition = OsDefinition { name, path, trusted: true, ..OsDefinition::default() };
-        definition.problem =
-            fill(&dir, &mut definition).err().map(|error| ErrorChain(&error).to_string());
+        definition.problem = read_definition(&dir, &mut definition)
+            .err()
+            .map(|error| ErrorChain(&error).to_string());
         definition
     };
     dirs.take(DEFINITIONS_MAX).map(read).collect()
 }
 
-fn fill(dir: &Path, definition: &mut OsDefinition) -> Result<(), DefinitionError> {
-    let required = |file| lines(dir, file)?.ok_or(DefinitionError::MissingFile { file });
+fn read_definition(dir: &Path, definition: &mut OsDefinition) -> Result<(), DefinitionError> {
+    let required = |file| read_list_file(dir, file)?.ok_or(DefinitionError::MissingFile { file });
     let number = |line: &String| {
         line.parse().map_err(|_| DefinitionError::InvalidVersion { line: line.clone() })
     };
@@ -70,7 +71,7 @@ fn fill(dir: &Path, definition: &mut OsDefinition) -> Result<(), DefinitionError
         return Err(DefinitionError::MissingScript { script });
     }
     if version >= API_WITH_VARIANTS {
-        definition.variants = lines(dir, "variants.list")?.unwrap_or_default();
+        definition.variants = read_list_file(dir, "variants.list")?.unwrap_or_default();
     }
     if version >= API_WITH_PARAMETERS {
         let parameter = |line: &String| {
@@ -83,7 +84,7 @@ fn fill(dir: &Path, definition: &mut OsDefinition) -> Result<(), DefinitionError
 }
 
 /// Reads a list file without its empty lines and comments; `None` if the file does not exist.
-fn lines(dir: &Path, file: &'static str) -> Result<Option<Vec<String>>, DefinitionError> {
+fn read_list_file(dir: &Path, file: &'static str) -> Result<Option<Vec<String>>, DefinitionError> {
     let path = dir.join(file);
     let mut text = String::new();
     let unreadable = |source| DefinitionError::Unreadable { file, source };

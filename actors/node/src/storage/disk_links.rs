@@ -31,8 +31,8 @@ pub(crate) async fn add(
     let device = device.clone();
     let id = disk.uuid.to_string();
     let name = name.map(|name| format!("{name}:{}", disk.index));
-    let boot = env.boot_id().await.unwrap_or_default().to_string();
-    change(env, move |dir| {
+    let boot = env.read_boot_id().await.unwrap_or_default().to_string();
+    change_links(env, move |dir| {
         std::fs::create_dir_all(dir)?;
         if !dir.join(BOOT_FILE).exists() {
             std::fs::write(dir.join(BOOT_FILE), boot)?;
@@ -51,7 +51,8 @@ pub(crate) async fn add(
 pub(crate) async fn remove(env: &NodeEnv, disk: &Volume) {
     let id = disk.uuid.to_string();
     if directory(env).join(&id).is_symlink() {
-        change(env, move |dir| remove_names(dir, &id).and_then(|()| unlink(&dir.join(id)))).await;
+        change_links(env, move |dir| remove_names(dir, &id).and_then(|()| unlink(&dir.join(id))))
+            .await;
     }
 }
 
@@ -60,8 +61,8 @@ pub(crate) async fn remove_stale_links(env: &NodeEnv) {
     if !directory(env).exists() {
         return;
     }
-    let boot = env.boot_id().await.ok().map(|boot| boot.to_string());
-    change(env, move |dir| match std::fs::read_to_string(dir.join(BOOT_FILE)) {
+    let boot = env.read_boot_id().await.ok().map(|boot| boot.to_string());
+    change_links(env, move |dir| match std::fs::read_to_string(dir.join(BOOT_FILE)) {
         Ok(recorded_boot) if Some(&recorded_boot) == boot.as_ref() => Ok(()),
         _ => std::fs::remove_dir_all(dir),
     })
@@ -72,7 +73,7 @@ fn directory(env: &NodeEnv) -> PathBuf {
     env.state_dir.join("run/instance-disks")
 }
 
-async fn change(env: &NodeEnv, work: impl FnOnce(&Path) -> io::Result<()> + Send + 'static) {
+async fn change_links(env: &NodeEnv, work: impl FnOnce(&Path) -> io::Result<()> + Send + 'static) {
     let dir = directory(env);
     let result = env.run_quick("change links to disks", move || work(&dir)).await;
     if let Err(error) = result.unwrap_or_else(|error| Err(io::Error::other(error))) {

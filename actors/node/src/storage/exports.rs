@@ -13,9 +13,9 @@ use gantry_model::config::exports::{CONFIG_BYTES_MAX, ExportConfig, FoundExport}
 use gantry_model::names::InstanceName;
 use gantry_model::search_paths::{DEFAULT_STATE_DIR, EXPORT_DIR};
 
-const CONFIG: &str = "config.ini";
-const NEW: &str = ".new";
-const OLD: &str = ".old";
+const CONFIG_FILE: &str = "config.ini";
+const NEW_DIR: &str = ".new";
+const OLD_DIR: &str = ".old";
 
 pub(crate) struct Exports(PathBuf);
 
@@ -25,7 +25,7 @@ fn file_stamp(metadata: &std::fs::Metadata) -> u64 {
     nanos.cast_unsigned() ^ metadata.ino().rotate_left(32)
 }
 
-fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+fn ignore_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         other => other.map(Some),
@@ -34,7 +34,7 @@ fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 
 /// Validates the dump's name, which comes from another node or from an untrusted file.
 fn dump_path(dir: &Path, file: &str) -> io::Result<PathBuf> {
-    if file.is_empty() || file.contains('/') || file.starts_with('.') || file == CONFIG {
+    if file.is_empty() || file.contains('/') || file.starts_with('.') || file == CONFIG_FILE {
         Err(io::Error::other(format!("{file:?} cannot be the name of a dump")))
     } else {
         Ok(dir.join(file))
@@ -50,15 +50,15 @@ impl Exports {
 
     /// The paths of the finished export, the export being built, and the export being replaced.
     fn stage_paths(&self, name: &InstanceName) -> [PathBuf; 3] {
-        ["", NEW, OLD].map(|stage| self.0.join(stage).join(name.as_str()))
+        ["", NEW_DIR, OLD_DIR].map(|stage| self.0.join(stage).join(name.as_str()))
     }
 
     pub(crate) fn list(&self) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
-        for entry in unless_missing(std::fs::read_dir(&self.0))?.into_iter().flatten() {
+        for entry in ignore_missing(std::fs::read_dir(&self.0))?.into_iter().flatten() {
             let entry = entry?;
             let name = entry.file_name().to_string_lossy().into_owned();
-            if InstanceName::new(&name).is_ok() && entry.path().join(CONFIG).is_file() {
+            if InstanceName::new(&name).is_ok() && entry.path().join(CONFIG_FILE).is_file() {
                 names.push(name);
             }
         }
@@ -81,21 +81,24 @@ impl Exports {
 
     pub(crate) fn find(&self, path: &str) -> io::Result<Option<FoundExport>> {
         let dir = self.0.join(path);
-        let file = match self.open(&dir.join(CONFIG)) {
+        let file = match self.open(&dir.join(CONFIG_FILE)) {
             Err(_) if !dir.starts_with(&self.0) => {
-                return Err(self.outside_error(&dir.join(CONFIG)));
+                return Err(self.outside_error(&dir.join(CONFIG_FILE)));
             }
-            opened => unless_missing(opened)?,
+            opened => ignore_missing(opened)?,
         };
         let Some(file) = file else { return Ok(None) };
         let metadata = file.metadata()?;
         let mut text = String::new();
         if metadata.len() > CONFIG_BYTES_MAX as u64 {
-            return Err(io::Error::other(format!("{CONFIG} exceeds {CONFIG_BYTES_MAX} bytes")));
+            return Err(io::Error::other(format!(
+                "{CONFIG_FILE} exceeds {CONFIG_BYTES_MAX} bytes"
+            )));
         }
         file.take(metadata.len()).read_to_string(&mut text)?;
         let config = ExportConfig::parse(&text);
-        let config = config.map_err(|reason| io::Error::other(format!("{CONFIG}: {reason}")))?;
+        let config =
+            config.map_err(|reason| io::Error::other(format!("{CONFIG_FILE}: {reason}")))?;
         let length = |(_, file): (_, &String)| {
             let dump = dump_path(&dir, file).and_then(|path| self.open(&path)?.metadata());
             Some((file.clone(), dump.ok()?.len()))
@@ -118,7 +121,8 @@ impl Exports {
     pub(crate) fn open_dump(&self, dir: &str, stamp: u64, file: &str) -> io::Result<File> {
         let dir = self.0.join(dir);
         let dump = self.open(&dump_path(&dir, file)?);
-        if unless_missing(dir.join(CONFIG).metadata())?.as_ref().map(file_stamp) == Some(stamp) {
+        if ignore_missing(dir.join(CONFIG_FILE).metadata())?.as_ref().map(file_stamp) == Some(stamp)
+        {
             dump.map_err(|error| io::Error::other(format!("cannot open {file}: {error}")))
         } else {
             Err(io::Error::other("the export was replaced or removed meanwhile"))
@@ -157,10 +161,10 @@ impl Exports {
         }
         let text = complete.to_text();
         if is_new {
-            durable::write(&new.join(CONFIG), text.as_bytes())?;
-            unless_missing(durable::rename(&finished, &old))?;
+            durable::write(&new.join(CONFIG_FILE), text.as_bytes())?;
+            ignore_missing(durable::rename(&finished, &old))?;
             durable::rename(&new, &finished)?;
-        } else if durable::read(&finished.join(CONFIG))? != Some(text.into_bytes()) {
+        } else if durable::read(&finished.join(CONFIG_FILE))? != Some(text.into_bytes()) {
             return Err(io::Error::other(format!("{} has disappeared", new.display())));
         }
         durable::remove_dir(&old).map(|()| finished)
@@ -169,7 +173,7 @@ impl Exports {
     pub(crate) fn abandon(&self, name: &InstanceName) -> io::Result<()> {
         let [finished, new, old] = self.stage_paths(name);
         if !finished.try_exists()? {
-            unless_missing(durable::rename(&old, &finished))?;
+            ignore_missing(durable::rename(&old, &finished))?;
         }
         durable::remove_dir(&new).and_then(|()| durable::remove_dir(&old))
     }
@@ -196,7 +200,7 @@ impl Exports {
     }
 
     fn create_stage_dirs(&self) -> io::Result<()> {
-        for stage in [OLD, NEW] {
+        for stage in [OLD_DIR, NEW_DIR] {
             durable::create_dir(&self.0.join(stage))?;
         }
         Ok(())
@@ -263,7 +267,7 @@ mod tests {
     fn no_name_or_link_leads_out_of_the_directory() {
         let dir = tempfile::tempdir().expect("made");
         let exports = exports(dir.path());
-        let other = dir.path().join(CONFIG);
+        let other = dir.path().join(CONFIG_FILE);
         let FoundExport { path, stamp, .. } = find_web1(&exports);
         std::fs::write(&other, "[export]\n").expect("written");
         std::os::unix::fs::symlink(&other, Path::new(&path).join("link")).expect("linked");

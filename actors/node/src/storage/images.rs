@@ -61,7 +61,7 @@ impl ImageFiles {
     }
 
     /// Returns a file's size and checksum, or `None` if it does not exist.
-    pub(crate) fn content(path: &Path) -> io::Result<Option<ImageContent>> {
+    pub(crate) fn checksum_file(path: &Path) -> io::Result<Option<ImageContent>> {
         let file = match File::open(path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             opened => opened?,
@@ -76,7 +76,7 @@ impl ImageFiles {
         part: &str,
         expected: Option<&ImageContent>,
     ) -> io::Result<ImageContent> {
-        let content = Self::content(&self.path(part))?;
+        let content = Self::checksum_file(&self.path(part))?;
         let content = content.ok_or_else(|| io::Error::other("the image was removed meanwhile"))?;
         if expected.is_some_and(|expected| *expected != content) {
             return Err(io::Error::other("its copy is damaged: the checksum differs"));

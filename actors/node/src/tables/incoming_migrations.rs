@@ -57,17 +57,17 @@ pub(crate) struct IncomingMigrations(Mutex<BTreeMap<InstanceUuid, IncomingMigrat
 
 impl IncomingMigrations {
     pub(crate) fn expect(&self, instance: InstanceUuid, migration: IncomingMigration) {
-        self.with(|migrations| migrations.insert(instance, migration));
+        self.with_map(|migrations| migrations.insert(instance, migration));
     }
 
     /// Stops expecting a guest, because it is gone or its migration has ended.
     pub(crate) fn forget(&self, instance: InstanceUuid) {
-        self.with(|migrations| migrations.remove(&instance));
+        self.with_map(|migrations| migrations.remove(&instance));
     }
 
     /// Checks that this peer may send this guest.
     pub(crate) fn check(&self, from: &Peer, guest: &IncomingGuest) -> Result<(), NotExpected> {
-        self.with(|migrations| match migrations.get(&guest.instance) {
+        self.with_map(|migrations| match migrations.get(&guest.instance) {
             Some(migration)
                 if migration.epoch == guest.epoch && from.node == migration.from.into() =>
             {
@@ -84,7 +84,7 @@ impl IncomingMigrations {
         guest: &IncomingGuest,
     ) -> Result<IncomingDisks, NotExpected> {
         self.check(from, guest)?;
-        let found = self.with(|migrations| migrations.get(&guest.instance)?.disks.clone());
+        let found = self.with_map(|migrations| migrations.get(&guest.instance)?.disks.clone());
         found.ok_or(NotExpected::AnyDisk(guest.instance))
     }
 
@@ -102,13 +102,16 @@ impl IncomingMigrations {
     /// Claims a migration for a stream. An endpoint accepts only one stream, so the entry is
     /// removed. An entry without an endpoint stays, because post-copy may reconnect.
     pub(crate) fn take(&self, instance: InstanceUuid) -> Option<IncomingMigration> {
-        self.with(|migrations| match migrations.get(&instance)? {
+        self.with_map(|migrations| match migrations.get(&instance)? {
             post_copy @ IncomingMigration { endpoint: None, .. } => Some(post_copy.clone()),
             _ => migrations.remove(&instance),
         })
     }
 
-    fn with<T>(&self, f: impl FnOnce(&mut BTreeMap<InstanceUuid, IncomingMigration>) -> T) -> T {
+    fn with_map<T>(
+        &self,
+        f: impl FnOnce(&mut BTreeMap<InstanceUuid, IncomingMigration>) -> T,
+    ) -> T {
         f(&mut self.0.lock())
     }
 }

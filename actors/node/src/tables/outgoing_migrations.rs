@@ -37,7 +37,7 @@ impl OutgoingMigrations {
         start: impl FnOnce(OutgoingMigration) -> MigrationFuture,
     ) -> Result<Option<Progress>, Fault> {
         let instance = call.instance;
-        let parked = self.with(|migrations| {
+        let parked = self.with_map(|migrations| {
             let migration = migrations
                 .get_mut(&instance)
                 .filter(|migration| migration.call == (call.epoch, call.stage))?;
@@ -54,7 +54,7 @@ impl OutgoingMigrations {
             () = tokio::time::sleep(call.report_after.into()) => {}
         }
         let park = |migration: &mut ActiveMigration| migration.future = Some(work);
-        let parked = self.with(|migrations| migrations.get_mut(&instance).map(park));
+        let parked = self.with_map(|migrations| migrations.get_mut(&instance).map(park));
         parked
             .map(|()| Some(*progress.borrow()))
             .ok_or_else(|| Fault::new(FaultCode::Canceled, "another call has ended the migration"))
@@ -84,24 +84,24 @@ impl OutgoingMigrations {
             timeout: migration.deadline_handle.deadline(),
             progress,
         };
-        self.with(|migrations| migrations.insert(call.instance, migration));
+        self.with_map(|migrations| migrations.insert(call.instance, migration));
         (start(request), receiver)
     }
 
     /// Cancels a migration, so that the guest stays here. Returns false if there is none.
     pub(crate) fn cancel(&self, instance: InstanceUuid) -> bool {
-        self.with(|migrations| {
+        self.with_map(|migrations| {
             migrations.get(&instance).map(|migration| migration.deadline_handle.cancel()).is_some()
         })
     }
 
     /// Removes a migration, and drops its future outside the lock.
     pub(crate) fn end(&self, instance: InstanceUuid) {
-        let ended = self.with(|migrations| migrations.remove(&instance));
+        let ended = self.with_map(|migrations| migrations.remove(&instance));
         drop(ended);
     }
 
-    fn with<T>(&self, f: impl FnOnce(&mut BTreeMap<InstanceUuid, ActiveMigration>) -> T) -> T {
+    fn with_map<T>(&self, f: impl FnOnce(&mut BTreeMap<InstanceUuid, ActiveMigration>) -> T) -> T {
         f(&mut self.0.lock())
     }
 }

@@ -18,17 +18,17 @@ impl Stops {
     /// Registers a stop. From now on it can be shortened or canceled, even before it has taken its
     /// deadline.
     pub(crate) fn begin(&self, instance: InstanceUuid) {
-        self.with(|stops| stops.insert(instance, DeadlineHandle::default()));
+        self.with_map(|stops| stops.insert(instance, DeadlineHandle::default()));
     }
 
     /// Unregisters a stop.
     pub(crate) fn end(&self, instance: InstanceUuid) {
-        self.with(|stops| stops.remove(&instance));
+        self.with_map(|stops| stops.remove(&instance));
     }
 
     /// Returns the deadline for a stop that may take up to `timeout`.
     pub(crate) fn deadline(&self, instance: InstanceUuid, timeout: Duration) -> ShutdownDeadline {
-        self.with(|stops| match stops.get(&instance) {
+        self.with_map(|stops| match stops.get(&instance) {
             Some(handle) => {
                 handle.shorten(timeout);
                 handle.deadline()
@@ -40,15 +40,15 @@ impl Stops {
 
     /// Shortens the deadline to at most `timeout` from now. Returns false if there is no stop.
     pub(crate) fn shorten(&self, instance: InstanceUuid, timeout: Duration) -> bool {
-        self.with(|stops| stops.get(&instance).map(|handle| handle.shorten(timeout)).is_some())
+        self.with_map(|stops| stops.get(&instance).map(|handle| handle.shorten(timeout)).is_some())
     }
 
     /// Stops waiting for the guest. Returns false if there is no stop.
     pub(crate) fn cancel(&self, instance: InstanceUuid) -> bool {
-        self.with(|stops| stops.get(&instance).map(DeadlineHandle::cancel).is_some())
+        self.with_map(|stops| stops.get(&instance).map(DeadlineHandle::cancel).is_some())
     }
 
-    fn with<T>(&self, f: impl FnOnce(&mut BTreeMap<InstanceUuid, DeadlineHandle>) -> T) -> T {
+    fn with_map<T>(&self, f: impl FnOnce(&mut BTreeMap<InstanceUuid, DeadlineHandle>) -> T) -> T {
         f(&mut self.0.lock())
     }
 }

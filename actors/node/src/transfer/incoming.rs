@@ -17,7 +17,7 @@ use tokio::io::AsyncWriteExt;
 
 use crate::env::NodeEnv;
 use crate::tables::incoming_migrations::{IncomingGuest, IncomingMigration};
-use crate::transfer::tunnel::{Tunnels, post_copy, tunnel};
+use crate::transfer::tunnel::{Tunnels, require_post_copy, run_tunnel};
 
 /// The bulk stream for the memory of a migrating guest.
 pub(crate) struct GuestMemory;
@@ -69,7 +69,7 @@ pub(crate) async fn receive(env: Arc<NodeEnv>, guest: IncomingGuest, mut stream:
         return tracing::info!(%instance, "the memory of a guest has arrived");
     };
     tracing::warn!(%instance, error = %ErrorChain(&error), "an incoming migration failed");
-    if let Some(reason) = exit_reason(&env, &migration, guest).await {
+    if let Some(reason) = fetch_exit_reason(&env, &migration, guest).await {
         // The reason is for the job log. Without it, the source node still notices the failure.
         let sent = stream.writer.write(reason.into_bytes().into()).await;
         if sent.is_ok() {
@@ -87,10 +87,10 @@ pub(crate) fn receive_pages(env: &NodeEnv, guest: IncomingGuest, stream: BulkStr
             Some(endpoint) => endpoint.open().await?,
             None => {
                 let hypervisor = hypervisors.get(migration.hypervisor)?;
-                post_copy(&*hypervisor)?.reconnect(guest.instance, guest.epoch).await?
+                require_post_copy(&*hypervisor)?.reconnect(guest.instance, guest.epoch).await?
             }
         };
-        tunnel(socket, stream).await
+        run_tunnel(socket, stream).await
     });
 }
 
@@ -106,7 +106,7 @@ async fn forward_to_hypervisor(
 }
 
 /// Returns the hypervisor's error message for a guest that exited instead of accepting its memory.
-async fn exit_reason(
+async fn fetch_exit_reason(
     env: &NodeEnv,
     migration: &IncomingMigration,
     guest: IncomingGuest,

@@ -26,7 +26,7 @@ use crate::faults::{guest_fault, migration_unsupported};
 use crate::tables::incoming_migrations::IncomingGuest;
 use crate::tables::outgoing_migrations::MigrationFuture;
 use crate::transfer::incoming::{GuestMemory, GuestPages};
-use crate::transfer::tunnel::{Tunnels, post_copy};
+use crate::transfer::tunnel::{Tunnels, require_post_copy};
 
 /// How many bytes are read from a hypervisor at once. A lower value costs more system calls; a
 /// higher one costs more memory per migration.
@@ -101,7 +101,7 @@ async fn finish_post_copy(
     channel: LinkChannel,
 ) -> Result<(), Fault> {
     let attempted = format!("move instance {} to another node", request.instance);
-    let sent = async { post_copy(&*hypervisor)?.send_rest(request, &channel).await };
+    let sent = async { require_post_copy(&*hypervisor)?.send_rest(request, &channel).await };
     sent.await.map_err(|error| guest_fault(&error, &attempted))
 }
 

@@ -24,7 +24,7 @@ pub(crate) type Failure = Box<dyn Error + Send + Sync>;
 
 /// Forwards bytes in both directions until one side closes. Both hypervisors then see their sockets
 /// close.
-pub(crate) async fn tunnel(mut socket: UnixStream, stream: BulkStream) -> Result<(), Failure> {
+pub(crate) async fn run_tunnel(mut socket: UnixStream, stream: BulkStream) -> Result<(), Failure> {
     let BulkStream { mut writer, mut reader } = stream;
     let (mut socket_reader, mut socket_writer) = socket.split();
     let outward = async {
@@ -86,13 +86,13 @@ impl Tunnels {
         // A tokio socket is tied to the thread that registered it, so register it again in the
         // task.
         let ours = ours.into_std()?;
-        self.keep_open(async move { tunnel(UnixStream::from_std(ours)?, stream).await });
+        self.keep_open(async move { run_tunnel(UnixStream::from_std(ours)?, stream).await });
         Ok(theirs)
     }
 }
 
 /// Returns the hypervisor's post-copy support, or `Unsupported`.
-pub(crate) fn post_copy(hypervisor: &dyn Hypervisor) -> Result<&dyn PostCopy, HvError> {
+pub(crate) fn require_post_copy(hypervisor: &dyn Hypervisor) -> Result<&dyn PostCopy, HvError> {
     let found =
         hypervisor.capabilities().live_migration.and_then(|migration| migration.post_copy());
     found.ok_or(HvError::Unsupported { kind: hypervisor.kind(), what: "migrate with post-copy" })

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use crate::every_call::every_call;
 use crate::fixture::{
-    Fixture, NODE, WEB1, disk, eventually, message, reboot, resent, start, step, stop,
+    Fixture, NODE, WEB1, disk, eventually, message, reboot, resent_message, start, step, stop,
 };
 
 #[test]
@@ -32,7 +32,7 @@ fn a_repeated_call_returns_the_recorded_result() {
             let mut call = CallNode { term: MasterTerm(2 * number), ..message(0, call) };
             call.step.job = JobId(number);
             let first = node.call(&call).await.expect("answered");
-            let again = node.call(&resent(&call)).await.expect("answered");
+            let again = node.call(&resent_message(&call)).await.expect("answered");
             assert_eq!(first, again, "{}", call.call.wire_name());
             // A power cycle is not fenced: it must work even if the journal cannot be written.
             if matches!(call.call, NodeCall::NodePowerCycle(_)) {

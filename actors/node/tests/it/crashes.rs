@@ -23,7 +23,7 @@ use gantry_wire::AskError;
 
 use crate::every_call::every_call;
 use crate::fixture::{
-    Fixture, NODE, Node, disk, message, migrate, replica, resent, spec, start, step,
+    Fixture, NODE, Node, disk, message, migrate, replica, resent_message, spec, start, step,
 };
 
 async fn start_and_grow(fixture: &Fixture, node: &Node, grown: &Volume) {
@@ -106,7 +106,10 @@ async fn prepare(fixture: &Fixture, call: &NodeCall) {
                 .expect("taken");
             if matches!(call, NodeCall::InstanceResume(_)) {
                 node.call_ok(&CallNode { step: other_step(), ..message(0, migrate()) }).await;
-                assert_eq!(executing(fixture).await, [("node1", false), ("node2", false)]);
+                assert_eq!(
+                    list_guest_locations(fixture).await,
+                    [("node1", false), ("node2", false)]
+                );
             }
         }
         NodeCall::DiskCreate(_)
@@ -176,13 +179,17 @@ async fn assert_effect(fixture: &Fixture, call: &NodeCall) {
             unreachable!("they have no effect here")
         }
         NodeCall::InstanceStop(_) => assert_eq!(fixture.running_epochs().await, []),
-        NodeCall::InstanceCapture(_) => assert_eq!(executing(fixture).await, [("node1", true)]),
-        NodeCall::InstanceAccept(_) => assert_eq!(executing(fixture).await, [("node1", false)]),
+        NodeCall::InstanceCapture(_) => {
+            assert_eq!(list_guest_locations(fixture).await, [("node1", true)])
+        }
+        NodeCall::InstanceAccept(_) => {
+            assert_eq!(list_guest_locations(fixture).await, [("node1", false)])
+        }
         NodeCall::InstanceMigrate(_) => {
-            assert_eq!(executing(fixture).await, [("node1", false), ("node2", false)]);
+            assert_eq!(list_guest_locations(fixture).await, [("node1", false), ("node2", false)]);
         }
         NodeCall::InstanceResume(_) => {
-            assert_eq!(executing(fixture).await, [("node1", true), ("node2", false)]);
+            assert_eq!(list_guest_locations(fixture).await, [("node1", true), ("node2", false)]);
         }
         NodeCall::InstanceSnapshot(call) => {
             let base = fixture.disk_path().ancestors().nth(2).expect("is deep").join(".snapshots");
@@ -211,7 +218,7 @@ fn other_step() -> StepId {
 }
 
 /// The node of each guest, and whether the guest is executing.
-async fn executing(fixture: &Fixture) -> Vec<(&'static str, bool)> {
+async fn list_guest_locations(fixture: &Fixture) -> Vec<(&'static str, bool)> {
     let found = fixture.guest_store.list_guests().await.expect("readable").into_iter();
     let named =
         found.map(|guest| (if guest.node == "node1" { "node1" } else { "node2" }, guest.executes));
@@ -275,7 +282,7 @@ async fn crash_and_send_again(call: usize, at: CrashAt, template: DiskTemplate) 
     node.crash().await;
 
     let node = fixture.boot().await;
-    let again = resent(&first);
+    let again = resent_message(&first);
     let answer = node.call(&again).await.expect("answered");
     // Gantry cannot tell what an interrupted script has done, so it does not run it again.
     let lost = matches!(at, CrashAt::AfterIntent | CrashAt::AfterEffect);
@@ -419,7 +426,7 @@ fn a_start_that_crashed_inside_the_hypervisor_is_recovered() {
                 fixture.guest_store.injector().set_crash_hook(None);
                 node.crash().await;
                 let node = fixture.boot().await;
-                node.call_ok(&resent(&call)).await;
+                node.call_ok(&resent_message(&call)).await;
                 assert_eq!(fixture.running_epochs().await, [RunEpoch(1)], "{effect:?} {point:?}");
                 fixture.assert_no_violation().await;
             });
@@ -451,7 +458,7 @@ fn a_disk_call_that_crashed_inside_the_storage_is_recovered() {
                 fixture.store.injector().set_crash_hook(None);
                 node.crash().await;
                 let node = fixture.boot().await;
-                node.call_ok(&resent(&first)).await;
+                node.call_ok(&resent_message(&first)).await;
                 assert_effect(&fixture, &call).await;
             });
         }
@@ -470,7 +477,7 @@ fn an_effect_that_was_undone_is_not_done_again() {
 
         // The job rolls back in a new master term, without resending the first step.
         let node = fixture.boot().await;
-        let mut undo = resent(&message(1, DiskRemove { disk: disk(&fixture) }));
+        let mut undo = resent_message(&message(1, DiskRemove { disk: disk(&fixture) }));
         undo.step.direction = gantry_model::jobs::steps::Direction::Undo;
         node.call_ok(&undo).await;
         assert_eq!(node.call_err(&create).await.code, FaultCode::StaleToken);

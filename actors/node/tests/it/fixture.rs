@@ -325,7 +325,7 @@ pub(crate) struct ObservedState {
     /// The local overrides that the node last reported.
     pub(crate) local_actions: Vec<LocalAction>,
     /// Instances that belong to another node.
-    pub(crate) elsewhere: Vec<InstanceUuid>,
+    pub(crate) foreign_instances: Vec<InstanceUuid>,
 }
 
 /// A fake `/cluster` actor that handles only the node's reports.
@@ -410,7 +410,7 @@ impl Handler<ReportLocal> for Leader {
         reply.send(Ok(self.with_state(|state| {
             state.local_actions = report.actions;
             let mut left = report.known;
-            left.retain(|(instance, _)| state.elsewhere.contains(instance));
+            left.retain(|(instance, _)| state.foreign_instances.contains(instance));
             LocalReportAck { term: MasterTerm(9), left }
         })));
     }
@@ -463,7 +463,7 @@ pub(crate) fn message(seq: u32, call: impl Into<NodeCall>) -> CallNode {
 }
 
 /// The same call, resent by the job's next attempt in the next master term.
-pub(crate) fn resent(message: &CallNode) -> CallNode {
+pub(crate) fn resent_message(message: &CallNode) -> CallNode {
     CallNode { term: message.term.next(), attempt: message.attempt.next(), ..message.clone() }
 }
 

@@ -89,7 +89,7 @@ fn the_journal_survives_reopening() {
     let journal = Journal::open(&dir.path().join("agent.redb")).expect("opens again");
     assert_eq!(journal.begin(&finished, NOW).expect("over"), Begin::Finished(done("a")));
     assert!(journal.may_have_begun(open.step));
-    assert_eq!(journal.open_intents().expect("reads"), vec![open]);
+    assert_eq!(journal.list_open_intents().expect("reads"), vec![open]);
     let old = CallNode { term: MasterTerm(4), ..delay(step(1, 2), 1) };
     assert!(matches!(
         journal.begin(&old, NOW),
@@ -123,10 +123,10 @@ fn attempts_are_fenced_per_job() {
 fn a_refused_call_leaves_no_trace() {
     let (_dir, journal) = open_journal();
     journal.admit(MasterTerm(5), JobAttempt(9), JobId(1)).expect("admitted");
-    let flushes = journal.flushes();
+    let flushes = journal.n_flushes();
     journal.begin(&delay(step(1, 0), 10), NOW).expect_err("stale attempt");
-    assert_eq!(journal.flushes(), flushes);
-    assert!(journal.open_intents().expect("reads").is_empty());
+    assert_eq!(journal.n_flushes(), flushes);
+    assert!(journal.list_open_intents().expect("reads").is_empty());
 }
 
 #[test]
@@ -195,7 +195,7 @@ fn settled_jobs_are_forgotten_and_never_begin_again() {
     journal.begin(&later, NOW).expect("new");
     assert!(!journal.may_have_begun(step(1, 0)) && journal.may_have_begun(step(3, 0)));
     let open: Vec<_> =
-        journal.open_intents().expect("reads").iter().map(|call| call.step).collect();
+        journal.list_open_intents().expect("reads").iter().map(|call| call.step).collect();
     assert_eq!(open, [step(3, 0), step(3, 1)]);
     assert!(matches!(
         journal.begin(&delay(step(2, 0), 10), NOW),
@@ -244,7 +244,7 @@ fn concurrent_writers_share_flushes() {
     let (_dir, journal) = open_journal();
     let journal = Arc::new(journal);
     let barrier = Arc::new(Barrier::new(WRITERS as usize));
-    let before = journal.flushes();
+    let before = journal.n_flushes();
     let threads: Vec<_> = (0..WRITERS)
         .map(|i| {
             let journal = journal.clone();
@@ -260,9 +260,9 @@ fn concurrent_writers_share_flushes() {
     for thread in threads {
         thread.join().expect("no panic");
     }
-    let flushes = journal.flushes() - before;
+    let flushes = journal.n_flushes() - before;
     assert!(flushes < 2 * WRITERS, "{flushes} flushes for {} writes", 2 * WRITERS);
-    assert!(journal.open_intents().expect("reads").is_empty());
+    assert!(journal.list_open_intents().expect("reads").is_empty());
 }
 
 #[test]
@@ -298,7 +298,7 @@ fn a_full_disk_refuses_calls_until_space_is_freed() {
     let (seq, error) = (0..1_000)
         .find_map(|seq| journal.begin(&big(seq), NOW).err().map(|error| (seq, error)))
         .expect("the disk fills up");
-    let fault = error.fault("begin");
+    let fault = error.to_fault("begin");
     assert_eq!(fault.code, FaultCode::EnvironmentError);
     assert!(fault.retryable, "{fault:?}");
     assert!(!journal.may_have_begun(step(1, seq)), "refused before any effect");

@@ -151,7 +151,7 @@ fn an_instance_that_has_left_the_node_is_forgotten() {
         let node = fixture.boot().await;
         node.call_ok(&message(1, start(1))).await;
         node.call_ok(&message(2, stop(0))).await;
-        fixture.leader.with_state(|observed| observed.elsewhere = vec![WEB1]);
+        fixture.leader.with_state(|observed| observed.foreign_instances = vec![WEB1]);
         // The node finds out with its next query to the master at the latest.
         tokio::time::sleep(std::time::Duration::from_secs(1_200)).await;
         assert_eq!(list(&node).await.guests, []);

@@ -14,7 +14,7 @@ use gantry_node::{CrashAt, CrashPoints, CrashSpec};
 use gantry_runtime::simulate;
 use parking_lot::Mutex;
 
-use crate::fixture::{Fixture, message, resent};
+use crate::fixture::{Fixture, message, resent_message};
 
 /// A fake BMC together with its out-of-band helper. Clones share their state.
 #[derive(Clone, Default)]
@@ -143,7 +143,7 @@ fn a_power_cycle_that_may_have_happened_is_not_done_again() {
         node.call(&cycle).await.expect_err("the agent died");
         node.crash().await;
         let node = fixture.boot().await;
-        let fault = node.call_err(&resent(&cycle)).await;
+        let fault = node.call_err(&resent_message(&cycle)).await;
         assert_eq!(fault.code, FaultCode::OutcomeUnknown);
         assert_eq!(fixture.management.with(|bmc| bmc.command_lines.len()), 1);
     });

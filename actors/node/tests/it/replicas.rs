@@ -11,7 +11,7 @@ use gantry_storage::{Mirror, Storage};
 use crate::fixture::{Fixture, NODE, Node, message, replica, spec};
 
 /// Boots a node that has one replica of a disk. Also returns the storage of the other replica.
-async fn with_replicas(fixture: &Fixture) -> (Node, FakeStorage) {
+async fn boot_with_replicas(fixture: &Fixture) -> (Node, FakeStorage) {
     let other = FakeStorage::mirrored(&fixture.store, "node2");
     other.create(&new_disk(&replica())).await.expect("made");
     let node = fixture.boot().await;
@@ -25,7 +25,7 @@ async fn with_replicas(fixture: &Fixture) -> (Node, FakeStorage) {
 fn waiting_for_a_stalled_resync_fails() {
     simulate(async {
         let fixture = Fixture::new();
-        let (node, other) = with_replicas(&fixture).await;
+        let (node, other) = boot_with_replicas(&fixture).await;
         other.set_role(&replica(), MirrorRole::Primary, false).await.expect("used");
         fixture.store.power_cut("node1").await.expect("a store in memory");
         fixture.store.power_cut("node2").await.expect("a store in memory");
@@ -46,7 +46,7 @@ fn waiting_for_a_stalled_resync_fails() {
 fn an_incoming_migration_requires_shared_disks() {
     simulate(async {
         let fixture = Fixture::new();
-        let (node, other) = with_replicas(&fixture).await;
+        let (node, other) = boot_with_replicas(&fixture).await;
         other.set_role(&replica(), MirrorRole::Shared, false).await.expect("shared");
         let accept = InstanceAccept {
             spec: GuestSpec { disks: vec![replica()], ..spec(2) },

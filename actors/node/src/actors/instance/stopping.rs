@@ -47,7 +47,7 @@ impl InstanceActor {
     }
 
     /// Runs the next queued local stop, if there is one.
-    pub(crate) fn next_local_stop(&mut self, ctx: &mut Context<Self>) {
+    pub(crate) fn run_next_local_stop(&mut self, ctx: &mut Context<Self>) {
         let Some(LocalStop { deadline, forced, reply }) = self.local_stops.pop() else { return };
         let remaining = deadline.saturating_duration_since(Instant::now());
         let timeout = Millis(u64::try_from(remaining.as_millis()).unwrap_or(u64::MAX));

@@ -73,7 +73,7 @@ fn unreadable_guest(
 
 impl NodeActor {
     /// Handles a hypervisor event.
-    pub(crate) fn guest_changed(
+    pub(crate) fn handle_guest_event(
         &mut self,
         kind: HypervisorKind,
         event: &HvEvent,
@@ -96,7 +96,7 @@ impl NodeActor {
         };
         if known.epoch == event.epoch {
             let report = GuestReport { state: GuestState::Shutdown, ..known.clone() };
-            self.feed(FeedEvent::Guest(report), ctx);
+            self.drive_feed(FeedEvent::Guest(report), ctx);
         }
     }
 
@@ -138,7 +138,7 @@ impl NodeActor {
     /// Reports an unreadable guest to the leader. Its last known state is kept.
     fn report_unreadable(&mut self, guest: UnreadableGuest, ctx: &mut Context<Self>) {
         self.log_unreadable(std::slice::from_ref(&guest));
-        self.feed(FeedEvent::Unreadable(guest), ctx);
+        self.drive_feed(FeedEvent::Unreadable(guest), ctx);
     }
 
     /// Logs only new or changed entries, because all guests are listed every minute.
@@ -173,7 +173,7 @@ impl NodeActor {
                 if !known
                     .is_some_and(|known| is_user_shutdown(known) && known.epoch == report.epoch)
                 {
-                    self.feed(FeedEvent::Guest(report), ctx);
+                    self.drive_feed(FeedEvent::Guest(report), ctx);
                 }
             }
             None => {
@@ -184,7 +184,7 @@ impl NodeActor {
                 if known.is_some_and(|known| known.hypervisor == kind && !is_user_shutdown(known))
                     || unreadable.is_some_and(|unreadable| unreadable.hypervisor == kind)
                 {
-                    self.feed(FeedEvent::Gone(instance, signal), ctx);
+                    self.drive_feed(FeedEvent::Gone(instance, signal), ctx);
                 }
             }
         }
@@ -192,10 +192,10 @@ impl NodeActor {
     }
 
     /// Drops the record of a user shutdown, because a job has now stopped the guest.
-    pub(crate) fn guest_stopped(&mut self, instance: InstanceUuid, ctx: &mut Context<Self>) {
+    pub(crate) fn clear_user_shutdown(&mut self, instance: InstanceUuid, ctx: &mut Context<Self>) {
         let known = self.feed.as_ref().and_then(|feed| feed.guest(instance));
         if known.is_some_and(is_user_shutdown) {
-            self.feed(FeedEvent::Gone(instance, None), ctx);
+            self.drive_feed(FeedEvent::Gone(instance, None), ctx);
         }
     }
 
@@ -275,7 +275,7 @@ impl NodeActor {
             self.notify_instance(*instance, is_running(instance), ctx);
         }
         let guests = current.into_values().collect();
-        self.feed(FeedEvent::Listed { guests, unreadable }, ctx);
+        self.drive_feed(FeedEvent::Listed { guests, unreadable }, ctx);
     }
 
     /// Tells an instance actor to poll its guest. Spawns the actor if the guest is running, so that

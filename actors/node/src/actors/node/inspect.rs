@@ -30,7 +30,7 @@ impl WallClock {
         Self { now: clock.now(), wall: clock.wall() }
     }
 
-    fn at(&self, instant: Instant) -> Timestamp {
+    fn to_timestamp(&self, instant: Instant) -> Timestamp {
         Timestamp(to_micros(self.wall.saturating_sub(self.now.saturating_duration_since(instant))))
     }
 }
@@ -42,11 +42,11 @@ impl Handler<QueryFlight> for NodeActor {
         reply: Reply<Result<Vec<FlightRow>, Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        reply.send(flight_rows(ctx.system(), &message));
+        reply.send(collect_flight_rows(ctx.system(), &message));
     }
 }
 
-fn flight_rows(system: &System, query: &QueryFlight) -> Result<Vec<FlightRow>, Fault> {
+fn collect_flight_rows(system: &System, query: &QueryFlight) -> Result<Vec<FlightRow>, Fault> {
     let reject = |code, text: String| Err(Fault::new(code, text));
     let paths = match &query.path {
         None => system.actors().into_iter().map(|info| info.path).collect(),
@@ -68,7 +68,7 @@ fn flight_rows(system: &System, query: &QueryFlight) -> Result<Vec<FlightRow>, F
             continue;
         };
         rows.extend(records.iter().map(|record| FlightRow {
-            at: clock.at(epoch + record.at),
+            at: clock.to_timestamp(epoch + record.at),
             path: path.to_string(),
             message: record.name.to_owned(),
             took_ns: u64::try_from(record.took.as_nanos()).unwrap_or(u64::MAX),
@@ -92,7 +92,7 @@ impl Handler<QueryLinks> for NodeActor {
         let links = ctx.system().link().map(|link| link.traffic()).unwrap_or_default();
         let mut rows: Vec<LinkRow> = links.iter().map(|link| link_row(link, &clock)).collect();
         rows.sort_by(|left, right| left.peer.cmp(&right.peer));
-        reply.send(Ok(LinkTable { now: clock.at(clock.now), rows }));
+        reply.send(Ok(LinkTable { now: clock.to_timestamp(clock.now), rows }));
     }
 }
 
@@ -104,7 +104,7 @@ fn link_row(traffic: &PeerTraffic, clock: &WallClock) -> LinkRow {
         address: peer.addr.to_string(),
         version: peer.version,
         counts: counts.map(|counts| LinkCounts {
-            since: clock.at(counts.since),
+            since: clock.to_timestamp(counts.since),
             rtt_us: to_micros(counts.rtt),
             sent_bytes: counts.sent_bytes,
             received_bytes: counts.received_bytes,

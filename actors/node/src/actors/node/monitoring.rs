@@ -20,11 +20,11 @@ use crate::faults::disk_fault;
 
 /// The sampling interval. Each sample reads about 50 files per guest; a longer interval would blur
 /// the graphs.
-const INTERVAL: Duration = Duration::from_secs(30);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The initial interval, which doubles up to the regular one. It is short because a rate needs two
 /// samples.
-pub(crate) const INTERVAL_FIRST: Duration = Duration::from_secs(1);
+pub(crate) const SAMPLE_INTERVAL_FIRST: Duration = Duration::from_secs(1);
 
 const VOLUME_FIELDS: &str = "lv_uuid,lv_name,lv_attr,lv_major,lv_minor,lv_kernel_major,\
     lv_kernel_minor,lv_size,seg_count,lv_tags,lv_modules,vg_uuid,vg_name,segtype,seg_start,\
@@ -58,7 +58,7 @@ impl NodeActor {
                 if let Ok((machine, guests)) = measured {
                     actor.usage.add(actor.env.now(), machine, guests);
                 }
-                actor.schedule_usage_sample((delay * 2).min(INTERVAL), ctx);
+                actor.schedule_usage_sample((delay * 2).min(SAMPLE_INTERVAL), ctx);
             });
         })
         .detach();

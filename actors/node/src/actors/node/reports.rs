@@ -33,7 +33,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Interval for asking the master which instances have left this node. A shorter one costs more
 /// messages; a longer one keeps offering departed instances for a local start.
-const LOCAL_INTERVAL: Duration = Duration::from_secs(600);
+const LOCAL_REPORT_INTERVAL: Duration = Duration::from_secs(600);
 
 impl NodeActor {
     /// Starts reporting. The feed's first effect is a full report.
@@ -42,14 +42,14 @@ impl NodeActor {
         self.follow_resource_changes(ctx);
         self.measure_later(ctx);
         ctx.spawn_then(crate::storage::replicas::watch(Arc::clone(&self.env)), |_, (), _| {});
-        self.feed(FeedEvent::Reconnected, ctx);
+        self.drive_feed(FeedEvent::Reconnected, ctx);
     }
 
     /// Passes an event to the feed, and executes the resulting effects.
-    pub(crate) fn feed(&mut self, event: FeedEvent, ctx: &mut Context<Self>) {
+    pub(crate) fn drive_feed(&mut self, event: FeedEvent, ctx: &mut Context<Self>) {
         let Some(feed) = &mut self.feed else { return };
         let effects = feed.step(event);
-        self.env.feed_next.store(feed.next(), Ordering::Relaxed);
+        self.env.feed_next.store(feed.next_event_number(), Ordering::Relaxed);
         for effect in effects {
             match effect {
                 FeedEffect::Send { attempt, first, events } => {
@@ -59,7 +59,7 @@ impl NodeActor {
                 }
                 FeedEffect::Wake { timer, after } => {
                     ctx.after(after, move |actor, ctx| {
-                        actor.feed(FeedEvent::Woke { timer }, ctx);
+                        actor.drive_feed(FeedEvent::TimerFired { timer }, ctx);
                     })
                     .detach();
                 }
@@ -99,7 +99,7 @@ impl NodeActor {
                     FeedEvent::Failed { attempt }
                 }
             };
-            actor.feed(event, ctx);
+            actor.drive_feed(event, ctx);
         });
     }
 
@@ -109,11 +109,12 @@ impl NodeActor {
         let env = Arc::clone(&self.env);
         let cluster = ctx.system().actor_ref::<ReportLocal>(cluster_path());
         let send = async move {
-            let read = env.journal("read the local records", |journal| {
+            let read = env.run_with_journal("read the local records", |journal| {
                 Ok((journal.local_actions()?, journal.last_starts()?))
             });
-            let (actions, starts) =
-                read.await.map_err(|error| error.fault("read what was done without the master"))?;
+            let (actions, starts) = read
+                .await
+                .map_err(|error| error.to_fault("read what was done without the master"))?;
             if actions.is_empty() && starts.is_empty() {
                 return Ok(());
             }
@@ -126,8 +127,8 @@ impl NodeActor {
                 return Ok(());
             }
             let forget = move |journal: &Journal| journal.forget_starts(term, left);
-            let forgotten = env.journal("forget instances that have left", forget).await;
-            forgotten.map_err(|error| error.fault("forget instances that have left"))
+            let forgotten = env.run_with_journal("forget instances that have left", forget).await;
+            forgotten.map_err(|error| error.to_fault("forget instances that have left"))
         };
         ctx.spawn_then(send, |_, result: Result<(), Fault>, _| {
             if let Err(fault) = result {
@@ -142,7 +143,7 @@ impl NodeActor {
     /// Schedules the periodic [`Self::report_local`]. It is needed because a diskless instance can
     /// leave without any call to this node.
     pub(crate) fn report_local_later(&mut self, ctx: &mut Context<Self>) {
-        self.local_report_timer = Some(ctx.after(LOCAL_INTERVAL, |actor, ctx| {
+        self.local_report_timer = Some(ctx.after(LOCAL_REPORT_INTERVAL, |actor, ctx| {
             actor.report_local(ctx);
             actor.report_local_later(ctx);
         }));
@@ -159,11 +160,11 @@ impl NodeActor {
                 }
                 Ok(())
             };
-            env.journal("settle local actions", resolve).await
+            env.run_with_journal("settle local actions", resolve).await
         };
         ctx.spawn_then(resolve_all, |_, result, _| {
             if let Err(error) = result {
-                let reason = error.fault("find out how local actions ended").one_line();
+                let reason = error.to_fault("find out how local actions ended").one_line();
                 tracing::warn!(reason, "the outcome of some local actions is still unknown");
             }
         });
@@ -183,7 +184,7 @@ impl NodeActor {
                 Err(broadcast::error::RecvError::Closed) => return,
             };
             if reconnected {
-                actor.feed(FeedEvent::Reconnected, ctx);
+                actor.drive_feed(FeedEvent::Reconnected, ctx);
             }
             actor.follow_peers(peers, ctx);
         });
@@ -215,11 +216,12 @@ impl NodeActor {
         }
         let env = Arc::clone(&self.env);
         let guests = self.guests();
-        let measure = async move { facts::node_info(&env, guests, facts::VERSION_TIMEOUT).await };
+        let measure =
+            async move { facts::measure_node(&env, guests, facts::VERSION_TIMEOUT).await };
         ctx.spawn_then(measure, |actor, measured, ctx| {
             actor.measuring = false;
             match measured {
-                Ok(info) => actor.feed(FeedEvent::Info(info), ctx),
+                Ok(info) => actor.drive_feed(FeedEvent::Info(info), ctx),
                 Err(fault) => {
                     let reason = fault.one_line();
                     tracing::warn!(reason, "could not measure the node's resources");

@@ -17,23 +17,23 @@ use gantry_runtime::{Context, Handler, Reply};
 
 use crate::actors::NodeActor;
 use crate::env::NodeEnv;
-use crate::shell::shell;
+use crate::shell::shell_command;
 
 const ERROR_CONTEXT: &str = "run the command";
 
-const RUNS: &str = "runs";
+const RUNS_DIR: &str = "runs";
 /// The file with the id of the boot in which the run started.
-const BOOT: &str = "boot";
-const PROCESS: &str = "process";
-const OUTPUT: &str = "output";
-const STATUS: &str = "status";
+const BOOT_ID_FILE: &str = "boot";
+const PROCESS_FILE: &str = "process";
+const OUTPUT_FILE: &str = "output";
+const STATUS_FILE: &str = "status";
 
 /// A shell script whose arguments are the command, its timeout in seconds, and the file for its
 /// exit status. It syncs that file, because a reboot may follow immediately.
 ///
-/// It first waits up to a minute for [`PROCESS`]. Otherwise a daemon that exits just then would
+/// It first waits up to a minute for [`PROCESS_FILE`]. Otherwise a daemon that exits just then would
 /// leave a running command that the next daemon considers interrupted.
-const WRAPPER: &str = r#"n=0
+const WRAPPER_SCRIPT: &str = r#"n=0
 until [ -e "${3%/*}/process" ]; do
   [ $((n += 1)) -le 1200 ] && kill -0 "$GANTRY_PID" || exit
   sleep 0.05
@@ -63,27 +63,27 @@ impl Handler<RunOnce> for NodeActor {
 
 async fn run_once(env: &NodeEnv, request: RunOnce) -> Result<RunProgress, Fault> {
     let _guard = env.run_once_lock.lock().await;
-    let dir = env.state_dir.join(RUNS).join(request.run.to_string());
+    let dir = env.state_dir.join(RUNS_DIR).join(request.run.to_string());
     if let Some(spec) = request.shell
-        && env.run_path_io(ERROR_CONTEXT, &dir, begin).await?
+        && env.run_path_io(ERROR_CONTEXT, &dir, record_run_start).await?
     {
         tracing::info!(command = spec.command, "starting a command for an administrator");
         let seconds = spec.timeout.0.div_ceil(1000).max(1).to_string();
-        let args = ["-c", WRAPPER, "sh", &spec.command, &seconds];
-        let command = shell(env).args(args).arg(dir.join(STATUS));
+        let args = ["-c", WRAPPER_SCRIPT, "sh", &spec.command, &seconds];
+        let command = shell_command(env).args(args).arg(dir.join(STATUS_FILE));
         // If the command exited at once, it has written its status. If it never started, the run
         // counts as interrupted.
-        match env.programs.spawn_daemon(command, &dir.join(OUTPUT)).await {
+        match env.programs.spawn_daemon(command, &dir.join(OUTPUT_FILE)).await {
             Ok(process) => {
                 let record = move |dir: &Path| {
-                    durable::write(&dir.join(PROCESS), &serde_json::to_vec(&process)?)
+                    durable::write(&dir.join(PROCESS_FILE), &serde_json::to_vec(&process)?)
                 };
                 env.run_path_io(ERROR_CONTEXT, &dir, record).await?;
             }
             Err(error) => tracing::info!(%error, "the command is not running"),
         }
     }
-    env.run_path_io(ERROR_CONTEXT, &dir, progress).await
+    env.run_path_io(ERROR_CONTEXT, &dir, read_progress).await
 }
 
 fn current_boot_id() -> io::Result<String> {
@@ -93,15 +93,15 @@ fn current_boot_id() -> io::Result<String> {
 
 /// Records the start of a run and prunes old runs. Returns `false` if this run was started before,
 /// and fails if another run is still in progress.
-fn begin(dir: &Path) -> io::Result<bool> {
-    if dir.join(BOOT).try_exists()? {
+fn record_run_start(dir: &Path) -> io::Result<bool> {
+    if dir.join(BOOT_ID_FILE).try_exists()? {
         return Ok(false);
     }
     durable::create_dir(dir)?;
     let now = dir.metadata()?.modified()?;
     let entries = std::fs::read_dir(dir.parent().unwrap_or(dir))?;
     for other in entries.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<PathBuf>>>()? {
-        if is_running(&other)? && !other.join(STATUS).try_exists()? {
+        if is_running(&other)? && !other.join(STATUS_FILE).try_exists()? {
             let text = format!("an earlier command is still running; see {}", other.display());
             return Err(io::Error::other(text));
         }
@@ -109,26 +109,26 @@ fn begin(dir: &Path) -> io::Result<bool> {
             std::fs::remove_dir_all(other)?;
         }
     }
-    durable::write(&dir.join(BOOT), current_boot_id()?.as_bytes())?;
+    durable::write(&dir.join(BOOT_ID_FILE), current_boot_id()?.as_bytes())?;
     Ok(true)
 }
 
 fn is_running(dir: &Path) -> io::Result<bool> {
-    let Some(record) = durable::read(&dir.join(PROCESS))? else { return Ok(false) };
+    let Some(record) = durable::read(&dir.join(PROCESS_FILE))? else { return Ok(false) };
     serde_json::from_slice::<ProcessIdentity>(&record)?.is_alive().map_err(io::Error::other)
 }
 
-fn progress(dir: &Path) -> io::Result<RunProgress> {
-    let Some(boot) = durable::read(&dir.join(BOOT))? else {
+fn read_progress(dir: &Path) -> io::Result<RunProgress> {
+    let Some(boot) = durable::read(&dir.join(BOOT_ID_FILE))? else {
         return Ok(RunProgress { state: RunState::NotStarted, has_rebooted: false });
     };
     let has_rebooted = boot != current_boot_id()?.as_bytes();
     // Check the process first, because the status is written before the process exits.
     let is_running = is_running(dir)?;
-    let status = durable::read(&dir.join(STATUS))?;
+    let status = durable::read(&dir.join(STATUS_FILE))?;
     let state = match status.and_then(|bytes| str::from_utf8(&bytes).ok()?.trim().parse().ok()) {
         Some(status) => {
-            RunState::Ended(ProgramResult { status, output: read_tail(&dir.join(OUTPUT))? })
+            RunState::Ended(ProgramResult { status, output: read_tail(&dir.join(OUTPUT_FILE))? })
         }
         None if is_running => RunState::Running,
         None => RunState::Interrupted,
@@ -157,11 +157,11 @@ mod tests {
     fn a_run_interrupted_by_a_reboot_does_not_restart() {
         let runs = tempfile::tempdir().expect("made");
         let dir = runs.path().join("one");
-        assert!(begin(&dir).expect("recorded"));
-        std::fs::write(dir.join(BOOT), "an earlier boot").expect("written");
-        assert!(!begin(&dir).expect("read"));
+        assert!(record_run_start(&dir).expect("recorded"));
+        std::fs::write(dir.join(BOOT_ID_FILE), "an earlier boot").expect("written");
+        assert!(!record_run_start(&dir).expect("read"));
         let expected = RunProgress { state: RunState::Interrupted, has_rebooted: true };
-        assert_eq!(progress(&dir).expect("read"), expected);
+        assert_eq!(read_progress(&dir).expect("read"), expected);
     }
 
     #[tokio::test]
@@ -169,13 +169,13 @@ mod tests {
         use gantry_host::{Command, CommandRunner as _, RealRunner};
         let dir = tempfile::tempdir().expect("made");
         let has_run = async || {
-            let args = ["-c", WRAPPER, "sh", "true", "60"];
-            let wrapper = Command::new("/bin/sh").args(args).arg(dir.path().join(STATUS));
+            let args = ["-c", WRAPPER_SCRIPT, "sh", "true", "60"];
+            let wrapper = Command::new("/bin/sh").args(args).arg(dir.path().join(STATUS_FILE));
             let _fails = RealRunner.run(wrapper.env("GANTRY_PID", i32::MAX.to_string())).await;
-            dir.path().join(STATUS).exists()
+            dir.path().join(STATUS_FILE).exists()
         };
         assert!(!has_run().await);
-        std::fs::write(dir.path().join(PROCESS), "").expect("written");
+        std::fs::write(dir.path().join(PROCESS_FILE), "").expect("written");
         assert!(has_run().await);
     }
 
@@ -184,12 +184,12 @@ mod tests {
         let runs = tempfile::tempdir().expect("made");
         let first = runs.path().join("one");
         let second = runs.path().join("two");
-        begin(&first).expect("recorded");
+        record_run_start(&first).expect("recorded");
         let alive = ProcessIdentity::from_pid(std::process::id()).expect("read");
-        std::fs::write(first.join(PROCESS), serde_json::to_vec(&alive).expect("encoded"))
+        std::fs::write(first.join(PROCESS_FILE), serde_json::to_vec(&alive).expect("encoded"))
             .expect("written");
-        begin(&second).expect_err("the first one runs");
-        std::fs::write(first.join(STATUS), "0\n").expect("written");
-        assert!(begin(&second).expect("a rejected run can be retried"));
+        record_run_start(&second).expect_err("the first one runs");
+        std::fs::write(first.join(STATUS_FILE), "0\n").expect("written");
+        assert!(record_run_start(&second).expect("a rejected run can be retried"));
     }
 }

@@ -40,7 +40,7 @@ impl Handler<PutFile> for NodeActor {
         let env = Arc::clone(&self.env);
         let attempted = format!("write {}", chunk.path);
         let writing = async move {
-            let written = env.run_on_disk_pool("store a file", move || put(&chunk)).await;
+            let written = env.run_on_disk_pool("store a file", move || store_chunk(&chunk)).await;
             let written = written.map_err(|error| pool_fault(&error, &attempted))?;
             written
                 .map_err(|error| Fault::from_error(FaultCode::EnvironmentError, &attempted, &error))
@@ -49,7 +49,7 @@ impl Handler<PutFile> for NodeActor {
     }
 }
 
-fn put(chunk: &PutFile) -> io::Result<()> {
+fn store_chunk(chunk: &PutFile) -> io::Result<()> {
     // Replace the target of a symbolic link, not the link itself.
     let path = std::fs::canonicalize(&chunk.path).unwrap_or_else(|_| PathBuf::from(&chunk.path));
     let is_file = path.is_absolute() && (path.is_file() || !path.exists());
@@ -66,10 +66,10 @@ fn put(chunk: &PutFile) -> io::Result<()> {
             durable::remove(&stale.path())?;
         }
     }
-    append(chunk, &partial, &path).inspect_err(|_| drop(std::fs::remove_file(&partial)))
+    append_chunk(chunk, &partial, &path).inspect_err(|_| drop(std::fs::remove_file(&partial)))
 }
 
-fn append(chunk: &PutFile, partial: &Path, path: &Path) -> io::Result<()> {
+fn append_chunk(chunk: &PutFile, partial: &Path, path: &Path) -> io::Result<()> {
     let mut file: File = OpenOptions::new()
         .append(true)
         .create_new(chunk.offset == 0)
@@ -132,9 +132,9 @@ mod tests {
         let link = dir.path().join("link");
         std::fs::write(&path, "old").expect("written");
         std::os::unix::fs::symlink(&path, &link).expect("made");
-        put(&chunk(&link, 1, 0, None)).expect("stored");
+        store_chunk(&chunk(&link, 1, 0, None)).expect("stored");
         assert_eq!(std::fs::read(&path).expect("read"), b"old");
-        put(&chunk(&link, 1, 2, Some(0o640))).expect("stored");
+        store_chunk(&chunk(&link, 1, 2, Some(0o640))).expect("stored");
         assert_eq!(std::fs::read(&path).expect("read"), b"abab");
         assert_eq!(path.metadata().expect("there").mode() & 0o777, 0o640);
         assert!(link.is_symlink());
@@ -144,9 +144,9 @@ mod tests {
     fn a_new_transfer_aborts_and_cleans_up_an_unfinished_one() {
         let dir = tempfile::tempdir().expect("made");
         let path = dir.path().join("hosts");
-        put(&chunk(&path, 1, 0, None)).expect("stored");
-        put(&chunk(&path, 2, 0, Some(0o644))).expect("stored");
-        put(&chunk(&path, 1, 2, Some(0o644))).expect_err("its beginning is gone");
+        store_chunk(&chunk(&path, 1, 0, None)).expect("stored");
+        store_chunk(&chunk(&path, 2, 0, Some(0o644))).expect("stored");
+        store_chunk(&chunk(&path, 1, 2, Some(0o644))).expect_err("its beginning is gone");
         assert_eq!(std::fs::read(&path).expect("read"), b"ab");
         assert_eq!(std::fs::read_dir(dir.path()).expect("listed").count(), 1);
     }
@@ -155,7 +155,7 @@ mod tests {
     fn only_regular_files_are_replaced() {
         let dir = tempfile::tempdir().expect("made");
         for path in [dir.path(), Path::new("relative")] {
-            put(&chunk(path, 1, 0, Some(0o644))).expect_err("refused");
+            store_chunk(&chunk(path, 1, 0, Some(0o644))).expect_err("refused");
         }
     }
 }

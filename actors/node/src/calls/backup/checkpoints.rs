@@ -17,15 +17,15 @@ use super::sources::open_disk_read_only;
 use crate::calls::disk::transfer::{Failure, run_disk_io};
 use crate::env::NodeEnv;
 
-fn prefix(series: u32) -> String {
+fn series_prefix(series: u32) -> String {
     format!("{series:08x}-")
 }
 
 fn checkpoint_name(new: &NewBackup, id: BackupId) -> String {
-    format!("{}{id}", prefix(new.series))
+    format!("{}{id}", series_prefix(new.series))
 }
 
-fn checkpoints_of(storage: &dyn Storage) -> Result<&dyn DiskCheckpoints, Failure> {
+fn require_checkpoints(storage: &dyn Storage) -> Result<&dyn DiskCheckpoints, Failure> {
     Ok(storage.capabilities().checkpoints.ok_or("this storage has no checkpoints")?)
 }
 
@@ -39,7 +39,7 @@ async fn keep_only(
 ) -> Result<bool, Failure> {
     let existing = checkpoints.list_checkpoints(disk).await?;
     let is_in_other_series = |checkpoint: &str| {
-        new.other_series.iter().any(|series| checkpoint.starts_with(&prefix(*series)))
+        new.other_series.iter().any(|series| checkpoint.starts_with(&series_prefix(*series)))
     };
     for checkpoint in &existing {
         if Some(checkpoint.as_str()) != kept && !is_in_other_series(checkpoint) {
@@ -69,7 +69,7 @@ impl<'a> CheckpointedDisk<'a> {
         let since =
             base.incremental_base(uuid).map(|(id, bytes)| (checkpoint_name(new, id), bytes));
         let kept = since.as_ref().map(|(checkpoint, _)| checkpoint.as_str());
-        let exists = keep_only(checkpoints_of(&*storage)?, disk, new, kept).await?;
+        let exists = keep_only(require_checkpoints(&*storage)?, disk, new, kept).await?;
         Ok(Self { uuid, disk, since: since.filter(|_| exists) })
     }
 
@@ -79,7 +79,7 @@ impl<'a> CheckpointedDisk<'a> {
         new: &NewBackup,
     ) -> Result<(), Failure> {
         let storage = env.storage.get(self.disk.template())?;
-        Ok(checkpoints_of(&*storage)?
+        Ok(require_checkpoints(&*storage)?
             .create_checkpoint(self.disk, &checkpoint_name(new, new.id))
             .await?)
     }
@@ -94,7 +94,7 @@ impl<'a> CheckpointedDisk<'a> {
         let Self { uuid, disk, since } = self;
         let checkpoint = checkpoint_name(new, new.id);
         let storage = env.storage.get(disk.template())?;
-        let checkpoints = checkpoints_of(&*storage)?;
+        let checkpoints = require_checkpoints(&*storage)?;
         let mut file = if new.reads == BackupSource::Disks {
             open_disk_read_only(env, disk).await?
         } else {

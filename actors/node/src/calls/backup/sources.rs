@@ -19,8 +19,8 @@ use gantry_wire::ErrorChain;
 use super::checkpoints;
 use super::checkpoints::CheckpointedDisk;
 use crate::calls::backup;
-use crate::calls::disk::transfer::{Failure, device_of, run_disk_io};
-use crate::calls::disk::{await_closed, used_by};
+use crate::calls::disk::transfer::{Failure, attach_as_device, run_disk_io};
+use crate::calls::disk::{await_closed, find_hypervisor_using};
 use crate::calls::instance::live_copy::release_guest;
 use crate::calls::instance::{detach_all, hypervisor};
 use crate::env::NodeEnv;
@@ -65,7 +65,7 @@ pub(super) async fn open_disk_writable(env: &NodeEnv, disk: &Volume) -> Result<F
 }
 
 async fn open_disk(env: &NodeEnv, disk: &Volume, writes: bool) -> Result<File, Failure> {
-    let device = device_of(&*env.storage.get(disk.template())?, disk).await?;
+    let device = attach_as_device(&*env.storage.get(disk.template())?, disk).await?;
     let open = move || {
         let file = File::options().read(true).write(writes).open(device)?;
         // Another node may have written to the disk since this node last read it.
@@ -115,7 +115,11 @@ async fn open_fleecing_sources(
     for (uuid, disk) in &new.disks {
         if disk.firmware.is_some() {
             firmware.push((*uuid, open_disk_read_only(env, disk).await?));
-        } else if used_by(env, disk, ERROR_CONTEXT).await.map_err(to_failure)?.is_some() {
+        } else if find_hypervisor_using(env, disk, ERROR_CONTEXT)
+            .await
+            .map_err(to_failure)?
+            .is_some()
+        {
             let since = base.incremental_base(*uuid).map(|(id, bytes)| (id.to_string(), bytes));
             fleeced.push(FleecingDisk { disk: *uuid, since });
         } else {
@@ -279,7 +283,9 @@ pub(crate) async fn release(env: &NodeEnv, action: &BackupAction, is_done: bool)
     };
     let is_running = reads_guest(action);
     for disk in disks.into_iter().filter(|disk| !(is_running && disk.firmware.is_some())) {
-        if are_snapshots || matches!(used_by(env, disk, ERROR_CONTEXT).await, Ok(None)) {
+        if are_snapshots
+            || matches!(find_hypervisor_using(env, disk, ERROR_CONTEXT).await, Ok(None))
+        {
             if let Ok(storage) = env.storage.get(disk.template()) {
                 // If the disk stays open, detaching it reports the error.
                 let _open = await_closed(&*storage, disk).await;

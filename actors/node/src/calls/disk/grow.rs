@@ -23,7 +23,7 @@ async fn find_existing(storage: &dyn Storage, disk: &Volume) -> Result<DiskInfo,
 }
 
 /// How large a disk is on this node, and how much it could grow.
-pub(crate) async fn disk_capacity(env: &NodeEnv, disk: &Volume) -> Result<Fact, Fault> {
+pub(crate) async fn query_disk_capacity(env: &NodeEnv, disk: &Volume) -> Result<Fact, Fault> {
     let attempted = format!("look at {}", disk.location);
     let to_fault = |error| disk_fault(&error, &attempted);
     let storage = storage_of(env, disk, &attempted)?;

@@ -31,7 +31,7 @@ const SYNC_POLL_INTERVAL: Duration = Duration::from_millis(500);
 const SYNC_STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The state of this node's replica of `disk`.
-pub(crate) async fn state(
+pub(crate) async fn query_mirror_state(
     env: &NodeEnv,
     disk: &Volume,
     attempted: &str,
@@ -66,7 +66,7 @@ impl CallHandler for DiskSetRole {
     fn recover<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
         async move {
             let attempted = format!("find out the role of {}", disk_label(&self.disk));
-            match state(env, &self.disk, &attempted).await {
+            match query_mirror_state(env, &self.disk, &attempted).await {
                 Ok(state) if state.role == Some(self.role) && !self.force => {
                     Recovery::Done(CallOutcome::default())
                 }
@@ -78,7 +78,7 @@ impl CallHandler for DiskSetRole {
     }
 }
 
-async fn change(
+async fn change_replica(
     env: &NodeEnv,
     disk: &Volume,
     change: &ReplicaChange,
@@ -110,16 +110,16 @@ impl CallHandler for DiskChangeReplica {
             if self.change == ReplicaChange::Confirm {
                 // A replica whose storage has failed has written everything to its peer, so it
                 // passes this check.
-                let trouble = state(env, &self.disk, &attempted).await?.trouble;
+                let trouble = query_mirror_state(env, &self.disk, &attempted).await?.trouble;
                 let Some(trouble) =
                     trouble.filter(|trouble| *trouble != ReplicaProblem::StorageFailed)
                 else {
-                    return report(env).await;
+                    return report_replicas(env).await;
                 };
                 let error = StorageError::ReplicaDegraded { disk: self.disk.uuid, trouble };
                 return Err(disk_fault(&error, &attempted));
             }
-            let changed = change(env, &self.disk, &self.change, &attempted).await;
+            let changed = change_replica(env, &self.disk, &self.change, &attempted).await;
             env.resources_changed.notify_one();
             env.replicas.changed.notify_one();
             changed?;
@@ -127,7 +127,7 @@ impl CallHandler for DiskChangeReplica {
                 return Ok(CallOutcome::default());
             }
             let disk = self.disk.uuid;
-            let error = match state(env, &self.disk, &attempted).await? {
+            let error = match query_mirror_state(env, &self.disk, &attempted).await? {
                 MirrorState { in_sync: true, .. } => {
                     replicas::permit(env, disk).await.map_err(|fault| fault.context(attempted))?;
                     return Ok(CallOutcome::default());
@@ -150,13 +150,13 @@ impl CallHandler for DiskChangeReplica {
 
 /// Reports the replicas now, because the next step may rely on the Raft log to know that a replica
 /// has caught up.
-async fn report(env: &NodeEnv) -> Result<CallOutcome, Fault> {
+async fn report_replicas(env: &NodeEnv) -> Result<CallOutcome, Fault> {
     replicas::report(env).await.map(|()| CallOutcome::default())
 }
 
 impl CallHandler for NodeReportReplicas {
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
-        report(env).boxed()
+        report_replicas(env).boxed()
     }
 
     fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
@@ -187,10 +187,10 @@ impl CallHandler for DiskAwaitSync {
             let mut reconnected = false;
             loop {
                 let MirrorState { role, in_sync, missing, trouble, .. } =
-                    state(env, disk, &attempted).await?;
+                    query_mirror_state(env, disk, &attempted).await?;
                 // A disconnected replica cannot know what it is missing.
                 if in_sync && trouble.is_none() {
-                    return report(env).await;
+                    return report_replicas(env).await;
                 }
                 // The peer may have refused the connection before a step of this job gave both the
                 // same options, or this machine may have rebooted since that step.
@@ -198,7 +198,7 @@ impl CallHandler for DiskAwaitSync {
                 if (is_idle || trouble == Some(ReplicaProblem::StandAlone))
                     && !replace(&mut reconnected, true)
                 {
-                    change(env, disk, &ReplicaChange::Connect, &attempted).await?;
+                    change_replica(env, disk, &ReplicaChange::Connect, &attempted).await?;
                     continue;
                 }
                 missing_max = missing_max.max(missing);

@@ -14,15 +14,15 @@ use crate::calls::CallHandler;
 use crate::env::NodeEnv;
 use crate::faults::disk_fault;
 
-fn groups(storage: &dyn Storage) -> Result<&dyn VolumeGroups, StorageError> {
+fn require_volume_groups(storage: &dyn Storage) -> Result<&dyn VolumeGroups, StorageError> {
     storage.capabilities().groups.ok_or(StorageError::NotRegistered(DiskTemplate::Plain))
 }
 
-async fn units_of(env: &NodeEnv, kind: StorageKind) -> Result<Vec<StorageUnit>, StorageError> {
+async fn list_units(env: &NodeEnv, kind: StorageKind) -> Result<Vec<StorageUnit>, StorageError> {
     let storage = env.storage.get(kind.template())?;
     match kind {
-        StorageKind::LvmPv => groups(&*storage)?.devices().await,
-        StorageKind::LvmVg => groups(&*storage)?.groups().await,
+        StorageKind::LvmPv => require_volume_groups(&*storage)?.devices().await,
+        StorageKind::LvmVg => require_volume_groups(&*storage)?.groups().await,
         StorageKind::File | StorageKind::SharedFile => {
             let unit = |(name, PoolSpace { total, free, .. }): (String, PoolSpace)| {
                 let used = MiB(total.0.saturating_sub(free.0));
@@ -34,13 +34,13 @@ async fn units_of(env: &NodeEnv, kind: StorageKind) -> Result<Vec<StorageUnit>, 
 }
 
 /// The storage units of one kind.
-pub(crate) async fn units(env: &NodeEnv, kind: StorageKind) -> Result<Fact, Fault> {
-    let units = units_of(env, kind).await;
+pub(crate) async fn query_units(env: &NodeEnv, kind: StorageKind) -> Result<Fact, Fault> {
+    let units = list_units(env, kind).await;
     units.map(Fact::StorageUnits).map_err(|error| disk_fault(&error, "list storage units"))
 }
 
 /// All external storage providers.
-pub(crate) async fn providers(env: &NodeEnv) -> Result<Fact, Fault> {
+pub(crate) async fn query_providers(env: &NodeEnv) -> Result<Fact, Fault> {
     let to_fault = |error| disk_fault(&error, "list storage providers");
     let storage = env.storage.get(DiskTemplate::Ext).map_err(to_fault)?;
     let registry =
@@ -49,10 +49,10 @@ pub(crate) async fn providers(env: &NodeEnv) -> Result<Fact, Fault> {
 }
 
 /// All logical volumes.
-pub(crate) async fn volumes(env: &NodeEnv) -> Result<Fact, Fault> {
+pub(crate) async fn query_volumes(env: &NodeEnv) -> Result<Fact, Fault> {
     let to_fault = |error| disk_fault(&error, "list volumes");
     let storage = env.storage.get(DiskTemplate::Plain).map_err(to_fault)?;
-    let volumes = groups(&*storage).map_err(to_fault)?.volumes().await;
+    let volumes = require_volume_groups(&*storage).map_err(to_fault)?.volumes().await;
     volumes.map(Fact::Volumes).map_err(to_fault)
 }
 
@@ -67,7 +67,7 @@ impl CallHandler for StorageModify {
             let attempted = format!("change device {}", self.name);
             let to_fault = |error| disk_fault(&error, &attempted);
             let storage = env.storage.get(DiskTemplate::Plain).map_err(to_fault)?;
-            let groups = groups(&*storage).map_err(to_fault)?;
+            let groups = require_volume_groups(&*storage).map_err(to_fault)?;
             groups.set_allocatable(&self.name, self.allocatable).await.map_err(to_fault)?;
             env.resources_changed.notify_one();
             Ok(CallOutcome::default())
@@ -86,7 +86,7 @@ impl CallHandler for StorageRepair {
             let attempted = format!("repair volume group {}", self.group);
             let to_fault = |error| disk_fault(&error, &attempted);
             let storage = env.storage.get(DiskTemplate::Plain).map_err(to_fault)?;
-            let groups = groups(&*storage).map_err(to_fault)?;
+            let groups = require_volume_groups(&*storage).map_err(to_fault)?;
             groups.remove_missing(&self.group, self.remove_volumes).await.map_err(to_fault)?;
             env.resources_changed.notify_one();
             Ok(CallOutcome::default())

@@ -49,7 +49,7 @@ impl BulkKind for DiskPart {
     type Header = Self;
 }
 
-pub(crate) async fn device_of(
+pub(crate) async fn attach_as_device(
     storage: &dyn Storage,
     disk: &Volume,
 ) -> Result<PathBuf, StorageError> {
@@ -74,7 +74,7 @@ impl CallHandler for DiskOffer {
             if let Some(to) = self.to {
                 ensure_not_in_use(env, &self.disk, &attempted).await?;
                 let storage = storage_of(env, &self.disk, &attempted)?;
-                let device = device_of(&*storage, &self.disk).await;
+                let device = attach_as_device(&*storage, &self.disk).await;
                 env.offers.set(
                     self.disk.uuid,
                     Some((to, device.map_err(|error| disk_fault(&error, &attempted))?)),
@@ -115,7 +115,7 @@ pub(crate) async fn send_part(
 }
 
 /// Reads one batch for the writing thread. Returns whether the stream has ended.
-pub(crate) async fn next_batch(
+pub(crate) async fn read_batch(
     stream: &mut BulkStream,
     batch: &mut Vec<bytes::Bytes>,
 ) -> Result<bool, Failure> {
@@ -141,7 +141,7 @@ async fn fetch(env: &NodeEnv, call: &DiskFetch, device: PathBuf) -> Result<u64, 
     let mut has_ended = false;
     while !has_ended {
         let mut batch = Vec::new();
-        has_ended = next_batch(&mut stream, &mut batch).await?;
+        has_ended = read_batch(&mut stream, &mut batch).await?;
         let write = move || {
             for bytes in &batch {
                 writer.write(bytes)?;
@@ -159,7 +159,7 @@ impl CallHandler for DiskFetch {
             let attempted = format!("copy {} from offset {}", disk_label(&self.disk), self.offset);
             ensure_not_in_use(env, &self.disk, &attempted).await?;
             let storage = storage_of(env, &self.disk, &attempted)?;
-            let device = device_of(&*storage, &self.disk)
+            let device = attach_as_device(&*storage, &self.disk)
                 .await
                 .map_err(|error| disk_fault(&error, &attempted))?;
             let started_at = tokio::time::Instant::now();

@@ -14,16 +14,16 @@ use crate::calls::instance::live_copy::release_guest;
 use crate::env::NodeEnv;
 use crate::faults::{disk_fault, guest_fault};
 
-const CAPTURE: &str = "capture the disks";
+const ERROR_CONTEXT: &str = "capture the disks";
 
 /// Takes the snapshots, and returns an optional warning. The caller must resume the guest, even
 /// after a failure.
-async fn take(
+async fn take_snapshots(
     env: &NodeEnv,
     call: &InstanceCapture,
     hypervisor: &dyn Hypervisor,
 ) -> Result<Option<String>, Fault> {
-    let to_fault = |error| guest_fault(&error, CAPTURE);
+    let to_fault = |error| guest_fault(&error, ERROR_CONTEXT);
     let report = hypervisor.query(call.instance).await.map_err(to_fault)?;
     let is_running = report.is_some_and(|report| !report.state.has_ended());
     let warning = match hypervisor.quiescer() {
@@ -55,8 +55,8 @@ async fn take(
     Ok(warning)
 }
 
-async fn act(env: &NodeEnv, call: &InstanceCapture) -> Result<CallOutcome, Fault> {
-    let hypervisor = &*hypervisor(env, call.hypervisor, CAPTURE)?;
+async fn execute_capture(env: &NodeEnv, call: &InstanceCapture) -> Result<CallOutcome, Fault> {
+    let hypervisor = &*hypervisor(env, call.hypervisor, ERROR_CONTEXT)?;
     let release = async || {
         release_guest(hypervisor, call.instance, &[])
             .await
@@ -74,7 +74,7 @@ async fn act(env: &NodeEnv, call: &InstanceCapture) -> Result<CallOutcome, Fault
     if !call.take {
         return Ok(CallOutcome::default());
     }
-    let taken = take(env, call, hypervisor).await;
+    let taken = take_snapshots(env, call, hypervisor).await;
     let released = release().await;
     let warnings = Vec::from_iter(taken?);
     released.map(|()| CallOutcome { warnings, ..CallOutcome::default() })
@@ -82,7 +82,7 @@ async fn act(env: &NodeEnv, call: &InstanceCapture) -> Result<CallOutcome, Fault
 
 impl CallHandler for InstanceCapture {
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
-        act(env, self).inspect(|_| env.resources_changed.notify_one()).boxed()
+        execute_capture(env, self).inspect(|_| env.resources_changed.notify_one()).boxed()
     }
 
     fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {

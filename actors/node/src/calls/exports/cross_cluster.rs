@@ -57,7 +57,7 @@ enum Content {
     Disk(File),
 }
 
-async fn content(env: &NodeEnv, request: &CrossClusterRequest) -> Result<Content, Failure> {
+async fn open_content(env: &NodeEnv, request: &CrossClusterRequest) -> Result<Content, Failure> {
     let offer = env.cross_cluster_offers.check(&request.secret)?;
     if let Some(file) = &request.file {
         let disk = offer.disks.iter().find(|disk| disk.uuid.to_string() == *file);
@@ -77,7 +77,7 @@ pub(crate) async fn serve(env: Arc<NodeEnv>, request: CrossClusterRequest, mut s
     let env = &*env;
     let stream = &mut stream;
     let served = async {
-        let result = content(env, &request).await;
+        let result = open_content(env, &request).await;
         send_status(stream, result.as_ref().err()).await?;
         match result {
             Ok(Content::Disk(file)) => {
@@ -120,7 +120,7 @@ pub(crate) async fn connect(
     Ok((link, stream))
 }
 
-async fn describe(handshake: &PrivateParams) -> Result<FoundExport, Failure> {
+async fn fetch_description(handshake: &PrivateParams) -> Result<FoundExport, Failure> {
     let (_link, mut stream) = connect(handshake, None, 0).await?;
     let mut text = read_status(&mut stream).await??.to_vec();
     while let Some(more) = stream.reader.read().await? {
@@ -147,7 +147,7 @@ async fn describe(handshake: &PrivateParams) -> Result<FoundExport, Failure> {
 
 /// Fetches the description of the offered instance from the source cluster.
 pub(crate) async fn query_offer(handshake: &PrivateParams) -> Fact {
-    match describe(handshake).await {
+    match fetch_description(handshake).await {
         Ok(export) => Fact::Export(Some(Box::new(export))),
         Err(error) => Fact::No {
             reason: format!("cannot read from the other cluster: {}", ErrorChain(&*error)),

@@ -31,7 +31,7 @@ use gantry_wire::ErrorChain;
 use super::open;
 use crate::bulk::connect;
 use crate::call_output::Reporter;
-use crate::calls::disk::transfer::{Failure, device_of, next_batch, run_disk_io};
+use crate::calls::disk::transfer::{Failure, attach_as_device, read_batch, run_disk_io};
 use crate::calls::disk::{
     await_closed, disk_label, ensure_not_in_use, recover_by_repeating, storage_of,
 };
@@ -122,7 +122,7 @@ pub(crate) async fn copy_dump(
             }
             Source::Stream(stream, first) => {
                 batch.extend(first);
-                has_ended = next_batch(stream, &mut batch).await?;
+                has_ended = read_batch(stream, &mut batch).await?;
                 Source::Stream(stream, None)
             }
         };
@@ -309,8 +309,9 @@ async fn dump_raw(
 ) -> Result<CallOutcome, Fault> {
     let storage = storage_of(env, &call.disk, attempted)?;
     let bytes = call.size.bytes();
-    let device =
-        device_of(&*storage, &call.disk).await.map_err(|error| disk_fault(&error, attempted))?;
+    let device = attach_as_device(&*storage, &call.disk)
+        .await
+        .map_err(|error| disk_fault(&error, attempted))?;
     let transfer = async {
         let writes = matches!(call.direction, DumpDirection::Import { .. });
         let file = run_disk_io(env, move || File::options().read(true).write(writes).open(device));

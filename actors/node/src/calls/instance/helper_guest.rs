@@ -62,11 +62,11 @@ async fn pack(
     spec: &GuestSpec,
     script: &InstanceRunOsScript,
 ) -> Result<PathBuf, Failure> {
-    let definitions = os_script::definitions(env).await.map_err(|fault| fault.one_line())?;
+    let definitions = os_script::read_definitions(env).await.map_err(|fault| fault.one_line())?;
     let definition = find_usable(&definitions, &script.os)?;
     let script = InstanceRunOsScript { secret: SecretParams::default(), ..script.clone() };
     let paths = disk_paths(spec, script.disks.len());
-    let mut variables = os_script::variables(&script, definition, &paths, None);
+    let mut variables = os_script::build_environment(&script, definition, &paths, None);
     variables.insert("OS_SCRIPT".into(), "create_untrusted".into());
     let text: String = variables.iter().map(|(name, value)| format!("{name}={value}\n")).collect();
     let staging_dir = package_dir(env, spec);

@@ -28,17 +28,17 @@ use crate::env::NodeEnv;
 use crate::faults::{disk_fault, guest_fault};
 use crate::tables::incoming_migrations::IncomingGuest;
 use crate::transfer::incoming::GuestDisk;
-use crate::transfer::tunnel::{Failure, Tunnels, tunnel};
+use crate::transfer::tunnel::{Failure, Tunnels, run_tunnel};
 
 /// How often the hypervisor is polled for progress. A higher value delays the end of every copy.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 const ERROR_CONTEXT: &str = "copy the disks of the running guest";
-const VERIFY: &str = "read the disks and their copies";
+const VERIFY_ERROR_CONTEXT: &str = "read the disks and their copies";
 
 /// Connects a disk stream from the guest's source node to the hypervisor that accepted the guest.
 pub(crate) fn receive_disk(env: &NodeEnv, endpoint: Endpoint, stream: BulkStream) {
-    Tunnels::new(env).keep_open(async move { tunnel(endpoint.open().await?, stream).await });
+    Tunnels::new(env).keep_open(async move { run_tunnel(endpoint.open().await?, stream).await });
 }
 
 /// Opens connections to the disks on the target node.
@@ -184,7 +184,7 @@ impl CallHandler for InstanceCopyDisks {
                     let deadline = env.stops.deadline(instance, (*report_after).into());
                     let next = verifier.verify(&disks, *offset, deadline).await;
                     if let Some(next) =
-                        next.map_err(|error| dump::transfer_fault(&error, VERIFY))?
+                        next.map_err(|error| dump::transfer_fault(&error, VERIFY_ERROR_CONTEXT))?
                     {
                         let total = self.disks.iter().map(|(_, copy)| copy.size.bytes()).sum();
                         let progress = progress::Progress::new(Activity::Compare, next, total);
@@ -240,7 +240,7 @@ mod tests {
         let open = BulkOpen { kind: "disk".into(), header: Vec::new().into() };
         let stream = links[0].open_bulk(ids[1], open).await.expect("the peer accepts the stream");
         let (ours, _hypervisor) = UnixStream::pair().expect("sockets");
-        let an_hour = tokio::time::timeout(Duration::from_secs(3600), tunnel(ours, stream));
+        let an_hour = tokio::time::timeout(Duration::from_secs(3600), run_tunnel(ours, stream));
         an_hour.await.expect_err("the tunnel is still open");
     }
 }

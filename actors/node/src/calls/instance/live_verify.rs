@@ -124,7 +124,7 @@ async fn fetch_checksums(
 }
 
 /// The checksums of the same range of a disk and its copy.
-struct Reading {
+struct ChecksumPair {
     bytes: Range<u64>,
     original: Vec<u32>,
     copy: Vec<u32>,
@@ -138,9 +138,9 @@ struct Difference {
     original: u32,
 }
 
-impl Reading {
+impl ChecksumPair {
     /// Returns the differing blocks, sorted by offset.
-    fn differences(&self) -> Vec<Difference> {
+    fn find_differences(&self) -> Vec<Difference> {
         let offsets = self.bytes.clone().step_by(CHECKSUM_BLOCK_BYTES as usize);
         offsets
             .zip(self.original.iter().zip(&self.copy))
@@ -150,12 +150,12 @@ impl Reading {
     }
 
     /// Returns the `earlier` differences that still exist and that the guest has not overwritten.
-    fn remaining(&self, earlier: &[Difference]) -> Vec<Difference> {
+    fn find_remaining(&self, earlier: &[Difference]) -> Vec<Difference> {
         let is_old = |difference: &Difference| {
             let found = earlier.binary_search_by_key(&difference.offset, |old| old.offset);
             found.is_ok_and(|position| earlier[position] == *difference)
         };
-        self.differences().into_iter().filter(is_old).collect()
+        self.find_differences().into_iter().filter(is_old).collect()
     }
 }
 
@@ -263,7 +263,7 @@ impl<'a> DiskPair<'a> {
         while offset < bytes.end {
             let chunk = offset..bytes.end.min(offset + CHUNK_BYTES);
             offset = chunk.end;
-            let differences = self.read(chunk).await?.differences();
+            let differences = self.read(chunk).await?.find_differences();
             if !differences.is_empty() {
                 pending.push(differences);
             }
@@ -288,7 +288,7 @@ impl<'a> DiskPair<'a> {
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
             for differences in &mut pending {
-                *differences = self.read(span(differences)).await?.remaining(differences);
+                *differences = self.read(span(differences)).await?.find_remaining(differences);
             }
             pending.retain(|differences| !differences.is_empty());
         }
@@ -311,7 +311,7 @@ impl<'a> DiskPair<'a> {
     async fn require_equal(&self, pending: &[Vec<Difference>]) -> Result<(), Failure> {
         for differences in pending {
             let reading = self.read(span(differences)).await?;
-            if let Some(&Difference { offset, .. }) = reading.differences().first() {
+            if let Some(&Difference { offset, .. }) = reading.find_differences().first() {
                 let mismatch = VerifyError::Mismatch {
                     index: self.copy.index,
                     offset,
@@ -324,7 +324,7 @@ impl<'a> DiskPair<'a> {
         Ok(())
     }
 
-    async fn read(&self, bytes: Range<u64>) -> Result<Reading, Failure> {
+    async fn read(&self, bytes: Range<u64>) -> Result<ChecksumPair, Failure> {
         let Verifier { env, instance, .. } = self.guest;
         let copy = async {
             match &self.copy_location {
@@ -343,7 +343,7 @@ impl<'a> DiskPair<'a> {
         // Both reads must finish before a device is detached, even if one fails.
         let (original, copy) = futures_util::future::join(original, copy).await;
         gantry_host::stall::report_progress();
-        Ok(Reading { bytes, original: original?, copy: copy? })
+        Ok(ChecksumPair { bytes, original: original?, copy: copy? })
     }
 }
 
@@ -362,15 +362,15 @@ mod tests {
     const BLOCK: u64 = CHECKSUM_BLOCK_BYTES;
 
     /// A reading of blocks 10 to 12.
-    fn reading(original: [u32; 3], copy: [u32; 3]) -> Reading {
-        Reading { bytes: 10 * BLOCK..13 * BLOCK, original: original.into(), copy: copy.into() }
+    fn reading(original: [u32; 3], copy: [u32; 3]) -> ChecksumPair {
+        ChecksumPair { bytes: 10 * BLOCK..13 * BLOCK, original: original.into(), copy: copy.into() }
     }
 
     /// The blocks that still differ in `next`, after block 11 differed in the first reading.
-    fn remaining_after(next: &Reading) -> Vec<u64> {
-        let earlier = reading([1, 2, 3], [1, 0, 3]).differences();
+    fn remaining_after(next: &ChecksumPair) -> Vec<u64> {
+        let earlier = reading([1, 2, 3], [1, 0, 3]).find_differences();
         assert_eq!(span(&earlier), 11 * BLOCK..12 * BLOCK);
-        next.remaining(&earlier).iter().map(|difference| difference.offset / BLOCK).collect()
+        next.find_remaining(&earlier).iter().map(|difference| difference.offset / BLOCK).collect()
     }
 
     #[test]

@@ -46,8 +46,10 @@ pub(crate) async fn run_local_override(
     forced: bool,
 ) -> Result<Vec<String>, Fault> {
     let guest = env.find_guest(instance).await?;
-    let last = env.journal("read a last start", move |journal| journal.last_start(instance)).await;
-    let last = last.map_err(|error| error.fault("find out how the guest was started last"))?;
+    let last = env
+        .run_with_journal("read a last start", move |journal| journal.last_start(instance))
+        .await;
+    let last = last.map_err(|error| error.to_fault("find out how the guest was started last"))?;
     match action {
         LocalOverride::Start => start(env, instance, guest, last, forced).await,
         LocalOverride::Stop { after_another: true, .. } if guest.is_none() => {
@@ -142,8 +144,10 @@ async fn stop(
 /// the instance later.
 pub(crate) async fn kill_guest(env: &NodeEnv, guest: &GuestReport) -> Result<(), Fault> {
     let instance = guest.instance;
-    let last = env.journal("read a last start", move |journal| journal.last_start(instance)).await;
-    let last = last.map_err(|error| error.fault("find out how the guest was started last"))?;
+    let last = env
+        .run_with_journal("read a last start", move |journal| journal.last_start(instance))
+        .await;
+    let last = last.map_err(|error| error.to_fault("find out how the guest was started last"))?;
     stop_call(guest, last, Millis(0)).execute(env).await.map(drop)
 }
 
@@ -181,19 +185,21 @@ async fn run_journaled(
     let instance = action.instance;
     let epoch = action.epoch;
     tracing::warn!(?kind, %instance, %epoch, "operating on a guest without the master");
-    let begun =
-        env.journal("begin a local action", move |journal| journal.begin_local(&action)).await;
-    let number = begun.map_err(|error| error.fault("record the planned action"))?;
+    let begun = env
+        .run_with_journal("begin a local action", move |journal| journal.begin_local(&action))
+        .await;
+    let number = begun.map_err(|error| error.to_fault("record the planned action"))?;
     let result = effect.await;
     let end = match &result {
         Ok(_) => LocalActionOutcome::Done,
         Err(fault) => LocalActionOutcome::Failed(fault.one_line()),
     };
-    let ended =
-        env.journal("finish a local action", move |journal| journal.end_local(number, end)).await;
+    let ended = env
+        .run_with_journal("finish a local action", move |journal| journal.end_local(number, end))
+        .await;
     let mut notes = result?.notes;
     if let Err(error) = ended {
-        let fault = error.fault("the action was carried out, but could not be recorded");
+        let fault = error.to_fault("the action was carried out, but could not be recorded");
         notes.push(fault.one_line());
     }
     Ok(notes)

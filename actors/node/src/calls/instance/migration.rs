@@ -22,7 +22,7 @@ use crate::env::NodeEnv;
 use crate::faults::{disk_fault, guest_fault, migration_unsupported};
 use crate::tables::incoming_migrations::{IncomingDisks, IncomingMigration};
 use crate::transfer::outgoing;
-use crate::transfer::tunnel::post_copy;
+use crate::transfer::tunnel::require_post_copy;
 
 async fn recover(env: &NodeEnv, kind: HypervisorKind, intent: MigrationIntent<'_>) -> Recovery {
     let attempted = "check the outcome of a migration";
@@ -41,7 +41,9 @@ async fn recover(env: &NodeEnv, kind: HypervisorKind, intent: MigrationIntent<'_
 /// for exclusive use.
 async fn check_shared(env: &NodeEnv, spec: &GuestSpec, attempted: &str) -> Result<(), Fault> {
     for replica in spec.disks.iter().filter(|disk| disk.template().is_mirrored()) {
-        if mirror::state(env, replica, attempted).await?.role != Some(MirrorRole::Shared) {
+        if mirror::query_mirror_state(env, replica, attempted).await?.role
+            != Some(MirrorRole::Shared)
+        {
             return Err(disk_fault(&StorageError::NotShared { disk: replica.uuid }, attempted));
         }
     }
@@ -116,7 +118,8 @@ impl CallHandler for InstanceMigrate {
             if self.stage == MigrationStage::Switch {
                 // Do this first: a transfer that waits between two calls may hold the guest's lock.
                 env.outgoing_migrations.end(self.instance);
-                let switched = async { post_copy(&*hypervisor)?.switch(self.instance).await };
+                let switched =
+                    async { require_post_copy(&*hypervisor)?.switch(self.instance).await };
                 switched.await.map_err(|error| guest_fault(&error, &attempted))?;
                 return Ok(CallOutcome::default());
             }

@@ -18,7 +18,9 @@ use uuid::Uuid;
 
 use super::hypervisor;
 use super::live_copy::{await_copies, release_guest};
-use crate::calls::disk::{disk_label, ensure_not_in_use, recover_by_repeating, used_by};
+use crate::calls::disk::{
+    disk_label, ensure_not_in_use, find_hypervisor_using, recover_by_repeating,
+};
 use crate::calls::{CallHandler, disk};
 use crate::env::NodeEnv;
 use crate::faults::{disk_fault, guest_fault};
@@ -26,7 +28,7 @@ use crate::faults::{disk_fault, guest_fault};
 /// The deadline of a copy, longer than any copy takes. The call's timeout ends a copy that stalls.
 const COPY_TIMEOUT: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
-const TAKE: &str = "take the snapshot";
+const ERROR_CONTEXT: &str = "take the snapshot";
 
 /// A disk with its storage.
 struct DiskWithStorage<'a> {
@@ -58,7 +60,7 @@ async fn discard(call: &InstanceSnapshot, disks: &[DiskWithStorage<'_>]) -> Resu
     Ok(())
 }
 
-async fn take_at_rest(
+async fn take_storage_snapshots(
     call: &InstanceSnapshot,
     disks: &[&DiskWithStorage<'_>],
 ) -> Result<(), Fault> {
@@ -78,7 +80,7 @@ async fn take(
     disks: &[DiskWithStorage<'_>],
 ) -> Result<CallOutcome, Fault> {
     let instance = call.instance;
-    let to_fault = |error| guest_fault(&error, TAKE);
+    let to_fault = |error| guest_fault(&error, ERROR_CONTEXT);
     discard(call, disks).await?;
     let mut copies = Vec::new();
     let mut others = Vec::new();
@@ -88,7 +90,8 @@ async fn take(
         let file = file.map_err(disk.fault_mapper("take a snapshot of"))?;
         // A disk that was added without hotplug is not in use yet. Firmware disks are small, and
         // are copied while the guest is quiesced.
-        let is_used = volume.firmware.is_none() && used_by(env, volume, TAKE).await?.is_some();
+        let is_used = volume.firmware.is_none()
+            && find_hypervisor_using(env, volume, ERROR_CONTEXT).await?.is_some();
         match file.filter(|_| guest.is_some() && is_used) {
             Some(file) => {
                 let id = Uuid::from_u128(call.snapshot.0.as_u128() ^ volume.uuid.0.as_u128());
@@ -102,7 +105,7 @@ async fn take(
             let closed = disk::await_closed(&*disk.storage, disk.volume).await;
             closed.map_err(disk.fault_mapper("take a snapshot of"))?;
         }
-        take_at_rest(call, &others).await?;
+        take_storage_snapshots(call, &others).await?;
         return Ok(InstanceSnapshot::outcome(CaptureMode::Stopped));
     };
     let quiescer = hypervisor.quiescer().map_err(to_fault)?;
@@ -122,7 +125,7 @@ async fn take(
     if let Some(copier) = copier {
         copier.finish(instance).await.map_err(to_fault)?;
     }
-    take_at_rest(call, &others).await?;
+    take_storage_snapshots(call, &others).await?;
     let capture = if frozen == Freeze::Frozen { CaptureMode::Frozen } else { CaptureMode::Running };
     let mut outcome = InstanceSnapshot::outcome(capture);
     if let Freeze::Failed(reason) = frozen {
@@ -134,7 +137,7 @@ async fn take(
 async fn execute(env: &NodeEnv, call: &InstanceSnapshot) -> Result<CallOutcome, Fault> {
     let instance = call.instance;
     let to_fault = |error| guest_fault(&error, "reach the guest");
-    let hypervisor = &*hypervisor(env, call.hypervisor, TAKE)?;
+    let hypervisor = &*hypervisor(env, call.hypervisor, ERROR_CONTEXT)?;
     let stored = |volume| {
         Ok(DiskWithStorage { volume, storage: disk::storage_of(env, volume, "use a snapshot")? })
     };

@@ -33,12 +33,12 @@ const HOOKS_VERSION: &str = "2";
 pub(crate) async fn list_hook_scripts(env: &NodeEnv, hook: &str) -> Result<HookScripts, Fault> {
     let names = |scripts: Vec<Script>| scripts.into_iter().map(|script| script.name).collect();
     Ok(HookScripts {
-        pre: names(find(env, HookPhase::Pre.directory(hook)).await?),
-        post: names(find(env, HookPhase::Post.directory(hook)).await?),
+        pre: names(find_scripts(env, HookPhase::Pre.directory(hook)).await?),
+        post: names(find_scripts(env, HookPhase::Post.directory(hook)).await?),
     })
 }
 
-async fn find(env: &NodeEnv, directory: String) -> Result<Vec<Script>, Fault> {
+async fn find_scripts(env: &NodeEnv, directory: String) -> Result<Vec<Script>, Fault> {
     let attempted = format!("look for scripts in {directory}");
     let scripts = Arc::clone(&env.scripts);
     let found = env.run_quick("look for scripts", move || scripts.find(&directory)).await;
@@ -84,8 +84,8 @@ impl CallHandler for NodeRunHooks {
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let directory = self.phase.directory(&self.hook);
-            let scripts = find(env, directory.clone()).await?;
-            let variables = variables(self, env);
+            let scripts = find_scripts(env, directory.clone()).await?;
+            let variables = build_environment(self, env);
             let deadline = Instant::now() + Duration::from(self.time.min(HOOKS_TIMEOUT));
             let mut failures = Vec::new();
             let mut bytes_left = OUTPUT_BYTES_MAX;
@@ -102,7 +102,7 @@ impl CallHandler for NodeRunHooks {
                 HookPhase::Pre if failures.is_empty() => CallOutcome::default(),
                 HookPhase::Pre => Self::outcome(failures),
                 HookPhase::Post => {
-                    let warnings = failures.iter().map(warning).collect();
+                    let warnings = failures.iter().map(format_failure).collect();
                     CallOutcome { warnings, ..CallOutcome::default() }
                 }
             })
@@ -121,7 +121,7 @@ impl CallHandler for NodeRunHooks {
     }
 }
 
-fn variables(call: &NodeRunHooks, env: &NodeEnv) -> BTreeMap<String, String> {
+fn build_environment(call: &NodeRunHooks, env: &NodeEnv) -> BTreeMap<String, String> {
     let standard = [
         ("PATH", HOOKS_PATH.to_owned()),
         ("GANETI_HOOKS_VERSION", HOOKS_VERSION.to_owned()),
@@ -192,7 +192,7 @@ fn escape_output(stdout: &str, stderr: &str) -> String {
 }
 
 /// Formats a failure with Ganeti's wording.
-fn warning(failure: &HookFailure) -> String {
+fn format_failure(failure: &HookFailure) -> String {
     let output = if failure.output.is_empty() { "(no output)" } else { &failure.output };
     format!("On {} script {} failed, output: {output}", failure.node, failure.script)
 }

@@ -26,8 +26,9 @@ impl CallHandler for NodeRunRestricted {
         async move {
             let scripts = Arc::clone(&env.scripts);
             let name = self.command.clone();
-            let found =
-                env.run_quick("look for a command", move || scripts.restricted(&name)).await;
+            let found = env
+                .run_quick("look for a command", move || scripts.find_restricted_command(&name))
+                .await;
             let found = found.map_err(|error| pool_fault(&error, "look for the command"))?;
             let path =
                 found.map_err(|error| Fault::new(FaultCode::Forbidden, error.to_string()))?;
@@ -47,7 +48,7 @@ impl CallHandler for NodeRunRestricted {
 impl CallHandler for NodePowerCycle {
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
-            if env.boot_id().await? != self.boot {
+            if env.read_boot_id().await? != self.boot {
                 return Ok(CallOutcome::with_notes(vec!["the machine has booted since".into()]));
             }
             // The nodes of a demo cluster must not reset the machine that they run on.

@@ -20,7 +20,8 @@ impl CallHandler for NodeOob {
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let response = run_helper(env, self, self.action, self.timeout.into()).await?;
-            let warnings = response.iter().flat_map(|answer| warnings(self, answer)).collect();
+            let warnings =
+                response.iter().flat_map(|answer| format_health_warnings(self, answer)).collect();
             Ok(CallOutcome { warnings, ..response.map(Self::outcome).unwrap_or_default() })
         }
         .boxed()
@@ -72,7 +73,7 @@ async fn run_helper(
 }
 
 /// Returns a warning, with Ganeti's wording, for each health item that needs attention.
-fn warnings(call: &NodeOob, answer: &OobAnswer) -> Vec<String> {
+fn format_health_warnings(call: &NodeOob, answer: &OobAnswer) -> Vec<String> {
     let OobAnswer::Health(items) = answer else { return Vec::new() };
     let needs_attention = |status| matches!(status, HealthStatus::Warning | HealthStatus::Critical);
     let items = items.iter().filter(|(_, status)| needs_attention(*status));
