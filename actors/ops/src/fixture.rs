@@ -202,7 +202,7 @@ pub(crate) struct Fixture {
     /// The seed from which new ids are derived.
     pub(super) seed: u64,
     /// The problem that each node reports for its replicas.
-    pub(super) replica_troubles: BTreeMap<NodeUuid, ReplicaProblem>,
+    pub(super) replica_problems: BTreeMap<NodeUuid, ReplicaProblem>,
     /// Whether the hypervisor supports live migration.
     pub(super) can_migrate: bool,
     /// The scripts that every node has for every hook.
@@ -241,7 +241,7 @@ impl Fixture {
             unreachable: BTreeSet::new(),
             can_run: Fact::CanRun { warnings: Vec::new() },
             in_sync: true,
-            replica_troubles: BTreeMap::new(),
+            replica_problems: BTreeMap::new(),
             seed: 7,
             can_migrate: true,
             hook_scripts: HookScripts::default(),
@@ -364,7 +364,7 @@ impl Fixture {
             in_sync: self.in_sync,
             is_inconsistent: false,
             missing: MiB(0),
-            trouble: self.replica_troubles.get(&node).copied(),
+            trouble: self.replica_problems.get(&node).copied(),
         }
     }
 
@@ -442,7 +442,7 @@ impl Fixture {
         }
     }
 
-    pub(super) fn facts(&self, op: &OpCode) -> Result<Facts, Fault> {
+    pub(super) fn collect_facts(&self, op: &OpCode) -> Result<Facts, Fault> {
         let answered = |(node, query): (NodeUuid, FactQuery)| {
             let fact = self.answer(node, &query);
             (node, query, fact)
@@ -458,7 +458,7 @@ impl Fixture {
 
     /// Collects the facts and runs the opcode's check.
     pub(super) fn check(&self, op: &OpCode) -> Result<PlanRecord, Fault> {
-        crate::check(op, &self.state, &self.facts(op)?)
+        crate::check(op, &self.state, &self.collect_facts(op)?)
     }
 
     /// Returns the error of an opcode that must fail while collecting facts or in its check.

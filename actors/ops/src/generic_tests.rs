@@ -568,7 +568,7 @@ fn a_complete_journal_finishes_the_opcode() {
 #[test]
 fn only_new_ids_depend_on_the_seed() {
     for sample in samples::all() {
-        let mut facts = sample.fixture.facts(&sample.op).expect("facts");
+        let mut facts = sample.fixture.collect_facts(&sample.op).expect("facts");
         assert_eq!(facts.now, NOW);
         facts.seed[1] += 1;
         let other = crate::check(&sample.op, &sample.fixture.state, &facts).expect("not refused");

@@ -75,13 +75,13 @@ pub struct Hook {
 
 impl Hook {
     /// Creates a hook whose pre and post scripts run on the same nodes.
-    pub(super) fn on_nodes(name: &'static str, object: HookObject, nodes: Vec<NodeUuid>) -> Self {
+    pub(super) fn for_nodes(name: &'static str, object: HookObject, nodes: Vec<NodeUuid>) -> Self {
         Self { name, object, pre: nodes.clone(), post: nodes, leaving: None }
     }
 
     /// Creates a hook that runs only on the master.
-    pub(super) fn on_master(name: &'static str, object: HookObject, state: &ClusterState) -> Self {
-        Self::on_nodes(name, object, state.master.into_iter().collect())
+    pub(super) fn for_master(name: &'static str, object: HookObject, state: &ClusterState) -> Self {
+        Self::for_nodes(name, object, state.master.into_iter().collect())
     }
 
     /// Creates a hook that runs on the master and on the instance's nodes. Returns `None` if the
@@ -92,14 +92,14 @@ impl Hook {
         instance: &InstanceName,
     ) -> Option<Self> {
         let nodes = state.instance_by_name(instance)?.nodes();
-        Some(Self::on_nodes(
+        Some(Self::for_nodes(
             name,
             HookObject::Instance,
             state.master.into_iter().chain(nodes).collect(),
         ))
     }
 
-    fn schedule(&self) -> impl Iterator<Item = (HookStage, NodeUuid)> {
+    fn planned_runs(&self) -> impl Iterator<Item = (HookStage, NodeUuid)> {
         let at = |when| move |node: &NodeUuid| (when, *node);
         let before = self.pre.iter().map(at(HookStage::Before));
         let leaving = self.leaving.iter().map(at(HookStage::Leaving));
@@ -124,7 +124,7 @@ pub(super) fn add_queries<U: LogicalUnit>(
 ) {
     let n_own = queries.len();
     if let Some(hook) = unit.hook(state, None) {
-        for (_, node) in hook.schedule() {
+        for (_, node) in hook.planned_runs() {
             let query = (node, scripts_query(hook.name));
             let may_query = is_online(state, node)
                 || queries[..n_own].iter().any(|(queried, _)| *queried == node);
@@ -149,12 +149,13 @@ pub(super) fn plan_hooks<U: LogicalUnit>(
     let hook = unit.hook(state, Some(plan));
     let alone = holds_big_lock(unit, state);
     let mut runs: Vec<HookRun> = Vec::new();
-    let hook_runs =
-        hook.iter().flat_map(|hook| hook.schedule().map(|(when, node)| (when, node, hook.name)));
+    let hook_runs = hook
+        .iter()
+        .flat_map(|hook| hook.planned_runs().map(|(when, node)| (when, node, hook.name)));
     let config_update = state.master.filter(|_| U::UPDATES_CONFIG);
     let config_update = config_update.map(|master| (HookStage::Changed, master, CONFIG_UPDATE));
     for (when, node, name) in hook_runs.chain(config_update) {
-        let scripts = scripts_of(facts, node, name, when);
+        let scripts = reported_scripts(facts, node, name, when);
         let is_new = !runs.iter().any(|run| (run.when, run.node) == (when, node));
         if is_new && !scripts.is_empty() {
             let Some(node_name) = state.nodes.get(&node).map(|node| node.name.clone()) else {
@@ -177,7 +178,7 @@ pub(super) fn plan_hooks<U: LogicalUnit>(
     );
     let mut env_after = BTreeMap::new();
     if runs.iter().any(|run| matches!(run.when, HookStage::Leaving | HookStage::After)) {
-        let projected = projection::state_after(state, &unit.steps(plan, &[]), facts.now);
+        let projected = projection::project_state(state, &unit.steps(plan, &[]), facts.now);
         runs.retain(|run| run.when != HookStage::After || is_online(&projected, run.node));
         let states = HookStates { before: state, current: &projected };
         env_after = unit.hook_env(&states, plan).into_prefixed("GANETI_POST_");
@@ -198,7 +199,7 @@ pub(super) fn plan_post_scripts(
     let run = |node: &NodeUuid| {
         let when = HookStage::After;
         let node_name = state.nodes.get(node)?.name.clone();
-        let scripts = scripts_of(facts, *node, hook.name, when);
+        let scripts = reported_scripts(facts, *node, hook.name, when);
         let run = HookRun { when, node: *node, node_name, scripts, time: HOOKS_TIMEOUT };
         (!run.scripts.is_empty()).then_some(run)
     };
@@ -224,7 +225,7 @@ fn timeout_under_big_lock(state: &ClusterState, when: HookStage, node: NodeUuid)
     }
 }
 
-fn scripts_of(facts: &Facts, node: NodeUuid, hook: &str, when: HookStage) -> Vec<String> {
+fn reported_scripts(facts: &Facts, node: NodeUuid, hook: &str, when: HookStage) -> Vec<String> {
     // As in Ganeti, a node that does not answer is skipped.
     let Some(HookScripts { pre, post }) = facts.answer(node, &TypedQuery::hooks(hook)) else {
         return Vec::new();

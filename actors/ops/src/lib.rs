@@ -56,7 +56,7 @@ pub use self::cluster::renew_crypto::check_can_replace_ca;
 pub use self::hooks::{Hook, HookEnv, HookObject, HookStates};
 pub(crate) use self::node::check_addresses;
 pub use self::node::{check_join_options, check_readd};
-pub use self::steps::exports::untrusted::harmless_private;
+pub use self::steps::exports::untrusted::find_harmless_private;
 pub use self::steps::firmware::add_disk as add_firmware_disks;
 
 /// The implementation of one opcode, like Ganeti's `LogicalUnit`.

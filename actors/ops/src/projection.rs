@@ -24,7 +24,7 @@ pub fn apply_action(
 
 /// Returns the state after `steps`. It stops at a change that would be rejected, because the opcode
 /// will fail there.
-pub(super) fn state_after(state: &ClusterState, steps: &[Step], at: Timestamp) -> ClusterState {
+pub(super) fn project_state(state: &ClusterState, steps: &[Step], at: Timestamp) -> ClusterState {
     let mut state = state.clone();
     for step in steps {
         if apply_action(&mut state, &step.action, at).is_err() {

@@ -26,7 +26,7 @@ impl Handler<QueryClusterInventory> for ClusterActor {
     ) {
         let context = self.context.clone();
         let holdings = async move {
-            merge::holdings(&state_with_unsealed_secrets(&context).await?).map(Box::new)
+            merge::collect_inventory(&state_with_unsealed_secrets(&context).await?).map(Box::new)
         };
         ctx.spawn_then(holdings, |_, holdings, _| reply.send(holdings));
     }

@@ -153,7 +153,7 @@ pub(crate) async fn unseal_queries(
                 unseal_for_node(context, repository).await?;
             }
             FactQuery::CrossClusterOffer { handshake } => {
-                unseal_private(context, handshake).await?
+                unseal_private(context, handshake).await?;
             }
             _ => {}
         }
@@ -174,7 +174,7 @@ pub(crate) async fn receive_fact(context: &MasterContext, query: &FactQuery, fac
         found.is_signed =
             key.is_ok_and(|key| key.has_signed(&found.config, instance, BackupId(found.stamp)));
     }
-    found.harmless_private = gantry_ops::harmless_private(&found.config);
+    found.harmless_private = gantry_ops::find_harmless_private(&found.config);
     if let Err(fault) = seal_private(context, &mut found.config.private).await {
         *fact = Fact::No { reason: fault.one_line() };
     }

@@ -78,8 +78,8 @@ impl LogicalUnit for BackupCreate {
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let instance = guest::find(state, &self.instance_name)?;
-        let mut queries = guest::all_queries(state, instance)?;
-        queries.extend(Replicas::on_node(instance, instance.primary).queries());
+        let mut queries = guest::all_guest_queries(state, instance)?;
+        queries.extend(Replicas::for_node(instance, instance.primary).queries());
         Ok(queries)
     }
 
@@ -139,7 +139,7 @@ impl LogicalUnit for BackupCreate {
         match source {
             BackupSource::Guest(_) | BackupSource::Checkpoints(_) => task.steps(done),
             BackupSource::Disks => {
-                Replicas::on_node(instance, instance.primary).while_primary(task.steps(done))
+                Replicas::for_node(instance, instance.primary).wrap_in_promotion(task.steps(done))
             }
             BackupSource::Snapshots => {
                 let take = Step::new("take snapshots", capture(true)).undone_by(capture(false));

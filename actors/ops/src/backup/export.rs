@@ -97,7 +97,7 @@ pub(super) fn describe_stale_replicas(
     node: &Node,
 ) -> Result<Vec<String>, Fault> {
     let mut messages = Vec::new();
-    for disk in Replicas::on_node(instance, node.uuid).iter() {
+    for disk in Replicas::for_node(instance, node.uuid).iter() {
         if !require_answer(facts, node, &TypedQuery::mirror(disk.clone()))?.in_sync {
             messages.push(format!("disk {} is not up to date on node {}", disk.index, node.name));
         }
@@ -152,7 +152,7 @@ fn plan_zeroing(
     HelperGuest::for_zeroing(state, facts, instance, timeout).map(Some)
 }
 
-fn private_warning(op: &BackupExport, instance: &Instance) -> Option<String> {
+fn private_params_warning(op: &BackupExport, instance: &Instance) -> Option<String> {
     let names = format_names(instance.osparams_private.names())?;
     Some(if op.include_private {
         format!(" - WARNING: The export has these private parameters in plain text: {names}")
@@ -215,10 +215,10 @@ impl LogicalUnit for BackupExport {
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let instance = guest::find(state, &self.instance_name)?;
-        let mut queries = guest::all_queries(state, instance)?;
+        let mut queries = guest::all_guest_queries(state, instance)?;
         let node = instance.primary;
         queries.extend(QueriedNodes::select(&[], state)?.queries(&FactQuery::Exports));
-        queries.extend(Replicas::on_node(instance, node).queries());
+        queries.extend(Replicas::for_node(instance, node).queries());
         queries.extend(disk_sizes::queries(instance));
         queries.extend(runs_script(self, instance).then_some((node, FactQuery::OsDefinitions)));
         let image = HelperGuest::zeroing_image_query(state).filter(|_| self.zero_free_space);
@@ -271,7 +271,7 @@ impl LogicalUnit for BackupExport {
             };
         let (mut old_exports, mut warnings) = find_exports(state, facts, &instance.name)?;
         old_exports.retain(|(node, _)| *node != target.uuid);
-        warnings.extend(private_warning(self, instance));
+        warnings.extend(private_params_warning(self, instance));
         let contents =
             config::ExportOptions { raw: self.raw, include_private: self.include_private };
         let measured = disk_sizes::with_actual_sizes(facts, node, instance)?;
@@ -282,7 +282,7 @@ impl LogicalUnit for BackupExport {
             sizes: measured.disks.iter().map(|disk| disk.size).collect(),
             compression: compression_level(&self.compress, state)?,
             stops_guest: report.is_some() && (self.shutdown || !runs),
-            leftovers: guest::stop_leftovers(state, facts, instance),
+            leftovers: guest::stop_leftovers_steps(state, facts, instance),
             removal: self
                 .remove_instance
                 .then(|| remove_opcode(self).check(state, facts))
@@ -301,7 +301,7 @@ impl LogicalUnit for BackupExport {
         let primary = state.instance_by_name(&self.instance_name)?.primary;
         let nodes = [primary, state.node_by_name(&self.target_node)?.uuid];
         let nodes = state.master.into_iter().chain(nodes).collect();
-        Some(Hook::on_nodes("instance-export", HookObject::Instance, nodes))
+        Some(Hook::for_nodes("instance-export", HookObject::Instance, nodes))
     }
 
     fn hook_env(&self, states: &HookStates<'_>, plan: &Plan) -> HookEnv {
@@ -341,7 +341,9 @@ impl LogicalUnit for BackupExport {
             None => {
                 let dumps =
                     dump_steps(plan, &instance.volumes(instance.primary), DumpDirection::Export);
-                steps.extend(Replicas::on_node(instance, instance.primary).while_primary(dumps));
+                steps.extend(
+                    Replicas::for_node(instance, instance.primary).wrap_in_promotion(dumps),
+                );
                 steps.push(finish);
                 steps.extend(restart_steps(plan));
             }

@@ -58,7 +58,7 @@ impl LogicalUnit for BackupPrepare {
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-        guest::all_queries(state, guest::find(state, &self.instance_name)?)
+        guest::all_guest_queries(state, guest::find(state, &self.instance_name)?)
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {

@@ -116,7 +116,7 @@ impl LogicalUnit for BackupRestoreDisks {
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let instance = guest::find(state, &self.instance_name)?;
-        let mut queries = guest::all_queries(state, instance)?;
+        let mut queries = guest::all_guest_queries(state, instance)?;
         queries.push((instance.primary, backup_query(self, state)?.into()));
         Ok(queries)
     }
@@ -172,7 +172,7 @@ impl LogicalUnit for BackupRestoreDisks {
         let writes = disks.iter().flat_map(|(_, task)| task.steps(done)).collect();
         let mut steps = verify.steps(done);
         steps.extend(record(Some(DiskDamage::PartlyRestored)));
-        steps.extend(replicas.while_primary(writes));
+        steps.extend(replicas.wrap_in_promotion(writes));
         steps.extend(record(None));
         steps
     }

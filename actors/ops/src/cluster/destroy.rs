@@ -55,7 +55,7 @@ impl LogicalUnit for ClusterDestroy {
     }
 
     fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
-        let hook = Hook::on_nodes("cluster-destroy", HookObject::Cluster, Vec::new());
+        let hook = Hook::for_nodes("cluster-destroy", HookObject::Cluster, Vec::new());
         Some(Hook { leaving: state.master, ..hook })
     }
 

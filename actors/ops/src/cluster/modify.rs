@@ -135,7 +135,7 @@ impl LogicalUnit for ClusterSetParams {
 
     fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
         let master = state.master.into_iter().collect();
-        Some(Hook::on_nodes("cluster-modify", HookObject::Cluster, master))
+        Some(Hook::for_nodes("cluster-modify", HookObject::Cluster, master))
     }
 
     fn hook_env(&self, states: &HookStates<'_>, _plan: &Plan) -> HookEnv {

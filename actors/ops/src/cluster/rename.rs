@@ -30,7 +30,7 @@ impl LogicalUnit for ClusterRename {
     }
 
     fn hook(&self, state: &ClusterState, _plan: Option<&Cluster>) -> Option<Hook> {
-        Some(Hook::on_master("cluster-rename", HookObject::Cluster, state))
+        Some(Hook::for_master("cluster-rename", HookObject::Cluster, state))
     }
 
     fn hook_env(&self, states: &HookStates<'_>, _plan: &Cluster) -> HookEnv {

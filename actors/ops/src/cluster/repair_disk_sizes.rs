@@ -65,7 +65,7 @@ enum SkipReason {
 }
 
 /// Returns the size to record for `disk`, or the reason to skip it.
-fn real_size(
+fn determine_real_size(
     state: &ClusterState,
     evidence: &Evidence,
     instance: &Instance,
@@ -141,7 +141,7 @@ impl LogicalUnit for ClusterRepairDiskSizes {
         for instance in selected_instances(self, state)? {
             for disk in &instance.disks {
                 let subject = || format!("Disk {} of instance {}", disk.index, instance.name);
-                let size = real_size(state, &evidence, instance, disk).and_then(|size| {
+                let size = determine_real_size(state, &evidence, instance, disk).and_then(|size| {
                     if size < disk.size && self.instances.is_empty() {
                         Err(SkipReason::TooSmall)
                     } else {

@@ -26,7 +26,7 @@ pub struct Plan {
     hooks: HookPlan,
 }
 
-fn wording(op: &ClusterVerifyGroup) -> ReportOptions<'_> {
+fn report_options(op: &ClusterVerifyGroup) -> ReportOptions<'_> {
     ReportOptions {
         error_codes: op.error_codes,
         ignored: &op.ignore_errors,
@@ -42,7 +42,11 @@ fn online_nodes(op: &ClusterVerifyGroup, state: &ClusterState) -> Result<Vec<Nod
 }
 
 /// Returns a finding for each node on which scripts failed. Their output is already in the job log.
-fn failed_hooks(op: &ClusterVerifyGroup, plan: &Plan, done: &[StepRecord]) -> VerifyReportPart {
+fn report_failed_hooks(
+    op: &ClusterVerifyGroup,
+    plan: &Plan,
+    done: &[StepRecord],
+) -> VerifyReportPart {
     let failure = |(run, record): (&HookRun, &StepRecord)| {
         let text = match record.result.as_ref()? {
             StepResult::Done(outcome) if outcome.warnings.is_empty() => return None,
@@ -83,14 +87,14 @@ impl LogicalUnit for ClusterVerifyGroup {
         let mut part =
             verify::check_groups(state, &evidence, Some(group))?.pop().unwrap_or_default();
         verify::truncate_findings(&mut part);
-        wording(self).apply(&mut part);
-        let mut lines = wording(self).format_part(&part, facts.now);
+        report_options(self).apply(&mut part);
+        let mut lines = report_options(self).format_part(&part, facts.now);
         lines.extend((!part.nodes.is_empty()).then(|| "* Hooks Results".to_owned()));
         let env = HookEnv::for_target(&cluster.name).set("CLUSTER_TAGS", cluster.tags.join(" "));
         let env = state.nodes_in(group).fold(env, |env, node| {
             env.set(format!("NODE_TAGS_{}", node.name), node.tags.join(" "))
         });
-        let hook = Hook::on_nodes(HOOK, HookObject::Cluster, online_nodes(self, state)?);
+        let hook = Hook::for_nodes(HOOK, HookObject::Cluster, online_nodes(self, state)?);
         let hooks = hooks::plan_post_scripts(&self.clone().into(), &hook, env, state, facts);
         Ok(Plan { lines, is_good: part.is_healthy(), hooks })
     }
@@ -98,16 +102,16 @@ impl LogicalUnit for ClusterVerifyGroup {
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
         let mut steps = vec![verify::report_step("report the findings", &plan.lines)];
         steps.extend(plan.hooks.runs.iter().map(|run| plan.hooks.step(run)));
-        let failed = failed_hooks(self, plan, done).findings;
+        let failed = report_failed_hooks(self, plan, done).findings;
         if !failed.is_empty() {
             let lines: Vec<_> =
-                failed.iter().map(|finding| wording(self).format_finding(finding)).collect();
+                failed.iter().map(|finding| report_options(self).format_finding(finding)).collect();
             steps.push(verify::report_step("report the failed scripts", &lines));
         }
         steps
     }
 
     fn result(&self, plan: &Plan, done: &[StepRecord]) -> Result<Self::Output, Fault> {
-        Ok(plan.is_good && failed_hooks(self, plan, done).is_healthy())
+        Ok(plan.is_good && report_failed_hooks(self, plan, done).is_healthy())
     }
 }

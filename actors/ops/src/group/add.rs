@@ -40,7 +40,7 @@ impl LogicalUnit for GroupAdd {
     }
 
     fn hook(&self, state: &ClusterState, _plan: Option<&NodeGroup>) -> Option<Hook> {
-        Some(Hook::on_master("group-add", HookObject::Group, state))
+        Some(Hook::for_master("group-add", HookObject::Group, state))
     }
 
     fn hook_env(&self, _states: &HookStates<'_>, group: &NodeGroup) -> HookEnv {

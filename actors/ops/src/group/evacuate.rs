@@ -67,7 +67,7 @@ impl LogicalUnit for GroupEvacuate {
     fn hook(&self, state: &ClusterState, _plan: Option<&FollowUps>) -> Option<Hook> {
         let members = state.nodes_in(super::find(state, &self.group_name).ok()?.uuid);
         let nodes = state.master.into_iter().chain(members.map(|node| node.uuid));
-        Some(Hook::on_nodes("group-evacuate", HookObject::Group, nodes.collect()))
+        Some(Hook::for_nodes("group-evacuate", HookObject::Group, nodes.collect()))
     }
 
     fn hook_env(&self, states: &HookStates<'_>, _plan: &FollowUps) -> HookEnv {

@@ -52,7 +52,7 @@ impl LogicalUnit for GroupSetParams {
     }
 
     fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
-        Some(Hook::on_master("group-modify", HookObject::Group, state))
+        Some(Hook::for_master("group-modify", HookObject::Group, state))
     }
 
     fn hook_env(&self, _states: &HookStates<'_>, plan: &Plan) -> HookEnv {

@@ -30,7 +30,7 @@ impl LogicalUnit for GroupRemove {
     }
 
     fn hook(&self, state: &ClusterState, _plan: Option<&NodeGroup>) -> Option<Hook> {
-        Some(Hook::on_master("group-remove", HookObject::Group, state))
+        Some(Hook::for_master("group-remove", HookObject::Group, state))
     }
 
     fn hook_env(&self, _states: &HookStates<'_>, group: &NodeGroup) -> HookEnv {

@@ -46,7 +46,7 @@ impl LogicalUnit for GroupRename {
         let group = find(state, &self.group_name).ok()?.uuid;
         let members = state.nodes.values().filter(|node| node.group == group);
         let nodes = state.master.into_iter().chain(members.map(|node| node.uuid));
-        Some(Hook::on_nodes("group-rename", HookObject::Group, nodes.collect()))
+        Some(Hook::for_nodes("group-rename", HookObject::Group, nodes.collect()))
     }
 
     fn hook_env(&self, _states: &HookStates<'_>, plan: &Plan) -> HookEnv {

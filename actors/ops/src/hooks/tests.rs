@@ -150,7 +150,7 @@ fn nodes_without_scripts_and_unreachable_nodes_get_no_hook_steps() {
     assert_eq!(plan.hooks, None);
     let fixture = with_scripts(Fixture::with_instance());
     let op = samples::startup().into();
-    let mut facts = fixture.facts(&op).expect("facts");
+    let mut facts = fixture.collect_facts(&op).expect("facts");
     for (node, query, fact) in &mut facts.answers {
         if *node == node_id(2) && matches!(query, FactQuery::Hooks { .. }) {
             *fact = Fact::Unreachable { reason: "it is off".into() };
@@ -218,7 +218,7 @@ fn a_node_cannot_veto_its_own_demotion() {
     let promotion = NodeSetParams { vm_capable: Some(true), ..modify() };
     assert_eq!(pre_runs(promotion), ["node-modify-pre.d 1", "node-modify-pre.d 3"]);
     let set_offline = NodeSetParams { offline: Some(true), force: true, ..modify() };
-    let facts = Fixture::new().facts(&set_offline.into()).expect("facts").answers;
+    let facts = Fixture::new().collect_facts(&set_offline.into()).expect("facts").answers;
     assert!(facts.iter().all(|(node, _, _)| *node != node_id(3)), "it may be down: {facts:?}");
 }
 
@@ -407,7 +407,7 @@ fn opcodes_without_updates_config_do_not_change_the_configuration() {
             StepAction::Config(deltas) => deltas.iter().any(is_change),
             _ => false,
         });
-        let answers = sample.fixture.facts(&sample.op).expect("facts").answers;
+        let answers = sample.fixture.collect_facts(&sample.op).expect("facts").answers;
         let runs_hook = answers.iter().any(|(_, sent, _)| *sent == scripts_query(CONFIG_UPDATE));
         let destroys_cluster = matches!(sample.op, OpCode::ClusterDestroy(_));
         assert!(runs_hook || destroys_cluster || !changes, "{}", sample.name);

@@ -26,7 +26,7 @@ impl LogicalUnit for ImageCapture {
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-        guest::all_queries(state, guest::find(state, &self.instance_name)?)
+        guest::all_guest_queries(state, guest::find(state, &self.instance_name)?)
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Self::Plan, Fault> {
@@ -54,8 +54,8 @@ impl LogicalUnit for ImageCapture {
         let copy =
             new_image.step("copy disk 0", ImageAction::Capture { disk: Box::new(disk.clone()) });
         let copy = copy.with_message(format!("Copying disk 0 of {}", new_image.source));
-        let mut steps =
-            Replicas::from_volumes(vec![disk.clone()], new_image.node).while_primary(vec![copy]);
+        let mut steps = Replicas::from_volumes(vec![disk.clone()], new_image.node)
+            .wrap_in_promotion(vec![copy]);
         steps.push(new_image.add_step(done));
         steps
     }

@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 
 use super::wrong_input;
 use crate::steps::guest;
-use crate::steps::os_parameters::{OS_IMAGE, cloud_init, private_parameter_error};
+use crate::steps::os_parameters::{OS_IMAGE, build_cloud_init, private_parameter_error};
 
 /// Returns a warning if a change gives an existing instance its first cloud-init seed.
 pub(super) fn new_seed_warning(
@@ -32,7 +32,7 @@ pub(super) fn new_seed_warning(
     old: &Instance,
     new: &Instance,
 ) -> Option<String> {
-    let has_seed = |instance| matches!(cloud_init(cluster, instance), Ok(Some(_)));
+    let has_seed = |instance| matches!(build_cloud_init(cluster, instance), Ok(Some(_)));
     let text = " - WARNING: At its next start, cloud-init sets the guest up as a new machine, with \
                 new ssh host keys and network settings; -O cloud-init=no prevents that";
     (!has_seed(old) && has_seed(new)).then(|| text.to_owned())
@@ -51,7 +51,7 @@ pub(super) fn check_parameters(cluster: &Cluster, instance: &Instance) -> Result
             "{OS_IMAGE} and {os} cannot be used together; -o '' removes the OS"
         )));
     }
-    match (cloud_init(cluster, instance)?, instance.hypervisor()) {
+    match (build_cloud_init(cluster, instance)?, instance.hypervisor()) {
         (None, _) | (_, HypervisorKind::Kvm | HypervisorKind::Fake) => Ok(()),
         (_, kind) => {
             Err(wrong_input(format!("hypervisor {kind} has no cloud-init; give -O cloud-init=no")))

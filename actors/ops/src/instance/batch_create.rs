@@ -24,7 +24,7 @@ const INSTANCES_MAX: usize = 1_000;
 
 /// The maximum size of a batch that needs placement. A higher limit would stall the master while it
 /// computes the placement.
-const PLACED_MAX: usize = 200;
+const INSTANCES_TO_PLACE_MAX: usize = 200;
 
 /// The creation jobs, and which instances could be placed.
 #[derive(Default, Serialize, Deserialize)]
@@ -84,10 +84,10 @@ impl LogicalUnit for InstanceMultiAlloc {
     fn check_arguments(&self) -> Result<(), Fault> {
         let needs_placement = needs_nodes(self);
         let n_instances = self.instances.len();
-        let limit = if needs_placement { PLACED_MAX } else { INSTANCES_MAX };
+        let limit = if needs_placement { INSTANCES_TO_PLACE_MAX } else { INSTANCES_MAX };
         if n_instances == 0 || n_instances > limit {
             return Err(wrong_input(format!(
-                "instances: a batch has 1 to {PLACED_MAX} instances, or up to {INSTANCES_MAX} if \
+                "instances: a batch has 1 to {INSTANCES_TO_PLACE_MAX} instances, or up to {INSTANCES_MAX} if \
                  they name their nodes; this one has {n_instances}"
             )));
         }

@@ -64,7 +64,7 @@ impl LogicalUnit for InstanceChangeGroup {
     }
 
     fn hook(&self, state: &ClusterState, _plan: Option<&FollowUps>) -> Option<Hook> {
-        Some(Hook::on_master("instance-change-group", HookObject::Instance, state))
+        Some(Hook::for_master("instance-change-group", HookObject::Instance, state))
     }
 
     fn hook_env(&self, states: &HookStates<'_>, _plan: &FollowUps) -> HookEnv {

@@ -31,12 +31,12 @@ use gantry_model::tags::{check_tags, sorted_tags};
 use gantry_model::units::MiB;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::disks::{check_disk, check_disk_size, create_disk};
+pub(crate) use self::disks::{check_disk, check_disk_size, create_disk_step};
 use self::import::{Import, is_import};
 use self::log_lines::opening_lines;
-pub(crate) use self::mirrored::create_replica;
-use self::mirrored::{check_secondary, checked_secondary, find_secondary};
-use self::nics::{check_arguments, network_port, new_nics, reserve_addresses};
+pub(crate) use self::mirrored::create_replica_step;
+use self::mirrored::{check_secondary, find_secondary, select_secondary};
+use self::nics::{allocate_display_port, check_arguments, new_nics, reserve_addresses_step};
 pub(crate) use self::sizes::check_sizes;
 use super::checks::communication;
 use super::checks::name::NameCheck;
@@ -47,7 +47,7 @@ use crate::steps::disk_sizes::reads_as_zeros;
 use crate::steps::imaging::InstallImage;
 use crate::steps::mirror::Replicas;
 use crate::steps::policy::check_policy;
-use crate::steps::wipe::wipe_disks;
+use crate::steps::wipe::wipe_disks_steps;
 use crate::steps::{allocator, disk_sizes, guest, links, parameters};
 use crate::{
     Hook, HookEnv, HookObject, HookStates, LogicalUnit, image, one_stage, os, require_answer,
@@ -209,11 +209,11 @@ impl LogicalUnit for InstanceCreate {
         let mut steps = disk_steps(plan);
         if !steps.is_empty() {
             let ports = links::reserve_ports_step(instance, instance.disks.iter(), None);
-            steps.splice(..0, reserve_addresses(plan).into_iter().chain(ports));
+            steps.splice(..0, reserve_addresses_step(plan).into_iter().chain(ports));
         }
         let has_networks = instance.nics.iter().any(|nic| nic.network.is_some());
         let sized = disk_sizes::with_allocated_sizes(instance, done);
-        let mut add_step = add_to_config(plan, &sized);
+        let mut add_step = add_to_config_step(plan, &sized);
         match steps.first_mut() {
             Some(first) => {
                 first.log_message = Some(opening_lines(self, plan));
@@ -228,17 +228,19 @@ impl LogicalUnit for InstanceCreate {
         }
         if plan.wipes_disks {
             let dirty = sized.disks.iter().filter(|disk| !reads_as_zeros(disk, done));
-            let wipes =
-                wipe_disks(dirty.map(|disk| instance.volume(disk, plan.node.uuid)), &plan.node);
-            steps.extend(Replicas::on_node(instance, plan.node.uuid).while_primary(wipes));
+            let wipes = wipe_disks_steps(
+                dirty.map(|disk| instance.volume(disk, plan.node.uuid)),
+                &plan.node,
+            );
+            steps.extend(Replicas::for_node(instance, plan.node.uuid).wrap_in_promotion(wipes));
         }
         if let (Some(image), Some(disk)) = (&plan.image, instance.disks.first()) {
             let keep = |step: Step| step.keep_locks(kept_locks(instance, true));
             steps.extend(image.preparation_steps().into_iter().map(keep));
-            let write = vec![write_image(instance, &plan.node, disk, image)];
+            let write = vec![write_image_step(instance, &plan.node, disk, image)];
             steps.extend(
                 Replicas::from_volumes(vec![instance.volume(disk, plan.node.uuid)], plan.node.uuid)
-                    .while_primary(write),
+                    .wrap_in_promotion(write),
             );
         }
         steps.splice(..0, plan.scripts.as_ref().and_then(OsScripts::verify_step));
@@ -275,7 +277,7 @@ fn last_steps(
     let instance = &plan.instance;
     let mut steps = Vec::new();
     if let Some(secondary) = instance.secondary.filter(|_| op.wait_for_sync) {
-        steps = Replicas::on_node(instance, secondary).await_full_sync(instance, done);
+        steps = Replicas::for_node(instance, secondary).await_full_sync_steps(instance, done);
         if !op.live {
             add_step.log_message = add_step
                 .log_message
@@ -289,7 +291,7 @@ fn last_steps(
     }
     steps.push(add_step);
     if op.start && plan.may_start {
-        steps.push(begin_first_run(plan));
+        steps.push(begin_first_run_step(plan));
         let start = guest::start_step(&plan.spec, &plan.node, false);
         steps.push(start.with_message("* starting instance..."));
     }
@@ -298,7 +300,7 @@ fn last_steps(
 
 /// Checks the argument values. An import checks them again after filling them in from its export.
 fn check_values(op: &InstanceCreate) -> Result<(), Fault> {
-    name_check(op).arguments()?;
+    name_check(op).check_arguments()?;
     if !(is_import(op) && op.disks.is_empty()) {
         disks::check_arguments(op)?;
     }
@@ -311,7 +313,7 @@ fn check_values(op: &InstanceCreate) -> Result<(), Fault> {
     check_sizes(&op.beparams)?;
     check_tags(&op.tags).map_err(|error| Fault::new(FaultCode::InvalidTag, error.to_string()))?;
     if let Some(kind) = op.hypervisor {
-        hvparams_of(op, kind)?;
+        parse_hvparams(op, kind)?;
     }
     check_arguments(&op.nics)?;
     content::check_arguments(op)
@@ -385,13 +387,17 @@ fn build_plan(op: &InstanceCreate, state: &ClusterState, facts: &Facts) -> Resul
     }
     let node = find_node(op, state)?;
     check_node(node)?;
-    let secondary = checked_secondary(op, state, node, facts)?;
+    let secondary = select_secondary(op, state, node, facts)?;
     let hvparams = choose_hypervisor(op, cluster)?;
     check_enabled(op.disk_template, cluster)?;
     let defaults = guest::defaults(state, node.uuid)?;
     let nics = new_nics(op, defaults, state, facts)?;
     disks::check_free_space(op, cluster, node, facts)?;
-    let network_port = network_port(state, &parameters::hvparams(op, &hvparams, cluster), facts)?;
+    let network_port = allocate_display_port(
+        state,
+        &parameters::effective_hvparams(op, &hvparams, cluster),
+        facts,
+    )?;
     let mut instance = Instance {
         nics,
         network_port,
@@ -399,7 +405,7 @@ fn build_plan(op: &InstanceCreate, state: &ClusterState, facts: &Facts) -> Resul
         ..new_instance(op, defaults, node, hvparams, facts)
     };
     let image = || InstallImage::select(state, facts, &instance, node, &op.osparams_secret);
-    let image = if content::installs(op) { image()? } else { None };
+    let image = if content::should_install(op) { image()? } else { None };
     let adopted = disks::find_adopted(op, state, cluster, node, facts, &mut instance.disks)?;
     crate::steps::exclusive::check(state, instance.nodes(), &instance.disks)?;
     links::assign_links(state, facts, &mut instance)?;
@@ -410,7 +416,7 @@ fn build_plan(op: &InstanceCreate, state: &ClusterState, facts: &Facts) -> Resul
     }
     os::check_allowed(state, &instance.os).and(image::check_parameters(cluster, &instance))?;
     let may_start = op.start && !op.no_install;
-    let scripts = content::scripts(op, state, facts, &instance, node)?;
+    let scripts = content::plan_scripts(op, state, facts, &instance, node)?;
     let helper = scripts.as_ref().and_then(|scripts| scripts.helper.as_ref());
     spec.epoch = helper.map_or(spec.epoch, os::HelperGuest::next_epoch);
     check_hypervisor(node, &spec, facts)?;
@@ -444,12 +450,12 @@ fn build_plan(op: &InstanceCreate, state: &ClusterState, facts: &Facts) -> Resul
 
 fn hook(state: &ClusterState, nodes: impl IntoIterator<Item = NodeUuid>) -> Hook {
     let nodes = state.master.into_iter().chain(nodes).collect();
-    Hook::on_nodes("instance-add", HookObject::Instance, nodes)
+    Hook::for_nodes("instance-add", HookObject::Instance, nodes)
 }
 
 /// Checks each hypervisor parameter alone. Conflicts between them depend on the cluster's
 /// defaults and are checked later.
-fn hvparams_of(op: &InstanceCreate, kind: HypervisorKind) -> Result<HvOverrides, Fault> {
+fn parse_hvparams(op: &InstanceCreate, kind: HypervisorKind) -> Result<HvOverrides, Fault> {
     match op.hvparams.names().find(|name| CLUSTER_ONLY_PARAMS.contains(name)) {
         Some(name) => {
             let text = format!("parameter {name} can only be set for the whole cluster");
@@ -491,7 +497,7 @@ fn choose_hypervisor(op: &InstanceCreate, cluster: &Cluster) -> Result<HvOverrid
         communication::check_hypervisor(kind)?;
     }
     if cluster.enabled_hypervisors.contains(&kind) {
-        return hvparams_of(op, kind);
+        return parse_hvparams(op, kind);
     }
     let enabled: Vec<&str> =
         cluster.enabled_hypervisors.iter().copied().map(HypervisorKind::as_str).collect();
@@ -565,10 +571,10 @@ fn disk_steps(plan: &Plan) -> Vec<Step> {
     let mut steps = Vec::new();
     for (idx, disk) in instance.disks.iter().enumerate() {
         steps.push(match adopted.get(idx) {
-            Some(from) => disks::adopt_disk(instance, node, disk, from),
-            None => disks::create_disk(instance, node, disk),
+            Some(from) => disks::adopt_disk_step(instance, node, disk, from),
+            None => disks::create_disk_step(instance, node, disk),
         });
-        steps.extend(instance.secondary.map(|node| create_replica(instance, node, disk)));
+        steps.extend(instance.secondary.map(|node| create_replica_step(instance, node, disk)));
     }
     steps
 }
@@ -589,7 +595,7 @@ fn kept_locks(instance: &Instance, node_res: bool) -> Vec<(LockName, LockMode)> 
     kept
 }
 
-fn write_image(instance: &Instance, node: &Node, disk: &Disk, image: &InstallImage) -> Step {
+fn write_image_step(instance: &Instance, node: &Node, disk: &Disk, image: &InstallImage) -> Step {
     image
         .write_step(node.uuid, instance.volume(disk, node.uuid))
         .keep_locks(kept_locks(instance, true))
@@ -600,7 +606,7 @@ fn write_image(instance: &Instance, node: &Node, disk: &Disk, image: &InstallIma
 }
 
 /// Returns the step that adds the instance. It settles: the instance stays if its start fails.
-fn add_to_config(plan: &Plan, instance: &Instance) -> Step {
+fn add_to_config_step(plan: &Plan, instance: &Instance) -> Step {
     let Plan { memory_limit, import, .. } = plan;
     let check =
         memory_limit.map(|limit| ConfigDelta::MemoryCheck { node: instance.primary, limit });
@@ -621,7 +627,7 @@ fn add_to_config(plan: &Plan, instance: &Instance) -> Step {
         ))
 }
 
-fn begin_first_run(plan: &Plan) -> Step {
+fn begin_first_run_step(plan: &Plan) -> Step {
     let start = InstanceChange::Start { epoch: plan.spec.epoch, remember: true };
     let action = guest::change_action(plan.instance.uuid, plan.instance.serial, start);
     Step::new("begin the first run of the instance", action)

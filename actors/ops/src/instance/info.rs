@@ -104,13 +104,16 @@ impl ReadOnlyOpcode for InstanceQueryData {
         }
         let entry = |instance: &Instance| {
             let is_running = running.get(&instance.uuid).copied();
-            Ok((instance.name.to_string(), details(state, instance, is_running, &replicas)?))
+            Ok((
+                instance.name.to_string(),
+                describe_instance(state, instance, is_running, &replicas)?,
+            ))
         };
         selected_instances(self, state)?.into_iter().map(entry).collect()
     }
 }
 
-fn details(
+fn describe_instance(
     state: &ClusterState,
     instance: &Instance,
     is_running: Option<bool>,
@@ -150,12 +153,12 @@ fn details(
     info["disks"] = instance
         .disks
         .iter()
-        .map(|config| disk_details(state, instance, config, replicas))
+        .map(|config| describe_disk(state, instance, config, replicas))
         .collect();
     Ok(info)
 }
 
-fn disk_details(
+fn describe_disk(
     state: &ClusterState,
     instance: &Instance,
     disk: &Disk,

@@ -100,7 +100,7 @@ impl LogicalUnit for InstanceMigrate {
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         if let Some(instance) = target_node::instance_needing_target(self, state) {
             return if self.cleanup {
-                guest::all_queries(state, instance)
+                guest::all_guest_queries(state, instance)
             } else {
                 target_node::facts(self, state, instance)
             };
@@ -198,7 +198,7 @@ fn failover_reason(
     if instance.beparams.apply_to(&cluster.beparams).always_failover {
         return Ok(Some("Instance configured to always failover; fallback to failover"));
     }
-    match migration_blocker(state, instance, facts)? {
+    match find_migration_blocker(state, instance, facts)? {
         None => Ok(None),
         Some(_) if op.allow_failover => {
             Ok(Some("Can't migrate, instance offline, fallback to failover"))
@@ -211,7 +211,7 @@ fn failover_reason(
 }
 
 /// Returns the reason why the guest cannot be live-migrated, if there is one.
-fn migration_blocker(
+fn find_migration_blocker(
     state: &ClusterState,
     instance: &Instance,
     facts: &Facts,

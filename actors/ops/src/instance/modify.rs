@@ -29,12 +29,12 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::balloon::step as balloon_step;
 use super::checks::nics::{address_locks, keep_locks, network_locks};
 use super::checks::osparams::check_new_image;
-use super::create::{create_disk, create_replica};
+use super::create::{create_disk_step, create_replica_step};
 use crate::steps::disk_sizes::{allocated_disk, reads_as_zeros, with_allocated_sizes};
 use crate::steps::live_copy::LiveCopy;
 use crate::steps::mirror::{Replicas, discard_step};
 use crate::steps::policy::check_change;
-use crate::steps::wipe::{wipe_disks, wipe_padding};
+use crate::steps::wipe::{wipe_disks_steps, wipe_padding_steps};
 use crate::steps::{guest, links};
 use crate::{
     Hook, HookEnv, HookStates, LogicalUnit, first_stage, last_stage, log_entry, node, os,
@@ -103,7 +103,7 @@ impl Plan {
     }
 
     fn created_disks(&self) -> impl Iterator<Item = &Disk> {
-        only_in(&self.new, &self.old).filter(|disk| !self.attached.contains(&disk.uuid))
+        disks_only_in(&self.new, &self.old).filter(|disk| !self.attached.contains(&disk.uuid))
     }
 
     /// The disks that are created or converted.
@@ -123,7 +123,7 @@ impl Plan {
     fn deleted_disks(&self) -> impl Iterator<Item = &Disk> {
         let is_kept =
             |disk: &Disk| self.detached.iter().any(|detached| detached.disk.uuid == disk.uuid);
-        only_in(&self.old, &self.new).filter(move |disk| !is_kept(disk))
+        disks_only_in(&self.old, &self.new).filter(move |disk| !is_kept(disk))
     }
 }
 
@@ -153,7 +153,10 @@ fn sets_os(op: &InstanceSetParams) -> bool {
 }
 
 /// Returns the disks that `instance` has and `other` does not.
-fn only_in<'a>(instance: &'a Instance, other: &'a Instance) -> impl Iterator<Item = &'a Disk> {
+fn disks_only_in<'a>(
+    instance: &'a Instance,
+    other: &'a Instance,
+) -> impl Iterator<Item = &'a Disk> {
     instance.disks.iter().filter(|disk| other.disks.iter().all(|kept| kept.uuid != disk.uuid))
 }
 
@@ -231,7 +234,7 @@ impl LogicalUnit for InstanceSetParams {
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
         let mut plan = build_plan(self, state, facts)?;
-        super::snapshots::check_no_snapshots(&plan.old, only_in(&plan.old, &plan.new))?;
+        super::snapshots::check_no_snapshots(&plan.old, disks_only_in(&plan.old, &plan.new))?;
         crate::steps::exclusive::check(state, plan.new.nodes(), plan.created_or_converted_disks())?;
         if sets_os(self) {
             // A variant that was forced earlier remains accepted.
@@ -276,17 +279,19 @@ impl LogicalUnit for InstanceSetParams {
         steps.extend(links::reserve_ports_step(new, plan.created_or_converted_disks(), Some(old)));
         steps.extend(plan.steps_before.iter().cloned());
         for disk in plan.created_disks() {
-            steps.push(create_disk(new, node, disk));
-            steps.extend(new.secondary.map(|node| create_replica(new, node, disk)));
+            steps.push(create_disk_step(new, node, disk));
+            steps.extend(new.secondary.map(|node| create_replica_step(new, node, disk)));
         }
         if plan.wipes && self.disk_template.is_none() {
             let dirty = plan.created_disks().filter(|disk| !reads_as_zeros(disk, done));
             let dirty: Vec<_> =
                 dirty.map(|disk| new.volume(&allocated_disk(disk, done), node.uuid)).collect();
-            let wipes = wipe_disks(dirty.iter().cloned(), node);
-            steps.extend(Replicas::from_volumes(dirty, node.uuid).while_primary(wipes));
+            let wipes = wipe_disks_steps(dirty.iter().cloned(), node);
+            steps.extend(Replicas::from_volumes(dirty, node.uuid).wrap_in_promotion(wipes));
         } else if plan.wipes && plan.created_disks().next().is_some() {
-            steps.extend(Replicas::on_node(new, node.uuid).while_primary(wipe_padding(new, done)));
+            steps.extend(
+                Replicas::for_node(new, node.uuid).wrap_in_promotion(wipe_padding_steps(new, done)),
+            );
         }
         steps.extend(plan.copies.iter().cloned());
         let live = plan.switches_disks.then_some(LiveCopy { old, new });
@@ -294,13 +299,15 @@ impl LogicalUnit for InstanceSetParams {
         if let Some(secondary) = new.secondary.filter(|_| self.wait_for_sync) {
             let replicas =
                 plan.created_or_converted_disks().map(|disk| new.volume(disk, secondary)).collect();
-            steps.extend(Replicas::from_volumes(replicas, secondary).await_full_sync(new, done));
+            steps.extend(
+                Replicas::from_volumes(replicas, secondary).await_full_sync_steps(new, done),
+            );
         }
         steps.extend(hotplug::steps_before(plan));
         steps.extend(live.map(|copies| Step::new("pause the guest", copies.call(CopyStage::Hold))));
         let record = Step::new(
             format!("modify instance {}", old.name),
-            StepAction::Config(deltas(plan, done)),
+            StepAction::Config(build_deltas(plan, done)),
         );
         steps.push(record.with_optional_message(log_entry(&plan.log_lines)).settles());
         steps.extend(
@@ -318,8 +325,8 @@ impl LogicalUnit for InstanceSetParams {
     }
 
     fn result(&self, plan: &Plan, done: &[StepRecord]) -> Result<Self::Output, Fault> {
-        let pending =
-            Some(hotplug::pending(plan, done)).filter(|names| plan.is_running && !names.is_empty());
+        let pending = Some(hotplug::changes_needing_restart(plan, done))
+            .filter(|names| plan.is_running && !names.is_empty());
         let pending = pending.map(|names| ParameterChange::restart_entry(&names.join(",")));
         Ok(plan.changes.iter().cloned().map(ParameterChange::from).chain(pending).collect())
     }
@@ -353,17 +360,17 @@ fn build_plan(op: &InstanceSetParams, state: &ClusterState, facts: &Facts) -> Re
         steps_after: Vec::new(),
         log_lines: Vec::new(),
     };
-    new_primary::change(op, state, facts, &mut plan)?;
-    disks::change(op, state, facts, &mut plan)?;
-    convert::change(op, state, facts, &mut plan)?;
+    new_primary::plan_change(op, state, facts, &mut plan)?;
+    disks::plan_changes(op, state, facts, &mut plan)?;
+    convert::plan_change(op, state, facts, &mut plan)?;
     links::assign_links(state, facts, &mut plan.new)?;
     devices::change_nics(op, state, facts, &mut plan)?;
-    values::change(op, cluster, &mut plan)?;
+    values::plan_changes(op, cluster, &mut plan)?;
     // A guest can be running although its instance is not marked as up.
     if op.offline == Some(true) && !node.offline {
         guest::check_stopped(state, facts, old, "change to offline")?;
     }
-    balloon::change(op, state, facts, &mut plan)?;
+    balloon::plan_change(op, state, facts, &mut plan)?;
     Ok(plan)
 }
 
@@ -382,7 +389,7 @@ fn check_on_node(plan: &Plan, state: &ClusterState, facts: &Facts) -> Result<(),
     Ok(())
 }
 
-fn deltas(plan: &Plan, done: &[StepRecord]) -> Vec<ConfigDelta> {
+fn build_deltas(plan: &Plan, done: &[StepRecord]) -> Vec<ConfigDelta> {
     let Plan { old, new, .. } = plan;
     let os = |instance: &Instance| InstanceChange::Os {
         os: instance.os.clone(),

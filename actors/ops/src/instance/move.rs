@@ -20,16 +20,16 @@ use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::units::{MiB, Millis};
 use serde::{Deserialize, Serialize};
 
-use super::create::create_disk;
+use super::create::create_disk_step;
 use super::migrate::{Migration, with_disks};
-use crate::steps::activation::steps_on;
+use crate::steps::activation::activation_steps;
 use crate::steps::disk_sizes::reads_as_zeros;
 use crate::steps::growth::check_finished;
 use crate::steps::links::RequiredSpace;
 use crate::steps::live_copy::LiveCopy;
 use crate::steps::mirror::{check_usable, discard_step};
 use crate::steps::policy::check_new_group;
-use crate::steps::wipe::{chunks, wipe_padding};
+use crate::steps::wipe::{split_into_chunks, wipe_padding_steps};
 use crate::steps::{disk_sizes, guest};
 use crate::{
     Hook, HookEnv, HookObject, HookStates, LogicalUnit, first_stage, last_stage, node, wrong_input,
@@ -56,7 +56,10 @@ pub struct Plan {
     migration: Option<Box<Migration>>,
 }
 
-fn find<'a>(op: &InstanceMove, state: &'a ClusterState) -> Result<(&'a Instance, &'a Node), Fault> {
+fn find_instance_and_target<'a>(
+    op: &InstanceMove,
+    state: &'a ClusterState,
+) -> Result<(&'a Instance, &'a Node), Fault> {
     let instance = guest::find(state, &op.instance_name)?;
     let target = node::find(state, &op.target_node)?;
     let name = &instance.name;
@@ -78,7 +81,7 @@ fn find<'a>(op: &InstanceMove, state: &'a ClusterState) -> Result<(&'a Instance,
     Ok((instance, target))
 }
 
-fn compression(op: &InstanceMove, state: &ClusterState) -> Result<u8, Fault> {
+fn parse_compression(op: &InstanceMove, state: &ClusterState) -> Result<u8, Fault> {
     if op.live && op.compress != "none" {
         Err(wrong_input("compress: a live move cannot be compressed"))
     } else {
@@ -92,7 +95,7 @@ fn target_spec(
     instance: &Instance,
     target: &Node,
 ) -> Result<GuestSpec, Fault> {
-    Ok(with_disks::spec_for_query(instance, &guest::spec_on(state, instance, target)?))
+    Ok(with_disks::spec_for_query(instance, &guest::spec_for_target(state, instance, target)?))
 }
 
 impl LogicalUnit for InstanceMove {
@@ -103,7 +106,7 @@ impl LogicalUnit for InstanceMove {
     }
 
     fn locks(&self, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
-        let (instance, target) = find(self, state)?;
+        let (instance, target) = find_instance_and_target(self, state)?;
         Ok(match stage {
             0 => first_stage([(LockName::instance(&instance.name), LockMode::Exclusive)]),
             _ => last_stage(guest::node_locks([instance.primary, target.uuid].into_iter())),
@@ -115,7 +118,7 @@ impl LogicalUnit for InstanceMove {
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-        let (instance, target) = find(self, state)?;
+        let (instance, target) = find_instance_and_target(self, state)?;
         guest::primary(state, instance)?;
         let mut queries: Vec<_> = guest::other_node_queries(state, instance).collect();
         queries.extend(disk_sizes::queries(instance));
@@ -134,9 +137,9 @@ impl LogicalUnit for InstanceMove {
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
-        let (old, target) = find(self, state)?;
+        let (old, target) = find_instance_and_target(self, state)?;
         let source = guest::primary(state, old)?.as_ref();
-        let compression = compression(self, state)?;
+        let compression = parse_compression(self, state)?;
         check_finished(old)?;
         super::snapshots::check_no_snapshots(old, &old.disks)?;
         guest::check_not_running_elsewhere(state, facts, old, None)?;
@@ -162,7 +165,7 @@ impl LogicalUnit for InstanceMove {
             disk.uuid = DiskUuid(guest::derive_uuid(facts, "disk", disk.index));
             disk.location = disk.location.copy_location(disk.uuid, disk.index);
         }
-        let spec = GuestSpec { balloon, ..guest::spec_on(state, &new, target)? };
+        let spec = GuestSpec { balloon, ..guest::spec_for_target(state, &new, target)? };
         let live = || {
             with_disks::check(
                 state,
@@ -186,9 +189,9 @@ impl LogicalUnit for InstanceMove {
     }
 
     fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
-        let (instance, target) = find(self, state).ok()?;
+        let (instance, target) = find_instance_and_target(self, state).ok()?;
         let nodes = state.master.into_iter().chain([instance.primary, target.uuid]);
-        Some(Hook::on_nodes("instance-move", HookObject::Instance, nodes.collect()))
+        Some(Hook::for_nodes("instance-move", HookObject::Instance, nodes.collect()))
     }
 
     fn hook_env(&self, states: &HookStates<'_>, plan: &Plan) -> HookEnv {
@@ -200,9 +203,9 @@ impl LogicalUnit for InstanceMove {
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
         let Plan { old, new, source, target, spec, log_lines, migration, .. } = plan;
         let mut steps: Vec<Step> =
-            new.disks.iter().map(|disk| create_disk(new, target, disk)).collect();
+            new.disks.iter().map(|disk| create_disk_step(new, target, disk)).collect();
         if plan.wipes {
-            steps.extend(wipe_padding(new, done));
+            steps.extend(wipe_padding_steps(new, done));
         }
         if let Some(migration) = migration {
             steps.extend(with_disks::steps(migration, new, assign_step(plan, done), done));
@@ -213,7 +216,7 @@ impl LogicalUnit for InstanceMove {
             steps.push(guest::stop_step(old, self.shutdown_timeout.0, false).with_message(message));
             if old.disk_template.rules().kind != DiskKind::Record {
                 // This fails while a disk is mounted.
-                steps.extend(steps_on(old, source.uuid, false));
+                steps.extend(activation_steps(old, source.uuid, false));
                 let pairs = old.disks.iter().zip(&new.disks);
                 steps.extend(pairs.flat_map(|(from, to)| copy_steps(plan, from, to, done)));
             }
@@ -271,7 +274,7 @@ fn copy_steps(plan: &Plan, from: &Disk, to: &Disk, done: &[StepRecord]) -> Vec<S
     let mut failures = done.iter().filter(is_for_disk).map(StepRecord::has_failed);
     let is_blank = reads_as_zeros(to, done);
     let mut n_retries = 0;
-    for (offset, size) in chunks(MiB(0), to.size) {
+    for (offset, size) in split_into_chunks(MiB(0), to.size) {
         loop {
             let disk = plan.new.volume(to, target);
             let source_address = plan.source.address.clone();

@@ -118,12 +118,12 @@ impl LogicalUnit for InstanceReboot {
         Ok(Plan {
             spec,
             prior_state,
-            leftovers: guest::stop_leftovers(state, facts, instance),
+            leftovers: guest::stop_leftovers_steps(state, facts, instance),
             instance: instance.as_ref().clone(),
             node: node.as_ref().clone(),
             reset_id: guest::derive_uuid(facts, "reboot", 0),
             secondary: guest::online_secondary(state, instance)
-                .map(|node| Replicas::on_node(instance, node.uuid)),
+                .map(|node| Replicas::for_node(instance, node.uuid)),
         })
     }
 

@@ -27,7 +27,7 @@ use crate::os::OsScripts;
 use crate::steps::imaging::InstallImage;
 use crate::steps::mirror::Replicas;
 use crate::steps::os_parameters::OS_IMAGE;
-use crate::steps::wipe::{wipe_chunks, wipe_disks};
+use crate::steps::wipe::{wipe_chunks_steps, wipe_disks_steps};
 use crate::steps::{disk_damage, guest};
 use crate::{Hook, HookEnv, HookStates, LogicalUnit, os, wrong_input};
 
@@ -59,7 +59,7 @@ impl Plan {
     }
 
     /// Marks the affected disks as partly installed. An OS script may write to any disk.
-    fn mark_unusable(&self) -> Step {
+    fn mark_unusable_step(&self) -> Step {
         let disks =
             self.replaced_disks_plus(|disk| self.scripts.is_some() && disk.damage.is_none());
         disk_damage::record_step(self.instance.uuid, disks, Some(DiskDamage::PartlyInstalled))
@@ -67,7 +67,7 @@ impl Plan {
 
     /// Clears the marks, including those of an earlier attempt. The data on those disks may be
     /// intact, and starting the new system should not require wiping them.
-    fn mark_usable(&self) -> Step {
+    fn mark_usable_step(&self) -> Step {
         let disks = self.replaced_disks_plus(|disk| {
             matches!(disk.damage, None | Some(DiskDamage::PartlyInstalled))
         });
@@ -90,7 +90,7 @@ impl LogicalUnit for InstanceReinstall {
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let instance = guest::find(state, &self.instance_name)?;
         let node = guest::primary(state, instance)?.uuid;
-        let mut queries = guest::all_queries(state, instance)?;
+        let mut queries = guest::all_guest_queries(state, instance)?;
         if let Some(path) =
             merged_osparams(self, instance).remove(OS_IMAGE).filter(|path| !is_download(path))
         {
@@ -185,22 +185,24 @@ impl LogicalUnit for InstanceReinstall {
             steps.extend(image.preparation_steps());
             steps.extend(image.prefetch_step(plan.node.uuid, &disk));
         }
-        steps.push(plan.mark_unusable());
+        steps.push(plan.mark_unusable_step());
         if let Some(image) = &plan.image {
             let mut writes = Vec::new();
             if plan.wiped.contains(&disk.uuid) {
-                writes.extend(wipe_chunks(&disk, MiB(0), plan.node.uuid));
+                writes.extend(wipe_chunks_steps(&disk, MiB(0), plan.node.uuid));
             }
             let write = image.write_step(plan.node.uuid, disk.clone());
             writes.push(write.settles().with_message(imaging_message(self, plan)));
-            steps.extend(Replicas::from_volumes(vec![disk], plan.node.uuid).while_primary(writes));
+            steps.extend(
+                Replicas::from_volumes(vec![disk], plan.node.uuid).wrap_in_promotion(writes),
+            );
         }
         let mut others = plan.instance.volumes(plan.node.uuid);
         others.retain(|disk| {
             plan.wiped.contains(&disk.uuid) && (disk.index > 0 || plan.image.is_none())
         });
-        let wipes = wipe_disks(others.iter().cloned(), &plan.node);
-        steps.extend(Replicas::from_volumes(others, plan.node.uuid).while_primary(wipes));
+        let wipes = wipe_disks_steps(others.iter().cloned(), &plan.node);
+        steps.extend(Replicas::from_volumes(others, plan.node.uuid).wrap_in_promotion(wipes));
         if let Some(scripts) = &plan.scripts {
             let message = "Running the instance OS create scripts...";
             steps.extend(scripts.run_steps(OsScript::Create, |step| step.with_message(message)));
@@ -221,7 +223,7 @@ impl LogicalUnit for InstanceReinstall {
                 Step::new("change the OS of the instance", action).with_optional_message(message),
             );
         }
-        steps.push(plan.mark_usable());
+        steps.push(plan.mark_usable_step());
         steps
     }
 }

@@ -53,7 +53,7 @@ impl LogicalUnit for InstanceRemove {
             guest::primary(state, instance)?;
             guest::secondary(state, instance)?;
         }
-        let strays = guest::stray_guests(state, facts, instance);
+        let strays = guest::find_stray_guests(state, facts, instance);
         Ok(Plan { instance: instance.as_ref().clone(), strays })
     }
 
@@ -77,11 +77,12 @@ impl LogicalUnit for InstanceRemove {
             steps.push(guest::mark_down_step(instance));
         }
         steps.push(guest::stop_step(instance, self.shutdown_timeout.0, self.ignore_failures));
-        let stop = |stray| guest::stop_stray(instance, stray, self.shutdown_timeout.0);
+        let stop = |stray| guest::stop_stray_step(instance, stray, self.shutdown_timeout.0);
         steps.extend(
             plan.strays.iter().map(stop).map(|step| step.may_fail_if(self.ignore_failures)),
         );
-        steps.extend(instance.disks.iter().flat_map(|disk| remove_disk(instance, disk, self)));
+        steps
+            .extend(instance.disks.iter().flat_map(|disk| remove_disk_steps(instance, disk, self)));
         let name = format!("remove instance {}", instance.name);
         let action = StepAction::change(ConfigDelta::InstanceRemove { instance: instance.uuid });
         steps.push(Step::new(name, action));
@@ -90,7 +91,7 @@ impl LogicalUnit for InstanceRemove {
 }
 
 /// Returns the steps that remove a disk from each node that stores it.
-fn remove_disk(
+fn remove_disk_steps(
     instance: &Instance,
     disk: &Disk,
     op: &InstanceRemove,

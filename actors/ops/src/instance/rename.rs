@@ -76,7 +76,7 @@ impl LogicalUnit for InstanceRename {
     type Plan = Plan;
 
     fn check_arguments(&self) -> Result<(), Fault> {
-        name_check(self).arguments()
+        name_check(self).check_arguments()
     }
 
     fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
@@ -87,7 +87,7 @@ impl LogicalUnit for InstanceRename {
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let instance = guest::find(state, &self.instance_name)?;
-        let mut queries = guest::all_queries(state, instance)?;
+        let mut queries = guest::all_guest_queries(state, instance)?;
         queries.extend(name_check(self).query(state));
         queries
             .extend(runs_script(instance).then_some((instance.primary, FactQuery::OsDefinitions)));

@@ -56,7 +56,7 @@ impl LogicalUnit for InstanceShutdown {
         if !offline {
             guest::primary(state, instance)?;
         }
-        let strays = guest::stray_guests(state, facts, instance);
+        let strays = guest::find_stray_guests(state, facts, instance);
         Ok(Plan { instance: instance.as_ref().clone(), offline, strays })
     }
 
@@ -80,7 +80,7 @@ impl LogicalUnit for InstanceShutdown {
         if !plan.offline {
             steps.push(guest::stop_step(&plan.instance, self.timeout.0, false));
         }
-        let stop = |stray| guest::stop_stray(&plan.instance, stray, self.timeout.0);
+        let stop = |stray| guest::stop_stray_step(&plan.instance, stray, self.timeout.0);
         steps.extend(plan.strays.iter().map(stop));
         steps
     }

@@ -45,16 +45,16 @@ impl SnapshotPlan {
     }
 
     /// Returns the step that stores `updated` in the configuration.
-    pub(crate) fn record(&self, updated: Snapshot) -> Step {
-        self.store_or_remove(Some(updated))
+    pub(crate) fn record_step(&self, updated: Snapshot) -> Step {
+        self.store_or_remove_step(Some(updated))
     }
 
     /// Returns the step that removes the snapshot from the configuration.
-    pub(crate) fn forget(&self) -> Step {
-        self.store_or_remove(None)
+    pub(crate) fn forget_step(&self) -> Step {
+        self.store_or_remove_step(None)
     }
 
-    fn store_or_remove(&self, updated: Option<Snapshot>) -> Step {
+    fn store_or_remove_step(&self, updated: Option<Snapshot>) -> Step {
         let mut snapshots = self.instance.snapshots.clone();
         let index = snapshots.iter().position(|snapshot| snapshot.uuid == self.snapshot.uuid);
         let verb = if updated.is_some() { "record" } else { "forget" };
@@ -71,8 +71,8 @@ impl SnapshotPlan {
         Step::new(format!("{verb} snapshot {}", self.snapshot.name), StepAction::change(delta))
     }
 
-    pub(crate) fn mark(&self, state: SnapshotState) -> Step {
-        self.record(Snapshot { state, ..self.snapshot.clone() })
+    pub(crate) fn mark_step(&self, state: SnapshotState) -> Step {
+        self.record_step(Snapshot { state, ..self.snapshot.clone() })
     }
 }
 

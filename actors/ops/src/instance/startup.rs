@@ -138,8 +138,8 @@ impl LogicalUnit for InstanceStartup {
             is_running,
             has_exited,
             secondary: guest::online_secondary(state, instance)
-                .map(|node| Replicas::on_node(instance, node.uuid)),
-            leftovers: guest::stop_leftovers(state, facts, instance),
+                .map(|node| Replicas::for_node(instance, node.uuid)),
+            leftovers: guest::stop_leftovers_steps(state, facts, instance),
             fences: if fence::has_lost_target(state, instance) {
                 fence::steps(instance, node.uuid)
             } else {

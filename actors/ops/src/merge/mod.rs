@@ -23,7 +23,7 @@ use crate::steps::guest;
 const ENVELOPE_BYTES: usize = 64 * 1024;
 
 /// Returns everything that another cluster would take over from this one.
-pub fn holdings(state: &ClusterState) -> Result<ClusterInventory, Fault> {
+pub fn collect_inventory(state: &ClusterState) -> Result<ClusterInventory, Fault> {
     fn clone_all<'a, T: Clone + 'a>(
         objects: impl Iterator<Item = &'a std::sync::Arc<T>>,
     ) -> Vec<T> {
@@ -94,7 +94,7 @@ pub fn plan(
     draft.add(tags, "remove some of the cluster's");
     let bytes = gantry_wire::encode(&draft.deltas).map_or(usize::MAX, |encoded| encoded.len());
     if bytes > ENTRY_BYTES_MAX - ENVELOPE_BYTES {
-        draft.conflict(format!(
+        draft.report_conflict(format!(
             "its configuration is larger than {} MiB; move some instances first, with `gnt-backup \
              move`",
             ENTRY_BYTES_MAX >> 20
@@ -104,7 +104,7 @@ pub fn plan(
 }
 
 impl MergePlanner<'_> {
-    fn conflict(&mut self, text: String) {
+    fn report_conflict(&mut self, text: String) {
         self.report.conflicts.push(text);
     }
 
@@ -117,7 +117,7 @@ impl MergePlanner<'_> {
             (ours.settings.queue_drained, "the queue is drained; run `gnt-cluster queue undrain`"),
         ];
         for (_, text) in obstacles.into_iter().filter(|(applies, _)| *applies) {
-            self.conflict(text.to_owned());
+            self.report_conflict(text.to_owned());
         }
     }
 
@@ -125,7 +125,7 @@ impl MergePlanner<'_> {
     /// as a warning.
     fn report_difference(&mut self, text: String) {
         if self.request.is_strict {
-            self.conflict(format!("{text}; change one, or give --parameter-conflicts warn"));
+            self.report_conflict(format!("{text}; change one, or give --parameter-conflicts warn"));
         } else {
             self.report
                 .warnings
@@ -138,7 +138,7 @@ impl MergePlanner<'_> {
         match projection::apply_action(&mut self.state, &StepAction::change(delta.clone()), self.at)
         {
             Ok(()) => self.deltas.push(delta),
-            Err(fault) => self.conflict(format!("{}; {advice}", fault.message)),
+            Err(fault) => self.report_conflict(format!("{}; {advice}", fault.message)),
         }
     }
 }

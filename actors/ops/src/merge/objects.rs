@@ -18,7 +18,7 @@ use gantry_model::tags::sorted_tags;
 use serde_json::json;
 
 use super::MergePlanner;
-use super::settings::differences;
+use super::settings::describe_differences;
 use crate::check_addresses;
 
 /// Maps an object's id in the other cluster to its id after the merge.
@@ -144,13 +144,13 @@ impl MergePlanner<'_> {
                 "tags": node_group.tags,
             })
         });
-        for difference in differences(&format!("group {name}"), &own, &other) {
+        for difference in describe_differences(&format!("group {name}"), &own, &other) {
             self.report_difference(difference);
         }
         for (network, params) in theirs.networks {
             match ours.networks.get(&network) {
                 Some(own) if *own == params => {}
-                Some(own) => self.conflict(format!(
+                Some(own) => self.report_conflict(format!(
                     "group {name} connects network {} to {} here and to {} there, or with another \
                      mode or VLAN; give --groups rename",
                     self.state.name_of(network.0).unwrap_or_else(|| network.to_string()),
@@ -175,7 +175,9 @@ impl MergePlanner<'_> {
             (theirs.is_in_maintenance(), "in maintenance"),
         ];
         if let Some((_, state)) = states.into_iter().find(|(applies, _)| *applies) {
-            self.conflict(format!("node {name} is {state}; put it back into service or remove it"));
+            self.report_conflict(format!(
+                "node {name} is {state}; put it back into service or remove it"
+            ));
         }
         let is_candidate = theirs.role() == NodeRole::Candidate;
         let node = Node {
@@ -194,7 +196,7 @@ impl MergePlanner<'_> {
             self.report.warnings.push(format!("node {name} will no longer be a witness"));
         }
         if let Err(fault) = check_addresses(&self.state, &node) {
-            self.conflict(format!("node {name}: {}", fault.message));
+            self.report_conflict(format!("node {name}: {}", fault.message));
         }
         self.add(ConfigDelta::NodeAdd(Box::new(node)), "remove one of them");
     }
@@ -209,7 +211,7 @@ impl MergePlanner<'_> {
         } else {
             return true;
         };
-        self.conflict(text);
+        self.report_conflict(text);
         false
     }
 

@@ -14,7 +14,11 @@ impl MergePlanner<'_> {
         let holdings = &self.request.inventory;
         let theirs = &holdings.cluster;
         self.check_requirements(ours);
-        for difference in differences("", &defaults(ours, theirs), &defaults(theirs, ours)) {
+        for difference in describe_differences(
+            "",
+            &shared_defaults_json(ours, theirs),
+            &shared_defaults_json(theirs, ours),
+        ) {
             self.report_difference(difference);
         }
         let mut cluster = ours.clone();
@@ -71,7 +75,7 @@ impl MergePlanner<'_> {
         let theirs = &holdings.cluster;
         for kind in instances.clone().map(Instance::hypervisor).collect::<BTreeSet<_>>() {
             if !ours.enabled_hypervisors.contains(&kind) {
-                self.conflict(format!(
+                self.report_conflict(format!(
                     "it uses hypervisor {kind}; add that to `gnt-cluster modify \
                      --enabled-hypervisors` here"
                 ));
@@ -86,17 +90,19 @@ impl MergePlanner<'_> {
                 // use the same one.
                 let text = "it has disks in its shared directory, which this cluster does not \
                             use; move those instances first, with `gnt-backup move`";
-                self.conflict(text.to_owned());
+                self.report_conflict(text.to_owned());
             } else if !ours.enabled_disk_templates.contains(&template) {
-                self.conflict(format!(
+                self.report_conflict(format!(
                     "it uses disk template {template}; add that to `gnt-cluster modify \
                      --enabled-disk-templates` here"
                 ));
             } else {
-                let own = pool(ours, template);
-                let other = pool(theirs, template);
-                for difference in differences("", &own, &other) {
-                    self.conflict(format!("{difference}, and its {template} disks need that"));
+                let own = pool_setting_json(ours, template);
+                let other = pool_setting_json(theirs, template);
+                for difference in describe_differences("", &own, &other) {
+                    self.report_conflict(format!(
+                        "{difference}, and its {template} disks need that"
+                    ));
                 }
             }
         }
@@ -113,7 +119,7 @@ impl MergePlanner<'_> {
                         self.report.warnings.push(text);
                     }
                 }
-                Some(_) => self.conflict(format!(
+                Some(_) => self.report_conflict(format!(
                     "both clusters have a repository {name}, with different places, keys, \
                      retention or time zones; add one again under another name"
                 )),
@@ -138,7 +144,7 @@ fn storage_settings(repository: &Repository) -> impl PartialEq {
 }
 
 /// Returns the setting that says where nodes store disks of this template, as JSON.
-fn pool(cluster: &Cluster, template: DiskTemplate) -> Value {
+fn pool_setting_json(cluster: &Cluster, template: DiskTemplate) -> Value {
     match template.features().pool_setting {
         Some(setting) => json!({ setting: (template.rules().pool)(cluster) }),
         None => Value::Null,
@@ -147,7 +153,7 @@ fn pool(cluster: &Cluster, template: DiskTemplate) -> Value {
 
 /// Returns the defaults that instances and nodes inherit from `cluster`, limited to the hypervisors
 /// and disk templates that both clusters enable.
-fn defaults(cluster: &Cluster, other: &Cluster) -> Value {
+fn shared_defaults_json(cluster: &Cluster, other: &Cluster) -> Value {
     let settings = &cluster.settings;
     let mut hvparams = json!({});
     let mut diskparams = json!({});
@@ -181,7 +187,7 @@ fn defaults(cluster: &Cluster, other: &Cluster) -> Value {
 }
 
 /// Returns one sentence for each value that differs. `path` prefixes the keys in these sentences.
-pub(super) fn differences(path: &str, ours: &Value, theirs: &Value) -> Vec<String> {
+pub(super) fn describe_differences(path: &str, ours: &Value, theirs: &Value) -> Vec<String> {
     let (Value::Object(own), Value::Object(other)) = (ours, theirs) else {
         let differs = || format!("{path} is {ours} here and {theirs} there");
         return Vec::from_iter((ours != theirs).then(differs));
@@ -189,7 +195,7 @@ pub(super) fn differences(path: &str, ours: &Value, theirs: &Value) -> Vec<Strin
     let keys: BTreeSet<&String> = own.keys().chain(other.keys()).collect();
     let nested_differences = |key: &String| {
         let path = if path.is_empty() { key.clone() } else { format!("{path}/{key}") };
-        differences(&path, &ours[key], &theirs[key])
+        describe_differences(&path, &ours[key], &theirs[key])
     };
     keys.into_iter().flat_map(nested_differences).collect()
 }

@@ -21,7 +21,7 @@ fn successor(fixture: &Fixture) -> Successor {
 }
 
 fn merge_request(fixture: &Fixture) -> Merge {
-    let mut other = holdings(&Fixture::new().state).expect("a cluster");
+    let mut other = collect_inventory(&Fixture::new().state).expect("a cluster");
     other.cluster.uuid = ClusterUuid(Uuid::from_u128(0xea57));
     other.cluster.name = ClusterName::new("east").expect("valid");
     other.successor = Some(successor(fixture));

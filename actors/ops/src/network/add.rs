@@ -67,7 +67,7 @@ impl LogicalUnit for NetworkAdd {
     }
 
     fn hook(&self, state: &ClusterState, _plan: Option<&Network>) -> Option<Hook> {
-        Some(Hook::on_master("network-add", HookObject::Network, state))
+        Some(Hook::for_master("network-add", HookObject::Network, state))
     }
 
     fn hook_env(&self, _states: &HookStates<'_>, network: &Network) -> HookEnv {
@@ -75,6 +75,6 @@ impl LogicalUnit for NetworkAdd {
     }
 
     fn steps(&self, network: &Network, _done: &[StepRecord]) -> Vec<Step> {
-        vec![super::store("add", network, None)]
+        vec![super::store_step("add", network, None)]
     }
 }

@@ -41,7 +41,7 @@ fn hook_env(network: &Network) -> HookEnv {
 }
 
 /// Returns the step that stores a network. `expected` is its old serial, or `None` if it is new.
-fn store(verb: &str, network: &Network, expected: Option<Serial>) -> Step {
+fn store_step(verb: &str, network: &Network, expected: Option<Serial>) -> Step {
     let set = ConfigDelta::NetworkSet { expected, network: Box::new(network.clone()) };
     Step::new(format!("{verb} network {}", network.name), StepAction::change(set))
 }
@@ -69,7 +69,7 @@ impl Connection {
     /// Returns a hook that runs on the group's nodes.
     fn hook(name: &'static str, state: &ClusterState, group: &GroupName) -> Option<Hook> {
         let nodes = state.nodes_in(group::find(state, group).ok()?.uuid).map(|node| node.uuid);
-        Some(Hook::on_nodes(name, HookObject::Network, nodes.collect()))
+        Some(Hook::for_nodes(name, HookObject::Network, nodes.collect()))
     }
 
     fn hook_env(&self) -> HookEnv {

@@ -58,7 +58,7 @@ impl LogicalUnit for NetworkSetParams {
     }
 
     fn hook(&self, state: &ClusterState, _plan: Option<&Network>) -> Option<Hook> {
-        Some(Hook::on_master("network-modify", HookObject::Network, state))
+        Some(Hook::for_master("network-modify", HookObject::Network, state))
     }
 
     fn hook_env(&self, _states: &HookStates<'_>, network: &Network) -> HookEnv {
@@ -66,6 +66,6 @@ impl LogicalUnit for NetworkSetParams {
     }
 
     fn steps(&self, network: &Network, _done: &[StepRecord]) -> Vec<Step> {
-        vec![super::store("modify", network, Some(network.serial))]
+        vec![super::store_step("modify", network, Some(network.serial))]
     }
 }

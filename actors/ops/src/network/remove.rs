@@ -30,7 +30,7 @@ impl LogicalUnit for NetworkRemove {
     }
 
     fn hook(&self, state: &ClusterState, _plan: Option<&Network>) -> Option<Hook> {
-        Some(Hook::on_master("network-remove", HookObject::Network, state))
+        Some(Hook::for_master("network-remove", HookObject::Network, state))
     }
 
     fn hook_env(&self, _states: &HookStates<'_>, network: &Network) -> HookEnv {

@@ -28,7 +28,7 @@ impl LogicalUnit for NetworkRename {
         let groups = state.groups_connected_to(state.find_network(&self.network_name).ok()?.uuid);
         let nodes = groups.flat_map(|group| state.nodes_in(group.uuid)).map(|node| node.uuid);
         let nodes = state.master.into_iter().chain(nodes).collect();
-        Some(Hook::on_nodes("network-rename", HookObject::Network, nodes))
+        Some(Hook::for_nodes("network-rename", HookObject::Network, nodes))
     }
 
     fn hook_env(&self, _states: &HookStates<'_>, old: &Network) -> HookEnv {
@@ -37,7 +37,7 @@ impl LogicalUnit for NetworkRename {
 
     fn steps(&self, old: &Network, _done: &[StepRecord]) -> Vec<Step> {
         let new = Network { name: self.new_name.clone(), ..old.clone() };
-        vec![super::store("rename", &new, Some(old.serial))]
+        vec![super::store_step("rename", &new, Some(old.serial))]
     }
 
     fn result(&self, _plan: &Network, _done: &[StepRecord]) -> Result<Self::Output, Fault> {

@@ -88,7 +88,7 @@ impl LogicalUnit for NodeAdd {
     /// The hook does not run on the new node, which cannot be reached until it is a member.
     fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
         let others = state.nodes.keys().copied().filter(|node| *node != self.node_uuid);
-        Some(Hook::on_nodes("node-add", HookObject::Node, others.collect()))
+        Some(Hook::for_nodes("node-add", HookObject::Node, others.collect()))
     }
 
     fn hook_env(&self, _states: &HookStates<'_>, _plan: &Plan) -> HookEnv {
@@ -137,18 +137,19 @@ pub fn check_join_options(state: &ClusterState, options: &JoinOptions) -> Result
             return refuse(FaultCode::WrongInput, text.into());
         }
         if master_has_secondary(state) {
-            return refuse(FaultCode::WrongInput, NO_SECONDARY.into());
+            return refuse(FaultCode::WrongInput, NO_SECONDARY_IP_MESSAGE.into());
         }
         return Ok(group);
     };
     match state.nodes.values().find(|node| uses_address(node, secondary)) {
-        Some(node) => Err(conflict(node)),
+        Some(node) => Err(address_conflict_error(node)),
         None => Ok(group),
     }
 }
 
 /// Ganeti's message. Either all nodes have a secondary IP or none does.
-const NO_SECONDARY: &str = "The master has a secondary ip but the new node doesn't have one";
+const NO_SECONDARY_IP_MESSAGE: &str =
+    "The master has a secondary ip but the new node doesn't have one";
 
 fn target_group(state: &ClusterState, options: &JoinOptions) -> Result<GroupUuid, Fault> {
     match (options.group, state.groups.len()) {
@@ -178,7 +179,7 @@ fn uses_address(node: &Node, address: IpAddr) -> bool {
     node.secondary_ip == Some(address) || node.host().parse() == Ok(address)
 }
 
-fn conflict(node: &Node) -> Fault {
+fn address_conflict_error(node: &Node) -> Fault {
     let text = format!("New node ip address(es) conflict with existing node {}", node.name);
     Fault::new(FaultCode::ResourceNotUnique, text)
 }
@@ -213,7 +214,7 @@ pub(super) fn check_not_taken(state: &ClusterState, new: &Node) -> Result<(), Fa
     };
     let mut others = state.nodes.values().filter(|node| node.uuid != new.uuid);
     match others.find(taken) {
-        Some(node) => Err(conflict(node)),
+        Some(node) => Err(address_conflict_error(node)),
         None => Ok(()),
     }
 }
@@ -228,7 +229,7 @@ pub(crate) fn check_addresses(state: &ClusterState, new: &Node) -> Result<(), Fa
 fn check_secondary(state: &ClusterState, new: &Node) -> Result<(), Fault> {
     let text = match (master_has_secondary(state), new.own_secondary_ip().is_some()) {
         (false, true) => "The master has no secondary ip but the new node has one",
-        (true, false) => NO_SECONDARY,
+        (true, false) => NO_SECONDARY_IP_MESSAGE,
         (true, true) | (false, false) => return Ok(()),
     };
     Err(Fault::new(FaultCode::WrongInput, text))

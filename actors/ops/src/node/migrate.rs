@@ -54,7 +54,7 @@ impl LogicalUnit for NodeMigrate {
     }
 
     fn hook(&self, state: &ClusterState, _plan: Option<&FollowUps>) -> Option<Hook> {
-        Some(Hook::on_master("node-migrate", HookObject::Node, state))
+        Some(Hook::for_master("node-migrate", HookObject::Node, state))
     }
 
     fn hook_env(&self, _states: &HookStates<'_>, _plan: &FollowUps) -> HookEnv {

@@ -31,7 +31,7 @@ use self::role::{ChangeRequest, might_demote};
 use super::add::{check_address, check_not_taken};
 use super::promotions;
 use super::promotions::Promotions;
-use crate::steps::parameters::merged_states;
+use crate::steps::parameters::merge_states;
 use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, one_stage, require_answer};
 
 #[derive(Serialize, Deserialize)]
@@ -126,7 +126,7 @@ impl LogicalUnit for NodeSetParams {
         let case = ChangeRequest { op: self, state, node };
         case.check_flags()?;
         let old = node.role();
-        let (new, mut log_lines) = case.new_role();
+        let (new, mut log_lines) = case.compute_new_role();
         let mut stale_guests = Vec::new();
         if case.must_be_idle() {
             guests::check_idle(state, facts, node)?;
@@ -139,7 +139,7 @@ impl LogicalUnit for NodeSetParams {
                 );
                 Fault::new(FaultCode::WrongState, text)
             })?;
-            stale_guests = guests::stale_guests(state, facts, node)?;
+            stale_guests = guests::find_stale_guests(state, facts, node)?;
         }
         log_lines.extend(secondary::check(self, state, node)?);
         let promoted = if self.auto_promote && might_demote(self) {
@@ -185,7 +185,7 @@ impl LogicalUnit for NodeSetParams {
         let master_and = |node: Option<NodeUuid>| state.master.into_iter().chain(node).collect();
         let pre = master_and(runs_pre_hook.then_some(node));
         let post = master_and(runs_post_hook.then_some(node));
-        Some(Hook { pre, ..Hook::on_nodes("node-modify", HookObject::Node, post) })
+        Some(Hook { pre, ..Hook::for_nodes("node-modify", HookObject::Node, post) })
     }
 
     fn hook_env(&self, _states: &HookStates<'_>, _plan: &Plan) -> HookEnv {
@@ -238,10 +238,10 @@ fn requested_change(case: &ChangeRequest<'_>, role: NodeRole) -> Result<NodeChan
         vm_capable: op.vm_capable,
         secondary_ip: op.secondary_ip,
         ndparams: ndparams.transpose().map_err(crate::wrong_input)?,
-        hv_state: op.hv_state.as_ref().map(|change| merged_states(&node.hv_state, change)),
+        hv_state: op.hv_state.as_ref().map(|change| merge_states(&node.hv_state, change)),
         // A node that comes back online has answered, so it is powered on.
         powered: op.powered.or((case.brings_online() && !node.powered).then_some(true)),
-        disk_state: op.disk_state.as_ref().map(|change| merged_states(&node.disk_state, change)),
+        disk_state: op.disk_state.as_ref().map(|change| merge_states(&node.disk_state, change)),
         witness: op.witness,
     })
 }

@@ -135,11 +135,11 @@ impl LogicalUnit for OobCommand {
     }
 
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
-        Progress::replay(self, plan, done).steps
+        StepReplay::replay(self, plan, done).steps
     }
 
     fn result(&self, plan: &Plan, done: &[StepRecord]) -> Result<Self::Output, Fault> {
-        let outcomes = Progress::replay(self, plan, done).outcomes;
+        let outcomes = StepReplay::replay(self, plan, done).outcomes;
         let answers = plan.machines.iter().zip(&outcomes);
         let unproven =
             |(_, outcome): &(&Machine, &OobOutcome)| !matches!(outcome, OobOutcome::Done(_));
@@ -207,7 +207,7 @@ fn max_steps_per_machine(op: &OobCommand) -> usize {
 }
 
 /// Derives the steps from the journal, up to the first step that has no result yet.
-struct Progress<'a> {
+struct StepReplay<'a> {
     op: &'a OobCommand,
     master: NodeUuid,
     done: &'a [StepRecord],
@@ -217,7 +217,7 @@ struct Progress<'a> {
     outcomes: Vec<OobOutcome>,
 }
 
-impl<'a> Progress<'a> {
+impl<'a> StepReplay<'a> {
     fn replay(op: &'a OobCommand, plan: &'a Plan, done: &'a [StepRecord]) -> Self {
         let mut walk =
             Self { op, master: plan.master, done, steps: Vec::new(), outcomes: Vec::new() };

@@ -76,7 +76,7 @@ impl LogicalUnit for NodeRemove {
     fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
         let leaving = state.node_by_name(&self.node_name)?.uuid;
         let others = state.nodes.keys().copied().filter(|node| *node != leaving);
-        let hook = Hook::on_nodes("node-remove", HookObject::Node, others.collect());
+        let hook = Hook::for_nodes("node-remove", HookObject::Node, others.collect());
         Some(Hook { leaving: Some(leaving), ..hook })
     }
 

@@ -71,7 +71,7 @@ impl LogicalUnit for RepairNodeStorage {
                 (volume.name.as_str(), format!("{}/{}{owner}", volume.group, volume.name))
             })
             .collect();
-        let disks = disks_on(state, node.uuid, |(group, name)| {
+        let disks = find_matching_disks(state, node.uuid, |(group, name)| {
             group == self.name && lost.contains_key(name)
         });
         let lost_volumes: Vec<String> = lost.into_values().collect();
@@ -111,7 +111,7 @@ impl LogicalUnit for RepairNodeStorage {
 }
 
 /// The instance disks on `node` that have a logical volume whose group and name match the filter.
-fn disks_on(
+fn find_matching_disks(
     state: &ClusterState,
     node: NodeUuid,
     is_selected: impl Fn((&str, &str)) -> bool,

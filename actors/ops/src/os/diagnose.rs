@@ -72,7 +72,7 @@ fn node_status(answers: &Answers<'_>, name: &str) -> Value {
     Value::Object(answers.iter().map(node_entry).collect())
 }
 
-fn cell(settings: &OsSettings, answers: &Answers<'_>, name: &str, field: &str) -> Value {
+fn compute_field(settings: &OsSettings, answers: &Answers<'_>, name: &str, field: &str) -> Value {
     let working: Vec<_> =
         answers.iter().filter_map(|(_, definitions)| find_usable(definitions, name).ok()).collect();
     match field {
@@ -132,11 +132,14 @@ impl LogicalUnit for OsDiagnose {
         names.retain(|name| self.names.is_empty() || self.names.contains(name));
         for (field, default) in [("valid", true), ("hidden", false), ("blacklisted", false)] {
             if !self.output_fields.iter().any(|selected| selected == field) {
-                names.retain(|name| cell(settings, &answers, name, field) == default);
+                names.retain(|name| compute_field(settings, &answers, name, field) == default);
             }
         }
         let row = |name: &String| {
-            self.output_fields.iter().map(|field| cell(settings, &answers, name, field)).collect()
+            self.output_fields
+                .iter()
+                .map(|field| compute_field(settings, &answers, name, field))
+                .collect()
         };
         Ok(Plan { rows: names.into_iter().map(row).collect(), node_errors })
     }

@@ -32,7 +32,7 @@ fn format_seconds(time: Timestamp) -> String {
     format!("{}.{:06}", time.0 / 1_000_000, time.0 % 1_000_000)
 }
 
-pub(super) fn for_instance(
+pub(super) fn build_instance_env(
     state: &ClusterState,
     instance: &Instance,
 ) -> Result<BTreeMap<String, String>, Fault> {

@@ -135,7 +135,7 @@ impl HelperGuest {
             StepAction::call(self.node, self.call.clone()),
         ));
         let run = Replicas::from_volumes(self.call.spec.disks.clone(), self.node)
-            .while_primary(vec![run]);
+            .wrap_in_promotion(vec![run]);
         begin.into_iter().chain(run).collect()
     }
 }

@@ -115,7 +115,7 @@ impl OsScripts {
             os: instance.os.clone(),
             script: OsScript::Create,
             disks: disks.map(|disk| instance.volume(disk, node.uuid)).collect(),
-            env: env::for_instance(state, instance)?,
+            env: env::build_instance_env(state, instance)?,
             private: private_parameters(state, instance),
             secret: secret.clone(),
         };
@@ -204,7 +204,7 @@ impl OsScripts {
         let call = InstanceRunOsScript { script, ..self.call.clone() };
         let name = format!("run the {} script of OS {}", script.as_str(), self.call.os);
         let step = finish(Step::new(name, StepAction::call(self.node, call)));
-        Replicas::from_volumes(self.call.disks.clone(), self.node).while_primary(vec![step])
+        Replicas::from_volumes(self.call.disks.clone(), self.node).wrap_in_promotion(vec![step])
     }
 }
 

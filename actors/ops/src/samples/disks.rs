@@ -88,7 +88,7 @@ pub(super) fn all() -> Vec<Sample> {
     lost.nodes.sizes.clear();
     lost.nodes.imaged_disks.clear();
     let mut split = with_drbd();
-    split.replica_troubles.insert(node_id(3), ReplicaProblem::StandAlone);
+    split.replica_problems.insert(node_id(3), ReplicaProblem::StandAlone);
     let keep = json!({ "instance_name": "web1", "keep_node": "node2" });
     let new_node = json!({ "mode": "replace_new_secondary" });
     let anywhere = json!({ "instance_name": "web1", "iallocator": "hail" });

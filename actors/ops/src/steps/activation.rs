@@ -6,7 +6,7 @@ use gantry_model::jobs::steps::{Step, StepAction};
 use gantry_model::rpc::calls::DiskActivate;
 
 /// The steps that activate or deactivate all disks on one node.
-pub(crate) fn steps_on(instance: &Instance, node: NodeUuid, active: bool) -> Vec<Step> {
+pub(crate) fn activation_steps(instance: &Instance, node: NodeUuid, active: bool) -> Vec<Step> {
     let verb = if active { "activate" } else { "deactivate" };
     let part = if node == instance.primary { "" } else { "the replica of " };
     let step = |disk: gantry_model::config::Volume| {

@@ -7,7 +7,7 @@ use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::rpc::calls::DiskFence;
 
-use crate::steps::activation::steps_on;
+use crate::steps::activation::activation_steps;
 
 const LEASE_WAIT_MESSAGE: &str = "* waiting until the old node's locks on the disks have ended; \
     on NFS that takes its lease, usually 90 s";
@@ -34,7 +34,7 @@ pub(crate) fn steps(instance: &Instance, node: NodeUuid) -> Vec<Step> {
 pub(crate) fn release_steps(instance: &Instance) -> Vec<Step> {
     let template = instance.disk_template;
     if template.is_reachable_everywhere() && template.rules().kind == DiskKind::BlockDevice {
-        steps_on(instance, instance.primary, false)
+        activation_steps(instance, instance.primary, false)
     } else {
         Vec::new()
     }

@@ -84,10 +84,10 @@ pub fn add_disk(op: &mut OpCode, state: &ClusterState) {
     match op {
         // The export may already contain them.
         OpCode::InstanceCreate(op) if op.mode == CreateMode::Import => {}
-        OpCode::InstanceCreate(op) => add_to(op, cluster),
+        OpCode::InstanceCreate(op) => add_missing_disks(op, cluster),
         OpCode::InstanceMultiAlloc(op) => {
             for op in &mut op.instances {
-                add_to(op, cluster);
+                add_missing_disks(op, cluster);
             }
         }
         _ => {}
@@ -96,11 +96,11 @@ pub fn add_disk(op: &mut OpCode, state: &ClusterState) {
 
 /// Adds the missing firmware disks. An invalid opcode is left unchanged for its own checks to
 /// reject.
-pub(crate) fn add_to(op: &mut InstanceCreate, cluster: &Cluster) {
+pub(crate) fn add_missing_disks(op: &mut InstanceCreate, cluster: &Cluster) {
     let kind = op.hypervisor.or_else(|| cluster.enabled_hypervisors.first().copied());
     let Some(overrides) = kind.and_then(|kind| op.hvparams.to_overrides(kind).ok()) else { return };
     let Some(first) = op.disks.first().filter(|disk| disk.adopt.is_none()).cloned() else { return };
-    let hvparams = super::parameters::hvparams(op, &overrides, cluster);
+    let hvparams = super::parameters::effective_hvparams(op, &overrides, cluster);
     for kind in FirmwareDisk::ALL.into_iter().filter(|kind| needs_disk(&hvparams, *kind)) {
         let size = FIRMWARE_DISK_SIZE;
         let name = Some(kind.name().to_owned());

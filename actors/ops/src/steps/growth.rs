@@ -15,7 +15,7 @@ use gantry_model::units::MiB;
 use serde::{Deserialize, Serialize};
 
 use crate::steps::disk_sizes::{allocated_disk, reads_as_zeros};
-use crate::steps::wipe::wipe_chunks;
+use crate::steps::wipe::wipe_chunks_steps;
 use crate::wrong_state;
 
 /// The unfinished growths of an instance.
@@ -66,7 +66,7 @@ impl PendingGrowths {
             let disk = &allocated_disk(disk, done);
             let volume = &Volume { size: disk.size, ..volume.clone() };
             if let Some(start) = wipe_from.filter(|_| !reads_as_zeros(disk, done)) {
-                steps.extend(wipe_chunks(volume, start, *node));
+                steps.extend(wipe_chunks_steps(volume, start, *node));
             }
             steps.push(finish_step(disk));
         }

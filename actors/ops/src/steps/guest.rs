@@ -156,10 +156,10 @@ pub(crate) fn spec(
     instance: &Instance,
     epoch: RunEpoch,
 ) -> Result<GuestSpec, Fault> {
-    spec_at(state, instance, instance.primary, epoch)
+    build_spec(state, instance, instance.primary, epoch)
 }
 
-fn spec_at(
+fn build_spec(
     state: &ClusterState,
     instance: &Instance,
     node: NodeUuid,
@@ -185,8 +185,8 @@ fn spec_at(
         positions: Default::default(),
         dimms: Vec::new(),
         balloon: None,
-        cloud_init: crate::steps::os_parameters::cloud_init(cluster, instance)?,
-        metadata: crate::steps::os_parameters::metadata(state, instance)?,
+        cloud_init: crate::steps::os_parameters::build_cloud_init(cluster, instance)?,
+        metadata: crate::steps::os_parameters::build_metadata(state, instance)?,
         cpu_level: super::cpu::common_cpu_level(state, node),
         epoch,
         network_port: instance.network_port,
@@ -195,12 +195,12 @@ fn spec_at(
 }
 
 /// Builds the spec for the next epoch on a node that the instance moves to.
-pub(crate) fn spec_on(
+pub(crate) fn spec_for_target(
     state: &ClusterState,
     instance: &Instance,
     node: &Node,
 ) -> Result<GuestSpec, Fault> {
-    spec_at(state, instance, node.uuid, state.next_epoch(instance))
+    build_spec(state, instance, node.uuid, state.next_epoch(instance))
 }
 
 /// The typed query for the state of the instance's guest.
@@ -247,7 +247,7 @@ pub(crate) fn epoch_mismatch(report: &GuestReport, instance: &Instance, node: &N
 }
 
 /// Queries every node that may have a guest of the instance, the primary node last.
-pub(crate) fn all_queries(
+pub(crate) fn all_guest_queries(
     state: &ClusterState,
     instance: &Instance,
 ) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
@@ -289,7 +289,7 @@ pub(crate) struct StrayGuest {
 }
 
 /// Returns the guests that other nodes reported. Nodes that did not respond are skipped.
-pub(crate) fn stray_guests(
+pub(crate) fn find_stray_guests(
     state: &ClusterState,
     facts: &Facts,
     instance: &Instance,
@@ -355,7 +355,7 @@ pub(crate) fn check_not_running_elsewhere(
 ) -> Result<(), Fault> {
     check_migration_target_responds(state, facts, instance)?;
     let mut strays =
-        stray_guests(state, facts, instance).into_iter().filter(|stray| !stray.is_leftover);
+        find_stray_guests(state, facts, instance).into_iter().filter(|stray| !stray.is_leftover);
     let Some(StrayGuest { node, node_name, is_postcopy_source, .. }) =
         strays.find(|stray| Some(stray.node) != target)
     else {
@@ -401,18 +401,18 @@ pub(crate) fn record_stray_step(instance: &Instance, stray: &StrayGuest) -> Opti
 
 /// The steps that stop the remnants of finished migrations. Remnants keep disks open, so these
 /// steps must run before a guest starts.
-pub(crate) fn stop_leftovers(
+pub(crate) fn stop_leftovers_steps(
     state: &ClusterState,
     facts: &Facts,
     instance: &Instance,
 ) -> Vec<Step> {
     let leftovers =
-        stray_guests(state, facts, instance).into_iter().filter(|stray| stray.is_leftover);
-    leftovers.map(|stray| stop_stray(instance, &stray, Millis(0))).collect()
+        find_stray_guests(state, facts, instance).into_iter().filter(|stray| stray.is_leftover);
+    leftovers.map(|stray| stop_stray_step(instance, &stray, Millis(0))).collect()
 }
 
 /// The step that stops a guest on another node.
-pub(crate) fn stop_stray(instance: &Instance, stray: &StrayGuest, timeout: Millis) -> Step {
+pub(crate) fn stop_stray_step(instance: &Instance, stray: &StrayGuest, timeout: Millis) -> Step {
     let stop = InstanceStop {
         instance: instance.uuid,
         hypervisor: instance.hypervisor(),
@@ -507,15 +507,15 @@ pub(crate) fn clean_up_steps(spec: &GuestSpec, node: &Node) -> Vec<Step> {
 
 /// The step that stops a guest.
 pub(crate) fn stop_step(instance: &Instance, timeout: Millis, may_fail: bool) -> Step {
-    stop(instance, timeout, instance.volumes(instance.primary)).may_fail_if(may_fail)
+    build_stop_step(instance, timeout, instance.volumes(instance.primary)).may_fail_if(may_fail)
 }
 
 /// The step that stops a guest but keeps its disks active, for a restart on the same node.
 pub(crate) fn stop_keeping_disks_step(instance: &Instance, timeout: Millis) -> Step {
-    stop(instance, timeout, Vec::new())
+    build_stop_step(instance, timeout, Vec::new())
 }
 
-fn stop(instance: &Instance, timeout: Millis, disks: Vec<Volume>) -> Step {
+fn build_stop_step(instance: &Instance, timeout: Millis, disks: Vec<Volume>) -> Step {
     let epoch = None;
     let hypervisor = instance.hypervisor();
     let stop = InstanceStop { instance: instance.uuid, hypervisor, timeout, epoch, disks };

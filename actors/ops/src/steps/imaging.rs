@@ -14,7 +14,7 @@ use gantry_model::rpc::facts::{Facts, TypedQuery};
 use serde::{Deserialize, Serialize};
 
 use crate::steps::guest;
-use crate::steps::os_parameters::{OS_IMAGE, cloud_init, private_parameter_error};
+use crate::steps::os_parameters::{OS_IMAGE, build_cloud_init, private_parameter_error};
 use crate::{format_names, require_answer, wrong_input, wrong_state};
 
 /// The maximum number of nodes to try for a copy. Each node that is down costs five seconds.
@@ -131,7 +131,7 @@ fn fetch_steps(
         online.iter().take(SOURCES_MAX).map(|other| (other.uuid, other.address.clone())).collect();
     let action =
         ImageAction::Fetch { content: image.content.clone(), from, instance: instance.uuid };
-    let is_locked_out = cloud_init(guest::cluster(state)?, instance)?
+    let is_locked_out = build_cloud_init(guest::cluster(state)?, instance)?
         .is_some_and(|seed| seed.ssh_keys.is_empty() && seed.user_data.is_empty());
     let lines = [
         is_locked_out.then(|| {

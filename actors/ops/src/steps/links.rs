@@ -20,7 +20,7 @@ use crate::require_answer;
 
 /// The free ports in Ganeti's range. The starting point is derived from the facts, so that
 /// concurrent jobs rarely select the same port.
-pub(crate) fn free_ports<'a>(
+pub(crate) fn find_free_ports<'a>(
     state: &'a ClusterState,
     facts: &Facts,
 ) -> impl Iterator<Item = u16> + use<'a> {
@@ -41,7 +41,8 @@ pub(crate) fn assign_links(
     let console_port = instance.network_port;
     let spare =
         (PORT_LAST + 1..=PORT_SPARE_LAST).filter(|port| !state.network_ports.contains_key(port));
-    let mut free = free_ports(state, facts).chain(spare).filter(|port| Some(*port) != console_port);
+    let mut free =
+        find_free_ports(state, facts).chain(spare).filter(|port| Some(*port) != console_port);
     for disk in &mut instance.disks {
         let Some(link) = disk.location.link_mut().filter(|link| link.port == 0) else { continue };
         link.port = free.next().ok_or_else(|| {

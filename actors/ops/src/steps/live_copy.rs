@@ -15,7 +15,7 @@ pub(crate) struct LiveCopy<'a> {
 /// The time until the next progress report of a long operation. Each report takes a line in the job
 /// log and one of [`STEPS_MAX`](gantry_model::jobs::steps::STEPS_MAX) steps, so the interval grows.
 /// Together the steps cover more than two days.
-pub(crate) fn report_after(n_reports: usize) -> Millis {
+pub(crate) fn report_interval(n_reports: usize) -> Millis {
     match n_reports {
         0..60 => Millis(10_000),
         60..180 => Millis(60_000),
@@ -37,12 +37,13 @@ impl LiveCopy<'_> {
     /// The steps that copy the disks until they are in sync, and then verify the copies.
     pub(crate) fn steps(self, to: Option<&CopyDestination>, done: &[StepRecord]) -> Vec<Step> {
         let copy = |n_reports| {
-            let stage = CopyStage::Run { to: to.cloned(), report_after: report_after(n_reports) };
+            let stage =
+                CopyStage::Run { to: to.cloned(), report_after: report_interval(n_reports) };
             Step::new("copy the disks of the running guest", self.call(stage))
         };
         let first = copy(0).with_message("* copying the disks while the guest runs");
         let mut steps = vec![first.undone_by(self.call(CopyStage::Abandon))];
-        for _ in reports(done, |stage| matches!(stage, CopyStage::Run { .. })) {
+        for _ in progress_reports(done, |stage| matches!(stage, CopyStage::Run { .. })) {
             steps.push(copy(steps.len()));
         }
 
@@ -51,13 +52,13 @@ impl LiveCopy<'_> {
                 to: to.cloned(),
                 originals: self.old.volumes(self.old.primary),
                 offset,
-                report_after: report_after(n_reports),
+                report_after: report_interval(n_reports),
             };
             Step::new("verify the copies of the disks", self.call(stage))
         };
         steps
             .push(verify(steps.len(), 0).with_message("* comparing the copies with the originals"));
-        for offset in reports(done, |stage| matches!(stage, CopyStage::Verify { .. })) {
+        for offset in progress_reports(done, |stage| matches!(stage, CopyStage::Verify { .. })) {
             steps.push(verify(steps.len(), offset));
         }
         steps
@@ -65,7 +66,10 @@ impl LiveCopy<'_> {
 }
 
 /// The progress reports that the calls of one stage have returned.
-fn reports(done: &[StepRecord], is_stage: fn(&CopyStage) -> bool) -> impl Iterator<Item = u64> {
+fn progress_reports(
+    done: &[StepRecord],
+    is_stage: fn(&CopyStage) -> bool,
+) -> impl Iterator<Item = u64> {
     done.iter()
         .filter(move |record| {
             record.call::<InstanceCopyDisks>().is_some_and(|call| is_stage(&call.stage))

@@ -39,7 +39,7 @@ pub(crate) struct Replicas {
 }
 
 impl Replicas {
-    pub(crate) fn on_node(instance: &Instance, node: NodeUuid) -> Self {
+    pub(crate) fn for_node(instance: &Instance, node: NodeUuid) -> Self {
         Self::from_volumes(instance.volumes(node), node)
     }
 
@@ -59,7 +59,7 @@ impl Replicas {
     }
 
     /// Keeps the replicas that have no role, for example because their node has rebooted.
-    pub(crate) fn inactive(mut self, facts: &Facts) -> Self {
+    pub(crate) fn keep_inactive(mut self, facts: &Facts) -> Self {
         self.volumes.retain(|disk| {
             let state = facts.answer(self.node, &TypedQuery::mirror(disk.clone()));
             state.is_some_and(|state| state.role.is_none())
@@ -81,7 +81,9 @@ impl Replicas {
     /// Checks that these replicas may replace lost ones. An inactive replica may not: it would
     /// report itself as up to date once activated, however many writes it has missed.
     pub(crate) fn check_can_replace(self, facts: &Facts, instance: &Instance) -> Result<(), Fault> {
-        let Some(index) = self.inactive(facts).indexes().first().copied() else { return Ok(()) };
+        let Some(index) = self.keep_inactive(facts).indexes().first().copied() else {
+            return Ok(());
+        };
         let text = format!(
             "disk {index} is lost on the primary node, and its replica is not running, so it may \
              have missed writes; `gnt-instance failover --ignore-consistency {}` uses it anyway, \
@@ -95,7 +97,7 @@ impl Replicas {
     pub(crate) fn demote_steps(&self) -> Vec<Step> {
         let step = |disk: &Volume| {
             let name = format!("make the replica of disk {} secondary", disk.index);
-            Step::new(name, set_role(self.node, disk, MirrorRole::Secondary))
+            Step::new(name, set_role_action(self.node, disk, MirrorRole::Secondary))
         };
         self.iter().map(step).collect()
     }
@@ -104,12 +106,12 @@ impl Replicas {
     pub(crate) fn single_primary_steps(&self) -> Vec<Step> {
         let step = |disk: &Volume| {
             let name = format!("use disk {} on one node only", disk.index);
-            Step::new(name, set_role(self.node, disk, MirrorRole::Primary))
+            Step::new(name, set_role_action(self.node, disk, MirrorRole::Primary))
         };
         self.iter().map(step).collect()
     }
 
-    pub(crate) fn await_sync(&self) -> Vec<Step> {
+    pub(crate) fn await_sync_steps(&self) -> Vec<Step> {
         let step = |disk: &Volume| {
             let name = format!("wait until disk {} is in sync", disk.index);
             let wait = DiskAwaitSync { disk: disk.clone(), report_after: None };
@@ -121,7 +123,11 @@ impl Replicas {
     /// The steps that wait for a full resync, which can take hours. They log the progress and
     /// release the node locks. Each report uses one of
     /// [`STEPS_MAX`](gantry_model::jobs::steps::STEPS_MAX) steps, so the interval grows.
-    pub(crate) fn await_full_sync(&self, instance: &Instance, done: &[StepRecord]) -> Vec<Step> {
+    pub(crate) fn await_full_sync_steps(
+        &self,
+        instance: &Instance,
+        done: &[StepRecord],
+    ) -> Vec<Step> {
         let mut steps = Vec::new();
         for disk in self.iter() {
             let is_report = |record: &&StepRecord| {
@@ -179,7 +185,7 @@ impl Replicas {
     }
 
     /// Keeps the replicas whose node reports that their storage has failed.
-    pub(crate) fn failed(mut self, facts: &Facts) -> Self {
+    pub(crate) fn keep_failed(mut self, facts: &Facts) -> Self {
         self.volumes.retain(|disk| {
             let state = facts.answer(self.node, &TypedQuery::mirror(disk.clone()));
             state.is_some_and(|state| state.trouble == Some(ReplicaProblem::StorageFailed))
@@ -188,7 +194,7 @@ impl Replicas {
     }
 
     /// Keeps the replicas whose peers report that they are primary and write without them.
-    pub(crate) fn behind_peers(mut self, peers: &Self, facts: &Facts) -> Self {
+    pub(crate) fn keep_behind_peers(mut self, peers: &Self, facts: &Facts) -> Self {
         let writes_alone = |peer: &Volume| {
             let state = facts.answer(peers.node, &TypedQuery::mirror(peer.clone()));
             let in_use =
@@ -232,7 +238,7 @@ impl Replicas {
                 format!("use disk {} even if outdated", disk.index),
                 StepAction::call(self.node, call),
             )
-            .undone_by(set_role(self.node, disk, MirrorRole::Secondary))
+            .undone_by(set_role_action(self.node, disk, MirrorRole::Secondary))
         };
         self.iter().map(step).collect()
     }
@@ -244,13 +250,13 @@ impl Replicas {
     }
 
     /// Wraps `writes` in steps that make the replicas primary before and secondary afterwards.
-    pub(crate) fn while_primary(&self, writes: Vec<Step>) -> Vec<Step> {
+    pub(crate) fn wrap_in_promotion(&self, writes: Vec<Step>) -> Vec<Step> {
         if writes.is_empty() {
             return writes;
         }
-        let close = |disk| set_role(self.node, disk, MirrorRole::Secondary);
+        let close = |disk| set_role_action(self.node, disk, MirrorRole::Secondary);
         let opens = self.iter().map(|disk| {
-            let open = set_role(self.node, disk, MirrorRole::Primary);
+            let open = set_role_action(self.node, disk, MirrorRole::Primary);
             Step::new(format!("open disk {}", disk.index), open).undone_by(close(disk))
         });
         let closes =
@@ -266,7 +272,7 @@ pub(crate) fn discard_step(what: &str, node: NodeUuid, disk: Volume) -> Step {
     Step::new(name, StepAction::call(node, DiskRemove { disk })).may_fail()
 }
 
-pub(crate) fn set_role(node: NodeUuid, disk: &Volume, role: MirrorRole) -> StepAction {
+pub(crate) fn set_role_action(node: NodeUuid, disk: &Volume, role: MirrorRole) -> StepAction {
     StepAction::call(node, DiskSetRole { disk: disk.clone(), role, force: false })
 }
 

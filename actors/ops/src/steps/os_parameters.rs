@@ -20,7 +20,7 @@ pub(crate) const OS_IMAGE: &str = "os-image";
 ///
 /// A plain `os-image` gets a seed only if a cloud-init parameter is set: it may be the disk of a
 /// machine that is already set up, whose host keys cloud-init would replace.
-pub(crate) fn cloud_init(
+pub(crate) fn build_cloud_init(
     cluster: &Cluster,
     instance: &Instance,
 ) -> Result<Option<Box<CloudInit>>, Fault> {
@@ -60,7 +60,7 @@ pub(crate) fn private_parameters(state: &ClusterState, instance: &Instance) -> P
 }
 
 /// The data that the metadata service gives the guest. `None` if the guest has no NIC to reach it.
-pub(crate) fn metadata(
+pub(crate) fn build_metadata(
     state: &ClusterState,
     instance: &Instance,
 ) -> Result<Option<Box<Metadata>>, Fault> {

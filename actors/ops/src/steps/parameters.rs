@@ -20,7 +20,7 @@ use crate::{format_names, wrong_input};
 type RawParams = BTreeMap<String, String>;
 
 /// The effective hypervisor parameters of a new instance with these overrides.
-pub(crate) fn hvparams(
+pub(crate) fn effective_hvparams(
     op: &InstanceCreate,
     overrides: &HvOverrides,
     cluster: &Cluster,
@@ -109,7 +109,7 @@ pub(crate) fn change_diskparams(
 }
 
 /// Returns `old` with the values of `change` added or replaced.
-pub(crate) fn merged_states(old: &ResourceStates, change: &ResourceStates) -> ResourceStates {
+pub(crate) fn merge_states(old: &ResourceStates, change: &ResourceStates) -> ResourceStates {
     let mut merged = old.clone();
     for (key, numbers) in change {
         let known = merged.entry(key.clone()).or_default();
@@ -126,10 +126,10 @@ pub(crate) fn change_states(
     disk_changes: Option<&ResourceStates>,
 ) -> Result<(), Fault> {
     if let Some(changes) = hv_changes {
-        *hv_state = merged_states(hv_state, changes);
+        *hv_state = merge_states(hv_state, changes);
     }
     if let Some(changes) = disk_changes {
-        *disk_state = merged_states(disk_state, changes);
+        *disk_state = merge_states(disk_state, changes);
     }
     check_states(hv_state, disk_state).map_err(wrong_input)
 }

@@ -9,7 +9,7 @@ use crate::{format_names, wrong_state};
 
 /// Checks an instance against the policy of the group in `defaults`.
 pub(crate) fn check_policy(defaults: Defaults<'_>, instance: &Instance) -> Result<(), Fault> {
-    let found = violations(&defaults.policy(), defaults.cluster, instance);
+    let found = find_violations(&defaults.policy(), defaults.cluster, instance);
     if found.is_empty() {
         return Ok(());
     }
@@ -32,8 +32,8 @@ pub(crate) fn check_change(
     ignored: bool,
 ) -> Result<Option<String>, Fault> {
     let policy = defaults.policy();
-    let before = violations(&policy, defaults.cluster, old);
-    let mut found = violations(&policy, defaults.cluster, new);
+    let before = find_violations(&policy, defaults.cluster, old);
+    let mut found = find_violations(&policy, defaults.cluster, new);
     found.retain(|violation| !before.contains(violation));
     if found.is_empty() {
         return Ok(None);
@@ -72,7 +72,7 @@ pub(crate) fn new_violations_warning<'a>(
     instances: impl Iterator<Item = (&'a Instance, &'a InstancePolicy, &'a InstancePolicy)>,
     cluster: &Cluster,
 ) -> Option<String> {
-    let violates = |policy, instance| !violations(policy, cluster, instance).is_empty();
+    let violates = |policy, instance| !find_violations(policy, cluster, instance).is_empty();
     let found = instances.filter(|(instance, old, new)| {
         old != new && violates(new, instance) && !violates(old, instance)
     });
@@ -97,7 +97,7 @@ pub(crate) fn check_new_group(
     }
     let defaults = guest::defaults(state, target.uuid)?;
     check_networks(state, defaults, instance)?;
-    let found = violations(&defaults.policy(), defaults.cluster, instance);
+    let found = find_violations(&defaults.policy(), defaults.cluster, instance);
     if found.is_empty() {
         return Ok(None);
     }
@@ -110,7 +110,7 @@ pub(crate) fn check_new_group(
 }
 
 /// Lists the ways in which an instance violates a policy.
-pub(crate) fn violations(
+pub(crate) fn find_violations(
     policy: &InstancePolicy,
     cluster: &Cluster,
     instance: &Instance,
@@ -175,7 +175,7 @@ mod tests {
                 let name = "lv".into();
                 disk.location = DiskLocation::Plain { group, name, stripes: 1, spindles };
             }
-            violations(&policy, cluster, &instance).join(", ")
+            find_violations(&policy, cluster, &instance).join(", ")
         };
         assert!(
             !violations_with(None).contains("spindle")

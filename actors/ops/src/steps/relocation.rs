@@ -143,7 +143,7 @@ pub(crate) fn hook(hook: &'static str, op: &impl MoveOpcode, state: &ClusterStat
         None => find(op, state).ok().map(|(instance, target)| (instance, vec![target.uuid]))?,
     };
     let nodes = state.master.into_iter().chain(instance.nodes()).chain(targets);
-    Some(Hook::on_nodes(hook, HookObject::Instance, nodes.collect()))
+    Some(Hook::for_nodes(hook, HookObject::Instance, nodes.collect()))
 }
 
 /// The hook environment with the old and new nodes, which is the same for pre and post hooks.
@@ -227,13 +227,13 @@ pub(crate) fn facts(
     let source = guest::primary_even_if_offline(state, instance)?;
     let mut queries = vec![(target.uuid, guest::guest_query(instance))];
     if instance.admin_state == AdminState::Up {
-        let spec = guest::spec_on(state, instance, target)?;
+        let spec = guest::spec_for_target(state, instance, target)?;
         queries.push((target.uuid, FactQuery::Node));
         queries.push((target.uuid, TypedQuery::can_run(spec).into()));
     }
-    queries.extend(Replicas::on_node(instance, target.uuid).queries());
+    queries.extend(Replicas::for_node(instance, target.uuid).queries());
     queries.push((source.uuid, guest::guest_query(instance)));
-    queries.extend(Replicas::on_node(instance, source.uuid).queries());
+    queries.extend(Replicas::for_node(instance, source.uuid).queries());
     queries.extend(
         guest::other_node_queries(state, instance).filter(|(node, _)| *node != target.uuid),
     );
@@ -253,7 +253,7 @@ pub(crate) fn check(
     guest::check_not_running_elsewhere(state, facts, instance, Some(target.uuid))?;
     let mut log_lines = Vec::new();
     log_lines.extend(check_new_group(state, source, target, instance, ignored.policy)?);
-    let mut spec = guest::spec_on(state, instance, target)?;
+    let mut spec = guest::spec_for_target(state, instance, target)?;
     if instance.admin_state == AdminState::Up {
         spec.balloon =
             guest::check_can_run(state, facts, target, &spec, memory::min_memory(state, instance))?;
@@ -261,23 +261,23 @@ pub(crate) fn check(
         log_lines.push(MEMORY_NOT_CHECKED.to_owned());
     }
     let source_reachable = check_source(facts, instance, source)?;
-    let on_source = Replicas::on_node(instance, source.uuid);
-    let inactive_on_source = source_reachable.then(|| on_source.clone().inactive(facts));
+    let on_source = Replicas::for_node(instance, source.uuid);
+    let inactive_on_source = source_reachable.then(|| on_source.clone().keep_inactive(facts));
     let consent = ignored.consistency;
     let forced = consent == Consent::Forced;
     let lost_disks = match &inactive_on_source {
         None => on_source.indexes(),
         // The other replica will never catch up with storage that has failed.
-        Some(_) if forced => on_source.failed(facts).indexes(),
-        Some(asleep) => lost_while_inactive(facts, instance, asleep, target)?,
+        Some(_) if forced => on_source.keep_failed(facts).indexes(),
+        Some(asleep) => find_lost_inactive_disks(facts, instance, asleep, target)?,
     };
     for disk in instance.disks.iter().filter(|disk| lost_disks.contains(&disk.index)) {
         let warning = check_usable_alone(state, facts, instance, disk, target, consent)?;
         log_lines.extend(warning);
     }
-    log_lines.extend(force_warning(facts, instance, target).filter(|_| forced));
+    log_lines.extend(forced_failover_warning(facts, instance, target).filter(|_| forced));
     let outdated_epoch = find_outdated_guest(facts, instance, target)?;
-    let inactive_on_target = Replicas::on_node(instance, target.uuid).inactive(facts);
+    let inactive_on_target = Replicas::for_node(instance, target.uuid).keep_inactive(facts);
     let is_unconfirmed = !source_reachable || fence::has_lost_target(state, instance);
     // Forcing skips the wait for a lease that never expires. It does not skip the blocklist,
     // because scripts often force a failover.
@@ -287,7 +287,7 @@ pub(crate) fn check(
     } else {
         Vec::new()
     };
-    let cleanup_steps = guest::stop_leftovers(state, facts, instance);
+    let cleanup_steps = guest::stop_leftovers_steps(state, facts, instance);
     let growths = PendingGrowths::new(state, instance, target.uuid);
     let source = source.as_ref().clone();
     let target = target.clone();
@@ -317,22 +317,22 @@ const MEMORY_NOT_CHECKED: &str = " - INFO: Not checking memory on the secondary 
                          will not be started";
 
 /// The disks whose inactive primary replica has lost its storage, if the target can replace them.
-fn lost_while_inactive(
+fn find_lost_inactive_disks(
     facts: &Facts,
     instance: &Instance,
     inactive: &Replicas,
     target: &Node,
 ) -> Result<Vec<u32>, Fault> {
-    let lost = inactive.clone().failed(facts).indexes();
-    let [replacements, _] = Replicas::on_node(instance, target.uuid).split(&lost);
+    let lost = inactive.clone().keep_failed(facts).indexes();
+    let [replacements, _] = Replicas::for_node(instance, target.uuid).split(&lost);
     replacements.check_can_replace(facts, instance)?;
     Ok(lost)
 }
 
 /// Explains why a forced failover waits, if the primary node is writing alone.
-fn force_warning(facts: &Facts, instance: &Instance, target: &Node) -> Option<String> {
-    let primary = Replicas::on_node(instance, instance.primary);
-    let behind = Replicas::on_node(instance, target.uuid).behind_peers(&primary, facts);
+fn forced_failover_warning(facts: &Facts, instance: &Instance, target: &Node) -> Option<String> {
+    let primary = Replicas::for_node(instance, instance.primary);
+    let behind = Replicas::for_node(instance, target.uuid).keep_behind_peers(&primary, facts);
     let index = behind.iter().next()?.index;
     Some(format!(
         " - WARNING: The primary node answers and has the current data of disk {index}, so \
@@ -453,9 +453,9 @@ pub(crate) fn steps(
     let is_up = instance.admin_state == AdminState::Up;
     let mut builder = StepBuilder::with_lines(plan.log_lines.clone());
     builder.add_all(plan.cleanup_steps.iter().cloned());
-    let [_, on_source] = Replicas::on_node(instance, source.uuid).split(&plan.lost_disks);
+    let [_, on_source] = Replicas::for_node(instance, source.uuid).split(&plan.lost_disks);
     let [replacements, on_target] =
-        Replicas::on_node(instance, target.uuid).split(&plan.lost_disks);
+        Replicas::for_node(instance, target.uuid).split(&plan.lost_disks);
     // Also checked for a stopped instance, because the source node may be gone at its next start.
     builder.log(if is_up || instance.secondary.is_some() {
         "* checking disk consistency between source and target"
@@ -467,7 +467,7 @@ pub(crate) fn steps(
         builder.add_all(intact.demote_steps());
     }
     builder.add_all(on_target.demote_steps());
-    builder.add_all(on_target.await_sync());
+    builder.add_all(on_target.await_sync_steps());
     if !plan.forced {
         // An inactive replica only reports whether it is consistent after it has been activated.
         let unchecked = if *source_reachable { &replacements } else { &plan.inactive_on_target };
@@ -484,7 +484,7 @@ pub(crate) fn steps(
     // The stop succeeds once the guest has exited, even if a disk stayed open.
     builder.add_all(on_source.demote_steps());
     // The link may have failed while the guest wrote its last blocks.
-    builder.add_all(on_target.await_sync().into_iter().filter(|_| is_up));
+    builder.add_all(on_target.await_sync_steps().into_iter().filter(|_| is_up));
     builder.add_all(on_source.change_steps(&ReplicaChange::Confirm));
     builder
         .add_all(plan.outdated_epoch.map(|epoch| stop_outdated_step(instance, target.uuid, epoch)));

@@ -27,14 +27,14 @@ pub(crate) enum Consent {
 
 /// The queries for the replicas on the primary node and on an online secondary node.
 pub(crate) fn queries(state: &ClusterState, instance: &Instance) -> Vec<(NodeUuid, FactQuery)> {
-    let mut queries: Vec<_> = Replicas::on_node(instance, instance.primary).queries().collect();
+    let mut queries: Vec<_> = Replicas::for_node(instance, instance.primary).queries().collect();
     if let Some(secondary) = guest::online_secondary(state, instance) {
-        queries.extend(Replicas::on_node(instance, secondary.uuid).queries());
+        queries.extend(Replicas::for_node(instance, secondary.uuid).queries());
     }
     queries
 }
 
-pub(crate) fn state_on(
+pub(crate) fn reported_mirror_state(
     facts: &Facts,
     instance: &Instance,
     disk: &Disk,
@@ -107,7 +107,8 @@ pub(crate) fn check_usable_alone(
 
 /// Whether a replica of the disk is `StandAlone`, which indicates a split brain.
 pub(crate) fn is_split_brain(facts: &Facts, instance: &Instance, disk: &Disk) -> bool {
-    let mut states = instance.nodes().filter_map(|node| state_on(facts, instance, disk, node));
+    let mut states =
+        instance.nodes().filter_map(|node| reported_mirror_state(facts, instance, disk, node));
     states.any(|replica| replica.trouble == Some(ReplicaProblem::StandAlone))
 }
 
@@ -119,7 +120,7 @@ pub(crate) fn check_expendable(
     disk: &Disk,
     node: NodeUuid,
 ) -> Result<(), Fault> {
-    let replica = state_on(facts, instance, disk, node);
+    let replica = reported_mirror_state(facts, instance, disk, node);
     let has_no_data = replica.is_some_and(|replica| {
         replica.is_inconsistent || replica.trouble == Some(ReplicaProblem::StorageFailed)
     });

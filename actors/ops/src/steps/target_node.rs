@@ -44,7 +44,7 @@ pub(crate) fn facts<M: MoveOpcode>(
     let cluster = guest::cluster(state)?;
     let mut queries: Vec<(NodeUuid, FactQuery)> =
         allocable_nodes(state).iter().map(|node| (node.uuid, FactQuery::Node)).collect();
-    queries.extend(allocator::closed_node_queries(
+    queries.extend(allocator::unallocable_node_queries(
         effective_allocator(op.iallocator(), cluster),
         state,
     ));

@@ -25,9 +25,9 @@ const SINGLE_STEP_SIZE_MAX: MiB = MiB(256);
 const CHUNKS_MAX: u64 = 50;
 
 /// One step for each chunk of each disk.
-pub(crate) fn wipe_disks(disks: impl Iterator<Item = Volume>, node: &Node) -> Vec<Step> {
+pub(crate) fn wipe_disks_steps(disks: impl Iterator<Item = Volume>, node: &Node) -> Vec<Step> {
     let mut steps: Vec<Step> =
-        disks.flat_map(|disk| wipe_chunks(&disk, MiB(0), node.uuid)).collect();
+        disks.flat_map(|disk| wipe_chunks_steps(&disk, MiB(0), node.uuid)).collect();
     if let Some(first) = steps.first_mut() {
         first.log_message = Some("* wiping instance disks...".into());
     }
@@ -36,16 +36,16 @@ pub(crate) fn wipe_disks(disks: impl Iterator<Item = Volume>, node: &Node) -> Ve
 
 /// Wipes what a copy into a new disk will not overwrite: the space by which its storage has rounded
 /// it up, and the rest of the source's last MiB. `instance` has the planned sizes.
-pub(crate) fn wipe_padding(instance: &Instance, done: &[StepRecord]) -> Vec<Step> {
+pub(crate) fn wipe_padding_steps(instance: &Instance, done: &[StepRecord]) -> Vec<Step> {
     let wipe = |disk: &Disk| {
         let volume = instance.volume(&allocated_disk(disk, done), instance.primary);
-        wipe_chunks(&volume, MiB(disk.size.0.saturating_sub(1)), instance.primary)
+        wipe_chunks_steps(&volume, MiB(disk.size.0.saturating_sub(1)), instance.primary)
     };
     instance.disks.iter().filter(|disk| !reads_as_zeros(disk, done)).flat_map(wipe).collect()
 }
 
 /// One step for each chunk of a disk, beginning at `start`.
-pub(crate) fn wipe_chunks(disk: &Volume, start: MiB, node: NodeUuid) -> Vec<Step> {
+pub(crate) fn wipe_chunks_steps(disk: &Volume, start: MiB, node: NodeUuid) -> Vec<Step> {
     let wipe = |(offset, size)| {
         let name = format!("wipe disk {} from offset {offset}", disk.index);
         Step::new(name, StepAction::call(node, DiskWipe { disk: disk.clone(), offset, size }))
@@ -53,12 +53,12 @@ pub(crate) fn wipe_chunks(disk: &Volume, start: MiB, node: NodeUuid) -> Vec<Step
     match MiB(disk.size.0.saturating_sub(start.0)) {
         MiB(0) => Vec::new(),
         size if size <= SINGLE_STEP_SIZE_MAX => vec![wipe((start, size))],
-        _ => chunks(start, disk.size).map(wipe).collect(),
+        _ => split_into_chunks(start, disk.size).map(wipe).collect(),
     }
 }
 
 /// The offset and size of each chunk.
-pub(crate) fn chunks(start: MiB, end: MiB) -> impl Iterator<Item = (MiB, MiB)> {
+pub(crate) fn split_into_chunks(start: MiB, end: MiB) -> impl Iterator<Item = (MiB, MiB)> {
     let total = end.0.saturating_sub(start.0);
     let chunk =
         (total / CHUNKS_PER_DISK).clamp(1, CHUNK_SIZE_MAX.0).max(total.div_ceil(CHUNKS_MAX));
@@ -84,7 +84,7 @@ mod tests {
         for size in [1, 5, 10, 64, 1024, 1029, 10_240, 65_536, 64 * 1024 * 1024] {
             let mut end = 0;
             let mut n_chunks = 0;
-            for (offset, chunk) in chunks(MiB(0), MiB(size)) {
+            for (offset, chunk) in split_into_chunks(MiB(0), MiB(size)) {
                 assert_eq!(offset.0, end, "{size}");
                 end += chunk.0;
                 n_chunks += 1;
@@ -92,8 +92,8 @@ mod tests {
             assert_eq!(end, size);
             assert!(n_chunks <= CHUNKS_MAX, "{size}: {n_chunks}");
         }
-        assert_eq!(chunks(MiB(0), MiB(1024)).next(), Some((MiB(0), MiB(102))));
-        assert_eq!(chunks(MiB(0), MiB(65_536)).next(), Some((MiB(0), MiB(1311))));
+        assert_eq!(split_into_chunks(MiB(0), MiB(1024)).next(), Some((MiB(0), MiB(102))));
+        assert_eq!(split_into_chunks(MiB(0), MiB(65_536)).next(), Some((MiB(0), MiB(1311))));
         assert!(CHUNKS_MAX * 16 + 100 < u64::from(STEPS_MAX));
     }
 

@@ -28,7 +28,7 @@ pub struct Plan {
 type Answers<'a> = [(&'a Node, &'a Vec<ProviderReport>)];
 
 /// Computes one field for one provider. A node uses the first provider directory with that name.
-fn cell(state: &ClusterState, answers: &Answers<'_>, name: &str, field: &str) -> Value {
+fn compute_field(state: &ClusterState, answers: &Answers<'_>, name: &str, field: &str) -> Value {
     let first = |providers: &'_ [ProviderReport]| {
         providers.iter().find(|provider| provider.name == name).cloned()
     };
@@ -105,7 +105,10 @@ impl LogicalUnit for ExtStorageDiagnose {
             .collect();
         names.retain(|name| self.names.is_empty() || self.names.contains(name));
         let row = |name: &String| {
-            self.output_fields.iter().map(|field| cell(state, &answers, name, field)).collect()
+            self.output_fields
+                .iter()
+                .map(|field| compute_field(state, &answers, name, field))
+                .collect()
         };
         Ok(Plan { rows: names.into_iter().map(row).collect(), node_errors })
     }
@@ -140,7 +143,7 @@ mod tests {
         let works = |other| {
             let answers =
                 [(&*state.nodes[&node_id(1)], &good), (&*state.nodes[&node_id(2)], other)];
-            cell(&state, &answers, "zfs", "nodegroup_status")["default"].take()
+            compute_field(&state, &answers, "zfs", "nodegroup_status")["default"].take()
         };
         let none = Vec::new();
         assert_eq!([&good, &hidden, &none].map(works), [true, false, false].map(Value::from));

@@ -129,8 +129,8 @@ impl LogicalUnit for TestAllocator {
         let new = new_instances(self, state)?;
         let request = allocation_request(self, state, facts, &new)?;
         let text = match self.direction {
-            AllocatorDirection::In => request.input(),
-            AllocatorDirection::Out => request.output()?,
+            AllocatorDirection::In => request.build_input_json(),
+            AllocatorDirection::Out => request.compute_output()?,
         };
         if text.len() > TEXT_BYTES_MAX {
             return Err(wrong_state(format!(

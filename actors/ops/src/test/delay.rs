@@ -78,7 +78,7 @@ impl LogicalUnit for TestDelay {
         let mut steps: Vec<Step> = match &plan.socket {
             None => rounds.flat_map(|round| round_steps(self, round, plan)).collect(),
             Some((node, path)) => {
-                rounds.map(|round| wait_at_socket(self, round, *node, path)).collect()
+                rounds.map(|round| socket_wait_step(self, round, *node, path)).collect()
             }
         };
         let interrupted = |record: &StepRecord| record.answer::<NodeDelay>() == Some(&true);
@@ -99,7 +99,7 @@ fn iteration_message(op: &TestDelay, round: u32) -> Option<String> {
     (op.repeat > 0).then(|| format!("Test delay iteration {round}/{}", op.repeat - 1))
 }
 
-fn wait_at_socket(op: &TestDelay, round: u32, node: NodeUuid, path: &str) -> Step {
+fn socket_wait_step(op: &TestDelay, round: u32, node: NodeUuid, path: &str) -> Step {
     let keep = round + 1 < op.repeat;
     let socket = Some(DelaySocket { path: path.to_owned(), keep });
     let wait = StepAction::call(node, NodeDelay { duration: op.duration.0, socket });

@@ -52,7 +52,7 @@ pub fn check_config(
         let next = state.select_promotions(cluster.candidate_pool_size, &BTreeSet::new());
         let next = next.first().map_or("NODE", |node| node.name.as_str());
         let fix = format!("run `gnt-node modify --master-candidate yes {next}`");
-        findings.error(Code::ClusterCfg, "", text, fix);
+        findings.add_error(Code::ClusterCfg, "", text, fix);
     }
     for instance in state
         .instances
@@ -63,13 +63,13 @@ pub fn check_config(
         if let Err(fault) = guest::check_parameters(cluster, instance) {
             let text = format!("instance {name} cannot start: {}", fault.message);
             let fix = format!("change that with `gnt-instance modify {name}`");
-            findings.error(Code::ClusterCfg, "", text, fix);
+            findings.add_error(Code::ClusterCfg, "", text, fix);
         }
         if let Some(migration) = instance.open_migration {
             let target = state.name_of_node(migration.target);
             let text = format!("the migration of instance {name} to {target} did not finish");
             let fix = format!("run `gnt-instance migrate --cleanup {name}`");
-            findings.error(Code::ClusterCfg, "", text, fix);
+            findings.add_error(Code::ClusterCfg, "", text, fix);
         }
     }
     for repository in state.repositories.values() {
@@ -80,12 +80,12 @@ pub fn check_config(
             let fix = format!(
                 "upgrade Gantry on all nodes, or change that with `gantry repository modify {name}`"
             );
-            findings.error(Code::ClusterCfg, "", text, fix);
+            findings.add_error(Code::ClusterCfg, "", text, fix);
         }
     }
     if state.is_merging() {
         let text = "a merge with another cluster has not finished".to_owned();
-        findings.error(
+        findings.add_error(
             Code::ClusterCfg,
             "",
             text,

@@ -121,10 +121,10 @@ pub fn build_health_checks(
 
 /// The number of following nodes in its group that each node connects to in a routine check.
 /// Checking all pairs would take 10,000 handshakes for 100 nodes.
-const ROUTINE_NEIGHBORS: usize = 2;
+const ROUTINE_NEIGHBORS_MAX: usize = 2;
 
 /// The number of following nodes in its group that each node connects to with `--live`.
-const LIVE_NEIGHBORS: usize = 32;
+const LIVE_NEIGHBORS_MAX: usize = 32;
 
 /// Assigns each node that can run guests the neighbors that it must connect to.
 fn assign_neighbors(
@@ -133,7 +133,7 @@ fn assign_neighbors(
     checks: &mut BTreeMap<NodeUuid, HealthCheck>,
 ) {
     let n_neighbors =
-        if matches!(depth, CheckDepth::Live) { LIVE_NEIGHBORS } else { ROUTINE_NEIGHBORS };
+        if matches!(depth, CheckDepth::Live) { LIVE_NEIGHBORS_MAX } else { ROUTINE_NEIGHBORS_MAX };
     let mut rings = BTreeMap::<GroupUuid, Vec<&Node>>::new();
     let hosts = checks.iter().filter(|(_, check)| !check.hypervisors.is_empty());
     for node in hosts.filter_map(|(node, _)| state.nodes.get(node)) {

@@ -9,7 +9,7 @@ use gantry_model::messages::is_merge_tag;
 use gantry_model::verify::{Code, DiskDefect, Problem};
 
 use super::{Findings, Scope};
-use crate::steps::policy::violations;
+use crate::steps::policy::find_violations;
 
 pub(super) fn check(scope: &Scope<'_>, findings: &mut Findings) {
     let Scope { state, cluster, evidence, group, .. } = scope;
@@ -24,7 +24,7 @@ pub(super) fn check(scope: &Scope<'_>, findings: &mut Findings) {
         let name = instance.name.as_str();
         let condition = instance_problems(state, &evidence.observed, instance);
         check_guest(scope, instance, &condition, findings);
-        check_disk_troubles(instance, &condition, findings);
+        check_disk_problems(instance, &condition, findings);
         for node in instance.nodes().filter_map(|node| state.nodes.get(&node)) {
             check_on_node(scope, instance, node, findings);
             let Some((record, _)) = evidence.health_report(node) else { continue };
@@ -40,7 +40,7 @@ pub(super) fn check(scope: &Scope<'_>, findings: &mut Findings) {
         for (index, nic) in instance.nics.iter().enumerate() {
             if let Some(ip) = nic.ip.filter(|ip| cluster_ips.contains(ip)) {
                 let text = format!("its address {ip} is also that of a node or the master");
-                findings.warning(
+                findings.add_warning(
                     Code::InstanceBadNode,
                     name,
                     text,
@@ -48,10 +48,10 @@ pub(super) fn check(scope: &Scope<'_>, findings: &mut Findings) {
                 );
             }
         }
-        let policy_violations = violations(&policy, cluster, instance);
+        let policy_violations = find_violations(&policy, cluster, instance);
         if !policy_violations.is_empty() {
             let fix = format!("run `gnt-instance modify {name}`, or change the group's policy");
-            findings.warning(Code::InstancePolicy, name, policy_violations.join(", "), fix);
+            findings.add_warning(Code::InstancePolicy, name, policy_violations.join(", "), fix);
         }
     }
     check_detached_disks(scope, findings);
@@ -67,7 +67,7 @@ fn check_detached_disks(scope: &Scope<'_>, findings: &mut Findings) {
             if defect == Some(&DiskDefect::Missing) {
                 let text = format!("its detached disk {} is missing on {}", disk.uuid, node.name);
                 let fix = format!("restore {} before you attach it", disk.location);
-                findings.warning(Code::InstanceMissingDisk, owner.as_str(), text, fix);
+                findings.add_warning(Code::InstanceMissingDisk, owner.as_str(), text, fix);
             }
         }
     }
@@ -83,7 +83,7 @@ fn check_guest(
     let primary = || scope.state.name_of_node(instance.primary);
     if condition.is_down {
         let text = format!("instance not running on its primary node {}", primary());
-        findings.error(
+        findings.add_error(
             Code::InstanceDown,
             name,
             text,
@@ -93,7 +93,7 @@ fn check_guest(
     if condition.is_unexpectedly_up {
         let text = format!("a guest runs on {} that the cluster has not started", primary());
         let fix = format!("run `gnt-instance shutdown {name}`");
-        findings.error(Code::InstanceWrongNode, name, text, fix);
+        findings.add_error(Code::InstanceWrongNode, name, text, fix);
     }
     for node in &condition.wrong_nodes {
         let text = format!("instance should not run on node {}", scope.state.name_of_node(*node));
@@ -102,11 +102,11 @@ fn check_guest(
             Some(_) => format!("run `gnt-instance migrate --cleanup {name}`"),
             None => format!("run `gantry local stop --force {name}` there"),
         };
-        findings.error(Code::InstanceWrongNode, name, text, fix);
+        findings.add_error(Code::InstanceWrongNode, name, text, fix);
     }
 }
 
-fn check_disk_troubles(
+fn check_disk_problems(
     instance: &Instance,
     condition: &InstanceProblems<'_>,
     findings: &mut Findings,
@@ -133,7 +133,7 @@ fn check_disk_troubles(
     for Disk { index, size, .. } in instance.disks.iter().filter(|disk| disk.growth.is_some()) {
         let fix = format!("run `gnt-instance grow-disk --absolute {name} {index} {}`", size.0);
         let text = format!("disk/{index} has not finished growing");
-        findings.warning(Code::InstanceFaultyDisk, name, text, fix);
+        findings.add_warning(Code::InstanceFaultyDisk, name, text, fix);
     }
 }
 
@@ -160,11 +160,11 @@ fn check_on_node(scope: &Scope<'_>, instance: &Instance, node: &Node, findings: 
         findings.add(name, Problem::new(Code::InstanceBadNode, text, fix).error_if(is_error));
     } else if node.offline && is_online(instance.primary) {
         let text = format!("instance has offline secondary node {node_name}");
-        findings.error(Code::InstanceBadNode, name, text, replace());
+        findings.add_error(Code::InstanceBadNode, name, text, replace());
     }
     if node.group != scope.group.uuid {
         let text = format!("its secondary node {node_name} is in another group");
-        findings.warning(Code::InstanceSplitGroups, name, text, replace());
+        findings.add_warning(Code::InstanceSplitGroups, name, text, replace());
     }
     let mut on_lvm = instance.disks.iter().filter(|disk| disk.template().is_on_lvm());
     let unsuitable = on_lvm.find(|disk| disk.location.spindles().is_none());
@@ -181,7 +181,7 @@ fn check_on_node(scope: &Scope<'_>, instance: &Instance, node: &Node, findings: 
              --node-parameters exclusive_storage=false {}`",
             scope.group.name
         );
-        findings.error(code, name, text, fix);
+        findings.add_error(code, name, text, fix);
     }
 }
 

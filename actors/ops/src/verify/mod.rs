@@ -60,11 +60,11 @@ impl Findings {
         self.0.push(Finding { object: object.to_owned(), problem, since: None, cause: None });
     }
 
-    fn error(&mut self, code: Code, object: &str, text: String, fix: String) {
+    fn add_error(&mut self, code: Code, object: &str, text: String, fix: String) {
         self.add(object, Problem::new(code, text, fix));
     }
 
-    fn warning(&mut self, code: Code, object: &str, text: String, fix: String) {
+    fn add_warning(&mut self, code: Code, object: &str, text: String, fix: String) {
         self.add(object, Problem::new(code, text, fix).error_if(false));
     }
 }
@@ -105,7 +105,7 @@ pub fn check_groups(
             nodes: scope.nodes.iter().map(checked_at).collect(),
             findings: findings.0,
             assessment: assessment::assess(cluster),
-            notes: notes(&scope),
+            notes: collect_notes(&scope),
         };
         parts.insert(group.name.as_str(), part);
     }
@@ -113,7 +113,7 @@ pub fn check_groups(
 }
 
 /// Ganeti's "Other Notes", plus counts of the instances that were not checked.
-fn notes(scope: &Scope<'_>) -> Vec<String> {
+fn collect_notes(scope: &Scope<'_>) -> Vec<String> {
     let Scope { cluster, evidence, .. } = scope;
     let count_instances = |matches: &dyn Fn(&Instance) -> bool| {
         scope.instances.iter().filter(|instance| matches(instance)).count()

@@ -52,19 +52,24 @@ fn check_connection(scope: &Scope<'_>, node: &Node, findings: &mut Findings) {
     };
     match failure {
         Some(ExaminationFailure { code: Code::NodeRpc, reason }) => {
-            findings.error(Code::NodeRpc, name, format!("it does not answer: {reason}"), fix);
+            findings.add_error(Code::NodeRpc, name, format!("it does not answer: {reason}"), fix);
         }
         Some(ExaminationFailure { code, reason }) => {
-            findings.error(*code, name, reason.clone(), "run `gantry doctor` there".into());
+            findings.add_error(*code, name, reason.clone(), "run `gantry doctor` there".into());
         }
         None if evidence.health_report(node).is_some()
             && !evidence.overdue.contains(&node.uuid) => {}
         None if evidence.is_reachable(node) || evidence.observed.awaits_first_report(node.uuid) => {
             let fix = "`gnt-cluster verify --live` waits for it".to_owned();
-            findings.warning(Code::NodeRpc, name, "it has not answered yet".to_owned(), fix);
+            findings.add_warning(Code::NodeRpc, name, "it has not answered yet".to_owned(), fix);
         }
         None => {
-            findings.error(Code::NodeRpc, name, "it is not connected to the master".into(), fix);
+            findings.add_error(
+                Code::NodeRpc,
+                name,
+                "it is not connected to the master".into(),
+                fix,
+            );
         }
     }
 }
@@ -79,7 +84,7 @@ fn check_guests(scope: &Scope<'_>, node: &Node, findings: &mut Findings) {
     for (id, guest) in &reported.unreadable {
         let instance = state.name_of(id.0).unwrap_or_else(|| id.to_string());
         let text = format!("the state of guest {instance} is unknown");
-        findings.error(Code::NodeHv, name, text, guest.reason.clone());
+        findings.add_error(Code::NodeHv, name, text, guest.reason.clone());
     }
     // A helper guest and a live restore run before their instance exists.
     if evidence.active_changes.nodes.contains(&node.uuid) {
@@ -89,7 +94,7 @@ fn check_guests(scope: &Scope<'_>, node: &Node, findings: &mut Findings) {
     for guest in running.filter(|guest| !state.instances.contains_key(&guest.instance)) {
         let text = format!("node is running unknown instance {}", guest.name);
         let fix = format!("run `gantry local stop --force {}` there", guest.name);
-        findings.error(Code::NodeOrphanInstance, name, text, fix);
+        findings.add_error(Code::NodeOrphanInstance, name, text, fix);
     }
 }
 
@@ -105,7 +110,7 @@ fn check_host(
     if examination.time.seconds().abs_diff(now_s) > CLOCK_SKEW_MAX_S {
         let text = format!("its clock is more than {CLOCK_SKEW_MAX_S} s from the master's");
         let fix = "run `timedatectl set-ntp true` on both; it needs systemd-timesyncd or chrony";
-        findings.error(Code::NodeTime, name, text, fix.to_owned());
+        findings.add_error(Code::NodeTime, name, text, fix.to_owned());
     }
     let master_version = env!("CARGO_PKG_VERSION");
     if examination.version != master_version {
@@ -115,7 +120,7 @@ fn check_host(
             "finish the upgrade, or give it the master's program: run `gnt-cluster upgrade -n \
              {name} --to $(command -v gantry)` on the master"
         );
-        findings.warning(Code::NodeVersion, name, text, fix);
+        findings.add_warning(Code::NodeVersion, name, text, fix);
     }
     let renew = || "run `gnt-cluster renew-crypto --new-node-certificates`".to_owned();
     let left_s = examination.certificate_expiry.map(|end| end.seconds().saturating_sub(now_s));
@@ -126,7 +131,7 @@ fn check_host(
         findings.add("", problem);
     }
     if scope.state.trust.retiring.as_ref().is_some_and(|old| old.pending.contains(&node.uuid)) {
-        findings.warning(
+        findings.add_warning(
             Code::ClusterClientCert,
             "",
             format!("{subject} is from the old CA"),
@@ -149,7 +154,7 @@ fn check_neighbors(
         let address = &other.address;
         let fix = "allow UDP between them; `nft list ruleset` shows each firewall".to_owned();
         let text = format!("it cannot connect to node {name} at {address}");
-        findings.error(Code::NodeNet, node.name.as_str(), text, fix);
+        findings.add_error(Code::NodeNet, node.name.as_str(), text, fix);
     }
 }
 
@@ -162,7 +167,12 @@ fn check_orphans(
     let name = node.name.as_str();
     for replica in &examination.unknown_replicas {
         let text = format!("DRBD resource {replica} belongs to no disk of this node");
-        findings.error(Code::NodeDrbd, name, text, format!("run `drbdsetup down {replica}` there"));
+        findings.add_error(
+            Code::NodeDrbd,
+            name,
+            text,
+            format!("run `drbdsetup down {replica}` there"),
+        );
     }
     if examination.unknown_volumes.is_empty() {
         return;
@@ -175,13 +185,18 @@ fn check_orphans(
         }
         if let Some(text) = describe_old_replica(scope, node, volume) {
             let fix = "keep it for now, and see \"Old copies\" in docs/drbd.md".to_owned();
-            findings.warning(Code::NodeOrphanLv, name, text, fix);
+            findings.add_warning(Code::NodeOrphanLv, name, text, fix);
         } else {
             let fix = format!(
                 "add it to `gnt-cluster modify --reserved-lvs`, or run `lvremove {volume}` there \
                  if nobody needs its data"
             );
-            findings.warning(Code::NodeOrphanLv, name, format!("volume {volume} is unknown"), fix);
+            findings.add_warning(
+                Code::NodeOrphanLv,
+                name,
+                format!("volume {volume} is unknown"),
+                fix,
+            );
         }
     }
 }
@@ -232,7 +247,7 @@ fn check_shared_locks(hosts: &[(&Node, &HealthReport)], findings: &mut Findings)
                  run one instance",
                 second.name
             );
-            findings.error(
+            findings.add_error(
                 Code::NodeSharedFileStoragePathUnusable,
                 first.name.as_str(),
                 text,
@@ -259,7 +274,7 @@ fn check_os_definitions(hosts: &[(&Node, &HealthReport)], findings: &mut Finding
         for OsDefinition { name, path, problem, .. } in node_definitions {
             let Some(problem) = problem else { continue };
             let text = format!("OS {name} in {path} is invalid: {problem}");
-            findings.error(
+            findings.add_error(
                 Code::NodeOs,
                 node,
                 text,
@@ -281,7 +296,7 @@ fn check_os_definitions(hosts: &[(&Node, &HealthReport)], findings: &mut Finding
                 "if the copy on {other} is the right one, run `rsync -a --mkpath {other}:{path}/ \
                  {path}/` there; `gnt-os diagnose` compares them"
             );
-            findings.error(Code::NodeOs, node, format!("OS {name} {difference}"), fix);
+            findings.add_error(Code::NodeOs, node, format!("OS {name} {difference}"), fix);
         }
     }
 }
@@ -310,7 +325,7 @@ fn check_storage(scope: &Scope<'_>, hosts: &[(&Node, &HealthReport)], findings: 
                 "install the same module on both, and run `modprobe -r drbd && modprobe drbd` \
                        on the node that has changed; reboot it instead if it has replicas"
                     .to_owned();
-            findings.warning(Code::NodeDrbdVersion, node.name.as_str(), text, fix);
+            findings.add_warning(Code::NodeDrbdVersion, node.name.as_str(), text, fix);
         }
     }
     let sizes = hosts.iter().filter_map(|(_, examination)| examination.device_sizes);
@@ -326,12 +341,17 @@ fn check_storage(scope: &Scope<'_>, hosts: &[(&Node, &HealthReport)], findings: 
         let text = format!("its devices for exclusive storage have from {smallest} to {largest}");
         let fix = "see `gnt-node list-storage -t lvm-pv`, and exclude the odd ones with `gnt-node \
                    modify-storage --allocatable no`";
-        findings.error(Code::GroupDifferentPvSize, scope.group.name.as_str(), text, fix.to_owned());
+        findings.add_error(
+            Code::GroupDifferentPvSize,
+            scope.group.name.as_str(),
+            text,
+            fix.to_owned(),
+        );
     }
 }
 
 /// Finds a node that cannot take instances but is the secondary of an instance on `node`.
-fn unavailable_secondary<'a>(scope: &Scope<'a>, node: &Node) -> Option<&'a NodeName> {
+fn find_unavailable_secondary<'a>(scope: &Scope<'a>, node: &Node) -> Option<&'a NodeName> {
     let state = scope.state;
     let is_unavailable = |other: &&Arc<Node>| other.offline || other.is_unallocatable();
     let is_needed = |other: &&Arc<Node>| {
@@ -361,12 +381,12 @@ pub(super) fn check_placement(
             Ok(risks) => risks.get(name),
             Err(reason) => {
                 let text = format!("N+1 cannot be computed: {reason}");
-                return findings.error(Code::NodeN1, name, text, "run `hcheck -L`".to_owned());
+                return findings.add_error(Code::NodeN1, name, text, "run `hcheck -L`".to_owned());
             }
         };
         let Some(Risk { fails_n_plus_one, shared_tags }) = risk else { continue };
         if *fails_n_plus_one && is_known {
-            let (text, fix) = match unavailable_secondary(scope, node) {
+            let (text, fix) = match find_unavailable_secondary(scope, node) {
                 Some(other) => (
                     format!("if it fails, its instances cannot fail over to {other}"),
                     format!(
@@ -382,12 +402,12 @@ pub(super) fn check_placement(
                     ),
                 ),
             };
-            findings.error(Code::NodeN1, name, text, fix);
+            findings.add_error(Code::NodeN1, name, text, fix);
         }
         for tag in shared_tags {
             let text = format!("it runs several instances with the exclusion tag {tag}");
             let fix = format!("run {}, or move one with `gnt-instance migrate`", balance());
-            findings.warning(Code::ExTags, name, text, fix);
+            findings.add_warning(Code::ExTags, name, text, fix);
         }
     }
 }

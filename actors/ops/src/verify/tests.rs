@@ -61,7 +61,7 @@ fn lose_disk(fixture: &mut Fixture, node: u8) {
     fixture.nodes.sizes.remove(&key);
 }
 
-fn set_trouble(fixture: &mut Fixture, trouble: DiskProblem) {
+fn set_disk_problem(fixture: &mut Fixture, trouble: DiskProblem) {
     let mut info = fixture.info.clone();
     info.disk_problems.insert(fixture.instance().disks[0].uuid, trouble);
     fixture.info_overrides.insert(node_id(2), info);
@@ -102,7 +102,7 @@ fn missing_small_and_disconnected_replicas_are_reported() {
     );
     assert_eq!(findings_after(|fixture| resize(fixture, 3, 4)), ["ERROR EINSTANCEFAULTYDISK web1"]);
     assert_eq!(findings_after(|fixture| resize(fixture, 3, 1 << 20)), [""; 0]);
-    let with = |trouble| findings_after(|fixture| set_trouble(fixture, trouble));
+    let with = |trouble| findings_after(|fixture| set_disk_problem(fixture, trouble));
     assert_eq!(with(DiskProblem::StandAlone), ["ERROR EINSTANCEFAULTYDISK web1"]);
     assert_eq!(
         with(DiskProblem::Syncing { missing: MiB(1) }),
@@ -263,7 +263,7 @@ fn missing_candidates_and_an_unfinished_migration_are_reported() {
 fn verify_disks_lists_unreachable_nodes_disconnected_replicas_and_missing_disks() {
     let mut fixture = with_drbd();
     assert_eq!(fixture.run(group_opcode("GROUP_VERIFY_DISKS")), json!([{}, [], {}]));
-    set_trouble(&mut fixture, DiskProblem::Disconnected);
+    set_disk_problem(&mut fixture, DiskProblem::Disconnected);
     lose_disk(&mut fixture, 3);
     fixture.unreachable.insert(node_id(1));
     let disk = fixture.instance().disks[0].location.to_string();

@@ -52,7 +52,7 @@ pub(super) fn change_private_defaults(
     Ok(deltas)
 }
 
-fn network_add(network_name: NetworkName) -> NetworkAdd {
+fn network_add_opcode(network_name: NetworkName) -> NetworkAdd {
     NetworkAdd {
         network_name,
         network: "169.254.0.0/16".parse().ok(),
@@ -89,8 +89,9 @@ pub(super) fn change_communication_network(
     }) {
         return Err(refuse(format!("network {name} exists, but is not within 169.254.0.0/16")));
     }
-    let mut ops =
-        Vec::from_iter(existing.is_none().then(|| OpRequest::from(network_add(name.clone()))));
+    let mut ops = Vec::from_iter(
+        existing.is_none().then(|| OpRequest::from(network_add_opcode(name.clone()))),
+    );
     for group in state.groups.values() {
         match existing.and_then(|network| group.networks.get(&network.uuid)) {
             Some(params) if params.mode == NicMode::Routed => {}

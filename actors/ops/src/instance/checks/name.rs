@@ -20,7 +20,7 @@ pub(crate) struct NameCheck<'a> {
 }
 
 impl NameCheck<'_> {
-    pub(crate) fn arguments(&self) -> Result<(), Fault> {
+    pub(crate) fn check_arguments(&self) -> Result<(), Fault> {
         if self.ip_check && !self.name_check {
             Err(wrong_input("ip_check: the address check needs the name check"))
         } else {

@@ -102,7 +102,7 @@ impl NicBuilder<'_> {
         old: Option<&Nic>,
         others: &[Nic],
     ) -> Result<Nic, Fault> {
-        let network = self.network(request, old)?;
+        let network = self.resolve_network(request, old)?;
         let nicparams = match (network, old) {
             (Some(_), _) => NicOverrides::default(),
             (None, Some(old)) => request.apply_nicparams_to(&old.nicparams),
@@ -113,11 +113,11 @@ impl NicBuilder<'_> {
             Some(IpChoice::None) => None,
             Some(IpChoice::Address(ip)) => Some(ip),
             Some(IpChoice::Auto) => Some(super::name::resolved_address(self.facts)?),
-            Some(IpChoice::Pool) => Some(self.free_address(network, others)?),
+            Some(IpChoice::Pool) => Some(self.find_free_address(network, others)?),
         };
         let mac = match old.filter(|_| request.mac.is_none()) {
             Some(old) => old.mac.clone(),
-            None => self.mac(number, request, network, others)?,
+            None => self.choose_mac(number, request, network, others)?,
         };
         let name = device_name(request.name.as_ref(), old.and_then(|old| old.name.as_ref()));
         if name.is_some() && others.iter().any(|other| other.name == name) {
@@ -139,7 +139,11 @@ impl NicBuilder<'_> {
         Ok(nic)
     }
 
-    fn network(&self, request: &NicRequest, old: Option<&Nic>) -> Result<Option<&Network>, Fault> {
+    fn resolve_network(
+        &self,
+        request: &NicRequest,
+        old: Option<&Nic>,
+    ) -> Result<Option<&Network>, Fault> {
         let network = match &request.network {
             Some(requested) => {
                 requested.0.as_ref().map(|name| self.state.find_network(name)).transpose()?
@@ -162,7 +166,11 @@ impl NicBuilder<'_> {
         Ok(Some(network))
     }
 
-    fn free_address(&self, network: Option<&Network>, others: &[Nic]) -> Result<IpAddr, Fault> {
+    fn find_free_address(
+        &self,
+        network: Option<&Network>,
+        others: &[Nic],
+    ) -> Result<IpAddr, Fault> {
         let network = network.ok_or_else(|| wrong_input("ip=pool needs a network"))?;
         // Nodes may have joined since the network was added.
         let cluster_addresses: Vec<_> = self.state.cluster_addresses().collect();
@@ -241,7 +249,7 @@ impl NicBuilder<'_> {
     }
 
     /// Returns the requested MAC address, or generates one from a prefix and the seed in the facts.
-    fn mac(
+    fn choose_mac(
         &self,
         number: usize,
         request: &NicRequest,

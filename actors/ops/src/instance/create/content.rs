@@ -20,9 +20,9 @@ pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
     if is_import(op) {
         return params.check();
     }
-    let image = image(op);
+    let image = requested_image(op);
     let os = op.os_type.as_deref().unwrap_or_default();
-    if os.is_empty() && image.is_none() && !op.no_install && !disks::adopts(op) {
+    if os.is_empty() && image.is_none() && !op.no_install && !disks::is_adoption(op) {
         let typo =
             op.osparams.keys().next().map(|name| format!(" (not {name})")).unwrap_or_default();
         return refuse(format!(
@@ -31,7 +31,7 @@ pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
         ));
     }
     params.check().and_then(|()| params.check_allowed_for_os(os))?;
-    if image_name_of(os).is_some() && installs(op) && op.disks.is_empty() {
+    if image_name_of(os).is_some() && should_install(op) && op.disks.is_empty() {
         return refuse(format!("{os} needs a disk to copy it to"));
     }
     match image {
@@ -41,7 +41,7 @@ pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
         }
         _ if op.no_install => refuse(format!("{OS_IMAGE} and no-install cannot be used together")),
         _ if op.disks.is_empty() => refuse(format!("{OS_IMAGE} needs a disk to copy it to")),
-        _ if disks::adopts(op) => {
+        _ if disks::is_adoption(op) => {
             refuse(format!("{OS_IMAGE} would overwrite the disks that are adopted"))
         }
         Some(location) => check_image(location),
@@ -49,22 +49,24 @@ pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
 }
 
 /// Returns the image to write. An import keeps the parameter for a reinstall, but does not use it.
-fn image(op: &InstanceCreate) -> Option<&String> {
+fn requested_image(op: &InstanceCreate) -> Option<&String> {
     op.osparams.get(OS_IMAGE).filter(|_| !is_import(op))
 }
 
 /// Whether anything is installed on the disks. If not, the instance's OS is only a label.
-pub(super) fn installs(op: &InstanceCreate) -> bool {
-    !op.no_install && !disks::adopts(op) && !is_import(op)
+pub(super) fn should_install(op: &InstanceCreate) -> bool {
+    !op.no_install && !disks::is_adoption(op) && !is_import(op)
 }
 
 pub(super) fn runs_scripts(op: &InstanceCreate) -> bool {
     let os = op.os_type.as_deref().unwrap_or_default();
-    !op.no_install && !disks::adopts(op) && os::has_scripts(os, op.disk_template, op.disks.len())
+    !op.no_install
+        && !disks::is_adoption(op)
+        && os::has_scripts(os, op.disk_template, op.disks.len())
 }
 
 /// Returns the OS scripts that install or import the instance. An import needs no helper guest.
-pub(super) fn scripts(
+pub(super) fn plan_scripts(
     op: &InstanceCreate,
     state: &ClusterState,
     facts: &Facts,
@@ -90,7 +92,7 @@ pub(super) fn scripts(
 
 /// Returns the queries for the primary node.
 pub(super) fn queries(op: &InstanceCreate) -> impl Iterator<Item = FactQuery> {
-    let image = image(op)
+    let image = requested_image(op)
         .filter(|location| !is_download(location))
         .map(|path| TypedQuery::image(path).into());
     image.into_iter().chain(runs_scripts(op).then_some(FactQuery::OsDefinitions))

@@ -85,7 +85,7 @@ fn check_adoption(op: &InstanceCreate) -> Result<(), Fault> {
 }
 
 /// Whether the instance takes over volumes with their content.
-pub(super) fn adopts(op: &InstanceCreate) -> bool {
+pub(super) fn is_adoption(op: &InstanceCreate) -> bool {
     op.disks.iter().any(|disk| disk.adopt.is_some())
 }
 
@@ -115,7 +115,7 @@ fn pool<'a>(op: &InstanceCreate, cluster: &'a Cluster, disk: &'a DiskRequest) ->
 /// records need none.
 fn needed_space<'a>(op: &'a InstanceCreate, cluster: &'a Cluster) -> BTreeMap<&'a str, MiB> {
     let mut needed = BTreeMap::new();
-    if op.disk_template.rules().kind == DiskKind::Record || adopts(op) {
+    if op.disk_template.rules().kind == DiskKind::Record || is_adoption(op) {
         return needed;
     }
     for disk in &op.disks {
@@ -298,7 +298,7 @@ pub(super) fn find_adopted(
 }
 
 /// Returns the step that creates a disk on a node.
-pub(crate) fn create_disk(instance: &Instance, node: &Node, disk: &Disk) -> Step {
+pub(crate) fn create_disk_step(instance: &Instance, node: &Node, disk: &Disk) -> Step {
     let disk = instance.volume(disk, node.uuid);
     let create = DiskCreate { disk: disk.clone(), owner: instance.name.clone() };
     Step::new(format!("create disk {}", disk.index), StepAction::call(node.uuid, create))
@@ -306,7 +306,7 @@ pub(crate) fn create_disk(instance: &Instance, node: &Node, disk: &Disk) -> Step
 }
 
 /// Returns the step that adopts an existing volume. Its undo restores the volume's old name.
-pub(super) fn adopt_disk(
+pub(super) fn adopt_disk_step(
     instance: &Instance,
     node: &Node,
     disk: &Disk,
@@ -314,7 +314,7 @@ pub(super) fn adopt_disk(
 ) -> Step {
     // A device keeps its name, and creating it only checks that it exists.
     if !disk.template().is_allocated() {
-        return create_disk(instance, node, disk);
+        return create_disk_step(instance, node, disk);
     }
     let disk = instance.volume(disk, node.uuid);
     let owner = Some(instance.name.clone());

@@ -113,7 +113,7 @@ pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
         "src_node and compress need mode import"
     } else if !imports && (has_options || op.identify_defaults || op.no_nics) {
         "src_node, src_path, compress, identify_defaults and no_nics need mode import"
-    } else if imports && (op.no_install || disks::adopts(op)) {
+    } else if imports && (op.no_install || disks::is_adoption(op)) {
         "an import cannot use no_install or adopt"
     } else if imports && op.os_type.is_some() {
         "os_type: an import has the OS of its export"
@@ -356,7 +356,7 @@ impl Import {
             );
             steps.extend(task.steps(done));
         }
-        let mut steps = Replicas::from_volumes(volumes, plan.node.uuid).while_primary(steps);
+        let mut steps = Replicas::from_volumes(volumes, plan.node.uuid).wrap_in_promotion(steps);
         if let Some(first) = steps.first_mut() {
             first.keeps = Some(kept_locks(&plan.instance, false));
         }
@@ -397,7 +397,7 @@ impl Import {
         }
         if let (Some(first), Some(_)) = (dumps.first_mut(), &self.handshake) {
             first.keeps = Some(kept_locks(&plan.instance, false));
-            return Replicas::from_volumes(volumes, node).while_primary(dumps);
+            return Replicas::from_volumes(volumes, node).wrap_in_promotion(dumps);
         }
         if dumps.is_empty() {
             return dumps;
@@ -409,7 +409,7 @@ impl Import {
         let withdraw = StepAction::call(source_node, NodeExport::Withdraw { instance });
         let offer = Step::new("offer the export", offer).undone_by(withdraw.clone());
         let mut steps = vec![offer.keep_locks(kept_locks(&plan.instance, false))];
-        steps.extend(Replicas::from_volumes(volumes, node).while_primary(dumps));
+        steps.extend(Replicas::from_volumes(volumes, node).wrap_in_promotion(dumps));
         steps.push(Step::new("withdraw the export", withdraw).may_fail());
         let scripts = plan
             .scripts

@@ -13,7 +13,7 @@ use gantry_model::params::{HvParams, SecurityModel};
 use gantry_model::rpc::calls::{BackupAction, LiveRestore, LiveStage};
 use uuid::Uuid;
 
-use super::{Plan, begin_first_run};
+use super::{Plan, begin_first_run_step};
 use crate::repository::RepositoryTask;
 use crate::steps::guest;
 use crate::wrong_input;
@@ -77,7 +77,7 @@ pub(super) fn steps(
     let remove = StepAction::change(ConfigDelta::InstanceRemove { instance: instance.uuid });
     let mut steps = vec![
         Step { settles: false, ..add.undone_by(remove) },
-        begin_first_run(plan),
+        begin_first_run_step(plan),
         guest::start_step(&plan.spec, &plan.node, true),
     ];
     let message = format!("* starting instance from backup {id}...");

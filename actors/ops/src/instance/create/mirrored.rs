@@ -52,7 +52,7 @@ pub(super) fn check_secondary(node: &Node, primary: NodeUuid) -> Result<(), Faul
 }
 
 /// Returns the secondary node, after checking that it is usable, answers and has enough free space.
-pub(super) fn checked_secondary(
+pub(super) fn select_secondary(
     op: &InstanceCreate,
     state: &ClusterState,
     primary: &Node,
@@ -65,7 +65,7 @@ pub(super) fn checked_secondary(
     Ok(Some(node.uuid))
 }
 
-pub(crate) fn create_replica(instance: &Instance, node: NodeUuid, disk: &Disk) -> Step {
+pub(crate) fn create_replica_step(instance: &Instance, node: NodeUuid, disk: &Disk) -> Step {
     let disk = instance.volume(disk, node);
     let create = DiskCreate { disk: disk.clone(), owner: instance.name.clone() };
     let create = StepAction::call(node, create);

@@ -12,7 +12,7 @@ use gantry_model::rpc::facts::Facts;
 
 use crate::instance::checks::communication;
 use crate::instance::checks::nics::{NicBuilder, check_request, with_nic_context};
-use crate::steps::links::free_ports;
+use crate::steps::links::find_free_ports;
 
 /// Checks the NIC requests without looking at the cluster state.
 pub(super) fn check_arguments(nics: &[NicRequest]) -> Result<(), Fault> {
@@ -59,7 +59,7 @@ pub(super) fn new_nics(
 
 /// Returns a step that reserves the instance's IP addresses, if it has any, so that the networks
 /// need not stay locked while the disks are created.
-pub(super) fn reserve_addresses(plan: &super::Plan) -> Option<Step> {
+pub(super) fn reserve_addresses_step(plan: &super::Plan) -> Option<Step> {
     let outside = plan.import.iter().flat_map(|import| import.unmanaged_addresses.clone());
     let addresses: Vec<_> = plan.instance.addresses().chain(outside).collect();
     if addresses.is_empty() {
@@ -79,7 +79,7 @@ pub(super) fn reserve_addresses(plan: &super::Plan) -> Option<Step> {
 ///
 /// # Errors
 /// `InsufficientResources` if no port is free and the instance has a display.
-pub(super) fn network_port(
+pub(super) fn allocate_display_port(
     state: &ClusterState,
     hvparams: &HvParams,
     facts: &Facts,
@@ -89,7 +89,7 @@ pub(super) fn network_port(
         HvParams::XenHvm(params) => !params.vnc_bind_address.is_empty(),
         _ => return Ok(None),
     };
-    match free_ports(state, facts).next() {
+    match find_free_ports(state, facts).next() {
         None if has_display => {
             let text = format!(
                 "no network port is free for a display: all from {PORT_FIRST} to {PORT_LAST} are \

@@ -55,7 +55,7 @@ pub(super) fn facts(
         .into_iter()
         .flat_map(|node| -> Vec<_> { queries_for(node) })
         .collect();
-    node_queries.extend(allocator::closed_node_queries(
+    node_queries.extend(allocator::unallocable_node_queries(
         effective_allocator(op.iallocator.as_ref(), cluster),
         state,
     ));

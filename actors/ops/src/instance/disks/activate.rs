@@ -15,7 +15,7 @@ use gantry_model::rpc::calls::{DiskActivate, ReplicaChange};
 use gantry_model::rpc::facts::{FactQuery, Facts};
 use serde::{Deserialize, Serialize};
 
-use crate::steps::activation::steps_on;
+use crate::steps::activation::activation_steps;
 use crate::steps::mirror::Replicas;
 use crate::steps::replica_checks::Consent;
 use crate::steps::{guest, replica_checks};
@@ -48,7 +48,7 @@ impl LogicalUnit for InstanceActivateDisks {
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let instance = guest::find(state, &self.instance_name)?;
-        let primary_replicas = Replicas::on_node(instance, guest::primary(state, instance)?.uuid);
+        let primary_replicas = Replicas::for_node(instance, guest::primary(state, instance)?.uuid);
         let replicas = if self.ignore_consistency {
             replica_checks::queries(state, instance)
         } else {
@@ -65,9 +65,10 @@ impl LogicalUnit for InstanceActivateDisks {
         if self.wait_for_sync && secondary != instance.secondary {
             return Err(wrong_state("wait_for_sync: the secondary node is offline"));
         }
-        let primary_replicas = Replicas::on_node(instance, instance.primary);
-        let lagging = secondary
-            .map(|node| Replicas::on_node(instance, node).behind_peers(&primary_replicas, facts));
+        let primary_replicas = Replicas::for_node(instance, instance.primary);
+        let lagging = secondary.map(|node| {
+            Replicas::for_node(instance, node).keep_behind_peers(&primary_replicas, facts)
+        });
         let mut plan = Plan {
             instance: Instance::clone(instance),
             primary,
@@ -84,7 +85,7 @@ impl LogicalUnit for InstanceActivateDisks {
 
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
         let instance = &plan.instance;
-        let secondary = plan.secondary.map(|node| Replicas::on_node(instance, node));
+        let secondary = plan.secondary.map(|node| Replicas::for_node(instance, node));
         // This comes first: if the primary node dies now, a failover must know what it would lose.
         let outdate_steps =
             plan.lagging.iter().flat_map(|behind| behind.change_steps(&ReplicaChange::Outdate));
@@ -93,19 +94,19 @@ impl LogicalUnit for InstanceActivateDisks {
             first.log_message = Some(NOT_CONNECTED.to_owned());
         }
         steps.extend(
-            Replicas::on_node(instance, instance.primary).change_steps(&ReplicaChange::Connect),
+            Replicas::for_node(instance, instance.primary).change_steps(&ReplicaChange::Connect),
         );
         let connects =
             secondary.iter().flat_map(|secondary| secondary.change_steps(&ReplicaChange::Connect));
         steps.extend(connects.map(|step| step.may_fail_if(!self.wait_for_sync)));
-        let [forced, _] = Replicas::on_node(instance, instance.primary).split(&plan.forced);
+        let [forced, _] = Replicas::for_node(instance, instance.primary).split(&plan.forced);
         steps.extend(forced.force_primary_steps());
         let record = forced.handover_step(Handover::Forced);
         steps.extend(record.map(|step| step.with_message(plan.warnings.join("\n")).settles()));
-        steps.extend(steps_on(instance, instance.primary, true));
+        steps.extend(activation_steps(instance, instance.primary, true));
         if let Some(secondary) = secondary.filter(|_| self.wait_for_sync) {
-            steps.extend(secondary.await_full_sync(instance, done));
-            steps.extend(Replicas::on_node(instance, instance.primary).report_step());
+            steps.extend(secondary.await_full_sync_steps(instance, done));
+            steps.extend(Replicas::for_node(instance, instance.primary).report_step());
         }
         steps
     }
@@ -136,7 +137,7 @@ fn plan_force(
             continue;
         }
         let is_peer_gone = plan.secondary.is_none_or(|peer| {
-            let replica = replica_checks::state_on(facts, instance, disk, peer);
+            let replica = replica_checks::reported_mirror_state(facts, instance, disk, peer);
             replica.is_some_and(|replica| replica.trouble == Some(ReplicaProblem::StorageFailed))
         });
         if !is_peer_gone {
@@ -179,7 +180,7 @@ mod tests {
             ignore_consistency: false,
         };
         assert!(fixture.step_names(op.clone()).iter().all(|step| !step.contains("outdated")));
-        fixture.replica_troubles.insert(node_id(2), ReplicaProblem::Disconnected);
+        fixture.replica_problems.insert(node_id(2), ReplicaProblem::Disconnected);
         assert_eq!(
             fixture.step_names(op.clone())[0],
             "mark as outdated the secondary replica of disk 0"

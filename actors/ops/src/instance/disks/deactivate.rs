@@ -9,7 +9,7 @@ use gantry_model::opcodes::InstanceDeactivateDisks;
 use gantry_model::rpc::facts::{FactQuery, Facts};
 
 use crate::LogicalUnit;
-use crate::steps::activation::steps_on;
+use crate::steps::activation::activation_steps;
 use crate::steps::guest;
 
 impl LogicalUnit for InstanceDeactivateDisks {
@@ -21,7 +21,7 @@ impl LogicalUnit for InstanceDeactivateDisks {
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-        guest::all_queries(state, guest::find(state, &self.instance_name)?)
+        guest::all_guest_queries(state, guest::find(state, &self.instance_name)?)
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Vec<Step>, Fault> {
@@ -32,7 +32,7 @@ impl LogicalUnit for InstanceDeactivateDisks {
         // The primary node comes first: if it cannot release a disk, replication must continue.
         let secondary = guest::online_secondary(state, instance).map(|node| node.uuid);
         let nodes = [instance.primary].into_iter().chain(secondary);
-        Ok(nodes.flat_map(|node| steps_on(instance, node, false)).collect())
+        Ok(nodes.flat_map(|node| activation_steps(instance, node, false)).collect())
     }
 
     fn steps(&self, plan: &Vec<Step>, _done: &[StepRecord]) -> Vec<Step> {

@@ -27,7 +27,7 @@ use crate::instance::create::DISK_SIZE_MAX;
 use crate::steps::disk_sizes::{allocated_disk, reads_as_zeros};
 use crate::steps::mirror::Replicas;
 use crate::steps::policy::check_change;
-use crate::steps::wipe::wipe_chunks;
+use crate::steps::wipe::wipe_chunks_steps;
 use crate::steps::{growth, guest};
 use crate::{Hook, HookEnv, HookStates, LogicalUnit, require_answer};
 
@@ -117,7 +117,7 @@ impl LogicalUnit for InstanceGrowDisk {
             };
             volumes.push(VolumeSpace { node: &node.name, size, free: space.free });
         }
-        let size = new_size(self, disk, &volumes)?;
+        let size = compute_new_size(self, disk, &volumes)?;
         check_free_space(disk, size, &volumes)?;
         let cluster = guest::cluster(state)?;
         let warning =
@@ -169,7 +169,7 @@ impl LogicalUnit for InstanceGrowDisk {
         let disk = &allocated_disk(disk, done);
         let on_primary = growth::grown_volume(instance, disk, instance.primary);
         if plan.wipes && !reads_as_zeros(disk, done) {
-            steps.extend(wipe_chunks(&on_primary, plan.unused_from, instance.primary));
+            steps.extend(wipe_chunks_steps(&on_primary, plan.unused_from, instance.primary));
         }
         steps.extend(disk.growth.map(|_| growth::finish_step(disk)));
         // From here on the disk has grown, so a failure is only a warning. If the job failed and
@@ -182,7 +182,7 @@ impl LogicalUnit for InstanceGrowDisk {
         }
         if let Some(secondary) = instance.secondary.filter(|_| self.wait_for_sync) {
             let replica = growth::grown_volume(instance, disk, secondary);
-            let sync = Replicas::from_volumes(vec![replica], secondary).await_sync();
+            let sync = Replicas::from_volumes(vec![replica], secondary).await_sync_steps();
             steps.extend(
                 sync.into_iter().map(|step| step.may_fail().keep_locks(kept_locks(instance))),
             );
@@ -206,7 +206,11 @@ fn find_disk<'a>(op: &InstanceGrowDisk, instance: &'a Instance) -> Result<&'a Di
 /// Computes the target size. If an earlier growth is unfinished, a relative amount counts from the
 /// size before that growth, so repeating the command gives the same size. The result is never
 /// smaller than any replica or the configured size.
-fn new_size(op: &InstanceGrowDisk, disk: &Disk, volumes: &[VolumeSpace<'_>]) -> Result<MiB, Fault> {
+fn compute_new_size(
+    op: &InstanceGrowDisk,
+    disk: &Disk,
+    volumes: &[VolumeSpace<'_>],
+) -> Result<MiB, Fault> {
     let sizes = || volumes.iter().map(|volume| volume.size);
     let smallest =
         disk.growth.map(|growth| growth.unused_from).or(sizes().min()).unwrap_or(disk.size);

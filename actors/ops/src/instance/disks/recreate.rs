@@ -18,12 +18,12 @@ use gantry_model::opcodes::{DiskRequest, InstanceCreate, InstanceRecreateDisks, 
 use gantry_model::rpc::facts::{DiskCapacity, FactQuery, Facts, TypedQuery};
 use serde::{Deserialize, Serialize};
 
-use crate::instance::create::{check_disk, check_disk_size, create_disk, create_replica};
+use crate::instance::create::{check_disk, check_disk_size, create_disk_step, create_replica_step};
 use crate::steps::allocator::{AllocationRequest, RequestKind, allocable_nodes, check_iallocator};
 use crate::steps::disk_sizes::{reads_as_zeros, with_allocated_sizes};
 use crate::steps::links::RequiredSpace;
 use crate::steps::mirror::{Replicas, check_usable, discard_step};
-use crate::steps::wipe::wipe_disks;
+use crate::steps::wipe::wipe_disks_steps;
 use crate::steps::{allocator, firmware, guest, links};
 use crate::{
     Hook, HookEnv, HookStates, LogicalUnit, first_stage, last_stage, node, require_answer,
@@ -175,7 +175,11 @@ fn with_allocator_request<T>(
 }
 
 /// Returns the nodes that may receive the disks.
-fn candidates(op: &InstanceRecreateDisks, state: &ClusterState, new: &Instance) -> Vec<NodeUuid> {
+fn candidate_nodes(
+    op: &InstanceRecreateDisks,
+    state: &ClusterState,
+    new: &Instance,
+) -> Vec<NodeUuid> {
     match op.iallocator {
         Some(_) => allocable_nodes(state).iter().map(|node| node.uuid).collect(),
         None => new.nodes().collect(),
@@ -217,7 +221,7 @@ impl LogicalUnit for InstanceRecreateDisks {
             })?;
         }
         let mut queries: Vec<_> = guest::other_node_queries(state, old).collect();
-        let candidates = candidates(self, state, &new);
+        let candidates = candidate_nodes(self, state, &new);
         if self.iallocator.is_some() {
             queries.extend(allocator::node_queries(self.iallocator.as_ref(), state)?);
         }
@@ -314,15 +318,15 @@ impl LogicalUnit for InstanceRecreateDisks {
             Vec::from_iter(links::reserve_ports_step(new, selected_disks(self, new), Some(old)));
         for disk in selected_disks(self, new) {
             let message = plan.allocator_message.clone().filter(|_| disk.index == 0);
-            steps.push(create_disk(new, primary, disk).with_optional_message(message));
-            steps.extend(new.secondary.map(|node| create_replica(new, node, disk)));
+            steps.push(create_disk_step(new, primary, disk).with_optional_message(message));
+            steps.extend(new.secondary.map(|node| create_replica_step(new, node, disk)));
         }
         let new = &with_allocated_sizes(new, done);
         let dirty =
             selected_disks(self, new).filter(|disk| plan.wipes && !reads_as_zeros(disk, done));
         let dirty: Vec<_> = dirty.map(|disk| new.volume(disk, primary.uuid)).collect();
-        let wipes = wipe_disks(dirty.iter().cloned(), primary);
-        steps.extend(Replicas::from_volumes(dirty, primary.uuid).while_primary(wipes));
+        let wipes = wipe_disks_steps(dirty.iter().cloned(), primary);
+        steps.extend(Replicas::from_volumes(dirty, primary.uuid).wrap_in_promotion(wipes));
         let primary = new.primary;
         let secondary = new.secondary;
         let moved = plan.primary_change.map(|(epoch, stopped)| InstanceChange::Move {
@@ -372,7 +376,7 @@ impl LogicalUnit for InstanceRecreateDisks {
         steps.extend(
             secondary
                 .iter()
-                .flat_map(|node| Replicas::on_node(new, *node).await_full_sync(new, done)),
+                .flat_map(|node| Replicas::for_node(new, *node).await_full_sync_steps(new, done)),
         );
         steps
     }

@@ -18,7 +18,7 @@ use gantry_model::rpc::facts::{DiskCapacity, Fact, FactQuery, Facts, TypedQuery}
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::instance::create::create_replica;
+use crate::instance::create::create_replica_step;
 use crate::steps::allocator::{AllocationRequest, RequestKind, allocable_nodes, check_iallocator};
 use crate::steps::links::RequiredSpace;
 use crate::steps::mirror::{Replicas, check_usable, discard_step};
@@ -70,7 +70,7 @@ fn uses_allocator(op: &InstanceReplaceDisks) -> bool {
 }
 
 /// Returns the instance and its secondary node.
-fn find<'a>(
+fn find_instance_and_secondary<'a>(
     op: &InstanceReplaceDisks,
     state: &'a ClusterState,
 ) -> Result<(&'a Instance, &'a Node), Fault> {
@@ -108,8 +108,11 @@ fn with_real_sizes(instance: &Instance, facts: &Facts) -> Instance {
 }
 
 /// Returns the nodes that may receive new storage.
-fn targets<'a>(op: &InstanceReplaceDisks, state: &'a ClusterState) -> Result<Vec<&'a Node>, Fault> {
-    let (instance, secondary) = find(op, state)?;
+fn find_target_nodes<'a>(
+    op: &InstanceReplaceDisks,
+    state: &'a ClusterState,
+) -> Result<Vec<&'a Node>, Fault> {
+    let (instance, secondary) = find_instance_and_secondary(op, state)?;
     let primary = guest::primary(state, instance).map_err(|fault| Fault {
         message: format!("{}; fail the instance over first", fault.message),
         ..fault
@@ -132,9 +135,9 @@ fn allocator_request<'a>(
     facts: &'a Facts,
 ) -> Result<AllocationRequest<'a>, Fault> {
     let cluster = guest::cluster(state)?;
-    let (instance, _) = find(op, state)?;
+    let (instance, _) = find_instance_and_secondary(op, state)?;
     let space = RequiredSpace::for_disks(&instance.disks);
-    let mut nodes = targets(op, state)?;
+    let mut nodes = find_target_nodes(op, state)?;
     nodes.retain(|node| facts.answer(node.uuid, &TypedQuery::node()).is_some());
     nodes.retain(|node| space.check(facts, node).is_ok());
     nodes.retain(|node| check_no_old_copy(state, facts, instance, node).is_ok());
@@ -178,21 +181,21 @@ impl LogicalUnit for InstanceReplaceDisks {
         if stage == 0 {
             return Ok(first_stage([(LockName::instance(&instance.name), LockMode::Exclusive)]));
         }
-        let targets = targets(self, state)?.into_iter().map(|node| node.uuid);
+        let targets = find_target_nodes(self, state)?.into_iter().map(|node| node.uuid);
         Ok(last_stage(guest::node_locks(instance.nodes().chain(targets))))
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-        let (instance, secondary) = find(self, state)?;
+        let (instance, secondary) = find_instance_and_secondary(self, state)?;
         let mut queries: Vec<_> = guest::other_node_queries(state, instance).collect();
         for node in instance.nodes().filter(|node| *node != secondary.uuid || !secondary.offline) {
-            queries.extend(Replicas::on_node(instance, node).queries());
+            queries.extend(Replicas::for_node(instance, node).queries());
         }
         let sizes = instance.disks.iter().flat_map(|disk| size_queries(instance, disk));
         let sizes = sizes.filter(|(node, _)| *node != secondary.uuid || !secondary.offline);
         queries.extend(sizes.map(|(node, query)| (node, query.into())));
         let space = RequiredSpace::for_disks(&instance.disks);
-        let usable = targets(self, state)?.into_iter().filter(|node| !node.offline);
+        let usable = find_target_nodes(self, state)?.into_iter().filter(|node| !node.offline);
         for node in usable {
             queries.extend(space.queries(node.uuid));
             queries.extend(old_copy_queries(state, instance, node.uuid));
@@ -213,7 +216,7 @@ impl LogicalUnit for InstanceReplaceDisks {
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
-        let (instance, _) = find(self, state)?;
+        let (instance, _) = find_instance_and_secondary(self, state)?;
 
         guest::check_not_running_elsewhere(state, facts, instance, None)?;
         let mut log_lines = Vec::new();
@@ -228,13 +231,13 @@ impl LogicalUnit for InstanceReplaceDisks {
         let new: Vec<NodeUuid> = match plan.map(|plan| &plan.replacement) {
             Some(Replacement::Move { new, .. }) => Vec::from_iter(new.secondary),
             None if self.mode == ReplaceMode::NewSecondary => {
-                targets(self, state).ok()?.iter().map(|node| node.uuid).collect()
+                find_target_nodes(self, state).ok()?.iter().map(|node| node.uuid).collect()
             }
             _ => Vec::new(),
         };
         let primary = state.instance_by_name(&self.instance_name)?.primary;
         let nodes = state.master.into_iter().chain([primary]).chain(new);
-        Some(Hook::on_nodes("mirrors-replace", HookObject::Instance, nodes.collect()))
+        Some(Hook::for_nodes("mirrors-replace", HookObject::Instance, nodes.collect()))
     }
 
     fn hook_env(&self, states: &HookStates<'_>, plan: &Plan) -> HookEnv {
@@ -298,14 +301,14 @@ fn plan_renewal(
     facts: &Facts,
     lines: &mut Vec<String>,
 ) -> Result<Replacement, Fault> {
-    let (instance, secondary) = find(op, state)?;
+    let (instance, secondary) = find_instance_and_secondary(op, state)?;
     let primary = guest::primary(state, instance)?.as_ref();
     let failed_on = |node: &Node| -> Result<Vec<u32>, Fault> {
-        let replicas = Replicas::on_node(instance, node.uuid);
+        let replicas = Replicas::for_node(instance, node.uuid);
         for replica in replicas.iter() {
             require_answer(facts, node, &TypedQuery::mirror(replica.clone()))?;
         }
-        Ok(replicas.failed(facts).iter().map(|disk| disk.index).collect())
+        Ok(replicas.keep_failed(facts).iter().map(|disk| disk.index).collect())
     };
     let primary_failed = failed_on(primary)?;
     let secondary_failed = failed_on(secondary)?;
@@ -338,7 +341,7 @@ fn plan_renewal(
         )));
     }
     if node.uuid == primary.uuid {
-        let [sources, _] = Replicas::on_node(instance, secondary.uuid).split(&failed);
+        let [sources, _] = Replicas::for_node(instance, secondary.uuid).split(&failed);
         sources.check_can_replace(facts, instance)?;
     }
     for disk in instance.disks.iter().filter(|disk| disks.contains(&disk.index)) {
@@ -385,10 +388,10 @@ fn renewal_steps(
     if node == instance.primary {
         // A disconnected secondary replica considers itself current, whatever the guest wrote.
         steps.extend(replicas_on(other, &intact).change_steps(&ReplicaChange::Connect));
-        steps.extend(replicas_on(other, &intact).await_sync());
+        steps.extend(replicas_on(other, &intact).await_sync_steps());
         steps.extend(replicas_on(node, &intact).change_steps(&ReplicaChange::Confirm));
         // If the link has only just come back, the secondary now knows which blocks it lacks.
-        steps.extend(replicas_on(other, &intact).await_sync());
+        steps.extend(replicas_on(other, &intact).await_sync_steps());
         steps.extend(replicas_on(other, &lost).change_steps(&ReplicaChange::Verify));
     } else {
         steps.extend(source.change_steps(&ReplicaChange::Verify));
@@ -398,7 +401,10 @@ fn renewal_steps(
     // If the copy fails, `result` tells the user which old storage was kept.
     let keeps_old = matches!(renew, ReplicaChange::Renew { keeps_old: true, .. });
     steps.extend(
-        target.await_full_sync(instance, done).into_iter().map(|step| step.may_fail_if(keeps_old)),
+        target
+            .await_full_sync_steps(instance, done)
+            .into_iter()
+            .map(|step| step.may_fail_if(keeps_old)),
     );
     if !has_copy_failed(done) {
         steps.extend(source.report_step());
@@ -413,7 +419,7 @@ fn plan_new_secondary(
     facts: &Facts,
     lines: &mut Vec<String>,
 ) -> Result<Replacement, Fault> {
-    let (instance, old) = find(op, state)?;
+    let (instance, old) = find_instance_and_secondary(op, state)?;
     let name = match &op.remote_node {
         Some(name) => name.clone(),
         None => {
@@ -460,7 +466,7 @@ fn may_remove_old(
     let has_answered =
         |(node, query)| !matches!(facts.get(node, &query), None | Some(Fact::Unreachable { .. }));
     let mut obstacle = None;
-    if Replicas::on_node(instance, old.uuid).queries().all(has_answered) {
+    if Replicas::for_node(instance, old.uuid).queries().all(has_answered) {
         for disk in &instance.disks {
             match check_expendable(state, facts, instance, disk, old.uuid) {
                 Err(fault) if is_split_brain(facts, instance, disk) => return Err(fault),
@@ -501,16 +507,16 @@ fn move_steps(
     let leaving =
         Replicas::from_volumes(if removes_old { old.volumes(from) } else { Vec::new() }, from);
     steps.extend(leaving.change_steps(&ReplicaChange::Connect).into_iter().map(Step::may_fail));
-    steps.extend(Replicas::on_node(old, old.primary).change_steps(&ReplicaChange::Verify));
-    steps.extend(new.disks.iter().map(|disk| create_replica(new, to, disk)));
+    steps.extend(Replicas::for_node(old, old.primary).change_steps(&ReplicaChange::Verify));
+    steps.extend(new.disks.iter().map(|disk| create_replica_step(new, to, disk)));
     let change = InstanceChange::Hardware(Box::new(record.clone()));
     let record = guest::change_action(old.uuid, old.serial, change);
     steps.push(Step::new("record the new secondary node", record).settles());
-    let connects = Replicas::on_node(new, new.primary).change_steps(&ReplicaChange::Connect);
+    let connects = Replicas::for_node(new, new.primary).change_steps(&ReplicaChange::Connect);
     steps.extend(connects.into_iter().map(Step::may_fail));
     let removals =
         leaving.iter().map(|disk| discard_step("the old replica of disk", from, disk.clone()));
-    let copy = Replicas::on_node(new, to).await_full_sync(new, done);
+    let copy = Replicas::for_node(new, to).await_full_sync_steps(new, done);
     if keeps_old {
         // If the copy fails, `result` mentions the old replicas, which are no longer configured.
         steps.extend(copy.into_iter().map(Step::may_fail));
@@ -518,7 +524,7 @@ fn move_steps(
     } else {
         steps.extend(removals.chain(copy));
     }
-    steps.extend(Replicas::on_node(new, new.primary).report_step());
+    steps.extend(Replicas::for_node(new, new.primary).report_step());
     steps
 }
 

@@ -60,7 +60,7 @@ impl LogicalUnit for InstanceResolveSplitBrain {
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let instance = guest::find(state, &self.instance_name)?;
         survivor_and_victim(self, state, instance)?;
-        Ok([guest::all_queries(state, instance)?, replica_checks::queries(state, instance)]
+        Ok([guest::all_guest_queries(state, instance)?, replica_checks::queries(state, instance)]
             .concat())
     }
 
@@ -115,8 +115,8 @@ impl LogicalUnit for InstanceResolveSplitBrain {
     }
 
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
-        let [survivors, _] = Replicas::on_node(&plan.instance, plan.survivor).split(&plan.disks);
-        let [discarded, _] = Replicas::on_node(&plan.instance, plan.victim).split(&plan.disks);
+        let [survivors, _] = Replicas::for_node(&plan.instance, plan.survivor).split(&plan.disks);
+        let [discarded, _] = Replicas::for_node(&plan.instance, plan.victim).split(&plan.disks);
         let record = StepAction::Config(
             survivors.update_deltas(&ReplicaUpdate::Resolve { keep: plan.survivor }),
         );
@@ -130,7 +130,7 @@ impl LogicalUnit for InstanceResolveSplitBrain {
         );
         steps.extend(discarded.change_steps(&ReplicaChange::Discard));
         steps.extend(survivors.change_steps(&ReplicaChange::Connect));
-        steps.extend(discarded.await_full_sync(&plan.instance, done));
+        steps.extend(discarded.await_full_sync_steps(&plan.instance, done));
         steps.extend(survivors.report_step());
         steps
     }

@@ -84,7 +84,7 @@ fn a_node_that_is_marked_offline_and_answers_stops_the_guest_first() {
 fn unreachable_source_must_be_marked_offline_first() {
     let mut fixture = with_mirrored();
     let op = OpCode::from(failover());
-    let mut facts = fixture.facts(&op).expect("the queries can be built");
+    let mut facts = fixture.collect_facts(&op).expect("the queries can be built");
     for (node, _, fact) in &mut facts.answers {
         if *node == node_id(2) {
             *fact = Fact::Unreachable { reason: "no answer".into() };
@@ -171,7 +171,7 @@ fn replicas_inactive_since_a_source_reboot_are_activated_first() {
 fn an_outdated_replica_can_be_accepted_if_the_storage_of_the_old_node_has_failed() {
     let mut fixture = with_mirrored_down();
     fixture
-        .replica_troubles
+        .replica_problems
         .insert(node_id(2), gantry_model::config::ReplicaProblem::StorageFailed);
     let steps = fixture.step_names(InstanceFailover { ignore_consistency: true, ..failover() });
     assert!(steps.iter().any(|step| step == "use disk 0 even if outdated"), "{steps:?}");
@@ -186,7 +186,7 @@ fn with_one_disk_lost() -> (Fixture, Facts) {
             *role = None;
         }
     }
-    let mut facts = fixture.facts(&failover().into()).expect("the queries can be built");
+    let mut facts = fixture.collect_facts(&failover().into()).expect("the queries can be built");
     for (node, query, fact) in &mut facts.answers {
         if let (FactQuery::Mirror(disk), Fact::Mirror(state)) = (query, fact) {
             let is_lost = *node == node_id(2) && disk.index == 0;

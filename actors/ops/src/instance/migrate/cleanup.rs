@@ -16,7 +16,7 @@ use gantry_model::rpc::facts::{FactQuery, Facts};
 use gantry_model::rpc::report::{GuestReport, GuestState};
 use serde::{Deserialize, Serialize};
 
-use super::live::resume;
+use super::live::resume_call;
 use super::post_copy::PostCopy;
 use crate::steps::mirror::Replicas;
 use crate::steps::relocation::{StepBuilder, stop_outdated_step};
@@ -156,10 +156,11 @@ pub(super) fn steps(plan: &CleanUp, done: &[StepRecord]) -> Vec<Step> {
     let CleanUp { instance, host, other, .. } = plan;
     let mut script = StepBuilder::with_lines(vec![format!("* instance running on: {}", host.name)]);
     if plan.awaits_resume {
-        script
-            .add_all(Replicas::on_node(instance, other.uuid).change_steps(&ReplicaChange::Confirm));
+        script.add_all(
+            Replicas::for_node(instance, other.uuid).change_steps(&ReplicaChange::Confirm),
+        );
     }
-    script.add_all(Replicas::on_node(instance, host.uuid).handover_step(Handover::Found));
+    script.add_all(Replicas::for_node(instance, host.uuid).handover_step(Handover::Found));
     if host.uuid == instance.primary {
         script
             .log(format!("* instance confirmed to be running on its primary node ({})", host.name));
@@ -180,23 +181,23 @@ pub(super) fn steps(plan: &CleanUp, done: &[StepRecord]) -> Vec<Step> {
         let split =
             PostCopy { instance, source: other.uuid, target: host, epoch: plan.epoch, limits };
         script.log(format!("* fetching the rest of the memory from node {}", other.name));
-        script.add(split.resume());
-        split.send_rest(&mut script, done);
+        script.add(split.resume_step());
+        split.add_transfer_steps(&mut script, done);
     }
     script.log(format!("* closing instance disks on node {}", other.name));
     script
         .add_all(plan.leftover_epoch.map(|epoch| stop_outdated_step(instance, other.uuid, epoch)));
     if plan.is_paused {
-        let action = StepAction::call(host.uuid, resume(instance, plan.epoch));
+        let action = StepAction::call(host.uuid, resume_call(instance, plan.epoch));
         let name = format!("resume instance {} on node {}", instance.name, host.name);
         script.add(Step::new(name, action));
     }
-    script.add_all(Replicas::on_node(instance, other.uuid).demote_steps());
-    script.add_all(Replicas::on_node(instance, host.uuid).single_primary_steps());
+    script.add_all(Replicas::for_node(instance, other.uuid).demote_steps());
+    script.add_all(Replicas::for_node(instance, host.uuid).single_primary_steps());
     if instance.disk_template.is_mirrored() {
         script.log("* wait until resync is done");
     }
-    script.add_all(Replicas::on_node(instance, other.uuid).await_sync());
+    script.add_all(Replicas::for_node(instance, other.uuid).await_sync_steps());
     script.log("* done");
     script.flush();
     script.steps

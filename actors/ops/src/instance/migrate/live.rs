@@ -22,9 +22,9 @@ use gantry_model::units::{MiB, Millis};
 use serde::{Deserialize, Serialize};
 
 use super::super::modify::balloon_step;
-use super::post_copy::{PostCopy, reports};
+use super::post_copy::{PostCopy, progress_reports};
 use crate::require_answer;
-use crate::steps::live_copy::report_after;
+use crate::steps::live_copy::report_interval;
 use crate::steps::mirror::Replicas;
 use crate::steps::policy::check_new_group;
 use crate::steps::relocation::{StepBuilder, assign_step, find_outdated_guest, stop_outdated_step};
@@ -84,13 +84,14 @@ pub(super) fn check(
 ) -> Result<Migration, Fault> {
     let source = guest::primary_even_if_offline(state, instance)?;
     mirror::check_usable(target)?;
-    if guest::stray_guests(state, facts, instance).iter().any(|stray| stray.is_postcopy_source) {
+    if guest::find_stray_guests(state, facts, instance).iter().any(|stray| stray.is_postcopy_source)
+    {
         guest::check_not_running_elsewhere(state, facts, instance, None)?;
     }
     crate::steps::growth::check_finished(instance)?;
     let mut log_lines = Vec::new();
     log_lines.extend(check_new_group(state, source, target, instance, op.ignore_ipolicy)?);
-    let spec = guest::spec_on(state, instance, target)?;
+    let spec = guest::spec_for_target(state, instance, target)?;
     let movable = require_answer(facts, source, &super::movable_query(state, instance)?)?.as_ref();
     let movable = movable.ok_or_else(|| {
         let text = format!("Instance {} is not running", instance.name);
@@ -119,10 +120,10 @@ pub(super) fn check(
     }
     // The default machine type of the new node may differ from that of the running guest.
     let hvparams = match &movable.machine {
-        Some(machine) => spec.hvparams.clone().on_machine(machine),
+        Some(machine) => spec.hvparams.clone().with_machine(machine),
         None => spec.hvparams.clone(),
     };
-    let mut hvparams = hvparams.on_accelerator(&movable.report.accelerator);
+    let mut hvparams = hvparams.with_accelerator(&movable.report.accelerator);
     // A guest with local disks must not resume before the configuration refers to their copies.
     if let HvParams::Kvm(params) = &mut hvparams
         && (mode != MigrationMode::Live || with_disks::is_needed(instance))
@@ -165,7 +166,9 @@ fn check_versions(
         CompatibleVersions::Below { reason, .. } => (guest.version.clone(), Some(reason)),
     };
     let fits = match &guest.compatible_versions {
-        CompatibleVersions::Below { major, .. } => first_number(&to).is_none_or(|to| to < *major),
+        CompatibleVersions::Below { major, .. } => {
+            parse_first_number(&to).is_none_or(|to| to < *major)
+        }
         CompatibleVersions::Among(versions) => versions.contains(&to),
         CompatibleVersions::All | CompatibleVersions::Same => from == to,
     };
@@ -187,7 +190,7 @@ fn check_versions(
 }
 
 /// Returns the first number in a version string, which may contain other words.
-fn first_number(version: &str) -> Option<u32> {
+fn parse_first_number(version: &str) -> Option<u32> {
     let digits = version.split(|c: char| !c.is_ascii_digit()).find(|part| !part.is_empty());
     digits?.parse().ok()
 }
@@ -205,32 +208,33 @@ pub(super) fn steps(plan: &Migration, done: &[StepRecord]) -> Vec<Step> {
     prepare(plan, &mut script);
     let split = send_memory(plan, &mut script, done);
     // If the link failed in the meantime, the guest has written only to the source replica.
-    script.add_all(Replicas::on_node(instance, source.uuid).change_steps(&ReplicaChange::Confirm));
+    script.add_all(Replicas::for_node(instance, source.uuid).change_steps(&ReplicaChange::Confirm));
     script.add_all(hand_over_replicas(plan).filter(|_| split.is_none()));
     let name = format!("resume instance {} on node {}", instance.name, target.name);
-    let resume_action = StepAction::call(target.uuid, resume(instance, spec.epoch));
+    let resume_action = StepAction::call(target.uuid, resume_call(instance, spec.epoch));
     script.add(
-        split.map_or_else(|| Step::new(name, resume_action), |split| split.resume()).settles(),
+        split.map_or_else(|| Step::new(name, resume_action), |split| split.resume_step()).settles(),
     );
     script.add(assign_step(instance, source, target, spec.epoch, true));
     if let Some(split) = split {
-        split.send_rest(&mut script, done);
+        split.add_transfer_steps(&mut script, done);
     }
     script.log(format!("* closing instance disks on node {}", source.name));
     script.add(stop_outdated_step(instance, source.uuid, instance.run_epoch));
     // The stop succeeds once the guest has exited, even if a disk stayed open.
-    script.add_all(Replicas::on_node(instance, source.uuid).demote_steps());
+    script.add_all(Replicas::for_node(instance, source.uuid).demote_steps());
     script.log(format!("* opening instance disks on node {} in exclusive mode", target.name));
-    script.add_all(Replicas::on_node(instance, target.uuid).single_primary_steps());
+    script.add_all(Replicas::for_node(instance, target.uuid).single_primary_steps());
     script.build(instance, target, plan.uses_allocator)
 }
 
 /// Records that the target's replicas take over. Both sides are primary at this point, so both
 /// would ask to write alone if the link failed now.
 fn hand_over_replicas(plan: &Migration) -> Option<Step> {
-    let undo = Replicas::on_node(&plan.instance, plan.source.uuid).handover_deltas(Handover::Found);
+    let undo =
+        Replicas::for_node(&plan.instance, plan.source.uuid).handover_deltas(Handover::Found);
     let step =
-        Replicas::on_node(&plan.instance, plan.target.uuid).handover_step(Handover::InSync)?;
+        Replicas::for_node(&plan.instance, plan.target.uuid).handover_step(Handover::InSync)?;
     Some(step.undone_by(StepAction::Config(undo)))
 }
 
@@ -242,13 +246,13 @@ fn prepare(plan: &Migration, script: &mut StepBuilder) {
         script.add(balloon_step(instance, memory));
     }
     script.log(format!("* preparing {} to accept the instance", target.name));
-    let resume_source = StepAction::call(source.uuid, resume(instance, instance.run_epoch));
-    script.add(reserve_epoch(plan).undone_by(resume_source));
+    let resume_source = StepAction::call(source.uuid, resume_call(instance, instance.run_epoch));
+    script.add(reserve_epoch_step(plan).undone_by(resume_source));
     let with_disks = with_disks::is_needed(instance);
     let accept = InstanceAccept { spec: spec.clone(), from: source.uuid, with_disks };
     let name = format!("accept instance {} on node {}", instance.name, target.name);
     let accept = Step::new(name, StepAction::call(target.uuid, accept));
-    script.add(accept.undone_by(StepAction::call(target.uuid, stop_incoming(plan))));
+    script.add(accept.undone_by(StepAction::call(target.uuid, stop_incoming_call(plan))));
 }
 
 /// Adds the steps of the memory transfer. Returns `Some` if the migration switched to post-copy.
@@ -260,16 +264,16 @@ fn send_memory<'a>(
     script.log(format!("* migrating instance to {}", plan.target.name));
     script.log("* starting memory transfer");
     script.add(transfer_step(plan, 0));
-    for (n_reports, report) in (1..).zip(reports(done, MigrationStage::Send)) {
+    for (n_reports, report) in (1..).zip(progress_reports(done, MigrationStage::Send)) {
         if report.is_behind {
             script.log(
                 "* the instance writes faster than its memory is sent: switching to post-copy",
             );
             // Last chance to keep the guest on the source if a replica has fallen behind.
-            let replicas = Replicas::on_node(&plan.instance, plan.source.uuid);
+            let replicas = Replicas::for_node(&plan.instance, plan.source.uuid);
             script.add_all(replicas.change_steps(&ReplicaChange::Confirm));
             script.add_all(hand_over_replicas(plan));
-            script.add(plan.post_copy().switch());
+            script.add(plan.post_copy().switch_step());
             return Some(plan.post_copy());
         }
         script.add(transfer_step(plan, n_reports));
@@ -284,14 +288,14 @@ fn transfer_step(plan: &Migration, n_reports: usize) -> Step {
     let migrate = calls::InstanceMigrate {
         live: plan.live,
         with_disks: with_disks::is_needed(instance),
-        ..plan.post_copy().call(MigrationStage::Send, report_after(n_reports))
+        ..plan.post_copy().call(MigrationStage::Send, report_interval(n_reports))
     };
     let name = format!("move instance {} to node {}", instance.name, target.name);
     Step::new(name, StepAction::call(source.uuid, migrate))
 }
 
 /// Returns the call that resumes the guest with this epoch.
-pub(super) fn resume(instance: &Instance, epoch: RunEpoch) -> InstanceResume {
+pub(super) fn resume_call(instance: &Instance, epoch: RunEpoch) -> InstanceResume {
     InstanceResume {
         instance: instance.uuid,
         hypervisor: instance.hypervisor(),
@@ -304,17 +308,17 @@ pub(super) fn resume(instance: &Instance, epoch: RunEpoch) -> InstanceResume {
 fn open_disks_shared(plan: &Migration, script: &mut StepBuilder) {
     let Migration { instance, source, target, .. } = plan;
     script.log("* checking disk consistency between source and target");
-    script.add_all(Replicas::on_node(instance, target.uuid).demote_steps());
+    script.add_all(Replicas::for_node(instance, target.uuid).demote_steps());
     if instance.disk_template.is_mirrored() {
         script.log("* wait until resync is done");
     }
-    script.add_all(Replicas::on_node(instance, target.uuid).await_sync());
+    script.add_all(Replicas::for_node(instance, target.uuid).await_sync_steps());
     for (node, before) in [(source, MirrorRole::Primary), (target, MirrorRole::Secondary)] {
         script.log(format!("* opening instance disks on node {} in shared mode", node.name));
-        script.add_all(Replicas::on_node(instance, node.uuid).iter().map(|disk| {
+        script.add_all(Replicas::for_node(instance, node.uuid).iter().map(|disk| {
             let name = format!("share disk {} on node {}", disk.index, node.name);
-            Step::new(name, mirror::set_role(node.uuid, disk, MirrorRole::Shared))
-                .undone_by(mirror::set_role(node.uuid, disk, before))
+            Step::new(name, mirror::set_role_action(node.uuid, disk, MirrorRole::Shared))
+                .undone_by(mirror::set_role_action(node.uuid, disk, before))
         }));
     }
 }
@@ -322,7 +326,7 @@ fn open_disks_shared(plan: &Migration, script: &mut StepBuilder) {
 /// Reserves the new guest's epoch. The guest may reach the target node and exit there without the
 /// master noticing, and a guest that is started later must not be mistaken for it. This step shares
 /// a log entry with the call that follows it.
-fn reserve_epoch(plan: &Migration) -> Step {
+fn reserve_epoch_step(plan: &Migration) -> Step {
     let open = OpenMigration { epoch: plan.spec.epoch, target: plan.target.uuid };
     let change = InstanceChange::BeginMigration(open);
     let action = guest::change_action(plan.instance.uuid, plan.instance.serial, change);
@@ -330,7 +334,7 @@ fn reserve_epoch(plan: &Migration) -> Step {
 }
 
 /// Returns the call that stops the incoming guest. Replicas are released by their own undo steps.
-fn stop_incoming(plan: &Migration) -> InstanceStop {
+fn stop_incoming_call(plan: &Migration) -> InstanceStop {
     let is_unreplicated = |disk: &&Volume| disk.replica.is_none();
     InstanceStop {
         instance: plan.instance.uuid,

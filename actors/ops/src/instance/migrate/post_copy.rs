@@ -9,14 +9,14 @@ use gantry_model::rpc::calls::{
 };
 use gantry_model::units::Millis;
 
-use super::live::resume;
-use crate::steps::live_copy::report_after;
+use super::live::resume_call;
+use crate::steps::live_copy::report_interval;
 use crate::steps::relocation::StepBuilder;
 
 /// Returns how long the next call waits before it reports. If the target node's daemon restarts, it
 /// learns which node to expect only between two calls. The source gives up after two minutes, so a
 /// call must return sooner.
-fn rest_report_after(n_reports: usize) -> Millis {
+fn post_copy_report_interval(n_reports: usize) -> Millis {
     Millis(if n_reports < 60 { 2_000 } else { 60_000 })
 }
 
@@ -32,7 +32,7 @@ pub(super) struct PostCopy<'a> {
 }
 
 /// Returns the progress reports that the calls of one stage have returned so far.
-pub(super) fn reports(
+pub(super) fn progress_reports(
     done: &[StepRecord],
     stage: MigrationStage,
 ) -> impl Iterator<Item = MigrationInProgress> {
@@ -60,28 +60,29 @@ impl PostCopy<'_> {
     }
 
     /// Switches to post-copy. After this step, the source node cannot resume the guest.
-    pub(super) fn switch(&self) -> Step {
-        let call = self.call(MigrationStage::Switch, report_after(0));
+    pub(super) fn switch_step(&self) -> Step {
+        let call = self.call(MigrationStage::Switch, report_interval(0));
         Step::new("switch to post-copy", StepAction::call(self.source, call)).settles()
     }
 
     /// Resumes the guest and tells the target node which node has the remaining memory.
-    pub(super) fn resume(&self) -> Step {
+    pub(super) fn resume_step(&self) -> Step {
         let Self { instance, target, .. } = self;
-        let call = InstanceResume { rest_from: Some(self.source), ..resume(instance, self.epoch) };
+        let call =
+            InstanceResume { rest_from: Some(self.source), ..resume_call(instance, self.epoch) };
         let name = format!("resume instance {} on node {}", instance.name, target.name);
         Step::new(name, StepAction::call(target.uuid, call))
     }
 
-    /// Adds the steps that follow [`PostCopy::resume`], until the source guest can be stopped.
-    pub(super) fn send_rest(&self, script: &mut StepBuilder, done: &[StepRecord]) {
+    /// Adds the steps that follow [`PostCopy::resume_step`], until the source guest can be stopped.
+    pub(super) fn add_transfer_steps(&self, script: &mut StepBuilder, done: &[StepRecord]) {
         let send = |n_reports: usize| {
-            let call = self.call(MigrationStage::Rest, rest_report_after(n_reports));
+            let call = self.call(MigrationStage::Rest, post_copy_report_interval(n_reports));
             Step::new("send the rest of the memory", StepAction::call(self.source, call))
         };
         // Each transfer follows a resume call, whose answer may be that no memory is missing.
         let mut resumes = done.iter().filter(|record| record.call::<InstanceResume>().is_some());
-        let mut reports = reports(done, MigrationStage::Rest);
+        let mut reports = progress_reports(done, MigrationStage::Rest);
         for n_reports in 0.. {
             if resumes.next().and_then(StepRecord::answer::<InstanceResume>) == Some(&false) {
                 break;
@@ -90,7 +91,7 @@ impl PostCopy<'_> {
             if reports.next().is_none() {
                 break;
             }
-            script.add(self.resume().may_fail());
+            script.add(self.resume_step().may_fail());
         }
         script.log("* memory transfer complete");
     }

@@ -101,7 +101,7 @@ fn falls_back_to_failover_only_if_allowed() {
 fn other_versions_of_the_hypervisor_are_refused_unless_ignored() {
     let fixture = with_mirrored();
     let op = OpCode::from(migrate());
-    let mut facts = fixture.facts(&op).expect("the queries can be built");
+    let mut facts = fixture.collect_facts(&op).expect("the queries can be built");
     for (node, _, fact) in &mut facts.answers {
         if let Fact::Node(info) = fact
             && *node == node_id(3)
@@ -141,7 +141,7 @@ fn cleanup_finds_out_where_the_guest_runs() {
 fn incompatible_hypervisor_version_is_rejected_with_the_reason() {
     let fixture = with_mirrored();
     let op = OpCode::from(migrate());
-    let mut facts = fixture.facts(&op).expect("the queries can be built");
+    let mut facts = fixture.collect_facts(&op).expect("the queries can be built");
     for (node, _, fact) in &mut facts.answers {
         match fact {
             Fact::Node(info) if *node == node_id(3) => {
@@ -172,7 +172,7 @@ fn incompatible_hypervisor_version_is_rejected_with_the_reason() {
 fn long_transfer_is_polled_in_several_steps() {
     let fixture = with_mirrored();
     let op = migrate();
-    let facts = fixture.facts(&op.clone().into()).expect("the queries can be built");
+    let facts = fixture.collect_facts(&op.clone().into()).expect("the queries can be built");
     let plan = op.check(&fixture.state, &facts).expect("not refused");
     let is_transfer = |step: &Step| step.name.starts_with("move instance");
     let mut done: Vec<StepRecord> = Vec::new();
@@ -287,7 +287,7 @@ fn a_start_removes_what_a_finished_migration_left_on_the_old_node() {
 /// step's name, and whether the step settles.
 fn steps_with(mut answer: impl FnMut(&str) -> Option<CallAnswer>) -> Vec<(String, bool)> {
     let fixture = with_mirrored();
-    let facts = fixture.facts(&migrate().into()).expect("the queries can be built");
+    let facts = fixture.collect_facts(&migrate().into()).expect("the queries can be built");
     let plan = migrate().check(&fixture.state, &facts).expect("not refused");
     let mut done: Vec<StepRecord> = Vec::new();
     while let Some(step) = migrate().steps(&plan, &done).into_iter().nth(done.len()) {

@@ -14,7 +14,7 @@ use super::Plan;
 use crate::steps::guest;
 use crate::{require_answer, wrong_input, wrong_state};
 
-pub(super) fn change(
+pub(super) fn plan_change(
     op: &InstanceSetParams,
     state: &ClusterState,
     facts: &Facts,

@@ -16,14 +16,14 @@ use gantry_model::rpc::calls::{DiskCopy, ReplicaChange};
 use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 
 use super::Plan;
-use crate::instance::create::{check_disk, check_enabled, create_replica};
+use crate::instance::create::{check_disk, check_enabled, create_replica_step};
 use crate::instance::disks::replace::KEEPS_REPLICAS;
-use crate::steps::activation::steps_on;
+use crate::steps::activation::activation_steps;
 use crate::steps::disk_sizes::size_of_copy;
 use crate::steps::growth::check_finished;
 use crate::steps::links::RequiredSpace;
 use crate::steps::mirror::{Replicas, check_usable, discard_step};
-use crate::steps::wipe::wipe_chunks;
+use crate::steps::wipe::wipe_chunks_steps;
 use crate::steps::{disk_sizes, guest, links, replica_checks};
 use crate::{node, wrong_input};
 
@@ -86,12 +86,12 @@ fn converted_instance(
     let secondary = secondary.map(|node| node.uuid);
     let mut new = Instance { disk_template, secondary, ..Instance::clone(old) };
     for disk in &mut new.disks {
-        disk.location = locate(op, state, old, disk, template)?;
+        disk.location = choose_location(op, state, old, disk, template)?;
     }
     Ok(Some(new))
 }
 
-fn locate(
+fn choose_location(
     op: &InstanceSetParams,
     state: &ClusterState,
     old: &Instance,
@@ -125,7 +125,7 @@ fn locate(
 
 /// Returns the source volumes of the new disks. For an in-place conversion, a replica's source is
 /// its whole data volume.
-fn sources(old: &Instance, new: DiskTemplate) -> Vec<Volume> {
+fn source_volumes(old: &Instance, new: DiskTemplate) -> Vec<Volume> {
     let source =
         |volume: Volume| volume.data_volume().filter(|_| is_in_place(old, new)).unwrap_or(volume);
     old.volumes(old.primary).into_iter().map(source).collect()
@@ -143,7 +143,7 @@ pub(super) fn queries(
     let Some(new) = converted_instance(op, state)? else { return Ok(Vec::new()) };
     let old = guest::find(state, &op.instance_name)?;
     let primary = guest::primary(state, old)?.uuid;
-    let sizes = sources(old, new.disk_template)
+    let sizes = source_volumes(old, new.disk_template)
         .into_iter()
         .map(|volume| (primary, TypedQuery::disk_capacity(volume).into()));
     let sizes =
@@ -157,7 +157,7 @@ pub(super) fn queries(
         .collect())
 }
 
-pub(super) fn change(
+pub(super) fn plan_change(
     op: &InstanceSetParams,
     state: &ClusterState,
     facts: &Facts,
@@ -177,7 +177,7 @@ pub(super) fn change(
         }
     }
     // LVM rounds up, and the guest may have used all that it was given.
-    for (disk, volume) in new.disks.iter_mut().zip(sources(&plan.old, new.disk_template)) {
+    for (disk, volume) in new.disks.iter_mut().zip(source_volumes(&plan.old, new.disk_template)) {
         disk.size = size_of_copy(facts, &plan.node, volume)?;
     }
     let space = RequiredSpace::for_disks(&new.disks);
@@ -197,7 +197,7 @@ pub(super) fn change(
         for disk in &mut new.disks {
             disk.origin = Some(disk.stable_id());
             disk.uuid = DiskUuid(guest::derive_uuid(facts, "disk", disk.index));
-            disk.location = locate(op, state, &plan.old, disk, new.disk_template)?;
+            disk.location = choose_location(op, state, &plan.old, disk, new.disk_template)?;
         }
         links::assign_links(state, facts, &mut new)?;
         plan_copy(&new, plan);
@@ -213,8 +213,8 @@ pub(super) fn change(
 /// connected first, because a primary replica cannot tell on its own.
 fn verify_source_steps(old: &Instance, secondary: Option<NodeUuid>) -> Vec<Step> {
     let connects =
-        secondary.map(|node| Replicas::on_node(old, node).change_steps(&ReplicaChange::Connect));
-    let checks = Replicas::on_node(old, old.primary).change_steps(&ReplicaChange::Verify);
+        secondary.map(|node| Replicas::for_node(old, node).change_steps(&ReplicaChange::Connect));
+    let checks = Replicas::for_node(old, old.primary).change_steps(&ReplicaChange::Verify);
     connects.into_iter().flatten().map(Step::may_fail).chain(checks).collect()
 }
 
@@ -224,17 +224,18 @@ fn plan_in_place(state: &ClusterState, measured: &Instance, new: &Instance, plan
     let old_secondary = guest::online_secondary(state, old).map(|node| node.uuid);
     plan.steps_before.extend(verify_source_steps(old, old_secondary));
     // This fails while a disk is mounted.
-    plan.steps_before.extend(steps_on(old, old.primary, false));
+    plan.steps_before.extend(activation_steps(old, old.primary, false));
     if let Some(secondary) = new.secondary {
         let adopt = ReplicaChange::Adopt { owner: old.name.clone() };
-        plan.steps_before.extend(Replicas::on_node(new, new.primary).change_steps(&adopt));
-        plan.steps_before.extend(new.disks.iter().map(|disk| create_replica(new, secondary, disk)));
+        plan.steps_before.extend(Replicas::for_node(new, new.primary).change_steps(&adopt));
+        plan.steps_before
+            .extend(new.disks.iter().map(|disk| create_replica_step(new, secondary, disk)));
         return;
     }
     // The guest can now read the padding that DRBD hid from it.
     for (disk, volume) in measured.disks.iter().zip(new.volumes(new.primary)).filter(|_| plan.wipes)
     {
-        plan.steps_before.extend(wipe_chunks(&volume, disk.size, new.primary));
+        plan.steps_before.extend(wipe_chunks_steps(&volume, disk.size, new.primary));
     }
     if let Some(old_secondary) = old_secondary {
         let replicas = old.volumes(old_secondary).into_iter();
@@ -246,7 +247,7 @@ fn plan_in_place(state: &ClusterState, measured: &Instance, new: &Instance, plan
     }
     // This comes last, because its failure ends the job.
     plan.steps_after
-        .extend(Replicas::on_node(old, old.primary).change_steps(&ReplicaChange::Release));
+        .extend(Replicas::for_node(old, old.primary).change_steps(&ReplicaChange::Release));
 }
 
 fn plan_copy(new: &Instance, plan: &mut Plan) {
@@ -258,7 +259,7 @@ fn plan_copy(new: &Instance, plan: &mut Plan) {
     }
     plan.steps_before.extend(verify_source_steps(old, old.secondary));
     plan.steps_before
-        .extend(steps_on(old, node, false).into_iter().filter(|_| old.secondary.is_none()));
+        .extend(activation_steps(old, node, false).into_iter().filter(|_| old.secondary.is_none()));
     if new.disk_template.rules().kind == DiskKind::Record {
         return;
     }

@@ -49,7 +49,7 @@ fn check_changes<V: Default + PartialEq>(
 }
 
 /// Returns the index that a change refers to. `devices` holds each device's name and UUID.
-pub(super) fn position<V>(
+pub(super) fn resolve_index<V>(
     kind: &str,
     change: &DeviceChange<V>,
     devices: &[(Option<&String>, Uuid)],
@@ -96,7 +96,7 @@ pub(super) fn change_nics(
     for (number, change) in op.nics.iter().chain(&communication_change).enumerate() {
         let nics = &mut plan.new.nics;
         let known: Vec<_> = nics.iter().map(|nic| (nic.name.as_ref(), nic.uuid.0)).collect();
-        let index = position("interface", change, &known)?;
+        let index = resolve_index("interface", change, &known)?;
         let old = (change.action != DeviceAction::Add).then(|| nics.remove(index));
         plan.touched.push(format!("nic/{index}"));
         if change.action == DeviceAction::Remove {
@@ -109,16 +109,16 @@ pub(super) fn change_nics(
         let network = nic.network.and_then(|id| state.name_of(id.0));
         let values = [
             ("mac", nic.mac.clone()),
-            ("ip", or_none(nic.ip)),
+            ("ip", format_or_none(nic.ip)),
             ("mode", params.mode.to_string()),
             ("link", params.link),
-            ("network", or_none(network)),
+            ("network", format_or_none(network)),
         ];
         if old.is_none() {
             let values = values.map(|(key, value)| format!("{key}={value}"));
             plan.report_change(format!("nic.{index}"), format!("add:{}", values.join(",")));
         } else {
-            let shown = values.into_iter().chain(other_values(&nic, params.vlan));
+            let shown = values.into_iter().chain(name_and_vlan(&nic, params.vlan));
             for (key, value) in shown.filter(|(key, _)| is_given(&change.values, key)) {
                 plan.report_change(format!("nic.{key}/{index}"), value);
             }
@@ -133,12 +133,12 @@ pub(super) fn change_nics(
 }
 
 /// Formats a missing value as `None`, as Ganeti does.
-pub(super) fn or_none(value: Option<impl ToString>) -> String {
+pub(super) fn format_or_none(value: Option<impl ToString>) -> String {
     value.map_or("None".to_owned(), |value| value.to_string())
 }
 
-fn other_values(nic: &Nic, vlan: String) -> [(&'static str, String); 2] {
-    [("name", or_none(nic.name.as_ref())), ("vlan", vlan)]
+fn name_and_vlan(nic: &Nic, vlan: String) -> [(&'static str, String); 2] {
+    [("name", format_or_none(nic.name.as_ref())), ("vlan", vlan)]
 }
 
 fn is_given(values: &NicRequest, key: &str) -> bool {

@@ -20,8 +20,8 @@ use gantry_model::opcodes::{
 use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::units::MiB;
 
-use super::devices::{or_none, position};
-use super::{Plan, only_in};
+use super::devices::{format_or_none, resolve_index};
+use super::{Plan, disks_only_in};
 use crate::instance::checks::nics::device_name;
 use crate::instance::create::{check_disk, check_enabled};
 use crate::instance::rename::change_disk_owner;
@@ -117,7 +117,7 @@ pub(super) fn queries(
     Ok(queries)
 }
 
-pub(super) fn change(
+pub(super) fn plan_changes(
     op: &InstanceSetParams,
     state: &ClusterState,
     facts: &Facts,
@@ -128,7 +128,7 @@ pub(super) fn change(
     for (number, change) in (0..).zip(&op.disks) {
         let known: Vec<_> =
             plan.new.disks.iter().map(|disk| (disk.name.as_ref(), disk.uuid.0)).collect();
-        let list_index = position("disk", change, &known)?;
+        let list_index = resolve_index("disk", change, &known)?;
         let values = &change.values;
         plan.touched.push(format!("disk/{list_index}"));
         let (verb, disk) = match change.action {
@@ -165,7 +165,7 @@ fn modify(values: &DiskValues, list_index: usize, plan: &mut Plan) {
     }
     if values.name.is_some() {
         let name = device_name(values.name.as_ref(), None);
-        plan.report_change(format!("disk.name/{list_index}"), or_none(name.as_ref()));
+        plan.report_change(format!("disk.name/{list_index}"), format_or_none(name.as_ref()));
         plan.new.disks[list_index].name = name;
     }
 }
@@ -233,7 +233,7 @@ fn find_detached<'a>(
         |disk: &Disk| values.uuid.map_or(disk.name == values.name, |uuid| uuid == disk.uuid);
     let matching: Vec<_> =
         state.detached.values().filter(|detached| is_requested(&detached.disk)).collect();
-    let requested = values.name.clone().unwrap_or_else(|| or_none(values.uuid));
+    let requested = values.name.clone().unwrap_or_else(|| format_or_none(values.uuid));
     let (code, problem) = match matching.as_slice() {
         [detached] => return Ok(detached),
         [] => (FaultCode::UnknownEntity, format!("there is no detached disk {requested}")),
@@ -343,7 +343,7 @@ fn check_disks(
             "the name {name} is reserved for the firmware, and only a new disk can get it"
         )));
     }
-    match only_in(old, new).next() {
+    match disks_only_in(old, new).next() {
         Some(_) if plan.hotplugs => guest::check_not_running_elsewhere(state, facts, old, None)?,
         Some(_) => guest::check_stopped(state, facts, old, "remove a disk")?,
         None => {}

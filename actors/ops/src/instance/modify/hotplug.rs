@@ -13,7 +13,7 @@ use gantry_model::params::HvParams;
 use gantry_model::rpc::calls::{Hotplug, InstanceHotplug, NodeCall};
 use serde::{Deserialize, Serialize};
 
-use super::{Plan, only_in};
+use super::{Plan, disks_only_in};
 use crate::steps::guest;
 
 /// One change to the running guest.
@@ -36,15 +36,15 @@ pub(super) fn plan_changes(plan: &Plan, state: &ClusterState) -> Result<Vec<Hotp
         plugs.push(HotplugChange { device: format!("{kind}/{index}"), change });
     };
     let node = plan.node.uuid;
-    for disk in only_in(&plan.old, &plan.new).filter(|_| !plan.switches_disks) {
+    for disk in disks_only_in(&plan.old, &plan.new).filter(|_| !plan.switches_disks) {
         add("disk", disk.index as usize, Hotplug::RemoveDisk(plan.old.volume(disk, node)));
     }
     for (index, nic) in old.nics.iter().enumerate().filter(|(_, nic)| !is_in(nic, &new.nics)) {
         add("nic", index, Hotplug::RemoveNic(nic.uuid));
     }
     // A guest that is about to get UEFI or a TPM would see the firmware disk as an ordinary disk.
-    for disk in
-        only_in(&plan.new, &plan.old).filter(|disk| !plan.switches_disks && !disk.is_firmware())
+    for disk in disks_only_in(&plan.new, &plan.old)
+        .filter(|disk| !plan.switches_disks && !disk.is_firmware())
     {
         add("disk", disk.index as usize, Hotplug::AddDisk(plan.new.volume(disk, node)));
     }
@@ -116,7 +116,7 @@ pub(super) fn steps_after(plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
 }
 
 /// Returns the names of the changes that take effect only at the guest's next start.
-pub(super) fn pending(plan: &Plan, done: &[StepRecord]) -> Vec<String> {
+pub(super) fn changes_needing_restart(plan: &Plan, done: &[StepRecord]) -> Vec<String> {
     let has_other_mode = |index: &str| {
         let new = plan.new.disks.iter().find(|disk| disk.index.to_string() == index);
         let differs = |new: &Disk| {

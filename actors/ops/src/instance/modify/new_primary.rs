@@ -20,11 +20,11 @@ pub(super) fn queries(
     let Some(name) = &op.pnode else { return Ok(Vec::new()) };
     let target = node::find(state, name)?;
     mirror::check_usable(target)?;
-    let can_run = TypedQuery::can_run(guest::spec_on(state, instance, target)?);
+    let can_run = TypedQuery::can_run(guest::spec_for_target(state, instance, target)?);
     Ok(guest::other_node_queries(state, instance).chain([(target.uuid, can_run.into())]).collect())
 }
 
-pub(super) fn change(
+pub(super) fn plan_change(
     op: &InstanceSetParams,
     state: &ClusterState,
     facts: &Facts,
@@ -47,7 +47,11 @@ pub(super) fn change(
     }
     let warning = check_new_group(state, &plan.node, target, old, op.ignore_ipolicy)?;
     plan.log_lines.extend(warning);
-    match require_answer(facts, target, &TypedQuery::can_run(guest::spec_on(state, old, target)?)) {
+    match require_answer(
+        facts,
+        target,
+        &TypedQuery::can_run(guest::spec_for_target(state, old, target)?),
+    ) {
         Err(fault) if op.force => plan.log_lines.push(format!(" - WARNING: {}", fault.one_line())),
         checked => checked.map(drop)?,
     }

@@ -12,7 +12,7 @@ use crate::steps::parameters::change_hvparam;
 use crate::steps::{firmware, guest};
 use crate::{wrong_input, wrong_state};
 
-pub(super) fn change(
+pub(super) fn plan_changes(
     op: &InstanceSetParams,
     cluster: &Cluster,
     plan: &mut Plan,

@@ -183,7 +183,7 @@ fn migration_leftovers_are_stopped_before_the_restart() {
         shutdown_timeout: Millis(0).into(),
         ignore_secondaries: false,
     };
-    let mut facts = fixture.facts(&op.clone().into()).expect("the queries can be built");
+    let mut facts = fixture.collect_facts(&op.clone().into()).expect("the queries can be built");
     let query = guest::typed_guest_query(fixture.instance());
     let mut leftover =
         facts.answer(fixture.instance().primary, &query).cloned().flatten().expect("runs");

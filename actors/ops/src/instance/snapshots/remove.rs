@@ -36,7 +36,7 @@ impl LogicalUnit for InstanceRemoveSnapshot {
     fn steps(&self, plan: &SnapshotPlan, _done: &[StepRecord]) -> Vec<Step> {
         let name = format!("remove snapshot {}", plan.snapshot.name);
         let remove = Step::new(name, plan.call(SnapshotAction::Remove));
-        let mark = plan.mark(SnapshotState::Incomplete);
-        vec![mark, remove.may_fail_if(self.ignore_failures), plan.forget()]
+        let mark = plan.mark_step(SnapshotState::Incomplete);
+        vec![mark, remove.may_fail_if(self.ignore_failures), plan.forget_step()]
     }
 }

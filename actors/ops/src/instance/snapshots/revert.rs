@@ -24,7 +24,7 @@ impl LogicalUnit for InstanceRevertSnapshot {
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-        guest::all_queries(state, guest::find(state, &self.instance_name)?)
+        guest::all_guest_queries(state, guest::find(state, &self.instance_name)?)
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<SnapshotPlan, Fault> {
@@ -70,9 +70,9 @@ impl LogicalUnit for InstanceRevertSnapshot {
                 format!("check snapshot {}", snapshot.name),
                 plan.call(SnapshotAction::Check),
             ),
-            plan.mark(Reverting).with_optional_message(log_entry(&notes)),
+            plan.mark_step(Reverting).with_optional_message(log_entry(&notes)),
             Step::new(format!("revert to snapshot {}", snapshot.name), revert),
-            plan.mark(Ready),
+            plan.mark_step(Ready),
         ];
         steps.extend(crate::steps::disk_damage::clear_step(instance, &snapshot.disks));
         steps

@@ -28,7 +28,7 @@ fn next_name(instance: &Instance) -> String {
     )
 }
 
-fn take_record(done: &[StepRecord]) -> Option<&StepRecord> {
+fn find_snapshot_record(done: &[StepRecord]) -> Option<&StepRecord> {
     done.iter().find(|record| record.call::<InstanceSnapshot>().is_some())
 }
 
@@ -46,7 +46,7 @@ impl LogicalUnit for InstanceTakeSnapshot {
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-        guest::all_queries(state, guest::find(state, &self.instance_name)?)
+        guest::all_guest_queries(state, guest::find(state, &self.instance_name)?)
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<SnapshotPlan, Fault> {
@@ -99,22 +99,26 @@ impl LogicalUnit for InstanceTakeSnapshot {
         let take = Step::new(format!("take snapshot {name}"), plan.call(SnapshotAction::Take));
         let remove = plan.call(SnapshotAction::Remove);
         let mut steps = vec![
-            plan.mark(SnapshotState::Incomplete).undone_if_canceled(plan.forget().action),
+            plan.mark_step(SnapshotState::Incomplete).undone_if_canceled(plan.forget_step().action),
             take.may_fail().undone_if_canceled(remove.clone()),
         ];
-        if take_record(done).is_some_and(StepRecord::has_failed) {
-            steps.extend([Step::new(format!("clean up snapshot {name}"), remove), plan.forget()]);
+        if find_snapshot_record(done).is_some_and(StepRecord::has_failed) {
+            steps.extend([
+                Step::new(format!("clean up snapshot {name}"), remove),
+                plan.forget_step(),
+            ]);
         } else {
-            let capture =
-                take_record(done).and_then(StepRecord::answer::<InstanceSnapshot>).copied();
+            let capture = find_snapshot_record(done)
+                .and_then(StepRecord::answer::<InstanceSnapshot>)
+                .copied();
             let ready = Snapshot { state: SnapshotState::Ready, capture, ..plan.snapshot.clone() };
-            steps.push(plan.record(ready));
+            steps.push(plan.record_step(ready));
         }
         steps
     }
 
     fn result(&self, plan: &SnapshotPlan, done: &[StepRecord]) -> Result<Self::Output, Fault> {
-        match take_record(done).and_then(|record| record.result.as_ref()) {
+        match find_snapshot_record(done).and_then(|record| record.result.as_ref()) {
             Some(StepResult::Failed(fault)) => Err(fault.clone()),
             _ => Ok(plan.snapshot.name.clone()),
         }

@@ -74,7 +74,7 @@ pub(super) fn check_idle(state: &ClusterState, facts: &Facts, node: &Node) -> Re
 }
 
 /// Returns the node's guests whose instances have moved to another node or were removed.
-fn displaced_guests<'a>(
+fn find_displaced_guests<'a>(
     state: &'a ClusterState,
     facts: &'a Facts,
     node: &'a Node,
@@ -91,7 +91,7 @@ pub(super) fn more_facts(
     facts: &Facts,
     node: &Node,
 ) -> Vec<(NodeUuid, FactQuery)> {
-    let elsewhere = displaced_guests(state, facts, node).filter_map(|(_, instance)| instance);
+    let elsewhere = find_displaced_guests(state, facts, node).filter_map(|(_, instance)| instance);
     elsewhere.map(|instance| (instance.primary, guest::guest_query(instance))).collect()
 }
 
@@ -122,13 +122,13 @@ fn check_not_only_guest(
 }
 
 /// Returns the stale guests that the node must stop.
-pub(super) fn stale_guests(
+pub(super) fn find_stale_guests(
     state: &ClusterState,
     facts: &Facts,
     node: &Node,
 ) -> Result<Vec<StaleGuest>, Fault> {
     require_answer(facts, node, &TypedQuery::guests())?;
-    let alive = displaced_guests(state, facts, node)
+    let alive = find_displaced_guests(state, facts, node)
         .filter(|(report, _)| report.state != GuestState::Shutdown);
     for (_, instance) in alive {
         if let Some(instance) = instance {
@@ -136,7 +136,7 @@ pub(super) fn stale_guests(
         }
     }
     // Keep the source guest of a post-copy migration: `migrate --cleanup` fetches its memory.
-    let outdated = displaced_guests(state, facts, node)
+    let outdated = find_displaced_guests(state, facts, node)
         .filter(|(report, _)| report.state != GuestState::Leaving);
     let old = outdated.map(|(report, _)| {
         let instance = state.instances.get(&report.instance);

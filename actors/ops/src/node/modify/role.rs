@@ -95,7 +95,7 @@ impl ChangeRequest<'_> {
 
     /// Returns the node's new role and lines for the job log. A node that returns to service
     /// becomes a master candidate if the pool needs one.
-    pub(super) fn new_role(&self) -> (NodeRole, Vec<String>) {
+    pub(super) fn compute_new_role(&self) -> (NodeRole, Vec<String>) {
         let Self { op, state, node } = self;
         let mut lines = Vec::new();
         let mut effective = |name: &str, requested: Option<bool>, current: bool| {
@@ -138,7 +138,7 @@ impl ChangeRequest<'_> {
 
     /// Whether the change brings an offline node back online.
     pub(super) fn brings_online(&self) -> bool {
-        self.node.role() == NodeRole::Offline && self.new_role().0 != NodeRole::Offline
+        self.node.role() == NodeRole::Offline && self.compute_new_role().0 != NodeRole::Offline
     }
 
     /// Whether the node goes offline without `--force`, so that it must not be running guests.

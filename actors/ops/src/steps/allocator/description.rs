@@ -88,7 +88,7 @@ pub(super) fn describe<'a>(
         nodes: order.iter().map(node).collect(),
         instances: instances.iter().filter_map(instance).collect(),
         tags: cluster.tags.clone(),
-        policy: ratios_only(&policy(None)),
+        policy: to_ratio_policy(&policy(None)),
     }
 }
 
@@ -106,7 +106,7 @@ fn describe_group(group: &NodeGroup, policy: &InstancePolicy) -> described::Grou
         name: group.name.to_string(),
         uuid: group.uuid.to_string(),
         tags: group.tags.clone(),
-        policy: ratios_only(policy),
+        policy: to_ratio_policy(policy),
         networks: group.networks.keys().map(ToString::to_string).collect(),
         alloc_policy: match group.settings.alloc_policy {
             AllocPolicy::Preferred => described::AllocPolicy::Preferred,
@@ -179,7 +179,7 @@ fn placement_template(template: DiskTemplate) -> described::DiskTemplate {
 
 /// Keeps only the ratios of a policy. The instance specs are checked later, with a better error
 /// message, just as for an instance whose node was given explicitly.
-fn ratios_only(source: &InstancePolicy) -> described::Policy {
+fn to_ratio_policy(source: &InstancePolicy) -> described::Policy {
     let mut policy = described::Policy::default();
     for bounds in &mut policy.bounds {
         let uniform = |value| described::Spec {

@@ -45,9 +45,9 @@ const BUILT_IN: &str = "hail";
 const NO_LIMIT: Ratio = Ratio(1_000_000_000);
 
 /// The value of an allocator parameter that is an enabled flag.
-const ON: &str = "True";
+const FLAG_ON: &str = "True";
 /// The value of a disabled flag.
-const OFF: &str = "False";
+const FLAG_OFF: &str = "False";
 
 /// Whether a node accepts new instances.
 pub(crate) fn is_allocable(node: &Node) -> bool {
@@ -84,7 +84,8 @@ pub(crate) fn node_queries(
     named: Option<&String>,
     state: &ClusterState,
 ) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-    let closed = closed_node_queries(effective_allocator(named, guest::cluster(state)?), state);
+    let closed =
+        unallocable_node_queries(effective_allocator(named, guest::cluster(state)?), state);
     Ok(allocable_nodes(state)
         .iter()
         .map(|node| (node.uuid, FactQuery::Node))
@@ -93,7 +94,7 @@ pub(crate) fn node_queries(
 }
 
 /// The queries for nodes that are drained or in maintenance. Only external allocators need them.
-pub(crate) fn closed_node_queries(
+pub(crate) fn unallocable_node_queries(
     allocator: &str,
     state: &ClusterState,
 ) -> impl Iterator<Item = (NodeUuid, FactQuery)> {
@@ -120,7 +121,7 @@ pub(crate) fn locks_after_selection(
 }
 
 /// Ganeti's shorthand for the cluster's default allocator.
-const DEFAULT: &str = ".";
+const DEFAULT_ALLOCATOR_ALIAS: &str = ".";
 
 /// Rejects an allocator that is given together with nodes, or whose name is invalid.
 pub(crate) fn check_iallocator(
@@ -131,7 +132,7 @@ pub(crate) fn check_iallocator(
         let text = "iallocator and nodes are both given: an allocator chooses the nodes itself";
         return Err(Fault::new(FaultCode::WrongInput, text));
     }
-    check_name("iallocator", name.filter(|name| *name != DEFAULT))
+    check_name("iallocator", name.filter(|name| *name != DEFAULT_ALLOCATOR_ALIAS))
 }
 
 /// Rejects a name that is not a valid program name.
@@ -147,7 +148,7 @@ pub(crate) fn check_name(field: &str, name: Option<&String>) -> Result<(), Fault
 
 /// The allocator that an opcode names, or else the cluster's default.
 pub(crate) fn effective_allocator<'a>(named: Option<&'a String>, cluster: &'a Cluster) -> &'a str {
-    let named = named.filter(|name| *name != DEFAULT);
+    let named = named.filter(|name| *name != DEFAULT_ALLOCATOR_ALIAS);
     match named.unwrap_or(&cluster.settings.default_iallocator).as_str() {
         "" => BUILT_IN,
         name => name,
@@ -258,12 +259,12 @@ impl AllocationRequest<'_> {
     }
 
     /// The JSON input for an external allocator.
-    pub(crate) fn input(&self) -> String {
+    pub(crate) fn build_input_json(&self) -> String {
         request::build_input(self).to_string()
     }
 
     /// The allocator's raw response, even if it reports a failure.
-    pub(crate) fn output(&self) -> Result<String, Fault> {
+    pub(crate) fn compute_output(&self) -> Result<String, Fault> {
         match self.allocator {
             BUILT_IN => Ok(serde_json::json!(self.run_built_in()?).to_string()),
             _ => self.external_response().map(str::to_owned),
@@ -275,7 +276,7 @@ impl AllocationRequest<'_> {
         let query = FactQuery::Allocator {
             program: self.allocator.to_owned(),
             options: program_options(self.cluster),
-            request: self.input(),
+            request: self.build_input_json(),
         };
         Some((self.state.master?, query))
     }
@@ -407,8 +408,8 @@ fn instance_index(description: &Description, instance: &Instance) -> Result<Inst
 fn program_options(cluster: &Cluster) -> Vec<String> {
     let set = cluster.settings.default_iallocator_params.iter();
     let option = |(name, value): (&String, &String)| match value.as_str() {
-        ON => Some(format!("--{name}")),
-        OFF => None,
+        FLAG_ON => Some(format!("--{name}")),
+        FLAG_OFF => None,
         value => Some(format!("--{name}={value}")),
     };
     set.filter_map(option).collect()
@@ -420,7 +421,7 @@ fn built_in_options(cluster: &Cluster, capacity_checks: bool) -> Result<Allocate
     let is_default = effective_allocator(None, cluster) == BUILT_IN;
     let set = cluster.settings.default_iallocator_params.iter().filter(|_| is_default);
     for (name, value) in set {
-        let is_on = value != OFF;
+        let is_on = value != FLAG_OFF;
         match name.as_str() {
             "no-capacity-checks" => options.capacity_checks &= !is_on,
             "ignore-soft-errors" => options.ignore_soft_errors = is_on,

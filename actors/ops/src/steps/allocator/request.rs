@@ -17,7 +17,7 @@ use super::description::is_up;
 use super::{AllocationRequest, Evacuation, RequestKind, is_allocable, n_nodes};
 
 /// The version of the protocol.
-const VERSION: u32 = 2;
+const PROTOCOL_VERSION: u32 = 2;
 
 /// Builds the whole input: the cluster description and the request.
 pub(super) fn build_input(request: &AllocationRequest<'_>) -> Value {
@@ -38,7 +38,7 @@ pub(super) fn build_input(request: &AllocationRequest<'_>) -> Value {
     let instances = instances.map(|entry| (entry.name.to_string(), instance_json(request, entry)));
     let kinds = cluster.enabled_hypervisors.iter().map(|kind| kind.as_str());
     json!({
-        "version": VERSION,
+        "version": PROTOCOL_VERSION,
         "cluster_name": cluster.name,
         "cluster_tags": cluster.tags,
         "enabled_hypervisors": kinds.collect::<Vec<_>>(),

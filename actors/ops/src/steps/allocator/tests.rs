@@ -32,7 +32,7 @@ fn second_instance(op: InstanceCreate) -> InstanceCreate {
 
 /// The input that the external allocator gets for an opcode.
 fn external_input(fixture: &Fixture, op: impl Into<OpCode>) -> String {
-    let facts = fixture.facts(&op.into()).expect("they can be named");
+    let facts = fixture.collect_facts(&op.into()).expect("they can be named");
     let allocator_input = |(_, query, _): (NodeUuid, FactQuery, Fact)| match query {
         FactQuery::Allocator { request, .. } => Some(request),
         _ => None,

@@ -30,7 +30,7 @@ use serde_json::json;
 use crate::steps::{firmware, guest};
 use crate::{format_names, wrong_input};
 
-fn or_none(value: Option<impl ToString>) -> String {
+fn format_or_none(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "None".to_owned(), |value| value.to_string())
 }
 
@@ -114,10 +114,10 @@ fn add_devices(
         let params = defaults.nic_parameters(nic);
         for (key, value) in [
             ("mac", nic.mac.clone()),
-            ("ip", or_none(nic.ip)),
-            ("name", or_none(nic.name.as_ref())),
+            ("ip", format_or_none(nic.ip)),
+            ("name", format_or_none(nic.name.as_ref())),
             // The network is given by name, because another cluster does not know its UUID.
-            ("network", or_none(network.map(|network| &network.name))),
+            ("network", format_or_none(network.map(|network| &network.name))),
             ("mode", params.mode.to_string()),
             ("link", params.link),
             ("vlan", params.vlan),
@@ -132,7 +132,7 @@ fn add_devices(
             ("dump", disk.uuid.to_string()),
             ("origin", disk.stable_id().to_string()),
             ("size", disk.size.0.to_string()),
-            ("name", or_none(disk.name.as_ref())),
+            ("name", format_or_none(disk.name.as_ref())),
             ("mode", disk.mode.as_str().to_owned()),
         ] {
             config.set(INSTANCE, format!("disk{index}_{key}"), value);
@@ -224,7 +224,7 @@ pub(crate) fn complete_import(
         );
     }
     let mut dumps = fill_disks(&mut op, export, &mut warnings)?;
-    firmware::add_to(&mut op, cluster);
+    firmware::add_missing_disks(&mut op, cluster);
     dumps.resize(op.disks.len(), None);
     Ok(CompletedImport { op, os, old_name: old_name.to_string(), dumps, warnings })
 }
@@ -395,7 +395,7 @@ fn read_number(config: &ExportConfig, key: &str) -> Result<Option<u64>, Fault> {
         .transpose()
 }
 
-fn exported_disks(config: &ExportConfig) -> Result<Vec<ExportedDisk>, Fault> {
+fn read_exported_disks(config: &ExportConfig) -> Result<Vec<ExportedDisk>, Fault> {
     let required = |key: &str| read_number(config, key)?.ok_or_else(|| invalid_value(key, ""));
     let exported = |index| {
         let key = |name: &str| format!("disk{index}_{name}");
@@ -455,7 +455,7 @@ fn fill_disks(
     export: &FoundExport,
     warnings: &mut Vec<String>,
 ) -> Result<Vec<Option<String>>, Fault> {
-    let mut exported = exported_disks(&export.config)?;
+    let mut exported = read_exported_disks(&export.config)?;
     if op.disks.is_empty() && op.disk_template != DiskTemplate::Diskless {
         if exported.is_empty() {
             return Err(wrong_input("the export has no disks; import it with -t diskless"));

@@ -19,7 +19,7 @@ use crate::wrong_input;
 /// Hypervisor parameters that affect only the guest, provided that the value is a single word. A
 /// new parameter is untrusted until it is listed here.
 #[rustfmt::skip]
-const GUEST_WORDS: &[&str] = &[
+const SAFE_IF_WORD: &[&str] = &[
     "acpi", "blockdev_prefix", "boot_order", "cdrom_disk_type", "cpu_cores", "cpu_sockets",
     "cpu_threads", "disk_aio", "disk_cache", "disk_discard", "disk_error", "disk_type", "firmware",
     "guest_type", "keymap", "kvm_pci_reservations", "machine_version", "max_memory", "max_vcpus",
@@ -32,7 +32,7 @@ const GUEST_WORDS: &[&str] = &[
 ];
 
 /// Hypervisor parameters that affect only the guest, whatever their value is.
-const GUEST_TEXTS: &[&str] = &["cpu_type", "kernel_args", "migration_caps", "root_path"];
+const ALWAYS_SAFE: &[&str] = &["cpu_type", "kernel_args", "migration_caps", "root_path"];
 
 /// Hypervisor parameters whose empty value refers to nothing on the node and disables no
 /// protection.
@@ -61,7 +61,7 @@ fn is_word_list(text: &str) -> bool {
 }
 
 /// Computes [`FoundExport::harmless_private`]: the private parameters whose values are plain words.
-pub fn harmless_private(config: &ExportConfig) -> Vec<String> {
+pub fn find_harmless_private(config: &ExportConfig) -> Vec<String> {
     let is_harmless = |name: &&str| config.private.reveal(name).is_some_and(is_word_list);
     config.private.names().filter(is_harmless).map(str::to_owned).collect()
 }
@@ -69,8 +69,8 @@ pub fn harmless_private(config: &ExportConfig) -> Vec<String> {
 fn affects_only_guest(name: &str, value: &str) -> bool {
     // A passthrough disk lets the guest send commands to a device of the node.
     let is_passthrough = DiskType::from_name(value).is_some_and(DiskType::is_passthrough);
-    GUEST_TEXTS.contains(&name)
-        || (GUEST_WORDS.contains(&name) && is_word(value) && !is_passthrough)
+    ALWAYS_SAFE.contains(&name)
+        || (SAFE_IF_WORD.contains(&name) && is_word(value) && !is_passthrough)
         || (HARMLESS_IF_EMPTY.contains(&name) && value.is_empty())
 }
 

@@ -18,11 +18,11 @@ pub(crate) fn check_memory(
     node: &Node,
     spec: &GuestSpec,
 ) -> Result<MiB, Fault> {
-    Ok(MiB(free_memory(state, facts, node, spec, spec.memory)?.0 - spec.memory.0))
+    Ok(MiB(require_free_memory(state, facts, node, spec, spec.memory)?.0 - spec.memory.0))
 }
 
 /// Returns the memory that the node has free for the guest, or fails if it is below `min_memory`.
-fn free_memory(
+fn require_free_memory(
     state: &ClusterState,
     facts: &Facts,
     node: &Node,
@@ -73,7 +73,7 @@ pub(crate) fn check_fits_on_node(
     if let Some(instance) = state.instances.get(&spec.instance) {
         firmware::check(instance, &spec.hvparams)?;
     }
-    let free = free_memory(state, facts, node, spec, min_memory.min(spec.memory))?;
+    let free = require_free_memory(state, facts, node, spec, min_memory.min(spec.memory))?;
     require_answer(facts, node, &TypedQuery::can_run(spec.clone()))?;
     Ok(Some(free).filter(|free| *free < spec.memory))
 }

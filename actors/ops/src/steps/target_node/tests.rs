@@ -88,7 +88,7 @@ fn external_allocator_gets_a_relocate_request() {
     let answer = r#"{"success": true, "info": "", "result": ["node1"]}"#;
     fixture.allocator_answer = Fact::Allocator { answer: answer.into() };
     let op = InstanceFailover { iallocator: Some("ours".into()), ..failover() };
-    let facts = fixture.facts(&op.clone().into()).expect("they can be named");
+    let facts = fixture.collect_facts(&op.clone().into()).expect("they can be named");
     let (_, query, _) = facts.answers.last().expect("asked");
     let FactQuery::Allocator { request, .. } = query else { panic!("{query:?}") };
     let request: serde_json::Value = serde_json::from_str(request).expect("a document");
@@ -104,7 +104,7 @@ fn external_allocator_sees_unusable_nodes_as_offline() {
     let small = NodeInfo { memory_free: MiB(10), ..fixture.info.clone() };
     fixture.info_overrides.insert(node_id(3), small);
     let op = InstanceFailover { iallocator: Some("ours".into()), ..failover() };
-    let facts = fixture.facts(&op.into()).expect("they can be named");
+    let facts = fixture.collect_facts(&op.into()).expect("they can be named");
     let (_, query, _) = facts.answers.last().expect("asked");
     let FactQuery::Allocator { request, .. } = query else { panic!("{query:?}") };
     let request: serde_json::Value = serde_json::from_str(request).expect("a document");

@@ -84,18 +84,18 @@ fn kvm_guest_gets_a_unique_network_port() {
     let facts = Facts::default();
     let mut state = ClusterState::default();
     let kvm = HvParams::from(KvmParams::default());
-    let port = network_port(&state, &kvm, &facts).expect("free").expect("one");
+    let port = allocate_display_port(&state, &kvm, &facts).expect("free").expect("one");
     assert!((PORT_FIRST..=PORT_LAST).contains(&port));
-    assert_eq!(network_port(&state, &FakeParams::default().into(), &facts), Ok(None));
+    assert_eq!(allocate_display_port(&state, &FakeParams::default().into(), &facts), Ok(None));
     state.network_ports.insert(port, crate::fixture::instance_id());
-    let next = network_port(&state, &kvm, &facts).expect("free").expect("one");
+    let next = allocate_display_port(&state, &kvm, &facts).expect("free").expect("one");
     assert_ne!(next, port);
     for port in PORT_FIRST..=PORT_LAST {
         state.network_ports.insert(port, crate::fixture::instance_id());
     }
-    assert_eq!(network_port(&state, &kvm, &facts), Ok(None), "it has no display");
+    assert_eq!(allocate_display_port(&state, &kvm, &facts), Ok(None), "it has no display");
     let vnc = KvmParams { vnc_bind_address: "0.0.0.0".into(), ..KvmParams::default() };
-    let fault = network_port(&state, &vnc.into(), &facts).expect_err("it needs one");
+    let fault = allocate_display_port(&state, &vnc.into(), &facts).expect_err("it needs one");
     assert_eq!(fault.code, FaultCode::InsufficientResources);
 }
 

@@ -127,7 +127,7 @@ fn allocator_response(nodes: &str) -> Fact {
 
 /// Returns the query that runs the external allocator, and the node that receives it.
 fn allocator_query(fixture: &Fixture, op: InstanceCreate) -> (NodeUuid, FactQuery) {
-    let facts = fixture.facts(&op.into()).expect("the queries can be built");
+    let facts = fixture.collect_facts(&op.into()).expect("the queries can be built");
     let is_program = |query: &FactQuery| matches!(query, FactQuery::Allocator { .. });
     let mut answers = facts.answers.into_iter();
     let (node, query, _) =

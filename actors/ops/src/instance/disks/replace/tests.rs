@@ -43,14 +43,14 @@ fn the_primary_replica_is_discarded_only_after_the_connected_secondary_has_every
 fn auto_replaces_the_side_that_has_failed_and_never_the_last_good_one() {
     let mut fixture = with_drbd();
     assert_eq!(fixture.step_names(mode("replace_auto")), ["end"]);
-    fixture.replica_troubles.insert(node_id(3), ReplicaProblem::StorageFailed);
+    fixture.replica_problems.insert(node_id(3), ReplicaProblem::StorageFailed);
     let first = [
         "check the primary replica of disk 0",
         "give new storage to the secondary replica of disk 0",
     ];
     assert_eq!(fixture.step_names(mode("replace_auto"))[..2], first);
     assert!(fixture.check_error(mode("replace_on_primary")).1.contains("nothing to copy"));
-    fixture.replica_troubles.insert(node_id(2), ReplicaProblem::StorageFailed);
+    fixture.replica_problems.insert(node_id(2), ReplicaProblem::StorageFailed);
     assert_eq!(fixture.check_error(mode("replace_auto")).0, FaultCode::WrongState);
 }
 
@@ -140,7 +140,7 @@ fn only_mirrored_disks_move_and_only_to_a_third_node() {
 #[test]
 fn a_lost_primary_replica_is_not_rebuilt_from_one_that_was_not_running() {
     let mut fixture = with_drbd();
-    fixture.replica_troubles.insert(node_id(2), ReplicaProblem::StorageFailed);
+    fixture.replica_problems.insert(node_id(2), ReplicaProblem::StorageFailed);
     fixture.nodes.disks.values_mut().for_each(|role| *role = None);
     assert!(fixture.check_error(mode("replace_auto")).1.contains("may have missed writes"));
 }

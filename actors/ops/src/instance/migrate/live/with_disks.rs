@@ -15,8 +15,8 @@ use gantry_model::params::MigrationMode;
 use gantry_model::rpc::calls::{CopyDestination, CopyStage};
 use gantry_model::rpc::facts::{FactQuery, Facts};
 
-use super::super::{migration_blocker, movable_query};
-use super::{Migration, prepare, resume, send_memory};
+use super::super::{find_migration_blocker, movable_query};
+use super::{Migration, prepare, resume_call, send_memory};
 use crate::steps::guest;
 use crate::steps::live_copy::LiveCopy;
 use crate::steps::relocation::{StepBuilder, stop_outdated_step};
@@ -56,7 +56,7 @@ pub(crate) fn check(
     target: &Node,
     ignore_ipolicy: bool,
 ) -> Result<Migration, Fault> {
-    if let Some(reason) = migration_blocker(state, old, facts)? {
+    if let Some(reason) = find_migration_blocker(state, old, facts)? {
         return Err(wrong_state(format!(
             "Can't move it live, please move it without --live: {reason}"
         )));
@@ -95,7 +95,7 @@ pub(crate) fn steps(
     }
     script.add(assign);
     let name = format!("resume instance {} on node {}", instance.name, target.name);
-    let resume_action = StepAction::call(target.uuid, resume(instance, spec.epoch));
+    let resume_action = StepAction::call(target.uuid, resume_call(instance, spec.epoch));
     let has_failed =
         done.iter().any(|record| record.step.action == resume_action && record.has_failed());
     script.add(Step::new(name, resume_action.clone()).may_fail());
