@@ -42,7 +42,7 @@ impl FailMode {
 
     /// The reason in plain words.
     #[must_use]
-    pub fn meaning(self) -> &'static str {
+    pub fn description(self) -> &'static str {
         match self {
             Self::Mem => "too little memory",
             Self::Disk => "too little disk space, or a disk template that is not allowed",

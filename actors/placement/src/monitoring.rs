@@ -72,7 +72,7 @@ impl Collector {
     /// # Errors
     /// [`MissingLoads::Reports`] if a report is missing, invalid or from another collector, and
     /// [`MissingLoads::Instances`] if no report covers an instance.
-    pub fn loads(
+    pub fn extract_loads(
         self,
         description: &Description,
         reports: &[Option<Report>],

@@ -51,7 +51,7 @@ pub fn tolerates_failure(
 
 /// The groups that are not N+1 redundant. Each group is checked on its own.
 #[must_use]
-pub fn groups_at_risk(
+pub fn find_groups_at_risk(
     cluster: &Cluster,
     layout: &Layout,
     options: &AllocateOptions,

@@ -14,7 +14,7 @@ pub enum SimulationSpecError {
          policy, node count, disk size, memory size, number of CPUs, spindles, exclusive storage) \
          but got {n}: '{text}'"
     )]
-    Parts {
+    FieldCount {
         /// The number of fields.
         n: usize,
         /// The whole specification.
@@ -22,7 +22,7 @@ pub enum SimulationSpecError {
     },
     /// One field is invalid.
     #[error("{name}: cannot read '{text}'")]
-    Part {
+    InvalidField {
         /// The name of the field.
         name: &'static str,
         /// The invalid value.
@@ -30,7 +30,7 @@ pub enum SimulationSpecError {
     },
     /// The groups together have more than [`NODES_MAX`] nodes.
     #[error("more than {NODES_MAX} nodes")]
-    TooMany,
+    TooManyNodes,
 }
 
 /// Builds a cluster without instances, with one group per specification such as `p,20,8t,64g,16`.
@@ -39,17 +39,17 @@ pub enum SimulationSpecError {
 /// followed by the spindle count and `True` for exclusive storage.
 ///
 /// # Errors
-/// [`SimulationSpecError::Parts`] or [`SimulationSpecError::Part`] if a specification is malformed,
-/// and [`SimulationSpecError::TooMany`] if there are too many nodes.
+/// [`SimulationSpecError::FieldCount`] or [`SimulationSpecError::InvalidField`] if a specification is malformed,
+/// and [`SimulationSpecError::TooManyNodes`] if there are too many nodes.
 pub fn simulate_cluster(groups: &[String]) -> Result<Description, SimulationSpecError> {
     let mut description = Description::default();
     for (index, text) in groups.iter().enumerate() {
         let parts: Vec<&str> = text.split(',').collect();
         let &[policy, n_nodes, disk, memory, n_cpus, ref rest @ ..] = parts.as_slice() else {
-            return Err(SimulationSpecError::Parts { n: parts.len(), text: text.clone() });
+            return Err(SimulationSpecError::FieldCount { n: parts.len(), text: text.clone() });
         };
         if rest.len() > 2 {
-            return Err(SimulationSpecError::Parts { n: parts.len(), text: text.clone() });
+            return Err(SimulationSpecError::FieldCount { n: parts.len(), text: text.clone() });
         }
         let policy = match policy {
             "p" => Some(AllocPolicy::Preferred),
@@ -57,7 +57,8 @@ pub fn simulate_cluster(groups: &[String]) -> Result<Description, SimulationSpec
             "u" => Some(AllocPolicy::Unallocable),
             name => AllocPolicy::from_name(name),
         };
-        let invalid = |name, text: &str| SimulationSpecError::Part { name, text: text.to_owned() };
+        let invalid =
+            |name, text: &str| SimulationSpecError::InvalidField { name, text: text.to_owned() };
         let count = |name, text: &str| {
             let number = text.parse::<i64>().ok().filter(|number| (0..=SIZE_MAX).contains(number));
             number.ok_or_else(|| invalid(name, text))
@@ -66,7 +67,7 @@ pub fn simulate_cluster(groups: &[String]) -> Result<Description, SimulationSpec
         let alloc_policy = policy.ok_or_else(|| invalid("allocation policy", parts[0]))?;
         let n_nodes = usize::try_from(count("node count", n_nodes)?).unwrap_or(usize::MAX);
         if n_nodes > NODES_MAX.saturating_sub(description.nodes.len()) {
-            return Err(SimulationSpecError::TooMany);
+            return Err(SimulationSpecError::TooManyNodes);
         }
         let exclusive_storage = match rest.get(1) {
             None | Some(&"False") => false,

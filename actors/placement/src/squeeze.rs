@@ -21,7 +21,7 @@ pub struct SqueezeResult {
 
 /// The resources that must stay free on every node: `spec` times `factor`, rounded down.
 #[must_use]
-pub fn reserve(spec: &Spec, factor: f64) -> Demand {
+pub fn reserve_demand(spec: &Spec, factor: f64) -> Demand {
     let scaled = |amount: i64| floor_to_i64(factor * to_f64(amount));
     let instance = Instance {
         name: String::new(),
@@ -81,7 +81,7 @@ pub fn online_candidates(cluster: &Cluster) -> Vec<NodeIdx> {
 
 /// Marks `nodes` offline or online, and balances the cluster.
 #[must_use]
-pub fn switch(
+pub fn switch_and_balance(
     cluster: &Cluster,
     layout: &Layout,
     nodes: &[NodeIdx],
@@ -107,7 +107,11 @@ pub fn switch(
 /// Greedily selects nodes to power off, trying the emptiest first. All instances must still run on
 /// online nodes, and `reserve` must still fit on every node.
 #[must_use]
-pub fn nodes_to_offline(cluster: &Cluster, layout: &Layout, reserve: &Demand) -> Vec<NodeIdx> {
+pub fn select_nodes_to_offline(
+    cluster: &Cluster,
+    layout: &Layout,
+    reserve: &Demand,
+) -> Vec<NodeIdx> {
     let mut selected: Vec<NodeIdx> = Vec::new();
     for &node in offline_candidates(cluster, layout).iter().rev() {
         let mut extended = vec![node];
@@ -122,7 +126,7 @@ pub fn nodes_to_offline(cluster: &Cluster, layout: &Layout, reserve: &Demand) ->
 /// The shortest prefix of the standby nodes that must be powered on so that `reserve` fits on every
 /// node. Returns `None` if even all of them are not enough.
 #[must_use]
-pub fn nodes_to_online(
+pub fn select_nodes_to_online(
     cluster: &Cluster,
     layout: &Layout,
     reserve: &Demand,
@@ -140,7 +144,7 @@ fn leaves_reserve(
     offline: bool,
     reserve: &Demand,
 ) -> bool {
-    let SqueezeResult { cluster, layout, .. } = switch(cluster, layout, nodes, offline);
+    let SqueezeResult { cluster, layout, .. } = switch_and_balance(cluster, layout, nodes, offline);
     all_primaries_online(&cluster, &layout) && has_reserve(&cluster, &layout, reserve)
 }
 

@@ -14,12 +14,12 @@ use std::collections::BTreeMap;
 
 use crate::description::{Instance, Node};
 
-const EXCLUSION: &str = "htools:iextags:";
-const LOCATION: &str = "htools:nlocation:";
-const DESIRED_LOCATION: &str = "htools:desiredlocation:";
-const MIGRATION: &str = "htools:migration:";
-const ALLOW_MIGRATION: &str = "htools:allowmigration:";
-const STANDBY: &str = "htools:standby:";
+const EXCLUSION_PREFIX: &str = "htools:iextags:";
+const LOCATION_PREFIX: &str = "htools:nlocation:";
+const DESIRED_LOCATION_PREFIX: &str = "htools:desiredlocation:";
+const MIGRATION_PREFIX: &str = "htools:migration:";
+const ALLOW_MIGRATION_PREFIX: &str = "htools:allowmigration:";
+const STANDBY_PREFIX: &str = "htools:standby:";
 
 /// The tag that `hsqueeze` adds to the nodes that it powers off.
 pub const STANDBY_AUTO: &str = "htools:standby:auto";
@@ -27,7 +27,7 @@ pub const STANDBY_AUTO: &str = "htools:standby:auto";
 /// Whether a node has a standby tag.
 #[must_use]
 pub fn is_standby(node: &Node) -> bool {
-    node.tags.iter().any(|tag| tag.starts_with(STANDBY))
+    node.tags.iter().any(|tag| tag.starts_with(STANDBY_PREFIX))
 }
 
 /// Maps each distinct string to a number.
@@ -77,17 +77,17 @@ impl TagRules {
         };
         let mut exclusion: Vec<String> =
             extra_exclusion.iter().map(|name| format!("{name}:")).collect();
-        exclusion.extend(values_of(EXCLUSION));
-        let allowed = values_of(ALLOW_MIGRATION);
+        exclusion.extend(values_of(EXCLUSION_PREFIX));
+        let allowed = values_of(ALLOW_MIGRATION_PREFIX);
         let pair = |text: &String| {
             let (from, to) = text.split_once("::").filter(|(_, to)| !to.contains("::"))?;
             Some((from.to_owned(), to.to_owned()))
         };
         Self {
             exclusion,
-            locations: node_prefixes(LOCATION),
-            desired_locations: values_of(DESIRED_LOCATION),
-            migration: node_prefixes(MIGRATION),
+            locations: node_prefixes(LOCATION_PREFIX),
+            desired_locations: values_of(DESIRED_LOCATION_PREFIX),
+            migration: node_prefixes(MIGRATION_PREFIX),
             allowed_migrations: allowed.iter().filter_map(pair).collect(),
             tags: Interner::default(),
         }
@@ -99,32 +99,32 @@ impl TagRules {
     }
 
     pub(crate) fn exclusion_tags(&mut self, instance: &Instance) -> Box<[u32]> {
-        self.tags.intern_all(with_any_prefix(&instance.tags, &self.exclusion))
+        self.tags.intern_all(filter_by_prefixes(&instance.tags, &self.exclusion))
     }
 
     pub(crate) fn desired_locations(&mut self, instance: &Instance) -> Box<[u32]> {
-        self.tags.intern_all(with_any_prefix(&instance.tags, &self.desired_locations))
+        self.tags.intern_all(filter_by_prefixes(&instance.tags, &self.desired_locations))
     }
 
     pub(crate) fn locations(&mut self, node: &Node) -> Box<[u32]> {
-        self.tags.intern_all(with_any_prefix(&node.tags, &self.locations))
+        self.tags.intern_all(filter_by_prefixes(&node.tags, &self.locations))
     }
 
     /// The tags that a migration target must accept to take guests from this node.
     pub(crate) fn migration_tags(&mut self, node: &Node) -> Box<[u32]> {
-        self.tags.intern_all(with_any_prefix(&node.tags, &self.migration))
+        self.tags.intern_all(filter_by_prefixes(&node.tags, &self.migration))
     }
 
     /// The migration tags that this node accepts: its own, and those that `allowmigration` adds.
     pub(crate) fn accepted_migration_tags(&mut self, node: &Node) -> Box<[u32]> {
-        let own: Vec<&String> = with_any_prefix(&node.tags, &self.migration).collect();
+        let own: Vec<&String> = filter_by_prefixes(&node.tags, &self.migration).collect();
         let allowed = self.allowed_migrations.iter();
         let extra = allowed.filter(|(_, to)| own.contains(&to)).map(|(from, _)| from);
         self.tags.intern_all(own.iter().copied().chain(extra))
     }
 }
 
-fn with_any_prefix<'a>(
+fn filter_by_prefixes<'a>(
     tags: &'a [String],
     prefixes: &[String],
 ) -> impl Iterator<Item = &'a String> {
@@ -133,7 +133,7 @@ fn with_any_prefix<'a>(
 
 /// Counts the numbers that two sorted lists have in common.
 #[must_use]
-pub(crate) fn n_common(a: &[u32], b: &[u32]) -> i64 {
+pub(crate) fn count_common(a: &[u32], b: &[u32]) -> i64 {
     let mut a = a.iter().peekable();
     let mut b = b.iter().peekable();
     let mut n = 0;

@@ -7,7 +7,7 @@ use crate::cluster::Utilisation;
 pub enum UtilisationError {
     /// The line does not have five fields.
     #[error("line {line}: Cannot parse line {text}")]
-    Words {
+    FieldCount {
         /// The line number, starting at 1.
         line: usize,
         /// The whole line.
@@ -29,7 +29,7 @@ pub enum UtilisationError {
 /// arbitrary but must be the same for all instances.
 ///
 /// # Errors
-/// [`UtilisationError::Words`] or [`UtilisationError::Number`] for the first invalid line.
+/// [`UtilisationError::FieldCount`] or [`UtilisationError::Number`] for the first invalid line.
 pub fn read(text: &str) -> Result<Utilisation, UtilisationError> {
     let mut used = Utilisation::new();
     for (index, text) in text.lines().enumerate() {
@@ -37,7 +37,7 @@ pub fn read(text: &str) -> Result<Utilisation, UtilisationError> {
         let words: Vec<&str> = text.split(' ').collect();
         let &[name, ref numbers @ ..] = words.as_slice() else { continue };
         if numbers.len() != 4 {
-            return Err(UtilisationError::Words { line, text: text.to_owned() });
+            return Err(UtilisationError::FieldCount { line, text: text.to_owned() });
         }
         let mut values = [0.0; 4];
         for (value, text) in values.iter_mut().zip(numbers) {

@@ -191,7 +191,7 @@ impl Report {
         let is_offline = |node| cluster.capacity(node).is_offline;
         let offline = nodes.iter().filter(|&&node| is_offline(node));
         let mut counts = vec![
-            cluster.failing_n1(layout, nodes).0.len() as i64,
+            cluster.find_n1_failures(layout, nodes).0.len() as i64,
             count(&|node| layout.load(node).n_conflicts > 0),
             offline.map(|&node| layout.load(node).n_primaries).sum(),
             // Ganeti counts offline nodes here, despite the name of the counter.

@@ -171,7 +171,7 @@ fn print_groups(
         if nodes.is_empty() {
             continue;
         }
-        let (bad_nodes, bad_instances) = cluster.failing_n1(layout, &nodes);
+        let (bad_nodes, bad_instances) = cluster.find_n1_failures(layout, &nodes);
         let primaries = cluster.description.instances.iter().map(|instance| instance.primary);
         let n_instances = primaries.filter(|primary| nodes.contains(primary)).count();
         let is_happy = bad_nodes.is_empty();

@@ -8,8 +8,8 @@ use gantry_framework::error::CommandError;
 use gantry_placement::cluster::{Cluster, Layout, PrepareOptions};
 use gantry_placement::index::{GroupIdx, NodeIdx};
 use gantry_placement::reboot::{
-    Colouring, EvacuationScope, NonRedundantMoves, RebootGroups, RebootGroupsError, reboot_graph,
-    reboot_groups,
+    Colouring, EvacuationScope, NonRedundantMoves, RebootGroups, RebootGroupsError,
+    build_reboot_graph, find_reboot_groups,
 };
 use gantry_placement::text::DuplicateNames;
 use serde_json::json;
@@ -85,7 +85,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let layout = args.source.layout(&cluster);
     save(ctx, args.save.as_deref(), "original", "before hroller run", &cluster.description)?;
     let nodes = choose_nodes(&args, &cluster, &layout)?;
-    let graph = reboot_graph(&cluster, &layout, &nodes, args.offline_maintenance)
+    let graph = build_reboot_graph(&cluster, &layout, &nodes, args.offline_maintenance)
         .ok_or_else(|| error("Cannot create node graph"))?;
     let non_redundant = match (args.ignore_non_redundant, args.offline_maintenance) {
         (false, _) => NonRedundantMoves::All,
@@ -93,7 +93,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         (true, true) => NonRedundantMoves::None,
     };
     let leave = EvacuationScope { non_redundant, secondaries: args.full_evacuation };
-    let groups = reboot_groups(&cluster, &layout, &graph, leave).map_err(planning_error)?;
+    let groups = find_reboot_groups(&cluster, &layout, &graph, leave).map_err(planning_error)?;
     if verbosity > 1 {
         print_line(ctx, &format_colourings(&groups.colourings))?;
     }

@@ -136,7 +136,7 @@ fn save_cluster(
     let cluster = Cluster::new(description, &preparation).map_err(error)?;
     let layout = Layout::from_description(&cluster, N1Rules::default());
     let nodes: Vec<NodeIdx> = cluster.nodes().collect();
-    let (bad_nodes, bad_instances) = cluster.failing_n1(&layout, &nodes);
+    let (bad_nodes, bad_instances) = cluster.find_n1_failures(&layout, &nodes);
     let described = &cluster.description.nodes;
     let total = |field: fn(&gantry_placement::description::Node) -> f64| {
         described.iter().map(field).fold(0.0, |sum, value| sum + value)

@@ -12,7 +12,7 @@ use gantry_placement::description::{
 };
 use gantry_placement::fill::{FillResult, Filler, fill_in_tiers};
 use gantry_placement::index::{GroupIdx, NodeIdx};
-use gantry_placement::redundancy::groups_at_risk;
+use gantry_placement::redundancy::find_groups_at_risk;
 use gantry_placement::sizes::{SizeError, parse_size_mib};
 use gantry_placement::text::DuplicateNames;
 
@@ -275,9 +275,9 @@ impl Allocation {
             ..AllocateOptions::default()
         };
         let nodes: Vec<NodeIdx> = cluster.nodes().collect();
-        let (bad_nodes, _) = cluster.failing_n1(layout, &nodes);
+        let (bad_nodes, _) = cluster.find_n1_failures(layout, &nodes);
         let at_risk = if args.independent_groups || args.verbosity.level() > 3 {
-            groups_at_risk(cluster, layout, &options)
+            find_groups_at_risk(cluster, layout, &options)
         } else {
             Vec::new()
         };
@@ -302,7 +302,7 @@ impl Allocation {
             || (args.independent_groups && some_open)
             || bad_nodes.is_empty();
         let targets = Targets::select(cluster, &nodes, &options, template.n_nodes(), true);
-        if may_allocate && let Some(shortage) = targets.shortage(cluster) {
+        if may_allocate && let Some(shortage) = targets.empty_error(cluster) {
             return Err(error(format_args!("failure during allocation: {shortage}")));
         }
         Ok(Self { options, targets: may_allocate.then_some(targets) })

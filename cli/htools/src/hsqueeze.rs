@@ -8,8 +8,8 @@ use gantry_framework::error::CommandError;
 use gantry_placement::cluster::{Cluster, PrepareOptions};
 use gantry_placement::index::NodeIdx;
 use gantry_placement::squeeze::{
-    SqueezeResult, has_reserve, nodes_to_offline, nodes_to_online, offline_candidates,
-    online_candidates, reserve, switch,
+    SqueezeResult, has_reserve, offline_candidates, online_candidates, reserve_demand,
+    select_nodes_to_offline, select_nodes_to_online, switch_and_balance,
 };
 use gantry_placement::tags::STANDBY_AUTO;
 use gantry_placement::text::DuplicateNames;
@@ -78,13 +78,13 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         print_line(ctx, &format!("Online candidates: {}", names(&on).join(",")))?;
     }
     let std = &cluster.description.policy.std;
-    let min = reserve(std, args.minimal_resources);
-    let target = reserve(std, args.target_resources);
+    let min = reserve_demand(std, args.minimal_resources);
+    let target = reserve_demand(std, args.target_resources);
     if !has_reserve(&cluster, &layout, &min) {
-        let enough = nodes_to_online(&cluster, &layout, &min);
+        let enough = select_nodes_to_online(&cluster, &layout, &min);
         let is_enough = enough.is_some();
         let nodes = enough.unwrap_or_else(|| online_candidates(&cluster));
-        let squeezed = switch(&cluster, &layout, &nodes, false);
+        let squeezed = switch_and_balance(&cluster, &layout, &nodes, false);
         let commands = power_on_script(&cluster, &squeezed);
         let result = ActionTexts { title: "'Nodes to online'", when: "after hsqueeze expansion" };
         result.print(ctx, &args, &names(&nodes))?;
@@ -93,14 +93,14 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         }
         return result.finish(ctx, &args, &commands, Some(&squeezed));
     }
-    let nodes = nodes_to_offline(&cluster, &layout, &target);
+    let nodes = select_nodes_to_offline(&cluster, &layout, &target);
     if nodes.is_empty() {
         let result = ActionTexts { title: "'No action'", when: "after hsqueeze doing nothing" };
         result.print(ctx, &args, &[])?;
         save(ctx, args.save.as_deref(), "squeezed", result.when, &cluster.description)?;
         return result.finish(ctx, &args, "echo Nothing to do", None);
     }
-    let squeezed = switch(&cluster, &layout, &nodes, true);
+    let squeezed = switch_and_balance(&cluster, &layout, &nodes, true);
     let commands = power_off_script(&cluster, &squeezed);
     let result = ActionTexts { title: "'Nodes to offline'", when: "after hsqueeze run" };
     result.print(ctx, &args, &names(&nodes))?;

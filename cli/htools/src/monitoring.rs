@@ -61,7 +61,7 @@ impl MonitoringArgs {
                 description.nodes.iter().map(|node| reports.remove(&node.name)).collect()
             }
         };
-        match collector.loads(description, &reports) {
+        match collector.extract_loads(description, &reports) {
             Ok(loads) => preparation.cpu_loads = loads,
             Err(reason) => {
                 ctx.warn(&reason.to_string())?;

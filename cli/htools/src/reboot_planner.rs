@@ -4,7 +4,9 @@ use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_placement::cluster::{Cluster, Layout, N1Rules, PrepareOptions};
 use gantry_placement::index::NodeIdx;
-use gantry_placement::reboot::{EvacuationScope, NonRedundantMoves, reboot_graph, reboot_groups};
+use gantry_placement::reboot::{
+    EvacuationScope, NonRedundantMoves, build_reboot_graph, find_reboot_groups,
+};
 
 use super::source::build_cluster;
 
@@ -31,8 +33,9 @@ impl RebootPlanner {
         let nodes: Vec<NodeIdx> = cluster.nodes().filter(is_selected).collect();
         let leave =
             EvacuationScope { non_redundant: NonRedundantMoves::Shared, secondaries: false };
-        let graph = reboot_graph(cluster, layout, &nodes, false);
-        let result = graph.and_then(|graph| reboot_groups(cluster, layout, &graph, leave).ok());
+        let graph = build_reboot_graph(cluster, layout, &nodes, false);
+        let result =
+            graph.and_then(|graph| find_reboot_groups(cluster, layout, &graph, leave).ok());
         let first = result.and_then(|result| result.groups.into_iter().next());
         first.into_iter().flat_map(|group| group.nodes).map(name).collect()
     }

@@ -161,7 +161,7 @@ pub(super) fn build_cluster(
 ) -> Result<Cluster, CommandError> {
     let cluster = Cluster::new(description, preparation)
         .map_err(|reason| error(format_args!("failed to load data, aborting: {reason}")))?;
-    let inconsistencies = cluster.inconsistencies();
+    let inconsistencies = cluster.describe_inconsistencies();
     if verbosity != 0 && !inconsistencies.is_empty() {
         ctx.warn("Warning: cluster has inconsistent data:")?;
         for line in inconsistencies {

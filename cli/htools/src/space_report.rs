@@ -307,7 +307,7 @@ fn phase_keys(name: &str, totals: &Totals) -> Keys {
 
 /// Ganeti's key metrics: resources used at the start, used by new instances, and left unusable.
 fn key_metrics(start: &Totals, end: &Totals) -> Keys {
-    let usage = gantry_placement::cluster::ResourceAmounts::between(start, end);
+    let usage = gantry_placement::cluster::ResourceAmounts::split_usage(start, end);
     let mut keys = Keys::new();
     for (name, used) in ["USED", "POOL", "UNAV"].into_iter().zip(usage) {
         for (key, value) in [

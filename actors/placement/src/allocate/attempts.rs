@@ -53,11 +53,11 @@ impl fmt::Display for FailCounts {
 /// A value by which placements are compared. Lower is better.
 pub trait Metric: PartialOrd + Clone {
     /// Formats the value for `hail`'s output.
-    fn text(&self) -> String;
+    fn to_text(&self) -> String;
 }
 
 impl Metric for f64 {
-    fn text(&self) -> String {
+    fn to_text(&self) -> String {
         format_fixed(*self, 8)
     }
 }
@@ -119,7 +119,7 @@ impl<M: Metric> Attempts<M> {
         let nodes: Vec<&str> = change.placement.nodes().map(name).collect();
         format!(
             "score: {}, successes {n_found}, failures {n_failed} ({failures}) for node(s) {}",
-            metric.text(),
+            metric.to_text(),
             nodes.join("/")
         )
     }

@@ -5,7 +5,7 @@
 //! of that size fit after the placement.
 
 use super::attempts::{Attempts, Metric, Solution};
-use super::groups::{GroupAttempts, best_group, check_networks, describe, lookup_group};
+use super::groups::{GroupAttempts, check_networks, choose_best_group, describe, lookup_group};
 use super::{AllocateError, AllocateOptions, Allocation, AllocationRequest, Targets};
 use crate::cluster::{Cluster, Demand, Layout, Load, Placement};
 use crate::description::{AllocPolicy, DiskTemplate, Instance, InstanceStatus, Policy, Spec};
@@ -23,7 +23,7 @@ pub struct LostAllocations {
 }
 
 impl Metric for LostAllocations {
-    fn text(&self) -> String {
+    fn to_text(&self) -> String {
         let lost: Vec<String> = self.lost.iter().map(i64::to_string).collect();
         format!("([{}],{})", lost.join(","), self.free_disk_mib)
     }
@@ -70,7 +70,7 @@ fn minimum_sizes(policy: &Policy) -> Vec<Demand> {
 }
 
 /// How many instances of each size would fit on a node.
-fn n_fitting(cluster: &Cluster, node: NodeIdx, load: &Load, sizes: &[Demand]) -> Vec<i64> {
+fn count_fitting(cluster: &Cluster, node: NodeIdx, load: &Load, sizes: &[Demand]) -> Vec<i64> {
     let capacity = cluster.capacity(node);
     let n_fitting = |size: &Demand| {
         let mut load = *load;
@@ -110,7 +110,7 @@ impl AllocationRequest {
         let groups = groups.filter(|&group| !cluster.nodes_of(group).is_empty());
         let tried: GroupAttempts<LostAllocations> =
             groups.map(|group| (group, attempt(group))).collect();
-        let (group, solution, log) = best_group(cluster, tried, Vec::new())?;
+        let (group, solution, log) = choose_best_group(cluster, tried, Vec::new())?;
         Ok(Allocation::in_group(cluster, group, solution.change, log))
     }
 
@@ -123,7 +123,7 @@ impl AllocationRequest {
     ) -> Result<Attempts<LostAllocations>, AllocateError> {
         let nodes = cluster.nodes_of(group);
         let targets = Targets::select(cluster, &nodes, options, self.n_nodes, false);
-        if let Some(error) = targets.shortage(cluster) {
+        if let Some(error) = targets.empty_error(cluster) {
             return Err(error);
         }
         let sizes = minimum_sizes(&cluster.description.groups[group.index()].policy);
@@ -170,8 +170,8 @@ fn rate_placement(
     let change = layout.admit(cluster, instance, placement, options.ignore_soft_errors)?;
     let mut metric = LostAllocations { lost: vec![0; sizes.len()], free_disk_mib: 0 };
     for (node, load) in change.loads() {
-        let before = n_fitting(cluster, node, layout.load(node), sizes);
-        let after = n_fitting(cluster, node, &load, sizes);
+        let before = count_fitting(cluster, node, layout.load(node), sizes);
+        let after = count_fitting(cluster, node, &load, sizes);
         for (lost, (before, after)) in metric.lost.iter_mut().zip(before.iter().zip(after)) {
             *lost += before - after;
         }

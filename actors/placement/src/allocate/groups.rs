@@ -64,7 +64,7 @@ impl AllocationRequest {
         nodes: &[NodeIdx],
     ) -> Result<Attempts<f64>, AllocateError> {
         let targets = Targets::select(cluster, nodes, options, self.n_nodes, false);
-        if let Some(error) = targets.shortage(cluster) {
+        if let Some(error) = targets.empty_error(cluster) {
             return Err(error);
         }
         Ok(Allocator { cluster, layout, options, scope }.attempt(self.instance, &targets))
@@ -88,7 +88,7 @@ impl AllocationRequest {
             if nodes.is_empty() || allowed.is_some_and(|allowed| !allowed.contains(&group)) {
                 continue;
             }
-            match missing_network(cluster, group, self.instance) {
+            match find_missing_network(cluster, group, self.instance) {
                 Some(missing) => log.push(format!("group {missing}")),
                 None => {
                     tried.push((group, self.attempt(cluster, layout, options, &scope, &nodes)));
@@ -106,7 +106,7 @@ impl AllocationRequest {
                 all: names(&all_groups),
             });
         }
-        best_group(cluster, tried, log)
+        choose_best_group(cluster, tried, log)
     }
 }
 
@@ -130,7 +130,7 @@ pub(super) fn lookup_group(cluster: &Cluster, name: &str) -> Result<GroupIdx, Al
 }
 
 /// Checks whether the instance needs a network that the group is not connected to.
-fn missing_network(
+fn find_missing_network(
     cluster: &Cluster,
     group: GroupIdx,
     instance: InstanceIdx,
@@ -147,7 +147,7 @@ pub(super) fn check_networks(
     group: GroupIdx,
     instance: InstanceIdx,
 ) -> Result<(), AllocateError> {
-    match missing_network(cluster, group, instance) {
+    match find_missing_network(cluster, group, instance) {
         Some(missing) => Err(AllocateError::NotConnected(missing)),
         None => Ok(()),
     }
@@ -170,7 +170,7 @@ pub(super) fn describe<M: Metric>(
 
 /// Picks the best group with a solution, by allocation policy and then by metric. On a tie, the
 /// last group wins.
-pub(super) fn best_group<M: Metric>(
+pub(super) fn choose_best_group<M: Metric>(
     cluster: &Cluster,
     tried: GroupAttempts<M>,
     mut log: Vec<String>,

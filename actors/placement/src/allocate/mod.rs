@@ -88,7 +88,7 @@ impl Targets {
 
     /// Returns the error to report if there is no node or pair to try.
     #[must_use]
-    pub fn shortage(&self, cluster: &Cluster) -> Option<AllocateError> {
+    pub fn empty_error(&self, cluster: &Cluster) -> Option<AllocateError> {
         let group = |node: NodeIdx| cluster.capacity(node).group;
         match self {
             Self::Nodes(nodes) => nodes.is_empty().then_some(AllocateError::NoOnlineNodes),
@@ -126,7 +126,7 @@ impl Allocator<'_> {
         }
     }
 
-    fn redundancy(&self) -> Option<RedundancyCheck<'_>> {
+    fn redundancy_check(&self) -> Option<RedundancyCheck<'_>> {
         self.options.capacity_checks.then(|| {
             let Self { cluster, layout, options, scope } = *self;
             RedundancyCheck::new(cluster, layout, scope, options)

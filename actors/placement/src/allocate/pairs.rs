@@ -11,7 +11,7 @@ use crate::score::{
 };
 
 /// The data that is computed once per instance, before the node pairs are tried.
-struct Search<'a, const N: usize> {
+struct PairSearch<'a, const N: usize> {
     allocator: &'a Allocator<'a>,
     instance: InstanceIdx,
     demand: &'a Demand,
@@ -31,7 +31,7 @@ impl Allocator<'_> {
         primaries: &[NodeIdx],
         secondaries: &[NodeIdx],
     ) -> Attempts<f64> {
-        if balance.is_plain() {
+        if balance.needs_only_first_lanes() {
             self.attempt_pairs_with_lanes::<DISTINCT_LANES_PER_HALF>(
                 balance,
                 instance,
@@ -56,7 +56,7 @@ impl Allocator<'_> {
         secondaries: &[NodeIdx],
     ) -> Attempts<f64> {
         let moments = Moments::new(balance);
-        let mut search = Search::<N> {
+        let mut search = PairSearch::<N> {
             allocator: self,
             instance,
             demand: self.cluster.demand(instance),
@@ -66,9 +66,9 @@ impl Allocator<'_> {
             as_secondary: Vec::new(),
         };
         search.as_secondary =
-            secondaries.iter().map(|&node| search.as_secondary(node, 0)).collect();
+            secondaries.iter().map(|&node| search.try_as_secondary(node, 0)).collect();
         let mut peer_memory = PeerMemoryColumn::new(self.layout.loads.len());
-        let mut redundancy = self.redundancy();
+        let mut redundancy = self.redundancy_check();
         let mut attempts = Attempts::default();
         let mut candidates = Vec::new();
         for &primary in primaries {
@@ -85,8 +85,8 @@ impl Allocator<'_> {
     }
 }
 
-impl<const N: usize> Search<'_, N> {
-    fn as_secondary(&self, node: NodeIdx, peer_memory: i64) -> Result<NodeDelta<N>, FailMode> {
+impl<const N: usize> PairSearch<'_, N> {
+    fn try_as_secondary(&self, node: NodeIdx, peer_memory: i64) -> Result<NodeDelta<N>, FailMode> {
         let Allocator { cluster, layout, .. } = *self.allocator;
         let old: &Load = layout.load(node);
         let mut load = *old;
@@ -96,7 +96,7 @@ impl<const N: usize> Search<'_, N> {
     }
 
     /// The effect of making `node` the primary node, and the change in the exclusion penalty.
-    fn as_primary(&self, node: NodeIdx) -> Result<(NodeDelta<N>, i64), FailMode> {
+    fn try_as_primary(&self, node: NodeIdx) -> Result<(NodeDelta<N>, i64), FailMode> {
         let Allocator { cluster, layout, options, .. } = *self.allocator;
         cluster.check_policy(self.instance, node)?;
         let old = layout.load(node);
@@ -122,7 +122,7 @@ impl<const N: usize> Search<'_, N> {
         let cluster = self.allocator.cluster;
         let group = cluster.capacity(primary).group;
         let is_partner = |node: NodeIdx| node != primary && cluster.capacity(node).group == group;
-        let (delta, exclusion_delta) = match self.as_primary(primary) {
+        let (delta, exclusion_delta) = match self.try_as_primary(primary) {
             Ok(result) => result,
             Err(reason) => {
                 let n = self.secondaries.iter().filter(|&&node| is_partner(node)).count();
@@ -139,7 +139,7 @@ impl<const N: usize> Search<'_, N> {
             let result = match peer_memory.get(node) {
                 0 => precomputed,
                 peer_memory => {
-                    recomputed = self.as_secondary(node, peer_memory);
+                    recomputed = self.try_as_secondary(node, peer_memory);
                     &recomputed
                 }
             };

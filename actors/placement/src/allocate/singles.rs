@@ -34,7 +34,7 @@ impl Allocator<'_> {
             let metric = balance.clone().score_after(cluster, layout, &change);
             Solution { change, metric }
         };
-        let mut redundancy = self.redundancy();
+        let mut redundancy = self.redundancy_check();
         attempts.merge(choose_best(&candidates, score_exactly, |change| {
             redundancy.as_mut().is_none_or(|redundancy| redundancy.holds_after(change))
         }));

@@ -43,7 +43,7 @@ pub(crate) struct MoveSearch<'a> {
 impl<'a> MoveSearch<'a> {
     /// Offers all moves of an instance.
     pub(crate) fn offer_all(&'a self, instance: InstanceIdx, sink: &mut impl MoveSink) {
-        if self.estimator.balance().is_plain() {
+        if self.estimator.balance().needs_only_first_lanes() {
             self.offer_moves::<DISTINCT_LANES_PER_HALF>(instance, sink);
         } else {
             self.offer_moves::<LANES_PER_HALF>(instance, sink);

@@ -48,7 +48,7 @@ impl<'a, const N: usize> MirroredMoves<'a, N> {
         let can_stay = primary_load
             .add_primary(primary_ref.capacity, demand, guest.n_conflicts(old), 0, true)
             .is_ok();
-        let secondary_load = layout.without_secondary(cluster, guest.instance, secondary);
+        let secondary_load = layout.secondary_load_without(cluster, guest.instance, secondary);
         let mut interim_load = secondary_load;
         let n_conflicts = guest.n_conflicts(secondary);
         let is_promoted = cluster.can_migrate(old, secondary)

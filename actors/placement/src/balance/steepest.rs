@@ -84,7 +84,7 @@ impl<'a> SteepestDescent<'a> {
         {
             return None;
         }
-        let (action, change, score) = self.best_move()?;
+        let (action, change, score) = self.find_best_move()?;
         let is_worthwhile =
             self.score > self.options.gain_min_below || self.score - score >= self.options.gain_min;
         if !is_worthwhile {
@@ -99,8 +99,8 @@ impl<'a> SteepestDescent<'a> {
         Some(Step { instance, action, from, to: change.placement, score })
     }
 
-    fn best_move(&mut self) -> Option<(Move, Change, f64)> {
-        let finalists = self.finalists();
+    fn find_best_move(&mut self) -> Option<(Move, Change, f64)> {
+        let finalists = self.collect_finalists();
         let mut best = None;
         let mut lowest = self.score;
         let force = self.options.ignore_soft_errors;
@@ -118,7 +118,7 @@ impl<'a> SteepestDescent<'a> {
         best
     }
 
-    fn finalists(&self) -> Finalists<Candidate> {
+    fn collect_finalists(&self) -> Finalists<Candidate> {
         let moments = Moments::new(&self.balance);
         let search = MoveSearch {
             cluster: self.cluster,

@@ -38,7 +38,7 @@ impl Layout {
     /// Removes an instance that has no secondary from its primary node, and returns that node.
     pub(crate) fn withdraw(&mut self, cluster: &Cluster, instance: InstanceIdx) -> NodeIdx {
         let placement = self.placement(instance);
-        self.loads[placement.primary.index()] = self.without_primary(cluster, instance);
+        self.loads[placement.primary.index()] = self.primary_load_without(cluster, instance);
         self.unregister(instance, cluster.demand(instance), placement);
         placement.primary
     }

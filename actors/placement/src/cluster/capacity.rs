@@ -2,7 +2,7 @@
 
 use crate::description::{Node, Policy};
 use crate::index::GroupIdx;
-use crate::score::{Lanes, units};
+use crate::score::{Lanes, lane_factors};
 use crate::tags::TagRules;
 
 /// The properties of a node that do not depend on the layout.
@@ -46,7 +46,7 @@ pub struct Capacity {
     pub(crate) migration_tags: Box<[u32]>,
     pub(crate) accepted_migration_tags: Box<[u32]>,
     /// The factors that convert an instance's demand into the lanes of the score.
-    pub(crate) units: Lanes,
+    pub(crate) lane_factors: Lanes,
 }
 
 /// Rounds down. Values outside the range of `i64` saturate.
@@ -89,9 +89,9 @@ impl Capacity {
             locations: tags.locations(node),
             migration_tags: tags.migration_tags(node),
             accepted_migration_tags: tags.accepted_migration_tags(node),
-            units: Lanes::default(),
+            lane_factors: Lanes::default(),
         };
-        capacity.units = units(&capacity);
+        capacity.lane_factors = lane_factors(&capacity);
         capacity
     }
 }

@@ -13,10 +13,10 @@ impl Layout {
     ) -> Change {
         let old = self.placement(instance);
         let demand = cluster.demand(instance);
-        let mut loads = [(old.primary, self.without_primary(cluster, instance)); 4];
+        let mut loads = [(old.primary, self.primary_load_without(cluster, instance)); 4];
         let mut n_loads = 1;
         if let Some(node) = old.secondary {
-            loads[1] = (node, self.without_secondary(cluster, instance, node));
+            loads[1] = (node, self.secondary_load_without(cluster, instance, node));
             n_loads = 2;
         }
         let mut position_of =
@@ -61,7 +61,7 @@ impl Layout {
         let old = self.placement(instance);
         let placement = Placement { primary: node, secondary: None };
         let change = self.admit(cluster, instance, placement, force).ok()?;
-        let source_load = self.without_primary(cluster, instance);
+        let source_load = self.primary_load_without(cluster, instance);
         let placement = Placement { primary: node, ..old };
         let (_, load) = change.loads().next()?;
         let undo = Change::new(instance, old, &[(node, *self.load(node))]);
@@ -87,7 +87,7 @@ impl Layout {
         let peer_memory =
             self.node_instances[node.index()].peers.get(old.primary) + demand.failover_memory_mib;
         load.add_secondary(cluster.capacity(node), demand, peer_memory, false, true).ok()?;
-        let source_load = self.without_secondary(cluster, instance, secondary);
+        let source_load = self.secondary_load_without(cluster, instance, secondary);
         let placement = Placement { secondary: Some(node), ..old };
         let undo = Change::new(instance, old, &[(node, *self.load(node))]);
         self.apply(
@@ -108,12 +108,12 @@ impl Layout {
         let demand = cluster.demand(instance);
         let secondary = old.secondary?;
         let placement = Placement { primary: secondary, secondary: Some(old.primary) };
-        let mut primary_load = self.without_secondary(cluster, instance, secondary);
+        let mut primary_load = self.secondary_load_without(cluster, instance, secondary);
         let misplacement = cluster.misplacement(demand, placement);
         primary_load
             .add_primary(cluster.capacity(secondary), demand, 0, misplacement, true)
             .ok()?;
-        let mut secondary_load = self.without_primary(cluster, instance);
+        let mut secondary_load = self.primary_load_without(cluster, instance);
         let peer_memory = self.node_instances[old.primary.index()].peers.get(secondary)
             + demand.failover_memory_mib;
         let capacity = cluster.capacity(old.primary);

@@ -109,7 +109,7 @@ pub struct Load {
 }
 
 /// The index of the disk load in `utilisation`.
-const DISK: usize = 2;
+const DISK_LOAD_INDEX: usize = 2;
 
 impl Load {
     /// The memory that is not allocated to any instance.
@@ -162,7 +162,7 @@ impl Load {
             self.real.release_disks(capacity, demand);
             self.reserved_memory_mib = reserved;
             self.update_n1(capacity);
-            self.utilisation[DISK] -= demand.utilisation[DISK];
+            self.utilisation[DISK_LOAD_INDEX] -= demand.utilisation[DISK_LOAD_INDEX];
             self.n_secondaries -= 1;
         }
         self.planned.release_disks(capacity, demand);
@@ -324,7 +324,7 @@ impl Load {
             self.real.take_disks(capacity, demand);
             self.reserved_memory_mib = self.reserved_memory_mib.max(peer_memory);
             self.update_n1(capacity);
-            self.utilisation[DISK] += demand.utilisation[DISK];
+            self.utilisation[DISK_LOAD_INDEX] += demand.utilisation[DISK_LOAD_INDEX];
             self.n_secondaries += 1;
         }
     }

@@ -30,7 +30,7 @@ pub use view::Ratios;
 use crate::description::{Description, Instance, Mirroring};
 use crate::failure::FailMode;
 use crate::index::{GroupIdx, InstanceIdx, NodeIdx};
-use crate::tags::{TagRules, n_common};
+use crate::tags::{TagRules, count_common};
 
 /// The rule that decides whether a node passes N+1 in the initial layout.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -135,7 +135,7 @@ impl Cluster {
 
     /// Whether the score needs only the first lanes of each half: no instance is forthcoming, and
     /// each has equal CPU, memory and network loads.
-    pub(crate) fn is_plain(&self) -> bool {
+    pub(crate) fn needs_only_first_lanes(&self) -> bool {
         self.n_needing_all_lanes == 0
     }
 
@@ -146,7 +146,7 @@ impl Cluster {
 
     /// How many failure domains two nodes share.
     pub(crate) fn n_shared_locations(&self, first: NodeIdx, second: NodeIdx) -> i64 {
-        n_common(&self.capacity(first).locations, &self.capacity(second).locations)
+        count_common(&self.capacity(first).locations, &self.capacity(second).locations)
     }
 
     /// The location penalty of a placement: the failure domains that both nodes share, plus the
@@ -159,7 +159,7 @@ impl Cluster {
             return 0;
         }
         let unmet = demand.desired_locations.len() as i64
-            - n_common(&demand.desired_locations, &capacity.locations);
+            - count_common(&demand.desired_locations, &capacity.locations);
         let shared = |secondary| self.n_shared_locations(placement.primary, secondary);
         unmet + placement.secondary.map_or(0, shared)
     }
@@ -168,7 +168,7 @@ impl Cluster {
     pub(crate) fn can_migrate(&self, from: NodeIdx, to: NodeIdx) -> bool {
         let required = &self.capacity(from).migration_tags;
         required.is_empty()
-            || n_common(required, &self.capacity(to).accepted_migration_tags)
+            || count_common(required, &self.capacity(to).accepted_migration_tags)
                 == required.len() as i64
     }
 }

@@ -66,7 +66,7 @@ struct Mover<'a> {
 
 impl Layout {
     /// The load of an instance's primary node without that instance.
-    pub(super) fn without_primary(&self, cluster: &Cluster, instance: InstanceIdx) -> Load {
+    pub(super) fn primary_load_without(&self, cluster: &Cluster, instance: InstanceIdx) -> Load {
         let demand = cluster.demand(instance);
         let placement = self.placement(instance);
         let node = placement.primary;
@@ -78,7 +78,7 @@ impl Layout {
     }
 
     /// The load of an instance's secondary node without that instance.
-    pub(crate) fn without_secondary(
+    pub(crate) fn secondary_load_without(
         &self,
         cluster: &Cluster,
         instance: InstanceIdx,
@@ -145,16 +145,16 @@ impl Mover<'_> {
 
     /// The load of the old primary node without the instance.
     fn primary_without_instance(&self) -> Load {
-        self.layout.without_primary(self.cluster, self.instance)
+        self.layout.primary_load_without(self.cluster, self.instance)
     }
 
     /// The load of the old secondary node without the instance.
     fn secondary_without_instance(&self, node: NodeIdx) -> Load {
-        self.layout.without_secondary(self.cluster, self.instance, node)
+        self.layout.secondary_load_without(self.cluster, self.instance, node)
     }
 
     /// Adds the instance as a primary to `load`, which is the load of `node`.
-    fn as_primary(
+    fn add_as_primary(
         &self,
         node: NodeIdx,
         mut load: Load,
@@ -176,7 +176,7 @@ impl Mover<'_> {
     }
 
     /// Adds the instance as a secondary to `load`, which is the load of `node`.
-    fn as_secondary(
+    fn add_as_secondary(
         &self,
         node: NodeIdx,
         mut load: Load,
@@ -196,7 +196,12 @@ impl Mover<'_> {
         Ok(load)
     }
 
-    fn change(&self, primary: NodeIdx, secondary: NodeIdx, loads: &[(NodeIdx, Load)]) -> Change {
+    fn build_change(
+        &self,
+        primary: NodeIdx,
+        secondary: NodeIdx,
+        loads: &[(NodeIdx, Load)],
+    ) -> Change {
         Change::new(self.instance, Placement { primary, secondary: Some(secondary) }, loads)
     }
 
@@ -206,10 +211,10 @@ impl Mover<'_> {
         let is_offline = self.is_offline(old);
         let force = is_offline || self.force;
         self.check_migration(old, secondary)?;
-        let primary_load = self.as_primary(secondary, vacated, Some(old), force)?;
+        let primary_load = self.add_as_primary(secondary, vacated, Some(old), force)?;
         let vacated = self.primary_without_instance();
-        let secondary_load = self.as_secondary(old, vacated, secondary, is_offline, force)?;
-        Ok(self.change(secondary, old, &[(secondary, primary_load), (old, secondary_load)]))
+        let secondary_load = self.add_as_secondary(old, vacated, secondary, is_offline, force)?;
+        Ok(self.build_change(secondary, old, &[(secondary, primary_load), (old, secondary_load)]))
     }
 
     fn failover_to_any(&self, node: NodeIdx) -> Result<Change, FailMode> {
@@ -217,7 +222,7 @@ impl Mover<'_> {
         let force = self.is_offline(old) || self.force;
         self.check_migration(old, node)?;
         let primary_load =
-            self.as_primary(node, *self.layout.load(node), self.old.secondary, force)?;
+            self.add_as_primary(node, *self.layout.load(node), self.old.secondary, force)?;
         let placement = Placement { primary: node, ..self.old };
         Ok(Change::new(
             self.instance,
@@ -233,16 +238,16 @@ impl Mover<'_> {
         self.check_migration(secondary, node)?;
         // The guest runs on the secondary node while its disks are copied to the new node.
         let vacated = self.secondary_without_instance(secondary);
-        let mut interim_load = self.as_primary(secondary, vacated, Some(node), force)?;
+        let mut interim_load = self.add_as_primary(secondary, vacated, Some(node), force)?;
         let n_conflicts = self.layout.node_instances[secondary.index()].n_conflicts(self.demand, 0);
         let misplacement = self.misplacement(secondary, Some(node));
         let capacity = self.cluster.capacity(secondary);
         interim_load.remove_primary(capacity, self.demand, n_conflicts, misplacement);
         let target_load = *self.layout.load(node);
-        let primary_load = self.as_primary(node, target_load, Some(secondary), force)?;
-        let secondary_load = self.as_secondary(secondary, interim_load, node, false, force)?;
+        let primary_load = self.add_as_primary(node, target_load, Some(secondary), force)?;
+        let secondary_load = self.add_as_secondary(secondary, interim_load, node, false, force)?;
         let vacated = (old, self.primary_without_instance());
-        Ok(self.change(
+        Ok(self.build_change(
             node,
             secondary,
             &[(node, primary_load), (secondary, secondary_load), vacated],
@@ -253,23 +258,23 @@ impl Mover<'_> {
         let old = self.old.primary;
         let force = self.is_offline(secondary) || self.force;
         let target_load = *self.layout.load(node);
-        let secondary_load = self.as_secondary(node, target_load, old, false, force)?;
+        let secondary_load = self.add_as_secondary(node, target_load, old, false, force)?;
         let primary_load =
-            self.as_primary(old, self.primary_without_instance(), Some(node), true)?;
+            self.add_as_primary(old, self.primary_without_instance(), Some(node), true)?;
         let vacated = (secondary, self.secondary_without_instance(secondary));
-        Ok(self.change(old, node, &[(old, primary_load), (node, secondary_load), vacated]))
+        Ok(self.build_change(old, node, &[(old, primary_load), (node, secondary_load), vacated]))
     }
 
     fn replace_and_failover(&self, secondary: NodeIdx, node: NodeIdx) -> Result<Change, FailMode> {
         let old = self.old.primary;
         self.check_migration(old, node)?;
         let target_load = *self.layout.load(node);
-        let primary_load = self.as_primary(node, target_load, Some(old), self.force)?;
+        let primary_load = self.add_as_primary(node, target_load, Some(old), self.force)?;
         let force = self.is_offline(secondary) || self.force;
         let secondary_load =
-            self.as_secondary(old, self.primary_without_instance(), node, false, force)?;
+            self.add_as_secondary(old, self.primary_without_instance(), node, false, force)?;
         let vacated = (secondary, self.secondary_without_instance(secondary));
-        Ok(self.change(node, old, &[(node, primary_load), (old, secondary_load), vacated]))
+        Ok(self.build_change(node, old, &[(node, primary_load), (old, secondary_load), vacated]))
     }
 
     fn failover_and_replace(&self, secondary: NodeIdx, node: NodeIdx) -> Result<Change, FailMode> {
@@ -277,11 +282,11 @@ impl Mover<'_> {
         let force = self.is_offline(old) || self.force;
         self.check_migration(old, secondary)?;
         let vacated = self.secondary_without_instance(secondary);
-        let primary_load = self.as_primary(secondary, vacated, Some(node), force)?;
+        let primary_load = self.add_as_primary(secondary, vacated, Some(node), force)?;
         let target_load = *self.layout.load(node);
-        let secondary_load = self.as_secondary(node, target_load, secondary, false, force)?;
+        let secondary_load = self.add_as_secondary(node, target_load, secondary, false, force)?;
         let vacated = (old, self.primary_without_instance());
-        Ok(self.change(
+        Ok(self.build_change(
             secondary,
             node,
             &[(secondary, primary_load), (node, secondary_load), vacated],
@@ -300,16 +305,23 @@ impl Mover<'_> {
         // The new primary first serves as the secondary. After the failover, the old primary
         // serves as the secondary until the new secondary has a replica.
         let target_load = *self.layout.load(node);
-        self.as_secondary(node, target_load, old, false, force)?;
-        let primary_load = self.as_primary(node, target_load, Some(new_secondary), force)?;
-        self.as_secondary(old, self.primary_without_instance(), node, self.is_offline(old), force)?;
+        self.add_as_secondary(node, target_load, old, false, force)?;
+        let primary_load = self.add_as_primary(node, target_load, Some(new_secondary), force)?;
+        self.add_as_secondary(
+            old,
+            self.primary_without_instance(),
+            node,
+            self.is_offline(old),
+            force,
+        )?;
         let target_load = *self.layout.load(new_secondary);
-        let secondary_load = self.as_secondary(new_secondary, target_load, node, false, force)?;
+        let secondary_load =
+            self.add_as_secondary(new_secondary, target_load, node, false, force)?;
         let vacated = [
             (old, self.primary_without_instance()),
             (secondary, self.secondary_without_instance(secondary)),
         ];
-        Ok(self.change(
+        Ok(self.build_change(
             node,
             new_secondary,
             &[(node, primary_load), (new_secondary, secondary_load), vacated[0], vacated[1]],

@@ -108,7 +108,7 @@ impl Cluster {
     /// Returns a warning for each node with memory or disk space that is neither free nor used by
     /// an instance. The wording and the reverse node order are Ganeti's.
     #[must_use]
-    pub fn inconsistencies(&self) -> Vec<String> {
+    pub fn describe_inconsistencies(&self) -> Vec<String> {
         const MEMORY_MIB: i64 = 512;
         const DISK_MIB: i64 = 1024;
         let mut used = vec![0; self.capacities.len()];

@@ -128,7 +128,7 @@ impl ResourceAmounts {
     /// Returns the resources in use at `start`, those allocated between `start` and `end`, and the
     /// unusable remainder.
     #[must_use]
-    pub fn between(start: &Totals, end: &Totals) -> [Self; 3] {
+    pub fn split_usage(start: &Totals, end: &Totals) -> [Self; 3] {
         let used = |totals: &Totals| Self {
             n_vcpus: totals.n_vcpus,
             n_cpus: totals.n_cpus_used,

@@ -48,7 +48,7 @@ impl Cluster {
 
     /// The online nodes that fail N+1, and their primary and secondary instances.
     #[must_use]
-    pub fn failing_n1(
+    pub fn find_n1_failures(
         &self,
         layout: &Layout,
         nodes: &[NodeIdx],

@@ -40,7 +40,7 @@ struct FailedSizes {
 /// Memory, disk space, vCPUs and spindles.
 type Size = [i64; 4];
 
-fn size_of(instance: &Instance) -> Size {
+fn instance_size(instance: &Instance) -> Size {
     let spindles = instance.spindles().unwrap_or(-1);
     [instance.memory_mib, instance.disk_mib, instance.n_vcpus, spindles]
 }
@@ -62,7 +62,7 @@ pub fn fill_in_tiers(
         if n_max.is_some_and(|n_max| n_max <= best.placed.len()) {
             break;
         }
-        next_size = SizeSearch::new(filler, &best).next_size(&instance, best.failures);
+        next_size = SizeSearch::new(filler, &best).find_next_size(&instance, best.failures);
     }
     best
 }
@@ -89,7 +89,11 @@ impl<'a, 'b> SizeSearch<'a, 'b> {
     ///
     /// Each step reduces the resource that causes the most failures. If that finds nothing, the
     /// search backtracks step by step and tries reducing a single resource from each size.
-    fn next_size(&mut self, instance: &Instance, mut failures: FailCounts) -> Option<Instance> {
+    fn find_next_size(
+        &mut self,
+        instance: &Instance,
+        mut failures: FailCounts,
+    ) -> Option<Instance> {
         let mut last = instance.clone();
         let mut runs =
             vec![FailedSizes { largest: last.clone(), lacking: FailMode::Mem, n_smaller: 0 }];
@@ -111,12 +115,12 @@ impl<'a, 'b> SizeSearch<'a, 'b> {
             }
             runs.push(FailedSizes { largest, lacking, n_smaller });
         }
-        runs.iter().rev().find_map(|run| self.next_size_from_run(run))
+        runs.iter().rev().find_map(|run| self.find_next_size_in_run(run))
     }
 
     /// Finds a size that fits by reducing a single resource of a size in `run`. If that fails for
     /// the smallest size, it also fails for the larger ones, unless N+1 was the obstacle.
-    fn next_size_from_run(&mut self, run: &FailedSizes) -> Option<Instance> {
+    fn find_next_size_in_run(&mut self, run: &FailedSizes) -> Option<Instance> {
         for n_steps in (0..=run.n_smaller).rev() {
             let instance = match n_steps {
                 0 => run.largest.clone(),
@@ -139,7 +143,7 @@ impl<'a, 'b> SizeSearch<'a, 'b> {
         let mut instance = instance.clone();
         loop {
             // A fit ends the search, so an earlier visit to this size must have found nothing.
-            if !self.dead_ends.insert((size_of(&instance), lacking)) {
+            if !self.dead_ends.insert((instance_size(&instance), lacking)) {
                 return None;
             }
             let (fits, failures) = self.try_size(&instance, true);
@@ -216,11 +220,12 @@ impl<'a, 'b> SizeSearch<'a, 'b> {
 
     fn try_size(&mut self, instance: &Instance, capacity_checks: bool) -> SizeResult {
         let capacity_checks = capacity_checks && self.filler.options.capacity_checks;
-        let tried = *self.cache.entry((size_of(instance), capacity_checks)).or_insert_with(|| {
-            let attempts = self.filler.attempt(self.filled, instance, capacity_checks);
-            self.filler.cluster.remove_last_instance();
-            (attempts.best.is_some(), attempts.failures)
-        });
+        let tried =
+            *self.cache.entry((instance_size(instance), capacity_checks)).or_insert_with(|| {
+                let attempts = self.filler.attempt(self.filled, instance, capacity_checks);
+                self.filler.cluster.remove_last_instance();
+                (attempts.best.is_some(), attempts.failures)
+            });
         self.has_n1_failure |= tried.1.count(FailMode::N1) > 0;
         tried
     }

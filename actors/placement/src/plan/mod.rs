@@ -26,7 +26,7 @@ use crate::cluster::{Cluster, Layout};
 use crate::index::{InstanceIdx, NodeIdx};
 
 /// The default for [`PlanOptions::cost_weight`].
-pub const COST_WEIGHT: f64 = 0.002;
+pub const DEFAULT_COST_WEIGHT: f64 = 0.002;
 
 /// Options for [`plan`].
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -35,7 +35,7 @@ pub struct PlanOptions {
     pub balance: BalanceOptions,
     /// The required score gain per GiB copied. It is divided by the number of nodes, because the
     /// gain of a move shrinks in the same way. With `None`, small groups get the cheapest plan
-    /// found that is as balanced as steepest descent, and large groups use [`COST_WEIGHT`].
+    /// found that is as balanced as steepest descent, and large groups use [`DEFAULT_COST_WEIGHT`].
     pub cost_weight: Option<f64>,
     /// The search budget, as the total number of instance visits. The same budget and seed give the
     /// same plan.
@@ -50,7 +50,7 @@ pub trait SearchObserver: Sync {
     fn should_stop(&self) -> bool;
 
     /// Reports the progress and the score of the best plan so far.
-    fn progress(&self, _n_visits: usize, _n_visits_max: usize, _score: f64) {}
+    fn report_progress(&self, _n_visits: usize, _n_visits_max: usize, _score: f64) {}
 }
 
 /// An observer that ignores progress and never stops the search.
@@ -74,7 +74,7 @@ pub struct Plan {
 
 /// Steepest descent runs only if instances² × nodes is at most this limit. At the limit it takes
 /// about a second.
-const STEEPEST_MAX: usize = 10_000_000;
+const STEEPEST_WORK_MAX: usize = 10_000_000;
 
 /// Plans the balancing of `nodes`, which must be in index order. If the observer stops the search,
 /// the best plan so far is returned.
@@ -95,7 +95,7 @@ pub fn plan(
     };
     let movable: Vec<InstanceIdx> = cluster.instances().filter(may_move).collect();
     let start = PlanState::new(cluster, layout, nodes);
-    let is_quick = movable.len().pow(2) * nodes.len() <= STEEPEST_MAX;
+    let is_quick = movable.len().pow(2) * nodes.len() <= STEEPEST_WORK_MAX;
     let steepest = (is_quick && options.cost_weight.is_none()).then(|| {
         let mut steepest = SteepestDescent::new(cluster, layout.clone(), nodes, &options.balance);
         let next = || if observer.should_stop() { None } else { steepest.step() };

@@ -127,7 +127,7 @@ pub(super) fn order_by_gain<'a>(
 }
 
 /// The maximum number of moves replayed to remove detours. It keeps this pass short.
-const REPLAYED_MAX: usize = 100_000;
+const REPLAYED_MOVES_MAX: usize = 100_000;
 
 /// Replaces several moves of the same instance by one direct move, where that is possible.
 pub(super) fn remove_detours<'a>(
@@ -147,11 +147,11 @@ pub(super) fn remove_detours<'a>(
         let first = best.steps.iter().position(is_own);
         let last = best.steps.iter().rposition(is_own);
         for index in first.into_iter().chain(last) {
-            if n_replayed > REPLAYED_MAX {
+            if n_replayed > REPLAYED_MOVES_MAX {
                 return best;
             }
             n_replayed += best.steps.len();
-            if let Some(better) = without_detour(start, &best, instance, index, options) {
+            if let Some(better) = replay_without_detour(start, &best, instance, index, options) {
                 best = better;
                 break;
             }
@@ -161,7 +161,7 @@ pub(super) fn remove_detours<'a>(
 }
 
 /// Replays the plan with a single move for `instance`, at step `index`.
-fn without_detour<'a>(
+fn replay_without_detour<'a>(
     start: &PlanState<'a>,
     plan: &PlanState<'a>,
     instance: InstanceIdx,

@@ -4,7 +4,7 @@ use super::cost::Cost;
 use super::order::{order_by_gain, remove_detours};
 use super::search::Searcher;
 use super::state::PlanState;
-use super::{COST_WEIGHT, PlanOptions, SearchObserver};
+use super::{DEFAULT_COST_WEIGHT, PlanOptions, SearchObserver};
 use crate::cluster::to_f64;
 use crate::index::{InstanceIdx, NodeIdx};
 use crate::score::n1_optimum;
@@ -14,12 +14,12 @@ use crate::score::n1_optimum;
 const PARALLEL_INSTANCES_MIN: usize = 400;
 
 /// The visits per instance in the default budget, up to [`VISIT_BUDGET`] in total.
-const SWEEPS: usize = 200;
+const VISITS_PER_INSTANCE: usize = 200;
 
 /// The additional visits per instance, which the default budget has in a cluster of any size.
-const SWEEPS_MIN: usize = 20;
+const EXTRA_VISITS_PER_INSTANCE: usize = 20;
 
-/// The cap on the visits that [`SWEEPS`] contributes. This many take a few seconds.
+/// The cap on the visits that [`VISITS_PER_INSTANCE`] contributes. This many take a few seconds.
 const VISIT_BUDGET: usize = 1_000_000;
 
 /// The multiples of the cost weight that the early stages of a rebuild use, in order.
@@ -27,7 +27,7 @@ const COST_WEIGHT_FACTORS: [f64; 3] = [50.0, 10.0, 2.5];
 
 /// The weight of the distance from the target score. It is high because a plan that misses the
 /// target is discarded in the end, however cheap it is.
-const MISS_WEIGHT: f64 = 30.0;
+const MISSED_TARGET_WEIGHT: f64 = 30.0;
 
 /// The fraction of the budget after which the search continues from the steepest descent plan, if
 /// no other plan has reached its score.
@@ -62,8 +62,9 @@ impl<'a> PlanSearch<'a> {
         let n_searchers = if movable.len() < PARALLEL_INSTANCES_MIN { 1 } else { 2 };
         let searcher = || Searcher::new(start.clone(), nodes, movable, &options.balance);
         let optimum = n1_optimum(start.cluster, &start.layout, nodes) + options.balance.excess_min;
-        let n_visits_max = (SWEEPS * movable.len()).min(VISIT_BUDGET) + SWEEPS_MIN * movable.len();
-        let cost_weight = options.cost_weight.unwrap_or(COST_WEIGHT);
+        let n_visits_max = (VISITS_PER_INSTANCE * movable.len()).min(VISIT_BUDGET)
+            + EXTRA_VISITS_PER_INSTANCE * movable.len();
+        let cost_weight = options.cost_weight.unwrap_or(DEFAULT_COST_WEIGHT);
         Self {
             start,
             options,
@@ -78,7 +79,7 @@ impl<'a> PlanSearch<'a> {
 
     /// The value that the search minimizes.
     fn objective(&self, plan: &PlanState<'_>) -> f64 {
-        let miss_weight = if self.steepest.is_some() { MISS_WEIGHT } else { 1.0 };
+        let miss_weight = if self.steepest.is_some() { MISSED_TARGET_WEIGHT } else { 1.0 };
         let miss = (plan.score() - self.target).max(0.0);
         miss_weight * miss + self.cost_weight * plan.cost_gib
     }
@@ -110,7 +111,7 @@ impl<'a> PlanSearch<'a> {
             {
                 self.best.clone_from(steepest);
             }
-            observer.progress(
+            observer.report_progress(
                 n_visits.min(self.n_visits_max),
                 self.n_visits_max,
                 self.best.score(),

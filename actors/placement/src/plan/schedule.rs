@@ -10,7 +10,7 @@ use crate::index::NodeIdx;
 
 /// The limit on moves × nodes up to which each step's score is recomputed exactly, which takes
 /// under a second. The incremental scores differ in the eighth digit when they are close to zero.
-const EXACT_MAX: usize = 50_000_000;
+const EXACT_SCORE_WORK_MAX: usize = 50_000_000;
 
 /// Sets of moves. The moves in a set share no node and can run in parallel. Each set starts when
 /// the previous one has finished.
@@ -60,7 +60,7 @@ fn build_jobs(cluster: &Cluster, n_nodes: usize, steps: &[Step]) -> Vec<Job> {
 
 /// Groups the jobs into sets of indices, and returns the sum of each set's largest transfer in MiB.
 /// With `defer_large`, jobs that are larger than the next job on the critical path are postponed.
-fn parallel_sets(jobs: &[Job], defer_large: bool) -> (Vec<Vec<usize>>, f64) {
+fn build_parallel_sets(jobs: &[Job], defer_large: bool) -> (Vec<Vec<usize>>, f64) {
     let mut n_waiting_for: Vec<usize> = jobs.iter().map(|job| job.n_predecessors).collect();
     let mut ready: Vec<usize> =
         (0..jobs.len()).filter(|&index| n_waiting_for[index] == 0).collect();
@@ -86,7 +86,7 @@ fn parallel_sets(jobs: &[Job], defer_large: bool) -> (Vec<Vec<usize>>, f64) {
 }
 
 /// Groups the jobs into sets without reordering them. A set ends when a node would be used twice.
-fn consecutive_sets(jobs: &[Job]) -> (Vec<Vec<usize>>, f64) {
+fn build_consecutive_sets(jobs: &[Job]) -> (Vec<Vec<usize>>, f64) {
     let mut sets: Vec<Vec<usize>> = Vec::new();
     let mut busy: Vec<NodeIdx> = Vec::new();
     for (index, job) in jobs.iter().enumerate() {
@@ -115,8 +115,11 @@ pub fn schedule(
     mib_per_second: f64,
 ) -> Schedule {
     let jobs = build_jobs(cluster, layout.loads.len(), steps);
-    let mut groupings =
-        [consecutive_sets(&jobs), parallel_sets(&jobs, false), parallel_sets(&jobs, true)];
+    let mut groupings = [
+        build_consecutive_sets(&jobs),
+        build_parallel_sets(&jobs, false),
+        build_parallel_sets(&jobs, true),
+    ];
     groupings.sort_by(|a, b| a.1.total_cmp(&b.1));
     let start = PlanState::new(cluster, layout, nodes);
     let duration = |mib| Duration::try_from_secs_f64(mib / mib_per_second).unwrap_or(Duration::MAX);
@@ -140,7 +143,7 @@ fn replay(
     let force = options.ignore_soft_errors;
     let start = state.score();
     let mut last = start;
-    let is_exact = steps.len() * state.layout.loads.len() <= EXACT_MAX;
+    let is_exact = steps.len() * state.layout.loads.len() <= EXACT_SCORE_WORK_MAX;
     let mut scheduled = Vec::with_capacity(sets.len());
     for set in sets {
         let n_before = state.steps.len();

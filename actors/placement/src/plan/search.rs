@@ -16,7 +16,7 @@ const TARGETS_MAX: usize = 16;
 const VISITS_PER_STOP_CHECK: usize = 256;
 
 /// The largest fraction of a plan that a rebuild drops.
-const DROPPED_MAX: f64 = 0.6;
+const DROPPED_FRACTION_MAX: f64 = 0.6;
 
 /// Tracks the best move of one instance, by score plus weighted cost.
 struct BestMove<'a> {
@@ -86,7 +86,7 @@ impl<'a> Searcher<'a> {
         // Count at least one visit, so that the search ends even without movable instances.
         self.n_visits += 1;
         self.state.clone_from(start);
-        let drop_rate = DROPPED_MAX * self.rng.f64();
+        let drop_rate = DROPPED_FRACTION_MAX * self.rng.f64();
         // Drop either random moves or all moves that involve certain nodes. If some of a node's
         // moves remained, they would keep other instances from moving there.
         let by_node = self.rng.bool();

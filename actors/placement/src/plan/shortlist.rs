@@ -14,7 +14,7 @@ use crate::score::{
 const SHORTLIST_LEN: usize = 3;
 
 /// The factor by which a move's real gain may exceed the estimate.
-const SLACK: f64 = 1.5;
+const ESTIMATE_SLACK_FACTOR: f64 = 1.5;
 
 /// Shortlists target nodes for one instance.
 pub(super) struct Shortlister<'a> {
@@ -57,7 +57,7 @@ impl Shortlister<'_> {
             shortlist.extend_from_slice(targets);
             return true;
         }
-        if self.estimator.balance().is_plain() {
+        if self.estimator.balance().needs_only_first_lanes() {
             self.estimate::<DISTINCT_LANES_PER_HALF>(targets, shortlist)
         } else {
             self.estimate::<LANES_PER_HALF>(targets, shortlist)
@@ -125,7 +125,8 @@ impl Shortlister<'_> {
 
     /// Whether a move with this estimated change in the score might be worth its cost.
     fn is_worth_cost(&self, rise: f64, action: Move) -> bool {
-        -rise * SLACK > self.cost_weight * Cost::for_move(self.demand, action).weight_gib()
+        -rise * ESTIMATE_SLACK_FACTOR
+            > self.cost_weight * Cost::for_move(self.demand, action).weight_gib()
     }
 
     /// Whether a move might reduce penalties, which the estimates do not cover.

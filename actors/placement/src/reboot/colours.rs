@@ -28,7 +28,7 @@ fn n_colours(colours: &[usize]) -> usize {
 
 /// Runs the three heuristics of `hroller`: largest degree first, DSATUR, and most coloured
 /// neighbours first.
-pub(super) fn colourings(graph: &Graph) -> [Colouring; 3] {
+pub(super) fn compute_colourings(graph: &Graph) -> [Colouring; 3] {
     [
         Colouring::from_colours("LF", &colour_by_degree(graph)),
         Colouring::from_colours("Dsatur", &colour_by_saturation(graph, true)),
@@ -37,7 +37,7 @@ pub(super) fn colourings(graph: &Graph) -> [Colouring; 3] {
 }
 
 /// The lowest colour that no neighbour has.
-fn free_colour(graph: &Graph, colours: &[Option<usize>], vertex: usize) -> usize {
+fn find_free_colour(graph: &Graph, colours: &[Option<usize>], vertex: usize) -> usize {
     let neighbours = &graph.neighbours[vertex];
     let mut is_used = vec![false; neighbours.len() + 1];
     for colour in neighbours.iter().filter_map(|&neighbour| colours[neighbour]) {
@@ -53,7 +53,7 @@ fn colour_by_degree(graph: &Graph) -> Vec<usize> {
     order.sort_by_key(|&vertex| graph.neighbours[vertex].len());
     let mut colours = vec![None; graph.len()];
     for &vertex in order.iter().rev() {
-        colours[vertex] = Some(free_colour(graph, &colours, vertex));
+        colours[vertex] = Some(find_free_colour(graph, &colours, vertex));
     }
     colours.into_iter().flatten().collect()
 }
@@ -72,7 +72,7 @@ fn colour_by_saturation(graph: &Graph, count_once: bool) -> Vec<usize> {
         && let Some(vertex) = keys.iter().rposition(|&key| key == highest)
     {
         keys[vertex] = 0;
-        let colour = free_colour(graph, &colours, vertex);
+        let colour = find_free_colour(graph, &colours, vertex);
         colours[vertex] = Some(colour);
         for &neighbour in &graph.neighbours[vertex] {
             if keys[neighbour] > 0 && !(count_once && seen[neighbour].contains(&colour)) {

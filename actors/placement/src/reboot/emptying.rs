@@ -73,7 +73,7 @@ pub(super) struct EmptyingStrategy<'a> {
     /// The classes of instances to move off each node, in order.
     pub(super) classes: &'a [InstanceClass],
     /// Whether to exceed a target's soft limits only if no other target fits.
-    pub(super) spares_reserve: bool,
+    pub(super) prefers_soft_limits: bool,
 }
 
 impl EmptyingStrategy<'_> {
@@ -147,7 +147,7 @@ impl EmptyingStrategy<'_> {
                 };
                 let goes_anywhere =
                     matches!(class, InstanceClass::Shared | InstanceClass::NonRedundant);
-                let spares_reserve = self.spares_reserve && goes_anywhere;
+                let spares_reserve = self.prefers_soft_limits && goes_anywhere;
                 let unforced = if spares_reserve { try_move(false) } else { None };
                 if let Some(change) = unforced.or_else(|| try_move(true)) {
                     undo.push(change);

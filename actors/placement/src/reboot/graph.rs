@@ -47,7 +47,7 @@ impl Graph {
 /// Builds the conflict graph of `nodes`, which must be in index order. Returns `None` if there are
 /// no nodes. With `guests_stop`, guests are shut down instead of migrated.
 #[must_use]
-pub fn reboot_graph(
+pub fn build_reboot_graph(
     cluster: &Cluster,
     layout: &Layout,
     nodes: &[NodeIdx],

@@ -2,7 +2,7 @@
 
 use thiserror::Error;
 
-use super::colours::colourings;
+use super::colours::compute_colourings;
 use super::emptying::{EmptiedNodes, EmptyingStrategy, InstanceClass, migrate_off};
 use super::{Colouring, Graph};
 use crate::cluster::{Cluster, Layout, Placement};
@@ -56,7 +56,7 @@ pub struct RebootGroup {
     pub moves: Vec<(InstanceIdx, Placement)>,
 }
 
-/// The result of [`reboot_groups`].
+/// The result of [`find_reboot_groups`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RebootGroups {
     /// The groups, largest first, except that the master's group is last.
@@ -70,17 +70,17 @@ pub struct RebootGroups {
 ///
 /// # Errors
 /// [`RebootGroupsError`], naming the class of instances that fits on no other node.
-pub fn reboot_groups(
+pub fn find_reboot_groups(
     cluster: &Cluster,
     layout: &Layout,
     graph: &Graph,
     scope: EvacuationScope,
 ) -> Result<RebootGroups, RebootGroupsError> {
-    let colourings = colourings(graph);
+    let colourings = compute_colourings(graph);
     // On a tie, take the first colouring, because scripts expect the groups of Ganeti's `hroller`.
     let best = colourings.iter().min_by_key(|colouring| colouring.groups.len());
     let best = best.unwrap_or(&colourings[0]);
-    let groups = GroupBuilder::new(cluster, layout, graph, scope).groups(best)?;
+    let groups = GroupBuilder::new(cluster, layout, graph, scope).build_groups(best)?;
     Ok(RebootGroups { groups: sort_groups(cluster, groups), colourings })
 }
 
@@ -107,7 +107,7 @@ impl<'a> GroupBuilder<'a> {
     }
 
     /// Returns the groups of Ganeti's `hroller`, unless emptying node by node gives fewer.
-    fn groups(&self, colouring: &Colouring) -> Result<Vec<RebootGroup>, RebootGroupsError> {
+    fn build_groups(&self, colouring: &Colouring) -> Result<Vec<RebootGroup>, RebootGroupsError> {
         let classes = self.selected_classes(colouring);
         let mut best = self.empty_in_phases(&classes);
         if self.scope.secondaries
@@ -119,13 +119,13 @@ impl<'a> GroupBuilder<'a> {
         // Ganeti also empties nodes that were not selected, which can free capacity for the others.
         if best.is_err() {
             best = self
-                .empty_in_phases(&self.classes(colouring))
+                .empty_in_phases(&self.colour_classes(colouring))
                 .map(|groups| self.retain_selected(groups));
         }
         best
     }
 
-    fn classes(&self, colouring: &Colouring) -> Vec<Vec<NodeIdx>> {
+    fn colour_classes(&self, colouring: &Colouring) -> Vec<Vec<NodeIdx>> {
         let nodes = |vertices: &Vec<usize>| {
             vertices.iter().map(|&vertex| self.graph.node(vertex)).collect()
         };
@@ -134,7 +134,7 @@ impl<'a> GroupBuilder<'a> {
 
     /// The colour classes, restricted to the selected nodes.
     fn selected_classes(&self, colouring: &Colouring) -> Vec<Vec<NodeIdx>> {
-        let mut classes = self.classes(colouring);
+        let mut classes = self.colour_classes(colouring);
         for nodes in &mut classes {
             nodes.retain(|&node| self.graph.has_selected(node));
         }
@@ -160,12 +160,12 @@ impl<'a> GroupBuilder<'a> {
         let strategy = |instance_classes| EmptyingStrategy {
             targets: &self.targets,
             classes: instance_classes,
-            spares_reserve: false,
+            prefers_soft_limits: false,
         };
         let mut groups = Vec::new();
         let mut add = |emptied: EmptiedNodes| {
             if !self.scope.secondaries {
-                groups.push(self.group(emptied));
+                groups.push(self.build_group(emptied));
                 return Ok(());
             }
             let EmptiedNodes { nodes, layout } =
@@ -176,7 +176,7 @@ impl<'a> GroupBuilder<'a> {
                 &nodes,
                 RebootGroupsError::Secondaries,
                 |emptied| {
-                    groups.push(self.group(emptied));
+                    groups.push(self.build_group(emptied));
                     Ok(())
                 },
             )
@@ -215,7 +215,7 @@ impl<'a> GroupBuilder<'a> {
         let strategy = EmptyingStrategy {
             targets: &self.targets,
             classes: instance_classes,
-            spares_reserve: true,
+            prefers_soft_limits: true,
         };
         let mut groups = Vec::new();
         for nodes in classes {
@@ -225,7 +225,7 @@ impl<'a> GroupBuilder<'a> {
                 nodes,
                 RebootGroupsError::Secondaries,
                 |emptied| {
-                    groups.push(self.group(emptied));
+                    groups.push(self.build_group(emptied));
                     Ok(())
                 },
             )?;
@@ -233,7 +233,7 @@ impl<'a> GroupBuilder<'a> {
         Ok(groups)
     }
 
-    fn group(&self, EmptiedNodes { nodes, layout }: EmptiedNodes) -> RebootGroup {
+    fn build_group(&self, EmptiedNodes { nodes, layout }: EmptiedNodes) -> RebootGroup {
         RebootGroup { moves: moved_instances(self.cluster, self.layout, &layout), nodes }
     }
 }

@@ -11,9 +11,10 @@ mod graph;
 mod groups;
 
 pub use colours::Colouring;
-pub use graph::{Graph, reboot_graph};
+pub use graph::{Graph, build_reboot_graph};
 pub use groups::{
-    EvacuationScope, NonRedundantMoves, RebootGroup, RebootGroups, RebootGroupsError, reboot_groups,
+    EvacuationScope, NonRedundantMoves, RebootGroup, RebootGroups, RebootGroupsError,
+    find_reboot_groups,
 };
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use fastrand::Rng;
 
-use super::colours::colourings;
+use super::colours::compute_colourings;
 use super::*;
 use crate::cluster::{Cluster, Layout, N1Rules, PrepareOptions};
 use crate::index::NodeIdx;
@@ -42,7 +42,7 @@ fn each_heuristic_gives_neighbours_different_colours() {
         let n_vertices = rng.usize(1..60);
         let density = rng.f64();
         let graph = graph(n_vertices, |_, _| rng.f64() < density);
-        for colouring in colourings(&graph) {
+        for colouring in compute_colourings(&graph) {
             assert_all_neighbours_differ(&graph, &colouring);
         }
     }
@@ -83,13 +83,13 @@ fn nodes_in_one_group_do_not_conflict() {
         let guests_stop = seed % 2 == 0;
         let online = |node: &NodeIdx| !sample.cluster.capacity(*node).is_offline;
         let nodes: Vec<NodeIdx> = sample.nodes.iter().copied().filter(online).collect();
-        let graph =
-            reboot_graph(&sample.cluster, &sample.layout, &nodes, guests_stop).expect("nodes");
+        let graph = build_reboot_graph(&sample.cluster, &sample.layout, &nodes, guests_stop)
+            .expect("nodes");
         let non_redundant =
             [NonRedundantMoves::None, NonRedundantMoves::All, NonRedundantMoves::Shared]
                 [seed as usize % 3];
         let scope = EvacuationScope { non_redundant, secondaries: false };
-        let result = reboot_groups(&sample.cluster, &sample.layout, &graph, scope);
+        let result = find_reboot_groups(&sample.cluster, &sample.layout, &graph, scope);
         let Ok(RebootGroups { groups, .. }) = result else { continue };
         let mut grouped: Vec<NodeIdx> =
             groups.iter().flat_map(|group| group.nodes.clone()).collect();
@@ -142,9 +142,9 @@ single|5000|10000|1|running|Y|a||plain||1|-
 fn emptying_a_node_leaves_memory_for_the_failover_of_its_guests() {
     let (cluster, layout) = parse_cluster(CROWDED);
     let nodes: Vec<NodeIdx> = cluster.nodes().collect();
-    let graph = reboot_graph(&cluster, &layout, &nodes, false).expect("nodes");
+    let graph = build_reboot_graph(&cluster, &layout, &nodes, false).expect("nodes");
     let scope = EvacuationScope { secondaries: true, ..EvacuationScope::default() };
-    let result = reboot_groups(&cluster, &layout, &graph, scope).expect("all instances fit");
+    let result = find_reboot_groups(&cluster, &layout, &graph, scope).expect("all instances fit");
     let first = result.groups.iter().find(|group| group.nodes.contains(&nodes[0])).expect("a");
     let goes_to = |instance: usize| {
         let is_instance = |(moved, _): &&(crate::index::InstanceIdx, _)| moved.index() == instance;
@@ -179,9 +179,9 @@ single|8000|10000|1|running|Y|b||plain||1|-
 fn unselected_nodes_are_emptied_if_that_frees_capacity() {
     let (cluster, layout) = parse_cluster(BLOCKED_SECONDARY);
     let selected: Vec<NodeIdx> = [0, 2].map(NodeIdx).to_vec();
-    let graph = reboot_graph(&cluster, &layout, &selected, false).expect("nodes");
+    let graph = build_reboot_graph(&cluster, &layout, &selected, false).expect("nodes");
     let scope = EvacuationScope { secondaries: true, ..EvacuationScope::default() };
-    let result = reboot_groups(&cluster, &layout, &graph, scope).expect("as in Ganeti");
+    let result = find_reboot_groups(&cluster, &layout, &graph, scope).expect("as in Ganeti");
     let nodes: Vec<NodeIdx> = result.groups.into_iter().flat_map(|group| group.nodes).collect();
     assert_eq!(nodes, selected);
 }
@@ -209,9 +209,9 @@ tiny|500|10000|1|running|Y|c||plain||1|-
 fn nothing_leaves_a_node_that_cannot_be_emptied() {
     let (cluster, layout) = parse_cluster(TOO_LARGE);
     let nodes: Vec<NodeIdx> = cluster.nodes().collect();
-    let graph = reboot_graph(&cluster, &layout, &nodes, false).expect("nodes");
-    let result =
-        reboot_groups(&cluster, &layout, &graph, EvacuationScope::default()).expect("one by one");
+    let graph = build_reboot_graph(&cluster, &layout, &nodes, false).expect("nodes");
+    let result = find_reboot_groups(&cluster, &layout, &graph, EvacuationScope::default())
+        .expect("one by one");
     let first = result.groups.iter().find(|group| group.nodes == [nodes[0]]).expect("a, alone");
     let moved: Vec<usize> = first.moves.iter().map(|(instance, _)| instance.index()).collect();
     assert_eq!(moved, [0]);
@@ -236,10 +236,11 @@ single|4000|10000|1|running|Y|a||plain||1|-
 fn shared_instances_can_migrate_while_local_instances_stay() {
     let (cluster, layout) = parse_cluster(SHARED);
     let nodes: Vec<NodeIdx> = cluster.nodes().collect();
-    let graph = reboot_graph(&cluster, &layout, &nodes, false).expect("nodes");
+    let graph = build_reboot_graph(&cluster, &layout, &nodes, false).expect("nodes");
     let moved = |non_redundant| {
         let scope = EvacuationScope { non_redundant, secondaries: false };
-        let result = reboot_groups(&cluster, &layout, &graph, scope).expect("all instances fit");
+        let result =
+            find_reboot_groups(&cluster, &layout, &graph, scope).expect("all instances fit");
         let moves = result.groups.into_iter().flat_map(|group| group.moves);
         moves.map(|(instance, placement)| (instance.index(), placement.primary)).collect::<Vec<_>>()
     };
@@ -253,7 +254,10 @@ fn shared_instances_can_migrate_while_local_instances_stay() {
 fn a_node_is_not_rebooted_if_its_shared_instances_fit_nowhere() {
     let (cluster, layout) = parse_cluster(&SHARED.replace("b|10240|0|10240", "b|3000|0|3000"));
     let nodes: Vec<NodeIdx> = cluster.nodes().collect();
-    let graph = reboot_graph(&cluster, &layout, &nodes, false).expect("nodes");
+    let graph = build_reboot_graph(&cluster, &layout, &nodes, false).expect("nodes");
     let scope = EvacuationScope { non_redundant: NonRedundantMoves::Shared, secondaries: false };
-    assert_eq!(reboot_groups(&cluster, &layout, &graph, scope), Err(RebootGroupsError::Shared));
+    assert_eq!(
+        find_reboot_groups(&cluster, &layout, &graph, scope),
+        Err(RebootGroupsError::Shared)
+    );
 }

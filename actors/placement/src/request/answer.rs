@@ -99,7 +99,7 @@ pub enum Opcode {
 
 /// Translates the moves of one instance into opcodes.
 #[must_use]
-pub fn opcodes(cluster: &Cluster, instance: InstanceIdx, moves: &[Move]) -> Job {
+pub fn moves_to_opcodes(cluster: &Cluster, instance: InstanceIdx, moves: &[Move]) -> Job {
     let instance = cluster.description.instance(instance);
     let name = |node: NodeIdx| cluster.description.node(node).name.clone();
     let instance_name = || instance.name.clone();
@@ -165,7 +165,8 @@ impl Answer {
         });
         let failed =
             evacuation.failed.iter().map(|(idx, error)| (instance(*idx), error.to_string()));
-        let jobs = evacuation.jobs.iter().map(|(idx, moves)| opcodes(cluster, *idx, moves));
+        let jobs =
+            evacuation.jobs.iter().map(|(idx, moves)| moves_to_opcodes(cluster, *idx, moves));
         let n_failed = evacuation.failed.len();
         let n_moved = evacuation.moved.len();
         let info =

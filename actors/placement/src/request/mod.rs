@@ -5,7 +5,7 @@ mod cluster;
 mod read;
 mod run;
 
-pub use answer::{Answer, AnswerResult, Job, Opcode, opcodes};
+pub use answer::{Answer, AnswerResult, Job, Opcode, moves_to_opcodes};
 pub use read::read;
 pub use run::run;
 

@@ -8,10 +8,10 @@ use crate::cluster::{Change, Cluster, Demand, Layout, to_f64};
 use crate::index::{InstanceIdx, NodeIdx};
 
 /// The row number of a node that is not scored.
-const OUTSIDE: u32 = u32::MAX;
+const UNSCORED_ROW: u32 = u32::MAX;
 
 /// The row number of an offline node.
-const OFFLINE: u32 = u32::MAX - 1;
+const OFFLINE_ROW: u32 = u32::MAX - 1;
 
 /// The data behind the exact score of a set of nodes, usually a node group.
 ///
@@ -25,7 +25,7 @@ pub struct Balance {
     pub(super) counts: Penalties,
     pub(super) exclusions: ExclusionCounts,
     /// Whether some lanes duplicate others, so that only the first lanes of each half are needed.
-    pub(super) is_plain: bool,
+    pub(super) needs_only_first_lanes: bool,
 }
 
 impl Balance {
@@ -34,16 +34,16 @@ impl Balance {
     pub fn new(cluster: &Cluster, layout: &Layout, nodes: &[NodeIdx]) -> Self {
         let mut balance = Self {
             rows: Vec::with_capacity(nodes.len()),
-            row_of: vec![OUTSIDE; layout.loads.len()],
+            row_of: vec![UNSCORED_ROW; layout.loads.len()],
             counts: Penalties::default(),
             exclusions: ExclusionCounts::default(),
-            is_plain: cluster.is_plain(),
+            needs_only_first_lanes: cluster.needs_only_first_lanes(),
         };
         for &node in nodes {
             let capacity = cluster.capacity(node);
             let load = layout.load(node);
             balance.counts = balance.counts.plus(Penalties::for_node(capacity, load));
-            balance.row_of[node.index()] = OFFLINE;
+            balance.row_of[node.index()] = OFFLINE_ROW;
             if !capacity.is_offline {
                 balance.row_of[node.index()] = NodeIdx::new(balance.rows.len()).0;
                 balance.rows.push(measure_all(capacity, load));
@@ -58,7 +58,7 @@ impl Balance {
     /// The row of a node, or `None` if the node is offline or not scored.
     pub(super) fn row(&self, node: NodeIdx) -> Option<usize> {
         let row = self.row_of[node.index()];
-        (row < OFFLINE).then_some(row as usize)
+        (row < OFFLINE_ROW).then_some(row as usize)
     }
 
     /// The measurements of a node, or `None` if the node is offline or not scored.
@@ -68,13 +68,13 @@ impl Balance {
     }
 
     /// Whether only the first lanes of each half are needed.
-    pub(crate) fn is_plain(&self) -> bool {
-        self.is_plain
+    pub(crate) fn needs_only_first_lanes(&self) -> bool {
+        self.needs_only_first_lanes
     }
 
     /// Whether a node is one of the scored nodes.
-    pub(super) fn counts(&self, node: NodeIdx) -> bool {
-        self.row_of[node.index()] != OUTSIDE
+    pub(super) fn scores_node(&self, node: NodeIdx) -> bool {
+        self.row_of[node.index()] != UNSCORED_ROW
     }
 
     /// The change in `location_exclusion_score` if an instance's primary node changes.
@@ -88,7 +88,7 @@ impl Balance {
         if demand.exclusion_tags.is_empty() {
             return 0;
         }
-        let is_scored = |node: &NodeIdx| self.counts(*node);
+        let is_scored = |node: &NodeIdx| self.scores_node(*node);
         let from = from.filter(is_scored);
         let to = Some(to).filter(is_scored);
         let capacity = |node| cluster.capacity(node);
@@ -139,7 +139,7 @@ impl Balance {
         let old_counts = self.counts;
         let mut rows = [(0, [0.0; LANES]); 4];
         for ((node, load), saved) in change.loads().zip(&mut rows) {
-            if !self.counts(node) {
+            if !self.scores_node(node) {
                 continue;
             }
             let capacity = cluster.capacity(node);
@@ -179,7 +179,7 @@ impl Balance {
     /// Applies a change. Call this before the change is applied to `layout`.
     pub fn apply(&mut self, cluster: &Cluster, layout: &Layout, change: &Change) {
         for (node, load) in change.loads() {
-            if !self.counts(node) {
+            if !self.scores_node(node) {
                 continue;
             }
             let capacity = cluster.capacity(node);
@@ -201,11 +201,11 @@ impl Balance {
     ) {
         let demand = cluster.demand(instance);
         if let Some(placement) = layout.placements.get(instance.index())
-            && self.counts(placement.primary)
+            && self.scores_node(placement.primary)
         {
             self.exclusions.remove(cluster.capacity(placement.primary), demand);
         }
-        if self.counts(to) {
+        if self.scores_node(to) {
             self.exclusions.add(cluster.capacity(to), demand);
         }
     }

@@ -2,8 +2,8 @@
 
 use super::Balance;
 use super::metrics::{
-    DISTINCT_LANES_PER_HALF, FIRST_GUEST_LANE, LANES_PER_HALF, Lanes, PLAIN_WEIGHTS, Penalties,
-    RESERVED, RESERVED_TOTAL_WEIGHT, WEIGHTS, measure,
+    DISTINCT_LANES_PER_HALF, FIRST_GUEST_LANE, FIRST_LANES_WEIGHTS, LANES_PER_HALF, Lanes,
+    Penalties, RESERVED, RESERVED_TOTAL_WEIGHT, WEIGHTS, measure,
 };
 use crate::cluster::{Capacity, Change, Cluster, Layout, Load, to_f64};
 use crate::index::NodeIdx;
@@ -50,7 +50,7 @@ pub(crate) struct ScoreEstimator<'a> {
     balance: &'a Balance,
     pub(super) moments: &'a Moments,
     /// The reciprocal of the number of online nodes.
-    share: f64,
+    node_share: f64,
     penalty: f64,
 }
 
@@ -78,7 +78,7 @@ impl Moments {
 
     /// Recomputes `slopes` from the variances.
     pub(super) fn update_slopes(&mut self, balance: &Balance) {
-        let weights = if balance.is_plain { &PLAIN_WEIGHTS } else { &WEIGHTS };
+        let weights = if balance.needs_only_first_lanes { &FIRST_LANES_WEIGHTS } else { &WEIGHTS };
         let share = 0.5 / to_f64(balance.rows.len() as i64);
         self.slopes = std::array::from_fn(|lane| {
             weights[lane] * share / self.variances[lane].sqrt().max(DEVIATION_MIN)
@@ -89,15 +89,15 @@ impl Moments {
 impl<'a> ScoreEstimator<'a> {
     pub(crate) fn new(balance: &'a Balance, moments: &'a Moments) -> Self {
         let n_nodes = to_f64(balance.rows.len() as i64);
-        let total_penalty = balance.counts.weighted() + balance.exclusions.surplus();
+        let total_penalty = balance.counts.weighted_sum() + balance.exclusions.surplus();
         let total_penalty =
             to_f64(total_penalty) + RESERVED_TOTAL_WEIGHT * moments.means[RESERVED] * n_nodes;
-        Self { balance, moments, share: 1.0 / n_nodes, penalty: total_penalty }
+        Self { balance, moments, node_share: 1.0 / n_nodes, penalty: total_penalty }
     }
 
     /// The score without any change.
     pub(crate) fn current_score(&self) -> f64 {
-        if self.balance.is_plain {
+        if self.balance.needs_only_first_lanes {
             self.score::<DISTINCT_LANES_PER_HALF>(&[], 0)
         } else {
             self.score::<LANES_PER_HALF>(&[], 0)
@@ -110,7 +110,7 @@ impl<'a> ScoreEstimator<'a> {
 
     /// Estimates the score after a change.
     pub(crate) fn score_after(&self, cluster: &Cluster, layout: &Layout, change: &Change) -> f64 {
-        if self.balance.is_plain {
+        if self.balance.needs_only_first_lanes {
             self.score_with::<DISTINCT_LANES_PER_HALF>(cluster, layout, change)
         } else {
             self.score_with::<LANES_PER_HALF>(cluster, layout, change)
@@ -169,9 +169,9 @@ impl<'a> ScoreEstimator<'a> {
         old: &Load,
         new: &Load,
     ) -> i64 {
-        if self.balance.counts(node) {
-            Penalties::for_node(capacity, new).weighted()
-                - Penalties::for_node(capacity, old).weighted()
+        if self.balance.scores_node(node) {
+            Penalties::for_node(capacity, new).weighted_sum()
+                - Penalties::for_node(capacity, old).weighted_sum()
         } else {
             0
         }
@@ -246,12 +246,12 @@ impl<'a> ScoreEstimator<'a> {
 
     #[inline]
     fn deviations<const N: usize>(&self, half: usize, half_delta: &HalfDelta<N>) -> f64 {
-        let weights = if N > DISTINCT_LANES_PER_HALF { &WEIGHTS } else { &PLAIN_WEIGHTS };
+        let weights = if N > DISTINCT_LANES_PER_HALF { &WEIGHTS } else { &FIRST_LANES_WEIGHTS };
         let variances = &self.moments.variances;
         let terms: [f64; N] = std::array::from_fn(|index| {
-            let mean = half_delta.sums[index] * self.share;
+            let mean = half_delta.sums[index] * self.node_share;
             let variance =
-                variances[half + index] + half_delta.squares[index] * self.share - mean * mean;
+                variances[half + index] + half_delta.squares[index] * self.node_share - mean * mean;
             weights[half + index] * variance.max(0.0).sqrt()
         });
         terms.chunks_exact(4).map(|chunk| (chunk[0] + chunk[1]) + (chunk[2] + chunk[3])).sum()

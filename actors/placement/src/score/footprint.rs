@@ -81,7 +81,7 @@ impl Footprint {
         let Some(old) = estimator.balance().lanes(node.idx) else {
             return Estimate { disks: 0.0, guest: 0.0 };
         };
-        let failover_ratio = failover_mib * capacity.units[RESERVED];
+        let failover_ratio = failover_mib * capacity.lane_factors[RESERVED];
         let (sign, reserved) = if is_added {
             (1.0, (failover_ratio - old[RESERVED]).max(0.0))
         } else {
@@ -124,7 +124,7 @@ fn estimate_rise<const N: usize>(
     sign: f64,
 ) -> f64 {
     let lanes: [f64; N] = take_lanes(lanes, half);
-    let units: [f64; N] = take_lanes(&capacity.units, half);
+    let units: [f64; N] = take_lanes(&capacity.lane_factors, half);
     let old: [f64; N] = take_lanes(old, half);
     let means: [f64; N] = take_lanes(&estimator.moments.means, half);
     let slopes: [f64; N] = take_lanes(&estimator.moments.slopes, half);
@@ -147,8 +147,9 @@ fn half_delta<const N: usize>(
     let capacity = node.capacity;
     let Some(old) = estimator.balance().lanes(node.idx) else { return HalfDelta::NONE };
     let sign = if is_added { 1.0 } else { -1.0 };
-    let delta =
-        std::array::from_fn(|index| sign * lanes[half + index] * capacity.units[half + index]);
+    let delta = std::array::from_fn(|index| {
+        sign * lanes[half + index] * capacity.lane_factors[half + index]
+    });
     estimator.half_delta(half, old, &delta)
 }
 
@@ -162,7 +163,7 @@ impl<const N: usize> HalfDelta<N> {
         reserved_mib: i64,
     ) -> Self {
         let Some(old) = estimator.balance().lanes(node.idx) else { return self };
-        let delta = to_f64(reserved_mib) * node.capacity.units[RESERVED] - old[RESERVED];
+        let delta = to_f64(reserved_mib) * node.capacity.lane_factors[RESERVED] - old[RESERVED];
         self.sums[RESERVED] += delta;
         self.squares[RESERVED] += estimator.square_delta(RESERVED, old, delta);
         self

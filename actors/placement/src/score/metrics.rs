@@ -4,7 +4,7 @@ use crate::cluster::{Capacity, Demand, Load, Resources, to_f64};
 
 /// How a metric aggregates the nodes' measurements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum Aggregation {
     /// The standard deviation over online nodes of this lane.
     Deviation(usize),
     /// A count of violations, or a sum.
@@ -18,18 +18,18 @@ pub struct Metric {
     pub name: &'static str,
     /// The factor by which the metric's value enters the score.
     pub weight: f64,
-    kind: Kind,
+    kind: Aggregation,
 }
 
 /// The length of [`METRICS`].
 pub const N_METRICS: usize = 20;
 
 const fn deviation(name: &'static str, weight: f64, lane: usize) -> Metric {
-    Metric { name, weight, kind: Kind::Deviation(lane) }
+    Metric { name, weight, kind: Aggregation::Deviation(lane) }
 }
 
 const fn sum(name: &'static str, weight: f64) -> Metric {
-    Metric { name, weight, kind: Kind::Sum }
+    Metric { name, weight, kind: Aggregation::Sum }
 }
 
 /// All components of the score, in the order in which they are summed.
@@ -96,7 +96,7 @@ pub(super) const WEIGHTS: Lanes = {
     let mut weights = [0.0; LANES];
     let mut index = 0;
     while index < N_METRICS {
-        if let Kind::Deviation(lane) = METRICS[index].kind {
+        if let Aggregation::Deviation(lane) = METRICS[index].kind {
             weights[lane] = METRICS[index].weight;
         }
         index += 1;
@@ -105,7 +105,7 @@ pub(super) const WEIGHTS: Lanes = {
 };
 
 /// The weights if the first lanes of each half also stand in for their duplicates.
-pub(super) const PLAIN_WEIGHTS: Lanes = {
+pub(super) const FIRST_LANES_WEIGHTS: Lanes = {
     let mut weights = WEIGHTS;
     let same = [
         (PLANNED_DISK, DISK),
@@ -180,7 +180,7 @@ pub(crate) fn measure_all(capacity: &Capacity, load: &Load) -> Lanes {
 }
 
 /// The factor for each lane that converts an instance's footprint into a change on this node.
-pub(crate) fn units(capacity: &Capacity) -> Lanes {
+pub(crate) fn lane_factors(capacity: &Capacity) -> Lanes {
     let share = |total: f64| if total == 0.0 { 0.0 } else { 1.0 / total };
     let disk = if capacity.exclusive_storage {
         share(to_f64(capacity.n_spindles))
@@ -207,7 +207,7 @@ pub(crate) fn units(capacity: &Capacity) -> Lanes {
     units
 }
 
-/// The change that adding an instance causes in each lane, before scaling by [`units`]. The first
+/// The change that adding an instance causes in each lane, before scaling by [`lane_factors`]. The first
 /// half is for its disks and the second for its guest. Reserved memory is not included.
 pub(super) fn footprint(demand: &Demand, exclusive_storage: bool) -> Lanes {
     let mut lanes = [0.0; LANES];
@@ -276,7 +276,7 @@ impl Penalties {
     }
 
     /// The weighted sum that these counts add to the score.
-    pub(crate) fn weighted(self) -> i64 {
+    pub(crate) fn weighted_sum(self) -> i64 {
         let heavy = 4 * self.n_offline + 16 * self.n_offline_primaries + 2 * self.n_conflicts;
         self.n_failing_n1 + heavy + self.misplacement
     }
@@ -290,8 +290,8 @@ pub(super) fn metric_values(
     reserved: f64,
 ) -> [f64; N_METRICS] {
     let mut values = METRICS.map(|metric| match metric.kind {
-        Kind::Deviation(lane) => deviations[lane],
-        Kind::Sum => 0.0,
+        Aggregation::Deviation(lane) => deviations[lane],
+        Aggregation::Sum => 0.0,
     });
     let sums = [
         counts.n_failing_n1,
@@ -301,7 +301,7 @@ pub(super) fn metric_values(
         counts.misplacement,
         exclusion_surplus,
     ];
-    let sum_indices = (0..N_METRICS).filter(|&index| METRICS[index].kind == Kind::Sum);
+    let sum_indices = (0..N_METRICS).filter(|&index| METRICS[index].kind == Aggregation::Sum);
     for (index, sum) in sum_indices.zip(sums) {
         values[index] = to_f64(sum);
     }

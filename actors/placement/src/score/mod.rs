@@ -23,7 +23,7 @@ pub(crate) use estimator::{Finalists, HalfDelta, Moments, NodeDelta, ScoreEstima
 pub(crate) use footprint::{Estimate, Footprint, NodeRef};
 pub use lower_bound::score_lower_bound;
 pub(crate) use metrics::{
-    DISTINCT_LANES_PER_HALF, LANES_PER_HALF, Lanes, free_disk, free_memory, units,
+    DISTINCT_LANES_PER_HALF, LANES_PER_HALF, Lanes, free_disk, free_memory, lane_factors,
 };
 pub use metrics::{METRICS, Metric, N_METRICS};
 pub use optimum::n1_optimum;

@@ -69,7 +69,11 @@ impl RunningScore {
 
     /// The lanes that do not duplicate other lanes.
     fn lanes(&self) -> impl Iterator<Item = usize> + use<> {
-        let n = if self.balance.is_plain { DISTINCT_LANES_PER_HALF } else { LANES_PER_HALF };
+        let n = if self.balance.needs_only_first_lanes {
+            DISTINCT_LANES_PER_HALF
+        } else {
+            LANES_PER_HALF
+        };
         (0..n).chain(FIRST_GUEST_LANE..FIRST_GUEST_LANE + n)
     }
 

@@ -64,7 +64,7 @@ impl<'a> Fields<'a> {
     }
 
     /// An integer that may be negative. `default` applies if the column is missing.
-    pub(super) fn signed(
+    pub(super) fn signed_integer(
         &self,
         column: usize,
         name: &str,
@@ -87,7 +87,7 @@ impl<'a> Fields<'a> {
         name: &str,
         default: Option<i64>,
     ) -> Result<i64, TextError> {
-        let number = self.signed(column, name, default)?;
+        let number = self.signed_integer(column, name, default)?;
         if number < 0 {
             return Err(self.field_error(name, self.text(column), "is below zero"));
         }

@@ -85,7 +85,7 @@ impl SearchObserver for SearchControl {
         self.stop_requested.load(Ordering::Relaxed)
     }
 
-    fn progress(&self, n_visits: usize, n_visits_max: usize, _: f64) {
+    fn report_progress(&self, n_visits: usize, n_visits_max: usize, _: f64) {
         let permille = 1000 * n_visits / n_visits_max.max(1);
         self.permille.store(permille, Ordering::Relaxed);
     }

@@ -248,7 +248,7 @@ fn check_group(
     let n_instances = group.instances.len();
     print_line(ctx, &format!("Group size {n_nodes} nodes, {n_instances} instances"))?;
     print_line(ctx, &format!("Selected node group: {}", group.name))?;
-    let (bad_nodes, bad_instances) = cluster.failing_n1(layout, &group.nodes);
+    let (bad_nodes, bad_instances) = cluster.find_n1_failures(layout, &group.nodes);
     if verbosity >= 1 {
         let n_nodes = bad_nodes.len();
         let n_instances = bad_instances.len();

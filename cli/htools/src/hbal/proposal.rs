@@ -29,7 +29,7 @@ impl SearchObserver for Deadline {
         Instant::now() >= self.0
     }
 
-    fn progress(&self, _: usize, _: usize, _: f64) {}
+    fn report_progress(&self, _: usize, _: usize, _: f64) {}
 }
 
 fn move_to_json(cluster: &Cluster, step: &Step) -> Result<Value, CommandError> {

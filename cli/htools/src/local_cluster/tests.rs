@@ -81,7 +81,7 @@ fn memory_that_guests_have_not_touched_is_no_inconsistency() {
     let instances = [web("web1", "running"), web("web2", "ERROR_down"), web("web3", "ADMIN_down")];
     let (cluster, layout) =
         prepare_cluster(cluster(&[json!({"name": "n1", "mfree": 5_000})], &instances));
-    assert_eq!(cluster.inconsistencies(), Vec::<String>::new());
+    assert_eq!(cluster.describe_inconsistencies(), Vec::<String>::new());
     let node = cluster.nodes().next().expect("one");
     let free = layout.load(node).unallocated_memory_mib(cluster.capacity(node));
     assert_eq!(free, 5_000, "web2 should run, and has its memory");

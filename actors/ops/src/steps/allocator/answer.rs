@@ -61,7 +61,7 @@ pub(super) fn parse_nodes(
 pub(super) fn allocation_error(allocator: &str, info: &str) -> Fault {
     let named = FailMode::ALL.iter().filter(|reason| info.contains(&format!("{reason}:")));
     let meanings: String =
-        named.map(|reason| format!("; {reason} means: {}", reason.meaning())).collect();
+        named.map(|reason| format!("; {reason} means: {}", reason.description())).collect();
     let text = format!(
         "Can't compute nodes using iallocator '{allocator}': {info}{meanings}; name the node with \
          -n (in a batch: pnode) to choose it yourself"

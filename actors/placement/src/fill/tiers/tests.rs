@@ -9,8 +9,8 @@ use crate::description::{Disk, DiskTemplate, InstanceStatus};
 use crate::index::NodeIdx;
 use crate::simulated::simulate_cluster;
 
-/// The reference for [`SizeSearch::next_size`]: a linear search that skips no size.
-fn step_by_step(
+/// The reference for [`SizeSearch::find_next_size`]: a linear search that skips no size.
+fn search_linearly(
     sizes: &mut SizeSearch<'_, '_>,
     instance: &Instance,
     mut failures: FailCounts,
@@ -32,7 +32,7 @@ fn step_by_step(
         let (_, failures) = sizes.try_size(instance, true);
         reasons_by_frequency(&failures).find_map(|lacking| {
             let mut smaller = instance.clone();
-            while dead_ends.insert((size_of(&smaller), lacking)) {
+            while dead_ends.insert((instance_size(&smaller), lacking)) {
                 let (fits, failures) = sizes.try_size(&smaller, true);
                 if fits {
                     return Some(smaller);
@@ -123,8 +123,8 @@ proptest! {
         let wanted = instance(memory, &disks, cpus, template);
         let failures = filler.attempt(&filled, &wanted, capacity_checks).failures;
         filler.cluster.remove_last_instance();
-        let found = SizeSearch::new(&mut filler, &filled).next_size(&wanted, failures);
-        let expected = step_by_step(&mut SizeSearch::new(&mut filler, &filled), &wanted, failures);
+        let found = SizeSearch::new(&mut filler, &filled).find_next_size(&wanted, failures);
+        let expected = search_linearly(&mut SizeSearch::new(&mut filler, &filled), &wanted, failures);
         prop_assert_eq!(found, expected);
     }
 }
