@@ -466,7 +466,7 @@ impl Certificates {
         let path = gantry_model::rpc::calls::node_path(gantry_model::ids::NodeUuid(self.node));
         let result = self
             .platform
-            .blocking(BlockingClass::Disk, attempted, path.as_str(), deadline, work)
+            .run_blocking(BlockingClass::Disk, attempted, path.as_str(), deadline, work)
             .await;
         match result {
             Ok(outcome) => outcome.map_err(|error| identity_fault(attempted, &error)),

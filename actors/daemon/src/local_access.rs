@@ -90,7 +90,7 @@ pub(crate) async fn listen(
     system: &System,
 ) -> Result<Option<LocalListener>, DaemonError> {
     let platform = system.platform().clone();
-    let Some(runtime) = platform.network() else { return Ok(None) };
+    let Some(runtime) = platform.network_runtime() else { return Ok(None) };
     let gate = GroupGate {
         own_uid: accounts::own_uid(),
         groups,
@@ -204,8 +204,13 @@ impl GroupGate {
         work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
     ) -> Result<T, AccessError> {
         let deadline = self.platform.clock().now() + LOOKUP_TIMEOUT;
-        let lookup =
-            self.platform.blocking(BlockingClass::Quick, "look up groups", what, deadline, work);
+        let lookup = self.platform.run_blocking(
+            BlockingClass::Quick,
+            "look up groups",
+            what,
+            deadline,
+            work,
+        );
         let source: Box<dyn Error + Send + Sync> = match lookup.await {
             Ok(Ok(value)) => return Ok(value),
             Ok(Err(error)) => Box::new(error),

@@ -536,7 +536,7 @@ async fn start_link(
         keys: dir.load_or_create_endpoint_keys().map_err(failed)?,
         control_kinds: ["cluster", "locks", "job", "node", "raft"].map(str::to_owned).to_vec(),
         inbound: system.inbound(),
-        runtime: system.platform().network(),
+        runtime: system.platform().network_runtime(),
         limits: PeerLimits::default(),
     })
     .map_err(DaemonError::context("open the network"))?;

@@ -190,7 +190,7 @@ impl MasterContext {
         let done = self
             .system
             .platform()
-            .blocking(BlockingClass::Disk, attempted, path.as_str(), deadline, work)
+            .run_blocking(BlockingClass::Disk, attempted, path.as_str(), deadline, work)
             .await;
         match done {
             Ok(outcome) => outcome

@@ -97,7 +97,7 @@ impl NodeAgent {
         let deadline = platform.clock().now() + OPEN_TIMEOUT;
         let open = move || Journal::open_on(location);
         let opened =
-            platform.blocking(BlockingClass::Disk, "open the journal", "node", deadline, open);
+            platform.run_blocking(BlockingClass::Disk, "open the journal", "node", deadline, open);
         opened.await.map_err(|_| StartError::NoThread(medium))?.map_err(StartError::Journal)
     }
 
@@ -339,7 +339,8 @@ impl Blocking for PlatformBlocking {
         let platform = self.platform.clone();
         Box::pin(async move {
             let deadline = platform.clock().now() + BACKEND_TIMEOUT;
-            let done = platform.blocking(BlockingClass::Command, "backend", "node", deadline, work);
+            let done =
+                platform.run_blocking(BlockingClass::Command, "backend", "node", deadline, work);
             done.await.map_err(|error| {
                 tracing::warn!(%error, "blocking work of a backend was lost");
                 BlockingLost

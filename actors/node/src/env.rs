@@ -252,7 +252,7 @@ impl NodeEnv {
     ) -> Result<T, BlockingError> {
         let owner = node_path(self.node);
         let deadline = self.platform.clock().now() + timeout;
-        self.platform.blocking(class, name, owner.as_str(), deadline, work).await
+        self.platform.run_blocking(class, name, owner.as_str(), deadline, work).await
     }
 
     /// Counts a call as running until the guard is dropped.

@@ -10,7 +10,7 @@ use crate::reply::Reply;
 ///
 /// An actor stays on one thread for its whole life. Its handlers must return quickly: they wait in
 /// futures tied to the actor ([`Context::spawn_then`], [`Context::hold_then`]) and run blocking
-/// work on the thread pools ([`Context::blocking`]). After a panic, the actor is dropped and
+/// work on the thread pools ([`Context::run_blocking`]). After a panic, the actor is dropped and
 /// recreated by its factory. References to it and its queued messages survive.
 pub trait Actor: Sized + 'static {
     /// A human-readable name for this type of actor, such as `instance` or `lock-table`.

@@ -128,7 +128,7 @@ impl<A: Actor> Context<A> {
 
     /// Runs `work` on the bounded pool of `class`, never on an actor's thread. `name` identifies it
     /// in the log. Waits for a free thread until the deadline of the current message at most.
-    pub fn blocking<T, W>(
+    pub fn run_blocking<T, W>(
         &self,
         class: BlockingClass,
         name: &'static str,
@@ -141,7 +141,7 @@ impl<A: Actor> Context<A> {
         let path = self.path().clone();
         let platform = self.system.platform().clone();
         let deadline = self.deadline;
-        async move { platform.blocking(class, name, path.as_str(), deadline, work).await }
+        async move { platform.run_blocking(class, name, path.as_str(), deadline, work).await }
     }
 
     /// Stops this actor after the current turn. Queued asks fail with `NotStarted`.

@@ -169,16 +169,16 @@ impl FlightRecorder {
         (stalls.count, Some(stalls.last))
     }
 
-    pub(crate) fn handled(&self) -> u64 {
+    pub(crate) fn n_handled(&self) -> u64 {
         self.handled.load(Ordering::Acquire)
     }
 
-    pub(crate) fn restarts(&self) -> u32 {
+    pub(crate) fn n_restarts(&self) -> u32 {
         self.restarts.load(Ordering::Relaxed)
     }
 
     /// Returns the name of the running turn and how long it has been running.
-    pub(crate) fn busy(&self, now: Instant) -> Option<(&'static str, Duration)> {
+    pub(crate) fn running_turn(&self, now: Instant) -> Option<(&'static str, Duration)> {
         let word = self.busy.load(Ordering::Relaxed);
         if word == 0 {
             return None;
@@ -188,7 +188,7 @@ impl FlightRecorder {
         Some((name, now.saturating_duration_since(began)))
     }
 
-    pub(crate) fn slowest(&self) -> Vec<(&'static str, Duration)> {
+    pub(crate) fn slowest_turns(&self) -> Vec<(&'static str, Duration)> {
         let words = self.slowest.iter().map(|word| word.load(Ordering::Relaxed));
         words
             .filter(|word| *word != 0)
@@ -199,7 +199,7 @@ impl FlightRecorder {
 
     /// Returns the most recent records, oldest first.
     pub(crate) fn records(&self) -> Vec<FlightRecord> {
-        let end = self.handled();
+        let end = self.n_handled();
         let first = end.saturating_sub(FLIGHT_RECORDS as u64);
         let read = |number: u64| {
             let record = match (number, self.ring.get()) {
@@ -212,7 +212,7 @@ impl FlightRecorder {
         };
         let records: Vec<_> = (first..end).map(read).collect();
         // Records written during the read replaced the oldest ones; one more may be half written.
-        let written = self.handled() - end;
+        let written = self.n_handled() - end;
         let lost_before = if written == 0 && self.busy.load(Ordering::Relaxed) == 0 {
             first
         } else {
@@ -244,7 +244,7 @@ mod tests {
         assert_eq!(records.len(), FLIGHT_RECORDS);
         assert_eq!(records[0].at, Duration::from_micros(4));
         assert_eq!(records.last().map(|record| record.took), Some(Duration::from_nanos(35)));
-        assert_eq!(flight.handled(), 35);
+        assert_eq!(flight.n_handled(), 35);
     }
 
     #[test]
@@ -257,7 +257,7 @@ mod tests {
             flight.end(intern(name), took_ns);
         }
         let slowest: Vec<_> = flight
-            .slowest()
+            .slowest_turns()
             .into_iter()
             .map(|(name, took)| (name, took.as_nanos() as u64))
             .collect();

@@ -132,7 +132,7 @@ impl ActorMetadata {
 
     /// Returns an error if the sender expects a different incarnation. An actor without an
     /// incarnation never moves between nodes and accepts every message.
-    pub(crate) fn incarnation_mismatch(
+    pub(crate) fn find_incarnation_mismatch(
         &self,
         expected: Option<IncarnationId>,
     ) -> Option<EnqueueError> {

@@ -123,11 +123,11 @@ impl<A: Actor> Protocol<A> {
 
 impl<A: Actor> Mailbox<A> {
     fn handlers(&self, message: &str) -> Result<&MessageHandlers<A>, DeliveryError> {
-        let unknown = || self.not_understood(message, "not in its protocol".into());
+        let unknown = || self.not_understood_error(message, "not in its protocol".into());
         self.protocol.entries.get(message).ok_or_else(unknown)
     }
 
-    fn not_understood(&self, message: &str, reason: String) -> DeliveryError {
+    fn not_understood_error(&self, message: &str, reason: String) -> DeliveryError {
         DeliveryError::Other(NotDelivered::NotUnderstood {
             path: self.metadata.path.to_string(),
             message: message.to_owned(),
@@ -136,8 +136,9 @@ impl<A: Actor> Mailbox<A> {
     }
 
     fn decode<M: Message>(&self, body: &[u8]) -> Result<M, DeliveryError> {
-        M::from_wire(body)
-            .map_err(|error| self.not_understood(M::WIRE_NAME, ErrorChain(&error).to_string()))
+        M::from_wire(body).map_err(|error| {
+            self.not_understood_error(M::WIRE_NAME, ErrorChain(&error).to_string())
+        })
     }
 }
 
@@ -170,7 +171,7 @@ fn ask_encoded<A: Handler<M>, M: Message>(
     let reply = Reply::remote(RemoteTarget { answer, encode: M::reply_to_wire, run_state });
     let entry = Box::new(MessageEntry { message, reply, headers, name });
     mailbox.push(entry).map_err(|(error, entry)| {
-        asker.answer = entry.reply.into_answer();
+        asker.answer = entry.reply.into_responder();
         DeliveryError::Enqueue(error)
     })
 }

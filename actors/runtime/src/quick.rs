@@ -71,7 +71,7 @@ impl QuickNode {
             keys,
             control_kinds: Vec::new(),
             inbound: system.inbound() as Arc<dyn Inbound>,
-            runtime: platform.network(),
+            runtime: platform.network_runtime(),
             limits: PeerLimits::default(),
         })
         .map_err(QuickError::Link)?;

@@ -152,12 +152,12 @@ enum Route<M: Message> {
 }
 
 impl<M: Message> ActorRef<M> {
-    pub(crate) fn at_path(system: System, path: ActorPath) -> Self {
+    pub(crate) fn for_path(system: System, path: ActorPath) -> Self {
         let target = PathTarget { system, path, cached: Mutex::new(None) };
         Self { name: intern(M::WIRE_NAME), target: Target::Path(Arc::new(target)) }
     }
 
-    pub(crate) fn at_node(system: System, node: NodeId, path: ActorPath) -> Self {
+    pub(crate) fn for_node(system: System, node: NodeId, path: ActorPath) -> Self {
         let target = NodeTarget { system, path, node };
         Self { name: intern(M::WIRE_NAME), target: Target::Node(Arc::new(target)) }
     }
@@ -195,7 +195,7 @@ impl<M: Message> ActorRef<M> {
     /// The same as for [`ActorRef::tell`].
     pub fn tell_with(&self, message: M, options: &AskOptions) -> Result<(), NotDelivered> {
         if let Some(target) = self.remote_target() {
-            let envelope = envelope(&target.path, &message, options)?;
+            let envelope = build_envelope(&target.path, &message, options)?;
             return target.system.require_link()?.tell(target.node, envelope);
         }
         let deadline = self.deadline(options.timeout);
@@ -203,7 +203,7 @@ impl<M: Message> ActorRef<M> {
         match self.send(entry, options)? {
             SendOutcome::Queued => Ok(()),
             SendOutcome::Remote { node, system, message } => {
-                let envelope = envelope(self.path(), &message, options)?;
+                let envelope = build_envelope(self.path(), &message, options)?;
                 system.require_link()?.tell(node, envelope)
             }
         }
@@ -223,7 +223,7 @@ impl<M: Message> ActorRef<M> {
         let deadline = self.deadline(options.timeout);
         let slot = Slot::new();
         let headers = Headers::local(&options, deadline);
-        let entry = self.new_entry(message, Reply::to(slot.clone()), headers);
+        let entry = self.new_entry(message, Reply::local(slot.clone()), headers);
         match self.send(entry, &options) {
             Ok(SendOutcome::Queued) => Ask::local(slot, deadline),
             Ok(SendOutcome::Remote { node, system, message }) => {
@@ -361,7 +361,7 @@ fn post<M: Message>(
     entry: Box<MessageEntry<M>>,
     options: &AskOptions,
 ) -> Result<(), RejectedEntry<M>> {
-    if let Some(error) = port.metadata().incarnation_mismatch(options.incarnation) {
+    if let Some(error) = port.metadata().find_incarnation_mismatch(options.incarnation) {
         return Err((error, entry));
     }
     port.post(entry)
@@ -374,7 +374,7 @@ fn ask_remote<M: Message>(
     message: &M,
     options: &AskOptions,
 ) -> Result<Ask<M::Reply>, NotDelivered> {
-    let envelope = envelope(path, message, options)?;
+    let envelope = build_envelope(path, message, options)?;
     let answer = system.require_link()?.ask(node, envelope);
     Ok(Ask::remote(answer, |body| {
         M::reply_from_wire(body).map_err(|error| {
@@ -384,7 +384,7 @@ fn ask_remote<M: Message>(
     }))
 }
 
-fn envelope<M: Message>(
+fn build_envelope<M: Message>(
     path: &ActorPath,
     message: &M,
     options: &AskOptions,

@@ -110,7 +110,7 @@ impl<R: Send + 'static> Reply<R> {
         Self { target: ReplyTarget::Sink }
     }
 
-    pub(crate) fn to(slot: Arc<Slot<R>>) -> Self {
+    pub(crate) fn local(slot: Arc<Slot<R>>) -> Self {
         Self { target: ReplyTarget::Local(slot) }
     }
 
@@ -119,7 +119,7 @@ impl<R: Send + 'static> Reply<R> {
     }
 
     /// Returns the link's reply channel after a mailbox has rejected the message.
-    pub(crate) fn into_answer(mut self) -> Option<Responder> {
+    pub(crate) fn into_responder(mut self) -> Option<Responder> {
         match self.take() {
             ReplyTarget::Remote(target) => Some(target.answer),
             ReplyTarget::Local(_) | ReplyTarget::Sink => None,
@@ -193,7 +193,7 @@ impl<R: Send + 'static> Drop for Reply<R> {
             let reason =
                 drop_reason().unwrap_or_else(|| "the actor stopped before its turn".into());
             self.fail_not_started(&reason);
-        } else if std::thread::panicking() && in_turn() {
+        } else if std::thread::panicking() && is_in_turn() {
             // The panic message is not available while unwinding, so `catch` sends the error later.
             UNANSWERED.with_borrow_mut(|list| list.push(Box::new(target)));
         } else {
@@ -240,7 +240,7 @@ fn drop_reason() -> Option<String> {
     DROP_REASON.try_with(|reason| reason.borrow().clone()).ok().flatten()
 }
 
-fn in_turn() -> bool {
+fn is_in_turn() -> bool {
     TURN_DEPTH.try_with(|turns| turns.get() > 0).unwrap_or(false)
 }
 

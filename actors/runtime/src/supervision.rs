@@ -53,7 +53,7 @@ impl Default for Backoff {
 impl Backoff {
     /// Returns the delay before the `n`th restart in the window, counting from 1.
     #[must_use]
-    pub fn wait(&self, n: u32) -> Duration {
+    pub fn delay_for(&self, n: u32) -> Duration {
         let doubled = 2_u32.saturating_pow(n.saturating_sub(1));
         self.first.saturating_mul(doubled).min(self.max)
     }
@@ -113,7 +113,7 @@ impl RestartHistory {
             return RestartDecision::GiveUp;
         }
         self.failures.push_back(now);
-        RestartDecision::Restart(policy.backoff.wait(n))
+        RestartDecision::Restart(policy.backoff.delay_for(n))
     }
 }
 
@@ -134,7 +134,7 @@ mod tests {
 
     #[test]
     fn waits_double_up_to_the_maximum() {
-        let waits: Vec<_> = (1..=4).map(|n| test_policy().backoff.wait(n).as_secs()).collect();
+        let waits: Vec<_> = (1..=4).map(|n| test_policy().backoff.delay_for(n).as_secs()).collect();
         assert_eq!(waits, [1, 2, 3, 3]);
     }
 

@@ -8,14 +8,14 @@ use tokio::sync::oneshot;
 
 use crate::fixture::*;
 
-fn bounded(messages: usize, bytes: usize) -> SpawnOptions {
+fn options_with_limits(messages: usize, bytes: usize) -> SpawnOptions {
     SpawnOptions { mailbox: MailboxLimits { messages, bytes }, ..SpawnOptions::default() }
 }
 
 #[test]
 fn the_message_limit_holds_across_many_refs() {
     simulate(async {
-        let (probe, _) = probe(&system(), "/probe/1", bounded(5, usize::MAX));
+        let (probe, _) = probe(&system(), "/probe/1", options_with_limits(5, usize::MAX));
         let refs: Vec<_> = (0..1000).map(|_| probe.to::<Note>().clone()).collect();
         let accepted = refs.iter().filter(|actor_ref| actor_ref.tell(note("x")).is_ok()).count();
         assert_eq!(accepted, 5);
@@ -26,7 +26,7 @@ fn the_message_limit_holds_across_many_refs() {
 #[test]
 fn started_messages_no_longer_count() {
     simulate(async {
-        let (probe, _) = probe(&system(), "/probe/1", bounded(2, usize::MAX));
+        let (probe, _) = probe(&system(), "/probe/1", options_with_limits(2, usize::MAX));
         for round in 1..=10_u64 {
             probe.to::<Note>().tell(note("x")).expect("empty again");
             let n = probe.to::<Note>().ask(note("x"), SECOND).await;
@@ -38,7 +38,7 @@ fn started_messages_no_longer_count() {
 #[test]
 fn messages_behind_a_running_one_still_count() {
     simulate(async {
-        let (probe, _) = probe(&system(), "/probe/1", bounded(3, usize::MAX));
+        let (probe, _) = probe(&system(), "/probe/1", options_with_limits(3, usize::MAX));
         probe.to::<Hold>().tell(Hold(100)).expect("not full");
         for _ in 0..2 {
             probe.to::<Note>().tell(note("x")).expect("not full");
@@ -53,7 +53,7 @@ fn messages_behind_a_running_one_still_count() {
 #[test]
 fn the_byte_limit_is_enforced() {
     simulate(async {
-        let (probe, _) = probe(&system(), "/probe/1", bounded(1000, 10_000));
+        let (probe, _) = probe(&system(), "/probe/1", options_with_limits(1000, 10_000));
         let accepted = (0..20).filter(|_| probe.to::<Blob>().tell(Blob(vec![0; 3000])).is_ok());
         assert_eq!(accepted.count(), 3);
     });
@@ -62,7 +62,7 @@ fn the_byte_limit_is_enforced() {
 #[test]
 fn a_message_larger_than_the_mailbox_is_rejected_as_too_large() {
     simulate(async {
-        let (probe, _) = probe(&system(), "/probe/1", bounded(1000, 10_000));
+        let (probe, _) = probe(&system(), "/probe/1", options_with_limits(1000, 10_000));
         let sent = probe.to::<Blob>().tell(Blob(vec![0; 10_001]));
         assert_eq!(sent, Err(NotDelivered::TooLarge { bytes: 10_001, bytes_max: 10_000 }));
     });
@@ -71,7 +71,7 @@ fn a_message_larger_than_the_mailbox_is_rejected_as_too_large() {
 #[test]
 fn closures_count_too() {
     simulate(async {
-        let (probe, _) = probe(&system(), "/probe/1", bounded(2, usize::MAX));
+        let (probe, _) = probe(&system(), "/probe/1", options_with_limits(2, usize::MAX));
         let accepted = (0..5).filter(|_| probe.act(|_, _| ()).is_ok()).count();
         assert_eq!(accepted, 2);
     });
@@ -81,7 +81,7 @@ fn closures_count_too() {
 fn a_flooded_actor_lets_its_neighbours_run() {
     simulate(async {
         let system = system();
-        let options = bounded(1_000_000, usize::MAX);
+        let options = options_with_limits(1_000_000, usize::MAX);
         let (flooded, _) = probe(&system, "/probe/1", options);
         let (neighbour, _) = probe(&system, "/probe/2", SpawnOptions::default());
         for _ in 0..10_000 {

@@ -9,7 +9,7 @@ use gantry_wire::{AskError, NotDelivered};
 
 use crate::fixture::*;
 
-fn virtual_probes(system: &System, idle: Duration) -> (EventLog, Arc<AtomicUsize>) {
+fn register_virtual_probes(system: &System, idle: Duration) -> (EventLog, Arc<AtomicUsize>) {
     let log = EventLog::default();
     let activations = Arc::new(AtomicUsize::new(0));
     let shared_log = log.clone();
@@ -31,7 +31,7 @@ fn virtual_probes(system: &System, idle: Duration) -> (EventLog, Arc<AtomicUsize
 fn a_message_activates_a_virtual_actor() {
     simulate(async {
         let system = system();
-        let (_, activations) = virtual_probes(&system, SECOND);
+        let (_, activations) = register_virtual_probes(&system, SECOND);
         let probe = system.actor_ref::<Note>(path("/probe/7"));
         assert_eq!(probe.ask(note("a"), SECOND).await, Ok(1));
         assert_eq!(probe.ask(note("b"), SECOND).await, Ok(2));
@@ -43,7 +43,7 @@ fn a_message_activates_a_virtual_actor() {
 fn an_activator_may_refuse() {
     simulate(async {
         let system = system();
-        let _probes = virtual_probes(&system, SECOND);
+        let _probes = register_virtual_probes(&system, SECOND);
         let refused = system.actor_ref::<Note>(path("/probe/elsewhere")).ask(note("a"), SECOND);
         let moved = NotDelivered::Moved("to another node".into());
         assert_eq!(refused.await, Err(AskError::NotDelivered(moved)));
@@ -54,7 +54,7 @@ fn an_activator_may_refuse() {
 fn an_idle_actor_is_passivated_and_reactivated_by_the_next_message() {
     simulate(async {
         let system = system();
-        let (log, activations) = virtual_probes(&system, SECOND);
+        let (log, activations) = register_virtual_probes(&system, SECOND);
         let probe = system.actor_ref::<Note>(path("/probe/7"));
         assert_eq!(probe.ask(note("a"), SECOND).await, Ok(1));
         tokio::time::sleep(2 * SECOND).await;
@@ -69,7 +69,7 @@ fn an_idle_actor_is_passivated_and_reactivated_by_the_next_message() {
 fn messages_prevent_passivation() {
     simulate(async {
         let system = system();
-        let (_, activations) = virtual_probes(&system, SECOND);
+        let (_, activations) = register_virtual_probes(&system, SECOND);
         let probe = system.actor_ref::<Note>(path("/probe/7"));
         for n in 1..=10 {
             assert_eq!(probe.ask(note("x"), SECOND).await, Ok(n));
@@ -83,7 +83,7 @@ fn messages_prevent_passivation() {
 fn pending_futures_prevent_passivation() {
     simulate(async {
         let system = system();
-        let _probes = virtual_probes(&system, SECOND);
+        let _probes = register_virtual_probes(&system, SECOND);
         let later = system.actor_ref::<Later>(path("/probe/7")).ask(Later(5000), 10 * SECOND);
         assert_eq!(later.await, Ok(()));
     });
@@ -93,7 +93,7 @@ fn pending_futures_prevent_passivation() {
 fn the_idle_time_starts_when_the_last_future_ends() {
     simulate(async {
         let system = system();
-        let _probes = virtual_probes(&system, SECOND);
+        let _probes = register_virtual_probes(&system, SECOND);
         let later = system.actor_ref::<Later>(path("/probe/7")).ask(Later(4500), 10 * SECOND);
         assert_eq!(later.await, Ok(()));
         tokio::time::sleep(SECOND * 9 / 10).await;
@@ -109,7 +109,7 @@ fn no_accepted_message_is_lost_to_passivation() {
         let system = system();
         // Sweep the gap between messages across the idle timeout.
         let idle = Duration::from_millis(5);
-        let (log, activations) = virtual_probes(&system, idle);
+        let (log, activations) = register_virtual_probes(&system, idle);
         let probe = system.actor_ref::<Note>(path("/probe/7"));
         for gap_us in (4_000..6_500).step_by(50) {
             let answer = probe.ask(note("x"), SECOND).await;

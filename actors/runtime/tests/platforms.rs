@@ -89,7 +89,7 @@ fn blocking_work_takes_simulated_time() {
         for _ in 0..20 {
             let work = || 42;
             let done =
-                platform.blocking(BlockingClass::Disk, "fsync", "/test", deadline, work).await;
+                platform.run_blocking(BlockingClass::Disk, "fsync", "/test", deadline, work).await;
             assert_eq!(done, Ok(42));
             took.push(start.elapsed());
         }

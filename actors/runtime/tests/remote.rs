@@ -28,7 +28,7 @@ fn set_routes(system: &System, map: &[(&'static str, u128)]) {
 }
 
 /// Starts nodes 1, 2 and 3 with the given roles, and `/probe/1` on node 1.
-fn three_nodes(roles: [Role; 3]) -> [System; 3] {
+fn start_three_nodes(roles: [Role; 3]) -> [System; 3] {
     let net = Loopback::default();
     let mut n = 0;
     roles.map(|role| {
@@ -45,7 +45,7 @@ fn three_nodes(roles: [Role; 3]) -> [System; 3] {
 #[test]
 fn a_path_ref_reaches_both_local_and_remote_actors() {
     simulate(async {
-        let [node1, node2, _] = three_nodes([Role::Candidate; 3]);
+        let [node1, node2, _] = start_three_nodes([Role::Candidate; 3]);
         set_routes(&node2, &[("/probe/1", 1)]);
         assert_eq!(node1.actor_ref::<Note>(path("/probe/1")).ask(note("a"), SECOND).await, Ok(1));
         let remote = node2.actor_ref::<Note>(path("/probe/1"));
@@ -60,7 +60,7 @@ fn a_path_ref_reaches_both_local_and_remote_actors() {
 #[test]
 fn a_node_ref_ignores_the_router() {
     simulate(async {
-        let [_, node2, _] = three_nodes([Role::Candidate; 3]);
+        let [_, node2, _] = start_three_nodes([Role::Candidate; 3]);
         set_routes(&node2, &[]);
         let remote = node2.remote::<Note>(node_id(1), path("/probe/1"));
         assert_eq!(remote.ask(note("a"), SECOND).await, Ok(1));
@@ -70,7 +70,7 @@ fn a_node_ref_ignores_the_router() {
 #[test]
 fn outcomes_reach_a_remote_asker() {
     simulate(async {
-        let [node1, node2, _] = three_nodes([Role::Candidate; 3]);
+        let [node1, node2, _] = start_three_nodes([Role::Candidate; 3]);
         let to = |at: &str| node2.remote::<Note>(node_id(1), path(at));
         let no_such_actor = to("/probe/none").ask(note("x"), SECOND).await;
         let expected = NotDelivered::NoSuchActor("/probe/none".into());
@@ -89,7 +89,7 @@ fn outcomes_reach_a_remote_asker() {
 #[test]
 fn the_role_decides_who_may_send_what() {
     simulate(async {
-        let [node1, node2, node3] = three_nodes([Role::Candidate, Role::Reader, Role::Admin]);
+        let [node1, node2, node3] = start_three_nodes([Role::Candidate, Role::Reader, Role::Admin]);
         let mut events = node1.events();
         let at = || path("/probe/1");
         let read = node2.remote::<Notes>(node_id(1), at()).ask(Notes, SECOND).await;
@@ -112,7 +112,7 @@ fn the_role_decides_who_may_send_what() {
 #[test]
 fn a_node_forwards_a_message_with_the_role_of_its_sender() {
     simulate(async {
-        let [_, node2, node3] = three_nodes([Role::Candidate, Role::Node, Role::Reader]);
+        let [_, node2, node3] = start_three_nodes([Role::Candidate, Role::Node, Role::Reader]);
         set_routes(&node2, &[("/probe/1", 1)]);
         let via_node2 = |at| node3.remote::<Notes>(node_id(2), at);
         assert_eq!(via_node2(path("/probe/1")).ask(Notes, SECOND).await, Ok(vec![]));
@@ -128,7 +128,7 @@ fn a_node_forwards_a_message_with_the_role_of_its_sender() {
 #[test]
 fn a_routing_loop_ends() {
     simulate(async {
-        let [_, node2, node3] = three_nodes([Role::Candidate; 3]);
+        let [_, node2, node3] = start_three_nodes([Role::Candidate; 3]);
         set_routes(&node2, &[("/probe/x", 3)]);
         set_routes(&node3, &[("/probe/x", 2)]);
         let outcome = node2.actor_ref::<Note>(path("/probe/x")).ask(note("x"), SECOND).await;
@@ -153,7 +153,7 @@ fn an_unknown_location_is_reported_with_its_reason() {
 #[test]
 fn a_message_for_another_incarnation_is_rejected() {
     simulate(async {
-        let [node1, node2, _] = three_nodes([Role::Candidate; 3]);
+        let [node1, node2, _] = start_three_nodes([Role::Candidate; 3]);
         let options =
             SpawnOptions { incarnation: Some(IncarnationId(4)), ..SpawnOptions::default() };
         let (_moved, _) = probe(&node1, "/probe/moved", options);

@@ -13,11 +13,11 @@ use tokio::time::Instant;
 
 use crate::fixture::*;
 
-fn supervised(supervision: Supervision) -> SpawnOptions {
+fn supervised_options(supervision: Supervision) -> SpawnOptions {
     SpawnOptions { supervision, ..SpawnOptions::default() }
 }
 
-fn child(parent: &str) -> SpawnOptions {
+fn child_options(parent: &str) -> SpawnOptions {
     SpawnOptions { parent: Some(path(parent)), ..SpawnOptions::default() }
 }
 
@@ -125,7 +125,7 @@ fn spawn_flaky(
         assert!(entries(&factory_log).len() > n_failures, "not yet");
         FlakyActor
     };
-    system.spawn(path("/unborn"), supervised(supervision), factory).expect("a free path");
+    system.spawn(path("/unborn"), supervised_options(supervision), factory).expect("a free path");
     (log, start)
 }
 
@@ -158,7 +158,7 @@ fn too_many_failures_stop_the_actor_and_are_reported() {
             escalation: Escalation::Report,
             ..Supervision::default()
         };
-        let (probe, _) = probe(&system, "/probe/1", supervised(policy));
+        let (probe, _) = probe(&system, "/probe/1", supervised_options(policy));
         for _ in 0..4 {
             probe.to::<Break>().tell(Break("boom".into())).expect("not full");
         }
@@ -182,7 +182,8 @@ fn too_many_failures_fail_the_parent() {
         let parent = probe_with_log(&system, "/probe/parent", SpawnOptions::default(), &log);
         parent.to::<Note>().tell(note("state")).expect("not full");
         let policy = Supervision { restarts_max: 0, ..Supervision::default() };
-        let options = SpawnOptions { parent: Some(path("/probe/parent")), ..supervised(policy) };
+        let options =
+            SpawnOptions { parent: Some(path("/probe/parent")), ..supervised_options(policy) };
         let child = probe_with_log(&system, "/probe/child", options, &log);
         child.to::<Break>().tell(Break("boom".into())).expect("not full");
         wait_for_restarts().await;
@@ -200,7 +201,7 @@ fn an_actor_restarts_without_its_siblings() {
     simulate(async {
         let system = system();
         let log = EventLog::default();
-        let spawn = |at: &str| probe_with_log(&system, at, child("/team"), &log);
+        let spawn = |at: &str| probe_with_log(&system, at, child_options("/team"), &log);
         let _a = spawn("/probe/a");
         let b = spawn("/probe/b");
         let _c = spawn("/probe/c");
@@ -232,7 +233,7 @@ fn children_stop_when_their_parent_does() {
     simulate(async {
         let system = system();
         let (_parent, _) = probe(&system, "/probe/parent", SpawnOptions::default());
-        let (_child, _) = probe(&system, "/probe/child", child("/probe/parent"));
+        let (_child, _) = probe(&system, "/probe/child", child_options("/probe/parent"));
         assert!(system.stop_and_wait(path("/probe/parent"), SECOND).await);
         assert!(system.stop_and_wait(path("/probe/child"), SECOND).await);
         assert_eq!(system.actors(), []);
@@ -245,7 +246,7 @@ fn an_actor_in_back_off_can_be_stopped() {
         let system = system();
         let backoff = Backoff { first: 3600 * SECOND, max: 3600 * SECOND };
         let policy = Supervision { backoff, ..Supervision::default() };
-        let (probe, _) = probe(&system, "/probe/1", supervised(policy));
+        let (probe, _) = probe(&system, "/probe/1", supervised_options(policy));
         probe.to::<Break>().tell(Break("boom".into())).expect("not full");
         let queued = probe.to::<Note>().ask(note("x"), 10 * SECOND);
         tokio::time::sleep(Duration::from_millis(5)).await;

@@ -113,7 +113,7 @@ async fn blocking_work_runs_on_another_thread_without_blocking_the_actor() {
     probe
         .act(move |_, ctx| {
             let actor_thread = std::thread::current().id();
-            let work = ctx.blocking(BlockingClass::Disk, "wait for the test", move || {
+            let work = ctx.run_blocking(BlockingClass::Disk, "wait for the test", move || {
                 wait.recv_timeout(TIMEOUT).expect("the test goes on");
                 std::thread::current().id()
             });
@@ -145,7 +145,7 @@ async fn a_full_pool_rejects_work_and_queued_work_times_out() {
         let wait = wait.clone();
         tokio::spawn(async move {
             let work = move || wait.lock().recv_timeout(TIMEOUT).is_ok();
-            platform.blocking(class, "wait", "/test", deadline, work).await
+            platform.run_blocking(class, "wait", "/test", deadline, work).await
         })
     };
     let mut running = Vec::new();
@@ -178,7 +178,7 @@ async fn a_panic_in_blocking_work_is_an_error() {
     let platform = system.platform();
     let deadline = platform.clock().now() + TIMEOUT;
     let work = || -> u8 { panic!("bad block") };
-    let outcome = platform.blocking(BlockingClass::Disk, "read", "/test", deadline, work).await;
+    let outcome = platform.run_blocking(BlockingClass::Disk, "read", "/test", deadline, work).await;
     let text = "bad block".to_owned();
     assert_eq!(outcome, Err(BlockingError::Panicked { name: "read", text }));
 }

@@ -25,7 +25,7 @@ fn break_with(text: &str) -> Break {
 }
 
 /// Starts two nodes. Node 2 routes every path to node 1.
-fn two_nodes() -> (Loopback, System, System) {
+fn start_two_nodes() -> (Loopback, System, System) {
     let net = Loopback::default();
     let node1 = system_on(Platform::simulated(1), 1);
     let node2 = system_on(Platform::simulated(2), 2);
@@ -67,7 +67,7 @@ fn watching_a_missing_actor_reports_stopped_immediately() {
 #[test]
 fn watching_does_not_activate_an_actor() {
     simulate(async {
-        let (_net, node1, node2) = two_nodes();
+        let (_net, node1, node2) = start_two_nodes();
         node1.set_activator("probe", |system, path| {
             let _probe = probe(system, path.as_str(), SpawnOptions::default());
             Ok(())
@@ -85,7 +85,7 @@ fn watching_does_not_activate_an_actor() {
 #[test]
 fn an_actor_on_another_node_is_watched_through_its_runtime() {
     simulate(async {
-        let (_net, node1, node2) = two_nodes();
+        let (_net, node1, node2) = start_two_nodes();
         let (probe, _) = probe(&node1, "/probe/1", SpawnOptions::default());
         let mut watch = node2.watch(&path("/probe/1"));
         tokio::time::sleep(SECOND).await;
@@ -103,7 +103,7 @@ fn an_actor_on_another_node_is_watched_through_its_runtime() {
 #[test]
 fn a_node_failure_reaches_watchers_with_its_certainty() {
     simulate(async {
-        let (net, node1, node2) = two_nodes();
+        let (net, node1, node2) = start_two_nodes();
         let (_probe, _) = probe(&node1, "/probe/1", SpawnOptions::default());
         let mut watch = node2.watch(&path("/probe/1"));
         let mut nodes = node2.watch_nodes();
@@ -127,7 +127,7 @@ fn a_node_failure_reaches_watchers_with_its_certainty() {
 #[test]
 fn a_node_that_cannot_be_asked_is_silent() {
     simulate(async {
-        let (net, _node1, node2) = two_nodes();
+        let (net, _node1, node2) = start_two_nodes();
         net.down(node_id(1), Certainty::Gone);
         tokio::time::sleep(SECOND).await;
         let mut watch = node2.watch(&path("/probe/1"));

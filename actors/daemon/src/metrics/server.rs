@@ -120,7 +120,7 @@ async fn respond(
     let platform = sources.system.platform().clone();
     let deadline = platform.clock().now() + REQUEST_TIMEOUT;
     let rendered = platform
-        .blocking(BlockingClass::Quick, "metrics", "the collector", deadline, move || {
+        .run_blocking(BlockingClass::Quick, "metrics", "the collector", deadline, move || {
             render_page(&sources)
         })
         .await;

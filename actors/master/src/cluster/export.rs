@@ -102,7 +102,7 @@ async fn encode_state(context: MasterContext) -> Result<Export, Fault> {
     let deadline = context.system.platform().clock().now() + ENCODE_TIMEOUT;
     let path = cluster_path();
     let revision = snapshot.last.0;
-    let encoding = context.system.platform().blocking(
+    let encoding = context.system.platform().run_blocking(
         BlockingClass::Disk,
         attempted,
         path.as_str(),

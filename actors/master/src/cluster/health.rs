@@ -261,7 +261,7 @@ async fn compute<T: Send + 'static>(
     let path = cluster_path();
     let name = "verify the cluster";
     let deadline = platform.clock().now() + COMPUTE_TIMEOUT;
-    let done = platform.blocking(BlockingClass::Compute, name, path.as_str(), deadline, work);
+    let done = platform.run_blocking(BlockingClass::Compute, name, path.as_str(), deadline, work);
     done.await.map_err(|error| Fault::from_error(FaultCode::NotStarted, name, &error))
 }
 

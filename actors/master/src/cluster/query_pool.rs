@@ -187,7 +187,8 @@ impl QueryPermit<'_> {
         let _permit = acquire_permit(&self.queue.computations).await;
         let platform = context.system.platform();
         let path = cluster_path();
-        let done = platform.blocking(BlockingClass::Compute, name, path.as_str(), deadline, work);
+        let done =
+            platform.run_blocking(BlockingClass::Compute, name, path.as_str(), deadline, work);
         done.await.map_err(|error| Fault::from_error(FaultCode::NotStarted, name, &error))
     }
 }

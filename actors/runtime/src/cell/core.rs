@@ -375,7 +375,7 @@ impl<A: Actor> Core<A> {
         });
         if start == StartReason::AfterFailure && matches!(self.phase, Phase::Up(_)) {
             self.mailbox.metadata.flight.record_restart();
-            self.system.actor_restarted(&self.mailbox.metadata);
+            self.system.report_actor_restart(&self.mailbox.metadata);
         }
         next
     }
@@ -386,7 +386,7 @@ impl<A: Actor> Core<A> {
 
     /// Restarts or ends the actor after a panic, or after a child has escalated its failure.
     fn fail(&mut self, during: &'static str, text: String) -> NextStep {
-        self.system.actor_failed(&self.mailbox.metadata, during, &text);
+        self.system.report_actor_failure(&self.mailbox.metadata, during, &text);
         self.drop_actor(&format!("the actor failed in {during}: {text}"));
         self.clock.invalidate();
         let supervision = self.supervision();
@@ -461,7 +461,11 @@ impl<A: Actor> Core<A> {
             DispatchOutcome::Handled
         });
         if let Some(Err(Panic { text })) = stopped {
-            self.system.actor_failed(&self.mailbox.metadata, NameId::STOPPING.as_str(), &text);
+            self.system.report_actor_failure(
+                &self.mailbox.metadata,
+                NameId::STOPPING.as_str(),
+                &text,
+            );
         }
     }
 
@@ -472,7 +476,11 @@ impl<A: Actor> Core<A> {
         self.run_stopping();
         self.drop_actor(&format!("the actor ended: {reason}"));
         self.discard_entries(queued, &reason);
-        self.system.actor_ended(&self.mailbox.metadata, exit_reason, self.supervision().escalation);
+        self.system.handle_actor_exit(
+            &self.mailbox.metadata,
+            exit_reason,
+            self.supervision().escalation,
+        );
     }
 
     /// Drops the entries that will never start, which answers their askers.
@@ -502,7 +510,11 @@ impl<A: Actor> Drop for Core<A> {
         let queued = self.mailbox.close(&reason);
         self.drop_actor(&reason);
         self.discard_entries(queued, &reason);
-        self.system.actor_ended(&self.mailbox.metadata, exit_reason, self.supervision().escalation);
+        self.system.handle_actor_exit(
+            &self.mailbox.metadata,
+            exit_reason,
+            self.supervision().escalation,
+        );
     }
 }
 

@@ -206,7 +206,7 @@ impl Pools {
         let guard = self.watchdog.track(name, caller, limits.warn_after);
         let Some(runtime) = &self.runtime else {
             let latency_us = limits.latency_max.as_micros() as u64;
-            let latency = simulated_rng.map_or(0, |random| random.below(latency_us));
+            let latency = simulated_rng.map_or(0, |random| random.next_below(latency_us));
             tokio::time::sleep(Duration::from_micros(latency)).await;
             let result = catch(work);
             drop((guard, permit));

@@ -146,8 +146,8 @@ impl Platform {
     /// Returns the tokio runtime of the control thread, which is also the network thread. A link
     /// that runs on it reaches control actors without a thread hop. `None` if simulated.
     #[must_use]
-    pub fn network(&self) -> Option<tokio::runtime::Handle> {
-        self.inner.threads.as_ref().map(|threads| threads.network().clone())
+    pub fn network_runtime(&self) -> Option<tokio::runtime::Handle> {
+        self.inner.threads.as_ref().map(|threads| threads.network_runtime().clone())
     }
 
     /// Runs a future on the control thread until it completes, is aborted or the platform stops. If
@@ -177,7 +177,7 @@ impl Platform {
     /// [`BlockingError::Busy`] if the queue is full, [`BlockingError::NotStarted`] if the deadline
     /// expires first, [`BlockingError::Panicked`] if `work` panics, and [`BlockingError::Ended`] if
     /// the platform stops.
-    pub async fn blocking<T: Send + 'static>(
+    pub async fn run_blocking<T: Send + 'static>(
         &self,
         class: BlockingClass,
         name: &'static str,

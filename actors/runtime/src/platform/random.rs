@@ -33,7 +33,7 @@ impl Random {
     }
 
     /// Returns a number below `bound`. The modulo bias does not matter for simulated latencies.
-    pub(super) fn below(&self, bound: u64) -> u64 {
+    pub(super) fn next_below(&self, bound: u64) -> u64 {
         self.next_u64() % bound.max(1)
     }
 }

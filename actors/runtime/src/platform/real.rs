@@ -68,7 +68,7 @@ pub(super) struct RealThreads {
 
 impl RealThreads {
     /// Returns the tokio runtime of the control thread.
-    pub(super) fn network(&self) -> &tokio::runtime::Handle {
+    pub(super) fn network_runtime(&self) -> &tokio::runtime::Handle {
         &self.network
     }
 
@@ -108,7 +108,7 @@ impl Platform {
         let control = thread
             .spawn({
                 let name = name.clone();
-                move || control_thread(&name, workers, &started_tx)
+                move || run_control_thread(&name, workers, &started_tx)
             })
             .map_err(|source| PlatformError::Thread { name: name.clone(), source })?;
         let ThreadHandles { system, network, control: control_arbiter, workers } =
@@ -142,17 +142,17 @@ impl Platform {
     }
 }
 
-fn event_loop() -> std::io::Result<tokio::runtime::Runtime> {
+fn build_event_loop() -> std::io::Result<tokio::runtime::Runtime> {
     tokio::runtime::Builder::new_current_thread().enable_all().build()
 }
 
 /// Runs the actix system and its own arbiter until the platform is dropped.
-fn control_thread(
+fn run_control_thread(
     name: &str,
     n_workers: usize,
     started_tx: &mpsc::Sender<Result<ThreadHandles, PlatformError>>,
 ) {
-    let runtime = match event_loop() {
+    let runtime = match build_event_loop() {
         Ok(runtime) => runtime,
         Err(source) => {
             let error = PlatformError::EventLoop { name: name.to_owned(), source };
@@ -163,7 +163,9 @@ fn control_thread(
     let runner = actix_rt::System::with_tokio_rt(|| runtime);
     let system = actix_rt::System::current();
     let workers: std::io::Result<Vec<_>> = (0..n_workers)
-        .map(|_| actix_rt::Arbiter::try_with_tokio_rt(event_loop).map(|arbiter| arbiter.handle()))
+        .map(|_| {
+            actix_rt::Arbiter::try_with_tokio_rt(build_event_loop).map(|arbiter| arbiter.handle())
+        })
         .collect();
     let started = workers
         .map(|workers| ThreadHandles {

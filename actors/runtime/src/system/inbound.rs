@@ -107,7 +107,7 @@ impl Dispatcher {
         if bytes > bytes_max {
             return Err(NotDelivered::TooLarge { bytes, bytes_max });
         }
-        if let Some(error) = actor.metadata().incarnation_mismatch(envelope.incarnation) {
+        if let Some(error) = actor.metadata().find_incarnation_mismatch(envelope.incarnation) {
             return Err(error.into_not_delivered(&envelope.to));
         }
         let timeout = Duration::from_millis(u64::from(envelope.deadline_ms));

@@ -80,7 +80,7 @@ impl Inner {
     }
 
     /// Records and reports that an actor is blocking its thread, or has stopped doing so.
-    fn actor_stuck(&self, metadata: &ActorMetadata, report: StallReport) {
+    fn record_actor_stall(&self, metadata: &ActorMetadata, report: StallReport) {
         let StallReport { during, since, took, phase, .. } = report;
         let path = metadata.path.as_str();
         let took_ms = took.as_millis() as u64;
@@ -100,7 +100,7 @@ impl Inner {
 impl StallListener for Inner {
     fn report_stall(&self, report: StallReport) -> bool {
         let Some(actor) = self.read_directory().find_by_id(report.actor) else { return false };
-        self.actor_stuck(actor.metadata(), report);
+        self.record_actor_stall(actor.metadata(), report);
         true
     }
 
@@ -280,14 +280,19 @@ impl System {
         self.inner.publish(event);
     }
 
-    pub(crate) fn actor_failed(&self, metadata: &ActorMetadata, during: &'static str, text: &str) {
+    pub(crate) fn report_actor_failure(
+        &self,
+        metadata: &ActorMetadata,
+        during: &'static str,
+        text: &str,
+    ) {
         tracing::error!(path = metadata.path.as_str(), during, text, "an actor failed");
         let path = metadata.path.clone();
         self.publish(SystemEvent::Failed { path, during, text: text.to_owned() });
     }
 
-    pub(crate) fn actor_restarted(&self, metadata: &ActorMetadata) {
-        let restarts = metadata.flight.restarts();
+    pub(crate) fn report_actor_restart(&self, metadata: &ActorMetadata) {
+        let restarts = metadata.flight.n_restarts();
         tracing::info!(path = metadata.path.as_str(), restarts, "an actor was restarted");
         self.publish(SystemEvent::Restarted { path: metadata.path.clone(), restarts });
         self.notify_watchers(&metadata.path, &ActorEvent::Restarted);
@@ -305,7 +310,7 @@ impl System {
     }
 
     /// Unregisters an actor that has ended, stops its children and notifies watchers and parent.
-    pub(crate) fn actor_ended(
+    pub(crate) fn handle_actor_exit(
         &self,
         metadata: &ActorMetadata,
         exit_reason: ExitReason,

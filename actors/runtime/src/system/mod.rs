@@ -163,13 +163,13 @@ impl System {
     /// Only messages in the receiver's [`crate::Protocol`] can be sent through this ref.
     #[must_use]
     pub fn actor_ref<M: Message>(&self, path: ActorPath) -> ActorRef<M> {
-        ActorRef::at_path(self.clone(), path)
+        ActorRef::for_path(self.clone(), path)
     }
 
     /// Returns a ref to `path` on `node`, ignoring the router.
     #[must_use]
     pub fn remote<M: Message>(&self, node: NodeId, path: ActorPath) -> ActorRef<M> {
-        ActorRef::at_node(self.clone(), node, path)
+        ActorRef::for_node(self.clone(), node, path)
     }
 
     /// Subscribes to failures, restarts, stalls, escalations and rejected messages.
@@ -220,12 +220,12 @@ fn actor_info(actor: &dyn AnyActor, now: Instant) -> ActorInfo {
         thread: metadata.thread,
         mailbox_messages,
         mailbox_bytes,
-        handled: metadata.flight.handled(),
-        restarts: metadata.flight.restarts(),
+        handled: metadata.flight.n_handled(),
+        restarts: metadata.flight.n_restarts(),
         stalls,
         last_stall,
         is_down: metadata.is_down(),
-        busy: metadata.flight.busy(now),
-        slowest: metadata.flight.slowest(),
+        busy: metadata.flight.running_turn(now),
+        slowest: metadata.flight.slowest_turns(),
     }
 }

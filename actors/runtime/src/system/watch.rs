@@ -97,7 +97,7 @@ enum WatchError {
 
 impl Watches {
     /// Returns the channel for `path`. If the table is full, first removes unused channels.
-    fn channel(&mut self, path: &ActorPath) -> &mut WatchChannel {
+    fn get_or_create_channel(&mut self, path: &ActorPath) -> &mut WatchChannel {
         if self.local.len() >= WATCHES_MAX {
             self.local.retain(|_, watched| watched.events.receiver_count() > 0);
         }
@@ -179,7 +179,7 @@ impl System {
         let destination = self.resolve_live(path);
         let events = {
             let mut watches = self.watches();
-            let watched = watches.channel(path);
+            let watched = watches.get_or_create_channel(path);
             if let Ok(Destination::Node(node)) = &destination {
                 watched.node = Some(*node);
             }
@@ -279,11 +279,11 @@ impl System {
                         }
                         PeerEvent::Down { .. } => {}
                     }
-                    self.peer_changed(event);
+                    self.handle_peer_event(event);
                 }
                 Err(broadcast::error::RecvError::Lagged(_)) => {
-                    for event in missed_events(&mut up, link.peers()) {
-                        self.peer_changed(event);
+                    for event in reconstruct_missed_events(&mut up, link.peers()) {
+                        self.handle_peer_event(event);
                     }
                 }
                 Err(broadcast::error::RecvError::Closed) => return,
@@ -291,7 +291,7 @@ impl System {
         }
     }
 
-    fn peer_changed(&self, event: PeerEvent) {
+    fn handle_peer_event(&self, event: PeerEvent) {
         if let PeerEvent::Down { node, certainty, .. } = &event {
             let event = ActorEvent::NodeDown { certainty: (*certainty).into() };
             let mut watches = self.watches();
@@ -308,13 +308,18 @@ impl System {
     pub fn node_fenced(&self, node: NodeId, boot: BootId, reason: impl Into<String>) {
         let reason = reason.into();
         tracing::info!(%node, %boot, reason, "a node is fenced");
-        self.peer_changed(PeerEvent::Down { node, boot, certainty: Certainty::Fenced, reason });
+        self.handle_peer_event(PeerEvent::Down {
+            node,
+            boot,
+            certainty: Certainty::Fenced,
+            reason,
+        });
     }
 }
 
 /// Reconstructs the events that a lagging subscriber missed, by comparing `up` with the current
 /// peers, and updates `up`.
-fn missed_events(
+fn reconstruct_missed_events(
     up: &mut BTreeMap<NodeId, BootId>,
     peers: Vec<gantry_link::Peer>,
 ) -> Vec<PeerEvent> {
