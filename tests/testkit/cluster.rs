@@ -111,7 +111,7 @@ impl SimCluster {
         let name = node_name(number);
         let mut first = Machine::new(number, node, name.clone(), node, &self.environment);
         let address = self.environment.network.addr(node.into()).to_string();
-        let platform = first.platform(&self.environment);
+        let platform = first.create_boot_platform(&self.environment);
         let now = Timestamp(u64::try_from(platform.clock().wall_us()).unwrap_or_default());
         let mut entry = first_entry(seed, node, name, address, now);
         entry.cluster.candidate_pool_size = self.environment.candidate_pool_size;
@@ -407,7 +407,7 @@ impl SimCluster {
     /// The machines that hold the master IP address.
     #[must_use]
     pub fn machines_with_master_ip(&self) -> Vec<MachineNumber> {
-        let up = self.environment.addresses.up();
+        let up = self.environment.addresses.configured_addresses();
         let machines = self.machines.iter().filter(|machine| up.contains_key(&machine.node));
         machines.map(|machine| machine.number).collect()
     }

@@ -94,7 +94,7 @@ impl SimCluster {
 
     /// Sets how long each flush of a machine's log takes.
     pub fn slow_flushes(&self, machine: MachineNumber, duration: Duration) {
-        self.machine(machine).slow_flushes(duration);
+        self.machine(machine).set_flush_delay(duration);
     }
 
     /// Makes a machine's log disk fill up after `bytes` more bytes. `None` removes the limit.

@@ -25,14 +25,14 @@ struct AddressState {
 }
 
 impl Addresses {
-    fn with<T>(&self, f: impl FnOnce(&mut AddressState) -> T) -> T {
+    fn with_state<T>(&self, f: impl FnOnce(&mut AddressState) -> T) -> T {
         f(&mut self.0.lock())
     }
 
     /// Returns the machines that currently have the address.
-    pub fn up(&self) -> BTreeMap<NodeUuid, MasterIp> {
+    pub fn configured_addresses(&self) -> BTreeMap<NodeUuid, MasterIp> {
         let now = Instant::now();
-        self.with(|state| {
+        self.with_state(|state| {
             let unexpired = state.up.iter().filter(|(_, (_, expires_at))| *expires_at > now);
             unexpired.map(|(node, (address, _))| (*node, address.clone())).collect()
         })
@@ -40,7 +40,7 @@ impl Addresses {
 
     /// Makes the interface `name` missing on all machines.
     pub fn lose_interface(&self, name: &str) {
-        self.with(|state| state.missing_interface = Some(name.to_owned()));
+        self.with_state(|state| state.missing_interface = Some(name.to_owned()));
     }
 
     /// Returns the view of one machine.
@@ -60,7 +60,7 @@ impl MachineAddresses {
         address: &MasterIp,
         lifetime: Duration,
     ) -> BoxFuture<'static, Result<(), Fault>> {
-        let result = self.addresses.with(|state| {
+        let result = self.addresses.with_state(|state| {
             if address.netdev.is_some() && address.netdev == state.missing_interface {
                 return Err(Fault::new(FaultCode::EnvironmentError, "no such interface"));
             }
@@ -90,7 +90,7 @@ impl MasterAddress for MachineAddresses {
     }
 
     fn release<'a>(&'a self, _address: &'a MasterIp) -> BoxFuture<'a, Result<(), Fault>> {
-        self.addresses.with(|state| state.up.remove(&self.node));
+        self.addresses.with_state(|state| state.up.remove(&self.node));
         Box::pin(std::future::ready(Ok(())))
     }
 }

@@ -42,21 +42,26 @@ pub struct CrashSchedule(Arc<Mutex<Option<ArmedPlan>>>);
 
 impl std::fmt::Debug for CrashSchedule {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("CrashSchedule").field("armed", &self.armed().is_some()).finish()
+        f.debug_struct("CrashSchedule").field("armed", &self.lock_plan().is_some()).finish()
     }
 }
 
 impl CrashSchedule {
     pub fn arm(&self, plan: CrashPlan, power: PowerSwitch) {
-        *self.armed() = Some(ArmedPlan { plan, power, passed: Vec::new(), fired: false });
+        *self.lock_plan() = Some(ArmedPlan { plan, power, passed: Vec::new(), fired: false });
     }
 
     /// Stops counting. Returns the names of the points passed, in order, and whether it crashed.
     pub fn disarm(&self) -> (Vec<String>, bool) {
-        self.armed().take().map(|armed| (armed.passed, armed.fired)).unwrap_or_default()
+        self.lock_plan().take().map(|armed| (armed.passed, armed.fired)).unwrap_or_default()
     }
 
-    pub(super) fn at_flush(&self, machine: MachineNumber, used_for: DiskUse, phase: FlushPhase) {
+    pub(super) fn pass_flush_point(
+        &self,
+        machine: MachineNumber,
+        used_for: DiskUse,
+        phase: FlushPhase,
+    ) {
         self.pass_point(|plan| {
             let is_victim = plan.victim == machine;
             is_victim.then(|| format!("{phase:?} a flush of the {used_for:?}"))
@@ -64,7 +69,7 @@ impl CrashSchedule {
     }
 
     /// The crash hook for effects in the fake hypervisor and storage.
-    pub fn at_effect(&self, effect: &dyn std::fmt::Debug, point: CrashPoint) -> HookAction {
+    pub fn pass_effect_point(&self, effect: &dyn std::fmt::Debug, point: CrashPoint) -> HookAction {
         let fired_plan = self.pass_point(|_| Some(format!("{point:?} {effect:?}")));
         match fired_plan {
             Some(CrashPlan { victim_runs_effects: true, .. }) => HookAction::Hang,
@@ -75,7 +80,7 @@ impl CrashSchedule {
     /// Records a crash point if `name` returns a name. If it is the planned point, cuts the power
     /// and returns the plan.
     fn pass_point(&self, name: impl FnOnce(&CrashPlan) -> Option<String>) -> Option<CrashPlan> {
-        let mut slot = self.armed();
+        let mut slot = self.lock_plan();
         let armed = slot.as_mut().filter(|armed| !armed.fired)?;
         let name = name(&armed.plan)?;
         let number = armed.passed.len();
@@ -91,7 +96,7 @@ impl CrashSchedule {
         Some(plan)
     }
 
-    fn armed(&self) -> MutexGuard<'_, Option<ArmedPlan>> {
+    fn lock_plan(&self) -> MutexGuard<'_, Option<ArmedPlan>> {
         self.0.lock()
     }
 }

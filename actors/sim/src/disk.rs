@@ -75,11 +75,11 @@ impl StorageBackend for SimBackend {
 
     fn sync_data(&self) -> io::Result<()> {
         let SimDisk { machine, used_for, schedule, .. } = &self.disk;
-        schedule.at_flush(*machine, *used_for, FlushPhase::Before);
+        schedule.pass_flush_point(*machine, *used_for, FlushPhase::Before);
         // This fails if the crash point above has cut the power.
         let synced = self.bytes.sync_data();
         if synced.is_ok() {
-            schedule.at_flush(*machine, *used_for, FlushPhase::After);
+            schedule.pass_flush_point(*machine, *used_for, FlushPhase::After);
         }
         synced
     }

@@ -68,11 +68,11 @@ impl SimEnvironment {
         let disks = FakeStore::in_memory();
         let guest_schedule = schedule.clone();
         guests.injector().set_crash_hook(Some(Arc::new(move |effect, point| {
-            guest_schedule.at_effect(&effect, point)
+            guest_schedule.pass_effect_point(&effect, point)
         })));
         let disk_schedule = schedule.clone();
         disks.injector().set_crash_hook(Some(Arc::new(move |effect, point| {
-            disk_schedule.at_effect(&effect, point)
+            disk_schedule.pass_effect_point(&effect, point)
         })));
         let network = SimNetwork::new(seed, config);
         let started_at = Instant::now();
@@ -198,7 +198,7 @@ impl Machine {
     }
 
     /// Creates the platform for the next boot, with its wall clock at the current simulated time.
-    pub fn platform(&mut self, env: &SimEnvironment) -> Platform {
+    pub fn create_boot_platform(&mut self, env: &SimEnvironment) -> Platform {
         self.boots += 1;
         let seed = derive_seed(env.seed, self.name.as_str(), self.boots);
         let platform = Platform::simulated(seed);
@@ -216,7 +216,7 @@ impl Machine {
         plan: Option<CrashPlan>,
         members: &[NodeId],
     ) -> Result<(), DaemonError> {
-        let platform = self.platform(env);
+        let platform = self.create_boot_platform(env);
         let boot = BootId(derive_uuid(env.seed, "boot", self.boots * 1000 + self.number.0 as u64));
         let power = PowerSwitch {
             network: env.network.clone(),
@@ -319,7 +319,7 @@ impl Machine {
         })
     }
 
-    pub fn slow_flushes(&self, duration: Duration) {
+    pub fn set_flush_delay(&self, duration: Duration) {
         self.log.bytes.slow_syncs(duration);
     }
 

@@ -59,19 +59,19 @@ impl OobManagement {
         Self { guests: guests.clone(), disks: disks.clone(), machines: Arc::default() }
     }
 
-    fn with<T>(&self, f: impl FnOnce(&mut Machines) -> T) -> T {
+    fn with_machines<T>(&self, f: impl FnOnce(&mut Machines) -> T) -> T {
         f(&mut self.machines.lock())
     }
 
     /// Returns the requests to the helper, such as `power-off node2.example`.
     #[must_use]
     pub fn requests(&self) -> Vec<String> {
-        self.with(|machines| machines.requests.clone())
+        self.with_machines(|machines| machines.requests.clone())
     }
 
     /// Makes the management controller of a machine stop responding, or respond again.
     pub fn set_unresponsive(&self, name: &str, mute: bool) {
-        self.with(|machines| {
+        self.with_machines(|machines| {
             if mute {
                 machines.unresponsive.insert(name.to_owned())
             } else {
@@ -82,7 +82,7 @@ impl OobManagement {
 
     /// Records that a machine is powered on.
     pub fn mark_powered_on(&self, name: &str, power: PowerSwitch) {
-        self.with(|machines| {
+        self.with_machines(|machines| {
             machines.switches.insert(name.to_owned(), power);
             machines.off.remove(name);
         });
@@ -90,7 +90,7 @@ impl OobManagement {
 
     /// Records that a machine is powered off.
     pub fn mark_powered_off(&self, name: &str) {
-        self.with(|machines| machines.off.insert(name.to_owned()));
+        self.with_machines(|machines| machines.off.insert(name.to_owned()));
     }
 
     /// Cuts the power of a machine and its guests.
@@ -98,7 +98,7 @@ impl OobManagement {
     /// # Panics
     /// Never, as long as the fake hypervisor and storage are in memory.
     pub async fn switch_off(&self, name: &str) {
-        if let Some(power) = self.with(|machines| machines.switches.remove(name)) {
+        if let Some(power) = self.with_machines(|machines| machines.switches.remove(name)) {
             power.cut();
         }
         let fake_name = fake_backend_name(name);
@@ -109,7 +109,7 @@ impl OobManagement {
 
     /// Executes a request to the helper and returns its stdout.
     async fn execute(&self, action: &str, name: &str) -> Result<String, HelperError> {
-        let is_unresponsive = self.with(|machines| {
+        let is_unresponsive = self.with_machines(|machines| {
             machines.requests.push(format!("{action} {name}"));
             machines.unresponsive.contains(name)
         });
@@ -120,7 +120,7 @@ impl OobManagement {
                 Ok(String::new())
             }
             "power-status" => {
-                let powered = !self.with(|machines| machines.off.contains(name));
+                let powered = !self.with_machines(|machines| machines.off.contains(name));
                 Ok(format!("{{\"powered\": {powered}}}"))
             }
             "health" => Ok("[[\"temp\", \"OK\"]]".to_owned()),

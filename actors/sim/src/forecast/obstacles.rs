@@ -12,19 +12,19 @@ fn obstacle(reason: impl Into<String>, advice: impl Into<String>) -> Obstacle {
     Obstacle { reason: reason.into(), advice: advice.into() }
 }
 
-pub(super) fn no_master() -> Obstacle {
+pub(super) fn no_master_obstacle() -> Obstacle {
     obstacle(
         "nothing can be failed over without a master",
         "have three or five master candidates that do not fail together, or add a witness",
     )
 }
 
-pub(super) fn no_node() -> Obstacle {
+pub(super) fn no_node_obstacle() -> Obstacle {
     obstacle("no other node of the group takes instances", "add a node to the group")
 }
 
 /// Returns the obstacle for a job that failed with `fault`.
-pub(super) fn job_failed(fault: &Fault) -> Obstacle {
+pub(super) fn failed_job_obstacle(fault: &Fault) -> Obstacle {
     match fault.code {
         FaultCode::InsufficientResources => obstacle(
             "the remaining nodes have too little free memory",
@@ -63,12 +63,12 @@ pub(super) fn storage_obstacle(
 }
 
 /// Explains why the simulated master has not failed over an instance whose storage allows it.
-pub(super) fn no_auto_failover(
+pub(super) fn explain_missing_failover(
     real: &ClusterState,
     simulated: &ClusterState,
     instance: &Instance,
 ) -> Obstacle {
-    let Some(cluster) = &real.cluster else { return no_master() };
+    let Some(cluster) = &real.cluster else { return no_master_obstacle() };
     let primary = real.name_of_node(instance.primary);
     let has_oob =
         real.nodes.get(&instance.primary).and_then(|node| real.oob_program(node)).is_some();
@@ -97,7 +97,7 @@ pub(super) fn no_auto_failover(
     let ops =
         simulated.jobs.values().flat_map(|job| &job.ops).filter(|op| is_its_failover(&op.input.op));
     match ops.filter_map(|op| op.fault.as_ref()).next_back() {
-        Some(fault) => job_failed(fault),
+        Some(fault) => failed_job_obstacle(fault),
         None => obstacle(
             "the master does not act: too many nodes are silent, or its jobs are refused",
             "expect to fail over by hand if more than three nodes, or half of them, are lost",

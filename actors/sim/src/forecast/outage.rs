@@ -84,7 +84,7 @@ async fn run_scenario(scenario: &Scenario) -> Result<Forecast, DaemonError> {
         forecast.master = None;
         forecast.election = None;
         for stopped in &mut forecast.stopped {
-            stopped.obstacle = Some(obstacles::no_master());
+            stopped.obstacle = Some(obstacles::no_master_obstacle());
         }
         return Ok(forecast);
     };
@@ -93,7 +93,8 @@ async fn run_scenario(scenario: &Scenario) -> Result<Forecast, DaemonError> {
         let Some(instance) = real.instance_by_name(&stopped.name) else { continue };
         stopped.obstacle = obstacles::storage_obstacle(real, instance, scenario);
         if stopped.obstacle.is_none() {
-            stopped.obstacle = Some(obstacles::no_auto_failover(real, &unattended_state, instance));
+            stopped.obstacle =
+                Some(obstacles::explain_missing_failover(real, &unattended_state, instance));
             manual.push((instance.as_ref(), stopped));
         }
     }
@@ -179,7 +180,7 @@ async fn act_as_operator(
     let marked = sim.run_jobs(online.map(offline).collect(), JOB_TIMEOUT).await?;
     if let Some(fault) = marked.into_iter().find_map(Result::err) {
         for (_, stopped) in &mut instances {
-            stopped.obstacle = Some(obstacles::job_failed(&fault));
+            stopped.obstacle = Some(obstacles::failed_job_obstacle(&fault));
         }
         return Ok(());
     }
@@ -213,7 +214,7 @@ async fn act_as_operator(
         let emptiest = in_group.max_by_key(|(_, free)| **free).map(|(node, _)| *node);
         let Some(target) = instance.secondary.or(emptiest).and_then(|node| real.nodes.get(&node))
         else {
-            stopped.obstacle = Some(obstacles::no_node());
+            stopped.obstacle = Some(obstacles::no_node_obstacle());
             continue;
         };
         free.entry(target.uuid).and_modify(|free| *free -= memory(instance));
@@ -224,7 +225,7 @@ async fn act_as_operator(
     {
         match outcome {
             Ok(()) => stopped.new_node = Some(target),
-            Err(fault) => stopped.obstacle = Some(obstacles::job_failed(&fault)),
+            Err(fault) => stopped.obstacle = Some(obstacles::failed_job_obstacle(&fault)),
         }
     }
     Ok(())

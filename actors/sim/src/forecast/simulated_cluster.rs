@@ -150,7 +150,7 @@ impl SimulatedCluster {
         let master = first.uuid;
         let group = group(&state.groups[&first.group]);
         let entry = InitCluster { cluster, group, node: first, level: STATE_LEVEL };
-        let platform = self.machines[0].platform(&self.env);
+        let platform = self.machines[0].create_boot_platform(&self.env);
         self.machines[0].log_parts().bootstrap(master, &platform, entry).await?;
         self.boot(0).await?;
         self.machines[0].wait_for_leader().await;
