@@ -76,7 +76,7 @@ impl Storage for BlockdevStorage {
         Capabilities::default()
     }
 
-    fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, PoolSpace)>, StorageError>> {
+    fn list_pools(&self) -> BoxFuture<'_, Result<Vec<(String, PoolSpace)>, StorageError>> {
         Box::pin(async { Ok(Vec::new()) })
     }
 

@@ -37,10 +37,10 @@ pub trait StorageFixture: Send {
     fn disk(&mut self, size: MiB) -> Volume;
 
     /// Describes a disk that certainly exceeds the free space.
-    fn too_large(&mut self) -> Volume;
+    fn oversized_disk(&mut self) -> Volume;
 
     /// Writes `bytes` to a new file on this node and returns its path.
-    fn image(&mut self, bytes: &[u8]) -> PathBuf;
+    fn create_image_file(&mut self, bytes: &[u8]) -> PathBuf;
 
     /// Simulates a restart of the daemon: replaces the backend and keeps the stored disks.
     fn restart(&mut self);
@@ -110,7 +110,7 @@ macro_rules! conformance_cases {
 const SIZE: MiB = MiB(2);
 
 /// A size that exceeds `SIZE` by more than any backend rounds up.
-const LARGER: MiB = MiB(SIZE.0 + 32);
+const LARGER_SIZE: MiB = MiB(SIZE.0 + 32);
 
 /// Builds the call that creates `disk`.
 #[must_use]
@@ -159,8 +159,8 @@ async fn create_disk(fixture: &mut dyn StorageFixture) -> Volume {
 
 /// Overwrites a whole disk, and returns its new content.
 async fn fill(fixture: &mut dyn StorageFixture, disk: &Volume, byte: u8) -> Vec<u8> {
-    let bytes = bootable(byte, usize::try_from(disk.size.bytes()).expect("is small"));
-    let image = fixture.image(&bytes);
+    let bytes = bootable_image(byte, usize::try_from(disk.size.bytes()).expect("is small"));
+    let image = fixture.create_image_file(&bytes);
     write_image(fixture, disk, &image).await.expect("written");
     bytes
 }
@@ -170,7 +170,7 @@ async fn exists(fixture: &dyn StorageFixture, disk: &Volume) -> bool {
 }
 
 /// Reads a disk, without any padding that the backend added. `None` if it stores no real data.
-async fn content(fixture: &dyn StorageFixture, disk: &Volume) -> Option<Vec<u8>> {
+async fn read_content(fixture: &dyn StorageFixture, disk: &Volume) -> Option<Vec<u8>> {
     let storage = fixture.storage();
     match storage.attach(disk).await.expect("attaches") {
         Device::Path(path) => {
@@ -190,7 +190,7 @@ async fn content(fixture: &dyn StorageFixture, disk: &Volume) -> Option<Vec<u8>>
 
 /// Returns a disk image filled with `byte`, with a boot signature. `length` must be at least 512.
 #[must_use]
-pub fn bootable(byte: u8, length: usize) -> Vec<u8> {
+pub fn bootable_image(byte: u8, length: usize) -> Vec<u8> {
     let mut bytes = vec![byte; length];
     bytes[510..512].copy_from_slice(&[0x55, 0xaa]);
     bytes
@@ -207,9 +207,9 @@ pub async fn a_created_disk_has_its_full_size_and_is_as_reported(fixture: &mut d
     let allocated = storage.create(&new_disk(&disk)).await.expect("has room");
     let found = storage.find(&disk).await.expect("asks").expect("is there");
     assert_eq!(found.size_bytes, allocated.size_bytes);
-    assert!((SIZE.bytes()..LARGER.bytes()).contains(&found.size_bytes), "{found:?}");
+    assert!((SIZE.bytes()..LARGER_SIZE.bytes()).contains(&found.size_bytes), "{found:?}");
     if allocated.reads_as_zeros
-        && let Some(bytes) = content(fixture, &disk).await
+        && let Some(bytes) = read_content(fixture, &disk).await
     {
         assert!(bytes.iter().all(|byte| *byte == 0));
     }
@@ -218,12 +218,12 @@ pub async fn a_created_disk_has_its_full_size_and_is_as_reported(fixture: &mut d
 /// Creation is idempotent.
 pub async fn creating_a_disk_again_keeps_its_content(fixture: &mut dyn StorageFixture) {
     let disk = create_disk(fixture).await;
-    let precious = bootable(b'p', 1000);
-    let image = fixture.image(&precious);
+    let precious = bootable_image(b'p', 1000);
+    let image = fixture.create_image_file(&precious);
     let storage = fixture.storage();
     write_image(fixture, &disk, &image).await.expect("written");
     storage.create(&new_disk(&disk)).await.expect("is there");
-    if let Some(bytes) = content(fixture, &disk).await {
+    if let Some(bytes) = read_content(fixture, &disk).await {
         assert!(bytes.starts_with(&precious));
     }
 }
@@ -231,7 +231,7 @@ pub async fn creating_a_disk_again_keeps_its_content(fixture: &mut dyn StorageFi
 /// An existing disk with the same name but another size is not overwritten.
 pub async fn another_size_under_the_same_name_is_refused(fixture: &mut dyn StorageFixture) {
     let disk = create_disk(fixture).await;
-    let other = Volume { size: LARGER, ..disk.clone() };
+    let other = Volume { size: LARGER_SIZE, ..disk.clone() };
     let error = fixture.storage().create(&new_disk(&other)).await.expect_err("taken");
     assert_eq!(error.code(), FaultCode::AlreadyExists, "{error}");
     let error = fixture.storage().attach(&other).await.expect_err("not this disk");
@@ -253,7 +253,7 @@ pub async fn a_removed_disk_is_gone_and_stays_removed(fixture: &mut dyn StorageF
 
 /// Creating a disk without enough free space fails with `NoSpace` and leaks nothing.
 pub async fn a_creation_without_space_leaves_nothing(fixture: &mut dyn StorageFixture) {
-    let disk = fixture.too_large();
+    let disk = fixture.oversized_disk();
     let pool = disk.location.pool().to_owned();
     let storage = fixture.storage();
     let before = storage.pool_space(&pool).await.expect("measures").free;
@@ -271,13 +271,13 @@ pub async fn a_creation_without_space_leaves_nothing(fixture: &mut dyn StorageFi
 /// An image only overwrites the beginning of the disk.
 pub async fn an_image_is_written_and_what_follows_it_stays(fixture: &mut dyn StorageFixture) {
     let disk = create_disk(fixture).await;
-    let first = bootable(7, 3000);
-    let second = bootable(8, 1000);
-    let long = fixture.image(&first);
-    let short = fixture.image(&second);
+    let first = bootable_image(7, 3000);
+    let second = bootable_image(8, 1000);
+    let long = fixture.create_image_file(&first);
+    let short = fixture.create_image_file(&second);
     write_image(fixture, &disk, &long).await.expect("written");
     write_image(fixture, &disk, &short).await.expect("written");
-    if let Some(bytes) = content(fixture, &disk).await {
+    if let Some(bytes) = read_content(fixture, &disk).await {
         assert_eq!(bytes[..1000], second);
         assert_eq!(bytes[1000..3000], first[1000..]);
         assert!(bytes[3000..].iter().all(|byte| *byte == 0));
@@ -287,10 +287,10 @@ pub async fn an_image_is_written_and_what_follows_it_stays(fixture: &mut dyn Sto
 /// An oversized image is rejected before the first byte is written.
 pub async fn an_image_that_does_not_fit_writes_nothing(fixture: &mut dyn StorageFixture) {
     let disk = create_disk(fixture).await;
-    let image = fixture.image(&bootable(1, SIZE.bytes() as usize + 1));
+    let image = fixture.create_image_file(&bootable_image(1, SIZE.bytes() as usize + 1));
     let error = write_image(fixture, &disk, &image).await.expect_err("too large");
     assert_eq!(error.code(), FaultCode::WrongInput, "{error}");
-    if let Some(bytes) = content(fixture, &disk).await {
+    if let Some(bytes) = read_content(fixture, &disk).await {
         assert!(bytes.iter().all(|byte| *byte == 0));
     }
 }
@@ -301,12 +301,12 @@ pub async fn an_invalid_image_is_not_written(fixture: &mut dyn StorageFixture) {
     let with_backing_file = [b"QFI\xfb\0\0\0\x03\0\0\0\0\0\0\x02\0", &[0; 600][..]].concat();
     for (bytes, expected) in [(b"a text".to_vec(), "61 20 74"), (with_backing_file, "backing file")]
     {
-        let image = fixture.image(&bytes);
+        let image = fixture.create_image_file(&bytes);
         let error = write_image(fixture, &disk, &image).await.expect_err("no image");
         assert_eq!(error.code(), FaultCode::WrongInput, "{error}");
         assert!(error.to_string().contains(expected), "{error}");
     }
-    if let Some(bytes) = content(fixture, &disk).await {
+    if let Some(bytes) = read_content(fixture, &disk).await {
         assert!(bytes.iter().all(|byte| *byte == 0));
     }
 }
@@ -315,14 +315,14 @@ pub async fn an_invalid_image_is_not_written(fixture: &mut dyn StorageFixture) {
 pub async fn a_wiped_range_reads_as_zeros(fixture: &mut dyn StorageFixture) {
     let disk = create_disk_of_size(fixture, MiB(3)).await;
     let storage = fixture.storage();
-    let written = bootable(7, MiB(3).bytes() as usize);
-    let image = fixture.image(&written);
+    let written = bootable_image(7, MiB(3).bytes() as usize);
+    let image = fixture.create_image_file(&written);
     write_image(fixture, &disk, &image).await.expect("written");
     // A caller that does not know the outcome repeats the call.
     for _ in 0..2 {
         writer().wipe(&*storage, &disk, MiB(1), MiB(1)).await.expect("wiped, however often");
     }
-    if let Some(bytes) = content(fixture, &disk).await {
+    if let Some(bytes) = read_content(fixture, &disk).await {
         let mib = MiB(1).bytes() as usize;
         let expected = [&written[..mib], &vec![0; mib], &written[2 * mib..]].concat();
         assert!(bytes == expected);
@@ -346,7 +346,7 @@ pub async fn wiping_outside_the_disk_is_rejected(fixture: &mut dyn StorageFixtur
 /// Errors name the missing image or disk.
 pub async fn errors_name_missing_images_and_disks(fixture: &mut dyn StorageFixture) {
     let disk = create_disk(fixture).await;
-    let image = fixture.image(&bootable(1, 512));
+    let image = fixture.create_image_file(&bootable_image(1, 512));
     let missing = image.with_file_name("missing.img");
     let error = write_image(fixture, &disk, &missing).await.expect_err("no image");
     assert!(error.to_string().contains("missing.img"), "{error}");
@@ -370,13 +370,13 @@ pub async fn attach_and_detach_are_idempotent(fixture: &mut dyn StorageFixture) 
 pub async fn changes_survive_a_restart(fixture: &mut dyn StorageFixture) {
     let kept = create_disk(fixture).await;
     let removed = create_disk(fixture).await;
-    let system = bootable(b's', 1000);
-    let image = fixture.image(&system);
+    let system = bootable_image(b's', 1000);
+    let image = fixture.create_image_file(&system);
     write_image(fixture, &kept, &image).await.expect("written");
     fixture.storage().remove(&removed).await.expect("removed");
     fixture.restart();
     assert!(exists(fixture, &kept).await && !exists(fixture, &removed).await);
-    if let Some(bytes) = content(fixture, &kept).await {
+    if let Some(bytes) = read_content(fixture, &kept).await {
         assert!(bytes.starts_with(&system));
     }
 }
@@ -408,7 +408,7 @@ pub async fn a_lost_creation_is_resolved(fixture: &mut dyn StorageFixture) {
     storage.create(&new_disk(&disk)).await.expect("made");
     let recovered = storage.recover(DiskIntent::Create(&create)).await;
     assert!(matches!(recovered, Recovery::Done(_)), "{recovered:?}");
-    let other = new_disk(&Volume { size: LARGER, ..disk });
+    let other = new_disk(&Volume { size: LARGER_SIZE, ..disk });
     let recovered = storage.recover(DiskIntent::Create(&other)).await;
     assert!(matches!(recovered, Recovery::Unknown(_)), "another disk is there: {recovered:?}");
 }
@@ -426,7 +426,7 @@ pub async fn a_lost_removal_is_resolved(fixture: &mut dyn StorageFixture) {
 /// Each pool's free space is at most its total space.
 pub async fn free_space_does_not_exceed_total_space(fixture: &mut dyn StorageFixture) {
     let storage = fixture.storage();
-    let pools = storage.pools().await.expect("measures");
+    let pools = storage.list_pools().await.expect("measures");
     if pools.is_empty() {
         let pool = fixture.disk(SIZE).location.pool().to_owned();
         assert_eq!(storage.pool_space(&pool).await.expect("answers"), PoolSpace::UNLIMITED);
@@ -449,12 +449,12 @@ pub async fn an_empty_disk_is_refused(fixture: &mut dyn StorageFixture) {
 pub async fn an_image_may_end_with_a_hole_inside_a_sector(fixture: &mut dyn StorageFixture) {
     let disk = create_disk(fixture).await;
     let mut expected = fill(fixture, &disk, b'o').await;
-    let image = fixture.image(&expected[..4096]);
+    let image = fixture.create_image_file(&expected[..4096]);
     let file = std::fs::File::options().write(true).open(&image).expect("opens");
     file.set_len(100_001).expect("extended");
     write_image(fixture, &disk, &image).await.expect("written");
     expected[4096..100_001].fill(0);
-    assert!(content(fixture, &disk).await.is_none_or(|bytes| bytes == expected));
+    assert!(read_content(fixture, &disk).await.is_none_or(|bytes| bytes == expected));
 }
 
 /// A copy equals its source. Backends without real data fail with `NoData`.
@@ -464,7 +464,7 @@ pub async fn a_copy_has_the_content_of_its_source(fixture: &mut dyn StorageFixtu
     let bytes = fill(fixture, &source, b's').await;
     let storage = fixture.storage();
     let copied = writer().copy(&*storage, &source, &*storage, &target).await;
-    match content(fixture, &target).await {
+    match read_content(fixture, &target).await {
         Some(copy) => assert!(copied.is_ok() && copy == bytes, "{copied:?}"),
         None => assert!(matches!(copied, Err(StorageError::NoData(_))), "{copied:?}"),
     }

@@ -166,7 +166,11 @@ impl Content {
     ///
     /// # Errors
     /// `NotFound` if the disk does not exist, and `Io` if there is not enough free space.
-    pub async fn reserve(&self, storage: &dyn Storage, disk: &Volume) -> Result<(), StorageError> {
+    pub async fn allocate_holes(
+        &self,
+        storage: &dyn Storage,
+        disk: &Volume,
+    ) -> Result<(), StorageError> {
         let path = attach(storage, disk).await?;
         let whole_disk = 0..disk.size.bytes();
         let reserve = move || {

@@ -80,7 +80,7 @@ pub struct AllocatedSpace {
 impl AllocatedSpace {
     /// Converts this to the call outcome that the job receives.
     #[must_use]
-    pub fn outcome(self) -> CallOutcome {
+    pub fn into_outcome(self) -> CallOutcome {
         DiskCreate::outcome(Allocation {
             size: MiB::from_bytes_floor(self.size_bytes),
             reads_as_zeros: self.reads_as_zeros,
@@ -126,7 +126,7 @@ pub struct Capabilities<'a> {
 /// A backend that delegates to external provider scripts.
 pub trait Providers: Send + Sync {
     /// Lists all providers in search path order, including broken and shadowed ones.
-    fn providers(&self) -> BoxFuture<'_, Result<Vec<ProviderReport>, StorageError>>;
+    fn list_providers(&self) -> BoxFuture<'_, Result<Vec<ProviderReport>, StorageError>>;
 }
 
 /// Records writes instead of performing them, for backends whose disks hold no data.
@@ -179,14 +179,16 @@ pub trait Storage: Send + Sync + 'static {
     ///
     /// # Errors
     /// The backend's tool or I/O error if the pools cannot be listed.
-    fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, PoolSpace)>, StorageError>>;
+    fn list_pools(&self) -> BoxFuture<'_, Result<Vec<(String, PoolSpace)>, StorageError>>;
 
     /// Lists the unhealthy disks on this node, for the node's reports. The list is empty if the
     /// backend only notices a problem when a disk is used.
     ///
     /// # Errors
     /// The backend's tool or I/O error if the disks cannot be inspected.
-    fn disk_problems(&self) -> BoxFuture<'_, Result<Vec<(DiskUuid, DiskProblem)>, StorageError>> {
+    fn list_disk_problems(
+        &self,
+    ) -> BoxFuture<'_, Result<Vec<(DiskUuid, DiskProblem)>, StorageError>> {
         Box::pin(async { Ok(Vec::new()) })
     }
 
@@ -326,7 +328,7 @@ pub(crate) async fn recover_by_finding(
         (DiskIntent::Create(_) | DiskIntent::Grow(_), Some(size_bytes))
             if size_bytes >= disk.size.bytes() =>
         {
-            Recovery::Done(AllocatedSpace { size_bytes, reads_as_zeros }.outcome())
+            Recovery::Done(AllocatedSpace { size_bytes, reads_as_zeros }.into_outcome())
         }
         (DiskIntent::Create(_), Some(_)) => {
             Recovery::Unknown(format!("{} exists, but is too small", disk.location))

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use parking_lot::{Condvar, Mutex};
 
-static PATHS: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
+static LOCKED_PATHS: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
 static RELEASED: Condvar = Condvar::new();
 
 /// An exclusive lock on a device, released on drop.
@@ -17,7 +17,7 @@ pub(crate) struct DeviceLock(PathBuf);
 impl DeviceLock {
     /// Blocks the thread until the device is free, and locks it.
     pub(crate) fn acquire(path: &Path) -> Self {
-        let mut paths = PATHS.lock();
+        let mut paths = LOCKED_PATHS.lock();
         RELEASED.wait_while(&mut paths, |paths| paths.contains(path));
         paths.insert(path.to_owned());
         Self(path.to_owned())
@@ -26,7 +26,7 @@ impl DeviceLock {
 
 impl Drop for DeviceLock {
     fn drop(&mut self) {
-        PATHS.lock().remove(&self.0);
+        LOCKED_PATHS.lock().remove(&self.0);
         RELEASED.notify_all();
     }
 }

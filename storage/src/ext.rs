@@ -154,7 +154,7 @@ fn list_providers(search_path: &[PathBuf]) -> Result<Vec<ProviderReport>, Storag
 }
 
 impl Providers for ExtStorage {
-    fn providers(&self) -> BoxFuture<'_, Result<Vec<ProviderReport>, StorageError>> {
+    fn list_providers(&self) -> BoxFuture<'_, Result<Vec<ProviderReport>, StorageError>> {
         let search_path = self.search_path.clone();
         Box::pin(async { self.run_blocking(move || list_providers(&search_path)).await? })
     }
@@ -295,7 +295,8 @@ impl Scripts<'_> {
             .map(|(_, uri)| uri.into())
             .next();
         if let Some(image_uri) = uri.as_deref().filter(|_| path.as_os_str().is_empty()) {
-            let found = DiskInfo { size_bytes: self.image_size(image_uri).await?, in_use: false };
+            let found =
+                DiskInfo { size_bytes: self.query_image_size(image_uri).await?, in_use: false };
             return Ok(Some(AttachOutput { path: None, uri, info: found }));
         }
         let found = find_device(&*self.storage.blocking, path.clone()).await?;
@@ -304,7 +305,7 @@ impl Scripts<'_> {
         Ok(Some(AttachOutput { path: Some(path), uri, info: found }))
     }
 
-    fn image(&self, uri: Option<&str>) -> Result<RbdImage, StorageError> {
+    fn parse_rbd_uri(&self, uri: Option<&str>) -> Result<RbdImage, StorageError> {
         uri.and_then(RbdImage::from_uri).ok_or_else(|| StorageError::NotSetUp {
             reason: format!(
                 "for access=userspace, attach of provider {} must print a line \
@@ -314,8 +315,8 @@ impl Scripts<'_> {
         })
     }
 
-    async fn image_size(&self, uri: &str) -> Result<u64, StorageError> {
-        crate::rbd::image_size(&*self.storage.runner, &self.image(Some(uri))?).await
+    async fn query_image_size(&self, uri: &str) -> Result<u64, StorageError> {
+        crate::rbd::query_image_size(&*self.storage.runner, &self.parse_rbd_uri(Some(uri))?).await
     }
 
     async fn attach(&self) -> Result<AttachOutput, StorageError> {
@@ -324,11 +325,11 @@ impl Scripts<'_> {
     }
 
     /// Returns the device of a volume that is already open.
-    async fn device_or_image(&self) -> Result<Device, StorageError> {
+    async fn attach_device_or_image(&self) -> Result<Device, StorageError> {
         let attached = self.attach().await?;
         match attached.path {
             Some(path) => Ok(Device::Path(path)),
-            None => self.image(attached.uri.as_deref()).map(Device::Rbd),
+            None => self.parse_rbd_uri(attached.uri.as_deref()).map(Device::Rbd),
         }
     }
 
@@ -361,14 +362,14 @@ impl Scripts<'_> {
     }
 
     /// Describes the newly allocated space of the volume, which starts at `offset` bytes.
-    async fn allocated_space(&self, offset: u64) -> Result<AllocatedSpace, StorageError> {
+    async fn inspect_allocated_space(&self, offset: u64) -> Result<AllocatedSpace, StorageError> {
         let attached = self.inspect().await?;
         let size_bytes = attached.as_ref().map(|attached| attached.info.size_bytes);
         let size_bytes = check_min_size(self.disk, size_bytes)?;
         let reads_as_zeros = match attached {
             // Without a device the volume cannot be wiped, but Ceph knows whether that is needed.
             Some(AttachOutput { path: None, uri, .. }) => {
-                let image = self.image(uri.as_deref())?;
+                let image = self.parse_rbd_uri(uri.as_deref())?;
                 crate::rbd::is_unallocated(&*self.storage.runner, &image, offset).await?
             }
             _ => false,
@@ -376,7 +377,7 @@ impl Scripts<'_> {
         Ok(AllocatedSpace { size_bytes, reads_as_zeros })
     }
 
-    async fn size(&self) -> Result<Option<u64>, StorageError> {
+    async fn query_size(&self) -> Result<Option<u64>, StorageError> {
         Ok(self.find().await?.map(|found| found.size_bytes))
     }
 
@@ -422,7 +423,7 @@ impl Storage for ExtStorage {
         }
     }
 
-    fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, PoolSpace)>, StorageError>> {
+    fn list_pools(&self) -> BoxFuture<'_, Result<Vec<(String, PoolSpace)>, StorageError>> {
         Box::pin(async { Ok(Vec::new()) })
     }
 
@@ -441,7 +442,7 @@ impl Storage for ExtStorage {
             if scripts.find().await?.is_none() {
                 scripts.run("create", &[("VOL_SIZE", disk.size.0.to_string())]).await?;
             }
-            let allocated = scripts.allocated_space(0).await?;
+            let allocated = scripts.inspect_allocated_space(0).await?;
             scripts.set_owner(&new.owner).await?;
             Ok(allocated)
         })
@@ -490,7 +491,9 @@ impl Storage for ExtStorage {
         }
         Box::pin(async {
             let scripts = self.lock_and_load_scripts(disk).await?;
-            scripts.open(|attached| scripts.image(attached.uri.as_deref()).map(Device::Rbd)).await
+            scripts
+                .open(|attached| scripts.parse_rbd_uri(attached.uri.as_deref()).map(Device::Rbd))
+                .await
         })
     }
 
@@ -499,7 +502,7 @@ impl Storage for ExtStorage {
         disk: &'a Volume,
     ) -> BoxFuture<'a, Result<Device, StorageError>> {
         Box::pin(async {
-            match self.lock_and_load_scripts(disk).await?.device_or_image().await? {
+            match self.lock_and_load_scripts(disk).await?.attach_device_or_image().await? {
                 Device::Rbd(image) => crate::rbd::map_read_only(&*self.runner, &image).await,
                 device => Ok(device),
             }
@@ -508,7 +511,7 @@ impl Storage for ExtStorage {
 
     fn detach_reader<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
         Box::pin(async {
-            match self.lock_and_load_scripts(disk).await?.device_or_image().await? {
+            match self.lock_and_load_scripts(disk).await?.attach_device_or_image().await? {
                 Device::Rbd(image) => crate::rbd::unmap(&*self.runner, &image).await,
                 _ => Ok(()),
             }
@@ -532,13 +535,13 @@ impl Grow for ExtStorage {
     fn grow<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<AllocatedSpace, StorageError>> {
         Box::pin(async {
             let scripts = self.lock_and_load_scripts(disk).await?;
-            let old_size = scripts.size().await?.filter(|bytes| *bytes < disk.size.bytes());
+            let old_size = scripts.query_size().await?.filter(|bytes| *bytes < disk.size.bytes());
             if let Some(old) = old_size {
                 let sizes = [("VOL_SIZE", old >> 20), ("VOL_NEW_SIZE", disk.size.0)];
                 scripts.run("grow", &sizes.map(|(key, size)| (key, size.to_string()))).await?;
             }
             // A repeated call cannot know where the new space begins.
-            scripts.allocated_space(old_size.unwrap_or(0)).await
+            scripts.inspect_allocated_space(old_size.unwrap_or(0)).await
         })
     }
 }

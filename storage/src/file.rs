@@ -133,7 +133,7 @@ impl FileStorage {
                 let created = self.with_file("recover", &create.disk, |file| file.recover_create());
                 Ok(created
                     .await?
-                    .map_or(Recovery::NotStarted, |created| Recovery::Done(created.outcome())))
+                    .map_or(Recovery::NotStarted, |created| Recovery::Done(created.into_outcome())))
             }
             DiskIntent::Rename(rename) => {
                 let source = self.rename_source(rename)?;
@@ -151,7 +151,7 @@ impl FileStorage {
             DiskIntent::Grow(grow) => {
                 let grown = self.with_file("recover", &grow.disk, |file| file.has_grown()).await?;
                 let size_bytes = grow.disk.size.bytes();
-                let outcome = AllocatedSpace { size_bytes, reads_as_zeros: true }.outcome();
+                let outcome = AllocatedSpace { size_bytes, reads_as_zeros: true }.into_outcome();
                 Ok(if grown { Recovery::Done(outcome) } else { Recovery::NotStarted })
             }
         }
@@ -177,7 +177,7 @@ impl Storage for FileStorage {
         }
     }
 
-    fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, PoolSpace)>, StorageError>> {
+    fn list_pools(&self) -> BoxFuture<'_, Result<Vec<(String, PoolSpace)>, StorageError>> {
         Box::pin(async {
             let directory = self.directory.clone();
             let marker = self.marker.clone();
@@ -188,7 +188,9 @@ impl Storage for FileStorage {
                 let candidates = std::iter::once(directory.path).chain(others);
                 let mounted = candidates
                     .filter(|path| marker.as_ref().is_none_or(|marker| marker.check(path).is_ok()));
-                mounted.map(|path| Ok((path.display().to_string(), space_at(&path)?))).collect()
+                mounted
+                    .map(|path| Ok((path.display().to_string(), measure_space(&path)?)))
+                    .collect()
             };
             let pools = run_blocking(&*self.blocking, measure).await;
             pools.map_err(|source| StorageError::NoThread { attempt: "measure", source })?
@@ -228,14 +230,14 @@ impl Storage for FileStorage {
         let pool = pool.to_owned();
         let measure = move || {
             let pool = PathBuf::from(pool);
-            let directory = directory.containing(&pool)?;
+            let directory = directory.find_containing(&pool)?;
             if pool != directory.path {
                 directory.check(&pool)?;
             }
             if let Some(marker) = marker {
                 marker.check(&directory.path)?;
             }
-            space_at(&pool)
+            measure_space(&pool)
         };
         Box::pin(async {
             let space = run_blocking(&*self.blocking, measure).await;
@@ -330,7 +332,7 @@ fn is_normalized(path: &Path) -> bool {
 }
 
 /// The space of the file system that contains `path`, or would contain it once it is created.
-fn space_at(path: &Path) -> Result<PoolSpace, StorageError> {
+fn measure_space(path: &Path) -> Result<PoolSpace, StorageError> {
     let existing = path.ancestors().find(|path| path.exists()).unwrap_or(Path::new("/"));
     let space = DiskSpace::measure(existing).map_err(|error| StorageError::Io {
         attempt: "measure",
@@ -405,14 +407,14 @@ impl DiskFile {
     fn grow(&self) -> Result<AllocatedSpace, StorageError> {
         let added = self.size_bytes.saturating_sub(self.actual_bytes()?);
         let parent = self.path.parent().unwrap_or(&self.base);
-        if MiB(added.div_ceil(MIB_BYTES)) > space_at(parent)?.free {
+        if MiB(added.div_ceil(MIB_BYTES)) > measure_space(parent)?.free {
             let path = self.path.clone();
             let size = MiB(added.div_ceil(MIB_BYTES));
             return Err(StorageError::NoSpace { path, size, source: None });
         }
         let mut file = self.open_writable()?;
         durable::extend(&mut file, self.size_bytes)
-            .map_err(self.no_space_or("extend", &self.path))?;
+            .map_err(self.classify_io_error("extend", &self.path))?;
         Ok(AllocatedSpace { size_bytes: self.actual_bytes()?, reads_as_zeros: true })
     }
 
@@ -457,7 +459,7 @@ impl DiskFile {
             result => return result.map(|()| created(false)),
         }
         if let Some(parent) = self.path.parent() {
-            durable::create_dir(parent).map_err(self.no_space_or("create", parent))?;
+            durable::create_dir(parent).map_err(self.classify_io_error("create", parent))?;
         }
         let temporary = self.temporary_path()?;
         let result = self.create_via_temporary(&temporary);
@@ -473,15 +475,16 @@ impl DiskFile {
     fn create_via_temporary(&self, temporary: &Path) -> Result<(), StorageError> {
         let mut options = OpenOptions::new();
         options.write(true).create(true).truncate(true).mode(0o600);
-        let mut file = options.open(temporary).map_err(self.no_space_or("create", temporary))?;
+        let mut file =
+            options.open(temporary).map_err(self.classify_io_error("create", temporary))?;
         durable::preallocate(&mut file, self.size_bytes)
             .and_then(|()| file.sync_all())
-            .map_err(self.no_space_or("reserve space for", temporary))?;
-        durable::rename(temporary, &self.path).map_err(self.no_space_or("rename", temporary))
+            .map_err(self.classify_io_error("reserve space for", temporary))?;
+        durable::rename(temporary, &self.path).map_err(self.classify_io_error("rename", temporary))
     }
 
     /// Converts an I/O error to `NoSpace` if that is what it means, and to `Io` otherwise.
-    fn no_space_or(
+    fn classify_io_error(
         &self,
         attempt: &'static str,
         path: &Path,

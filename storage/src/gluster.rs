@@ -38,7 +38,7 @@ pub struct GlusterStorage {
 }
 
 /// Finds the volume (`host:volume`) at `mount_point` in the text of `/proc/self/mounts`.
-fn mounted_volume<'a>(mounts: &'a str, mount_point: &Path) -> Option<&'a str> {
+fn find_mounted_volume<'a>(mounts: &'a str, mount_point: &Path) -> Option<&'a str> {
     mounts.lines().rev().find_map(|line| match line.split(' ').collect::<Vec<_>>()[..] {
         [source, target, "fuse.glusterfs", ..]
             if Path::new(&target.replace("\\040", " ")) == mount_point =>
@@ -62,7 +62,10 @@ impl GlusterStorage {
 
     /// Returns the volume at a mount point, and creates the mount point if it is missing. Does not
     /// access the mount itself, which would block while the volume's bricks are down.
-    async fn volume_at(&self, mount_point: &Path) -> Result<Option<String>, StorageError> {
+    async fn prepare_mount_point(
+        &self,
+        mount_point: &Path,
+    ) -> Result<Option<String>, StorageError> {
         let path = mount_point.to_owned();
         let allowed = self.allowed.clone();
         let attempt = "mount a volume at";
@@ -74,7 +77,7 @@ impl GlusterStorage {
             let find = |parent: &Path, name| {
                 std::fs::create_dir_all(parent)?;
                 let mounts = runner.read_kernel_file(Path::new("/proc/self/mounts"))?;
-                match mounted_volume(&mounts, &parent.canonicalize()?.join(name)) {
+                match find_mounted_volume(&mounts, &parent.canonicalize()?.join(name)) {
                     Some(source) => Ok(Some(source.to_owned())),
                     None => std::fs::create_dir_all(&path).map(|()| None),
                 }
@@ -97,7 +100,7 @@ impl GlusterStorage {
             Path::new(path).ancestors().nth(2).unwrap_or(Path::new("")).into();
         let files = FileStorage::shared(&mount_point, Arc::clone(&self.blocking))?;
         let _guard = self.mount_lock.lock().await;
-        if self.volume_at(&mount_point).await?.is_none() {
+        if self.prepare_mount_point(&mount_point).await?.is_none() {
             let values = [
                 ("server", host.clone()),
                 ("server-port", port.to_string()),
@@ -116,7 +119,7 @@ impl GlusterStorage {
             })?;
         }
         // `glusterfs` may report success without mounting. Files would then go to the local disk.
-        let found = self.volume_at(&mount_point).await?;
+        let found = self.prepare_mount_point(&mount_point).await?;
         let expected = format!("{host}:{volume}");
         if found.as_deref().map(|source| source.replace(":/", ":")) != Some(expected.clone()) {
             let found = found.unwrap_or("nothing".into());
@@ -157,7 +160,7 @@ impl Storage for GlusterStorage {
         Capabilities { grow: Some(self), ..Capabilities::default() }
     }
 
-    fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, PoolSpace)>, StorageError>> {
+    fn list_pools(&self) -> BoxFuture<'_, Result<Vec<(String, PoolSpace)>, StorageError>> {
         Box::pin(async { Ok(Vec::new()) })
     }
 
@@ -228,7 +231,7 @@ mod tests {
     #[test]
     fn only_a_gluster_volume_at_the_exact_path_counts_as_mounted() {
         let mounts = "tmp /run/g/gv1 tmpfs rw 0 0\nh:gv0 /run/g/my\\040gv fuse.glusterfs rw 0 0\n";
-        assert_eq!(mounted_volume(mounts, Path::new("/run/g/my gv")), Some("h:gv0"));
-        assert_eq!(mounted_volume(mounts, Path::new("/run/g/gv1")), None);
+        assert_eq!(find_mounted_volume(mounts, Path::new("/run/g/my gv")), Some("h:gv0"));
+        assert_eq!(find_mounted_volume(mounts, Path::new("/run/g/gv1")), None);
     }
 }

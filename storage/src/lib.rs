@@ -63,6 +63,6 @@ pub use file::allowed_paths::AllowedPaths;
 pub use file::shared_marker::SharedMarker;
 pub use gluster::GlusterStorage;
 pub use image::{ImageFile, ImageFormat, ImageProblem, find_checksum, sha256_of, verify_checksum};
-pub use lvm::{LvmStorage, ThinStorage, create_group, machine_disks};
+pub use lvm::{LvmStorage, ThinStorage, create_group, list_machine_disks};
 pub use rbd::RbdStorage;
 pub use registry::StorageRegistry;

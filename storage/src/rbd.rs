@@ -54,10 +54,10 @@ const UNMAP_RETRIES: u32 = 10;
 const BUSY_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The exit statuses of `rbd` are errno values.
-const NOT_FOUND: i32 = 2;
-const BUSY: i32 = 16;
-const HAS_SNAPSHOTS: i32 = 39;
-const TIMED_OUT: i32 = 110;
+const EXIT_NOT_FOUND: i32 = 2;
+const EXIT_BUSY: i32 = 16;
+const EXIT_HAS_SNAPSHOTS: i32 = 39;
+const EXIT_TIMED_OUT: i32 = 110;
 
 /// The images of the Ceph cluster that this machine is a client of.
 pub struct RbdStorage(Arc<dyn CommandRunner>);
@@ -104,7 +104,7 @@ fn exit_code(error: &CommandError) -> Option<i32> {
 }
 
 /// Returns the size in bytes of an image that backs a disk of another template.
-pub(crate) async fn image_size(
+pub(crate) async fn query_image_size(
     runner: &dyn CommandRunner,
     image: &RbdImage,
 ) -> Result<u64, StorageError> {
@@ -176,10 +176,10 @@ impl<'a> Image<'a> {
         move |source| {
             let hint = match (&source, exit_code(&source)) {
                 (CommandError::NotFound { .. }, _) => "; install the package ceph-common",
-                (CommandError::TimedOut { .. }, _) | (_, Some(TIMED_OUT)) => {
+                (CommandError::TimedOut { .. }, _) | (_, Some(EXIT_TIMED_OUT)) => {
                     ", because Ceph does not answer; see `ceph health detail`"
                 }
-                (_, Some(BUSY)) => ", which is in use; `rbd status` names its clients",
+                (_, Some(EXIT_BUSY)) => ", which is in use; `rbd status` names its clients",
                 _ => "",
             };
             let program = "rbd".into();
@@ -207,7 +207,7 @@ impl<'a> Image<'a> {
     ) -> Result<(), StorageError> {
         let mut outcome = self.runner.run(command.clone()).await;
         for _ in 0..n_retries {
-            if outcome.as_ref().err().and_then(exit_code) != Some(BUSY) {
+            if outcome.as_ref().err().and_then(exit_code) != Some(EXIT_BUSY) {
                 break;
             }
             tokio::time::sleep(BUSY_RETRY_DELAY).await;
@@ -216,7 +216,7 @@ impl<'a> Image<'a> {
         outcome.map(drop).map_err(self.tool_error(attempt))
     }
 
-    async fn size(&self) -> Result<Option<u64>, StorageError> {
+    async fn query_size(&self) -> Result<Option<u64>, StorageError> {
         let error = match self.run_json::<ImageInfo>(self.image_command(&["info"])).await {
             Ok(info) => return Ok(Some(info.size)),
             Err(error) => error,
@@ -225,13 +225,13 @@ impl<'a> Image<'a> {
         let is_image_error = matches!(&error, CommandError::Failed { stderr_tail, .. }
             if stderr_tail.contains("error opening image"));
         match exit_code(&error) {
-            Some(NOT_FOUND) if is_image_error => Ok(None),
+            Some(EXIT_NOT_FOUND) if is_image_error => Ok(None),
             _ => Err(self.tool_error("look for")(error)),
         }
     }
 
     /// Lists the mappings of the image (whose `snap` is `-`) and of its snapshots.
-    async fn mappings(&self) -> Result<Vec<Mapping>, StorageError> {
+    async fn list_mappings(&self) -> Result<Vec<Mapping>, StorageError> {
         let mappings = self.run_json::<Vec<Mapping>>(self.command(&["device", "list"])).await;
         let mut mappings = mappings.map_err(self.tool_error("find the device of"))?;
         mappings.retain(|mapping| {
@@ -244,7 +244,7 @@ impl<'a> Image<'a> {
     /// Reuses an existing mapping, because mapping an image again would create a second device.
     async fn map(&self, snapshot: Option<&str>, flags: &[&str]) -> Result<PathBuf, StorageError> {
         let is_match = |mapping: &Mapping| mapping.snap == snapshot.unwrap_or("-");
-        if let Some(found) = self.mappings().await?.into_iter().find(is_match) {
+        if let Some(found) = self.list_mappings().await?.into_iter().find(is_match) {
             return Ok(found.device);
         }
         // `noshare` gives the mapping its own client, so blocklisting it spares other images.
@@ -262,7 +262,7 @@ impl<'a> Image<'a> {
     async fn has_snapshot(&self, id: SnapshotUuid) -> Result<bool, StorageError> {
         let snapshots =
             match self.run_json::<Vec<SnapshotInfo>>(self.image_command(&["snap", "ls"])).await {
-                Err(_) if self.size().await?.is_none() => Vec::new(),
+                Err(_) if self.query_size().await?.is_none() => Vec::new(),
                 snapshots => snapshots.map_err(self.tool_error("list the snapshots of"))?,
             };
         Ok(snapshots.iter().any(|snapshot| snapshot.name == id.to_string()))
@@ -274,7 +274,7 @@ impl<'a> Image<'a> {
 
     async fn unmap_if(&self, is_selected: impl Fn(&str) -> bool) -> Result<(), StorageError> {
         for mapping in
-            self.mappings().await?.into_iter().filter(|mapping| is_selected(&mapping.snap))
+            self.list_mappings().await?.into_iter().filter(|mapping| is_selected(&mapping.snap))
         {
             let unmap = self.command(&["device", "unmap"]).arg(mapping.device);
             self.run_with_retries(UNMAP_RETRIES, "unmap", unmap).await?;
@@ -320,7 +320,7 @@ impl Storage for RbdStorage {
         }
     }
 
-    fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, PoolSpace)>, StorageError>> {
+    fn list_pools(&self) -> BoxFuture<'_, Result<Vec<(String, PoolSpace)>, StorageError>> {
         Box::pin(async { Ok(Vec::new()) })
     }
 
@@ -335,7 +335,7 @@ impl Storage for RbdStorage {
         Box::pin(async {
             let disk = &new.disk;
             let image = self.image(&new.disk)?;
-            let found = image.size().await?;
+            let found = image.query_size().await?;
             if found.is_none() {
                 image.run("create", image.image_command(&["create", &size_option(disk)])).await?;
             }
@@ -351,14 +351,15 @@ impl Storage for RbdStorage {
             let remove = || image.run("remove", image.image_command(&["rm", "--no-progress"]));
             match remove().await {
                 Err(StorageError::Tool { source, .. })
-                    if exit_code(&source) == Some(HAS_SNAPSHOTS) =>
+                    if exit_code(&source) == Some(EXIT_HAS_SNAPSHOTS) =>
                 {
                     let purge = image.image_command(&["snap", "purge", "--no-progress"]);
                     image.run("remove the snapshots of", purge).await?;
                     remove().await
                 }
                 Err(StorageError::Tool { source, .. })
-                    if exit_code(&source) == Some(NOT_FOUND) && image.size().await?.is_none() =>
+                    if exit_code(&source) == Some(EXIT_NOT_FOUND)
+                        && image.query_size().await?.is_none() =>
                 {
                     Ok(())
                 }
@@ -372,7 +373,7 @@ impl Storage for RbdStorage {
         disk: &'a Volume,
     ) -> BoxFuture<'a, Result<Option<DiskInfo>, StorageError>> {
         Box::pin(async {
-            let size = self.image(disk)?.size().await?;
+            let size = self.image(disk)?.query_size().await?;
             // The kernel does not report usage, but it refuses to unmap an open device.
             Ok(size.map(|size_bytes| DiskInfo { size_bytes, in_use: false }))
         })
@@ -381,7 +382,7 @@ impl Storage for RbdStorage {
     fn attach<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Device, StorageError>> {
         Box::pin(async {
             let image = self.image(disk)?;
-            check_min_size(disk, image.size().await?)?;
+            check_min_size(disk, image.query_size().await?)?;
             image.map(None, &[]).await.map(Device::Path)
         })
     }
@@ -396,7 +397,7 @@ impl Storage for RbdStorage {
             return self.attach(disk);
         };
         Box::pin(async {
-            check_min_size(disk, self.image(disk)?.size().await?)?;
+            check_min_size(disk, self.image(disk)?.query_size().await?)?;
             Ok(Device::Rbd(RbdImage { pool, namespace, name, user, conf: String::new() }))
         })
     }
@@ -446,7 +447,7 @@ impl Grow for RbdStorage {
     fn grow<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<AllocatedSpace, StorageError>> {
         Box::pin(async {
             let image = self.image(disk)?;
-            let found = image.size().await?;
+            let found = image.query_size().await?;
             if found.is_some_and(|bytes| bytes < disk.size.bytes()) {
                 let resize = image.image_command(&["resize", "--no-progress", &size_option(disk)]);
                 image.run("grow", resize).await?;

@@ -89,7 +89,7 @@ impl SimCluster {
         self.management().mark_powered_off(self.machine(machine).name.as_str());
         let name = fake_backend_name(self.machine(machine).name.as_str());
         self.guests().power_cut(&name).await.expect("a store in memory");
-        self.disks().power_cut(&name).await.expect("a store in memory");
+        self.disks().cut_power(&name).await.expect("a store in memory");
     }
 
     /// Sets how long each flush of a machine's log takes.

@@ -12,7 +12,7 @@ pub async fn simulate_guest_writes(guests: &FakeGuestStore, disks: &FakeStore) {
     let running = guests.list_guests().await.expect("a store in memory");
     for guest in running.iter().filter(|guest| guest.executes) {
         for disk in &guest.disks {
-            disks.guest_writes(&guest.node, *disk).await.expect("a store in memory");
+            disks.simulate_guest_write(&guest.node, *disk).await.expect("a store in memory");
         }
     }
 }

@@ -107,7 +107,7 @@ async fn answer_query(env: Arc<NodeEnv>, query: FactQuery, known_guests: Guests)
         FactQuery::Catalog { repository, instance } => {
             let instance = instance.clone();
             let list =
-                move |archive: Archive| archive.catalog(instance.as_ref()).map(Fact::Catalog);
+                move |archive: Archive| archive.read_catalog(instance.as_ref()).map(Fact::Catalog);
             Ok(query_repository(&env, repository, list).await)
         }
         FactQuery::PrunePreview { repository, selection } => {
@@ -292,7 +292,7 @@ async fn query_free_space(
     let storage = env.storage.get(template).map_err(to_fault)?;
     // LVM scans all devices for each measurement.
     if let Some(enough) = enough.filter(|_| template == DiskTemplate::Plain) {
-        let mut known = storage.pools().await.map_err(to_fault)?.into_iter();
+        let mut known = storage.list_pools().await.map_err(to_fault)?.into_iter();
         if let Some((_, capacity)) =
             known.find(|(name, capacity)| name == pool && capacity.free >= enough)
         {
@@ -307,7 +307,7 @@ async fn measure_pools(env: &NodeEnv) -> Vec<PoolReport> {
     let mut reports = Vec::new();
     for storage in env.storage.iter() {
         let template = storage.template();
-        match storage.pools().await {
+        match storage.list_pools().await {
             Ok(found) => {
                 let report = |(name, PoolSpace { total, free, spindles })| PoolReport {
                     template,
@@ -331,7 +331,7 @@ async fn measure_pools(env: &NodeEnv) -> Vec<PoolReport> {
 async fn find_unhealthy_disks(env: &NodeEnv) -> BTreeMap<DiskUuid, DiskProblem> {
     let mut by_disk = BTreeMap::new();
     for storage in env.storage.iter() {
-        match storage.disk_problems().await {
+        match storage.list_disk_problems().await {
             Ok(found) => {
                 for (disk, trouble) in found {
                     // LVM and DRBD both report on a replica.

@@ -102,8 +102,8 @@ impl OobManagement {
             power.cut();
         }
         let fake_name = fake_backend_name(name);
-        self.guests.power_cut(&fake_name).await.expect("a store in memory");
-        self.disks.power_cut(&fake_name).await.expect("a store in memory");
+        self.guests.cut_power(&fake_name).await.expect("a store in memory");
+        self.disks.cut_power(&fake_name).await.expect("a store in memory");
         self.mark_powered_off(name);
     }
 

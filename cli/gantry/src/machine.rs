@@ -131,7 +131,7 @@ impl Machine for LocalMachine {
 
     fn list_disks(&self) -> BoxFuture<'_, Result<Vec<MachineDisk>, MachineError>> {
         Box::pin(async move {
-            let disks = gantry_storage::machine_disks(&RealRunner).await;
+            let disks = gantry_storage::list_machine_disks(&RealRunner).await;
             disks
                 .map_err(DaemonError::context("list the disks"))
                 .map_err(machine_error("list the disks"))

@@ -20,7 +20,7 @@ use crate::map::{BLOB_BYTES, DiskMap, Extent};
 use crate::repository::{Archive, Entry, Header, PruneMarker, StoredDisk, blob_name};
 use crate::seal::BlobId;
 use crate::source::Source;
-use crate::store::{BufferPool, blob_directories, in_parallel};
+use crate::store::{BufferPool, blob_directories, map_in_parallel};
 use crate::{BackupOperation, Progress, format_mib};
 
 /// The number of blobs per step. A higher value delays cancellation; a lower one leaves threads
@@ -38,7 +38,7 @@ pub struct BaseBackup {
     disks: Vec<(StoredDisk, DiskMap)>,
     pruning: PruneMarker,
     /// Whether blobs are written even if the repository has them.
-    rewrites: bool,
+    rewrites_blobs: bool,
     /// Explains why the latest backup is not used as the base, if there is a problem with it.
     pub warning: Option<String>,
 }
@@ -55,10 +55,11 @@ impl BaseBackup {
         id: BackupId,
         full: bool,
     ) -> Result<Self, BackupError> {
-        let pruning = Some(archive.prune_marker()?).filter(|marker| !marker.is_active);
+        let pruning = Some(archive.read_prune_marker()?).filter(|marker| !marker.is_active);
         let pruning = pruning.ok_or(BackupError::Pruning)?;
-        let empty = Self { id: None, disks: Vec::new(), pruning, rewrites: full, warning: None };
-        let Some(entry) = archive.entries(Some(instance))?.pop() else { return Ok(empty) };
+        let empty =
+            Self { id: None, disks: Vec::new(), pruning, rewrites_blobs: full, warning: None };
+        let Some(entry) = archive.list_entries(Some(instance))?.pop() else { return Ok(empty) };
         // A later backup would be restored instead of the new one, and would make the new one
         // expire.
         if entry.id > id {
@@ -75,15 +76,15 @@ impl BaseBackup {
             .map_err(io_error("look for", "damage"))?
         {
             let warning = "A verification has found damage, so everything is sent".to_owned();
-            return Ok(Self { warning: Some(warning), rewrites: true, ..empty });
+            return Ok(Self { warning: Some(warning), rewrites_blobs: true, ..empty });
         }
-        let with_map = |disk| archive.map(&disk).map(|map| (disk, map));
+        let with_map = |disk| archive.read_map(&disk).map(|map| (disk, map));
         let header = archive.read::<Header>(&entry.name());
         match header.and_then(|header| header.disks.into_iter().map(with_map).collect()) {
             Ok(disks) => Ok(Self { id: Some(entry.id), disks, ..empty }),
             Err(error) if error.is_data_loss() => {
                 let warning = format!("Backup {} cannot be restored: {error}", entry.id);
-                Ok(Self { warning: Some(warning), rewrites: true, ..empty })
+                Ok(Self { warning: Some(warning), rewrites_blobs: true, ..empty })
             }
             Err(error) => Err(error),
         }
@@ -199,7 +200,7 @@ pub struct CreateOperation {
     rewrites: bool,
     chunkers: VecDeque<Chunker>,
     /// Blobs that the repository already has, or that the current step stores.
-    known: Mutex<HashSet<BlobId>>,
+    known_blobs: Mutex<HashSet<BlobId>>,
     total_bytes: u64,
 }
 
@@ -254,8 +255,8 @@ impl CreateOperation {
             },
             total_bytes: chunkers.iter().map(|cutter| cutter.length).sum(),
             pruning: base.pruning,
-            rewrites: base.rewrites,
-            known: Mutex::new(known),
+            rewrites: base.rewrites_blobs,
+            known_blobs: Mutex::new(known),
             archive,
             chunkers,
         })
@@ -263,9 +264,9 @@ impl CreateOperation {
 
     /// Returns the id of the blob, and how many bytes were sent.
     fn store_blob(&self, content: &[u8]) -> Result<(BlobId, u64), BackupError> {
-        let id = self.archive.keys.id_of(content);
+        let id = self.archive.keys.hash_blob(content);
         let name = blob_name(&id);
-        let is_new = self.known.lock().insert(id);
+        let is_new = self.known_blobs.lock().insert(id);
         let has = || self.archive.store.has(&name).map_err(io_error("look for", &name));
         let is_needed = is_new && (self.rewrites || !has()?);
         Ok((id, if is_needed { self.archive.put(&name, content)? } else { 0 }))
@@ -277,7 +278,7 @@ impl CreateOperation {
         let buffers = BufferPool::default();
         let chunks =
             std::iter::from_fn(|| cutter.next_chunk(buffers.take()).transpose()).take(STEP_BLOBS);
-        let stored = in_parallel(self.archive.store.n_workers(), chunks, |cut| {
+        let stored = map_in_parallel(self.archive.store.n_workers(), chunks, |cut| {
             let Chunk { content, extents } = cut.map_err(io_error("read", &disk))?;
             let blob = (!content.is_empty()).then(|| self.store_blob(&content)).transpose()?;
             buffers.recycle(content);
@@ -300,9 +301,9 @@ impl CreateOperation {
     /// copy.
     fn add_disk(&mut self, cutter: Chunker) -> Result<(), BackupError> {
         let mut disk = StoredDisk { uuid: cutter.disk.uuid, bytes: cutter.length, map: Vec::new() };
-        let map = cutter.old_map.patched(&cutter.changed, cutter.new_map);
+        let map = cutter.old_map.patch(&cutter.changed, cutter.new_map);
         for part in map.encode().chunks(BLOB_BYTES as usize) {
-            let id = self.archive.keys.id_of(part);
+            let id = self.archive.keys.hash_blob(part);
             self.header.sent_bytes += self.archive.put(&blob_name(&id), part)?;
             disk.map.push(id);
         }
@@ -319,7 +320,11 @@ impl CreateOperation {
         }
         // The cluster's lock does not stop a prune by another cluster or by an abandoned node.
         let check_not_pruned = || {
-            if archive.prune_marker()? == self.pruning { Ok(()) } else { Err(BackupError::Pruning) }
+            if archive.read_prune_marker()? == self.pruning {
+                Ok(())
+            } else {
+                Err(BackupError::Pruning)
+            }
         };
         check_not_pruned()?;
         if let Err(error) = archive.write(&name, &self.header).and_then(|()| check_not_pruned()) {

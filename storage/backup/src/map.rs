@@ -64,7 +64,7 @@ impl DiskMap {
     }
 
     /// Replaces the `changed` ranges, which must be sorted, with the extents of `new`.
-    pub(crate) fn patched(self, changed: &[Range<u64>], new: Self) -> Self {
+    pub(crate) fn patch(self, changed: &[Range<u64>], new: Self) -> Self {
         let mut extents = Vec::with_capacity(self.extents.len() + new.extents.len());
         for old in &self.extents {
             let first = changed.partition_point(|part| part.end <= old.start);

@@ -246,15 +246,15 @@ impl<S: Read + Write + Send + Sync> Source for NbdSource<S> {
 mod fuzz {
     use super::*;
 
-    struct Script<'a>(&'a [u8]);
+    struct ScriptedStream<'a>(&'a [u8]);
 
-    impl Read for Script<'_> {
+    impl Read for ScriptedStream<'_> {
         fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
             Read::read(&mut self.0, bytes)
         }
     }
 
-    impl Write for Script<'_> {
+    impl Write for ScriptedStream<'_> {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
             Ok(bytes.len())
         }
@@ -273,14 +273,15 @@ mod fuzz {
         let reply = [(3, 1), (4, 4), (8, 2)].map(data).concat();
         let mut bytes = [0; 7];
         let mut source =
-            NbdSource::from_stream(Script(&reply), 16, true).with_aligned_reads(Some(4));
+            NbdSource::from_stream(ScriptedStream(&reply), 16, true).with_aligned_reads(Some(4));
         source.read(3, &mut bytes).expect("read");
         assert_eq!(bytes, [1, 4, 4, 4, 4, 2, 2]);
     }
 
     #[test]
     fn a_server_that_needs_pieces_is_not_asked_for_holes() {
-        let mut source = NbdSource::from_stream(Script(&[]), 16, false).with_aligned_reads(Some(4));
+        let mut source =
+            NbdSource::from_stream(ScriptedStream(&[]), 16, false).with_aligned_reads(Some(4));
         assert_eq!(source.next_part(4).expect("no request"), Some(4..16));
     }
 
@@ -289,7 +290,7 @@ mod fuzz {
         bolero::check!().for_each(|bytes: &[u8]| {
             let head = [0x668e_33ef, 0x1_0005, 0, 0, bytes.len() as u32].map(u32::to_be_bytes);
             let reply = [head.as_flattened(), bytes].concat();
-            let part = NbdSource::from_stream(Script(&reply), 1 << 28, true).next_part(0);
+            let part = NbdSource::from_stream(ScriptedStream(&reply), 1 << 28, true).next_part(0);
             assert!(
                 part.ok().flatten().is_none_or(|range| !range.is_empty() && range.end <= 1 << 28)
             );

@@ -13,9 +13,9 @@ use gantry_model::schedule::TimeZoneName;
 use uuid::Uuid;
 
 use crate::error::{BackupError, io_error};
-use crate::repository::{Archive, BACKUPS, Entry, Header, PruneMarker, blob_name};
+use crate::repository::{Archive, BACKUPS_DIR, Entry, Header, PruneMarker, blob_name};
 use crate::seal::BlobId;
-use crate::store::{blob_directories, in_parallel};
+use crate::store::{blob_directories, map_in_parallel};
 use crate::verify::VerifyOperation;
 use crate::{BackupOperation, Progress};
 
@@ -23,7 +23,7 @@ use crate::{BackupOperation, Progress};
 const STEP_OBJECTS: usize = 256;
 
 /// How many removed backups the summary lists. The others are only counted.
-const LISTED_MAX: usize = 10;
+const LISTED_BACKUPS_MAX: usize = 10;
 
 /// A prune in progress. No backup can be created meanwhile.
 pub struct PruneOperation {
@@ -85,10 +85,10 @@ impl Archive {
         time_zone: &TimeZoneName,
     ) -> Result<Vec<Entry>, BackupError> {
         let mut selected = match selection {
-            PruneSelection::Expired => select_expired(self.entries(None)?, keep, time_zone)?,
-            PruneSelection::Instance(name) => self.entries(Some(name))?,
+            PruneSelection::Expired => select_expired(self.list_entries(None)?, keep, time_zone)?,
+            PruneSelection::Instance(name) => self.list_entries(Some(name))?,
             PruneSelection::Backups(ids) => {
-                let mut entries = self.entries(None)?;
+                let mut entries = self.list_entries(None)?;
                 entries.retain(|entry| ids.contains(&entry.id));
                 let is_ambiguous =
                     |id: &&BackupId| entries.iter().filter(|entry| entry.id == **id).count() > 1;
@@ -116,7 +116,7 @@ impl Archive {
         let mut selected = self.select_for_removal(selection, keep, time_zone)?;
         if *selection == PruneSelection::Expired {
             let mut spared = HashSet::new();
-            for entry in self.entries(None)? {
+            for entry in self.list_entries(None)? {
                 if selected.binary_search(&entry).is_err() && self.is_damaged(&entry)? {
                     spared.insert((entry.owner, entry.series));
                 }
@@ -158,7 +158,7 @@ impl PruneOperation {
             n_freed: 0,
         };
         // A backup that finishes after this listing sees the marker and removes itself.
-        let entries = prune.archive.entries(None);
+        let entries = prune.archive.list_entries(None);
         prune.unmarked = entries.inspect_err(|_| drop(prune.abandon()))?;
         prune.unmarked.retain(|entry| prune.to_remove.binary_search(entry).is_err());
         prune.n_kept = prune.unmarked.len();
@@ -182,7 +182,7 @@ impl PruneOperation {
     }
 
     /// Builds the verification that must pass before backups of this series expire.
-    fn verification_for(&self, series: &Series) -> Result<VerifyOperation, BackupError> {
+    fn prepare_verification(&self, series: &Series) -> Result<VerifyOperation, BackupError> {
         let mut backups = Vec::new();
         for entry in &series.kept {
             if self.archive.is_damaged(entry)? {
@@ -190,18 +190,21 @@ impl PruneOperation {
             }
         }
         // Known damage may be in any blob, so none is skipped in that case.
-        let shared =
-            if backups.is_empty() { self.shared_blobs(&series.expired)? } else { HashSet::new() };
+        let shared = if backups.is_empty() {
+            self.find_shared_blobs(&series.expired)?
+        } else {
+            HashSet::new()
+        };
         backups.extend(series.kept.last().cloned());
         backups.dedup();
-        Ok(VerifyOperation::for_entries(Arc::clone(&self.archive), backups, shared))
+        Ok(VerifyOperation::from_entries(Arc::clone(&self.archive), backups, shared))
     }
 
     /// The blobs that all of these backups have in common. Unreadable backups are ignored.
-    fn shared_blobs(&self, backups: &[Entry]) -> Result<HashSet<BlobId>, BackupError> {
+    fn find_shared_blobs(&self, backups: &[Entry]) -> Result<HashSet<BlobId>, BackupError> {
         let mut shared: Option<HashSet<BlobId>> = None;
         for entry in backups {
-            match (self.archive.blobs_of(entry), &mut shared) {
+            match (self.archive.read_blob_ids(entry), &mut shared) {
                 (Ok(blobs), Some(shared)) => shared.retain(|id| blobs.contains(id)),
                 (Ok(blobs), None) => shared = Some(blobs),
                 (Err(error), _) if error.is_data_loss() => {}
@@ -221,7 +224,7 @@ impl PruneOperation {
             Ok(Progress::Done(_)) => self.to_remove.extend(expired),
             Err(BackupError::VerificationFailed(lines)) => {
                 self.findings.extend(lines.into_iter().skip(1));
-                self.findings.truncate(LISTED_MAX);
+                self.findings.truncate(LISTED_BACKUPS_MAX);
                 self.n_kept += expired.len();
                 self.unmarked.extend(expired);
             }
@@ -232,7 +235,7 @@ impl PruneOperation {
 
     fn remove(&mut self, names: impl Iterator<Item = String> + Send) -> Result<(), BackupError> {
         // Another prune has taken over, and may have allowed backups to start again.
-        if self.archive.prune_marker()? != self.marker {
+        if self.archive.read_prune_marker()? != self.marker {
             return Err(BackupError::Pruning);
         }
         if self.marker == PruneMarker::UNWRITTEN {
@@ -241,12 +244,13 @@ impl PruneOperation {
         }
         let store = &self.archive.store;
         let remove = |name: String| store.remove(&name).map_err(io_error("remove", &name));
-        in_parallel(store.n_workers(), names, remove).map(drop)
+        map_in_parallel(store.n_workers(), names, remove).map(drop)
     }
 
     fn mark_blobs(&mut self, entry: &Entry) -> Result<(), BackupError> {
         for disk in self.archive.read::<Header>(&entry.name())?.disks {
-            self.used.extend(self.archive.map(&disk)?.blobs.iter().chain(&disk.map).map(id_prefix));
+            self.used
+                .extend(self.archive.read_map(&disk)?.blobs.iter().chain(&disk.map).map(id_prefix));
         }
         Ok(())
     }
@@ -261,10 +265,10 @@ impl PruneOperation {
 
     fn summary(&self) -> String {
         let named: String =
-            self.removed.iter().take(LISTED_MAX).map(|id| format!(" {id}")).collect();
+            self.removed.iter().take(LISTED_BACKUPS_MAX).map(|id| format!(" {id}")).collect();
         let n_removed = self.removed.len();
         let Self { n_kept, n_freed, .. } = self;
-        let more = if n_removed > LISTED_MAX { " ..." } else { "" };
+        let more = if n_removed > LISTED_BACKUPS_MAX { " ..." } else { "" };
         let colon = if n_removed > 0 { ":" } else { "" };
         format!(
             "Kept {n_kept} backup(s); removed {n_freed} unused blob(s) and {n_removed} \
@@ -278,7 +282,7 @@ impl BackupOperation for PruneOperation {
         if let Some((check, expired)) = self.checking.take() {
             self.continue_check(check, expired)?;
         } else if let Some(series) = self.unchecked.pop() {
-            self.checking = Some((self.verification_for(&series)?, series.expired));
+            self.checking = Some((self.prepare_verification(&series)?, series.expired));
         } else if !self.to_remove.is_empty() && (self.is_explicit || self.unmarked.is_empty()) {
             let next = self.to_remove.split_off(self.to_remove.len().saturating_sub(STEP_OBJECTS));
             self.remove(next.iter().map(Entry::name))?;
@@ -300,7 +304,7 @@ impl BackupOperation for PruneOperation {
             let next = self.unused.split_off(self.unused.len().saturating_sub(STEP_OBJECTS));
             self.n_freed += next.len();
             // Otherwise a crash could bring a header back without its blobs.
-            self.archive.store.flush(BACKUPS).map_err(io_error("flush", BACKUPS))?;
+            self.archive.store.flush(BACKUPS_DIR).map_err(io_error("flush", BACKUPS_DIR))?;
             self.remove(next.into_iter())?;
         } else if let Some(directory) = self.unswept.pop() {
             self.find_unused(&directory)?;
@@ -323,7 +327,7 @@ impl BackupOperation for PruneOperation {
     }
 
     fn abandon(&mut self) -> Result<(), BackupError> {
-        if self.archive.prune_marker()? != self.marker {
+        if self.archive.read_prune_marker()? != self.marker {
             return Ok(());
         }
         self.archive.set_prune_marker(PruneMarker { is_active: false, token: Uuid::new_v4() })

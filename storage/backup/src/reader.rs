@@ -35,12 +35,12 @@ impl Reader {
         name: &InstanceName,
         id: Option<BackupId>,
     ) -> Result<Self, BackupError> {
-        let (id, header) = archive.header(name, id)?;
+        let (id, header) = archive.read_header(name, id)?;
         let mut disks = Vec::new();
         for (index, disk) in header.disks.iter().enumerate() {
             let name = header.config.get("instance", &format!("disk{index}_name"));
             if FirmwareDisk::from_name(name).is_none() {
-                disks.push((disk.bytes, archive.map(disk)?));
+                disks.push((disk.bytes, archive.read_map(disk)?));
             }
         }
         Ok(Self { archive, id, disks, cache: VecDeque::new() })
@@ -53,10 +53,10 @@ impl Reader {
         id: BackupId,
         disk: &str,
     ) -> Result<Self, BackupError> {
-        let (_, header) = archive.header(name, Some(id))?;
+        let (_, header) = archive.read_header(name, Some(id))?;
         let stored = header.disks.iter().find(|stored| stored.uuid.to_string() == disk);
         let stored = stored.ok_or_else(|| BackupError::NoBackup(format!("disk {disk}")))?;
-        let disks = vec![(stored.bytes, archive.map(stored)?)];
+        let disks = vec![(stored.bytes, archive.read_map(stored)?)];
         Ok(Self { archive, id, disks, cache: VecDeque::new() })
     }
 
@@ -88,7 +88,7 @@ impl Reader {
             let cached = self.cache.iter().position(|(cached, _)| *cached == id);
             let content = match cached.and_then(|index| self.cache.remove(index)) {
                 Some((_, content)) => content,
-                None => self.archive.blob(&id)?,
+                None => self.archive.read_blob(&id)?,
             };
             let data =
                 part.slice_of(&content).ok_or_else(|| BackupError::Damaged(blob_name(&id)))?;

@@ -22,17 +22,17 @@ use crate::error::{BackupError, io_error};
 use crate::map::DiskMap;
 use crate::s3::{Credentials, S3};
 use crate::seal::{BlobId, Keys};
-use crate::store::{BufferPool, Store, in_parallel};
+use crate::store::{BufferPool, Store, map_in_parallel};
 
 type RepositoryResult<T = ()> = Result<T, BackupError>;
 
 /// The version of `docs/repository-format.md`.
-const FORMAT: u32 = 1;
+const FORMAT_VERSION: u32 = 1;
 
 const KEYRING: &str = "repository";
 const KEYRING_COPY: &str = "repository-copy";
-const PRUNING: &str = "pruning";
-pub(crate) const BACKUPS: &str = "backups";
+const PRUNE_MARKER: &str = "pruning";
+pub(crate) const BACKUPS_DIR: &str = "backups";
 
 /// The description of one backup, stored as JSON.
 #[derive(Clone, Serialize, Deserialize)]
@@ -76,17 +76,17 @@ pub(crate) struct Entry {
 
 impl Entry {
     pub(crate) fn name(&self) -> String {
-        format!("{BACKUPS}/{}-{}-{:x}", self.owner, self.id, self.series)
+        format!("{BACKUPS_DIR}/{}-{}-{:x}", self.owner, self.id, self.series)
     }
 
     /// The name of the marker that flags this backup as damaged.
     pub(crate) fn damage_marker(&self) -> String {
-        format!("{BACKUPS}/{}-{}-damaged", self.owner, self.id)
+        format!("{BACKUPS_DIR}/{}-{}-damaged", self.owner, self.id)
     }
 
     /// The name of the marker that flags some backup with this instance name as damaged.
     pub(crate) fn instance_damage_marker(&self) -> String {
-        format!("{BACKUPS}/{}-damage", self.owner)
+        format!("{BACKUPS_DIR}/{}-damage", self.owner)
     }
 }
 
@@ -164,7 +164,7 @@ impl Archive {
             }
         });
         match keyring {
-            Ok(Keyring { format: FORMAT, id, keys }) => Ok(Self { id, keys, ..archive }),
+            Ok(Keyring { format: FORMAT_VERSION, id, keys }) => Ok(Self { id, keys, ..archive }),
             Ok(Keyring { format, .. }) => Err(BackupError::Settings(format!(
                 "the repository has format {format}, which needs a newer Gantry"
             ))),
@@ -189,7 +189,7 @@ impl Archive {
             return Err(BackupError::NotEmpty(location));
         }
         let keys = Keys::generate().map_err(io_error("create", &location))?;
-        archive.write_keyring(&Keyring { format: FORMAT, id: Uuid::new_v4(), keys })?;
+        archive.write_keyring(&Keyring { format: FORMAT_VERSION, id: Uuid::new_v4(), keys })?;
         Self::open(repository)?.set_prune_marker(PruneMarker::default()).map(|()| true)
     }
 
@@ -207,7 +207,7 @@ impl Archive {
             }
             opened => opened?,
         };
-        Self::open_unchecked(&changed)?.write_keyring(&Keyring { format: FORMAT, id, keys })
+        Self::open_unchecked(&changed)?.write_keyring(&Keyring { format: FORMAT_VERSION, id, keys })
     }
 
     /// Writes two copies, because no backup can be read without the keyring.
@@ -251,23 +251,27 @@ impl Archive {
             .map_err(io_error("flush", name))
     }
 
-    pub(crate) fn blob(&self, id: &BlobId) -> RepositoryResult<Vec<u8>> {
+    pub(crate) fn read_blob(&self, id: &BlobId) -> RepositoryResult<Vec<u8>> {
         let name = blob_name(id);
         let content = self.get(&name)?;
-        if self.keys.id_of(&content) == *id { Ok(content) } else { Err(BackupError::Damaged(name)) }
+        if self.keys.hash_blob(&content) == *id {
+            Ok(content)
+        } else {
+            Err(BackupError::Damaged(name))
+        }
     }
 
-    pub(crate) fn map(&self, disk: &StoredDisk) -> RepositoryResult<DiskMap> {
+    pub(crate) fn read_map(&self, disk: &StoredDisk) -> RepositoryResult<DiskMap> {
         let parts =
-            disk.map.iter().map(|id| self.blob(id)).collect::<RepositoryResult<Vec<_>>>()?;
+            disk.map.iter().map(|id| self.read_blob(id)).collect::<RepositoryResult<Vec<_>>>()?;
         let damaged = || BackupError::Damaged(format!("the map of disk {}", disk.uuid));
         DiskMap::decode(&parts.concat(), disk.bytes).ok_or_else(damaged)
     }
 
     /// Reads the prune marker. A missing or damaged marker counts as active, and the next prune
     /// replaces it.
-    pub(crate) fn prune_marker(&self) -> RepositoryResult<PruneMarker> {
-        match self.read(PRUNING) {
+    pub(crate) fn read_prune_marker(&self) -> RepositoryResult<PruneMarker> {
+        match self.read(PRUNE_MARKER) {
             Err(BackupError::Missing(_) | BackupError::Damaged(_)) => Ok(PruneMarker::UNWRITTEN),
             other => other,
         }
@@ -279,9 +283,9 @@ impl Archive {
         match self.set_prune_marker(marker) {
             Err(error) if error.is_full() => {
                 self.store
-                    .remove(PRUNING)
+                    .remove(PRUNE_MARKER)
                     .and_then(|()| self.store.flush(""))
-                    .map_err(io_error("remove", PRUNING))?;
+                    .map_err(io_error("remove", PRUNE_MARKER))?;
                 Ok(PruneMarker::UNWRITTEN)
             }
             written => written.map(|()| marker),
@@ -299,26 +303,26 @@ impl Archive {
     }
 
     /// The blobs with the data of a backup.
-    pub(crate) fn blobs_of(&self, entry: &Entry) -> RepositoryResult<HashSet<BlobId>> {
+    pub(crate) fn read_blob_ids(&self, entry: &Entry) -> RepositoryResult<HashSet<BlobId>> {
         let mut blobs = HashSet::new();
         for disk in self.read::<Header>(&entry.name())?.disks {
-            blobs.extend(self.map(&disk)?.blobs);
+            blobs.extend(self.read_map(&disk)?.blobs);
         }
         Ok(blobs)
     }
 
     pub(crate) fn set_prune_marker(&self, pruning: PruneMarker) -> RepositoryResult {
-        self.write(PRUNING, &pruning)
+        self.write(PRUNE_MARKER, &pruning)
     }
 
     pub(crate) fn entry(&self, uuid: InstanceUuid, name: &InstanceName, id: BackupId) -> Entry {
-        let series = u64::from_le_bytes(self.keys.id_of(uuid.0.as_bytes()).as_chunks().0[0]);
+        let series = u64::from_le_bytes(self.keys.hash_blob(uuid.0.as_bytes()).as_chunks().0[0]);
         // Keep the series below 53 bits, the precision of JSON numbers.
         Entry { owner: self.keys.hash_name(name.as_str()), id, series: series >> 16 }
     }
 
     /// Reads the header of the instance's backup `id`, or of its latest backup.
-    pub(crate) fn header(
+    pub(crate) fn read_header(
         &self,
         name: &InstanceName,
         id: Option<BackupId>,
@@ -329,9 +333,12 @@ impl Archive {
     }
 
     /// The backups of one instance or of all instances, sorted by instance and time.
-    pub(crate) fn entries(&self, instance: Option<&InstanceName>) -> RepositoryResult<Vec<Entry>> {
+    pub(crate) fn list_entries(
+        &self,
+        instance: Option<&InstanceName>,
+    ) -> RepositoryResult<Vec<Entry>> {
         let prefix = instance.map(|name| self.keys.hash_name(name.as_str())).unwrap_or_default();
-        let names = self.store.list(BACKUPS, &prefix).map_err(io_error("list", BACKUPS))?;
+        let names = self.store.list(BACKUPS_DIR, &prefix).map_err(io_error("list", BACKUPS_DIR))?;
         let parse = |name: &String| {
             let [owner, id, series] = name.split('-').collect::<Vec<_>>()[..] else { return None };
             let id = id.parse().ok()?;
@@ -343,13 +350,13 @@ impl Archive {
         Ok(entries)
     }
 
-    /// Like [`Self::entries`], optionally filtered by `id`. Fails if a filter matches nothing.
+    /// Like [`Self::list_entries`], optionally filtered by `id`. Fails if a filter matches nothing.
     pub(crate) fn select_entries(
         &self,
         instance: Option<&InstanceName>,
         id: Option<BackupId>,
     ) -> RepositoryResult<Vec<Entry>> {
-        let mut entries = self.entries(instance)?;
+        let mut entries = self.list_entries(instance)?;
         entries.retain(|entry| id.is_none_or(|id| id == entry.id));
         if entries.is_empty() && (id.is_some() || instance.is_some()) {
             let id = id.map(|id| format!(" {id}")).unwrap_or_default();
@@ -366,7 +373,7 @@ impl Archive {
     /// # Errors
     /// [`BackupError::Io`] if the repository is unreachable.
     pub fn has(&self, instance: &InstanceName, id: BackupId) -> RepositoryResult<bool> {
-        Ok(self.entries(Some(instance))?.iter().any(|entry| entry.id == id))
+        Ok(self.list_entries(Some(instance))?.iter().any(|entry| entry.id == id))
     }
 
     /// Describes backup `id`, or the latest backup, as an export of whole disks. The export's stamp
@@ -380,7 +387,7 @@ impl Archive {
         instance: &InstanceName,
         id: Option<BackupId>,
     ) -> RepositoryResult<FoundExport> {
-        let (id, Header { mut config, disks, .. }) = self.header(instance, id)?;
+        let (id, Header { mut config, disks, .. }) = self.read_header(instance, id)?;
         let mut dump_bytes = BTreeMap::new();
         for (index, disk) in disks.iter().enumerate() {
             let key = format!("disk{index}_size");
@@ -404,8 +411,11 @@ impl Archive {
     /// # Errors
     /// [`BackupError::Io`] if the repository is unreachable, and [`BackupError::Settings`] if there
     /// are more than [`CATALOG_ROWS_MAX`] rows.
-    pub fn catalog(&self, instance: Option<&InstanceName>) -> RepositoryResult<Vec<BackupInfo>> {
-        let entries = self.entries(instance)?;
+    pub fn read_catalog(
+        &self,
+        instance: Option<&InstanceName>,
+    ) -> RepositoryResult<Vec<BackupInfo>> {
+        let entries = self.list_entries(instance)?;
         let groups = entries.chunk_by(|a, b| instance.is_none() && a.owner == b.owner);
         let rows: Vec<_> = groups.filter_map(|group| Some((group.last()?, group.len()))).collect();
         if rows.len() > CATALOG_ROWS_MAX {
@@ -429,7 +439,7 @@ impl Archive {
                 Err(error) => Err(error),
             }
         };
-        let mut rows = in_parallel(self.store.n_workers(), rows.into_iter(), describe)?;
+        let mut rows = map_in_parallel(self.store.n_workers(), rows.into_iter(), describe)?;
         rows.sort_by(|a, b| (&a.instance, a.id).cmp(&(&b.instance, b.id)));
         Ok(rows)
     }

@@ -12,7 +12,7 @@ use crate::error::{BackupError, io_error};
 use crate::map::DiskMap;
 use crate::repository::{Archive, Entry, blob_name};
 use crate::source::Source;
-use crate::store::in_parallel;
+use crate::store::map_in_parallel;
 use crate::{BackupOperation, Progress, format_mib};
 
 /// How many blobs a step keeps in memory.
@@ -51,14 +51,14 @@ impl RestoreOperation {
         mut target: File,
         is_blank: bool,
     ) -> Result<Self, BackupError> {
-        let (_, header) = archive.header(instance, Some(id))?;
+        let (_, header) = archive.read_header(instance, Some(id))?;
         let stored = header.disks.iter().find(|stored| stored.uuid.to_string() == disk);
         let stored = stored.ok_or_else(|| BackupError::NoBackup(format!("disk {disk}")))?;
         let present = target.length().map_err(io_error("measure", "the disk"))?;
         if present < stored.bytes {
             return Err(BackupError::TooSmall { needed: stored.bytes, present });
         }
-        let mut map = archive.map(stored)?;
+        let mut map = archive.read_map(stored)?;
         let ends = [0].into_iter().chain(map.extents.iter().map(|extent| extent.end()));
         let starts = map.extents.iter().map(|extent| extent.start).chain([present]);
         let gaps = ends.zip(starts).map(|(end, start)| end..start);
@@ -72,9 +72,9 @@ impl RestoreOperation {
     fn write_blobs(&mut self) -> Result<(), BackupError> {
         let next = self.map.extents[self.n_done..].chunk_by(|a, b| a.blob == b.blob);
         let fetched =
-            in_parallel(self.archive.store.n_workers(), next.take(STEP_BLOBS), |extents| {
+            map_in_parallel(self.archive.store.n_workers(), next.take(STEP_BLOBS), |extents| {
                 let id = &self.map.blobs[extents[0].blob as usize];
-                self.archive.blob(id).map(|content| (id, content, extents))
+                self.archive.read_blob(id).map(|content| (id, content, extents))
             });
         if let (Err(error), Some(entry)) = (&fetched, &self.entry)
             && error.is_data_loss()

@@ -14,9 +14,9 @@ use crate::store::OBJECT_BYTES_MAX;
 
 const HEADER_BYTES: usize = 25;
 const TAG_BYTES: usize = 16;
-const PLAIN: u8 = 0;
+const CODEC_PLAIN: u8 = 0;
 /// Followed by the length as a little-endian `u32`, and a block of LZ4.
-const LZ4: u8 = 1;
+const CODEC_LZ4: u8 = 1;
 
 /// The keyed hash of a blob's content.
 pub(crate) type BlobId = [u8; 32];
@@ -59,7 +59,7 @@ impl Keys {
         Ok(())
     }
 
-    pub(crate) fn id_of(&self, content: &[u8]) -> BlobId {
+    pub(crate) fn hash_blob(&self, content: &[u8]) -> BlobId {
         blake3::keyed_hash(&self.blobs, content).into()
     }
 
@@ -89,11 +89,11 @@ impl Keys {
         let compressed = lz4_flex::block::compress_into(content, &mut rest[5..]);
         let length =
             if let Some(n_bytes) = compressed.ok().filter(|n_bytes| n_bytes + 4 < content.len()) {
-                rest[0] = LZ4;
+                rest[0] = CODEC_LZ4;
                 rest[1..5].copy_from_slice(&(content.len() as u32).to_le_bytes());
                 5 + n_bytes
             } else {
-                rest[0] = PLAIN;
+                rest[0] = CODEC_PLAIN;
                 rest[1..=content.len()].copy_from_slice(content);
                 1 + content.len()
             };
@@ -108,8 +108,8 @@ impl Keys {
         let (header, body) = object.split_at_mut_checked(HEADER_BYTES)?;
         let (key, nonce) = self.cipher(header)?;
         match key.open_in_place(nonce, Aad::from(name), body).ok()?.split_first()? {
-            (&PLAIN, content) => Some(content.to_vec()),
-            (&LZ4, rest) => {
+            (&CODEC_PLAIN, content) => Some(content.to_vec()),
+            (&CODEC_LZ4, rest) => {
                 let (length, block) = rest.split_first_chunk()?;
                 let length = u64::from(u32::from_le_bytes(*length)).min(OBJECT_BYTES_MAX);
                 lz4_flex::block::decompress(block, length as usize).ok()

@@ -56,7 +56,7 @@ impl BufferPool {
 }
 
 /// Applies `work` to the items on several threads. The results are in no particular order.
-pub(crate) fn in_parallel<I: Iterator + Send, T: Send, E: Send>(
+pub(crate) fn map_in_parallel<I: Iterator + Send, T: Send, E: Send>(
     n_workers: usize,
     items: I,
     work: impl Fn(I::Item) -> Result<T, E> + Sync,

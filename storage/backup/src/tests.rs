@@ -135,14 +135,14 @@ impl Fixture {
         run(VerifyOperation::new(self.open(), None, None, Vec::new())?)
     }
 
-    fn keep_last(&self) -> Result<String, BackupError> {
+    fn prune_all_but_last(&self) -> Result<String, BackupError> {
         let keep = Retention { last: 1, ..Retention::default() };
         let zone = &self.repository.time_zone;
         run(PruneOperation::new(self.open(), &PruneSelection::Expired, keep, zone)?)
     }
 
     fn ids(&self) -> Vec<u64> {
-        self.open().entries(None).expect("listed").iter().map(|entry| entry.id.0).collect()
+        self.open().list_entries(None).expect("listed").iter().map(|entry| entry.id.0).collect()
     }
 
     fn damage_header(&self, id: u64) {
@@ -150,7 +150,7 @@ impl Fixture {
         self.open().store.put(&name, b"damage").expect("written");
     }
 
-    fn forget(&self, ids: &[u64]) -> Result<String, BackupError> {
+    fn remove_backups(&self, ids: &[u64]) -> Result<String, BackupError> {
         let selection = PruneSelection::Backups(ids.iter().copied().map(BackupId).collect());
         let zone = &self.repository.time_zone;
         run(PruneOperation::new(self.open(), &selection, Retention::default(), zone)?)
@@ -169,8 +169,8 @@ impl Fixture {
     }
 
     /// The bytes that the latest backup has read and sent.
-    fn costs(&self) -> [usize; 2] {
-        let latest = self.open().catalog(None).expect("listed").remove(0);
+    fn bytes_read_and_sent(&self) -> [usize; 2] {
+        let latest = self.open().read_catalog(None).expect("listed").remove(0);
         [latest.read_bytes as usize, latest.sent_bytes as usize]
     }
 }
@@ -207,7 +207,7 @@ fn every_backup_of_a_chain_of_random_changes_is_restored_after_the_others_are_go
             reader.read(0, start, &mut bytes).expect("read");
             assert!(bytes == part, "{id} at {start}");
         }
-        fixture.forget(&[id]).expect("forgotten");
+        fixture.remove_backups(&[id]).expect("forgotten");
     }
     assert_eq!(fixture.blobs(), [""; 0]);
 }
@@ -223,7 +223,7 @@ fn scattered_changes_cost_only_their_own_size() {
     }
     let changes = starts.map(|start| start as u64..start as u64 + 8192).collect();
     run(fixture.begin(2, Box::new(ChangedDisk(disk, changes)), true, false)).expect("stored");
-    let [read, sent] = fixture.costs();
+    let [read, sent] = fixture.bytes_read_and_sent();
     assert!(read == 4 * 8192 && sent < 5 * 8192, "{read} {sent}");
 }
 
@@ -232,9 +232,12 @@ fn equal_content_is_sent_once_however_many_steps_it_takes() {
     let fixture = Fixture::new();
     let disk = random_bytes(1, MIB).repeat(65);
     fixture.back_up(1, &disk);
-    assert!(fixture.costs()[1] < MIB + 4096);
+    assert!(fixture.bytes_read_and_sent()[1] < MIB + 4096);
     fixture.back_up(2, &disk);
-    assert!(fixture.costs()[1] < 4096 && fixture.restore(2, disk.len()).expect("restored") == disk);
+    assert!(
+        fixture.bytes_read_and_sent()[1] < 4096
+            && fixture.restore(2, disk.len()).expect("restored") == disk
+    );
 }
 
 #[test]
@@ -291,9 +294,9 @@ fn a_backup_fails_if_the_repository_was_pruned_meanwhile() {
     let fixture = Fixture::new();
     let mut create = fixture.begin(1, Box::new(random_bytes(1, MIB)), false, false);
     create.step().expect("its blobs are stored");
-    fixture.forget(&[]).expect("pruned");
+    fixture.remove_backups(&[]).expect("pruned");
     assert!(matches!(run(create), Err(BackupError::Pruning)));
-    assert_eq!(fixture.open().catalog(None).expect("listed"), []);
+    assert_eq!(fixture.open().read_catalog(None).expect("listed"), []);
 }
 
 #[test]
@@ -308,7 +311,7 @@ fn an_interrupted_prune_blocks_backups_and_cannot_continue_after_the_next_prune(
         BaseBackup::find(&fixture.open(), &web1(), BackupId(2), false),
         Err(BackupError::Pruning)
     ));
-    fixture.forget(&[]).expect("pruned");
+    fixture.remove_backups(&[]).expect("pruned");
     fixture.back_up(2, b"content");
     assert!(matches!(run(interrupted), Err(BackupError::Pruning)));
     fixture.verify().expect("intact");
@@ -320,7 +323,7 @@ fn no_blob_is_removed_while_a_backup_is_unreadable() {
     fixture.back_up(1, b"content");
     let before = fixture.blobs();
     fixture.damage_header(1);
-    assert!(fixture.forget(&[]).expect("done").contains("No space is freed"));
+    assert!(fixture.remove_backups(&[]).expect("done").contains("No space is freed"));
     assert_eq!(fixture.blobs(), before);
     let base = BaseBackup::find(&fixture.open(), &web1(), BackupId(2), false);
     assert!(base.expect("not held back").warning.is_some());
@@ -333,7 +336,7 @@ fn good_backups_do_not_expire_in_favour_of_an_unreadable_one() {
         fixture.back_up(id, b"content");
     }
     fixture.damage_header(2);
-    assert!(matches!(fixture.keep_last(), Err(BackupError::Unreadable(BackupId(2), _))));
+    assert!(matches!(fixture.prune_all_but_last(), Err(BackupError::Unreadable(BackupId(2), _))));
     assert_eq!(fixture.ids(), [1, 2]);
 }
 
@@ -344,7 +347,7 @@ fn a_new_instance_does_not_make_the_backups_of_its_namesake_expire() {
         fixture.instance = InstanceUuid(Uuid::from_u128((id / 3).into()));
         fixture.back_up(id, b"content");
     }
-    fixture.keep_last().expect("pruned");
+    fixture.prune_all_but_last().expect("pruned");
     assert_eq!(fixture.ids(), [2, 4]);
 }
 
@@ -354,12 +357,12 @@ fn only_the_first_backup_after_a_failed_verification_sends_everything() {
     let disk = random_bytes(1, MIB);
     fixture.back_up(1, &disk);
     let archive = fixture.open();
-    archive.store.remove(&repository::blob_name(&archive.keys.id_of(&disk))).expect("removed");
+    archive.store.remove(&repository::blob_name(&archive.keys.hash_blob(&disk))).expect("removed");
     fixture.verify().expect_err("a blob is missing");
     fixture.back_up(2, &disk);
     fixture.verify().expect("both are intact");
     fixture.back_up(3, &disk);
-    assert!(fixture.costs()[1] < 4096);
+    assert!(fixture.bytes_read_and_sent()[1] < 4096);
 }
 
 #[test]
@@ -394,17 +397,17 @@ fn a_listing_has_more_than_one_page() {
     let fixture = Fixture::new();
     let store = fixture.open().store;
     let put = |n: u32| store.put(&format!("backups/{n}"), b"");
-    crate::store::in_parallel(8, 0..1_001, put).expect("written");
+    crate::store::map_in_parallel(8, 0..1_001, put).expect("written");
     assert_eq!(store.list("backups", "").expect("listed").len(), 1_001);
 }
 
 /// Creates a good backup 1 and a backup 2, and applies `damage` to a blob that only 2 uses.
-fn with_bad_latest(damage: fn(&Archive, &str) -> io::Result<()>) -> Fixture {
+fn fixture_with_damaged_latest(damage: fn(&Archive, &str) -> io::Result<()>) -> Fixture {
     let fixture = Fixture::new();
     fixture.back_up(1, &[random_bytes(1, MIB), random_bytes(2, MIB)].concat());
     fixture.back_up(2, &[random_bytes(1, MIB), random_bytes(3, MIB)].concat());
     let archive = fixture.open();
-    damage(&archive, &repository::blob_name(&archive.keys.id_of(&random_bytes(3, MIB))))
+    damage(&archive, &repository::blob_name(&archive.keys.hash_blob(&random_bytes(3, MIB))))
         .expect("changed");
     fixture
 }
@@ -412,7 +415,7 @@ fn with_bad_latest(damage: fn(&Archive, &str) -> io::Result<()>) -> Fixture {
 fn damaged_in_catalog(fixture: &Fixture) -> Vec<bool> {
     fixture
         .open()
-        .catalog(Some(&web1()))
+        .read_catalog(Some(&web1()))
         .expect("listed")
         .iter()
         .map(|row| row.is_damaged)
@@ -421,10 +424,10 @@ fn damaged_in_catalog(fixture: &Fixture) -> Vec<bool> {
 
 #[test]
 fn a_good_backup_does_not_expire_in_favour_of_one_with_a_bad_blob() {
-    let removed = with_bad_latest(|archive, name| archive.store.remove(name));
-    let changed = with_bad_latest(|archive, name| archive.store.put(name, b"damage"));
+    let removed = fixture_with_damaged_latest(|archive, name| archive.store.remove(name));
+    let changed = fixture_with_damaged_latest(|archive, name| archive.store.put(name, b"damage"));
     for fixture in [removed, changed] {
-        assert!(matches!(fixture.keep_last(), Err(BackupError::ExpiredKept(_))));
+        assert!(matches!(fixture.prune_all_but_last(), Err(BackupError::ExpiredKept(_))));
         fixture.restore(1, 2 * MIB).expect("it was kept");
         assert_eq!(damaged_in_catalog(&fixture), [false, true]);
     }
@@ -432,7 +435,7 @@ fn a_good_backup_does_not_expire_in_favour_of_one_with_a_bad_blob() {
 
 #[test]
 fn the_prune_preview_omits_backups_that_are_kept_because_of_damage() {
-    let fixture = with_bad_latest(|archive, name| archive.store.remove(name));
+    let fixture = fixture_with_damaged_latest(|archive, name| archive.store.remove(name));
     let keep = Retention { last: 1, ..Retention::default() };
     let zone = &fixture.repository.time_zone;
     let planned =
@@ -456,16 +459,16 @@ fn nothing_expires_in_an_unknown_time_zone() {
 
 #[test]
 fn the_next_good_backup_lets_the_others_expire() {
-    let fixture = with_bad_latest(|archive, name| archive.store.remove(name));
-    fixture.keep_last().expect_err("the latest is damaged");
+    let fixture = fixture_with_damaged_latest(|archive, name| archive.store.remove(name));
+    fixture.prune_all_but_last().expect_err("the latest is damaged");
     fixture.back_up(3, &[random_bytes(1, MIB), random_bytes(3, MIB)].concat());
-    fixture.keep_last().expect("the latest is good");
+    fixture.prune_all_but_last().expect("the latest is good");
     assert_eq!(fixture.ids(), [3]);
 }
 
 #[test]
 fn damage_that_a_restore_finds_is_shown_until_it_is_repaired() {
-    let fixture = with_bad_latest(|archive, name| archive.store.remove(name));
+    let fixture = fixture_with_damaged_latest(|archive, name| archive.store.remove(name));
     fixture.restore(2, 2 * MIB).expect_err("a blob is missing");
     assert_eq!(damaged_in_catalog(&fixture), [false, true]);
     fixture.back_up(3, &random_bytes(3, MIB));
@@ -493,7 +496,7 @@ fn a_new_key_opens_all_backups_and_the_old_one_none_of_the_new() {
         assert!(fixture.restore(id, MIB).expect("restored") == random_bytes(id, MIB));
     }
     with_old_keys
-        .blob(&with_old_keys.keys.id_of(&random_bytes(2, MIB)))
+        .read_blob(&with_old_keys.keys.hash_blob(&random_bytes(2, MIB)))
         .expect_err("it has another key");
 }
 

@@ -10,13 +10,13 @@ use gantry_model::rpc::progress::Activity;
 use crate::error::{BackupError, io_error};
 use crate::repository::{Archive, Entry, Header};
 use crate::seal::BlobId;
-use crate::store::in_parallel;
+use crate::store::map_in_parallel;
 use crate::{BackupOperation, Progress, format_mib};
 
 const STEP_BLOBS: usize = 64;
 
 /// How many damaged backups the error lists. The others are only counted.
-const LISTED_MAX: usize = 20;
+const LISTED_BACKUPS_MAX: usize = 20;
 
 /// The backup that is being verified.
 #[derive(Default)]
@@ -56,11 +56,11 @@ impl VerifyOperation {
         disks: Vec<String>,
     ) -> Result<Self, BackupError> {
         let waiting = archive.select_entries(instance, id)?;
-        Ok(Self { disks, ..Self::for_entries(Arc::new(archive), waiting, HashSet::new()) })
+        Ok(Self { disks, ..Self::from_entries(Arc::new(archive), waiting, HashSet::new()) })
     }
 
     /// Prepares to verify `backups`. The blobs in `skipped` count as intact.
-    pub(crate) fn for_entries(
+    pub(crate) fn from_entries(
         archive: Arc<Archive>,
         backups: Vec<Entry>,
         skipped: HashSet<BlobId>,
@@ -86,7 +86,7 @@ impl VerifyOperation {
         self.current.label = format!("backup {} of instance {}", entry.id, header.instance);
         for disk in &header.disks {
             if self.disks.is_empty() || self.disks.contains(&disk.uuid.to_string()) {
-                self.current.unchecked.extend(self.archive.map(disk)?.blobs);
+                self.current.unchecked.extend(self.archive.read_map(disk)?.blobs);
             }
         }
         self.current.unchecked.retain(|id| self.checked.get(id) != Some(&None));
@@ -99,12 +99,12 @@ impl VerifyOperation {
         let unchecked = &mut self.current.unchecked;
         let next = unchecked.split_off(unchecked.len().saturating_sub(STEP_BLOBS));
         let new = next.iter().filter(|id| !self.checked.contains_key(*id));
-        let check = |id: &BlobId| match self.archive.blob(id) {
+        let check = |id: &BlobId| match self.archive.read_blob(id) {
             Ok(content) => Ok((*id, content.len() as u64, None)),
             Err(error) if error.is_data_loss() => Ok((*id, 0, Some(error.to_string().into()))),
             Err(error) => Err(error),
         };
-        for (id, bytes, damage) in in_parallel(self.archive.store.n_workers(), new, check)? {
+        for (id, bytes, damage) in map_in_parallel(self.archive.store.n_workers(), new, check)? {
             self.read_bytes += bytes;
             self.checked.insert(id, damage);
         }
@@ -119,7 +119,7 @@ impl VerifyOperation {
             return Ok(Progress::Done(format!("{n_backups} backup(s) are intact; read {read}")));
         }
         let summary = format!("{n_damaged} of {n_backups} backup(s) cannot be restored");
-        let listed = self.findings.drain(..).take(LISTED_MAX);
+        let listed = self.findings.drain(..).take(LISTED_BACKUPS_MAX);
         Err(BackupError::VerificationFailed([summary].into_iter().chain(listed).collect()))
     }
 }

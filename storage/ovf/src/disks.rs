@@ -30,7 +30,7 @@ enum ImageError {
 
 /// Converts a disk of the package in `dir` to a new raw dump, rounded up to whole MiB, and flushes
 /// it. Returns the dump's length in bytes.
-pub(crate) fn to_dump(dir: &Path, disk: &Disk, path: &Path) -> Result<u64, OvfError> {
+pub(crate) fn convert_to_dump(dir: &Path, disk: &Disk, path: &Path) -> Result<u64, OvfError> {
     let dump = files::create(path)?;
     let failed = OvfError::io("write", path);
     if let Some(image) = &disk.image {
@@ -75,7 +75,7 @@ fn write_raw(image: &Image, file: &File, dump: &File, path: &Path) -> Result<boo
         return copy(file, dump, path).map(|()| true);
     }
     let is_named_raw = image.file.trim_end_matches(".gz").ends_with(".raw");
-    match probe(file).and_then(|probed| probed.to_raw(dump, path)) {
+    match probe(file).and_then(|probed| probed.convert_to_raw(dump, path)) {
         Ok(()) => Ok(is_named_raw),
         Err(error) if is_named_raw && is_unknown(&error) => copy(file, dump, path).map(|()| true),
         Err(StorageError::UnsupportedImage { problem, .. }) => {
@@ -107,7 +107,11 @@ fn copy(from: &File, to: &File, path: &Path) -> Result<(), OvfError> {
 }
 
 /// Writes a raw dump to a new image at an absolute path.
-pub(crate) fn to_image(dump: File, format: DiskFormat, path: &Path) -> Result<(), OvfError> {
+pub(crate) fn convert_to_image(
+    dump: File,
+    format: DiskFormat,
+    path: &Path,
+) -> Result<(), OvfError> {
     let image = files::create(path)?;
     if format == DiskFormat::Raw {
         return copy(&dump, &image, path);

@@ -12,7 +12,7 @@ use crate::config::ConfigError;
 use crate::error::OvfError;
 use crate::machine::{Disk, Image, Machine, MachineError};
 use crate::staging::Staging;
-use crate::{Event, Report, archive, config, descriptor, disks, files, manifest};
+use crate::{Event, EventCallback, archive, config, descriptor, disks, files, manifest};
 
 /// Why an export cannot become a package.
 #[derive(Debug, thiserror::Error)]
@@ -31,7 +31,7 @@ enum ExportError {
     Machine(#[from] MachineError),
 }
 
-pub(crate) fn run(args: &ExportArgs, report: Report<'_>) -> Result<PathBuf, OvfError> {
+pub(crate) fn run(args: &ExportArgs, report: EventCallback<'_>) -> Result<PathBuf, OvfError> {
     if args.format == DiskFormat::Cow {
         return Err(OvfError::usage("--format", ExportError::CowFormat));
     }
@@ -41,7 +41,8 @@ pub(crate) fn run(args: &ExportArgs, report: Report<'_>) -> Result<PathBuf, OvfE
     let file = File::open(&path).map_err(OvfError::io("open", &path))?;
     let config = ExportConfig::parse(&files::read_text(file, &path, CONFIG_BYTES_MAX)?);
     let config = config.map_err(|error| OvfError::invalid(&path, error.to_string()))?;
-    let mut machine = describe(args, &config).map_err(|error| OvfError::invalid(&path, error))?;
+    let mut machine =
+        describe_machine(args, &config).map_err(|error| OvfError::invalid(&path, error))?;
     let is_raw = config::has_whole_disks(&config);
     let dumps = machine.disks.iter_mut().map(|disk| open_dump(dir, disk, is_raw));
     let dumps = dumps.collect::<Result<Vec<_>, _>>()?;
@@ -81,7 +82,7 @@ pub(crate) fn run(args: &ExportArgs, report: Report<'_>) -> Result<PathBuf, OvfE
     staging.publish(&results)
 }
 
-fn describe(args: &ExportArgs, config: &ExportConfig) -> Result<Machine, ExportError> {
+fn describe_machine(args: &ExportArgs, config: &ExportConfig) -> Result<Machine, ExportError> {
     let mut machine = config::read(config)?;
     let name = args.name.clone().map_or_else(|| InstanceName::new(&machine.name), Ok);
     machine.name = name.map_err(MachineError::Name)?.into();
@@ -122,11 +123,11 @@ fn open_dump(dir: &Path, disk: &mut Disk, is_raw: bool) -> Result<File, OvfError
 fn write_image(args: &ExportArgs, dump: File, dir: &Path, name: &str) -> Result<Image, OvfError> {
     let path = dir.join(name);
     match (args.compress, args.format) {
-        (false, format) => disks::to_image(dump, format, &path)?,
+        (false, format) => disks::convert_to_image(dump, format, &path)?,
         (true, DiskFormat::Raw) => disks::compress(dump, &path)?,
         (true, format) => {
             let plain = path.with_extension("");
-            disks::to_image(dump, format, &plain)?;
+            disks::convert_to_image(dump, format, &plain)?;
             disks::compress(File::open(&plain).map_err(OvfError::io("open", &plain))?, &path)?;
             std::fs::remove_file(&plain).map_err(OvfError::io("remove", &plain))?;
         }

@@ -13,7 +13,7 @@ use crate::args::ImportArgs;
 use crate::error::OvfError;
 use crate::machine::{Machine, MachineError};
 use crate::staging::Staging;
-use crate::{Event, Report, archive, config, descriptor, disks, files, manifest, options};
+use crate::{Event, EventCallback, archive, config, descriptor, disks, files, manifest, options};
 
 /// Why a package cannot become an export.
 #[derive(Debug, thiserror::Error)]
@@ -29,7 +29,7 @@ enum ImportError {
 pub(crate) fn run(
     args: &ImportArgs,
     exports: &Path,
-    report: Report<'_>,
+    report: EventCallback<'_>,
 ) -> Result<PathBuf, OvfError> {
     // Mistakes in the options are reported before a large package is unpacked.
     options::apply(args, &mut Machine::default())?;
@@ -39,25 +39,25 @@ pub(crate) fn run(
     if let Some(name) = &args.name {
         staging.check_free(name.as_str())?;
     }
-    let (dir, ovf) = locate(&args.package, &staging, report)?;
+    let (dir, ovf) = unpack_and_find_descriptor(&args.package, &staging, report)?;
     let text = files::open_in(&dir, &ovf)?;
     let text = files::read_text(text, Path::new(&ovf), descriptor::BYTES_MAX)?;
     let mut machine = descriptor::read(&text).map_err(|error| OvfError::invalid(&ovf, error))?;
     let had_disks = !machine.disks.is_empty();
-    let changed = risky_parameters(&machine);
+    let changed = find_risky_parameters(&machine);
     options::apply(args, &mut machine)?;
     let name = args.name.clone().map_or_else(|| InstanceName::new(&machine.name), Ok);
     let name = name.map_err(|error| OvfError::invalid(&ovf, MachineError::Name(error)))?;
     machine.name = name.into();
     machine.check().map_err(|error| OvfError::invalid(&ovf, error))?;
-    config_text(&machine).map_err(|error| OvfError::invalid(&ovf, error))?;
+    render_config(&machine).map_err(|error| OvfError::invalid(&ovf, error))?;
     staging.check_free(&machine.name)?;
     verify(&dir, &ovf, &machine, report)?;
 
     let export = staging.dir().join(&machine.name);
     create_dir(&export)?;
     write_dumps(&dir, &mut machine, &export, report)?;
-    let text = config_text(&machine).map_err(|error| OvfError::invalid(&ovf, error))?;
+    let text = render_config(&machine).map_err(|error| OvfError::invalid(&ovf, error))?;
     let path = export.join(config::FILE);
     durable::write(&path, text.as_bytes()).map_err(OvfError::io("write", &path))?;
     let export = staging.publish(&[machine.name])?;
@@ -84,10 +84,10 @@ fn create_dir(path: &Path) -> Result<(), OvfError> {
 }
 
 /// Unpacks the package if it is an OVA. Returns its directory and the name of its descriptor.
-fn locate(
+fn unpack_and_find_descriptor(
     package: &Path,
     staging: &Staging,
-    report: Report<'_>,
+    report: EventCallback<'_>,
 ) -> Result<(PathBuf, String), OvfError> {
     let has_extension = |expected: &str| {
         package.extension().is_some_and(|actual| actual.eq_ignore_ascii_case(expected))
@@ -105,7 +105,12 @@ fn locate(
     }
 }
 
-fn verify(dir: &Path, ovf: &str, machine: &Machine, report: Report<'_>) -> Result<(), OvfError> {
+fn verify(
+    dir: &Path,
+    ovf: &str,
+    machine: &Machine,
+    report: EventCallback<'_>,
+) -> Result<(), OvfError> {
     let images = machine.disks.iter().filter_map(|disk| Some(disk.image.as_ref()?.file.as_str()));
     let used: Vec<&str> = images.chain([ovf]).collect();
     for name in &used {
@@ -128,12 +133,12 @@ fn write_dumps(
     dir: &Path,
     machine: &mut Machine,
     export: &Path,
-    report: Report<'_>,
+    report: EventCallback<'_>,
 ) -> Result<(), OvfError> {
     for (index, disk) in machine.disks.iter_mut().enumerate() {
         report(Event::Progress(format!("Writing disk {index}")));
         let path = export.join(config::dump_name(index));
-        disk.capacity_bytes = disks::to_dump(dir, disk, &path)?;
+        disk.capacity_bytes = disks::convert_to_dump(dir, disk, &path)?;
         // Ganeti's converter also wraps the dumps of OS scripts as if they were disks.
         if index == 0 && disk.image.is_some() && disks::has_unknown_content(&path) {
             let text = "Disk 0 has no partition table or known file system, so it may not boot";
@@ -143,7 +148,7 @@ fn write_dumps(
     Ok(())
 }
 
-fn config_text(machine: &Machine) -> Result<String, ImportError> {
+fn render_config(machine: &Machine) -> Result<String, ImportError> {
     let text = config::write(machine).to_text();
     // Ganeti would treat a carriage return as the end of a line.
     let is_unsafe =
@@ -158,7 +163,7 @@ fn config_text(machine: &Machine) -> Result<String, ImportError> {
 }
 
 /// The hypervisor parameters that differ from their defaults and may name files or programs.
-fn risky_parameters(machine: &Machine) -> Vec<String> {
+fn find_risky_parameters(machine: &Machine) -> Vec<String> {
     let kind = machine.hypervisor.as_deref().and_then(HypervisorKind::from_name);
     let specs = kind.map_or(&[][..], HypervisorKind::specs);
     let is_risky = |(name, value): &(&String, &String)| {

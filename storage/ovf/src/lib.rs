@@ -38,7 +38,7 @@ pub enum Event {
     Warning(String),
 }
 
-type Report<'a> = &'a mut dyn FnMut(Event);
+type EventCallback<'a> = &'a mut dyn FnMut(Event);
 
 /// Runs a conversion, and returns the new export directory, `.ovf` file or `.ova` file.
 /// `exports` is this node's export directory. Blocks its thread.

@@ -9,7 +9,7 @@ use ring::digest::{self, Algorithm};
 
 use crate::error::OvfError;
 use crate::files::{self, CHUNK_BYTES};
-use crate::{Event, Report};
+use crate::{Event, EventCallback};
 
 /// The maximum size of a manifest. It is enough for hundreds of files and limits memory use.
 const MANIFEST_BYTES_MAX: usize = 64 * 1024;
@@ -24,7 +24,7 @@ struct MalformedLine {
 /// Builds the manifest for these files in `dir`.
 pub(crate) fn generate(dir: &Path, names: &[String]) -> Result<String, OvfError> {
     let line = |name: &String| {
-        checksum(dir, name, &digest::SHA256).map(|sum| format!("SHA256({name})= {sum}\n"))
+        compute_checksum(dir, name, &digest::SHA256).map(|sum| format!("SHA256({name})= {sum}\n"))
     };
     names.iter().map(line).collect()
 }
@@ -34,7 +34,7 @@ pub(crate) fn verify(
     dir: &Path,
     manifest: &str,
     used: &[&str],
-    report: Report<'_>,
+    report: EventCallback<'_>,
 ) -> Result<(), OvfError> {
     let file = files::open_in(dir, manifest)?;
     let text = files::read_text(file, Path::new(manifest), MANIFEST_BYTES_MAX)?;
@@ -47,7 +47,7 @@ pub(crate) fn verify(
     }
     for (name, (algorithm, sum)) in &listed {
         report(Event::Progress(format!("Verifying the checksum of {name:?}")));
-        if !checksum(dir, name, algorithm)?.eq_ignore_ascii_case(sum) {
+        if !compute_checksum(dir, name, algorithm)?.eq_ignore_ascii_case(sum) {
             return Err(OvfError::Checksum { file: (*name).to_owned() });
         }
     }
@@ -70,7 +70,11 @@ fn parse_line(line: &str) -> Option<(&'static Algorithm, &str, &str)> {
     Some((algorithm, name, sum.trim().strip_prefix('=')?.trim()))
 }
 
-fn checksum(dir: &Path, name: &str, algorithm: &'static Algorithm) -> Result<String, OvfError> {
+fn compute_checksum(
+    dir: &Path,
+    name: &str,
+    algorithm: &'static Algorithm,
+) -> Result<String, OvfError> {
     let mut file = files::open_in(dir, name)?;
     let mut sum = digest::Context::new(algorithm);
     let mut chunk = vec![0; CHUNK_BYTES];

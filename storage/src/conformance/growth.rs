@@ -4,7 +4,9 @@ use gantry_model::config::Volume;
 use gantry_model::errors::FaultCode;
 use gantry_model::rpc::calls::{DiskGrow, Recovery};
 
-use super::{LARGER, SIZE, StorageFixture, bootable, content, create_disk, write_image};
+use super::{
+    LARGER_SIZE, SIZE, StorageFixture, bootable_image, create_disk, read_content, write_image,
+};
 use crate::contract::{AllocatedSpace, DiskIntent};
 use crate::error::StorageError;
 
@@ -47,14 +49,14 @@ pub async fn a_grown_disk_keeps_its_content_and_the_rest_is_as_reported(
     fixture: &mut dyn StorageFixture,
 ) {
     let disk = create_disk(fixture).await;
-    let system = bootable(b's', SIZE.bytes() as usize);
-    let image = fixture.image(&system);
+    let system = bootable_image(b's', SIZE.bytes() as usize);
+    let image = fixture.create_image_file(&system);
     write_image(fixture, &disk, &image).await.expect("written");
-    let grown = Volume { size: LARGER, ..disk };
+    let grown = Volume { size: LARGER_SIZE, ..disk };
     let added = grow(fixture, &grown).await.expect("has room");
-    assert!(size(fixture, &grown).await >= LARGER.bytes());
+    assert!(size(fixture, &grown).await >= LARGER_SIZE.bytes());
     assert_eq!(size(fixture, &grown).await, added.size_bytes);
-    if let Some(bytes) = content(fixture, &grown).await {
+    if let Some(bytes) = read_content(fixture, &grown).await {
         let (kept, rest) = bytes.split_at(system.len());
         assert!(kept == system);
         assert!(!added.reads_as_zeros || rest.iter().all(|byte| *byte == 0));
@@ -64,10 +66,10 @@ pub async fn a_grown_disk_keeps_its_content_and_the_rest_is_as_reported(
 /// A repeated or outdated request to grow does not shrink the disk.
 pub async fn a_disk_never_shrinks(fixture: &mut dyn StorageFixture) {
     let disk = create_disk(fixture).await;
-    let grown = Volume { size: LARGER, ..disk.clone() };
+    let grown = Volume { size: LARGER_SIZE, ..disk.clone() };
     for requested in [&grown, &grown, &disk] {
         grow(fixture, requested).await.expect("is large enough");
-        assert!(size(fixture, &grown).await >= LARGER.bytes());
+        assert!(size(fixture, &grown).await >= LARGER_SIZE.bytes());
     }
 }
 
@@ -75,7 +77,7 @@ pub async fn a_disk_never_shrinks(fixture: &mut dyn StorageFixture) {
 pub async fn growing_without_space_leaves_the_disk_unchanged(fixture: &mut dyn StorageFixture) {
     let disk = create_disk(fixture).await;
     let before = size(fixture, &disk).await;
-    let too_large = Volume { size: fixture.too_large().size, ..disk.clone() };
+    let too_large = Volume { size: fixture.oversized_disk().size, ..disk.clone() };
     let error = grow(fixture, &too_large).await.expect_err("no room");
     assert!(matches!(error, StorageError::NoSpace { .. }), "{error}");
     assert_eq!(size(fixture, &disk).await, before);
@@ -92,7 +94,7 @@ pub async fn a_disk_that_does_not_exist_does_not_grow(fixture: &mut dyn StorageF
 /// A node may restart a guest with its last description, from before the disk grew.
 pub async fn a_grown_disk_attaches_with_its_old_size(fixture: &mut dyn StorageFixture) {
     let disk = create_disk(fixture).await;
-    grow(fixture, &Volume { size: LARGER, ..disk.clone() }).await.expect("has room");
+    grow(fixture, &Volume { size: LARGER_SIZE, ..disk.clone() }).await.expect("has room");
     let storage = fixture.storage();
     storage.attach(&disk).await.expect("is larger");
     storage.detach(&disk).await.expect("detaches");
@@ -100,7 +102,7 @@ pub async fn a_grown_disk_attaches_with_its_old_size(fixture: &mut dyn StorageFi
 
 /// Recovery tells whether a disk has been grown.
 pub async fn a_lost_growth_is_resolved(fixture: &mut dyn StorageFixture) {
-    let disk = Volume { size: LARGER, ..create_disk(fixture).await };
+    let disk = Volume { size: LARGER_SIZE, ..create_disk(fixture).await };
     let intent = DiskGrow { disk: disk.clone() };
     let storage = fixture.storage();
     assert_eq!(storage.recover(DiskIntent::Grow(&intent)).await, Recovery::NotStarted);

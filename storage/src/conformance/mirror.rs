@@ -22,7 +22,7 @@ use crate::error::StorageError;
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Generates one test per case: `mirror_tests!(pair)`, where `pair()` returns a [`Pair`].
+/// Generates one test per case: `mirror_tests!(pair)`, where `pair()` returns a [`MirrorFixture`].
 #[macro_export]
 macro_rules! mirror_tests {
     ($pair:expr $(, ignore = $reason:literal)?) => {
@@ -53,7 +53,7 @@ pub enum Request {
 pub type Reply = Result<Option<MirrorState>, Fault>;
 
 /// A fixture with two nodes and a disk that does not exist yet.
-pub trait Pair: Send + Sync {
+pub trait MirrorFixture: Send + Sync {
     /// Runs `request` on the node that has `replica`.
     fn send(&self, replica: Replica, request: Request) -> BoxFuture<'_, Reply>;
 
@@ -81,29 +81,29 @@ pub async fn serve(storage: &dyn Storage, disk: &Volume, request: Request) -> Re
     result.map(|()| None).map_err(fault)
 }
 
-async fn run_requests(pair: &dyn Pair, replica: Replica, requests: &[Request]) {
+async fn run_requests(pair: &dyn MirrorFixture, replica: Replica, requests: &[Request]) {
     for request in requests {
         let reply = pair.send(replica, request.clone()).await;
         reply.unwrap_or_else(|fault| panic!("{request:?} of {replica:?}: {fault}"));
     }
 }
 
-async fn assert_refused(pair: &dyn Pair, replica: Replica, request: Request) {
+async fn assert_refused(pair: &dyn MirrorFixture, replica: Replica, request: Request) {
     let fault = pair.send(replica, request).await.expect_err("is refused");
     assert_eq!(fault.code, FaultCode::WrongState, "{fault}");
 }
 
-async fn states(pair: &dyn Pair) -> [MirrorState; 2] {
+async fn states(pair: &dyn MirrorFixture) -> [MirrorState; 2] {
     let state_of =
         async |replica| pair.send(replica, Request::State).await.expect("exists").expect("a state");
     [state_of(First).await, state_of(Second).await]
 }
 
-async fn roles(pair: &dyn Pair) -> [MirrorRole; 2] {
+async fn roles(pair: &dyn MirrorFixture) -> [MirrorRole; 2] {
     states(pair).await.map(|state| state.role.expect("runs"))
 }
 
-async fn wait_until(pair: &dyn Pair, is_reached: fn([MirrorState; 2]) -> bool) {
+async fn wait_until(pair: &dyn MirrorFixture, is_reached: fn([MirrorState; 2]) -> bool) {
     let started = tokio::time::Instant::now();
     while !is_reached(states(pair).await) {
         assert!(started.elapsed() < SETTLE_TIMEOUT, "still {:?}", states(pair).await);
@@ -115,25 +115,25 @@ fn are_in_sync(states: [MirrorState; 2]) -> bool {
     states.iter().all(|state| state.in_sync && state.trouble.is_none())
 }
 
-async fn create(pair: &dyn Pair) {
+async fn create(pair: &dyn MirrorFixture) {
     run_requests(pair, First, &[Request::Create]).await;
     run_requests(pair, Second, &[Request::Create]).await;
     wait_until(pair, are_in_sync).await;
 }
 
-async fn remove(pair: &dyn Pair) {
+async fn remove(pair: &dyn MirrorFixture) {
     for replica in [First, Second] {
         run_requests(pair, replica, &[Request::Detach, Request::Remove]).await;
     }
 }
 
-async fn cut_link(pair: &dyn Pair) {
+async fn cut_link(pair: &dyn MirrorFixture) {
     pair.set_link(false).await;
     wait_until(pair, |states| states.iter().all(|state| state.trouble.is_some())).await;
 }
 
 /// Attaching promotes a replica and detaching demotes it. Both are idempotent.
-pub async fn a_replica_is_primary_while_it_is_attached(pair: &mut dyn Pair) {
+pub async fn a_replica_is_primary_while_it_is_attached(pair: &mut dyn MirrorFixture) {
     create(pair).await;
     run_requests(pair, First, &[Request::Attach, Request::Attach]).await;
     assert_eq!(roles(pair).await, [Primary, Secondary]);
@@ -143,7 +143,7 @@ pub async fn a_replica_is_primary_while_it_is_attached(pair: &mut dyn Pair) {
 }
 
 /// A migration needs two primaries. Until one is demoted, a guest may write on either node.
-pub async fn two_replicas_are_in_use_only_while_both_are_shared(pair: &mut dyn Pair) {
+pub async fn two_replicas_are_in_use_only_while_both_are_shared(pair: &mut dyn MirrorFixture) {
     create(pair).await;
     run_requests(pair, First, &[Request::SetRole(Shared)]).await;
     run_requests(pair, Second, &[Request::SetRole(Shared), Request::Attach]).await;
@@ -156,7 +156,7 @@ pub async fn two_replicas_are_in_use_only_while_both_are_shared(pair: &mut dyn P
 }
 
 /// The primary continues alone. The secondary cannot take over before it has resynchronized.
-pub async fn an_outdated_replica_is_not_used_until_it_has_caught_up(pair: &mut dyn Pair) {
+pub async fn an_outdated_replica_is_not_used_until_it_has_caught_up(pair: &mut dyn MirrorFixture) {
     create(pair).await;
     run_requests(pair, First, &[Request::Attach]).await;
     cut_link(pair).await;
@@ -171,7 +171,7 @@ pub async fn an_outdated_replica_is_not_used_until_it_has_caught_up(pair: &mut d
 }
 
 /// Neither replica overwrites the other until the operator chooses one.
-pub async fn a_split_brain_persists_until_one_replica_is_discarded(pair: &mut dyn Pair) {
+pub async fn a_split_brain_persists_until_one_replica_is_discarded(pair: &mut dyn MirrorFixture) {
     create(pair).await;
     cut_link(pair).await;
     for replica in [First, Second] {

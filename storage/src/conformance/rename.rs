@@ -5,7 +5,8 @@ use gantry_model::errors::FaultCode;
 use gantry_model::rpc::calls::{DiskRename, Recovery};
 
 use super::{
-    SIZE, StorageFixture, bootable, content, create_disk, done, exists, owner, write_image,
+    SIZE, StorageFixture, bootable_image, create_disk, done, exists, owner, read_content,
+    write_image,
 };
 use crate::contract::DiskIntent;
 use crate::error::StorageError;
@@ -36,14 +37,14 @@ fn rename_request(old: &Volume, new: &Volume) -> DiskRename {
 pub async fn a_renamed_disk_keeps_its_content(fixture: &mut dyn StorageFixture) {
     let old = create_disk(fixture).await;
     let new = fixture.disk(SIZE);
-    let system = bootable(b's', 1000);
-    let image = fixture.image(&system);
+    let system = bootable_image(b's', 1000);
+    let image = fixture.create_image_file(&system);
     write_image(fixture, &old, &image).await.expect("written");
     for _ in 0..2 {
         rename(fixture, &rename_request(&old, &new)).await.expect("renaming is idempotent");
         assert!(exists(fixture, &new).await && !exists(fixture, &old).await);
     }
-    if let Some(bytes) = content(fixture, &new).await {
+    if let Some(bytes) = read_content(fixture, &new).await {
         assert!(bytes.starts_with(&system));
     }
     let back = DiskRename { owner: None, ..rename_request(&new, &old) };

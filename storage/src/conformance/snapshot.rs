@@ -5,7 +5,7 @@ use gantry_model::errors::FaultCode;
 use gantry_model::ids::DiskUuid;
 use gantry_model::units::MiB;
 
-use super::{SIZE, StorageFixture, content, create_disk, create_disk_of_size, exists, fill};
+use super::{SIZE, StorageFixture, create_disk, create_disk_of_size, exists, fill, read_content};
 use crate::error::StorageError;
 
 /// Generates one test per case, like [`conformance_tests!`](crate::conformance_tests).
@@ -36,8 +36,8 @@ pub async fn a_snapshot_survives_overwriting_the_whole_disk(fixture: &mut dyn St
     let old = fill(fixture, &disk, b'o').await;
     let snapshot = take_snapshot(fixture, &disk, id).await.expect("there is enough space");
     let new = fill(fixture, &disk, b'n').await;
-    assert!(content(fixture, &snapshot).await == Some(old));
-    assert!(content(fixture, &disk).await == Some(new));
+    assert!(read_content(fixture, &snapshot).await == Some(old));
+    assert!(read_content(fixture, &disk).await == Some(new));
 }
 
 /// The daemon repeats the request after a crash.
@@ -49,7 +49,7 @@ pub async fn repeating_a_snapshot_returns_the_first_one(fixture: &mut dyn Storag
     fill(fixture, &disk, b'n').await;
     fixture.restart();
     assert_eq!(take_snapshot(fixture, &disk, id).await.expect("exists"), first);
-    assert!(content(fixture, &first).await == Some(old));
+    assert!(read_content(fixture, &first).await == Some(old));
 }
 
 /// The disk keeps what was written after the snapshot.
@@ -60,7 +60,7 @@ pub async fn removing_a_snapshot_leaves_its_disk(fixture: &mut dyn StorageFixtur
     let new = fill(fixture, &disk, b'n').await;
     fixture.storage().remove(&snapshot).await.expect("removed");
     assert!(!exists(fixture, &snapshot).await);
-    assert!(content(fixture, &disk).await == Some(new));
+    assert!(read_content(fixture, &disk).await == Some(new));
 }
 
 /// The error has the same code as for other uses of a missing disk.

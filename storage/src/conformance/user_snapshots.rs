@@ -4,7 +4,7 @@ use gantry_model::config::Volume;
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::SnapshotUuid;
 
-use super::{LARGER, SIZE, StorageFixture, content, create_disk, exists, fill, new_disk};
+use super::{LARGER_SIZE, SIZE, StorageFixture, create_disk, exists, fill, new_disk, read_content};
 use crate::contract::Storage;
 use crate::contract::user_snapshots::UserSnapshots;
 
@@ -44,7 +44,7 @@ pub async fn a_disk_goes_back_and_forth_between_its_snapshots(fixture: &mut dyn 
     let second = (fill(fixture, &disk, b'2').await, take_snapshot(fixture, &disk).await);
     for (bytes, id) in [&first, &second, &first] {
         revert(fixture, &disk, *id).await;
-        assert!(content(fixture, &disk).await.as_ref() == Some(bytes));
+        assert!(read_content(fixture, &disk).await.as_ref() == Some(bytes));
         fill(fixture, &disk, b'x').await;
     }
 }
@@ -54,7 +54,7 @@ pub async fn a_reverted_disk_keeps_its_size(fixture: &mut dyn StorageFixture) {
     let disk = create_disk(fixture).await;
     let mut old = fill(fixture, &disk, b'o').await;
     let id = take_snapshot(fixture, &disk).await;
-    let grown = Volume { size: LARGER, ..disk };
+    let grown = Volume { size: LARGER_SIZE, ..disk };
     fixture
         .storage()
         .capabilities()
@@ -65,8 +65,8 @@ pub async fn a_reverted_disk_keeps_its_size(fixture: &mut dyn StorageFixture) {
         .expect("there is enough space");
     fill(fixture, &grown, b'n').await;
     revert(fixture, &grown, id).await;
-    old.resize(usize::try_from(LARGER.bytes()).expect("is small"), 0);
-    assert!(content(fixture, &grown).await == Some(old));
+    old.resize(usize::try_from(LARGER_SIZE.bytes()).expect("is small"), 0);
+    assert!(read_content(fixture, &grown).await == Some(old));
 }
 
 /// Discarding a snapshot is idempotent.
@@ -81,7 +81,7 @@ pub async fn a_discarded_snapshot_is_missing_and_its_disk_stays(fixture: &mut dy
     }
     let error = user_snapshots(&*storage).check(&disk, id).await.expect_err("is gone");
     assert_eq!(error.code(), FaultCode::WrongState, "{error}");
-    assert!(content(fixture, &disk).await == Some(new));
+    assert!(read_content(fixture, &disk).await == Some(new));
 }
 
 /// Removing a disk leaves no orphaned snapshots.

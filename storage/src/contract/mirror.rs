@@ -33,7 +33,7 @@ pub trait Arbiter: Send + Sync {
     ///
     /// # Errors
     /// A fault if the replica is stale or may be stale.
-    fn permit(&self, disk: DiskUuid) -> BoxFuture<'_, Result<(), Fault>>;
+    fn request_use(&self, disk: DiskUuid) -> BoxFuture<'_, Result<(), Fault>>;
 }
 
 /// Holds a backend's arbiter. A node replaces the arbiter when it restarts its actors.
@@ -45,10 +45,10 @@ impl ArbiterSlot {
         *self.0.lock() = Some(arbiter);
     }
 
-    pub(crate) async fn permit(&self, disk: DiskUuid) -> Result<(), StorageError> {
+    pub(crate) async fn request_use(&self, disk: DiskUuid) -> Result<(), StorageError> {
         let arbiter = self.0.lock().clone();
         let Some(arbiter) = arbiter else { return Ok(()) };
-        arbiter.permit(disk).await.map_err(|fault| StorageError::NotPermitted(Box::new(fault)))
+        arbiter.request_use(disk).await.map_err(|fault| StorageError::NotPermitted(Box::new(fault)))
     }
 }
 

@@ -11,7 +11,7 @@ pub trait VolumeGroups: Send + Sync {
     ///
     /// # Errors
     /// Fails if LVM's configuration cannot be read.
-    fn scanned_devices(
+    fn filter_scanned_devices(
         &self,
         devices: Vec<String>,
     ) -> BoxFuture<'_, Result<Vec<String>, StorageError>>;
@@ -20,26 +20,26 @@ pub trait VolumeGroups: Send + Sync {
     ///
     /// # Errors
     /// `Lvm` if the LVM command fails.
-    fn devices(&self) -> BoxFuture<'_, Result<Vec<StorageUnit>, StorageError>>;
+    fn list_physical_volumes(&self) -> BoxFuture<'_, Result<Vec<StorageUnit>, StorageError>>;
 
     /// Lists the volume groups.
     ///
     /// # Errors
     /// `Lvm` if the LVM command fails.
-    fn groups(&self) -> BoxFuture<'_, Result<Vec<StorageUnit>, StorageError>>;
+    fn list_groups(&self) -> BoxFuture<'_, Result<Vec<StorageUnit>, StorageError>>;
 
     /// Lists all logical volumes, including those that are not instance disks. A volume has one
     /// entry for each physical volume that it uses.
     ///
     /// # Errors
     /// `Lvm` if the LVM command fails.
-    fn volumes(&self) -> BoxFuture<'_, Result<Vec<VolumeReport>, StorageError>>;
+    fn list_volumes(&self) -> BoxFuture<'_, Result<Vec<VolumeReport>, StorageError>>;
 
     /// Lists the segments of all volumes, with `fields` as `lvs` prints them. Sizes are in bytes.
     ///
     /// # Errors
     /// `Lvm` if the LVM command fails.
-    fn details<'a>(
+    fn list_segments<'a>(
         &'a self,
         fields: &'a str,
     ) -> BoxFuture<'a, Result<Vec<VolumeDetails>, StorageError>>;

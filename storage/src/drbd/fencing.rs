@@ -29,7 +29,7 @@ const FENCING_OFF: &str = "--fencing=dont-care";
 
 /// The path of the installed handler. The kernel has one helper for the whole machine, so the
 /// handler is not in a state directory. It cannot be in `/run`, which Debian mounts with `noexec`.
-const HANDLER: &str = "/var/lib/gantry-drbd-helper";
+const HANDLER_PATH: &str = "/var/lib/gantry-drbd-helper";
 const HELPER_PARAMETER: &str = "parameters/usermode_helper";
 
 /// The directory with the named pipes of waiting handlers.
@@ -37,7 +37,7 @@ const PIPE_DIR: &str = "/run/gantry-drbd";
 
 /// The file with the path of the helper that the handler replaced. The handler calls that helper
 /// for all other events.
-const REPLACED_HELPER: &str = "/run/gantry-drbd/helper";
+const REPLACED_HELPER_FILE: &str = "/run/gantry-drbd/helper";
 
 /// Exit codes of the handler.
 #[derive(Clone, Copy)]
@@ -49,31 +49,31 @@ pub(super) enum HandlerExitCode {
 }
 
 /// Returns the operator's usermode helper, whether the kernel or the handler calls it.
-pub(super) fn configured_helper(runner: &dyn CommandRunner) -> String {
+pub(super) fn read_configured_helper(runner: &dyn CommandRunner) -> String {
     let helper = read_module_file(runner, HELPER_PARAMETER).unwrap_or_default();
-    if helper != HANDLER {
+    if helper != HANDLER_PATH {
         return helper;
     }
-    fs::read_to_string(REPLACED_HELPER).unwrap_or(helper)
+    fs::read_to_string(REPLACED_HELPER_FILE).unwrap_or(helper)
 }
 
 fn install_handler(runner: &dyn CommandRunner) -> Result<(), StorageError> {
     let helper = read_module_file(runner, HELPER_PARAMETER).unwrap_or_default();
-    if helper == HANDLER {
+    if helper == HANDLER_PATH {
         return Ok(());
     }
     let install = || {
         DirBuilder::new().recursive(true).mode(0o700).create(PIPE_DIR)?;
-        fs::write(REPLACED_HELPER, helper)?;
-        fs::write(HANDLER, include_str!("fence-peer.sh"))?;
-        fs::set_permissions(HANDLER, Permissions::from_mode(0o700))?;
+        fs::write(REPLACED_HELPER_FILE, helper)?;
+        fs::write(HANDLER_PATH, include_str!("fence-peer.sh"))?;
+        fs::set_permissions(HANDLER_PATH, Permissions::from_mode(0o700))?;
         // If the handler could not run, writes would stay suspended. This check detects `noexec`.
-        nix::unistd::access(HANDLER, nix::unistd::AccessFlags::X_OK)?;
-        fs::write(Path::new(MODULE_DIR).join(HELPER_PARAMETER), HANDLER)
+        nix::unistd::access(HANDLER_PATH, nix::unistd::AccessFlags::X_OK)?;
+        fs::write(Path::new(MODULE_DIR).join(HELPER_PARAMETER), HANDLER_PATH)
     };
     install().map_err(|source| StorageError::Io {
         attempt: "install",
-        path: HANDLER.into(),
+        path: HANDLER_PATH.into(),
         source,
     })
 }
@@ -109,7 +109,8 @@ pub(super) async fn observe(
     let mut fenced = BTreeSet::new();
     if is_installed && !running.is_empty() {
         let output = runner.run(Command::new(DRBDSETUP).arg("show").timeout(LIST_TIMEOUT)).await;
-        fenced = fenced_disks(&output.map_err(|error| unusable_error(error.to_string()))?.text());
+        fenced =
+            parse_fenced_disks(&output.map_err(|error| unusable_error(error.to_string()))?.text());
     }
     if !fenced.is_empty() {
         // Someone may have installed a different helper in the meantime.
@@ -168,7 +169,7 @@ pub(super) fn answer_handler(
 }
 
 /// Finds the disks that have fencing enabled in the output of `drbdsetup show`.
-fn fenced_disks(output: &str) -> BTreeSet<DiskUuid> {
+fn parse_fenced_disks(output: &str) -> BTreeSet<DiskUuid> {
     let mut fenced = BTreeSet::new();
     let mut disk: Option<DiskUuid> = None;
     for line in output.lines() {

@@ -69,7 +69,7 @@ impl DrbdStorage {
     async fn find_replica(&self, disk: &Volume) -> Result<Option<DiskInfo>, StorageError> {
         let resource = self.resource(disk)?;
         let Some(volumes) = self.find_volumes(&resource).await? else { return Ok(None) };
-        let status = resource.status().await?.unwrap_or_default();
+        let status = resource.query_status().await?.unwrap_or_default();
         let device_bytes = Some(status.size_kib * 1024).filter(|bytes| *bytes > 0);
         let size_bytes = device_bytes.unwrap_or(volumes.data.lv_size);
         Ok(Some(DiskInfo { size_bytes, in_use: status.is_primary }))
@@ -77,11 +77,11 @@ impl DrbdStorage {
 
     async fn attach_replica(&self, disk: &Volume) -> Result<Device, StorageError> {
         let resource = self.resource(disk)?;
-        let is_shared = self.mirror_state(&resource).await?.role == Some(MirrorRole::Shared);
+        let is_shared = self.query_mirror_state(&resource).await?.role == Some(MirrorRole::Shared);
         if !is_shared {
             self.open(&resource, false, false).await?;
         }
-        let actual_bytes = replica::running_status(&resource).await?.size_kib * 1024;
+        let actual_bytes = replica::require_running_status(&resource).await?.size_kib * 1024;
         if actual_bytes < disk.size.bytes() {
             let path = resource.device();
             let expected_bytes = disk.size.bytes();
@@ -97,7 +97,7 @@ impl DrbdStorage {
                 let resource = self.resource(&create.disk)?;
                 if self.find_volumes(&resource).await?.is_some() {
                     self.create_replica(&resource, &create.owner).await?;
-                    return Ok(Recovery::Done(allocated_space(&create.disk).outcome()));
+                    return Ok(Recovery::Done(allocated_space(&create.disk).into_outcome()));
                 }
             }
             DiskIntent::Remove(remove) => {
@@ -105,7 +105,7 @@ impl DrbdStorage {
                 // The data volume is removed last.
                 let is_gone = self.lvm.tools.find(resource.data).await?.is_none()
                     && self.lvm.tools.find(resource.meta).await?.is_none()
-                    && resource.status().await?.is_none();
+                    && resource.query_status().await?.is_none();
                 if is_gone {
                     return Ok(Recovery::Done(CallOutcome::default()));
                 }
@@ -132,11 +132,13 @@ impl Storage for DrbdStorage {
         Capabilities { grow, rename, mirror, ..Capabilities::default() }
     }
 
-    fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, PoolSpace)>, StorageError>> {
-        self.lvm.pools()
+    fn list_pools(&self) -> BoxFuture<'_, Result<Vec<(String, PoolSpace)>, StorageError>> {
+        self.lvm.list_pools()
     }
 
-    fn disk_problems(&self) -> BoxFuture<'_, Result<Vec<(DiskUuid, DiskProblem)>, StorageError>> {
+    fn list_disk_problems(
+        &self,
+    ) -> BoxFuture<'_, Result<Vec<(DiskUuid, DiskProblem)>, StorageError>> {
         Box::pin(async {
             let running = resource::list_running(&*self.runner).await?.into_iter();
             Ok(running.filter_map(|(disk, status)| Some((disk, status.disk_problem()?))).collect())
@@ -222,7 +224,7 @@ impl Rename for DrbdStorage {
             let is_old = |tag: &&String| tag.starts_with(OWNER_TAG) && Some(*tag) != new.as_ref();
             for name in [resource.meta, resource.data] {
                 let old = tags.iter().filter(is_old).map(String::as_str);
-                self.lvm.tools.tag(name, old, new.as_deref()).await?;
+                self.lvm.tools.replace_tags(name, old, new.as_deref()).await?;
             }
             Ok(())
         })
@@ -294,7 +296,7 @@ impl Mirror for DrbdStorage {
                 ReplicaChange::Verify => {
                     self.start(resource).await?;
                     // A primary replica would already know if it were outdated.
-                    if !replica::running_status(resource).await?.is_primary {
+                    if !replica::require_running_status(resource).await?.is_primary {
                         self.await_peer(resource).await?;
                     }
                     Ok(())
@@ -304,13 +306,13 @@ impl Mirror for DrbdStorage {
                 }
                 ReplicaChange::Confirm => Ok(()),
                 ReplicaChange::Discard => self.discard(resource).await,
-                ReplicaChange::DetachStorage => match resource.status().await? {
+                ReplicaChange::DetachStorage => match resource.query_status().await? {
                     Some(status) if status.disk != DiskState::Diskless => {
                         resource.detach_failed().await
                     }
                     _ => Ok(()),
                 },
-                ReplicaChange::DropOld => self.drop_old(resource).await,
+                ReplicaChange::DropOld => self.remove_replaced_volumes(resource).await,
                 ReplicaChange::Adopt { owner } => self.adopt(resource, owner).await,
                 ReplicaChange::Release => self.release(resource).await,
             }
@@ -322,6 +324,6 @@ impl Mirror for DrbdStorage {
     }
 
     fn state<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<MirrorState, StorageError>> {
-        Box::pin(async { self.mirror_state(&self.resource(disk)?).await })
+        Box::pin(async { self.query_mirror_state(&self.resource(disk)?).await })
     }
 }

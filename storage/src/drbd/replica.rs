@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::fencing::FENCING_ON;
 use super::resource::{EXIT_NO_UP_TO_DATE_DISK, EXIT_REFUSED, Resource};
-use super::status::{Connection, DiskState, Network, Status};
+use super::status::{Connection, DiskState, NetworkSettings, Status};
 use super::{DrbdStorage, options};
 use crate::error::StorageError;
 
@@ -64,7 +64,7 @@ impl DrbdStorage {
     ) -> Result<(), StorageError> {
         self.start(resource).await?;
         let disk = resource.disk.uuid;
-        let mut status = running_status(resource).await?;
+        let mut status = require_running_status(resource).await?;
         if !shared && !status.is_primary && status.peer_is_primary {
             // A peer that has just lost its power looks alive for up to two ping intervals.
             status =
@@ -89,7 +89,7 @@ impl DrbdStorage {
         // Ask the arbiter first: a promotion without the peer already makes DRBD treat the replicas
         // as diverged.
         if !force && !status.is_primary && status.disk_problem().is_some() {
-            self.arbiter.permit(disk).await?;
+            self.arbiter.request_use(disk).await?;
         }
         if status.is_suspended && !status.is_primary {
             // The replica lost its peer while it was the idle side of a migration.
@@ -102,7 +102,7 @@ impl DrbdStorage {
             promoted => promoted?,
         }
         // The job records a forced promotion itself.
-        let permitted = if force { Ok(()) } else { self.arbiter.permit(disk).await };
+        let permitted = if force { Ok(()) } else { self.arbiter.request_use(disk).await };
         if permitted.is_err() && !status.is_primary {
             close(resource).await?;
         }
@@ -113,24 +113,25 @@ impl DrbdStorage {
     pub(super) async fn discard(&self, resource: &Resource<'_>) -> Result<(), StorageError> {
         close(resource).await?;
         self.start(resource).await?;
-        if running_status(resource).await?.connection == Connection::Connected {
+        if require_running_status(resource).await?.connection == Connection::Connected {
             return Ok(());
         }
-        let endpoints = resource.endpoints().await?;
+        let endpoints = resource.resolve_endpoints().await?;
         let disconnected = resource.disconnect(&endpoints).await;
         // DRBD may have disconnected already.
-        if running_status(resource).await?.connection != Connection::StandAlone {
+        if require_running_status(resource).await?.connection != Connection::StandAlone {
             disconnected?;
         }
         resource.connect_discarding(&endpoints).await
     }
 
-    pub(super) async fn mirror_state(
+    pub(super) async fn query_mirror_state(
         &self,
         resource: &Resource<'_>,
     ) -> Result<MirrorState, StorageError> {
         let size = resource.disk.size;
-        let Some(status) = resource.status().await?.filter(|status| status.minor.is_some()) else {
+        let Some(status) = resource.query_status().await?.filter(|status| status.minor.is_some())
+        else {
             // The replica may have missed any number of writes while it was not running.
             let is_healthy =
                 self.find_volumes(resource).await?.is_some_and(|volumes| volumes.is_healthy());
@@ -149,7 +150,7 @@ impl DrbdStorage {
         };
         let role = if !status.is_primary {
             MirrorRole::Secondary
-        } else if resource.network().await?.allows_two_primaries {
+        } else if resource.query_network().await?.allows_two_primaries {
             MirrorRole::Shared
         } else {
             MirrorRole::Primary
@@ -178,7 +179,7 @@ async fn poll(
 ) -> Result<Status, StorageError> {
     let deadline = Instant::now() + timeout;
     loop {
-        let status = running_status(resource).await?;
+        let status = require_running_status(resource).await?;
         if is_done(&status) || Instant::now() >= deadline {
             return Ok(status);
         }
@@ -186,9 +187,11 @@ async fn poll(
     }
 }
 
-pub(super) async fn running_status(resource: &Resource<'_>) -> Result<Status, StorageError> {
+pub(super) async fn require_running_status(
+    resource: &Resource<'_>,
+) -> Result<Status, StorageError> {
     let gone = || resource.error("use", "somebody has stopped it meanwhile".to_owned());
-    resource.status().await?.ok_or_else(gone)
+    resource.query_status().await?.ok_or_else(gone)
 }
 
 /// Checks that this replica is connected and up to date.
@@ -215,7 +218,7 @@ pub(super) async fn connect(
             break;
         }
         tokio::time::sleep(RETRY_DELAY).await;
-        outcome = connect_once(resource, &running_status(resource).await?, shared).await;
+        outcome = connect_once(resource, &require_running_status(resource).await?, shared).await;
     }
     outcome
 }
@@ -225,11 +228,11 @@ async fn connect_once(
     status: &Status,
     shared: Option<bool>,
 ) -> Result<(), StorageError> {
-    let endpoints = resource.endpoints().await?;
+    let endpoints = resource.resolve_endpoints().await?;
     if status.connection == Connection::StandAlone {
         return resource.connect(&endpoints, shared.unwrap_or(false)).await;
     }
-    let network = resource.network().await?;
+    let network = resource.query_network().await?;
     let shared = shared.unwrap_or(status.is_primary && network.allows_two_primaries);
     if network.endpoints == endpoints {
         return set_network(resource, &network, shared).await;
@@ -245,10 +248,10 @@ async fn connect_once(
 /// its peer is left alone if its options are right, and is reconnected otherwise.
 async fn set_network(
     resource: &Resource<'_>,
-    network: &Network,
+    network: &NetworkSettings,
     shared: bool,
 ) -> Result<(), StorageError> {
-    if running_status(resource).await?.connection != Connection::Connecting {
+    if require_running_status(resource).await?.connection != Connection::Connecting {
         return resource.set_network(&network.endpoints, shared).await;
     }
     if options::net_options(resource.link, shared).iter().all(|option| network.has_option(option)) {
@@ -261,7 +264,7 @@ async fn set_network(
 /// Demotes a running replica to secondary. Also disables dual-primary mode, because replicas that
 /// disagree about that setting refuse their next connection.
 pub(super) async fn close(resource: &Resource<'_>) -> Result<(), StorageError> {
-    let Some(status) = resource.status().await?.filter(|status| status.is_primary) else {
+    let Some(status) = resource.query_status().await?.filter(|status| status.is_primary) else {
         return Ok(());
     };
     for _ in 0..CLOSE_ATTEMPTS {
@@ -271,7 +274,7 @@ pub(super) async fn close(resource: &Resource<'_>) -> Result<(), StorageError> {
             }
             Err(error) => return Err(error),
             Ok(()) => {
-                let network = resource.network().await?;
+                let network = resource.query_network().await?;
                 if network.has_option(FENCING_ON) {
                     resource.disable_fencing(&status).await?;
                 }
@@ -288,7 +291,7 @@ pub(super) async fn close(resource: &Resource<'_>) -> Result<(), StorageError> {
 /// Removes a replica from the kernel.
 pub(super) async fn stop(resource: &Resource<'_>) -> Result<(), StorageError> {
     close(resource).await?;
-    match resource.status().await? {
+    match resource.query_status().await? {
         Some(_) => resource.down().await,
         None => Ok(()),
     }

@@ -13,9 +13,9 @@ use gantry_model::config::{DiskLocation, DiskTemplate, Replica, Volume};
 use gantry_model::ids::DiskUuid;
 use gantry_model::verify::{Code, HealthCheck, HealthReport, Problem};
 
-use super::fencing::{FENCING_ON, configured_helper};
+use super::fencing::{FENCING_ON, read_configured_helper};
 use super::options;
-use super::status::{Network, Status};
+use super::status::{NetworkSettings, Status};
 use crate::error::StorageError;
 use crate::lvm::tools::VolumeName;
 
@@ -101,7 +101,7 @@ pub(super) async fn load(runner: &dyn CommandRunner, helper: &str) -> Result<(),
             "its module has version {version}, and Gantry supports only 8.4 and 9"
         )));
     }
-    let actual = configured_helper(runner);
+    let actual = read_configured_helper(runner);
     let expected = helper;
     // If `drbdadm status` loads the module after a boot, it has the default helper and no guest
     // could start. So replace that helper as long as there are no resources.
@@ -157,7 +157,7 @@ pub(super) async fn check_health(
         Ok(running) => running,
         Err(error) => return report(Code::NodeDrbd, error.to_string(), "try `drbdsetup status`"),
     };
-    let actual = configured_helper(runner);
+    let actual = read_configured_helper(runner);
     let expected = check.drbd_helper.as_deref().unwrap_or(HELPER);
     if actual != expected && (actual != DEFAULT_HELPER || !running.is_empty()) {
         let fix = format!(
@@ -269,7 +269,11 @@ impl<'a> Resource<'a> {
     }
 
     /// Runs a DRBD 9 command on the connection to the peer.
-    async fn peer_command(&self, subcommand: &str, args: Vec<String>) -> Result<(), StorageError> {
+    async fn run_peer_command(
+        &self,
+        subcommand: &str,
+        args: Vec<String>,
+    ) -> Result<(), StorageError> {
         self.drbdsetup(
             "set up the connection of",
             &[subcommand, &self.name, self.node_ids[1]],
@@ -280,7 +284,7 @@ impl<'a> Resource<'a> {
 
     async fn set_resync(&self) -> Result<(), StorageError> {
         let args = [vec!["0".to_owned()], options::resync_options(self.link)].concat();
-        self.peer_command("peer-device-options", args).await
+        self.run_peer_command("peer-device-options", args).await
     }
 
     /// The peer and the path outlive a connection, so they are only created if they are missing.
@@ -289,18 +293,18 @@ impl<'a> Resource<'a> {
         endpoints: &[String; 2],
         two_primaries: bool,
     ) -> Result<(), StorageError> {
-        let current = self.network().await?;
+        let current = self.query_network().await?;
         if !current.has_peer {
-            self.peer_command("new-peer", vec![PEER_NAME.to_owned()]).await?;
+            self.run_peer_command("new-peer", vec![PEER_NAME.to_owned()]).await?;
         }
         self.set_network(endpoints, two_primaries).await?;
         if current.endpoints != *endpoints {
             if current.endpoints.iter().all(|endpoint| !endpoint.is_empty()) {
-                self.peer_command("del-path", current.endpoints.to_vec()).await?;
+                self.run_peer_command("del-path", current.endpoints.to_vec()).await?;
             }
-            self.peer_command("new-path", endpoints.to_vec()).await?;
+            self.run_peer_command("new-path", endpoints.to_vec()).await?;
         }
-        self.peer_command("connect", Vec::new()).await
+        self.run_peer_command("connect", Vec::new()).await
     }
 
     fn disk_options(&self) -> Vec<String> {
@@ -313,7 +317,7 @@ impl<'a> Resource<'a> {
 
     /// Reads the status without loading the module, which `drbdsetup` would load with the wrong
     /// helper.
-    pub(super) async fn status(&self) -> Result<Option<Status>, StorageError> {
+    pub(super) async fn query_status(&self) -> Result<Option<Status>, StorageError> {
         if !self.runner.has_path(Path::new(MODULE_DIR)) {
             return Ok(None);
         }
@@ -321,15 +325,15 @@ impl<'a> Resource<'a> {
         Ok(Status::parse(&self.run("inspect", events).await?))
     }
 
-    pub(super) async fn network(&self) -> Result<Network, StorageError> {
+    pub(super) async fn query_network(&self) -> Result<NetworkSettings, StorageError> {
         let show = Command::new(DRBDSETUP).args(["show", &self.name]);
-        Ok(Network::parse(&self.run("inspect", show).await?))
+        Ok(NetworkSettings::parse(&self.run("inspect", show).await?))
     }
 
     /// Creates the resource and its minor device if they are missing.
     pub(super) async fn define(&self) -> Result<Status, StorageError> {
         self.load_module().await?;
-        let existing = self.status().await?;
+        let existing = self.query_status().await?;
         if existing.is_none() {
             // Otherwise DRBD 9 promotes a replica whenever a process opens its device.
             let v9_args = [self.node_ids[0], "--auto-promote=no"]
@@ -380,7 +384,7 @@ impl<'a> Resource<'a> {
     }
 
     /// Returns the configured local and remote endpoints.
-    pub(super) async fn endpoints(&self) -> Result<[String; 2], StorageError> {
+    pub(super) async fn resolve_endpoints(&self) -> Result<[String; 2], StorageError> {
         let [primary, secondary] = &self.link.addresses;
         let is_primary = self.disk.replica == Some(Replica::Primary);
         let (local, remote) = if is_primary { (primary, secondary) } else { (secondary, primary) };
@@ -430,10 +434,10 @@ impl<'a> Resource<'a> {
         let options = options::net_options(self.link, two_primaries);
         if is_drbd9(self.runner) {
             let mut base_options = ["--set-defaults", PEER_NAME].map(String::from).to_vec();
-            if self.network().await?.has_option(FENCING_ON) {
+            if self.query_network().await?.has_option(FENCING_ON) {
                 base_options.push(FENCING_ON.to_owned());
             }
-            self.peer_command("net-options", [base_options, options].concat()).await?;
+            self.run_peer_command("net-options", [base_options, options].concat()).await?;
             return self.set_resync().await;
         }
         let args = ["net-options", local, remote, "--set-defaults"];
@@ -481,7 +485,7 @@ impl<'a> Resource<'a> {
     ) -> Result<(), StorageError> {
         let mut options = vec!["--discard-my-data".to_owned()];
         if is_drbd9(self.runner) {
-            return self.peer_command("connect", options).await;
+            return self.run_peer_command("connect", options).await;
         }
         options.extend(options::net_options(self.link, false));
         self.drbdsetup("connect", &["connect", &self.name, local, remote], options).await

@@ -158,7 +158,7 @@ impl Status {
 
 /// The network settings of a resource.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Network {
+pub(super) struct NetworkSettings {
     /// The local and remote endpoints, in `drbdsetup`'s syntax: `ipv4:192.0.2.1:11000`.
     pub(super) endpoints: [String; 2],
     pub(super) allows_two_primaries: bool,
@@ -168,7 +168,7 @@ pub(super) struct Network {
     options: BTreeSet<String>,
 }
 
-impl Network {
+impl NetworkSettings {
     pub(super) fn parse(output: &str) -> Self {
         let mut network = Self::default();
         let mut side = 0;
@@ -253,12 +253,13 @@ mod tests {
             address\t\tipv6 [fd00::2]:11000;\n }\n _this_host {\n address ipv6 [fd00::1]:11000;\n";
         let endpoints = ["ipv6:[fd00::1]:11000", "ipv6:[fd00::2]:11000"].map(String::from);
         let options = ["--allow-two-primaries=yes".to_owned()].into();
-        let expected = Network { endpoints, allows_two_primaries: true, has_peer: false, options };
-        assert_eq!(Network::parse(shown), expected);
+        let expected =
+            NetworkSettings { endpoints, allows_two_primaries: true, has_peer: false, options };
+        assert_eq!(NetworkSettings::parse(shown), expected);
         let v9 = "_this_host {\n node-id 0;\n }\n connection {\n _peer_node_id 1;\n path {\n \
             _this_host ipv6 [fd00::1]:11000;\n _remote_host ipv6 [fd00::2]:11000;\n }\n net {\n \
             allow-two-primaries\tyes;\n";
-        assert_eq!(Network::parse(v9), Network { has_peer: true, ..expected });
+        assert_eq!(NetworkSettings::parse(v9), NetworkSettings { has_peer: true, ..expected });
     }
 
     #[test]
@@ -273,15 +274,15 @@ mod tests {
             ("--protocol=A", false),
             ("--allow-two-primaries=yes", false),
         ] {
-            assert_eq!(Network::parse(shown).has_option(option), is_set, "{option}");
+            assert_eq!(NetworkSettings::parse(shown).has_option(option), is_set, "{option}");
         }
-        assert!(!Network::parse("protocol\tA;\n").has_option("--protocol=C"));
+        assert!(!NetworkSettings::parse("protocol\tA;\n").has_option("--protocol=C"));
     }
 
     #[test]
     fn any_output_can_be_read() {
         bolero::check!().with_type::<String>().for_each(|text| {
-            let _read = (Status::parse_all(text), Network::parse(text));
+            let _read = (Status::parse_all(text), NetworkSettings::parse(text));
         });
     }
 }

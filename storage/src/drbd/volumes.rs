@@ -10,7 +10,7 @@ use gantry_model::units::MiB;
 use uuid::Uuid;
 
 use super::DrbdStorage;
-use super::replica::{check_in_sync, close, connect, running_status, stop};
+use super::replica::{check_in_sync, close, connect, require_running_status, stop};
 use super::resource::Resource;
 use super::status::DiskState;
 use crate::error::StorageError;
@@ -102,7 +102,7 @@ impl DrbdStorage {
 
     /// Creates any missing volumes and fresh metadata, and starts the replica. With `is_source` its
     /// data counts as up to date; otherwise it counts as inconsistent.
-    async fn build(
+    async fn build_replica(
         &self,
         resource: &Resource<'_>,
         mut tags: Vec<String>,
@@ -134,11 +134,11 @@ impl DrbdStorage {
             resource.promote(true).await?;
             close(resource).await?;
         }
-        let size_kib = running_status(resource).await?.size_kib;
+        let size_kib = require_running_status(resource).await?.size_kib;
         if size_kib * 1024 < resource.disk.size.bytes() {
             return Err(resource.error("attach", format!("its device has only {size_kib} KiB")));
         }
-        tools.tag(meta, [UNFORMATTED_TAG].into_iter(), Some(&link_tag(resource))).await?;
+        tools.replace_tags(meta, [UNFORMATTED_TAG].into_iter(), Some(&link_tag(resource))).await?;
         connect(resource, &status, None).await
     }
 
@@ -149,7 +149,7 @@ impl DrbdStorage {
         stripes: u32,
         tags: &[String],
     ) -> Result<(), StorageError> {
-        let group = self.lvm.tools.group(name.group).await?;
+        let group = self.lvm.tools.require_group(name.group).await?;
         if group.space.free < size {
             return Err(StorageError::NoSpace {
                 path: name.to_string().into(),
@@ -176,7 +176,7 @@ impl DrbdStorage {
         }
         stop(resource).await?;
         let is_source = resource.disk.replica == Some(Replica::Primary);
-        self.build(resource, vec![format!("{OWNER_TAG}{owner}")], is_source).await
+        self.build_replica(resource, vec![format!("{OWNER_TAG}{owner}")], is_source).await
     }
 
     pub(super) async fn adopt(
@@ -192,10 +192,13 @@ impl DrbdStorage {
     pub(super) async fn release(&self, resource: &Resource<'_>) -> Result<(), StorageError> {
         stop(resource).await?;
         self.lvm.tools.remove(resource.meta).await?;
-        self.drop_old(resource).await
+        self.remove_replaced_volumes(resource).await
     }
 
-    pub(super) async fn drop_old(&self, resource: &Resource<'_>) -> Result<(), StorageError> {
+    pub(super) async fn remove_replaced_volumes(
+        &self,
+        resource: &Resource<'_>,
+    ) -> Result<(), StorageError> {
         for name in [resource.meta, resource.data] {
             self.lvm
                 .tools
@@ -230,7 +233,7 @@ impl DrbdStorage {
             }
             return connect(resource, &status, None).await;
         }
-        let status = resource.status().await?;
+        let status = resource.query_status().await?;
         let is_unfinished = status.as_ref().is_some_and(|old| old.disk == DiskState::Inconsistent);
         match status {
             Some(status) if !status.is_primary => stop(resource).await?,
@@ -256,7 +259,7 @@ impl DrbdStorage {
                 tools.remove(name).await?;
             }
         }
-        self.build(resource, vec![format!("{OWNER_TAG}{owner}"), renewal_tag], false).await
+        self.build_replica(resource, vec![format!("{OWNER_TAG}{owner}"), renewal_tag], false).await
     }
 
     /// The secondary replica grows first. The primary then tells DRBD the new size.

@@ -160,7 +160,7 @@ impl Transaction<'_, '_> {
         self.set_link(disk, FakeLink::Up)
     }
 
-    pub(super) fn guest_writes(&mut self, node: &str, disk: DiskUuid) -> io::Result<()> {
+    pub(super) fn simulate_guest_write(&mut self, node: &str, disk: DiskUuid) -> io::Result<()> {
         let local = self.disk(node, disk)?.as_ref().and_then(replica);
         if local.is_some_and(|local| local.is_suspended) {
             return self.change_replica(node, disk, |local| local.is_unaware = false);
@@ -192,7 +192,7 @@ impl Transaction<'_, '_> {
         disk: DiskUuid,
         change: impl FnOnce(&mut FakeReplica),
     ) -> io::Result<()> {
-        self.change(node, disk, |record| {
+        self.update_disk(node, disk, |record| {
             if let Some(replica) = &mut record.replica {
                 change(replica);
                 replica.is_inconsistent &= !replica.in_sync;
@@ -243,7 +243,7 @@ impl Transaction<'_, '_> {
     }
 
     fn copy_content(&mut self, from: &FakeDisk, to: &str) -> io::Result<()> {
-        self.change(to, from.disk, |record| {
+        self.update_disk(to, from.disk, |record| {
             record.image.clone_from(&from.image);
             record.wiped = from.wiped;
         })
@@ -356,7 +356,7 @@ impl Transaction<'_, '_> {
                 "the last current replica of disk {disk} was emptied on {node}"
             ))?;
         }
-        self.change(node, disk, |record| record.image = None)?;
+        self.update_disk(node, disk, |record| record.image = None)?;
         self.change_replica(node, disk, |local| {
             local.in_sync = false;
             local.is_ahead = false;
@@ -374,7 +374,7 @@ impl Transaction<'_, '_> {
     /// becomes outdated.
     pub(super) fn lose_power(&mut self, node: &str, disk: DiskUuid) -> io::Result<()> {
         let used = self.other_replicas(node, disk)?.iter().any(|(_, replica)| replica.is_used());
-        self.change(node, disk, |record| record.attached = false)?;
+        self.update_disk(node, disk, |record| record.attached = false)?;
         self.change_replica(node, disk, |replica| {
             replica.role = None;
             replica.in_sync &= !used;

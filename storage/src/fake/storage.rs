@@ -139,7 +139,7 @@ impl FakeStorage {
         };
         self.apply(FakeStoreEffect::Reserve, uuid, reserve).await?;
         let finish = move |view: &mut Transaction<'_, '_>, node: &str| {
-            view.change(node, uuid, |record| record.is_complete = true)?;
+            view.update_disk(node, uuid, |record| record.is_complete = true)?;
             if mirrored { view.init_replica(node, uuid, is_source) } else { Ok(()) }
         };
         let finished = self.apply(FakeStoreEffect::Create, uuid, finish).await;
@@ -160,7 +160,7 @@ impl FakeStorage {
         let uuid = disk.uuid;
         let size = disk.size;
         self.apply(FakeStoreEffect::Grow, uuid, move |view, node| {
-            view.change(node, uuid, |record| record.size = record.size.max(size))
+            view.update_disk(node, uuid, |record| record.size = record.size.max(size))
         })
         .await?;
         Ok(allocated_space(&Volume { size: size.max(found.size), ..disk.clone() }))
@@ -218,7 +218,7 @@ impl FakeStorage {
         let effect = if attached { FakeStoreEffect::Attach } else { FakeStoreEffect::Detach };
         let uuid = disk.uuid;
         self.apply(effect, uuid, move |view, node| {
-            view.change(node, uuid, |record| record.attached = attached)
+            view.update_disk(node, uuid, |record| record.attached = attached)
         })
         .await
     }
@@ -315,16 +315,16 @@ impl FakeStorage {
         if needs_permission {
             let node = self.node.clone();
             self.store.transact(move |view| view.connect(&node, uuid)).await?;
-            self.arbiter.permit(uuid).await?;
+            self.arbiter.request_use(uuid).await?;
         }
         self.apply(effect, uuid, move |view, node| view.set_role(node, uuid, role, force)).await?;
-        if needs_permission { self.arbiter.permit(uuid).await } else { Ok(()) }
+        if needs_permission { self.arbiter.request_use(uuid).await } else { Ok(()) }
     }
 
     async fn recover_intent(&self, intent: DiskIntent<'_>) -> Result<Recovery, StorageError> {
         let done = match intent {
             DiskIntent::Create(create) => match self.check_exact_size(&create.disk).await {
-                Ok(()) => return Ok(Recovery::Done(allocated_space(&create.disk).outcome())),
+                Ok(()) => return Ok(Recovery::Done(allocated_space(&create.disk).into_outcome())),
                 Err(StorageError::NotFound { .. }) => {
                     self.remove_incomplete(create.disk.uuid).await?;
                     false
@@ -342,7 +342,7 @@ impl FakeStorage {
             DiskIntent::Grow(grow) => {
                 let found = self.find_complete(&grow.disk).await?;
                 if found.is_some_and(|found| found.size >= grow.disk.size) {
-                    return Ok(Recovery::Done(allocated_space(&grow.disk).outcome()));
+                    return Ok(Recovery::Done(allocated_space(&grow.disk).into_outcome()));
                 }
                 false
             }
@@ -500,7 +500,7 @@ impl Storage for FakeStorage {
         }
     }
 
-    fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, PoolSpace)>, StorageError>> {
+    fn list_pools(&self) -> BoxFuture<'_, Result<Vec<(String, PoolSpace)>, StorageError>> {
         Box::pin(async { Ok(vec![(String::new(), self.pool_space("").await?)]) })
     }
 

@@ -133,16 +133,20 @@ impl FakeStore {
     ///
     /// # Errors
     /// [`StorageError::Io`] if the store cannot be written.
-    pub async fn guest_writes(&self, node: &str, disk: DiskUuid) -> Result<(), StorageError> {
+    pub async fn simulate_guest_write(
+        &self,
+        node: &str,
+        disk: DiskUuid,
+    ) -> Result<(), StorageError> {
         let node = node.to_owned();
-        self.transact(move |view| view.guest_writes(&node, disk)).await
+        self.transact(move |view| view.simulate_guest_write(&node, disk)).await
     }
 
     /// Simulates a power loss on `node`: all its disks are detached and its replicas stop.
     ///
     /// # Errors
     /// [`StorageError::Io`] if the store cannot be written.
-    pub async fn power_cut(&self, node: &str) -> Result<(), StorageError> {
+    pub async fn cut_power(&self, node: &str) -> Result<(), StorageError> {
         let node = node.to_owned();
         self.transact(move |view| {
             for record in view.disks("disk.")?.iter().filter(|record| record.node == node) {
@@ -243,7 +247,7 @@ impl Transaction<'_, '_> {
     }
 
     pub(super) fn disk(&self, node: &str, disk: DiskUuid) -> io::Result<Option<FakeDisk>> {
-        self.get(&disk_name(node, disk))
+        self.get(&record_name(node, disk))
     }
 
     /// The space that disks use on a node.
@@ -292,11 +296,11 @@ impl Transaction<'_, '_> {
             wiped: MiB(0),
             replica: replica.map(|_| FakeReplica::default()),
         };
-        self.put(&disk_name(node, disk), &record)
+        self.put(&record_name(node, disk), &record)
     }
 
     /// Updates a disk's record, if it exists.
-    pub(super) fn change(
+    pub(super) fn update_disk(
         &mut self,
         node: &str,
         disk: DiskUuid,
@@ -304,7 +308,7 @@ impl Transaction<'_, '_> {
     ) -> io::Result<()> {
         let Some(mut record) = self.disk(node, disk)? else { return Ok(()) };
         change(&mut record);
-        self.put(&disk_name(node, disk), &record)
+        self.put(&record_name(node, disk), &record)
     }
 
     /// Whether the disk is attached and not mirrored. A replica must be attached to accept writes.
@@ -326,7 +330,7 @@ impl Transaction<'_, '_> {
             ))?;
         }
         self.record_write(node, disk)?;
-        self.change(node, disk, |record| record.image = Some(image.to_owned()))?;
+        self.update_disk(node, disk, |record| record.image = Some(image.to_owned()))?;
         self.replicate_content(node, disk)
     }
 
@@ -343,7 +347,7 @@ impl Transaction<'_, '_> {
             self.record_violation(&format!("disk {disk} on {node} was wiped while attached"))?;
         }
         self.record_write(node, disk)?;
-        self.change(node, disk, |record| {
+        self.update_disk(node, disk, |record| {
             record.image = None;
             record.wiped = record.wiped.max(MiB(offset.0 + size.0));
         })?;
@@ -355,10 +359,10 @@ impl Transaction<'_, '_> {
         if self.disk(node, disk)?.is_some_and(|record| record.attached) {
             self.record_violation(&format!("disk {disk} on {node} was removed while attached"))?;
         }
-        self.records.remove(&disk_name(node, disk))
+        self.records.remove(&record_name(node, disk))
     }
 }
 
-fn disk_name(node: &str, disk: DiskUuid) -> String {
+fn record_name(node: &str, disk: DiskUuid) -> String {
     format!("disk.{disk}.{node}")
 }

@@ -28,7 +28,7 @@ impl Directory {
     }
 
     /// The directory that contains `path`: this one, or else the innermost listed one.
-    pub(super) fn containing(&self, path: &Path) -> Result<Self, StorageError> {
+    pub(super) fn find_containing(&self, path: &Path) -> Result<Self, StorageError> {
         if path.starts_with(&self.path) {
             return Ok(self.clone());
         }
@@ -54,7 +54,7 @@ impl Directory {
             }
         };
         let path = PathBuf::from(path);
-        let directory = self.containing(&path)?;
+        let directory = self.find_containing(&path)?;
         directory.check(&path)?;
         let size_bytes = disk.size.bytes();
         if disk.size.0 == 0 {

@@ -16,7 +16,7 @@ use gantry_model::ids::SnapshotUuid;
 use gantry_model::rpc::calls::DiskCreate;
 use gantry_model::units::MiB;
 
-use super::{DiskFile, FileStorage, MIB_BYTES, io_error, space_at};
+use super::{DiskFile, FileStorage, MIB_BYTES, io_error, measure_space};
 use crate::contract::user_snapshots::UserSnapshots;
 use crate::error::StorageError;
 
@@ -40,7 +40,7 @@ fn data_ranges(file: &File) -> impl Iterator<Item = io::Result<std::ops::Range<u
 /// guests on it.
 fn check_free_space(path: &Path, bytes: u64) -> Result<(), StorageError> {
     let size = MiB(bytes.div_ceil(MIB_BYTES));
-    if size > space_at(path)?.free {
+    if size > measure_space(path)?.free {
         Err(StorageError::NoSpace { path: path.to_owned(), size, source: None })
     } else {
         Ok(())
@@ -62,7 +62,7 @@ impl DiskFile {
         let bytes = self.actual_bytes()?;
         let disk = self.open_read_only()?;
         let path = self.snapshot_path(id);
-        let to_error = || self.no_space_or("create", &path);
+        let to_error = || self.classify_io_error("create", &path);
         let file = durable::create_dir(&self.snapshot_dir()).and_then(|()| create(&path));
         let file = file.map_err(to_error())?;
         durable::sync_parent(&path).map_err(to_error())?;
@@ -84,7 +84,7 @@ impl DiskFile {
 
     fn take_snapshot(&self, id: SnapshotUuid) -> Result<(), StorageError> {
         let Some((disk, file)) = self.begin_snapshot(id)? else { return Ok(()) };
-        copy_data(&disk, &file).map_err(self.no_space_or("write", &self.snapshot_path(id)))
+        copy_data(&disk, &file).map_err(self.classify_io_error("write", &self.snapshot_path(id)))
     }
 
     fn open_snapshot(&self, id: SnapshotUuid) -> Result<File, StorageError> {
@@ -100,10 +100,10 @@ impl DiskFile {
 
     /// Writes the snapshot to a new file next to the disk, and atomically replaces the disk with
     /// it. Without `should_replace`, only checks that this is possible.
-    fn restore(&self, id: SnapshotUuid, should_replace: bool) -> Result<(), StorageError> {
+    fn check_or_restore(&self, id: SnapshotUuid, should_replace: bool) -> Result<(), StorageError> {
         let snapshot = self.open_snapshot(id)?;
         let temporary = self.temporary_path()?;
-        let to_error = || self.no_space_or("write", &temporary);
+        let to_error = || self.classify_io_error("write", &temporary);
         let write = || {
             let directory = self.path.parent().unwrap_or(&self.base);
             let file = durable::create_dir(directory).and_then(|()| create(&temporary));
@@ -178,11 +178,17 @@ impl UserSnapshots for FileStorage {
     }
 
     fn check<'a>(&'a self, disk: &'a Volume, id: SnapshotUuid) -> StorageFuture<'a> {
-        Box::pin(self.with_file("check a snapshot", disk, move |file| file.restore(id, false)))
+        Box::pin(
+            self.with_file("check a snapshot", disk, move |file| file.check_or_restore(id, false)),
+        )
     }
 
     fn revert<'a>(&'a self, disk: &'a DiskCreate, id: SnapshotUuid) -> StorageFuture<'a> {
-        Box::pin(self.with_file("revert a disk", &disk.disk, move |file| file.restore(id, true)))
+        Box::pin(
+            self.with_file("revert a disk", &disk.disk, move |file| {
+                file.check_or_restore(id, true)
+            }),
+        )
     }
 
     fn discard<'a>(&'a self, disk: &'a Volume, id: SnapshotUuid) -> StorageFuture<'a> {

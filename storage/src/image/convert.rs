@@ -54,7 +54,7 @@ impl ImageFile {
     ///
     /// # Errors
     /// `UnsupportedImage` or `ConversionFailed` if the image is damaged, and `Io` if writing fails.
-    pub fn to_raw(&self, file: &std::fs::File, path: &Path) -> Result<(), StorageError> {
+    pub fn convert_to_raw(&self, file: &std::fs::File, path: &Path) -> Result<(), StorageError> {
         let raw = Target { writer: BulkWriter::sparse(file), path, size_bytes: RAW_BYTES_MAX };
         self.check_fits(RAW_BYTES_MAX)?;
         file.set_len(self.disk_size().bytes()).map_err(raw.write_error())?;

@@ -44,7 +44,7 @@ impl ImageFile {
         if !image.format.is_compressed() || !can_unpack {
             return Ok(None);
         }
-        let inner = detect_format(&image.decompressed_head()?);
+        let inner = detect_format(&image.decompress_head()?);
         Ok(inner
             .is_ok_and(|format| format != ImageFormat::Raw && !format.is_compressed())
             .then_some(image))
@@ -79,10 +79,11 @@ impl ImageFile {
     }
 
     fn find_disk_bytes(&self) -> Result<u64, StorageError> {
-        let disk_bytes = size::disk_bytes(self.format, self).map_err(|error| match error {
-            SizeError::Problem(problem) => self.unsupported_error(problem),
-            SizeError::Io(source) => self.read_error()(source),
-        })?;
+        let disk_bytes =
+            size::read_virtual_size(self.format, self).map_err(|error| match error {
+                SizeError::Problem(problem) => self.unsupported_error(problem),
+                SizeError::Io(source) => self.read_error()(source),
+            })?;
         if let Some((program, package)) = self.format.program()
             && !Path::new(program).exists()
         {
@@ -94,13 +95,13 @@ impl ImageFile {
             }));
         }
         if self.format.is_compressed() {
-            self.decompressed_size(disk_bytes)
+            self.find_decompressed_size(disk_bytes)
         } else {
             Ok(disk_bytes)
         }
     }
 
-    fn decompressed_head(&self) -> Result<Vec<u8>, StorageError> {
+    fn decompress_head(&self) -> Result<Vec<u8>, StorageError> {
         let (program, mut content) = self.start_decompressor()?;
         let mut head = vec![0; HEAD_BYTES];
         let n_bytes = read_full(&mut content, &mut head).map_err(self.read_error())?;
@@ -113,8 +114,8 @@ impl ImageFile {
 
     /// Checks that the compressed content is a disk, and returns its size. The partition table is
     /// preferred to the size stored in the file, because the end of the file may be missing.
-    fn decompressed_size(&self, stored_bytes: u64) -> Result<u64, StorageError> {
-        let head = self.decompressed_head()?;
+    fn find_decompressed_size(&self, stored_bytes: u64) -> Result<u64, StorageError> {
+        let head = self.decompress_head()?;
         if !is_disk(&head) {
             let found = format!("{}, compressed with {}", describe(&head), self.format);
             return Err(self.unsupported_error(ImageProblem::Unknown { found }));

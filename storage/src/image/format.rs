@@ -3,7 +3,7 @@
 use gantry_model::units::MiB;
 
 /// The supported formats, for error messages.
-const ACCEPTED: &str = "a raw disk image (also compressed by gzip, xz or zstd), or a qcow2, vdi, \
+const ACCEPTED_FORMATS: &str = "a raw disk image (also compressed by gzip, xz or zstd), or a qcow2, vdi, \
                         vhdx or vmdk image in one file";
 
 /// How many bytes are read to detect the format. The last signature is that of btrfs, at 64 KiB.
@@ -76,7 +76,7 @@ impl ImageFormat {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ImageProblem {
     /// The file is not in a supported format.
-    #[error("is {found}; use {ACCEPTED}")]
+    #[error("is {found}; use {ACCEPTED_FORMATS}")]
     Unknown {
         /// A description of what the file appears to be.
         found: String,

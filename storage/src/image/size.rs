@@ -48,7 +48,10 @@ impl From<io::Error> for SizeError {
 
 /// Returns the disk size that an image needs, in bytes. A compressed image may need more, because
 /// these formats do not always store the size, and gzip stores only its low 32 bits.
-pub(super) fn disk_bytes(format: ImageFormat, image: &dyn ImageBytes) -> Result<u64, SizeError> {
+pub(super) fn read_virtual_size(
+    format: ImageFormat,
+    image: &dyn ImageBytes,
+) -> Result<u64, SizeError> {
     match format {
         ImageFormat::Raw => Ok(image.length()),
         ImageFormat::Gzip => {
@@ -177,15 +180,15 @@ pub(super) fn is_stream_optimized(head: &[u8]) -> bool {
 
 fn vhdx_size(image: &dyn ImageBytes) -> Result<u64, SizeError> {
     /// The GUIDs of the metadata region and of two of its items, in on-disk byte order.
-    const METADATA: u128 = 0x6e88_0f05_5f57_feb8_4b9a_4790_8b7c_a206;
-    const SIZE: u128 = 0xb8f4_3bd8_be5d_11b2_4876_cd1b_2fa5_4224;
-    const PARAMETERS: u128 = 0x6be7_44aa_f033_b6b3_4d43_fa36_caa1_6737;
+    const METADATA_REGION_GUID: u128 = 0x6e88_0f05_5f57_feb8_4b9a_4790_8b7c_a206;
+    const SIZE_ITEM_GUID: u128 = 0xb8f4_3bd8_be5d_11b2_4876_cd1b_2fa5_4224;
+    const PARAMETERS_ITEM_GUID: u128 = 0x6be7_44aa_f033_b6b3_4d43_fa36_caa1_6737;
     /// The flag of a differencing image.
     const HAS_PARENT: u32 = 1 << 1;
     let format = ImageFormat::Vhdx;
     let missing = |what| move || SizeError::Problem(damaged(format, what));
     let regions = image.read(VHDX_REGION_TABLE.0, VHDX_REGION_TABLE.1)?;
-    let region = find_entry(&regions, 16, le32(&regions, 8), METADATA);
+    let region = find_entry(&regions, 16, le32(&regions, 8), METADATA_REGION_GUID);
     let region =
         region.and_then(|entry| le64(entry, 16)).ok_or_else(missing("it has no metadata"))?;
     let table = image.read(region, VHDX_REGION_TABLE.1)?;
@@ -195,12 +198,12 @@ fn vhdx_size(image: &dyn ImageBytes) -> Result<u64, SizeError> {
         let offset = offset.ok_or_else(missing("its metadata is incomplete"))?;
         Ok(image.read(region.saturating_add(offset.into()), 8)?)
     };
-    if le32(&item(PARAMETERS)?, 4).is_none_or(|flags| flags & HAS_PARENT != 0) {
+    if le32(&item(PARAMETERS_ITEM_GUID)?, 4).is_none_or(|flags| flags & HAS_PARENT != 0) {
         return Err(
             refers_to_files(format, "it only contains the differences from another image").into()
         );
     }
-    le64(&item(SIZE)?, 0).ok_or_else(missing("its metadata is incomplete"))
+    le64(&item(SIZE_ITEM_GUID)?, 0).ok_or_else(missing("its metadata is incomplete"))
 }
 
 /// Finds the 32-byte entry with this id, in a table whose header has `header` bytes.
@@ -221,10 +224,10 @@ fn xz_size(image: &dyn ImageBytes) -> io::Result<Option<u64>> {
         return Ok(None);
     }
     let index = image.read(index_offset, usize::try_from(index_bytes).unwrap_or_default())?;
-    Ok(sum_of_blocks(&index))
+    Ok(sum_block_sizes(&index))
 }
 
-fn sum_of_blocks(index: &[u8]) -> Option<u64> {
+fn sum_block_sizes(index: &[u8]) -> Option<u64> {
     let mut rest = index.strip_prefix(&[0])?.iter();
     let mut next_varint = || {
         let mut value = 0_u64;

@@ -15,7 +15,7 @@ const DELTA_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 /// Runs `thin_delta` on the pool's metadata snapshot. An active pool has only one such snapshot,
 /// and its metadata cannot be read otherwise. A shell holds the snapshot, so it is released even if
 /// the daemon dies. The lock makes other readers wait.
-const SCRIPT: &str = r#"exec 9</dev/mapper/control && flock 9 &&
+const DELTA_SCRIPT: &str = r#"exec 9</dev/mapper/control && flock 9 &&
 dmsetup message "$1-tpool" 0 reserve_metadata_snap || exit
 trap 'dmsetup message "$1-tpool" 0 release_metadata_snap' EXIT
 trap 'exit 1' TERM PIPE
@@ -23,13 +23,13 @@ thin_delta --metadata-snap --snap1 "$2" --snap2 "$3" "/dev/mapper/$1_tmeta""#;
 
 impl LvmTools {
     /// Returns the byte ranges in which the volumes with these thin ids may differ.
-    pub(super) async fn delta(
+    pub(super) async fn find_changed_ranges(
         &self,
         group: &str,
         ids: [u64; 2],
     ) -> Result<Vec<Range<u64>>, StorageError> {
         let command = Command::new("/bin/sh")
-            .args(["-c", SCRIPT, "sh", &format!("{}-{THIN_POOL}", group.replace('-', "--"))])
+            .args(["-c", DELTA_SCRIPT, "sh", &format!("{}-{THIN_POOL}", group.replace('-', "--"))])
             .args(ids.map(|id| id.to_string()))
             .env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin")
             .timeout(DELTA_TIMEOUT);
@@ -43,7 +43,7 @@ impl LvmTools {
     }
 }
 
-fn attribute(element: &str, name: &str) -> Option<u64> {
+fn parse_attribute(element: &str, name: &str) -> Option<u64> {
     element.split_once(&format!(" {name}=\""))?.1.split_once('"')?.0.parse().ok()
 }
 
@@ -51,14 +51,14 @@ fn attribute(element: &str, name: &str) -> Option<u64> {
 /// change would corrupt the backup.
 fn parse_delta(xml: &str) -> Option<Vec<Range<u64>>> {
     let mut elements = xml.split('<').skip(1);
-    let block_bytes = attribute(elements.next()?, "data_block_size")?.checked_mul(512)?;
+    let block_bytes = parse_attribute(elements.next()?, "data_block_size")?.checked_mul(512)?;
     let mut changes = Vec::new();
     for element in elements {
         match element.split([' ', '>']).next()? {
             "diff" | "/diff" | "same" => {}
             "different" | "left_only" | "right_only" => {
                 let [start, length] = ["begin", "length"]
-                    .map(|name| attribute(element, name)?.checked_mul(block_bytes));
+                    .map(|name| parse_attribute(element, name)?.checked_mul(block_bytes));
                 changes.push(start?..start?.checked_add(length?)?);
             }
             "/superblock" => {

@@ -45,17 +45,21 @@ impl LvmStorage {
     ) -> Result<(), StorageError> {
         let name = name_of(disk)?;
         let _guard = self.allocation_lock.lock().await;
-        let devices = select_devices(self.tools.devices().await?, name, disk.size, spindles)?;
-        self.tools.create_on(name, disk.size, &devices, tag).await
+        let devices =
+            select_devices(self.tools.list_physical_volumes().await?, name, disk.size, spindles)?;
+        self.tools.create_on_devices(name, disk.size, &devices, tag).await
     }
 
     /// The devices on which a disk may grow. An empty list means any device.
-    pub(super) async fn own_devices(&self, disk: &Volume) -> Result<Vec<String>, StorageError> {
+    pub(super) async fn find_growth_devices(
+        &self,
+        disk: &Volume,
+    ) -> Result<Vec<String>, StorageError> {
         let name = name_of(disk)?;
         if disk.location.spindles().is_none() {
             return Ok(Vec::new());
         }
-        let mut segments = self.tools.volumes().await?;
+        let mut segments = self.tools.list_segments().await?;
         segments.retain(|segment| segment.vg_name == name.group && segment.lv_name == name.volume);
         // LVM appends the first extent: `/dev/sdb(0)`.
         let device =

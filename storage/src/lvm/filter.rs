@@ -7,7 +7,7 @@
 use gantry_model::query::Pattern;
 
 /// Rejects the devices that only guests write to: DRBD, RBD, NBD and ZFS volumes.
-pub(super) const REJECT_GUESTS: &str = "r|^/dev/(drbd|rbd|nbd|zd)|";
+pub(super) const REJECT_GUESTS_RULE: &str = "r|^/dev/(drbd|rbd|nbd|zd)|";
 
 /// The node's own settings, as `lvmconfig --typeconfig full devices` prints them.
 #[derive(Debug, Default)]
@@ -26,7 +26,7 @@ impl DeviceSettings {
             let mut rules: Vec<String> =
                 value(key).split('"').skip(1).step_by(2).map(str::to_owned).collect();
             // Accept-all is the default anyway, and would accept an alias of a rejected device.
-            rules.pop_if(|last| last.starts_with('a') && expression(last) == ".*");
+            rules.pop_if(|last| last.starts_with('a') && extract_pattern(last) == ".*");
             rules
         };
         Self {
@@ -37,11 +37,12 @@ impl DeviceSettings {
     }
 
     /// Returns the value for `--config` that adds the guest filter to these settings.
-    pub(super) fn without_guests(&self) -> String {
+    pub(super) fn config_with_guest_filter(&self) -> String {
         if self.uses_devices_file {
             return String::new();
         }
-        let list = |rules: &[String]| [&[REJECT_GUESTS.to_owned()], rules].concat().join("\",\"");
+        let list =
+            |rules: &[String]| [&[REJECT_GUESTS_RULE.to_owned()], rules].concat().join("\",\"");
         format!(
             "devices/scan_lvs=0 devices/filter=[\"{}\"] devices/global_filter=[\"{}\"]",
             list(&self.filter),
@@ -52,7 +53,7 @@ impl DeviceSettings {
     /// Whether LVM scans `device` when udev or the administrator runs it.
     pub(super) fn scans(&self, device: &str) -> bool {
         let matches = |rule: &&String| {
-            Pattern::new(expression(rule)).is_ok_and(|pattern| pattern.is_match(device))
+            Pattern::new(extract_pattern(rule)).is_ok_and(|pattern| pattern.is_match(device))
         };
         !self.uses_devices_file
             && self.global_filter.iter().find(matches).is_none_or(|rule| rule.starts_with('a'))
@@ -60,7 +61,7 @@ impl DeviceSettings {
 }
 
 /// Extracts the regular expression of a rule, which is `a` or `r` followed by a delimited pattern.
-fn expression(rule: &str) -> &str {
+fn extract_pattern(rule: &str) -> &str {
     rule.get(2..rule.len().saturating_sub(1)).unwrap_or_default()
 }
 
@@ -71,10 +72,10 @@ mod tests {
     #[test]
     fn the_operators_filter_stays_in_effect() {
         let text = "devices {\n\tfilter=[\"a|.*|\"]\n\tglobal_filter=[\"a|mpath|\",\"r|.*|\"]\n}";
-        let config = DeviceSettings::parse(text, false).without_guests();
-        assert!(config.contains(&format!("/filter=[\"{REJECT_GUESTS}\"]")), "{config}");
+        let config = DeviceSettings::parse(text, false).config_with_guest_filter();
+        assert!(config.contains(&format!("/filter=[\"{REJECT_GUESTS_RULE}\"]")), "{config}");
         assert!(
-            config.ends_with(&format!("[\"{REJECT_GUESTS}\",\"a|mpath|\",\"r|.*|\"]")),
+            config.ends_with(&format!("[\"{REJECT_GUESTS_RULE}\",\"a|mpath|\",\"r|.*|\"]")),
             "{config}"
         );
     }

@@ -12,14 +12,14 @@ use crate::contract::volume_groups::VolumeGroups;
 use crate::error::StorageError;
 
 impl VolumeGroups for LvmStorage {
-    fn scanned_devices(
+    fn filter_scanned_devices(
         &self,
         mut devices: Vec<String>,
     ) -> BoxFuture<'_, Result<Vec<String>, StorageError>> {
         Box::pin(async {
             let settings = self
                 .tools
-                .device_settings()
+                .load_device_settings()
                 .await
                 .map_err(super::tools::lvm_error("read", &"its configuration"))?;
             devices.retain(|device| settings.scans(device));
@@ -27,7 +27,7 @@ impl VolumeGroups for LvmStorage {
         })
     }
 
-    fn devices(&self) -> BoxFuture<'_, Result<Vec<StorageUnit>, StorageError>> {
+    fn list_physical_volumes(&self) -> BoxFuture<'_, Result<Vec<StorageUnit>, StorageError>> {
         Box::pin(async {
             let device = |device: PhysicalVolume| StorageUnit {
                 name: device.pv_name,
@@ -36,14 +36,14 @@ impl VolumeGroups for LvmStorage {
                 free: MiB::from_bytes_floor(device.pv_free),
                 allocatable: device.pv_allocatable && !device.pv_missing,
             };
-            Ok(self.tools.devices().await?.into_iter().map(device).collect())
+            Ok(self.tools.list_physical_volumes().await?.into_iter().map(device).collect())
         })
     }
 
-    fn groups(&self) -> BoxFuture<'_, Result<Vec<StorageUnit>, StorageError>> {
+    fn list_groups(&self) -> BoxFuture<'_, Result<Vec<StorageUnit>, StorageError>> {
         Box::pin(async {
-            let groups = self.tools.groups().await?.into_iter();
-            let unit = |(name, group): (String, super::tools::Group)| StorageUnit {
+            let groups = self.tools.list_groups().await?.into_iter();
+            let unit = |(name, group): (String, super::tools::VolumeGroup)| StorageUnit {
                 name,
                 size: group.space.total,
                 used: group.used,
@@ -54,15 +54,15 @@ impl VolumeGroups for LvmStorage {
         })
     }
 
-    fn volumes(&self) -> BoxFuture<'_, Result<Vec<VolumeReport>, StorageError>> {
-        Box::pin(async { Ok(volume_reports(self.tools.volumes().await?)) })
+    fn list_volumes(&self) -> BoxFuture<'_, Result<Vec<VolumeReport>, StorageError>> {
+        Box::pin(async { Ok(to_volume_reports(self.tools.list_segments().await?)) })
     }
 
-    fn details<'a>(
+    fn list_segments<'a>(
         &'a self,
         fields: &'a str,
     ) -> BoxFuture<'a, Result<Vec<VolumeDetails>, StorageError>> {
-        Box::pin(self.tools.details(fields))
+        Box::pin(self.tools.list_segment_details(fields))
     }
 
     fn set_allocatable<'a>(
@@ -92,7 +92,7 @@ impl VolumeGroups for LvmStorage {
 
 /// Returns one report per volume and device. LVM prints one row per segment, with all its devices:
 /// `/dev/sdb(0),/dev/sdc(0)`.
-fn volume_reports(segments: Vec<LogicalVolume>) -> Vec<VolumeReport> {
+fn to_volume_reports(segments: Vec<LogicalVolume>) -> Vec<VolumeReport> {
     let mut reports = Vec::new();
     let mut seen = BTreeSet::new();
     for segment in segments {
@@ -134,7 +134,7 @@ mod tests {
             lv_health_status: "partial".into(),
             ..LogicalVolume::default()
         };
-        let reports = volume_reports(vec![
+        let reports = to_volume_reports(vec![
             segment(&["/dev/sdb(0)", "/dev/sdc(0)"]),
             segment(&["/dev/sdb(7)", "[unknown](0)"]),
         ]);

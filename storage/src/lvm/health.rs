@@ -18,7 +18,7 @@ const THIN_AGE_MAX: Duration = Duration::from_secs(8);
 const NEARLY_FULL_PERCENT: u8 = 80;
 
 /// A list of all volumes and the time at which it was read.
-pub(super) type Listing = (Instant, Arc<Vec<LogicalVolume>>);
+pub(super) type CachedVolumes = (Instant, Arc<Vec<LogicalVolume>>);
 
 impl LvmStorage {
     /// Lists all volumes of the node, from the cache if it is recent enough.
@@ -30,7 +30,7 @@ impl LvmStorage {
                 return Ok(volumes);
             }
         }
-        let volumes = Arc::new(self.tools.volumes_with_health().await?);
+        let volumes = Arc::new(self.tools.list_volumes_with_health().await?);
         *self.volume_cache.lock() = Some((Instant::now(), Arc::clone(&volumes)));
         Ok(volumes)
     }
@@ -42,7 +42,7 @@ impl LvmStorage {
 
 /// Finds problems of the volumes that are named after a disk. DRBD cannot report these, because an
 /// idle replica does not notice a lost device.
-pub(super) fn disk_problems(volumes: &[LogicalVolume]) -> Vec<(DiskUuid, DiskProblem)> {
+pub(super) fn find_disk_problems(volumes: &[LogicalVolume]) -> Vec<(DiskUuid, DiskProblem)> {
     let pools: Vec<_> = volumes.iter().filter(|volume| volume.is_thin_pool()).collect();
     let problem = |volume: &LogicalVolume| {
         let (disk, index) = volume.lv_name.split_once(".disk")?;

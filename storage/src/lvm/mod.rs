@@ -29,7 +29,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use self::report::LogicalVolume;
-pub use self::setup::{create_group, machine_disks};
+pub use self::setup::{create_group, list_machine_disks};
 pub use self::thin::ThinStorage;
 use self::tools::{LvmTools, VolumeName};
 use crate::contract::grow::Grow;
@@ -50,7 +50,7 @@ pub(crate) const OWNER_TAG: &str = "originstname+";
 pub struct LvmStorage {
     pub(crate) tools: LvmTools,
     pools: Mutex<Option<CachedPools>>,
-    volume_cache: Mutex<Option<health::Listing>>,
+    volume_cache: Mutex<Option<health::CachedVolumes>>,
     /// Held from selecting empty physical volumes until the new volume has been created on them.
     allocation_lock: tokio::sync::Mutex<()>,
 }
@@ -137,7 +137,7 @@ impl LvmStorage {
         }
         let stripes = match stripes_of(disk) {
             1 => 1,
-            requested => requested.min(self.tools.group(name.group).await?.n_usable),
+            requested => requested.min(self.tools.require_group(name.group).await?.n_usable),
         };
         self.tools.create(name, disk.size, stripes, &[tag]).await
     }
@@ -146,7 +146,7 @@ impl LvmStorage {
         let name = name_of(disk)?;
         let found = self.tools.find(name).await?.ok_or_else(|| not_found(disk, name))?;
         if found.lv_size < disk.size.bytes() {
-            self.tools.extend(name, disk.size, &self.own_devices(disk).await?).await?;
+            self.tools.extend(name, disk.size, &self.find_growth_devices(disk).await?).await?;
         }
         let size_bytes = self.require_volume(disk).await?.lv_size;
         Ok(AllocatedSpace { size_bytes, reads_as_zeros: false })
@@ -172,7 +172,7 @@ impl LvmStorage {
         let tag = rename.owner.as_ref().map(|owner| format!("{OWNER_TAG}{owner}"));
         let tags = found.lv_tags.iter().map(String::as_str);
         let old_tags = tags.filter(|old| old.starts_with(OWNER_TAG) && tag.as_deref() != Some(old));
-        self.tools.tag(old, old_tags, tag.as_deref()).await?;
+        self.tools.replace_tags(old, old_tags, tag.as_deref()).await?;
         if old.volume == new.volume {
             return Ok(());
         }
@@ -201,7 +201,7 @@ impl LvmStorage {
             DiskIntent::Create(create) => {
                 let created = self.find_created(&create.disk).await?;
                 return Ok(created.map_or(Recovery::NotStarted, |allocated| {
-                    Recovery::Done(allocated.outcome())
+                    Recovery::Done(allocated.into_outcome())
                 }));
             }
             DiskIntent::Grow(grow) => {
@@ -211,7 +211,7 @@ impl LvmStorage {
                     return Ok(Recovery::NotStarted);
                 }
                 let grown = AllocatedSpace { size_bytes, reads_as_zeros: false };
-                return Ok(Recovery::Done(grown.outcome()));
+                return Ok(Recovery::Done(grown.into_outcome()));
             }
             DiskIntent::Remove(remove) => self.tools.find(name_of(&remove.disk)?).await?.is_none(),
             DiskIntent::Rename(rename) => self.is_renamed(rename).await?,
@@ -268,12 +268,12 @@ impl Storage for LvmStorage {
         }
     }
 
-    fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, PoolSpace)>, StorageError>> {
+    fn list_pools(&self) -> BoxFuture<'_, Result<Vec<(String, PoolSpace)>, StorageError>> {
         Box::pin(async {
             if let Some(cached) = self.cached_pools() {
                 return Ok(cached);
             }
-            let groups = self.tools.groups().await?;
+            let groups = self.tools.list_groups().await?;
             let pools: Vec<_> =
                 groups.into_iter().map(|(name, group)| (name, group.space)).collect();
             self.set_cached_pools(Some(pools.clone()));
@@ -282,12 +282,14 @@ impl Storage for LvmStorage {
     }
 
     /// This also covers thin volumes.
-    fn disk_problems(&self) -> BoxFuture<'_, Result<Vec<(DiskUuid, DiskProblem)>, StorageError>> {
-        Box::pin(async { Ok(health::disk_problems(&self.cached_volumes().await?)) })
+    fn list_disk_problems(
+        &self,
+    ) -> BoxFuture<'_, Result<Vec<(DiskUuid, DiskProblem)>, StorageError>> {
+        Box::pin(async { Ok(health::find_disk_problems(&self.cached_volumes().await?)) })
     }
 
     fn pool_space<'a>(&'a self, pool: &'a str) -> BoxFuture<'a, Result<PoolSpace, StorageError>> {
-        Box::pin(async { Ok(self.tools.group(pool).await?.space) })
+        Box::pin(async { Ok(self.tools.require_group(pool).await?.space) })
     }
 
     fn create<'a>(

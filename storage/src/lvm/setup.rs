@@ -26,7 +26,7 @@ struct BlockDevice {
 }
 
 /// The exit status of `blkid` if it finds no known signature on a disk.
-const NOTHING_FOUND: i32 = 2;
+const EXIT_NOTHING_FOUND: i32 = 2;
 
 const COLUMNS: &str = "PATH,SIZE,TYPE,FSTYPE,MOUNTPOINTS,RM,RO,MODEL";
 
@@ -39,7 +39,9 @@ fn command_error(attempt: &'static str, name: &str) -> impl FnOnce(CommandError)
 ///
 /// # Errors
 /// [`StorageError::Lvm`] if `lsblk` or `blkid` fails.
-pub async fn machine_disks(runner: &dyn CommandRunner) -> Result<Vec<MachineDisk>, StorageError> {
+pub async fn list_machine_disks(
+    runner: &dyn CommandRunner,
+) -> Result<Vec<MachineDisk>, StorageError> {
     #[derive(Deserialize)]
     struct Document {
         blockdevices: Vec<BlockDevice>,
@@ -69,9 +71,9 @@ async fn probe(runner: &dyn CommandRunner, path: &str) -> Result<DiskUse, Storag
     match runner.run(Command::new("/sbin/blkid").args(args).arg(path)).await {
         Ok(output) => {
             let fstype = output.text().lines().next().map(str::to_owned);
-            Ok(use_of(&BlockDevice { fstype, ..BlockDevice::default() }))
+            Ok(determine_use(&BlockDevice { fstype, ..BlockDevice::default() }))
         }
-        Err(CommandError::Failed { status: ExitStatus::Code(NOTHING_FOUND), .. }) => {
+        Err(CommandError::Failed { status: ExitStatus::Code(EXIT_NOTHING_FOUND), .. }) => {
             Ok(DiskUse::Empty)
         }
         Err(error) => Err(command_error("examine", path)(error)),
@@ -85,7 +87,7 @@ fn is_disk(block: &BlockDevice) -> bool {
 
 fn to_machine_disk(block: BlockDevice) -> MachineDisk {
     MachineDisk {
-        used: use_of(&block),
+        used: determine_use(&block),
         size: MiB::from_bytes_floor(block.size),
         model: block.model.unwrap_or_default().trim().to_owned(),
         removable: block.rm,
@@ -94,7 +96,7 @@ fn to_machine_disk(block: BlockDevice) -> MachineDisk {
 }
 
 /// A disk is in use if anything on it is.
-fn use_of(block: &BlockDevice) -> DiskUse {
+fn determine_use(block: &BlockDevice) -> DiskUse {
     if let Some(mount_point) = block.mountpoints.iter().flatten().next() {
         return DiskUse::Used(format!("mounted at {mount_point}"));
     }
@@ -103,7 +105,7 @@ fn use_of(block: &BlockDevice) -> DiskUse {
     if let Some((_, owner)) = member {
         return DiskUse::Used(format!("part of {owner}"));
     }
-    let child_uses = block.children.iter().map(use_of);
+    let child_uses = block.children.iter().map(determine_use);
     if let Some(used) = child_uses.into_iter().find(|used| matches!(used, DiskUse::Used(_))) {
         return used;
     }
@@ -129,11 +131,11 @@ pub async fn create_group(
     disks: &[String],
 ) -> Result<(), StorageError> {
     let tools = LvmTools::new(Arc::clone(&runner));
-    if tools.groups().await?.contains_key(name) {
+    if tools.list_groups().await?.contains_key(name) {
         return Err(StorageError::GroupExists { name: name.to_owned() });
     }
     // Check again, because wiping the disks cannot be undone.
-    let known_disks = machine_disks(&*runner).await?;
+    let known_disks = list_machine_disks(&*runner).await?;
     for disk in disks {
         let known = known_disks.iter().find(|known| known.path == *disk);
         if let Some(DiskUse::Used(usage)) = known.map(|known| &known.used) {
@@ -177,7 +179,7 @@ mod tests {
             (r#"{"ro": true}"#, DiskUse::Used("read only".into())),
         ];
         for (json, used) in cases {
-            assert_eq!(use_of(&block(json)), used, "{json}");
+            assert_eq!(determine_use(&block(json)), used, "{json}");
         }
     }
 

@@ -49,7 +49,7 @@ impl ThinStorage {
     }
 
     /// Returns a group's thin pool, after activating it and making it fail writes when it is full.
-    async fn pool(&self, group: &str) -> Result<LogicalVolume, StorageError> {
+    async fn prepare_pool(&self, group: &str) -> Result<LogicalVolume, StorageError> {
         let tools = &self.0.tools;
         let name = VolumeName { group, volume: THIN_POOL };
         let reason =
@@ -70,7 +70,7 @@ impl ThinStorage {
         name: VolumeName<'_>,
         size: MiB,
     ) -> Result<bool, StorageError> {
-        let pool = self.pool(name.group).await?;
+        let pool = self.prepare_pool(name.group).await?;
         self.0.invalidate_volumes();
         if space_of(&pool).free < size {
             Err(StorageError::NoSpace { path: name.to_string().into(), size, source: None })
@@ -79,7 +79,7 @@ impl ThinStorage {
         }
     }
 
-    async fn size(&self, disk: &Volume) -> Result<Option<u64>, StorageError> {
+    async fn query_size(&self, disk: &Volume) -> Result<Option<u64>, StorageError> {
         Ok(self.find(disk).await?.map(|found| found.size_bytes))
     }
 }
@@ -100,7 +100,7 @@ impl Storage for ThinStorage {
         }
     }
 
-    fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, PoolSpace)>, StorageError>> {
+    fn list_pools(&self) -> BoxFuture<'_, Result<Vec<(String, PoolSpace)>, StorageError>> {
         Box::pin(async {
             let volumes = self.0.cached_volumes().await?;
             let pools = volumes
@@ -111,7 +111,7 @@ impl Storage for ThinStorage {
     }
 
     fn pool_space<'a>(&'a self, pool: &'a str) -> BoxFuture<'a, Result<PoolSpace, StorageError>> {
-        Box::pin(async { Ok(space_of(&self.pool(pool).await?)) })
+        Box::pin(async { Ok(space_of(&self.prepare_pool(pool).await?)) })
     }
 
     fn create<'a>(
@@ -125,7 +125,7 @@ impl Storage for ThinStorage {
                 return Err(StorageError::BadSize { size: disk.size });
             }
             let mut reads_as_zeros = false;
-            if self.size(disk).await?.is_none() {
+            if self.query_size(disk).await?.is_none() {
                 reads_as_zeros = self.check_free_space(name, disk.size).await?;
                 self.0
                     .tools
@@ -133,7 +133,7 @@ impl Storage for ThinStorage {
                     .await?;
             }
             Ok(AllocatedSpace {
-                size_bytes: check_min_size(disk, self.size(disk).await?)?,
+                size_bytes: check_min_size(disk, self.query_size(disk).await?)?,
                 reads_as_zeros,
             })
         })
@@ -144,7 +144,7 @@ impl Storage for ThinStorage {
             let tools = &self.0.tools;
             let group = name_of(disk)?.group;
             let prefix = snapshot_volume_name(disk, "");
-            for volume in tools.volumes_with_health().await? {
+            for volume in tools.list_volumes_with_health().await? {
                 if volume.vg_name == group && volume.lv_name.starts_with(&prefix) {
                     tools.remove(VolumeName { group, volume: &volume.lv_name }).await?;
                 }
@@ -178,7 +178,7 @@ impl Storage for ThinStorage {
             let tools = &self.0.tools;
             let group = name_of(disk)?.group;
             // Otherwise a small write would expose old data in the rest of its chunk.
-            if !self.pool(group).await?.zero {
+            if !self.prepare_pool(group).await?.zero {
                 tools.zero_new_chunks(VolumeName { group, volume: THIN_POOL }).await?;
             }
             discard(&*tools.runner, &self.attach(disk).await?, offset, size).await;
@@ -200,14 +200,16 @@ impl Grow for ThinStorage {
         Box::pin(async {
             let name = name_of(disk)?;
             let mut reads_as_zeros = false;
-            if let Some(old) = self.size(disk).await?.filter(|bytes| *bytes < disk.size.bytes()) {
+            if let Some(old) =
+                self.query_size(disk).await?.filter(|bytes| *bytes < disk.size.bytes())
+            {
                 reads_as_zeros = self
                     .check_free_space(name, MiB(disk.size.0 - MiB::from_bytes_floor(old).0))
                     .await?;
                 self.0.tools.extend(name, disk.size, &[]).await?;
             }
             Ok(AllocatedSpace {
-                size_bytes: check_min_size(disk, self.size(disk).await?)?,
+                size_bytes: check_min_size(disk, self.query_size(disk).await?)?,
                 reads_as_zeros,
             })
         })
@@ -226,7 +228,7 @@ impl crate::Snapshot for ThinStorage {
             let origin = name_of(disk)?;
             let name = name_of(&snapshot)?;
             if tools.find(name).await?.is_none() {
-                check_min_size(disk, self.size(disk).await?)?;
+                check_min_size(disk, self.query_size(disk).await?)?;
                 self.check_free_space(origin, MiB(1)).await?;
                 // Without a tag, the clone could not be activated.
                 tools.clone_thin(origin, name.volume, Some("temporary")).await?;
@@ -319,7 +321,7 @@ impl DiskCheckpoints for ThinStorage {
             let in_group = self
                 .0
                 .tools
-                .volumes_with_health()
+                .list_volumes_with_health()
                 .await?
                 .into_iter()
                 .filter(|volume| volume.vg_name == group);
@@ -370,7 +372,7 @@ impl DiskCheckpoints for ThinStorage {
                 let found = self.0.tools.find(name).await?;
                 *id = found.ok_or(StorageError::SnapshotMissing { index, location })?.thin_id;
             }
-            self.0.tools.delta(disk_name.group, ids).await
+            self.0.tools.find_changed_ranges(disk_name.group, ids).await
         })
     }
 

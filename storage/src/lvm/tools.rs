@@ -49,7 +49,7 @@ impl std::fmt::Display for VolumeName<'_> {
 
 /// A volume group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Group {
+pub(crate) struct VolumeGroup {
     pub(crate) space: PoolSpace,
     pub(crate) used: MiB,
     /// The number of physical volumes that can take new data.
@@ -85,7 +85,7 @@ impl LvmTools {
         Self { runner, settings: Arc::default() }
     }
 
-    pub(super) async fn device_settings(&self) -> Result<Arc<DeviceSettings>, CommandError> {
+    pub(super) async fn load_device_settings(&self) -> Result<Arc<DeviceSettings>, CommandError> {
         let modified = CONFIG_FILES
             .map(|path| Path::new(path).metadata().and_then(|file| file.modified()).ok());
         let mut cached = self.settings.lock().await;
@@ -107,7 +107,7 @@ impl LvmTools {
         command: &str,
         arguments: impl IntoIterator<Item = &'a str>,
     ) -> Result<Output, CommandError> {
-        let filters = self.device_settings().await?.without_guests();
+        let filters = self.load_device_settings().await?.config_with_guest_filter();
         let command = Command::new(LVM)
             .arg(command)
             // Without this, newer versions write their errors into the report.
@@ -118,7 +118,7 @@ impl LvmTools {
         self.runner.run(command).await
     }
 
-    async fn report(
+    async fn run_report(
         &self,
         command: &str,
         fields: &str,
@@ -133,30 +133,33 @@ impl LvmTools {
     }
 
     /// Lists all physical volumes.
-    pub(crate) async fn devices(&self) -> Result<Vec<PhysicalVolume>, StorageError> {
+    pub(crate) async fn list_physical_volumes(&self) -> Result<Vec<PhysicalVolume>, StorageError> {
         if !self.runner.has_program(Path::new(LVM)) {
             return Ok(Vec::new());
         }
-        let report = self.report("pvs", PHYSICAL_FIELDS, &[]).await;
+        let report = self.run_report("pvs", PHYSICAL_FIELDS, &[]).await;
         Ok(report.map_err(lvm_error("list", &"devices"))?.pv)
     }
 
     /// Lists all volume groups.
-    pub(crate) async fn groups(&self) -> Result<BTreeMap<String, Group>, StorageError> {
-        Ok(group_totals(self.devices().await?))
+    pub(crate) async fn list_groups(&self) -> Result<BTreeMap<String, VolumeGroup>, StorageError> {
+        Ok(sum_by_group(self.list_physical_volumes().await?))
     }
 
     /// Lists the segments of all volumes.
-    pub(crate) async fn volumes(&self) -> Result<Vec<LogicalVolume>, StorageError> {
+    pub(crate) async fn list_segments(&self) -> Result<Vec<LogicalVolume>, StorageError> {
         if !self.runner.has_program(Path::new(LVM)) {
             return Ok(Vec::new());
         }
-        let report = self.report("lvs", SEGMENT_FIELDS, &[]).await;
+        let report = self.run_report("lvs", SEGMENT_FIELDS, &[]).await;
         Ok(report.map_err(lvm_error("list", &"volumes"))?.lv)
     }
 
     /// Lists the segments of all volumes, with arbitrary `lvs` fields.
-    pub(crate) async fn details(&self, fields: &str) -> Result<Vec<VolumeDetails>, StorageError> {
+    pub(crate) async fn list_segment_details(
+        &self,
+        fields: &str,
+    ) -> Result<Vec<VolumeDetails>, StorageError> {
         #[derive(serde::Deserialize)]
         struct Document {
             report: [BTreeMap<String, Vec<VolumeDetails>>; 1],
@@ -176,11 +179,17 @@ impl LvmTools {
     }
 
     /// Lists all volumes with their health fields.
-    pub(crate) async fn volumes_with_health(&self) -> Result<Vec<LogicalVolume>, StorageError> {
+    pub(crate) async fn list_volumes_with_health(
+        &self,
+    ) -> Result<Vec<LogicalVolume>, StorageError> {
         if !self.runner.has_program(Path::new(LVM)) {
             return Ok(Vec::new());
         }
-        Ok(self.report("lvs", HEALTH_FIELDS, &[]).await.map_err(lvm_error("list", &"volumes"))?.lv)
+        Ok(self
+            .run_report("lvs", HEALTH_FIELDS, &[])
+            .await
+            .map_err(lvm_error("list", &"volumes"))?
+            .lv)
     }
 
     /// Makes writes to a full pool fail at once. By default, they hang for a minute first.
@@ -253,9 +262,9 @@ impl LvmTools {
     }
 
     /// Returns one volume group, or `NoGroup`.
-    pub(crate) async fn group(&self, name: &str) -> Result<Group, StorageError> {
+    pub(crate) async fn require_group(&self, name: &str) -> Result<VolumeGroup, StorageError> {
         let missing = || StorageError::NoGroup { name: name.to_owned() };
-        self.groups().await?.remove(name).ok_or_else(missing)
+        self.list_groups().await?.remove(name).ok_or_else(missing)
     }
 
     /// Creates a volume group from disks that have been wiped.
@@ -275,7 +284,8 @@ impl LvmTools {
         name: VolumeName<'_>,
     ) -> Result<Option<LogicalVolume>, StorageError> {
         let select = format!("lv_name=\"{}\"", name.volume);
-        let found = self.report("lvs", LOGICAL_FIELDS, &["--select", &select, name.group]).await;
+        let found =
+            self.run_report("lvs", LOGICAL_FIELDS, &["--select", &select, name.group]).await;
         match found {
             Ok(report) => Ok(report.lv.into_iter().next()),
             // A failed command does not prove that the volume is missing.
@@ -323,7 +333,7 @@ impl LvmTools {
     }
 
     /// Creates a volume with one stripe on each of `devices`.
-    pub(crate) async fn create_on(
+    pub(crate) async fn create_on_devices(
         &self,
         name: VolumeName<'_>,
         size: MiB,
@@ -418,7 +428,7 @@ impl LvmTools {
     }
 
     /// Removes the `old` tags from a volume and adds the `new` one.
-    pub(crate) async fn tag<'a>(
+    pub(crate) async fn replace_tags<'a>(
         &self,
         name: VolumeName<'_>,
         old: impl Iterator<Item = &'a str>,
@@ -441,8 +451,8 @@ impl LvmTools {
 }
 
 /// Sums physical volumes by group. LVM's own free space includes missing and unallocatable devices.
-fn group_totals(volumes: Vec<PhysicalVolume>) -> BTreeMap<String, Group> {
-    let mut groups: BTreeMap<String, Group> = BTreeMap::new();
+fn sum_by_group(volumes: Vec<PhysicalVolume>) -> BTreeMap<String, VolumeGroup> {
+    let mut groups: BTreeMap<String, VolumeGroup> = BTreeMap::new();
     for volume in volumes.into_iter().filter(|volume| !volume.vg_name.is_empty()) {
         let group = groups.entry(volume.vg_name.clone()).or_default();
         group.space.total.0 += MiB::from_bytes_floor(volume.pv_size).0;
@@ -474,14 +484,14 @@ mod tests {
         };
         let volumes =
             [("vg0", true, false), ("vg0", false, false), ("vg0", true, true), ("", true, false)];
-        let groups = group_totals(
+        let groups = sum_by_group(
             volumes
                 .map(|(group, allocatable, missing)| volume(group, allocatable, missing))
                 .to_vec(),
         );
         let mut space = PoolSpace::new(MiB(300), MiB(60));
         space.spindles.total = 3;
-        let group = Group { space, used: MiB(120), n_usable: 1 };
+        let group = VolumeGroup { space, used: MiB(120), n_usable: 1 };
         assert_eq!(groups, BTreeMap::from([("vg0".to_owned(), group)]));
     }
 }

@@ -10,7 +10,7 @@ use gantry_host::Command;
 use gantry_model::config::Volume;
 use serde::Deserialize;
 
-use super::{Image, NOT_FOUND, RbdStorage, StorageFuture, exit_code};
+use super::{EXIT_NOT_FOUND, Image, RbdStorage, StorageFuture, exit_code};
 use crate::contract::fence::Fence;
 use crate::error::StorageError;
 
@@ -35,7 +35,7 @@ struct Status {
 }
 
 impl Image<'_> {
-    async fn watchers(&self) -> Result<Vec<String>, StorageError> {
+    async fn list_watchers(&self) -> Result<Vec<String>, StorageError> {
         let found: Status = self
             .run_json(self.image_command(&["status"]))
             .await
@@ -43,19 +43,19 @@ impl Image<'_> {
         Ok(found.watchers.into_iter().map(|client| client.address).collect())
     }
 
-    async fn all_clients(&self) -> Result<BTreeSet<String>, StorageError> {
+    async fn list_all_clients(&self) -> Result<BTreeSet<String>, StorageError> {
         let failed = self.tool_error("list the clients of");
         let recorded = match self
             .runner
             .run(self.image_command(&["image-meta", "get"]).arg(CLIENTS_KEY))
             .await
         {
-            Err(error) if exit_code(&error) == Some(NOT_FOUND) => String::new(),
+            Err(error) if exit_code(&error) == Some(EXIT_NOT_FOUND) => String::new(),
             recorded => recorded.map_err(&failed)?.text(),
         };
         let lockers: Vec<Client> =
             self.run_json(self.image_command(&["lock", "ls"])).await.map_err(&failed)?;
-        let mut clients = BTreeSet::from_iter(self.watchers().await?);
+        let mut clients = BTreeSet::from_iter(self.list_watchers().await?);
         clients.extend(lockers.into_iter().map(|client| client.address));
         clients.extend(recorded.split_whitespace().map(str::to_owned));
         clients.retain(|address| is_single_client(address));
@@ -89,7 +89,7 @@ impl Fence for RbdStorage {
     fn record_clients<'a>(&'a self, disk: &'a Volume) -> StorageFuture<'a> {
         Box::pin(async {
             let image = self.image(disk)?;
-            let clients = image.watchers().await?.join(" ");
+            let clients = image.list_watchers().await?.join(" ");
             if clients.is_empty() {
                 return Ok(());
             }
@@ -108,7 +108,7 @@ impl Fence for RbdStorage {
             // A leftover mapping on this node would be blocklisted too.
             image.unmap().await?;
             let mut lines = Vec::new();
-            for address in image.all_clients().await? {
+            for address in image.list_all_clients().await? {
                 image.blocklist(&address).await?;
                 lines.push(format!("Ceph has blocklisted client {address} of disk {}", disk.index));
             }

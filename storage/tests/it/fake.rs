@@ -9,7 +9,7 @@ use gantry_model::config::{DiskLocation, DiskMode, Replica, Volume};
 use gantry_model::ids::{DiskUuid, InstanceUuid};
 use gantry_model::rpc::calls::Recovery;
 use gantry_model::units::MiB;
-use gantry_storage::conformance::{StorageFixture, bootable, new_disk, writer};
+use gantry_storage::conformance::{StorageFixture, bootable_image, new_disk, writer};
 use gantry_storage::fake::{FakeStorage, FakeStore, FakeStoreEffect};
 use gantry_storage::{DiskIntent, DisklessStorage, Storage, StorageError};
 use uuid::Uuid;
@@ -87,12 +87,12 @@ impl StorageFixture for FakeFixture {
         }
     }
 
-    fn too_large(&mut self) -> Volume {
+    fn oversized_disk(&mut self) -> Volume {
         self.store.set_capacity(MiB(10));
         self.disk(MiB(11))
     }
 
-    fn image(&mut self, bytes: &[u8]) -> PathBuf {
+    fn create_image_file(&mut self, bytes: &[u8]) -> PathBuf {
         self.n_files += 1;
         let path = self.dir.path().join(format!("image{}", self.n_files));
         std::fs::write(&path, bytes).expect("writes");
@@ -173,7 +173,7 @@ async fn the_same_disk_on_two_nodes_is_a_violation() {
 async fn removing_or_overwriting_a_disk_in_use_is_a_violation() {
     let mut fixture = FakeFixture::in_memory();
     let disk = fixture.disk(MiB(1));
-    let image = fixture.image(&bootable(1, 512));
+    let image = fixture.create_image_file(&bootable_image(1, 512));
     let storage = fixture.storage();
     storage.create(&new_disk(&disk)).await.expect("made");
     storage.attach(&disk).await.expect("attaches");

@@ -5,7 +5,7 @@ use gantry_model::config::{DiskLocation, DiskMode, MirrorRole, MirrorState, Repl
 use gantry_model::ids::{DiskUuid, InstanceUuid};
 use gantry_model::units::MiB;
 use gantry_storage::conformance::mirror::{self as suite, Reply, Request};
-use gantry_storage::conformance::{bootable, new_disk};
+use gantry_storage::conformance::{bootable_image, new_disk};
 use gantry_storage::fake::{FakeLink, FakeStorage, FakeStore};
 use gantry_storage::{Mirror, Storage, StorageError, WriteRecorder};
 use uuid::Uuid;
@@ -125,7 +125,7 @@ async fn a_shared_replica_becomes_primary_only_after_its_peer_is_demoted() {
 async fn only_a_primary_accepts_writes_and_replicates_them() {
     let pair = Pair::new().await;
     let image = tempfile::NamedTempFile::new().expect("a file");
-    std::fs::write(image.path(), bootable(1, 512)).expect("written");
+    std::fs::write(image.path(), bootable_image(1, 512)).expect("written");
     pair.node1.attach(&pair.disk).await.expect("attaches");
     pair.node1.write_image(&pair.disk, image.path()).await.expect("written");
     assert_eq!(pair.violations().await, [""; 0]);
@@ -139,11 +139,11 @@ async fn only_a_primary_accepts_writes_and_replicates_them() {
 #[tokio::test]
 async fn an_outdated_replica_is_not_used_unless_forced() {
     let pair = Pair::new().await;
-    pair.store.power_cut("node1").await.expect("cut");
+    pair.store.cut_power("node1").await.expect("cut");
     assert_eq!(pair.state(&pair.node1).await, (None, true));
     pair.node2.attach(&pair.disk).await.expect("continues without its peer");
     assert_eq!(pair.state(&pair.node1).await, (None, false));
-    pair.store.power_cut("node2").await.expect("cut");
+    pair.store.cut_power("node2").await.expect("cut");
     let error = pair.node1.attach(&pair.disk).await.expect_err("the replica is outdated");
     assert!(matches!(error, StorageError::Outdated { .. }), "{error}");
     pair.node1.set_role(&pair.disk, MirrorRole::Primary, true).await.expect("forced");
@@ -155,7 +155,7 @@ async fn an_outdated_replica_is_not_used_unless_forced() {
 async fn a_restarted_replica_catches_up() {
     let pair = Pair::new().await;
     pair.node1.attach(&pair.disk).await.expect("attaches");
-    pair.store.power_cut("node2").await.expect("cut");
+    pair.store.cut_power("node2").await.expect("cut");
     assert_eq!(pair.state(&pair.node2).await, (None, false));
     pair.set_role(&pair.node2, MirrorRole::Secondary).await;
     assert_eq!(pair.state(&pair.node2).await, SYNCED_SECONDARY);
@@ -171,7 +171,7 @@ async fn a_new_secondary_replica_is_outdated_even_if_there_is_no_other() {
     assert_eq!(pair.state(&pair.node2).await, (Some(MirrorRole::Secondary), false));
 }
 
-impl suite::Pair for Pair {
+impl suite::MirrorFixture for Pair {
     fn send(&self, replica: Replica, request: Request) -> BoxFuture<'_, Reply> {
         let storage = if replica == Replica::Primary { &self.node1 } else { &self.node2 };
         let disk = Volume { replica: Some(replica), ..self.disk.clone() };

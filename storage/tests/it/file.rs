@@ -93,12 +93,12 @@ impl StorageFixture for FileFixture {
         self.disk_at(&path, size)
     }
 
-    fn too_large(&mut self) -> Volume {
+    fn oversized_disk(&mut self) -> Volume {
         let space = DiskSpace::measure(self.dir.path()).expect("measures");
         self.disk(MiB(space.total_bytes / 1024 / 1024 + 1))
     }
 
-    fn image(&mut self, bytes: &[u8]) -> PathBuf {
+    fn create_image_file(&mut self, bytes: &[u8]) -> PathBuf {
         self.n_files += 1;
         let path = self.dir.path().join(format!("image{}", self.n_files));
         std::fs::write(&path, bytes).expect("writes");
@@ -143,7 +143,7 @@ mod inline {
     gantry_storage::capacity_tests!(FileFixture::inline);
 }
 
-fn files_in(dir: &Path) -> Vec<PathBuf> {
+fn list_files(dir: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(dir).into_iter().flatten();
     entries.map(|entry| entry.expect("lists").path()).collect()
 }
@@ -164,18 +164,18 @@ async fn the_directory_of_an_instance_is_removed_with_its_last_disk() {
     let disk = fixture.disk(MiB(1));
     let storage = fixture.storage();
     storage.create(&new_disk(&disk)).await.expect("there is enough space");
-    assert_eq!(files_in(&fixture.directory()).len(), 1);
+    assert_eq!(list_files(&fixture.directory()).len(), 1);
     storage.remove(&disk).await.expect("removed");
-    assert_eq!(files_in(&fixture.directory()), Vec::<PathBuf>::new());
+    assert_eq!(list_files(&fixture.directory()), Vec::<PathBuf>::new());
 }
 
 #[tokio::test]
 async fn a_creation_without_enough_space_leaves_no_file() {
     let mut fixture = FileFixture::on_thread_pool();
-    let disk = fixture.too_large();
+    let disk = fixture.oversized_disk();
     fixture.storage().create(&new_disk(&disk)).await.expect_err("not enough space");
     let parent = FileFixture::path_of(&disk).parent().expect("has one").to_owned();
-    assert_eq!(files_in(&parent), Vec::<PathBuf>::new());
+    assert_eq!(list_files(&parent), Vec::<PathBuf>::new());
 }
 
 #[tokio::test]
@@ -294,7 +294,7 @@ async fn nodes_that_share_a_directory_have_the_same_disks() {
     let mut fixture = FileFixture::shared();
     let disk = fixture.disk(MiB(1));
     let sector = [&[7; 510][..], &[0x55, 0xaa]].concat();
-    let image = fixture.image(&sector);
+    let image = fixture.create_image_file(&sector);
     let node = |blocking: Arc<dyn Blocking>| {
         FileStorage::shared(fixture.directory(), blocking).expect("absolute")
     };

@@ -42,7 +42,7 @@ impl LabFixture {
         Self { template, dir: tempfile::tempdir().expect("tempdir"), group, n_files: 0 }
     }
 
-    fn locate(&self, uuid: Uuid) -> DiskLocation {
+    fn location_for(&self, uuid: Uuid) -> DiskLocation {
         let group = self.group.clone();
         let name = format!("{uuid}.disk0");
         match self.template {
@@ -122,15 +122,15 @@ impl StorageFixture for LabFixture {
             mode,
             replica,
             firmware: None,
-            location: self.locate(uuid.0),
+            location: self.location_for(uuid.0),
         }
     }
 
-    fn too_large(&mut self) -> Volume {
+    fn oversized_disk(&mut self) -> Volume {
         self.disk(MiB(1024 * 1024))
     }
 
-    fn image(&mut self, bytes: &[u8]) -> PathBuf {
+    fn create_image_file(&mut self, bytes: &[u8]) -> PathBuf {
         self.n_files += 1;
         let path = self.dir.path().join(format!("image{}", self.n_files));
         std::fs::write(&path, bytes).expect("writes");
@@ -174,7 +174,7 @@ suites! {
 
 /// DRBD between the machines lab1, which runs the tests, and lab2, which runs `serves_the_peer`.
 mod pair {
-    use gantry_storage::conformance::mirror::{Pair, Reply, Request, serve};
+    use gantry_storage::conformance::mirror::{MirrorFixture, Reply, Request, serve};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::{TcpListener, TcpStream};
 
@@ -206,7 +206,7 @@ mod pair {
         stream.shutdown().await.expect("sent");
     }
 
-    impl Pair for Machines {
+    impl MirrorFixture for Machines {
         fn send(&self, replica: Replica, request: Request) -> BoxFuture<'_, Reply> {
             let disk = Volume { replica: Some(replica), ..self.1.clone() };
             Box::pin(async move {

@@ -26,7 +26,7 @@ async fn cut_power(cluster: &mut SimCluster, machine: MachineNumber) {
     cluster.crash(machine);
     let name = format!("node{}_example", machine.0);
     cluster.guests().power_cut(&name).await.expect("an in-memory fake");
-    cluster.disks().power_cut(&name).await.expect("an in-memory fake");
+    cluster.disks().cut_power(&name).await.expect("an in-memory fake");
 }
 
 async fn guest_nodes(cluster: &SimCluster) -> Vec<String> {
@@ -115,7 +115,7 @@ fn an_outdated_guest_on_an_offline_node_is_stopped_when_the_node_returns() {
 fn a_migration_waits_until_the_replicas_are_in_sync() {
     simulate(async {
         let cluster = with_mirrored(4).await;
-        cluster.disks().power_cut("node1_example").await.expect("an in-memory fake");
+        cluster.disks().cut_power("node1_example").await.expect("an in-memory fake");
         cluster.disks().set_syncs_paused(true);
         let client = cluster.client();
         let migration =
@@ -163,7 +163,7 @@ fn a_guest_whose_target_dies_during_the_migration_is_restarted() {
             });
             cluster.wait_until("the target dies", |cluster| cluster.is_down(SECOND)).await;
             cluster.guests().power_cut("node2_example").await.expect("an in-memory fake");
-            cluster.disks().power_cut("node2_example").await.expect("an in-memory fake");
+            cluster.disks().cut_power("node2_example").await.expect("an in-memory fake");
             cluster.client().run_ok(set_offline(SECOND, true)).await;
             assert_eq!(migration.await.expect("no panic").status, JobStatus::Error);
             let executes = |guests: Vec<FakeGuestInfo>| guests.iter().any(|guest| guest.executes);

@@ -9,7 +9,7 @@ use gantry_model::messages::{QueryLocks, locks_path};
 use gantry_model::opcodes::{JobStatus, NodeSetParams};
 use gantry_model::units::Timestamp;
 use gantry_runtime::simulate;
-use gantry_storage::conformance::bootable;
+use gantry_storage::conformance::bootable_image;
 use gantry_tests::{MachineNumber, SimClient, SimCluster, ops};
 
 /// Three nodes, with a stopped instance on the second and on the third. Guest operations are slow.
@@ -132,7 +132,7 @@ async fn start_slow_create(cluster: &SimCluster, image: &std::path::Path) -> Job
 fn a_job_that_needs_the_node_begins_while_an_instance_is_created_there() {
     simulate(async {
         let image = tempfile::NamedTempFile::new().expect("a temporary file");
-        std::fs::write(image.path(), bootable(1, 512)).expect("written");
+        std::fs::write(image.path(), bootable_image(1, 512)).expect("written");
         for restart in [false, true] {
             let mut cluster = set_up().await;
             let client = cluster.client();

@@ -4,7 +4,7 @@ use gantry_model::jobs::locks::LockMode;
 use gantry_model::opcodes::{InstanceStartup, NewJob, OpCode, OpRequest};
 use gantry_model::params::{ParamRef, RawHvParams};
 use gantry_runtime::simulate;
-use gantry_storage::conformance::bootable;
+use gantry_storage::conformance::bootable_image;
 use gantry_tests::{MachineNumber, SimCluster, ops};
 use gantry_wire::Role;
 
@@ -72,7 +72,7 @@ fn a_reader_plans_only_with_what_is_in_the_configuration() {
         hvparams.insert("migration_mode".into(), ParamRef::Text("non-live").to_value());
         let with_hvparams = InstanceStartup { hvparams, ..ops::startup("web1") };
         let image = tempfile::NamedTempFile::new().expect("a temporary file");
-        std::fs::write(image.path(), bootable(1, 512)).expect("written");
+        std::fs::write(image.path(), bootable_image(1, 512)).expect("written");
         let with_image = ops::create_from_image("web2", node, image.path());
         for entry_node in [MachineNumber(1), node] {
             let reader = cluster.client_as(Role::Reader, entry_node);

@@ -67,7 +67,7 @@ pub(crate) struct Scenario {
 impl Scenario {
     pub(crate) fn new(operation: Operation, primary: MachineNumber) -> Self {
         let image = NamedTempFile::new().expect("a temporary file");
-        std::fs::write(image.path(), gantry_storage::conformance::bootable(1, 512))
+        std::fs::write(image.path(), gantry_storage::conformance::bootable_image(1, 512))
             .expect("written");
         Self { operation, primary, image: Arc::new(image) }
     }

@@ -58,7 +58,7 @@ impl CallHandler for DiskCreate {
             let storage = storage_of(env, &self.disk, &attempted)?;
             let created = storage.create(self).await;
             env.resources_changed.notify_one();
-            Ok(created.map_err(|error| disk_fault(&error, &attempted))?.outcome())
+            Ok(created.map_err(|error| disk_fault(&error, &attempted))?.into_outcome())
         }
         .boxed()
     }

@@ -110,7 +110,7 @@ async fn verify_and_convert(
         } else {
             path
         };
-        ImageFile::open(&image, &ImagePaths::allow_all())?.to_raw(&raw, &new)
+        ImageFile::open(&image, &ImagePaths::allow_all())?.convert_to_raw(&raw, &new)
     };
     let converted = env.content.run_blocking("convert an image", convert).await;
     let source_name = strip_query(&source.image);

@@ -42,13 +42,13 @@ async fn list(
     let groups = storage.capabilities().groups;
     let groups = groups.ok_or(StorageError::NotRegistered(DiskTemplate::Plain))?;
     if check.exclusive_storage {
-        let devices = groups.devices().await?;
+        let devices = groups.list_physical_volumes().await?;
         let sizes = devices.iter().filter(|device| device.allocatable).map(|device| device.size);
         findings.device_sizes = sizes.clone().min().zip(sizes.max());
     }
-    let scanned = groups.scanned_devices(guest_devices(check)).await?;
+    let scanned = groups.filter_scanned_devices(guest_devices(check)).await?;
     findings.problems.extend(check_filter(&scanned));
-    groups.volumes().await
+    groups.list_volumes().await
 }
 
 /// The paths of the guests' disks. One example path stands for all DRBD and one for all RBD

@@ -47,7 +47,7 @@ enum Trigger {
 struct LogArbiter(Weak<NodeEnv>);
 
 impl Arbiter for LogArbiter {
-    fn permit(&self, disk: DiskUuid) -> BoxFuture<'_, Result<(), Fault>> {
+    fn request_use(&self, disk: DiskUuid) -> BoxFuture<'_, Result<(), Fault>> {
         Box::pin(
             async move { permit(&*self.0.upgrade().ok_or_else(not_running_fault)?, disk).await },
         )
@@ -98,7 +98,7 @@ pub(crate) async fn report(env: &NodeEnv) -> Result<(), Fault> {
     exchange_with_retries(env, Trigger::Call).await.map(drop)
 }
 
-/// See [`Arbiter::permit`].
+/// See [`Arbiter::request_use`].
 pub(crate) async fn permit(env: &NodeEnv, disk: DiskUuid) -> Result<(), Fault> {
     let text = match exchange_with_retries(env, Trigger::Use(disk)).await? {
         Some(ReplicaVerdict::Recorded | ReplicaVerdict::Unknown) => return Ok(()),

@@ -17,7 +17,7 @@ use gantry_model::rpc::calls::{
 use gantry_node::{CrashAt, CrashPoints, CrashSpec};
 use gantry_runtime::simulate;
 use gantry_storage::Storage;
-use gantry_storage::conformance::{bootable, new_disk};
+use gantry_storage::conformance::{bootable_image, new_disk};
 use gantry_storage::fake::{FakeReplica, FakeStorage, FakeStoreEffect};
 use gantry_wire::AskError;
 
@@ -180,10 +180,10 @@ async fn assert_effect(fixture: &Fixture, call: &NodeCall) {
         }
         NodeCall::InstanceStop(_) => assert_eq!(fixture.running_epochs().await, []),
         NodeCall::InstanceCapture(_) => {
-            assert_eq!(list_guest_locations(fixture).await, [("node1", true)])
+            assert_eq!(list_guest_locations(fixture).await, [("node1", true)]);
         }
         NodeCall::InstanceAccept(_) => {
-            assert_eq!(list_guest_locations(fixture).await, [("node1", false)])
+            assert_eq!(list_guest_locations(fixture).await, [("node1", false)]);
         }
         NodeCall::InstanceMigrate(_) => {
             assert_eq!(list_guest_locations(fixture).await, [("node1", false), ("node2", false)]);
@@ -253,7 +253,7 @@ async fn assert_disk(fixture: &Fixture, call: &NodeCall) {
     }
     let bytes = std::fs::read(path).expect("it exists");
     assert_eq!(bytes.len() as u64, size.bytes());
-    assert_eq!(bytes.starts_with(&bootable(b'i', 512)), imaged);
+    assert_eq!(bytes.starts_with(&bootable_image(b'i', 512)), imaged);
 }
 
 async fn crash_and_send_again(call: usize, at: CrashAt, template: DiskTemplate) {

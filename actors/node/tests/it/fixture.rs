@@ -36,7 +36,7 @@ use gantry_node::{
 use gantry_runtime::{
     Actor, Context, Handler, Platform, Protocol, Reply, SimNode, SpawnOptions, System, SystemConfig,
 };
-use gantry_storage::conformance::bootable;
+use gantry_storage::conformance::bootable_image;
 use gantry_storage::fake::{FakeStorage, FakeStore};
 use gantry_storage::{Content, DisklessStorage, FileStorage, StorageRegistry};
 use gantry_wire::{AskError, BootId, Message};
@@ -76,7 +76,7 @@ pub(crate) struct Node {
 impl Fixture {
     pub(crate) fn new() -> Self {
         let dir = tempfile::tempdir().expect("a directory");
-        std::fs::write(dir.path().join("image"), bootable(b'i', 512)).expect("written");
+        std::fs::write(dir.path().join("image"), bootable_image(b'i', 512)).expect("written");
         Self {
             dir,
             guest_store: FakeGuestStore::in_memory(),

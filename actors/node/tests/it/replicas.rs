@@ -27,8 +27,8 @@ fn waiting_for_a_stalled_resync_fails() {
         let fixture = Fixture::new();
         let (node, other) = boot_with_replicas(&fixture).await;
         other.set_role(&replica(), MirrorRole::Primary, false).await.expect("used");
-        fixture.store.power_cut("node1").await.expect("a store in memory");
-        fixture.store.power_cut("node2").await.expect("a store in memory");
+        fixture.store.cut_power("node1").await.expect("a store in memory");
+        fixture.store.cut_power("node2").await.expect("a store in memory");
         let fault =
             node.call_err(&message(2, DiskAwaitSync { disk: replica(), report_after: None })).await;
         assert_eq!(fault.code, FaultCode::WrongState);

@@ -9,7 +9,7 @@ use gantry_model::config::backups::RepositoryLocation;
 use parking_lot::Mutex;
 
 use super::*;
-use crate::store::{OBJECT_BYTES_MAX, in_parallel};
+use crate::store::{OBJECT_BYTES_MAX, map_in_parallel};
 
 const CREDENTIALS: Credentials<'static> = Credentials { access_key: "user", secret_key: "sesame" };
 const N_RETRIES: usize = 3;
@@ -483,7 +483,7 @@ fn several_threads_share_a_store() {
     let server = Server::start(vec![response(200, "")]);
     let store = server.store();
     let put = |number: u32| store.put(&number.to_string(), b"content");
-    in_parallel(store.n_workers(), 0..32, put).expect("written");
+    map_in_parallel(store.n_workers(), 0..32, put).expect("written");
     assert_eq!(HashSet::<String>::from_iter(server.request_lines()).len(), 32);
 }
 

@@ -6,11 +6,11 @@ use super::xml::XmlWriter;
 use super::{DISK_DRIVE, ETHERNET, MEMORY, PROCESSOR, SCSI_CONTROLLER};
 use crate::machine::{Machine, NIC_FIELDS};
 
-const OVF: &str = "http://schemas.dmtf.org/ovf/envelope/1";
-const CIM: &str = "http://schemas.dmtf.org/wbem/wscim/1/cim-schema/2";
+const OVF_NAMESPACE: &str = "http://schemas.dmtf.org/ovf/envelope/1";
+const CIM_NAMESPACE: &str = "http://schemas.dmtf.org/wbem/wscim/1/cim-schema/2";
 
 /// Lets other programs skip an element that they do not know.
-const OPTIONAL: (&str, &str) = ("ovf:required", "false");
+const OPTIONAL_ATTRIBUTE: (&str, &str) = ("ovf:required", "false");
 
 /// The SCSI controller's own address.
 const CONTROLLER_UNIT: usize = 7;
@@ -19,37 +19,37 @@ const CONTROLLER_UNIT: usize = 7;
 pub(crate) fn write(machine: &Machine, is_external: bool) -> String {
     let mut xml = XmlWriter::new();
     let namespaces = [
-        ("xmlns", OVF),
-        ("xmlns:ovf", OVF),
-        ("xmlns:rasd", &format!("{CIM}/CIM_ResourceAllocationSettingData")),
-        ("xmlns:vssd", &format!("{CIM}/CIM_VirtualSystemSettingData")),
+        ("xmlns", OVF_NAMESPACE),
+        ("xmlns:ovf", OVF_NAMESPACE),
+        ("xmlns:rasd", &format!("{CIM_NAMESPACE}/CIM_ResourceAllocationSettingData")),
+        ("xmlns:vssd", &format!("{CIM_NAMESPACE}/CIM_VirtualSystemSettingData")),
         ("xmlns:vmw", "http://www.vmware.com/schema/ovf"),
     ];
     xml.open("Envelope", &namespaces);
     write_disks(&mut xml, machine);
     xml.open("NetworkSection", &[]);
-    xml.leaf("Info", "One network for each interface");
+    xml.write_leaf("Info", "One network for each interface");
     for (index, nic) in machine.nics.iter().enumerate() {
-        xml.empty("Network", &[("ovf:name", &network_name(index, nic))]);
+        xml.write_empty("Network", &[("ovf:name", &network_name(index, nic))]);
     }
     xml.close();
     if !is_external {
         write_ganeti_section(&mut xml, machine);
     }
     xml.open("VirtualSystem", &[("ovf:id", &machine.name)]);
-    xml.leaf("Info", "An exported instance");
-    xml.leaf("Name", &machine.name);
+    xml.write_leaf("Info", "An exported instance");
+    xml.write_leaf("Name", &machine.name);
     // "Other 64-bit": VirtualBox would give an unknown system a 32-bit processor.
     xml.open("OperatingSystemSection", &[("ovf:id", "102")]);
-    xml.leaf("Info", "The guest's operating system");
+    xml.write_leaf("Info", "The guest's operating system");
     xml.close();
     xml.open("VirtualHardwareSection", &[]);
-    xml.leaf("Info", "The guest's hardware");
+    xml.write_leaf("Info", "The guest's hardware");
     xml.open("System", &[]);
-    xml.leaf("vssd:ElementName", "Hardware family");
-    xml.leaf("vssd:InstanceID", "0");
-    xml.leaf("vssd:VirtualSystemIdentifier", &machine.name);
-    xml.leaf("vssd:VirtualSystemType", if is_external { "vmx-10" } else { "ganeti-ovf" });
+    xml.write_leaf("vssd:ElementName", "Hardware family");
+    xml.write_leaf("vssd:InstanceID", "0");
+    xml.write_leaf("vssd:VirtualSystemIdentifier", &machine.name);
+    xml.write_leaf("vssd:VirtualSystemType", if is_external { "vmx-10" } else { "ganeti-ovf" });
     xml.close();
     write_hardware(&mut xml, machine);
     xml.finish()
@@ -69,11 +69,11 @@ fn write_disks(xml: &mut XmlWriter, machine: &Machine) {
         let size = image.file_bytes.unwrap_or(0).to_string();
         let mut attributes = vec![("ovf:id", &*id), ("ovf:href", &image.file), ("ovf:size", &size)];
         attributes.extend(image.is_gzip.then_some(("ovf:compression", "gzip")));
-        xml.empty("File", &attributes);
+        xml.write_empty("File", &attributes);
     }
     xml.close();
     xml.open("DiskSection", &[]);
-    xml.leaf("Info", "The guest's disks");
+    xml.write_leaf("Info", "The guest's disks");
     for (index, disk, image) in images {
         let attributes = [
             ("ovf:diskId", &*format!("disk{index}")),
@@ -81,7 +81,7 @@ fn write_disks(xml: &mut XmlWriter, machine: &Machine) {
             ("ovf:capacity", &disk.capacity_bytes.to_string()),
             ("ovf:format", &image.format),
         ];
-        xml.empty("Disk", &attributes);
+        xml.write_empty("Disk", &attributes);
     }
     xml.close();
 }
@@ -100,7 +100,7 @@ fn write_hardware(xml: &mut XmlWriter, machine: &Machine) {
             .collect();
         xml.open("Item", &[]);
         for (name, text) in &sorted {
-            xml.leaf(name, text);
+            xml.write_leaf(name, text);
         }
         xml.close();
         id
@@ -137,21 +137,24 @@ fn write_hardware(xml: &mut XmlWriter, machine: &Machine) {
         item(ETHERNET, &format!("nic{index}"), &fields);
     }
     if machine.hv_params.get("firmware").is_some_and(|firmware| firmware.starts_with("uefi")) {
-        xml.empty("vmw:Config", &[OPTIONAL, ("vmw:key", "firmware"), ("vmw:value", "efi")]);
+        xml.write_empty(
+            "vmw:Config",
+            &[OPTIONAL_ATTRIBUTE, ("vmw:key", "firmware"), ("vmw:value", "efi")],
+        );
     }
 }
 
 fn write_ganeti_section(xml: &mut XmlWriter, machine: &Machine) {
-    xml.open("gnt:GanetiSection", &[("xmlns:gnt", "http://ganeti"), OPTIONAL]);
-    xml.leaf("gnt:Version", "0");
+    xml.open("gnt:GanetiSection", &[("xmlns:gnt", "http://ganeti"), OPTIONAL_ATTRIBUTE]);
+    xml.write_leaf("gnt:Version", "0");
     write_optional(xml, "DiskTemplate", machine.template.as_ref());
     write_optional(xml, "AutoBalance", machine.backend.get("auto_balance"));
-    xml.leaf("gnt:Tags", &machine.tags.join(" "));
+    xml.write_leaf("gnt:Tags", &machine.tags.join(" "));
     write_parameters(xml, "gnt:Backend", &machine.backend);
     xml.open("gnt:OperatingSystem", &[]);
     // Ganeti passes the disks to the import script of this OS.
-    xml.leaf("gnt:Name", gantry_model::config::exports::RAW_OS);
-    xml.leaf("gnt:Label", &machine.os);
+    xml.write_leaf("gnt:Name", gantry_model::config::exports::RAW_OS);
+    xml.write_leaf("gnt:Label", &machine.os);
     write_parameters(xml, "gnt:Parameters", &machine.os_params);
     xml.close();
     xml.open("gnt:Hypervisor", &[]);
@@ -183,7 +186,7 @@ fn write_ganeti_section(xml: &mut XmlWriter, machine: &Machine) {
 
 fn write_optional(xml: &mut XmlWriter, name: &str, text: Option<&String>) {
     if let Some(text) = text {
-        xml.leaf(&format!("gnt:{name}"), text);
+        xml.write_leaf(&format!("gnt:{name}"), text);
     }
 }
 

@@ -15,22 +15,22 @@ impl XmlWriter {
 
     /// Starts an element with children.
     pub(super) fn open(&mut self, name: &'static str, attributes: Attributes<'_>) {
-        self.tag(name, attributes, ">\n");
+        self.write_tag(name, attributes, ">\n");
         self.open.push(name);
     }
 
     pub(super) fn close(&mut self) {
         if let Some(name) = self.open.pop() {
-            self.tag(&format!("/{name}"), &[], ">\n");
+            self.write_tag(&format!("/{name}"), &[], ">\n");
         }
     }
 
-    pub(super) fn empty(&mut self, name: &str, attributes: Attributes<'_>) {
-        self.tag(name, attributes, "/>\n");
+    pub(super) fn write_empty(&mut self, name: &str, attributes: Attributes<'_>) {
+        self.write_tag(name, attributes, "/>\n");
     }
 
-    pub(super) fn leaf(&mut self, name: &str, text: &str) {
-        self.tag(name, &[], &format!(">{}</{name}>\n", escape(text)));
+    pub(super) fn write_leaf(&mut self, name: &str, text: &str) {
+        self.write_tag(name, &[], &format!(">{}</{name}>\n", escape(text)));
     }
 
     /// Closes all open elements.
@@ -41,7 +41,7 @@ impl XmlWriter {
         self.text
     }
 
-    fn tag(&mut self, name: &str, attributes: Attributes<'_>, end: &str) {
+    fn write_tag(&mut self, name: &str, attributes: Attributes<'_>, end: &str) {
         self.text += &format!("{}<{name}", "  ".repeat(self.open.len()));
         for (name, value) in attributes {
             self.text += &format!(" {name}=\"{}\"", escape(value));

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::fixture::{Fixture, config_in, content, names_in};
+use crate::fixture::{Fixture, content, list_names, read_config};
 
 const CONFIG: &str = "\
 [export]\nversion = 0\nos = noop\nos_label = debian+stable
@@ -26,7 +26,7 @@ fn fixture() -> Fixture {
     let fixture = Fixture::new();
     fixture.write("in/config.ini", CONFIG);
     fixture.write("in/one", content());
-    fixture.shell("qemu-img create -f qcow2 -F raw -b one two; truncate -s 1M two three");
+    fixture.run_shell("qemu-img create -f qcow2 -F raw -b one two; truncate -s 1M two three");
     fixture
 }
 
@@ -39,8 +39,8 @@ fn a_round_trip_keeps_parameters_interfaces_and_disks() {
             let mut fixture = fixture();
             let package = fixture.run(&format!("export @in -f {format} {options}")).unwrap();
             let export = fixture.run(&format!("import {}", package.display())).unwrap();
-            let mut old = config_in(&fixture.path("in"));
-            let new = config_in(&export);
+            let mut old = read_config(&fixture.path("in"));
+            let new = read_config(&export);
             old.sections.get_mut("os").unwrap().remove("word");
             for name in ["backend", "hypervisor", "gantry_hypervisor_defaults", "os"] {
                 assert_eq!(old.sections[name], new.sections[name]);
@@ -63,18 +63,18 @@ fn a_round_trip_keeps_parameters_interfaces_and_disks() {
 fn other_programs_can_read_the_package_and_find_no_secret() {
     let mut fixture = fixture();
     let package = fixture.run("export @in/config.ini -f vmdk -n vm --output-dir @out").unwrap();
-    fixture.shell("cd ../out; sha256sum -c vm.mf; qemu-img compare vm-disk0.vmdk ../in/one");
+    fixture.run_shell("cd ../out; sha256sum -c vm.mf; qemu-img compare vm-disk0.vmdk ../in/one");
     let text = fs::read_to_string(package).unwrap();
     assert!(text.contains("gnt:") && !text.contains("hunter2") && !text.contains("word"));
     fixture.assert_fails("export @in -f vmdk -n vm --output-dir @out", "already exists");
 
     fixture.run("export @in -f vmdk -n vm --ova --external --output-dir @far").unwrap();
-    assert_eq!(names_in(&fixture.path("far")), ["vm.ova"]);
+    assert_eq!(list_names(&fixture.path("far")), ["vm.ova"]);
     assert_eq!(
-        fixture.shell("tar -tf ../far/vm.ova"),
+        fixture.run_shell("tar -tf ../far/vm.ova"),
         "vm.ovf\nvm.mf\nvm-disk0.vmdk\nvm-disk1.vmdk\n"
     );
-    let text = fixture.shell("tar -xOf ../far/vm.ova vm.ovf");
+    let text = fixture.run_shell("tar -xOf ../far/vm.ova vm.ovf");
     assert!(!text.contains("gnt") && text.contains("\"efi\""), "{text}");
 }
 
@@ -85,7 +85,7 @@ fn only_complete_whole_disks_are_exported() {
     fixture.assert_fails("export @in -f cow", "use qcow2");
     fixture.edit("in/config.ini", "os = noop\nos_label", "os");
     fixture.run("export @in -f raw --output-dir @out").unwrap();
-    fixture.shell("truncate -s 10K one");
+    fixture.run_shell("truncate -s 10K one");
     fixture.assert_fails("export @in -f raw", "gnt-backup export --raw");
     fixture.write("in/config.ini", CONFIG);
     fixture.assert_fails("export @in -f raw", "10240 bytes instead of 2097152");

@@ -54,11 +54,11 @@ pub(crate) fn descriptor(href: &str) -> String {
     )
 }
 
-pub(crate) fn config_in(export: &Path) -> ExportConfig {
+pub(crate) fn read_config(export: &Path) -> ExportConfig {
     ExportConfig::parse(&fs::read_to_string(export.join("config.ini")).unwrap()).unwrap()
 }
 
-pub(crate) fn names_in(dir: &Path) -> Vec<String> {
+pub(crate) fn list_names(dir: &Path) -> Vec<String> {
     let entries = fs::read_dir(dir).unwrap();
     let mut names: Vec<_> =
         entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
@@ -77,7 +77,7 @@ impl Fixture {
     pub(crate) fn with_package() -> Self {
         let fixture = Self::new();
         fixture.write("plain", content());
-        fixture.shell("qemu-img convert -O vmdk -o subformat=streamOptimized ../plain a.vmdk");
+        fixture.run_shell("qemu-img convert -O vmdk -o subformat=streamOptimized ../plain a.vmdk");
         fixture.write("in/vm.ovf", descriptor("a.vmdk"));
         fixture
     }
@@ -97,7 +97,7 @@ impl Fixture {
     }
 
     /// Runs a script in `in`, and returns its output.
-    pub(crate) fn shell(&self, script: &str) -> String {
+    pub(crate) fn run_shell(&self, script: &str) -> String {
         #[expect(clippy::disallowed_methods, reason = "makes and checks files independently")]
         let mut shell = std::process::Command::new("/bin/sh");
         let output = shell.args(["-ec", script]).current_dir(self.path("in")).output().unwrap();
@@ -121,9 +121,9 @@ impl Fixture {
     #[track_caller]
     pub(crate) fn assert_fails(&mut self, line: &str, message: &str) {
         let list = "find .. -type d -print -o -printf '%p %s %T@\n' | sort";
-        let before = self.shell(list);
+        let before = self.run_shell(list);
         let error = self.run(line).expect_err(message).to_string();
         assert!(error.contains(message), "{error}");
-        assert_eq!(self.shell(list), before);
+        assert_eq!(self.run_shell(list), before);
     }
 }

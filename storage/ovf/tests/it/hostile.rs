@@ -9,7 +9,7 @@ const IMPORT: &str = "import @in/vm.ovf";
 #[ignore = "needs qemu-img"]
 fn references_stay_in_the_package() {
     let mut fixture = Fixture::with_package();
-    fixture.shell("ln -s ../plain link; mkfifo pipe");
+    fixture.run_shell("ln -s ../plain link; mkfifo pipe");
     let absolute = fixture.path("plain").display().to_string();
     for (href, message) in [
         ("../plain", "plain file name"),
@@ -23,7 +23,7 @@ fn references_stay_in_the_package() {
         fixture.assert_fails(IMPORT, message);
     }
     fixture.write("in/vm.ovf", descriptor("a.vmdk"));
-    fixture.shell("sha1sum --tag ../plain > vm.mf");
+    fixture.run_shell("sha1sum --tag ../plain > vm.mf");
     fixture.assert_fails(IMPORT, "plain file name");
 }
 
@@ -38,11 +38,11 @@ fn images_that_name_other_files_or_are_cut_short_are_refused() {
         ("qemu-img convert -O qcow2 ../plain x; truncate -s 300K x", "its end is missing"),
         ("echo '<html>' > x", "a text file"),
     ] {
-        fixture.shell(script);
+        fixture.run_shell(script);
         fixture.write("in/vm.ovf", descriptor("x"));
         fixture.assert_fails(IMPORT, message);
     }
-    fixture.shell("gzip -c a.vmdk | head -c -4 > x");
+    fixture.run_shell("gzip -c a.vmdk | head -c -4 > x");
     fixture.edit("in/vm.ovf", "o:href", "o:compression='gzip' o:href");
     fixture.assert_fails(IMPORT, "cannot decompress \"x\"");
 }
@@ -51,7 +51,7 @@ fn images_that_name_other_files_or_are_cut_short_are_refused() {
 #[ignore = "needs qemu-img"]
 fn members_stay_in_the_archive() {
     let mut fixture = Fixture::with_package();
-    fixture.shell("ln -s ../plain soft; ln a.vmdk hard; cp vm.ovf other.ovf");
+    fixture.run_shell("ln -s ../plain soft; ln a.vmdk hard; cp vm.ovf other.ovf");
     for (members, message) in [
         ("../plain", "must be a regular file"),
         ("$PWD/a.vmdk", "must be a regular file"),
@@ -62,7 +62,7 @@ fn members_stay_in_the_archive() {
         ("a.vmdk; truncate -s 8K ../vm.ova", "incomplete"),
         ("; yes | head -c 2000 > ../vm.ova", "not a tar archive"),
     ] {
-        fixture.shell(&format!("tar -Pcf ../vm.ova vm.ovf {members}"));
+        fixture.run_shell(&format!("tar -Pcf ../vm.ova vm.ovf {members}"));
         fixture.assert_fails("import @vm.ova", message);
     }
     let mut archive = tar::Builder::new(Vec::new());
@@ -102,7 +102,7 @@ fn descriptors_are_limited() {
 #[ignore = "needs qemu-img"]
 fn a_raw_image_that_is_shorter_than_its_disk_is_refused() {
     let mut fixture = Fixture::with_package();
-    fixture.shell("head -c 600000 ../plain > x.raw");
+    fixture.run_shell("head -c 600000 ../plain > x.raw");
     fixture.write("in/vm.ovf", descriptor("x.raw").replace("${size}", "2097152"));
     fixture.assert_fails(IMPORT, "shorter than its disk of 2097152 bytes");
 }

@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt;
 
 use gantry_model::config::exports::ExportConfig;
 
-use crate::fixture::{Fixture, config_in, content, names_in};
+use crate::fixture::{Fixture, content, list_names, read_config};
 
 #[track_caller]
 fn check(config: &ExportConfig, section: &str, pairs: &str) {
@@ -20,11 +20,11 @@ fn check(config: &ExportConfig, section: &str, pairs: &str) {
 fn a_foreign_package_becomes_an_export_of_whole_sparse_disks() {
     let mut fixture = Fixture::with_package();
     let export = fixture.run("import @in/vm.ovf").unwrap();
-    assert_eq!(names_in(&fixture.path("exports")), ["shop"]);
-    assert_eq!(names_in(&export), ["config.ini", "disk0.raw", "disk1.raw"]);
+    assert_eq!(list_names(&fixture.path("exports")), ["shop"]);
+    assert_eq!(list_names(&export), ["config.ini", "disk0.raw", "disk1.raw"]);
     assert!(fs::read(export.join("disk0.raw")).unwrap() == content());
     assert!(export.join("disk0.raw").metadata().unwrap().blocks() * 512 < 1 << 20);
-    let config = config_in(&export);
+    let config = read_config(&export);
     assert_eq!(config.sections["export"]["os_label"], "");
     check(&config, "export", "version=0 os=noop");
     check(&config, "backend", "vcpus=2 minmem=1024 maxmem=1024");
@@ -44,7 +44,7 @@ fn options_override_the_package() {
     let line = "import @in/vm.ovf -n web -o debian -O a=1\\,2 -B maxmem=0.5G,no_auto_balance \
                 -H kvm:disk_type=ide -t plain --tags x,y --net 0:link=br7,ip=192.0.2.1 \
                 --disk 1:size=8,name=logs --disk 0:size=4M --output-dir @else/where";
-    let config = config_in(&fixture.run(line).unwrap());
+    let config = read_config(&fixture.run(line).unwrap());
     check(&config, "export", "os=noop os_label=debian");
     check(&config, "os", "a=1,2");
     check(&config, "backend", "vcpus=2 minmem=512 maxmem=512 auto_balance=False");
@@ -54,7 +54,7 @@ fn options_override_the_package() {
     assert_eq!(config.get("instance", "tags"), Some("x y"));
     assert_eq!(fixture.warnings.len(), 2, "{:?}", fixture.warnings);
     let config =
-        config_in(&fixture.run("import @in/vm.ovf --no-nics -t diskless -H fake").unwrap());
+        read_config(&fixture.run("import @in/vm.ovf --no-nics -t diskless -H fake").unwrap());
     check(&config, "instance", "nic_count=0 disk_count=0 hypervisor=fake");
     check(&config, "hypervisor", "firmware=");
 }
@@ -82,14 +82,14 @@ fn wrong_options_are_named() {
 fn each_kind_of_checksum_is_verified() {
     let mut fixture = Fixture::with_package();
     for bits in [1, 256, 512] {
-        fixture.shell(&format!("sha{bits}sum --tag vm.ovf a.vmdk > vm.mf"));
+        fixture.run_shell(&format!("sha{bits}sum --tag vm.ovf a.vmdk > vm.mf"));
         fixture.run(&format!("import @in/vm.ovf -n sha{bits}")).unwrap();
-        fixture.shell("echo >> vm.ovf");
+        fixture.run_shell("echo >> vm.ovf");
         fixture.assert_fails("import @in/vm.ovf", "\"vm.ovf\" does not have the checksum");
     }
-    fixture.shell("md5sum --tag a.vmdk > vm.mf");
+    fixture.run_shell("md5sum --tag a.vmdk > vm.mf");
     fixture.assert_fails("import @in/vm.ovf", "line 1 must be SHA1");
-    fixture.shell("sha1sum --tag vm.ovf > vm.mf");
+    fixture.run_shell("sha1sum --tag vm.ovf > vm.mf");
     fixture.run("import @in/vm.ovf").unwrap();
     assert_eq!(fixture.warnings, ["The manifest has no checksum for \"a.vmdk\""]);
 }
@@ -99,7 +99,7 @@ fn each_kind_of_checksum_is_verified() {
 fn archives_of_tar_are_read() {
     let mut fixture = Fixture::with_package();
     for (name, flags) in [("gnu", "-H gnu"), ("pax", "-H pax"), ("gzip", "-z")] {
-        fixture.shell(&format!("tar {flags} -cf ../vm.ova ."));
+        fixture.run_shell(&format!("tar {flags} -cf ../vm.ova ."));
         let export = fixture.run(&format!("import @vm.ova -n {name}")).unwrap();
         assert!(fs::read(export.join("disk0.raw")).unwrap() == content());
     }

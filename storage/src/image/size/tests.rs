@@ -14,7 +14,7 @@ impl ImageBytes for Vec<u8> {
 }
 
 fn size(format: ImageFormat, bytes: &[u8]) -> Result<u64, ImageProblem> {
-    match disk_bytes(format, &bytes.to_vec()) {
+    match read_virtual_size(format, &bytes.to_vec()) {
         Ok(size) => Ok(size),
         Err(SizeError::Problem(problem)) => Err(problem),
         Err(SizeError::Io(error)) => panic!("memory is readable: {error}"),

@@ -57,11 +57,11 @@ impl StorageFixture for LvmFixture {
         }
     }
 
-    fn too_large(&mut self) -> Volume {
+    fn oversized_disk(&mut self) -> Volume {
         self.disk(MiB(64 * 1024 * 1024))
     }
 
-    fn image(&mut self, bytes: &[u8]) -> PathBuf {
+    fn create_image_file(&mut self, bytes: &[u8]) -> PathBuf {
         self.n_files += 1;
         let path = self.dir.path().join(format!("image{}", self.n_files));
         std::fs::write(&path, bytes).expect("writes");

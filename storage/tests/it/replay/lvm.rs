@@ -31,7 +31,7 @@ async fn the_life_of_a_plain_volume() {
 
     let snapshots = storage.capabilities().snapshot.expect("has snapshots");
     let snapshot = snapshots.snapshot(&disk, DiskUuid(Uuid::from_u128(2))).await.expect("taken");
-    assert_eq!(storage.disk_problems().await.expect("listed"), []);
+    assert_eq!(storage.list_disk_problems().await.expect("listed"), []);
     remove(&storage, &snapshot).await;
     remove(&storage, &disk).await;
 

@@ -114,7 +114,7 @@ impl Handler<QueryVolumeDetails> for LocalActor {
         let listing = async move {
             let storage = env.storage.get(DiskTemplate::Plain)?;
             match storage.capabilities().groups {
-                Some(groups) => groups.details(VOLUME_FIELDS).await,
+                Some(groups) => groups.list_segments(VOLUME_FIELDS).await,
                 None => Ok(Vec::new()),
             }
         };

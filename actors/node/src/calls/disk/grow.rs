@@ -60,7 +60,7 @@ impl CallHandler for DiskGrow {
             let grown = grow.grow(&self.disk).await;
             env.resources_changed.notify_one();
             let failure = match grown {
-                Ok(allocated) => return Ok(allocated.outcome()),
+                Ok(allocated) => return Ok(allocated.into_outcome()),
                 Err(error) => disk_fault(&error, &attempted),
             };
             if size().await.is_ok_and(|size| size == old_size) {

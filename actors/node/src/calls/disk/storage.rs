@@ -21,14 +21,14 @@ fn require_volume_groups(storage: &dyn Storage) -> Result<&dyn VolumeGroups, Sto
 async fn list_units(env: &NodeEnv, kind: StorageKind) -> Result<Vec<StorageUnit>, StorageError> {
     let storage = env.storage.get(kind.template())?;
     match kind {
-        StorageKind::LvmPv => require_volume_groups(&*storage)?.devices().await,
-        StorageKind::LvmVg => require_volume_groups(&*storage)?.groups().await,
+        StorageKind::LvmPv => require_volume_groups(&*storage)?.list_physical_volumes().await,
+        StorageKind::LvmVg => require_volume_groups(&*storage)?.list_groups().await,
         StorageKind::File | StorageKind::SharedFile => {
             let unit = |(name, PoolSpace { total, free, .. }): (String, PoolSpace)| {
                 let used = MiB(total.0.saturating_sub(free.0));
                 StorageUnit { name, size: total, used, free, allocatable: true }
             };
-            Ok(storage.pools().await?.into_iter().map(unit).collect())
+            Ok(storage.list_pools().await?.into_iter().map(unit).collect())
         }
     }
 }
@@ -45,14 +45,14 @@ pub(crate) async fn query_providers(env: &NodeEnv) -> Result<Fact, Fault> {
     let storage = env.storage.get(DiskTemplate::Ext).map_err(to_fault)?;
     let registry =
         storage.capabilities().providers.ok_or(StorageError::NotRegistered(DiskTemplate::Ext));
-    registry.map_err(to_fault)?.providers().await.map(Fact::Providers).map_err(to_fault)
+    registry.map_err(to_fault)?.list_providers().await.map(Fact::Providers).map_err(to_fault)
 }
 
 /// All logical volumes.
 pub(crate) async fn query_volumes(env: &NodeEnv) -> Result<Fact, Fault> {
     let to_fault = |error| disk_fault(&error, "list volumes");
     let storage = env.storage.get(DiskTemplate::Plain).map_err(to_fault)?;
-    let volumes = require_volume_groups(&*storage).map_err(to_fault)?.volumes().await;
+    let volumes = require_volume_groups(&*storage).map_err(to_fault)?.list_volumes().await;
     volumes.map(Fact::Volumes).map_err(to_fault)
 }
 

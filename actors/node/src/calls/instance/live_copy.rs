@@ -151,7 +151,7 @@ async fn reserve(env: &NodeEnv, call: &InstanceCopyDisks) -> Vec<String> {
     let mut warnings = Vec::new();
     for (_, copy) in call.disks.iter().filter(|(_, copy)| copy.template().is_file_based()) {
         let reserve =
-            async { env.content.reserve(&*env.storage.get(copy.template())?, copy).await };
+            async { env.content.allocate_holes(&*env.storage.get(copy.template())?, copy).await };
         warnings.extend(reserve.await.err().map(|error| ErrorChain(&error).to_string()));
     }
     warnings
