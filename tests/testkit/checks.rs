@@ -13,7 +13,7 @@ impl SimCluster {
     async fn unarchived_jobs(&self, state: &ClusterState) -> BTreeSet<JobId> {
         let mut current = self.acknowledged();
         for id in self.acknowledged().into_iter().filter(|id| !state.jobs.contains_key(id)) {
-            match self.store().archived_job(id).await.expect("the history can be read") {
+            match self.store().find_archived_job(id).await.expect("the history can be read") {
                 ArchiveLookup::Found(job) if job.status().is_final() && job.end.is_some() => {
                     current.remove(&id);
                 }

@@ -76,7 +76,7 @@ impl Handler<RaftRequest> for RaftActor {
             // Always accept a current member, because the quorum may depend on it.
             let state = store.snapshot();
             if is_revoked(&state.trust.revoked, peer) && !store.members().contains(message.from) {
-                return reply.send(store.refusal_reply("your certificate was revoked".to_owned()));
+                return reply.send(store.build_refusal("your certificate was revoked".to_owned()));
             }
         }
         ctx.spawn_then(async move { store.handle(message).await }, move |_, answer, _| {

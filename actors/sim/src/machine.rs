@@ -320,7 +320,7 @@ impl Machine {
     }
 
     pub fn set_flush_delay(&self, duration: Duration) {
-        self.log.bytes.slow_syncs(duration);
+        self.log.bytes.set_sync_delay(duration);
     }
 
     pub fn fill_log_disk(&self, bytes: Option<u64>) {

@@ -45,7 +45,7 @@ pub(crate) fn watch_raft(
     let mut metrics = raft.server_metrics();
     let initial = {
         let current = metrics.borrow_and_update();
-        leadership(current.state, current.current_leader)
+        to_leadership(current.state, current.current_leader)
     };
     let published = Arc::new(watch::Sender::new(initial));
     let publish = published.clone();
@@ -53,7 +53,7 @@ pub(crate) fn watch_raft(
         while metrics.changed().await.is_ok() {
             let role = {
                 let current = metrics.borrow_and_update();
-                leadership(current.state, current.current_leader)
+                to_leadership(current.state, current.current_leader)
             };
             publish.send_if_modified(|old| std::mem::replace(old, role) != role);
         }
@@ -62,7 +62,7 @@ pub(crate) fn watch_raft(
     published
 }
 
-fn leadership(state: ServerState, leader: Option<NodeUuid>) -> Leadership {
+fn to_leadership(state: ServerState, leader: Option<NodeUuid>) -> Leadership {
     match state {
         ServerState::Leader => Leadership::Leader,
         ServerState::Candidate => Leadership::Candidate,

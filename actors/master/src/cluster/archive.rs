@@ -73,7 +73,7 @@ pub(super) async fn load_archived_job(
     if id > context.state().last_job {
         return Err(no_such_job(id));
     }
-    match context.store.archived_job(id).await {
+    match context.store.find_archived_job(id).await {
         Ok(ArchiveLookup::Found(job)) => Ok(*job),
         Ok(ArchiveLookup::Unknown) => Err(no_such_job(id)),
         Ok(ArchiveLookup::BeingFetched) => {

@@ -42,7 +42,7 @@ impl<'a> HistoryWalker<'a> {
     /// The next older record; `None` at the start of the retained history.
     async fn next(&mut self) -> Result<Option<HistoryRecord>, Fault> {
         if self.buffered.is_empty() && !self.unread.is_empty() {
-            let earlier = self.context.store.history(self.unread.clone()).await;
+            let earlier = self.context.store.read_history_page(self.unread.clone()).await;
             let failed =
                 |error| Fault::from_error(FaultCode::EnvironmentError, "read the history", &error);
             match earlier.map_err(failed)? {

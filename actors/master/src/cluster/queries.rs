@@ -377,9 +377,10 @@ async fn read_archived_jobs(
         }
     }
     if names.is_empty() && wants_archived(message) {
-        let newest = context.store.archived_jobs(ARCHIVED_LIST_MAX).await.map_err(|error| {
-            Fault::from_error(FaultCode::EnvironmentError, "read the archived jobs", &error)
-        })?;
+        let newest =
+            context.store.read_archived_jobs(ARCHIVED_LIST_MAX).await.map_err(|error| {
+                Fault::from_error(FaultCode::EnvironmentError, "read the archived jobs", &error)
+            })?;
         if newest.being_fetched {
             tracing::info!("the list of archived jobs is incomplete: some are still being fetched");
         }

@@ -24,7 +24,7 @@ impl DirtyPages {
         bytes: &[u8],
         mut load: impl FnMut(u64) -> Result<Page, E>,
     ) -> Result<(), E> {
-        for (number, in_page, range) in spans(offset, bytes.len()) {
+        for (number, in_page, range) in split_at_pages(offset, bytes.len()) {
             let page = match self.pages.entry(number) {
                 std::collections::btree_map::Entry::Occupied(page) => page.into_mut(),
                 std::collections::btree_map::Entry::Vacant(vacant) => vacant.insert(load(number)?),
@@ -42,7 +42,7 @@ impl DirtyPages {
         out: &mut [u8],
         mut load: impl FnMut(u64) -> Result<Page, E>,
     ) -> Result<(), E> {
-        for (number, in_page, range) in spans(offset, out.len()) {
+        for (number, in_page, range) in split_at_pages(offset, out.len()) {
             let n_bytes = range.len();
             let piece = in_page..in_page + n_bytes;
             match self.pages.get(&number) {
@@ -72,7 +72,10 @@ impl DirtyPages {
 
 /// Splits a file range at page boundaries. Yields the page number, the offset within the page and
 /// the range within the buffer.
-fn spans(offset: u64, len: usize) -> impl Iterator<Item = (u64, usize, std::ops::Range<usize>)> {
+fn split_at_pages(
+    offset: u64,
+    len: usize,
+) -> impl Iterator<Item = (u64, usize, std::ops::Range<usize>)> {
     let mut done = 0;
     std::iter::from_fn(move || {
         if done >= len {
@@ -91,7 +94,7 @@ fn spans(offset: u64, len: usize) -> impl Iterator<Item = (u64, usize, std::ops:
 mod tests {
     use super::*;
 
-    fn blank(_number: u64) -> Result<Page, ()> {
+    fn blank_page(_number: u64) -> Result<Page, ()> {
         Ok(Box::new([0; PAGE_BYTES as usize]))
     }
 
@@ -99,19 +102,19 @@ mod tests {
     fn a_write_across_pages_is_read_back_whole() {
         let mut dirty = DirtyPages::default();
         let bytes: Vec<u8> = (0..9000_u32).map(|i| i as u8).collect();
-        dirty.write(4000, &bytes, blank).expect("writes");
+        dirty.write(4000, &bytes, blank_page).expect("writes");
         let mut out = vec![0; 9000];
-        dirty.read(4000, &mut out, blank).expect("reads");
+        dirty.read(4000, &mut out, blank_page).expect("reads");
         assert_eq!(out, bytes);
     }
 
     #[test]
     fn truncation_zeroes_the_bytes_beyond_the_new_length() {
         let mut dirty = DirtyPages::default();
-        dirty.write(0, &[7; 10_000], blank).expect("writes");
+        dirty.write(0, &[7; 10_000], blank_page).expect("writes");
         dirty.truncate(5000);
         let mut out = vec![1; 10_000];
-        dirty.read(0, &mut out, blank).expect("reads");
+        dirty.read(0, &mut out, blank_page).expect("reads");
         assert!(
             out[..5000].iter().all(|byte| *byte == 7) && out[5000..].iter().all(|byte| *byte == 0)
         );

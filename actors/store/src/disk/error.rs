@@ -99,7 +99,7 @@ impl DiskError {
     }
 
     /// Converts the error to a [`LevelError`] if it is caused by an incompatible program version.
-    pub(crate) fn level_error(&self, levels: Levels) -> Option<LevelError> {
+    pub(crate) fn to_level_error(&self, levels: Levels) -> Option<LevelError> {
         let known = levels.newest;
         match self {
             Self::Level { source, .. } => Some(source.clone()),

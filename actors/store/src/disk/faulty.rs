@@ -121,7 +121,7 @@ impl FaultyDisk {
     }
 
     /// Sets how long a flush takes on the runtime's clock.
-    pub fn slow_syncs(&self, duration: Duration) {
+    pub fn set_sync_delay(&self, duration: Duration) {
         self.state().sync_duration = duration;
     }
 
@@ -161,7 +161,7 @@ impl FaultyDisk {
     ///
     /// # Errors
     /// `UnexpectedEof` if `offset` is beyond the end, or the I/O error if the medium fails.
-    pub fn flip_bit_of(&self, name: &str, offset: u64, bit: u8) -> io::Result<()> {
+    pub fn flip_bit_in_file(&self, name: &str, offset: u64, bit: u8) -> io::Result<()> {
         self.state().flip_bit(name, offset, bit)
     }
 

@@ -36,11 +36,11 @@ impl FaultyFiles {
 
     fn state(&self) -> io::Result<MutexGuard<'_, DiskState>> {
         let state = self.disk.state();
-        if state.power_cycle == self.power_cycle { Ok(state) } else { Err(power_lost()) }
+        if state.power_cycle == self.power_cycle { Ok(state) } else { Err(power_lost_error()) }
     }
 }
 
-fn power_lost() -> io::Error {
+fn power_lost_error() -> io::Error {
     io::Error::new(io::ErrorKind::NotConnected, "injected: the power was lost")
 }
 
@@ -80,7 +80,7 @@ impl DiskState {
                     file.sync()?;
                 }
                 self.cut_power();
-                Err(power_lost())
+                Err(power_lost_error())
             }
         }
     }
@@ -115,7 +115,7 @@ impl HistoryFiles for FaultyFiles {
         state.use_space(bytes.len())?;
         if state.take_due_crash().is_some() {
             state.cut_power();
-            return Err(power_lost());
+            return Err(power_lost_error());
         }
         let file = state.file(&format!("{PREFIX}{name}"))?;
         file.set_len(bytes.len() as u64)?;

@@ -29,10 +29,10 @@ use crate::level::decode_entry;
 const RECORDS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("records");
 const METADATA: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("metadata");
 
-const HEADER: &str = "header";
-const VOTE: &str = "vote";
-const COMMITTED: &str = "committed";
-const PURGED: &str = "purged";
+const HEADER_KEY: &str = "header";
+const VOTE_KEY: &str = "vote";
+const COMMITTED_KEY: &str = "committed";
+const PURGED_KEY: &str = "purged";
 
 /// Index that goes into the checksum of a metadata value. No record ever has this index.
 const METADATA_CHECKSUM_INDEX: u64 = u64::MAX;
@@ -147,7 +147,7 @@ impl LogFile {
         writes: &[LogWrite],
         committed: Option<LogIdRepr>,
     ) -> Result<(), DiskError> {
-        self.transaction("write", |tx| {
+        self.run_transaction("write", |tx| {
             let mut records = tx.open_table(RECORDS).map_err(|e| DiskError::log("write", e))?;
             let mut metadata = tx.open_table(METADATA).map_err(|e| DiskError::log("write", e))?;
             for write in writes {
@@ -160,7 +160,7 @@ impl LogFile {
                                 .map_err(|e| DiskError::log("append to", e))?;
                         }
                     }
-                    LogWrite::Vote(vote) => put_metadata(&mut metadata, VOTE, vote)?,
+                    LogWrite::Vote(vote) => put_metadata(&mut metadata, VOTE_KEY, vote)?,
                     LogWrite::Truncate { from } => records
                         .retain_in(*from.., |_, _| false)
                         .map_err(|e| DiskError::log("truncate", e))?,
@@ -168,12 +168,12 @@ impl LogFile {
                         records
                             .retain_in(..=upto.index, |_, _| false)
                             .map_err(|e| DiskError::log("purge", e))?;
-                        put_metadata(&mut metadata, PURGED, upto)?;
+                        put_metadata(&mut metadata, PURGED_KEY, upto)?;
                     }
                 }
             }
             if let Some(committed) = committed {
-                put_metadata(&mut metadata, COMMITTED, &committed)?;
+                put_metadata(&mut metadata, COMMITTED_KEY, &committed)?;
             }
             Ok(())
         })
@@ -199,7 +199,7 @@ impl LogFile {
         drop(self.database.write().take());
     }
 
-    fn transaction(
+    fn run_transaction(
         &self,
         action: &'static str,
         change: impl FnOnce(&WriteTransaction) -> Result<(), DiskError>,
@@ -223,12 +223,16 @@ impl LogFile {
 
     fn check_header(&self, node: NodeUuid) -> Result<(), DiskError> {
         let mut existing = None;
-        self.transaction("open", |tx| {
+        self.run_transaction("open", |tx| {
             tx.open_table(RECORDS).map_err(|e| DiskError::log("open", e))?;
             let mut metadata = tx.open_table(METADATA).map_err(|e| DiskError::log("open", e))?;
-            existing = get_metadata::<FileHeader>(&metadata, HEADER)?;
+            existing = get_metadata::<FileHeader>(&metadata, HEADER_KEY)?;
             if existing.is_none() {
-                put_metadata(&mut metadata, HEADER, &FileHeader { version: LOG_VERSION, node })?;
+                put_metadata(
+                    &mut metadata,
+                    HEADER_KEY,
+                    &FileHeader { version: LOG_VERSION, node },
+                )?;
             }
             Ok(())
         })?;
@@ -250,9 +254,9 @@ impl LogFile {
         let tx = self.begin_read()?;
         let table = tx.open_table(METADATA).map_err(|e| DiskError::log("read", e))?;
         let mut metadata = LogMetadata {
-            vote: get_metadata(&table, VOTE)?,
-            committed: get_metadata(&table, COMMITTED)?,
-            purged: get_metadata(&table, PURGED)?,
+            vote: get_metadata(&table, VOTE_KEY)?,
+            committed: get_metadata(&table, COMMITTED_KEY)?,
+            purged: get_metadata(&table, PURGED_KEY)?,
             last: None,
             latest_at: Timestamp::default(),
             members: None,
@@ -431,7 +435,7 @@ mod tests {
 
     /// Overwrites record `index` with raw bytes, as a bug or faulty memory might.
     fn overwrite(file: &LogFile, index: u64, stored: &[u8]) {
-        file.transaction("write", |tx| {
+        file.run_transaction("write", |tx| {
             let mut table = tx.open_table(RECORDS).expect("opens");
             table.insert(index, stored).expect("inserts");
             Ok(())
@@ -553,11 +557,11 @@ mod tests {
     #[test]
     fn a_log_of_another_version_is_refused() {
         let (disk, file) = log_with_indexes(&[0]);
-        file.transaction("write", |tx| {
+        file.run_transaction("write", |tx| {
             let mut metadata = tx.open_table(METADATA).expect("opens");
             put_metadata(
                 &mut metadata,
-                HEADER,
+                HEADER_KEY,
                 &FileHeader { version: LOG_VERSION + 1, node: NODE },
             )
         })

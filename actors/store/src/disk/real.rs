@@ -41,7 +41,7 @@ impl Disk for RealDisk {
         let is_new = !path.exists();
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false);
-        let file = owner_only(&mut options).open(path)?;
+        let file = restrict_to_owner(&mut options).open(path)?;
         if is_new {
             self.sync_dir()?;
         }
@@ -69,7 +69,7 @@ impl Disk for RealDisk {
         let temp_path = self.dir.join(format!("{name}.new"));
         let mut options = OpenOptions::new();
         options.write(true).create(true).truncate(true);
-        let written = owner_only(&mut options).open(&temp_path).and_then(|mut file| {
+        let written = restrict_to_owner(&mut options).open(&temp_path).and_then(|mut file| {
             file.write_all(bytes)?;
             file.sync_all()
         });
@@ -84,7 +84,7 @@ impl Disk for RealDisk {
 }
 
 /// Creates files with mode 0600, because only the daemon may read the state.
-fn owner_only(options: &mut OpenOptions) -> &mut OpenOptions {
+fn restrict_to_owner(options: &mut OpenOptions) -> &mut OpenOptions {
     use std::os::unix::fs::OpenOptionsExt;
     options.mode(0o600)
 }

@@ -66,11 +66,11 @@ pub(crate) fn decode(bytes: &[u8], levels: Levels) -> Result<SnapshotHeader, Dis
         restore_item(&mut head.state, item)?;
     }
     if !rest.is_empty() {
-        return Err(corrupt(format!("{} bytes follow the last item", rest.len())));
+        return Err(corrupt_error(format!("{} bytes follow the last item", rest.len())));
     }
-    let hash = head.state.hash().map_err(|e| corrupt(e.to_string()))?;
+    let hash = head.state.hash().map_err(|e| corrupt_error(e.to_string()))?;
     if hex(&hash) != head.state_hash {
-        return Err(corrupt("its state does not have the hash it claims".into()));
+        return Err(corrupt_error("its state does not have the hash it claims".into()));
     }
     Ok(head)
 }
@@ -84,9 +84,10 @@ pub(crate) fn decode_header(bytes: &[u8], levels: Levels) -> Result<SnapshotHead
 }
 
 fn split_header(bytes: &[u8], levels: Levels) -> Result<(SnapshotHeader, &[u8]), DiskError> {
-    let rest = bytes.strip_prefix(MAGIC).ok_or_else(|| corrupt("it is not a snapshot".into()))?;
+    let rest =
+        bytes.strip_prefix(MAGIC).ok_or_else(|| corrupt_error("it is not a snapshot".into()))?;
     let Some((version, rest)) = rest.split_first_chunk() else {
-        return Err(corrupt("it is truncated in its version field".into()));
+        return Err(corrupt_error("it is truncated in its version field".into()));
     };
     let found = u32::from_be_bytes(*version);
     if found != SNAPSHOT_VERSION {
@@ -95,10 +96,10 @@ fn split_header(bytes: &[u8], levels: Levels) -> Result<(SnapshotHeader, &[u8]),
         return Err(DiskError::UnknownVersion { file, found, known });
     }
     let Some((mut rest, sum)) = rest.split_last_chunk::<CHECKSUM_BYTES>() else {
-        return Err(corrupt("it ends before its checksum".into()));
+        return Err(corrupt_error("it ends before its checksum".into()));
     };
     if file_checksum(&bytes[..bytes.len() - CHECKSUM_BYTES]) != *sum {
-        return Err(corrupt("its checksum does not match".into()));
+        return Err(corrupt_error("its checksum does not match".into()));
     }
     let HeaderPrefix { state } = read_frame(&mut &*rest)?;
     if let Some(source) = LevelError::check(state.level, levels) {
@@ -108,7 +109,7 @@ fn split_header(bytes: &[u8], levels: Levels) -> Result<(SnapshotHeader, &[u8]),
     Ok((head, rest))
 }
 
-fn corrupt(detail: String) -> DiskError {
+fn corrupt_error(detail: String) -> DiskError {
     DiskError::corrupt("the snapshot", detail)
 }
 
@@ -122,12 +123,12 @@ fn write_frame<T: Serialize>(bytes: &mut Vec<u8>, value: &T) -> Result<(), DiskE
 }
 
 fn read_frame<T: DeserializeOwned>(rest: &mut &[u8]) -> Result<T, DiskError> {
-    let ends_early = || corrupt("it ends inside an item".into());
+    let ends_early = || corrupt_error("it ends inside an item".into());
     let (length, tail) = rest.split_first_chunk::<LENGTH_BYTES>().ok_or_else(ends_early)?;
     let length = u32::from_be_bytes(*length) as usize;
     let (value, tail) = tail.split_at_checked(length).ok_or_else(ends_early)?;
     *rest = tail;
-    gantry_wire::decode(value).map_err(|e| corrupt(e.to_string()))
+    gantry_wire::decode(value).map_err(|e| corrupt_error(e.to_string()))
 }
 
 fn split_into_items(state: &ClusterState) -> Vec<SnapshotItem> {
@@ -178,7 +179,7 @@ fn restore_item(state: &mut ClusterState, item: SnapshotItem) -> Result<(), Disk
         SnapshotItem::Job(id, job) => drop(state.jobs.insert(id, Arc::from(job))),
         SnapshotItem::Op(id, op) => match state.jobs.get_mut(&id) {
             Some(job) => Arc::make_mut(job).ops.push(*op),
-            None => return Err(corrupt(format!("an opcode appears before its job {id}"))),
+            None => return Err(corrupt_error(format!("an opcode appears before its job {id}"))),
         },
         SnapshotItem::Unfinished(id) => drop(state.unfinished.insert(id)),
         SnapshotItem::Locks(id, held) => drop(state.locks.insert(id, held)),

@@ -184,17 +184,17 @@ impl Store {
             tracing::debug!(from = %request.from, reason, "refused a request");
             RaftAnswer::Refused { reason }
         });
-        self.reply(version, answer)
+        self.build_reply(version, answer)
     }
 
     /// Builds the reply to a peer that may not send Raft requests. The reply still carries the
     /// recovery generation, so that a member left out of a recovery learns of it.
     #[must_use]
-    pub fn refusal_reply(&self, reason: String) -> RaftReply {
-        self.reply(WIRE_VERSION, RaftAnswer::Refused { reason })
+    pub fn build_refusal(&self, reason: String) -> RaftReply {
+        self.build_reply(WIRE_VERSION, RaftAnswer::Refused { reason })
     }
 
-    fn reply(&self, version: u32, answer: RaftAnswer) -> RaftReply {
+    fn build_reply(&self, version: u32, answer: RaftAnswer) -> RaftReply {
         RaftReply { version, generation: self.inner.stopper.generation.current(), answer }
     }
 

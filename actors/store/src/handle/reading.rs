@@ -107,7 +107,7 @@ impl Store {
     ///
     /// # Errors
     /// [`StoreError::History`] if the history files are unreadable or corrupt.
-    pub async fn archived_job(&self, job: JobId) -> Result<ArchiveLookup, StoreError> {
+    pub async fn find_archived_job(&self, job: JobId) -> Result<ArchiveLookup, StoreError> {
         let history = self.inner.history.clone();
         self.read_history(move || history.find(job)).await
     }
@@ -116,21 +116,21 @@ impl Store {
     ///
     /// # Errors
     /// [`StoreError::History`] if the history files are unreadable or corrupt.
-    pub async fn archived_jobs(&self, max: usize) -> Result<ArchivedJobs, StoreError> {
+    pub async fn read_archived_jobs(&self, max: usize) -> Result<ArchivedJobs, StoreError> {
         let history = self.inner.history.clone();
-        self.read_history(move || history.newest_jobs(max)).await
+        self.read_history(move || history.read_newest_jobs(max)).await
     }
 
     /// Returns a page with the newest history records in `positions`.
     ///
     /// # Errors
     /// [`StoreError::History`] if the history files are unreadable or corrupt.
-    pub async fn history(
+    pub async fn read_history_page(
         &self,
         positions: std::ops::Range<u64>,
     ) -> Result<HistoryPage, StoreError> {
         let history = self.inner.history.clone();
-        self.read_history(move || history.page_before(positions.start, positions.end)).await
+        self.read_history(move || history.read_page_before(positions.start, positions.end)).await
     }
 
     async fn read_history<T: Send + 'static>(

@@ -57,7 +57,7 @@ impl Fetcher {
     /// Repairs gaps and damaged segments as they appear, until the store stops.
     pub(crate) async fn run(self) {
         loop {
-            let gap = self.history.inner().gap();
+            let gap = self.history.inner().newest_gap();
             let damaged = self.history.newest_damaged();
             if gap.is_none() && damaged.is_none() {
                 self.history.repair_needed.notified().await;
@@ -208,7 +208,7 @@ impl History {
 
     fn store_fetched(&self, summary: SegmentSummary, bytes: &[u8]) -> Result<(), DiskError> {
         let first = summary.before.count;
-        let now = self.inner().newest();
+        let now = self.inner().newest_timestamp();
         let has_enough = self.inner().n_changes() >= HISTORY_CHANGES_KEPT;
         if is_too_old(summary.newest, now) && has_enough {
             return self.raise_floor(summary.after.count);

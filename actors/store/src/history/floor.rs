@@ -2,7 +2,7 @@
 //!
 //! The segments alone cannot tell expired records from records that have not been fetched yet.
 
-use super::opening::read;
+use super::opening::read_range;
 use crate::disk::checksum::{RECORD_CHECKSUM_BYTES, record_checksum};
 use crate::disk::{DiskError, HistoryFiles};
 
@@ -19,7 +19,7 @@ pub(crate) fn save_floor(files: &dyn HistoryFiles, floor: u64) -> Result<(), Dis
 
 /// Reads the stored floor. The file must exist.
 pub(super) fn load_floor(files: &dyn HistoryFiles) -> Result<u64, DiskError> {
-    let bytes = read(files, FLOOR_FILE, 0, FILE_BYTES as u64)?;
+    let bytes = read_range(files, FLOOR_FILE, 0, FILE_BYTES as u64)?;
     let floor = bytes.first_chunk().copied().map(u64::from_be_bytes);
     floor.filter(|floor| encode(*floor) == bytes).ok_or_else(|| {
         DiskError::corrupt("the floor of the history", "its checksum does not match")

@@ -240,7 +240,7 @@ impl Inner {
 
     /// Removes and returns the oldest segment if it has expired. The newest is always kept.
     fn pop_expired(&mut self) -> Option<SegmentSummary> {
-        let newest = self.newest();
+        let newest = self.newest_timestamp();
         let n_records: u64 = self.segments.values().map(SegmentSummary::count).sum();
         let (first, oldest) = self.segments.first_key_value()?;
         let is_needed =
@@ -263,12 +263,12 @@ impl Inner {
     }
 
     /// The reference time for expiry. It comes from the log, not from the clock.
-    fn newest(&self) -> Timestamp {
+    fn newest_timestamp(&self) -> Timestamp {
         self.segments.last_key_value().map(|(_, last)| last.newest).unwrap_or_default()
     }
 
     /// The newest range of missing records.
-    fn gap(&self) -> Option<Gap> {
+    fn newest_gap(&self) -> Option<Gap> {
         let mut until = self.durable.clone();
         for summary in self.segments.values().rev() {
             if summary.after.count < until.count {

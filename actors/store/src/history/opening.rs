@@ -8,8 +8,8 @@ use tokio::sync::Notify;
 
 use super::floor::{FLOOR_FILE, load_floor};
 use super::segment::{
-    FrameReader, NextFrame, SegmentSummary, TRAILER_BYTES, corrupt, decode_record, decode_summary,
-    file_name, parse_file_name, seal_len,
+    FrameReader, NextFrame, SegmentSummary, TRAILER_BYTES, corruption_error, decode_record,
+    decode_summary, file_name, parse_file_name, parse_seal_len,
 };
 use super::{History, Inner};
 use crate::disk::{DiskError, HistoryFiles};
@@ -65,7 +65,7 @@ impl History {
         };
         history.seal_all_but_last()?;
         history.skip_to(snapshot_head)?;
-        if history.inner().gap().is_some() {
+        if history.inner().newest_gap().is_some() {
             history.repair_needed.notify_one();
         }
         Ok(history)
@@ -96,13 +96,13 @@ fn check_follows(
     let first = summary.before.count;
     let Some(end) = end else { return Ok(()) };
     if first < end.count {
-        return Err(corrupt(first, format!("the one before it ends at {}", end.count)));
+        return Err(corruption_error(first, format!("the one before it ends at {}", end.count)));
     }
     if first == end.count && summary.before.chain != end.chain {
-        return Err(corrupt(first, "it does not continue the one before it"));
+        return Err(corruption_error(first, "it does not continue the one before it"));
     }
     if first > end.count && first > snapshot_head.count {
-        return Err(corrupt(first, format!("records from {} on are missing", end.count)));
+        return Err(corruption_error(first, format!("records from {} on are missing", end.count)));
     }
     Ok(())
 }
@@ -118,7 +118,7 @@ fn open_segment(
     if let Some(summary) = read_seal(files, first, len)? {
         return Ok(Some(summary));
     }
-    let bytes = read(files, &name, 0, len)?;
+    let bytes = read_range(files, &name, 0, len)?;
     let scanned = scan(first, &bytes, snapshot_head);
     match scanned {
         Ok(summary) => {
@@ -139,7 +139,7 @@ fn open_segment(
     }
 }
 
-pub(super) fn read(
+pub(super) fn read_range(
     files: &dyn HistoryFiles,
     name: &str,
     offset: u64,
@@ -161,10 +161,10 @@ fn read_seal(
     let Some(end) = len.checked_sub(TRAILER_BYTES as u64) else { return Ok(None) };
     let mut trailer = [0; TRAILER_BYTES];
     files.read(&name, end, &mut trailer).map_err(|e| DiskError::io("read", &name, e))?;
-    let Some(seal_len) = seal_len(&trailer) else { return Ok(None) };
+    let Some(seal_len) = parse_seal_len(&trailer) else { return Ok(None) };
     let Some(begin) = end.checked_sub(seal_len as u64) else { return Ok(None) };
-    let head = read(files, &name, 0, len.min(HEADER_BYTES_MAX))?;
-    let seal = read(files, &name, begin, seal_len as u64)?;
+    let head = read_range(files, &name, 0, len.min(HEADER_BYTES_MAX))?;
+    let seal = read_range(files, &name, begin, seal_len as u64)?;
     // A torn append may have written only the trailer. The caller then scans the segment.
     Ok(decode_summary(first, &head, &seal, len).ok())
 }
@@ -180,7 +180,7 @@ fn scan(
     loop {
         let position = summary.after.count;
         if position == snapshot_head.count && summary.after.chain != snapshot_head.chain {
-            return Err(corrupt(
+            return Err(corruption_error(
                 first,
                 format!("record {position}: its chain does not match the state"),
             ));
@@ -189,7 +189,7 @@ fn scan(
             Ok(NextFrame::Record(range)) => {
                 let encoded = &bytes[range];
                 let record = decode_record(position, encoded)
-                    .map_err(|e| corrupt(first, format!("record {position}: {e}")))?;
+                    .map_err(|e| corruption_error(first, format!("record {position}: {e}")))?;
                 summary.add(&record, encoded);
                 summary.len = frames.offset() as u64;
             }

@@ -7,8 +7,10 @@ use gantry_model::jobs::JobRecord;
 use gantry_wire::ErrorChain;
 
 use super::History;
-use super::opening::read;
-use super::segment::{FrameReader, NextFrame, SegmentSummary, corrupt, decode_record, file_name};
+use super::opening::read_range;
+use super::segment::{
+    FrameReader, NextFrame, SegmentSummary, corruption_error, decode_record, file_name,
+};
 use crate::config::{HISTORY_CHUNK_BYTES, SEGMENT_RECORDS};
 use crate::disk::DiskError;
 use crate::formats::HistoryAnswer;
@@ -63,7 +65,7 @@ struct Records {
 impl Records {
     fn get(&self, position: u64) -> Result<HistoryRecord, DiskError> {
         decode_record(position, self.encoded(position))
-            .map_err(|error| corrupt(self.first, format!("record {position}: {error}")))
+            .map_err(|error| corruption_error(self.first, format!("record {position}: {error}")))
     }
 
     fn encoded(&self, position: u64) -> &[u8] {
@@ -92,7 +94,7 @@ impl History {
             };
             let segments: Vec<SegmentSummary> =
                 inner.segments.values().rev().filter(may_hold).cloned().collect();
-            (segments, inner.gap().is_some())
+            (segments, inner.newest_gap().is_some())
         };
         let mut skipped = SkippedSegments { being_fetched: has_gap, damaged: Vec::new() };
         for summary in segments {
@@ -112,13 +114,13 @@ impl History {
     }
 
     /// Returns up to `max` of the newest jobs from the readable segments. Blocks.
-    pub(crate) fn newest_jobs(&self, max: usize) -> Result<ArchivedJobs, DiskError> {
+    pub(crate) fn read_newest_jobs(&self, max: usize) -> Result<ArchivedJobs, DiskError> {
         let (mut jobs, segments, being_fetched) = {
             let inner = self.inner();
             let pending = inner.pending.iter().rev().filter_map(|item| item.record.job().cloned());
             let jobs: Vec<JobRecord> = pending.take(max).collect();
             let segments: Vec<SegmentSummary> = inner.segments.values().rev().cloned().collect();
-            (jobs, segments, inner.gap().is_some())
+            (jobs, segments, inner.newest_gap().is_some())
         };
         let mut skipped = SkippedSegments { being_fetched, damaged: Vec::new() };
         for summary in segments {
@@ -139,7 +141,11 @@ impl History {
     }
 
     /// Returns a page with the newest records in `lowest..before`. Blocks.
-    pub(crate) fn page_before(&self, lowest: u64, before: u64) -> Result<HistoryPage, DiskError> {
+    pub(crate) fn read_page_before(
+        &self,
+        lowest: u64,
+        before: u64,
+    ) -> Result<HistoryPage, DiskError> {
         let summary = {
             let inner = self.inner();
             let pending = inner.pending.iter().rev().map(|item| &item.record);
@@ -151,7 +157,7 @@ impl History {
             let below = inner.segments.range(..before).next_back().map(|(_, summary)| summary);
             match below.filter(|summary| before > lowest && summary.contains(before - 1)) {
                 Some(summary) => summary.clone(),
-                None if before > lowest.max(inner.floor) && inner.gap().is_some() => {
+                None if before > lowest.max(inner.floor) && inner.newest_gap().is_some() => {
                     return Ok(HistoryPage::BeingFetched);
                 }
                 None => return Ok(HistoryPage::Gone),
@@ -173,14 +179,14 @@ impl History {
     }
 
     /// Returns a chunk for another replica: records of one segment that end at `before`. Blocks.
-    pub(crate) fn chunk_before(&self, before: u64) -> Result<HistoryAnswer, DiskError> {
+    pub(crate) fn read_chunk_before(&self, before: u64) -> Result<HistoryAnswer, DiskError> {
         let (summary, lowest) = {
             let inner = self.inner();
             let below = inner.segments.range(..before).next_back().map(|(_, summary)| summary);
             let summary =
                 below.filter(|summary| before > 0 && summary.contains(before - 1)).cloned();
             // A replica with a gap cannot tell where the history begins.
-            let lowest = inner.gap().is_none().then(|| {
+            let lowest = inner.newest_gap().is_none().then(|| {
                 let first = inner.segments.first_key_value().map(|(first, _)| *first);
                 first.unwrap_or(inner.durable.count).max(inner.floor)
             });
@@ -223,7 +229,7 @@ impl History {
     /// Reads a segment. Returns `None` if it has just expired and was removed.
     fn read_segment(&self, summary: &SegmentSummary) -> Result<Option<Records>, DiskError> {
         let first = summary.before.count;
-        let bytes = match read(self.files.as_ref(), &file_name(first), 0, summary.len) {
+        let bytes = match read_range(self.files.as_ref(), &file_name(first), 0, summary.len) {
             Ok(bytes) => bytes,
             Err(_) if !self.inner().segments.contains_key(&first) => return Ok(None),
             Err(error) => return Err(error),
@@ -239,12 +245,12 @@ impl History {
                 }
                 NextFrame::Seal | NextFrame::End => {
                     let detail = format!("it ends before record {position}");
-                    return Err(corrupt(first, detail));
+                    return Err(corruption_error(first, detail));
                 }
             }
         }
         if head != summary.after {
-            return Err(corrupt(first, "its records do not match its chain"));
+            return Err(corruption_error(first, "its records do not match its chain"));
         }
         Ok(Some(Records { first, bytes, ranges }))
     }

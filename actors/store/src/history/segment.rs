@@ -28,9 +28,9 @@ pub(super) const TRAILER_BYTES: usize = size_of::<u32>() + END_MAGIC.len();
 const SEAL_BYTES_MAX: usize = 4096;
 
 /// Kinds of frames.
-const HEAD: u8 = b'H';
-const RECORD: u8 = b'R';
-const SEAL: u8 = b'S';
+const HEADER_FRAME: u8 = b'H';
+const RECORD_FRAME: u8 = b'R';
+const SEAL_FRAME: u8 = b'S';
 
 /// Name of the file of the segment that begins at this position.
 pub(super) fn file_name(first: u64) -> String {
@@ -42,7 +42,7 @@ pub(super) fn parse_file_name(name: &str) -> Option<u64> {
     name.strip_prefix("history-").filter(|digits| digits.len() == 20)?.parse().ok()
 }
 
-pub(super) fn corrupt(first: u64, detail: impl Into<String>) -> DiskError {
+pub(super) fn corruption_error(first: u64, detail: impl Into<String>) -> DiskError {
     DiskError::corrupt(format!("history segment {first}"), detail)
 }
 
@@ -64,13 +64,13 @@ pub(super) fn encode_header(head: &HistoryHead) -> Result<Vec<u8>, DiskError> {
     let mut bytes = Vec::new();
     bytes.extend(MAGIC);
     bytes.extend(HISTORY_VERSION.to_be_bytes());
-    push_frame(&mut bytes, HEAD, header.first, &encode("a segment's head", &header)?);
+    push_frame(&mut bytes, HEADER_FRAME, header.first, &encode("a segment's head", &header)?);
     Ok(bytes)
 }
 
 /// Appends a record frame to `bytes`.
 pub(super) fn push_record(bytes: &mut Vec<u8>, position: u64, content: &[u8]) {
-    push_frame(bytes, RECORD, position, content);
+    push_frame(bytes, RECORD_FRAME, position, content);
 }
 
 /// Metadata of a segment, available without reading its records.
@@ -125,7 +125,7 @@ impl SegmentSummary {
             changes: self.changes,
         };
         let mut bytes = Vec::new();
-        push_frame(&mut bytes, SEAL, self.after.count, &encode("a segment's seal", &seal)?);
+        push_frame(&mut bytes, SEAL_FRAME, self.after.count, &encode("a segment's seal", &seal)?);
         let length = u32::try_from(bytes.len()).expect("a seal is small");
         bytes.extend(length.to_be_bytes());
         bytes.extend(END_MAGIC);
@@ -154,7 +154,7 @@ pub(super) fn build_sealed_segment(
 }
 
 /// Returns the length of the seal, or `None` if `trailer` is not a valid trailer.
-pub(super) fn seal_len(trailer: &[u8; TRAILER_BYTES]) -> Option<usize> {
+pub(super) fn parse_seal_len(trailer: &[u8; TRAILER_BYTES]) -> Option<usize> {
     let (length, magic) = trailer.split_first_chunk::<4>()?;
     let length = u32::from_be_bytes(*length) as usize;
     (magic == END_MAGIC && length <= SEAL_BYTES_MAX).then_some(length)
@@ -182,11 +182,12 @@ pub(super) fn decode_summary(
 }
 
 fn decode_seal(first: u64, bytes: &[u8]) -> Result<SegmentSeal, DiskError> {
-    let frame = next_frame(bytes, 0).map_err(|detail| corrupt(first, format!("seal: {detail}")))?;
+    let frame = next_frame(bytes, 0)
+        .map_err(|detail| corruption_error(first, format!("seal: {detail}")))?;
     let seal: SegmentSeal = gantry_wire::decode(&bytes[frame.content.clone()])
-        .map_err(|e| corrupt(first, format!("seal: {e}")))?;
-    if frame.kind != SEAL || !frame.has_valid_checksum(bytes, first + seal.count) {
-        return Err(corrupt(first, "its seal does not match its checksum"));
+        .map_err(|e| corruption_error(first, format!("seal: {e}")))?;
+    if frame.kind != SEAL_FRAME || !frame.has_valid_checksum(bytes, first + seal.count) {
+        return Err(corruption_error(first, "its seal does not match its checksum"));
     }
     Ok(seal)
 }
@@ -250,10 +251,11 @@ pub(super) enum NextFrame {
 
 impl<'a> FrameReader<'a> {
     pub(super) fn new(first: u64, bytes: &'a [u8]) -> Result<Self, DiskError> {
-        let rest =
-            bytes.strip_prefix(MAGIC).ok_or_else(|| corrupt(first, "it is not a segment"))?;
+        let rest = bytes
+            .strip_prefix(MAGIC)
+            .ok_or_else(|| corruption_error(first, "it is not a segment"))?;
         let Some((version, _)) = rest.split_first_chunk() else {
-            return Err(corrupt(first, "it is truncated in its version field"));
+            return Err(corruption_error(first, "it is truncated in its version field"));
         };
         let found = u32::from_be_bytes(*version);
         if found != HISTORY_VERSION {
@@ -272,14 +274,14 @@ impl<'a> FrameReader<'a> {
     pub(super) fn read_header(&mut self) -> Result<HistoryHead, DiskError> {
         let first = self.first;
         let frame = next_frame(self.bytes, self.offset)
-            .map_err(|error| corrupt(first, error.to_string()))?;
-        if frame.kind != HEAD || !frame.has_valid_checksum(self.bytes, first) {
-            return Err(corrupt(first, "its head does not match its checksum"));
+            .map_err(|error| corruption_error(first, error.to_string()))?;
+        if frame.kind != HEADER_FRAME || !frame.has_valid_checksum(self.bytes, first) {
+            return Err(corruption_error(first, "its head does not match its checksum"));
         }
         let header: SegmentHeader = gantry_wire::decode(&self.bytes[frame.content.clone()])
-            .map_err(|e| corrupt(first, e.to_string()))?;
+            .map_err(|e| corruption_error(first, e.to_string()))?;
         if header.first != first {
-            return Err(corrupt(first, format!("its head says {}", header.first)));
+            return Err(corruption_error(first, format!("its head says {}", header.first)));
         }
         self.offset = frame.content.end;
         Ok(HistoryHead { count: first, chain: header.chain })
@@ -290,17 +292,20 @@ impl<'a> FrameReader<'a> {
         if self.offset == self.bytes.len() {
             return Ok(NextFrame::End);
         }
-        let bad = |detail: &str| corrupt(self.first, format!("record {position}: {detail}"));
+        let bad =
+            |detail: &str| corruption_error(self.first, format!("record {position}: {detail}"));
         let frame = next_frame(self.bytes, self.offset).map_err(|error| bad(&error.to_string()))?;
         if !frame.has_valid_checksum(self.bytes, position) {
             return Err(bad("its checksum does not match"));
         }
         match frame.kind {
-            RECORD => {
+            RECORD_FRAME => {
                 self.offset = frame.content.end;
                 Ok(NextFrame::Record(frame.content))
             }
-            SEAL if self.bytes.len() == frame.content.end + TRAILER_BYTES => Ok(NextFrame::Seal),
+            SEAL_FRAME if self.bytes.len() == frame.content.end + TRAILER_BYTES => {
+                Ok(NextFrame::Seal)
+            }
             _ => Err(bad("it is not a record")),
         }
     }

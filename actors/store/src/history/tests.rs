@@ -77,7 +77,7 @@ fn open_filled(disk: &FaultyDisk, source: &RecordSource) -> History {
 fn assert_complete(history: &History, source: &RecordSource) {
     let mut until = source.head.clone();
     while until.count > 0 {
-        let answer = history.chunk_before(until.count).expect("reads");
+        let answer = history.read_chunk_before(until.count).expect("reads");
         assert!(!answer.records.is_empty(), "records before {} are missing", until.count);
         let head = HistoryHead { count: answer.first, chain: answer.chain.clone() };
         let end =
@@ -131,7 +131,7 @@ fn torn_tail_is_truncated_and_rewritten() {
     drop(open_filled(&disk, &source));
     // The snapshot counts ten records. The last of the twenty is damaged.
     let (name, len) = disk.files().expect("the medium works").remove(0);
-    disk.flip_bit_of(&name, len - 3, 1).expect("the medium works");
+    disk.flip_bit_in_file(&name, len - 3, 1).expect("the medium works");
     let history = open(&disk, &source.head_at(10)).expect("repairs");
     assert_eq!(history.inner().durable.count, 19);
     history.push(source.records_from(10));
@@ -145,7 +145,7 @@ fn damaged_record_covered_by_the_snapshot_is_reported_on_open() {
     let disk = FaultyDisk::in_memory();
     drop(open_filled(&disk, &source));
     let (name, len) = disk.files().expect("the medium works").remove(0);
-    disk.flip_bit_of(&name, len / 2, 1).expect("the medium works");
+    disk.flip_bit_in_file(&name, len / 2, 1).expect("the medium works");
     let error = ErrorChain(&open(&disk, &source.head).expect_err("corrupt")).to_string();
     assert!(error.starts_with("history segment 0 is corrupt: record "), "{error}");
     assert!(error.ends_with("its checksum does not match"), "{error}");
@@ -157,7 +157,7 @@ fn damaged_record_in_a_sealed_segment_is_reported_on_read() {
     let disk = FaultyDisk::in_memory();
     drop(open_filled(&disk, &source));
     let (name, len) = disk.files().expect("the medium works").remove(0);
-    disk.flip_bit_of(&name, len / 2, 1).expect("the medium works");
+    disk.flip_bit_in_file(&name, len / 2, 1).expect("the medium works");
     let history = open(&disk, &source.head).expect("opens");
     assert_eq!(history.find(JobId(SEGMENT_RECORDS)).expect("noticed"), ArchiveLookup::BeingFetched);
     history.mark_unrecoverable(&history.newest_damaged().expect("noticed"));
@@ -165,7 +165,7 @@ fn damaged_record_in_a_sealed_segment_is_reported_on_read() {
     assert!(error.starts_with("history segment 0 is corrupt: record "), "{error}");
     let later = history.find(JobId(SEGMENT_RECORDS + 1)).expect("the other one is whole");
     assert!(matches!(later, ArchiveLookup::Found(_)), "{later:?}");
-    let newest = history.newest_jobs(1_000).expect("the other one is whole");
+    let newest = history.read_newest_jobs(1_000).expect("the other one is whole");
     assert_eq!((newest.jobs.len(), newest.damaged), (10, vec![error]));
 }
 
@@ -176,7 +176,7 @@ fn damaged_segment_is_replaced_only_by_the_original_records() {
     let disk = FaultyDisk::in_memory();
     drop(open_filled(&disk, &source));
     let (name, len) = disk.files().expect("the medium works").remove(1);
-    disk.flip_bit_of(&name, len / 2, 1).expect("the medium works");
+    disk.flip_bit_in_file(&name, len / 2, 1).expect("the medium works");
     let history = open(&disk, &source.head).expect("opens");
     let job = JobId(SEGMENT_RECORDS + 7);
     assert_eq!(history.find(job).expect("noticed"), ArchiveLookup::BeingFetched);
@@ -185,7 +185,7 @@ fn damaged_segment_is_replaced_only_by_the_original_records() {
 
     let mut assembler = SegmentAssembler::new(&damaged);
     while let Some(end) = assembler.next_end() {
-        let answer = remote.chunk_before(end.count).expect("reads");
+        let answer = remote.read_chunk_before(end.count).expect("reads");
         // Include a record of the previous segment, as if the peer had other segment boundaries.
         let begin = source.head_at(answer.first - 1);
         let before = source.emitted[answer.first as usize - 1].encoded.clone().into();
@@ -245,8 +245,8 @@ fn expired_records_are_not_fetched_after_a_restart() {
     drop(open_filled(&disk, &source));
     let history = open(&disk, &source.head).expect("opens");
     assert_eq!(history.find(JobId(1)).expect("reads"), ArchiveLookup::Unknown);
-    assert_eq!(history.page_before(0, SEGMENT_RECORDS).expect("reads"), HistoryPage::Gone);
-    let answer = history.chunk_before(SEGMENT_RECORDS).expect("reads");
+    assert_eq!(history.read_page_before(0, SEGMENT_RECORDS).expect("reads"), HistoryPage::Gone);
+    let answer = history.read_chunk_before(SEGMENT_RECORDS).expect("reads");
     assert_eq!(answer.lowest, Some(SEGMENT_RECORDS), "other replicas can stop fetching too");
 }
 
@@ -263,7 +263,7 @@ fn expired_gap_after_an_older_segment_is_not_fetched() {
     let history = open(&disk, &source.head).expect("opens");
     assert_eq!(history.find(JobId(15)).expect("reads"), ArchiveLookup::Unknown);
     assert!(matches!(history.find(JobId(5)).expect("reads"), ArchiveLookup::Found(_)));
-    assert_eq!(history.chunk_before(20).expect("reads").lowest, Some(20));
+    assert_eq!(history.read_chunk_before(20).expect("reads").lowest, Some(20));
 }
 
 #[test]
@@ -295,9 +295,9 @@ fn gap_left_by_a_snapshot_is_filled_from_another_replica() {
 
     let mut n_chunks = 0;
     loop {
-        let gap = local.inner().gap();
+        let gap = local.inner().newest_gap();
         let Some(gap) = gap else { break };
-        let answer = remote.chunk_before(gap.until.count).expect("reads");
+        let answer = remote.read_chunk_before(gap.until.count).expect("reads");
         local.fill(&gap, &answer).expect("fits");
         n_chunks += 1;
     }
@@ -314,9 +314,9 @@ fn record_that_breaks_the_hash_chain_is_rejected() {
     let source = RecordSource::with_records(20);
     let remote = open_filled(&FaultyDisk::in_memory(), &source);
     let local = open(&FaultyDisk::in_memory(), &source.head).expect("opens");
-    let gap = local.inner().gap().expect("everything is missing");
+    let gap = local.inner().newest_gap().expect("everything is missing");
     assert_eq!(gap, Gap { from: 0, until: source.head.clone() });
-    let mut answer = remote.chunk_before(20).expect("reads");
+    let mut answer = remote.read_chunk_before(20).expect("reads");
     let mut forged = HistoryRecord::decode(&answer.records[4]).expect("decodes");
     forged.at.0 += 1;
     answer.records[4] = forged.encode().expect("encodes").into();
@@ -333,7 +333,7 @@ fn pages_are_read_newest_first_from_memory_and_from_files() {
     history.push(source.records_from(SEGMENT_RECORDS + 10));
     let mut before = source.head.count;
     let mut positions = Vec::new();
-    while let HistoryPage::Records(records) = history.page_before(3, before).expect("reads") {
+    while let HistoryPage::Records(records) = history.read_page_before(3, before).expect("reads") {
         before -= records.len() as u64;
         positions.extend(records.iter().map(|record| record.position));
     }

@@ -28,16 +28,16 @@ pub(crate) struct NodeContext {
     rng: Mutex<StdRng>,
     tasks: Mutex<Vec<AbortHandle>>,
     aborted: AtomicBool,
-    home: RaftThread,
+    raft_thread: RaftThread,
 }
 
 impl NodeContext {
-    pub(crate) fn new(seed: u64, home: RaftThread) -> Arc<Self> {
+    pub(crate) fn new(seed: u64, raft_thread: RaftThread) -> Arc<Self> {
         Arc::new(Self {
             rng: Mutex::new(StdRng::seed_from_u64(seed)),
             tasks: Mutex::new(Vec::new()),
             aborted: AtomicBool::new(false),
-            home,
+            raft_thread,
         })
     }
 
@@ -75,7 +75,7 @@ impl NodeContext {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> std::io::Result<T> {
-        match self.home {
+        match self.raft_thread {
             RaftThread::Dedicated => {
                 tokio::task::spawn_blocking(work).await.map_err(std::io::Error::other)
             }

@@ -79,17 +79,21 @@ async fn dispatch(receiver: &Receiver<'_>, call: RaftCall) -> Result<RaftAnswer,
             let response = raft.pre_vote(vote_request(&call)).await?;
             Ok(RaftAnswer::Vote(vote_answer(&response)))
         }
-        RaftCall::Append(call) => append(receiver, call).await.map(RaftAnswer::Append),
-        RaftCall::InstallSnapshot(call) => install(receiver, call).await.map(RaftAnswer::Snapshot),
+        RaftCall::Append(call) => handle_append(receiver, call).await.map(RaftAnswer::Append),
+        RaftCall::InstallSnapshot(call) => {
+            handle_snapshot_chunk(receiver, call).await.map(RaftAnswer::Snapshot)
+        }
         RaftCall::Levels(LevelsCall {}) => {
             let levels = receiver.stopper.levels;
             let has_complete_log = receiver.stopper.may_vote();
             Ok(RaftAnswer::Levels(LevelsAnswer { levels, has_complete_log }))
         }
-        RaftCall::TransferLeader(call) => transfer(raft, &call).await.map(RaftAnswer::Transfer),
+        RaftCall::TransferLeader(call) => {
+            handle_transfer(raft, &call).await.map(RaftAnswer::Transfer)
+        }
         RaftCall::History(call) => {
             let history = history.clone();
-            let read = context.run_blocking(move || history.chunk_before(call.before)).await;
+            let read = context.run_blocking(move || history.read_chunk_before(call.before)).await;
             let answer = read.map_err(RequestError::Blocking)??;
             Ok(RaftAnswer::History(answer))
         }
@@ -114,7 +118,10 @@ fn vote_answer(response: &VoteResponse<Config>) -> VoteAnswer {
     }
 }
 
-async fn append(receiver: &Receiver<'_>, call: AppendCall) -> Result<AppendAnswer, RequestError> {
+async fn handle_append(
+    receiver: &Receiver<'_>,
+    call: AppendCall,
+) -> Result<AppendAnswer, RequestError> {
     if call.entries.len() as u64 > APPEND_ENTRIES_MAX {
         return Err(RequestError::TooManyEntries { n_entries: call.entries.len() });
     }
@@ -149,7 +156,7 @@ async fn append(receiver: &Receiver<'_>, call: AppendCall) -> Result<AppendAnswe
     })
 }
 
-async fn transfer(raft: &Raft, call: &TransferCall) -> Result<TransferAnswer, RequestError> {
+async fn handle_transfer(raft: &Raft, call: &TransferCall) -> Result<TransferAnswer, RequestError> {
     let last = call.last.map(convert::log_id);
     let request = TransferLeaderRequest::new(convert::vote(call.vote), call.to, last);
     match raft.handle_transfer_leader(request).await? {
@@ -163,7 +170,7 @@ async fn transfer(raft: &Raft, call: &TransferCall) -> Result<TransferAnswer, Re
     }
 }
 
-async fn install(
+async fn handle_snapshot_chunk(
     receiver: &Receiver<'_>,
     call: SnapshotCall,
 ) -> Result<SnapshotAnswer, RequestError> {

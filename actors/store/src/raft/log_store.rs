@@ -146,7 +146,8 @@ impl LogShared {
         if last == Some(*theirs) {
             return Ok(());
         }
-        let ours = self.entries(theirs.index..theirs.index + 1, usize::MAX).unwrap_or_default();
+        let ours =
+            self.read_entries(theirs.index..theirs.index + 1, usize::MAX).unwrap_or_default();
         let is_same = |entry: &LogEntry| convert::log_id_repr(&entry.log_id) == *theirs;
         match ours.first() {
             Some(entry) if !is_same(entry) => {
@@ -269,7 +270,7 @@ impl LogShared {
     /// Halts the store if `error` is due to an unsupported state level, and records that level so
     /// that this binary cannot reopen the store.
     fn halt_if_unsupported(&self, error: DiskError) -> DiskError {
-        if let Some(unknown) = error.level_error(self.levels) {
+        if let Some(unknown) = error.to_level_error(self.levels) {
             if let Err(error) = self.level_file.raise_to(unknown.required_level()) {
                 tracing::error!(%error, "could not record the reason for stopping on disk");
             }
@@ -285,7 +286,7 @@ impl LogShared {
     }
 
     /// Reads the entries of `range` up to `bytes_max` bytes, but at least one if any exists.
-    pub(crate) fn entries(
+    pub(crate) fn read_entries(
         &self,
         range: std::ops::Range<u64>,
         bytes_max: usize,
@@ -430,11 +431,11 @@ impl RaftLogReader<Config> for LogReader {
             Bound::Excluded(end) => *end,
             Bound::Unbounded => u64::MAX,
         };
-        Ok(self.0.entries(start..end, usize::MAX)?)
+        Ok(self.0.read_entries(start..end, usize::MAX)?)
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<LogEntry>> {
-        Ok(self.0.entries(start..end, APPEND_BYTES_MAX)?)
+        Ok(self.0.read_entries(start..end, APPEND_BYTES_MAX)?)
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {

@@ -175,7 +175,7 @@ pub(crate) fn open_files(config: &StoreConfig) -> Result<Files, OpenError> {
 
 pub(crate) fn open_error(config: &StoreConfig, source: DiskError) -> OpenError {
     let dir = config.dir.clone();
-    match source.level_error(config.levels) {
+    match source.to_level_error(config.levels) {
         Some(source) => OpenError::Level { dir, source },
         None => OpenError::Disk { dir, source },
     }
@@ -211,7 +211,7 @@ async fn start_on_current_runtime(
     };
     let machine =
         StateMachine::new(snapshot, parts).map_err(|source| open_error(&config, source))?;
-    let (orders, queue) = writer::queue();
+    let (orders, queue) = writer::new_queue();
     let (writer_ended, threads) = start_writer(config.raft_thread, &context, log.clone(), queue)?;
     let store = LogStore::new(log.clone(), orders);
     let network = Network { node_id: config.node, transport: config.transport.clone() };

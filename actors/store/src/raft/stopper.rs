@@ -111,7 +111,7 @@ impl Stopper {
 
     /// Stops the replica if `error` is due to an unsupported state level, and returns that cause.
     pub(crate) async fn stop_if_unsupported(&self, error: &DiskError) -> Option<LevelError> {
-        let unknown = error.level_error(self.levels)?;
+        let unknown = error.to_level_error(self.levels)?;
         self.stop(HaltReason::Level(unknown.clone())).await;
         Some(unknown)
     }

@@ -40,7 +40,7 @@ impl<T> Shared<T> {
         Ref(self.value.read())
     }
 
-    fn receiver(self: &Arc<Self>, seen: Option<u64>) -> Receiver<T> {
+    fn register_receiver(self: &Arc<Self>, seen: Option<u64>) -> Receiver<T> {
         let mut watchers = self.watchers();
         watchers.n_receivers += 1;
         watchers.last_id += 1;
@@ -102,7 +102,7 @@ pub(crate) struct Receiver<T> {
 
 impl<T> Clone for Receiver<T> {
     fn clone(&self) -> Self {
-        self.shared.receiver(Some(self.seen))
+        self.shared.register_receiver(Some(self.seen))
     }
 }
 
@@ -122,7 +122,7 @@ impl Watch for OrderedWatch {
     fn channel<T: Send + Sync>(init: T) -> (Sender<T>, Receiver<T>) {
         let watchers = Mutex::new(Watchers { n_senders: 1, ..Watchers::default() });
         let shared = Arc::new(Shared { value: RwLock::new(init), watchers });
-        let receiver = shared.receiver(None);
+        let receiver = shared.register_receiver(None);
         (Sender(shared), receiver)
     }
 }
@@ -163,7 +163,7 @@ impl<T: Send + Sync> WatchSender<OrderedWatch, T> for Sender<T> {
     }
 
     fn subscribe(&self) -> Receiver<T> {
-        self.0.receiver(None)
+        self.0.register_receiver(None)
     }
 }
 

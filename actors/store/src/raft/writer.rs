@@ -46,7 +46,7 @@ pub(super) struct WriteRequest {
 /// The sending side of the writer's queue.
 pub(super) type WriteQueue = mpsc::Sender<WriteRequest>;
 
-pub(super) fn queue() -> (WriteQueue, mpsc::Receiver<WriteRequest>) {
+pub(super) fn new_queue() -> (WriteQueue, mpsc::Receiver<WriteRequest>) {
     mpsc::channel(WRITER_QUEUE_MAX)
 }
 

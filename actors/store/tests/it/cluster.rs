@@ -109,7 +109,7 @@ impl TestCluster {
     }
 
     /// Waits for a leader that is not in `excluded`.
-    pub(crate) async fn leader_except(&self, excluded: &[NodeUuid]) -> Store {
+    pub(crate) async fn wait_for_leader_except(&self, excluded: &[NodeUuid]) -> Store {
         let elected = async {
             loop {
                 let is_leader = |store: &&Store| *store.leadership().borrow() == Leadership::Leader;

@@ -10,7 +10,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use crate::cluster::TestCluster;
-use crate::fixtures::{TIMEOUT, error_chain, node, submit, submit_one};
+use crate::fixtures::{TIMEOUT, error_chain, node, submit_command, submit_one};
 
 const FREQUENT_SNAPSHOTS: Compaction = Compaction { snapshot_interval: 20, keep: 5 };
 
@@ -27,7 +27,7 @@ async fn wait_until_stopped(store: &Store) {
 }
 
 /// The indexes at which `store` has hashed its state so far.
-async fn hashed_indexes(store: &Store) -> Vec<u64> {
+async fn query_hashed_indexes(store: &Store) -> Vec<u64> {
     let to = store.node();
     let points = (1..).map(|n| n * FREQUENT_SNAPSHOTS.snapshot_interval);
     let mut hashed = Vec::new();
@@ -45,10 +45,10 @@ async fn hashed_indexes(store: &Store) -> Vec<u64> {
 #[tokio::test(start_paused = true)]
 async fn sole_member_hashes_nothing_until_a_second_one_joins() {
     let (mut cluster, term) = TestCluster::with_voters(1, 7, FREQUENT_SNAPSHOTS).await;
-    let first = cluster.leader_except(&[]).await;
+    let first = cluster.wait_for_leader_except(&[]).await;
     submit_many(&first, term, 0..70).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
-    assert_eq!(hashed_indexes(&first).await, Vec::<u64>::new(), "it is alone");
+    assert_eq!(query_hashed_indexes(&first).await, Vec::<u64>::new(), "it is alone");
 
     let second = node(2);
     cluster.start_on_empty_disk(second).await;
@@ -57,9 +57,9 @@ async fn sole_member_hashes_nothing_until_a_second_one_joins() {
     submit_many(&first, term, 100..145).await;
     cluster.assert_converged(first.snapshot().revision).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
-    let hashed = hashed_indexes(&first).await;
+    let hashed = query_hashed_indexes(&first).await;
     assert!(hashed.len() >= 2 && hashed.iter().all(|index| *index > joined), "{hashed:?}");
-    assert_eq!(hashed_indexes(&cluster.stores[&second]).await, hashed);
+    assert_eq!(query_hashed_indexes(&cluster.stores[&second]).await, hashed);
 }
 
 #[tokio::test(start_paused = true)]
@@ -68,18 +68,18 @@ async fn crashes_and_restarts_cause_no_false_divergence() {
         let (mut cluster, mut term) = TestCluster::with_voters(3, seed, FREQUENT_SNAPSHOTS).await;
         let mut rng = StdRng::seed_from_u64(seed);
         for round in 0..6_u128 {
-            let leader = cluster.leader_except(&[]).await;
+            let leader = cluster.wait_for_leader_except(&[]).await;
             let n = rng.random_range(5..60);
             submit_many(&leader, term, round * 100..round * 100 + n).await;
             let other = node(rng.random_range(1..=3));
             cluster.kill(other);
             if other == leader.node() {
-                let next = cluster.leader_except(&[other]).await;
+                let next = cluster.wait_for_leader_except(&[other]).await;
                 term = next.take_over(TIMEOUT).await.expect("takes over");
             }
             cluster.start(other).await;
         }
-        let leader = cluster.leader_except(&[]).await;
+        let leader = cluster.wait_for_leader_except(&[]).await;
         cluster.assert_converged(leader.snapshot().revision).await;
         tokio::time::sleep(Duration::from_secs(5)).await;
         for store in cluster.stores.values() {
@@ -94,7 +94,7 @@ async fn crashes_and_restarts_cause_no_false_divergence() {
 #[tokio::test(start_paused = true)]
 async fn diverged_follower_stops_and_the_others_continue() {
     let (mut cluster, term) = TestCluster::with_voters(3, 1, FREQUENT_SNAPSHOTS).await;
-    let leader = cluster.leader_except(&[]).await;
+    let leader = cluster.wait_for_leader_except(&[]).await;
     let bad = node(3);
     let store = cluster.stores[&bad].clone();
     let before = store.snapshot();
@@ -104,7 +104,7 @@ async fn diverged_follower_stops_and_the_others_continue() {
 
     let reason = store.failure().expect("says why");
     assert!(reason.contains(&format!("the state of node {bad} differs from that of")), "{reason}");
-    let error = store.propose(submit(term, 900), TIMEOUT).await.expect_err("takes no part");
+    let error = store.propose(submit_command(term, 900), TIMEOUT).await.expect_err("takes no part");
     assert!(matches!(error, ProposeError::Diverged { .. }), "{error:?}");
     let error = store.read_index(TIMEOUT).await.expect_err("serves nothing");
     assert!(matches!(error, StoreError::Diverged { .. }), "{error:?}");
@@ -148,7 +148,7 @@ async fn readd_node(cluster: &mut TestCluster, leader: &Store, term: MasterTerm,
 #[tokio::test(start_paused = true)]
 async fn diverged_leader_stops() {
     let (cluster, term) = TestCluster::with_voters(3, 2, FREQUENT_SNAPSHOTS).await;
-    let first = cluster.leader_except(&[]).await;
+    let first = cluster.wait_for_leader_except(&[]).await;
     let bad = node(2);
     cluster.network.tamper(bad);
     submit_one(&first, term, 1).await.expect("committed");
@@ -162,7 +162,7 @@ async fn diverged_leader_stops() {
         }
     }
     wait_until_stopped(&leader).await;
-    let next = cluster.leader_except(&[bad]).await;
+    let next = cluster.wait_for_leader_except(&[bad]).await;
     let term = next.take_over(TIMEOUT).await.expect("takes over");
     submit_many(&next, term, 100..150).await;
     for (id, store) in &cluster.stores {
@@ -173,7 +173,7 @@ async fn diverged_leader_stops() {
 #[tokio::test(start_paused = true)]
 async fn partitioned_member_is_compared_after_it_reconnects() {
     let (cluster, term) = TestCluster::with_voters(3, 3, FREQUENT_SNAPSHOTS).await;
-    let leader = cluster.leader_except(&[]).await;
+    let leader = cluster.wait_for_leader_except(&[]).await;
     let bad = node(3);
     cluster.network.isolate(bad, &cluster.ids());
     cluster.network.tamper(bad);

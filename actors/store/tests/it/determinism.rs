@@ -17,12 +17,12 @@ fn run(seed: u64) -> Vec<String> {
     runtime.block_on(async {
         let compaction = Compaction { snapshot_interval: 20, keep: 5 };
         let (mut cluster, term) = TestCluster::with_voters(3, seed, compaction).await;
-        let leader = cluster.leader_except(&[]).await;
+        let leader = cluster.wait_for_leader_except(&[]).await;
         for request in 0..30 {
             submit_one(&leader, term, request).await.expect("committed");
         }
         cluster.kill(leader.node());
-        let next = cluster.leader_except(&[leader.node()]).await;
+        let next = cluster.wait_for_leader_except(&[leader.node()]).await;
         let term = next.take_over(TIMEOUT).await.expect("takes over");
         for request in 100..150 {
             submit_one(&next, term, request).await.expect("committed");

@@ -27,7 +27,7 @@ pub(crate) fn node(number: u128) -> NodeUuid {
     NodeUuid(Uuid::from_u128(number))
 }
 
-pub(crate) fn init(this: NodeUuid) -> InitCluster {
+pub(crate) fn init_command(this: NodeUuid) -> InitCluster {
     let at = Timestamp(1_700_000_000_000_000);
     let group = GroupUuid(Uuid::from_u128(0xa0));
     InitCluster {
@@ -57,7 +57,7 @@ pub(crate) fn init(this: NodeUuid) -> InitCluster {
 }
 
 /// A command that submits one job under the request ID `request`.
-pub(crate) fn submit(term: MasterTerm, request: u128) -> Command {
+pub(crate) fn submit_command(term: MasterTerm, request: u128) -> Command {
     let delay = TestDelay { duration: Millis(1).into(), ..TestDelay::default() };
     Command::Submit {
         term,
@@ -73,7 +73,7 @@ pub(crate) async fn submit_one(
     term: MasterTerm,
     request: u128,
 ) -> Result<JobId, ProposeError> {
-    let Committed { applied, .. } = store.propose(submit(term, request), TIMEOUT).await?;
+    let Committed { applied, .. } = store.propose(submit_command(term, request), TIMEOUT).await?;
     match applied {
         Applied::Jobs(ids) => Ok(ids[0]),
         other => panic!("submitting answered {other:?}"),
@@ -130,7 +130,7 @@ pub(crate) fn simulated_config(disk: &FaultyDisk) -> StoreConfig {
 pub(crate) async fn bootstrap(config: StoreConfig) -> (Store, MasterTerm) {
     let this = config.node;
     let store = Store::open(config).await.expect("opens");
-    store.bootstrap(init(this)).await.expect("bootstraps");
+    store.bootstrap(init_command(this)).await.expect("bootstraps");
     let term = store.take_over(TIMEOUT).await.expect("takes over");
     (store, term)
 }

@@ -22,7 +22,7 @@ async fn archive_one(store: &Store, term: MasterTerm, request: u128) -> Option<J
 }
 
 async fn is_archived(store: &Store, job: JobId) -> bool {
-    match store.archived_job(job).await.expect("reads") {
+    match store.find_archived_job(job).await.expect("reads") {
         ArchiveLookup::Found(record) => {
             assert_eq!((record.id, record.status()), (job, JobStatus::Canceled));
             true
@@ -52,7 +52,7 @@ async fn a_log_made_from_a_saved_state_does_not_wait_for_the_old_history() {
     let new = simulated_config(&FaultyDisk::in_memory());
     saved.create_log(&new, None).expect("a new log");
     let store = Store::open(new).await.expect("opens");
-    assert_eq!(store.archived_job(job).await.expect("reads"), ArchiveLookup::Unknown);
+    assert_eq!(store.find_archived_job(job).await.expect("reads"), ArchiveLookup::Unknown);
 }
 
 // covers: S226 Q36
@@ -73,9 +73,9 @@ async fn an_archived_job_leaves_the_state_and_survives_a_crash() {
     for job in jobs {
         assert!(is_archived(&store, job).await, "job {job}");
     }
-    let newest = store.archived_jobs(3).await.expect("reads").jobs;
+    let newest = store.read_archived_jobs(3).await.expect("reads").jobs;
     assert_eq!(newest.iter().map(|job| job.id.0).collect::<Vec<_>>(), [60, 59, 58]);
-    assert_eq!(store.archived_job(JobId(61)).await.expect("reads"), ArchiveLookup::Unknown);
+    assert_eq!(store.find_archived_job(JobId(61)).await.expect("reads"), ArchiveLookup::Unknown);
 }
 
 #[tokio::test(start_paused = true)]
@@ -95,7 +95,7 @@ async fn a_crash_at_any_append_of_a_running_store_loses_nothing_acknowledged() {
             assert!(is_archived(&store, *job).await, "append {n_before} {torn_by:?}: job {job}");
         }
         // Duplicate records would make the total differ from the count in the state.
-        let archived = store.archived_jobs(1_000).await.expect("reads").jobs;
+        let archived = store.read_archived_jobs(1_000).await.expect("reads").jobs;
         assert_eq!(archived.len() as u64, store.snapshot().history.count);
         assert!(archived.windows(2).all(|pair| pair[0].id > pair[1].id), "twice, or out of order");
     }
@@ -104,7 +104,7 @@ async fn a_crash_at_any_append_of_a_running_store_loses_nothing_acknowledged() {
 #[tokio::test(start_paused = true)]
 async fn a_replica_that_got_a_snapshot_fetches_the_history_from_the_others() {
     let (mut cluster, term) = TestCluster::with_voters(3, 4, FREQUENT_SNAPSHOTS).await;
-    let leader = cluster.leader_except(&[]).await;
+    let leader = cluster.wait_for_leader_except(&[]).await;
     let away = node(3);
     let mut jobs = vec![archive_one(&leader, term, 1).await.expect("archived")];
     cluster.kill(away);
@@ -138,7 +138,7 @@ async fn a_replica_that_got_a_snapshot_fetches_the_history_from_the_others() {
 #[tokio::test(start_paused = true)]
 async fn damaged_segment_is_detected_on_read_and_fetched_again() {
     let (mut cluster, term) = TestCluster::with_voters(2, 6, FREQUENT_SNAPSHOTS).await;
-    let leader = cluster.leader_except(&[]).await;
+    let leader = cluster.wait_for_leader_except(&[]).await;
     let mut jobs = Vec::new();
     for request in 0..300 {
         jobs.push(archive_one(&leader, term, request).await.expect("archived"));
@@ -149,16 +149,16 @@ async fn damaged_segment_is_detected_on_read_and_fetched_again() {
     let mut files = disk.files().expect("the medium works").into_iter();
     let oldest = files.find(|(name, _)| name.contains("history-"));
     let (name, len) = oldest.expect("a segment");
-    disk.flip_bit_of(&name, len / 2, 3).expect("the medium works");
+    disk.flip_bit_in_file(&name, len / 2, 3).expect("the medium works");
 
     // While the peer cannot be asked, the job is reported as being fetched. Other segments work.
     cluster.network.lose_history(true);
-    let first = leader.archived_job(jobs[0]).await.expect("not hopeless yet");
+    let first = leader.find_archived_job(jobs[0]).await.expect("not hopeless yet");
     assert_eq!(first, ArchiveLookup::BeingFetched);
     assert!(is_archived(&leader, jobs[299]).await, "the next segment is whole");
     let failure = async {
         loop {
-            match leader.archived_job(jobs[0]).await {
+            match leader.find_archived_job(jobs[0]).await {
                 Err(error) => return error_chain(&error),
                 Ok(_) => tokio::time::sleep(std::time::Duration::from_millis(50)).await,
             }
@@ -170,7 +170,7 @@ async fn damaged_segment_is_detected_on_read_and_fetched_again() {
 
     cluster.network.lose_history(false);
     let fetched = async {
-        while leader.archived_job(jobs[0]).await.is_err() {
+        while leader.find_archived_job(jobs[0]).await.is_err() {
             tokio::time::sleep(std::time::Duration::from_millis(50)).await;
         }
     };
@@ -189,7 +189,7 @@ async fn damaged_segment_is_detected_on_read_and_fetched_again() {
 #[tokio::test(start_paused = true)]
 async fn missing_history_is_reported_as_being_fetched() {
     let (mut cluster, term) = TestCluster::with_voters(2, 5, FREQUENT_SNAPSHOTS).await;
-    let leader = cluster.leader_except(&[]).await;
+    let leader = cluster.wait_for_leader_except(&[]).await;
     for request in 0..60 {
         archive_one(&leader, term, request).await.expect("archived");
     }
@@ -198,8 +198,11 @@ async fn missing_history_is_reported_as_being_fetched() {
     cluster.network.lose_history(true);
     leader.add_learner(new, TIMEOUT).await.expect("gets a snapshot");
     let store = cluster.stores[&new].clone();
-    assert_eq!(store.archived_job(JobId(1)).await.expect("reads"), ArchiveLookup::BeingFetched);
-    assert!(store.archived_jobs(100).await.expect("reads").being_fetched);
+    assert_eq!(
+        store.find_archived_job(JobId(1)).await.expect("reads"),
+        ArchiveLookup::BeingFetched
+    );
+    assert!(store.read_archived_jobs(100).await.expect("reads").being_fetched);
     cluster.network.lose_history(false);
     let fetched = async {
         while !is_archived(&store, JobId(1)).await {

@@ -16,7 +16,7 @@ use gantry_store::{
 
 use crate::cluster::TestCluster;
 use crate::fixtures::{
-    TIMEOUT, bootstrap, error_chain, node, simulated_config, submit, submit_one,
+    TIMEOUT, bootstrap, error_chain, node, simulated_config, submit_command, submit_one,
 };
 
 const FREQUENT_SNAPSHOTS: Compaction = Compaction { snapshot_interval: 20, keep: 5 };
@@ -29,10 +29,10 @@ fn newer_nodes<const N: usize>(nodes: [u128; N]) -> BTreeMap<NodeUuid, Levels> {
 }
 
 /// Starts three nodes, of which the third runs the older release.
-async fn mixed_cluster(seed: u64) -> (TestCluster, MasterTerm, Store) {
+async fn start_mixed_cluster(seed: u64) -> (TestCluster, MasterTerm, Store) {
     let (cluster, term) =
         TestCluster::with_levels(3, seed, FREQUENT_SNAPSHOTS, newer_nodes([1, 2])).await;
-    let leader = cluster.leader_except(&[node(3)]).await;
+    let leader = cluster.wait_for_leader_except(&[node(3)]).await;
     (cluster, term, leader)
 }
 
@@ -60,7 +60,7 @@ async fn expect_level_error(cluster: &TestCluster, id: NodeUuid) -> LevelError {
 
 #[tokio::test(start_paused = true)]
 async fn outdated_member_stops_when_the_level_rises_and_the_others_continue() {
-    let (mut cluster, term, leader) = mixed_cluster(1).await;
+    let (mut cluster, term, leader) = start_mixed_cluster(1).await;
     submit_one(&leader, term, 1).await.expect("the old one is a member like any");
     assert_eq!(raise_level(&leader, term).await.applied, Applied::Done);
     let old = cluster.stores[&node(3)].clone();
@@ -83,7 +83,7 @@ async fn outdated_member_stops_when_the_level_rises_and_the_others_continue() {
 
 #[tokio::test(start_paused = true)]
 async fn outdated_member_that_was_down_stops_when_it_returns() {
-    let (mut cluster, term, leader) = mixed_cluster(2).await;
+    let (mut cluster, term, leader) = start_mixed_cluster(2).await;
     cluster.kill(node(3));
     raise_level(&leader, term).await;
     cluster.start(node(3)).await;
@@ -95,7 +95,7 @@ async fn outdated_member_that_was_down_stops_when_it_returns() {
 
 #[tokio::test(start_paused = true)]
 async fn snapshot_of_a_newer_level_is_rejected() {
-    let (mut cluster, term, leader) = mixed_cluster(3).await;
+    let (mut cluster, term, leader) = start_mixed_cluster(3).await;
     cluster.kill(node(3));
     raise_level(&leader, term).await;
     for request in 0..60 {
@@ -116,7 +116,7 @@ async fn snapshot_of_a_newer_level_is_rejected() {
 #[tokio::test(start_paused = true)]
 async fn unknown_entry_stops_the_member_and_is_never_skipped() {
     let (mut cluster, term) = TestCluster::with_voters(3, 4, FREQUENT_SNAPSHOTS).await;
-    let leader = cluster.leader_except(&[node(3)]).await;
+    let leader = cluster.wait_for_leader_except(&[node(3)]).await;
     cluster.network.send_unknown_entries(node(3));
     submit_one(&leader, term, 1).await.expect("committed by two");
     let old = cluster.stores[&node(3)].clone();
@@ -187,7 +187,7 @@ async fn binary_that_dropped_the_level_refuses_the_log() {
 
 #[tokio::test(start_paused = true)]
 async fn survey_reports_the_levels_of_running_members_only() {
-    let (mut cluster, _, leader) = mixed_cluster(5).await;
+    let (mut cluster, _, leader) = start_mixed_cluster(5).await;
     let expected = [(1, Some(NEWER_LEVELS)), (2, Some(NEWER_LEVELS)), (3, Some(STATE_LEVELS))]
         .map(|(number, levels)| (node(number), levels));
     assert_eq!(leader.survey_levels().await, BTreeMap::from(expected));
@@ -204,7 +204,7 @@ async fn survey_reports_the_levels_of_running_members_only() {
 async fn node_that_does_not_support_the_level_cannot_join() {
     let (mut cluster, term) =
         TestCluster::with_levels(3, 6, FREQUENT_SNAPSHOTS, newer_nodes([1, 2, 3])).await;
-    let leader = cluster.leader_except(&[node(3)]).await;
+    let leader = cluster.wait_for_leader_except(&[node(3)]).await;
     let rest = BTreeSet::from([node(1), node(2)]);
     leader.change_voters(rest, TIMEOUT).await.expect("the third votes no more");
     leader.remove_learner(node(3), TIMEOUT).await.expect("the third leaves");
@@ -224,5 +224,5 @@ async fn node_that_does_not_support_the_level_cannot_join() {
         "{}",
         error_chain(&error)
     );
-    leader.propose(submit(term, 9), TIMEOUT).await.expect("the others go on");
+    leader.propose(submit_command(term, 9), TIMEOUT).await.expect("the others go on");
 }

@@ -9,7 +9,8 @@ use gantry_store::{
 };
 
 use crate::fixtures::{
-    TIMEOUT, bootstrap, error_chain, init, node, real_disk_config, submit, submit_one,
+    TIMEOUT, bootstrap, error_chain, init_command, node, real_disk_config, submit_command,
+    submit_one,
 };
 
 #[tokio::test]
@@ -17,7 +18,8 @@ async fn an_empty_store_is_not_initialised_and_accepts_nothing() {
     let dir = tempfile::tempdir().expect("a directory");
     let store = Store::open(real_disk_config(dir.path())).await.expect("opens");
     assert!(!store.is_initialised());
-    let error = store.propose(submit(MasterTerm(1), 1), TIMEOUT).await.expect_err("refused");
+    let error =
+        store.propose(submit_command(MasterTerm(1), 1), TIMEOUT).await.expect_err("refused");
     assert_eq!(error, ProposeError::NotLeader { leader: None });
     assert!(error.had_no_effect());
 }
@@ -27,7 +29,7 @@ async fn proposal_is_readable_at_its_revision() {
     let dir = tempfile::tempdir().expect("a directory");
     let (store, term) = bootstrap(real_disk_config(dir.path())).await;
     assert_eq!(*store.leadership().borrow(), Leadership::Leader);
-    let committed = store.propose(submit(term, 7), TIMEOUT).await.expect("committed");
+    let committed = store.propose(submit_command(term, 7), TIMEOUT).await.expect("committed");
     let snapshot = store.snapshot();
     assert_eq!(snapshot.revision, committed.revision);
     assert_eq!(committed.applied, Applied::Jobs(vec![JobId(1)]));
@@ -39,7 +41,7 @@ async fn proposal_is_readable_at_its_revision() {
 async fn a_second_bootstrap_is_refused() {
     let dir = tempfile::tempdir().expect("a directory");
     let (store, _) = bootstrap(real_disk_config(dir.path())).await;
-    let error = store.bootstrap(init(node(1))).await.expect_err("refused");
+    let error = store.bootstrap(init_command(node(1))).await.expect_err("refused");
     assert!(matches!(error, StoreError::AlreadyInitialised), "{error:?}");
 }
 
@@ -66,7 +68,7 @@ async fn a_store_that_was_shut_down_can_be_opened_while_the_old_handle_lives() {
     submit_one(&old, term, 1).await.expect("committed");
     old.shutdown().await.expect("ends");
     assert_eq!(*old.leadership().borrow(), Leadership::Stopped);
-    let error = old.propose(submit(term, 2), TIMEOUT).await.expect_err("stopped");
+    let error = old.propose(submit_command(term, 2), TIMEOUT).await.expect_err("stopped");
     assert_eq!(error, ProposeError::Stopped);
 
     let new = Store::open(real_disk_config(dir.path())).await.expect("opens again");
@@ -134,7 +136,7 @@ async fn command_from_an_old_master_term_is_refused() {
     let (store, old) = bootstrap(real_disk_config(dir.path())).await;
     let new = store.take_over(TIMEOUT).await.expect("takes over again");
     assert!(new > old);
-    let committed = store.propose(submit(old, 1), TIMEOUT).await.expect("committed");
+    let committed = store.propose(submit_command(old, 1), TIMEOUT).await.expect("committed");
     assert!(matches!(committed.applied, Applied::Refused(_)), "{:?}", committed.applied);
 }
 
@@ -287,7 +289,7 @@ async fn the_log_follows_a_clock_that_was_far_ahead_and_is_corrected() {
 async fn an_entry_beyond_the_limit_is_refused_before_anything_happens() {
     let dir = tempfile::tempdir().expect("a directory");
     let (store, _) = bootstrap(real_disk_config(dir.path())).await;
-    let mut init = init(node(1));
+    let mut init = init_command(node(1));
     init.cluster.ca_certificate = "x".repeat(9 * 1024 * 1024);
     let before = store.snapshot().revision;
     let error = store.propose(Command::Init(Box::new(init)), TIMEOUT).await.expect_err("refused");

@@ -7,7 +7,7 @@ use gantry_store::disk::{Disk, FaultyDisk, Medium};
 use gantry_store::{Compaction, Leadership, ProposeError, Store, StoreConfig};
 
 use crate::fixtures::{
-    TIMEOUT, bootstrap, error_chain, real_disk_config, simulated_config, submit, submit_one,
+    TIMEOUT, bootstrap, error_chain, real_disk_config, simulated_config, submit_command, submit_one,
 };
 
 /// Simulates a machine crash: the disk loses power before the process stops.
@@ -38,14 +38,14 @@ async fn torn_writes_keep_acknowledged_entries() {
         let mut config = simulated_config(&disk);
         config.compaction = Compaction { snapshot_interval: 12, keep: 3 };
         let (store, term) = bootstrap(config.clone()).await;
-        disk.slow_syncs(Duration::from_millis(5));
+        disk.set_sync_delay(Duration::from_millis(5));
         for request in 0..u128::from(seed) {
             submit_one(&store, term, request).await.expect("committed");
         }
         let before = store.snapshot();
         // Leave a proposal in flight, in pages that are written but not flushed.
         disk.fail_syncs(true);
-        let in_flight = store.propose(submit(term, 1_000), Duration::from_millis(50)).await;
+        let in_flight = store.propose(submit_command(term, 1_000), Duration::from_millis(50)).await;
         assert!(!in_flight.expect_err("cannot be durable").had_no_effect());
         disk.fail_syncs(false);
         crash(store, &disk, Some(seed)).await;
@@ -71,7 +71,7 @@ async fn second_power_loss_during_repair_keeps_acknowledged_entries() {
         }
         let before = store.snapshot();
         disk.fail_syncs(true);
-        let in_flight = store.propose(submit(term, 99), TIMEOUT).await;
+        let in_flight = store.propose(submit_command(term, 99), TIMEOUT).await;
         in_flight.expect_err("cannot be durable");
         crash(store, &disk, Some(seed)).await;
 
@@ -105,7 +105,7 @@ async fn full_disk_stops_the_store_until_it_restarts_with_free_space() {
     let ProposeError::Storage { reason } = &error else { panic!("{error:?}") };
     assert!(reason.contains("no storage space"), "{reason}");
     // Later proposals fail immediately with the same error.
-    let again = store.propose(submit(term, 5_000), TIMEOUT).await.expect_err("stopped");
+    let again = store.propose(submit_command(term, 5_000), TIMEOUT).await.expect_err("stopped");
     assert!(matches!(again, ProposeError::Storage { .. }), "{again:?}");
     let mut leadership = store.leadership();
     leadership.wait_for(|role| *role == Leadership::Stopped).await.expect("told");
@@ -146,11 +146,11 @@ async fn snapshot_is_postponed_until_it_fits() {
 async fn disk_failure_fails_all_proposals_in_flight() {
     let disk = FaultyDisk::in_memory();
     let (store, term) = bootstrap(simulated_config(&disk)).await;
-    disk.slow_syncs(Duration::from_millis(20));
+    disk.set_sync_delay(Duration::from_millis(20));
     let proposals: Vec<_> = (0..200)
         .map(|request| {
             let store = store.clone();
-            tokio::spawn(async move { store.propose(submit(term, request), TIMEOUT).await })
+            tokio::spawn(async move { store.propose(submit_command(term, request), TIMEOUT).await })
         })
         .collect();
     tokio::time::sleep(Duration::from_millis(1)).await;
@@ -166,7 +166,7 @@ async fn disk_failure_fails_all_proposals_in_flight() {
 async fn proposals_that_come_while_the_disk_flushes_share_the_next_flush() {
     let disk = FaultyDisk::in_memory();
     let (store, term) = bootstrap(simulated_config(&disk)).await;
-    disk.slow_syncs(Duration::from_millis(5));
+    disk.set_sync_delay(Duration::from_millis(5));
     let before = disk.n_syncs();
     let proposals: Vec<_> = (0..1000)
         .map(|request| {
@@ -225,7 +225,7 @@ async fn a_failing_disk_under_real_threads_stops_the_store_and_nothing_else() {
     let (store, term) = bootstrap(config.clone()).await;
     submit_one(&store, term, 1).await.expect("committed");
     disk.fail_syncs(true);
-    let error = store.propose(submit(term, 2), TIMEOUT).await.expect_err("not durable");
+    let error = store.propose(submit_command(term, 2), TIMEOUT).await.expect_err("not durable");
     assert!(matches!(error, ProposeError::Storage { .. }), "{error:?}");
     drop(store);
 
@@ -250,7 +250,7 @@ async fn single_proposal_costs_one_two_phase_commit() {
 async fn flushes_are_counted_with_the_time_that_the_disk_took() {
     let disk = FaultyDisk::in_memory();
     let (store, term) = bootstrap(simulated_config(&disk)).await;
-    disk.slow_syncs(Duration::from_millis(1500));
+    disk.set_sync_delay(Duration::from_millis(1500));
     let (before, before_took) = store.flush_stats();
     submit_one(&store, term, 1).await.expect("committed");
     let (after, after_took) = store.flush_stats();

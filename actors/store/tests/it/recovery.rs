@@ -27,7 +27,7 @@ async fn recover(cluster: &mut TestCluster, survivor: NodeUuid) -> SavedState {
 async fn survivor_keeps_all_its_entries_and_old_voters_stop() {
     for compaction in [Compaction::default(), Compaction { snapshot_interval: 10, keep: 2 }] {
         let (mut cluster, term) = TestCluster::with_voters(3, 3, compaction).await;
-        let leader = cluster.leader_except(&[]).await;
+        let leader = cluster.wait_for_leader_except(&[]).await;
         for request in 0..25 {
             submit_one(&leader, term, request).await.expect("committed");
         }
@@ -37,7 +37,7 @@ async fn survivor_keeps_all_its_entries_and_old_voters_stop() {
         }
         let saved = recover(&mut cluster, node(1)).await;
         assert_eq!(saved.voters.len(), 3);
-        let alone = cluster.leader_except(&[]).await;
+        let alone = cluster.wait_for_leader_except(&[]).await;
         let new_term = alone.take_over(TIMEOUT).await.expect("takes over");
         assert!(new_term.0 > term.0 + u64::from(u32::MAX), "nodes would refuse it: {new_term}");
         // Acknowledged jobs are still there, and no job ID is reused.
@@ -70,7 +70,7 @@ async fn survivor_keeps_all_its_entries_and_old_voters_stop() {
         alone.change_voters(voters, TIMEOUT).await.expect("they vote");
         cluster.assert_converged(alone.snapshot().revision).await;
         cluster.kill(node(1));
-        cluster.leader_except(&[node(1)]).await;
+        cluster.wait_for_leader_except(&[node(1)]).await;
         // After a restart, the survivor is an ordinary member.
         cluster.start(node(1)).await;
         tokio::time::sleep(Duration::from_secs(3)).await;
@@ -81,7 +81,7 @@ async fn survivor_keeps_all_its_entries_and_old_voters_stop() {
 #[tokio::test(start_paused = true)]
 async fn saved_state_round_trips_and_damage_is_reported() {
     let (cluster, term) = TestCluster::with_voters(1, 4, Compaction::default()).await;
-    let leader = cluster.leader_except(&[]).await;
+    let leader = cluster.wait_for_leader_except(&[]).await;
     submit_one(&leader, term, 1).await.expect("committed");
     let saved = leader.export();
     let document = saved.to_document().expect("encodes");

@@ -8,19 +8,19 @@ use gantry_store::{
 };
 
 use crate::cluster::TestCluster;
-use crate::fixtures::{TIMEOUT, node, submit, submit_one};
+use crate::fixtures::{TIMEOUT, node, submit_command, submit_one};
 
 #[tokio::test(start_paused = true)]
 async fn a_killed_leader_is_replaced_in_time_and_nothing_acknowledged_is_lost() {
     for seed in 0..10 {
         let (mut cluster, term) = TestCluster::with_voters(3, seed, Compaction::default()).await;
-        let leader = cluster.leader_except(&[]).await;
+        let leader = cluster.wait_for_leader_except(&[]).await;
         for request in 0..20 {
             submit_one(&leader, term, request).await.expect("committed");
         }
         cluster.kill(leader.node());
         let start = tokio::time::Instant::now();
-        let next = cluster.leader_except(&[leader.node()]).await;
+        let next = cluster.wait_for_leader_except(&[leader.node()]).await;
         let term = next.take_over(TIMEOUT).await.expect("takes over");
         assert!(start.elapsed() < Duration::from_secs(2), "took {:?}", start.elapsed());
         for request in 0..20 {
@@ -39,7 +39,7 @@ async fn a_killed_leader_is_replaced_in_time_and_nothing_acknowledged_is_lost() 
 #[tokio::test(start_paused = true)]
 async fn voter_rejects_candidates_that_lack_entries_it_has_acted_on() {
     let (mut cluster, term) = TestCluster::with_voters(3, 6, Compaction::default()).await;
-    let leader = cluster.leader_except(&[]).await;
+    let leader = cluster.wait_for_leader_except(&[]).await;
     submit_one(&leader, term, 1).await.expect("committed");
     let last = leader.snapshot().revision;
     cluster.assert_converged(last).await;
@@ -50,7 +50,7 @@ async fn voter_rejects_candidates_that_lack_entries_it_has_acted_on() {
     }
     // Only the leader's log gets the next entry.
     let cut_off = cluster.stores[&leader].clone();
-    let entry = cut_off.propose(submit(term, 2), Duration::from_millis(100)).await;
+    let entry = cut_off.propose(submit_command(term, 2), Duration::from_millis(100)).await;
     assert!(matches!(entry, Err(ProposeError::Timeout { .. })), "{entry:?}");
     cluster.kill(leader);
 
@@ -64,14 +64,14 @@ async fn voter_rejects_candidates_that_lack_entries_it_has_acted_on() {
     let is_leader = |store: &Store| *store.leadership().borrow() == Leadership::Leader;
     assert!(!cluster.stores.values().any(is_leader), "what was acted on would be lost");
     cluster.start(leader).await;
-    assert_eq!(cluster.leader_except(&[]).await.node(), leader);
+    assert_eq!(cluster.wait_for_leader_except(&[]).await.node(), leader);
 }
 
 /// Two of three members are restored from old backups. The third has entries that they lack.
 #[tokio::test(start_paused = true)]
 async fn committed_entries_are_not_overwritten_by_members_that_lost_them() {
     let (mut cluster, term) = TestCluster::with_voters(3, 8, Compaction::default()).await;
-    let leader = cluster.leader_except(&[]).await;
+    let leader = cluster.wait_for_leader_except(&[]).await;
     cluster.assert_converged(leader.snapshot().revision).await;
     let ids = cluster.ids();
     let others: Vec<_> = ids.iter().copied().filter(|id| *id != leader.node()).collect();
@@ -87,7 +87,7 @@ async fn committed_entries_are_not_overwritten_by_members_that_lost_them() {
         cluster.disks.insert(*id, disk);
         cluster.start(*id).await;
     }
-    let next = cluster.leader_except(&[]).await;
+    let next = cluster.wait_for_leader_except(&[]).await;
     let term = next.take_over(TIMEOUT).await.expect("takes over");
     submit_one(&next, term, 9).await.expect("committed");
     cluster.start(has_all).await;
@@ -106,18 +106,20 @@ async fn committed_entries_are_not_overwritten_by_members_that_lost_them() {
 #[tokio::test(start_paused = true)]
 async fn partitioned_leader_serves_nothing_and_follows_after_healing() {
     let (cluster, term) = TestCluster::with_voters(3, 5, Compaction::default()).await;
-    let old = cluster.leader_except(&[]).await;
+    let old = cluster.wait_for_leader_except(&[]).await;
     submit_one(&old, term, 1).await.expect("committed");
     cluster.network.isolate(old.node(), &cluster.ids());
 
-    let error = old.propose(submit(term, 2), Duration::from_secs(3)).await.expect_err("no quorum");
+    let error =
+        old.propose(submit_command(term, 2), Duration::from_secs(3)).await.expect_err("no quorum");
     assert!(matches!(error, ProposeError::Timeout { .. }), "{error:?}");
     // The lease has expired by now, so the old leader does not even accept a proposal.
-    let error = old.propose(submit(term, 3), Duration::from_secs(1)).await.expect_err("no lease");
+    let error =
+        old.propose(submit_command(term, 3), Duration::from_secs(1)).await.expect_err("no lease");
     assert_eq!(error, ProposeError::NotLeader { leader: None });
     old.read_index(Duration::from_secs(1)).await.expect_err("a read would be stale");
 
-    let new = cluster.leader_except(&[old.node()]).await;
+    let new = cluster.wait_for_leader_except(&[old.node()]).await;
     let term = new.take_over(TIMEOUT).await.expect("takes over");
     submit_one(&new, term, 4).await.expect("committed");
     cluster.network.heal();
@@ -135,10 +137,10 @@ async fn partitioned_leader_serves_nothing_and_follows_after_healing() {
 #[tokio::test(start_paused = true)]
 async fn follower_reports_the_leader() {
     let (cluster, term) = TestCluster::with_voters(3, 6, Compaction::default()).await;
-    let leader = cluster.leader_except(&[]).await;
+    let leader = cluster.wait_for_leader_except(&[]).await;
     let follower = &cluster.stores[&node(2)];
     let leader_id = Some(leader.node());
-    let error = follower.propose(submit(term, 1), TIMEOUT).await.expect_err("follows");
+    let error = follower.propose(submit_command(term, 1), TIMEOUT).await.expect_err("follows");
     assert_eq!(error, ProposeError::NotLeader { leader: leader_id });
     let error = follower.read_index(TIMEOUT).await.expect_err("follows");
     assert!(matches!(error, StoreError::NotLeader { leader } if leader == leader_id), "{error:?}");
@@ -148,7 +150,7 @@ async fn follower_reports_the_leader() {
 async fn a_follower_that_was_away_too_long_catches_up_by_a_snapshot() {
     let compaction = Compaction { snapshot_interval: 40, keep: 5 };
     let (mut cluster, term) = TestCluster::with_voters(3, 7, compaction).await;
-    let leader = cluster.leader_except(&[]).await;
+    let leader = cluster.wait_for_leader_except(&[]).await;
     let away = node(3);
     cluster.kill(away);
     for request in 0..300 {
@@ -170,7 +172,7 @@ async fn a_follower_that_was_away_too_long_catches_up_by_a_snapshot() {
 #[tokio::test(start_paused = true)]
 async fn a_follower_that_comes_back_does_not_disturb_the_leader() {
     let (cluster, term) = TestCluster::with_voters(3, 8, Compaction::default()).await;
-    let leader = cluster.leader_except(&[]).await;
+    let leader = cluster.wait_for_leader_except(&[]).await;
     submit_one(&leader, term, 1).await.expect("committed");
     let raft_term = leader.raft_term();
     let away = &cluster.stores[&node(3)];
@@ -191,7 +193,7 @@ async fn a_follower_that_comes_back_does_not_disturb_the_leader() {
 #[tokio::test(start_paused = true)]
 async fn leadership_is_handed_over_at_once() {
     let (cluster, term) = TestCluster::with_voters(3, 9, Compaction::default()).await;
-    let old = cluster.leader_except(&[]).await;
+    let old = cluster.wait_for_leader_except(&[]).await;
     submit_one(&old, term, 1).await.expect("committed");
     let start = tokio::time::Instant::now();
     old.transfer_leadership(node(2), TIMEOUT).await.expect("handed over");
@@ -200,14 +202,14 @@ async fn leadership_is_handed_over_at_once() {
     assert_eq!(*new.leadership().borrow(), Leadership::Leader);
     let term = new.take_over(TIMEOUT).await.expect("takes over");
     assert_eq!(submit_one(new, term, 1).await, Ok(JobId(1)));
-    let error = old.propose(submit(term, 2), TIMEOUT).await.expect_err("gave way");
+    let error = old.propose(submit_command(term, 2), TIMEOUT).await.expect_err("gave way");
     assert_eq!(error, ProposeError::NotLeader { leader: Some(node(2)) });
 }
 
 #[tokio::test(start_paused = true)]
 async fn leadership_is_not_transferred_to_an_unresponsive_member() {
     let (cluster, term) = TestCluster::with_voters(3, 9, Compaction::default()).await;
-    let leader = cluster.leader_except(&[]).await;
+    let leader = cluster.wait_for_leader_except(&[]).await;
     let other = cluster.stores.keys().copied().find(|id| *id != leader.node()).expect("of three");
     leader.check_can_lead(other).expect("it answers");
     // The member has answered the last heartbeat, so it still looks alive.
@@ -224,12 +226,12 @@ async fn leadership_is_not_transferred_to_an_unresponsive_member() {
 #[tokio::test(start_paused = true)]
 async fn a_leader_with_a_failed_disk_is_replaced() {
     let (cluster, term) = TestCluster::with_voters(3, 10, Compaction::default()).await;
-    let old = cluster.leader_except(&[]).await;
+    let old = cluster.wait_for_leader_except(&[]).await;
     submit_one(&old, term, 1).await.expect("committed");
     cluster.disks[&old.node()].fail_syncs(true);
-    let error = old.propose(submit(term, 2), TIMEOUT).await.expect_err("fails");
+    let error = old.propose(submit_command(term, 2), TIMEOUT).await.expect_err("fails");
     assert!(matches!(error, ProposeError::Storage { .. }), "{error:?}");
-    let new = cluster.leader_except(&[old.node()]).await;
+    let new = cluster.wait_for_leader_except(&[old.node()]).await;
     let term = new.take_over(TIMEOUT).await.expect("takes over");
     assert_eq!(submit_one(&new, term, 1).await, Ok(JobId(1)));
 }
@@ -237,7 +239,7 @@ async fn a_leader_with_a_failed_disk_is_replaced() {
 #[tokio::test(start_paused = true)]
 async fn a_restart_of_all_at_once_keeps_everything() {
     let (mut cluster, term) = TestCluster::with_voters(3, 11, Compaction::default()).await;
-    let leader = cluster.leader_except(&[]).await;
+    let leader = cluster.wait_for_leader_except(&[]).await;
     for request in 0..10 {
         submit_one(&leader, term, request).await.expect("committed");
     }
@@ -247,7 +249,7 @@ async fn a_restart_of_all_at_once_keeps_everything() {
     for id in cluster.ids() {
         cluster.start(id).await;
     }
-    let leader = cluster.leader_except(&[]).await;
+    let leader = cluster.wait_for_leader_except(&[]).await;
     let term = leader.take_over(TIMEOUT).await.expect("takes over");
     assert_eq!(submit_one(&leader, term, 9).await, Ok(JobId(10)));
     cluster.assert_converged(leader.snapshot().revision).await;
@@ -278,7 +280,7 @@ async fn founder_that_rejoins_does_not_lead_with_a_partial_log() {
     let other = node(2);
     let first = cluster.stores[&founder].clone();
     first.transfer_leadership(other, TIMEOUT).await.expect("the other leads");
-    let leader = cluster.leader_except(&[founder]).await;
+    let leader = cluster.wait_for_leader_except(&[founder]).await;
     let term = leader.take_over(TIMEOUT).await.expect("takes over");
     leader.change_voters([other].into(), TIMEOUT).await.expect("the founder votes no more");
     leader.remove_learner(founder, TIMEOUT).await.expect("nor does it hold the log");
@@ -309,13 +311,13 @@ async fn founder_that_rejoins_does_not_lead_with_a_partial_log() {
     leader.change_voters([founder, other].into(), TIMEOUT).await.expect("it votes");
     cluster.kill(other);
     cluster.start(other).await;
-    cluster.leader_except(&[]).await;
+    cluster.wait_for_leader_except(&[]).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn dead_learner_does_not_block_membership_changes() {
     let (mut cluster, _) = TestCluster::with_voters(3, 32, Compaction::default()).await;
-    let leader = cluster.leader_except(&[node(3)]).await;
+    let leader = cluster.wait_for_leader_except(&[node(3)]).await;
     leader.change_voters([node(1), node(2)].into(), TIMEOUT).await.expect("it votes no more");
     leader.remove_learner(node(3), TIMEOUT).await.expect("nor does it hold the log");
     cluster.kill(node(3));
